@@ -61,20 +61,20 @@ pub(super) fn replay(
     while offset < end {
         let bytes = log.read(offset, buffer).map_err(|source| LoadError::Read { offset, source })?;
         let read_offset = offset;
-        let mut skipped = 0;
+        let mut byte_position = 0;
         let replayed = batches(&bytes).try_for_each(|batch| {
             let batch = batch?;
             if batch.header.last_offset() >= offset {
                 replay_batch(machine, &batch, now)?;
                 offset = batch.header.next_offset();
             }
-            skipped += batch.bytes.len();
+            byte_position += batch.bytes.len();
             Ok(())
         });
 
         replayed
             .and(if offset == read_offset { Err(LoadError::Stuck { offset, end }) } else { Ok(()) })
-            .inspect_err(|error| log.report_damage(read_offset, skipped, error))?;
+            .inspect_err(|error| log.report_damage(read_offset, byte_position, error))?;
     }
     Ok(end)
 }

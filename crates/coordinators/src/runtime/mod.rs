@@ -82,19 +82,19 @@ pub struct Runtime<M: StateMachine> {
 
 impl<M: StateMachine> Runtime<M> {
     /// Replays the log. Blocks on disk I/O.
-    pub fn load(start: RuntimeParams<M>, now: Now) -> Result<Self, LoadError> {
-        let RuntimeParams { log, config, settings, image, epoch } = start;
+    pub fn load(params: RuntimeParams<M>, now: Now) -> Result<Self, LoadError> {
+        let RuntimeParams { log, config, settings, image, epoch } = params;
         let mut machine = M::new(config, now);
         let end = replay(&mut machine, &*log, settings.load_buffer_bytes, now)?;
 
-        let (author, atomic_groups, undos, responses, commands) = Default::default();
+        let (batch_kind, atomic_groups, undos, responses, commands) = Default::default();
         Ok(Self {
             machine,
             context: WriteContext {
                 now,
                 epoch,
                 image,
-                author,
+                author: batch_kind,
                 atomic_groups,
                 undos,
                 responses,
@@ -171,28 +171,28 @@ impl<M: StateMachine> Runtime<M> {
             if is_enforced(Invariant::AwaitReplication) { self.log.committed()? } else { i64::MAX };
         // A backup can pause the coordinator: newly replicated records then trigger no responses or commands.
         self.context.hold.take_if(|(_, until)| *until <= now.monotonic_ms);
-        let is_held = self.context.hold.is_some() && is_enforced(Invariant::HoldCoordinators);
-        Some(self.complete_pending(if is_held { i64::MIN } else { committed }, now))
+        let is_paused = self.context.hold.is_some() && is_enforced(Invariant::HoldCoordinators);
+        Some(self.complete_pending(if is_paused { i64::MIN } else { committed }, now))
     }
 
     /// Adds the last operation's records to the open batch. Transactional records get their own batch, so
     /// that the partition can reject them without affecting other operations.
     fn batch_records(&mut self) -> Result<(), ErrorCode> {
-        let author = std::mem::take(&mut self.context.author);
-        let runs = std::mem::take(&mut self.context.atomic_groups);
-        if let BatchKind::Marker(marker) = author {
+        let batch_kind = std::mem::take(&mut self.context.author);
+        let record_groups = std::mem::take(&mut self.context.atomic_groups);
+        if let BatchKind::Marker(marker) = batch_kind {
             self.append()?;
             return self.log.append_marker(marker).map(|end| self.record_append(end, 1));
         }
 
-        for run in runs {
-            let records: Result<Vec<KeyValue>, _> = run.into_iter().collect();
+        for record_group in record_groups {
+            let records: Result<Vec<KeyValue>, _> = record_group.into_iter().collect();
             let size = |(key, value): &KeyValue| key.len() + value.as_ref().map_or(0, bytes::Bytes::len);
-            let run_bytes = records.as_ref().map_or(BATCH_BYTES, |records| records.iter().map(size).sum());
+            let group_bytes = records.as_ref().map_or(BATCH_BYTES, |records| records.iter().map(size).sum());
             // Flush first, so that an oversized operation does not fail the others.
             let is_full =
-                self.open.as_ref().is_some_and(|open| open.size_in_bytes() + run_bytes > BATCH_BYTES);
-            if is_full || matches!(author, BatchKind::Producer(_)) {
+                self.open.as_ref().is_some_and(|open| open.size_in_bytes() + group_bytes > BATCH_BYTES);
+            if is_full || matches!(batch_kind, BatchKind::Producer(_)) {
                 self.append()?;
             }
 
@@ -210,7 +210,7 @@ impl<M: StateMachine> Runtime<M> {
                 value,
                 headers: Vec::new(),
             });
-            if let BatchKind::Producer(writer) = author {
+            if let BatchKind::Producer(writer) = batch_kind {
                 let batch =
                     BatchBuilder::new(0).producer(writer.producer_id, writer.producer_epoch, NO_SEQUENCE);
                 let mut batch = batch.transactional(true);
@@ -220,7 +220,7 @@ impl<M: StateMachine> Runtime<M> {
                 records.for_each(|record| self.open.get_or_insert_with(|| BatchBuilder::new(0)).push(record));
             }
 
-            if run_bytes >= BATCH_BYTES {
+            if group_bytes >= BATCH_BYTES {
                 self.append()?;
             }
         }
@@ -228,7 +228,7 @@ impl<M: StateMachine> Runtime<M> {
     }
 
     fn append(&mut self) -> Result<(), ErrorCode> {
-        self.open.take().map_or(Ok(()), |open| self.append_batch(open, None))
+        self.open.take().map_or(Ok(()), |batch| self.append_batch(batch, None))
     }
 
     fn append_batch(&mut self, batch: BatchBuilder, guard: Option<Guard>) -> Result<(), ErrorCode> {

@@ -53,7 +53,7 @@ impl Shard {
         let response = self.with_modern_group(id, context, |group: &mut StreamsGroup, group_context| {
             group
                 .admit(&request, &group_context.limits, group_context.image)
-                .map(|layout| group.heartbeat(request, &layout, group_context))
+                .map(|topology| group.heartbeat(request, &topology, group_context))
         });
         response.ok_or_else(|| self.group_not_found::<Streams>(id))?
     }

@@ -44,14 +44,14 @@ fn assign_pool(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partiti
     let mut free_slots: BTreeMap<TopicPartition, usize> =
         partitions.iter().map(|partition| (*partition, members_per_partition)).collect();
     let quota = free_slots.len() * members_per_partition / members;
-    let mut spare = free_slots.len() * members_per_partition % members;
+    let mut extra_slots = free_slots.len() * members_per_partition % members;
 
     let mut assignments = vec![Partitions::new(); previous.len()];
     for (assignment, previous_target) in assignments.iter_mut().zip(previous) {
         for partition in *previous_target {
-            let has_room = assignment.len() < quota || (assignment.len() == quota && spare > 0);
-            if let Some(free) = free_slots.get_mut(partition).filter(|free| has_room && **free > 0) {
-                spare -= usize::from(assignment.len() == quota);
+            let is_below_quota = assignment.len() < quota || (assignment.len() == quota && extra_slots > 0);
+            if let Some(free) = free_slots.get_mut(partition).filter(|free| is_below_quota && **free > 0) {
+                extra_slots -= usize::from(assignment.len() == quota);
                 *free -= 1;
                 assignment.insert(*partition);
             }
@@ -61,12 +61,15 @@ fn assign_pool(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partiti
     let mut loads: BTreeSet<_> = assignments.iter().map(Partitions::len).zip(0_usize..).collect();
     for partition in free_slots.into_iter().flat_map(|(partition, free)| std::iter::repeat_n(partition, free))
     {
-        let lacks =
-            |place: usize| assignments.get(place).is_some_and(|assignment| !assignment.contains(&partition));
-        let Some((load, place)) = loads.iter().copied().find(|(_, index)| lacks(*index)) else { continue };
-        loads.remove(&(load, place));
-        loads.insert((load + 1, place));
-        if let Some(assignment) = assignments.get_mut(place) {
+        let lacks = |member_index: usize| {
+            assignments.get(member_index).is_some_and(|assignment| !assignment.contains(&partition))
+        };
+        let Some((load, member_index)) = loads.iter().copied().find(|(_, index)| lacks(*index)) else {
+            continue;
+        };
+        loads.remove(&(load, member_index));
+        loads.insert((load + 1, member_index));
+        if let Some(assignment) = assignments.get_mut(member_index) {
             assignment.insert(partition);
         }
     }
@@ -84,19 +87,19 @@ mod tests {
         #[test]
         fn the_assignment_is_complete_balanced_and_stable(size in 1..20_i32, before in 1..30_usize, after in 1..30_usize) {
             let partitions: Partitions = (0..size).map(|index| (Uuid::ZERO, index)).collect();
-            let mut parts = assign_pool(&partitions, &vec![&Partitions::new(); before]);
-            parts.resize(after, Partitions::new());
-            let parts = assign_pool(&partitions, &Vec::from_iter(&parts));
+            let mut assignments = assign_pool(&partitions, &vec![&Partitions::new(); before]);
+            assignments.resize(after, Partitions::new());
+            let assignments = assign_pool(&partitions, &Vec::from_iter(&assignments));
 
-            let loads: Vec<_> = parts.iter().map(Partitions::len).collect();
-            let (least, most) = (loads.iter().min().unwrap(), loads.iter().max().unwrap());
-            prop_assert!(*least > 0 && most - least <= 2, "{loads:?}");
+            let loads: Vec<_> = assignments.iter().map(Partitions::len).collect();
+            let (min_load, max_load) = (loads.iter().min().unwrap(), loads.iter().max().unwrap());
+            prop_assert!(*min_load > 0 && max_load - min_load <= 2, "{loads:?}");
             for partition in &partitions {
-                let sharing = parts.iter().filter(|part| part.contains(partition)).count();
-                prop_assert_eq!(sharing, after.div_ceil(partitions.len()));
+                let member_count = assignments.iter().filter(|assignment| assignment.contains(partition)).count();
+                prop_assert_eq!(member_count, after.div_ceil(partitions.len()));
             }
-            if most - least <= 1 {
-                prop_assert_eq!(&assign_pool(&partitions, &Vec::from_iter(&parts)), &parts);
+            if max_load - min_load <= 1 {
+                prop_assert_eq!(&assign_pool(&partitions, &Vec::from_iter(&assignments)), &assignments);
             }
         }
     }

@@ -33,9 +33,9 @@ impl ShareGroup {
     ///
     /// # Errors
     /// The member is unknown or fenced, or the group is full.
-    pub fn admit(&self, request: &ShareHeartbeat, limits: &GroupSettings<Share>) -> Result<(), GroupError> {
+    pub fn admit(&self, request: &ShareHeartbeat, settings: &GroupSettings<Share>) -> Result<(), GroupError> {
         let from = MemberRef { member_id: &request.member_id, instance_id: None };
-        self.check_member(from, request.epoch, Some(&Partitions::new()), limits)
+        self.check_member(from, request.epoch, Some(&Partitions::new()), settings)
     }
 
     /// Handles a heartbeat that the group has admitted. Returns the response, and the partitions whose share
@@ -57,14 +57,14 @@ impl ShareGroup {
         let before = self.current(&id);
         let is_full = request.topics.is_some();
         let has_resubscribed = self.subscribe(request, context);
-        let is_complete =
+        let is_fully_assigned =
             self.specific.complete_for.matches(context.image) && self.hashed_topics.matches(context.image);
         let topics_changed = has_resubscribed || self.topic_metadata_changed(context.image);
-        if topics_changed || (!is_complete && self.has_unassigned_partitions(context)) {
+        if topics_changed || (!is_fully_assigned && self.has_unassigned_partitions(context)) {
             self.bump_epoch(context);
         }
 
-        let initialization = if is_complete { None } else { self.initialize_new_partitions(context) };
+        let initialization = if is_fully_assigned { None } else { self.initialize_new_partitions(context) };
         self.assign_if_due(context);
         // Unassign a deleted topic immediately, even if the assignor has not run yet.
         if topics_changed || before.epoch != self.target_epoch() {

@@ -57,17 +57,17 @@ impl ShareGroup {
         let is_completed = |key: &TopicPartition, epoch: &mut i32| {
             *epoch == request.state_epoch && request.start_offsets.contains_key(key)
         };
-        let latest: Vec<_> =
+        let completed_partitions: Vec<_> =
             self.specific.awaited_epochs.extract_if(.., is_completed).map(|(key, _)| key).collect();
-        if !latest.is_empty() {
+        if !completed_partitions.is_empty() {
             self.specific.next_init_at = (!succeeded).then_some(context.now.monotonic_ms + RETRY_BACKOFF_MS);
         }
 
         let mut states = self.states();
-        for (id, partition) in latest.iter().filter(|_| succeeded) {
+        for (id, partition) in completed_partitions.iter().filter(|_| succeeded) {
             // A partition that is no longer initializing was deleted in the meantime.
-            if let Some((name, awaited)) = states.initializing.get_mut(id)
-                && awaited.remove(partition)
+            if let Some((name, pending_partitions)) = states.initializing.get_mut(id)
+                && pending_partitions.remove(partition)
             {
                 add(&mut states.initialized, (*id, *partition), name);
             }
@@ -75,7 +75,7 @@ impl ShareGroup {
 
         states.initializing.retain(|_, (_, partitions)| !partitions.is_empty());
         self.store(states, context);
-        latest.len() == request.start_offsets.len()
+        completed_partitions.len() == request.start_offsets.len()
     }
 
     /// Starts AlterShareGroupOffsets. The partitions must exist.
@@ -161,9 +161,11 @@ impl ShareGroup {
         image: &MetadataImage,
     ) -> Partitions {
         let topics = names.filter_map(|name| image.topics.by_name(name));
-        let known =
+        let initialized_topics =
             topics.filter_map(|topic| self.specific.states.as_ref()?.initialized.get_key_value(&topic.id));
-        known.flat_map(|(id, (_, partitions))| partitions.iter().map(|index| (*id, *index))).collect()
+        initialized_topics
+            .flat_map(|(id, (_, partitions))| partitions.iter().map(|index| (*id, *index)))
+            .collect()
     }
 
     /// Starts initializing the subscribed partitions that have no share state yet.
@@ -176,12 +178,14 @@ impl ShareGroup {
         for topic in
             self.specific.subscribed_names.keys().filter_map(|name| context.image.topics.by_name(name))
         {
-            let known = states.initialized.get(&topic.id).map(|(_, partitions)| partitions);
+            let initialized_partitions = states.initialized.get(&topic.id).map(|(_, partitions)| partitions);
             // A partition added to a topic that is already in use starts at 0, so that the group skips no
             // records.
-            let start = if known.is_some() { 0 } else { UNSET_START_OFFSET };
-            let new =
-                topic.partitions.keys().filter(|index| known.is_none_or(|known| !known.contains(index)));
+            let start = if initialized_partitions.is_some() { 0 } else { UNSET_START_OFFSET };
+            let new = topic.partitions.keys().filter(|index| {
+                initialized_partitions
+                    .is_none_or(|initialized_partitions| !initialized_partitions.contains(index))
+            });
             start_offsets.extend(new.map(|partition| ((topic.id, *partition), start)));
         }
 
@@ -239,9 +243,9 @@ impl ShareGroup {
         self.specific.awaited_epochs.extend(start_offsets.keys().map(|key| (*key, state_epoch)));
 
         let earlier = self.specific.last_init.take().filter(|init| init.state_epoch == state_epoch);
-        let mut all = earlier.map(|init| init.start_offsets).unwrap_or_default();
-        all.extend(&start_offsets);
-        self.specific.last_init = Some(ShareInitialization { state_epoch, start_offsets: all });
+        let mut merged_offsets = earlier.map(|init| init.start_offsets).unwrap_or_default();
+        merged_offsets.extend(&start_offsets);
+        self.specific.last_init = Some(ShareInitialization { state_epoch, start_offsets: merged_offsets });
         ShareInitialization { state_epoch, start_offsets }
     }
 

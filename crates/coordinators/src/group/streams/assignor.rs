@@ -92,21 +92,23 @@ impl<'a> Placement<'a> {
     fn place_active(&mut self, mut tasks: Vec<&'a TaskId>, affinities: &BTreeMap<&TaskId, Vec<Affinity>>) {
         let members = self.members.len().max(1);
         let quota = tasks.len() / members;
-        let mut spare = tasks.len() % members;
+        let mut extra_slots = tasks.len() % members;
 
         for role in [TaskRole::Active, TaskRole::Warmup] {
             tasks.retain(|id| {
-                let has_room = |index| self.load(index) < quota || (self.load(index) == quota && spare > 0);
+                let is_below_quota =
+                    |index| self.load(index) < quota || (self.load(index) == quota && extra_slots > 0);
                 let affinities = affinities
                     .get(id)
                     .into_iter()
                     .flatten()
                     .filter(|(previous_role, ..)| *previous_role <= role);
-                let Some(index) = affinities.map(|(.., index)| *index).find(|candidate| has_room(*candidate))
+                let Some(index) =
+                    affinities.map(|(.., index)| *index).find(|candidate| is_below_quota(*candidate))
                 else {
                     return true;
                 };
-                spare -= usize::from(self.load(index) == quota);
+                extra_slots -= usize::from(self.load(index) == quota);
                 self.assign_task(index, id, TaskRole::Active);
                 false
             });
@@ -221,14 +223,14 @@ mod tests {
                 prop_assert!(active(after).is_subset(&active(before)));
             }
 
-            let all: BTreeSet<_> = members.iter().map(|member| &member.process).collect();
+            let all_processes: BTreeSet<_> = members.iter().map(|member| &member.process).collect();
             for (id, _) in &tasks {
-                let held = || members.iter().zip(&second).flat_map(|(member, target)| {
+                let owners = || members.iter().zip(&second).flat_map(|(member, target)| {
                     target.iter().filter(|task| task.id == *id).map(move |task| (&member.process, task.role))
                 });
-                let apart: BTreeSet<_> = held().map(|(process, _)| process).collect();
-                prop_assert_eq!(held().filter(|(_, role)| *role == TaskRole::Active).count(), 1);
-                prop_assert_eq!([held().count(), apart.len()], [all.len().min(standbys + 1); 2]);
+                let owner_processes: BTreeSet<_> = owners().map(|(process, _)| process).collect();
+                prop_assert_eq!(owners().filter(|(_, role)| *role == TaskRole::Active).count(), 1);
+                prop_assert_eq!([owners().count(), owner_processes.len()], [all_processes.len().min(standbys + 1); 2]);
             }
         }
     }

@@ -115,10 +115,10 @@ impl StreamsGroup {
     pub fn admit(
         &self,
         request: &StreamsHeartbeat,
-        limits: &GroupSettings<Streams>,
+        settings: &GroupSettings<Streams>,
         image: &MetadataImage,
     ) -> Result<Arc<ResolvedTopology>, GroupError> {
-        self.check_member(request.identity(), request.epoch, request.owned.as_ref(), limits)?;
+        self.check_member(request.identity(), request.epoch, request.owned.as_ref(), settings)?;
         if request.epoch < JOIN_EPOCH {
             return Ok(Arc::default());
         }
@@ -133,18 +133,20 @@ impl StreamsGroup {
             ));
         }
 
-        let layout = match &self.specific.layout {
-            Some((topics, layout)) if topics.matches(image) => Arc::clone(layout),
+        let resolved_topology = match &self.specific.layout {
+            Some((topics, resolved_topology)) if topics.matches(image) => Arc::clone(resolved_topology),
             _ => Arc::new(ResolvedTopology::resolve(topology, image)?),
         };
 
-        let exists =
-            |task: &&Task| layout.tasks.get(&task.id.0).is_some_and(|size| (0..*size).contains(&task.id.1));
-        match request.owned.iter().flatten().find(|task| layout.problem.is_none() && !exists(task)) {
+        let exists = |task: &&Task| {
+            resolved_topology.tasks.get(&task.id.0).is_some_and(|size| (0..*size).contains(&task.id.1))
+        };
+        match request.owned.iter().flatten().find(|task| resolved_topology.problem.is_none() && !exists(task))
+        {
             Some(Task { id: (id, partition), .. }) => Err(invalid(&format!(
                 "The member claims task {id}_{partition}, which is not in the group's topology."
             ))),
-            None => Ok(layout),
+            None => Ok(resolved_topology),
         }
     }
 
@@ -152,7 +154,7 @@ impl StreamsGroup {
     pub fn heartbeat(
         &mut self,
         mut request: StreamsHeartbeat,
-        layout: &Arc<ResolvedTopology>,
+        resolved_topology: &Arc<ResolvedTopology>,
         context: &mut GroupContext<'_>,
     ) -> StreamsHeartbeatResult {
         let id = request.member_id.clone();
@@ -168,14 +170,14 @@ impl StreamsGroup {
 
         if request.epoch < JOIN_EPOCH {
             let common = self.leave(&id, request.epoch, context);
-            let (statuses, missing) = Default::default();
+            let (statuses, missing_topics) = Default::default();
             return StreamsHeartbeatResult {
                 common,
                 limits: None,
                 statuses,
                 endpoints_epoch: 0,
                 endpoints: None,
-                missing,
+                missing: missing_topics,
             };
         }
 
@@ -186,15 +188,15 @@ impl StreamsGroup {
 
         let before = self.current(&id);
         let needs_tasks = self.needs_tasks(&request);
-        self.apply_updates(&mut request, layout, context);
-        self.assign_if_due(layout, context);
+        self.apply_updates(&mut request, resolved_topology, context);
+        self.assign_if_due(resolved_topology, context);
         self.reconcile(&id, request.owned.as_ref(), context);
 
         let mut common = self.complete_heartbeat(&id, &before, needs_tasks, context);
         if common.epoch != before.epoch && common.assignment.is_some() {
             self.specific.tasks_sent_with.insert(id.clone(), common.epoch);
         }
-        if matches!(layout.problem, Some(TopicProblem::MissingSources(_))) {
+        if matches!(resolved_topology.problem, Some(TopicProblem::MissingSources(_))) {
             // The client gives up after two intervals.
             common.interval_ms = context.limits.heartbeat_interval_ms;
         }
@@ -209,11 +211,11 @@ impl StreamsGroup {
         StreamsHeartbeatResult {
             common,
             limits: Some(context.limits.clone()),
-            statuses: self.statuses(&id, layout, &context.limits.specific),
+            statuses: self.statuses(&id, resolved_topology, &context.limits.specific),
             endpoints_epoch,
             endpoints: (request.endpoints_epoch != endpoints_epoch)
                 .then(|| self.partitions_by_endpoint(context.image)),
-            missing: layout.missing.clone(),
+            missing: resolved_topology.missing.clone(),
         }
     }
 
@@ -241,7 +243,7 @@ impl StreamsGroup {
     fn apply_updates(
         &mut self,
         request: &mut StreamsHeartbeat,
-        layout: &Arc<ResolvedTopology>,
+        resolved_topology: &Arc<ResolvedTopology>,
         context: &mut GroupContext<'_>,
     ) {
         let id = request.member_id.clone();
@@ -264,7 +266,7 @@ impl StreamsGroup {
         if self.topology().is_none() {
             self.write(Entry::Specific(request.topology.take()), context);
         }
-        self.specific.layout = Some((context.image.into(), Arc::clone(layout)));
+        self.specific.layout = Some((context.image.into(), Arc::clone(resolved_topology)));
 
         if request.offsets.is_some() || request.end_offsets.is_some() {
             let progress = Arc::make_mut(self.specific.progress.entry(id).or_default());
@@ -274,19 +276,19 @@ impl StreamsGroup {
                 request.end_offsets.take().unwrap_or_else(|| std::mem::take(&mut progress.end_offsets));
         }
 
-        let basis = self.epoch_inputs(layout, &context.limits.specific);
+        let inputs = self.epoch_inputs(resolved_topology, &context.limits.specific);
         if needs_rebalance
-            || self.epoch.as_ref().is_none_or(|epoch| epoch.basis != basis)
+            || self.epoch.as_ref().is_none_or(|epoch| epoch.basis != inputs)
             || self.topic_metadata_changed(context.image)
         {
-            self.bump_epoch_with(basis, context);
+            self.bump_epoch_with(inputs, context);
         }
     }
 
-    fn epoch_inputs(&self, layout: &ResolvedTopology, limits: &StreamsSettings) -> EpochInputs {
-        let tags = limits.rack_tags().collect::<Vec<_>>().join(",");
+    fn epoch_inputs(&self, resolved_topology: &ResolvedTopology, settings: &StreamsSettings) -> EpochInputs {
+        let tags = settings.rack_tags().collect::<Vec<_>>().join(",");
         let configs = [
-            ("num.standby.replicas", limits.standby_replicas.to_string()),
+            ("num.standby.replicas", settings.standby_replicas.to_string()),
             ("rack.aware.assignment.tags", tags),
         ];
         let configs = configs.into_iter().filter(|(_, value)| !value.is_empty());
@@ -294,7 +296,7 @@ impl StreamsGroup {
         EpochInputs {
             validated_topology: self
                 .topology()
-                .filter(|_| layout.problem.is_none())
+                .filter(|_| resolved_topology.problem.is_none())
                 .map_or(-1, |topology| topology.epoch()),
             configs: configs.map(|(key, value)| (Str::from_static(key), value.into())).collect(),
             description_epochs: self
@@ -304,42 +306,48 @@ impl StreamsGroup {
         }
     }
 
-    fn assign_if_due(&mut self, layout: &ResolvedTopology, context: &mut GroupContext<'_>) {
+    fn assign_if_due(&mut self, resolved_topology: &ResolvedTopology, context: &mut GroupContext<'_>) {
         self.specific.delayed_until.take_if(|until| *until <= context.now.monotonic_ms);
         if self.specific.delayed_until.is_some() || !self.is_assignor_due(context) {
             return;
         }
 
-        let limits = &context.limits.specific;
+        let settings = &context.limits.specific;
         let topology = self.topology();
-        let tasks = layout.tasks.iter().flat_map(|(id, size)| {
+        let tasks = resolved_topology.tasks.iter().flat_map(|(id, size)| {
             let has_state = topology
                 .and_then(|topology| topology.subtopology(id))
                 .is_some_and(|subtopology| !subtopology.state_changelog_topics.is_empty());
-            let standbys = if has_state { usize::try_from(limits.standby_replicas).unwrap_or(0) } else { 0 };
+            let standbys =
+                if has_state { usize::try_from(settings.standby_replicas).unwrap_or(0) } else { 0 };
             (0..*size).map(move |partition| ((id.clone(), partition), standbys))
         });
-        let candidate = |(id, member): (&Str, &Arc<StreamsMember>)| MemberSpec {
+        let member_spec = |(id, member): (&Str, &Arc<StreamsMember>)| MemberSpec {
             process: member.process_id.clone(),
-            rack: limits.rack_tags().map(|tag| member.tags.get(tag).cloned()).collect(),
+            rack: settings.rack_tags().map(|tag| member.tags.get(tag).cloned()).collect(),
             previous: self.target(id),
             progress: self.progress(id),
         };
 
-        let targets = assign(&Vec::from_iter(self.members.iter().map(candidate)), &Vec::from_iter(tasks));
+        let targets = assign(&Vec::from_iter(self.members.iter().map(member_spec)), &Vec::from_iter(tasks));
         self.set_target(self.epoch(), self.members.keys().cloned().zip(targets).collect(), context);
     }
 
-    fn statuses(&self, id: &Str, layout: &ResolvedTopology, limits: &StreamsSettings) -> Vec<StreamsStatus> {
+    fn statuses(
+        &self,
+        id: &Str,
+        resolved_topology: &ResolvedTopology,
+        settings: &StreamsSettings,
+    ) -> Vec<StreamsStatus> {
         let member = self.members.get(id).cloned().unwrap_or_default();
-        let newest = self.topology().map(|topology| topology.epoch());
+        let topology_epoch = self.topology().map(|topology| topology.epoch());
         let missing_tags: Vec<_> =
-            limits.rack_tags().filter(|tag| !member.tags.contains_key(*tag)).map(str::to_owned).collect();
+            settings.rack_tags().filter(|tag| !member.tags.contains_key(*tag)).map(str::to_owned).collect();
 
         let all = [
-            newest.filter(|epoch| member.topology_epoch < *epoch).map(StreamsStatus::StaleTopology),
+            topology_epoch.filter(|epoch| member.topology_epoch < *epoch).map(StreamsStatus::StaleTopology),
             (self.target_epoch() < self.epoch()).then_some(StreamsStatus::Delayed),
-            layout.problem.clone().map(StreamsStatus::Topics),
+            resolved_topology.problem.clone().map(StreamsStatus::Topics),
             self.specific.shut_down_by.clone().map(StreamsStatus::Shutdown),
             (!missing_tags.is_empty()).then_some(StreamsStatus::MissingTags(missing_tags)),
         ];

@@ -183,14 +183,14 @@ impl Kind for Streams {
         state.owners.extend(new.owned().map(|task| (task.clone(), id.clone())));
     }
 
-    fn configure(limits: &mut StreamsSettings, configs: &DynamicGroupConfigs<'_>) {
-        let standbys = Bounds(0, limits.max_standby_replicas);
-        configs.apply_clamped_override("num.standby.replicas", standbys, &mut limits.standby_replicas);
-        configs.apply_group_override("initial.rebalance.delay.ms", &mut limits.initial_delay_ms);
-        configs.apply_group_override("task.offset.interval.ms", &mut limits.task_offset_interval_ms);
-        configs.apply_group_override("acceptable.recovery.lag", &mut limits.acceptable_recovery_lag);
+    fn configure(settings: &mut StreamsSettings, configs: &DynamicGroupConfigs<'_>) {
+        let standbys = Bounds(0, settings.max_standby_replicas);
+        configs.apply_clamped_override("num.standby.replicas", standbys, &mut settings.standby_replicas);
+        configs.apply_group_override("initial.rebalance.delay.ms", &mut settings.initial_delay_ms);
+        configs.apply_group_override("task.offset.interval.ms", &mut settings.task_offset_interval_ms);
+        configs.apply_group_override("acceptable.recovery.lag", &mut settings.acceptable_recovery_lag);
         if let Some(tags) = configs.text("rack.aware.assignment.tags") {
-            limits.rack_tags = tags.clone();
+            settings.rack_tags = tags.clone();
         }
     }
 
@@ -209,7 +209,7 @@ impl StreamsGroup {
 
     /// The topology as resolved by the last heartbeat.
     pub fn layout(&self) -> Option<&ResolvedTopology> {
-        self.specific.layout.as_ref().map(|(_, layout)| &**layout)
+        self.specific.layout.as_ref().map(|(_, topology)| &**topology)
     }
 
     /// The restoration progress that a member last reported to this coordinator.

@@ -29,7 +29,7 @@ impl StreamsGroup {
         let is_assigned = |task: &Task| {
             TaskRole::ALL.iter().any(|role| current.assigned.contains_key(&task.in_role(*role)))
         };
-        let free: Tasks = target
+        let available_tasks: Tasks = target
             .iter()
             .filter(|task| current.assigned.contains_key(task) || self.is_free(id, task))
             .cloned()
@@ -43,30 +43,32 @@ impl StreamsGroup {
                 .map(|role| task.in_role(*role))
                 .find(|candidate| target.contains(candidate));
             other.filter(|new| {
-                task.role != TaskRole::Active && (new.role == TaskRole::Active || free.contains(new))
+                task.role != TaskRole::Active
+                    && (new.role == TaskRole::Active || available_tasks.contains(new))
             })
         };
 
-        let mut kept = AssignmentEpochs::new();
+        let mut retained_tasks = AssignmentEpochs::new();
         let mut revoking = AssignmentEpochs::new();
-        let mut promoted = Vec::new();
-        for (task, since) in &current.assigned {
+        let mut promotions = Vec::new();
+        for (task, assignment_epoch) in &current.assigned {
             match replacement_for(task) {
-                _ if target.contains(task) => drop(kept.insert(task.clone(), *since)),
-                Some(next) if next.role == TaskRole::Active => promoted.push((task.clone(), next)),
+                _ if target.contains(task) => drop(retained_tasks.insert(task.clone(), *assignment_epoch)),
+                Some(next) if next.role == TaskRole::Active => promotions.push((task.clone(), next)),
                 Some(_) => {}
-                None => drop(revoking.insert(task.clone(), *since)),
+                None => drop(revoking.insert(task.clone(), *assignment_epoch)),
             }
         }
-        kept.extend(
-            free.iter()
+        retained_tasks.extend(
+            available_tasks
+                .iter()
                 .filter(|task| task.role != TaskRole::Active && is_assigned(task))
                 .map(|task| (task.clone(), 0)),
         );
 
-        let mut next = current.with_revocation(kept, revoking);
+        let mut next = current.with_revocation(retained_tasks, revoking);
         if next.must_revoke(owned) {
-            next.assigned.extend(promoted.into_iter().map(|(standby, _)| (standby, 0)));
+            next.assigned.extend(promotions.into_iter().map(|(standby, _)| (standby, 0)));
             // The member has completed a revocation, but the target has changed again in the meantime.
             if current.state == MemberState::Unrevoked && current.epoch < epoch {
                 (next.epoch, next.previous_epoch) = (current.epoch + 1, current.epoch);
@@ -75,12 +77,12 @@ impl StreamsGroup {
         }
 
         next.assigned.extend(
-            promoted
+            promotions
                 .into_iter()
-                .filter(|(_, active)| !free.contains(active))
+                .filter(|(_, active)| !available_tasks.contains(active))
                 .map(|(standby, _)| (standby, 0)),
         );
-        for task in &free {
+        for task in &available_tasks {
             // Only active tasks commit offsets, so only their assignment epochs are stored.
             next.assigned.entry(task.clone()).or_insert(if task.role == TaskRole::Active {
                 epoch
@@ -89,7 +91,8 @@ impl StreamsGroup {
             });
         }
 
-        let state = if free.len() == target.len() { MemberState::Stable } else { MemberState::Unreleased };
+        let state =
+            if available_tasks.len() == target.len() { MemberState::Stable } else { MemberState::Unreleased };
         current.at_epoch(epoch, state, next.assigned)
     }
 

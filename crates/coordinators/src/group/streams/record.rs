@@ -90,7 +90,7 @@ fn topology(value: &TopologyValue) -> Arc<Topology> {
     Arc::new(Topology::new(value.epoch, value.subtopologies.clone()))
 }
 
-fn epoch_value(GroupEpoch { epoch, metadata_hash, basis }: &GroupEpoch<EpochInputs>) -> EpochValue {
+fn epoch_value(GroupEpoch { epoch, metadata_hash, basis: inputs }: &GroupEpoch<EpochInputs>) -> EpochValue {
     let config = |(key, value): (&Str, &Str)| LastAssignmentConfig {
         key: key.clone(),
         value: value.clone(),
@@ -100,17 +100,17 @@ fn epoch_value(GroupEpoch { epoch, metadata_hash, basis }: &GroupEpoch<EpochInpu
     EpochValue {
         epoch: *epoch,
         metadata_hash: *metadata_hash,
-        validated_topology_epoch: basis.validated_topology,
-        last_assignment_configs: Some(basis.configs.iter().map(config).collect()),
-        stored_description_topology_epoch: basis.description_epochs.0,
-        failed_description_topology_epoch: basis.description_epochs.1,
+        validated_topology_epoch: inputs.validated_topology,
+        last_assignment_configs: Some(inputs.configs.iter().map(config).collect()),
+        stored_description_topology_epoch: inputs.description_epochs.0,
+        failed_description_topology_epoch: inputs.description_epochs.1,
         ..Default::default()
     }
 }
 
 fn epoch(value: &EpochValue) -> GroupEpoch<EpochInputs> {
     let configs = value.last_assignment_configs.iter().flatten();
-    let basis = EpochInputs {
+    let inputs = EpochInputs {
         validated_topology: value.validated_topology_epoch,
         configs: configs.map(|config| (config.key.clone(), config.value.clone())).collect(),
         description_epochs: (
@@ -118,7 +118,7 @@ fn epoch(value: &EpochValue) -> GroupEpoch<EpochInputs> {
             value.failed_description_topology_epoch,
         ),
     };
-    GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, basis }
+    GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, basis: inputs }
 }
 
 fn target_epoch_value(target: TargetEpoch) -> TargetEpochValue {

@@ -60,7 +60,7 @@ impl ResolvedTopology {
     /// The topology is invalid, regardless of which topics exist.
     pub fn resolve(topology: &Topology, image: &MetadataImage) -> Result<Self, GroupError> {
         match validate_topology(topology).and_then(|()| resolve_topics(topology, image)) {
-            Ok(layout) => Ok(layout),
+            Ok(resolved_topology) => Ok(resolved_topology),
             Err(ResolveError::NotReady(problem)) => Ok(Self { problem: Some(problem), ..Self::default() }),
             Err(ResolveError::Invalid(message)) => {
                 Err(GroupError(ErrorCode::StreamsInvalidTopology, message))
@@ -94,20 +94,21 @@ fn validate_topology(topology: &Topology) -> Result<(), ResolveError> {
 
 fn resolve_topics(topology: &Topology, image: &MetadataImage) -> Result<ResolvedTopology, ResolveError> {
     let subtopologies = topology.in_java_hash_order();
-    let mut sizes = PartitionCounts { image, resolved: BTreeMap::new() };
+    let mut partition_counts = PartitionCounts { image, resolved: BTreeMap::new() };
     let sources = subtopologies.iter().flat_map(|sub| &sub.source_topics);
-    let absent: BTreeSet<_> = sources.filter(|name| sizes.existing(name).is_none()).collect();
-    if !absent.is_empty() {
-        let message = format!("Source topics {} are missing.", summary(absent.into_iter()));
+    let missing_sources: BTreeSet<_> =
+        sources.filter(|name| partition_counts.existing(name).is_none()).collect();
+    if !missing_sources.is_empty() {
+        let message = format!("Source topics {} are missing.", summary(missing_sources.into_iter()));
         return Err(ResolveError::NotReady(TopicProblem::MissingSources(message)));
     }
 
-    sizes.resolve_repartition_topics(&subtopologies)?;
-    sizes.align_copartitions(&subtopologies)?;
-    let tasks = sizes.count_tasks(&subtopologies)?;
-    let missing = sizes.missing(&subtopologies)?;
+    partition_counts.resolve_repartition_topics(&subtopologies)?;
+    partition_counts.align_copartitions(&subtopologies)?;
+    let tasks = partition_counts.count_tasks(&subtopologies)?;
+    let missing = partition_counts.missing(&subtopologies)?;
     if missing.is_empty() {
-        return Ok(ResolvedTopology { tasks, sizes: sizes.resolved, missing, problem: None });
+        return Ok(ResolvedTopology { tasks, sizes: partition_counts.resolved, missing, problem: None });
     }
 
     let message =
@@ -135,11 +136,11 @@ impl PartitionCounts<'_> {
         let fixed = repartition_topics().filter(|topic| topic.partitions != UNSPECIFIED);
         self.resolved.extend(fixed.map(|topic| (topic.name.clone(), topic.partitions)));
 
-        let mut waiting = subtopologies.to_vec();
-        while !waiting.is_empty() {
-            let before = waiting.len();
-            waiting.retain(|subtopology| !self.resolve_sinks(subtopology));
-            if waiting.len() == before {
+        let mut unresolved = subtopologies.to_vec();
+        while !unresolved.is_empty() {
+            let before = unresolved.len();
+            unresolved.retain(|subtopology| !self.resolve_sinks(subtopology));
+            if unresolved.len() == before {
                 return Err(ResolveError::Invalid(
                     "The repartition topics form a cycle. Change the Streams topology so that no \
                      subtopology depends on its own output."
@@ -148,8 +149,9 @@ impl PartitionCounts<'_> {
             }
         }
 
-        let unwritten = repartition_topics().find(|topic| !self.resolved.contains_key(&topic.name));
-        unwritten.map_or(Ok(()), |topic| {
+        let topic_without_writer =
+            repartition_topics().find(|topic| !self.resolved.contains_key(&topic.name));
+        topic_without_writer.map_or(Ok(()), |topic| {
             Err(ResolveError::Invalid(format!(
                 "No subtopology writes to the repartition topic {}. Its partition count therefore cannot be \
                  determined: check the Streams topology.",
@@ -161,10 +163,10 @@ impl PartitionCounts<'_> {
     /// Returns whether all sink topics of the subtopology now have a partition count.
     fn resolve_sinks(&mut self, subtopology: &Subtopology) -> bool {
         let sources = subtopology.source_topics.iter().filter_map(|name| self.existing(name));
-        let known =
+        let repartition_counts =
             subtopology.repartition_source_topics.iter().filter_map(|topic| self.resolved.get(&topic.name));
         let mut sinks = subtopology.repartition_sink_topics.iter();
-        let Some(size) = sources.chain(known.copied()).max() else {
+        let Some(size) = sources.chain(repartition_counts.copied()).max() else {
             return sinks.all(|name| self.resolved.contains_key(name));
         };
 
@@ -181,13 +183,15 @@ impl PartitionCounts<'_> {
         let is_fixed: BTreeMap<&Str, bool> =
             repartition_topics.map(|topic| (&topic.name, topic.partitions != UNSPECIFIED)).collect();
 
-        for joined in subtopologies.iter().flat_map(|sub| copartitions(sub)) {
-            let joined: Vec<_> =
-                joined?.into_iter().map(|name| (name, self.get(name).unwrap_or(0))).collect();
-            let fixed_counts = joined.iter().filter(|(name, _)| is_fixed.get(name) != Some(&false));
+        for copartitioned_topics in subtopologies.iter().flat_map(|sub| copartitions(sub)) {
+            let copartitioned_topics: Vec<_> =
+                copartitioned_topics?.into_iter().map(|name| (name, self.get(name).unwrap_or(0))).collect();
+            let fixed_counts =
+                copartitioned_topics.iter().filter(|(name, _)| is_fixed.get(name) != Some(&false));
             let fixed_counts: BTreeSet<i32> = fixed_counts.map(|(_, size)| *size).collect();
             if fixed_counts.len() > 1 {
-                let sizes: Vec<_> = joined.iter().map(|(name, size)| format!("{name}={size}")).collect();
+                let sizes: Vec<_> =
+                    copartitioned_topics.iter().map(|(name, size)| format!("{name}={size}")).collect();
                 let message = format!(
                     "Copartitioned topics must have the same number of partitions: {}",
                     sizes.join(", ")
@@ -195,9 +199,12 @@ impl PartitionCounts<'_> {
                 return Err(ResolveError::NotReady(TopicProblem::WrongPartitionCounts(message)));
             }
 
-            let size =
-                fixed_counts.first().or(joined.iter().map(|(_, size)| size).max()).copied().unwrap_or(0);
-            let flexible = joined.iter().filter(|(name, _)| is_fixed.get(name) == Some(&false));
+            let size = fixed_counts
+                .first()
+                .or(copartitioned_topics.iter().map(|(_, size)| size).max())
+                .copied()
+                .unwrap_or(0);
+            let flexible = copartitioned_topics.iter().filter(|(name, _)| is_fixed.get(name) == Some(&false));
             self.resolved.extend(flexible.map(|(name, _)| ((*name).clone(), size)));
         }
         Ok(())
@@ -238,10 +245,11 @@ impl PartitionCounts<'_> {
             let partitions = self.resolved.get(&topic.name).copied().unwrap_or(0);
             match self.existing(name) {
                 None => drop(missing.insert(name, TopicInfo { partitions, ..topic.clone() })),
-                Some(found) if found == partitions => {}
-                Some(found) => {
-                    let message =
-                        format!("Topic {name} has {found} partitions, and the topology needs {partitions}.");
+                Some(actual_count) if actual_count == partitions => {}
+                Some(actual_count) => {
+                    let message = format!(
+                        "Topic {name} has {actual_count} partitions, and the topology needs {partitions}."
+                    );
                     return Err(ResolveError::NotReady(TopicProblem::WrongPartitionCounts(message)));
                 }
             }

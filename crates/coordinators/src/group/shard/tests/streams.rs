@@ -185,8 +185,12 @@ fn responses_reflect_the_configured_tags_lag_and_interval() {
     let mut harness = shard(&[(&broker_keys[0], "zone"), (&broker_keys[1], "5"), (&broker_keys[2], "20000")]);
     let reported_settings = |harness: &mut ShardHarness| {
         let response = harness.streams_heartbeat(thread_heartbeat("a", 0, &[])).unwrap();
-        let limits = response.limits.unwrap().specific;
-        (response.statuses, limits.acceptable_recovery_lag, limits.task_offset_interval_ms)
+        let streams_settings = response.limits.unwrap().specific;
+        (
+            response.statuses,
+            streams_settings.acceptable_recovery_lag,
+            streams_settings.task_offset_interval_ms,
+        )
     };
 
     assert_eq!(

@@ -1,5 +1,5 @@
-//! Dependencies between feature levels (KIP-1022). `kafka-storage feature-dependencies` prints Apache
-//! Kafka's.
+//! Dependencies between feature levels (KIP-1022). Apache Kafka lists its own with `kafka-storage
+//! feature-dependencies`.
 
 use std::fmt;
 

@@ -137,12 +137,12 @@ pub fn write_first_voters(
     disk.create_dir_all(&dir).map_err(io)?;
     disk.sync_dir(log_dir).map_err(io)?;
 
-    let head = [
+    let control_records = [
         snapshot::header(now),
         ControlRecord::kraft_version(KRaftVersion::Dynamic.level()),
         ControlRecord::Voters(voters.to_record()),
     ];
-    let bytes = snapshot::render(&head, &[], 0, now)?;
+    let bytes = snapshot::render(&control_records, &[], 0, now)?;
     let id = SnapshotId { end_offset: 0, epoch: 0 };
     snapshot::write_file(disk, &dir.join(id.file_name()), &bytes)
 }

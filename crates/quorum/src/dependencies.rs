@@ -70,10 +70,14 @@ pub fn check_change(
 
 fn unmet(rows: &[Dependency], level: impl Fn(&str) -> i16) -> impl Iterator<Item = UnmetDependency> {
     rows.iter().filter_map(move |dependency| {
-        let wanted = level(dependency.feature);
-        let found = level(dependency.needs);
-        let is_met = wanted < dependency.level || found >= dependency.at_least;
-        (!is_met).then_some(UnmetDependency { dependency: *dependency, wanted, found })
+        let requested_level = level(dependency.feature);
+        let actual_level = level(dependency.needs);
+        let is_met = requested_level < dependency.level || actual_level >= dependency.at_least;
+        (!is_met).then_some(UnmetDependency {
+            dependency: *dependency,
+            wanted: requested_level,
+            found: actual_level,
+        })
     })
 }
 

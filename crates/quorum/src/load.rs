@@ -121,12 +121,12 @@ pub fn load(disk: &dyn Disk, dir: &Path, cluster_id: &Str) -> Result<LoadedLog, 
 
 impl LoadedLog {
     fn read_segments(&mut self, disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<(), LoadError> {
-        let mut bases: Vec<i64> = names.iter().filter_map(|name| segment_base(name)).collect();
-        bases.sort_unstable();
+        let mut base_offsets: Vec<i64> = names.iter().filter_map(|name| segment_base(name)).collect();
+        base_offsets.sort_unstable();
 
-        let needed = self.replay.last().offset + 1;
-        let first = bases.iter().rposition(|base| *base <= needed).unwrap_or(0);
-        for (index, base) in bases.into_iter().skip(first).enumerate() {
+        let next_offset = self.replay.last().offset + 1;
+        let first = base_offsets.iter().rposition(|base| *base <= next_offset).unwrap_or(0);
+        for (index, base) in base_offsets.into_iter().skip(first).enumerate() {
             // The previous segment has lost its tail, so neither segment was synced. Log recovery also
             // truncates here.
             if index > 0 && base != self.log_end {

@@ -91,9 +91,10 @@ pub struct LogConfig {
     pub tiering: Option<TieringConfig>,
     /// `remote.log.delete.on.disable`: without `tiering`, the remote segments are deleted.
     pub delete_remote_on_disable: bool,
-    /// Whether replicas of the topic may still lack records from a backup.
+    /// Whether the topic's replicas may still be downloading records from a backup during a restore.
     pub is_downloading: bool,
-    /// Set during the retention hold after a restore. The records of earlier epochs are the restored ones.
+    /// Set while retention is suspended after a restore from backup. Records from earlier epochs are the
+    /// restored records, which retention must not delete yet.
     pub held_below_epoch: Option<LeaderEpoch>,
     /// `file.delete.delay.ms`: time between a segment's rename to `.deleted` and its removal.
     pub file_delete_delay_ms: i64,

@@ -1,8 +1,8 @@
 //! The leader epoch cache (KIP-101): the start offset of each epoch, stored in `leader-epoch-checkpoint`.
 //!
 //! Epochs and start offsets are both strictly increasing. The file always contains every epoch that starts
-//! below the active segment. Recovery restores later epochs from the resume point and the active segment's
-//! batches.
+//! below the active segment. Recovery restores later epochs from the resume point (a recovery checkpoint
+//! within the active segment) and that segment's batches.
 
 use crate::checkpoint;
 use crate::disk::Disk;

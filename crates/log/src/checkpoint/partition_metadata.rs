@@ -41,7 +41,7 @@ impl PartitionMetadata {
         Ok(Self { topic_id: id.to_owned() })
     }
 
-    /// Replaces the file. [`Names::sync`](crate::Names::sync) or the first flush of the log makes it durable,
+    /// Replaces the file. [`crate::UnsyncedDirEntries::sync`] or the first flush of the log makes it durable,
     /// so a log with flushed records always has it. A power cut before that may leave it missing or empty.
     ///
     /// # Errors

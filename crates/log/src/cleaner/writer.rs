@@ -13,7 +13,8 @@ use std::io::IoSlice;
 /// A cleaned segment that is being written.
 pub(super) struct CleanedSegmentWriter<'a> {
     cleaning: &'a CompactionJob,
-    /// The base offset of an emptied segment right before `group`, which this one replaces too.
+    /// The base offset of the segment right before `group`, if compaction emptied it. The new segment
+    /// replaces that segment too.
     absorbed: Option<Offset>,
     group: &'a [SourceSegment],
     segment: Segment,
@@ -22,7 +23,7 @@ pub(super) struct CleanedSegmentWriter<'a> {
     io_bytes: usize,
     buffer: Vec<u8>,
     infos: Vec<BatchInfo>,
-    /// Whether it differs from its sources.
+    /// Whether the new segment differs from its sources.
     changed: bool,
     dropped_markers: bool,
 }

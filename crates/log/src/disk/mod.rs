@@ -48,7 +48,7 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
-    /// Whether over 75% is in use. A retention hold then stops protecting expired records.
+    /// Whether over 75% is in use. Retention then deletes expired records, even if it is otherwise suspended.
     pub fn is_mostly_full(self) -> bool {
         self.available < self.total / 4
     }

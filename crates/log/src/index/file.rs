@@ -54,7 +54,7 @@ impl<E: Entry> IndexView<E> {
     }
 
     /// The last entry that satisfies `before`, which must be true for a prefix of the entries. The search
-    /// starts at the fraction `part` / `whole` of the index, the expected position if entries are evenly
+    /// starts at the fraction `part` / `total` of the index, the expected position if entries are evenly
     /// spread.
     pub(crate) fn last_where(
         &self,

@@ -48,10 +48,10 @@ impl LeaderEpochCache {
             other => other?,
         };
 
-        let written = read.unwrap_or_default();
+        let saved_entries = read.unwrap_or_default();
         let mut epochs =
-            Self { path, disk, entries: Arc::default(), written: written.clone(), staged: false };
-        written.into_iter().for_each(|entry| epochs.assign(entry.epoch, entry.start));
+            Self { path, disk, entries: Arc::default(), written: saved_entries.clone(), staged: false };
+        saved_entries.into_iter().for_each(|entry| epochs.assign(entry.epoch, entry.start));
         Ok(epochs)
     }
 
@@ -138,8 +138,8 @@ impl LeaderEpochCache {
 
     /// Inserts older epochs before the existing ones, in memory only.
     pub(crate) fn prepend(&mut self, older: &[EpochStart]) {
-        let known = std::mem::take(&mut self.entries);
-        older.iter().chain(known.iter()).for_each(|entry| self.assign(entry.epoch, entry.start));
+        let existing_entries = std::mem::take(&mut self.entries);
+        older.iter().chain(existing_entries.iter()).for_each(|entry| self.assign(entry.epoch, entry.start));
     }
 
     /// Newest epoch.

@@ -30,24 +30,24 @@ pub(super) struct CleanedSegmentWriter<'a> {
 
 impl<'a> CleanedSegmentWriter<'a> {
     pub(super) fn new(
-        cleaning: &'a CompactionJob,
-        absorbed: Option<Offset>,
+        job: &'a CompactionJob,
+        merged_base: Option<Offset>,
         group: &'a [SourceSegment],
         io_bytes: usize,
         now: TimestampMs,
     ) -> Result<Self, LogError> {
-        let base = absorbed.or(group.first().map(|source| source.base)).unwrap_or(Offset::ZERO);
+        let base = merged_base.or(group.first().map(|source| source.base)).unwrap_or(Offset::ZERO);
         Ok(Self {
-            segment: Segment::create_cleaned(&cleaning.disk, &cleaning.dir, base, now)?,
-            cleaning,
-            absorbed,
+            segment: Segment::create_cleaned(&job.disk, &job.dir, base, now)?,
+            cleaning: job,
+            absorbed: merged_base,
             group,
             last_batch: None,
             now,
             io_bytes,
             buffer: Vec::new(),
             infos: Vec::new(),
-            changed: group.len() > 1 || absorbed.is_some(),
+            changed: group.len() > 1 || merged_base.is_some(),
             dropped_markers: false,
         })
     }
@@ -111,8 +111,8 @@ impl<'a> CleanedSegmentWriter<'a> {
 
     /// The base offset of the finished segment, if it contains only the empty batch that marks its end.
     pub(super) fn base_if_emptied(&self, filter: &RecordFilter<'_>) -> Option<Offset> {
-        let only = self.last_batch.filter(|_| self.segment.size() == EMPTIED_SIZE)?;
-        (!only.is_control() && !filter.is_last_of_producer(&only)).then(|| self.segment.base())
+        let only_batch = self.last_batch.filter(|_| self.segment.size() == EMPTIED_SIZE)?;
+        (!only_batch.is_control() && !filter.is_last_of_producer(&only_batch)).then(|| self.segment.base())
     }
 
     pub(super) fn swap_in(

@@ -45,19 +45,19 @@ impl OpenFiles {
     /// Closes idle files, oldest first, and returns whether the count is within the limit. A file that was
     /// used since the previous scan gets a second chance.
     fn evict_idle(&self) -> bool {
-        let mut open = self.open.lock();
-        let mut scans_left = MAX_EVICTION_SCAN.min(open.len());
-        while open.len() > self.limit {
-            let Some(weak) = open.pop_front() else { break };
+        let mut slots = self.open.lock();
+        let mut scans_left = MAX_EVICTION_SCAN.min(slots.len());
+        while slots.len() > self.limit {
+            let Some(weak) = slots.pop_front() else { break };
             let Some(slot) = weak.upgrade() else { continue };
             if slot.close_if_idle() {
                 continue;
             }
 
-            open.push_back(weak);
+            slots.push_back(weak);
             scans_left -= 1;
             if scans_left == 0 {
-                return open.len() <= self.limit;
+                return slots.len() <= self.limit;
             }
         }
         true
@@ -137,8 +137,8 @@ impl FileSlot {
     }
 
     fn register(self: &Arc<Self>, disk: &dyn Disk) {
-        if let Some(open) = disk.open_files() {
-            open.add(self);
+        if let Some(open_files) = disk.open_files() {
+            open_files.add(self);
         }
     }
 
@@ -280,13 +280,13 @@ mod tests {
         let fixture = Fixture::new(1, |dir| FaultyDisk::new(dir).unwrap());
         let first = fixture.slot(0);
         let second = fixture.slot(1);
-        let held = second.get(&fixture.disk, &fixture.path(1)).unwrap();
+        let busy_handle = second.get(&fixture.disk, &fixture.path(1)).unwrap();
         fixture.write(0, &first);
 
         fixture.disk.inner().set_sync_fails(true);
         let _third = fixture.slot(2);
         assert!(is_open(&second));
         assert!(matches!(first.get(&fixture.disk, &fixture.path(0)), Err(LogError::Poisoned(_))));
-        drop(held);
+        drop(busy_handle);
     }
 }

@@ -58,16 +58,20 @@ impl<E: Entry> IndexView<E> {
     /// spread.
     pub(crate) fn last_where(
         &self,
-        (part, whole): (u64, u64),
+        (part, total): (u64, u64),
         before: impl Fn(&E) -> bool,
     ) -> Result<Option<E>, LogError> {
         let entries = u128::try_from(self.stored + self.tail.len()).unwrap_or_default();
-        let near = u128::from(part) * entries / u128::from(whole.max(1));
-        Ok(self.search(usize::try_from(near).unwrap_or(usize::MAX), &before)?.1)
+        let start_index = u128::from(part) * entries / u128::from(total.max(1));
+        Ok(self.search(usize::try_from(start_index).unwrap_or(usize::MAX), &before)?.1)
     }
 
     /// Returns the length and last entry of the prefix that satisfies `predicate`.
-    fn search(&self, near: usize, predicate: &impl Fn(&E) -> bool) -> Result<(usize, Option<E>), LogError> {
+    fn search(
+        &self,
+        start_index: usize,
+        predicate: &impl Fn(&E) -> bool,
+    ) -> Result<(usize, Option<E>), LogError> {
         let in_tail = self.tail.partition_point(predicate);
         if let Some(last) = in_tail.checked_sub(1) {
             return Ok((self.stored + in_tail, self.tail.get(last).copied()));
@@ -78,9 +82,9 @@ impl<E: Entry> IndexView<E> {
         let mut low = 0;
         let mut high = self.stored;
         let mut last_match = None;
-        let mut near = near;
+        let mut start_index = start_index;
         while low < high {
-            let from = near.saturating_sub(CHUNK / 2).min(high.saturating_sub(CHUNK)).max(low);
+            let from = start_index.saturating_sub(CHUNK / 2).min(high.saturating_sub(CHUNK)).max(low);
             let entries = self.read(from, CHUNK.min(high - from))?;
             match entries.partition_point(predicate) {
                 0 if from > low => high = from,
@@ -93,7 +97,7 @@ impl<E: Entry> IndexView<E> {
                     }
                 }
             }
-            near = low + (high - low) / 2;
+            start_index = low + (high - low) / 2;
         }
         Ok((low, last_match))
     }
@@ -263,13 +267,13 @@ impl<E: Entry> IndexFile<E> {
             return Ok((state, stored));
         }
 
-        let found = MutexGuard::unlocked(&mut state, || self.inspect_file());
+        let inspection = MutexGuard::unlocked(&mut state, || self.inspect_file());
         // The writer may have loaded and changed the file meanwhile.
         if let Some(stored) = state.stored {
             return Ok((state, stored));
         }
 
-        let (stored, last) = found?;
+        let (stored, last) = inspection?;
         (state.stored, state.last) = (Some(stored), last);
         Ok((state, stored))
     }

@@ -44,7 +44,7 @@ impl Log {
     /// # Errors
     /// See [`AppendError`]. Nothing is written on error. After [`LogError::NoSpace`] later appends may
     /// succeed. Any other [`LogError`] poisons the log.
-    #[expect(clippy::needless_pass_by_value, reason = "callers give away their slice of a frame")]
+    #[expect(clippy::needless_pass_by_value, reason = "callers do not need the buffer afterward")]
     pub fn append_as_leader(
         &mut self,
         records: Bytes,
@@ -90,7 +90,7 @@ impl Log {
     /// See [`Log::append_as_leader`].
     pub fn append_validated(
         &mut self,
-        ValidatedBatch { mut valid, origin }: ValidatedBatch,
+        ValidatedBatch { valid: mut prepared, origin }: ValidatedBatch,
         epoch: LeaderEpoch,
         verification: TxnVerification,
         now: TimestampMs,
@@ -98,24 +98,24 @@ impl Log {
         self.check_usable()?;
 
         // The checksum covers neither field.
-        valid.header.base_offset = self.end.0;
-        valid.header.partition_leader_epoch = epoch.0;
+        prepared.header.base_offset = self.end.0;
+        prepared.header.partition_leader_epoch = epoch.0;
 
-        self.check_segment_size(valid.header.size_in_bytes())?;
-        let marker = marker_of(&valid.header, || valid.body.clone());
+        self.check_segment_size(prepared.header.size_in_bytes())?;
+        let marker = marker_of(&prepared.header, || prepared.body.clone());
         if let BatchCheck::Duplicate(original) =
-            self.check_producer(&valid.header, marker, origin, verification)?
+            self.check_producer(&prepared.header, marker, origin, verification)?
         {
-            return Ok(self.duplicate_append_info(&valid.header, original));
+            return Ok(self.duplicate_append_info(&prepared.header, original));
         }
 
-        let info = batch_info_of(&valid.header);
-        self.maybe_roll(&info, info.last_offset, info.max_timestamp, valid.header.size_in_bytes(), now)?;
-        self.write(&valid, &info)?;
+        let info = batch_info_of(&prepared.header);
+        self.maybe_roll(&info, info.last_offset, info.max_timestamp, prepared.header.size_in_bytes(), now)?;
+        self.write(&prepared, &info)?;
 
-        self.assign_epoch(&valid.header);
-        self.update_producer_state(&valid.header, marker)?;
-        Ok(self.append_info(&valid.header))
+        self.assign_epoch(&prepared.header);
+        self.update_producer_state(&prepared.header, marker)?;
+        Ok(self.append_info(&prepared.header))
     }
 
     /// Writes fetched batches unchanged, and ignores a trailing partial batch. Returns `None` if there is no
@@ -123,7 +123,7 @@ impl Log {
     ///
     /// # Errors
     /// The same as for a leader, except that batches are only checked for corruption and offset order.
-    #[expect(clippy::needless_pass_by_value, reason = "callers give away their slice of a frame")]
+    #[expect(clippy::needless_pass_by_value, reason = "callers do not need the buffer afterward")]
     pub fn append_as_follower(
         &mut self,
         records: Bytes,
@@ -169,9 +169,9 @@ impl Log {
         self.epochs.assign(LeaderEpoch(header.partition_leader_epoch), Offset(header.base_offset));
     }
 
-    fn write(&mut self, valid: &PreparedBatch, info: &BatchInfo) -> Result<(), LogError> {
-        let head: [u8; HEADER_LEN] = valid.header.to_bytes();
-        self.write_parts(&[IoSlice::new(&head), IoSlice::new(&valid.body)], std::slice::from_ref(info))
+    fn write(&mut self, prepared: &PreparedBatch, info: &BatchInfo) -> Result<(), LogError> {
+        let head: [u8; HEADER_LEN] = prepared.header.to_bytes();
+        self.write_parts(&[IoSlice::new(&head), IoSlice::new(&prepared.body)], std::slice::from_ref(info))
     }
 
     fn write_parts(&mut self, parts: &[IoSlice<'_>], infos: &[BatchInfo]) -> Result<(), LogError> {

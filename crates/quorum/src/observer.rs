@@ -61,7 +61,7 @@ struct PartialSnapshot {
     position: i64,
     /// The received bytes of an incomplete batch.
     rest: BytesMut,
-    /// The minimum length of `rest` at which the batch can be complete.
+    /// The minimum length that `incomplete_batch` must reach before it can be parsed.
     needed: usize,
     reader: SnapshotReader,
 }

@@ -1,4 +1,6 @@
 //! The leader's write path. Records are appended, flushed as a group, and committed once a majority has them.
+//!
+//! `tip` is the metadata image at the log end offset, including uncommitted records.
 
 use bytes::Bytes;
 use ottla_log::{AppendError, AppendOrigin, LeaderEpoch, LogError, TimestampMs};

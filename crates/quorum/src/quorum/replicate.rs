@@ -66,7 +66,7 @@ impl Quorum {
         Ok(events)
     }
 
-    /// Adds the batches that were appended at or after offset `before` to the voter history. Returns whether
+    /// Adds the batches that were appended at or after `previous_end` to the voter history. Returns whether
     /// the history changed.
     pub(super) fn update_voter_history(&mut self, records: &Bytes, before: i64) -> Result<bool, QuorumError> {
         let end = self.next_offset();

@@ -100,7 +100,7 @@ impl Observer {
 
     /// The part of a snapshot that has been read, while one is being fetched.
     pub fn partial_image(&self) -> Option<&MetadataImage> {
-        self.partial_snapshot.as_ref().map(|part| part.reader.image())
+        self.partial_snapshot.as_ref().map(|snapshot| snapshot.reader.image())
     }
 
     /// The voter set, if the log contains one.

@@ -195,8 +195,8 @@ impl LogView for DiskLogView<'_> {
     }
 
     fn end_offset_for_epoch(&self, epoch: i32) -> (i32, i64) {
-        let known = self.log.end_offset_for_epoch(LeaderEpoch(epoch));
-        known.map_or_else(|| (self.last_epoch(), self.end_offset()), |(epoch, end)| (epoch.0, end.0))
+        let epoch_end = self.log.end_offset_for_epoch(LeaderEpoch(epoch));
+        epoch_end.map_or_else(|| (self.last_epoch(), self.end_offset()), |(epoch, end)| (epoch.0, end.0))
     }
 
     fn earliest_snapshot(&self) -> Option<SnapshotId> {

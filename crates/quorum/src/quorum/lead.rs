@@ -24,9 +24,9 @@ impl Quorum {
     /// See [`QuorumError`]. `Log` and `Failed` are fatal: the node must shut down.
     pub fn append(&mut self, records: &[VersionedRecord], now: i64) -> Result<i64, QuorumError> {
         self.check_leader()?;
-        let first = self.next_offset();
+        let base_offset = self.next_offset();
         if records.is_empty() {
-            return Ok(first);
+            return Ok(base_offset);
         }
         if records.len() > MAX_RECORDS_PER_BATCH {
             return Err(QuorumError::TooLarge { records: records.len() });
@@ -35,7 +35,7 @@ impl Quorum {
         let (replay, batch) = self.prepare(records, now)?;
         self.append_batch(batch, now)?;
         self.push_uncommitted(replay);
-        Ok(first)
+        Ok(base_offset)
     }
 
     /// Appends the records in as many batches as needed. After a failure or crash, only a prefix may be in
@@ -44,11 +44,11 @@ impl Quorum {
     /// # Errors
     /// See [`Quorum::append`].
     pub fn append_all(&mut self, records: &[VersionedRecord], now: i64) -> Result<i64, QuorumError> {
-        let first = self.next_offset();
+        let base_offset = self.next_offset();
         for chunk in records.chunks(RECORDS_PER_NON_ATOMIC_BATCH) {
             self.append(chunk, now)?;
         }
-        Ok(first)
+        Ok(base_offset)
     }
 
     /// Flushes all appended records with one sync. In a single-voter quorum, this commits them. Otherwise
@@ -129,7 +129,7 @@ impl Quorum {
     pub(super) fn append_leader_change(
         &mut self,
         epoch: i32,
-        granting: &[i32],
+        granting_voters: &[i32],
         now: i64,
     ) -> Result<i64, QuorumError> {
         let mut tip = self.tip_at_end()?;
@@ -137,9 +137,9 @@ impl Quorum {
         self.uncommitted.push_back((self.next_offset(), tip.clone()));
 
         let ids: Vec<i32> = self.raft.voters().ids().collect();
-        let mut records = vec![ControlRecord::leader_change(self.config.node_id, &ids, granting)];
-        let announced = self.voters_to_announce();
-        if let Some(voters) = &announced {
+        let mut records = vec![ControlRecord::leader_change(self.config.node_id, &ids, granting_voters)];
+        let new_voters = self.voters_to_announce();
+        if let Some(voters) = &new_voters {
             if !self.history.is_in_log() && self.has_only_bootstrap_snapshot() {
                 records.push(ControlRecord::kraft_version(KRaftVersion::Dynamic.level()));
             }
@@ -147,7 +147,7 @@ impl Quorum {
         }
 
         let offset = self.append_control(&records, now)?;
-        if let Some(voters) = announced {
+        if let Some(voters) = new_voters {
             tip.set_voters(voters);
         }
         self.advance_tip(tip, epoch, now);
@@ -186,8 +186,8 @@ impl Quorum {
 
     pub(super) fn append_voters(&mut self, voters: VoterSet, now: i64) -> Result<i64, QuorumError> {
         let mut tip = self.tip_at_end()?;
-        let is_first = self.history.version() == KRaftVersion::Static;
-        let level = is_first.then(|| ControlRecord::kraft_version(KRaftVersion::Dynamic.level()));
+        let is_upgrade = self.history.version() == KRaftVersion::Static;
+        let level = is_upgrade.then(|| ControlRecord::kraft_version(KRaftVersion::Dynamic.level()));
         let records: Vec<_> = level.into_iter().chain([ControlRecord::Voters(voters.to_record())]).collect();
 
         let offset = self.append_control(&records, now)?;
@@ -198,11 +198,11 @@ impl Quorum {
 
     fn append_control(&mut self, records: &[ControlRecord], now: i64) -> Result<i64, QuorumError> {
         let batch = control_batch(records, self.next_offset(), self.raft.epoch(), now)?;
-        let before = self.next_offset();
+        let previous_end = self.next_offset();
         let reserve = self.config.disk_reserve.clone();
         let offset =
             reserve.retry_if_full(QuorumError::is_no_space, || self.append_batch(batch.clone(), now))?;
-        self.update_voter_history(&batch, before)?;
+        self.update_voter_history(&batch, previous_end)?;
         Ok(offset)
     }
 
@@ -218,9 +218,11 @@ impl Quorum {
         }
 
         let voters = self.raft.voters().clone();
-        let own = voters.get(self.config.node_id);
-        let updated = own.filter(|_| self.raft.is_voter()).map(|own| self.raft.updated_local_voter(own));
-        let changed = updated.as_ref() != own;
+        let local_voter = voters.get(self.config.node_id);
+        let updated = local_voter
+            .filter(|_| self.raft.is_voter())
+            .map(|local_voter| self.raft.updated_local_voter(local_voter));
+        let changed = updated.as_ref() != local_voter;
         let is_new = !self.history.is_in_log() && self.has_only_bootstrap_snapshot();
 
         (changed || is_new).then(|| match updated {

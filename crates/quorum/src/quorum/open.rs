@@ -111,9 +111,9 @@ impl Quorum {
             .map_err(|cause| QuorumError::Io { path: dir.clone(), cause })?;
 
         // Writing `quorum-state` syncs the directory entries, and that happens before any flush.
-        let opening = LogOpenOptions { dir_entries_synced: true, ..LogOpenOptions::default() };
+        let options = LogOpenOptions { dir_entries_synced: true, ..LogOpenOptions::default() };
         let wall = TimestampMs(now.wall);
-        let mut log = Log::open(dir.clone(), log_config(&config), Arc::clone(&disk), opening, wall)?;
+        let mut log = Log::open(dir.clone(), log_config(&config), Arc::clone(&disk), options, wall)?;
         if loaded.torn_bytes > 0 {
             tracing::warn!(
                 bytes = loaded.torn_bytes,
@@ -240,17 +240,17 @@ fn check_voters(config: &QuorumConfig, loaded: &LoadedLog) -> Result<(), QuorumE
     }
 
     match voters.get(config.node_id) {
-        Some(own)
+        Some(local_voter)
             if voters.len() == 1
                 && version == KRaftVersion::Dynamic
-                && own.directory_id != config.directory_id =>
+                && local_voter.directory_id != config.directory_id =>
         {
             Err(QuorumError::Voters(format!(
                 "{}: the voter {} of the metadata log has directory id {}, this directory has {}: \
                  restore the meta.properties that belongs to this metadata log",
                 config.log_dir.display(),
-                own.id,
-                own.directory_id,
+                local_voter.id,
+                local_voter.directory_id,
                 config.directory_id
             )))
         }

@@ -29,7 +29,7 @@ impl Quorum {
         high_watermark: i64,
         now: i64,
     ) -> Result<Vec<Event>, QuorumError> {
-        let before = self.next_offset();
+        let previous_end = self.next_offset();
         self.tip = None;
 
         let outcome = match self.log.append_as_follower(records.clone(), TimestampMs(now)) {
@@ -59,7 +59,7 @@ impl Quorum {
         self.flush(now)?;
 
         let mut events = Vec::new();
-        if self.update_voter_history(records, before)? {
+        if self.update_voter_history(records, previous_end)? {
             events.push(self.voters_changed());
         }
         events.push(outcome);
@@ -68,13 +68,17 @@ impl Quorum {
 
     /// Adds the batches that were appended at or after `previous_end` to the voter history. Returns whether
     /// the history changed.
-    pub(super) fn update_voter_history(&mut self, records: &Bytes, before: i64) -> Result<bool, QuorumError> {
+    pub(super) fn update_voter_history(
+        &mut self,
+        records: &Bytes,
+        previous_end: i64,
+    ) -> Result<bool, QuorumError> {
         let end = self.next_offset();
         let mut changed = false;
         for batch in batches(records) {
             // The append also skipped an incomplete trailing batch.
             let Ok(batch) = batch else { break };
-            if batch.header.base_offset >= before && batch.header.next_offset() <= end {
+            if batch.header.base_offset >= previous_end && batch.header.next_offset() <= end {
                 changed |= self.history.apply_batch(&batch)?;
             }
         }
@@ -221,8 +225,8 @@ impl Quorum {
             .filter(|remaining| *remaining > 0)
             .ok_or(ErrorCode::PositionOutOfRange)?;
 
-        let wanted = usize::try_from(max_bytes).unwrap_or(0).clamp(1, MAX_READ_BYTES);
-        let mut bytes = BytesMut::zeroed(wanted.min(usize::try_from(remaining).unwrap_or(usize::MAX)));
+        let read_limit = usize::try_from(max_bytes).unwrap_or(0).clamp(1, MAX_READ_BYTES);
+        let mut bytes = BytesMut::zeroed(read_limit.min(usize::try_from(remaining).unwrap_or(usize::MAX)));
         let read = file.read_at(&mut bytes, position).map_err(storage_error)?;
         bytes.truncate(read);
         Ok((bytes.freeze(), i64::try_from(size).unwrap_or(i64::MAX)))

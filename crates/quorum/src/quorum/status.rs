@@ -65,23 +65,23 @@ impl Quorum {
             return Vec::new();
         }
 
-        let own = ReplicaKey::new(self.config.node_id, self.config.directory_id);
-        let wall = |at: i64| if at < 0 { -1 } else { self.now.wall - (self.now.monotonic - at) };
+        let local_replica = ReplicaKey::new(self.config.node_id, self.config.directory_id);
+        let to_wall_clock = |at: i64| if at < 0 { -1 } else { self.now.wall - (self.now.monotonic - at) };
         let others = self.raft.progress().into_iter().map(|(key, progress)| ReplicaStatus {
             key,
             is_voter: self.raft.voters().contains(key),
             log_end_offset: progress.end_offset,
-            last_fetch_ms: wall(progress.last_fetch),
-            last_caught_up_ms: wall(progress.last_caught_up),
+            last_fetch_ms: to_wall_clock(progress.last_fetch),
+            last_caught_up_ms: to_wall_clock(progress.last_caught_up),
         });
 
-        let own = ReplicaStatus {
-            key: own,
+        let local_replica = ReplicaStatus {
+            key: local_replica,
             is_voter: self.raft.is_voter(),
             log_end_offset: self.next_offset(),
             last_fetch_ms: self.now.wall,
             last_caught_up_ms: self.now.wall,
         };
-        std::iter::once(own).chain(others).collect()
+        std::iter::once(local_replica).chain(others).collect()
     }
 }

@@ -85,7 +85,10 @@ impl Raft {
 
     pub(super) fn remove_voter(&mut self, token: Token, voter: ReplicaKey, now: i64) {
         let checked = self.check_change(self.epoch).and_then(|()| {
-            let known = self.voters.get(voter.id).filter(|known| known.directory_id == voter.directory_id);
+            let known = self
+                .voters
+                .get(voter.id)
+                .filter(|current_voter| current_voter.directory_id == voter.directory_id);
             match known {
                 Some(_) if self.voters.len() > 1 => Ok(()),
                 Some(_) => Err((ErrorCode::VoterNotFound, "the last voter cannot be removed".to_owned())),
@@ -121,7 +124,11 @@ impl Raft {
             return self.reply_to_change(token, ChangeKind::Update, error, "");
         }
 
-        match self.voters.get(voter.id).filter(|known| known.directory_id == voter.directory_id) {
+        match self
+            .voters
+            .get(voter.id)
+            .filter(|current_voter| current_voter.directory_id == voter.directory_id)
+        {
             None => {
                 let message = format!(
                     "node {} is not a voter, or has a different directory ID; see kafka-metadata-quorum \

@@ -167,9 +167,9 @@ fn an_append_is_atomic() {
     let mut quorum = open(&config).expect("opened");
     let end = quorum.next_offset();
 
-    let mut twice = topic(1);
-    twice.extend(topic(1));
-    assert!(matches!(quorum.append(&twice, NOW), Err(QuorumError::Replay(_))));
+    let mut duplicate_records = topic(1);
+    duplicate_records.extend(topic(1));
+    assert!(matches!(quorum.append(&duplicate_records, NOW), Err(QuorumError::Replay(_))));
     assert_eq!((quorum.next_offset(), quorum.image().topics.len()), (end, 0));
 
     commit_topic(&mut quorum, 1);
@@ -189,15 +189,15 @@ fn append_rejects_an_oversized_batch_and_append_all_splits_it() {
             ..Default::default()
         })
     };
-    let many: Vec<_> = (0..MAX_RECORDS_PER_BATCH + 5).map(change).collect();
+    let records: Vec<_> = (0..MAX_RECORDS_PER_BATCH + 5).map(change).collect();
 
-    assert!(matches!(quorum.append(&many, NOW), Err(QuorumError::TooLarge { .. })));
-    quorum.append_all(&many, NOW).expect("in two batches");
+    assert!(matches!(quorum.append(&records, NOW), Err(QuorumError::TooLarge { .. })));
+    quorum.append_all(&records, NOW).expect("in two batches");
     quorum.commit(NOW).expect("committed");
 
     drop(quorum);
     let quorum = open(&config).expect("opened again");
-    assert_eq!(quorum.image().configs.broker(1).len(), many.len());
+    assert_eq!(quorum.image().configs.broker(1).len(), records.len());
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn the_next_controller_aborts_an_open_transaction() {
 }
 
 #[test]
-fn a_crash_leaves_a_prefix() {
+fn a_torn_write_keeps_the_intact_prefix_of_the_log() {
     let (dir, config) = formatted(KRaftVersion::Dynamic);
     let mut quorum = open(&config).expect("opened");
     for n in 1..6 {
@@ -238,16 +238,19 @@ fn a_crash_leaves_a_prefix() {
 
     let log = dir.path().join(crate::METADATA_DIR).join("00000000000000000000.log");
     let original = fs::read(&log).expect("exists");
-    for lost in [1, 50, 200, 500] {
-        fs::write(&log, &original[..original.len() - lost]).expect("truncated");
+    for lost_bytes in [1, 50, 200, 500] {
+        fs::write(&log, &original[..original.len() - lost_bytes]).expect("truncated");
         let mut quorum = open(&config).expect("the prefix is intact");
-        let left: Vec<String> = quorum.image().topics.iter().map(|t| t.name.to_string()).collect();
-        assert!(left.len() < 5, "{lost} bytes are a part of the last topic");
-        assert!(left.iter().enumerate().all(|(index, name)| *name == format!("topic-{}", index + 1)));
+        let surviving_topics: Vec<String> =
+            quorum.image().topics.iter().map(|t| t.name.to_string()).collect();
+        assert!(surviving_topics.len() < 5, "{lost_bytes} bytes are a part of the last topic");
+        assert!(
+            surviving_topics.iter().enumerate().all(|(index, name)| *name == format!("topic-{}", index + 1))
+        );
 
         commit_topic(&mut quorum, 100);
         drop(quorum);
-        assert_eq!(open(&config).expect("again").image().topics.len(), left.len() + 1);
+        assert_eq!(open(&config).expect("again").image().topics.len(), surviving_topics.len() + 1);
     }
 }
 
@@ -322,12 +325,12 @@ fn size_retention_deletes_old_snapshots_and_segments() {
 
     drop(quorum);
     let files = fs::read_dir(dir.path().join(crate::METADATA_DIR)).expect("listed");
-    let left = files
+    let snapshot_count = files
         .filter(|entry| {
             entry.as_ref().is_ok_and(|entry| entry.path().extension().is_some_and(|ext| ext == "checkpoint"))
         })
         .count();
-    assert_eq!(left, 20 - removed);
+    assert_eq!(snapshot_count, 20 - removed);
     assert_eq!(open(&config).expect("opened").image().topics.len(), 19);
 }
 
@@ -386,25 +389,26 @@ fn unsupported_features_are_rejected_before_any_write() {
 
 #[test]
 fn invalid_standalone_voter_sets_are_rejected_before_any_write() {
-    let (dir, good) = formatted(KRaftVersion::Dynamic);
+    let (dir, valid_config) = formatted(KRaftVersion::Dynamic);
     let before = contents(dir.path());
-    let other_node = QuorumConfig { node_id: 2, ..good.clone() };
+    let other_node = QuorumConfig { node_id: 2, ..valid_config.clone() };
     let error = open(&other_node).expect_err("node 2 is not a voter").to_string();
     assert!(error.contains("are [1]") && error.contains("node 2"), "{error}");
 
-    let other_directory = QuorumConfig { directory_id: uuid(6), ..good };
+    let other_directory = QuorumConfig { directory_id: uuid(6), ..valid_config };
     let error = open(&other_directory).expect_err("another directory").to_string();
     assert!(error.contains("directory id"), "{error}");
     assert_eq!(contents(dir.path()), before);
 
-    let (dir, good) = formatted(KRaftVersion::Static);
+    let (dir, valid_config) = formatted(KRaftVersion::Static);
     let before = contents(dir.path());
-    let none = QuorumConfig { static_voters: None, ..good.clone() };
+    let none = QuorumConfig { static_voters: None, ..valid_config.clone() };
     let error = open(&none).expect_err("no voters").to_string();
     assert!(error.contains("controller.quorum.voters"), "{error}");
 
     let three = VoterSet::parse_static("1@a:1,2@b:2,3@c:3", "CONTROLLER").expect("valid");
-    let error = open(&QuorumConfig { static_voters: Some(three), ..good }).expect_err("three").to_string();
+    let error =
+        open(&QuorumConfig { static_voters: Some(three), ..valid_config }).expect_err("three").to_string();
     assert!(error.contains("[1, 2, 3]"), "{error}");
     assert_eq!(contents(dir.path()), before);
 }

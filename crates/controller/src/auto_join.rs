@@ -1,5 +1,5 @@
-//! `controller.quorum.auto.join.enable`: a controller that is not a voter adds itself (KIP-853). Without that
-//! property, a controller that has lost its vote logs a warning.
+//! `controller.quorum.auto.join.enable`: a controller that is not a voter adds itself to the quorum
+//! (KIP-853). If auto-join is disabled, a controller whose voter entry is stale only logs a warning.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::{ControllerChannel, ControllerHandle, ControllerSettings};
 const PAUSE: Duration = Duration::from_secs(1);
 const TIMEOUT_MS: i32 = 2_000;
 
-/// Runs until the controller stops. A voter with this node's id and a former disk is removed first.
+/// Runs until the controller stops. A stale voter entry, with this node's ID but an old directory ID, is
+/// removed first.
 pub(super) async fn keep_voting(
     controller: &ControllerHandle,
     mut channel: ControllerChannel,
@@ -59,7 +60,7 @@ pub(super) async fn keep_voting(
     }
 }
 
-/// A voter that starts with another metadata directory is only an observer, although it looks healthy.
+/// A voter that restarts with a different metadata directory becomes an observer, although it looks healthy.
 async fn warn_of_lost_vote(
     controller: &ControllerHandle,
     channel: ControllerChannel,

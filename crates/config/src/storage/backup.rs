@@ -33,7 +33,8 @@ pub struct BackupConfig {
 /// `ottla.restore.*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreConfig {
-    /// `ottla.restore.brokers`. A new cluster restores a backup if this is not 0.
+    /// `ottla.restore.brokers`. If not 0, a new cluster waits for this many brokers and then restores a
+    /// backup.
     pub brokers: usize,
     /// `ottla.restore.store.*`.
     pub store: StoreProperties,
@@ -41,7 +42,7 @@ pub struct RestoreConfig {
     pub cluster_id: Option<String>,
     /// `ottla.restore.time`.
     pub time: Option<String>,
-    /// `ottla.restore.hold.retention.ms`.
+    /// `ottla.restore.hold.retention.ms`: how long restored records are exempt from `retention.ms`.
     pub hold_retention_ms: i64,
     /// `ottla.restore.allow.partial`.
     pub allows_partial: bool,
@@ -49,7 +50,7 @@ pub struct RestoreConfig {
     pub allows_outdated: bool,
     /// `ottla.restore.allow.damaged`.
     pub allows_damaged: bool,
-    /// `ottla.restore.drill`.
+    /// `ottla.restore.drill`: whether this is the temporary broker of a test restore.
     pub is_drill: bool,
 }
 

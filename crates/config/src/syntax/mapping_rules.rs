@@ -1,19 +1,19 @@
-//! `ssl.principal.mapping.rules`: from a certificate's subject to a user's name (KIP-371).
+//! `ssl.principal.mapping.rules`: maps a certificate subject to a principal name (KIP-371).
 
 use super::java_regex::{JavaRegex, JavaRegexError};
 
-/// Why rules cannot be read.
+/// An error in parsing the mapping rules.
 #[derive(Debug, thiserror::Error)]
 pub enum MappingRuleError {
-    /// The text from the wrong rule on.
+    /// A rule is malformed. Contains the remaining text, starting at that rule.
     #[error("{0:?} does not begin with DEFAULT or RULE:pattern/replacement/")]
     Syntax(String),
-    /// A rule's pattern.
+    /// A rule's pattern is not a valid regular expression.
     #[error("{0} is not a valid regular expression: {1}")]
     Pattern(String, JavaRegexError),
 }
 
-/// The first rule that matches decides.
+/// An ordered list of rules. The first matching rule applies.
 #[derive(Debug, Clone)]
 pub struct MappingRules(Vec<MappingRule>);
 
@@ -24,10 +24,9 @@ enum MappingRule {
 }
 
 impl MappingRules {
-    /// Reads `RULE:pattern/replacement/[L|U]` and `DEFAULT`, separated by commas.
+    /// Parses a comma-separated list of `RULE:pattern/replacement/[L|U]` and `DEFAULT`.
     ///
-    /// # Errors
-    /// A rule is malformed. Kafka skips some of those, which would give users other names than intended.
+    /// A rule is malformed. Kafka skips some malformed rules, which can map users to unintended principals.
     pub fn parse(text: &str) -> Result<Self, MappingRuleError> {
         let is_separator = |letter: char| letter == ',' || letter.is_whitespace();
         let mut rules = Vec::new();
@@ -44,7 +43,8 @@ impl MappingRules {
         Ok(Self(rules))
     }
 
-    /// The user's name; `None` if no rule matches, or if one takes too long.
+    /// Returns the principal name, or `None` if no rule matches or matching fails, for example at the
+    /// backtracking limit.
     pub fn apply(&self, subject: &str) -> Option<String> {
         for rule in &self.0 {
             let MappingRule::Replace { pattern, replacement, case } = rule else {

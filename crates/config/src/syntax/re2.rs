@@ -91,7 +91,7 @@ fn class(rest: &mut Rest<'_>, out: &mut String) -> Result<(), PatternError> {
             '\\' => {
                 let is_class = rest.peek().is_some_and(|letter| "dDsSwWpP".contains(*letter));
                 escape(rest, out)?;
-                // No range can start at a class, so `[\w-.]` has a hyphen.
+                // A range cannot start at a predefined class, so the hyphen in `[\w-.]` is a literal.
                 out.extend(rest.next_if(|next| is_class && *next == '-').map(|_| r"\x2D"));
             }
             '[' if rest.peek() == Some(&':') => {

@@ -108,7 +108,7 @@ fn canonical(key: &Key, value: &Value) -> Value {
     match value {
         // Defaults to the number of log directories.
         Value::Number(..=0) if key.name == "num.replica.alter.log.dirs.threads" => Value::Number(1),
-        // No such codec. Earlier releases started with it and did not compress.
+        // An unknown codec ID means no compression, as in earlier releases.
         Value::Number(5..) if key.name.ends_with(".compression.codec") => Value::Number(0),
         // Clamped to the `i16` that requests use.
         Value::Number(number) if key.name == "default.replication.factor" => {

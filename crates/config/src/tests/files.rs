@@ -34,7 +34,7 @@ fn warns_about_each_property_that_kafka_ignores() {
     );
 }
 
-/// If they were only ignored, the missing protection could go unnoticed.
+/// If these settings were only ignored, the security gap could go unnoticed.
 #[test]
 fn rejects_security_settings_that_cannot_be_applied() {
     for (line, expected) in [

@@ -1,7 +1,7 @@
 //! A topic's tiered storage settings (KIP-405, KIP-950, KIP-1241) and their validation.
 //!
-//! A replica gives up its remote data when [`resolve`] returns `None`. So only the topic's own configs decide
-//! whether it is tiered, never a broker property.
+//! A replica stops using its remote data when [`resolve`] returns `None`. Whether a topic is tiered therefore
+//! depends only on topic-level configs, never on a broker property.
 
 use ottla_log::TieringConfig;
 
@@ -16,9 +16,9 @@ const POLICY: &str = "cleanup.policy";
 pub(super) const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
 const UNLIMITED: i64 = -1;
-/// A local retention that stands for the total retention.
+/// The `local.retention.*` sentinel that means the same as the total retention.
 const SAME_AS_TOTAL: i64 = -2;
-/// A copy lag that stands for the local retention.
+/// The `remote.copy.lag.*` sentinel that means the same as the local retention.
 const SAME_AS_LOCAL: i64 = -1;
 
 pub(super) fn resolve(read: &TopicReader<'_>) -> Option<TieringConfig> {
@@ -37,8 +37,9 @@ pub(super) fn resolve(read: &TopicReader<'_>) -> Option<TieringConfig> {
 
 /// The settings of a topic that contradict `remote.storage.enable=true`.
 ///
-/// A change is rejected only for a message that is new. The messages include the values and the source of the
-/// policy, so that an existing conflict does not hide a different one.
+/// The caller compares the errors before and after a change, and rejects only new errors. The messages
+/// therefore include the values and the source of the cleanup policy, so that an existing conflict does not
+/// mask a different one.
 pub(super) fn conflicts(read: &TopicReader<'_>) -> Vec<ConfigError> {
     if !read.flag(ENABLE) {
         return Vec::new();
@@ -74,7 +75,7 @@ pub(super) fn conflicts(read: &TopicReader<'_>) -> Vec<ConfigError> {
     messages.into_iter().map(ConfigError::Conflict).collect()
 }
 
-/// Rejects a change that disables tiering without consent to delete the remote data.
+/// Rejects a change that disables tiering unless `remote.log.delete.on.disable` is true.
 pub(super) fn check_disabling(before: &TopicReader<'_>, after: &TopicReader<'_>) -> Result<(), ConfigError> {
     if before.flag(ENABLE) && !after.flag(ENABLE) && !after.flag(DELETE_ON_DISABLE) {
         return Err(ConfigError::Conflict(format!(

@@ -232,7 +232,7 @@ impl ValueConstraint {
 
 #[expect(
     clippy::cast_precision_loss,
-    reason = "bounds in the table are far below 2^53; above it only order matters"
+    reason = "all bounds are far below 2^53, and larger values still compare correctly"
 )]
 fn as_number(value: &Value) -> Option<f64> {
     match value {
@@ -282,5 +282,5 @@ fn throttled_replicas(list: &[String]) -> bool {
 /// Parses one `CIDR=RACK` pair.
 pub(super) fn subnet_and_rack(pair: &str) -> Option<(IpNet, &str)> {
     let (subnet, rack) = pair.split_once('=')?;
-    Some((subnet.trim().parse::<IpNet>().ok()?.trunc(), Some(rack.trim()).filter(|it| !it.is_empty())?))
+    Some((subnet.trim().parse::<IpNet>().ok()?.trunc(), Some(rack.trim()).filter(|name| !name.is_empty())?))
 }

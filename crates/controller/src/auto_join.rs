@@ -36,8 +36,8 @@ pub(super) async fn keep_voting(
 
         if can_join && voter != Some(settings.identity.directory_id) {
             let code = match voter {
-                Some(former) => channel
-                    .call_remote(|_| removal(settings, former))
+                Some(old_directory_id) => channel
+                    .call_remote(|_| removal(settings, old_directory_id))
                     .await
                     .map(|response| response.error_code),
                 None => channel.call_remote(|_| addition(settings)).await.map(|response| response.error_code),

@@ -81,9 +81,9 @@ fn first_rule(text: &str) -> Result<(MappingRule, &str), MappingRuleError> {
 fn until_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     text.split_once(|letter| {
-        let ends = letter == '/' && !is_escaped;
+        let is_delimiter = letter == '/' && !is_escaped;
         is_escaped = letter == '\\' && !is_escaped;
-        ends
+        is_delimiter
     })
 }
 
@@ -92,16 +92,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_rule_that_matches_names_the_user() {
-        let three = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/L , RULE:^CN=(.*?), *OU=(.*?)$/$1@$2/U,DEFAULT";
+    fn applies_the_first_matching_rule() {
+        let three_rules =
+            "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/L , RULE:^CN=(.*?), *OU=(.*?)$/$1@$2/U,DEFAULT";
         for (rules, subject, name) in [
-            (three, "CN=Ada,OU=ServiceUsers,O=Shop", Some("ada")),
-            (three, "CN=ada, OU=Admins", Some("ADA@ADMINS")),
+            (three_rules, "CN=Ada,OU=ServiceUsers,O=Shop", Some("ada")),
+            (three_rules, "CN=ada, OU=Admins", Some("ADA@ADMINS")),
             ("RULE:(?i)^CN=([a-z]+)$/$1/L", "CN=\u{212A}afka", None),
             ("RULE:(?i)^CN=([a-z]+)$/$1/L,DEFAULT", "CN=\u{212A}afka", Some("CN=\u{212A}afka")),
             (r"RULE:(?iu)^CN=([\w.]+)$/$1/L", "CN=\u{212A}afka", None),
             ("RULE:(?i)^cn=JÜRGEN.*$/admin/,DEFAULT", "CN=Jürgen Groß", Some("CN=Jürgen Groß")),
-            (three, "O=Shop", Some("O=Shop")),
+            (three_rules, "O=Shop", Some("O=Shop")),
             (r"RULE:CN=(\w+)\/x/$1x\/$12$3/", "CN=ada/x", Some("adax/ada2$3")),
             (r"RULE:CN=(\w+)\/x/$1x/", "CN=ada", None),
             (r",RULE:CN=(?<user>[\w-.]+)/${user}/,,", "CN=a-b", Some("a-b")),
@@ -112,9 +113,9 @@ mod tests {
     }
 
     #[test]
-    fn malformed_rules_are_refused() {
-        for wrong in ["RULE", "RULE:a/b", "DEFAULTS", "DEFAULT RULE:a/b/", "RULE:(/b/", "x"] {
-            assert!(MappingRules::parse(wrong).is_err(), "{wrong}");
+    fn rejects_malformed_rules() {
+        for malformed in ["RULE", "RULE:a/b", "DEFAULTS", "DEFAULT RULE:a/b/", "RULE:(/b/", "x"] {
+            assert!(MappingRules::parse(malformed).is_err(), "{malformed}");
         }
     }
 }

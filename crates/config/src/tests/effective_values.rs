@@ -18,15 +18,15 @@ fn values() -> impl Iterator<Item = &'static str> {
 
 /// The sample values that `key` accepts, deduplicated by parsed value.
 fn accepted(key: &Key) -> Vec<(&'static str, Value)> {
-    let mut found: Vec<(&str, Value)> = Vec::new();
+    let mut samples: Vec<(&str, Value)> = Vec::new();
     for text in values() {
         if let Ok(value) = key.parse(text)
-            && found.iter().all(|(_, other)| *other != value)
+            && samples.iter().all(|(_, other)| *other != value)
         {
-            found.push((text, value));
+            samples.push((text, value));
         }
     }
-    found
+    samples
 }
 
 fn layers<'a>(config: &'a Config, broker: &'a dyn Lookup, cluster: &'a dyn Lookup) -> BrokerLayers<'a> {
@@ -77,10 +77,14 @@ fn topics_inherit_every_accepted_broker_default() {
 
                 let overrides = vec![(key.name.to_owned(), text.to_owned())];
                 if let Ok(loaded) = Config::load(&Sources { overrides, ..Sources::default() }) {
-                    let found = effective(&loaded.config.layers());
-                    let has_warning =
-                        || loaded.warnings.iter().any(|it| it.contains(&format!(" for {}: ", key.name)));
-                    assert!(found == expected || has_warning(), "{context} is {found:?}");
+                    let actual = effective(&loaded.config.layers());
+                    let has_warning = || {
+                        loaded
+                            .warnings
+                            .iter()
+                            .any(|warning| warning.contains(&format!(" for {}: ", key.name)))
+                    };
+                    assert!(actual == expected || has_warning(), "{context} is {actual:?}");
                 }
 
                 if validate_broker_configs(&defaults, &NoConfigs, &NoConfigs, &dynamic, BrokerScope::Cluster)
@@ -209,17 +213,17 @@ proptest! {
         let key = *index.get(&all);
         let defaults = Config::default_single_node();
         for (text, value) in accepted(key) {
-            let odd = respell(key, text, (&before, &after), times);
-            prop_assert_eq!(key.parse(&odd), Ok(value.clone()), "{} = {:?}", key.name, odd);
+            let variant = respell(key, text, (&before, &after), times);
+            prop_assert_eq!(key.parse(&variant), Ok(value.clone()), "{} = {:?}", key.name, variant);
 
-            let kept = normalize_value(key.scope, key.name, &odd);
-            prop_assert_eq!(kept.trim(), &kept, "{}", key.name);
-            prop_assert!(!has_duplicates(key, &kept), "{} = {:?}", key.name, kept);
-            prop_assert_eq!(key.parse(&kept), Ok(value), "{} = {:?}", key.name, kept);
+            let normalized = normalize_value(key.scope, key.name, &variant);
+            prop_assert_eq!(normalized.trim(), &normalized, "{}", key.name);
+            prop_assert!(!has_duplicates(key, &normalized), "{} = {:?}", key.name, normalized);
+            prop_assert_eq!(key.parse(&normalized), Ok(value), "{} = {:?}", key.name, normalized);
 
             if key.scope == Scope::Topic {
                 let resolve = |text: &str| TopicConfig::resolve(&defaults.layers(), &BTreeMap::from([(key.name, text)]));
-                prop_assert_eq!(resolve(&odd), resolve(text), "{} = {:?}", key.name, odd);
+                prop_assert_eq!(resolve(&variant), resolve(text), "{} = {:?}", key.name, variant);
             }
         }
     }

@@ -18,7 +18,7 @@ fn warns_about_each_property_that_kafka_ignores() {
     for line in ignored.lines() {
         let key = line.split('=').next().unwrap();
         let matching: Vec<_> =
-            warnings.iter().filter(|it| it.contains(&format!(" {key} is ignored: "))).collect();
+            warnings.iter().filter(|warning| warning.contains(&format!(" {key} is ignored: "))).collect();
         assert_eq!(matching.len(), 1, "{key}: {warnings:#?}");
         assert_eq!(config.settings.get(key), None);
     }

@@ -15,7 +15,7 @@ pub(super) fn load(overrides: &[(&str, &str)]) -> Result<Config, String> {
 }
 
 fn error(overrides: &[(&str, &str)]) -> String {
-    load(overrides).map(|config| format!("{config:?}")).expect_err("a wrong configuration")
+    load(overrides).map(|config| format!("{config:?}")).expect_err("the config is invalid")
 }
 
 pub(super) fn text(listeners: &[Listener]) -> Vec<String> {
@@ -291,8 +291,8 @@ fn rejects_conflicting_properties() {
         (&[("ottla.admin.listener", "there")], "HOST:PORT"),
         (&[("ottla.admin.listener", ":9405")], "needs ottla.admin.tls.certificate.path"),
     ] {
-        let found = with(changes);
-        assert!(found.contains(expected), "{changes:?}: {found}");
+        let message = with(changes);
+        assert!(message.contains(expected), "{changes:?}: {message}");
     }
 }
 
@@ -355,7 +355,7 @@ fn dynamic_configs_override_static_ones() {
 
     let changed = config.with_dynamic(&cluster, &broker).unwrap();
     assert_eq!((changed.network.max_connections, changed.network.max_connections_per_ip), (Some(30), 5));
-    assert_eq!(changed.topics.num_partitions, 3, "read-only keys stay");
+    assert_eq!(changed.topics.num_partitions, 3, "read-only keys are unchanged");
 
     let reset = changed.with_dynamic(&NoConfigs, &NoConfigs).unwrap();
     assert_eq!(reset.network.max_connections, Some(10), "the static value applies again");
@@ -645,7 +645,7 @@ pub(super) fn render(config: Result<Config, String>) -> String {
 }
 
 #[test]
-fn every_broker_key_in_use_changes_the_configuration() {
+fn every_implemented_broker_key_changes_the_configuration() {
     for key in keys::all(Scope::Broker).filter(|key| key.visibility != keys::Visibility::DynamicOnly) {
         // `config.providers` only affects other values, and passwords are hidden from `Debug` output. The
         // `providers`, `ssl` and `sasl` modules test these.
@@ -667,7 +667,7 @@ fn every_broker_key_in_use_changes_the_configuration() {
 }
 
 #[test]
-fn every_topic_key_in_use_changes_the_topics_configuration() {
+fn every_implemented_topic_key_changes_the_topic_configuration() {
     let config = Config::default_single_node();
     for key in keys::all(Scope::Topic).filter(|key| key.status == Status::InUse) {
         let value = other_value(key);
@@ -731,7 +731,7 @@ fn every_key_in_use_names_an_existing_test() {
             continue;
         }
 
-        let (file, name) = key.proof.split_once("::").unwrap_or_else(|| panic!("{} has no proof", key.name));
+        let (file, name) = key.proof.split_once("::").unwrap_or_else(|| panic!("{} has no test", key.name));
         let text = std::fs::read_to_string(root.join(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
         assert!(has_test(&text, name), "{}: there is no test {name} in {file}", key.name);
     }

@@ -128,9 +128,9 @@ fn leader_changes_propagated(
     brokers: &BrokerSessions,
     request: &BrokerHeartbeatRequest,
 ) -> bool {
-    let needed = brokers.shutdown_offset(request.broker_id, request.broker_epoch);
-    match (needed, brokers.lowest_active_offset(view.image)) {
-        (Some(needed), Some(lowest)) => needed <= lowest,
+    let shutdown_offset = brokers.shutdown_offset(request.broker_id, request.broker_epoch);
+    match (shutdown_offset, brokers.lowest_active_offset(view.image)) {
+        (Some(shutdown_offset), Some(lowest_offset)) => shutdown_offset <= lowest_offset,
         _ => true,
     }
 }
@@ -194,11 +194,11 @@ fn update_cordoned_directories(
         return;
     };
 
-    let mut registered = broker.cordoned_log_dirs.clone().unwrap_or_default();
-    let mut requested = cordoned.clone();
-    registered.sort_unstable();
-    requested.sort_unstable();
-    if registered == requested || !view.metadata_version().has_cordoned_log_dirs() {
+    let mut registered_dirs = broker.cordoned_log_dirs.clone().unwrap_or_default();
+    let mut requested_dirs = cordoned.clone();
+    registered_dirs.sort_unstable();
+    requested_dirs.sort_unstable();
+    if registered_dirs == requested_dirs || !view.metadata_version().has_cordoned_log_dirs() {
         return;
     }
 

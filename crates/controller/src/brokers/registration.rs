@@ -102,12 +102,12 @@ pub(crate) fn register_broker(
     check_directories(image, request, level)?;
     check_features(image, request)?;
 
-    let amended = existing.filter(|broker| broker.incarnation_id == request.incarnation_id);
+    let same_incarnation = existing.filter(|broker| broker.incarnation_id == request.incarnation_id);
     let mut records = Vec::new();
-    if amended.is_none() {
+    if same_incarnation.is_none() {
         let epoch_matches = existing.map_or(-2, |broker| broker.epoch) == request.previous_broker_epoch;
-        let clean = version < FIRST_WITH_PREVIOUS_EPOCH || epoch_matches;
-        records = if view.is_elr_enabled() && !clean {
+        let was_clean_shutdown = version < FIRST_WITH_PREVIOUS_EPOCH || epoch_matches;
+        records = if view.is_elr_enabled() && !was_clean_shutdown {
             leadership::handle_unclean_shutdown(view, id)
         } else {
             leadership::remove_from_isrs(view, id)
@@ -115,8 +115,13 @@ pub(crate) fn register_broker(
         brokers.end(id);
     }
 
-    let epoch = amended.map_or(next_offset, |broker| broker.epoch);
-    records.push(MetadataRecord::RegisterBroker(registration_record(request, level, epoch, amended)));
+    let epoch = same_incarnation.map_or(next_offset, |broker| broker.epoch);
+    records.push(MetadataRecord::RegisterBroker(registration_record(
+        request,
+        level,
+        epoch,
+        same_incarnation,
+    )));
     let offset = next_offset.saturating_add(i64::try_from(records.len()).unwrap_or(i64::MAX)) - 1;
     brokers.register(id, epoch, offset, now);
     Ok(Decision { records, response: epoch })
@@ -194,7 +199,7 @@ fn registration_record(
     request: &BrokerRegistrationRequest,
     level: MetadataVersion,
     epoch: i64,
-    amended: Option<&BrokerImage>,
+    same_incarnation: Option<&BrokerImage>,
 ) -> RegisterBrokerRecord {
     let endpoint =
         |listener: &broker_registration_request::Listener| register_broker_record::BrokerEndpoint {
@@ -219,9 +224,9 @@ fn registration_record(
         end_points: request.listeners.iter().map(endpoint).collect(),
         features: request.features.iter().map(feature).collect(),
         rack: request.rack.clone(),
-        fenced: amended.is_none_or(|broker| broker.fenced),
-        in_controlled_shutdown: amended.is_some_and(|broker| broker.in_controlled_shutdown),
-        cordoned_log_dirs: amended.and_then(|broker| broker.cordoned_log_dirs.clone()),
+        fenced: same_incarnation.is_none_or(|broker| broker.fenced),
+        in_controlled_shutdown: same_incarnation.is_some_and(|broker| broker.in_controlled_shutdown),
+        cordoned_log_dirs: same_incarnation.and_then(|broker| broker.cordoned_log_dirs.clone()),
         log_dirs,
         ..Default::default()
     }

@@ -14,8 +14,8 @@ fn map(pairs: Pairs<'_>) -> Configs<'_> {
     pairs.iter().copied().collect()
 }
 
-fn tiered(more: Pairs<'_>) -> Configs<'_> {
-    [(ENABLE, "true")].iter().chain(more).copied().collect()
+fn tiered(overrides: Pairs<'_>) -> Configs<'_> {
+    [(ENABLE, "true")].iter().chain(overrides).copied().collect()
 }
 
 fn enabled() -> Config {
@@ -23,10 +23,10 @@ fn enabled() -> Config {
 }
 
 /// Resolves a tiered topic on a node where tiered storage is disabled, which must not matter.
-fn log(cluster: Pairs<'_>, own: Pairs<'_>) -> LogConfig {
+fn log(cluster: Pairs<'_>, overrides: Pairs<'_>) -> LogConfig {
     let layers =
         BrokerLayers { broker: &NoConfigs, cluster: &map(cluster), static_settings: &Settings::default() };
-    TopicConfig::resolve(&layers, &tiered(own)).log
+    TopicConfig::resolve(&layers, &tiered(overrides)).log
 }
 
 fn alter(cluster: Pairs<'_>, before: &Configs<'_>, after: &Configs<'_>) -> Result<(), String> {
@@ -35,8 +35,8 @@ fn alter(cluster: Pairs<'_>, before: &Configs<'_>, after: &Configs<'_>) -> Resul
     validate_topic_configs(&layers, before, after).map_err(|errors| errors.to_string())
 }
 
-fn create(own: Pairs<'_>) -> Result<(), String> {
-    alter(&[], &map(&[]), &tiered(own))
+fn create(overrides: Pairs<'_>) -> Result<(), String> {
+    alter(&[], &map(&[]), &tiered(overrides))
 }
 
 #[test]
@@ -64,17 +64,17 @@ fn local_retention_and_copy_lag_resolve_their_special_values() {
 }
 
 #[test]
-fn only_the_topics_own_configs_disable_tiering() {
+fn only_topic_level_configs_disable_tiering() {
     assert_eq!(log(&[], &[(ENABLE, "false")]).tiering, None);
-    let own = log(&[], &[(POLICY, "compact,delete")]);
-    assert!(own.tiering.is_none() && own.compact);
+    let overridden = log(&[], &[(POLICY, "compact,delete")]);
+    assert!(overridden.tiering.is_none() && overridden.compact);
     let inherited = log(COMPACT_BY_DEFAULT, &[]);
     assert!(inherited.tiering.is_some() && !inherited.compact && !inherited.delete);
     assert!(log(COMPACT_BY_DEFAULT, &[(ENABLE, "false")]).compact);
 }
 
 #[test]
-fn unreadable_values_delete_nothing() {
+fn invalid_stored_values_delete_nothing() {
     let keys =
         [ENABLE, POLICY, COPY_DISABLE, DELETE_ON_DISABLE, "local.retention.ms", "local.retention.bytes"];
     let cluster = [("log.local.retention.ms", "1"), ("log.local.retention.bytes", "1")];
@@ -122,13 +122,13 @@ fn a_tiered_topic_cannot_be_compacted() {
 
 #[test]
 fn an_inherited_conflict_allows_other_changes_but_not_compaction() {
-    let set = |own| alter(COMPACT_BY_DEFAULT, &tiered(&[]), &tiered(own));
+    let set = |overrides| alter(COMPACT_BY_DEFAULT, &tiered(&[]), &tiered(overrides));
     assert_eq!(set(&[("retention.ms", "5")]), Ok(()));
     assert!(set(&[(POLICY, "compact")]).is_err());
 }
 
 #[test]
-fn disabling_requires_consent_to_delete() {
+fn disabling_requires_delete_on_disable() {
     for before in [tiered(&[]), tiered(&[(DELETE_ON_DISABLE, "true")]), map(&[(ENABLE, "?")])] {
         for mut after in [map(&[]), map(&[(ENABLE, "false")])] {
             assert!(alter(&[], &before, &after).unwrap_err().contains(DELETE_ON_DISABLE));
@@ -139,9 +139,10 @@ fn disabling_requires_consent_to_delete() {
 }
 
 #[test]
-fn cluster_defaults_must_fit_together_if_tiered_storage_is_enabled() {
-    let set = map(&[("log.retention.ms", "5"), ("log.local.retention.ms", "6")]);
-    let check = |config| validate_broker_configs(&config, &NoConfigs, &NoConfigs, &set, BrokerScope::Cluster);
+fn cluster_defaults_must_be_consistent_if_tiered_storage_is_enabled() {
+    let defaults = map(&[("log.retention.ms", "5"), ("log.local.retention.ms", "6")]);
+    let check =
+        |config| validate_broker_configs(&config, &NoConfigs, &NoConfigs, &defaults, BrokerScope::Cluster);
     assert!(check(enabled()).unwrap_err().to_string().starts_with("log.local.retention.ms (6)"));
     assert_eq!(check(Config::default_single_node()), Ok(()));
 }

@@ -157,7 +157,7 @@ pub struct WriteContext<M: StateMachine> {
     pub(super) responses: Vec<DeferredResponse>,
     pub(super) commands: Vec<M::Command>,
     pub(super) supersedes: bool,
-    /// The nonce of the current hold, and its expiry time on the monotonic clock.
+    /// The nonce of the current pause, and its expiry time on the monotonic clock.
     pub(super) hold: Option<(u64, i64)>,
 }
 
@@ -218,13 +218,13 @@ impl<M: StateMachine> WriteContext<M> {
         self.supersedes = true;
     }
 
-    /// Holds back responses and commands by treating no further records as replicated, until
-    /// [`Self::end_hold`] is called or `duration_ms` elapses. Replaces any earlier hold.
+    /// Pauses responses and commands by treating no further records as replicated, until `resume` is called
+    /// or `duration_ms` elapses. Replaces any earlier pause.
     pub fn hold(&mut self, nonce: u64, duration_ms: i64) {
         self.hold = Some((nonce, self.now.monotonic_ms.saturating_add(duration_ms)));
     }
 
-    /// Ends a hold. Returns `false` if it has expired or was replaced.
+    /// Ends the pause with this nonce. Returns `false` if it has expired or was replaced.
     pub fn end_hold(&mut self, nonce: u64) -> bool {
         self.hold.take_if(|(current, _)| *current == nonce).is_some()
     }

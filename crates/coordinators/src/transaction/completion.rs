@@ -91,10 +91,11 @@ impl Transactions {
 
     /// Continues a completion that an earlier coordinator began.
     ///
-    /// In version 1, only a higher coordinator epoch keeps this coordinator's markers from ending the next
-    /// transaction once it is replaced. Its successor must therefore send markers too. It would send none if
-    /// it still had an unreplicated Complete record from an earlier term. Replicating the Prepare record
-    /// again removes such a record from every replica that can lead.
+    /// In transaction version 1, only a higher coordinator epoch prevents this coordinator's late markers
+    /// from ending the next transaction after a failover. The next coordinator must therefore send markers
+    /// too, but it would send none if its log still had an unreplicated Complete record from an earlier
+    /// leader epoch. Replicating the Prepare record again truncates such a record on every replica that can
+    /// become leader.
     pub(super) fn resume_completion(&mut self, id: &Str, context: &mut WriteContext<Self>) {
         match self.by_id.get(id) {
             Some(prepared) if prepared.version == TransactionProtocol::One => {

@@ -48,8 +48,8 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// Handles InitProducerId: fences the ID's previous producer, and gives the caller a new epoch. `fresh`
-    /// is an unused producer ID.
+    /// Handles InitProducerId: fences the ID's previous producer, and gives the caller a new epoch.
+    /// `expected_producer` is the producer ID and epoch in the request, if any.
     ///
     /// # Errors
     /// The caller is fenced, or must retry after the open transaction has been aborted.
@@ -63,7 +63,8 @@ impl Transactions {
     ) -> Result<Producer, TransactionRejection> {
         let now = context.now.wall_ms;
         let next = match self.by_id.get(id) {
-            // The producer's application has state from after the restore point, so it must restart.
+            // The cluster was restored from a backup. A producer from before the restore has application
+            // state that is newer than the backup, so it must restart.
             None if known.is_some_and(|producer| context.image().configs.predates_restore(producer.id)) => {
                 return Err(ErrorCode::ProducerFenced.into());
             }

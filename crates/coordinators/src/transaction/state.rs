@@ -143,8 +143,8 @@ impl Transaction {
         }
     }
 
-    /// Returns the state after InitProducerId. `known` is the producer ID and epoch in the request, if any.
-    /// An ongoing transaction is aborted first.
+    /// Returns the state after InitProducerId. `expected_producer` is the producer ID and epoch in the
+    /// request, if any. An ongoing transaction is aborted first.
     pub(super) fn after_init(
         &self,
         timeout_ms: i32,
@@ -258,8 +258,8 @@ impl Transaction {
         self.next_id.map_or(self.producer, |id| Producer { id, epoch: 0 })
     }
 
-    /// Whether the transaction has timed out. Its age is at least `known_for` ms, because the start timestamp
-    /// may come from a clock that was ahead.
+    /// Whether the transaction has timed out. `min_age_ms` is a lower bound for its age, because the start
+    /// timestamp may come from a clock that was ahead.
     pub(super) fn has_timed_out(&self, now: i64, known_for: i64) -> bool {
         let age = now.saturating_sub(self.started_ms).max(known_for);
         self.timeout_ms != TWO_PHASE && age > self.timeout_ms.into()

@@ -49,7 +49,7 @@ fn an_operation_sees_unreplicated_writes_and_responds_after_replication() {
 #[test]
 fn a_failed_append_is_undone_newest_first_and_earlier_appends_are_kept() {
     let mut harness = new_harness();
-    let mut kept = harness.execute(|counters, context| counters.add("a", 1, context));
+    let mut earlier_write = harness.execute(|counters, context| counters.add("a", 1, context));
     let mut rejected =
         [queue(&mut harness, "a", 10), queue(&mut harness, "a", 100), queue(&mut harness, "b", 1)];
 
@@ -60,12 +60,15 @@ fn a_failed_append_is_undone_newest_first_and_earlier_appends_are_kept() {
             .iter_mut()
             .all(|pending| pending.response() == Some(Err(ErrorCode::CoordinatorNotAvailable)))
     );
-    assert_eq!((numbers(&harness), kept.response()), (vec![1], None));
+    assert_eq!((numbers(&harness), earlier_write.response()), (vec![1], None));
 
     harness.fail_appends(None);
     let mut next = harness.execute(|counters, context| counters.add("a", 1, context));
     harness.replicate_all();
-    assert_eq!((kept.response(), next.response(), harness.commands), (Some(Ok(1)), Some(Ok(2)), vec![1, 2]));
+    assert_eq!(
+        (earlier_write.response(), next.response(), harness.commands),
+        (Some(Ok(1)), Some(Ok(2)), vec![1, 2])
+    );
 }
 
 #[test]
@@ -107,12 +110,12 @@ fn an_oversized_operation_does_not_fail_the_others() {
 #[test]
 fn a_response_times_out_but_its_record_may_still_be_committed() {
     let mut harness = new_harness();
-    let mut late = harness.execute(|counters, context| counters.add("a", 1, context));
+    let mut pending_write = harness.execute(|counters, context| counters.add("a", 1, context));
     harness.advance(SETTINGS.commit_timeout_ms - 1);
-    assert_eq!(late.response(), None);
+    assert_eq!(pending_write.response(), None);
 
     harness.advance(1);
-    assert_eq!(late.response(), Some(Err(ErrorCode::CoordinatorNotAvailable)));
+    assert_eq!(pending_write.response(), Some(Err(ErrorCode::CoordinatorNotAvailable)));
 
     harness.replicate_all();
     assert_eq!((numbers(&harness.failover()), harness.commands), (vec![1], vec![1]));
@@ -121,7 +124,7 @@ fn a_response_times_out_but_its_record_may_still_be_committed() {
 #[test]
 fn another_coordinators_high_watermark_does_not_confirm_writes() {
     let mut harness = new_harness();
-    let mut lost = harness.execute(|counters, context| counters.add("a", 1, context));
+    let mut pending_write = harness.execute(|counters, context| counters.add("a", 1, context));
 
     let mut log = harness.log.lock();
     (log.is_fenced, log.high_watermark) = (true, 10);
@@ -129,7 +132,7 @@ fn another_coordinators_high_watermark_does_not_confirm_writes() {
     assert!(harness.runtime.advance(harness.now()).is_none());
 
     drop(harness);
-    assert_eq!(lost.response(), Some(Err(ErrorCode::NotCoordinator)));
+    assert_eq!(pending_write.response(), Some(Err(ErrorCode::NotCoordinator)));
 }
 
 #[test]

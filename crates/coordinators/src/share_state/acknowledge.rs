@@ -41,7 +41,7 @@ impl SharePartition {
         &mut self,
         member: &Str,
         acknowledgements: &[Span<Acknowledgement>],
-        limits: &DeliverySettings,
+        settings: &DeliverySettings,
         now: i64,
     ) -> Result<(), ErrorCode> {
         let mut validated = Vec::new();
@@ -59,7 +59,7 @@ impl SharePartition {
                 let record = piece
                     .value
                     .filter(is_acquired_by_member)
-                    .filter(|_| limits.renews || span.value != Acknowledgement::Renew);
+                    .filter(|_| settings.renews || span.value != Acknowledgement::Renew);
                 validated.push(
                     piece.with((record.ok_or(ErrorCode::InvalidRecordState)?.delivery_state, span.value)),
                 );
@@ -71,10 +71,10 @@ impl SharePartition {
             let next = match acknowledgement {
                 Acknowledgement::Gap => DeliveryState { deliveries, state: RecordState::Archived },
                 Acknowledgement::Accept => DeliveryState { deliveries, state: RecordState::Acknowledged },
-                Acknowledgement::Release => state_after_release(deliveries, limits),
-                Acknowledgement::Reject => state_after_reject(deliveries, limits),
+                Acknowledgement::Release => state_after_release(deliveries, settings),
+                Acknowledgement::Reject => state_after_reject(deliveries, settings),
                 Acknowledgement::Renew => {
-                    let lock = Some((member.clone(), now + i64::from(limits.lock_ms)));
+                    let lock = Some((member.clone(), now + i64::from(settings.lock_ms)));
                     self.records.set(&span.with(Delivery { delivery_state, lock }));
                     continue;
                 }

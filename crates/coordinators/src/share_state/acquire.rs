@@ -23,12 +23,13 @@ pub struct AcquireRequest {
 
 impl SharePartition {
     /// The first offset that can be acquired; `None` while too many records are in flight.
-    pub fn next_offset(&self, limits: &DeliverySettings) -> Option<i64> {
-        let free = self
+    pub fn next_offset(&self, settings: &DeliverySettings) -> Option<i64> {
+        let first_available = self
             .records
             .pieces(self.start, i64::MAX)
             .find(|span| available_delivery_count(span.value).is_some())?;
-        (free.first < self.end() || self.remaining_capacity(limits) > 0).then_some(free.first)
+        (first_available.first < self.end() || self.remaining_capacity(settings) > 0)
+            .then_some(first_available.first)
     }
 
     /// The number of offsets to read, starting at `from`, to find `records` available records.
@@ -49,20 +50,20 @@ impl SharePartition {
         request: &AcquireRequest,
         from: i64,
         batches: &[Batch],
-        limits: &DeliverySettings,
+        settings: &DeliverySettings,
         now: i64,
     ) -> Vec<Span<i16>> {
         self.archive_gaps(from, batches);
 
-        let chosen = self.select_records(request, batches, limits);
-        for span in &chosen {
+        let selected_ranges = self.select_records(request, batches, settings);
+        for span in &selected_ranges {
             let delivery_state = DeliveryState { deliveries: span.value, state: RecordState::Acquired };
-            let lock = Some((request.member.clone(), now + i64::from(limits.lock_ms)));
+            let lock = Some((request.member.clone(), now + i64::from(settings.lock_ms)));
             self.records.set(&span.with(Delivery { delivery_state, lock }));
         }
 
         self.archive_gaps(from, batches);
-        chosen
+        selected_ranges
     }
 
     /// The offset after the last one that has a delivery state.
@@ -71,8 +72,8 @@ impl SharePartition {
     }
 
     /// How many more offsets may be in flight.
-    fn remaining_capacity(&self, limits: &DeliverySettings) -> i64 {
-        i64::from(limits.max_locks) - self.end().saturating_sub(self.start)
+    fn remaining_capacity(&self, settings: &DeliverySettings) -> i64 {
+        i64::from(settings.max_locks) - self.end().saturating_sub(self.start)
     }
 
     /// Archives markers, aborted batches and gaps left by compaction, so that members need not acknowledge
@@ -91,11 +92,11 @@ impl SharePartition {
     }
 
     fn archive_available(&mut self, first: i64, last: i64) {
-        let free = self
+        let available_spans = self
             .records
             .pieces(first.max(self.start), last)
             .filter_map(|piece| Some(piece.with(available_delivery_count(piece.value)?)));
-        for span in free.collect::<Vec<_>>() {
+        for span in available_spans.collect::<Vec<_>>() {
             self.transition(
                 span.with(DeliveryState { deliveries: span.value, state: RecordState::Archived }),
             );
@@ -106,11 +107,11 @@ impl SharePartition {
         &self,
         request: &AcquireRequest,
         batches: &[Batch],
-        limits: &DeliverySettings,
+        settings: &DeliverySettings,
     ) -> Vec<Span<i16>> {
         let end = self.end();
-        let window_end = self.start.saturating_add(limits.max_locks.into());
-        let mut chosen = Vec::<Span<i16>>::new();
+        let window_end = self.start.saturating_add(settings.max_locks.into());
+        let mut selected_ranges = Vec::<Span<i16>>::new();
         let mut remaining = request.records;
 
         for batch in batches.iter().filter(|batch| batch.value) {
@@ -120,11 +121,11 @@ impl SharePartition {
 
             for piece in self.records.pieces(batch.first.max(self.start), batch.last) {
                 let Some(deliveries) = available_delivery_count(piece.value) else { continue };
-                let throttle = throttled_size(deliveries, batch.size(), limits);
+                let throttle = throttled_size(deliveries, batch.size(), settings);
                 let exact = request.is_exact.then(|| remaining.min(end.max(window_end) - piece.first));
                 let size = throttle.into_iter().chain(exact).fold(piece.size(), i64::min);
-                if size <= 0 || (throttle.is_some() && !chosen.is_empty()) {
-                    return chosen;
+                if size <= 0 || (throttle.is_some() && !selected_ranges.is_empty()) {
+                    return selected_ranges;
                 }
 
                 let span = Span {
@@ -132,14 +133,18 @@ impl SharePartition {
                     last: piece.first + size - 1,
                     value: deliveries.saturating_add(1),
                 };
-                append(&mut chosen, span, if request.is_exact { i64::MAX } else { request.range_size });
+                append(
+                    &mut selected_ranges,
+                    span,
+                    if request.is_exact { i64::MAX } else { request.range_size },
+                );
                 remaining -= size;
                 if throttle.is_some() {
-                    return chosen;
+                    return selected_ranges;
                 }
             }
         }
-        chosen
+        selected_ranges
     }
 }
 
@@ -153,10 +158,11 @@ fn available_delivery_count(record: Option<&Delivery>) -> Option<i16> {
 
 /// Records that have failed repeatedly are delivered separately, in ever smaller groups, so that one poison
 /// record does not drive its whole batch to the delivery limit.
-fn throttled_size(deliveries: i16, batch_size: i64, limits: &DeliverySettings) -> Option<i64> {
+fn throttled_size(deliveries: i16, batch_size: i64, settings: &DeliverySettings) -> Option<i64> {
     let halvings =
-        u32::try_from(deliveries.saturating_sub((limits.deliveries.saturating_add(1) / 2).max(2))).ok()? + 1;
-    let is_last = deliveries >= limits.deliveries - 1;
+        u32::try_from(deliveries.saturating_sub((settings.deliveries.saturating_add(1) / 2).max(2))).ok()?
+            + 1;
+    let is_last = deliveries >= settings.deliveries - 1;
     Some(if is_last { 1 } else { batch_size.checked_shr(halvings).unwrap_or(0).max(1) })
 }
 

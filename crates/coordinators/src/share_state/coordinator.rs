@@ -175,12 +175,14 @@ impl ShareState {
 
     /// For up to `limit` share partitions, the start offset plus the number of completed records above it.
     pub fn progress(&self, limit: usize) -> Vec<(SharePartitionKey, i64)> {
-        let known = self
+        let resolved_states = self
             .states
             .iter()
             .filter(|(_, state)| state.start != UNSET_START_OFFSET && state.completed >= 0)
             .take(limit);
-        known.map(|(key, state)| (key.clone(), state.start.saturating_add(state.completed.into()))).collect()
+        resolved_states
+            .map(|(key, state)| (key.clone(), state.start.saturating_add(state.completed.into())))
+            .collect()
     }
 
     /// Handles DeleteShareGroupState.

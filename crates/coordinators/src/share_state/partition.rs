@@ -54,12 +54,12 @@ impl SharePartition {
     /// Creates the partition from its persisted state.
     pub fn new(start: i64, delivery_states: &[Span<DeliveryState>]) -> Self {
         let mut records = Spans::default();
-        let unstored = Spans::default();
+        let dirty_states = Spans::default();
         delivery_states
             .iter()
             .for_each(|span| records.set(&span.with(Delivery { delivery_state: span.value, lock: None })));
 
-        let mut partition = Self { start, records, unstored, version: 0, stored_version: 0 };
+        let mut partition = Self { start, records, unstored: dirty_states, version: 0, stored_version: 0 };
         partition.advance_start();
         partition
     }
@@ -80,13 +80,13 @@ impl SharePartition {
     }
 
     /// Releases the records whose locks have expired.
-    pub fn expire(&mut self, limits: &DeliverySettings, now: i64) {
-        self.release_where(limits, |(_, until)| *until <= now);
+    pub fn expire(&mut self, settings: &DeliverySettings, now: i64) {
+        self.release_where(settings, |(_, until)| *until <= now);
     }
 
     /// Releases all records of a member whose share session has ended.
-    pub fn release(&mut self, member: &Str, limits: &DeliverySettings) {
-        self.release_where(limits, |(holder, _)| holder == member);
+    pub fn release(&mut self, member: &Str, settings: &DeliverySettings) {
+        self.release_where(settings, |(holder, _)| holder == member);
     }
 
     /// Advances the start offset past records that were deleted from the log. Members that have acquired them
@@ -109,8 +109,8 @@ impl SharePartition {
     }
 
     /// Archives records that have been written to the dead-letter queue.
-    pub fn on_dlq_written(&mut self, sent: Span<i16>) {
-        self.transition(sent.with(DeliveryState { deliveries: sent.value, state: RecordState::Archived }));
+    pub fn on_dlq_written(&mut self, range: Span<i16>) {
+        self.transition(range.with(DeliveryState { deliveries: range.value, state: RecordState::Archived }));
         self.advance_start();
     }
 
@@ -174,11 +174,11 @@ impl SharePartition {
         self.records.all().iter().filter_map(|span| span.value.lock.as_ref())
     }
 
-    fn release_where(&mut self, limits: &DeliverySettings, should_release: impl Fn(&(Str, i64)) -> bool) {
+    fn release_where(&mut self, settings: &DeliverySettings, should_release: impl Fn(&(Str, i64)) -> bool) {
         let matching =
             self.records.all().iter().filter(|span| span.value.lock.as_ref().is_some_and(&should_release));
         let delivery_states: Vec<_> = matching
-            .map(|span| span.with(state_after_release(span.value.delivery_state.deliveries, limits)))
+            .map(|span| span.with(state_after_release(span.value.delivery_state.deliveries, settings)))
             .collect();
         if !delivery_states.is_empty() {
             delivery_states.into_iter().for_each(|span| self.transition(span));
@@ -188,15 +188,15 @@ impl SharePartition {
 }
 
 /// The delivery state of a record whose delivery has failed.
-pub(super) fn state_after_release(deliveries: i16, limits: &DeliverySettings) -> DeliveryState {
-    if deliveries >= limits.deliveries && is_enforced(Invariant::LimitDeliveries) {
-        state_after_reject(deliveries, limits)
+pub(super) fn state_after_release(deliveries: i16, settings: &DeliverySettings) -> DeliveryState {
+    if deliveries >= settings.deliveries && is_enforced(Invariant::LimitDeliveries) {
+        state_after_reject(deliveries, settings)
     } else {
         DeliveryState { deliveries, state: RecordState::Available }
     }
 }
 
-pub(super) fn state_after_reject(deliveries: i16, limits: &DeliverySettings) -> DeliveryState {
-    let state = if limits.dlq_topic.is_some() { RecordState::Archiving } else { RecordState::Archived };
+pub(super) fn state_after_reject(deliveries: i16, settings: &DeliverySettings) -> DeliveryState {
+    let state = if settings.dlq_topic.is_some() { RecordState::Archiving } else { RecordState::Archived };
     DeliveryState { deliveries, state }
 }

@@ -109,14 +109,14 @@ impl<M: StateMachine> Harness<M> {
         clock: i64,
     ) -> Self {
         let log = Arc::new(Mutex::new(log));
-        let start = RuntimeParams {
+        let params = RuntimeParams {
             log: Arc::clone(&log) as _,
             config: config.clone(),
             settings,
             image: image.clone(),
             epoch,
         };
-        let runtime = Runtime::load(start, Now { monotonic_ms: clock, wall_ms: clock }).unwrap();
+        let runtime = Runtime::load(params, Now { monotonic_ms: clock, wall_ms: clock }).unwrap();
 
         let mut harness = Self { runtime, log, image, clock, commands: Vec::new(), config, settings, epoch };
         harness.tick();
@@ -198,8 +198,8 @@ impl<M: StateMachine> Harness<M> {
     pub(crate) fn replicate(&mut self, count: usize) {
         let mut log = self.log.lock();
         let ends = log.batches.iter().map(|batch| parse_batch(batch).header.next_offset());
-        let reached = ends.filter(|end| *end > log.high_watermark).take(count).last();
-        log.high_watermark = reached.unwrap_or(log.high_watermark);
+        let replicated_end = ends.filter(|end| *end > log.high_watermark).take(count).last();
+        log.high_watermark = replicated_end.unwrap_or(log.high_watermark);
         drop(log);
 
         self.tick();

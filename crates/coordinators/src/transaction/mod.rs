@@ -57,19 +57,31 @@ impl Transactions {
         &mut self,
         id: &Str,
         timeout_ms: i32,
-        known: Option<Producer>,
-        fresh: Option<i64>,
+        expected_producer: Option<Producer>,
+        unused_producer_id: Option<i64>,
         context: &mut WriteContext<Self>,
     ) -> Result<Producer, TransactionRejection> {
         let now = context.now.wall_ms;
         let next = match self.by_id.get(id) {
             // The cluster was restored from a backup. A producer from before the restore has application
             // state that is newer than the backup, so it must restart.
-            None if known.is_some_and(|producer| context.image().configs.predates_restore(producer.id)) => {
+            None if expected_producer
+                .is_some_and(|producer| context.image().configs.predates_restore(producer.id)) =>
+            {
                 return Err(ErrorCode::ProducerFenced.into());
             }
-            None => Transaction::first(fresh.ok_or(TransactionRejection::NeedsProducerId)?, timeout_ms, now),
-            Some(current) => current.after_init(timeout_ms, known, fresh, feature_version(context), now)?,
+            None => Transaction::first(
+                unused_producer_id.ok_or(TransactionRejection::NeedsProducerId)?,
+                timeout_ms,
+                now,
+            ),
+            Some(current) => current.after_init(
+                timeout_ms,
+                expected_producer,
+                unused_producer_id,
+                feature_version(context),
+                now,
+            )?,
         };
 
         let producer = next.producer;
@@ -122,11 +134,13 @@ impl Transactions {
         id: &Str,
         producer: Producer,
         (commit, version): (bool, TransactionProtocol),
-        fresh: Option<i64>,
+        unused_producer_id: Option<i64>,
         context: &mut WriteContext<Self>,
     ) -> Result<Producer, TransactionRejection> {
         let current = self.find(id)?;
-        let Some(next) = current.after_end_txn(producer, commit, version, fresh, context.now.wall_ms)? else {
+        let Some(next) =
+            current.after_end_txn(producer, commit, version, unused_producer_id, context.now.wall_ms)?
+        else {
             return Ok(current.producer);
         };
 
@@ -217,12 +231,12 @@ impl Transactions {
 
     fn abort_timed_out(&mut self, context: &mut WriteContext<Self>) {
         let now = context.now.wall_ms;
-        let fenced = |(id, since): (&Str, &i64)| {
-            let known_for = context.now.monotonic_ms - since;
+        let fenced = |(id, first_seen_at): (&Str, &i64)| {
+            let min_age_ms = context.now.monotonic_ms - first_seen_at;
             let overdue = self
                 .by_id
                 .get(id)
-                .filter(|txn| txn.has_timed_out(now, known_for) && is_enforced(Invariant::AbortOverdue))?;
+                .filter(|txn| txn.has_timed_out(now, min_age_ms) && is_enforced(Invariant::AbortOverdue))?;
             Some((id.clone(), overdue.fenced(feature_version(context), now)))
         };
 

@@ -148,34 +148,35 @@ impl Transaction {
     pub(super) fn after_init(
         &self,
         timeout_ms: i32,
-        known: Option<Producer>,
-        fresh: Option<i64>,
+        expected_producer: Option<Producer>,
+        unused_producer_id: Option<i64>,
         level: i16,
         now: i64,
     ) -> Result<Self, TransactionRejection> {
         self.check_complete()?;
         let has_matching_id =
             |candidate: Producer| candidate.id == self.producer.id || self.has_replaced(candidate);
-        if !known.is_none_or(has_matching_id) {
+        if !expected_producer.is_none_or(has_matching_id) {
             return Err(ErrorCode::ProducerFenced.into());
         }
 
         let epoch = self.producer.epoch;
-        let sent = known.map(|known| known.epoch);
-        let is_retry = sent.is_some() && sent == self.last_epoch;
+        let request_epoch = expected_producer.map(|expected_producer| expected_producer.epoch);
+        let is_retry = request_epoch.is_some() && request_epoch == self.last_epoch;
         let (producer, last_epoch) = match self.state {
             Ongoing => {
-                let next_id = self.next_id(TransactionProtocol::of_level(level), fresh)?;
+                let next_id = self.next_id(TransactionProtocol::of_level(level), unused_producer_id)?;
                 return Ok(Self { next_id, ..self.fenced(level, now) });
             }
             _ if is_retry && epoch <= LAST_EPOCH => (self.producer, self.last_epoch),
-            _ if !is_retry && sent.is_some_and(|sent| sent != epoch) => {
+            _ if !is_retry && request_epoch.is_some_and(|request_epoch| request_epoch != epoch) => {
                 return Err(ErrorCode::ProducerFenced.into());
             }
-            _ if epoch >= LAST_EPOCH => {
-                (Producer { id: fresh.ok_or(TransactionRejection::NeedsProducerId)?, epoch: 0 }, sent)
-            }
-            _ => (Producer { epoch: epoch + 1, ..self.producer }, sent),
+            _ if epoch >= LAST_EPOCH => (
+                Producer { id: unused_producer_id.ok_or(TransactionRejection::NeedsProducerId)?, epoch: 0 },
+                request_epoch,
+            ),
+            _ => (Producer { epoch: epoch + 1, ..self.producer }, request_epoch),
         };
 
         Ok(Self { producer, last_epoch, timeout_ms, started_ms: -1, next_id: None, ..self.next(Empty, now) })
@@ -218,7 +219,7 @@ impl Transaction {
         producer: Producer,
         commit: bool,
         version: TransactionProtocol,
-        fresh: Option<i64>,
+        unused_producer_id: Option<i64>,
         now: i64,
     ) -> Result<Option<Self>, TransactionRejection> {
         let is_retry = match version {
@@ -233,7 +234,7 @@ impl Transaction {
             // A client that is unsure whether it has added a partition may abort anyway, which only bumps the
             // epoch.
             (Ongoing, _, _) | (Empty | CompleteCommit | CompleteAbort, false, false) => {
-                let next_id = self.next_id(version, fresh)?;
+                let next_id = self.next_id(version, unused_producer_id)?;
                 Ok(Some(Self { next_id, ..self.prepare(commit, version, now) }))
             }
             _ => Err(ErrorCode::InvalidTxnState.into()),
@@ -260,8 +261,8 @@ impl Transaction {
 
     /// Whether the transaction has timed out. `min_age_ms` is a lower bound for its age, because the start
     /// timestamp may come from a clock that was ahead.
-    pub(super) fn has_timed_out(&self, now: i64, known_for: i64) -> bool {
-        let age = now.saturating_sub(self.started_ms).max(known_for);
+    pub(super) fn has_timed_out(&self, now: i64, min_age_ms: i64) -> bool {
+        let age = now.saturating_sub(self.started_ms).max(min_age_ms);
         self.timeout_ms != TWO_PHASE && age > self.timeout_ms.into()
     }
 
@@ -274,10 +275,10 @@ impl Transaction {
     fn next_id(
         &self,
         version: TransactionProtocol,
-        fresh: Option<i64>,
+        unused_producer_id: Option<i64>,
     ) -> Result<Option<i64>, TransactionRejection> {
         let rotates = version == TransactionProtocol::Two && self.producer.epoch >= LAST_EPOCH;
-        rotates.then(|| fresh.ok_or(TransactionRejection::NeedsProducerId)).transpose()
+        rotates.then(|| unused_producer_id.ok_or(TransactionRejection::NeedsProducerId)).transpose()
     }
 
     fn prepare(&self, commit: bool, version: TransactionProtocol, now: i64) -> Self {

@@ -67,8 +67,10 @@ impl Harness<Transactions> {
         pending.response().unwrap().unwrap()
     }
 
-    fn init(&mut self, known: Option<Producer>) -> ProducerResult {
-        self.run_replicated(|shard, id, context| shard.init(id, TIMEOUT_MS, known, Some(100), context))
+    fn init(&mut self, expected_producer: Option<Producer>) -> ProducerResult {
+        self.run_replicated(|shard, id, context| {
+            shard.init(id, TIMEOUT_MS, expected_producer, Some(100), context)
+        })
     }
 
     fn add(
@@ -208,10 +210,10 @@ fn end_txn_version_2_follows_kafkas_state_table() {
 fn partitions_are_added_once_and_verified() {
     let mut harness = in_state(Ongoing, TransactionProtocol::One, 5);
     let writer = producer(7, 5);
-    let written = harness.log.lock().end();
+    let end_offset = harness.log.lock().end();
     assert_eq!(
         (harness.add(writer, 0, TransactionProtocol::One), harness.log.lock().end()),
-        (Ok(()), written)
+        (Ok(()), end_offset)
     );
     assert_eq!(harness.add(producer(8, 5), 1, TransactionProtocol::One), Err(E::InvalidProducerIdMapping));
 
@@ -355,10 +357,10 @@ fn failed_appends_and_rejected_markers_are_retried_until_completion() {
     harness.fail_appends(None);
     harness.advance(5_000);
     harness.replicate_all();
-    let sent = harness.commands.remove(0);
+    let command = harness.commands.remove(0);
     harness.run_now(|shard, context| shard.on_markers(&"tx".into(), false, context));
     harness.advance(5_000);
-    assert_eq!(std::mem::take(&mut harness.commands), [sent]);
+    assert_eq!(std::mem::take(&mut harness.commands), [command]);
 
     harness.fail_appends(Some(E::CoordinatorNotAvailable));
     harness.run_now(|shard, context| shard.on_markers(&"tx".into(), true, context));
@@ -391,12 +393,12 @@ fn timed_out_transactions_are_aborted_at_the_configured_interval() {
 
 #[test]
 fn a_transaction_with_a_future_start_timestamp_still_times_out() {
-    let mut ahead = in_state(Empty, TransactionProtocol::Two, 5);
-    ahead.advance(3_000_000);
-    ahead.add(producer(7, 5), 0, TransactionProtocol::Two).unwrap();
+    let mut harness = in_state(Empty, TransactionProtocol::Two, 5);
+    harness.advance(3_000_000);
+    harness.add(producer(7, 5), 0, TransactionProtocol::Two).unwrap();
 
-    ahead.clock = 0;
-    let mut next = ahead.failover();
+    harness.clock = 0;
+    let mut next = harness.failover();
     for (pause, expected) in [(60_000, Ongoing), (5_000, PrepareAbort)] {
         next.advance(pause);
         next.replicate_all();

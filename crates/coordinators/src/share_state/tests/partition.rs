@@ -205,9 +205,9 @@ fn group_configs_are_clamped_to_the_brokers_bounds() {
             .iter()
             .zip(overrides)
             .fold(Default::default(), |image, (key, value)| with_config(image, "g", key, value));
-        let limits =
+        let effective_settings =
             DeliverySettings::for_group(&"g".into(), &Config::from_overrides(settings).unwrap(), &image);
-        (limits.deliveries, limits.lock_ms, limits.max_locks)
+        (effective_settings.deliveries, effective_settings.lock_ms, effective_settings.max_locks)
     };
 
     let defaults = [

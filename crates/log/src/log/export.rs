@@ -19,11 +19,11 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-/// Bytes that the check reads at a time.
+/// The number of bytes that verification reads at a time.
 const WINDOW: usize = 256 << 10;
 /// The largest buffer that is kept for the next read.
 const LARGEST_SPARE: usize = 2 << 20;
-/// A longer batch counts as damage, so that a damaged length cannot exhaust memory.
+/// A longer batch is treated as corrupt, so that a corrupt length field cannot exhaust memory.
 const LARGEST_BATCH: usize = 128 << 20;
 
 /// The files that accompany a segment in tiered storage, in Kafka's formats.
@@ -41,11 +41,11 @@ pub struct SegmentIndexes {
     pub transactions: Vec<u8>,
 }
 
-/// A closed segment that can be read without the log's lock. What was read is valid only if
-/// [`Log::generation`] is still the same afterward.
+/// A closed segment that can be read without the log's lock. The data is valid only if [`Log::generation`] is
+/// unchanged after the read.
 #[derive(Debug)]
 pub struct SegmentExport {
-    /// From its base offset to the next segment's.
+    /// The segment's offset range, from its base offset to the next segment's.
     pub offsets: Range<Offset>,
     /// Its length in bytes.
     pub size: u64,
@@ -53,12 +53,12 @@ pub struct SegmentExport {
     pub max_timestamp: TimestampMs,
     /// The leader epochs of its records at or above the log start offset.
     pub epochs: Vec<EpochStart>,
-    /// The log's generation.
+    /// The log's generation at export time, used to detect changes that invalidate the export.
     pub generation: u64,
     /// Whether the segment may end before the next one starts, because the log was once compacted.
     pub allows_gap: bool,
     indexes: SegmentIndexes,
-    /// The producers at its base offset.
+    /// The producer state at the segment's base offset.
     producers: ProducerStates,
     /// Its aborted transactions, by the offset of their marker.
     aborted: BTreeMap<Offset, AbortedTxn>,
@@ -107,7 +107,7 @@ impl Log {
 }
 
 impl SegmentExport {
-    /// Reads a range of the segment. Waits for the disk.
+    /// Reads a byte range of the segment. Blocks on disk I/O.
     ///
     /// # Errors
     /// When the range cannot be read in full.
@@ -133,7 +133,7 @@ impl SegmentExport {
         Ok(raw)
     }
 
-    /// Checks the CRC and the offsets of every batch, and returns the indexes. Waits for the disk.
+    /// Checks the CRC and the offsets of every batch, and returns the indexes. Blocks on disk I/O.
     ///
     /// # Errors
     /// When the segment is damaged or cannot be read.
@@ -162,8 +162,8 @@ impl SegmentExport {
             records += i64::from(at.header.record_count);
         }
 
-        // Gaps elsewhere show that the segment was compacted. Without them, a file may have been lost or
-        // truncated.
+        // A gap at the segment's end is expected if gaps inside it show that it was compacted. Otherwise a
+        // file may have been lost or truncated.
         if end < self.offsets.end && self.offsets.start.plus(records) == end && !self.allows_gap {
             return Err(
                 self.corrupt(position, format!("offsets {end} to {} are missing", self.offsets.end.plus(-1)))
@@ -179,12 +179,12 @@ impl SegmentExport {
         })
     }
 
-    /// Takes the batch at `position` from `window`, which holds the bytes that were read from there on.
+    /// Splits the batch at `position` off `window`, a read buffer that starts at that position.
     fn next_batch(&self, position: u64, window: &mut Bytes) -> Result<Batch, LogError> {
         let fill = |window: &mut Bytes, length: usize| {
             if window.len() < length {
                 *window = Bytes::new();
-                // Batches tend to have the same length, so this reads few bytes twice.
+                // Batches tend to have the same length, so reading a multiple of it rarely splits a batch.
                 let whole = WINDOW.next_multiple_of(length).min(LARGEST_BATCH) + HEADER_LEN;
                 *window = self.read(position..position + whole as u64)?;
             }

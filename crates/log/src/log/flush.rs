@@ -154,8 +154,8 @@ impl Log {
         self.poison_on_error(flush)
     }
 
-    /// Skips the active segment's indexes. They are synced when the segment rolls, and until then recovery
-    /// rebuilds them from the resume point.
+    /// Skips the active segment's indexes. They are synced when the segment rolls. Until then, recovery
+    /// rebuilds them from the resume point, a recovery checkpoint within the active segment.
     fn collect_dirty_files(&mut self) -> Result<PendingFlush, LogError> {
         let first = self.floor(self.recovery_checkpoint()).unwrap_or_default();
         let active = self.active()?.base();

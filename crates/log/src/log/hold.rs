@@ -1,7 +1,9 @@
-//! The retention hold after a restore.
+//! The retention hold: after a restore from backup, time-based retention is suspended for the restored
+//! records.
 //!
-//! A log is deleted only from its start, so held records keep all later ones too. When the disk runs low, the
-//! hold shrinks to the time in which nothing was written. The log is then as large as before the restore.
+//! Segments are deleted oldest first, so the hold also retains all later records. When disk space runs low,
+//! retention resumes, but the age of restored records excludes the downtime between the last restored record
+//! and the first new one. The log is then as large as before the restore.
 
 use super::Log;
 use crate::disk::DiskSpace;
@@ -9,14 +11,14 @@ use crate::error::LogError;
 use crate::types::{Offset, TimestampMs};
 
 impl Log {
-    /// The end of the restored records, if any are left and held.
+    /// The end offset of the restored records, if the retention hold is active and any of them remain.
     pub(super) fn held_end(&self) -> Option<Offset> {
         let epoch = self.config.held_below_epoch?;
         let first_new = self.epochs.entries().iter().find(|entry| entry.epoch >= epoch);
         Some(first_new.map_or(self.end, |entry| entry.start)).filter(|end| self.start < *end)
     }
 
-    /// Applies `retention.ms` to a held log, if it grows and its disk is low.
+    /// Applies `retention.ms` despite the retention hold, if the log has new records and disk space is low.
     pub(super) fn delete_despite_hold(
         &mut self,
         held_end: Offset,
@@ -35,7 +37,8 @@ impl Log {
             if segment.base() < held_end {
                 written = written.saturating_add(pause_ms);
             } else if has_remote_prefix {
-                // New records with old timestamps must not take the unexamined records before them along.
+                // Deleting this segment also deletes the remote records before it, whose age is not checked
+                // here. Old timestamps on new records must not trigger that.
                 written = written.max(segment.modified()?.0);
             }
             Ok(now.0.saturating_sub(written) > keep_ms)
@@ -60,7 +63,7 @@ impl Log {
 
         let resumed = match self.segments.get(&boundary) {
             Some(new) if boundary == held_end => new.first_timestamp()?,
-            // A replica that was added later can have both kinds in one segment.
+            // A replica that was added later can have restored and new records in one segment.
             Some(mixed) => Some(mixed.retention_time()?),
             None => None,
         };

@@ -1,5 +1,5 @@
-//! Noticing lost segments. They are only reported: compaction leaves gaps too, and a log does not always know
-//! that it was once compacted.
+//! Detects lost segment files. They are only reported, because compaction also leaves offset gaps, and there
+//! is not always evidence that a log was compacted.
 
 use super::{Log, LogOpenOptions};
 use crate::names;
@@ -8,12 +8,13 @@ use crate::verify::{LOST_SEGMENT, has_index_entries};
 use std::path::PathBuf;
 
 impl Log {
-    /// Describes each segment that was found missing or emptied when the log was opened. Returns it once.
+    /// Drains the messages about segment files that were missing or empty when the log was opened.
     pub fn take_lost_segments(&mut self) -> Vec<String> {
         std::mem::take(&mut self.lost_segments)
     }
 
-    /// Finds index entries without records. Must run before index files without a log file are removed.
+    /// Finds nonempty indexes whose log file is missing or empty. Must run before orphaned index files are
+    /// removed.
     pub(super) fn find_lost_segments(&self, files: &[String], opening: &LogOpenOptions) -> Vec<String> {
         // After a crash, files above the recovery point may never have reached the disk.
         let mut bases: Vec<_> = files

@@ -167,7 +167,7 @@ pub struct Log {
     segment_needing_dir_sync: Option<Offset>,
     /// Counts truncations, so that a concurrent flush does not mark truncated offsets as durable.
     truncations: u64,
-    /// See [`Log::cleanings`].
+    /// The number of cleaned segments that were swapped in since the log was opened.
     cleanings: u64,
     epochs: LeaderEpochCache,
     producers: ProducerStates,

@@ -1,8 +1,8 @@
 //! Opens and recovers a log: lists its files, decides which can be trusted, and repairs or removes the rest.
 //!
 //! After a clean shutdown only the last batches are checked. Otherwise every segment from the recovery point
-//! on is scanned, except for the prefix that a resume point covers. The log is truncated at the first corrupt
-//! or incomplete batch.
+//! on is scanned, except for the prefix covered by a resume point (a checkpoint within the active segment).
+//! The log is truncated at the first corrupt or incomplete batch.
 
 use super::append::marker_of;
 use super::resume::{ResumePoint, ResumeState};
@@ -84,7 +84,8 @@ impl Log {
             log.segments.insert(base, Box::new(segment));
         }
 
-        // A restore moves the indexes before their segments.
+        // A restore from backup moves index files into place before their log files, so orphaned indexes are
+        // expected then.
         if files_are_consistent && options.restored.is_none() {
             log.lost_segments = log.find_lost_segments(&names, &options);
         }

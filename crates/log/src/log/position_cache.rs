@@ -1,5 +1,5 @@
-//! A cache of recently located batch positions. It saves a read from repeating the search of its lookup, and
-//! lets a consumer continue after its last read without an index search.
+//! A cache of recently located batch positions. A read can reuse the position from a preceding lookup, and a
+//! consumer can continue after its last read without an index search.
 
 use super::tail::BatchLocation;
 use crate::segment::CorruptBatch;

@@ -1,7 +1,8 @@
-//! Puts records from a backup in front of a log that is already in use.
+//! Prepends records downloaded from a backup to a log that is already in use.
 //!
-//! They are written as a log of their own in a subdirectory. Its segments then move up, newest first, so a
-//! crash leaves no gap. The producers of those records are not restored: their sequence numbers are outdated.
+//! The records are written to a separate log in a subdirectory. Its segments are then moved into the
+//! partition directory, newest first, so that a crash leaves no gap. Producer state is not restored from
+//! these records, because their sequence numbers are outdated.
 //!
 //! A download resumes only if its subdirectory has the progress file, which is removed before any segment.
 
@@ -25,22 +26,22 @@ use crate::segment::Segment;
 use crate::types::{Offset, TimestampMs};
 
 const DIRECTORY: &str = "restore";
-/// Has the segments that are on their way to tiered storage.
+/// The subdirectory for restored segments that await upload to tiered storage.
 pub(super) const STAGING_DIRECTORY: &str = "restore-staging";
-/// One line with the end of the download and its recovery point.
+/// The file that stores the download's end offset and recovery point on one line.
 const PROGRESS_FILE: &str = "progress";
-/// After this many bytes the disk starts to write, so that it works during the download.
+/// Writeback is started after this many bytes, so that disk writes overlap with the download.
 const WRITE_BACK_BYTES: usize = 4 << 20;
 
-/// The records below a log's local start offset, while they are written.
+/// A download in progress: the restored records below a log's local start offset.
 #[derive(Debug)]
 pub struct RestoredPrefix {
     pub(super) log: Log,
     pub(super) end: Offset,
     pub(super) began: TimestampMs,
-    /// Staged segments need not survive a restart.
+    /// False for segments staged for tiered storage, which need not survive a restart.
     is_durable: bool,
-    /// Since the last write-back.
+    /// Bytes appended since the last writeback.
     dirty_bytes: usize,
 }
 
@@ -53,7 +54,7 @@ pub struct SealedPrefix {
     segments: Vec<(Offset, u64)>,
 }
 
-/// Where an earlier process may have left a part of a download.
+/// A handle to the partial download that an earlier broker process may have left on disk.
 #[derive(Debug)]
 pub struct InterruptedRestore {
     disk: Arc<dyn Disk>,
@@ -76,7 +77,7 @@ impl InterruptedRestore {
             ..LogOpenOptions::default()
         };
         let log = Log::open(self.dir, self.config, self.disk, opening, now)?;
-        // What the earlier process wrote last may be only in the page cache.
+        // The previous process's last writes may be only in the page cache.
         let unflushed = log.floor(recovery_point).unwrap_or_default();
         log.segments.range(unflushed..).for_each(|(_, segment)| segment.set_dirty());
 
@@ -104,7 +105,7 @@ impl RestoredPrefix {
         self.log.end..self.end
     }
 
-    /// Appends those of the batches that have missing offsets.
+    /// Appends the batches that overlap the remaining offset range, and skips the others.
     ///
     /// # Errors
     /// A batch is corrupt, or the disk failed.
@@ -147,7 +148,8 @@ impl RestoredPrefix {
         Ok(())
     }
 
-    /// The file is synced only once it saves the download of a whole segment.
+    /// Writes the progress file. It is synced only after the first segment is complete, when resuming saves
+    /// enough work.
     fn write_progress(&self, recovery_point: Offset) -> Result<(), LogError> {
         let disk = &*self.log.disk;
         let path = self.log.dir.join(PROGRESS_FILE);
@@ -174,7 +176,7 @@ impl RestoredPrefix {
 }
 
 impl Log {
-    /// The offsets from the log start offset up to this one are read from a backup.
+    /// The end of the offset range, beginning at the log start offset, that is served from a backup.
     #[must_use]
     pub fn backup_end(&self) -> Offset {
         match self.config.tiering {
@@ -190,13 +192,15 @@ impl Log {
         self.start < self.backup_end()
     }
 
-    /// Whether those records belong in front of the segments, and not into tiered storage.
+    /// Whether the records in the backup must be prepended to the local log rather than uploaded to tiered
+    /// storage.
     #[must_use]
     pub fn awaits_prefix(&self) -> bool {
         self.is_restoring() && self.config.tiering.is_none()
     }
 
-    /// What to try before [`Log::begin_restore`]. `None` if no records are missing.
+    /// Returns a handle for resuming a partial download, or `None` if no records are missing. Try it before
+    /// [`Log::begin_restore`].
     #[must_use]
     pub fn interrupted_restore(&self) -> Option<InterruptedRestore> {
         self.awaits_prefix().then(|| InterruptedRestore {
@@ -219,7 +223,8 @@ impl Log {
 
         let log = self.open_subdirectory(DIRECTORY, self.start, now)?;
         let prefix = RestoredPrefix::new(log, self.local_start, true, now);
-        // Not the start offset: the first batch can begin below it, and would then count as flushed.
+        // Use 0 rather than the start offset: the first batch can begin below the start offset, and would
+        // then be treated as flushed.
         prefix.write_progress(Offset::ZERO)?;
         Ok(Some(prefix))
     }
@@ -234,13 +239,13 @@ impl Log {
             return Ok(());
         }
 
-        // A killed process may have moved a segment out of it without a sync.
+        // A killed process may have moved a segment out of the subdirectory without a sync.
         self.sync_moves()?;
         self.remove_progress()?;
         self.remove_subdirectory(DIRECTORY)
     }
 
-    /// Makes the records part of this log, unless they were deleted meanwhile.
+    /// Prepends the downloaded segments to this log, unless their records were deleted in the meantime.
     ///
     /// # Errors
     /// The disk failed. The log has no gap then, and the rest can be restored again.
@@ -251,7 +256,7 @@ impl Log {
         }
 
         self.remove_progress()?;
-        // A replay of the producers must not begin below this offset.
+        // Producer state must not be replayed from the restored records.
         self.ensure_snapshot(prefix.end, now)?;
         sync_if_exists(&*self.disk, &self.snapshots.path(prefix.end))?;
         self.prepend_epochs(self.generation, &prefix.epochs);
@@ -274,9 +279,9 @@ impl Log {
         self.remove_subdirectory(DIRECTORY)
     }
 
-    /// Ends the opening of a log whose offsets from `start` to `end` come from a backup.
+    /// Adjusts the start offsets when opening a log whose offsets from `start` to `end` come from a backup.
     pub(super) fn expect_restored(&mut self, (start, end): (Offset, Offset), checkpointed_start: Offset) {
-        // Otherwise DeleteRecords or retention has passed them.
+        // Otherwise DeleteRecords or retention has already deleted the restored range.
         if self.local_start <= end || self.config.tiering.is_some() {
             self.start = start.max(checkpointed_start);
             self.local_start = self.local_start.max(self.start);
@@ -299,7 +304,7 @@ impl Log {
         }
     }
 
-    /// With `compact`, a recovery would accept a segment that has lost its end.
+    /// Disables `compact`, with which recovery would mistake a truncated segment for a compaction gap.
     fn prefix_config(&self) -> LogConfig {
         LogConfig { preallocate: false, compact: false, tiering: None, ..self.config().clone() }
     }

@@ -132,7 +132,7 @@ pub(super) struct LogHarness {
     reset_offset: Offset,
     /// The number of transactions started.
     transactions: i64,
-    /// The number of recoveries that started at a resume point.
+    /// The number of recoveries that started at a resume point, a checkpoint within the active segment.
     pub resumed: usize,
 }
 

@@ -1,4 +1,5 @@
-//! Operations on resume points, and the comparison of a resumed recovery with a full one.
+//! Harness operations on resume points, which are recovery checkpoints within the active segment. A recovery
+//! from a resume point is compared with a full recovery.
 
 use super::{LogHarness, NOW, Op};
 use crate::checkpoint::{self, RESUME_POINT};
@@ -60,7 +61,8 @@ impl LogHarness {
         self.check_after_crash();
     }
 
-    /// Apache Kafka and older releases keep the file, whatever they do to the log.
+    /// Runs `operation` like Apache Kafka or an older release, which change the log but leave the resume
+    /// point file in place.
     fn as_older_release(&mut self, act: impl FnOnce(&mut Self)) {
         let path = self.path().join(RESUME_POINT);
         let Ok(saved) = self.disk.read(&path) else { return };

@@ -1,4 +1,4 @@
-//! The file format of a resume point, as specified in `docs/formats.md`.
+//! The file format (`docs/formats.md`) of a resume point, a recovery checkpoint within the active segment.
 
 use crate::epochs::EpochStart;
 use crate::producer::ProducerStates;

@@ -1,4 +1,4 @@
-//! Decides whether the resume point on disk still describes the log, and restores its state.
+//! Validates and loads the resume point, a recovery checkpoint within the active segment.
 
 use super::format::ResumePoint;
 use crate::checkpoint::{MAX_LEN, RESUME_POINT};
@@ -60,7 +60,7 @@ impl Log {
         Ok(has_epochs && (options.clean || active.prefix_files(prefix)?.checksum()? == checksum))
     }
 
-    /// The producers at the resume point, if its offset is `within` this range and its file is intact.
+    /// The producer state at the resume point, if its offset is `within` this range and its file is intact.
     pub(in crate::log) fn producers_of_resume_point(
         &self,
         within: RangeInclusive<Offset>,

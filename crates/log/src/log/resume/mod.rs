@@ -1,11 +1,12 @@
-//! Resume points, which let a recovery skip the flushed part of the active segment (decision 35).
+//! Resume points: checkpoints that let recovery skip the flushed part of the active segment
+//! (`docs/decisions/0035`).
 //!
 //! A resume point holds the state that reading the segment up to some position would rebuild. It is only a
 //! cache: without it, or after any mismatch, the whole segment is recovered.
 //!
 //! Invariants:
-//! - The file gets its name after the batches and index entries that it covers are durable.
-//! - A roll, or a truncation below it, deletes it.
+//! - The file is renamed into place only after the batches and index entries that it covers are durable.
+//! - The file is deleted when the segment rolls or the log is truncated below the resume point.
 //! - Apache Kafka and older releases change the log and leave the file, so `load` checks it against the log.
 
 mod format;
@@ -24,20 +25,22 @@ pub(super) use format::ResumePoint;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A new resume point must save at least 1/32 of the segment. With the indexes, the recovery of an idle log
-/// then reads less than 5 %.
+/// A new resume point must cover at least 1/32 of the segment more than the previous one. Recovery of an idle
+/// log then reads less than 5% of it, including the indexes.
 const SEGMENT_DIVISOR: u64 = 32;
-/// An idle log must have grown by `flush_bytes` divided by this, and a busy log by that many times as much.
+/// A new resume point is due when an idle log has grown by `flush_bytes` divided by this factor, or a busy
+/// log by `flush_bytes` times this factor.
 const FLUSH_BYTES_FACTOR: u64 = 16;
-/// Upper bound of a producer's size in the file. Writing more than a recovery would read gains nothing.
+/// Upper bound on the encoded size of one producer's state. A resume point is only written if it is smaller
+/// than the data that it lets recovery skip.
 const PRODUCER_BYTES: u64 = 160;
 
-/// What an open log knows about its resume point.
+/// The in-memory state of a log's resume point.
 #[derive(Debug, Default)]
 pub(super) struct ResumeState {
     /// The offset of the resume point, if the file exists.
     pub(super) offset: Option<Offset>,
-    /// Bytes of the active segment that it covers.
+    /// Bytes of the active segment that the resume point covers.
     position: u64,
     /// The log end offset at the previous [`Log::prepare_resume_point`].
     last_seen_end: Offset,
@@ -52,7 +55,7 @@ pub(super) struct PendingResumePoint {
 }
 
 impl PendingResumePoint {
-    /// Syncs the indexes and writes the temporary file. Only the former can fail the flush.
+    /// Syncs the indexes and writes the temporary file. Only a failed index sync fails the flush.
     pub(super) fn stage(&self, disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
         self.indexes.sync()?;
 

@@ -9,7 +9,8 @@ use std::sync::Arc;
 const NOW: TimestampMs = TimestampMs(1_000_000);
 const DIR: &str = "/logs/topic-0";
 
-/// A log with the default settings.
+/// A log with the default settings, for testing resume points (recovery checkpoints within the active
+/// segment).
 struct Fixture {
     disk: FaultyDisk,
     log: Log,
@@ -35,11 +36,13 @@ impl Fixture {
         self.log.append_as_leader(batch.build(), epoch, origin, NOW).unwrap();
     }
 
+    /// Runs the periodic check, and returns whether it wrote a resume point.
     fn tick(&mut self) -> bool {
         let flush = self.log.prepare_resume_point().unwrap();
         flush.map(|flush| self.log.complete_flush(&flush, flush.run(), NOW).unwrap()).is_some()
     }
 
+    /// Ticks up to twice, so that the log counts as idle. Returns whether a resume point was written.
     fn idle(&mut self) -> bool {
         self.tick() || self.tick()
     }
@@ -97,7 +100,7 @@ fn recovery_reads_at_most_five_percent_of_an_idle_log() {
     assert!(fixture.idle());
     fixture.assert_resumes();
 
-    // The worst case: slightly too little for a new resume point.
+    // The worst case: the log grows by slightly less than the threshold for a new resume point.
     fixture.append_kib(130);
     assert!(!fixture.idle());
     fixture.assert_resumes();

@@ -79,11 +79,11 @@ impl Log {
         let end = self.base_after(base).filter(|end| *end <= self.recovery_point && self.swap.is_none());
         let Some(end) = end else { return Ok(None) };
 
-        let before = self.replay_producers(base, now)?;
-        let after = self.ensure_snapshot(end, now)?;
+        let producers_at_base = self.replay_producers(base, now)?;
+        let producers_at_end = self.ensure_snapshot(end, now)?;
         let Some(segment) = self.segments.get(&base) else { return Ok(None) };
         let indexes = SegmentIndexes {
-            producers: snapshot::encode(&after.entries()),
+            producers: snapshot::encode(&producers_at_end.entries()),
             epochs: epochs::render(&self.epochs.between(self.start, end)).into_bytes(),
             ..SegmentIndexes::default()
         };
@@ -96,7 +96,7 @@ impl Log {
             generation: self.generation,
             allows_gap: self.cleaned_up_to.is_some_and(|cleaned| end <= cleaned),
             indexes,
-            producers: before,
+            producers: producers_at_base,
             aborted: segment.txn_index().read()?.into_iter().map(|txn| (txn.last_offset, txn)).collect(),
             index_interval: self.config.index_interval_bytes.into(),
             path: self.log_file(base),
@@ -113,9 +113,9 @@ impl SegmentExport {
     /// When the range cannot be read in full.
     pub fn read(&self, range: Range<u64>) -> Result<Bytes, LogError> {
         let length = range.end.min(self.size).saturating_sub(range.start);
-        let spare =
+        let reusable_buffer =
             self.spare.lock().ok().and_then(|mut buffer| std::mem::take(&mut *buffer).try_into_mut().ok());
-        let mut raw = spare.unwrap_or_default();
+        let mut raw = reusable_buffer.unwrap_or_default();
         raw.resize(usize::try_from(length).unwrap_or(0), 0);
 
         let read =
@@ -126,9 +126,9 @@ impl SegmentExport {
 
         let raw = raw.freeze();
         if raw.len() <= LARGEST_SPARE
-            && let Ok(mut spare) = self.spare.lock()
+            && let Ok(mut reusable_buffer) = self.spare.lock()
         {
-            *spare = raw.clone();
+            *reusable_buffer = raw.clone();
         }
         Ok(raw)
     }
@@ -149,7 +149,7 @@ impl SegmentExport {
         while position < self.size {
             let batch = self.next_batch(position, &mut window)?;
             let at = BatchAt { header: batch.header, position };
-            order.check(at).map_err(|misplaced| self.corrupt(position, misplaced))?;
+            order.check(at).map_err(|error| self.corrupt(position, error))?;
             sparse.add(self, &at).map_err(|error| self.corrupt(position, error))?;
 
             let completed = producers.apply(&at.header, marker_of(&at.header, || batch.body()));
@@ -185,8 +185,8 @@ impl SegmentExport {
             if window.len() < length {
                 *window = Bytes::new();
                 // Batches tend to have the same length, so reading a multiple of it rarely splits a batch.
-                let whole = WINDOW.next_multiple_of(length).min(LARGEST_BATCH) + HEADER_LEN;
-                *window = self.read(position..position + whole as u64)?;
+                let read_len = WINDOW.next_multiple_of(length).min(LARGEST_BATCH) + HEADER_LEN;
+                *window = self.read(position..position + read_len as u64)?;
             }
             Ok::<_, LogError>(())
         };

@@ -21,27 +21,27 @@ impl Log {
     /// Applies `retention.ms` despite the retention hold, if the log has new records and disk space is low.
     pub(super) fn delete_despite_hold(
         &mut self,
-        held_end: Offset,
+        restored_end: Offset,
         high_watermark: Offset,
         now: TimestampMs,
     ) -> Result<usize, LogError> {
-        if held_end == self.end || !self.is_disk_low() {
+        if restored_end == self.end || !self.is_disk_low() {
             return Ok(0);
         }
 
-        let keep_ms = self.config.retention_ms;
-        let pause_ms = self.pause_at(held_end)?;
+        let retention_ms = self.config.retention_ms;
+        let downtime_ms = self.pause_at(restored_end)?;
         let has_remote_prefix = self.start < self.local_start;
         let count = self.delete_while(high_watermark, now, |segment, _| {
-            let mut written = segment.retention_time()?.0;
-            if segment.base() < held_end {
-                written = written.saturating_add(pause_ms);
+            let mut write_time_ms = segment.retention_time()?.0;
+            if segment.base() < restored_end {
+                write_time_ms = write_time_ms.saturating_add(downtime_ms);
             } else if has_remote_prefix {
                 // Deleting this segment also deletes the remote records before it, whose age is not checked
                 // here. Old timestamps on new records must not trigger that.
-                written = written.max(segment.modified()?.0);
+                write_time_ms = write_time_ms.max(segment.modified()?.0);
             }
-            Ok(now.0.saturating_sub(written) > keep_ms)
+            Ok(now.0.saturating_sub(write_time_ms) > retention_ms)
         })?;
 
         if count > 0 {
@@ -57,17 +57,17 @@ impl Log {
     }
 
     /// The time in ms from the last restored segment to the first new records.
-    fn pause_at(&self, held_end: Offset) -> Result<i64, LogError> {
-        let boundary = self.floor(held_end).unwrap_or_default();
+    fn pause_at(&self, restored_end: Offset) -> Result<i64, LogError> {
+        let boundary = self.floor(restored_end).unwrap_or_default();
         let Some((_, restored)) = self.segments.range(..boundary).next_back() else { return Ok(0) };
 
-        let resumed = match self.segments.get(&boundary) {
-            Some(new) if boundary == held_end => new.first_timestamp()?,
+        let first_new_time = match self.segments.get(&boundary) {
+            Some(new) if boundary == restored_end => new.first_timestamp()?,
             // A replica that was added later can have restored and new records in one segment.
             Some(mixed) => Some(mixed.retention_time()?),
             None => None,
         };
-        let paused = restored.retention_time()?;
-        Ok(resumed.map_or(0, |resumed_at| resumed_at.0.saturating_sub(paused.0).max(0)))
+        let last_restored_time = restored.retention_time()?;
+        Ok(first_new_time.map_or(0, |resumed_at| resumed_at.0.saturating_sub(last_restored_time.0).max(0)))
     }
 }

@@ -15,15 +15,15 @@ impl Log {
 
     /// Finds nonempty indexes whose log file is missing or empty. Must run before orphaned index files are
     /// removed.
-    pub(super) fn find_lost_segments(&self, files: &[String], opening: &LogOpenOptions) -> Vec<String> {
+    pub(super) fn find_lost_segments(&self, files: &[String], options: &LogOpenOptions) -> Vec<String> {
         // After a crash, files above the recovery point may never have reached the disk.
         let mut bases: Vec<_> = files
             .iter()
             .filter_map(|name| names::parse(name))
             .filter_map(|(base, extension)| (extension == names::INDEX).then_some(base))
-            .filter(|base| opening.clean || *base < opening.recovery_point)
+            .filter(|base| options.clean || *base < options.recovery_point)
             .filter(|base| self.segments.get(base).is_none_or(|segment| segment.size() == 0))
-            .filter(|base| self.base_after(*base).is_none_or(|next| next > opening.log_start_offset))
+            .filter(|base| self.base_after(*base).is_none_or(|next| next > options.log_start_offset))
             .filter(|base| has_index_entries(&*self.disk, &self.dir, *base))
             .collect();
         bases.sort();

@@ -112,19 +112,19 @@ impl Log {
     fn load(&mut self, mut options: LogOpenOptions, now: TimestampMs) -> Result<(), LogError> {
         // Restored segments are durable before they become part of the log.
         options.recovery_point = options.recovery_point.max(self.restored_end);
-        let lowest_end = options.log_start_offset.max(self.restored_end);
+        let min_end_offset = options.log_start_offset.max(self.restored_end);
 
         let resume_point = self.load_resume_point(&options)?;
         if self.segments.is_empty() {
-            self.initialize_empty_log(LogOpenOptions { log_start_offset: lowest_end, ..options }, now)?;
+            self.initialize_empty_log(LogOpenOptions { log_start_offset: min_end_offset, ..options }, now)?;
         } else {
             self.load_segments(options, resume_point, now)?;
         }
 
-        if self.end < lowest_end {
-            tracing::warn!(dir = %self.dir.display(), end = %self.end, start = %lowest_end,
+        if self.end < min_end_offset {
+            tracing::warn!(dir = %self.dir.display(), end = %self.end, start = %min_end_offset,
                 "log ends before its start offset; resetting it to an empty log at the start offset");
-            self.try_start_at(lowest_end, now)?;
+            self.try_start_at(min_end_offset, now)?;
         }
 
         let first = self.segments.first_key_value().map_or(Offset::ZERO, |(base, _)| *base);
@@ -341,8 +341,8 @@ impl Log {
         let mut states = self.producers_of_resume_point(snapshot.end().plus(1)..=end).unwrap_or(snapshot);
 
         let from = states.end();
-        let floor = self.floor(from).unwrap_or_default();
-        for segment in self.segments.range(floor..).map(|(_, segment)| segment) {
+        let first_base = self.floor(from).unwrap_or_default();
+        for segment in self.segments.range(first_base..).map(|(_, segment)| segment) {
             if segment.base() >= end {
                 break;
             }

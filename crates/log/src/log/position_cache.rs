@@ -45,27 +45,28 @@ impl PositionCache {
         *reads
     }
 
-    pub(super) fn record_damage(&self, segment: Offset, damage: CorruptBatch) {
-        let mut all = self.damage.lock();
-        all.retain(|(base, known)| (*base, known.position) != (segment, damage.position));
-        all.push_front((segment, damage));
-        all.truncate(CAPACITY);
+    pub(super) fn record_damage(&self, segment: Offset, corrupt_batch: CorruptBatch) {
+        let mut batches = self.damage.lock();
+        batches.retain(|(base, known)| (*base, known.position) != (segment, corrupt_batch.position));
+        batches.push_front((segment, corrupt_batch));
+        batches.truncate(CAPACITY);
     }
 
     /// A corrupt batch that contains `offset`, although its header has other offsets.
     pub(super) fn damage_hiding(&self, segment: Offset, offset: Offset) -> Option<CorruptBatch> {
-        let all = self.damage.lock();
-        all.iter()
-            .find(|(base, damage)| *base == segment && damage.hidden.contains(&offset))
+        let batches = self.damage.lock();
+        batches
+            .iter()
+            .find(|(base, batch)| *base == segment && batch.hidden.contains(&offset))
             .map(|entry| entry.1.clone())
     }
 
     /// The first known corrupt batch within `positions`.
     pub(super) fn damage(&self, segment: Offset, positions: Range<u64>) -> Option<CorruptBatch> {
-        let all = self.damage.lock();
+        let batches = self.damage.lock();
         let within =
-            all.iter().filter(|(base, damage)| *base == segment && positions.contains(&damage.position));
-        within.map(|(_, damage)| damage).min_by_key(|damage| damage.position).cloned()
+            batches.iter().filter(|(base, batch)| *base == segment && positions.contains(&batch.position));
+        within.map(|(_, batch)| batch).min_by_key(|batch| batch.position).cloned()
     }
 
     /// The cached batch that contains `offset`.

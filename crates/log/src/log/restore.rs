@@ -71,15 +71,15 @@ impl InterruptedRestore {
     pub fn resume(self, now: TimestampMs) -> Result<Option<RestoredPrefix>, LogError> {
         let Some(recovery_point) = self.recovery_point() else { return Ok(None) };
 
-        let opening = LogOpenOptions {
+        let options = LogOpenOptions {
             log_start_offset: self.offsets.start,
             recovery_point,
             ..LogOpenOptions::default()
         };
-        let log = Log::open(self.dir, self.config, self.disk, opening, now)?;
+        let log = Log::open(self.dir, self.config, self.disk, options, now)?;
         // The previous process's last writes may be only in the page cache.
-        let unflushed = log.floor(recovery_point).unwrap_or_default();
-        log.segments.range(unflushed..).for_each(|(_, segment)| segment.set_dirty());
+        let first_unflushed_base = log.floor(recovery_point).unwrap_or_default();
+        log.segments.range(first_unflushed_base..).for_each(|(_, segment)| segment.set_dirty());
 
         let has_start = log.start <= self.offsets.start;
         Ok(has_start.then(|| RestoredPrefix::new(log, self.offsets.end, true, now)))
@@ -110,16 +110,16 @@ impl RestoredPrefix {
     /// # Errors
     /// A batch is corrupt, or the disk failed.
     pub fn push(&mut self, records: &Bytes) -> Result<(), AppendError> {
-        let mut wanted = 0..0;
+        let mut byte_range = 0..0;
         let mut first = None;
         for batch in batches(records) {
             let header = batch.map_err(|reason| AppendError::Corrupt(reason.to_string()))?.header;
             if header.base_offset >= self.end.0 {
                 break;
             }
-            wanted.end += header.size_in_bytes();
+            byte_range.end += header.size_in_bytes();
             if header.next_offset() <= self.log.end.0 {
-                wanted.start = wanted.end;
+                byte_range.start = byte_range.end;
             } else {
                 first.get_or_insert(Offset(header.base_offset));
             }
@@ -130,7 +130,7 @@ impl RestoredPrefix {
         }
 
         let segments = self.log.segment_count();
-        self.log.append_as_follower(records.slice(wanted), self.began)?;
+        self.log.append_as_follower(records.slice(byte_range), self.began)?;
         self.log.forget_replicated(self.log.end);
         if !self.is_durable {
             return Ok(());
@@ -315,8 +315,8 @@ impl Log {
         start: Offset,
         now: TimestampMs,
     ) -> Result<Self, LogError> {
-        let opening = LogOpenOptions { log_start_offset: start, ..LogOpenOptions::default() };
-        Self::open(self.dir.join(name), self.prefix_config(), Arc::clone(&self.disk), opening, now)
+        let options = LogOpenOptions { log_start_offset: start, ..LogOpenOptions::default() };
+        Self::open(self.dir.join(name), self.prefix_config(), Arc::clone(&self.disk), options, now)
     }
 
     /// `names` are the entries of the log's directory.

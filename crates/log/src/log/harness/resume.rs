@@ -34,9 +34,9 @@ impl LogHarness {
         }
     }
 
-    fn write_resume_point(&mut self, meanwhile: impl FnOnce(&mut Self)) {
+    fn write_resume_point(&mut self, concurrent_op: impl FnOnce(&mut Self)) {
         let Some(flush) = self.log_mut().prepare_resume_point().unwrap() else { return };
-        meanwhile(self);
+        concurrent_op(self);
         self.log_mut().complete_flush(&flush, flush.run(), NOW).unwrap();
         self.record_flush();
         if self.flushed.0 % 5 != 0 {
@@ -63,10 +63,10 @@ impl LogHarness {
 
     /// Runs `operation` like Apache Kafka or an older release, which change the log but leave the resume
     /// point file in place.
-    fn as_older_release(&mut self, act: impl FnOnce(&mut Self)) {
+    fn as_older_release(&mut self, operation: impl FnOnce(&mut Self)) {
         let path = self.path().join(RESUME_POINT);
         let Ok(saved) = self.disk.read(&path) else { return };
-        act(self);
+        operation(self);
         checkpoint::replace(&self.disk, &path, &saved).unwrap();
         self.lose_power(self.end().0.unsigned_abs() * 4);
         self.check_after_crash();
@@ -109,12 +109,12 @@ impl LogHarness {
         let aborted = |log: &Log| log.active().unwrap().txn_index().read().unwrap();
         assert_eq!((aborted(log), log.first_open_offset()), (aborted(full), full.first_open_offset()));
         assert_eq!(log.active_producers(), full.active_producers());
-        for (ours, theirs) in log.producers.entries().into_iter().zip(full.producers.entries()) {
+        for (actual, expected) in log.producers.entries().into_iter().zip(full.producers.entries()) {
             // The earlier batches of a producer from a snapshot are looked up on demand.
             let is_partial =
-                [log, full].iter().any(|log| log.producers.has_partial_history(ours.producer_id));
-            assert_eq!(ours.last_batch(), theirs.last_batch());
-            assert!(is_partial || ours == theirs, "{ours:?} differs from {theirs:?}");
+                [log, full].iter().any(|log| log.producers.has_partial_history(actual.producer_id));
+            assert_eq!(actual.last_batch(), expected.last_batch());
+            assert!(is_partial || actual == expected, "{actual:?} differs from {expected:?}");
         }
 
         self.resumed += usize::from(log.resume.offset.is_some());

@@ -52,10 +52,10 @@ impl Fixture {
     }
 
     /// Opens the log as after `kill -9`, and returns the bytes read.
-    fn restart(&mut self, opening: LogOpenOptions) -> u64 {
+    fn restart(&mut self, options: LogOpenOptions) -> u64 {
         let before = self.disk.bytes_read();
         let end = self.log.end;
-        self.log = open(&self.disk, opening);
+        self.log = open(&self.disk, options);
         let read = self.disk.bytes_read() - before;
         assert_eq!(self.log.end, end);
         self.log.active().unwrap().check_indexes(&self.log.config);
@@ -69,8 +69,8 @@ impl Fixture {
         assert!(read <= size / 20, "read {read} of {size} bytes");
     }
 
-    fn assert_recovers_in_full(&mut self, opening: LogOpenOptions) {
-        assert!(self.restart(opening) >= self.log.size());
+    fn assert_recovers_in_full(&mut self, options: LogOpenOptions) {
+        assert!(self.restart(options) >= self.log.size());
         assert!(!self.has_file());
     }
 
@@ -84,8 +84,8 @@ impl Fixture {
     }
 }
 
-fn open(disk: &FaultyDisk, opening: LogOpenOptions) -> Log {
-    Log::open(DIR.into(), LogConfig::default(), Arc::new(disk.clone()), opening, NOW).unwrap()
+fn open(disk: &FaultyDisk, options: LogOpenOptions) -> Log {
+    Log::open(DIR.into(), LogConfig::default(), Arc::new(disk.clone()), options, NOW).unwrap()
 }
 
 fn first_segment(extension: &str) -> String {
@@ -144,7 +144,7 @@ fn sync_count_depends_on_data_volume_not_on_time() {
     assert_eq!(fixture.disk.syncs(), before);
 
     fixture.append_kib(1100);
-    assert!(fixture.tick(), "a log that is never idle gets one too");
+    assert!(fixture.tick(), "a busy log also gets a resume point");
     assert_eq!(fixture.disk.syncs(), before + 4);
 }
 
@@ -197,7 +197,7 @@ fn a_changed_file_causes_a_full_recovery() {
 }
 
 #[test]
-fn checkpoints_that_disagree_cause_a_full_recovery() {
+fn mismatched_checkpoints_cause_a_full_recovery() {
     let mut fixture = Fixture::with_kib(200);
     assert!(fixture.idle());
     fixture
@@ -228,7 +228,7 @@ fn space_that_apache_kafka_preallocated_is_dropped() {
 }
 
 #[test]
-fn a_roll_or_a_truncation_below_it_deletes_the_resume_point() {
+fn rolling_or_truncating_below_the_resume_point_deletes_it() {
     let mut fixture = Fixture::with_kib(100);
     assert!(fixture.idle());
 
@@ -264,7 +264,7 @@ fn an_index_that_was_damaged_before_the_resume_point_causes_a_full_recovery() {
 }
 
 #[test]
-fn damage_that_fails_a_truncation_is_removed_by_the_next_recovery() {
+fn recovery_removes_the_corrupt_batch_that_made_a_truncation_fail() {
     let mut fixture = Fixture::with_kib(103);
     assert!(fixture.idle());
     fixture.append_kib(5);

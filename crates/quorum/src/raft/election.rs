@@ -1,4 +1,5 @@
-//! Elections: pre-votes, votes, and the unattached, prospective, candidate and resigned roles.
+//! Elections: pre-votes, votes, and the unattached, prospective, candidate and resigned roles. A ballot is
+//! one round of voting or pre-voting.
 
 use ottla_wire::ErrorCode;
 

@@ -58,7 +58,7 @@ impl Raft {
         false
     }
 
-    /// Returns `known`, this node's entry in the voter set, updated with the local directory ID, endpoints
+    /// Returns `entry`, this node's entry in the voter set, updated with the local directory ID, endpoints
     /// and supported versions.
     pub(crate) fn updated_local_voter(&self, known: &Voter) -> Voter {
         let local = &self.config.local;

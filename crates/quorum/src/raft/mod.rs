@@ -92,7 +92,7 @@ pub struct RaftConfig {
     pub seed: u64,
 }
 
-/// The ballot timeout doubles with each lost ballot, at most this many times.
+/// The timeout of a ballot (one voting round) doubles with each lost ballot, at most this many times.
 const MAX_GROWTH_SHIFT: u32 = 3;
 
 /// The state machine's read-only view of the log.

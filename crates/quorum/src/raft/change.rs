@@ -65,8 +65,8 @@ impl Raft {
             return Err((ErrorCode::InvalidRequest, reason));
         }
 
-        let Role::Leader(leading) = &self.role else { return Ok(()) };
-        let is_caught_up = progress_of(leading, key).is_some_and(|progress| {
+        let Role::Leader(leader_state) = &self.role else { return Ok(()) };
+        let is_caught_up = progress_of(leader_state, key).is_some_and(|progress| {
             progress.last_caught_up >= 0 && now.saturating_sub(progress.last_fetch) < CAUGHT_UP_WITHIN_MS
         });
         if is_caught_up {
@@ -176,7 +176,7 @@ impl Raft {
             return Err((ErrorCode::UnsupportedVersion, reason.to_owned()));
         }
 
-        if matches!(&self.role, Role::Leader(leading) if leading.change.is_some()) {
+        if matches!(&self.role, Role::Leader(leader_state) if leader_state.change.is_some()) {
             return Err((
                 ErrorCode::RequestTimedOut,
                 "another voter change is not committed yet; retry later".to_owned(),
@@ -203,20 +203,21 @@ impl Raft {
     }
 
     fn begin_change(&mut self, kind: ChangeKind, token: Token, deadline: i64, voters: VoterSet) {
-        if let Role::Leader(leading) = &mut self.role {
-            leading.change = Some(VoterChange { offset: None, pending_reply: Some((token, kind)), deadline });
+        if let Role::Leader(leader_state) = &mut self.role {
+            leader_state.change =
+                Some(VoterChange { offset: None, pending_reply: Some((token, kind)), deadline });
             self.out.push(Command::AppendVoters(voters));
         }
     }
 
     pub(super) fn on_voters_appended(&mut self, offset: Option<i64>, log: &dyn LogView) {
-        let Role::Leader(leading) = &mut self.role else { return };
-        if let (Some(change), Some(offset)) = (&mut leading.change, offset) {
+        let Role::Leader(leader_state) = &mut self.role else { return };
+        if let (Some(change), Some(offset)) = (&mut leader_state.change, offset) {
             change.offset = Some(offset);
             return self.update_high_watermark(log);
         }
 
-        if let Some((token, kind)) = leading.change.take().and_then(|change| change.pending_reply) {
+        if let Some((token, kind)) = leader_state.change.take().and_then(|change| change.pending_reply) {
             self.reply_to_change(
                 token,
                 kind,
@@ -230,11 +231,11 @@ impl Raft {
     /// resigned because it is no longer a voter.
     pub(super) fn finish_change(&mut self, now: i64) -> bool {
         let committed = self.high_watermark.unwrap_or(-1);
-        let Role::Leader(leading) = &mut self.role else { return false };
-        let Some(change) = leading.change.clone() else { return self.resign_if_removed(now) };
+        let Role::Leader(leader_state) = &mut self.role else { return false };
+        let Some(change) = leader_state.change.clone() else { return self.resign_if_removed(now) };
 
         if change.offset.is_some_and(|offset| committed > offset) {
-            leading.change = None;
+            leader_state.change = None;
             if let Some((token, kind)) = change.pending_reply {
                 self.reply_to_change(token, kind, ErrorCode::None, "");
             }
@@ -267,7 +268,7 @@ impl Raft {
 
     fn take_pending_reply(&mut self) -> Option<(Token, ChangeKind)> {
         match &mut self.role {
-            Role::Leader(leading) => leading.change.as_mut()?.pending_reply.take(),
+            Role::Leader(leader_state) => leader_state.change.as_mut()?.pending_reply.take(),
             _ => None,
         }
     }

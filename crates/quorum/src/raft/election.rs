@@ -166,13 +166,13 @@ impl Raft {
             }
         }
 
-        let chosen =
+        let chosen_index =
             usize::try_from(self.random.below(i64::try_from(destinations.len()).unwrap_or(1))).unwrap_or(0);
         if destinations.is_empty() {
             return;
         }
 
-        let to = destinations.swap_remove(chosen);
+        let to = destinations.swap_remove(chosen_index);
         let fetch = self.build_fetch(log, DISCOVERY_BYTES, 0);
         self.send(to, RequestKind::Fetch, Request::Fetch(fetch), now);
     }
@@ -242,8 +242,8 @@ impl Raft {
     pub(super) fn poll_candidate(&mut self, now: i64, log: &dyn LogView) -> bool {
         if self.is_won() {
             let Role::Candidate(ballot) = &self.role else { return false };
-            let granting = ballot.granted.iter().copied().collect();
-            self.become_leader(granting, now);
+            let granting_voters = ballot.granted.iter().copied().collect();
+            self.become_leader(granting_voters, now);
             return true;
         }
 
@@ -283,10 +283,10 @@ impl Raft {
     }
 
     pub(super) fn handle_begin_epoch_request(&mut self, token: Token, begin: BeginEpoch, now: i64) {
-        let contradicts = begin.epoch == self.epoch
+        let has_other_leader = begin.epoch == self.epoch
             && self.leader.as_ref().is_some_and(|known| known.id != begin.leader.id);
         let checked = match self.check_voter_request(begin.leader.id, begin.epoch) {
-            Ok(()) if contradicts || begin.leader.id == self.config.local.id => {
+            Ok(()) if has_other_leader || begin.leader.id == self.config.local.id => {
                 Err(ErrorCode::InvalidRequest)
             }
             checked => checked,
@@ -320,10 +320,12 @@ impl Raft {
     }
 
     pub(super) fn handle_end_epoch_request(&mut self, token: Token, end: EndEpoch, now: i64) {
-        let contradicts =
+        let has_other_leader =
             end.epoch == self.epoch && self.leader.as_ref().is_some_and(|known| known.id != end.leader.id);
         let checked = match self.check_voter_request(end.leader.id, end.epoch) {
-            Ok(()) if contradicts || end.leader.id == self.config.local.id => Err(ErrorCode::InvalidRequest),
+            Ok(()) if has_other_leader || end.leader.id == self.config.local.id => {
+                Err(ErrorCode::InvalidRequest)
+            }
             checked => checked,
         };
         if let Err(error) = checked {

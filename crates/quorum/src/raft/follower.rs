@@ -60,9 +60,9 @@ impl Raft {
 
     /// Returns `entry`, this node's entry in the voter set, updated with the local directory ID, endpoints
     /// and supported versions.
-    pub(crate) fn updated_local_voter(&self, known: &Voter) -> Voter {
+    pub(crate) fn updated_local_voter(&self, entry: &Voter) -> Voter {
         let local = &self.config.local;
-        let endpoints = if local.endpoints.is_empty() { &known.endpoints } else { &local.endpoints };
+        let endpoints = if local.endpoints.is_empty() { &entry.endpoints } else { &local.endpoints };
         Voter { endpoints: endpoints.clone(), ..local.clone() }
     }
 
@@ -74,10 +74,10 @@ impl Raft {
         now: i64,
         log: &dyn LogView,
     ) {
-        let is_leader = self.leader.as_ref().is_some_and(|leader| leader.id == from);
+        let is_from_leader = self.leader.as_ref().is_some_and(|leader| leader.id == from);
         let fetch_deadline = now.saturating_add(self.config.timeouts.fetch_ms);
         let Role::Follower(state) = &mut self.role else { return };
-        if error.is_error() || !is_leader {
+        if error.is_error() || !is_from_leader {
             return;
         }
 
@@ -104,8 +104,8 @@ impl Raft {
 
     /// Truncates the log to the point of divergence, or earlier (KIP-595).
     fn truncate(&mut self, epoch: i32, end_offset: i64, log: &dyn LogView) {
-        let (own_epoch, own_end) = log.end_offset_for_epoch(epoch);
-        let offset = if own_epoch == epoch { own_end.min(end_offset) } else { own_end };
+        let (local_epoch, local_end) = log.end_offset_for_epoch(epoch);
+        let offset = if local_epoch == epoch { local_end.min(end_offset) } else { local_end };
 
         let snapshot = log.latest_snapshot().map_or(0, |id| id.end_offset);
         let committed = self.high_watermark.unwrap_or(0).max(snapshot);
@@ -157,10 +157,10 @@ impl Raft {
         bytes: Bytes,
         now: i64,
     ) {
-        let is_leader = self.leader.as_ref().is_some_and(|leader| leader.id == from);
+        let is_from_leader = self.leader.as_ref().is_some_and(|leader| leader.id == from);
         let fetch_deadline = now.saturating_add(self.config.timeouts.fetch_ms);
         let Role::Follower(state) = &mut self.role else { return };
-        if !is_leader {
+        if !is_from_leader {
             return;
         }
 

@@ -28,13 +28,13 @@ enum FetchPosition {
 }
 
 impl Raft {
-    pub(super) fn become_leader(&mut self, granting: Vec<i32>, now: i64) {
+    pub(super) fn become_leader(&mut self, granting_voters: Vec<i32>, now: i64) {
         self.leader = Some(Leader { id: self.config.local.id, endpoints: Vec::new() });
         self.role = Role::Leader(Box::new(LeaderState {
             epoch_start: None,
             is_active: false,
             since: now,
-            granting: granting.clone(),
+            granting: granting_voters.clone(),
             progress: BTreeMap::new(),
             begin_epoch_acks: BTreeMap::new(),
             parked: Vec::new(),
@@ -43,12 +43,12 @@ impl Raft {
         }));
 
         self.persist_leadership();
-        self.out.push(Command::AppendLeaderChange { epoch: self.epoch, granting });
+        self.out.push(Command::AppendLeaderChange { epoch: self.epoch, granting: granting_voters });
     }
 
     pub(super) fn on_epoch_started(&mut self, offset: i64, log: &dyn LogView) {
-        if let Role::Leader(leading) = &mut self.role {
-            leading.epoch_start = Some(offset);
+        if let Role::Leader(leader_state) = &mut self.role {
+            leader_state.epoch_start = Some(offset);
         }
         self.update_high_watermark(log);
     }
@@ -57,10 +57,10 @@ impl Raft {
     /// covers a record of this epoch.
     pub(super) fn update_high_watermark(&mut self, log: &dyn LogView) {
         let key = self.key();
-        let Role::Leader(leading) = &mut self.role else { return };
-        let Some(start) = leading.epoch_start else { return };
+        let Role::Leader(leader_state) = &mut self.role else { return };
+        let Some(start) = leader_state.epoch_start else { return };
 
-        let mut ends: Vec<i64> = self
+        let mut end_offsets: Vec<i64> = self
             .voters
             .iter()
             .map(|voter| {
@@ -68,19 +68,19 @@ impl Raft {
                 if voter.covers(key) {
                     log.flushed_end()
                 } else {
-                    progress_of(leading, voter).map_or(-1, |progress| progress.end_offset)
+                    progress_of(leader_state, voter).map_or(-1, |progress| progress.end_offset)
                 }
             })
             .collect();
-        ends.sort_unstable_by(|a, b| b.cmp(a));
+        end_offsets.sort_unstable_by(|a, b| b.cmp(a));
 
         let majority_index =
             if is_enforced(RaftInvariant::RequireMajority) { self.voters.majority() - 1 } else { 0 };
-        let Some(end) = ends.get(majority_index).copied().map(|end| end.min(log.end_offset())) else {
+        let Some(end) = end_offsets.get(majority_index).copied().map(|end| end.min(log.end_offset())) else {
             return;
         };
         if end > start {
-            leading.is_active = true;
+            leader_state.is_active = true;
             self.lost_ballots = 0;
             self.advance_high_watermark(end);
         }
@@ -112,8 +112,10 @@ impl Raft {
         let wait = i64::from(fetch.max_wait_ms).min(MAX_WAIT_MS);
         let parked = ParkedFetch { token, fetch, deadline: now.saturating_add(wait) };
         match &mut self.role {
-            Role::Leader(leading) if wait > 0 && !can_complete(&parked, self.high_watermark, now, log) => {
-                leading.parked.push(parked);
+            Role::Leader(leader_state)
+                if wait > 0 && !can_complete(&parked, self.high_watermark, now, log) =>
+            {
+                leader_state.parked.push(parked);
             }
             _ => self.complete_fetch(&parked),
         }
@@ -133,17 +135,17 @@ impl Raft {
     fn update_replica_progress(&mut self, fetch: &Fetch, now: i64, log: &dyn LogView) {
         let is_voter = self.voters.contains(fetch.replica);
         let leader_end = log.end_offset();
-        let Role::Leader(leading) = &mut self.role else { return };
-        let is_known = leading.progress.contains_key(&fetch.replica);
-        let is_own = fetch.replica.id == self.config.local.id;
+        let Role::Leader(leader_state) = &mut self.role else { return };
+        let is_known = leader_state.progress.contains_key(&fetch.replica);
+        let is_local = fetch.replica.id == self.config.local.id;
         if fetch.replica.id < 0
-            || is_own
-            || (!is_known && !is_voter && leading.progress.len() >= MAX_OBSERVERS)
+            || is_local
+            || (!is_known && !is_voter && leader_state.progress.len() >= MAX_OBSERVERS)
         {
             return;
         }
 
-        let progress = leading.progress.entry(fetch.replica).or_insert(ReplicaProgress::NONE);
+        let progress = leader_state.progress.entry(fetch.replica).or_insert(ReplicaProgress::NONE);
         if fetch.offset >= leader_end {
             progress.last_caught_up = now;
         } else if progress.leader_end_at_last_fetch > 0 && fetch.offset >= progress.leader_end_at_last_fetch {
@@ -163,8 +165,8 @@ impl Raft {
         if !self.voters.contains(replica) {
             return;
         }
-        if let Role::Leader(leading) = &mut self.role {
-            leading.progress.entry(replica).or_insert(ReplicaProgress::NONE).last_fetch = now;
+        if let Role::Leader(leader_state) = &mut self.role {
+            leader_state.progress.entry(replica).or_insert(ReplicaProgress::NONE).last_fetch = now;
         }
     }
 
@@ -199,11 +201,11 @@ impl Raft {
 
     fn complete_parked_fetches(&mut self, now: i64, log: &dyn LogView) {
         let high_watermark = self.high_watermark;
-        let Role::Leader(leading) = &mut self.role else { return };
-        let (ready, waiting) = std::mem::take(&mut leading.parked)
+        let Role::Leader(leader_state) = &mut self.role else { return };
+        let (ready, waiting) = std::mem::take(&mut leader_state.parked)
             .into_iter()
             .partition(|parked| can_complete(parked, high_watermark, now, log));
-        leading.parked = waiting;
+        leader_state.parked = waiting;
 
         let ready: Vec<ParkedFetch> = ready;
         for parked in ready {
@@ -213,8 +215,8 @@ impl Raft {
 
     fn expire_observers(&mut self, now: i64) {
         let voters = &self.voters;
-        if let Role::Leader(leading) = &mut self.role {
-            leading.progress.retain(|key, progress| {
+        if let Role::Leader(leader_state) = &mut self.role {
+            leader_state.progress.retain(|key, progress| {
                 voters.contains(*key) || now.saturating_sub(progress.last_fetch) < OBSERVER_SESSION_MS
             });
         }
@@ -223,14 +225,14 @@ impl Raft {
     /// Sends BeginQuorumEpoch to voters that are not fetching, because they may not know about this leader.
     fn send_begin_epoch(&mut self, now: i64) {
         let ready = self.ready_voters(now);
-        let Role::Leader(leading) = &self.role else { return };
+        let Role::Leader(leader_state) = &self.role else { return };
 
         let interval = self.config.timeouts.fetch_ms / 2;
         let idle_voters: Vec<_> = ready
             .into_iter()
             .filter(|(key, _)| {
-                let last_fetch = progress_of(leading, *key).map(|progress| progress.last_fetch);
-                let last_ack = leading.begin_epoch_acks.get(&key.id).copied();
+                let last_fetch = progress_of(leader_state, *key).map(|progress| progress.last_fetch);
+                let last_ack = leader_state.begin_epoch_acks.get(&key.id).copied();
                 last_fetch
                     .max(last_ack)
                     .is_none_or(|last_contact| now.saturating_sub(last_contact) >= interval)
@@ -245,14 +247,14 @@ impl Raft {
     }
 
     pub(super) fn handle_begin_epoch_response(&mut self, from: i32, now: i64) {
-        if let Role::Leader(leading) = &mut self.role {
-            leading.begin_epoch_acks.insert(from, now);
+        if let Role::Leader(leader_state) = &mut self.role {
+            leader_state.begin_epoch_acks.insert(from, now);
         }
     }
 
     /// The time at which this leader must resign, unless a majority fetches before then.
     fn check_quorum_deadline(&self) -> i64 {
-        let Role::Leader(leading) = &self.role else { return i64::MAX };
+        let Role::Leader(leader_state) = &self.role else { return i64::MAX };
         let key = self.key();
         let mut fetch_times: Vec<i64> = self
             .voters
@@ -262,8 +264,8 @@ impl Raft {
                 if voter.covers(key) {
                     return i64::MAX;
                 }
-                progress_of(leading, voter)
-                    .map_or(leading.since, |progress| progress.last_fetch.max(leading.since))
+                progress_of(leader_state, voter)
+                    .map_or(leader_state.since, |progress| progress.last_fetch.max(leader_state.since))
             })
             .collect();
 
@@ -272,18 +274,18 @@ impl Raft {
         majority_time.saturating_add(self.config.timeouts.fetch_ms.saturating_mul(3) / 2)
     }
 
-    pub(super) fn leader_deadline(&self, leading: &LeaderState) -> i64 {
+    pub(super) fn leader_deadline(&self, leader_state: &LeaderState) -> i64 {
         let interval = self.config.timeouts.fetch_ms / 2;
         let others = self.voter_keys().filter(|voter| !voter.covers(self.key()));
         let begin = others
             .filter_map(|voter| {
-                let last_fetch = progress_of(leading, voter).map(|progress| progress.last_fetch);
-                last_fetch.max(leading.begin_epoch_acks.get(&voter.id).copied())
+                let last_fetch = progress_of(leader_state, voter).map(|progress| progress.last_fetch);
+                last_fetch.max(leader_state.begin_epoch_acks.get(&voter.id).copied())
             })
             .map(|last_contact| last_contact.saturating_add(interval))
             .filter(|deadline| *deadline > self.now);
-        let parked = leading.parked.iter().map(|parked| parked.deadline);
-        let change = leading
+        let parked = leader_state.parked.iter().map(|parked| parked.deadline);
+        let change = leader_state
             .change
             .iter()
             .filter(|change| change.pending_reply.is_some())
@@ -294,11 +296,11 @@ impl Raft {
 
     /// Resigns leadership, and ranks the other voters as successors by their log end offsets.
     pub(super) fn resign(&mut self, now: i64) {
-        let Role::Leader(leading) = &self.role else { return };
+        let Role::Leader(leader_state) = &self.role else { return };
         let mut successors: Vec<(i64, ReplicaKey)> = self
             .voter_keys()
             .filter(|voter| voter.id != self.config.local.id)
-            .map(|voter| (progress_of(leading, voter).map_or(-1, |progress| progress.end_offset), voter))
+            .map(|voter| (progress_of(leader_state, voter).map_or(-1, |progress| progress.end_offset), voter))
             .collect();
         successors.sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
 
@@ -312,9 +314,9 @@ impl Raft {
 
     /// Discards the uncommitted images and fails the pending requests.
     pub(super) fn stop_leading(&mut self) {
-        let Role::Leader(leading) = &mut self.role else { return };
-        let parked = std::mem::take(&mut leading.parked);
-        let change = leading.change.take();
+        let Role::Leader(leader_state) = &mut self.role else { return };
+        let parked = std::mem::take(&mut leader_state.parked);
+        let change = leader_state.change.take();
 
         self.out.push(Command::StopLeading);
         self.out.push(Command::Flush);
@@ -335,8 +337,8 @@ impl Raft {
     /// The progress of the other replicas, ordered by replica key. Empty unless this node is the leader.
     pub fn progress(&self) -> Vec<(ReplicaKey, ReplicaProgress)> {
         match &self.role {
-            Role::Leader(leading) => {
-                leading.progress.iter().map(|(key, progress)| (*key, *progress)).collect()
+            Role::Leader(leader_state) => {
+                leader_state.progress.iter().map(|(key, progress)| (*key, *progress)).collect()
             }
             _ => Vec::new(),
         }
@@ -350,16 +352,16 @@ impl ReplicaProgress {
 
 /// A voter's progress. If its directory ID is unknown, uses the replica with the same node ID that fetched
 /// most recently.
-pub(super) fn progress_of(leading: &LeaderState, voter: ReplicaKey) -> Option<ReplicaProgress> {
+pub(super) fn progress_of(leader_state: &LeaderState, voter: ReplicaKey) -> Option<ReplicaProgress> {
     let matching =
-        leading.progress.iter().filter(|(key, _)| voter.covers(**key)).map(|(_, progress)| *progress);
+        leader_state.progress.iter().filter(|(key, _)| voter.covers(**key)).map(|(_, progress)| *progress);
     matching.max_by_key(|progress| progress.last_fetch)
 }
 
 fn can_complete(parked: &ParkedFetch, high_watermark: Option<i64>, now: i64, log: &dyn LogView) -> bool {
     now >= parked.deadline
         || log.end_offset() > parked.fetch.offset
-        || high_watermark.is_some_and(|known| known > parked.fetch.high_watermark)
+        || high_watermark.is_some_and(|offset| offset > parked.fetch.high_watermark)
 }
 
 /// Validates the fetch offset and last fetched epoch against the leader's log.
@@ -381,10 +383,10 @@ fn validate_position(fetch: &Fetch, log: &dyn LogView) -> FetchPosition {
         }
     }
 
-    let (own_epoch, end_offset) = log.end_offset_for_epoch(epoch);
-    if own_epoch == epoch && offset <= end_offset {
+    let (local_epoch, end_offset) = log.end_offset_for_epoch(epoch);
+    if local_epoch == epoch && offset <= end_offset {
         FetchPosition::Valid
     } else {
-        FetchPosition::Diverging { epoch: own_epoch, end_offset }
+        FetchPosition::Diverging { epoch: local_epoch, end_offset }
     }
 }

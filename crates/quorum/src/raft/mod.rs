@@ -284,26 +284,29 @@ impl Raft {
         config: RaftConfig,
         voters: VoterSet,
         version: KRaftVersion,
-        last: Election,
+        persisted: Election,
         last_epoch: i32,
         now: i64,
     ) -> Self {
-        let election =
-            if last.epoch < last_epoch { Election { epoch: last_epoch, ..Election::NONE } } else { last };
-        let own = ReplicaKey::new(config.local.id, config.local.directory_id);
-        let was_leader = election.leader == Some(own.id);
+        let election = if persisted.epoch < last_epoch {
+            Election { epoch: last_epoch, ..Election::NONE }
+        } else {
+            persisted
+        };
+        let local_key = ReplicaKey::new(config.local.id, config.local.directory_id);
+        let was_leader = election.leader == Some(local_key.id);
         let voted = election.voted.map(|(id, directory)| ReplicaKey::new(id, directory));
         let peers = Peers::new(config.timeouts.request_ms, config.timeouts.retry_backoff_ms);
         let random = Random(config.seed);
         let leader =
-            election.leader.filter(|id| *id != own.id).map(|id| Leader { id, endpoints: Vec::new() });
+            election.leader.filter(|id| *id != local_key.id).map(|id| Leader { id, endpoints: Vec::new() });
 
         let mut raft = Self {
             config,
             voters,
             version,
             epoch: election.epoch,
-            voted: if was_leader { Some(own) } else { voted },
+            voted: if was_leader { Some(local_key) } else { voted },
             leader: None,
             role: Role::Unattached(Unattached { election_deadline: now, next_discovery: now }),
             high_watermark: None,
@@ -371,7 +374,7 @@ impl Raft {
 
     /// Whether this node leads and has a committed record in its epoch.
     pub fn is_active_leader(&self) -> bool {
-        matches!(&self.role, Role::Leader(leading) if leading.is_active)
+        matches!(&self.role, Role::Leader(state) if state.is_active)
     }
 
     /// Whether this node may vote and lead.
@@ -388,7 +391,7 @@ impl Raft {
                 election.min(state.next_discovery.max(now + 1))
             }
             Role::Prospective(ballot) | Role::Candidate(ballot) => ballot.deadline,
-            Role::Leader(leading) => self.leader_deadline(leading),
+            Role::Leader(leader_state) => self.leader_deadline(leader_state),
             Role::Follower(state) => state.fetch_deadline,
             Role::Resigned(state) => state.deadline,
         };
@@ -610,7 +613,7 @@ impl Raft {
     }
 
     fn advance_high_watermark(&mut self, to: i64) {
-        if self.high_watermark.is_none_or(|known| to > known) {
+        if self.high_watermark.is_none_or(|current| to > current) {
             self.high_watermark = Some(to);
             self.out.push(Command::Commit { high_watermark: to });
         }
@@ -675,9 +678,11 @@ impl Raft {
     /// certificate is issued for the configured name.
     fn endpoint_of(&self, leader: &Leader) -> Option<Destination> {
         let advertised = self.select_endpoint(&leader.endpoints);
-        let listed = self.voters.get(leader.id).and_then(|voter| self.select_endpoint(&voter.endpoints));
+        let from_voter_set =
+            self.voters.get(leader.id).and_then(|voter| self.select_endpoint(&voter.endpoints));
         let is_configured = self.version == KRaftVersion::Static && leader.id != self.config.local.id;
-        let endpoint = if is_configured { listed.or(advertised) } else { advertised.or(listed) }?;
+        let endpoint =
+            if is_configured { from_voter_set.or(advertised) } else { advertised.or(from_voter_set) }?;
         Some(Destination { id: leader.id, host: endpoint.host.clone(), port: endpoint.port })
     }
 

@@ -44,8 +44,8 @@ pub struct Ballot {
 }
 
 impl Ballot {
-    pub(super) fn new(own: i32, deadline: i64) -> Self {
-        Self { granted: BTreeSet::from([own]), rejected: BTreeSet::new(), deadline }
+    pub(super) fn new(local_id: i32, deadline: i64) -> Self {
+        Self { granted: BTreeSet::from([local_id]), rejected: BTreeSet::new(), deadline }
     }
 }
 

@@ -42,14 +42,16 @@ impl Raft {
     /// # Errors
     /// This node is not the active leader, or a voter has not reported or does not support the new level.
     pub fn voters_for_log(&self) -> Result<VoterSet, UpgradeError> {
-        let Role::Leader(leading) = &self.role else { return Err(UpgradeError::NotLeader) };
-        if !leading.is_active {
+        let Role::Leader(leader_state) = &self.role else { return Err(UpgradeError::NotLeader) };
+        if !leader_state.is_active {
             return Err(UpgradeError::NotLeader);
         }
 
         let mut voters = VoterSet::default();
-        for known in self.voters.iter() {
-            let voter = self.as_reported(leading, known).ok_or(UpgradeError::NotReported(known.id))?;
+        for static_voter in self.voters.iter() {
+            let voter = self
+                .as_reported(leader_state, static_voter)
+                .ok_or(UpgradeError::NotReported(static_voter.id))?;
             let (min, max) = voter.kraft_versions;
             if !(min..=max).contains(&KRaftVersion::Dynamic.level()) {
                 return Err(UpgradeError::Unsupported { id: voter.id, served: min..=max });
@@ -60,15 +62,16 @@ impl Raft {
     }
 
     /// The voter's reported entry, unless the node has since fetched with a different directory ID.
-    fn as_reported(&self, leading: &LeaderState, known: &Voter) -> Option<Voter> {
-        if known.id == self.config.local.id {
-            return Some(self.updated_local_voter(known));
+    fn as_reported(&self, leader_state: &LeaderState, static_voter: &Voter) -> Option<Voter> {
+        if static_voter.id == self.config.local.id {
+            return Some(self.updated_local_voter(static_voter));
         }
 
-        let reported = leading.reported_voters.get(&known.id)?;
+        let reported = leader_state.reported_voters.get(&static_voter.id)?;
         let key = ReplicaKey::new(reported.id, reported.directory_id);
-        let node_progress = progress_of(leading, ReplicaKey::new(known.id, known.directory_id))?;
-        let directory_progress = progress_of(leading, key)?;
+        let node_progress =
+            progress_of(leader_state, ReplicaKey::new(static_voter.id, static_voter.directory_id))?;
+        let directory_progress = progress_of(leader_state, key)?;
         (directory_progress.last_fetch >= node_progress.last_fetch).then(|| reported.clone())
     }
 
@@ -81,18 +84,18 @@ impl Raft {
             return Err(ErrorCode::VoterNotFound);
         }
 
-        if let Role::Leader(leading) = &mut self.role {
-            leading.reported_voters.insert(voter.id, voter);
+        if let Role::Leader(leader_state) = &mut self.role {
+            leader_state.reported_voters.insert(voter.id, voter);
         }
         Ok(())
     }
 
     /// Tracks the upgrade, which was appended at `offset`, as an uncommitted voter change.
     pub(super) fn on_upgraded(&mut self, offset: i64, log: &dyn LogView) {
-        if let Role::Leader(leading) = &mut self.role {
-            leading.change =
+        if let Role::Leader(leader_state) = &mut self.role {
+            leader_state.change =
                 Some(VoterChange { offset: Some(offset), pending_reply: None, deadline: i64::MAX });
-            leading.reported_voters.clear();
+            leader_state.reported_voters.clear();
         }
         self.update_high_watermark(log);
     }
@@ -100,13 +103,13 @@ impl Raft {
     /// The voter entry that this follower must report, if the leader does not have it yet.
     pub(super) fn pending_voter_update(&self) -> Option<Voter> {
         let Role::Follower(state) = &self.role else { return None };
-        let known = self.voters.get(self.config.local.id).filter(|_| self.is_voter())?;
+        let entry = self.voters.get(self.config.local.id).filter(|_| self.is_voter())?;
         match self.version {
             // A new leader needs this node's fetch first.
             KRaftVersion::Static => {
-                (state.has_fetched && !state.has_reported).then(|| self.updated_local_voter(known))
+                (state.has_fetched && !state.has_reported).then(|| self.updated_local_voter(entry))
             }
-            KRaftVersion::Dynamic => Some(self.updated_local_voter(known)).filter(|updated| updated != known),
+            KRaftVersion::Dynamic => Some(self.updated_local_voter(entry)).filter(|updated| updated != entry),
         }
     }
 

@@ -218,11 +218,11 @@ fn a_sole_voter_becomes_leader_with_one_write() {
     let mut raft = raft_at_epoch_4(1, &[1]);
     let mut log = FakeLog::default();
 
-    let won = Election { epoch: 5, leader: Some(1), voted: None };
+    let won_election = Election { epoch: 5, leader: Some(1), voted: None };
     let commands = raft.handle(Event::Tick, 0, &log);
     assert_eq!(
         commands,
-        [Command::Persist(won), Command::AppendLeaderChange { epoch: 5, granting: vec![1] }]
+        [Command::Persist(won_election), Command::AppendLeaderChange { epoch: 5, granting: vec![1] }]
     );
 
     log.append(5, 1);
@@ -256,10 +256,10 @@ fn an_election_requires_a_successful_pre_vote() {
 
     let commands = grant_votes(&mut raft, &commands, &[2, 3], 2 * ELECTION_MS, &log);
     assert_eq!(raft.epoch(), 5);
-    let own = Election { epoch: 5, leader: None, voted: Some((1, dir(1))) };
+    let self_vote = Election { epoch: 5, leader: None, voted: Some((1, dir(1))) };
     assert_eq!(
         commands.first(),
-        Some(&Command::Persist(own)),
+        Some(&Command::Persist(self_vote)),
         "its own vote is persisted before it requests votes"
     );
     assert!(
@@ -398,22 +398,22 @@ fn a_parked_fetch_completes_on_new_records_timeout_or_resignation() {
     let mut log = FakeLog::new(&[(4, 0)], 10);
     let mut raft = leader(&[1, 2, 3], &mut log);
     let now = 2 * ELECTION_MS + 1;
-    let waiting = |offset| {
+    let long_poll = |offset| {
         let Request::Fetch(fetch) = fetch(2, 5, offset, 5) else { unreachable!("a fetch") };
         Request::Fetch(Fetch { max_wait_ms: 500, ..fetch })
     };
     let replies =
         |commands: &[Command]| commands.iter().filter(|c| matches!(c, Command::Reply { .. })).count();
 
-    assert_eq!(replies(&deliver(&mut raft, waiting(11), now, &log)), 0);
+    assert_eq!(replies(&deliver(&mut raft, long_poll(11), now, &log)), 0);
     assert!(raft.next_deadline() <= now + 500);
     log.append(5, 1);
     assert_eq!(replies(&raft.handle(Event::Tick, now + 1, &log)), 1);
 
-    assert_eq!(replies(&deliver(&mut raft, waiting(12), now, &log)), 0);
+    assert_eq!(replies(&deliver(&mut raft, long_poll(12), now, &log)), 0);
     assert_eq!(replies(&raft.handle(Event::Tick, now + 501, &log)), 1, "an empty reply at the deadline");
 
-    assert_eq!(replies(&deliver(&mut raft, waiting(12), now + 502, &log)), 0);
+    assert_eq!(replies(&deliver(&mut raft, long_poll(12), now + 502, &log)), 0);
     let commands = raft.handle(Event::Resign, now + 503, &log);
     assert_eq!(only_reply(&commands).error, ErrorCode::NotLeaderOrFollower);
 }
@@ -431,10 +431,10 @@ fn the_leader_reports_divergence_and_the_follower_truncates() {
     assert_eq!(body(fetch(2, 5, 40, 4)), FetchReply::Diverging { epoch: 4, end_offset: 30 });
     assert_eq!(body(fetch(2, 5, 25, 4)), FetchReply::Read { offset: 25, max_bytes: 100 });
 
-    let own = FakeLog::new(&[(2, 0), (3, 15)], 25);
-    let (mut raft, commands) = follower(&own);
+    let follower_log = FakeLog::new(&[(2, 0), (3, 15)], 25);
+    let (mut raft, commands) = follower(&follower_log);
     let diverging = FetchData::Diverging { epoch: 2, end_offset: 20 };
-    let commands = respond_to_fetch(&mut raft, &commands, diverging, 1, &own);
+    let commands = respond_to_fetch(&mut raft, &commands, diverging, 1, &follower_log);
     assert!(commands.contains(&Command::TruncateTo { offset: 15 }), "{commands:?}");
     assert!(sent_requests(&commands).is_empty(), "no fetch until the truncation is done");
 }
@@ -491,24 +491,26 @@ fn a_leader_without_a_majority_resigns_and_ranks_its_successors() {
     let commands = raft.handle(Event::Tick, at, &log);
     assert!(commands.contains(&Command::StopLeading), "{commands:?}");
 
-    let mut ends = Vec::new();
-    while matches!(raft.role(), Role::Resigned(_)) && ends.is_empty() {
+    let mut end_epoch_requests = Vec::new();
+    while matches!(raft.role(), Role::Resigned(_)) && end_epoch_requests.is_empty() {
         at += 50;
-        ends = sent_requests(&raft.handle(Event::Tick, at, &log));
-        ends.retain(|(_, _, request)| matches!(request, Request::EndEpoch(_)));
+        end_epoch_requests = sent_requests(&raft.handle(Event::Tick, at, &log));
+        end_epoch_requests.retain(|(_, _, request)| matches!(request, Request::EndEpoch(_)));
     }
-    let Some((_, _, Request::EndEpoch(end))) = ends.first() else { panic!("{ends:?}") };
+    let Some((_, _, Request::EndEpoch(end))) = end_epoch_requests.first() else {
+        panic!("{end_epoch_requests:?}")
+    };
     assert_eq!(end.candidates, [key(3), key(2)], "the longest log comes first");
 }
 
 #[test]
 fn successors_start_elections_in_order_of_preference() {
     let log = FakeLog::new(&[(4, 0)], 10);
-    for (candidates, at_once) in [(vec![key(1), key(3)], true), (vec![key(3), key(1)], false)] {
+    for (candidates, is_immediate) in [(vec![key(1), key(3)], true), (vec![key(3), key(1)], false)] {
         let (mut raft, _) = follower(&log);
         let leader = Leader { id: 2, endpoints: Vec::new() };
         deliver(&mut raft, Request::EndEpoch(EndEpoch { epoch: 5, leader, candidates }), 1, &log);
-        assert_eq!(matches!(raft.role(), Role::Prospective(_)), at_once);
+        assert_eq!(matches!(raft.role(), Role::Prospective(_)), is_immediate);
 
         raft.handle(Event::Tick, 200, &log);
         assert!(matches!(raft.role(), Role::Prospective(_)));

@@ -39,7 +39,7 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, longest_sleep: [i64; 3]) -> Self {
+    fn new(seed: u64, max_stall_ms: [i64; 3]) -> Self {
         let ids = [1, 2, 3];
         let election = Election { epoch: 4, ..Election::NONE };
         let node = |id: i32| Node {
@@ -58,7 +58,7 @@ impl World {
         };
 
         let nodes = ids.into_iter().map(node).collect();
-        Self { nodes, now: 0, random: Random(seed), longest_sleep, next_token: 0 }
+        Self { nodes, now: 0, random: Random(seed), longest_sleep: max_stall_ms, next_token: 0 }
     }
 
     /// The percentage of the next 200 s during which there is an active leader.
@@ -94,8 +94,8 @@ impl World {
         let node = &mut self.nodes[index];
         if self.now >= node.until {
             node.is_awake = !node.is_awake;
-            let longest = if node.is_awake { AWAKE_MS } else { self.longest_sleep[index] };
-            let time = self.random.below(longest) + 1;
+            let max_ms = if node.is_awake { AWAKE_MS } else { self.longest_sleep[index] };
+            let time = self.random.below(max_ms) + 1;
             node.until = self.now + time;
             node.stalled_ms += if node.is_awake { 0 } else { uncounted(time) };
         }
@@ -169,8 +169,8 @@ impl World {
 
     fn send_reply(&mut self, at: usize, token: Token, reply: Reply) {
         let node = &mut self.nodes[at];
-        let found = node.callers.iter().position(|(known, ..)| *known == token.0).expect("pending");
-        let (_, to, correlation) = node.callers.swap_remove(found);
+        let position = node.callers.iter().position(|(known, ..)| *known == token.0).expect("pending");
+        let (_, to, correlation) = node.callers.swap_remove(position);
 
         let high_watermark = node.raft.high_watermark().unwrap_or(-1);
         let empty = FetchData::Records { records: Bytes::new(), high_watermark: -1 };
@@ -197,12 +197,12 @@ impl World {
 }
 
 /// The longest time to elect an active leader over 200 seeds, in ms, given each node's longest stall.
-fn slowest_election(longest_sleep: [i64; 3]) -> i64 {
+fn slowest_election(max_stall_ms: [i64; 3]) -> i64 {
     let mut times: Vec<i64> =
-        (0..200).map(|seed| World::new(seed, longest_sleep).run_until_elected()).collect();
+        (0..200).map(|seed| World::new(seed, max_stall_ms).run_until_elected()).collect();
     times.sort_unstable();
     println!(
-        "asleep for up to {longest_sleep:?} ms: p50 {} ms, p99 {} ms, max {} ms",
+        "asleep for up to {max_stall_ms:?} ms: p50 {} ms, p99 {} ms, max {} ms",
         times[100], times[198], times[199]
     );
     times[199]
@@ -216,8 +216,8 @@ fn elections_are_fast_without_stalls() {
 
 #[test]
 fn nodes_that_stall_for_seconds_elect_a_leader() {
-    for (longest_sleep, bound) in [(2_000, 25_000), (4_000, 50_000), (8_000, 100_000)] {
-        assert!(slowest_election([longest_sleep; 3]) < bound, "all starve");
+    for (max_stall_ms, bound) in [(2_000, 25_000), (4_000, 50_000), (8_000, 100_000)] {
+        assert!(slowest_election([max_stall_ms; 3]) < bound, "all starve");
     }
     assert!(slowest_election([1, 8_000, 8_000]) < 35_000, "the others starve");
     assert!(
@@ -229,9 +229,9 @@ fn nodes_that_stall_for_seconds_elect_a_leader() {
 #[test]
 fn leadership_is_stable_despite_stalls() {
     for seed in 0..10 {
-        let mut world = World::new(seed, [4_000; 3]);
-        world.run_until_elected();
-        let uptime = world.leader_uptime_percent();
+        let mut simulation = World::new(seed, [4_000; 3]);
+        simulation.run_until_elected();
+        let uptime = simulation.leader_uptime_percent();
         assert!(uptime > 90, "seed {seed}: {uptime} percent");
     }
 }

@@ -188,8 +188,8 @@ impl BrokerSessions {
         self.sessions.remove(&id);
     }
 
-    /// The metadata offset that the broker must have before it is unfenced: that of its registration, or its
-    /// epoch if that is unknown.
+    /// The metadata offset that the broker must reach before it is unfenced. This is the offset of its
+    /// registration record or, if that is unknown, its broker epoch.
     pub(crate) fn registered_at(&self, id: i32, epoch: i64) -> i64 {
         let session = self.sessions.get(&id).filter(|session| session.epoch == epoch);
         session.and_then(|session| session.registered_at).unwrap_or(epoch)
@@ -213,8 +213,8 @@ impl BrokerSessions {
             .all(|broker| requested_shutdown(&broker.id))
     }
 
-    /// Records the start of a controlled shutdown. `offset` is that of the last record that moved leadership
-    /// off the broker.
+    /// Records the start of a controlled shutdown. `offset` is the offset of the last record that moved
+    /// leadership off the broker.
     pub(crate) fn begin_shutdown(&mut self, id: i32, epoch: i64, offset: i64, now: i64) {
         self.session(id, epoch, now).shutdown_offset = Some(offset);
     }

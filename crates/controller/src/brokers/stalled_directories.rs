@@ -1,18 +1,21 @@
-//! The stalled log directories in a BrokerHeartbeat: a tagged field that Apache Kafka ignores
-//! (`docs/formats.md`). Unlike a failed directory, a stalled one stays registered, so it needs no restart.
-//! The response confirms the report in a field with the same tag.
+//! Reports stalled log directories, whose I/O hangs, in a BrokerHeartbeat tagged field that Apache Kafka
+//! ignores (`docs/formats.md`). Unlike a failed directory, a stalled directory stays registered, so it can
+//! recover without a broker restart. The controller confirms the report in a response field with the same
+//! tag.
 
 use ottla_wire::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ottla_wire::private_tags::STALLED_DIRECTORIES;
 use ottla_wire::{RawTaggedField, Uuid};
 
-/// The tagged fields of a heartbeat with these stalled directories. An empty report is confirmed too.
+/// Encodes the stalled directories as a heartbeat's tagged fields. The controller confirms even an empty
+/// list.
 pub fn encode<'a>(directories: impl IntoIterator<Item = &'a Uuid>) -> Vec<RawTaggedField> {
     let data: Vec<u8> = directories.into_iter().flat_map(|id| *id.as_bytes()).collect();
     vec![RawTaggedField { tag: STALLED_DIRECTORIES, data: data.into() }]
 }
 
-/// The tagged fields of the response to `request`. The metadata up to `offset` has the outcome of its report.
+/// Builds the tagged fields that confirm the report in `request`. `offset` is the metadata offset by which
+/// any resulting leader changes have been written.
 pub fn confirm(request: &BrokerHeartbeatRequest, offset: i64) -> Vec<RawTaggedField> {
     let report = request.unknown_tagged_fields.iter().find(|field| field.tag == STALLED_DIRECTORIES);
     let confirmation = report

@@ -39,7 +39,7 @@ pub(crate) fn update_features(
     request: &UpdateFeaturesRequest,
     version: i16,
     config: &Config,
-    voter_state: &QuorumInfo,
+    quorum_info: &QuorumInfo,
 ) -> Decision<UpdateFeaturesResponse> {
     let mut records = Vec::new();
     let elr = |update: &&FeatureUpdateKey| &*update.feature == features::ELIGIBLE_LEADER_REPLICAS;
@@ -47,11 +47,11 @@ pub(crate) fn update_features(
         records.extend(elr::enable_records(image, config));
     }
 
-    let checked = request.feature_updates.iter().try_for_each(|update| {
-        records.extend(check_update(image, update, upgrade_type(update, version), voter_state)?);
+    let validation = request.feature_updates.iter().try_for_each(|update| {
+        records.extend(check_update(image, update, upgrade_type(update, version), quorum_info)?);
         Ok(())
     });
-    if let Err(error) = checked.and_then(|()| check_dependencies(image, &request.feature_updates)) {
+    if let Err(error) = validation.and_then(|()| check_dependencies(image, &request.feature_updates)) {
         let message = format!(
             "The update failed for all features since the following feature had an error: {}",
             error.message
@@ -108,12 +108,12 @@ impl Controller {
             |update: &FeatureUpdateKey| &*update.feature == name && update.max_version_level == level;
         let upgrades_kraft = self.image().features.level(name) < level
             && request.feature_updates.iter().any(requests_dynamic_quorum);
-        let voter_state = QuorumInfo {
+        let quorum_info = QuorumInfo {
             voters: self.quorum.status().voters.iter().map(|voter| voter.id).collect(),
             upgrade: self.quorum.check_upgrade().map_err(|error| error.to_string()),
         };
 
-        let decision = update_features(self.image(), request, version, &self.settings.config, &voter_state);
+        let decision = update_features(self.image(), request, version, &self.settings.config, &quorum_info);
         let is_rejected = decision.response.error_code != ErrorCode::None.code();
         let response = self.write(decision)?;
 
@@ -137,8 +137,8 @@ fn check_dependencies(image: &MetadataImage, updates: &[FeatureUpdateKey]) -> Re
     let after = |name: &str| requested(name).map_or_else(|| before(name), |update| update.max_version_level);
     dependencies::check_change(before, after, |name| requested(name).is_some()).map_err(|unmet| {
         let feature = unmet.dependency.feature;
-        let changed = if requested(feature).is_some() { feature } else { unmet.dependency.needs };
-        invalid(changed, after(changed), &format!("{unmet}."))
+        let changed_feature = if requested(feature).is_some() { feature } else { unmet.dependency.needs };
+        invalid(changed_feature, after(changed_feature), &format!("{unmet}."))
     })
 }
 
@@ -146,7 +146,7 @@ fn check_update(
     image: &MetadataImage,
     update: &FeatureUpdateKey,
     upgrade: UpgradeType,
-    voter_state: &QuorumInfo,
+    quorum_info: &QuorumInfo,
 ) -> Result<Option<MetadataRecord>, TopicError> {
     let name = &*update.feature;
     let level = update.max_version_level;
@@ -163,7 +163,7 @@ fn check_update(
     if let Some(reason) = unsupported_locally(name, level) {
         return invalid(&reason);
     }
-    if let Some(reason) = unsupported_in_cluster(image, name, level, &voter_state.voters) {
+    if let Some(reason) = unsupported_in_cluster(image, name, level, &quorum_info.voters) {
         return invalid(&reason);
     }
     if level < current && upgrade == UpgradeType::Upgrade {
@@ -179,7 +179,7 @@ fn check_update(
             return invalid("Can't downgrade the version of this feature.");
         }
         KRaftVersion::FEATURE => {
-            return match &voter_state.upgrade {
+            return match &quorum_info.upgrade {
                 Err(reason) if level > current => invalid(&format!("{reason}.")),
                 _ => Ok(None),
             };
@@ -230,8 +230,8 @@ fn unsupported_in_cluster(image: &MetadataImage, name: &str, level: i16, voters:
 
 /// Rejects a `metadata.version` downgrade that could lose metadata.
 fn check_metadata_downgrade(current: i16, level: i16, upgrade: UpgradeType) -> Result<(), TopicError> {
-    let changed = (level.saturating_add(1)..=current).any(MetadataVersion::changes_metadata);
-    if !changed {
+    let changes_format = (level.saturating_add(1)..=current).any(MetadataVersion::changes_metadata);
+    if !changes_format {
         return Ok(());
     }
 

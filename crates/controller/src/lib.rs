@@ -25,7 +25,7 @@ mod error;
 #[expect(clippy::disallowed_methods, reason = "a task that probes brokers")]
 mod failure_detector;
 mod features;
-#[expect(clippy::disallowed_methods, reason = "waits for the thread")]
+#[expect(clippy::disallowed_methods, reason = "waits for the controller thread")]
 mod handle;
 mod metadata;
 mod mutation_quota;

@@ -94,9 +94,9 @@ impl PeerConnection {
     /// The quorum retries without logging, so a node with the wrong cluster ID would wait silently.
     fn check_cluster_id(&mut self, to: &Destination, response: &QuorumResponse) {
         let code = match response {
-            QuorumResponse::Vote(it) => it.error_code,
-            QuorumResponse::BeginQuorumEpoch(it) => it.error_code,
-            QuorumResponse::Fetch(it) => it.error_code,
+            QuorumResponse::Vote(body) => body.error_code,
+            QuorumResponse::BeginQuorumEpoch(body) => body.error_code,
+            QuorumResponse::Fetch(body) => body.error_code,
             _ => return,
         };
 
@@ -117,10 +117,11 @@ impl PeerConnection {
         request: &QuorumRequest,
     ) -> Result<QuorumResponse, CallError> {
         let address = address(&to.host, to.port);
-        let connection = match self.connection.take().filter(|(known, _)| *known == address) {
-            Some((_, connection)) => connection,
-            None => connect_to_node(&address, self.options.clone()).await?,
-        };
+        let connection =
+            match self.connection.take().filter(|(connected_address, _)| *connected_address == address) {
+                Some((_, connection)) => connection,
+                None => connect_to_node(&address, self.options.clone()).await?,
+            };
         let (_, connection) = self.connection.insert((address, connection));
 
         let result = exchange(connection, request).await;
@@ -135,14 +136,14 @@ async fn exchange(connection: &mut Connection, request: &QuorumRequest) -> Resul
     use QuorumRequest as Request;
     use QuorumResponse as Response;
     Ok(match request {
-        Request::Vote(it) => Response::Vote(connection.send(it).await?),
-        Request::BeginQuorumEpoch(it) => Response::BeginQuorumEpoch(connection.send(it).await?),
-        Request::EndQuorumEpoch(it) => Response::EndQuorumEpoch(connection.send(it).await?),
-        Request::Fetch(it) => Response::Fetch(Box::new(connection.send(&**it).await?)),
-        Request::FetchSnapshot(it) => Response::FetchSnapshot(connection.send(it).await?),
-        Request::AddRaftVoter(it) => Response::AddRaftVoter(connection.send(it).await?),
-        Request::RemoveRaftVoter(it) => Response::RemoveRaftVoter(connection.send(it).await?),
-        Request::UpdateRaftVoter(it) => Response::UpdateRaftVoter(connection.send(it).await?),
+        Request::Vote(body) => Response::Vote(connection.send(body).await?),
+        Request::BeginQuorumEpoch(body) => Response::BeginQuorumEpoch(connection.send(body).await?),
+        Request::EndQuorumEpoch(body) => Response::EndQuorumEpoch(connection.send(body).await?),
+        Request::Fetch(body) => Response::Fetch(Box::new(connection.send(&**body).await?)),
+        Request::FetchSnapshot(body) => Response::FetchSnapshot(connection.send(body).await?),
+        Request::AddRaftVoter(body) => Response::AddRaftVoter(connection.send(body).await?),
+        Request::RemoveRaftVoter(body) => Response::RemoveRaftVoter(connection.send(body).await?),
+        Request::UpdateRaftVoter(body) => Response::UpdateRaftVoter(connection.send(body).await?),
     })
 }
 

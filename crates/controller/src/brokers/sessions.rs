@@ -107,8 +107,8 @@ impl Session {
         }
 
         let has_enough_samples = self.intervals.len() == INTERVAL_SAMPLES;
-        let longest = self.intervals.iter().max().copied().filter(|_| has_enough_samples)?;
-        Some(longest.saturating_mul(OVERDUE_FACTOR).max(MIN_EARLY_TIMEOUT_MS))
+        let max_interval = self.intervals.iter().max().copied().filter(|_| has_enough_samples)?;
+        Some(max_interval.saturating_mul(OVERDUE_FACTOR).max(MIN_EARLY_TIMEOUT_MS))
     }
 }
 
@@ -256,22 +256,24 @@ impl BrokerSessions {
             .count();
         let majority_responsive = responsive.saturating_mul(2) > self.sessions.len();
 
-        let ended = self
+        let expired_sessions = self
             .sessions
             .iter()
             .filter(|(_, session)| timed_out(session) || (majority_responsive && session.is_overdue(now)));
         let mut expired: Vec<_> =
-            ended.map(|(id, session)| (session.last_contact_ms, *id, session.epoch)).collect();
+            expired_sessions.map(|(id, session)| (session.last_contact_ms, *id, session.epoch)).collect();
         expired.sort_unstable();
         expired.into_iter().map(|(_, id, epoch)| (id, epoch)).collect()
     }
 
     /// Restores the state `before` after a failed write, but keeps the contacts recorded since.
     pub(crate) fn roll_back(&mut self, before: Self) {
-        for (id, later) in std::mem::replace(&mut self.sessions, before.sessions) {
-            if let Some(session) = self.sessions.get_mut(&id).filter(|session| session.epoch == later.epoch) {
-                session.last_contact_ms = session.last_contact_ms.max(later.last_contact_ms);
-                session.has_contact |= later.has_contact;
+        for (id, newer_session) in std::mem::replace(&mut self.sessions, before.sessions) {
+            if let Some(session) =
+                self.sessions.get_mut(&id).filter(|session| session.epoch == newer_session.epoch)
+            {
+                session.last_contact_ms = session.last_contact_ms.max(newer_session.last_contact_ms);
+                session.has_contact |= newer_session.has_contact;
             }
         }
     }
@@ -293,15 +295,16 @@ impl BrokerSessions {
     fn discount_stall(&mut self, now: i64) {
         let elapsed = now.saturating_sub(self.last_check_ms.unwrap_or(now));
         self.last_check_ms = Some(now);
-        let usual = CHECK_INTERVAL_MS.min((self.session_timeout_ms / 8).max(1));
-        if elapsed <= usual * 2 {
+        let check_interval = CHECK_INTERVAL_MS.min((self.session_timeout_ms / 8).max(1));
+        if elapsed <= check_interval * 2 {
             return;
         }
 
         for session in self.sessions.values_mut() {
-            session.last_contact_ms = session.last_contact_ms.saturating_add(elapsed - usual).min(now);
+            session.last_contact_ms =
+                session.last_contact_ms.saturating_add(elapsed - check_interval).min(now);
             session.last_commit_wait_ms =
-                session.last_commit_wait_ms.saturating_add(elapsed - usual).min(now);
+                session.last_commit_wait_ms.saturating_add(elapsed - check_interval).min(now);
         }
     }
 

@@ -117,17 +117,17 @@ impl ControllerChannel {
         let leader = self.controller.leader().borrow().clone();
         // Take the connection out of `self`, so that a canceled call cannot leave a half-read connection
         // behind.
-        let known = self.connection.take().filter(|(cached, _)| *cached == leader);
+        let cached_connection = self.connection.take().filter(|(cached, _)| *cached == leader);
 
         let exchange = async {
-            let mut connection = match known {
+            let mut connection = match cached_connection {
                 Some((_, connection)) => connection,
                 None => {
                     let (host, port) = leader.address.as_ref().ok_or_else(no_active_controller)?;
-                    let opened = connect_to_node(&address(host, *port), self.options.clone()).await;
-                    let opened = opened.map_err(peer_error)?;
-                    *self.api_versions.lock() = Some((leader.clone(), Arc::clone(opened.versions())));
-                    opened
+                    let new_connection = connect_to_node(&address(host, *port), self.options.clone()).await;
+                    let new_connection = new_connection.map_err(peer_error)?;
+                    *self.api_versions.lock() = Some((leader.clone(), Arc::clone(new_connection.versions())));
+                    new_connection
                 }
             };
             let result = connection.send_for(build).await;
@@ -184,10 +184,10 @@ impl AlterPartitionClient for ControllerChannel {
 }
 
 macro_rules! impl_controller_request {
-    ($($request:ident => |$controller:ident, $it:ident, $version:ident| $decide:expr;)+) => {
+    ($($request:ident => |$controller:ident, $body:ident, $version:ident| $decide:expr;)+) => {
         $(impl ControllerRequest for $request {
             async fn handle_locally(self, $controller: &ControllerHandle, $version: i16) -> Self::Response {
-                let $it = self;
+                let $body = self;
                 $decide.await
             }
 
@@ -199,12 +199,12 @@ macro_rules! impl_controller_request {
 }
 
 impl_controller_request! {
-    BrokerRegistrationRequest => |controller, it, version| controller.broker_registration(it, version);
-    BrokerHeartbeatRequest => |controller, it, _version| controller.broker_heartbeat(it, clock::monotonic_ms());
-    ControllerRegistrationRequest => |controller, it, _version| controller.controller_registration(it);
-    AlterPartitionRequest => |controller, it, version| controller.alter_partition(it, version);
-    AllocateProducerIdsRequest => |controller, it, _version| controller.allocate_producer_ids(it);
-    AssignReplicasToDirsRequest => |controller, it, _version| controller.assign_replicas_to_dirs(it);
+    BrokerRegistrationRequest => |controller, body, version| controller.broker_registration(body, version);
+    BrokerHeartbeatRequest => |controller, body, _version| controller.broker_heartbeat(body, clock::monotonic_ms());
+    ControllerRegistrationRequest => |controller, body, _version| controller.controller_registration(body);
+    AlterPartitionRequest => |controller, body, version| controller.alter_partition(body, version);
+    AllocateProducerIdsRequest => |controller, body, _version| controller.allocate_producer_ids(body);
+    AssignReplicasToDirsRequest => |controller, body, _version| controller.assign_replicas_to_dirs(body);
 }
 
 impl ControllerRequest for CreateTopicsRequest {

@@ -68,10 +68,10 @@ fn replace(
     config: &Config,
 ) -> Result<Vec<MetadataRecord>, TopicError> {
     let target = resolve_target(image, resource.resource_type, &resource.resource_name)?;
-    let wanted = requested_configs(resource, target.scope())?;
+    let new_configs = requested_configs(resource, target.scope())?;
     let id = ConfigResource { resource_type: resource.resource_type, name: resource.resource_name.clone() };
     let current = image.configs.get(&id).map(|configs| (**configs).clone()).unwrap_or_default();
-    check_result(image, &target, &current, &wanted, config)?;
+    check_result(image, &target, &current, &new_configs, config)?;
 
     let record = |name: &Str, value: Option<&Str>| {
         MetadataRecord::Config(ConfigRecord {
@@ -82,11 +82,11 @@ fn replace(
             ..Default::default()
         })
     };
-    let set = wanted.iter().filter(|(name, value)| current.get(*name) != Some(value));
-    let removed = current.keys().filter(|name| !wanted.contains_key(*name));
-    let records: Vec<_> = set
+    let changed_entries = new_configs.iter().filter(|(name, value)| current.get(*name) != Some(value));
+    let removed_keys = current.keys().filter(|name| !new_configs.contains_key(*name));
+    let records: Vec<_> = changed_entries
         .map(|(name, value)| record(name, Some(value)))
-        .chain(removed.map(|name| record(name, None)))
+        .chain(removed_keys.map(|name| record(name, None)))
         .collect();
 
     elr::check_config_changes(image, &records)?;

@@ -109,13 +109,13 @@ fn alter_resource(
 
     let id = ConfigResource { resource_type: resource.resource_type, name: resource.resource_name.clone() };
     let current = image.configs.get(&id).map(|configs| (**configs).clone()).unwrap_or_default();
-    let mut changed = current.clone();
+    let mut new_configs = current.clone();
     let mut records = Vec::new();
     for change in &resource.configs {
         let value = new_value(image, &target, &current, change, config)?;
         match &value {
-            Some(value) => changed.insert(change.name.clone(), value.clone()),
-            None => changed.remove(&change.name),
+            Some(value) => new_configs.insert(change.name.clone(), value.clone()),
+            None => new_configs.remove(&change.name),
         };
         // Write the value even if it is unchanged, because that makes brokers reload their keystores.
         records.push(MetadataRecord::Config(ConfigRecord {
@@ -128,7 +128,7 @@ fn alter_resource(
     }
 
     elr::check_config_changes(image, &records)?;
-    check_result(image, &target, &current, &changed, config)?;
+    check_result(image, &target, &current, &new_configs, config)?;
     Ok(records)
 }
 
@@ -221,8 +221,8 @@ fn new_value(
             let dynamic_value = current.get(&change.name).map(ToString::to_string);
             let static_value = || {
                 let names = &keys::broker(&change.name)?.synonyms;
-                let found = config.layers().synonyms(names);
-                found.into_iter().next().map(|synonym| synonym.value)
+                let values = config.layers().synonyms(names);
+                values.into_iter().next().map(|synonym| synonym.value)
             };
             dynamic_value.or_else(static_value)
         }
@@ -243,28 +243,31 @@ pub(super) fn check_result(
     image: &MetadataImage,
     target: &ConfigTarget,
     current: &BTreeMap<Str, Str>,
-    changed: &BTreeMap<Str, Str>,
+    new_configs: &BTreeMap<Str, Str>,
     config: &Config,
 ) -> Result<(), TopicError> {
     let (code, result) = match target {
         ConfigTarget::Topic => (
             ErrorCode::InvalidConfig,
-            with_layers(config, image, |layers| validate_topic_configs(layers, current, changed)),
+            with_layers(config, image, |layers| validate_topic_configs(layers, current, new_configs)),
         ),
         ConfigTarget::Group => (
             ErrorCode::InvalidConfig,
-            with_layers(config, image, |layers| validate_group_configs(layers, current, changed)),
+            with_layers(config, image, |layers| validate_group_configs(layers, current, new_configs)),
         ),
-        ConfigTarget::ClientMetrics => return check_subscription(changed),
+        ConfigTarget::ClientMetrics => return check_subscription(new_configs),
         ConfigTarget::Broker(_)
-            if changed.contains_key(CORDONED_LOG_DIRS) && !supports_cordoned_log_dirs(image) =>
+            if new_configs.contains_key(CORDONED_LOG_DIRS) && !supports_cordoned_log_dirs(image) =>
         {
             let message = "cordoned.log.dirs requires metadata.version 4.3-IV0 or later";
             return Err(TopicError::new(ErrorCode::InvalidConfig, message));
         }
         ConfigTarget::Broker(scope) => {
             let cluster = image.configs.default_broker();
-            (ErrorCode::InvalidRequest, validate_broker_configs(config, &*cluster, current, changed, *scope))
+            (
+                ErrorCode::InvalidRequest,
+                validate_broker_configs(config, &*cluster, current, new_configs, *scope),
+            )
         }
     };
     result.map_err(|errors| TopicError::new(code, errors.to_string()))

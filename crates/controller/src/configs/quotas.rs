@@ -162,12 +162,12 @@ fn check_entity(entity: &QuotaEntity, unknown_hosts: &BTreeSet<Str>) -> Result<b
 fn check_value(op: &OpData, is_ip: bool) -> Result<(), TopicError> {
     let key = &*op.key;
     let value = op.value;
-    let known = if is_ip {
+    let is_known_key = if is_ip {
         key == CONNECTION_RATE
     } else {
         BYTE_RATES.contains(&key) || FRACTIONAL_QUOTAS.contains(&key)
     };
-    if !known {
+    if !is_known_key {
         return invalid(format!("Invalid configuration key {key}"));
     }
 

@@ -145,9 +145,9 @@ fn requested_isr(requested: &RequestPartition, version: i16) -> Vec<BrokerState>
         return requested.new_isr_with_epochs.clone();
     }
 
-    let unknown =
+    let with_unknown_epoch =
         |id: &i32| BrokerState { broker_id: *id, broker_epoch: UNKNOWN_EPOCH, ..Default::default() };
-    requested.new_isr.iter().map(unknown).collect()
+    requested.new_isr.iter().map(with_unknown_epoch).collect()
 }
 
 /// The new ISR must consist of distinct replicas and include the leader. A leader that is recovering from an

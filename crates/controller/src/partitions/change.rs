@@ -231,11 +231,12 @@ impl<'a> PartitionChange<'a> {
     fn choose_leader(&self) -> (i32, bool) {
         let may_lead = |id: &i32| self.is_eligible(*id) && self.is_acceptable(*id);
         let current = Some(self.partition.leader).filter(may_lead);
-        let any = || self.view.uptimes.longest_running(self.replicas.iter().copied().filter(may_lead));
+        let any_eligible =
+            || self.view.uptimes.longest_running(self.replicas.iter().copied().filter(may_lead));
         let preferred = || self.replicas.first().copied().filter(may_lead);
         let clean = match self.election {
-            Election::Preferred => preferred().or(current).or_else(any),
-            Election::Online | Election::Unclean => current.or_else(any),
+            Election::Preferred => preferred().or(current).or_else(any_eligible),
+            Election::Online | Election::Unclean => current.or_else(any_eligible),
         };
         if let Some(leader) = clean {
             return (leader, false);
@@ -315,11 +316,11 @@ impl<'a> PartitionChange<'a> {
             return;
         }
 
-        let known = !self.partition.last_known_elr.is_empty();
-        let last = self.partition.leader;
-        if record.leader == NO_LEADER && !known && last != NO_LEADER {
-            record.last_known_elr = Some(vec![last]);
-        } else if record.leader >= 0 && known {
+        let has_last_known_leader = !self.partition.last_known_elr.is_empty();
+        let previous_leader = self.partition.leader;
+        if record.leader == NO_LEADER && !has_last_known_leader && previous_leader != NO_LEADER {
+            record.last_known_elr = Some(vec![previous_leader]);
+        } else if record.leader >= 0 && has_last_known_leader {
             record.last_known_elr = Some(Vec::new());
         }
     }
@@ -347,7 +348,7 @@ impl<'a> PartitionChange<'a> {
 
     fn directory_of(&self, broker: i32) -> Uuid {
         match self.directory_change {
-            Some((moved, directory)) if moved == broker => directory,
+            Some((moved_replica, directory)) if moved_replica == broker => directory,
             _ => self.partition.directory_of(broker).unwrap_or_else(|| self.view.default_directory(broker)),
         }
     }

@@ -1,7 +1,8 @@
 //! The node's current authentication and authorization settings, updated at run time (`docs/decisions/0020`).
 //!
-//! The configuration follows the security file and this broker's dynamic properties. The listener policies,
-//! the inter-node connections and the authorizer follow the configuration. An invalid update is ignored.
+//! The configuration is rebuilt when the security file (`ottla.security.config.path`) or this broker's
+//! dynamic configs change. The listener policies, the inter-node connection settings and the authorizer are
+//! derived from the configuration. An invalid update is ignored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

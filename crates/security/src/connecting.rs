@@ -1,4 +1,4 @@
-//! Connections to other nodes. Their users retry quietly, so a TLS or SASL failure is logged here.
+//! Opens connections to other nodes. The callers retry silently, so TLS and SASL failures are logged here.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use ottla_client::{CallError, Connection, ConnectionOptions};
 use parking_lot::Mutex;
 
-/// The pause between two warnings about one address.
+/// The minimum interval between warnings about one address.
 const INTERVAL: Duration = Duration::from_secs(30);
-/// A node that restarts closes connections, too, but not for this long.
+/// Closed connections are logged only if they persist for this long, because a node restart also causes them.
 const RESTART: Duration = Duration::from_secs(3);
 
 /// When the next warning is due, for each address whose handshakes are failing.
@@ -17,8 +17,7 @@ static DUE: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
 
 /// [`Connection::open`], with a warning if the other node can be reached but the handshake fails.
 ///
-/// # Errors
-/// Those of [`Connection::open`].
+/// See [`Connection::open`].
 pub async fn connect_to_node(address: &str, options: ConnectionOptions) -> Result<Connection, CallError> {
     let opened = Connection::open(address, options).await;
 

@@ -1,5 +1,5 @@
-//! Records the clients that were admitted only because a listener or the authorizer is in permissive mode
-//! (`violations`). Clients choose the recorded names, so their number and length are bounded.
+//! Records violations: clients and requests that were allowed only because a listener or the authorizer is in
+//! permissive mode. Clients choose the recorded names, so their number and length are bounded.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -81,6 +81,8 @@ impl ViolationLog {
     }
 
     pub(super) fn report(&self, now: Millis) -> AccessReport {
+        // `watched_ms` is the observation period. `open_clients` are the plaintext or unauthenticated
+        // clients.
         AccessReport {
             watched_ms: now.since(self.started).unsigned_abs(),
             open_clients: self.clients.lock().values().flat_map(|recent| recent.latest(now)).collect(),

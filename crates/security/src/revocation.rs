@@ -1,7 +1,8 @@
 //! Revoked client certificates (`docs/decisions/0031`).
 //!
-//! A handshake fails with the alert `certificate_revoked`. A resumed session skips that check, and an open
-//! connection is past it, so each connection also watches the list for its certificate.
+//! A TLS handshake with a revoked certificate fails with the alert `certificate_revoked`. That check does not
+//! cover resumed sessions or established connections, so each connection also watches the revocation list for
+//! its certificate.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -17,16 +18,16 @@ use tokio::sync::watch;
 
 use super::reload::{Reload, Reloadable, Reloader, SettingsFiles};
 
-/// The list in effect, and its changes.
+/// A subscription to the current revocation list.
 pub(super) type Revocations = watch::Receiver<Arc<RevocationList>>;
 
-/// Why the list cannot be used.
+/// An error loading the revocation list.
 #[derive(Debug, thiserror::Error)]
 pub enum RevocationError {
     /// The file cannot be read.
     #[error("{0}: {1}")]
     Io(PathBuf, std::io::Error),
-    /// An editor empties a file before it writes it. That must not end a revocation.
+    /// The file is empty. Editors truncate a file before they write it, which must not clear the list.
     #[error("{0} is empty: write an entry or a comment")]
     Empty(PathBuf),
     /// The file has an invalid line.
@@ -34,14 +35,14 @@ pub enum RevocationError {
     Invalid(PathBuf, InvalidLine),
 }
 
-/// The list as it was loaded.
+/// A parsed revocation list, and the hash of its file.
 #[derive(Clone, Default)]
 struct Loaded {
     list: Arc<RevocationList>,
     fingerprint: String,
 }
 
-/// The list's file, if the node has a security file.
+/// The path of the revocation list. `None` if `ottla.security.config.path` is not set.
 struct ListFile(Option<PathBuf>);
 
 impl SettingsFiles for ListFile {
@@ -69,7 +70,7 @@ impl SettingsFiles for ListFile {
         former: Option<&Loaded>,
         _: UnixTime,
     ) -> Result<Loaded, RevocationError> {
-        // A Secret that was deleted and created again lacks the file for a moment.
+        // Keep the previous list: the file is briefly missing while its Secret is deleted and recreated.
         let (Some(path), Some(text)) = (&self.0, text) else {
             return Ok(former.cloned().unwrap_or_default());
         };
@@ -80,7 +81,7 @@ impl SettingsFiles for ListFile {
     }
 }
 
-/// Follows the list's file, and wakes the connections when it changes.
+/// Reloads the revocation list, and notifies the connections when it changes.
 pub(super) struct RevocationSource {
     file: Reloader<ListFile>,
     loaded: Reloadable<Loaded>,
@@ -88,7 +89,7 @@ pub(super) struct RevocationSource {
 }
 
 impl RevocationSource {
-    /// Reads the list in the directory of `security_file`. Blocks.
+    /// Reads the list in the directory of `security_file`. Blocks on I/O.
     pub(super) fn load(security_file: Option<&Path>) -> Result<Self, RevocationError> {
         let path = security_file.map(|file| file.with_file_name(REVOCATION_FILE));
         let (mut file, loaded) = Reloader::new(ListFile(path));
@@ -102,7 +103,7 @@ impl RevocationSource {
         self.sender.subscribe()
     }
 
-    /// For [`ottla_client::admin::AccessReport::revocations`].
+    /// The hash of the loaded file, for [`ottla_client::admin::AccessReport::revocations`].
     pub(super) fn fingerprint(&self) -> Option<String> {
         self.file.files.0.as_ref()?;
         Some(self.loaded.load().as_ref()?.fingerprint.clone())
@@ -124,7 +125,7 @@ impl Reload for RevocationSource {
     }
 }
 
-/// The parts of a certificate that the list is searched by.
+/// The certificate fields that are matched against the revocation list.
 #[derive(Debug)]
 struct Issued {
     issuer: String,
@@ -240,6 +241,7 @@ mod tests {
         let mut source = RevocationSource::load(Some(&security)).unwrap();
         let mut list = source.subscribe();
         assert_eq!(source.fingerprint().as_deref(), Some(""));
+
         std::fs::write(&path, ADA).unwrap();
         assert_eq!(source.reload(), None);
         assert_eq!(list.borrow_and_update().valid_from("CN=ada"), Some(100));
@@ -249,6 +251,7 @@ mod tests {
             assert!(source.reload().unwrap().contains(problem));
             assert!(RevocationSource::load(Some(&security)).is_err(), "a node does not start with it");
         }
+
         std::fs::remove_file(&path).unwrap();
         assert_eq!(source.reload(), None);
         assert!(!list.has_changed().unwrap());

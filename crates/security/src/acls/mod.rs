@@ -21,7 +21,8 @@ const LITERAL: i8 = 3;
 pub(super) const PREFIXED: i8 = 4;
 const DENY: i8 = 2;
 pub(super) const ALLOW: i8 = 3;
-/// The escapes that [`without_new_escapes`] removes, with their replacements.
+/// The escapes that Java writes in a certificate subject and the old Ottla release bebfa6a did not, with
+/// their replacements.
 const NEW_ESCAPES: [(&str, &str); 5] =
     [(r"\=", "="), (r"\#", "#"), (r"\ ", " "), ("\\\r", "\r"), (r"\00", "\0")];
 
@@ -36,8 +37,8 @@ pub struct Acls {
 struct TypeIndex {
     /// ALLOW entries by principal.
     grants: HashMap<Principal, Patterns<Entry>>,
-    /// DENY entries, keyed by [`without_new_escapes`] so that principals as formatted by release bebfa6a
-    /// still match.
+    /// DENY entries. The keys are normalized by [`without_new_escapes`], so that ACLs written for the
+    /// certificate subject format of the old Ottla release bebfa6a still match.
     denials: HashMap<Principal, Patterns<Entry>>,
     /// Entries for `User:*`.
     any_user: Patterns<Entry>,
@@ -55,8 +56,8 @@ impl TypeIndex {
     }
 }
 
-/// Removes the escapes that Java writes in a subject and release bebfa6a did not. This also works on the part
-/// of a subject that a mapping rule has kept.
+/// Converts a certificate subject to the legacy format by removing `NEW_ESCAPES`. This also works on a
+/// partial subject extracted by `ssl.principal.mapping.rules`.
 fn without_new_escapes(principal: &Principal) -> Cow<'_, Principal> {
     let name = &principal.name;
     if !name.contains('\\') || !NEW_ESCAPES.iter().any(|(escape, _)| name.contains(escape)) {

@@ -79,14 +79,14 @@ impl Access {
         file.load()?;
 
         let revocations = RevocationSource::load(config.security_file.as_deref())?;
-        let mut others = WatchedFiles::new();
-        let links = NodeLinks::load(config, &current, &mut others).map_err(AccessError::Links)?;
+        let mut other_files = WatchedFiles::new();
+        let links = NodeLinks::load(config, &current, &mut other_files).map_err(AccessError::Links)?;
 
         let mut policies = BTreeMap::new();
         for name in config.listeners.iter().map(|listener| &listener.name) {
-            let is_for_nodes =
+            let is_inter_node =
                 *name == config.inter_broker_listener_name || config.controller_listener_names.contains(name);
-            let node_tls = links.certificate().filter(|_| is_for_nodes).cloned();
+            let node_tls = links.certificate().filter(|_| is_inter_node).cloned();
             let (mut files, policy) = Reloader::new(ListenerFiles {
                 listener: name.clone(),
                 config: Arc::clone(&current),
@@ -94,7 +94,7 @@ impl Access {
                 revocations: revocations.subscribe(),
             });
             files.load().map_err(|error| AccessError::Listener(name.clone(), error))?;
-            others.push(Box::new(files));
+            other_files.push(Box::new(files));
             policies.insert(name.clone(), policy);
         }
 
@@ -105,7 +105,7 @@ impl Access {
             config: ArcSwap::new(base),
             policies,
             authorizer: ArcSwapOption::empty(),
-            sources: Mutex::new(Sources { file, config: current, revocations, others }),
+            sources: Mutex::new(Sources { file, config: current, revocations, others: other_files }),
             outcome: Mutex::default(),
         };
         access.reload();
@@ -145,12 +145,13 @@ impl Access {
             self.config.store(config);
         }
 
-        let mut outcome = self.outcome.lock();
+        let mut last_reload = self.outcome.lock();
         if problems.is_empty() {
-            outcome.in_force = sources.file.contents().and_then(|(text, _)| text.as_deref()).map(fingerprint);
+            last_reload.in_force =
+                sources.file.contents().and_then(|(text, _)| text.as_deref()).map(fingerprint);
         }
-        outcome.revocations = sources.revocations.fingerprint();
-        outcome.problems = problems;
+        last_reload.revocations = sources.revocations.fingerprint();
+        last_reload.problems = problems;
     }
 
     /// Validates dynamic configs without applying them. Blocks on I/O.

@@ -146,7 +146,8 @@ impl Authentication {
             }
         }
 
-        let known = Mechanism::from_name(name).filter(|known| self.listener.mechanisms.contains_key(known));
+        let known = Mechanism::from_name(name)
+            .filter(|enabled_mechanism| self.listener.mechanisms.contains_key(enabled_mechanism));
         let Some(mechanism) = known else { return SaslHandshakeResult::UnsupportedMechanism };
         self.stage = Stage::Authenticating { mechanism, exchange: Exchange::new(mechanism), framed };
         SaslHandshakeResult::Accepted

@@ -64,23 +64,23 @@ impl Authorizer {
 
     /// The index of this image's ACLs. The first call after a change rebuilds it.
     fn indexed(&self, security: &Arc<SecurityImage>) -> Guard<Arc<AclCache>> {
-        let indexed = self.indexed.load();
-        if Arc::ptr_eq(&indexed.records, &security.acls) {
-            return indexed;
+        let cache = self.indexed.load();
+        if Arc::ptr_eq(&cache.records, &security.acls) {
+            return cache;
         }
 
         let records = Arc::clone(&security.acls);
-        let new = records
+        let new_allow_acls = records
             .iter()
-            .filter(|(id, record)| record.permission_type == ALLOW && !indexed.records.contains_key(*id));
-        for principal in new.map(|(_, record)| &*record.principal).collect::<HashSet<_>>() {
+            .filter(|(id, record)| record.permission_type == ALLOW && !cache.records.contains_key(*id));
+        for principal in new_allow_acls.map(|(_, record)| &*record.principal).collect::<HashSet<_>>() {
             warn_if_misspelled(principal, "an ACL");
         }
 
         let acls = Acls::from_records(records.values());
-        let indexed = Arc::new(AclCache { records, acls });
-        self.indexed.store(Arc::clone(&indexed));
-        Guard::from_inner(indexed)
+        let cache = Arc::new(AclCache { records, acls });
+        self.indexed.store(Arc::clone(&cache));
+        Guard::from_inner(cache)
     }
 
     fn is_super_user(&self, principal: &Principal) -> bool {
@@ -134,8 +134,8 @@ impl Authorizer {
         resource: Resource<'_>,
         purpose: Purpose,
     ) -> bool {
-        let indexed = self.indexed(security);
-        let rule = self.find_rule(&indexed.acls, client, operation, resource);
+        let cache = self.indexed(security);
+        let rule = self.find_rule(&cache.acls, client, operation, resource);
 
         if let Some(violations) =
             self.violations.as_ref().filter(|_| !rule.allows() && purpose != Purpose::Shortcut)
@@ -160,9 +160,9 @@ impl Authorizer {
         operation: Operation,
         kind: ResourceType,
     ) -> bool {
-        let indexed = self.indexed(security);
+        let cache = self.indexed(security);
         // Like Kafka, check a placeholder name first, which covers super users and wildcard ACLs.
-        let any = match kind {
+        let placeholder = match kind {
             ResourceType::Group => Resource::Group("hardcode"),
             ResourceType::TransactionalId => Resource::TransactionalId("hardcode"),
             _ => Resource::Topic("hardcode"),
@@ -170,7 +170,7 @@ impl Authorizer {
 
         // Permissive mode records the denial later, when the client accesses a specific resource.
         self.violations.is_some()
-            || self.find_rule(&indexed.acls, client, operation, any).allows()
-            || indexed.acls.allows_any_resource(client.principal, client.address, operation, kind)
+            || self.find_rule(&cache.acls, client, operation, placeholder).allows()
+            || cache.acls.allows_any_resource(client.principal, client.address, operation, kind)
     }
 }

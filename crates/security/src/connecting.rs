@@ -19,14 +19,14 @@ static DUE: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
 ///
 /// See [`Connection::open`].
 pub async fn connect_to_node(address: &str, options: ConnectionOptions) -> Result<Connection, CallError> {
-    let opened = Connection::open(address, options).await;
+    let result = Connection::open(address, options).await;
 
     let mut warnings_due = DUE.lock();
     let now = Instant::now();
-    let Some((error, delay)) = opened.as_ref().err().and_then(|error| Some((error, warning_delay(error)?)))
+    let Some((error, delay)) = result.as_ref().err().and_then(|error| Some((error, warning_delay(error)?)))
     else {
         warnings_due.remove(address);
-        return opened;
+        return result;
     };
 
     let due = warnings_due.entry(address.to_owned()).or_insert(now + delay);
@@ -34,7 +34,7 @@ pub async fn connect_to_node(address: &str, options: ConnectionOptions) -> Resul
         *due = now + INTERVAL;
         tracing::warn!(address, %error, "handshake with another node failed: check that the TLS and SASL settings of both nodes match");
     }
-    opened
+    result
 }
 
 fn warning_delay(error: &CallError) -> Option<Duration> {

@@ -50,9 +50,10 @@ impl AclFilter {
 
     /// Whether the filter matches the entry.
     pub fn matches(&self, record: &AccessControlEntryRecord) -> bool {
-        let code_matches = |wanted: i8, code: i8| wanted == ANY || wanted == code;
-        let text_matches =
-            |wanted: &Option<Str>, text: &Str| wanted.as_ref().is_none_or(|wanted| wanted == text);
+        let code_matches = |filter_code: i8, code: i8| filter_code == ANY || filter_code == code;
+        let text_matches = |filter_text: &Option<Str>, text: &Str| {
+            filter_text.as_ref().is_none_or(|filter_text| filter_text == text)
+        };
 
         code_matches(self.resource_type, record.resource_type)
             && self.matches_name(record)
@@ -94,9 +95,9 @@ mod tests {
             ..Default::default()
         };
         let all = [record(3, "orders"), record(4, "ord"), record(3, "*"), record(3, "ord"), record(4, "x")];
-        let found = |filter: AclFilter| {
-            let found = all.iter().enumerate().filter(|(_, record)| filter.matches(record));
-            found.map(|(index, _)| index).collect::<Vec<_>>()
+        let matching_indexes = |filter: AclFilter| {
+            let matching_indexes = all.iter().enumerate().filter(|(_, record)| filter.matches(record));
+            matching_indexes.map(|(index, _)| index).collect::<Vec<_>>()
         };
         let any = AclFilter {
             resource_type: 1,
@@ -105,14 +106,14 @@ mod tests {
             permission_type: 1,
             ..Default::default()
         };
-        let named = AclFilter { name: Some("orders".into()), ..any.clone() };
+        let name_filter = AclFilter { name: Some("orders".into()), ..any.clone() };
 
-        assert_eq!(found(any.clone()), [0, 1, 2, 3, 4]);
-        assert_eq!(found(named.clone()), [0]);
-        assert_eq!(found(AclFilter { pattern_type: 2, ..named }), [0, 1, 2]);
-        assert_eq!(found(AclFilter { pattern_type: 4, ..any.clone() }), [1, 4]);
-        assert_eq!(found(AclFilter { principal: Some("User:bob".into()), ..any.clone() }), [0; 0]);
-        assert_eq!(found(AclFilter { permission_type: 2, ..any.clone() }), [0; 0]);
+        assert_eq!(matching_indexes(any.clone()), [0, 1, 2, 3, 4]);
+        assert_eq!(matching_indexes(name_filter.clone()), [0]);
+        assert_eq!(matching_indexes(AclFilter { pattern_type: 2, ..name_filter }), [0, 1, 2]);
+        assert_eq!(matching_indexes(AclFilter { pattern_type: 4, ..any.clone() }), [1, 4]);
+        assert_eq!(matching_indexes(AclFilter { principal: Some("User:bob".into()), ..any.clone() }), [0; 0]);
+        assert_eq!(matching_indexes(AclFilter { permission_type: 2, ..any.clone() }), [0; 0]);
 
         assert!(any.check().is_ok());
         assert!(AclFilter { operation: 16, ..any.clone() }.check().is_err());

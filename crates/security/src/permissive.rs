@@ -38,21 +38,21 @@ impl ViolationLog {
     pub fn record_client(
         &self,
         listener: &ListenerName,
-        lacks: MissingSecurity,
+        missing_security: MissingSecurity,
         address: IpAddr,
         client_id: &str,
         now: Millis,
     ) {
         let client = InsecureClient {
             listener: listener.to_string(),
-            lacks,
+            lacks: missing_security,
             address: address.to_string(),
             client_id: sanitize(client_id),
         };
 
         let mut clients = self.clients.lock();
         clients
-            .entry((listener.clone(), lacks))
+            .entry((listener.clone(), missing_security))
             .or_insert_with(|| Recent::new(MAX_CLIENTS))
             .record(client, now);
     }
@@ -126,7 +126,7 @@ impl<T: Ord + Clone> Recent<T> {
         all.sort_unstable_by_key(|(ago_ms, _)| *ago_ms);
         all.into_iter()
             .take(MAX_LIST_LEN)
-            .map(|(ago_ms, what)| LastSeen { what: what.clone(), ago_ms })
+            .map(|(ago_ms, item)| LastSeen { what: item.clone(), ago_ms })
             .collect()
     }
 }
@@ -157,14 +157,14 @@ mod tests {
             );
         }
 
-        let seen = violations.report(Millis(10_000)).open_clients;
+        let insecure_clients = violations.report(Millis(10_000)).open_clients;
         assert!(
-            seen.len() <= MAX_CLIENTS + 1
-                && seen.iter().all(|client| client.what.client_id.len() <= MAX_NAME_CHARS)
+            insecure_clients.len() <= MAX_CLIENTS + 1
+                && insecure_clients.iter().all(|client| client.what.client_id.len() <= MAX_NAME_CHARS)
         );
-        assert_eq!(seen[0].ago_ms, 0);
+        assert_eq!(insecure_clients[0].ago_ms, 0);
         assert_eq!(
-            seen.last().map(|client| (&*client.what.client_id, client.ago_ms)),
+            insecure_clients.last().map(|client| (&*client.what.client_id, client.ago_ms)),
             Some(("nightly?", 10_000))
         );
     }

@@ -58,7 +58,7 @@ impl Handshake {
     pub fn settings(&self) -> Option<Arc<ServerConfig>> {
         match &self.0 {
             Peers::Clients { settings, .. } => Some(Arc::clone(settings)),
-            Peers::Nodes(own) => Some(Arc::clone(&own.load().as_ref()?.listener)),
+            Peers::Nodes(node_tls) => Some(Arc::clone(&node_tls.load().as_ref()?.listener)),
         }
     }
 
@@ -86,8 +86,8 @@ impl Handshake {
 impl Policy {
     /// How the listener treats a connection that does not meet the given requirement.
     #[inline]
-    pub fn enforcement(&self, lack: MissingSecurity) -> Enforcement {
-        match lack {
+    pub fn enforcement(&self, missing_security: MissingSecurity) -> Enforcement {
+        match missing_security {
             MissingSecurity::Tls => self.encryption,
             MissingSecurity::Authentication => self.authentication,
         }
@@ -202,7 +202,7 @@ impl SettingsFiles for ListenerFiles {
         now: UnixTime,
     ) -> Result<Policy, TlsError> {
         let mut policy = Policy {
-            handshake: self.node_tls.clone().map(|own| Handshake(Peers::Nodes(own))),
+            handshake: self.node_tls.clone().map(|node_tls| Handshake(Peers::Nodes(node_tls))),
             sasl: None,
             validator: None,
             tls_skips_sasl: contents.node_tls_skips_sasl && contents.tls.is_none(),

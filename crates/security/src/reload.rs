@@ -82,14 +82,14 @@ impl<F: SettingsFiles> Reloader<F> {
     /// Logs a failure only when it occurs twice in a row, because the first read may have raced with an
     /// update.
     fn record_failure(&mut self, why: String) {
-        let before = self.failure.take().filter(|(before, _)| *before == why);
+        let before = self.failure.take().filter(|(previous_failure, _)| *previous_failure == why);
         if let Some((_, false)) = before {
-            let remains = if self.contents.is_some() {
+            let consequence = if self.contents.is_some() {
                 "the previous version stays in effect"
             } else {
                 "no version is in effect yet"
             };
-            warn!(%why, "failed to load the {}; {remains}. Correct the files or settings; they are reloaded \
+            warn!(%why, "failed to load the {}; {consequence}. Correct the files or settings; they are reloaded \
                 automatically", self.files.title());
         }
 

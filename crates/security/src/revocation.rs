@@ -67,12 +67,12 @@ impl SettingsFiles for ListFile {
     fn settings(
         &self,
         text: &Option<String>,
-        former: Option<&Loaded>,
+        previous: Option<&Loaded>,
         _: UnixTime,
     ) -> Result<Loaded, RevocationError> {
         // Keep the previous list: the file is briefly missing while its Secret is deleted and recreated.
         let (Some(path), Some(text)) = (&self.0, text) else {
-            return Ok(former.cloned().unwrap_or_default());
+            return Ok(previous.cloned().unwrap_or_default());
         };
         match RevocationList::parse(text) {
             (list, None) => Ok(Loaded { list: Arc::new(list), fingerprint: fingerprint(text.as_bytes()) }),
@@ -190,7 +190,7 @@ impl ClientCertVerifier for RevocationVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.inner.verify_client_cert(leaf, intermediates, now)?;
-        if !self.list.subjects.is_empty() && Issued::of(leaf).is_some_and(|issued| issued.is_in(&self.list)) {
+        if !self.list.subjects.is_empty() && Issued::of(leaf).is_some_and(|fields| fields.is_in(&self.list)) {
             return Err(CertificateError::Revoked.into());
         }
         Ok(verified)
@@ -234,7 +234,7 @@ mod tests {
     const ADA: &str = "subject 100 900 CN=ada\n";
 
     #[test]
-    fn a_missing_empty_or_invalid_file_ends_no_revocation() {
+    fn a_missing_empty_or_invalid_file_keeps_the_previous_list() {
         let dir = tempfile::tempdir().unwrap();
         let security = dir.path().join("security.properties");
         let path = dir.path().join(REVOCATION_FILE);
@@ -249,7 +249,7 @@ mod tests {
         for (text, problem) in [("", "is empty"), ("subject CN=ada", "line 1")] {
             std::fs::write(&path, text).unwrap();
             assert!(source.reload().unwrap().contains(problem));
-            assert!(RevocationSource::load(Some(&security)).is_err(), "a node does not start with it");
+            assert!(RevocationSource::load(Some(&security)).is_err(), "an invalid file prevents startup");
         }
 
         std::fs::remove_file(&path).unwrap();

@@ -272,8 +272,8 @@ impl Acls {
             record.pattern_type == LITERAL && &*record.resource_name == WILDCARD
         };
 
-        let mut allowing = entries.iter().filter(|entry| entry.allows).map(|entry| &entry.record);
-        !denied(LITERAL, WILDCARD) && allowing.any(|record| is_wildcard(record) || is_not_denied(record))
+        let mut allow_records = entries.iter().filter(|entry| entry.allows).map(|entry| &entry.record);
+        !denied(LITERAL, WILDCARD) && allow_records.any(|record| is_wildcard(record) || is_not_denied(record))
     }
 }
 

@@ -144,10 +144,10 @@ proptest! {
             prop_assert_eq!(decide(&indexed, &user, operation, &topic), expected);
         }
 
-        let is_named = |record: &AccessControlEntryRecord| decide_linearly(
+        let matches_topic = |record: &AccessControlEntryRecord| decide_linearly(
             &[AccessControlEntryRecord { principal: "User:*".into(), operation: 2, ..record.clone() }],
             "", Operation::Read, &topic,
         ).is_some();
-        prop_assert_eq!(indexed.has_any(Resource::Topic(&topic)), records.iter().any(is_named));
+        prop_assert_eq!(indexed.has_any(Resource::Topic(&topic)), records.iter().any(matches_topic));
     }
 }

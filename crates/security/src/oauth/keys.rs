@@ -26,14 +26,14 @@ impl KeySet {
     pub fn read(json: &[u8]) -> Option<Self> {
         let set: Value =
             serde_json::from_slice(json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json)).ok()?;
-        let usable = |key: &Value| {
+        let parse_signing_key = |key: &Value| {
             let jwk: Jwk = serde_json::from_value(key.clone()).ok()?;
             let key = DecodingKey::from_jwk(&jwk).ok()?;
-            let signs = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
-            (signs && key.family() != AlgorithmFamily::Hmac).then_some((jwk, key))
+            let is_signing_key = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
+            (is_signing_key && key.family() != AlgorithmFamily::Hmac).then_some((jwk, key))
         };
 
-        Some(Self(set.get("keys")?.as_array()?.iter().filter_map(usable).collect()))
+        Some(Self(set.get("keys")?.as_array()?.iter().filter_map(parse_signing_key).collect()))
     }
 
     /// Verifies the token's signature and returns its claims.
@@ -81,10 +81,10 @@ struct Attempt {
 }
 
 impl JwksCache {
-    pub(super) fn new(provider: Provider, refresh: Duration) -> Self {
+    pub(super) fn new(provider: Provider, refresh_interval: Duration) -> Self {
         Self {
             provider,
-            refresh,
+            refresh: refresh_interval,
             cached: ArcSwapOption::empty(),
             refresher: Once::new(),
             last: Mutex::new(None),

@@ -26,10 +26,10 @@ mod tests {
 
     #[test]
     fn the_token_is_found_among_other_pairs() {
-        let found =
+        let bearer =
             read(b"n,a=user@example.com,\x01host=server.example.com\x01auth=Bearer vF9d==\x01\x01").unwrap();
         assert_eq!(
-            (&*found.token.0, found.authorization_id.as_deref()),
+            (&*bearer.token.0, bearer.authorization_id.as_deref()),
             ("vF9d==", Some("user@example.com"))
         );
 

@@ -89,13 +89,13 @@ impl FirstRound {
     /// Parses the client-first message, `n,[a=NAME],n=NAME,r=NONCE`. Also returns the server-first message.
     fn new(
         mechanism: Mechanism,
-        first: &str,
+        client_first: &str,
         random: &str,
         credentials: &dyn Credentials,
     ) -> Result<(Self, String), AuthenticationError> {
         let invalid = || AuthenticationError::invalid(mechanism);
         let (authorization_id, bare) =
-            first.strip_prefix("n,").and_then(|rest| rest.split_once(',')).ok_or_else(invalid)?;
+            client_first.strip_prefix("n,").and_then(|rest| rest.split_once(',')).ok_or_else(invalid)?;
         let mut fields = bare.split(',').skip_while(|field| field.starts_with("m="));
         let user =
             fields.next().and_then(|field| unescaped(field.strip_prefix("n=")?)).ok_or_else(invalid)?;
@@ -113,13 +113,15 @@ impl FirstRound {
             ));
         }
 
-        let found = match fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true")) {
+        let stored_credential = match fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true"))
+        {
             true => credentials.delegation_token(mechanism, &user),
             false => credentials.scram(mechanism, &user).map(|stored| (stored, Identity::user(&user))),
         };
         let unknown_user = || (ScramCredential::for_unknown_user(mechanism, &user), Identity::user(&user));
-        let (credential, identity) =
-            found.filter(|(stored, _)| stored.iterations >= ITERATIONS).unwrap_or_else(unknown_user);
+        let (credential, identity) = stored_credential
+            .filter(|(stored, _)| stored.iterations >= ITERATIONS)
+            .unwrap_or_else(unknown_user);
 
         let challenge =
             format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
@@ -193,8 +195,8 @@ pub(super) fn verify_password(user: &str, password: &str, credentials: &dyn Cred
         .filter(|(_, credential)| (ITERATIONS..=super::MAX_SCRAM_ITERATIONS).contains(&credential.iterations))
         .unwrap_or_else(|| (strongest, ScramCredential::for_unknown_user(strongest, user)));
 
-    let given = ScramCredential::from_password(mechanism, password, stored.salt, stored.iterations);
-    verify_slices_are_equal(&given.stored_key, &stored.stored_key).is_ok()
+    let computed = ScramCredential::from_password(mechanism, password, stored.salt, stored.iterations);
+    verify_slices_are_equal(&computed.stored_key, &stored.stored_key).is_ok()
 }
 
 fn hash(mechanism: Mechanism) -> ScramHash {

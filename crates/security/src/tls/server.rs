@@ -178,7 +178,7 @@ fn name(store: &Store) -> String {
     }
 }
 
-/// A crypto provider restricted to the `wanted` cipher suites, or with all suites if the list is empty.
+/// A crypto provider restricted to `enabled_suites`, or with all cipher suites if the list is empty.
 fn provider(wanted: &[&str]) -> Arc<CryptoProvider> {
     let mut provider = aws_lc_rs::default_provider();
     // Java's names for the TLS 1.3 suites omit the version.

@@ -39,14 +39,14 @@ impl SettingsFiles for ClientTlsStores {
         previous: Option<&ClientConfig>,
         now: UnixTime,
     ) -> Result<ClientConfig, TlsError> {
-        let opened = stores.open(tls, PeerRole::Client, now)?;
+        let key_material = stores.open(tls, PeerRole::Client, now)?;
         if previous.is_some() {
-            opened.leaf.check_validity(now)?;
+            key_material.leaf.check_validity(now)?;
         }
 
-        let keys = Arc::new(opened.own);
-        let config = ClientConfig::builder_with_provider(Arc::clone(&opened.provider))
-            .with_protocol_versions(&opened.versions)
+        let keys = Arc::new(key_material.own);
+        let config = ClientConfig::builder_with_provider(Arc::clone(&key_material.provider))
+            .with_protocol_versions(&key_material.versions)
             .map_err(TlsError::Settings)?;
 
         let truststore = stores.truststore(tls)?.unwrap_or_default();

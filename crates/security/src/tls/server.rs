@@ -74,8 +74,8 @@ impl Stores {
     /// # Errors
     /// A file cannot be read.
     pub fn read(settings: &ListenerTls) -> Result<Self, TlsError> {
-        let trusted = settings.truststore.as_ref().map(bytes).transpose()?;
-        Ok(Self { keys: bytes(&settings.keystore)?, trusted })
+        let truststore_bytes = settings.truststore.as_ref().map(bytes).transpose()?;
+        Ok(Self { keys: bytes(&settings.keystore)?, trusted: truststore_bytes })
     }
 
     /// Parses the keystore, and resolves the cipher suites and protocol versions.
@@ -94,21 +94,21 @@ impl Stores {
             .map_err(|source| TlsError::Store { store: name(store), source })?;
 
         let provider = provider(&settings.cipher_suites);
-        let own = OwnKeys::new(keystore, role, &provider, now).map_err(|error| match error {
+        let keys = OwnKeys::new(keystore, role, &provider, now).map_err(|error| match error {
             PkixError::NoKey | PkixError::NoCertificate => TlsError::NoKey(name(store)),
             error => TlsError::Key(name(store), error),
         })?;
-        if let Some(warning) = own.ambiguity() {
+        if let Some(warning) = keys.ambiguity() {
             tracing::warn!("keystore {} {warning}", name(store));
         }
 
-        let leaf = own.best().cert.first().and_then(|certificate| Leaf::parse(certificate));
+        let leaf = keys.best().cert.first().and_then(|certificate| Leaf::parse(certificate));
         let leaf = leaf.ok_or_else(|| TlsError::NoKey(name(store)))?;
 
         let all = [("TLSv1.2", &TLS12), ("TLSv1.3", &TLS13)];
-        let wanted = all.into_iter().filter(|(name, _)| settings.versions.contains(name));
-        let versions = wanted.map(|(_, version)| version).collect();
-        Ok(KeyMaterial { own, leaf, provider, versions })
+        let enabled_versions = all.into_iter().filter(|(name, _)| settings.versions.contains(name));
+        let versions = enabled_versions.map(|(_, version)| version).collect();
+        Ok(KeyMaterial { own: keys, leaf, provider, versions })
     }
 
     /// The trusted certificates; `None` without a truststore.
@@ -134,7 +134,8 @@ impl Stores {
         revoked: &Arc<RevocationList>,
         now: UnixTime,
     ) -> Result<(ServerConfig, Leaf), TlsError> {
-        let KeyMaterial { own, leaf, provider, versions } = self.open(settings, PeerRole::Server, now)?;
+        let KeyMaterial { own: keys, leaf, provider, versions } =
+            self.open(settings, PeerRole::Server, now)?;
 
         // Without client authentication, the truststore does not need to be valid.
         let truststore =
@@ -151,7 +152,7 @@ impl Stores {
         // Each configuration has its own session cache, so clients are verified again after a reload.
         let config = ServerConfig::builder_with_provider(provider).with_protocol_versions(&versions);
         let config = config.map_err(TlsError::Settings)?.with_client_cert_verifier(verifier);
-        Ok((config.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own.best())))), leaf))
+        Ok((config.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(keys.best())))), leaf))
     }
 }
 
@@ -179,10 +180,12 @@ fn name(store: &Store) -> String {
 }
 
 /// A crypto provider restricted to `enabled_suites`, or with all cipher suites if the list is empty.
-fn provider(wanted: &[&str]) -> Arc<CryptoProvider> {
+fn provider(enabled_suites: &[&str]) -> Arc<CryptoProvider> {
     let mut provider = aws_lc_rs::default_provider();
     // Java's names for the TLS 1.3 suites omit the version.
     let name = |suite: &SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
-    provider.cipher_suites.retain(|suite| wanted.is_empty() || wanted.contains(&&*name(suite)));
+    provider
+        .cipher_suites
+        .retain(|suite| enabled_suites.is_empty() || enabled_suites.contains(&&*name(suite)));
     Arc::new(provider)
 }

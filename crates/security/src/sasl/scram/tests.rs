@@ -113,7 +113,7 @@ fn both_mechanisms_accept_only_the_correct_password() {
             let first = format!("n,,n={name},r=abc");
             let authenticated = authenticate(mechanism, &first, "pencil");
             assert!(
-                matches!(authenticated, Ok(SaslStep::Authenticated(found, _)) if *found.principal.name == *user)
+                matches!(authenticated, Ok(SaslStep::Authenticated(identity, _)) if *identity.principal.name == *user)
             );
         }
 

@@ -1,4 +1,5 @@
-//! The objects and requests of backups. The input gets a valid checksum, so that it reaches the decoders.
+//! Fuzzes the decoders of backup objects and requests, including restore points (`Point`) and the IDs of data
+//! objects (`PackId`). The input gets a valid checksum, so that it reaches the decoders.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -8,7 +9,8 @@ use ottla_backup::{Catalog, PackId, Point, decode, encode};
 use ottla_wire::Uuid;
 use ottla_wire::batch::{BatchBuilder, Record, crc32c};
 
-/// Replays the input as batches, and as one record whose key's length is the first byte.
+/// Replays the input as share group state: first as batches, then as one record whose key length is the first
+/// byte.
 fn replay_shares(data: &[u8]) {
     let topic_id = Uuid::from_bytes([0; 16]);
     drop(replay_share_state(topic_id, data.to_vec().into()));
@@ -24,6 +26,7 @@ fn replay_shares(data: &[u8]) {
 fuzz_target!(|data: &[u8]| {
     replay_shares(data);
     drop(decode::<Point>("input", data));
+
     let framed = [&b"OTBK"[..], &crc32c(data).to_be_bytes(), data].concat();
     drop(decode::<BackupRequest>("input", &framed));
     drop(decode::<BackupStatus>("input", &framed));
@@ -32,6 +35,7 @@ fuzz_target!(|data: &[u8]| {
     drop(decode::<RestoreDetails>("input", &framed));
     drop(decode::<PackId>("input", &framed));
     drop(decode("input", &framed).map(|plan: RestorePlan| plan.bytes()));
+
     let mut catalog: Catalog = decode("input", &framed).unwrap_or_default();
     drop(decode("input", &framed).map(|point| catalog.apply(&point)));
     assert_eq!(decode("catalog", &encode(&catalog)), Ok(catalog));

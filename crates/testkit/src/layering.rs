@@ -154,7 +154,7 @@ mod tests {
 
     const LIB: (&str, &str) = ("lib.rs", "pub mod a;\nmod b;\npub(crate) mod c;\n");
 
-    /// Reads the sources from here, so that no crate needs a dependency on this one.
+    /// Checks the other crates from testkit, so that they do not need to depend on it.
     #[test]
     fn workspace_crates_have_no_import_cycle() {
         let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");

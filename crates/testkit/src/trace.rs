@@ -9,7 +9,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Creates an empty trace. If `printed`, each event is also written to standard output.
+    /// Creates an empty trace. If `print_events` is set, each event is also written to standard output.
     #[must_use]
     pub fn new(printed: bool) -> Self {
         Self { digest: 0xcbf2_9ce4_8422_2325, printed }

@@ -45,8 +45,8 @@ impl Model {
         self.acked.len() as u64
     }
 
-    /// Checks a node after an event. `before` is its committed offset at the previous check since it started.
-    /// Returns the current committed offset.
+    /// Checks a node after an event. `previous_offset` is its committed offset at the previous check since it
+    /// started. Returns the current committed offset.
     pub fn check(&mut self, own: ReplicaKey, quorum: &Quorum, before: i64) -> Result<i64, Violation> {
         if quorum.is_leader() {
             let epoch = quorum.epoch();
@@ -60,7 +60,8 @@ impl Model {
         self.check_committed(own, quorum.committed_image(), before)
     }
 
-    /// Checks an image that a node considers committed. `before` is its offset at the previous check.
+    /// Checks an image that a node considers committed. `previous_offset` is its offset at the previous
+    /// check.
     pub fn check_committed(
         &mut self,
         own: ReplicaKey,

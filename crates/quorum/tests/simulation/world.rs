@@ -49,6 +49,7 @@ ottla_testkit::counters! {
         voter_changes,
         upgrades,
         stops,
+        // Responses after which the diskless follower was caught up.
         followed,
     }
 }
@@ -75,6 +76,7 @@ struct Node {
     waiting: BTreeMap<u64, Caller>,
 }
 
+/// `known_as` is the node ID that the sender used for the destination. It is negative for a bootstrap server.
 #[derive(Clone, Copy)]
 enum Caller {
     Node { id: i32, known_as: i32, correlation: Correlation },
@@ -728,6 +730,7 @@ fn format(root: &std::path::Path, voters: Option<&VoterSet>) -> FaultyDisk {
     if let Some(voters) = voters {
         bootstrap::write_first_voters(&disk, root, voters, EPOCH_MS).expect("written");
     }
+    // Make the formatted files durable.
     disk.settle();
     disk
 }

@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_stall_counts_for_more_than_a_moment() {
+    fn a_stall_counts_for_at_most_250_ms() {
         assert_eq!([0, 99, 250, 251, 4_000].map(uncounted), [0, 0, 0, 1, 3_750]);
         assert_eq!(uncounted(i64::MAX), i64::MAX - COUNTED_MS);
     }

@@ -21,7 +21,7 @@ thread_local! {
 }
 
 /// Always true outside of tests.
-#[cfg_attr(not(any(test, feature = "testing")), expect(unused_variables, reason = "no rule is ever broken"))]
+#[cfg_attr(not(any(test, feature = "testing")), expect(unused_variables, reason = "only used in tests"))]
 pub(crate) fn is_enforced(invariant: RaftInvariant) -> bool {
     #[cfg(any(test, feature = "testing"))]
     {

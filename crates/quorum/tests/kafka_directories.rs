@@ -35,12 +35,12 @@ fn described_topics(kind: &str) -> BTreeMap<String, (String, usize)> {
 }
 
 fn check_topics(kind: &str, image: &MetadataImage) {
-    let ours: BTreeMap<_, _> = image
+    let loaded_topics: BTreeMap<_, _> = image
         .topics
         .iter()
         .map(|topic| (topic.name.to_string(), (topic.id.to_string(), topic.partitions.len())))
         .collect();
-    assert_eq!(ours, described_topics(kind));
+    assert_eq!(loaded_topics, described_topics(kind));
 
     let orders = image.topics.by_name("orders").expect("in the fixture");
     for partition in orders.partitions.values() {
@@ -147,11 +147,11 @@ fn a_torn_tail_is_ignored() {
     let original = std::fs::read(fixture("static").join("__cluster_metadata-0/00000000000000000000.log"))
         .expect("fixture");
 
-    for cut in [1, 30, 60, 86] {
-        let kept = original.len() - cut;
-        std::fs::write(&path, &original[..kept]).expect("written");
+    for lost_bytes in [1, 30, 60, 86] {
+        let truncated_len = original.len() - lost_bytes;
+        std::fs::write(&path, &original[..truncated_len]).expect("written");
         let loaded = load(&StdDisk, dir.path(), &"c".into()).expect("the prefix is intact");
-        assert_eq!(loaded.log_end, 65, "{cut} bytes cut off");
+        assert_eq!(loaded.log_end, 65, "{lost_bytes} bytes cut off");
         assert!(loaded.torn_bytes > 0);
     }
 

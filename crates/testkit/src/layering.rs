@@ -87,7 +87,7 @@ fn used_by(file: &Path, prefix: &str, depth: usize) -> io::Result<BTreeSet<Strin
 /// The file modules that a source file declares, except test modules.
 fn declared_modules(text: &str, directory: &Path) -> Vec<(String, PathBuf)> {
     let mut is_test = false;
-    let mut found = Vec::new();
+    let mut modules = Vec::new();
     for line in text.lines() {
         let name = line.trim_end().strip_suffix(';').and_then(|line| line.rsplit_once("mod "));
         match name {
@@ -96,12 +96,12 @@ fn declared_modules(text: &str, directory: &Path) -> Vec<(String, PathBuf)> {
             Some(("" | "pub " | "pub(crate) " | "pub(super) ", name)) if !is_test => {
                 let file = directory.join(format!("{name}.rs"));
                 let file = if file.exists() { file } else { directory.join(name).join("mod.rs") };
-                found.push((name.to_owned(), file));
+                modules.push((name.to_owned(), file));
             }
             _ => is_test = false,
         }
     }
-    found
+    modules
 }
 
 fn without_comments_and_tests(text: &str) -> String {

@@ -11,8 +11,8 @@ pub struct Trace {
 impl Trace {
     /// Creates an empty trace. If `print_events` is set, each event is also written to standard output.
     #[must_use]
-    pub fn new(printed: bool) -> Self {
-        Self { digest: 0xcbf2_9ce4_8422_2325, printed }
+    pub fn new(print_events: bool) -> Self {
+        Self { digest: 0xcbf2_9ce4_8422_2325, printed: print_events }
     }
 
     /// Records an event. `line` is called only if the trace is printed.

@@ -86,10 +86,10 @@ impl Follower {
         self.is_caught_up = outcome == FetchOutcome::CaughtUp;
         self.times_caught_up += u64::from(self.is_caught_up);
 
-        let own = ReplicaKey::new(FOLLOWER, Uuid::ZERO);
-        self.last_offset = model.check_committed(own, self.observer.image(), self.last_offset)?;
-        let ahead = self.last_offset + 1 > self.observer.high_watermark();
-        ensure(!self.is_caught_up || !ahead, || format!("{} is not committed yet", self.last_offset))?;
+        let replica = ReplicaKey::new(FOLLOWER, Uuid::ZERO);
+        self.last_offset = model.check_committed(replica, self.observer.image(), self.last_offset)?;
+        let is_ahead = self.last_offset + 1 > self.observer.high_watermark();
+        ensure(!self.is_caught_up || !is_ahead, || format!("{} is not committed yet", self.last_offset))?;
 
         match &outcome {
             FetchOutcome::NotLeader(Some((host, _))) => self.target = super::world::node_of(host),

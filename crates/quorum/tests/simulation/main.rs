@@ -47,10 +47,12 @@ fn disabled_invariants_are_detected() {
         RaftInvariant::RequireMajority,
         RaftInvariant::NewEpoch,
     ] {
-        let found = with_disabled(invariant, || {
+        let first_failure = with_disabled(invariant, || {
             (0..FOUND_WITHIN).find_map(|seed| Some((seed, run(seed, false).err()?)))
         });
-        let Some((seed, violation)) = found else { panic!("{invariant:?} was disabled without a violation") };
+        let Some((seed, violation)) = first_failure else {
+            panic!("{invariant:?} was disabled without a violation")
+        };
         println!("{invariant:?}: seed {seed}: {violation}");
     }
 }

@@ -30,9 +30,9 @@ impl Model {
         epoch: i32,
         candidate: ReplicaKey,
     ) -> Result<(), Violation> {
-        let known = *self.votes.entry((voter, epoch)).or_insert(candidate);
-        ensure(known == candidate, || {
-            format!("{voter:?} votes in epoch {epoch} for {known:?} and {candidate:?}")
+        let first_vote = *self.votes.entry((voter, epoch)).or_insert(candidate);
+        ensure(first_vote == candidate, || {
+            format!("{voter:?} votes in epoch {epoch} for {first_vote:?} and {candidate:?}")
         })
     }
 
@@ -47,44 +47,53 @@ impl Model {
 
     /// Checks a node after an event. `previous_offset` is its committed offset at the previous check since it
     /// started. Returns the current committed offset.
-    pub fn check(&mut self, own: ReplicaKey, quorum: &Quorum, before: i64) -> Result<i64, Violation> {
+    pub fn check(
+        &mut self,
+        replica: ReplicaKey,
+        quorum: &Quorum,
+        previous_offset: i64,
+    ) -> Result<i64, Violation> {
         if quorum.is_leader() {
             let epoch = quorum.epoch();
-            let known = *self.leaders.entry(epoch).or_insert_with(|| {
+            let first_leader = *self.leaders.entry(epoch).or_insert_with(|| {
                 self.elections += 1;
-                own
+                replica
             });
-            ensure(known == own, || format!("epoch {epoch} is led by {known:?} and {own:?}"))?;
+            ensure(first_leader == replica, || {
+                format!("epoch {epoch} is led by {first_leader:?} and {replica:?}")
+            })?;
         }
 
-        self.check_committed(own, quorum.committed_image(), before)
+        self.check_committed(replica, quorum.committed_image(), previous_offset)
     }
 
     /// Checks an image that a node considers committed. `previous_offset` is its offset at the previous
     /// check.
     pub fn check_committed(
         &mut self,
-        own: ReplicaKey,
+        replica: ReplicaKey,
         image: &MetadataImage,
-        before: i64,
+        previous_offset: i64,
     ) -> Result<i64, Violation> {
         let offset = image.offset();
-        ensure(offset >= before, || format!("{own:?} went back from {before} to {offset}"))?;
-        if offset > before {
-            self.check_image(own, image)?;
+        ensure(offset >= previous_offset, || {
+            format!("{replica:?} went back from {previous_offset} to {offset}")
+        })?;
+        if offset > previous_offset {
+            self.check_image(replica, image)?;
         }
         Ok(offset)
     }
 
-    fn check_image(&mut self, own: ReplicaKey, image: &MetadataImage) -> Result<(), Violation> {
+    fn check_image(&mut self, replica: ReplicaKey, image: &MetadataImage) -> Result<(), Violation> {
         let offset = image.offset();
         let first_seen = self.committed.entry(offset).or_insert_with(|| image.clone());
-        ensure(first_seen == image, || format!("{own:?} has another image at {offset}"))?;
+        ensure(first_seen == image, || format!("{replica:?} has another image at {offset}"))?;
 
         let names: BTreeSet<&str> = image.topics.iter().map(|topic| &*topic.name).collect();
         for (acked_at, name) in self.acked.range(..=offset) {
             ensure(names.contains(&**name), || {
-                format!("{own:?} lost {name}, acknowledged at {acked_at}, in its image at {offset}")
+                format!("{replica:?} lost {name}, acknowledged at {acked_at}, in its image at {offset}")
             })?;
         }
 
@@ -92,13 +101,13 @@ impl Model {
         if let Some((_, earlier)) = self.committed.range(..offset).next_back() {
             let lost = earlier.topics.iter().find(|topic| !names.contains(&*topic.name));
             ensure(lost.is_none(), || {
-                format!("{own:?} lost {:?} by {offset}", lost.map(|topic| topic.name.clone()))
+                format!("{replica:?} lost {:?} by {offset}", lost.map(|topic| topic.name.clone()))
             })?;
         }
         Ok(())
     }
 }
 
-pub fn ensure(holds: bool, otherwise: impl FnOnce() -> Violation) -> Result<(), Violation> {
-    if holds { Ok(()) } else { Err(otherwise()) }
+pub fn ensure(condition: bool, violation: impl FnOnce() -> Violation) -> Result<(), Violation> {
+    if condition { Ok(()) } else { Err(violation()) }
 }

@@ -162,11 +162,11 @@ impl World {
         });
         let nodes = ids.map(|id| {
             let root = PathBuf::from(format!("/node-{id}"));
-            let first = (!is_static && id <= count).then_some(&voters);
+            let initial_voters = (!is_static && id <= count).then_some(&voters);
             Node {
                 id,
                 directory_id: directory(id, 1),
-                disk: format(&root, first),
+                disk: format(&root, initial_voters),
                 root,
                 has_static_voters: is_static,
                 quorum: None,
@@ -422,8 +422,9 @@ impl World {
         let clock = self.clock();
         if self.nodes[index].quorum.is_none() {
             if let Packet::Request { from, known_as, correlation, .. } = packet {
-                let gone = Packet::Response { known_as, correlation, response: Err(Failure::Disconnected) };
-                self.send(to, from, gone);
+                let disconnect =
+                    Packet::Response { known_as, correlation, response: Err(Failure::Disconnected) };
+                self.send(to, from, disconnect);
             }
             return Ok(());
         }
@@ -645,11 +646,11 @@ impl World {
         }
 
         let status = leader.status();
-        let all_vote = self.nodes.iter().all(|node| {
+        let all_are_voters = self.nodes.iter().all(|node| {
             status.voters.iter().any(|voter| (voter.id, voter.directory_id) == (node.id, node.directory_id))
         });
-        let is_settled = status.high_watermark == status.log_end_offset;
-        if !all_vote || !is_settled || self.nodes.len() < 3 {
+        let is_fully_committed = status.high_watermark == status.log_end_offset;
+        if !all_are_voters || !is_fully_committed || self.nodes.len() < 3 {
             return Ok(());
         }
 

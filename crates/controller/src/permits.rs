@@ -1,4 +1,4 @@
-//! Restart permits: whether a node may stop now.
+//! Restart permits: short leases with which the active controller allows a node to stop.
 //!
 //! The active controller grants a permit if, without the node, no partition falls below `min.insync.replicas`
 //! and the quorum keeps its majority. A permit is valid for a short time. By default only one node may be
@@ -10,8 +10,8 @@
 //! removed permanently therefore counts as down until it is unregistered.
 //!
 //! In some clusters every restart reduces availability: a partition needs all its replicas, or the quorum has
-//! one or two voters. There a permit is granted while the cluster is healthy, and the response states the
-//! impact.
+//! only one or two voters. In such a cluster, a permit is granted while all nodes are healthy, and the
+//! response states the impact.
 //!
 //! A broker that is asked to shut down without a permit keeps serving while the cluster needs it.
 
@@ -77,7 +77,7 @@ pub struct RestartImpact {
 /// The result of a restart permit request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PermitDecision {
-    /// The node may stop, provided that it starts to before the permit expires.
+    /// The node may stop, provided that its shutdown begins before the permit expires.
     Granted {
         /// The permit's expiry time on the controller's monotonic clock.
         until_ms: i64,
@@ -211,7 +211,7 @@ impl Permits {
         down
     }
 
-    /// Marks the permits of stopped nodes as used. Removes those that expired unused or whose node has
+    /// Marks the permits of stopped nodes as used. Removes permits that expired unused or whose node has
     /// recovered.
     fn refresh(&mut self, view: &MetadataView<'_>, voters: &[VoterState], now: i64) {
         let cluster = Cluster { view, voters };

@@ -26,8 +26,8 @@ use crate::{ControllerError, Decision, topics};
 
 /// The epoch of a quorum's first leader, if its first candidate won.
 const FIRST_EPOCH: i32 = 1;
-/// The longest delay of a broker's controlled shutdown. Brokers of earlier releases stop without permission
-/// after a minute.
+/// The maximum delay of a broker's controlled shutdown. Brokers from earlier releases stop after a minute
+/// even without the controller's approval.
 const MAX_SHUTDOWN_DELAY_MS: i64 = 45_000;
 
 /// A unit of work for the controller thread. It either responds itself, or returns a callback to run once its
@@ -327,7 +327,7 @@ impl Controller {
         self.schedule = PeriodicTaskSchedule::new(&self.settings.config.elections, now);
         tracing::info!(epoch = self.active_epoch, "this node is the active controller");
 
-        // No request waits for this record, so it is committed with the next ones. Older metadata versions
+        // No request waits for this record, so it is committed with the next batch. Older metadata versions
         // have no controller registration.
         if !controller_registration::is_registered(self.image(), &self.settings) {
             let request = controller_registration::request(&self.settings);

@@ -75,7 +75,7 @@ pub(crate) fn clear_records(
 
 /// Restores the ELR of partitions with an empty ISR, which could otherwise never have a clean election again.
 /// The members still have all acknowledged records. The ELR is truncated to the new minimum ISR size, so that
-/// whichever member is elected acknowledges nothing without the others.
+/// the elected member cannot acknowledge writes without the other members.
 fn restore_records(view: &MetadataView<'_>, topic: &TopicImage) -> Vec<MetadataRecord> {
     let min_isr = view.election_config(topic).min_isr;
     let depends_on_elr = |partition: &PartitionImage| {

@@ -217,8 +217,8 @@ fn start_reassignment(
         .build())
 }
 
-/// Whether `replicas` includes one with all acknowledged records: a member of the ISR or, if that is empty,
-/// of the ELR or else the last known ELR.
+/// Whether `replicas` includes a replica with all acknowledged records: a member of the ISR or, if the ISR is
+/// empty, of the ELR or else the last known ELR.
 fn retains_acknowledged_records(partition: &PartitionImage, replicas: &[i32]) -> bool {
     let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
     let up_to_date = candidates.into_iter().find(|ids| !ids.is_empty());
@@ -234,7 +234,8 @@ fn without(ids: &[i32], excluded: &[i32]) -> Vec<i32> {
     ids.iter().copied().filter(|id| !excluded.contains(id)).collect()
 }
 
-/// Checks that the replication factor is unchanged. During a reassignment, its target's factor applies.
+/// Checks that the replication factor is unchanged. During a reassignment, compares with the target
+/// assignment.
 fn check_replication_factor(partition: &PartitionImage, target: &[i32]) -> Result<(), TopicError> {
     let current = without(&partition.replicas, &partition.removing_replicas).len();
     if current == target.len() {

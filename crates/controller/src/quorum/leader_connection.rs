@@ -1,7 +1,8 @@
-//! Remembers whether this node's connection to the quorum leader has closed. For a new controller, that
-//! takes the place of the heartbeat connection that it never had from its predecessor.
+//! Tracks whether this node's connection to the quorum leader has closed. Crashed brokers are normally
+//! detected by a closed heartbeat connection. A newly elected controller never had a heartbeat connection
+//! from the previous leader, so it uses this signal instead.
 
-/// The state of the connection to the last leader that answered.
+/// The state of the connection to the last leader that responded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LeaderConnection {
     #[default]
@@ -25,14 +26,16 @@ impl LeaderConnection {
         }
     }
 
-    /// A time-out drops the connection on this side. A refusal after that does not show a dead process.
+    /// After a timeout, this node closes the connection itself. A later refused connection is then no
+    /// evidence that the leader has crashed.
     pub(crate) fn timed_out(&mut self, node: i32) {
         if *self == Self::Open(node) {
             *self = Self::None;
         }
     }
 
-    /// The leader whose connection has closed. It counts for one election only.
+    /// Returns the leader whose connection has closed and resets the state, so that the signal applies to
+    /// only one election.
     pub(crate) fn take_closed(&mut self) -> Option<i32> {
         match std::mem::take(self) {
             Self::Closed(node) => Some(node),

@@ -153,13 +153,13 @@ impl Permits {
             blockers.push(RestartBlocker::NewController { until_ms: self.blocked_until_ms });
         }
 
-        let (availability_blockers, cost) = cluster.assess_stop(&down, node);
+        let (availability_blockers, impact) = cluster.assess_stop(&down, node);
         blockers.extend(availability_blockers);
         if !blockers.is_empty() {
             return PermitDecision::Refused(blockers);
         }
 
-        PermitDecision::Granted { until_ms: self.grant(&cluster, node, now), cost }
+        PermitDecision::Granted { until_ms: self.grant(&cluster, node, now), cost: impact }
     }
 
     /// Whether a node's shutdown must wait because it would reduce availability. If not, the node gets a
@@ -290,22 +290,23 @@ impl Cluster<'_> {
     /// unavailable.
     fn assess_stop(&self, down: &BTreeSet<i32>, node: i32) -> (Vec<RestartBlocker>, RestartImpact) {
         let mut blockers = Vec::new();
-        let mut cost = RestartImpact::default();
+        let mut impact = RestartImpact::default();
 
         // A fenced broker serves none of its partitions, even if it has the last in-sync replica. Restarting
         // it may bring them back online.
-        let serves = self.view.image.broker(node).is_some_and(|broker| !broker.fenced);
-        for topic in self.view.image.topics.iter().filter(|_| serves) {
+        let is_unfenced = self.view.image.broker(node).is_some_and(|broker| !broker.fenced);
+        for topic in self.view.image.topics.iter().filter(|_| is_unfenced) {
             let mut min_isr = None;
             for (index, partition) in &topic.partitions {
                 if !partition.isr.contains(&node) {
                     continue;
                 }
 
-                let configured = *min_isr.get_or_insert_with(|| self.view.election_config(topic).min_isr);
-                let min_isr = effective_min_isr(configured, &partition.replicas);
-                let stays = |id: &&i32| **id != node && !down.contains(*id);
-                let in_sync: Vec<i32> = partition.isr.iter().filter(stays).copied().collect();
+                let configured_min_isr =
+                    *min_isr.get_or_insert_with(|| self.view.election_config(topic).min_isr);
+                let min_isr = effective_min_isr(configured_min_isr, &partition.replicas);
+                let stays_up = |id: &&i32| **id != node && !down.contains(*id);
+                let in_sync: Vec<i32> = partition.isr.iter().filter(stays_up).copied().collect();
                 if in_sync.len() >= min_isr {
                     continue;
                 }
@@ -313,7 +314,7 @@ impl Cluster<'_> {
                 let all_in_sync = partition.isr.len() == partition.replicas.len()
                     && !partition.isr.iter().any(|id| down.contains(id));
                 if all_in_sync && min_isr == partition.replicas.len() {
-                    cost.partitions.push((topic.name.clone(), *index));
+                    impact.partitions.push((topic.name.clone(), *index));
                 } else {
                     let topic = topic.name.clone();
                     let partition = *index;
@@ -324,19 +325,19 @@ impl Cluster<'_> {
 
         if self.is_caught_up_voter(node) {
             let majority = self.voters.len() / 2 + 1;
-            let stays =
+            let stays_up =
                 |voter: &&VoterState| voter.caught_up && voter.id != node && !down.contains(&voter.id);
-            let voters: Vec<i32> = self.voters.iter().filter(stays).map(|voter| voter.id).collect();
+            let voters: Vec<i32> = self.voters.iter().filter(stays_up).map(|voter| voter.id).collect();
             let all_in_sync = voters.len() + 1 == self.voters.len();
             if voters.len() < majority {
                 if all_in_sync && majority == self.voters.len() {
-                    cost.majority = true;
+                    impact.majority = true;
                 } else {
                     blockers.push(RestartBlocker::Majority { voters });
                 }
             }
         }
 
-        (blockers, cost)
+        (blockers, impact)
     }
 }

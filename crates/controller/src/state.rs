@@ -331,9 +331,9 @@ impl Controller {
         // have no controller registration.
         if !controller_registration::is_registered(self.image(), &self.settings) {
             let request = controller_registration::request(&self.settings);
-            if let Ok(registered) = controller_registration::register(self.image(), &request) {
-                let written = self.write(registered);
-                self.tolerate_rejection(written)?;
+            if let Ok(decision) = controller_registration::register(self.image(), &request) {
+                let write_result = self.write(decision);
+                self.tolerate_rejection(write_result)?;
             }
         }
         Ok(())
@@ -357,8 +357,8 @@ impl Controller {
             let records = task.records(&view);
             let count = records.len();
 
-            let written = self.write_all(Decision { records, response: () });
-            if self.tolerate_rejection(written)? {
+            let write_result = self.write_all(Decision { records, response: () });
+            if self.tolerate_rejection(write_result)? {
                 let view =
                     MetadataView::new(self.quorum.image(), &self.settings.config).with_uptimes(uptimes);
                 self.schedule.complete(task, count, &view, &mut self.brokers, now);
@@ -369,8 +369,8 @@ impl Controller {
 
     /// Returns whether the records were written. A full disk or a rejected record is not fatal: the task is
     /// retried later.
-    fn tolerate_rejection(&mut self, written: Result<(), QuorumError>) -> Result<bool, QuorumError> {
-        match written {
+    fn tolerate_rejection(&mut self, write_result: Result<(), QuorumError>) -> Result<bool, QuorumError> {
+        match write_result {
             Ok(()) => {
                 self.last_write_error = None;
                 Ok(true)

@@ -132,8 +132,8 @@ impl<N: NetworkChannel> ControllerTask<N> {
             let received = messages.recv_timeout(timeout);
 
             let timeout = i64::try_from(timeout.as_millis()).unwrap_or(i64::MAX);
-            let late = clock::monotonic().since(wait_start).saturating_sub(timeout);
-            self.record_stall(late, "was paused, possibly by CPU starvation");
+            let overrun_ms = clock::monotonic().since(wait_start).saturating_sub(timeout);
+            self.record_stall(overrun_ms, "was paused, possibly by CPU starvation");
 
             let stop_request = match received {
                 Ok(first) => self.step(Some(first), messages),

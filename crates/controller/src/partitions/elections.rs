@@ -96,7 +96,7 @@ pub(crate) fn request_delay_ms(view: &MetadataView<'_>, request: &ElectLeadersRe
     }
 
     let wait = |partition: &Arc<PartitionImage>| preferred_leader_delay_ms(view, partition).unwrap_or(0);
-    let longest = match &request.topic_partitions {
+    let max_delay = match &request.topic_partitions {
         None => view.image.topics.iter().flat_map(|topic| topic.partitions.values()).map(wait).max(),
         Some(topics) => topics
             .iter()
@@ -107,7 +107,7 @@ pub(crate) fn request_delay_ms(view: &MetadataView<'_>, request: &ElectLeadersRe
             .map(wait)
             .max(),
     };
-    longest.filter(|wait| *wait <= i64::from(request.timeout_ms) / 2).unwrap_or(0)
+    max_delay.filter(|wait| *wait <= i64::from(request.timeout_ms) / 2).unwrap_or(0)
 }
 
 /// How long a preferred election must wait for clients to reconnect. `None` if the preferred replica already
@@ -133,11 +133,12 @@ fn elect_matching(
     election: Election,
     needs_election: impl Fn(&TopicImage, &PartitionImage) -> bool,
 ) -> Vec<MetadataRecord> {
-    let all =
+    let partitions =
         view.image.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(move |(index, partition)| (topic, *index, partition))
         });
-    all.filter(|(topic, _, partition)| needs_election(topic, partition))
+    partitions
+        .filter(|(topic, _, partition)| needs_election(topic, partition))
         .filter_map(|(topic, index, partition)| {
             let change = PartitionChange::new(view, topic, index, partition, view.election_config(topic));
             change.election(election).build()

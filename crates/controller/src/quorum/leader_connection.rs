@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_counts_only_after_an_open_connection() {
+    fn ignores_a_disconnect_without_an_open_leader_connection() {
         let mut connection = following(1);
         connection.disconnected(2);
         connection.timed_out(1);
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_former_leader_that_answers_again_is_alive() {
+    fn a_response_from_the_previous_leader_clears_the_closed_state() {
         let mut connection = following(1);
         connection.disconnected(1);
         connection.answered(1, false);

@@ -37,7 +37,7 @@ impl TestController {
     pub(super) fn new(ids: &[i32], overrides: &[(&str, &str)]) -> Self {
         let config = Config::from_overrides(overrides).expect("valid");
         let image = cluster(ids);
-        let session = i64::try_from(config.quorum.session_timeout.as_millis()).expect("short");
+        let session = i64::try_from(config.quorum.session_timeout.as_millis()).expect("fits in i64");
         let mut brokers = BrokerSessions::new(session);
         brokers.activate(&image, 0);
         let schedule = PeriodicTaskSchedule::new(&config.elections, 0);
@@ -63,12 +63,12 @@ impl TestController {
     }
 
     pub(super) fn write(&mut self, records: &[MetadataRecord]) {
-        for record in records.iter().filter(|it| (self.record_filter)(it, records)) {
+        for record in records.iter().filter(|candidate| (self.record_filter)(candidate, records)) {
             let applied = self.recovered.apply(record, &mut self.image);
             applied.expect("the record is valid for the image");
         }
         self.recovered.end_batch(self.now);
-        self.next_offset += i64::try_from(records.len()).expect("few");
+        self.next_offset += i64::try_from(records.len()).expect("fits in i64");
     }
 
     /// Creates the topic `t{n}` with one partition on these replicas, all in sync.
@@ -260,18 +260,18 @@ fn with_heartbeat_history(interval: i64) -> TestController {
 
 #[test]
 fn early_fencing_timeout_scales_with_the_heartbeat_interval() {
-    for (every, timeout) in [(500, 2500), (1000, 4000), (2000, 8000)] {
-        let mut controller = with_heartbeat_history(every);
+    for (interval, timeout) in [(500, 2500), (1000, 4000), (2000, 8000)] {
+        let mut controller = with_heartbeat_history(interval);
         let last_contact = controller.now;
 
         while controller.is_active(3) {
-            controller.heartbeat_every(every, every, &[1, 2]);
+            controller.heartbeat_every(interval, interval, &[1, 2]);
         }
 
-        let silent = controller.now - last_contact;
+        let silence_ms = controller.now - last_contact;
         assert!(
-            (timeout..=timeout + every + 250).contains(&silent),
-            "every {every} ms: fenced after {silent}"
+            (timeout..=timeout + interval + 250).contains(&silence_ms),
+            "every {interval} ms: fenced after {silence_ms}"
         );
         assert!(controller.is_active(1) && controller.is_active(2));
     }
@@ -308,14 +308,14 @@ fn short_controller_stalls_do_not_cause_early_fencing() {
 
 #[test]
 fn fences_a_broker_early_if_it_does_not_fetch_after_failover() {
-    for (fetches, silent) in [(false, 3000), (true, 9500)] {
+    for (fetches, timeout_ms) in [(false, 3000), (true, 9500)] {
         let mut controller = with_heartbeat_history(500);
         controller.brokers.activate(&controller.image, controller.now);
         if fetches {
             controller.brokers.record_fetch(3);
         }
 
-        controller.heartbeat_every(500, silent - 1000, &[1, 2]);
+        controller.heartbeat_every(500, timeout_ms - 1000, &[1, 2]);
         assert!(controller.is_active(3));
         controller.heartbeat_every(500, 1000, &[1, 2]);
         assert!(!controller.is_active(3), "fetches: {fetches}");
@@ -418,15 +418,15 @@ fn rejects_invalid_registrations_with_kafkas_error_codes() {
 
     let before = controller.image.clone();
     for (request, code) in [
-        (changed(|it| it.cluster_id = "another".into()), E::InconsistentClusterId),
-        (changed(|it| it.is_migrating_zk_broker = true), E::BrokerIdNotRegistered),
-        (changed(|it| it.log_dirs.clear()), E::InvalidRegistration),
-        (changed(|it| it.log_dirs = vec![uuid(50), uuid(50)]), E::InvalidRegistration),
-        (changed(|it| it.log_dirs = vec![Uuid::ZERO]), E::InvalidRegistration),
-        (changed(|it| it.log_dirs = vec![directory(2)]), E::InvalidRegistration),
-        (changed(|it| it.features.clear()), E::InvalidRegistration),
+        (changed(|req| req.cluster_id = "another".into()), E::InconsistentClusterId),
+        (changed(|req| req.is_migrating_zk_broker = true), E::BrokerIdNotRegistered),
+        (changed(|req| req.log_dirs.clear()), E::InvalidRegistration),
+        (changed(|req| req.log_dirs = vec![uuid(50), uuid(50)]), E::InvalidRegistration),
+        (changed(|req| req.log_dirs = vec![Uuid::ZERO]), E::InvalidRegistration),
+        (changed(|req| req.log_dirs = vec![directory(2)]), E::InvalidRegistration),
+        (changed(|req| req.features.clear()), E::InvalidRegistration),
         (
-            changed(|it| it.features.iter_mut().for_each(|f| f.max_supported_version = 3)),
+            changed(|req| req.features.iter_mut().for_each(|f| f.max_supported_version = 3)),
             E::UnsupportedVersion,
         ),
     ] {
@@ -436,7 +436,7 @@ fn rejects_invalid_registrations_with_kafkas_error_codes() {
     assert!(controller.register(&good()).is_ok());
 
     let mut controller = TestController::new(&[1], &[]).with_elr();
-    let older = changed(|it| it.features.retain(|feature| &*feature.name != ELIGIBLE_LEADER_REPLICAS));
+    let older = changed(|req| req.features.retain(|feature| &*feature.name != ELIGIBLE_LEADER_REPLICAS));
     assert_eq!(
         controller.register(&older),
         Err(E::UnsupportedVersion),
@@ -458,12 +458,12 @@ fn controlled_shutdown_waits_until_all_brokers_see_the_new_leaders() {
     let first = controller.heartbeat(&shutdown).expect("registered");
     assert_eq!((first.should_shut_down, first.is_fenced), (false, false));
     assert_eq!(controller.state(1), (2, vec![2, 3], vec![]));
-    let moved = controller.next_offset - 1;
+    let leader_change_offset = controller.next_offset - 1;
     assert!(!controller.heartbeat(&shutdown).expect("registered").should_shut_down, "2 and 3 lag");
 
     controller.send_heartbeat(2);
     let mut behind = controller.heartbeat_request(3);
-    behind.current_metadata_offset = moved - 1;
+    behind.current_metadata_offset = leader_change_offset - 1;
     controller.heartbeat(&behind).expect("registered");
     assert!(!controller.heartbeat(&shutdown).expect("registered").should_shut_down, "3 still lags");
 
@@ -523,7 +523,7 @@ fn an_offline_directory_does_not_affect_replicas_in_other_directories() {
 }
 
 #[test]
-fn a_stalled_directory_leaves_only_the_isrs_that_have_another_replica() {
+fn stalled_replicas_leave_the_isr_only_if_another_replica_is_in_sync() {
     let mut controller = TestController::new(&[1, 2, 3], &[("unclean.leader.election.enable", "true")]);
     controller.topic(1, &[1, 2]);
     controller.topic(2, &[2, 1]);
@@ -551,17 +551,17 @@ fn a_stalled_directory_leaves_only_the_isrs_that_have_another_replica() {
 }
 
 #[test]
-fn a_stall_report_and_its_withdrawal_are_confirmed_with_the_offset_of_the_handover() {
+fn stall_reports_are_confirmed_with_the_offset_of_the_leader_change() {
     let mut controller = TestController::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     assert!(controller.send_heartbeat(1).unknown_tagged_fields.is_empty());
 
-    let handover = controller.next_offset;
+    let leader_change_offset = controller.next_offset;
     for stalled in [vec![directory(1)], Vec::new()] {
         let mut request = controller.heartbeat_request(1);
         request.unknown_tagged_fields = stalled_directories::encode(&stalled);
         let response = controller.heartbeat(&request).expect("registered");
-        assert_eq!(stalled_directories::confirmed_offset(&response), Some(handover));
+        assert_eq!(stalled_directories::confirmed_offset(&response), Some(leader_change_offset));
     }
 }
 

@@ -158,10 +158,10 @@ fn upgrades_kraft_version_only_if_the_voter_set_can_be_written() {
     assert_eq!(raise(Ok(()), 1, UPGRADE).0, ErrorCode::None);
     assert_eq!(raise(Err("x".into()), 0, UPGRADE).0, ErrorCode::None, "nothing changes");
 
-    let (code, message) = raise(Err("controller 3 is away".into()), 1, UPGRADE);
+    let (code, message) = raise(Err("controller 3 is down".into()), 1, UPGRADE);
     assert_eq!(code, ErrorCode::InvalidUpdateVersion);
     assert!(
-        message.ends_with("Invalid update version 1 for feature kraft.version. controller 3 is away."),
+        message.ends_with("Invalid update version 1 for feature kraft.version. controller 3 is down."),
         "{message}"
     );
 }

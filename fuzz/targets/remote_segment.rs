@@ -1,5 +1,6 @@
-//! What tiered storage reads from its metadata topic and from the object store. The first byte selects the
-//! decoder. An accepted segment is read back unchanged, and a lookup returns only what was asked for.
+//! Fuzzes the data that tiered storage reads from its metadata topic and from the object store. The first
+//! byte selects the decoder. Decoded segment metadata must round-trip, and a lookup's result must match its
+//! query.
 #![no_main]
 
 use bytes::Bytes;
@@ -36,6 +37,7 @@ fn check_metadata(mut data: &[u8]) {
         }
         remote.apply(event);
     }
+
     for segment in remote.all() {
         assert!(!segment.offsets.is_empty() && remote.get(segment.id) == Some(segment));
         let has_prefix =
@@ -45,6 +47,7 @@ fn check_metadata(mut data: &[u8]) {
         let offset = segment.offsets.start;
         let end = segment.offsets.end;
         let epochs = segment.epochs.clone();
+        // A log with the same leader epoch history as the segment.
         let lineage = Lineage { start: Offset::ZERO, local_start: end, end, epochs, generation: 0 };
         assert!(remote.find(&lineage, offset).is_none_or(|(found, _)| found.offsets.contains(&offset)));
         assert!(remote.missing_epochs(&lineage).is_sorted_by_key(|entry| (entry.epoch, entry.start)));

@@ -1,11 +1,11 @@
-//! The list of revoked client certificates. Memory is bounded by the file, a list that is written is read
-//! back unchanged, and no added line, valid or not, ends a revocation.
+//! Fuzzes the list of revoked client certificates. Memory use must be proportional to the input size, a list
+//! must round-trip, and no additional line, valid or not, may undo a revocation.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use ottla_client::admin::{InvalidLine, RevocationList};
 
-/// Memory that the parser may take for a byte of input, and for none at all.
+/// The parser may allocate this much per input byte, plus `MEMORY_BASE`.
 const MEMORY_PER_BYTE: u64 = 16;
 const MEMORY_BASE: u64 = 4096;
 

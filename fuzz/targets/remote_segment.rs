@@ -31,9 +31,9 @@ fn check_metadata(mut data: &[u8]) {
             continue;
         };
         if let MetadataEvent::Added(segment) = &event {
-            let written = encode_start(segment).expect("a decoded segment can be encoded");
+            let encoded_event = encode_start(segment).expect("a decoded segment can be encoded");
             let expected = MetadataEvent::Added(RemoteSegment { custom_metadata: None, ..segment.clone() });
-            assert_eq!(MetadataEvent::decode(written).ok().flatten(), Some(expected));
+            assert_eq!(MetadataEvent::decode(encoded_event).ok().flatten(), Some(expected));
         }
         remote.apply(event);
     }
@@ -49,32 +49,39 @@ fn check_metadata(mut data: &[u8]) {
         let epochs = segment.epochs.clone();
         // A log with the same leader epoch history as the segment.
         let lineage = Lineage { start: Offset::ZERO, local_start: end, end, epochs, generation: 0 };
-        assert!(remote.find(&lineage, offset).is_none_or(|(found, _)| found.offsets.contains(&offset)));
+        assert!(
+            remote
+                .find(&lineage, offset)
+                .is_none_or(|(located_segment, _)| located_segment.offsets.contains(&offset))
+        );
         assert!(remote.missing_epochs(&lineage).is_sorted_by_key(|entry| (entry.epoch, entry.start)));
     }
 }
 
 fn check_indexes(data: &[u8]) {
-    let thin = segment_bytes::thin_offset_index(data, 100);
-    assert_eq!(segment_bytes::thin_offset_index(&thin, 100), thin);
+    let sparse_index = segment_bytes::thin_offset_index(data, 100);
+    assert_eq!(segment_bytes::thin_offset_index(&sparse_index, 100), sparse_index);
 
-    let [near, far] =
-        [BASE.plus(50), Offset::MAX].map(|offset| segment_bytes::position_before(&thin, BASE, offset));
+    let [near, far] = [BASE.plus(50), Offset::MAX]
+        .map(|offset| segment_bytes::position_before(&sparse_index, BASE, offset));
     assert!(near <= far);
     assert!(segment_bytes::offset_before_time(data, BASE, TimestampMs(i64::MAX)) >= BASE);
 
     for txn in segment_bytes::aborted_transactions(data).unwrap_or_default() {
         assert!(txn.first_offset <= txn.last_offset && txn.last_stable_offset <= txn.last_offset.plus(1));
     }
-    assert!(segment_bytes::leader_epochs(data).is_none_or(|all| all.is_sorted_by_key(|entry| entry.start)));
+    assert!(
+        segment_bytes::leader_epochs(data)
+            .is_none_or(|entries| entries.is_sorted_by_key(|entry| entry.start))
+    );
     let _ = segment_bytes::is_producer_snapshot(data);
 }
 
 fn check_batch(data: &[u8]) {
     let Ok(batch) = Batch::parse(&Bytes::copy_from_slice(data)) else { return };
-    if let Ok(Some(found)) =
+    if let Ok(Some(record)) =
         segment_bytes::find_record(&batch, BASE, MAX_DECOMPRESSED, |timestamp| timestamp.0 % 8 == 0)
     {
-        assert!(found.offset >= BASE && found.timestamp.0 % 8 == 0);
+        assert!(record.offset >= BASE && record.timestamp.0 % 8 == 0);
     }
 }

@@ -92,10 +92,12 @@ impl Log {
         if retention_ms < 0 {
             return Ok(0);
         }
+        // After a restore from backup, a retention hold protects the restored records from expiring.
         if let Some(held_end) = self.held_end() {
             return self.delete_despite_hold(held_end, high_watermark, now);
         }
-        // This would also delete the remote segments. The leader expires them once the store's clock agrees.
+        // Advancing the log start offset here would also delete the remote segments. The leader expires those
+        // separately, using the object store's clock.
         if self.config.tiering.is_some() && self.start < self.local_start.max(self.uploaded_end) {
             return Ok(0);
         }

@@ -1,4 +1,4 @@
-//! The segments of a log, and the snapshot of the finished ones that its views share.
+//! The segments of a log, and a cached snapshot of the rolled segments that log views share.
 
 use crate::segment::Segment;
 use crate::types::Offset;

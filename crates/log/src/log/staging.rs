@@ -1,4 +1,5 @@
-//! Turns a range of records from a backup into segments for tiered storage. They never join the local log.
+//! Stages records from a backup as segments for upload to tiered storage. They are never added to the local
+//! log.
 
 use std::ops::Range;
 
@@ -14,14 +15,14 @@ use crate::types::{Offset, TimestampMs};
 #[derive(Debug)]
 pub struct StagedSegments {
     log: Log,
-    /// The segments from this offset on are exported.
+    /// Segments at or above this offset have already been exported.
     exported: Offset,
     began: TimestampMs,
 }
 
 impl Log {
-    /// Starts to write the records at `offsets`, and discards those that were staged before.
-    /// `open_transactions` has the producer ID and the first offset of each that continues there.
+    /// Starts staging the records at `offsets`, and discards any earlier staged files. `open_transactions`
+    /// lists the producer ID and first offset of each transaction that is open at the start of the range.
     ///
     /// # Errors
     /// The disk failed. The log itself is unchanged.
@@ -53,13 +54,14 @@ impl Log {
 }
 
 impl RestoredPrefix {
-    /// Closes what [`Log::begin_staging`] has started.
+    /// Finishes a download started by [`Log::begin_staging`], and closes its last segment.
     ///
     /// # Errors
     /// The disk failed.
     pub fn into_staged(self) -> Result<StagedSegments, LogError> {
         let Self { mut log, end, began, .. } = self;
-        // Replicas learn the epochs from the remote segments, so compacted offsets need one too.
+        // Replicas read leader epochs from the remote segments, so the first epoch must also cover leading
+        // offsets that compaction removed.
         if let Some(first) = log.epochs.entries().first().copied() {
             log.epochs.prepend(&[EpochStart { start: log.start, ..first }]);
         }

@@ -94,7 +94,7 @@ impl Log {
         Ok(self.floor(limit.max(first_dirty)).unwrap_or(active).min(active))
     }
 
-    /// Milliseconds by which the oldest record from `floor` on exceeds `max.compaction.lag.ms`.
+    /// Milliseconds by which the oldest record from `dirty_base` on exceeds `max.compaction.lag.ms`.
     fn compaction_overdue(&self, floor: Offset, now: TimestampMs) -> Result<i64, LogError> {
         let cutoff = now.0.saturating_sub(self.config.max_compaction_lag_ms.max(0));
         let active = self.active()?.base();
@@ -247,8 +247,8 @@ impl Log {
         for (base, _) in &swap.sources {
             let Some(mut old) = self.segments.remove(base) else { continue };
             if old.size() == EMPTIED_SIZE {
-                // A rename could overwrite its large predecessor's `.deleted` file, and free that space under
-                // the log's lock.
+                // Renaming could overwrite the large `.deleted` file of the segment that this one replaced.
+                // Freeing that space under the log's lock would be slow.
                 old.remove()?;
             } else {
                 self.deleted.extend(old.rename_to_deleted()?.into_iter().map(|path| (due, path)));

@@ -2,7 +2,8 @@
 //!
 //! - log start offset ≤ local start offset. The leader epochs go back to the log start offset.
 //! - Local retention moves only the local start offset, and never past what the caller reports as uploaded.
-//! - A durable producer snapshot at the local start offset stands for the records below it.
+//! - A durable producer snapshot at the local start offset preserves the producer state of the records below
+//!   it.
 
 use super::Log;
 use super::flush::sync_if_exists;
@@ -16,14 +17,14 @@ use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 use std::ops::Range;
 
-/// What a replica needs to know about the records that it leaves in tiered storage.
+/// The state that a replica needs for the records that exist only in tiered storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemotePrefix {
-    /// From the log start offset to the local start offset.
+    /// The remote-only range, from the log start offset to the local start offset.
     pub offsets: Range<Offset>,
-    /// Their leader epochs.
+    /// The leader epochs of that range.
     pub epochs: Vec<EpochStart>,
-    /// The producer snapshot at their end.
+    /// The producer snapshot at the end of that range.
     pub producers: Bytes,
 }
 
@@ -51,8 +52,8 @@ impl Log {
         self.epochs.entries()
     }
 
-    /// Changes when earlier conclusions about the remote segments no longer hold: the log was truncated or
-    /// replaced, or tiering was switched.
+    /// A counter that invalidates cached state about remote segments. It increases when the log is truncated
+    /// or replaced, or tiering is enabled or disabled.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
@@ -65,7 +66,7 @@ impl Log {
         }
     }
 
-    /// The segments from the one that holds `from` on. The last one is the active segment.
+    /// The segments from the one that contains `from` through the active segment.
     ///
     /// # Errors
     /// When a time index cannot be read.
@@ -86,7 +87,7 @@ impl Log {
         }
     }
 
-    /// What a copy of this log starts from. `None` if all records are local.
+    /// The remote-only state with which a copy of this log is initialized. `None` if all records are local.
     ///
     /// # Errors
     /// The producer snapshot at the local start offset is damaged or cannot be read.
@@ -106,8 +107,8 @@ impl Log {
         Ok(Some(RemotePrefix { offsets: self.start..self.local_start, epochs, producers: producers.into() }))
     }
 
-    /// Removes everything and continues after `prefix`, durably. The caller rewrites the checkpoints, as
-    /// after a truncation.
+    /// Durably resets the log to an empty log that starts after `prefix`. The caller rewrites the
+    /// checkpoints, as after a truncation.
     ///
     /// # Errors
     /// A damaged snapshot changes nothing. I/O errors poison the log.
@@ -161,7 +162,8 @@ impl Log {
         self.uploaded_end = Offset::ZERO;
     }
 
-    /// Applies the local retention. An active segment that is past it is rolled, so that it gets uploaded.
+    /// Applies local retention. An active segment that exceeds it is rolled, so that the segment gets
+    /// uploaded.
     pub(super) fn delete_uploaded(
         &mut self,
         tiering: TieringConfig,
@@ -188,7 +190,8 @@ impl Log {
 
     pub(super) fn advance_local_start(&mut self, base: Offset, now: TimestampMs) -> Result<(), LogError> {
         if base > self.local_start {
-            // Without it, a later abort marker would not hide the transaction's remote records.
+            // Without the producer snapshot, a later abort marker would not cover the transaction's remote
+            // records.
             self.ensure_snapshot(base, now)?;
             sync_if_exists(&*self.disk, &self.snapshots.path(base))?;
             self.local_start = base;
@@ -217,7 +220,7 @@ impl Log {
         let mut older: Vec<EpochStart> = Vec::new();
         for (_, segment) in self.segments.range(..known) {
             let mut walk = segment.walk_from(0)?;
-            // Reads report damage.
+            // Corruption is ignored here, and reported when the batch is fetched.
             while let Ok(Some(batch)) = walk.next() {
                 let epoch = LeaderEpoch(batch.header.partition_leader_epoch);
                 match older.last() {

@@ -30,7 +30,7 @@ impl Log {
 
         let truncated = self.try_truncate_to(offset, now);
         if let Err(LogError::Corrupt { .. }) = truncated {
-            // The next recovery must find the corruption, which may be below the resume point.
+            // Force the next recovery to scan the entire active segment, so that it finds the corruption.
             drop(self.discard_resume_point());
         }
         self.poison_on_error(truncated)

@@ -88,7 +88,8 @@ fn power_cut_test_fails_if_recovery_does_not_truncate() {
     assert!(detected >= 15, "only {detected} of 100 power cuts were noticed");
 }
 
-/// Returns how many recoveries started at a resume point. The harness compares each with a full recovery.
+/// Returns how many recoveries started at a resume point (a checkpoint within the active segment). The
+/// harness compares each with a full recovery.
 fn power_cuts_with_resume_points(seed: u64) -> usize {
     let mut rng = Rng::new(seed);
     let segment_bytes = 10_000 + u32::try_from(rng.below(40_000)).unwrap();

@@ -1,4 +1,4 @@
-//! Damage that no CRC reveals: wrong base offsets, and missing segments.
+//! Corruption that CRCs do not detect: wrong base offsets, and missing segments.
 
 use super::{Fixture, segments};
 use crate::disk::StdDisk;
@@ -38,7 +38,7 @@ fn open_clean(fixture: &Fixture) -> Log {
     fixture.open(LogOpenOptions { clean: true, ..LogOpenOptions::default() })
 }
 
-/// A stopped log with batches of three records, and the base offsets of its segments.
+/// Writes batches of three records and closes the log cleanly. Returns the base offsets of its segments.
 fn stopped(fixture: &Fixture) -> Vec<Offset> {
     let log = fixture.filled(60);
     let bases = segments(&log);

@@ -36,7 +36,7 @@ impl Fixture {
         Self { dir: tempfile::tempdir().unwrap(), config, now: TimestampMs(1_000_000) }
     }
 
-    /// Each segment holds about ten of the batches that [`Fixture::filled`] writes.
+    /// Each segment holds about ten of the batches that `log_with_batches` writes.
     pub(super) fn with_small_segments() -> Self {
         Self::with(|config| config.segment_bytes = 4000)
     }

@@ -43,7 +43,7 @@ fn produce(log: &mut Log, producer: i64, sequence: i32) -> Result<LogAppendInfo,
     log.append_as_leader(records, LeaderEpoch(5), AppendOrigin::Client, NOW)
 }
 
-/// A log that lacks the backup, and has two flushed records after it.
+/// A log whose backup is not downloaded yet, with two flushed records after the backup's end offset.
 fn in_use(start: i64) -> (FaultyDisk, Log) {
     let disk = FaultyDisk::in_memory();
     let mut log = open(&disk, restoring(start));
@@ -279,10 +279,11 @@ fn switching_tiering_during_the_download_keeps_the_records_in_the_backup() {
 }
 
 const HOUR_MS: i64 = 3_600_000;
-/// The restored records are from long before this.
+/// The time of the first write after the restore. The restored records are much older.
 const RESUMED: TimestampMs = TimestampMs(1_000 * HOUR_MS);
 
-/// A restored log that keeps an hour, with one new record.
+/// A restored log with a retention of one hour and one new record. A retention hold keeps the restored
+/// records from expiring.
 fn held(start: i64) -> (FaultyDisk, Log) {
     let disk = FaultyDisk::in_memory();
     let mut log = open(&disk, restoring(start));

@@ -93,8 +93,8 @@ impl Log {
             return Ok(0);
         }
         // After a restore from backup, a retention hold protects the restored records from expiring.
-        if let Some(held_end) = self.held_end() {
-            return self.delete_despite_hold(held_end, high_watermark, now);
+        if let Some(restored_end) = self.held_end() {
+            return self.delete_despite_hold(restored_end, high_watermark, now);
         }
         // Advancing the log start offset here would also delete the remote segments. The leader expires those
         // separately, using the object store's clock.
@@ -203,8 +203,9 @@ impl Log {
         let name = self.dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let suffix = format!(".{unique}-delete");
         // A file name has at most 255 bytes; topic names are ASCII.
-        let kept = name.get(..name.len().min(255_usize.saturating_sub(suffix.len()))).unwrap_or(&name);
-        let to = self.dir.with_file_name(format!("{kept}{suffix}"));
+        let truncated_name =
+            name.get(..name.len().min(255_usize.saturating_sub(suffix.len()))).unwrap_or(&name);
+        let to = self.dir.with_file_name(format!("{truncated_name}{suffix}"));
 
         self.rename(&to)?;
         self.deleted.clear();

@@ -59,17 +59,17 @@ impl RestoredPrefix {
     /// # Errors
     /// The disk failed.
     pub fn into_staged(self) -> Result<StagedSegments, LogError> {
-        let Self { mut log, end, began, .. } = self;
+        let Self { mut log, end, began: started_at, .. } = self;
         // Replicas read leader epochs from the remote segments, so the first epoch must also cover leading
         // offsets that compaction removed.
         if let Some(first) = log.epochs.entries().first().copied() {
             log.epochs.prepend(&[EpochStart { start: log.start, ..first }]);
         }
 
-        log.roll_to(end, began)?;
+        log.roll_to(end, started_at)?;
         // No sync is needed, because a restart discards the files.
         log.recovery_point = end;
-        Ok(StagedSegments { log, exported: end, began })
+        Ok(StagedSegments { log, exported: end, began: started_at })
     }
 }
 

@@ -55,7 +55,7 @@ impl Log {
     pub fn cleanable(&self, stable: Offset, now: TimestampMs) -> Result<CleanableRange, LogError> {
         let first_dirty = self.cleaned_up_to().unwrap_or(self.start);
         let first_uncleanable = self.first_uncleanable(first_dirty, stable, now)?;
-        let floor = self.floor(first_dirty).unwrap_or_default();
+        let dirty_base = self.floor(first_dirty).unwrap_or_default();
         let bytes = |from: Offset, to: Offset| -> u64 {
             if from < to { self.segments.range(from..to).map(|(_, segment)| segment.size()).sum() } else { 0 }
         };
@@ -64,8 +64,8 @@ impl Log {
             first_dirty,
             first_uncleanable,
             clean_bytes: bytes(Offset(i64::MIN), first_dirty.min(first_uncleanable)),
-            dirty_bytes: bytes(floor, first_uncleanable),
-            overdue_ms: self.compaction_overdue(floor, now)?,
+            dirty_bytes: bytes(dirty_base, first_uncleanable),
+            overdue_ms: self.compaction_overdue(dirty_base, now)?,
             min_ratio: self.config.min_cleanable_dirty_ratio,
         })
     }
@@ -82,8 +82,8 @@ impl Log {
 
         let lag = self.config.min_compaction_lag_ms;
         if lag > 0 {
-            let floor = self.floor(first_dirty).unwrap_or_default();
-            for (base, segment) in self.segments.range(floor..active.max(floor)) {
+            let dirty_base = self.floor(first_dirty).unwrap_or_default();
+            for (base, segment) in self.segments.range(dirty_base..active.max(dirty_base)) {
                 if segment.max_timestamp()?.timestamp.0 > now.0.saturating_sub(lag) {
                     limit = limit.min(*base);
                     break;
@@ -95,15 +95,15 @@ impl Log {
     }
 
     /// Milliseconds by which the oldest record from `dirty_base` on exceeds `max.compaction.lag.ms`.
-    fn compaction_overdue(&self, floor: Offset, now: TimestampMs) -> Result<i64, LogError> {
+    fn compaction_overdue(&self, dirty_base: Offset, now: TimestampMs) -> Result<i64, LogError> {
         let cutoff = now.0.saturating_sub(self.config.max_compaction_lag_ms.max(0));
         let active = self.active()?.base();
         let mut overdue = 0;
-        if cutoff <= 0 || floor >= active {
+        if cutoff <= 0 || dirty_base >= active {
             return Ok(0);
         }
 
-        for segment in self.segments.range(floor..active).map(|(_, segment)| segment) {
+        for segment in self.segments.range(dirty_base..active).map(|(_, segment)| segment) {
             if let Some(first) = segment.first_timestamp()?.filter(|first| first.0 > 0) {
                 overdue = overdue.max(cutoff - first.0);
             }

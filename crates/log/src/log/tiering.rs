@@ -72,11 +72,11 @@ impl Log {
     /// When a time index cannot be read.
     pub fn local_segments(&self, from: Offset) -> Result<Vec<LocalSegment>, LogError> {
         let segments = self.segments.range(self.floor(from).unwrap_or_default()..);
-        let described = segments.map(|(base, segment)| {
+        let local_segments = segments.map(|(base, segment)| {
             let offsets = *base..self.base_after(*base).unwrap_or(self.end);
             Ok(LocalSegment { offsets, size: segment.size(), max_timestamp: segment.retention_time()? })
         });
-        described.collect()
+        local_segments.collect()
     }
 
     /// Restores the leader epochs of remote records, unless the generation has changed.
@@ -170,19 +170,19 @@ impl Log {
         high_watermark: Offset,
         now: TimestampMs,
     ) -> Result<usize, LogError> {
-        let is_old = |segment: &Segment| {
+        let is_expired = |segment: &Segment| {
             let newest = segment.retention_time()?;
-            let written = if newest > now { segment.modified()? } else { newest };
-            Ok((0..now.0.saturating_sub(written.0)).contains(&tiering.local_retention_ms))
+            let write_time = if newest > now { segment.modified()? } else { newest };
+            Ok((0..now.0.saturating_sub(write_time.0)).contains(&tiering.local_retention_ms))
         };
 
         let limit = high_watermark.min(self.uploaded_end);
         let count = self.delete_over_size(tiering.local_retention_bytes, limit, now)?
-            + self.delete_while(limit, now, |segment, _| is_old(segment))?;
+            + self.delete_while(limit, now, |segment, _| is_expired(segment))?;
 
         let active = self.active()?;
-        let is_next = self.segments.len() == 1 && active.size() > 0;
-        if is_next && (tiering.local_retention_bytes == 0 || is_old(active)?) {
+        let only_active_remains = self.segments.len() == 1 && active.size() > 0;
+        if only_active_remains && (tiering.local_retention_bytes == 0 || is_expired(active)?) {
             self.roll_to(self.end, now)?;
         }
         Ok(count)
@@ -216,9 +216,9 @@ impl Log {
             return Ok(());
         }
 
-        let known = self.epochs.entries().first().map_or(self.end, |first| first.start);
+        let first_cached_start = self.epochs.entries().first().map_or(self.end, |first| first.start);
         let mut older: Vec<EpochStart> = Vec::new();
-        for (_, segment) in self.segments.range(..known) {
+        for (_, segment) in self.segments.range(..first_cached_start) {
             let mut walk = segment.walk_from(0)?;
             // Corruption is ignored here, and reported when the batch is fetched.
             while let Ok(Some(batch)) = walk.next() {
@@ -231,7 +231,7 @@ impl Log {
             }
         }
 
-        older.retain(|entry| entry.start < known);
+        older.retain(|entry| entry.start < first_cached_start);
         self.epochs.prepend(&older);
         Ok(())
     }

@@ -64,9 +64,9 @@ fn a_consumer_gets_everything_before_a_wrong_base_offset_and_then_an_error() {
             assert!(damage.len() == 1 && damage[0].starts_with(&location), "{base} by {shift}: {damage:?}");
 
             for max_bytes in [1, 1_000, 1 << 20] {
-                let (got, error) = consume(&open_clean(&fixture), max_bytes);
+                let (consumed_bases, error) = consume(&open_clean(&fixture), max_bytes);
                 let case = format!("{base} shifted by {shift}, {max_bytes} bytes: {error:?}");
-                assert_eq!(got, (0..base).step_by(3).collect::<Vec<_>>(), "{case}");
+                assert_eq!(consumed_bases, (0..base).step_by(3).collect::<Vec<_>>(), "{case}");
                 assert!(error.is_some_and(|error| error.contains(&location)), "{case}");
             }
         }
@@ -79,7 +79,7 @@ fn a_consumer_gets_everything_before_a_wrong_base_offset_and_then_an_error() {
 }
 
 #[test]
-fn a_read_without_a_lookup_refuses_a_first_batch_outside_its_segment() {
+fn a_read_without_a_lookup_rejects_a_first_batch_outside_its_segment() {
     let fixture = Fixture::with_small_segments();
     let bases = stopped(&fixture);
     let file = fs::File::options().write(true).open(fixture.file(bases[1], names::LOG)).unwrap();
@@ -90,7 +90,7 @@ fn a_read_without_a_lookup_refuses_a_first_batch_outside_its_segment() {
 }
 
 #[test]
-fn a_reader_that_parses_batches_has_all_offsets_checked() {
+fn reads_stop_at_a_wrong_base_offset_found_by_check_offsets() {
     let fixture = Fixture::new();
     let log = fixture.filled(20);
     let file = fs::File::options().write(true).open(fixture.file(Offset(0), names::LOG)).unwrap();
@@ -130,9 +130,9 @@ fn a_gap_without_index_files_is_reported_unless_compaction_explains_it() {
     for extension in [names::LOG, names::INDEX, names::TIME_INDEX] {
         fs::remove_file(fixture.file(bases[1], extension)).unwrap();
     }
-    let found = verify(&StdDisk, &fixture.path(), None).unwrap();
+    let report = verify(&StdDisk, &fixture.path(), None).unwrap();
     assert_eq!(
-        (found.first_gap, found.missing_offsets, found.damage),
+        (report.first_gap, report.missing_offsets, report.damage),
         (Some(bases[1]..bases[2]), 30, vec![])
     );
 
@@ -146,7 +146,7 @@ fn a_gap_without_index_files_is_reported_unless_compaction_explains_it() {
 }
 
 #[test]
-fn a_crash_during_a_deletion_is_no_lost_segment() {
+fn a_crash_during_deletion_is_not_reported_as_a_lost_segment() {
     let fixture = Fixture::with_small_segments();
     let bases = stopped(&fixture);
     fs::rename(fixture.file(bases[0], names::LOG), fixture.file(bases[0], "log.deleted")).unwrap();
@@ -155,7 +155,7 @@ fn a_crash_during_a_deletion_is_no_lost_segment() {
 }
 
 #[test]
-fn verifying_finds_a_wrong_crc_and_a_torn_end() {
+fn verify_detects_a_bad_crc_and_a_truncated_batch() {
     let fixture = Fixture::with_small_segments();
     let bases = stopped(&fixture);
     let open = |base| fs::File::options().write(true).open(fixture.file(base, names::LOG)).unwrap();

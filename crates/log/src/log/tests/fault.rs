@@ -73,12 +73,12 @@ fn batches_rejected_on_a_full_disk_do_not_reappear_after_a_power_loss() {
     for seed in 0..200 {
         let mut setup = setup(LogConfig::default());
         let rejected = [batch(0, 100), batch(1, 4000)].concat();
-        let kept = batch(0, 300);
+        let accepted_batch = batch(0, 300);
 
         setup.disk.set_space_left(Some(1000));
         setup.log.append_as_follower(rejected.into(), NOW).unwrap_err();
         setup.disk.set_space_left(None);
-        setup.log.append_as_follower(kept.clone(), NOW).unwrap();
+        setup.log.append_as_follower(accepted_batch.clone(), NOW).unwrap();
 
         let dir = setup.log.dir().to_path_buf();
         let config = setup.log.config().clone();
@@ -87,7 +87,7 @@ fn batches_rejected_on_a_full_disk_do_not_reappear_after_a_power_loss() {
 
         let disk = Arc::new(FaultyDisk::new(setup.disk.root()).unwrap());
         let log = Log::open(dir, config, disk, LogOpenOptions::default(), NOW).unwrap();
-        assert!([0, kept.len() as u64].contains(&log.size()), "seed {seed}: {} bytes", log.size());
+        assert!([0, accepted_batch.len() as u64].contains(&log.size()), "seed {seed}: {} bytes", log.size());
     }
 }
 

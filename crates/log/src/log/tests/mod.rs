@@ -527,17 +527,17 @@ fn segments_roll_by_time_and_offset_distance() {
     }
     assert_eq!(log.segments.keys().map(|b| b.0).collect::<Vec<_>>(), [0, 2]);
 
-    let far = 2 + i64::from(i32::MAX) + 1;
-    let mut builder = BatchBuilder::new(far).leader_epoch(4);
+    let distant_offset = 2 + i64::from(i32::MAX) + 1;
+    let mut builder = BatchBuilder::new(distant_offset).leader_epoch(4);
     builder.push(Record { timestamp: 1501, ..Record::default() });
     log.append_as_follower(builder.build(), fixture.now).unwrap();
-    assert_eq!(log.segments.keys().map(|b| b.0).collect::<Vec<_>>(), [0, 2, far]);
+    assert_eq!(log.segments.keys().map(|b| b.0).collect::<Vec<_>>(), [0, 2, distant_offset]);
     assert_eq!(log.recovery_point(), Offset(4), "below a gap everything is durable");
-    assert_eq!(all_bases(&log), [0, 1, 2, 3, far]);
+    assert_eq!(all_bases(&log), [0, 1, 2, 3, distant_offset]);
 }
 
 #[test]
-fn a_deleted_directory_gets_kafkas_name_and_stays_readable() {
+fn rename_for_delete_uses_kafkas_suffix_and_keeps_the_log_readable() {
     let fixture = Fixture::new();
     let mut log = fixture.fresh();
     fixture.append(&mut log, 3);

@@ -33,9 +33,9 @@ fn restoring(start: i64) -> LogOpenOptions {
     LogOpenOptions { restored: Some((Offset(start), END)), ..LogOpenOptions::default() }
 }
 
-fn open(disk: &FaultyDisk, opening: LogOpenOptions) -> Log {
+fn open(disk: &FaultyDisk, options: LogOpenOptions) -> Log {
     let config = LogConfig { segment_bytes: 600, ..LogConfig::default() };
-    Log::open("/logs/t-0".into(), config, Arc::new(disk.clone()), opening, NOW).unwrap()
+    Log::open("/logs/t-0".into(), config, Arc::new(disk.clone()), options, NOW).unwrap()
 }
 
 fn produce(log: &mut Log, producer: i64, sequence: i32) -> Result<LogAppendInfo, AppendError> {
@@ -213,15 +213,15 @@ fn records_that_are_deleted_during_the_download_stay_deleted() {
 }
 
 #[test]
-fn restored_producers_stay_unknown_after_a_recovery() {
+fn recovery_does_not_rebuild_producer_state_from_restored_records() {
     // Once all replicas have their records, only the recovery point marks the end of the backup.
-    for opening in [restoring(0), LogOpenOptions { recovery_point: END, ..LogOpenOptions::default() }] {
+    for options in [restoring(0), LogOpenOptions { recovery_point: END, ..LogOpenOptions::default() }] {
         let (disk, mut log) = in_use(0);
         restore(&mut log).unwrap();
         drop(log);
         disk.cut_power(0).unwrap();
 
-        let mut log = open(&disk, opening);
+        let mut log = open(&disk, options);
         assert_complete(&log, 0);
         produce(&mut log, OLD_PRODUCER, 100).unwrap();
         assert!(matches!(produce(&mut log, NEW_PRODUCER, 100), Err(AppendError::OutOfOrderSequence(_))));
@@ -246,7 +246,7 @@ fn a_download_resumes_after_a_kill_or_a_power_cut() {
 }
 
 #[test]
-fn the_gaps_of_a_formerly_compacted_log_are_not_taken_for_damage() {
+fn compaction_gaps_in_a_backup_are_not_reported_as_missing_offsets() {
     let (_disk, mut log) = in_use(0);
     let mut prefix = log.begin_restore(NOW).unwrap().unwrap();
     for base in (2..END.0).step_by(4) {
@@ -261,7 +261,7 @@ fn the_gaps_of_a_formerly_compacted_log_are_not_taken_for_damage() {
 }
 
 #[test]
-fn switching_tiering_during_the_download_keeps_the_records_in_the_backup() {
+fn toggling_tiering_during_the_download_keeps_the_backup_range_readable() {
     let (_disk, mut log) = in_use(0);
     let enabled = TieringConfig {
         local_retention_ms: 0,
@@ -303,7 +303,7 @@ fn start_after(log: &mut Log, elapsed_ms: i64) -> Offset {
 }
 
 #[test]
-fn on_a_low_disk_the_hold_shrinks_to_the_time_without_writes() {
+fn with_low_disk_space_restored_records_expire_by_their_age_excluding_downtime() {
     let (disk, mut log) = held(0);
     assert_eq!(start_after(&mut log, 2 * HOUR_MS), Offset(0));
 
@@ -313,7 +313,7 @@ fn on_a_low_disk_the_hold_shrinks_to_the_time_without_writes() {
 }
 
 #[test]
-fn a_log_without_restored_records_is_not_held() {
+fn retention_applies_normally_without_restored_records() {
     let (_disk, mut log) = held(END.0);
     assert_eq!(start_after(&mut log, 2 * HOUR_MS), END.plus(1));
 }

@@ -23,8 +23,8 @@ fn open(disk: &FaultyDisk, recovery_point: i64) -> Log {
         index_interval_bytes: 100,
         ..LogConfig::default()
     };
-    let opening = LogOpenOptions { recovery_point: Offset(recovery_point), ..LogOpenOptions::default() };
-    Log::open("/logs/t-0".into(), config, Arc::new(disk.clone()), opening, NOW).unwrap()
+    let options = LogOpenOptions { recovery_point: Offset(recovery_point), ..LogOpenOptions::default() };
+    Log::open("/logs/t-0".into(), config, Arc::new(disk.clone()), options, NOW).unwrap()
 }
 
 /// Three segments of ten records, each in its own epoch. A transaction is open from offset 0 on.
@@ -75,7 +75,7 @@ fn local_retention_deletes_only_uploaded_segments_and_keeps_the_log_start() {
 }
 
 #[test]
-fn an_upload_reported_before_a_truncation_does_not_count() {
+fn an_upload_reported_before_a_truncation_is_ignored() {
     let mut log = filled(&FaultyDisk::in_memory());
     let generation = log.generation();
     log.set_uploaded_end(generation, Offset(30));
@@ -92,7 +92,7 @@ fn a_truncation_into_remote_records_does_not_raise_the_log_start() {
 }
 
 #[test]
-fn disabling_gives_up_the_remote_records_and_a_read_only_tier_uses_the_total_retention() {
+fn disabling_tiering_drops_remote_records_and_disabling_copy_applies_total_retention() {
     let read_only = Some(TieringConfig { is_copy_disabled: true, ..TIERING });
     for (tiering, start) in [(None, 10), (read_only, 0)] {
         let mut log = tiered_below(&FaultyDisk::in_memory(), 10);
@@ -106,7 +106,7 @@ fn disabling_gives_up_the_remote_records_and_a_read_only_tier_uses_the_total_ret
 }
 
 #[test]
-fn the_local_clock_expires_no_remote_record_of_a_read_only_tier() {
+fn local_retention_checks_do_not_expire_remote_records_when_copy_is_disabled() {
     let disk = FaultyDisk::in_memory();
     drop(tiered_below(&disk, 10));
     let restarted = open(&disk, 30);
@@ -122,7 +122,7 @@ fn the_local_clock_expires_no_remote_record_of_a_read_only_tier() {
 }
 
 #[test]
-fn a_crash_during_a_restart_leaves_an_empty_log_or_the_whole_state() {
+fn a_crash_while_resetting_to_a_remote_prefix_leaves_an_empty_log_or_the_complete_state() {
     let prefix = tiered_below(&FaultyDisk::in_memory(), 20).remote_prefix().unwrap().unwrap();
     for changes in 0.. {
         let disk = FaultyDisk::in_memory();
@@ -148,7 +148,7 @@ fn a_crash_during_a_restart_leaves_an_empty_log_or_the_whole_state() {
 }
 
 #[test]
-fn an_export_rebuilds_a_missing_snapshot_and_has_the_indexes_of_the_files() {
+fn an_export_rebuilds_a_missing_snapshot_and_matches_the_index_files() {
     let disk = FaultyDisk::in_memory();
     drop(filled(&disk));
     let files = [file(10, names::INDEX), file(10, names::TIME_INDEX), file(20, names::SNAPSHOT)];

@@ -66,11 +66,11 @@ impl PositionLookup {
     pub fn run(&self, max_bytes: usize) -> Result<usize, LogError> {
         let base = self.segment.base();
         let cached = self.position_cache.find_by_offset(base, self.offset);
-        let found = match cached {
+        let location = match cached {
             Some(cached) => Some(cached),
             None => self.segment.find(self.offset)?.map(|batch| self.cache_position(&batch)),
         };
-        let Some(first) = found else {
+        let Some(first) = location else {
             self.check_offsets(self.segment.size());
             return Ok(0);
         };
@@ -85,8 +85,8 @@ impl PositionLookup {
             self.cache_position(&batch);
         }
 
-        let found = limit.min(self.segment.size()) - first.position;
-        Ok(usize::try_from(found).unwrap_or(usize::MAX))
+        let location = limit.min(self.segment.size()) - first.position;
+        Ok(usize::try_from(location).unwrap_or(usize::MAX))
     }
 
     /// Records are sent zero-copy, so CRCs are checked only when the fetch pattern suggests corruption: a

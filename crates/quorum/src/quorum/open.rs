@@ -77,6 +77,7 @@ impl Quorum {
     /// records.
     ///
     /// # Errors
+    /// The errors of [`Quorum::load_and_validate`], or a failed write.
     pub fn open(config: QuorumConfig, disk: Arc<dyn Disk>, now: Now) -> Result<Self, QuorumError> {
         let validated = Self::examine(&config, &*disk)?;
         Self::open_validated(config, disk, validated, now)

@@ -11,7 +11,7 @@ use crate::metadata::leader_preference::BrokerUptimes;
 use crate::metadata::view::MetadataView;
 use crate::partitions::elections;
 
-/// Longer than any client's reconnect backoff, in ms.
+/// Longer than the reconnect window, within which all clients reconnect to a recovered broker. In ms.
 const AFTER_RECONNECT_MS: i64 = 12_000;
 
 impl TestController {

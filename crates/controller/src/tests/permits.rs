@@ -1,4 +1,4 @@
-//! Restart permits and delayed shutdowns.
+//! Restart permits (short leases that allow a node to stop) and delayed shutdowns.
 
 use super::brokers::TestController;
 use super::partitions::set_isr;

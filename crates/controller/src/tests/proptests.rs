@@ -1,5 +1,5 @@
-//! Random cluster histories, with invariants checked after every step. One invariant is that no replica that
-//! may lack an acknowledged record becomes leader, unless the topic allows it.
+//! Random sequences of cluster events, with invariants checked after every step. For example, a replica that
+//! may lack an acknowledged record never becomes leader, unless the topic allows unclean elections.
 //!
 //! `OTTLA_CONTROLLER_SEED` replays one seed, and `OTTLA_CONTROLLER_SEEDS` sets the number of seeds.
 
@@ -451,8 +451,8 @@ impl Simulation {
         }
     }
 
-    /// Stopping a node with a permit takes no partition below `min.insync.replicas`, except those that the
-    /// permit lists as its impact.
+    /// Stopping a node that has a restart permit takes no partition below `min.insync.replicas`, except the
+    /// partitions that the permit lists as its impact.
     fn check_permit(&self, node: i32) {
         let image = &self.controller.image;
         let view = MetadataView::new(image, &self.controller.config);
@@ -587,7 +587,7 @@ fn check_change(
     counts.shrinks += usize::from(partition.isr.len() < earlier.isr.len());
 }
 
-/// Runs one random history. Panics if an invariant is violated.
+/// Runs one random event sequence. Panics if an invariant is violated.
 fn run_history(seed: u64, bug: Option<InjectedBug>) -> Counts {
     let mut simulation = Simulation::new(seed, bug);
     for _ in 0..STEPS {

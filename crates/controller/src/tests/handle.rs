@@ -32,11 +32,11 @@ fn format(dir: &Path) {
 }
 
 fn start(dir: &Path, incarnation: u8, overrides: &[(&str, &str)]) -> ControllerHandle {
-    let log_dir = dir.to_str().expect("a plain path");
-    let mut all = vec![("log.dirs", log_dir)];
-    all.extend(overrides);
+    let log_dir = dir.to_str().expect("a UTF-8 path");
+    let mut properties = vec![("log.dirs", log_dir)];
+    properties.extend(overrides);
     let settings = ControllerSettings {
-        config: Arc::new(Config::from_overrides(&all).expect("valid")),
+        config: Arc::new(Config::from_overrides(&properties).expect("valid")),
         identity: ControllerIdentity {
             cluster_id: "4L6g3nShT-eMCtK--X86sw".into(),
             directory_id: uuid(5),
@@ -252,8 +252,8 @@ async fn handles_all_requests_from_another_broker() {
 
     let unregister = UnregisterBrokerRequest { broker_id: 2, ..Default::default() };
     assert_eq!(handle.unregister_broker(unregister.clone()).await.error_code, 0);
-    let again = handle.unregister_broker(unregister).await;
-    assert_eq!(again.error_code, ErrorCode::BrokerIdNotRegistered.code());
+    let second_response = handle.unregister_broker(unregister).await;
+    assert_eq!(second_response.error_code, ErrorCode::BrokerIdNotRegistered.code());
     handle.stop().await.expect("stopped");
 }
 

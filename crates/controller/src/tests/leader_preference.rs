@@ -152,14 +152,18 @@ fn elect(controller: &mut TestController, timeout_ms: i32) -> (i64, ErrorCode) {
     let response =
         controller.decide(|view, _, _| Ok(elections::elect_leaders(view, &request))).expect("decided");
     let result = response.replica_election_results.first().and_then(|topic| topic.partition_result.first());
-    (delay, ErrorCode::try_from(result.expect("there is one").error_code).expect("a code"))
+    (delay, ErrorCode::try_from(result.expect("one result").error_code).expect("a code"))
 }
 
 #[test]
 fn preferred_election_waits_for_the_reconnect_window() {
     let mut controller = cluster();
     controller.crash_for(1, 2_000);
-    assert_eq!(elect(&mut controller, 3_000), (0, ErrorCode::PreferredLeaderNotAvailable), "no time to wait");
+    assert_eq!(
+        elect(&mut controller, 3_000),
+        (0, ErrorCode::PreferredLeaderNotAvailable),
+        "timeout too short"
+    );
     assert_eq!(controller.leader(), 2);
 
     let (waited, error) = elect(&mut controller, 30_000);

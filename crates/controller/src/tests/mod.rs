@@ -168,8 +168,8 @@ fn a_broker_is_fenced_until_it_is_ready() {
 #[test]
 fn shutdown_and_restart_bump_the_leader_epoch_and_keep_the_last_in_sync_replica() {
     let mut image = with_topic(&[1], &[1]);
-    let leaving = controlled_shutdown(&image, 1, 11).expect("registered");
-    apply(&mut image, &leaving.records);
+    let shutdown = controlled_shutdown(&image, 1, 11).expect("registered");
+    apply(&mut image, &shutdown.records);
     assert_eq!(leader_and_isr(&image), (NO_LEADER, 1, vec![1]));
 
     let fenced = fence_broker(&image, 1, 11).expect("registered");
@@ -205,7 +205,7 @@ fn fencing_the_leader_elects_another_replica() {
 
     let fenced = fence_broker(&image, 3, 13).expect("registered");
     apply(&mut image, &fenced.records);
-    assert_eq!(leader_and_isr(&image), (2, 1, vec![2]), "the leader stays, and so does its epoch");
+    assert_eq!(leader_and_isr(&image), (2, 1, vec![2]), "the leader and its epoch are unchanged");
 }
 
 #[test]
@@ -293,8 +293,8 @@ fn rejects_invalid_config_changes_with_kafkas_error_codes() {
     ];
 
     for (kind, name, change, code) in cases {
-        let (got, message) = alter(&mut image, kind, name, &[change]);
-        assert_eq!(got, code, "{kind} {name} {change:?}: {message:?}");
+        let (actual, message) = alter(&mut image, kind, name, &[change]);
+        assert_eq!(actual, code, "{kind} {name} {change:?}: {message:?}");
         assert!(message.is_some_and(|message| !message.is_empty()));
         assert_eq!(image, before);
     }

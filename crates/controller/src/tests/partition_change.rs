@@ -144,8 +144,8 @@ fn builds_the_same_records_as_kafka() {
         no_ops += usize::from(case.record.is_none());
     }
 
-    let all = KAFKA_RESULTS.lines().count();
-    assert!(all >= 1000 && no_ops < all / 2, "{no_ops} of {all} changes are no-ops");
+    let total = KAFKA_RESULTS.lines().count();
+    assert!(total >= 1000 && no_ops < total / 2, "{no_ops} of {total} changes are no-ops");
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn change_records_round_trip_and_apply_to_their_partition() {
         apply(&mut image, &[topic_record.into(), partition.to_record(topic.id, 3, level).into()]);
 
         let record = MetadataRecord::PartitionChange(record);
-        let bytes = record.encode(level).expect("the level can express it");
+        let bytes = record.encode(level).expect("encodes at this metadata.version");
         assert_eq!(MetadataRecord::decode(bytes).expect("decodes"), record);
         apply(&mut image, &[record]);
     }

@@ -95,23 +95,23 @@ fn rejects_invalid_isr_changes_with_kafkas_error_codes() {
     use ErrorCode as E;
     type Mutation = fn(&mut AlterPartitionRequest);
     let cases: Vec<(Mutation, E)> = vec![
-        (|it| it.broker_epoch -= 1, E::StaleBrokerEpoch),
-        (|it| it.broker_id = 77, E::StaleBrokerEpoch),
-        (|it| it.topics[0].topic_id = uuid(99), E::UnknownTopicId),
-        (|it| it.topics[0].topic_id = Uuid::ZERO, E::UnknownTopicId),
-        (|it| it.topics[0].partitions[0].partition_index = 1, E::UnknownTopicOrPartition),
-        (|it| it.topics[0].partitions[0].leader_epoch += 1, E::NotController),
-        (|it| it.topics[0].partitions[0].partition_epoch += 1, E::NotController),
-        (|it| it.topics[0].partitions[0].leader_epoch -= 1, E::FencedLeaderEpoch),
-        (|it| it.topics[0].partitions[0].partition_epoch -= 1, E::InvalidUpdateVersion),
-        (|it| (it.broker_id, it.broker_epoch) = (3, 13), E::InvalidRequest),
-        (|it| it.topics[0].partitions[0].new_isr_with_epochs.clear(), E::InvalidRequest),
-        (|it| drop(it.topics[0].partitions[0].new_isr_with_epochs.remove(0)), E::InvalidRequest),
-        (|it| it.topics[0].partitions[0].new_isr_with_epochs[1].broker_id = 4, E::InvalidRequest),
-        (|it| it.topics[0].partitions[0].new_isr_with_epochs[1].broker_id = 2, E::InvalidRequest),
-        (|it| it.topics[0].partitions[0].leader_recovery_state = 1, E::InvalidRequest),
-        (|it| it.topics[0].partitions[0].leader_recovery_state = 7, E::InvalidRequest),
-        (|it| it.topics[0].partitions[0].new_isr_with_epochs[1].broker_epoch -= 1, E::IneligibleReplica),
+        (|req| req.broker_epoch -= 1, E::StaleBrokerEpoch),
+        (|req| req.broker_id = 77, E::StaleBrokerEpoch),
+        (|req| req.topics[0].topic_id = uuid(99), E::UnknownTopicId),
+        (|req| req.topics[0].topic_id = Uuid::ZERO, E::UnknownTopicId),
+        (|req| req.topics[0].partitions[0].partition_index = 1, E::UnknownTopicOrPartition),
+        (|req| req.topics[0].partitions[0].leader_epoch += 1, E::NotController),
+        (|req| req.topics[0].partitions[0].partition_epoch += 1, E::NotController),
+        (|req| req.topics[0].partitions[0].leader_epoch -= 1, E::FencedLeaderEpoch),
+        (|req| req.topics[0].partitions[0].partition_epoch -= 1, E::InvalidUpdateVersion),
+        (|req| (req.broker_id, req.broker_epoch) = (3, 13), E::InvalidRequest),
+        (|req| req.topics[0].partitions[0].new_isr_with_epochs.clear(), E::InvalidRequest),
+        (|req| drop(req.topics[0].partitions[0].new_isr_with_epochs.remove(0)), E::InvalidRequest),
+        (|req| req.topics[0].partitions[0].new_isr_with_epochs[1].broker_id = 4, E::InvalidRequest),
+        (|req| req.topics[0].partitions[0].new_isr_with_epochs[1].broker_id = 2, E::InvalidRequest),
+        (|req| req.topics[0].partitions[0].leader_recovery_state = 1, E::InvalidRequest),
+        (|req| req.topics[0].partitions[0].leader_recovery_state = 7, E::InvalidRequest),
+        (|req| req.topics[0].partitions[0].new_isr_with_epochs[1].broker_epoch -= 1, E::IneligibleReplica),
     ];
 
     let mut controller = TestController::new(&[1, 2, 3, 4], &[]);
@@ -163,8 +163,8 @@ fn one_request_changes_a_partition_once() {
     let mut controller = TestController::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2, 3]);
     let mut request = isr_request(&controller, 1, &[1, 2]);
-    let again = request.topics[0].clone();
-    request.topics.push(again);
+    let duplicate = request.topics[0].clone();
+    request.topics.push(duplicate);
 
     let response = controller
         .decide(|view, _, _| alter_partition::alter_partition(view, &request, 3))
@@ -186,7 +186,7 @@ fn an_unclean_leader_must_recover_before_expanding_the_isr() {
     request.topics[0].partitions[0].leader_recovery_state = 1;
     assert_eq!(alter(&mut controller, &request), ErrorCode::InvalidRequest);
     assert_eq!(set_isr(&mut controller, 1, &[2, 1]), ErrorCode::None, "it has recovered");
-    assert_eq!(controller.image.partition("t1", 0).map(|it| it.leader_recovery_state.value()), Some(0));
+    assert_eq!(controller.image.partition("t1", 0).map(|state| state.leader_recovery_state.value()), Some(0));
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn a_reassignment_completes_when_the_adding_replicas_are_in_sync() {
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3]), ErrorCode::None);
     assert_eq!(assignment(&controller, 1).1, [3, 4], "4 is not in sync yet");
 
-    let epoch = controller.image.partition("t1", 0).map(|it| it.leader_epoch);
+    let epoch = controller.image.partition("t1", 0).map(|state| state.leader_epoch);
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3, 4]), ErrorCode::NewLeaderElected);
     assert_eq!(assignment(&controller, 1), (vec![3, 4], vec![], vec![]));
     assert_eq!(controller.state(1), (3, vec![3, 4], vec![]));
@@ -257,7 +257,7 @@ fn completing_a_reassignment_bumps_the_epoch_of_an_unchanged_leader() {
     assert_eq!(reassign(&mut controller, 1, Some(&[1, 3]), false), ErrorCode::None);
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3]), ErrorCode::None);
     assert_eq!(controller.state(1), (1, vec![1, 3], vec![]));
-    assert_eq!(controller.image.partition("t1", 0).map(|it| it.leader_epoch), Some(1));
+    assert_eq!(controller.image.partition("t1", 0).map(|state| state.leader_epoch), Some(1));
 }
 
 #[test]
@@ -370,9 +370,12 @@ fn lists_ongoing_reassignments() {
     let all = list(&controller, None);
     assert_eq!(all, list(&controller, Some(&["t1", "t2", "t3"])));
     assert_eq!((all.len(), &*all[0].name), (1, "t2"));
-    let moving = &all[0].partitions[0];
-    assert_eq!(moving.replicas, [1, 3, 2]);
-    assert_eq!((&*moving.adding_replicas, &*moving.removing_replicas), (&[3][..], &[2][..]));
+    let ongoing_reassignment = &all[0].partitions[0];
+    assert_eq!(ongoing_reassignment.replicas, [1, 3, 2]);
+    assert_eq!(
+        (&*ongoing_reassignment.adding_replicas, &*ongoing_reassignment.removing_replicas),
+        (&[3][..], &[2][..])
+    );
 }
 
 fn elect(
@@ -421,7 +424,7 @@ fn leaders_are_elected_on_demand() {
         ]
     );
     assert_eq!(controller.state(1).0, 1);
-    assert_eq!(controller.image.partition("t1", 0).map(|it| it.leader_epoch), Some(2), "elected once");
+    assert_eq!(controller.image.partition("t1", 0).map(|state| state.leader_epoch), Some(2), "elected once");
 
     assert_eq!(elect(&mut controller, 0, Some(&["t1"])), [("t1".into(), 0, E::ElectionNotNeeded)]);
     assert_eq!(elect(&mut controller, 0, None).len(), 1, "ELECTION_NOT_NEEDED results are omitted");

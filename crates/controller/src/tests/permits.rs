@@ -41,10 +41,10 @@ impl TestCluster {
     }
 
     fn assert_granted(&mut self, node: i32) -> PermitDecision {
-        let cost = RestartImpact::default();
+        let impact = RestartImpact::default();
         assert_eq!(
             self.request(node),
-            PermitDecision::Granted { until_ms: self.controller.now + LEASE, cost }
+            PermitDecision::Granted { until_ms: self.controller.now + LEASE, cost: impact }
         );
         self.request(node)
     }
@@ -81,7 +81,7 @@ impl TestCluster {
     }
 
     fn start(&mut self, node: i32, incarnation: u8) {
-        self.controller.restart(node, incarnation, -1).expect("its session is over");
+        self.controller.restart(node, incarnation, -1).expect("its session has ended");
         self.controller.send_heartbeat(node);
         self.voters[usize::try_from(node - 1).expect("an id")].caught_up = true;
     }
@@ -208,10 +208,10 @@ fn a_single_node_cluster_gets_a_permit_immediately() {
     let mut permits = Permits::new(LEASE, 0);
     let view = MetadataView::new(&controller.image, &controller.config);
 
-    let cost = RestartImpact { partitions: vec![("t1".into(), 0)], majority: true };
+    let impact = RestartImpact { partitions: vec![("t1".into(), 0)], majority: true };
     assert_eq!(
         permits.request(&view, &voters, 1, 1, 5),
-        PermitDecision::Granted { until_ms: 5 + LEASE, cost }
+        PermitDecision::Granted { until_ms: 5 + LEASE, cost: impact }
     );
 }
 
@@ -245,10 +245,10 @@ fn a_fenced_voter_may_stop_even_with_the_last_in_sync_replica() {
 fn a_partition_that_needs_all_replicas_allows_a_stop_only_with_a_full_isr() {
     let mut cluster = TestCluster::new();
     cluster.controller.topic(2, &[1, 2]);
-    let cost = RestartImpact { partitions: vec![("t2".into(), 0)], majority: false };
+    let impact = RestartImpact { partitions: vec![("t2".into(), 0)], majority: false };
     assert_eq!(
         cluster.request(1),
-        PermitDecision::Granted { until_ms: cluster.controller.now + LEASE, cost }
+        PermitDecision::Granted { until_ms: cluster.controller.now + LEASE, cost: impact }
     );
 
     cluster.permits.release(1);

@@ -385,8 +385,8 @@ impl Simulation {
         report.offline_log_dirs = vec![second_directory(id)];
         self.controller.heartbeat(&report).expect("registered");
 
-        let lost = broker.log_dirs.len() > 1;
-        for topic in self.controller.image.topics.iter().filter(|_| lost) {
+        let directory_failed = broker.log_dirs.len() > 1;
+        for topic in self.controller.image.topics.iter().filter(|_| directory_failed) {
             for (index, partition) in &topic.partitions {
                 let is_affected = partition.directory_of(id) == Some(second_directory(id));
                 if let Some(model) = self.models.get_mut(&(topic.id, *index)).filter(|_| is_affected) {
@@ -412,7 +412,7 @@ impl Simulation {
         }
     }
 
-    fn check_invariants(&mut self, before: &MetadataImage, altered: bool) {
+    fn check_invariants(&mut self, before: &MetadataImage, was_alter_partition: bool) {
         let image = self.controller.image.clone();
         let view = MetadataView::new(&image, &self.controller.config);
         self.models.retain(|(topic, index), _| {
@@ -431,7 +431,7 @@ impl Simulation {
                 let unclean = view.election_config(topic).unclean;
                 if let Some(earlier) = earlier.filter(|earlier| earlier != &partition) {
                     // A replica that joins the ISR has caught up to the leader.
-                    if altered && model.complete.contains(&earlier.leader) {
+                    if was_alter_partition && model.complete.contains(&earlier.leader) {
                         model.complete.extend(&partition.isr);
                     }
                     check_change(earlier, partition, model, unclean, &mut self.counts);
@@ -457,7 +457,7 @@ impl Simulation {
         let image = &self.controller.image;
         let view = MetadataView::new(image, &self.controller.config);
         let decision = Permits::new(1000, 0).request(&view, &[], node, 9, 5000);
-        let PermitDecision::Granted { cost, .. } = decision else { return };
+        let PermitDecision::Granted { cost: impact, .. } = decision else { return };
 
         let fenced = decisions::fence_broker(&view, node, self.controller.epoch(node)).expect("registered");
         let mut after = image.clone();
@@ -468,7 +468,7 @@ impl Simulation {
                 let required = min_isr(&view, topic, partition);
                 let later = after.partition(&topic.name, *index).expect("still there");
                 let remaining = later.isr.iter().filter(|id| **id != node).count();
-                let is_reported = cost.partitions.contains(&(topic.name.clone(), *index));
+                let is_reported = impact.partitions.contains(&(topic.name.clone(), *index));
                 let had_enough = partition.isr.len() >= required;
                 assert!(
                     !had_enough || remaining >= required || is_reported,
@@ -605,9 +605,9 @@ fn invariants_detect_injected_bugs() {
         InjectedBug::IgnoreUptimes,
     ] {
         let fails = |seed: &u64| std::panic::catch_unwind(|| run_history(*seed, Some(bug))).is_err();
-        let found = (0..1000).find(fails);
-        println!("{bug:?}: found by seed {found:?}");
-        assert!(found.is_some(), "not detected: {bug:?}");
+        let failing_seed = (0..1000).find(fails);
+        println!("{bug:?}: found by seed {failing_seed:?}");
+        assert!(failing_seed.is_some(), "not detected: {bug:?}");
     }
 }
 
@@ -639,7 +639,7 @@ fn never_elects_a_replica_that_may_lack_acked_records() {
 
     println!(
         "elections {}, from the ELR {}, unclean {}, leaderless {}, reassignments ended {}, ISRs shrunk {}, sessions \
-         over {}, shutdowns {}, who had just come back passed over {}",
+         expired {}, shutdowns {}, just-recovered replicas skipped {}",
         sum[0], sum[1], sum[2], sum[3], sum[4], sum[5], sum[6], sum[7], sum[8]
     );
     assert!(

@@ -44,7 +44,7 @@ fn open(overrides: &[(&str, &str)]) -> (TempDir, Quorum) {
     bootstrap::write(&StdDisk, dir.path(), &Bootstrap::default(), 0).expect("written");
     bootstrap::write_first_voters(&StdDisk, dir.path(), &voters, 0).expect("written");
 
-    let log_dir = ("metadata.log.dir", dir.path().to_str().expect("a plain path"));
+    let log_dir = ("metadata.log.dir", dir.path().to_str().expect("a UTF-8 path"));
     let quorum = settings(&[overrides, &[log_dir]].concat()).quorum();
     let quorum = Quorum::open(quorum, Arc::new(StdDisk), Now::at(now_ms())).expect("opened");
     (dir, quorum)
@@ -146,7 +146,7 @@ impl IsolatedVoter {
         bootstrap::write(&StdDisk, dir.path(), &Bootstrap::default(), 0).expect("written");
         bootstrap::write_first_voters(&StdDisk, dir.path(), &voters, 0).expect("written");
 
-        let log_dir = ("metadata.log.dir", dir.path().to_str().expect("a plain path"));
+        let log_dir = ("metadata.log.dir", dir.path().to_str().expect("a UTF-8 path"));
         let quorum = settings(&[overrides, &[log_dir]].concat()).quorum();
         let quorum = Quorum::open(quorum, Arc::new(StdDisk), Now::at(0)).expect("opened");
         Self { _dir: dir, quorum, now: 0 }

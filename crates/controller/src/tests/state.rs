@@ -29,7 +29,7 @@ fn controller_with_voters(root: &Path, voters: &VoterSet) -> (FaultyDisk, Contro
     bootstrap::write(&disk, root, &Bootstrap::default(), 0).expect("written");
     bootstrap::write_first_voters(&disk, root, voters, 0).expect("written");
 
-    let log_dir = root.to_str().expect("a plain path");
+    let log_dir = root.to_str().expect("a UTF-8 path");
     let config = Arc::new(Config::from_overrides(&[("log.dirs", log_dir)]).expect("valid"));
     let incarnation_id = Uuid::from_bytes([1; 16]);
     let identity = ControllerIdentity { cluster_id: "c".into(), directory_id: DIRECTORY, incarnation_id };
@@ -164,7 +164,7 @@ fn an_unwritable_record_fails_its_request_without_stopping_the_controller() {
         run(&mut controller, now, |_| ());
     }
     assert!(is_active(&controller, 2), "the records to fence 2 cannot be written");
-    assert!(!is_active(&controller, 3), "3 is still fenced");
+    assert!(!is_active(&controller, 3), "broker 3 is fenced regardless");
 
     run(&mut controller, 20_000, |controller| {
         start_broker(controller, 4, 20_000);

@@ -85,8 +85,8 @@ impl PositionLookup {
             self.cache_position(&batch);
         }
 
-        let location = limit.min(self.segment.size()) - first.position;
-        Ok(usize::try_from(location).unwrap_or(usize::MAX))
+        let read_len = limit.min(self.segment.size()) - first.position;
+        Ok(usize::try_from(read_len).unwrap_or(usize::MAX))
     }
 
     /// Records are sent zero-copy, so CRCs are checked only when the fetch pattern suggests corruption: a

@@ -108,7 +108,7 @@ impl ProducerEntry {
         }
     }
 
-    /// Copies the batches `found` in the log, if there are more of them and they end with the same batch.
+    /// Copies the batches of `from_log`, if it has more of them and ends with the same batch.
     pub(crate) fn restore_batches(&mut self, found: &Self) {
         let end = |entry: &Self| (entry.epoch, entry.last_batch().map(|last| last.last_offset));
         if end(self) == end(found) && found.count > self.count {

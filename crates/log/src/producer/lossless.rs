@@ -1,4 +1,4 @@
-//! Encodes the producer state for a resume point.
+//! Encodes the producer state for a resume point, a recovery checkpoint within the active segment.
 //!
 //! Kafka's snapshot format would lose two things that a full recovery rebuilds: each producer's earlier
 //! batches, and the completed transactions that still hold back the last stable offset.
@@ -22,7 +22,7 @@ impl ProducerStates {
         }
     }
 
-    /// Consumes the state at offset `end` from `raw`; `None` if that is too short.
+    /// Decodes the state at offset `end`, advancing `raw`. Returns `None` if `raw` is too short.
     pub(crate) fn decode_lossless(raw: &mut &[u8], end: Offset) -> Option<Self> {
         let mut states = Self::empty(end);
         for _ in 0..raw.try_get_u64().ok()? {

@@ -1,4 +1,4 @@
-//! Checking the offsets of a segment's batches. No CRC covers a batch's base offset.
+//! Validates the offsets of a segment's batches, because the CRC does not cover a batch's base offset.
 
 use super::BatchAt;
 use crate::types::Offset;
@@ -11,7 +11,7 @@ pub(crate) struct OffsetOrder {
     segment: Range<Offset>,
     /// The offset after the last batch.
     next: Offset,
-    /// The last batch, with the offset after the batch before it.
+    /// The previous batch, and the lowest offset at which it was allowed to start.
     previous: Option<(BatchAt, Offset)>,
 }
 
@@ -19,12 +19,12 @@ pub(crate) struct OffsetOrder {
 #[derive(Debug)]
 pub(crate) struct Misplaced {
     pub batch: BatchAt,
-    /// The offsets that it must lie within.
+    /// The offset range allowed at the batch's position.
     pub allowed: Range<Offset>,
 }
 
 impl OffsetOrder {
-    /// For a segment with these offsets, from a batch on that begins at `next` or above.
+    /// Creates a checker for a segment with this offset range. The first batch must start at or above `next`.
     pub(crate) fn new(segment: Range<Offset>, next: Offset) -> Self {
         Self { segment, next, previous: None }
     }

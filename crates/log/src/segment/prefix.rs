@@ -1,4 +1,5 @@
-//! The part of a segment that a resume point covers: describing it, recognizing it and continuing after it.
+//! Captures, validates and restores the segment prefix that a resume point covers. A resume point is a
+//! checkpoint that lets recovery skip the flushed part of the active segment.
 
 use super::{BatchAt, DirtyFile, MaxTimestamp, Segment};
 use crate::checkpoint::corrupt;
@@ -74,7 +75,8 @@ impl Segment {
             *size = self.disk.len(path).map_err(|e| LogError::io("stat", path, e))?.unwrap_or_default();
         }
 
-        // Fails for a time index that a recovery must rebuild. `max_timestamp` would tolerate it.
+        // Fails if the time index is corrupt, so that recovery rebuilds it. `max_timestamp` alone would
+        // ignore the corruption.
         self.time_index.last()?;
         Ok(Prefix { base: self.base, last_batch, max_timestamp: self.max_timestamp()?, index_sizes })
     }
@@ -91,8 +93,8 @@ impl Segment {
         Ok(PrefixFiles(files))
     }
 
-    /// Whether the prefix's last batch is in its place. Its offset and leader epoch identify all earlier
-    /// batches too, as they do for replication (KIP-101).
+    /// Whether the prefix's last batch is still at its recorded position. Its offset and leader epoch
+    /// identify all earlier batches too, as they do for replication (KIP-101).
     pub(crate) fn starts_with(&self, prefix: &Prefix) -> Result<bool, LogError> {
         Ok(prefix.base == self.base
             && prefix.size() <= self.size
@@ -104,8 +106,8 @@ impl Segment {
         Ok(Offset(self.header_at(0)?.base_offset))
     }
 
-    /// Returns the indexes and the size to the end of the prefix, or to zero without one. Later index
-    /// entries may be torn or preallocated, so they are dropped unread.
+    /// Resets the indexes and the segment size to the end of `prefix`, or to zero if it is `None`. Later
+    /// index entries may be torn or preallocated, so they are dropped unread.
     pub(super) fn rewind_to(&mut self, prefix: Option<&Prefix>) -> Result<(), LogError> {
         let Some(prefix) = prefix else {
             self.txn_index.clear()?;

@@ -1,4 +1,4 @@
-//! The state of a log at one moment, for readers that do not hold its lock (decision 34).
+//! A point-in-time snapshot of a log, for readers that do not hold its lock (`docs/decisions/0034`).
 //!
 //! Appends and rolls never invalidate a view, and never block its readers during I/O. After a truncation,
 //! retention, compaction or a rename, a read of an affected segment fails with [`ReadError::Outdated`].
@@ -137,7 +137,7 @@ impl LogView {
         self.generation
     }
 
-    /// See [`Log::cleanings`].
+    /// The number of cleaned segments that were swapped in since the log was opened.
     #[must_use]
     pub fn cleanings(&self) -> u64 {
         self.cleanings
@@ -186,7 +186,7 @@ impl LogView {
     }
 
     /// See [`Log::first_unstable_offset`]. Read the high watermark after taking the view, because the log
-    /// forgets transactions that ended below it.
+    /// drops the state of transactions that ended below the high watermark.
     #[must_use]
     pub fn first_unstable_offset(&self, high_watermark: Offset) -> Option<Offset> {
         self.unstable.first(high_watermark).map(|first| first.max(self.start))

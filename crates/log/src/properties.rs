@@ -72,24 +72,24 @@ pub fn decoded(input: &[u8]) -> Cow<'_, str> {
 /// Joins continued lines, and skips blank and comment lines.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines = Vec::new();
-    let mut open: Option<(usize, String)> = None;
+    let mut partial_line: Option<(usize, String)> = None;
     for (number, line) in natural_lines(text) {
         let line = line.trim_start_matches(is_blank);
-        if open.is_none() && (line.is_empty() || line.starts_with(['#', '!'])) {
+        if partial_line.is_none() && (line.is_empty() || line.starts_with(['#', '!'])) {
             continue;
         }
 
-        let (start, mut whole) = open.take().unwrap_or((number, String::new()));
+        let (start, mut joined_text) = partial_line.take().unwrap_or((number, String::new()));
         let continued = ends_with_odd_backslash(line);
-        whole.push_str(if continued { line.get(..line.len() - 1).unwrap_or_default() } else { line });
+        joined_text.push_str(if continued { line.get(..line.len() - 1).unwrap_or_default() } else { line });
         if continued {
-            open = Some((start, whole));
+            partial_line = Some((start, joined_text));
         } else {
-            lines.push((start, whole));
+            lines.push((start, joined_text));
         }
     }
 
-    lines.extend(open.filter(|(_, whole)| !whole.is_empty()));
+    lines.extend(partial_line.filter(|(_, joined_text)| !joined_text.is_empty()));
     lines
 }
 
@@ -214,15 +214,15 @@ mod tests {
 
     #[test]
     fn line_numbers_account_for_comments_blank_lines_and_all_line_endings() {
-        let found = parse(b"# c\r\n! d\n\n  # e\ra=1\r\nb=2 # not a comment\n").unwrap();
-        let lines: Vec<_> = found.iter().map(|p| (p.key.as_str(), p.value.as_str(), p.line)).collect();
+        let properties = parse(b"# c\r\n! d\n\n  # e\ra=1\r\nb=2 # not a comment\n").unwrap();
+        let lines: Vec<_> = properties.iter().map(|p| (p.key.as_str(), p.value.as_str(), p.line)).collect();
         assert_eq!(lines, [("a", "1", 5), ("b", "2 # not a comment", 6)]);
     }
 
     #[test]
     fn continuations_join_lines_without_leading_blanks() {
-        let found = parse(b"a=1,\\\n   2,\\\r\n # 3\nb=x\\\\\nc=\\\n").unwrap();
-        let lines: Vec<_> = found.iter().map(|p| (p.key.as_str(), p.value.as_str(), p.line)).collect();
+        let properties = parse(b"a=1,\\\n   2,\\\r\n # 3\nb=x\\\\\nc=\\\n").unwrap();
+        let lines: Vec<_> = properties.iter().map(|p| (p.key.as_str(), p.value.as_str(), p.line)).collect();
         assert_eq!(lines, [("a", "1,2,# 3", 1), ("b", "x\\", 4), ("c", "", 5)]);
     }
 
@@ -243,10 +243,10 @@ mod tests {
     #[test]
     fn a_line_that_is_not_utf_8_is_read_as_java_reads_it() {
         // A comment in Latin-1, one in GBK whose last byte is a backslash, a path in each encoding.
-        let found =
+        let properties =
             parse(b"# gr\xf6\xdfe\n# \xca\xfd\x5c\nlog.dirs=/gr\xf6\xdfe\r\nrack=z\xc3\xbcrich\n").unwrap();
-        let found: Vec<_> = found.into_iter().map(|p| (p.key, p.value)).collect();
-        assert_eq!(found, [pair("log.dirs", "/größe"), pair("rack", "zürich")]);
+        let properties: Vec<_> = properties.into_iter().map(|p| (p.key, p.value)).collect();
+        assert_eq!(properties, [pair("log.dirs", "/größe"), pair("rack", "zürich")]);
     }
 
     #[test]

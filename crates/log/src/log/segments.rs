@@ -17,8 +17,8 @@ pub(super) struct Segments {
 impl Segments {
     /// Snapshots of all segments but the active one.
     pub(super) fn finished(&self) -> Arc<[Segment]> {
-        let finished = self.by_base.values().take(self.by_base.len().saturating_sub(1));
-        Arc::clone(self.finished.get_or_init(|| finished.map(|segment| segment.snapshot()).collect()))
+        let rolled_segments = self.by_base.values().take(self.by_base.len().saturating_sub(1));
+        Arc::clone(self.finished.get_or_init(|| rolled_segments.map(|segment| segment.snapshot()).collect()))
     }
 
     pub(super) fn active_mut(&mut self) -> Option<&mut Segment> {

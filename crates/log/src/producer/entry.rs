@@ -109,10 +109,10 @@ impl ProducerEntry {
     }
 
     /// Copies the batches of `from_log`, if it has more of them and ends with the same batch.
-    pub(crate) fn restore_batches(&mut self, found: &Self) {
+    pub(crate) fn restore_batches(&mut self, from_log: &Self) {
         let end = |entry: &Self| (entry.epoch, entry.last_batch().map(|last| last.last_offset));
-        if end(self) == end(found) && found.count > self.count {
-            (self.batches, self.count) = (found.batches, found.count);
+        if end(self) == end(from_log) && from_log.count > self.count {
+            (self.batches, self.count) = (from_log.batches, from_log.count);
         }
     }
 

@@ -119,10 +119,10 @@ impl ProducerStates {
     }
 
     /// Completes a snapshot-loaded producer with the batches found in the log.
-    pub(crate) fn restore_batches(&mut self, found: &ProducerEntry) {
-        self.from_snapshot.remove(&found.producer_id);
-        if let Some(entry) = self.producers.get_mut(&found.producer_id) {
-            entry.restore_batches(found);
+    pub(crate) fn restore_batches(&mut self, from_log: &ProducerEntry) {
+        self.from_snapshot.remove(&from_log.producer_id);
+        if let Some(entry) = self.producers.get_mut(&from_log.producer_id) {
+            entry.restore_batches(from_log);
         }
     }
 

@@ -70,10 +70,10 @@ impl Segment {
             last = Offset(batch.header.last_offset());
         };
 
-        let lost = file_len - self.size;
+        let invalid_bytes = file_len - self.size;
         if !truncate {
             self.size = file_len;
-        } else if lost > 0 {
+        } else if invalid_bytes > 0 {
             let file = self.file()?;
             file.set_len(self.size).map_err(|e| LogError::io("truncate", self.path(), e))?;
             // Otherwise another power loss could resurrect the truncated data among newer batches.
@@ -84,7 +84,7 @@ impl Segment {
         self.file.set_unsynced();
         self.finish_rebuilt()?;
 
-        let truncation = reason.map(|reason| (lost, reason));
+        let truncation = reason.map(|reason| (invalid_bytes, reason));
         Ok(RecoveredSegment { end: last.plus(1), truncation })
     }
 
@@ -195,8 +195,8 @@ impl Scan {
         let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
         let mut at = from;
         while at < to {
-            let want = usize::try_from(to - at).unwrap_or(CHUNK).min(CHUNK);
-            let bytes = self.bytes(segment, at, want)?;
+            let read_len = usize::try_from(to - at).unwrap_or(CHUNK).min(CHUNK);
+            let bytes = self.bytes(segment, at, read_len)?;
             if bytes.is_empty() {
                 break;
             }
@@ -210,10 +210,10 @@ impl Scan {
     /// split.
     fn bytes(&mut self, segment: &Segment, at: u64, len: usize) -> Result<&[u8], LogError> {
         let chunk_end = self.chunk_at + u64::try_from(self.chunk.len()).unwrap_or_default();
-        let enough = len.min(HEADER_LEN) as u64;
-        if at < self.chunk_at || at + enough > chunk_end {
-            let want = usize::try_from(self.end.saturating_sub(at)).unwrap_or(CHUNK).min(CHUNK);
-            self.chunk.resize(want, 0);
+        let min_len = len.min(HEADER_LEN) as u64;
+        if at < self.chunk_at || at + min_len > chunk_end {
+            let read_len = usize::try_from(self.end.saturating_sub(at)).unwrap_or(CHUNK).min(CHUNK);
+            self.chunk.resize(read_len, 0);
             let read = segment.file()?.read_at(&mut self.chunk, at);
             self.chunk.truncate(read.map_err(|e| LogError::io("read", segment.path(), e))?);
             self.chunk_at = at;

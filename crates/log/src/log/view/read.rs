@@ -114,10 +114,10 @@ impl LogView {
         up_to: Offset,
         files: FileAccess,
     ) -> Result<Vec<AbortedTxn>, ReadError> {
-        let mut found = Vec::new();
+        let mut aborted_txns = Vec::new();
         let mut collect = |txn: AbortedTxn| {
             if txn.first_offset < up_to {
-                found.push(txn);
+                aborted_txns.push(txn);
             }
             if txn.last_stable_offset >= up_to { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
@@ -131,7 +131,7 @@ impl LogView {
                 break;
             }
         }
-        Ok(found)
+        Ok(aborted_txns)
     }
 
     fn out_of_range(&self, offset: Offset) -> ReadError {
@@ -163,13 +163,13 @@ impl LogView {
             return Err(damage.into());
         }
 
-        let found = match self.position_cache.find_by_offset(base, offset) {
+        let batch = match self.position_cache.find_by_offset(base, offset) {
             Some(location) => Some(location),
             None => segment.find(offset)?.as_ref().map(BatchLocation::from),
         };
 
-        found.iter().try_for_each(|location| self.check_within(segment, location))?;
-        Ok(found)
+        batch.iter().try_for_each(|location| self.check_within(segment, location))?;
+        Ok(batch)
     }
 
     fn check_within(&self, segment: &Segment, batch: &BatchLocation) -> Result<(), LogError> {
@@ -245,7 +245,7 @@ impl LogView {
         match self.end_of_last_complete_batch(segment, limit, limits.files) {
             // Corruption further on must not hide the intact batches before it.
             Err(ReadError::Log(LogError::Corrupt { .. })) => Ok((first.end, first.last_offset.plus(1))),
-            found => found,
+            result => result,
         }
     }
 
@@ -255,12 +255,12 @@ impl LogView {
             return Ok(self.end_before(segment, None));
         }
 
-        let mut beyond = self.tail.find(limits.up_to).filter(|_| self.is_active(segment));
-        if beyond.is_none() {
+        let mut first_excluded = self.tail.find(limits.up_to).filter(|_| self.is_active(segment));
+        if first_excluded.is_none() {
             limits.files.check()?;
-            beyond = segment.find(limits.up_to)?.as_ref().map(BatchLocation::from);
+            first_excluded = segment.find(limits.up_to)?.as_ref().map(BatchLocation::from);
         }
-        Ok(self.end_before(segment, beyond))
+        Ok(self.end_before(segment, first_excluded))
     }
 
     /// Position and offset after the last batch that ends at or before `limit`, a position within the

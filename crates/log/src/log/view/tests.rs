@@ -76,14 +76,14 @@ fn a_view_is_read_while_a_roll_waits_for_its_sync() {
 }
 
 #[test]
-fn a_read_without_file_access_or_without_room_reads_no_file() {
+fn reads_with_file_access_denied_or_zero_max_bytes_do_no_io() {
     let (disk, log) = in_memory(300);
     let view = log.view();
     let before = disk.bytes_read();
 
     assert!(matches!(view.read(Offset(1), CACHED), Err(ReadError::NeedsDisk)));
-    let no_room = ReadLimits { max_bytes: 0, min_one: false, ..COLD };
-    assert_eq!(view.read(Offset(1), no_room).unwrap().next_offset, Offset(1));
+    let zero_bytes = ReadLimits { max_bytes: 0, min_one: false, ..COLD };
+    assert_eq!(view.read(Offset(1), zero_bytes).unwrap().next_offset, Offset(1));
     assert_eq!(disk.bytes_read(), before);
 }
 
@@ -95,8 +95,8 @@ fn the_first_append_after_a_restart_or_a_truncation_reads_no_file() {
     let config = log.config().clone();
     log.close_clean(NOW).unwrap();
 
-    let opening = LogOpenOptions { clean: true, ..LogOpenOptions::default() };
-    let mut log = Log::open("/logs/topic-0".into(), config, Arc::new(disk.clone()), opening, NOW).unwrap();
+    let options = LogOpenOptions { clean: true, ..LogOpenOptions::default() };
+    let mut log = Log::open("/logs/topic-0".into(), config, Arc::new(disk.clone()), options, NOW).unwrap();
     for end in [20, 5] {
         log.truncate_to(Offset(end), NOW).unwrap();
         let before = disk.bytes_read();
@@ -106,7 +106,7 @@ fn the_first_append_after_a_restart_or_a_truncation_reads_no_file() {
 }
 
 #[test]
-fn later_views_know_that_a_segment_has_no_aborted_transactions() {
+fn an_empty_transaction_index_is_cached_across_views() {
     let (_, mut log) = in_memory(1);
     let aborted = |log: &Log, files| log.view().aborted_transactions(Offset(0), Offset(1), files);
     assert!(matches!(aborted(&log, FileAccess::Denied), Err(ReadError::NeedsDisk)));
@@ -130,7 +130,7 @@ fn a_view_never_returns_the_records_that_replaced_truncated_ones() {
 }
 
 #[test]
-fn retention_outdates_only_the_deleted_segments_and_readers_create_no_files() {
+fn retention_invalidates_only_deleted_segments_and_readers_create_no_files() {
     let fixture = Fixture::with_small_segments();
     fixture.filled(60).close_clean(NOW).unwrap();
     let mut log = fixture.open(LogOpenOptions { clean: true, ..LogOpenOptions::default() });

@@ -61,9 +61,9 @@ impl PeriodicTaskSchedule {
         due.into_iter().flatten().min().unwrap_or(i64::MAX)
     }
 
-    /// If a broker fails just after another has recovered, elections skip the recovered one, and a single
-    /// broker may end up leading everything. This schedules a rebalance for as soon as clients have
-    /// reconnected to the recovered broker.
+    /// Limits leader skew. If a broker fails just after another has recovered, elections skip the recovered
+    /// broker, and a single broker may end up leading all partitions. In that case, schedules a preferred
+    /// leader rebalance for when clients have reconnected to the recovered broker.
     pub(crate) fn limit_skew(&mut self, image: &MetadataImage, uptimes: &BrokerUptimes, now: i64) {
         if self.cluster.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &image.cluster)) {
             return;

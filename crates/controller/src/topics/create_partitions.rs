@@ -131,8 +131,8 @@ fn add_partitions(
     records.collect()
 }
 
-/// New partitions of a restored topic start at its restored leader epoch. A running client may remember them
-/// from before the restore, and ignores epochs lower than those it has seen.
+/// If the topic was restored from a backup, new partitions start at its lowest leader epoch instead of 0. A
+/// running client may have cached these partitions before the restore, and would ignore a lower epoch.
 fn first_leader_epoch(topic: &TopicImage) -> i32 {
     let lowest = topic.partitions.values().map(|partition| partition.leader_epoch).min();
     lowest.filter(|epoch| *epoch >= MIN_RESTORED_EPOCH).unwrap_or(0)

@@ -1,4 +1,4 @@
-//! `ottla.partition.limits`: the most partitions that the topics with a prefix may have together.
+//! Enforces `ottla.partition.limits`: the maximum total number of partitions per topic name prefix.
 
 use ottla_config::{Config, PARTITION_LIMITS, partition_limits};
 use ottla_quorum::MetadataImage;
@@ -7,7 +7,7 @@ use ottla_wire::ErrorCode;
 use super::with_layers;
 use crate::TopicError;
 
-/// The limits during one request, whose earlier topics count too.
+/// Tracks the limits during one request, including the partitions created earlier in that request.
 pub(crate) struct PartitionLimits<'a> {
     image: &'a MetadataImage,
     limits: Vec<PrefixLimit>,
@@ -16,7 +16,7 @@ pub(crate) struct PartitionLimits<'a> {
 struct PrefixLimit {
     prefix: String,
     max: usize,
-    /// Counted when a topic with the prefix first needs it.
+    /// The current partition count, computed on first use.
     used: Option<usize>,
 }
 

@@ -84,11 +84,11 @@ impl RequestedTopics {
         for state in entries {
             let key = (state.name.clone(), state.topic_id);
             *requested.by_state.entry(key.clone()).or_insert(0) += 1;
-            let found = match &state.name {
+            let existing_topic = match &state.name {
                 Some(name) => image.topics.by_name(name),
                 None => image.topics.by_id(&state.topic_id),
             };
-            if let Some(topic) = found {
+            if let Some(topic) = existing_topic {
                 requested.by_topic.entry(topic.id).or_default().insert(key);
             }
         }

@@ -22,8 +22,8 @@ struct PrefixLimit {
 
 impl<'a> PartitionLimits<'a> {
     pub(crate) fn new(image: &'a MetadataImage, config: &Config) -> Self {
-        let set = with_layers(config, image, |layers| layers.synonyms(&[PARTITION_LIMITS]));
-        let limits = set.iter().find_map(|synonym| partition_limits(&synonym.value)).unwrap_or_default();
+        let values = with_layers(config, image, |layers| layers.synonyms(&[PARTITION_LIMITS]));
+        let limits = values.iter().find_map(|synonym| partition_limits(&synonym.value)).unwrap_or_default();
         let limits = limits.into_iter().map(|(prefix, max)| PrefixLimit { prefix, max, used: None });
         Self { image, limits: limits.collect() }
     }

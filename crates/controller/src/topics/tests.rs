@@ -121,9 +121,9 @@ fn validate_only_changes_nothing() {
 /// Kafka limits records rather than partitions, so it rejects both of these requests.
 #[test]
 fn one_request_creates_up_to_ten_thousand_partitions() {
-    let few = |index| topic(&format!("few-{index}"), 10, 1);
+    let small_topic = |index| topic(&format!("few-{index}"), 10, 1);
     let config = Config::default_single_node();
-    for topics in [vec![topic("many", 10_000, 1)], (0..1000).map(few).collect()] {
+    for topics in [vec![topic("many", 10_000, 1)], (0..1000).map(small_topic).collect()] {
         let mut image = cluster(&[1]);
         let mut next = 0_u128;
         let mut fresh_id = || {
@@ -247,7 +247,7 @@ fn fenced_brokers_get_replicas_but_are_not_in_the_isr() {
 fn replicas_are_spread_over_racks() {
     let mut image = cluster(&[1, 2, 3, 4]);
     for id in [1, 2, 3, 4] {
-        let racked = BrokerRegistration {
+        let broker = BrokerRegistration {
             id,
             incarnation_id: uuid(2),
             endpoints: Vec::new(),
@@ -255,7 +255,7 @@ fn replicas_are_spread_over_racks() {
             log_dirs: vec![directory(id)],
             previous_epoch: -1,
         };
-        let registered = register_broker(&image, &racked, i64::from(id) + 100);
+        let registered = register_broker(&image, &broker, i64::from(id) + 100);
         apply(&mut image, &registered.records);
         let unfenced = unfence_broker(&image, id, registered.response).expect("registered");
         apply(&mut image, &unfenced.records);
@@ -384,15 +384,15 @@ proptest! {
         for replication_factor in 1..=brokers {
             let placed = place(&image, count, replication_factor, start).expect("enough brokers");
             prop_assert_eq!(placed.len(), count);
-            let mut led = vec![0usize; brokers + 1];
+            let mut leader_counts = vec![0usize; brokers + 1];
             for replicas in &placed {
                 prop_assert_eq!(replicas.len(), replication_factor);
                 let distinct: std::collections::BTreeSet<_> = replicas.iter().collect();
                 prop_assert_eq!(distinct.len(), replication_factor);
-                led[usize::try_from(replicas[0]).expect("an id")] += 1;
+                leader_counts[usize::try_from(replicas[0]).expect("an id")] += 1;
             }
-            let (least, most) = (led[1..].iter().min(), led[1..].iter().max());
-            prop_assert!(most.zip(least).is_some_and(|(most, least)| most - least <= 1));
+            let (min_count, max_count) = (leader_counts[1..].iter().min(), leader_counts[1..].iter().max());
+            prop_assert!(max_count.zip(min_count).is_some_and(|(max_count, min_count)| max_count - min_count <= 1));
         }
     }
 }

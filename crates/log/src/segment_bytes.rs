@@ -7,7 +7,7 @@ use crate::{AbortedTxn, EpochStart, LeaderEpoch, Offset, TimestampMs, TimestampO
 use crate::{checkpoint, compression, epochs};
 use ottla_wire::batch::Batch;
 
-/// An offset index with at least `spacing` log bytes between its entries.
+/// Downsamples an offset index, leaving at least `spacing` log bytes between its entries.
 #[must_use]
 pub fn thin_offset_index(index: &[u8], spacing: i32) -> Vec<u8> {
     let mut thin = Vec::new();
@@ -40,7 +40,8 @@ pub fn offset_before_time(index: &[u8], base: Offset, at: TimestampMs) -> Offset
 #[must_use]
 pub fn aborted_transactions(index: &[u8]) -> Option<Vec<AbortedTxn>> {
     let mut all: Vec<_> = index.chunks(txn::ENTRY_LEN).map(txn::decode).collect::<Option<_>>()?;
-    // An Apache Kafka follower can store the start of a transaction that follows the marker.
+    // An Apache Kafka follower can record a last stable offset beyond the marker: the start of a later
+    // transaction.
     all.iter_mut()
         .for_each(|txn| txn.last_stable_offset = txn.last_stable_offset.min(txn.last_offset.plus(1)));
     let is_sane = |txn: &AbortedTxn| (Offset::ZERO..=txn.last_offset).contains(&txn.first_offset);
@@ -60,7 +61,7 @@ pub fn is_producer_snapshot(raw: &[u8]) -> bool {
     snapshot::decode(raw).is_ok()
 }
 
-/// The first record of a batch, at or above `from`, whose timestamp fits.
+/// The first record of a batch, at or above `from`, whose timestamp satisfies `matches`.
 ///
 /// # Errors
 /// The batch is damaged, or decompresses to more than `max_bytes`.

@@ -1,4 +1,4 @@
-//! Checking every batch of a partition's directory, without changing any file.
+//! Verifies every batch in a partition directory, without changing any file.
 
 use crate::disk::{Disk, OpenMode};
 use crate::error::LogError;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl Segment {
-    /// The segment as it is now. Does no I/O.
+    /// Takes a point-in-time snapshot of the segment. Does no I/O.
     pub(crate) fn snapshot(&self) -> Self {
         Self {
             disk: Arc::clone(&self.disk),
@@ -30,7 +30,8 @@ impl Segment {
         std::mem::take(&mut self.is_outdated).store(true, Ordering::SeqCst);
     }
 
-    /// Whether what was read from this snapshot, or the error of that read, must be discarded.
+    /// Whether the segment's files have changed, so that any result or error read from this snapshot must be
+    /// discarded.
     pub(crate) fn is_outdated(&self) -> bool {
         self.is_outdated.load(Ordering::SeqCst)
     }

@@ -116,7 +116,7 @@ impl SegmentView {
     }
 
     /// Checks the base offsets from the batch before `offset` to the first batch at or after the position
-    /// `until`. The segment's offsets are below `end`. Invalid headers are left to [`Self::first_damage`].
+    /// `until`. The segment's offsets are below `end`. Invalid headers are left to `find_corrupt_batch`.
     pub(crate) fn first_misplaced(&self, offset: Offset, end: Offset, until: u64) -> Option<CorruptBatch> {
         let mut walk = self.walk_before(offset.plus(-1)).ok()?;
         let first = walk.next().ok()??;
@@ -164,8 +164,8 @@ impl SegmentView {
         self.walk_from(near, |entry| i64::from(entry.relative_offset) <= relative)
     }
 
-    /// Walks the headers from the last index entry that satisfies `before`. The index search starts at the
-    /// fraction `near`.
+    /// Walks the headers from the last index entry that satisfies `before`. `search_hint` is the fraction of
+    /// the index at which the search starts.
     fn walk_from(
         &self,
         near: (u64, u64),

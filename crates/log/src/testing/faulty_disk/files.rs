@@ -1,5 +1,5 @@
 //! The file operations of the faulty disk. Each is applied to the real files, if any, and then to the
-//! journal.
+//! journal, the in-memory model of durable and unsynced state.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, IoSlice};

@@ -33,9 +33,9 @@ pub struct Verified {
 /// A file cannot be read, or `dir` has no segment.
 pub fn verify(disk: &dyn Disk, dir: &Path, only: Option<Offset>) -> Result<Verified, LogError> {
     let files = disk.list(dir).map_err(|e| LogError::io("list", dir, e))?;
-    let bases = |wanted: &str| -> BTreeSet<Offset> {
+    let bases = |file_extension: &str| -> BTreeSet<Offset> {
         let parsed = files.iter().filter_map(|name| names::parse(name));
-        parsed.filter_map(|(base, extension)| (extension == wanted).then_some(base)).collect()
+        parsed.filter_map(|(base, extension)| (extension == file_extension).then_some(base)).collect()
     };
     let logs = bases(names::LOG);
     let indexes = bases(names::INDEX);
@@ -43,15 +43,15 @@ pub fn verify(disk: &dyn Disk, dir: &Path, only: Option<Offset>) -> Result<Verif
         return Err(LogError::Corrupt { path: dir.to_path_buf(), reason: "no segment found".into() });
     };
 
-    let mut verified = Verified { offsets: start..start, ..Verified::default() };
+    let mut report = Verified { offsets: start..start, ..Verified::default() };
     for base in logs.union(&indexes).copied().filter(|base| only.is_none_or(|only| only == *base)) {
         let end = logs.range(base.plus(1)..).next().copied().unwrap_or(Offset::MAX);
-        match verified.add_segment(disk, dir, base..end) {
-            Err(error @ LogError::Corrupt { .. }) => verified.damage.push(error.to_string()),
+        match report.add_segment(disk, dir, base..end) {
+            Err(error @ LogError::Corrupt { .. }) => report.damage.push(error.to_string()),
             other => other?,
         }
     }
-    Ok(verified)
+    Ok(report)
 }
 
 impl Verified {
@@ -76,9 +76,9 @@ impl Verified {
         while let Some(batch) = walk.next()? {
             let mut raw = vec![0; batch.header.size_in_bytes()];
             file.read_at(&mut raw, batch.position).map_err(|e| LogError::io("read", &path, e))?;
-            let checked = Batch::parse(&raw.into()).and_then(|whole| whole.verify_crc());
+            let checked = Batch::parse(&raw.into()).and_then(|parsed| parsed.verify_crc());
             checked.map_err(|error| corrupt(format!("at position {}: {error}", batch.position)))?;
-            order.check(batch).map_err(|misplaced| corrupt(misplaced.to_string()))?;
+            order.check(batch).map_err(|error| corrupt(error.to_string()))?;
 
             self.skip_to(Offset(batch.header.base_offset));
             self.offsets.end = Offset(batch.header.next_offset());

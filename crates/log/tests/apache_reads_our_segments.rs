@@ -184,10 +184,10 @@ fn apache_reads_our_segments() {
         assert!(records.contains(expected), "{expected} does not occur");
     }
 
-    let sane = dump(&libs, &path, &["index"], &["--index-sanity-check"]);
-    assert!(sane.contains("passed sanity check"), "{sane}");
-    let timed = dump(&libs, &path, &["index", "timeindex"], &[]);
-    assert!(timed.contains("timestamp:"), "{timed}");
+    let sanity_output = dump(&libs, &path, &["index"], &["--index-sanity-check"]);
+    assert!(sanity_output.contains("passed sanity check"), "{sanity_output}");
+    let index_dump = dump(&libs, &path, &["index", "timeindex"], &[]);
+    assert!(index_dump.contains("timestamp:"), "{index_dump}");
 
     let producers = dump(&libs, &path, &["snapshot"], &[]);
     assert!(producers.contains("producerId: 4000"), "{producers}");
@@ -229,14 +229,14 @@ fn apache_reads_compacted_segments() {
     let mut log = open(&path, compacted, false);
 
     // Compaction empties this batch, keeping only its producer's sequence number.
-    let mut once = BatchBuilder::new(0).producer(4999, 0, 0);
-    once.push(Record {
+    let mut superseded_batch = BatchBuilder::new(0).producer(4999, 0, 0);
+    superseded_batch.push(Record {
         timestamp: NOW.0,
         key: Some("key-1".into()),
         value: Some("v".into()),
         headers: vec![],
     });
-    log.append_as_leader(once.build(), LeaderEpoch(0), AppendOrigin::Client, NOW).unwrap();
+    log.append_as_leader(superseded_batch.build(), LeaderEpoch(0), AppendOrigin::Client, NOW).unwrap();
     for i in 0..150 {
         let codec = Compression::ALL[usize::try_from(i).unwrap() % Compression::ALL.len()];
         log.append_as_leader(keyed(i, codec), LeaderEpoch(0), AppendOrigin::Client, NOW).unwrap();
@@ -249,12 +249,12 @@ fn apache_reads_compacted_segments() {
     let log = UnsharedLog(std::cell::RefCell::new(log));
     // The first run sets the tombstones' delete horizon, and the last run removes them.
     for now in [NOW.0, NOW.0 + 500, NOW.0 + 1000] {
-        let cleaning = {
+        let job = {
             let log = log.0.borrow();
             let cleanable = log.cleanable(log.end_offset(), TimestampMs(now)).unwrap();
             log.prepare_compaction(&cleanable).unwrap()
         };
-        cleaning.run(&CleanerBuffers::default(), &mut Unthrottled, &log, TimestampMs(now)).unwrap();
+        job.run(&CleanerBuffers::default(), &mut Unthrottled, &log, TimestampMs(now)).unwrap();
 
         let records = dump(&libs, &path, &["log"], &["--deep-iteration", "--print-data-log"]);
         let listed = records.lines().filter(|line| line.contains("| offset:") && line.contains("key: key-"));
@@ -273,8 +273,8 @@ fn apache_reads_compacted_segments() {
     assert!(log.segment_count() < before);
     log.close_clean(NOW).unwrap();
 
-    let sane = dump(&libs, &path, &["index"], &["--index-sanity-check"]);
-    assert!(sane.contains("passed sanity check"), "{sane}");
+    let sanity_output = dump(&libs, &path, &["index"], &["--index-sanity-check"]);
+    assert!(sanity_output.contains("passed sanity check"), "{sanity_output}");
     dump(&libs, &path, &["index", "timeindex"], &[]);
     let aborted = dump(&libs, &path, &["txnindex"], &[]);
     assert!(aborted.contains("producerId: 7000"), "{aborted}");

@@ -175,7 +175,7 @@ fn producer_snapshots_equal_apaches() {
     for base in [70, 140, 210, 280, 305] {
         let (_dir, path) = fixture("killed");
         let name = format!("{base:020}.snapshot");
-        let apaches = fs::read(path.join(&name)).unwrap();
+        let expected = fs::read(path.join(&name)).unwrap();
         for entry in fs::read_dir(&path).unwrap() {
             let entry = entry.unwrap();
             if entry.file_name().to_string_lossy().ends_with(".snapshot") {
@@ -186,7 +186,7 @@ fn producer_snapshots_equal_apaches() {
         let mut log = open(&path, false);
         log.truncate_to(Offset(base), NOW).unwrap();
         log.close_clean(NOW).unwrap();
-        let ours = fs::read(path.join(&name)).unwrap();
+        let actual = fs::read(path.join(&name)).unwrap();
 
         // Entries are fixed-size; Apache's order is that of a hash map.
         let entries = |raw: &[u8]| {
@@ -194,7 +194,7 @@ fn producer_snapshots_equal_apaches() {
             entries.sort();
             (raw[..2].to_vec(), raw[6..10].to_vec(), entries)
         };
-        assert_eq!(entries(&ours), entries(&apaches), "{name}");
+        assert_eq!(entries(&actual), entries(&expected), "{name}");
     }
 }
 
@@ -267,23 +267,31 @@ fn gaps_left_by_apaches_cleaner_do_not_truncate_the_log() {
         (log.end_offset(), offsets)
     };
 
-    let kept: Vec<i64> = (0..5).chain(11..16).chain(22..34).collect();
+    let retained_offsets: Vec<i64> = (0..5).chain(11..16).chain(22..34).collect();
     let (_dir, path) = fixture("cleaned");
     let checkpointed = OffsetCheckpoint::new(Arc::new(StdDisk), path.join(CLEANER_OFFSET)).read().unwrap();
     let cleaned_up_to = checkpointed.get(&("orders".to_owned(), 0)).copied();
     assert_eq!(cleaned_up_to, Some(Offset(33)));
 
     let checkpointed = LogOpenOptions { cleaned_up_to, ..LogOpenOptions::default() };
-    assert_eq!(open(checkpointed), (Offset(34), kept.clone()), "compaction explains the gaps");
+    assert_eq!(open(checkpointed), (Offset(34), retained_offsets.clone()), "compaction explains the gaps");
 
     let only_replica = LogOpenOptions { keep_gaps: true, ..LogOpenOptions::default() };
-    assert_eq!(open(only_replica), (Offset(34), kept.clone()), "no checkpoint and no other replica");
+    assert_eq!(
+        open(only_replica),
+        (Offset(34), retained_offsets.clone()),
+        "no checkpoint and no other replica"
+    );
 
     let flushed = LogOpenOptions { recovery_point: Offset(8), ..LogOpenOptions::default() };
-    assert_eq!(open(flushed), (Offset(16), kept[..10].to_vec()), "offsets below 8 were durable");
+    assert_eq!(open(flushed), (Offset(16), retained_offsets[..10].to_vec()), "offsets below 8 were durable");
 
     let damaged = open(LogOpenOptions::default());
-    assert_eq!(damaged, (Offset(5), kept[..5].to_vec()), "an unexplained gap counts as data loss");
+    assert_eq!(
+        damaged,
+        (Offset(5), retained_offsets[..5].to_vec()),
+        "an unexplained gap counts as data loss"
+    );
 }
 
 #[test]

@@ -61,7 +61,7 @@ fn clean(
     buffers: &CleanerBuffers,
     force: bool,
 ) -> Option<CleaningStats> {
-    let cleaning = {
+    let job = {
         let log = log.0.lock();
         let cleanable = log.cleanable(log.end_offset(), NOW).unwrap();
         if !(cleanable.is_due() || force && cleanable.dirty_bytes > 0) {
@@ -70,7 +70,7 @@ fn clean(
         log.prepare_compaction(&cleanable).unwrap()
     };
 
-    let cleaned: Result<_, CleanError> = cleaning.run(buffers, &mut Unthrottled, &log, NOW);
+    let cleaned: Result<_, CleanError> = job.run(buffers, &mut Unthrottled, &log, NOW);
     let cleaned = cleaned.unwrap();
     assert!(cleaned.end > *checkpoint && cleaned.map_bytes <= buffers.dedupe_bytes);
     assert_eq!(log.0.lock().cleaned_up_to(), Some(cleaned.end));
@@ -82,7 +82,7 @@ fn clean(
 
 /// Checks that every key has its latest value. Returns the numbers of records and of superseded records.
 fn check(log: &Log, model: &Model) -> (usize, usize) {
-    let mut found = vec![-1; model.0.len()];
+    let mut latest_offsets = vec![-1; model.0.len()];
     let mut records = 0;
     let mut superseded = 0;
     let mut at = log.start_offset();
@@ -107,13 +107,13 @@ fn check(log: &Log, model: &Model) -> (usize, usize) {
                 previous = record.offset;
                 superseded += usize::from(record.offset != model.0[key]);
                 records += 1;
-                found[key] = record.offset;
+                latest_offsets[key] = record.offset;
             }
         }
         at = slice.next_offset;
     }
 
-    assert_eq!(found, model.0, "the last record of each key");
+    assert_eq!(latest_offsets, model.0, "the last record of each key");
     (records, superseded)
 }
 
@@ -163,9 +163,9 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
         // Reset the peak resident set size (VmHWM).
         let _ = std::fs::write("/proc/self/clear_refs", "5");
         let before = memory("VmRSS:");
-        let began = Instant::now();
+        let started_at = Instant::now();
         let Some(cleaned) = clean(&log, checkpoint, &buffers, force) else { return false };
-        elapsed += began.elapsed();
+        elapsed += started_at.elapsed();
         growth = growth.max(memory("VmHWM:").saturating_sub(before));
         rounds += 1;
         read += cleaned.bytes_read;
@@ -205,8 +205,8 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
 
     let recovery_point = log.recovery_point();
     drop(log);
-    let began = Instant::now();
+    let started_at = Instant::now();
     let log = open(&path, LogOpenOptions { recovery_point, ..LogOpenOptions::default() });
-    println!("opened again in {} ms", began.elapsed().as_millis());
+    println!("opened again in {} ms", started_at.elapsed().as_millis());
     assert_eq!(check(&log, &model), (retained, 0));
 }

@@ -126,9 +126,9 @@ impl SegmentView {
 
         let mut order = OffsetOrder::new(self.base..end, start);
         let mut batch = first;
-        let misplaced = loop {
+        let out_of_order = loop {
             match order.check(batch) {
-                Err(misplaced) => break misplaced,
+                Err(out_of_order) => break out_of_order,
                 Ok(()) if batch.position >= until => return None,
                 Ok(()) => {}
             }
@@ -138,14 +138,14 @@ impl SegmentView {
             batch = walk.next().ok()??;
         };
 
-        let Misplaced { batch, allowed } = &*misplaced;
+        let Misplaced { batch, allowed } = &*out_of_order;
         let is_start_known = batch.position == 0 || batch.position > first.position;
         let offset = if is_start_known { allowed.start } else { offset };
-        let is_hidden = is_start_known && batch.header.base_offset < offset.0;
-        let count = if is_hidden { i64::from(batch.header.last_offset_delta) + 1 } else { 0 };
+        let is_skipped = is_start_known && batch.header.base_offset < offset.0;
+        let count = if is_skipped { i64::from(batch.header.last_offset_delta) + 1 } else { 0 };
 
         let path = self.path.clone();
-        let reason = misplaced.to_string();
+        let reason = out_of_order.to_string();
         Some(CorruptBatch {
             position: batch.position,
             offset,
@@ -160,18 +160,18 @@ impl SegmentView {
         let relative = offset.0.saturating_sub(self.base.0);
         let last =
             self.index.as_ref().and_then(IndexView::last).map_or(0, |last| i64::from(last.relative_offset));
-        let near = (u64::try_from(relative).unwrap_or(0), u64::try_from(last).unwrap_or(0));
-        self.walk_from(near, |entry| i64::from(entry.relative_offset) <= relative)
+        let search_hint = (u64::try_from(relative).unwrap_or(0), u64::try_from(last).unwrap_or(0));
+        self.walk_from(search_hint, |entry| i64::from(entry.relative_offset) <= relative)
     }
 
     /// Walks the headers from the last index entry that satisfies `before`. `search_hint` is the fraction of
     /// the index at which the search starts.
     fn walk_from(
         &self,
-        near: (u64, u64),
+        search_hint: (u64, u64),
         before: impl Fn(&OffsetEntry) -> bool,
     ) -> Result<HeaderWalk, LogError> {
-        let entry = self.index.as_ref().map_or(Ok(None), |index| index.last_where(near, before));
+        let entry = self.index.as_ref().map_or(Ok(None), |index| index.last_where(search_hint, before));
         let position = entry.and_then(|entry| checked_position(entry, self.size, &self.path));
         let position = unless_damaged(position)?.unwrap_or(0);
         Ok(HeaderWalk::new(self.path.clone(), Arc::clone(&self.file), position, self.size))

@@ -19,11 +19,11 @@ thread_local! {
 }
 
 /// Whether the invariant is enforced. Always `true` outside of tests.
-#[cfg_attr(not(any(test, feature = "testing")), expect(unused_variables, reason = "no rule is ever broken"))]
-pub(crate) fn is_enforced(rule: LogInvariant) -> bool {
+#[cfg_attr(not(any(test, feature = "testing")), expect(unused_variables, reason = "only read in tests"))]
+pub(crate) fn is_enforced(invariant: LogInvariant) -> bool {
     #[cfg(any(test, feature = "testing"))]
     {
-        BROKEN.get() != Some(rule)
+        BROKEN.get() != Some(invariant)
     }
     #[cfg(not(any(test, feature = "testing")))]
     {
@@ -33,7 +33,7 @@ pub(crate) fn is_enforced(rule: LogInvariant) -> bool {
 
 /// Runs `f` with the invariant disabled on this thread.
 #[cfg(any(test, feature = "testing"))]
-pub fn breaking<T>(rule: LogInvariant, f: impl FnOnce() -> T) -> T {
+pub fn breaking<T>(invariant: LogInvariant, f: impl FnOnce() -> T) -> T {
     struct Restore;
     impl Drop for Restore {
         fn drop(&mut self) {
@@ -41,7 +41,7 @@ pub fn breaking<T>(rule: LogInvariant, f: impl FnOnce() -> T) -> T {
         }
     }
 
-    BROKEN.set(Some(rule));
+    BROKEN.set(Some(invariant));
     let _restore = Restore;
     f()
 }

@@ -36,9 +36,9 @@ fn compressed(codec: Compression) -> Bytes {
     builder().build_with(codec, compress).unwrap()
 }
 
-fn join(valid: &PreparedBatch) -> Batch {
-    let mut raw = BytesMut::from(&valid.header.to_bytes()[..]);
-    raw.extend_from_slice(&valid.body);
+fn join(prepared: &PreparedBatch) -> Batch {
+    let mut raw = BytesMut::from(&prepared.header.to_bytes()[..]);
+    raw.extend_from_slice(&prepared.body);
     let batch = Batch::parse(&raw.freeze()).unwrap();
     batch.verify_crc().unwrap();
     batch
@@ -52,11 +52,11 @@ fn code(records: &Bytes, config: &LogConfig) -> i16 {
 fn keeps_the_body_and_sets_only_header_fields() {
     for codec in Compression::ALL {
         let raw = compressed(codec);
-        let valid = validate(&raw, &context(&LogConfig::default())).unwrap();
-        let batch = join(&valid);
+        let prepared = validate(&raw, &context(&LogConfig::default())).unwrap();
+        let batch = join(&prepared);
         assert_eq!((batch.header.base_offset, batch.header.partition_leader_epoch), (77, 5));
         assert_eq!(batch.header.max_timestamp, 30);
-        assert_eq!(valid.body.as_ptr(), raw[HEADER_LEN..].as_ptr(), "{codec:?}: not copied");
+        assert_eq!(prepared.body.as_ptr(), raw[HEADER_LEN..].as_ptr(), "{codec:?}: not copied");
         assert_eq!(batch.header.crc, BatchHeader::parse(&raw).unwrap().crc);
     }
 }
@@ -79,7 +79,7 @@ fn sets_the_max_timestamp_and_updates_the_checksum() {
 }
 
 #[test]
-fn another_codec_rebuilds_with_equal_records() {
+fn recompression_preserves_the_records() {
     for source in Compression::ALL {
         for target in Compression::ALL {
             let config =
@@ -118,14 +118,14 @@ fn recompression_does_not_buffer_the_decompressed_body() {
         let used = allocation_counter::measure(|| outcome = Some(validate(&raw, &context(&config))));
         assert!(used.bytes_max < 40 << 20, "{target:?}: {used:?}");
         match outcome.unwrap() {
-            Ok(valid) => assert_eq!(join(&valid).header.record_count, 2, "{target:?}"),
+            Ok(prepared) => assert_eq!(join(&prepared).header.record_count, 2, "{target:?}"),
             Err(error) => assert_eq!((target, error.code()), (Compression::None, 10)),
         }
     }
 }
 
 #[test]
-fn a_compressed_record_is_at_most_as_large_as_configured() {
+fn rejects_compressed_records_above_the_decompressed_size_limit() {
     let config = LogConfig { max_decompressed_message_bytes: 100, ..LogConfig::default() };
     for codec in Compression::ALL {
         let outcome =

@@ -45,7 +45,7 @@ impl FaultyDisk {
     }
 
     /// Skips the real fsync to keep tests fast. The journal decides what survives.
-    fn sync(&self, path: &Path, durable: impl FnOnce(&mut Journal)) -> io::Result<()> {
+    fn sync(&self, path: &Path, make_durable: impl FnOnce(&mut Journal)) -> io::Result<()> {
         let syncs = Arc::clone(&self.state.lock().syncs);
         let _gate = syncs.read();
 
@@ -55,7 +55,7 @@ impl FaultyDisk {
             return Err(io::Error::other("sync failed"));
         }
 
-        durable(&mut state.journal);
+        make_durable(&mut state.journal);
         let time = state.sync_time;
         drop(state);
         std::thread::sleep(time);
@@ -97,9 +97,9 @@ impl Disk for FaultyDisk {
     }
 
     fn len(&self, path: &Path) -> io::Result<Option<u64>> {
-        let found = self.lock_for(path)?.journal.lookup(path).ok();
+        let entry = self.lock_for(path)?.journal.lookup(path).ok();
         self.real().map_or_else(
-            || Ok(found.map(|inode| inode.content.lock().bytes.len() as u64)),
+            || Ok(entry.map(|inode| inode.content.lock().bytes.len() as u64)),
             |real| real.len(path),
         )
     }
@@ -246,13 +246,13 @@ impl DiskFile for FaultyFile {
     }
 
     fn reserve(&self, len: u64) -> io::Result<()> {
-        let wanted = usize::try_from(len).map_err(io::Error::other)?;
+        let requested_bytes = usize::try_from(len).map_err(io::Error::other)?;
         let mut state = self.disk.lock_for(&self.path)?;
-        if state.space_left.is_some_and(|left| left < wanted) {
+        if state.space_left.is_some_and(|left| left < requested_bytes) {
             return Err(ErrorKind::StorageFull.into());
         }
 
-        state.allocate(wanted);
+        state.allocate(requested_bytes);
         self.real.iter().try_for_each(|real| real.reserve(len))
     }
 

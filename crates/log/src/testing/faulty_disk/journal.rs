@@ -101,15 +101,15 @@ fn entries_of(names: &Names, dir: u64) -> impl Iterator<Item = (&Entry, &Arc<Ino
 
 /// All entries under a directory, recursively.
 fn descendants_of(names: &Names, dir: u64) -> Vec<(Entry, Arc<Inode>)> {
-    let mut found = Vec::new();
+    let mut descendants = Vec::new();
     let mut dirs = vec![dir];
     while let Some(dir) = dirs.pop() {
         for (entry, inode) in entries_of(names, dir) {
             dirs.extend(inode.is_dir.then_some(inode.number));
-            found.push((entry.clone(), Arc::clone(inode)));
+            descendants.push((entry.clone(), Arc::clone(inode)));
         }
     }
-    found
+    descendants
 }
 
 impl Journal {

@@ -90,7 +90,7 @@ fn parse(text: &str) -> Result<Schema> {
 
 /// Removes `//` comments outside of strings.
 fn without_comments(text: &str) -> String {
-    let mut kept = String::with_capacity(text.len());
+    let mut output = String::with_capacity(text.len());
     for line in text.lines() {
         let mut quoted = false;
         let mut previous = ' ';
@@ -107,10 +107,10 @@ fn without_comments(text: &str) -> String {
             previous = c;
         }
 
-        kept.push_str(line.get(..end).unwrap_or(line));
-        kept.push('\n');
+        output.push_str(line.get(..end).unwrap_or(line));
+        output.push('\n');
     }
-    kept
+    output
 }
 
 fn strip_descriptions(value: &mut Value) {

@@ -49,15 +49,16 @@ impl Sources {
 
     /// Fails unless the folder contains exactly these files.
     pub fn check(&self, folder: &Path) -> Result<()> {
-        let present = files_below(folder)?;
+        let existing_files = files_below(folder)?;
         for (path, text) in &self.0 {
-            let found = fs::read_to_string(folder.join(path)).with_context(|| path.display().to_string())?;
-            if found != *text {
+            let actual_text =
+                fs::read_to_string(folder.join(path)).with_context(|| path.display().to_string())?;
+            if actual_text != *text {
                 bail!("{} differs from its schema; run `ottla-wire-generator generate`", path.display());
             }
         }
 
-        match present.iter().find(|path| !self.0.contains_key(*path)) {
+        match existing_files.iter().find(|path| !self.0.contains_key(*path)) {
             Some(path) => bail!("{} is not generated from any schema", path.display()),
             None => Ok(()),
         }

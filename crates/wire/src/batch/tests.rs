@@ -62,8 +62,8 @@ fn combined_crc_is_correct_for_any_body_length() {
     let header = BatchHeader::parse(&sample().build()).unwrap();
     for len in (0..300).chain([65_535, 65_536, 1_234_567]) {
         let body = vec![0xa7; len];
-        let whole = [&header.to_bytes()[..], &body].concat();
-        assert_eq!(header.crc_with_body(crc32c(&body), len), compute_crc(&whole), "{len}");
+        let batch = [&header.to_bytes()[..], &body].concat();
+        assert_eq!(header.crc_with_body(crc32c(&body), len), compute_crc(&batch), "{len}");
     }
 }
 
@@ -77,8 +77,8 @@ fn crc_after_a_header_change_needs_no_body() {
     after.set_attributes(Compression::None, TimestampType::LogAppendTime);
     after.crc = after.crc_changed_from(&before, bytes.len() - HEADER_LEN);
 
-    let whole = [&after.to_bytes()[..], &bytes[HEADER_LEN..]].concat();
-    assert_eq!(after.crc, compute_crc(&whole));
+    let batch = [&after.to_bytes()[..], &bytes[HEADER_LEN..]].concat();
+    assert_eq!(after.crc, compute_crc(&batch));
 }
 
 #[test]

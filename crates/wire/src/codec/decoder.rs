@@ -163,15 +163,15 @@ impl Decoder {
         flexible: bool,
         mut read: impl FnMut(&mut Self) -> Result<T, DecodeFault>,
     ) -> Result<Option<Vec<T>>, DecodeFault> {
-        let Some(claimed) = self.len(flexible)? else { return Ok(None) };
+        let Some(declared_len) = self.len(flexible)? else { return Ok(None) };
         let remaining = self.remaining();
-        if claimed > remaining {
-            return Err(DecodeFault::ArrayTooLong { claimed, remaining });
+        if declared_len > remaining {
+            return Err(DecodeFault::ArrayTooLong { claimed: declared_len, remaining });
         }
 
-        self.reserve_memory(claimed, size_of::<T>())?;
-        let mut elements = Vec::with_capacity(claimed);
-        for _ in 0..claimed {
+        self.reserve_memory(declared_len, size_of::<T>())?;
+        let mut elements = Vec::with_capacity(declared_len);
+        for _ in 0..declared_len {
             elements.push(read(self)?);
         }
         Ok(Some(elements))
@@ -195,21 +195,21 @@ impl Decoder {
         mut read: impl FnMut(u32, &mut Self) -> Result<bool, DecodeFault>,
     ) -> Result<Vec<RawTaggedField>, DecodeFault> {
         let mut unknown = Vec::new();
-        let claimed = self.unsigned_varint()?;
-        if claimed > MAX_TAGS {
+        let tag_count = self.unsigned_varint()?;
+        if tag_count > MAX_TAGS {
             return Err(DecodeFault::TooManyElements);
         }
 
-        for _ in 0..claimed {
+        for _ in 0..tag_count {
             let tag = self.unsigned_varint()?;
             let size = self.unsigned_varint()?;
             let data = self.slice(usize::try_from(size).unwrap_or(usize::MAX))?;
 
             let mut field = Self { data, position: 0, memory_budget: self.memory_budget };
-            let known = read(tag, &mut field)?;
+            let is_known = read(tag, &mut field)?;
             self.memory_budget = field.memory_budget;
 
-            if known {
+            if is_known {
                 match field.remaining() {
                     0 => {}
                     left => return Err(DecodeFault::TagSize { tag, left }),
@@ -240,7 +240,7 @@ impl Decoder {
     }
 
     fn reserve_memory(&mut self, elements: usize, size: usize) -> Result<(), DecodeFault> {
-        let left = elements.checked_mul(size).and_then(|wanted| self.memory_budget.checked_sub(wanted));
+        let left = elements.checked_mul(size).and_then(|bytes| self.memory_budget.checked_sub(bytes));
         self.memory_budget = left.ok_or(DecodeFault::TooManyElements)?;
         Ok(())
     }

@@ -10,14 +10,14 @@ pub fn body(scope: &Scope) -> String {
     code.push_str("let mut m = Self::default();\n");
 
     for field in scope.fields {
-        let present = scope.versions_of(field);
+        let field_versions = scope.versions_of(field);
         let tagged = scope.tagged(field);
-        if present.is_empty() || tagged.covers(present) {
+        if field_versions.is_empty() || tagged.covers(field_versions) {
             continue;
         }
 
-        let condition = Scope::condition(scope.versions, present);
-        code.push_str(&guarded(condition.as_deref(), &assignment(scope, field, present)));
+        let condition = Scope::condition(scope.versions, field_versions);
+        code.push_str(&guarded(condition.as_deref(), &assignment(scope, field, field_versions)));
     }
 
     if !scope.flexible.is_empty() {

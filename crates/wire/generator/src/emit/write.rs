@@ -26,21 +26,22 @@ pub fn body(scope: &Scope) -> Result<String> {
 
 /// Code that writes an untagged field, and rejects a value that would be lost in a version without the field.
 fn plain_field(scope: &Scope, field: &Field) -> Result<String> {
-    let present = scope.versions_of(field);
+    let field_versions = scope.versions_of(field);
     let tagged = scope.tagged(field);
     let reject_non_default = format!(
         "if {} {{ return Err(EncodeFault::NotInVersion(\"{}\")); }}",
         differs(field, &field_name(&field.name))?,
         scope.label(field)
     );
-    let condition = Scope::condition(scope.versions, present);
-    let untagged = if tagged.covers(present) { String::new() } else { statement(scope, field, present) };
+    let condition = Scope::condition(scope.versions, field_versions);
+    let untagged =
+        if tagged.covers(field_versions) { String::new() } else { statement(scope, field, field_versions) };
 
     Ok(match (condition, field.ignorable) {
         (None, _) => format!("{untagged}\n"),
         (Some(_), true) if untagged.is_empty() => String::new(),
         (Some(condition), true) => guarded(Some(&condition), &untagged),
-        (Some(_), false) if present.is_empty() => format!("{reject_non_default}\n"),
+        (Some(_), false) if field_versions.is_empty() => format!("{reject_non_default}\n"),
         (Some(condition), false) if untagged.is_empty() => {
             guarded(Some(&negated(&condition)), &reject_non_default)
         }

@@ -3,10 +3,11 @@
 //! Kafka ignores unknown tags, and numbers its own from 0, far below these. Nodes of different releases
 //! exchange and store these fields, so never change or reuse a number.
 
-/// In each topic of a WriteTxnMarkers request: the tokens with which a leader rejects a late marker.
+/// In each topic of a WriteTxnMarkers request: fencing tokens that let a partition leader reject a delayed
+/// marker.
 pub const MARKER_TOKENS: u32 = 20_308;
 
-/// In a share snapshot that shows progress: the start offset with which the state was initialized.
+/// In a ShareSnapshot record written after consumption began: the share partition's initial start offset.
 pub const SHARE_INITIAL_START: u32 = 20_309;
 
 /// In BrokerHeartbeat: the broker's stalled log directories, and the controller's confirmation.

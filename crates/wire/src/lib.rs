@@ -25,7 +25,7 @@ mod frame;
     clippy::struct_excessive_bools,
     clippy::too_many_lines,
     clippy::unreadable_literal,
-    reason = "the schemas' prose is not ours to copy, and one template serves all messages"
+    reason = "generated from one template, without the schemas' descriptions"
 )]
 mod generated;
 mod message;

@@ -72,8 +72,9 @@ fn messages_convert_between_versions() {
                     written += 1;
                 }
                 Err(error) => {
-                    let lost = matches!(error.fault, EncodeFault::NotInVersion(_) | EncodeFault::Null(_));
-                    assert!(lost, "{golden:?} at {version}: {error}");
+                    let is_unsupported_field =
+                        matches!(error.fault, EncodeFault::NotInVersion(_) | EncodeFault::Null(_));
+                    assert!(is_unsupported_field, "{golden:?} at {version}: {error}");
                     rejected += 1;
                 }
             }
@@ -95,9 +96,9 @@ fn rejects_versions_outside_the_schema() {
 
 #[test]
 fn error_codes_match_kafka() {
-    let ours =
+    let actual =
         ErrorCode::ALL.iter().map(|code| format!("{} {} {}", code.code(), code.name(), code.is_retriable()));
-    assert_eq!(ours.collect::<Vec<_>>(), include_str!("../golden/errors.txt").lines().collect::<Vec<_>>());
+    assert_eq!(actual.collect::<Vec<_>>(), include_str!("../golden/errors.txt").lines().collect::<Vec<_>>());
 
     for code in ErrorCode::ALL {
         assert_eq!(ErrorCode::try_from(code.code()), Ok(*code));
@@ -108,7 +109,7 @@ fn error_codes_match_kafka() {
 
 #[test]
 fn api_keys_match_kafka() {
-    let ours = ApiKey::ALL.iter().map(|key| {
+    let actual = ApiKey::ALL.iter().map(|key| {
         let versions = key.min_version()..=key.latest_version();
         let headers = versions
             .map(|v| format!(" {}/{}", key.request_header_version(v), key.response_header_version(v)));
@@ -118,7 +119,10 @@ fn api_keys_match_kafka() {
         format!("{} {key} {min} {latest} {max}{}", key.code(), headers.collect::<String>())
     });
 
-    assert_eq!(ours.collect::<Vec<_>>(), include_str!("../golden/api-keys.txt").lines().collect::<Vec<_>>());
+    assert_eq!(
+        actual.collect::<Vec<_>>(),
+        include_str!("../golden/api-keys.txt").lines().collect::<Vec<_>>()
+    );
     assert_eq!(ApiKey::try_from(1), Ok(ApiKey::Fetch));
     assert!(ApiKey::try_from(4).is_err());
     assert_eq!((ApiKey::Produce.advertised_min(), ApiKey::Fetch.advertised_min()), (0, 4));

@@ -89,9 +89,9 @@ fn rejects_too_many_tiny_structs() {
 /// times.
 #[test]
 fn does_not_allocate_for_huge_declared_counts_in_a_40_mb_frame() {
-    let claimed = [0x80, 0xda, 0xc4, 0x09];
-    let filled = |head: &[u8]| [head, &claimed, &vec![0; 40_000_000]].concat();
-    let tags_in_a_header = filled(&[0, 18, 0, 3, 0, 0, 0, 7, 0xff, 0xff]);
+    let declared_count = [0x80, 0xda, 0xc4, 0x09];
+    let padded_frame = |head: &[u8]| [head, &declared_count, &vec![0; 40_000_000]].concat();
+    let tags_in_a_header = padded_frame(&[0, 18, 0, 3, 0, 0, 0, 7, 0xff, 0xff]);
     let assert_rejected = |frame: Vec<u8>, decodes: fn(Bytes) -> bool| {
         let frame = Bytes::from(frame);
         let used = allocation_counter::measure(|| assert!(!decodes(frame)));
@@ -99,10 +99,10 @@ fn does_not_allocate_for_huge_declared_counts_in_a_40_mb_frame() {
     };
 
     assert_rejected(tags_in_a_header, |frame| decode_request_header(frame).is_ok());
-    assert_rejected(filled(&[]), |frame| {
+    assert_rejected(padded_frame(&[]), |frame| {
         Schema::by_name("MetadataRequest").unwrap().decode(frame, 9).is_ok()
     });
-    assert_rejected(filled(&[1, 1]), |frame| {
+    assert_rejected(padded_frame(&[1, 1]), |frame| {
         Schema::by_name("ApiVersionsRequest").unwrap().decode(frame, 3).is_ok()
     });
 }

@@ -21,7 +21,8 @@
 //! Records of committed transactions are compacted like any others. Aborted records are removed immediately
 //! and supersede nothing. A marker is removed in two steps (see `markers`): the first run that finds no batch
 //! of its transaction sets a delete horizon, and a run after that time removes it. It is retained while no
-//! other batch records its producer's epoch, or while the caller [keeps markers](CompactionJob::keep_markers).
+//! other batch records its producer's epoch, or while the caller
+//! [keeps markers](CompactionJob::keep_markers).
 //!
 //! [`Log::prepare_compaction`]: crate::Log::prepare_compaction
 

@@ -21,7 +21,7 @@ pub fn check(schema: &Schema, body: Bytes, version: i16) {
     let bound = MEMORY_BASE + MEMORY_PER_BYTE * len;
 
     assert!(memory.bytes_max <= bound, "{} version {version}: {memory:?} for {len} bytes", schema.name);
-    assert!(schema.settles(body, version), "{} version {version} does not round-trip", schema.name);
+    assert!(schema.reencodes_stably(body, version), "{} version {version} does not round-trip", schema.name);
 }
 
 /// Recomputes every batch's CRC, so that the fuzzer reaches the code after the CRC check.

@@ -10,20 +10,20 @@ use ottla_log::TimestampMs;
 #[cfg(feature = "testing")]
 thread_local! {
     /// The values of both clocks on this thread, if a test has frozen them.
-    static SET: std::cell::Cell<Option<(TimestampMs, i64)>> = const { std::cell::Cell::new(None) };
+    static FROZEN_CLOCKS: std::cell::Cell<Option<(TimestampMs, i64)>> = const { std::cell::Cell::new(None) };
 }
 
 /// Freezes this thread's wall clock and monotonic clock at the given times, in ms. `None` unfreezes them.
 #[cfg(feature = "testing")]
 pub fn set(clocks: Option<(TimestampMs, i64)>) {
-    SET.set(clocks);
+    FROZEN_CLOCKS.set(clocks);
 }
 
 /// Milliseconds since 1970.
 #[inline]
 pub fn now() -> TimestampMs {
     #[cfg(feature = "testing")]
-    if let Some((wall, _)) = SET.get() {
+    if let Some((wall, _)) = FROZEN_CLOCKS.get() {
         return wall;
     }
 
@@ -35,7 +35,7 @@ pub fn now() -> TimestampMs {
 #[inline]
 pub fn uptime() -> Duration {
     #[cfg(feature = "testing")]
-    if let Some((_, monotonic)) = SET.get() {
+    if let Some((_, monotonic)) = FROZEN_CLOCKS.get() {
         return Duration::from_millis(u64::try_from(monotonic).unwrap_or(0));
     }
 

@@ -73,7 +73,7 @@ pub enum Invariant {
 
 #[cfg(feature = "testing")]
 thread_local! {
-    static BROKEN: std::cell::Cell<Option<Invariant>> = const { std::cell::Cell::new(None) };
+    static DISABLED_INVARIANT: std::cell::Cell<Option<Invariant>> = const { std::cell::Cell::new(None) };
 }
 
 /// Whether the invariant is enforced on this thread. It always is, except inside `with_disabled`.
@@ -81,7 +81,7 @@ thread_local! {
 pub fn is_enforced(invariant: Invariant) -> bool {
     #[cfg(feature = "testing")]
     {
-        BROKEN.get() != Some(invariant)
+        DISABLED_INVARIANT.get() != Some(invariant)
     }
     #[cfg(not(feature = "testing"))]
     {
@@ -96,11 +96,11 @@ pub fn with_disabled<T>(invariant: Invariant, f: impl FnOnce() -> T) -> T {
     struct Restore;
     impl Drop for Restore {
         fn drop(&mut self) {
-            BROKEN.set(None);
+            DISABLED_INVARIANT.set(None);
         }
     }
 
-    BROKEN.set(Some(invariant));
+    DISABLED_INVARIANT.set(Some(invariant));
     let _restore = Restore;
     f()
 }

@@ -17,7 +17,7 @@ pub enum RaftInvariant {
 
 #[cfg(any(test, feature = "testing"))]
 thread_local! {
-    static BROKEN: std::cell::Cell<Option<RaftInvariant>> = const { std::cell::Cell::new(None) };
+    static DISABLED_INVARIANT: std::cell::Cell<Option<RaftInvariant>> = const { std::cell::Cell::new(None) };
 }
 
 /// Always true outside of tests.
@@ -25,7 +25,7 @@ thread_local! {
 pub(crate) fn is_enforced(invariant: RaftInvariant) -> bool {
     #[cfg(any(test, feature = "testing"))]
     {
-        BROKEN.get() != Some(invariant)
+        DISABLED_INVARIANT.get() != Some(invariant)
     }
     #[cfg(not(any(test, feature = "testing")))]
     {
@@ -39,11 +39,11 @@ pub fn with_disabled<T>(invariant: RaftInvariant, f: impl FnOnce() -> T) -> T {
     struct Restore;
     impl Drop for Restore {
         fn drop(&mut self) {
-            BROKEN.set(None);
+            DISABLED_INVARIANT.set(None);
         }
     }
 
-    BROKEN.set(Some(invariant));
+    DISABLED_INVARIANT.set(Some(invariant));
     let _restore = Restore;
     f()
 }

@@ -15,7 +15,7 @@ pub enum LogInvariant {
 
 #[cfg(any(test, feature = "testing"))]
 thread_local! {
-    static BROKEN: std::cell::Cell<Option<LogInvariant>> = const { std::cell::Cell::new(None) };
+    static DISABLED_INVARIANT: std::cell::Cell<Option<LogInvariant>> = const { std::cell::Cell::new(None) };
 }
 
 /// Whether the invariant is enforced. Always `true` outside of tests.
@@ -23,7 +23,7 @@ thread_local! {
 pub(crate) fn is_enforced(invariant: LogInvariant) -> bool {
     #[cfg(any(test, feature = "testing"))]
     {
-        BROKEN.get() != Some(invariant)
+        DISABLED_INVARIANT.get() != Some(invariant)
     }
     #[cfg(not(any(test, feature = "testing")))]
     {
@@ -37,11 +37,11 @@ pub fn breaking<T>(invariant: LogInvariant, f: impl FnOnce() -> T) -> T {
     struct Restore;
     impl Drop for Restore {
         fn drop(&mut self) {
-            BROKEN.set(None);
+            DISABLED_INVARIANT.set(None);
         }
     }
 
-    BROKEN.set(Some(invariant));
+    DISABLED_INVARIANT.set(Some(invariant));
     let _restore = Restore;
     f()
 }

@@ -78,10 +78,10 @@ impl Kind for Consumer {
     const NAME: &str = "consumer";
     type Unit = TopicPartition;
     type Member = ConsumerMember;
-    type Basis = ();
+    type EpochInputs = ();
     type Entry = ConsumerEntry;
     type State = ConsumerState;
-    type Limits = ConsumerSettings;
+    type Settings = ConsumerSettings;
     type Effects = ConsumerEffects;
 
     fn member_info(member: &ConsumerMember) -> MemberInfo<'_> {

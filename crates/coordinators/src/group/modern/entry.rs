@@ -13,7 +13,7 @@ use crate::group::Str;
 #[derive(Debug, Clone, PartialEq)]
 pub enum Entry<K: Kind> {
     /// The group's epoch.
-    Epoch(Option<GroupEpoch<K::Basis>>),
+    Epoch(Option<GroupEpoch<K::EpochInputs>>),
     /// A member.
     Member(Str, Option<Arc<K::Member>>),
     /// The epoch of the target assignment.

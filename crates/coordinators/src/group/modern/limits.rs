@@ -23,7 +23,7 @@ pub struct GroupSettings<K: Kind> {
     /// `max.size`.
     pub max_size: usize,
     /// Settings specific to the group type.
-    pub specific: K::Limits,
+    pub specific: K::Settings,
 }
 
 /// The static broker settings for one group type.
@@ -38,7 +38,7 @@ pub struct BrokerGroupSettings<K: Kind> {
 
 impl<K: Kind> BrokerGroupSettings<K> {
     /// The settings of the broker `node_id`.
-    pub fn new(node_id: i32, config: &Membership, specific: K::Limits) -> Self {
+    pub fn new(node_id: i32, config: &Membership, specific: K::Settings) -> Self {
         let defaults = GroupSettings {
             session_timeout_ms: config.session_timeout_ms,
             heartbeat_interval_ms: config.heartbeat_interval_ms,

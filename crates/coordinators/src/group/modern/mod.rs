@@ -55,13 +55,13 @@ pub trait Kind: Debug + Clone + Default + PartialEq + Send + 'static {
     /// A member's metadata and subscription.
     type Member: Debug + Clone + Default + PartialEq + Send + Sync;
     /// The inputs that the group epoch is based on, other than topic metadata.
-    type Basis: Debug + Clone + Default + PartialEq + Send;
+    type EpochInputs: Debug + Clone + Default + PartialEq + Send;
     /// The type-specific entries.
     type Entry: Debug + Clone + PartialEq + Send;
     /// The type-specific entries, and state derived from all entries.
     type State: Debug + Clone + Default + Send;
     /// The type-specific settings.
-    type Limits: Debug + Clone + Send + Sync;
+    type Settings: Debug + Clone + Send + Sync;
     /// The outputs of an event, other than entries.
     type Effects: Default;
 
@@ -101,7 +101,7 @@ pub trait Kind: Debug + Clone + Default + PartialEq + Send + 'static {
     }
 
     /// Applies dynamic configs to the type-specific settings.
-    fn configure(_: &mut Self::Limits, _: &DynamicGroupConfigs<'_>) {}
+    fn configure(_: &mut Self::Settings, _: &DynamicGroupConfigs<'_>) {}
 
     /// Removes entries that the next epoch does not need.
     fn remove_unused_entries(_: &mut Group<Self>, _: &mut GroupContext<'_, Self>) {}
@@ -121,7 +121,7 @@ pub trait Kind: Debug + Clone + Default + PartialEq + Send + 'static {
 #[derive(Debug, Clone)]
 pub struct Group<K: Kind> {
     pub(super) id: Str,
-    pub(super) epoch: Option<GroupEpoch<K::Basis>>,
+    pub(super) epoch: Option<GroupEpoch<K::EpochInputs>>,
     target_epoch: Option<TargetEpoch>,
     pub(super) members: BTreeMap<Str, Arc<K::Member>>,
     targets: BTreeMap<Str, Arc<BTreeSet<K::Unit>>>,

@@ -31,7 +31,7 @@ impl<K: Kind> Group<K> {
         );
     }
 
-    pub(in crate::group) fn bump_epoch_with(&mut self, inputs: K::Basis, context: &mut GroupContext<'_, K>) {
+    pub(in crate::group) fn bump_epoch_with(&mut self, inputs: K::EpochInputs, context: &mut GroupContext<'_, K>) {
         K::remove_unused_entries(self, context);
 
         let metadata_hash = metadata_hash(K::topics(&self.specific), context.image);

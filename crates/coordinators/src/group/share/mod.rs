@@ -64,10 +64,10 @@ impl Kind for Share {
     const NAME: &str = "share";
     type Unit = TopicPartition;
     type Member = ShareMember;
-    type Basis = ();
+    type EpochInputs = ();
     type Entry = Option<Arc<StatePartitions>>;
     type State = ShareGroupState;
-    type Limits = ();
+    type Settings = ();
     type Effects = ();
 
     fn member_info(_: &ShareMember) -> MemberInfo<'_> {

@@ -117,10 +117,10 @@ impl Kind for Streams {
     const NAME: &str = "streams";
     type Unit = Task;
     type Member = StreamsMember;
-    type Basis = EpochInputs;
+    type EpochInputs = EpochInputs;
     type Entry = Option<Arc<Topology>>;
     type State = StreamsState;
-    type Limits = StreamsSettings;
+    type Settings = StreamsSettings;
     type Effects = ();
 
     fn member_info(member: &StreamsMember) -> MemberInfo<'_> {

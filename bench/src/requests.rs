@@ -5,7 +5,7 @@ use ottla_wire::messages::FetchRequest;
 use ottla_wire::messages::fetch_request::{FetchPartition, FetchTopic};
 
 /// A version that identifies topics by name rather than by ID.
-pub(crate) const FETCH: i16 = 11;
+pub(crate) const FETCH_VERSION: i16 = 11;
 
 pub(crate) fn fetch(topic: &str, fetch_offset: i64, bytes: i32) -> FetchRequest {
     let partition = FetchPartition {

@@ -182,7 +182,7 @@ async fn reports_end_offsets_and_traffic_excluding_replication() {
 
     let activity = admin.activity().await.unwrap();
     assert_eq!((activity.records_in, activity.bytes_in, activity.bytes_out), (2, size, 0));
-    assert_eq!(admin.progress().await.unwrap().ends["copied"], [(0, 2)]);
+    assert_eq!(admin.offsets().await.unwrap().ends["copied"], [(0, 2)]);
 
     producer.fetch("copied", 0, 0).await;
     assert_eq!(admin.activity().await.unwrap().bytes_out, size);
@@ -309,7 +309,7 @@ async fn http_get(stream: &mut TlsStream<TcpStream>, path: &str) -> std::io::Res
 }
 
 /// Waits until the node presents `expected_cert` to new connections.
-async fn until_served(node: &TestNode, client: &Identity, expected_cert: &CertAndKey) {
+async fn wait_for_certificate(node: &TestNode, client: &Identity, expected_cert: &CertAndKey) {
     let expected_cert =
         rustls::pki_types::CertificateDer::from_pem_slice(expected_cert.certificate.as_bytes()).unwrap();
     let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
@@ -339,7 +339,7 @@ async fn renewed_certificates_apply_to_new_connections_and_existing_ones_stay_op
     let node = start(&mounted).await;
 
     let old = identity(&old_ca.operator(), &both);
-    until_served(&node, &old, &first).await;
+    wait_for_certificate(&node, &old, &first).await;
     let mut connection = connect(address(&node), old.client().unwrap(), "node").await;
     assert!(http_get(&mut connection, STATE).await.unwrap().starts_with("HTTP/1.1 200"));
 
@@ -356,13 +356,13 @@ async fn renewed_certificates_apply_to_new_connections_and_existing_ones_stay_op
     ] {
         mounted.update(invalid, &ca_bundle);
         tokio::time::sleep(RELOAD_WAIT).await;
-        until_served(&node, &old, &first).await;
+        wait_for_certificate(&node, &old, &first).await;
     }
 
     // CA rotation: both CAs are trusted while the certificates are replaced.
     let second = new_ca.node("node");
     mounted.update(&second, &both);
-    until_served(&node, &old, &second).await;
+    wait_for_certificate(&node, &old, &second).await;
     let new = client(address(&node), &new_ca.operator(), &new_ca.pem(), "node");
     assert_eq!(new.state().await.unwrap().node, 1);
 
@@ -391,7 +391,7 @@ async fn a_node_starts_without_certificates_and_loads_them_when_they_appear() {
     node.client().await.create_topic("t", 1, &[]).await;
 
     mounted.update(&cert, &ca.pem());
-    until_served(&node, &identity(&ca.operator(), &ca.pem()), &cert).await;
+    wait_for_certificate(&node, &identity(&ca.operator(), &ca.pem()), &cert).await;
     assert!(admin.state().await.is_ok());
     node.stop().await;
 }

@@ -37,7 +37,7 @@ async fn call_node<R: Request>(
     let client_id = Str::from_static("test");
     let max_response_bytes = 1 << 20;
     let security = ConnectionSecurity { encryption, login: None };
-    let options = ConnectionOptions { client_id, deadline: TEST_TIMEOUT, max_response_bytes, security };
+    let options = ConnectionOptions { client_id, timeout: TEST_TIMEOUT, max_response_bytes, security };
 
     Connection::open(&node.address.to_string(), options).await?.send(request).await
 }
@@ -139,7 +139,7 @@ async fn nodes_connect_to_each_other_with_tls_and_sasl() {
     let client_id = Str::from_static("test");
     let max_response_bytes = 1 << 20;
     let security = ConnectionSecurity { encryption, login };
-    let options = ConnectionOptions { client_id, deadline: TEST_TIMEOUT, max_response_bytes, security };
+    let options = ConnectionOptions { client_id, timeout: TEST_TIMEOUT, max_response_bytes, security };
 
     let address = pair.broker.address("PLAINTEXT").unwrap().to_string();
     let result = Connection::open(&address, options.clone()).await;

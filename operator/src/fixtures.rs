@@ -80,7 +80,7 @@ pub fn validated(cluster: &KafkaCluster, observed: &Observed) -> Result<Validate
 /// The PVCs that the first reconciliation of `cluster` creates.
 pub fn claims(cluster: &KafkaCluster) -> Vec<PersistentVolumeClaim> {
     let validated = validated(cluster, &Observed::default()).unwrap();
-    crate::cluster::build::foundation(&validated, &Observed::default()).claims
+    crate::cluster::build::prerequisites(&validated, &Observed::default()).claims
 }
 
 /// The cached form of a `KafkaTopic` of cluster `demo`.
@@ -178,9 +178,9 @@ pub fn observed_running(cluster: &KafkaCluster) -> Observed {
 }
 
 /// A xorshift random number generator.
-pub struct Dice(u64);
+pub struct TestRng(u64);
 
-impl Dice {
+impl TestRng {
     pub fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
     }

@@ -73,11 +73,11 @@ impl Options {
     /// Builds the options from defaults and environment variables only.
     pub fn parse_from_defaults() -> Self {
         #[derive(clap::Parser)]
-        struct Alone {
+        struct OptionsParser {
             #[command(flatten)]
             options: Options,
         }
-        <Alone as clap::Parser>::parse_from(["ottla-operator"]).options
+        <OptionsParser as clap::Parser>::parse_from(["ottla-operator"]).options
     }
 }
 
@@ -147,7 +147,7 @@ where
     });
     let health = Health {
         metrics,
-        warm: Arc::clone(&caches_synced),
+        caches_synced: Arc::clone(&caches_synced),
         leadership: leadership.clone(),
         cluster_label: options.cluster_label,
     };

@@ -15,7 +15,7 @@ use ottla_api::{KafkaClusterSpec, KafkaObjectStore, cluster::ListenerType, names
 use std::{fmt::Debug, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-const PAUSE: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Watches the namespace `scope` (`None` for all namespaces) until `stop`.
 pub async fn run(context: Arc<Context>, scope: Option<&str>, stop: CancellationToken) {
@@ -44,7 +44,7 @@ async fn watch_children<K>(
         .iter()
         .any(|guarded| guarded.0.as_ref().is_ok_and(|cluster| is_needed(&cluster.spec)))
     {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 
     let api = api::<PartialObjectMeta<K>>(context.writer.client(), scope);
@@ -65,7 +65,7 @@ async fn watch_children<K>(
 
 async fn watch(context: &Context, scope: Option<&str>) {
     while references(context, scope).is_empty() {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let api = api::<PartialObjectMeta<KafkaObjectStore>>(context.writer.client(), scope);
     let mut stores = watcher(api, watcher::Config::default()).default_backoff().touched_objects().boxed();

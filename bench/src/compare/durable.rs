@@ -29,7 +29,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 pub struct Options {
     /// The brokers
     #[command(flatten)]
-    pub programs: BrokerOptions,
+    pub broker_options: BrokerOptions,
     /// Measure Apache Kafka instead of Ottla
     #[arg(long)]
     pub apache: bool,
@@ -78,7 +78,7 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
         for delay in &options.delays {
             let run = measure_durable(options, *partitions, *delay)?;
             let sync = run.syncs.as_ref().context("no syncs were traced")?;
-            let p99_target = page_cache_run.phase.outcome.latency.p99_ms + SYNCS_IN_A_ROW * sync.p99;
+            let p99_target = page_cache_run.load.outcome.latency.p99_ms + SYNCS_IN_A_ROW * sync.p99;
             let _ = writeln!(
                 table,
                 "{}",
@@ -112,7 +112,7 @@ impl fmt::Display for Durability {
 
 struct Run {
     durability: Durability,
-    phase: LoadRun,
+    load: LoadRun,
     syncs: Option<SyncStats>,
 }
 
@@ -133,8 +133,8 @@ struct Row<'a> {
 
 impl fmt::Display for Row<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let load = &self.run.phase;
-        let outcome = &self.run.phase.outcome;
+        let load = &self.run.load;
+        let outcome = &self.run.load.outcome;
         let p50 = outcome.latency.p50_ms;
         let p99 = outcome.latency.p99_ms;
         let target_cell = self.p99_target.map_or(String::new(), |target| {
@@ -185,7 +185,7 @@ fn run_load(
 
     let home = fresh_home_dir(&options.disk)?;
     let kind = if options.apache { BrokerKind::Apache } else { BrokerKind::Ottla };
-    let mut cluster = Cluster::format(kind, &home, &options.programs, options.nodes, &[])?;
+    let mut cluster = Cluster::format(kind, &home, &options.broker_options, options.nodes, &[])?;
     let delay = match durability {
         Durability::Disk { delay } if is_traced => Some(delay),
         _ => None,
@@ -219,7 +219,7 @@ fn run_load(
 
     let mib = load.outcome.bytes.max(1) as f64 / f64::from(1 << 20);
     let syncs = delay.map(|delay| read_sync_stats(&traces, delay, mib)).transpose()?;
-    Ok(Run { durability, phase: load, syncs })
+    Ok(Run { durability, load, syncs })
 }
 
 /// A scheduling priority that keeps the load generator from starving the brokers. An idempotent librdkafka

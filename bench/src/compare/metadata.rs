@@ -32,7 +32,7 @@ const TOPICS_PER_REQUEST: usize = 100;
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
     #[command(flatten)]
-    programs: BrokerOptions,
+    broker_options: BrokerOptions,
     /// Numbers of topics to compare
     #[arg(long, value_delimiter = ',', default_value = "200,20000", value_parser = value_parser!(u32).range(1..=1_000_000))]
     topics: Vec<u32>,
@@ -57,7 +57,7 @@ struct Sample {
     cpu_micros: f64,
     rss_mb: f64,
     /// The highest CreateTopics latency, including any time spent on a metadata snapshot.
-    longest_ms: f64,
+    max_latency_ms: f64,
 }
 
 /// Measures each topic count `--pairs` times, alternating between them, and returns the table.
@@ -86,7 +86,7 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
         };
         let (micros, cpu) = column(|sample| sample.cpu_micros);
         let rss = column(|sample| sample.rss_mb).1;
-        let max_latency = column(|sample| sample.longest_ms).1;
+        let max_latency = column(|sample| sample.max_latency_ms).1;
         let ratio = format_ratio(micros / *first.get_or_insert(micros));
         table.push_str(&format!("| {topics} | {cpu} | {ratio} | {rss} | {max_latency} |\n"));
     }
@@ -95,14 +95,14 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
 }
 
 fn measure(options: &Options, topics: u32) -> anyhow::Result<Sample> {
-    let address = SocketAddr::from(([127, 0, 0, 1], options.programs.port.saturating_add(1)));
+    let address = SocketAddr::from(([127, 0, 0, 1], options.broker_options.port.saturating_add(1)));
     let listeners = format!("CONTROLLER://{address}");
     let controller = [("process.roles", "controller"), ("listeners", &listeners)];
     let properties = if options.combined { &[] } else { &controller[..] };
     let mut node = Node::format(
         BrokerKind::Ottla,
         fresh_home_dir(&options.disk)?,
-        &options.programs,
+        &options.broker_options,
         NodeSlot::STANDALONE,
         properties,
     )?;
@@ -130,7 +130,7 @@ fn measure(options: &Options, topics: u32) -> anyhow::Result<Sample> {
     Ok(Sample {
         cpu_micros: (usage::cpu_seconds(pid)? - cpu) * 1e6 / f64::from(changes),
         rss_mb: usage::resident(pid)? as f64 / 1e6,
-        longest_ms: max_latency.as_secs_f64() * 1e3,
+        max_latency_ms: max_latency.as_secs_f64() * 1e3,
     })
 }
 

@@ -50,7 +50,7 @@ const TMPFS_TOPIC_CONFIGS: [&str; 4] =
 pub struct Options {
     /// The brokers
     #[command(flatten)]
-    pub programs: BrokerOptions,
+    pub broker_options: BrokerOptions,
     /// Number of nodes per cluster, each both broker and controller. Partitions have up to three replicas
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
     pub nodes: u16,
@@ -218,7 +218,7 @@ impl<'a> Bench<'a> {
         let mut cluster = Cluster::format(
             kind,
             &fresh_home_dir(directory)?,
-            &options.programs,
+            &options.broker_options,
             options.nodes,
             extra_properties,
         )?;

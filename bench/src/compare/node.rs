@@ -15,7 +15,7 @@ use crate::cgroup::MemoryLimit;
 /// How long a broker may take to stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The JVM flags that `kafka-server-start` and `kafka-run-class` set.
-const STOCK_FLAGS: [&str; 9] = [
+const DEFAULT_JVM_FLAGS: [&str; 9] = [
     "-Xmx1G",
     "-Xms1G",
     "-server",
@@ -62,7 +62,7 @@ impl BrokerOptions {
     }
 
     /// The absolute path of a third-party binary or jar directory in the install directory (`--peers`).
-    pub(super) fn peer(&self, name: &str) -> anyhow::Result<PathBuf> {
+    pub(super) fn third_party_path(&self, name: &str) -> anyhow::Result<PathBuf> {
         let path = self.peers.join(name);
         let fix = "check --peers, or install it with tools/bench-tiering.sh";
         path.canonicalize().with_context(|| format!("{} is missing; {fix}", path.display()))
@@ -82,7 +82,7 @@ impl BrokerOptions {
             BrokerKind::Apache => {
                 let logging =
                     format!("-Dlog4j2.configurationFile={}", home.join("log4j2.properties").display());
-                let mut java = self.java(&[&STOCK_FLAGS[..], &[&logging]].concat());
+                let mut java = self.java(&[&DEFAULT_JVM_FLAGS[..], &[&logging]].concat());
                 java.extend(["kafka.Kafka".to_owned(), properties]);
                 java
             }
@@ -152,7 +152,7 @@ impl NodeSlot {
 pub struct Node {
     kind: BrokerKind,
     home: PathBuf,
-    programs: BrokerOptions,
+    broker_options: BrokerOptions,
     slot: NodeSlot,
     open_file_limit: Option<u64>,
     wrapper: Vec<String>,
@@ -194,7 +194,7 @@ impl Node {
 
         let broker_options = broker_options.clone();
         let wrapper = Vec::new();
-        Ok(Self { kind, home, programs: broker_options, slot, open_file_limit: None, wrapper, process: None })
+        Ok(Self { kind, home, broker_options, slot, open_file_limit: None, wrapper, process: None })
     }
 
     pub(super) fn format_storage(&self) -> anyhow::Result<()> {
@@ -202,7 +202,7 @@ impl Node {
     }
 
     pub(super) fn format_storage_as(&self, cluster_id: &str) -> anyhow::Result<()> {
-        let command = self.programs.format_command(self.kind, &self.home, self.slot, cluster_id)?;
+        let command = self.broker_options.format_command(self.kind, &self.home, self.slot, cluster_id)?;
         let path = self.home.join("format.log");
         let log = File::create(&path)?;
         let child =
@@ -241,7 +241,7 @@ impl Node {
         cpu: Option<usize>,
         limit: Option<&MemoryLimit>,
     ) -> anyhow::Result<()> {
-        let mut command = self.programs.server_command(self.kind, &self.home)?;
+        let mut command = self.broker_options.server_command(self.kind, &self.home)?;
         if let Some(files) = self.open_file_limit {
             command.splice(0..0, ["prlimit".to_owned(), format!("--nofile={files}:{files}")]);
         }
@@ -277,7 +277,7 @@ impl Node {
     /// The address that clients connect to.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        SocketAddr::from((Ipv4Addr::LOCALHOST, self.slot.port(self.programs.port)))
+        SocketAddr::from((Ipv4Addr::LOCALHOST, self.slot.port(self.broker_options.port)))
     }
 
     /// The address of Ottla's metrics.

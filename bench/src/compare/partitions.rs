@@ -29,7 +29,7 @@ const PARTITIONS_PER_REQUEST: usize = 500;
 pub struct Options {
     /// The broker
     #[command(flatten)]
-    pub programs: BrokerOptions,
+    pub broker_options: BrokerOptions,
     /// Measure Apache Kafka instead of Ottla
     #[arg(long)]
     pub apache: bool,
@@ -67,13 +67,13 @@ pub struct PartitionResults {
     pub descriptors: usize,
     pub stop: f64,
     pub clean_start: StepTime,
-    pub clean_resident: u64,
-    pub killed_start: StepTime,
-    pub killed_resident: u64,
-    pub few: LoadResult,
+    pub clean_start_rss: u64,
+    pub unclean_start: StepTime,
+    pub unclean_start_rss: u64,
+    pub few_partitions: LoadResult,
     pub few_with_many_idle: LoadResult,
-    pub many: LoadResult,
-    pub resident_loaded: u64,
+    pub many_partitions: LoadResult,
+    pub rss_after_load: u64,
     pub other_cores: f64,
 }
 
@@ -110,7 +110,7 @@ pub fn run(options: &Options) -> anyhow::Result<PartitionResults> {
 
     if options.seconds > 0.0 {
         let mut bench = Bench::start(options)?;
-        results.few = bench.run_load("few", options.few)?;
+        results.few_partitions = bench.run_load("few", options.few)?;
         own_cpu -= bench.finish()?;
     }
 
@@ -133,8 +133,13 @@ struct Bench<'a> {
 impl<'a> Bench<'a> {
     fn start(options: &'a Options) -> anyhow::Result<Self> {
         let kind = if options.apache { BrokerKind::Apache } else { BrokerKind::Ottla };
-        let mut node =
-            Node::format(kind, fresh_home_dir(&options.disk)?, &options.programs, NodeSlot::STANDALONE, &[])?;
+        let mut node = Node::format(
+            kind,
+            fresh_home_dir(&options.disk)?,
+            &options.broker_options,
+            NodeSlot::STANDALONE,
+            &[],
+        )?;
         node.set_open_file_limit(options.descriptors);
         node.start(None)?;
 
@@ -152,23 +157,23 @@ impl<'a> Bench<'a> {
         if self.options.seconds > 0.0 {
             results.few_with_many_idle = self.run_load("few", self.options.few)?;
             if self.options.topics == 1 {
-                results.many = self.run_load("many-0", self.options.partitions)?;
+                results.many_partitions = self.run_load("many-0", self.options.partitions)?;
             }
         }
-        (results.resident_loaded, _) = self.resource_usage()?;
+        (results.rss_after_load, _) = self.resource_usage()?;
 
         let since = Instant::now();
         self.cpu += usage::cpu_seconds(self.node.pid()?)?;
         self.node.stop()?;
         results.stop = since.elapsed().as_secs_f64();
         results.clean_start = self.start_to_first_ack()?;
-        (results.clean_resident, _) = self.resource_usage()?;
+        (results.clean_start_rss, _) = self.resource_usage()?;
 
         self.produce_to_all()?;
         self.cpu += usage::cpu_seconds(self.node.pid()?)?;
         self.node.kill();
-        results.killed_start = self.start_to_first_ack()?;
-        (results.killed_resident, _) = self.resource_usage()?;
+        results.unclean_start = self.start_to_first_ack()?;
+        (results.unclean_start_rss, _) = self.resource_usage()?;
         Ok(())
     }
 
@@ -349,11 +354,11 @@ impl fmt::Display for PartitionResults {
         writeln!(f, "| ... RSS afterwards, MB | {:.0} |", mb(self.resident))?;
         writeln!(f, "| ... file descriptors afterwards | {} |", self.descriptors)?;
 
-        for load in [&self.few, &self.few_with_many_idle, &self.many] {
+        for load in [&self.few_partitions, &self.few_with_many_idle, &self.many_partitions] {
             if load.partitions == 0 {
                 continue;
             }
-            let other_partitions = if std::ptr::eq(load, &self.few) { "none" } else { "all" };
+            let other_partitions = if std::ptr::eq(load, &self.few_partitions) { "none" } else { "all" };
             writeln!(
                 f,
                 "| {:.1} MB/s to {} partitions (other partitions on the node: {other_partitions}): p50, p99 ms | \
@@ -362,16 +367,16 @@ impl fmt::Display for PartitionResults {
             )?;
         }
 
-        writeln!(f, "| RSS after the loads, MB | {:.0} |", mb(self.resident_loaded))?;
+        writeln!(f, "| RSS after the loads, MB | {:.0} |", mb(self.rss_after_load))?;
         writeln!(f, "| graceful shutdown, s | {:.2} |", self.stop)?;
         writeln!(
             f,
             "| start after graceful shutdown to the first acknowledged record, s | {} |",
             self.clean_start
         )?;
-        writeln!(f, "| ... RSS afterwards, MB | {:.0} |", mb(self.clean_resident))?;
-        writeln!(f, "| start after kill -9 to the first acknowledged record, s | {} |", self.killed_start)?;
-        writeln!(f, "| ... RSS afterwards, MB | {:.0} |", mb(self.killed_resident))?;
+        writeln!(f, "| ... RSS afterwards, MB | {:.0} |", mb(self.clean_start_rss))?;
+        writeln!(f, "| start after kill -9 to the first acknowledged record, s | {} |", self.unclean_start)?;
+        writeln!(f, "| ... RSS afterwards, MB | {:.0} |", mb(self.unclean_start_rss))?;
         writeln!(f, "| CPUs used by other processes | {:.2} |", self.other_cores)
     }
 }

@@ -10,14 +10,14 @@ use ottla_wire::messages::{ApiVersionsResponse, InitProducerIdResponse, Metadata
 use super::Node;
 
 /// Later versions identify a topic by its ID.
-const MAX_PRODUCE: i16 = 12;
+const MAX_PRODUCE_VERSION: i16 = 12;
 
 pub(super) fn api_versions() -> ApiVersionsResponse {
     let keys = [ApiKey::Produce, ApiKey::Metadata, ApiKey::ApiVersions, ApiKey::InitProducerId];
     let versions = keys.map(|key| ApiVersion {
         api_key: key.code(),
         min_version: key.min_version(),
-        max_version: if key == ApiKey::Produce { MAX_PRODUCE } else { key.max_version() },
+        max_version: if key == ApiKey::Produce { MAX_PRODUCE_VERSION } else { key.max_version() },
         ..Default::default()
     });
     ApiVersionsResponse { api_keys: versions.into(), ..Default::default() }

@@ -15,12 +15,12 @@ use super::link::Link;
 use super::{Node, canned};
 
 /// An idempotent producer has at most this many requests in flight.
-const MAX_GROUP: usize = 5;
+const MAX_PENDING_REQUESTS: usize = 5;
 
 struct Session<'a> {
     node: &'a Node,
     client: Link,
-    copies: Vec<Peer>,
+    followers: Vec<Peer>,
     reader: Option<Peer>,
 }
 
@@ -37,7 +37,7 @@ pub(super) fn serve(node: &Node, socket: TcpStream) -> anyhow::Result<()> {
     let mut session = Session {
         node,
         client: node.tls.accept(socket)?,
-        copies: node.options.copies.iter().map(peer).collect(),
+        followers: node.options.copies.iter().map(peer).collect(),
         reader: node.options.reader.as_ref().map(peer),
     };
 
@@ -46,7 +46,10 @@ pub(super) fn serve(node: &Node, socket: TcpStream) -> anyhow::Result<()> {
         session.handle(&frame)?;
         pending_requests += 1;
         // Replicate pipelined requests in one round trip, as a real follower's fetch would.
-        if session.copies.is_empty() || pending_requests == MAX_GROUP || !session.client.has_input()? {
+        if session.followers.is_empty()
+            || pending_requests == MAX_PENDING_REQUESTS
+            || !session.client.has_input()?
+        {
             session.commit()?;
             pending_requests = 0;
         }
@@ -105,7 +108,7 @@ impl Session<'_> {
         }
 
         if is_leader {
-            self.copies
+            self.followers
                 .iter_mut()
                 .chain(&mut self.reader)
                 .try_for_each(|peer| peer.queue(self.node, frame))?;
@@ -114,8 +117,8 @@ impl Session<'_> {
     }
 
     fn commit(&mut self) -> anyhow::Result<()> {
-        self.copies.iter_mut().try_for_each(Peer::send)?;
-        self.copies.iter_mut().try_for_each(Peer::wait)?;
+        self.followers.iter_mut().try_for_each(Peer::send)?;
+        self.followers.iter_mut().try_for_each(Peer::wait)?;
         self.client.flush()?;
 
         if let Some(reader) = &mut self.reader {

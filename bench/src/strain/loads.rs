@@ -16,7 +16,7 @@ use ottla_wire::{Records, Str};
 use rustix::fs::{Advice, fadvise};
 
 use crate::connection::Connection;
-use crate::requests::{FETCH, fetch};
+use crate::requests::{FETCH_VERSION, fetch};
 
 /// A version that identifies topics by name. Later versions use topic IDs.
 const PRODUCE_VERSION: i16 = 8;
@@ -85,7 +85,7 @@ impl StressClients {
     ) -> anyhow::Result<Self> {
         for _ in 0..count {
             let mut connection = Connection::open(address, "slow-consumer")?;
-            let frame = connection.frame(&fetch(topic, 0, 50_000_000), FETCH)?;
+            let frame = connection.frame(&fetch(topic, 0, 50_000_000), FETCH_VERSION)?;
             for _ in 0..UNREAD_FETCHES {
                 connection.send(&frame)?;
             }
@@ -171,7 +171,7 @@ fn read_to_end(
 ) -> anyhow::Result<()> {
     let mut offset = 0;
     while !stop.load(Ordering::Relaxed) {
-        let response = connection.call(&fetch(topic, offset, 4_000_000), FETCH)?;
+        let response = connection.call(&fetch(topic, offset, 4_000_000), FETCH_VERSION)?;
         let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let partition = partition.context("an answer without a partition")?;
         anyhow::ensure!(partition.error_code == 0, "a cold read: error code {}", partition.error_code);

@@ -53,7 +53,7 @@ pub enum Scenario {
 pub struct Options {
     /// The broker
     #[command(flatten)]
-    pub programs: BrokerOptions,
+    pub broker_options: BrokerOptions,
     /// Measure Apache Kafka instead of Ottla
     #[arg(long)]
     pub apache: bool,
@@ -137,7 +137,7 @@ pub fn run(options: &Options) -> anyhow::Result<Vec<ScenarioResult>> {
     let mut node = Node::format(
         kind,
         fresh_home_dir(&options.disk)?,
-        &options.programs,
+        &options.broker_options,
         NodeSlot::STANDALONE,
         &properties,
     )?;

@@ -268,11 +268,11 @@ impl AdminService {
 fn permit(verdict: PermitDecision, now: i64) -> Permit {
     let remaining_ms = |until_ms: i64| u64::try_from(until_ms.saturating_sub(now)).unwrap_or(0);
     match verdict {
-        PermitDecision::Granted { until_ms, cost } => {
-            Permit::Granted { for_ms: remaining_ms(until_ms), cost: self::cost(&cost) }
+        PermitDecision::Granted { until_ms, impact } => {
+            Permit::Granted { for_ms: remaining_ms(until_ms), cost: self::cost(&impact) }
         }
         PermitDecision::NotNeeded => Permit::NotNeeded,
-        PermitDecision::Refused(blockers) => Permit::Refused {
+        PermitDecision::Denied(blockers) => Permit::Refused {
             count: blockers.len(),
             blockers: blockers
                 .into_iter()
@@ -286,7 +286,7 @@ fn permit(verdict: PermitDecision, now: i64) -> Permit {
 fn cost(cost: &permits::RestartImpact) -> StopImpact {
     let partitions = cost.partitions.iter().take(MAX_LIST_LEN);
     let partitions = partitions.map(|(topic, index)| format!("{topic}-{index}")).collect();
-    StopImpact { partitions, majority: cost.majority }
+    StopImpact { partitions, majority: cost.loses_majority }
 }
 
 fn blocker(blocker: permits::RestartBlocker, remaining_ms: impl Fn(i64) -> u64) -> Blocker {
@@ -294,8 +294,8 @@ fn blocker(blocker: permits::RestartBlocker, remaining_ms: impl Fn(i64) -> u64) 
         permits::RestartBlocker::BelowMinIsr { topic, partition, in_sync, min_isr } => {
             Blocker::BelowMinIsr { partition: format!("{topic}-{partition}"), in_sync, min_isr }
         }
-        permits::RestartBlocker::Majority { voters } => Blocker::Majority { voters },
-        permits::RestartBlocker::Away { node } => Blocker::Away { node },
+        permits::RestartBlocker::LosesMajority { voters } => Blocker::Majority { voters },
+        permits::RestartBlocker::NodeUnavailable { node } => Blocker::Away { node },
         permits::RestartBlocker::NewController { until_ms } => {
             Blocker::NewController { for_ms: remaining_ms(until_ms) }
         }

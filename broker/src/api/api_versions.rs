@@ -31,7 +31,7 @@ pub async fn handle(
         return error_response(ErrorCode::RebootstrapRequired);
     }
 
-    context.lifetime.record_software(&request.client_software_name, &request.client_software_version);
+    context.connection_state.record_software(&request.client_software_name, &request.client_software_version);
     let controller = broker.channel.api_versions();
     let api_versions =
         supported_apis.iter().filter_map(|api| advertised_versions(*api, controller.as_deref()));
@@ -76,7 +76,7 @@ pub(crate) fn build_response(
 }
 
 /// The versions of ApiVersions itself, for clients that sent an unsupported version.
-pub(super) fn own_range() -> Vec<ApiVersion> {
+pub(super) fn api_versions_range() -> Vec<ApiVersion> {
     vec![range(ApiKey::ApiVersions)]
 }
 

@@ -42,7 +42,7 @@ pub(super) async fn handle_on_controller(
     context: &RequestContext,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    MetadataChange::respond(&match authorized(node, context, request) {
+    MetadataChange::respond(&match authorize_and_decode(node, context, request) {
         Ok(BackupRequest::Change(change)) => changes::commit(&node.controller, change).await,
         Ok(_) => Err(BackupError::Refused("this is a controller: connect to a broker".to_owned())),
         Err(error) => Err(error),
@@ -55,7 +55,7 @@ async fn route(
     request: &DescribeClusterRequest,
 ) -> Result<DescribeClusterResponse, BackupError> {
     let backup = &broker.backup;
-    Ok(match authorized(broker, context, request)? {
+    Ok(match authorize_and_decode(broker, context, request)? {
         BackupRequest::Sample(scope) => SampleScope::respond(&Ok(backup.logs().sample(scope))),
         BackupRequest::Hold(HoldRequest { nonce, duration_ms }) => {
             HoldRequest::respond(&Ok(leader::hold(&broker.transactions, nonce, duration_ms).await))
@@ -93,7 +93,7 @@ async fn route(
         }
         BackupRequest::AbortTransactions(AbortTransactionsRequest { metadata_offset, topic }) => {
             wait_for_metadata(broker, metadata_offset).await?;
-            AbortTransactionsRequest::respond(&abort_writers(broker, &topic).await)
+            AbortTransactionsRequest::respond(&abort_topic_transactions(broker, &topic).await)
         }
         BackupRequest::Name(NameRequest(name)) => NameRequest::respond(&backup.record_name(&name).await),
     })
@@ -101,7 +101,7 @@ async fn route(
 
 /// Authorizes and decodes the request. A restore can copy any topic, so all requests but the status need
 /// `ClusterAction`, with which brokers read all topics.
-fn authorized(
+fn authorize_and_decode(
     node: &NodeContext,
     context: &RequestContext,
     request: &DescribeClusterRequest,
@@ -187,7 +187,10 @@ async fn reset_share_offsets(broker: &Broker, offsets: Vec<GroupOffset>) -> Vec<
 }
 
 /// Returns the aborted transactional IDs by coordinator, once the aborts are replicated.
-async fn abort_writers(broker: &Broker, topic: &str) -> Result<BTreeMap<i32, Vec<String>>, BackupError> {
+async fn abort_topic_transactions(
+    broker: &Broker,
+    topic: &str,
+) -> Result<BTreeMap<i32, Vec<String>>, BackupError> {
     if broker.image().topics.by_name(topic).is_some() {
         return Err(BackupError::Refused(format!("the topic {topic} already exists")));
     }

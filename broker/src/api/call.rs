@@ -43,12 +43,12 @@ impl Call {
             correlation_id: header.correlation_id,
             client_id: header.client_id,
             principal,
-            evidence: auth_method,
+            auth_method,
             listener: self.context.listener.clone(),
             client_address: address,
             client_host: Str::from(format!("/{address}")),
             mute: Mute::default(),
-            lifetime: Arc::default(),
+            connection_state: Arc::default(),
         };
 
         let timing = RequestTiming { api, version, arrived: self.timing.arrived, bytes };

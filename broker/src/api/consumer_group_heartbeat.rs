@@ -21,7 +21,7 @@ use crate::broker::Broker;
 use crate::config::re2::Pattern;
 
 /// From this version on, the client chooses its member id (KIP-1082).
-const OWN_MEMBER_ID: i16 = 1;
+const CLIENT_MEMBER_ID_VERSION: i16 = 1;
 /// The rebalance timeout in a request that does not change it.
 const UNCHANGED: i32 = -1;
 /// librdkafka 2.12 stops its heartbeats for good if it unsubscribes and subscribes during a revocation. So a
@@ -73,7 +73,7 @@ async fn process_heartbeat(
 fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), GroupApiError> {
     let epoch = request.member_epoch;
     let joins = request.member_epoch == JOIN_EPOCH;
-    let needs_id = version >= OWN_MEMBER_ID || epoch > JOIN_EPOCH || epoch == LEAVE_EPOCH;
+    let needs_id = version >= CLIENT_MEMBER_ID_VERSION || epoch > JOIN_EPOCH || epoch == LEAVE_EPOCH;
     let subscribes = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
 
     check_fields([

@@ -30,7 +30,7 @@ pub(super) async fn handle<R: ControllerApi>(
     context: &RequestContext,
     request: R,
 ) -> R::Response {
-    match context.evidence {
+    match context.auth_method {
         AuthMethod::Direct => forward::handle(broker, context, request).await,
         AuthMethod::None | AuthMethod::Delegated => R::handle_on_controller(broker, context, request).await,
     }
@@ -41,7 +41,7 @@ pub(super) fn tokens<'a>(
     node: &'a NodeContext,
     context: &RequestContext,
 ) -> Result<&'a Arc<Tokens>, ErrorCode> {
-    if context.evidence != AuthMethod::Direct {
+    if context.auth_method != AuthMethod::Direct {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     node.access.tokens.as_ref().ok_or(ErrorCode::DelegationTokenAuthDisabled)
@@ -84,7 +84,8 @@ async fn create_token(
     }
 
     let now = clock::now().0;
-    let max_timestamp = now.saturating_add(at_most(request.max_lifetime_ms, tokens.settings.max_lifetime_ms));
+    let max_timestamp =
+        now.saturating_add(capped_period(request.max_lifetime_ms, tokens.settings.max_lifetime_ms));
     let token = DelegationTokenRecord {
         owner: name.into(),
         requester: context.principal.to_string().into(),
@@ -118,7 +119,8 @@ pub(crate) async fn renew(
     request: RenewDelegationTokenRequest,
 ) -> RenewDelegationTokenResponse {
     let max_period = node.access.tokens.as_ref().map_or(0, |tokens| tokens.settings.expiry_ms);
-    match expire_after(node, context, &request.hmac, at_most(request.renew_period_ms, max_period)).await {
+    match expire_after(node, context, &request.hmac, capped_period(request.renew_period_ms, max_period)).await
+    {
         Ok(expiry_timestamp_ms) => RenewDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() },
         Err(code) => renew_error_response(&request, &code.into()),
     }
@@ -217,7 +219,7 @@ fn removal(token: &DelegationTokenRecord) -> MetadataRecord {
 }
 
 /// Caps the requested period at `max`, which is also the default.
-fn at_most(requested: i64, max: i64) -> i64 {
+fn capped_period(requested: i64, max: i64) -> i64 {
     if requested > 0 { requested.min(max) } else { max }
 }
 

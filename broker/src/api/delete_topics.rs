@@ -25,7 +25,7 @@ pub(super) async fn handle(
     context: &RequestContext,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    if needs_last_point(broker, context, &request) {
+    if needs_final_restore_point(broker, context, &request) {
         // Leave half of the request's timeout for the deletion. Some clients set no timeout.
         let half = u64::try_from(request.timeout_ms / 2).ok().filter(|ms| *ms > 0);
         let limit = half.map_or(LAST_POINT_TIMEOUT, |ms| Duration::from_millis(ms).min(LAST_POINT_TIMEOUT));
@@ -36,7 +36,11 @@ pub(super) async fn handle(
 }
 
 /// A restore point costs object store requests, so only a principal that may delete a topic triggers one.
-fn needs_last_point(broker: &Broker, context: &RequestContext, request: &DeleteTopicsRequest) -> bool {
+fn needs_final_restore_point(
+    broker: &Broker,
+    context: &RequestContext,
+    request: &DeleteTopicsRequest,
+) -> bool {
     let image = broker.image();
     let names =
         request.topic_names.iter().chain(request.topics.iter().filter_map(|topic| topic.name.as_ref()));

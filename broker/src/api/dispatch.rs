@@ -136,7 +136,7 @@ impl Service for Broker {
         peer: &mut ConnectionContext,
         frame: Frame,
     ) -> Result<HandlerFuture, FatalRequestError> {
-        match Call::open(SERVED, &self.node, peer, frame)? {
+        match Call::parse_frame(SERVED, &self.node, peer, frame)? {
             ParsedFrame::Call(call, body) => route(Arc::clone(self), call, body),
             ParsedFrame::Handled(handling) => Ok(handling),
         }

@@ -11,7 +11,7 @@ use crate::broker::Broker;
 /// The first version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 /// From this version on, every commit or abort bumps the producer epoch (KIP-890).
-const BUMPS_FROM: i16 = 5;
+const EPOCH_BUMP_VERSION: i16 = 5;
 
 /// Responds with the producer ID and epoch for the next transaction.
 pub async fn handle(
@@ -22,7 +22,11 @@ pub async fn handle(
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let completion = (
         request.committed,
-        if context.api_version >= BUMPS_FROM { TransactionProtocol::Two } else { TransactionProtocol::One },
+        if context.api_version >= EPOCH_BUMP_VERSION {
+            TransactionProtocol::Two
+        } else {
+            TransactionProtocol::One
+        },
     );
 
     let ended = async {

@@ -41,7 +41,7 @@ pub(super) fn wrap<R: Request>(
 
     Ok(EnvelopeRequest {
         request_data: parts.into_bytes().unwrap_or_default(),
-        request_principal: Some(write_principal(&context.principal, context.evidence)?),
+        request_principal: Some(write_principal(&context.principal, context.auth_method)?),
         client_host_address,
         ..Default::default()
     })

@@ -38,7 +38,7 @@ fn build_response(
 
     let subscription = subscription_for(broker, context, instance);
     broker.client_metrics.instances.lock().on_subscription_request(
-        &context.lifetime,
+        &context.connection_state,
         &subscription,
         clock::monotonic(),
     )?;
@@ -62,7 +62,8 @@ pub(super) fn subscription_for(
     context: &RequestContext,
     instance: Uuid,
 ) -> ClientSubscription {
-    let source = SocketAddr::new(context.client_address, context.lifetime.port);
-    let client = Client { instance, id: context.client(), software: context.lifetime.software(), source };
+    let source = SocketAddr::new(context.client_address, context.connection_state.port);
+    let client =
+        Client { instance, id: context.client(), software: context.connection_state.software(), source };
     broker.client_metrics.subscription_for(&broker.image(), &client)
 }

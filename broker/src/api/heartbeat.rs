@@ -21,7 +21,7 @@ pub async fn handle(
     let error = process_heartbeat(broker, context, &request).await.err().unwrap_or(ErrorCode::None);
     if error == ErrorCode::UnknownMemberId && broker.image().configs.is_restored() {
         // After a restore from backup, keep this former member from overwriting the restored offsets.
-        context.lifetime.record_lost_membership(&request.group_id);
+        context.connection_state.record_lost_membership(&request.group_id);
     }
     HeartbeatResponse { error_code: error.code(), ..Default::default() }
 }

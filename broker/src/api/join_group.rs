@@ -39,7 +39,7 @@ pub async fn handle(
         return error_response(context, member_id, ErrorCode::UnknownServerError);
     };
 
-    context.lifetime.record_join(&group);
+    context.connection_state.record_join(&group);
     let id = group.clone();
     let join = join(context, &request, suffix);
     match broker

@@ -24,7 +24,7 @@ pub async fn handle(
     let filter = Arc::new(filter(&request));
     match broker.groups.list(move |shard, write_context| shard.list(&filter, write_context)).await {
         Ok(groups) => ListGroupsResponse {
-            groups: groups.into_iter().filter(visible).map(listed).collect(),
+            groups: groups.into_iter().filter(visible).map(to_listed_group).collect(),
             ..Default::default()
         },
         Err(error) => ListGroupsResponse { error_code: error.code(), ..Default::default() },
@@ -42,7 +42,7 @@ fn filter(request: &ListGroupsRequest) -> ListFilter {
     }
 }
 
-fn listed(group: shard::ListedGroup) -> ListedGroup {
+fn to_listed_group(group: shard::ListedGroup) -> ListedGroup {
     ListedGroup {
         group_id: group.id,
         protocol_type: group.protocol_type.unwrap_or_default(),

@@ -173,7 +173,7 @@ async fn look_up(
         special::EARLIEST => Ok(offset_with_epoch(&partition, partition.log_start_offset())),
         special::EARLIEST_LOCAL => Ok(offset_with_epoch(&partition, partition.local_start_offset())),
         special::LATEST_TIERED | special::EARLIEST_PENDING_UPLOAD => {
-            tiered(&partition, timestamp, isolation).map_err(|error| error.code())
+            tiered_offset(&partition, timestamp, isolation).map_err(|error| error.code())
         }
         _ => {
             let search = by_time(&partition, timestamp, isolation);
@@ -212,7 +212,7 @@ fn offset_with_epoch(partition: &Partition, offset: Offset) -> TimestampAndOffse
 }
 
 /// The last uploaded offset, or the first that is not uploaded.
-fn tiered(
+fn tiered_offset(
     partition: &Partition,
     timestamp: i64,
     isolation: Isolation,

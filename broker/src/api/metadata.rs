@@ -19,7 +19,7 @@ use crate::broker::Broker;
 use crate::partition;
 
 /// From this version on, clients may request topics by ID. The field exists from version 10 on.
-const IDS_FROM: i16 = 12;
+const TOPIC_IDS_VERSION: i16 = 12;
 
 enum RequestedTopics {
     All,
@@ -36,7 +36,7 @@ impl RequestedTopics {
         }
 
         let ids: BTreeSet<_> = topics.iter().map(|t| t.topic_id).filter(|id| *id != Uuid::ZERO).collect();
-        if !ids.is_empty() && version >= IDS_FROM {
+        if !ids.is_empty() && version >= TOPIC_IDS_VERSION {
             return Ok(Self::Ids(ids));
         }
         if !ids.is_empty() || topics.iter().any(|topic| topic.name.is_none()) {

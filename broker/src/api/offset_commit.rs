@@ -50,14 +50,14 @@ async fn write_offsets(
 ) -> Result<Vec<ErrorCode>, ErrorCode> {
     let group = commit.group.clone();
     let is_from_member = commit.generation >= 0;
-    if !is_from_member && context.lifetime.rejects_commit(&group, broker.partitions.context().now()) {
+    if !is_from_member && context.connection_state.rejects_commit(&group, broker.partitions.context().now()) {
         return Err(ErrorCode::UnknownMemberId);
     }
 
     let committed = broker.groups.execute(&group, |shard, write_context| shard.commit(commit, write_context));
     let result = broker.groups.until_handover(&group, committed).await;
     if is_from_member && result == Err(ErrorCode::UnknownMemberId) && broker.image().configs.is_restored() {
-        context.lifetime.record_lost_membership(&group);
+        context.connection_state.record_lost_membership(&group);
     }
     result
 }

@@ -30,7 +30,7 @@ impl Call {
     ///
     /// # Errors
     /// The request is rejected by closing the connection, without a response.
-    pub(crate) fn open(
+    pub(crate) fn parse_frame(
         supported_apis: &[ApiKey],
         node: &Arc<NodeContext>,
         peer: &mut ConnectionContext,
@@ -73,12 +73,12 @@ impl Call {
             correlation_id: header.correlation_id,
             client_id: header.client_id,
             principal: peer.principal.clone(),
-            evidence: peer.evidence,
+            auth_method: peer.auth_method,
             listener: peer.listener.clone(),
             client_address: peer.address,
             client_host: peer.host.clone(),
             mute: peer.mute.clone(),
-            lifetime: Arc::clone(&peer.lifetime),
+            connection_state: Arc::clone(&peer.connection_state),
         };
         let charges_send_time = node.quotas.has_request_quota();
         let call = Self { api, context, timing, permit: frame.permit, charges_send_time };
@@ -97,7 +97,7 @@ impl Call {
 fn unsupported_api_versions(correlation_id: i32, timing: RequestTiming) -> HandlerFuture {
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
-        api_keys: api_versions::own_range(),
+        api_keys: api_versions::api_versions_range(),
         ..Default::default()
     };
     let outcome = encode(ApiKey::ApiVersions, correlation_id, &response, 0, timing).map(HandlerOutcome::Now);

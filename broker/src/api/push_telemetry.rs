@@ -57,7 +57,7 @@ async fn store_metrics(
 
     let report = PushedMetrics { instance, client_id: context.client().into(), samples };
     broker.client_metrics.instances.lock().store_report(
-        &context.lifetime,
+        &context.connection_state,
         &subscription,
         report,
         clock::monotonic(),
@@ -74,14 +74,14 @@ fn validate_push(
 ) -> Result<Compression, ErrorCode> {
     let mut instances = broker.client_metrics.instances.lock();
     let now = clock::monotonic();
-    instances.on_push(&context.lifetime, subscription, request.terminating, now)?;
+    instances.on_push(&context.connection_state, subscription, request.terminating, now)?;
 
     let codec = Compression::try_from(request.compression_type.cast_unsigned()).ok();
     let codec = match request.subscription_id == subscription.id() {
         true => codec.ok_or(ErrorCode::UnsupportedCompressionType),
         false => Err(ErrorCode::UnknownSubscriptionId),
     };
-    codec.inspect_err(|_| instances.reset_throttle(&context.lifetime, subscription, now))
+    codec.inspect_err(|_| instances.reset_throttle(&context.connection_state, subscription, now))
 }
 
 fn decode_samples(

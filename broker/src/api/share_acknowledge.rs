@@ -41,7 +41,7 @@ async fn serve(
     }
 
     let session = broker.sharing.sessions.resume(group, member, epoch)?;
-    let settings = broker.sharing.limits(group);
+    let settings = broker.sharing.delivery_settings(group);
     let ack_results =
         acknowledge(TopicResolver::new(broker, context), &session, acks, (&settings, request.is_renew_ack));
     if epoch == CLOSING_EPOCH {

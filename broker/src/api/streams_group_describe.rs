@@ -57,8 +57,10 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
 
 /// Once all topics exist, internal topics are reported with the partition counts that the broker chose.
 fn topology(topology: &Topology, group: &StreamsGroup, broker: &Broker) -> wire_response::Topology {
-    let compute_sizes = || ResolvedTopology::resolve(topology, &broker.image()).unwrap_or_default().sizes;
-    let sizes = group.layout().map_or_else(compute_sizes, |layout| layout.sizes.clone());
+    let compute_sizes =
+        || ResolvedTopology::resolve(topology, &broker.image()).unwrap_or_default().partition_counts;
+    let sizes =
+        group.resolved_topology().map_or_else(compute_sizes, |layout| layout.partition_counts.clone());
 
     let topic = |info: &TopicInfo| wire_response::TopicInfo {
         name: info.name.clone(),

@@ -31,8 +31,9 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
     match process_heartbeat(broker, context, &request).await {
         Ok(mut result) => {
             let backoff_ms =
-                result.limits.as_ref().map_or(0, |settings| 2 * i64::from(settings.heartbeat_interval_ms));
-            let missing = Some(std::mem::take(&mut result.missing)).filter(|topics| !topics.is_empty());
+                result.settings.as_ref().map_or(0, |settings| 2 * i64::from(settings.heartbeat_interval_ms));
+            let missing =
+                Some(std::mem::take(&mut result.missing_topics)).filter(|topics| !topics.is_empty());
             let creation_error =
                 missing.and_then(|topics| streams_topics::create(broker, context, topics, backoff_ms));
             response(result, creation_error.as_deref(), context.api_version)
@@ -206,7 +207,7 @@ fn response(result: StreamsHeartbeatResult, creation_error: Option<&str>, versio
     });
     let is_supported =
         |status: &StreamsStatus| version >= TAGS_FROM || !matches!(status, StreamsStatus::MissingTags(_));
-    let settings = result.limits.map(|group| group.specific);
+    let settings = result.settings.map(|group| group.specific);
 
     Response {
         member_id: result.common.member_id,

@@ -30,7 +30,7 @@ const LOADING_FROM: i16 = 2;
 /// The first version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 4;
 /// From this version on, the request adds the group's partition to the transaction (KIP-890).
-const ADDS_FROM: i16 = 5;
+const TRANSACTION_V2_FROM: i16 = 5;
 /// The first version that uses topic IDs, and supports GROUP_ID_NOT_FOUND.
 const TOPIC_IDS: i16 = 6;
 
@@ -103,7 +103,7 @@ async fn verify(
     let partition = broker.partitions.find(OFFSETS_TOPIC, index).ok_or(ErrorCode::NotCoordinator)?;
     let id = request.producer_id;
     let epoch = request.producer_epoch;
-    let adds_partition = context.api_version >= ADDS_FROM;
+    let adds_partition = context.api_version >= TRANSACTION_V2_FROM;
 
     let guard = partition.run_when_unlocked(
         || partition.has_other_leader(),

@@ -186,7 +186,7 @@ async fn append(
         .await;
     let replicated = match appended {
         Ok(appended) => {
-            partition.wait_committed_under(appended.leader_epoch, appended.last_offset.plus(1)).await
+            partition.wait_committed_in_epoch(appended.leader_epoch, appended.last_offset.plus(1)).await
         }
         Err(error) => Err(error),
     };

@@ -91,7 +91,7 @@ fn begin_restore(
     first_producer_id: i64,
 ) -> Result<Vec<MetadataRecord>, BackupError> {
     if state::get::<PlanId>(image, CLUSTER, state::PLAN).is_some() {
-        return Ok(vec![stored(plan).record()]);
+        return Ok(vec![stored_plan_entry(plan).record()]);
     }
 
     check_empty(image)?;
@@ -99,14 +99,14 @@ fn begin_restore(
     let ids = ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id, ..Default::default() };
 
     let entries = [
-        stored(plan),
+        stored_plan_entry(plan),
         StateEntry::set(CLUSTER, state::PLAN, plan),
         StateEntry::set(CLUSTER, state::FIRST_PRODUCER_ID, &next_producer_id),
     ];
     Ok(entries.iter().map(StateEntry::record).chain([MetadataRecord::ProducerIds(ids)]).collect())
 }
 
-fn stored(plan: &PlanId) -> StateEntry {
+fn stored_plan_entry(plan: &PlanId) -> StateEntry {
     StateEntry::set(CLUSTER, &format!("{}{plan}", state::STORED_PLAN), &"")
 }
 
@@ -157,7 +157,7 @@ fn create_topic(
     });
     // The `HOLD_*` keys suspend retention for the restored records.
     let entries = [
-        stored(plan),
+        stored_plan_entry(plan),
         StateEntry::set(name, state::PLAN, plan),
         StateEntry::set(name, state::HOLD_UNTIL, &topic.hold_until),
         StateEntry::set(&state::notes(id), state::HOLD_EPOCH, &topic.leader_epoch),

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::changes;
-use crate::cluster_client::{ClusterLinks, ReadMetadata as _};
+use crate::cluster_client::{ClusterClients, ReadMetadata as _};
 use crate::replication::Connections;
 
 /// The timeout for a broker's uploads for one restore point.
@@ -26,13 +26,13 @@ pub const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct ClusterNodes {
-    links: ClusterLinks,
-    idle: Mutex<BTreeMap<i32, <Connections as Connect>::Peer>>,
+    links: ClusterClients,
+    idle_connections: Mutex<BTreeMap<i32, <Connections as Connect>::Peer>>,
 }
 
 impl ClusterNodes {
-    pub(super) fn new(links: ClusterLinks) -> Self {
-        Self { links, idle: Mutex::default() }
+    pub(super) fn new(links: ClusterClients) -> Self {
+        Self { links, idle_connections: Mutex::default() }
     }
 
     async fn try_change(&self, change: MetadataChange) -> Result<(), BackupError> {
@@ -59,14 +59,17 @@ impl BackupCluster for ClusterNodes {
 
     fn fresh_image(&self) -> BackupFuture<'_, Arc<MetadataImage>> {
         let unavailable = || BackupError::unavailable("the controller quorum is not available");
-        Box::pin(async move { self.links.fresh.read().await.ok_or_else(unavailable) })
+        Box::pin(async move { self.links.metadata_reader.read().await.ok_or_else(unavailable) })
     }
 
     fn call(&self, broker: i32, request: BackupRequest) -> BackupFuture<'_, DescribeClusterResponse> {
         Box::pin(async move {
             let limit = if matches!(request, BackupRequest::Upload(_)) { UPLOAD_TIMEOUT } else { TIMEOUT };
-            let mut peer =
-                self.idle.lock().remove(&broker).unwrap_or_else(|| self.links.connections.peer(broker));
+            let mut peer = self
+                .idle_connections
+                .lock()
+                .remove(&broker)
+                .unwrap_or_else(|| self.links.connections.peer(broker));
 
             let mut images = self.links.controller.image_changes();
             let fenced = async {
@@ -81,7 +84,7 @@ impl BackupCluster for ClusterNodes {
                 () = sleep(limit) => return Err(BackupError::unavailable("it does not respond")),
             };
 
-            self.idle.lock().insert(broker, peer);
+            self.idle_connections.lock().insert(broker, peer);
             Ok(response)
         })
     }

@@ -23,7 +23,7 @@ use crate::partition::is_internal;
 use crate::storage::Writer;
 
 /// The poll interval for new replicas. A full disk can delay their creation without any metadata change.
-const TICK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) type Progress = Mutex<DownloadProgress>;
 pub(super) type Replicas = Mutex<BTreeMap<PartitionKey, Arc<RestoringReplica>>>;
@@ -64,26 +64,31 @@ impl BackupService {
         };
 
         loop {
-            let Some(id) = new_plan(&*self.until(&|image| new_plan(image).is_some()).await) else { continue };
+            let Some(id) = new_plan(&*self.wait_for_image(&|image| new_plan(image).is_some()).await) else {
+                continue;
+            };
             self.downloads.lock().insert(id.clone(), Default::default());
 
             let service = Arc::clone(&self);
             self.spawn(Box::pin(async move {
                 let is_over = |image: &_| !state::stored_plans(image).contains(&id);
-                futures::future::select(service.until(&is_over).boxed(), service.follow_plan(&id).boxed())
-                    .await;
+                futures::future::select(
+                    service.wait_for_image(&is_over).boxed(),
+                    service.run_plan_downloads(&id).boxed(),
+                )
+                .await;
                 service.downloads.lock().remove(&id);
             }));
         }
     }
 
-    async fn follow_plan(self: &Arc<Self>, id: &PlanId) {
+    async fn run_plan_downloads(self: &Arc<Self>, id: &PlanId) {
         let [internal, others, tiered] = self.downloads.lock().get(id).cloned().unwrap_or_default();
         let mut log = FailureLog::new("failed to read the restore plan");
         let source = loop {
             match RestoreSource::load(self, id).await {
                 Ok(source) => break Arc::new(source),
-                Err(error) => report(&others, &mut log, Some(error)).await,
+                Err(error) => report_and_back_off(&others, &mut log, Some(error)).await,
             }
         };
 
@@ -91,18 +96,20 @@ impl BackupService {
         let attach = async {
             loop {
                 self.attach(&source, &replicas);
-                tokio::time::sleep(TICK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
 
         // The coordinators cannot load without the internal topics, so these have a download queue of their
         // own.
-        let fill = |wants_internal, progress| self.fill(&source, &replicas, wants_internal, progress).boxed();
+        let fill = |wants_internal, progress| {
+            self.download_replicas(&source, &replicas, wants_internal, progress).boxed()
+        };
         let copy = self.copy_history(&source, &replicas, tiered).boxed();
         futures::future::join_all([attach.boxed(), fill(true, internal), fill(false, others), copy]).await;
     }
 
-    async fn fill(
+    async fn download_replicas(
         &self,
         source: &Arc<RestoreSource>,
         replicas: &Replicas,
@@ -122,7 +129,8 @@ impl BackupService {
             let source = Arc::clone(source);
             let task_progress = Arc::clone(&progress);
             let pass = async move { download_all(&source, &pending, &task_progress).await };
-            report(&progress, &mut log, self.run_blocking(pass.boxed()).await.flatten().err()).await;
+            report_and_back_off(&progress, &mut log, self.run_blocking(pass.boxed()).await.flatten().err())
+                .await;
         }
     }
 
@@ -155,7 +163,11 @@ impl BackupService {
     }
 }
 
-pub(super) async fn report(progress: &Progress, log: &mut FailureLog, error: Option<BackupError>) {
+pub(super) async fn report_and_back_off(
+    progress: &Progress,
+    log: &mut FailureLog,
+    error: Option<BackupError>,
+) {
     progress.lock().problem.clone_from(&error);
     log.pause_after(error.as_ref()).await;
 }
@@ -206,13 +218,13 @@ impl RestoringReplica {
 
         let bytes = self.remaining_bytes();
         if !is_running {
-            self.check_room(bytes, *reserved_bytes).map_err(|error| self.abandon(&error))?;
+            self.check_free_space(bytes, *reserved_bytes).map_err(|error| self.abandon(&error))?;
         }
         *reserved_bytes = reserved_bytes.saturating_add(bytes);
         Ok(())
     }
 
-    pub(super) fn check_room(&self, bytes: u64, reserved_bytes: u64) -> Result<(), String> {
+    pub(super) fn check_free_space(&self, bytes: u64, reserved_bytes: u64) -> Result<(), String> {
         let directory = self.partition.directory();
         let reserve = directory.file_system().reserve().unsigned_abs();
         if bytes > 0

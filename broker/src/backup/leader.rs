@@ -21,9 +21,9 @@ use crate::partition::{Partition, PartitionError, ReplicaManager};
 /// The maximum time for which a request can pause the transaction coordinators.
 const MAX_HOLD_MS: i64 = 1000;
 /// After this time an upload starts no further read.
-const UPLOAD_MS: i64 = 30_000;
+const UPLOAD_TIME_LIMIT_MS: i64 = 30_000;
 /// How long an upload waits for the plan of a restore.
-const PLAN_MS: i64 = 2000;
+const PLAN_LOAD_TIMEOUT_MS: i64 = 2000;
 
 /// This broker's partitions, looked up by topic ID and partition index.
 pub struct HostedLogs {
@@ -34,7 +34,7 @@ pub struct HostedLogs {
     /// The pause between two polls of a remote read.
     pub pause: fn() -> BoxFuture<'static, ()>,
     /// When the request arrived.
-    pub began: Millis,
+    pub received_at: Millis,
 }
 
 impl HostedLogs {
@@ -77,12 +77,12 @@ impl LeaderLogs for HostedLogs {
             loop {
                 match partition.read_for_backup(epoch, &offsets, &|| self.partitions.allows_gaps(&self.image))
                 {
-                    Err(PartitionError::RemotePending) if self.elapsed_ms() < 2 * UPLOAD_MS => {
+                    Err(PartitionError::RemotePending) if self.elapsed_ms() < 2 * UPLOAD_TIME_LIMIT_MS => {
                         (self.pause)().await;
                     }
                     // A restored replica loads its plan first.
                     Err(PartitionError::RemoteNotReady)
-                        if partition.is_restoring() && self.elapsed_ms() < PLAN_MS =>
+                        if partition.is_restoring() && self.elapsed_ms() < PLAN_LOAD_TIMEOUT_MS =>
                     {
                         (self.pause)().await;
                     }
@@ -97,11 +97,11 @@ impl LeaderLogs for HostedLogs {
     }
 
     fn is_out_of_time(&self) -> bool {
-        self.elapsed_ms() >= UPLOAD_MS
+        self.elapsed_ms() >= UPLOAD_TIME_LIMIT_MS
     }
 
     fn elapsed_ms(&self) -> i64 {
-        self.partitions.context().now().since(self.began)
+        self.partitions.context().now().since(self.received_at)
     }
 
     fn is_restoring(&self, key: PartitionKey, offset: Offset) -> bool {
@@ -119,9 +119,9 @@ pub async fn hold(
     nonce: u64,
     duration_ms: i64,
 ) -> Vec<HeldCoordinator> {
-    ask_all(coordinator, move |index, transactions, context| {
+    run_on_all_shards(coordinator, move |index, transactions, context| {
         let epoch = LeaderEpoch(context.image().partition(Transactions::TOPIC, index)?.leader_epoch);
-        context.hold(nonce, duration_ms.min(MAX_HOLD_MS));
+        context.pause(nonce, duration_ms.min(MAX_HOLD_MS));
         let committing = transactions.committing(context).into_iter().flat_map(|transaction| {
             transaction
                 .partitions
@@ -135,10 +135,10 @@ pub async fn hold(
 
 /// Handles `BackupRequest::Release`: resumes the transaction coordinators.
 pub async fn release(coordinator: &Coordinator<Transactions>, nonce: u64) -> Vec<i32> {
-    ask_all(coordinator, move |index, _, context| context.end_hold(nonce).then_some(index)).await
+    run_on_all_shards(coordinator, move |index, _, context| context.resume(nonce).then_some(index)).await
 }
 
-async fn ask_all<T: Send + 'static>(
+async fn run_on_all_shards<T: Send + 'static>(
     coordinator: &Coordinator<Transactions>,
     job: impl FnOnce(i32, &Transactions, &mut WriteContext<Transactions>) -> Option<T> + Copy + Send + 'static,
 ) -> Vec<T> {

@@ -4,7 +4,7 @@
 use ottla_backup::BackupError;
 use ottla_backup::coordinator::BackupCluster as _;
 use ottla_backup::protocol::MetadataChange;
-use ottla_backup::restore::without_consent;
+use ottla_backup::restore::with_allow_damaged_hint;
 use ottla_backup::state::{self, CLUSTER, LostRange, PlanId};
 use ottla_wire::Uuid;
 use tracing::warn;
@@ -21,7 +21,7 @@ impl BackupService {
         corruption: BackupError,
     ) -> Result<(), BackupError> {
         if !self.allows_damaged(plan, &lost.topic) {
-            return Err(without_consent(corruption));
+            return Err(with_allow_damaged_hint(corruption));
         }
         let topic_id = self.image().topics.by_name(&lost.topic).map(|topic| topic.id).ok_or(corruption)?;
         self.record_losses(&[(topic_id, lost)]).await
@@ -50,7 +50,7 @@ impl BackupService {
         let has_plan =
             |resource: &str, key: &str| state::get::<PlanId>(&image, resource, key).as_ref() == Some(plan);
         let is_configured = self.setup.allows_damaged && has_plan(CLUSTER, state::PLAN);
-        let is_requested = state::get::<String>(&image, CLUSTER, &plan.consent_key()).is_some();
+        let is_requested = state::get::<String>(&image, CLUSTER, &plan.allow_damaged_key()).is_some();
         has_plan(topic, state::PLAN) && (is_configured || is_requested)
     }
 }

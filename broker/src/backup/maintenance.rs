@@ -98,7 +98,7 @@ impl AuditSchedule {
     }
 
     /// Reports only repeated failures, because a transient one would stay in the status until the next pass.
-    fn note_outcome(&mut self, error: Option<&BackupError>) {
+    fn record_outcome(&mut self, error: Option<&BackupError>) {
         self.log.record(error);
         let repeated = error.filter(|_| self.has_failed);
         self.problem = repeated.map(|error| format!("the search for missing packs fails: {error}"));
@@ -112,7 +112,7 @@ impl AuditSchedule {
         };
         self.running = None;
         self.due = finished.next_due;
-        self.note_outcome(finished.result.as_ref().err());
+        self.record_outcome(finished.result.as_ref().err());
 
         let Ok(report) = finished.result else { return };
         if report.missing_packs() > 0 {
@@ -135,7 +135,7 @@ mod tests {
         let mut audits = AuditSchedule::new(SECOND);
         let denied = BackupError::Refused("denied".to_owned());
         for (error, is_shown) in [(Some(&denied), false), (Some(&denied), true), (None, false)] {
-            audits.note_outcome(error);
+            audits.record_outcome(error);
             assert_eq!(audits.problem.as_ref().is_some_and(|problem| problem.contains("denied")), is_shown);
         }
     }

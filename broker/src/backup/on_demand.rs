@@ -53,7 +53,7 @@ impl BackupService {
             || BackupError::unavailable("the backup's coordinator has changed: try again");
         if !self.is_enabled() {
             return Err(BackupError::Refused("the backup is off: set ottla.backup.enable=true".to_owned()));
-        } else if !self.coordinates(&self.image()) {
+        } else if !self.is_coordinator(&self.image()) {
             return Err(coordinator_changed());
         }
 
@@ -80,7 +80,7 @@ impl BackupService {
             return;
         }
 
-        let error = match timeout(limit, self.ask_coordinator()).await {
+        let error = match timeout(limit, self.request_restore_point()).await {
             Ok(Ok(_)) => return,
             Ok(Err(error)) => error,
             Err(_) => {
@@ -93,7 +93,7 @@ impl BackupService {
         warn!(%error, before, "failed to take a last complete restore point; continuing without it");
     }
 
-    async fn ask_coordinator(&self) -> Result<TimestampMs, BackupError> {
+    async fn request_restore_point(&self) -> Result<TimestampMs, BackupError> {
         let coordinator = state::coordinator(&self.image())
             .ok_or_else(|| BackupError::unavailable("no broker is active"))?;
         if coordinator == self.partitions.context().node_id {

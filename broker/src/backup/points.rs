@@ -15,7 +15,7 @@ use super::run::{FailureLog, SECOND};
 use super::service::BackupService;
 use super::status::CoordinatorStatus;
 
-pub(super) struct PointTaker<'a> {
+pub(super) struct RestorePointCreator<'a> {
     service: &'a BackupService,
     coordinator: BackupCoordinator,
     interval: Duration,
@@ -26,7 +26,7 @@ pub(super) struct PointTaker<'a> {
     log: FailureLog,
 }
 
-impl<'a> PointTaker<'a> {
+impl<'a> RestorePointCreator<'a> {
     /// Returns `None` if backup is disabled.
     pub(super) fn start(service: &'a BackupService, collections: Sender<Collection>) -> Option<Self> {
         let settings = service.setup.backup.clone()?;
@@ -50,7 +50,7 @@ impl<'a> PointTaker<'a> {
     }
 
     /// Attempts to create a restore point. Returns the time from this attempt to the next.
-    pub(super) async fn take(&mut self) -> Duration {
+    pub(super) async fn create_point(&mut self) -> Duration {
         // A request that arrives after offset sampling has begun must wait for the next restore point.
         self.waiting.append(&mut self.service.point_requests.take());
         self.waiting.retain(|waiter| !waiter.is_closed());

@@ -24,9 +24,9 @@ use crate::partition::{Partition, PartitionError, RemoteFetch, RemoteSlice, Remo
 const CONCURRENT_READS: usize = 4;
 /// Each result is about 1 MiB. At most half as many reads may be pending, so that a result is not evicted
 /// before it is fetched.
-const KEPT_RESULTS: usize = 32;
+const MAX_CACHED_RESULTS: usize = 32;
 /// Cached read positions per partition, which let a consumer's read resume where its previous read ended.
-const KEPT_POSITIONS: usize = 16;
+const MAX_CACHED_POSITIONS: usize = 16;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 type ReadKey = (PartitionKey, Offset);
@@ -111,7 +111,7 @@ impl RestoringReplica {
 
         let mut positions = self.positions.lock();
         positions.push_front(slice.next);
-        positions.truncate(KEPT_POSITIONS);
+        positions.truncate(MAX_CACHED_POSITIONS);
         Ok(slice)
     }
 
@@ -122,7 +122,7 @@ impl RestoringReplica {
         corruption: BackupError,
     ) -> Result<BackupSlice, BackupError> {
         // Unless the user has allowed data loss, this fails before any further request to the store.
-        self.accept_loss(plan.lost_with(offset), corruption.clone()).await?;
+        self.accept_loss(plan.extent_offsets_at(offset), corruption.clone()).await?;
 
         let (slice, lost) = plan.read_past_damage(&self.source.repository, offset).await?;
         self.accept_loss(lost, corruption).await?;
@@ -137,7 +137,7 @@ impl RestoringReplica {
             let mut reads = self.source.reads.lock();
             reads.running.remove(&key);
             reads.results.push_front((key, result));
-            reads.results.truncate(KEPT_RESULTS);
+            reads.results.truncate(MAX_CACHED_RESULTS);
         }
         self.partition.wake_consumers();
 
@@ -157,11 +157,11 @@ impl RemoteTier for RestoringReplica {
                 && (*from..result.as_ref().map_or(from.plus(1), |slice| slice.next.offset)).contains(&offset)
         });
         if let Some((_, result)) = cached {
-            return deliver(result.clone()?, &fetch);
+            return trim_to_fetch(result.clone()?, &fetch);
         }
 
         if (fetch.min_one || fetch.max_bytes > 0)
-            && reads.running.len() < KEPT_RESULTS / 2
+            && reads.running.len() < MAX_CACHED_RESULTS / 2
             && reads.running.insert(key)
         {
             self.source.handle.spawn(Arc::clone(&self).complete_read(key));
@@ -198,7 +198,7 @@ impl RemoteTier for RestoringReplica {
 }
 
 /// Trims a slice to the fetch's start offset and size limit.
-fn deliver(mut slice: BackupSlice, fetch: &RemoteFetch) -> Result<RemoteSlice, PartitionError> {
+fn trim_to_fetch(mut slice: BackupSlice, fetch: &RemoteFetch) -> Result<RemoteSlice, PartitionError> {
     if slice.batches.is_empty() {
         return Ok(RemoteSlice::Gap(slice.next.offset));
     }

@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use ottla_backup::coordinator::BackupCluster as _;
 use ottla_backup::protocol::{MetadataChange, RestoreDetails, TopicRestore, TopicRestored};
 use ottla_backup::restore::{
-    CONSUMER_NOTICE, ClusterRestore, RestorePlan, RestoreTerms, TopicPlan, decode_record,
+    CONSUMER_NOTICE, ClusterRestore, RestoreOptions, RestorePlan, TopicPlan, decode_record,
 };
 use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
 use ottla_backup::{BackupError, ChosenPoint, time};
@@ -27,7 +27,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const TOPICS_PER_REQUEST: usize = 100;
 /// Limits the stored list of revoked access, because a config value has at most 32 KiB. The full list is
 /// logged.
-const REVOKED_BYTES: usize = 16 << 10;
+const MAX_REVOKED_LIST_BYTES: usize = 16 << 10;
 
 impl BackupService {
     /// Returns once the configured backup is restored, if there is one. No client may be served before.
@@ -69,11 +69,13 @@ impl BackupService {
             (None, None) => Ok(()),
             (Some(id), _) => {
                 let image = self
-                    .until(&|image| self.coordinates(image) || state::restored_point(image).is_some())
+                    .wait_for_image(&|image| {
+                        self.is_coordinator(image) || state::restored_point(image).is_some()
+                    })
                     .await;
                 if state::restored_point(&image).is_none() {
                     self.end_restore(&id, self.load_plan(&id).await?).await?;
-                    self.until(&|image| state::restored_point(image).is_some()).await;
+                    self.wait_for_image(&|image| state::restored_point(image).is_some()).await;
                 }
                 Ok(())
             }
@@ -97,19 +99,21 @@ impl BackupService {
         let has_begun = |image: &_| state::get::<PlanId>(image, CLUSTER, state::PLAN).is_some();
         let requested = self.announce(request, &source).await?;
         let is_due =
-            |image: &_| self.coordinates(image) && disagreement(image, &requested, brokers).is_none();
+            |image: &_| self.is_coordinator(image) && wait_reason(image, &requested, brokers).is_none();
         let image = loop {
             if let Ok(image) =
-                timeout(REPORT_INTERVAL, self.until(&|image| has_begun(image) || is_due(image))).await
+                timeout(REPORT_INTERVAL, self.wait_for_image(&|image| has_begun(image) || is_due(image)))
+                    .await
             {
                 break image;
-            } else if let Some(reason) = disagreement(&self.image(), &requested, brokers) {
+            } else if let Some(reason) = wait_reason(&self.image(), &requested, brokers) {
                 warn!(reason, "the restore has not started");
             }
         };
 
         if !has_begun(&image) {
-            let mut plan = repository.plan_cluster(&catalog, self.terms(self.setup.allows_damaged)).await?;
+            let mut plan =
+                repository.plan_cluster(&catalog, self.restore_options(self.setup.allows_damaged)).await?;
             let id = PlanId { source, nonce: self.cluster.nonce() };
             plan.revoked = repository.revoked_after(&catalog).await?;
             if self.setup.is_drill {
@@ -119,7 +123,7 @@ impl BackupService {
             self.store_plan(&id, &plan).await?;
             self.record_losses(&plan.losses_with_topic_ids()).await?;
             self.cluster.change(MetadataChange::BeginRestore(id, plan.first_producer_id)).await?;
-            self.until(&has_begun).await;
+            self.wait_for_image(&has_begun).await;
         }
         Ok(())
     }
@@ -148,9 +152,11 @@ impl BackupService {
             );
             revoked.extend([access, "\n"]);
         }
-        if revoked.len() > REVOKED_BYTES {
-            revoked
-                .replace_range(revoked.floor_char_boundary(REVOKED_BYTES).., "... (see the brokers' logs)");
+        if revoked.len() > MAX_REVOKED_LIST_BYTES {
+            revoked.replace_range(
+                revoked.floor_char_boundary(MAX_REVOKED_LIST_BYTES)..,
+                "... (see the brokers' logs)",
+            );
         }
         let entries = vec![
             StateEntry::set(CLUSTER, state::REVOKED, &revoked),
@@ -180,8 +186,8 @@ impl BackupService {
         Ok(())
     }
 
-    fn terms(&self, allows_damaged: bool) -> RestoreTerms {
-        RestoreTerms { now: self.cluster.now(), hold_ms: self.setup.hold_retention_ms, allows_damaged }
+    fn restore_options(&self, allows_damaged: bool) -> RestoreOptions {
+        RestoreOptions { now: self.cluster.now(), hold_ms: self.setup.hold_retention_ms, allows_damaged }
     }
 
     /// Handles `BackupRequest::RestoreTopic` and `BackupRequest::RestoreDamagedTopic`.
@@ -215,13 +221,13 @@ impl BackupService {
         let repository = self.location(Some(&source))?.find(Some(&source)).await?;
         let topic_id = random_uuid().map_err(BackupError::unavailable)?;
         let TopicPlan { mut plan, offsets, share_offsets, mut warnings } =
-            repository.plan_topic(request, topic_id, self.terms(allows_damaged)).await?;
+            repository.plan_topic(request, topic_id, self.restore_options(allows_damaged)).await?;
         let id = PlanId { source, nonce: self.cluster.nonce() };
-        warnings.extend(self.abort_writers(&request.new_name).await?);
+        warnings.extend(self.abort_open_transactions(&request.new_name).await?);
 
         if allows_damaged {
             // The key contains the plan ID, so it has no effect if this restore fails.
-            let opt_in = StateEntry::set(CLUSTER, &id.consent_key(), &"");
+            let opt_in = StateEntry::set(CLUSTER, &id.allow_damaged_key(), &"");
             self.cluster.change(MetadataChange::State(vec![opt_in])).await?;
         }
         self.store_plan(&id, &plan).await?;
@@ -253,7 +259,7 @@ fn limits_clients(record: &[u8]) -> bool {
 
 /// Returns why the restore cannot start yet. All brokers must agree, so that one broker's stale config cannot
 /// choose the restore point.
-fn disagreement(image: &MetadataImage, requested: &str, brokers: usize) -> Option<String> {
+fn wait_reason(image: &MetadataImage, requested: &str, brokers: usize) -> Option<String> {
     let active = state::active_brokers(image);
     let differs = |id: &i32| {
         let announced: String =
@@ -288,7 +294,7 @@ mod tests {
                 .unwrap();
         }
 
-        disagreement(&image, "noon", 2).unwrap_or_default()
+        wait_reason(&image, "noon", 2).unwrap_or_default()
     }
 
     #[test]

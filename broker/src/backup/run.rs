@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, info, warn};
 
 use super::changes::placement_checksum;
-use super::points::PointTaker;
+use super::points::RestorePointCreator;
 use super::retention_holds::{HoldTimer, has_holds};
 use super::service::BackupService;
 use super::status::CoordinatorStatus;
@@ -34,17 +34,17 @@ impl BackupService {
         let service = Arc::clone(self);
         self.spawn(Box::pin(async move {
             loop {
-                service.until(&|image| service.coordinates(image)).await;
+                service.wait_for_image(&|image| service.is_coordinator(image)).await;
 
-                let is_replaced = |image: &MetadataImage| !service.coordinates(image);
+                let is_replaced = |image: &MetadataImage| !service.is_coordinator(image);
                 let (collection_sender, collections) = channel(1);
                 let loops = [
-                    service.work(collection_sender).boxed(),
+                    service.run_coordinator_loop(collection_sender).boxed(),
                     service.collect_garbage(collections).boxed(),
                     service.mark_source_outdated().boxed(),
                 ];
                 tokio::select! {
-                    _ = service.until(&is_replaced) => {}
+                    _ = service.wait_for_image(&is_replaced) => {}
                     _ = futures::future::join_all(loops) => {}
                 }
 
@@ -54,15 +54,15 @@ impl BackupService {
         }));
     }
 
-    async fn work(&self, collections: Sender<Collection>) {
-        let mut points = PointTaker::start(self, collections);
+    async fn run_coordinator_loop(&self, collections: Sender<Collection>) {
+        let mut points = RestorePointCreator::start(self, collections);
         let mut restore_failures = FailureLog::new("failed to finish a restore");
         let mut holds = HoldTimer::default();
         loop {
-            let image = self.until(&|image| self.has_work(image)).await;
+            let image = self.wait_for_image(&|image| self.has_work(image)).await;
             let began = Instant::now();
             let pause = match &mut points {
-                Some(points) => points.take().await,
+                Some(points) => points.create_point().await,
                 None => SECOND,
             };
 
@@ -126,7 +126,7 @@ impl BackupService {
             }
             self.delete_plan(&plan).await?;
             let entry = StateEntry::remove(CLUSTER, &format!("{}{plan}", state::STORED_PLAN));
-            let opt_in = StateEntry::remove(CLUSTER, &plan.consent_key());
+            let opt_in = StateEntry::remove(CLUSTER, &plan.allow_damaged_key());
             self.cluster.change(MetadataChange::State(vec![entry, opt_in])).await?;
             info!(source = plan.source, "restore finished: no replica needs the backup any more");
         }

@@ -24,7 +24,7 @@ use super::leader::HostedLogs;
 use super::on_demand::PointRequests;
 use super::setup::BackupSetup;
 use super::status::CoordinatorStatus;
-use crate::cluster_client::ClusterLinks;
+use crate::cluster_client::ClusterClients;
 use crate::partition::{ImportTier, ReplicaManager};
 
 /// Backup and restore on one broker. It always runs, because a restore continues after its config is removed.
@@ -49,7 +49,7 @@ impl BackupService {
     /// Starts the downloads of unfinished restores. All tasks end with `stopping`.
     pub fn start(
         setup: BackupSetup,
-        links: ClusterLinks,
+        links: ClusterClients,
         tiering: Option<Arc<dyn ImportTier>>,
         (partitions, image): (Arc<ReplicaManager>, Arc<MetadataImage>),
         (tasks, stopping): (TaskTracker, CancellationToken),
@@ -92,7 +92,7 @@ impl BackupService {
             partitions: Arc::clone(&self.partitions),
             image: self.image(),
             pause,
-            began: self.partitions.context().now(),
+            received_at: self.partitions.context().now(),
         }
     }
 
@@ -157,7 +157,7 @@ impl BackupService {
     }
 
     /// Waits for a metadata image that satisfies `predicate`.
-    pub(super) async fn until(
+    pub(super) async fn wait_for_image(
         &self,
         predicate: &(dyn Fn(&MetadataImage) -> bool + Sync),
     ) -> Arc<MetadataImage> {
@@ -168,7 +168,7 @@ impl BackupService {
             .map_or_else(|_| self.image(), |image| Arc::clone(&image))
     }
 
-    pub(super) fn coordinates(&self, image: &MetadataImage) -> bool {
+    pub(super) fn is_coordinator(&self, image: &MetadataImage) -> bool {
         state::coordinator(image) == Some(self.partitions.context().node_id)
     }
 

@@ -17,7 +17,7 @@ use crate::net::usable_memory_bytes;
 use crate::partition::has_tiering_state;
 
 /// The store property that limits the memory for uploads in flight.
-const UPLOAD_BUDGET: &str = "storage.upload.buffer.bytes";
+const UPLOAD_BUFFER_PROPERTY: &str = "storage.upload.buffer.bytes";
 
 /// The validated configuration.
 pub struct BackupSetup {
@@ -83,7 +83,7 @@ impl BackupSetup {
         prefix: &str,
         properties: &StoreProperties,
     ) -> Result<BackupLocation, BackupError> {
-        let properties = with_upload_budget(properties.0.clone(), self.memory_bytes);
+        let properties = with_default_upload_buffer(properties.0.clone(), self.memory_bytes);
         let (location, warnings) = BackupLocation::open(prefix, &properties)?;
         warnings.iter().for_each(|warning| warn!("{warning}"));
 
@@ -109,11 +109,11 @@ impl Drop for BackupSetup {
 
 /// Derives an unset or blank upload buffer size from the memory limit. A backlog fills the buffer, which must
 /// not exhaust a small container.
-fn with_upload_budget(
+fn with_default_upload_buffer(
     mut properties: BTreeMap<String, String>,
     memory_bytes: Option<u64>,
 ) -> BTreeMap<String, String> {
-    let buffer_bytes = properties.entry(UPLOAD_BUDGET.to_owned()).or_default();
+    let buffer_bytes = properties.entry(UPLOAD_BUFFER_PROPERTY.to_owned()).or_default();
     if buffer_bytes.trim().is_empty() {
         *buffer_bytes = (memory_bytes.unwrap_or(u64::MAX) / 8).clamp(32 << 20, 384 << 20).to_string();
     }
@@ -183,8 +183,11 @@ mod tests {
     #[test]
     fn a_blank_upload_buffer_size_is_derived_from_the_memory_limit() {
         for (value, expected) in [("", "33554432"), (" ", "33554432"), ("9000000", "9000000")] {
-            let properties = [(UPLOAD_BUDGET.to_owned(), value.to_owned())].into();
-            assert_eq!(with_upload_budget(properties, Some(256 << 20))[UPLOAD_BUDGET], expected);
+            let properties = [(UPLOAD_BUFFER_PROPERTY.to_owned(), value.to_owned())].into();
+            assert_eq!(
+                with_default_upload_buffer(properties, Some(256 << 20))[UPLOAD_BUFFER_PROPERTY],
+                expected
+            );
         }
     }
 }

@@ -15,7 +15,7 @@ use ottla_backup::restore::{DownloadTarget, HistoryChunk, PartitionPlan, downloa
 use ottla_common::clock;
 use ottla_log::{LeaderEpoch, Offset, RestoredPrefix};
 
-use super::downloads::{Progress, Replicas, report};
+use super::downloads::{Progress, Replicas, report_and_back_off};
 use super::reads::{RestoreSource, RestoringReplica};
 use super::run::FailureLog;
 use super::service::BackupService;
@@ -83,7 +83,7 @@ impl BackupService {
                 log.record(problem.as_ref());
                 progress.lock().problem = problem;
             } else {
-                report(&progress, &mut log, problem).await;
+                report_and_back_off(&progress, &mut log, problem).await;
             }
         }
     }
@@ -139,7 +139,7 @@ impl<'a> HistoryCopy<'a> {
 
     fn stage(self, chunk: HistoryChunk, reserved_bytes: u64) -> Result<StagedChunk<'a>, BackupError> {
         let replica = self.replica;
-        replica.check_room(chunk.bytes, reserved_bytes).map_err(|error| replica.failure(&error))?;
+        replica.check_free_space(chunk.bytes, reserved_bytes).map_err(|error| replica.failure(&error))?;
 
         let prefix =
             replica.partition.begin_staging(&chunk, clock::now()).map_err(|error| replica.failure(&error))?;

@@ -16,7 +16,7 @@ type GroupOutcomes = Vec<(String, bool)>;
 impl BackupService {
     /// A transaction that wrote to the deleted topic has lost those records, so it must not commit.
     /// Returns warnings.
-    pub(super) async fn abort_writers(&self, topic: &str) -> Result<Vec<String>, BackupError> {
+    pub(super) async fn abort_open_transactions(&self, topic: &str) -> Result<Vec<String>, BackupError> {
         let image = self.cluster.fresh_image().await?;
         let coordinators = image.topics.by_name(TRANSACTIONS_TOPIC).map_or(0, |topic| topic.partitions.len());
         if coordinators == 0 {

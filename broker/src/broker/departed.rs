@@ -156,7 +156,7 @@ async fn is_unresponsive(broker: &Broker, fenced: &BrokerImage) -> bool {
 
     let options = ConnectionOptions {
         client_id: Str::from(format!("broker-{}-looking", broker.node_id)),
-        deadline: PROBE_TIMEOUT,
+        timeout: PROBE_TIMEOUT,
         max_response_bytes: MAX_RESPONSE_BYTES,
         security: broker.access.links.to_brokers(),
     };

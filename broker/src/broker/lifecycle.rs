@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::member::{BrokerMembership, BrokerState, DesiredBrokerState, HeartbeatAttempt};
-use super::stall_report::StallAnswer;
+use super::stall_report::StallResponse;
 use crate::config::Config;
 use crate::partition::LogDirectory;
 
@@ -39,7 +39,7 @@ struct Shared {
     state: watch::Sender<BrokerState>,
     epoch: Arc<AtomicI64>,
     metadata_offset: AtomicI64,
-    stall_response: Mutex<StallAnswer>,
+    stall_response: Mutex<StallResponse>,
     heartbeat_now: Notify,
 }
 
@@ -113,7 +113,7 @@ impl Lifecycle {
     }
 
     /// The controller's latest response to a stall report.
-    pub(crate) fn stall_response(&self) -> StallAnswer {
+    pub(crate) fn stall_response(&self) -> StallResponse {
         *self.0.stall_response.lock()
     }
 
@@ -203,7 +203,7 @@ impl LifecycleTask {
             };
 
             if let Some(response) =
-                response.as_ref().ok().and_then(|response| desired.stall_report.answered(response))
+                response.as_ref().ok().and_then(|response| desired.stall_report.on_response(response))
             {
                 *self.shared.stall_response.lock() = response;
             }

@@ -41,7 +41,7 @@ impl NodeContext {
 
     /// Whether the client has a cluster-level permission that makes per-resource checks unnecessary.
     pub fn allows_cluster_wide(&self, context: &RequestContext, operation: Operation) -> bool {
-        self.authorize(context, operation, Resource::Cluster, Purpose::Shortcut)
+        self.authorize(context, operation, Resource::Cluster, Purpose::BroadPermission)
     }
 
     /// Checks a permission without an access attempt, to report authorized operations or to filter a listing.

@@ -19,7 +19,7 @@ pub(crate) struct StallReport {
 
 /// The result of a heartbeat that the controller accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct StallAnswer {
+pub(crate) struct StallResponse {
     /// The version of the report in that heartbeat.
     pub(crate) report: u64,
     /// The metadata offset that includes the resulting leader changes. `None` does not mean that there are
@@ -46,7 +46,7 @@ impl StallReport {
 
     /// Marks the reported directories as handed over if the response confirms the report. Returns `None` for
     /// an error response.
-    pub(crate) fn answered(&self, response: &BrokerHeartbeatResponse) -> Option<StallAnswer> {
+    pub(crate) fn on_response(&self, response: &BrokerHeartbeatResponse) -> Option<StallResponse> {
         if response.error_code != 0 {
             return None;
         }
@@ -55,7 +55,7 @@ impl StallReport {
         if confirmed_offset.is_some() {
             self.directories.iter().for_each(|directory| directory.confirm_handover());
         }
-        Some(StallAnswer { report: self.version, confirmed_offset })
+        Some(StallResponse { report: self.version, confirmed_offset })
     }
 
     fn ids(&self) -> Vec<Uuid> {
@@ -103,12 +103,12 @@ mod tests {
         report.update(&directories);
         set_stalled(&directories[1], true);
 
-        let unconfirmed = report.answered(&BrokerHeartbeatResponse::default());
-        assert_eq!(unconfirmed, Some(StallAnswer { report: 1, confirmed_offset: None }));
+        let unconfirmed = report.on_response(&BrokerHeartbeatResponse::default());
+        assert_eq!(unconfirmed, Some(StallResponse { report: 1, confirmed_offset: None }));
         assert_eq!(handed_over(), [false, false]);
         assert!(directories[0].is_handover_pending());
 
-        report.answered(&confirmation(&report, 7));
+        report.on_response(&confirmation(&report, 7));
         directories[0].set_handover(Handover::Requested);
         assert_eq!(handed_over(), [true, false]);
 
@@ -129,10 +129,10 @@ mod tests {
             set_stalled(&directories[0], is_stalled);
             assert!(report.update(&directories));
         }
-        let response = report.answered(&confirmation(&report, 7));
-        assert_eq!(response, Some(StallAnswer { report: 2, confirmed_offset: Some(7) }));
+        let response = report.on_response(&confirmation(&report, 7));
+        assert_eq!(response, Some(StallResponse { report: 2, confirmed_offset: Some(7) }));
 
         let error_code = ErrorCode::NotController.code();
-        assert_eq!(report.answered(&BrokerHeartbeatResponse { error_code, ..Default::default() }), None);
+        assert_eq!(report.on_response(&BrokerHeartbeatResponse { error_code, ..Default::default() }), None);
     }
 }

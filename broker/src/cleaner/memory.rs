@@ -16,7 +16,7 @@ pub(super) struct SharedMemory(Mutex<BTreeSet<usize>>);
 
 impl SharedMemory {
     /// Runs `clean` with the part of `total` that thread `index` gets.
-    pub(super) fn lend<R>(
+    pub(super) fn with_buffers<R>(
         &self,
         index: usize,
         disks: usize,
@@ -44,11 +44,11 @@ mod tests {
     fn concurrent_cleanings_stay_within_the_budget() {
         let memory = SharedMemory::default();
         let total = CleanerBuffers { dedupe_bytes: 400, ..CleanerBuffers::default() };
-        let bytes = |index, disks| memory.lend(index, disks, &total, |buffers| buffers.dedupe_bytes);
+        let bytes = |index, disks| memory.with_buffers(index, disks, &total, |buffers| buffers.dedupe_bytes);
 
         assert_eq!(bytes(0, 1), 400);
         assert_eq!(
-            memory.lend(0, 2, &total, |buffers| [buffers.dedupe_bytes, bytes(1, 2), bytes(1, 2)]),
+            memory.with_buffers(0, 2, &total, |buffers| [buffers.dedupe_bytes, bytes(1, 2), bytes(1, 2)]),
             [300, 100, 100]
         );
         assert_eq!(bytes(1, 2), 300);

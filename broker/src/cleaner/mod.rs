@@ -55,7 +55,7 @@ pub struct LogCleaner {
 struct Disk {
     file_system: Arc<FileSystem>,
     /// Held while a thread chooses a log, which can wait for the disk.
-    choosing: Mutex<()>,
+    selection_lock: Mutex<()>,
     last_scan: Mutex<metrics::LastScan>,
 }
 
@@ -67,7 +67,7 @@ impl LogCleaner {
         for file_system in partitions.directories().iter().map(|dir| Arc::clone(dir.file_system())) {
             if !disks.iter().any(|disk| Arc::ptr_eq(&disk.file_system, &file_system)) {
                 let last_scan = Mutex::new(metrics::LastScan::new(now));
-                disks.push(Disk { file_system, choosing: Mutex::default(), last_scan });
+                disks.push(Disk { file_system, selection_lock: Mutex::default(), last_scan });
             }
         }
 

@@ -43,7 +43,7 @@ impl LogCleaner {
 
         let start = Instant::now();
         let clean = |buffers: &CleanerBuffers| self.clean(&claimed, index, buffers, now);
-        let result = self.memory.lend(index, self.disk_count(), buffers, clean);
+        let result = self.memory.with_buffers(index, self.disk_count(), buffers, clean);
         self.in_progress.lock().remove(claimed.partition.name());
 
         match result {
@@ -58,7 +58,7 @@ impl LogCleaner {
     /// Claims the dirtiest of the disk's compacted logs that are not being cleaned. One thread scans at a
     /// time.
     fn claim_filthiest(&self, disk: &Disk, now: TimestampMs) -> Option<ClaimedLog> {
-        let _selection_guard = disk.choosing.lock();
+        let _selection_guard = disk.selection_lock.lock();
         let mut scan = LastScan::new(now);
         let mut candidates = Vec::new();
         for partition in self.partitions.all() {

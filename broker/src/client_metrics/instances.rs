@@ -11,7 +11,7 @@ use ottla_wire::{ErrorCode, Uuid};
 
 use super::ClientSubscription;
 use super::otlp::Sample;
-use crate::request::Lifetime;
+use crate::request::ConnectionState;
 
 /// The memory limit for the samples of all clients.
 const MAX_TOTAL_BYTES: usize = 8 << 20;
@@ -33,7 +33,7 @@ pub struct PushedMetrics {
 
 #[derive(Debug, Default)]
 struct Instance {
-    connection: Weak<Lifetime>,
+    connection: Weak<ConnectionState>,
     subscription_id: Option<i32>,
     /// The time of the last unthrottled request, and whether it was a push.
     last_request: Option<(Millis, bool)>,
@@ -71,7 +71,7 @@ impl ClientInstances {
     /// The push interval has not elapsed.
     pub fn on_subscription_request(
         &mut self,
-        connection: &Arc<Lifetime>,
+        connection: &Arc<ConnectionState>,
         subscription: &ClientSubscription,
         now: Millis,
     ) -> Result<(), ErrorCode> {
@@ -91,7 +91,7 @@ impl ClientInstances {
     /// The client already sent a terminating push, or the push interval has not elapsed.
     pub fn on_push(
         &mut self,
-        connection: &Arc<Lifetime>,
+        connection: &Arc<ConnectionState>,
         subscription: &ClientSubscription,
         is_terminating: bool,
         now: Millis,
@@ -112,7 +112,7 @@ impl ClientInstances {
     /// Lets a client request its subscription immediately, after a push showed that its copy is outdated.
     pub fn reset_throttle(
         &mut self,
-        connection: &Arc<Lifetime>,
+        connection: &Arc<ConnectionState>,
         subscription: &ClientSubscription,
         now: Millis,
     ) {
@@ -122,7 +122,7 @@ impl ClientInstances {
     /// Replaces the client's last report. The new one is dropped if it would exceed the memory limit.
     pub fn store_report(
         &mut self,
-        connection: &Arc<Lifetime>,
+        connection: &Arc<ConnectionState>,
         subscription: &ClientSubscription,
         report: PushedMetrics,
         now: Millis,
@@ -150,7 +150,7 @@ impl ClientInstances {
     /// Returns the connection's instance, which is reset if its ID or its subscription has changed.
     fn instance_mut(
         &mut self,
-        connection: &Arc<Lifetime>,
+        connection: &Arc<ConnectionState>,
         subscription: &ClientSubscription,
         now: Millis,
     ) -> &mut Instance {

@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout};
 use crate::config::{Config, ListenerName};
 
 /// The timeout of one read.
-const DEADLINE: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A linearizable read of the metadata.
 pub trait ReadMetadata: Send + Sync {
@@ -50,7 +50,7 @@ impl ReadMetadata for FreshMetadata {
         let mut last = self.last.lock().await;
         if last.began <= called_at {
             let began = Instant::now();
-            last.succeeded = timeout(DEADLINE, self.catch_up(&mut last.channel)).await == Ok(Some(()));
+            last.succeeded = timeout(READ_TIMEOUT, self.catch_up(&mut last.channel)).await == Ok(Some(()));
             last.began = began;
         }
         last.succeeded.then(|| self.controller.image())
@@ -61,14 +61,14 @@ impl FreshMetadata {
     /// Creates a reader with dedicated connections.
     pub fn new(controller: ControllerHandle, config: &Config) -> Self {
         let client_id = Str::from(format!("broker-{}-read-index", config.node_id));
-        let channel = ControllerChannel::new(controller.clone(), client_id.clone(), DEADLINE);
+        let channel = ControllerChannel::new(controller.clone(), client_id.clone(), READ_TIMEOUT);
         let security = controller.links().to_controllers();
         Self {
             controller,
             listener: config.controller_listener_names.first().cloned(),
             options: ConnectionOptions {
                 client_id,
-                deadline: DEADLINE,
+                timeout: READ_TIMEOUT,
                 max_response_bytes: 1 << 20,
                 security,
             },
@@ -80,7 +80,7 @@ impl FreshMetadata {
     /// of this broker's own requests, which went to that controller or an earlier one.
     pub async fn last_offset(&self) -> Option<i64> {
         let mut last = self.last.lock().await;
-        let response = timeout(DEADLINE, self.describe(&mut last.channel)).await.ok()??;
+        let response = timeout(READ_TIMEOUT, self.describe(&mut last.channel)).await.ok()??;
         if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
             // Kafka's brokers need no Describe permission, and a retry would never succeed.
             return Some(self.controller.image().offset());

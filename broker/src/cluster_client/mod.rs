@@ -10,7 +10,7 @@ use ottla_controller::{ControllerChannel, ControllerHandle};
 use crate::replication::Connections;
 
 /// A broker's clients for the other nodes of its cluster.
-pub struct ClusterLinks {
+pub struct ClusterClients {
     /// Provides this node's latest committed metadata.
     pub controller: ControllerHandle,
     /// Sends requests to the active controller.
@@ -18,5 +18,5 @@ pub struct ClusterLinks {
     /// Connects to the brokers.
     pub connections: Connections,
     /// Reads the metadata linearizably.
-    pub fresh: FreshMetadata,
+    pub metadata_reader: FreshMetadata,
 }

@@ -24,7 +24,7 @@ pub(crate) struct PartitionLog {
 impl PartitionLog {
     /// Waits until everything below `end` is replicated. Returns false if that will not happen.
     pub(crate) async fn wait_committed(&self, end: i64) -> bool {
-        let result = self.partition.wait_committed_under(self.start_epoch, Offset(end)).await;
+        let result = self.partition.wait_committed_in_epoch(self.start_epoch, Offset(end)).await;
         // The whole ISR had the records. It does not matter that the ISR has shrunk since.
         matches!(result, Ok(()) | Err(ProduceError::NotEnoughReplicasAfterAppend))
     }
@@ -77,11 +77,11 @@ impl StateLog for PartitionLog {
     }
 
     fn committed(&self) -> Option<i64> {
-        self.partition.committed_under(self.start_epoch).map(|committed| committed.0)
+        self.partition.high_watermark_in_epoch(self.start_epoch).map(|committed| committed.0)
     }
 
     fn delete_before(&self, offset: i64) {
-        if self.partition.is_paused() {
+        if self.partition.is_disk_paused() {
             return;
         }
 
@@ -106,10 +106,10 @@ impl StateLog for PartitionLog {
         records
             .read()
             .map_err(std::io::Error::other)
-            .inspect_err(|error| self.report_damage(offset, 0, error))
+            .inspect_err(|error| self.report_corruption(offset, 0, error))
     }
 
-    fn report_damage(&self, offset: i64, skipped: usize, error: &dyn Display) {
+    fn report_corruption(&self, offset: i64, skipped: usize, error: &dyn Display) {
         // Under another leader, the log may have been truncated during the read.
         if self.committed().is_none() {
             return;

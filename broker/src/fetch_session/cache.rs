@@ -220,7 +220,7 @@ impl FetchSessionCache {
         match context {
             FetchSessionContext::Sessionless => (0, results),
             FetchSessionContext::Full { is_follower } => {
-                if !self.cache.lock().make_room(self.slots, (is_follower, requested.len()), now) {
+                if !self.cache.lock().ensure_free_slot(self.slots, (is_follower, requested.len()), now) {
                     return (0, results);
                 }
 
@@ -253,7 +253,7 @@ impl FetchSessionCache {
     fn open(&self, session: Session, now: Instant) -> i32 {
         let mut cache = self.cache.lock();
         let rank = (session.is_follower, session.partitions.len());
-        if !cache.make_room(self.slots, rank, now) {
+        if !cache.ensure_free_slot(self.slots, rank, now) {
             return 0;
         }
 
@@ -265,7 +265,7 @@ impl FetchSessionCache {
 
 impl Cache {
     /// Whether one of the `slots` is free for a new session, if necessary after an eviction.
-    fn make_room(&mut self, slots: usize, rank: Rank, now: Instant) -> bool {
+    fn ensure_free_slot(&mut self, slots: usize, rank: Rank, now: Instant) -> bool {
         if self.sessions.len() < slots {
             return true;
         }

@@ -115,7 +115,7 @@ impl ResponseQueue {
         self.queue.is_empty()
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.queue.len() < MAX_PIPELINED && self.memory < MAX_QUEUED_BYTES
     }
 
@@ -201,7 +201,7 @@ impl<S: Service> Connection<S> {
         // Signal the disconnect only while this node is running. During its own shutdown, a controller must
         // not conclude that the broker at the other end has failed.
         if !self.service.resources().stopping.is_cancelled() {
-            self.peer.lifetime.end();
+            self.peer.connection_state.end();
         }
     }
 
@@ -216,7 +216,7 @@ impl<S: Service> Connection<S> {
             let muted = self.peer.mute.until();
             let may_read = self.handler.is_none()
                 && muted.is_none()
-                && self.responses.has_room()
+                && self.responses.has_capacity()
                 && !stopping.is_cancelled();
 
             tokio::select! {
@@ -293,7 +293,7 @@ impl<S: Service> Connection<S> {
 async fn revoked(watch: Option<RevocationWatch>) -> String {
     match watch {
         // Boxed, so that a connection without a certificate does not carry its memory.
-        Some(watch) => Box::pin(watch.revoked()).await,
+        Some(watch) => Box::pin(watch.wait_until_revoked()).await,
         None => std::future::pending().await,
     }
 }

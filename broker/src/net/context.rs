@@ -14,7 +14,7 @@ use ottla_wire::{ApiKey, Str};
 
 use crate::config::ListenerName;
 use crate::quota::Mute;
-use crate::request::{FatalRequestError, Lifetime};
+use crate::request::{ConnectionState, FatalRequestError};
 
 /// In permissive mode, a connection's violations are recorded at most once per interval.
 const VIOLATION_RECORD_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ pub struct ConnectionContext {
     /// The client's principal. On a SASL listener, it is anonymous until the client has authenticated.
     pub principal: Principal,
     /// The kind of credentials that the client authenticated with.
-    pub evidence: AuthMethod,
+    pub auth_method: AuthMethod,
     /// The state of the SASL exchange, or `None` if the connection does not use SASL.
     pub authentication: Option<Authentication>,
     /// The client's IP address.
@@ -39,7 +39,7 @@ pub struct ConnectionContext {
     /// Pauses reading while the client is throttled.
     pub mute: Mute,
     /// The state that request handlers keep per connection. It also signals the client's disconnect.
-    pub lifetime: Arc<Lifetime>,
+    pub connection_state: Arc<ConnectionState>,
     pub(super) is_encrypted: bool,
     /// Watches for the revocation of the client's certificate, if any. The connection task takes it at
     /// startup.
@@ -56,12 +56,12 @@ impl ConnectionContext {
             listener,
             policy,
             principal: Principal::anonymous(),
-            evidence: AuthMethod::None,
+            auth_method: AuthMethod::None,
             authentication: None,
             address,
             host: Str::from(format!("/{address}")),
             mute: Mute::default(),
-            lifetime: Arc::new(Lifetime::from_port(source.port())),
+            connection_state: Arc::new(ConnectionState::from_port(source.port())),
             is_encrypted: false,
             revocation: None,
             violations_recorded_at: [None; 2],
@@ -76,7 +76,7 @@ impl ConnectionContext {
     /// Restores the SASL state after a SASL message has been processed.
     pub(super) fn restore_authentication(&mut self, authentication: Authentication) {
         if let Some(identity) = authentication.identity() {
-            (self.principal, self.evidence) = (identity.principal.clone(), identity.auth_method);
+            (self.principal, self.auth_method) = (identity.principal.clone(), identity.auth_method);
         }
         self.authentication = Some(authentication);
     }
@@ -99,7 +99,7 @@ impl ConnectionContext {
             return Err(FatalRequestError::NotAuthenticated(api));
         }
 
-        let is_anonymous = self.authentication.is_none() && self.evidence == AuthMethod::None;
+        let is_anonymous = self.authentication.is_none() && self.auth_method == AuthMethod::None;
         let missing = [
             (!self.is_encrypted).then_some(MissingSecurity::Tls),
             is_anonymous.then_some(MissingSecurity::Authentication),

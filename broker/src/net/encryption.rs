@@ -78,7 +78,7 @@ async fn perform_handshake(
         let no_rule =
             || io::Error::other("no rule in ssl.principal.mapping.rules matches the client certificate");
         client.principal = handshake.principal(certificate).ok_or_else(no_rule)?;
-        client.evidence = AuthMethod::Direct;
+        client.auth_method = AuthMethod::Direct;
     }
 
     Ok(Stream::encrypted(stream))

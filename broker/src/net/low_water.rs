@@ -21,7 +21,7 @@ use tokio::time::{Sleep, sleep};
 const MIN_MARK: usize = 2 * 1024;
 /// A client sends ten packets before it needs an ACK, and librdkafka's packets are under 1 KiB.
 const MAX_MARK: usize = 8 * 1024;
-const LONGEST_SLEEP: Duration = Duration::from_millis(1);
+const MAX_SLEEP: Duration = Duration::from_millis(1);
 /// The number of attempts to raise the mark that are skipped after a sleep has timed out.
 const BACKOFF_ATTEMPTS: u32 = 256;
 /// The size of a TLS record header. Its last two bytes are the record's length.
@@ -55,7 +55,7 @@ impl LowWater {
 
         self.backoff = self.backoff.saturating_sub(1);
         if self.backoff == 0 && setsockopt(socket, ReceiveLowWater, &mark).is_ok() {
-            self.timer = Some(Box::pin(sleep(LONGEST_SLEEP)));
+            self.timer = Some(Box::pin(sleep(MAX_SLEEP)));
         }
         self.timer.is_some()
     }

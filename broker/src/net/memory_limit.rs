@@ -5,8 +5,8 @@ use std::path::Path;
 
 /// The minimum request memory, in bytes. It fits the largest request of standard clients plus other requests,
 /// and still suits a 256 MiB container.
-const SMALLEST: usize = 128 << 20;
-const LARGEST: usize = 1 << 30;
+const MIN_BUDGET: usize = 128 << 20;
+const MAX_BUDGET: usize = 1 << 30;
 /// The bytes of memory for each allowed connection. An idle one takes about 9 KB, so at the maximum they
 /// fill more than half of the memory.
 const PER_CONNECTION: u64 = 16 * 1024;
@@ -39,8 +39,8 @@ fn read_file(path: &Path) -> Option<String> {
 }
 
 fn request_budget(read: impl Fn(&Path) -> Option<String>) -> usize {
-    let quarter = |limit: u64| usize::try_from(limit / 4).unwrap_or(LARGEST).clamp(SMALLEST, LARGEST);
-    usable_memory(read).map_or(SMALLEST, quarter)
+    let quarter = |limit: u64| usize::try_from(limit / 4).unwrap_or(MAX_BUDGET).clamp(MIN_BUDGET, MAX_BUDGET);
+    usable_memory(read).map_or(MIN_BUDGET, quarter)
 }
 
 fn max_connections(read: impl Fn(&Path) -> Option<String>) -> usize {
@@ -98,8 +98,8 @@ mod tests {
         {
             assert_eq!(budget_mib("0::/\n", &[("memory.max", limit)]), mib, "{limit}");
         }
-        assert_eq!(request_budget(|_| None), SMALLEST);
-        assert_eq!(request_budget(|_| Some("MemTotal: 67108864 kB".to_owned())), LARGEST);
+        assert_eq!(request_budget(|_| None), MIN_BUDGET);
+        assert_eq!(request_budget(|_| Some("MemTotal: 67108864 kB".to_owned())), MAX_BUDGET);
     }
 
     #[test]

@@ -83,7 +83,7 @@ impl ConnectionSlots {
     pub(super) async fn wait_for_free_slot(&self, protected: bool) {
         loop {
             let freed = self.freed.notified();
-            if self.state.lock().has_room(protected) {
+            if self.state.lock().has_free_slot(protected) {
                 return;
             }
 
@@ -124,7 +124,7 @@ impl ConnectionSlots {
     #[expect(clippy::option_option, reason = "distinguishes the total limit from the per-IP limit")]
     fn try_acquire(self: &Arc<Self>, address: IpAddr, protected: bool) -> Option<Option<ConnectionSlot>> {
         let mut state = self.state.lock();
-        if !state.has_room(protected) {
+        if !state.has_free_slot(protected) {
             return None;
         }
 
@@ -151,7 +151,7 @@ impl ConnectionSlots {
 }
 
 impl SlotTable {
-    fn has_room(&self, protected: bool) -> bool {
+    fn has_free_slot(&self, protected: bool) -> bool {
         protected || self.open.len() < self.limits.all
     }
 

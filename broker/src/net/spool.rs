@@ -21,9 +21,9 @@ use crate::storage::{FileSystem, descriptors};
 /// The maximum total size of the spool files, in bytes.
 const CAPACITY: usize = 1 << 30;
 /// How long the rate of a request is measured.
-const SAMPLE: Duration = Duration::from_millis(50);
+const SAMPLE_PERIOD: Duration = Duration::from_millis(50);
 /// A request is slow if its remaining bytes would take longer than this to arrive.
-const PROMPT: Duration = Duration::from_millis(250);
+const SLOW_THRESHOLD: Duration = Duration::from_millis(250);
 
 /// Lists the directories that can currently store spool files.
 pub trait SpoolDirectories: std::fmt::Debug + Send + Sync {
@@ -125,10 +125,10 @@ impl ArrivalRate {
     /// Waits for the end of a sample. Cancel this when bytes arrive, and call it again.
     pub(super) async fn is_slow(&mut self, missing: usize) -> bool {
         let (start, before) = *self.sample.get_or_insert_with(|| (Instant::now(), missing));
-        tokio::time::sleep_until(start + SAMPLE).await;
+        tokio::time::sleep_until(start + SAMPLE_PERIOD).await;
         self.sample = None;
         let arrived = before.saturating_sub(missing);
-        missing as u128 * start.elapsed().as_millis() > arrived as u128 * PROMPT.as_millis()
+        missing as u128 * start.elapsed().as_millis() > arrived as u128 * SLOW_THRESHOLD.as_millis()
     }
 }
 

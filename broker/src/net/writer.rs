@@ -33,7 +33,7 @@ const PROBE_STRIDE: usize = 128 * 1024;
 const GRACE: Duration = Duration::from_secs(1);
 /// A client with at most this many unsent bytes is never disconnected to free memory. The connection itself
 /// uses more.
-const NEGLIGIBLE: usize = 8 * 1024;
+const NEGLIGIBLE_UNSENT_BYTES: usize = 8 * 1024;
 
 /// The write was aborted to free the memory of the client's responses.
 #[derive(Debug, thiserror::Error)]
@@ -205,7 +205,7 @@ impl ResponseWriter {
             () = tokio::time::sleep(self.stall_timeout) => {
                 Err(io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading responses"))
             }
-            () = unsent.wait_until_over_limit(GRACE), if self.unsent_bytes > NEGLIGIBLE => Err(io::Error::other(ResponseMemoryFull)),
+            () = unsent.wait_until_over_limit(GRACE), if self.unsent_bytes > NEGLIGIBLE_UNSENT_BYTES => Err(io::Error::other(ResponseMemoryFull)),
         }
     }
 }

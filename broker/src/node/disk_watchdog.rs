@@ -35,7 +35,7 @@ impl BarrierReader {
                 None => metadata.last_offset().await,
             };
             if let Some(offset) = offset {
-                *self.latest.lock() = Some(MetadataBarrier { report: response.report, offset });
+                *self.latest.lock() = Some(MetadataBarrier { report_version: response.report, offset });
             }
         }
     }
@@ -70,7 +70,7 @@ pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle, replicas: 
 fn advance_handovers(broker: &Broker, handovers: &mut [Handover], barriers: &BarrierReader) {
     let directories = broker.partitions.directories();
     let progress = HandoverProgress {
-        report: broker.lifecycle.report_stalls(directories),
+        report_version: broker.lifecycle.report_stalls(directories),
         barrier: *barriers.latest.lock(),
         applied_offset: broker.image().offset(),
     };

@@ -38,7 +38,7 @@ use crate::broker::{
 };
 use crate::cleaner::LogCleaner;
 use crate::client_metrics::ClientMetrics;
-use crate::cluster_client::{ClusterLinks, FreshMetadata};
+use crate::cluster_client::{ClusterClients, FreshMetadata};
 use crate::config::Config;
 use crate::configuration::current_config;
 use crate::fetch_session::FetchSessionCache;
@@ -376,7 +376,7 @@ fn assemble(
     groups.apply(&image, &partitions);
     let transactions = coordinators::transactions(config, markers.clone());
     transactions.apply(&image, &partitions);
-    let sharing = sharing(&context, channel.clone(), &partitions, &image);
+    let sharing = share_partition_manager(&context, channel.clone(), &partitions, &image);
 
     let replication =
         replication(config, &context.controller, &partitions, tasks).with_broker_epoch(lifecycle.epoch());
@@ -390,7 +390,7 @@ fn assemble(
     let forwarding = ControllerChannel::new(context.controller.clone(), client_id, FORWARDING_TIMEOUT);
 
     let tiering = tiering.map(|runtime| {
-        let clients = cluster_links(
+        let clients = cluster_clients(
             &context,
             channel.clone(),
             broker_connections(config, &context.controller, "tiering"),
@@ -399,7 +399,7 @@ fn assemble(
     });
 
     let connections = broker_connections_with_timeout(config, &context.controller, "backup", UPLOAD_TIMEOUT);
-    let clients = cluster_links(&context, channel.clone(), connections);
+    let clients = cluster_clients(&context, channel.clone(), connections);
     let backup = BackupService::start(
         backup,
         clients,
@@ -473,7 +473,7 @@ fn transaction_rpc(
     (verifier, MarkerSender::new(connections_for("markers"), images, seed), leadership_check)
 }
 
-fn sharing(
+fn share_partition_manager(
     context: &NodeContext,
     channel: ControllerChannel,
     partitions: &Arc<ReplicaManager>,
@@ -487,14 +487,14 @@ fn sharing(
     SharePartitionManager::new(Arc::clone(config), clients, Arc::clone(partitions), states)
 }
 
-fn cluster_links(
+fn cluster_clients(
     context: &NodeContext,
     channel: ControllerChannel,
     connections: Connections,
-) -> ClusterLinks {
+) -> ClusterClients {
     let controller = context.controller.clone();
-    ClusterLinks {
-        fresh: FreshMetadata::new(controller.clone(), &context.config),
+    ClusterClients {
+        metadata_reader: FreshMetadata::new(controller.clone(), &context.config),
         controller,
         channel,
         connections,

@@ -21,7 +21,7 @@ use crate::partition::{Partition, ReplicaManager, TopicPartition};
 use crate::replication::Connections;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-const ROUND: Duration = Duration::from_secs(5);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Checks whether another replica has become the leader of a partition in a stalled log directory.
 pub(super) struct SuccessorCheck {
@@ -49,7 +49,7 @@ impl SuccessorCheck {
             }
 
             // An unresponsive replica must not delay the next round. Its queued queries are dropped.
-            let _ = tokio::time::timeout(ROUND, join_all(checks)).await;
+            let _ = tokio::time::timeout(ROUND_TIMEOUT, join_all(checks)).await;
         }
     }
 

@@ -31,7 +31,7 @@ pub struct BrokerContext {
     pub proposals: IsrProposals,
     /// Counters for the outcomes of ISR proposals.
     pub isr_changes: IsrChanges,
-    pub(super) due: DueWork,
+    pub(super) due_work: DueWork,
     cluster: ArcSwap<ClusterImage>,
     /// Bytes copied per step when a log moves to another directory.
     pub(super) copy_chunk_bytes: usize,
@@ -62,7 +62,7 @@ impl BrokerContext {
             quotas: ReplicationQuotas::unlimited(),
             proposals: IsrProposals::default(),
             isr_changes: IsrChanges::default(),
-            due: DueWork::default(),
+            due_work: DueWork::default(),
             cluster: ArcSwap::new(cluster),
             copy_chunk_bytes: COPY_CHUNK_BYTES,
             is_single_threaded: false,

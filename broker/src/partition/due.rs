@@ -44,7 +44,7 @@ impl<T> PerTask<T> {
 #[derive(Debug, Default)]
 pub(super) struct DueWork {
     queues: PerTask<Mutex<Vec<Weak<Partition>>>>,
-    high_watermarks: AtomicBool,
+    high_watermarks_dirty: AtomicBool,
     /// A follower waits for [`PeriodicTask::AttachTier`].
     pub(super) tier_needed: Notify,
 }
@@ -55,7 +55,7 @@ impl DueWork {
         let mut taken = Vec::new();
         self.queues.of(task).lock().retain(|queued| match queued.upgrade() {
             Some(partition) if partition.is_stored_in(directory) => {
-                partition.due.is_queued.of(task).store(false, Ordering::SeqCst);
+                partition.queued_tasks.is_queued.of(task).store(false, Ordering::SeqCst);
                 taken.push(partition);
                 false
             }
@@ -69,8 +69,8 @@ impl DueWork {
     pub(super) fn take(&self, task: PeriodicTask) -> impl Iterator<Item = Arc<Partition>> {
         let queued = std::mem::take(&mut *self.queues.of(task).lock());
         queued.into_iter().filter_map(|partition| partition.upgrade()).filter(move |partition| {
-            partition.due.is_queued.of(task).store(false, Ordering::SeqCst);
-            let is_paused = partition.is_paused();
+            partition.queued_tasks.is_queued.of(task).store(false, Ordering::SeqCst);
+            let is_paused = partition.is_disk_paused();
             if is_paused {
                 partition.mark_due(task);
             }
@@ -79,24 +79,24 @@ impl DueWork {
     }
 
     /// Marks the high watermark checkpoints as outdated.
-    pub(super) fn mark_high_watermarks(&self) {
-        raise(&self.high_watermarks);
+    pub(super) fn mark_high_watermarks_dirty(&self) {
+        set_flag(&self.high_watermarks_dirty);
     }
 
     /// Whether the high watermark checkpoints may have become outdated since the last call.
-    pub(super) fn take_high_watermarks(&self) -> bool {
-        self.high_watermarks.swap(false, Ordering::SeqCst)
+    pub(super) fn take_high_watermarks_dirty(&self) -> bool {
+        self.high_watermarks_dirty.swap(false, Ordering::SeqCst)
     }
 }
 
 /// The queues of [`DueWork`] that one partition is in.
 #[derive(Debug)]
-pub(super) struct DueMarks {
+pub(super) struct QueuedFlags {
     partition: Weak<Partition>,
     is_queued: PerTask<AtomicBool>,
 }
 
-impl DueMarks {
+impl QueuedFlags {
     pub(super) fn new(partition: &Weak<Partition>) -> Self {
         Self { partition: Weak::clone(partition), is_queued: PerTask::default() }
     }
@@ -105,13 +105,13 @@ impl DueMarks {
 impl Partition {
     /// Queues this partition for one run of `task`. A run that leaves work undone calls this again.
     pub(super) fn mark_due(&self, task: PeriodicTask) {
-        if raise(self.due.is_queued.of(task)) {
-            self.context().due.queues.of(task).lock().push(Weak::clone(&self.due.partition));
+        if set_flag(self.queued_tasks.is_queued.of(task)) {
+            self.context().due_work.queues.of(task).lock().push(Weak::clone(&self.queued_tasks.partition));
         }
     }
 }
 
 /// Sets the flag, and returns whether it was clear. Reading it first keeps cores from contending for it.
-fn raise(flag: &AtomicBool) -> bool {
+fn set_flag(flag: &AtomicBool) -> bool {
     !flag.load(Ordering::SeqCst) && !flag.swap(true, Ordering::SeqCst)
 }

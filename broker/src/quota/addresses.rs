@@ -74,7 +74,7 @@ impl IpQuotas {
         let address = address.to_canonical();
         let limit = self.limits.overrides.get(&address).copied().or(self.limits.default)?;
 
-        let rate = self.rates.of(address, |rate| rate.is_idle(window, now));
+        let rate = self.rates.get_or_create(address, |rate| rate.is_idle(window, now));
         rate.record(1.0, window, now);
         let delay = rate.throttle(limit, window, now);
         if delay.is_zero() {

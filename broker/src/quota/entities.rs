@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 
 /// The minimum number of entities at which idle ones are evicted.
-const MANY: usize = 1024;
+const MIN_SWEEP_SIZE: usize = 1024;
 
 /// The state of each quota entity.
 #[derive(Debug)]
@@ -16,17 +16,17 @@ pub(super) struct QuotaEntities<K, V> {
 
 impl<K, V> Default for QuotaEntities<K, V> {
     fn default() -> Self {
-        Self { states: HashMap::new(), sweep_at: MANY }
+        Self { states: HashMap::new(), sweep_at: MIN_SWEEP_SIZE }
     }
 }
 
 impl<K: Eq + Hash, V: Default> QuotaEntities<K, V> {
     /// Returns the entity's state, creating it if needed. Evicts idle entities first if `sweep_at` is
     /// reached.
-    pub(super) fn of(&mut self, entity: K, is_idle: impl Fn(&mut V) -> bool) -> &mut V {
+    pub(super) fn get_or_create(&mut self, entity: K, is_idle: impl Fn(&mut V) -> bool) -> &mut V {
         if self.states.len() >= self.sweep_at {
             self.states.retain(|_, state| !is_idle(state));
-            self.sweep_at = MANY.max(self.states.len() * 2);
+            self.sweep_at = MIN_SWEEP_SIZE.max(self.states.len() * 2);
         }
         self.states.entry(entity).or_default()
     }
@@ -45,9 +45,9 @@ mod tests {
     fn evicts_idle_entities() {
         let mut entities: QuotaEntities<usize, usize> = QuotaEntities::default();
         for entity in 0..100_000 {
-            *entities.of(entity, |state| *state % 100 > 0) = entity;
+            *entities.get_or_create(entity, |state| *state % 100 > 0) = entity;
         }
-        assert!((1000..4 * MANY).contains(&entities.states.len()), "{}", entities.states.len());
+        assert!((1000..4 * MIN_SWEEP_SIZE).contains(&entities.states.len()), "{}", entities.states.len());
         assert_eq!(entities.get_mut(&500).copied(), Some(500));
     }
 }

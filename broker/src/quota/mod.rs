@@ -162,7 +162,7 @@ impl Quotas {
         };
 
         let mut rates = self.rates.lock();
-        let rate = rates.of((kind, entity), |rate| rate.is_idle(self.window, now));
+        let rate = rates.get_or_create((kind, entity), |rate| rate.is_idle(self.window, now));
         rate.record(amount, self.window, now);
         rate.throttle(limit, self.window, now)
     }

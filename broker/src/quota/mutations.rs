@@ -70,7 +70,7 @@ impl BoundedQuota {
     fn charge(&self, mutations: usize, now: Instant) -> Result<(), QuotaExceeded> {
         let window = self.buckets.window;
         let mut buckets = self.buckets.buckets.lock();
-        let bucket = buckets.of(self.entity.clone(), |bucket| bucket.is_full(window, now));
+        let bucket = buckets.get_or_create(self.entity.clone(), |bucket| bucket.is_full(window, now));
 
         let before = bucket.throttle_time(self.rate, window, now);
         if self.strict && !before.is_zero() {

@@ -26,23 +26,23 @@ pub struct Connections {
 
 impl Connections {
     /// Connects to the brokers' `listener` addresses in the latest `image`. Requests time out after
-    /// `deadline` (`replica.socket.timeout.ms`).
+    /// `timeout` (`replica.socket.timeout.ms`).
     pub fn new(
         image: ImageSource,
         listener: Str,
         client_id: Str,
-        deadline: Duration,
+        timeout: Duration,
         security: ConnectionSecurity,
     ) -> Self {
         let options =
-            ConnectionOptions { client_id, deadline, max_response_bytes: MAX_RESPONSE_BYTES, security };
+            ConnectionOptions { client_id, timeout, max_response_bytes: MAX_RESPONSE_BYTES, security };
         Self { image, listener, options }
     }
 
     /// Caps the request timeout at `deadline`.
     #[must_use]
     pub fn with_max_timeout(mut self, deadline: Duration) -> Self {
-        self.options.deadline = deadline.min(self.options.deadline);
+        self.options.timeout = deadline.min(self.options.timeout);
         self
     }
 }
@@ -103,7 +103,7 @@ impl Peer for Broker {
         };
 
         let result = connection.send_for(build).await;
-        if result.as_ref().err().is_none_or(CallError::is_harmless) {
+        if result.as_ref().err().is_none_or(CallError::is_connection_reusable) {
             self.connection = Some(connection);
         }
         result.map_err(to_peer_error)

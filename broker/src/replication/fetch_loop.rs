@@ -197,8 +197,8 @@ impl FetchLoop {
                     }
                 }
             }
-            FetchPositions::Reached { reached, deferred } => {
-                self.resume(reached, now);
+            FetchPositions::Reached { completed, deferred } => {
+                self.resume(completed, now);
                 self.slow_work.add(deferred, now);
             }
             FetchPositions::Finished(results) => {

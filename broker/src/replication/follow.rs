@@ -31,7 +31,7 @@ pub(crate) enum FetchPositions {
     /// The result of `Find`: the starting positions of added partitions.
     Found(Vec<(FollowedKey, Option<(FollowerAssignment, FollowerPosition)>)>),
     /// The result of `Apply`: the executed commands with their new positions, and the deferred commands.
-    Reached { reached: Vec<(LogCommand, Option<FollowerPosition>)>, deferred: Vec<LogCommand> },
+    Reached { completed: Vec<(LogCommand, Option<FollowerPosition>)>, deferred: Vec<LogCommand> },
     /// The result of `Slow`: the executed commands with their new positions.
     Finished(Vec<(LogCommand, Option<FollowerPosition>)>),
 }
@@ -62,7 +62,7 @@ impl LogWork {
 
         match self {
             Self::Find(changes) => FetchPositions::Found(changes.into_iter().map(look_up).collect()),
-            Self::Apply(commands) => append_quickly(partitions, commands, now),
+            Self::Apply(commands) => append_nonblocking(partitions, commands, now),
             Self::Slow(commands) => FetchPositions::Finished(execute_commands(partitions, commands, now)),
         }
     }
@@ -74,7 +74,7 @@ fn find(partitions: &ReplicaManager, key: &FollowedKey, name: &TopicPartition) -
 }
 
 /// Executes the appends that only write to the page cache, and defers the other commands.
-fn append_quickly(
+fn append_nonblocking(
     partitions: &ReplicaManager,
     commands: Vec<LogCommand>,
     now: TimestampMs,
@@ -94,7 +94,7 @@ fn append_quickly(
                 *from,
                 records.clone(),
                 *leader,
-                AppendMode::Quick,
+                AppendMode::NonBlocking,
                 now,
             )
         });

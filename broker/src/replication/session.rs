@@ -126,7 +126,7 @@ mod tests {
     }
 
     /// The changes for partitions 0 to 2, given the index and offset of each partition to fetch.
-    fn wanted(all: &[(i32, i64)]) -> [(FollowedKey, Option<FetchParams>); 3] {
+    fn fetch_changes(all: &[(i32, i64)]) -> [(FollowedKey, Option<FetchParams>); 3] {
         [0, 1, 2]
             .map(|index| (key(index), all.iter().find(|entry| entry.0 == index).map(|entry| params(entry.1))))
     }
@@ -134,17 +134,17 @@ mod tests {
     #[test]
     fn an_incremental_fetch_lists_only_changes() {
         let mut session = FollowerSession::default();
-        let full = session.next_request(wanted(&[(0, 10), (1, 20)]));
+        let full = session.next_request(fetch_changes(&[(0, 10), (1, 20)]));
         assert_eq!((full.id, full.epoch, full.partitions.len()), (0, 0, 2));
 
         assert!(session.handle_response(ErrorCode::None, 7));
-        let next = session.next_request(wanted(&[(0, 11), (1, 20)]));
+        let next = session.next_request(fetch_changes(&[(0, 11), (1, 20)]));
         let expected =
             SessionRequest { id: 7, epoch: 1, partitions: vec![(key(0), params(11))], forgotten: vec![] };
         assert_eq!(next, expected);
 
         assert!(session.handle_response(ErrorCode::None, 7));
-        let next = session.next_request(wanted(&[(1, 20), (2, 0)]));
+        let next = session.next_request(fetch_changes(&[(1, 20), (2, 0)]));
         let expected = SessionRequest {
             id: 7,
             epoch: 2,
@@ -157,40 +157,40 @@ mod tests {
     #[test]
     fn a_lost_session_restarts_with_a_full_fetch() {
         let mut session = FollowerSession::default();
-        session.next_request(wanted(&[(0, 10)]));
+        session.next_request(fetch_changes(&[(0, 10)]));
         session.handle_response(ErrorCode::None, 7);
 
         session.reset();
-        let full = session.next_request(wanted(&[(0, 10)]));
+        let full = session.next_request(fetch_changes(&[(0, 10)]));
         assert_eq!((full.id, full.epoch, full.partitions.len()), (7, 0, 1), "the old one is closed");
 
         session.handle_response(ErrorCode::None, 8);
-        session.next_request(wanted(&[(0, 10)]));
+        session.next_request(fetch_changes(&[(0, 10)]));
         assert!(!session.handle_response(ErrorCode::FetchSessionIdNotFound, 0));
-        let full = session.next_request(wanted(&[(0, 10)]));
+        let full = session.next_request(fetch_changes(&[(0, 10)]));
         assert_eq!((full.id, full.epoch, full.partitions.len()), (0, 0, 1));
 
         assert!(session.handle_response(ErrorCode::None, 0), "no slot for a session");
-        assert_eq!(session.next_request(wanted(&[(0, 10)])).partitions.len(), 1);
+        assert_eq!(session.next_request(fetch_changes(&[(0, 10)])).partitions.len(), 1);
     }
 
     #[test]
     fn a_discarded_response_causes_a_full_fetch() {
         let mut session = FollowerSession::default();
-        session.next_request(wanted(&[(0, 10), (1, 20)]));
+        session.next_request(fetch_changes(&[(0, 10), (1, 20)]));
         session.handle_response(ErrorCode::None, 7);
 
         session.mark_discarded(key(0));
-        let full = session.next_request(wanted(&[(0, 5), (1, 20)]));
+        let full = session.next_request(fetch_changes(&[(0, 5), (1, 20)]));
         assert_eq!((full.id, full.epoch, full.partitions.len()), (7, 0, 2));
 
         session.handle_response(ErrorCode::None, 8);
         session.mark_discarded(key(0));
-        let without = session.next_request(wanted(&[(1, 20)]));
+        let without = session.next_request(fetch_changes(&[(1, 20)]));
         assert_eq!((without.epoch, without.forgotten), (1, vec![key(0)]));
 
         session.handle_response(ErrorCode::None, 8);
-        assert_eq!(session.next_request(wanted(&[(0, 5), (1, 20)])).partitions, [(key(0), params(5))]);
+        assert_eq!(session.next_request(fetch_changes(&[(0, 5), (1, 20)])).partitions, [(key(0), params(5))]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use ottla_wire::{ApiKey, Str};
 
 use crate::config::ListenerName;
 use crate::quota::{MutationQuota, Mute, Quotas};
-use crate::request::Lifetime;
+use crate::request::ConnectionState;
 
 /// A request's header fields and the attributes of its connection.
 #[derive(Debug, Clone)]
@@ -25,7 +25,7 @@ pub struct RequestContext {
     /// The principal that sent the request.
     pub principal: Principal,
     /// The kind of credential that the client authenticated with.
-    pub evidence: AuthMethod,
+    pub auth_method: AuthMethod,
     /// The listener on which the request arrived.
     pub listener: ListenerName,
     /// The client's address.
@@ -35,7 +35,7 @@ pub struct RequestContext {
     /// Throttles the connection.
     pub mute: Mute,
     /// The state shared by the connection's requests. It also signals the client's disconnect.
-    pub lifetime: Arc<Lifetime>,
+    pub connection_state: Arc<ConnectionState>,
 }
 
 impl RequestContext {
@@ -48,12 +48,12 @@ impl RequestContext {
             correlation_id: 77,
             client_id: Some("their client".into()),
             principal: Principal { kind: "User".into(), name: "ada".into() },
-            evidence: AuthMethod::Direct,
+            auth_method: AuthMethod::Direct,
             listener: ListenerName::new("PLAINTEXT"),
             client_address: IpAddr::from([10, 1, 2, 3]),
             client_host: "/10.1.2.3".into(),
             mute: Mute::default(),
-            lifetime: Arc::default(),
+            connection_state: Arc::default(),
         }
     }
 

@@ -24,7 +24,7 @@ struct LostMembership {
 /// The state that request handlers keep per connection. It signals when the client disconnects, but not when
 /// this node stops. The active controller treats that signal as a hint that a broker may have failed.
 #[derive(Debug, Default)]
-pub struct Lifetime {
+pub struct ConnectionState {
     ended: CancellationToken,
     last_heartbeat_epoch: AtomicI64,
     /// The client's port.
@@ -34,7 +34,7 @@ pub struct Lifetime {
     lost_group: Mutex<Option<LostMembership>>,
 }
 
-impl Lifetime {
+impl ConnectionState {
     /// Creates the state of a connection from this client port.
     pub(crate) fn from_port(port: u16) -> Self {
         Self { port, ..Self::default() }
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_former_member_that_never_joins_can_commit_again() {
-        let state = Lifetime::default();
+        let state = ConnectionState::default();
         state.record_lost_membership("g");
         assert!(!state.rejects_commit("other", Millis(0)));
 

@@ -8,4 +8,4 @@ mod lifetime;
 
 pub use context::RequestContext;
 pub use fatal_error::FatalRequestError;
-pub use lifetime::Lifetime;
+pub use lifetime::ConnectionState;

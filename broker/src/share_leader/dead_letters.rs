@@ -109,7 +109,7 @@ impl HostedSharePartition {
         deliveries: i16,
         settings: &DeliverySettings,
     ) -> Vec<(Str, Option<Bytes>)> {
-        let message = match deliveries >= settings.deliveries {
+        let message = match deliveries >= settings.max_deliveries {
             true => "Offset delivery count exceeded the threshold.",
             false => "Offset rejected by client.",
         };
@@ -218,7 +218,7 @@ impl SharePartitionManager {
             replica.append(batch, AppendOrigin::Client, RequiredAcks::All, clock::now())
         });
         let appended = append.await.map_err(|error| error.code())?;
-        local.wait_committed_under(epoch, appended.last_offset.plus(1)).await.map_err(|error| error.code())
+        local.wait_committed_in_epoch(epoch, appended.last_offset.plus(1)).await.map_err(|error| error.code())
     }
 
     async fn create_dlq_topic(&self, name: &Str) -> Result<(), ErrorCode> {

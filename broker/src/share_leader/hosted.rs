@@ -230,7 +230,7 @@ impl HostedSharePartition {
     async fn flush_once(&self) -> Result<(), ErrorCode> {
         self.store_changes().await?;
         for span in self.with_state(|records, _| records.pending_dlq_records())? {
-            let settings = self.manager.limits(&self.key.group);
+            let settings = self.manager.delivery_settings(&self.key.group);
             self.send_dead_letters(span, &settings).await?;
             self.update_records(&settings, |records, _| records.on_dlq_written(span));
         }
@@ -297,7 +297,7 @@ impl HostedSharePartition {
     async fn first_offset(&self) -> Result<i64, ErrorCode> {
         let partition = Arc::clone(&self.partition);
         let end = self.partition.high_watermark().0;
-        match self.manager.limits(&self.key.group).reset {
+        match self.manager.delivery_settings(&self.key.group).reset {
             OffsetReset::Earliest => Ok(partition.log_start_offset().0),
             // A new leader's high watermark may be behind for a moment.
             _ if !partition.is_high_watermark_current() => Err(ErrorCode::CoordinatorNotAvailable),

@@ -97,7 +97,7 @@ impl SharePartitionManager {
     }
 
     /// The settings of a group.
-    pub fn limits(&self, group: &Str) -> DeliverySettings {
+    pub fn delivery_settings(&self, group: &Str) -> DeliverySettings {
         DeliverySettings::for_group(group, &self.config, &self.image())
     }
 

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::SharePartitionManager;
 use super::session_partitions::ShareSessionPartitions;
-use crate::request::Lifetime;
+use crate::request::ConnectionState;
 use crate::timer::left_until;
 
 /// The epoch that opens a session.
@@ -93,7 +93,7 @@ impl SharePartitionManager {
         self: &Arc<Self>,
         group: Str,
         member: Str,
-        connection: Arc<Lifetime>,
+        connection: Arc<ConnectionState>,
     ) -> Result<Arc<ShareSession>, ErrorCode> {
         let key = (group.clone(), member.clone());
         let (ended, partitions) = Default::default();
@@ -126,7 +126,7 @@ impl SharePartitionManager {
     /// produce a DLQ record.
     async fn expire_locks(&self, session: &ShareSession) {
         loop {
-            let settings = self.limits(&session.group);
+            let settings = self.delivery_settings(&session.group);
             let all = session.partitions.lock().with_locks();
             // A lock acquired now cannot expire sooner than this, even if the group's configs change.
             let latest =
@@ -154,7 +154,7 @@ impl SharePartitionManager {
 
         session.ended.cancel();
         let share_partitions = session.partitions.lock().take_all();
-        let settings = self.limits(&session.group);
+        let settings = self.delivery_settings(&session.group);
         share_partitions
             .iter()
             .filter(|(_, hosted)| hosted.is_valid())

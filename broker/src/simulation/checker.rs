@@ -15,7 +15,7 @@ use ottla_wire::Str;
 use ottla_wire::batch::BatchHeader;
 
 use super::members::Generations;
-use super::topics::{ATOMIC, KEYED};
+use super::topics::{COMPACTED_TOPIC, TXN_DATA_TOPIC};
 use super::{Counters, Settings};
 use crate::partition::{Partition, TopicPartition};
 use crate::replication::test_support::content;
@@ -194,8 +194,10 @@ impl Checker {
                     let registered = image.cluster.brokers.get(&node).map(|broker| broker.epoch);
                     registered.is_some() && registered == self.lost.get(&node).copied()
                 };
-                let new =
-                    || PartitionHistory { is_exempt: &*topic.name == KEYED, ..PartitionHistory::default() };
+                let new = || PartitionHistory {
+                    is_exempt: &*topic.name == COMPACTED_TOPIC,
+                    ..PartitionHistory::default()
+                };
                 self.histories.entry(id).or_insert_with(new).update_electable(state, has_lost);
             }
         }
@@ -312,7 +314,7 @@ impl Checker {
         offsets: std::ops::Range<i64>,
         restored: &[&ottla_wire::batch::Batch],
     ) -> Result<(), Violation> {
-        if (self.cleans_markers && &*id.0 == ATOMIC) || offsets.is_empty() {
+        if (self.cleans_markers && &*id.0 == TXN_DATA_TOPIC) || offsets.is_empty() {
             return Ok(());
         }
 
@@ -356,7 +358,7 @@ impl Checker {
         if leadership.is_leader {
             history.check_stable(partition).map_err(|reason| format!("{id:?}: leader {node} {reason}"))?;
         }
-        if self.cleans_markers && &*id.0 == ATOMIC {
+        if self.cleans_markers && &*id.0 == TXN_DATA_TOPIC {
             return Ok(());
         }
 

@@ -24,7 +24,7 @@ use super::checker::{PartitionId, PlannedStop, Violation, ensure};
 use super::coordinator::{poll_once, single_result};
 use super::members::Members;
 use super::node::{Node, endpoint};
-use super::topics::{GROWING, PARTITIONS, TOPIC, TopicSpec, required_topics};
+use super::topics::{GROWING_TOPIC, PARTITIONS, TOPIC, TopicSpec, required_topics};
 use super::world::{World, below};
 use super::{ExtraTopic, Scenario};
 use crate::partition::{ProduceError, RequiredAcks};
@@ -38,15 +38,15 @@ pub(super) struct Client {
     pending: Vec<PendingProduce>,
     commits: Vec<PendingCommit>,
     admin: Vec<PendingAdminRequest>,
-    values: u64,
+    value_counter: u64,
     roll: Roll,
     /// The partitions that have acknowledged a write since the faults ended.
-    pub(super) written: BTreeSet<i32>,
+    pub(super) acked_partitions: BTreeSet<i32>,
     pub(super) offsets: BTreeMap<Str, i64>,
     pub(super) members: Members,
     pub(super) actors: Actors,
     /// When to move the transaction state partition back, and to which broker.
-    pub(super) hand_back: Option<(i64, i32)>,
+    pub(super) pending_move_back: Option<(i64, i32)>,
     pub(super) unfenced: BTreeSet<i32>,
 }
 
@@ -58,7 +58,7 @@ struct PendingProduce {
     next: i64,
     batch: Bytes,
     until: i64,
-    healed: bool,
+    sent_after_faults: bool,
     future: Pin<Box<dyn Future<Output = Result<(), ProduceError>> + Send>>,
 }
 
@@ -97,11 +97,11 @@ impl World {
     /// Performs one random client action.
     pub(super) fn run_client(&mut self) -> Result<(), Violation> {
         self.client.next_at = self.now + 10 + below(&mut self.rng, 150);
-        if self.faulty {
+        if self.faults_enabled {
             self.repair_disks();
         }
         self.advance_roll();
-        self.hand_back()?;
+        self.move_coordinator_back_if_due()?;
         if self.settings.scenario == Scenario::StalledQuorum {
             self.check_not_fenced()?;
         }
@@ -115,14 +115,14 @@ impl World {
         if self.settings.extra_topic == ExtraTopic::Transactions {
             self.run_actors()?;
         }
-        if self.settings.scenario == Scenario::Backup && self.faulty && self.rng.one_in(2) {
+        if self.settings.scenario == Scenario::Backup && self.faults_enabled && self.rng.one_in(2) {
             self.produce_keyed()?;
         }
-        if self.settings.extra_topic == ExtraTopic::Growing && self.faulty && self.rng.one_in(4) {
+        if self.settings.extra_topic == ExtraTopic::Growing && self.faults_enabled && self.rng.one_in(4) {
             self.grow()?;
         }
 
-        if !self.faulty {
+        if !self.faults_enabled {
             return if self.rng.one_in(4) { self.repair_voters() } else { self.produce() };
         }
         // Commit more often, because a commit is rarely in flight when the coordinator changes.
@@ -197,15 +197,17 @@ impl World {
     fn produce(&mut self) -> Result<(), Violation> {
         let needs_truncations = self.settings.scenario == Scenario::StaleCleanerCheckpoint;
         match self.settings.extra_topic {
-            ExtraTopic::Growing if self.faulty && self.rng.one_in(2) => return self.produce_to(GROWING, 0),
-            ExtraTopic::Compacted if self.faulty && (needs_truncations || self.rng.one_in(2)) => {
+            ExtraTopic::Growing if self.faults_enabled && self.rng.one_in(2) => {
+                return self.produce_to(GROWING_TOPIC, 0);
+            }
+            ExtraTopic::Compacted if self.faults_enabled && (needs_truncations || self.rng.one_in(2)) => {
                 return self.produce_keyed();
             }
             _ => {}
         }
 
         let index = i32::try_from(self.rng.below(usize::try_from(PARTITIONS).unwrap())).unwrap();
-        if !self.faulty && self.client.written.contains(&index) {
+        if !self.faults_enabled && self.client.acked_partitions.contains(&index) {
             return Ok(());
         }
         self.produce_to(TOPIC, index)
@@ -230,8 +232,8 @@ impl World {
             return Ok(());
         };
 
-        self.client.values += 1;
-        let value = format!("{}-{}", self.client.values, "x".repeat(self.rng.below(120)));
+        self.client.value_counter += 1;
+        let value = format!("{}-{}", self.client.value_counter, "x".repeat(self.rng.below(120)));
         let mut batch = BatchBuilder::new(0);
         for _ in 0..=self.rng.below(2) {
             let value = Some(Bytes::from(value.clone()));
@@ -251,10 +253,10 @@ impl World {
         let name = (Str::from(topic), index);
         if self.settings.scenario == Scenario::AckUnreplicated {
             self.checker.record_ack(&name, base, next, &batch);
-            self.client.written.extend((!self.faulty).then_some(index));
+            self.client.acked_partitions.extend((!self.faults_enabled).then_some(index));
         } else {
             let epoch = appended.leader_epoch;
-            let future = async move { partition.wait_committed_under(epoch, Offset(next)).await };
+            let future = async move { partition.wait_committed_in_epoch(epoch, Offset(next)).await };
             self.client.pending.push(PendingProduce {
                 node: id,
                 incarnation,
@@ -263,7 +265,7 @@ impl World {
                 next,
                 batch,
                 until: self.now + PRODUCE_TIMEOUT_MS,
-                healed: !self.faulty,
+                sent_after_faults: !self.faults_enabled,
                 future: Box::pin(future),
             });
         }
@@ -402,8 +404,8 @@ impl World {
                 self.trace
                     .record(now, &[8, id.into(), done.base], || format!("{:?} acked {}", done.id, done.base));
                 self.checker.record_ack(&done.id, done.base, done.next, &done.batch);
-                let is_written = done.healed && &*done.id.0 == TOPIC;
-                self.client.written.extend(is_written.then_some(done.id.1));
+                let is_written = done.sent_after_faults && &*done.id.0 == TOPIC;
+                self.client.acked_partitions.extend(is_written.then_some(done.id.1));
             }
         }
 
@@ -520,10 +522,10 @@ impl World {
         self.client.roll = Roll::Idle;
         let verdict = response.map(|(decision, _)| decision);
         self.trace.record(self.now, &[9, node.into()], || format!("may {node} stop: {verdict:?}"));
-        let Some((PermitDecision::Granted { cost, .. }, image)) = response else { return Ok(()) };
+        let Some((PermitDecision::Granted { impact, .. }, image)) = response else { return Ok(()) };
 
         self.checker.counters.permits += 1;
-        if cost.partitions.is_empty() {
+        if impact.partitions.is_empty() {
             check_safe_to_stop(image, node)?;
         }
 
@@ -531,7 +533,8 @@ impl World {
             self.now - self.last_fault > 20_000 && !self.network.has_cuts() && self.starts_fault_free;
         let all_serving =
             self.nodes.iter().all(|node| node.up.as_ref().is_some_and(super::node::NodeProcess::is_serving));
-        let is_fault_free = no_recent_fault && all_serving && cost.partitions.is_empty() && !cost.majority;
+        let is_fault_free =
+            no_recent_fault && all_serving && impact.partitions.is_empty() && !impact.loses_majority;
         let Some(node_index) = self.nodes.iter().position(|other| other.id == node && other.up.is_some())
         else {
             return Ok(());
@@ -594,11 +597,11 @@ impl World {
         let Some(broker) = self.nodes[node_index].up.as_mut().and_then(|up| up.broker.as_mut()) else {
             return Ok(());
         };
-        if broker.loaded.is_empty() {
+        if broker.loaded_group_partitions.is_empty() {
             return Ok(());
         }
 
-        broker.loaded.clear();
+        broker.loaded_group_partitions.clear();
         self.checker.counters.loads += 1;
         if !self.checker.has_current_offsets_leader(&broker.image) {
             return Ok(());
@@ -613,9 +616,9 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn is_all_written(&self) -> bool {
+    pub(super) fn all_partitions_acked(&self) -> bool {
         let exempt = (0..PARTITIONS).filter(|index| self.checker.is_partition_exempt(TOPIC, *index)).count();
-        self.client.written.len() + exempt >= usize::try_from(PARTITIONS).unwrap()
+        self.client.acked_partitions.len() + exempt >= usize::try_from(PARTITIONS).unwrap()
             && self.client.pending.is_empty()
     }
 }

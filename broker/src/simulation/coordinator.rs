@@ -89,15 +89,15 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
 
     /// The leader epoch in which this broker coordinates the group, if it does.
     pub(super) fn leader_epoch(&self, group: &str) -> Option<i32> {
-        self.serving(group).map(|(task, _)| task.log.start_epoch.0)
+        self.ready_task(group).map(|(task, _)| task.log.start_epoch.0)
     }
 
     /// The state machine for a key, if this broker coordinates it.
-    pub(super) fn machine(&self, key: &str) -> Option<&M> {
-        self.serving(key).map(|(_, runtime)| &runtime.machine)
+    pub(super) fn state_machine(&self, key: &str) -> Option<&M> {
+        self.ready_task(key).map(|(_, runtime)| &runtime.machine)
     }
 
-    fn serving(&self, group: &str) -> Option<&(Task<M>, Runtime<M>)> {
+    fn ready_task(&self, group: &str) -> Option<&(Task<M>, Runtime<M>)> {
         let index = self.coordinator.partition_for(group)?;
         self.tasks.iter().find(|(task, runtime)| task.index == index && runtime.is_ready())
     }
@@ -113,7 +113,7 @@ impl<M: StateMachine> Drop for SimulatedCoordinator<M> {
 impl SimulatedCoordinator<Shard> {
     /// The offset that a group has committed, if this broker coordinates the group.
     pub(super) fn committed(&self, group: &Str, topic: &Str, partition: i32) -> Option<Option<i64>> {
-        let (_, runtime) = self.serving(group)?;
+        let (_, runtime) = self.ready_task(group)?;
         Some(runtime.machine.committed(group, topic, partition).map(|committed| committed.offset))
     }
 
@@ -124,8 +124,9 @@ impl SimulatedCoordinator<Shard> {
 
     /// Rebuilds the state of a group's coordinator from its log.
     pub(super) fn replay(&self, group: &str) -> Option<Shard> {
-        let (task, _) =
-            self.serving(group).filter(|(task, _)| task.log.partition.leads_since(task.log.start_epoch.0))?;
+        let (task, _) = self
+            .ready_task(group)
+            .filter(|(task, _)| task.log.partition.leads_since(task.log.start_epoch.0))?;
         let log = Arc::clone(&task.log) as _;
         let (config, settings) = self.config.clone();
         let start = RuntimeParams::<Shard> { log, config, settings, image: Arc::default(), epoch: 0 };

@@ -8,7 +8,7 @@ use ottla_testkit::NetworkConditions;
 use super::checker::{PartitionId, Violation};
 use super::node::LogDisk;
 use super::packet::{Caller, Packet, RpcResponse};
-use super::topics::{GROWING, KEYED, required_topics};
+use super::topics::{COMPACTED_TOPIC, GROWING_TOPIC, required_topics};
 use super::world::{World, below};
 use super::{ExtraTopic, Scenario};
 
@@ -79,9 +79,9 @@ impl World {
         let image = &self.checker.latest_image;
         let chosen = match self.settings.extra_topic {
             ExtraTopic::Growing => image
-                .partition(GROWING, 0)
+                .partition(GROWING_TOPIC, 0)
                 .filter(|state| state.is_reassigning() && state.isr.len() + state.elr.len() > 1),
-            ExtraTopic::Compacted => image.partition(KEYED, 0).filter(|state| state.isr.len() == 1),
+            ExtraTopic::Compacted => image.partition(COMPACTED_TOPIC, 0).filter(|state| state.isr.len() == 1),
             ExtraTopic::Nothing | ExtraTopic::Transactions => None,
         };
 
@@ -104,7 +104,7 @@ impl World {
         let now = self.now;
         let Some(up) = node.up.take() else { return };
 
-        let epoch = up.member.epoch();
+        let epoch = up.membership.epoch();
         drop(up);
         (node.up_at, node.is_silent, node.paused_until) = (now + downtime_ms, is_silent, 0);
         self.checker.counters.kills += 1;
@@ -281,7 +281,7 @@ impl World {
     /// Ends all faults.
     pub(super) fn heal(&mut self) {
         self.record_disruption();
-        self.faulty = false;
+        self.faults_enabled = false;
         self.conditions = NetworkConditions::RELIABLE;
         self.network.heal();
 
@@ -311,7 +311,7 @@ impl World {
         let mut controllers = Vec::new();
         for node in &self.nodes {
             let Some(up) = node.up.as_ref().filter(|up| up.is_serving()) else {
-                let state = node.up.as_ref().map(|up| up.member.state());
+                let state = node.up.as_ref().map(|up| up.membership.state());
                 return Some(format!("node {} does not serve: {state:?}", node.id));
             };
             if up.controller.is_active() {
@@ -358,13 +358,13 @@ impl World {
         };
         self.replicas_unconverged()
             .or_else(members_unconverged)
-            .or_else(|| (!self.is_all_written()).then(|| "not every partition is written".to_owned()))
+            .or_else(|| (!self.all_partitions_acked()).then(|| "not every partition is written".to_owned()))
     }
 
     fn replicas_unconverged(&self) -> Option<String> {
         for topic in self.checker.latest_image.topics.iter() {
             for (index, state) in &topic.partitions {
-                if &*topic.name != KEYED && self.checker.is_partition_exempt(&topic.name, *index) {
+                if &*topic.name != COMPACTED_TOPIC && self.checker.is_partition_exempt(&topic.name, *index) {
                     continue;
                 }
                 if state.isr.len() < state.replicas.len() || state.leader < 0 || state.is_reassigning() {

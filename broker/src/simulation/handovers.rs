@@ -15,14 +15,14 @@ const STALL_MS: i64 = 2_400;
 
 impl World {
     /// Pauses the transaction coordinator, and moves its partition to another broker and back meanwhile.
-    pub(super) fn hand_over_and_back(&mut self, node_index: usize) -> Result<(), Violation> {
+    pub(super) fn move_coordinator_away_and_back(&mut self, node_index: usize) -> Result<(), Violation> {
         let id = self.nodes[node_index].id;
         let Some(state) = self.checker.latest_image.partition(TRANSACTIONS_TOPIC, 0) else { return Ok(()) };
         let Some(other) = state.isr.iter().copied().find(|other| *other != id) else { return Ok(()) };
         if self.starts_fault_free
             || state.leader != id
             || self.active_controller() == Some(node_index)
-            || self.client.hand_back.is_some()
+            || self.client.pending_move_back.is_some()
         {
             return Ok(());
         }
@@ -39,13 +39,16 @@ impl World {
             broker.apply_at = Some(clock::monotonic_ms() + back_at - self.now + 600);
         }
 
-        self.client.hand_back = Some((back_at, id));
+        self.client.pending_move_back = Some((back_at, id));
         self.elect(other)
     }
 
-    pub(super) fn hand_back(&mut self) -> Result<(), Violation> {
+    pub(super) fn move_coordinator_back_if_due(&mut self) -> Result<(), Violation> {
         let now = self.now;
-        self.client.hand_back.take_if(|(due_at, _)| *due_at <= now).map_or(Ok(()), |(_, id)| self.elect(id))
+        self.client
+            .pending_move_back
+            .take_if(|(due_at, _)| *due_at <= now)
+            .map_or(Ok(()), |(_, id)| self.elect(id))
     }
 
     fn elect(&mut self, leader: i32) -> Result<(), Violation> {

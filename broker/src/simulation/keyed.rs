@@ -9,7 +9,7 @@ use ottla_log::{AppendOrigin, Offset};
 use ottla_wire::batch::{Batch, BatchBuilder, Record, RecordIter};
 
 use super::checker::{Violation, ensure};
-use super::topics::KEYED;
+use super::topics::COMPACTED_TOPIC;
 use super::world::World;
 use crate::partition::{Partition, RequiredAcks};
 use crate::replication::test_support::content;
@@ -19,7 +19,7 @@ const KEYS: usize = 5;
 impl World {
     /// Writes values or tombstones for random keys to the current leader.
     pub(super) fn produce_keyed(&mut self) -> Result<(), Violation> {
-        let leader = self.checker.latest_image.partition(KEYED, 0).map_or(-1, |state| state.leader);
+        let leader = self.checker.latest_image.partition(COMPACTED_TOPIC, 0).map_or(-1, |state| state.leader);
         let Some(node_index) = self.nodes.iter().position(|node| node.id == leader) else { return Ok(()) };
         let node = &self.nodes[node_index];
         if node.paused_until > self.now {
@@ -28,7 +28,7 @@ impl World {
 
         node.set_clock(self.now);
         let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
-        let Some(partition) = broker.and_then(|broker| broker.partitions.find(KEYED, 0)) else {
+        let Some(partition) = broker.and_then(|broker| broker.partitions.find(COMPACTED_TOPIC, 0)) else {
             return Ok(());
         };
 
@@ -41,7 +41,8 @@ impl World {
 
         let written =
             partition.append(batch.build(), AppendOrigin::Client, RequiredAcks::Leader, clock::now());
-        self.trace.record(self.now, &[17, leader.into()], || format!("{KEYED} on {leader}: {written:?}"));
+        self.trace
+            .record(self.now, &[17, leader.into()], || format!("{COMPACTED_TOPIC} on {leader}: {written:?}"));
         self.run_node(node_index)
     }
 }

@@ -140,7 +140,7 @@ impl World {
     fn run_member(&mut self, slot_index: usize) -> Result<(), Violation> {
         let chance = self.rng.below(100);
         let next_at = self.now + 200 + below(&mut self.rng, 1_500);
-        let faulty = self.faulty;
+        let faulty = self.faults_enabled;
         let slot = &mut self.client.members.slots[slot_index];
         slot.next_at = next_at;
         if !slot.is_occupied {

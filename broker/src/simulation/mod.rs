@@ -29,7 +29,7 @@ mod world;
 use std::time::Instant;
 
 use ottla_common::fault_injection::{Invariant, with_disabled};
-use ottla_log::testing::{LogInvariant as LogRule, breaking as breaking_log};
+use ottla_log::testing::{LogInvariant as LogRule, with_invariant_disabled as breaking_log};
 use ottla_quorum::testing::{RaftInvariant as QuorumRule, with_disabled as breaking_quorum};
 use ottla_testkit::seeds::{SeedGuard, env_number, fresh, from_environment};
 
@@ -39,7 +39,7 @@ const SEED: &str = "OTTLA_SIMULATION_SEED";
 /// The minimum number of events before the faults end.
 const MIN_EVENTS: u64 = 5_000;
 /// The default number of seeds. There is no time limit, so that a slow machine finds the same failures.
-const SCHEDULES: u64 = 300;
+const DEFAULT_SEED_COUNT: u64 = 300;
 /// An injected bug must be detected within this many seeds.
 const MAX_SEEDS_TO_DETECT: u64 = 3_000;
 
@@ -218,7 +218,7 @@ fn a_cluster_loses_no_data_and_converges() {
     }
 
     let first = env_number("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh);
-    let seeds = from_environment("OTTLA_SIMULATION", first, SCHEDULES);
+    let seeds = from_environment("OTTLA_SIMULATION", first, DEFAULT_SEED_COUNT);
     println!("seeds from {first} on");
 
     let is_baseline = env_number("OTTLA_SIMULATION_TRANSACTIONS").is_none();
@@ -262,14 +262,14 @@ fn run_seeds(scenario: Scenario, seed_count: u64) -> Counters {
 
 #[test]
 fn slow_and_stalled_disks_lose_nothing_and_their_replicas_rejoin() {
-    let total = run_seeds(Scenario::SlowDisks, SCHEDULES / 3);
+    let total = run_seeds(Scenario::SlowDisks, DEFAULT_SEED_COUNT / 3);
     let events = [total.fetches_during_slow_work, total.stall_handovers, total.stall_rejoins];
     assert!(total.schedules < 100 || !events.contains(&0), "an event type was never exercised: {total:?}");
 }
 
 #[test]
 fn share_groups_and_streams_groups_keep_their_invariants() {
-    let total = run_seeds(Scenario::ShareAndStreams, SCHEDULES / 3);
+    let total = run_seeds(Scenario::ShareAndStreams, DEFAULT_SEED_COUNT / 3);
     assert!(
         total.schedules < 10
             || ![total.acquired_tasks, total.finished_records, total.redeliveries].contains(&0)
@@ -394,13 +394,13 @@ fn a_fetch_session_that_misses_a_wakeup_or_a_change_is_found() {
 
 #[test]
 fn transactions_survive_a_coordinator_that_moves_away_and_back() {
-    let total = run_seeds(Scenario::MovingCoordinator, SCHEDULES / 10);
+    let total = run_seeds(Scenario::MovingCoordinator, DEFAULT_SEED_COUNT / 10);
     assert!(total.schedules < 10 || total.handovers > 0);
 }
 
 #[test]
 fn every_point_of_a_backup_restores_consistently() {
-    let total = run_seeds(Scenario::Backup, SCHEDULES / 5);
+    let total = run_seeds(Scenario::Backup, DEFAULT_SEED_COUNT / 5);
     assert!(
         total.schedules < 10 || (total.schedules..total.restored_points).contains(&total.complete_points)
     );

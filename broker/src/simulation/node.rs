@@ -60,8 +60,8 @@ pub(super) struct LogDisk {
 pub(super) struct NodeProcess {
     pub(super) config: Arc<Config>,
     pub(super) controller: SimulatedController,
-    pub(super) member: BrokerMembership,
-    pub(super) wanted: DesiredBrokerState,
+    pub(super) membership: BrokerMembership,
+    pub(super) desired: DesiredBrokerState,
     /// The time after which the broker shuts down even if that reduces availability, in simulation ms.
     pub(super) force_stop_at: i64,
     pub(super) heartbeat_in_flight: bool,
@@ -76,7 +76,7 @@ pub(super) struct NodeProcess {
     /// When the broker lost its registration.
     pub(super) removed_since: Option<i64>,
     /// The committed offset and the end offset of the metadata log at the last check.
-    pub(super) seen: (i64, i64),
+    pub(super) checked_offsets: (i64, i64),
 }
 
 pub(super) struct InboundRequest {
@@ -156,7 +156,7 @@ impl Node {
         self.disks[disk_index].disk = disk.clone();
         disk.create_dir_all(&root).unwrap();
         if disk_index > 0 {
-            return disk.settle();
+            return disk.make_durable();
         }
 
         let mut records = Bootstrap::default();
@@ -171,9 +171,9 @@ impl Node {
         if first && self.id <= settings.voters {
             let voter = |id| Voter::standalone(id, directory(id, 0, 1), vec![endpoint(id)]);
             let voters = (1..=settings.voters).fold(VoterSet::default(), |set, id| set.with(voter(id)));
-            bootstrap::write_first_voters(&disk, &root, &voters, 1).unwrap();
+            bootstrap::write_initial_voters(&disk, &root, &voters, 1).unwrap();
         }
-        disk.settle();
+        disk.make_durable();
     }
 
     /// Sets this thread's clocks to the node's time.
@@ -210,12 +210,12 @@ impl Node {
         let controller =
             SimulatedController::open(controller_settings, disk).map_err(|error| error.to_string())?;
 
-        let seen = (-1, controller.quorum().next_offset());
+        let checked_offsets = (-1, controller.quorum().next_offset());
         self.up = Some(NodeProcess {
             config,
             controller,
-            member: BrokerMembership::new(registration.request(CLUSTER.into())),
-            wanted: DesiredBrokerState::default(),
+            membership: BrokerMembership::new(registration.request(CLUSTER.into())),
+            desired: DesiredBrokerState::default(),
             force_stop_at: 0,
             heartbeat_in_flight: false,
             heartbeat_at: 0,
@@ -225,7 +225,7 @@ impl Node {
             inbound: Vec::new(),
             may_stop_since: None,
             removed_since: None,
-            seen,
+            checked_offsets,
         });
         (self.due, self.is_silent) = (now, false);
         Ok(())

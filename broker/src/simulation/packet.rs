@@ -51,7 +51,7 @@ pub(super) enum Packet {
 
 /// Determines how a node handles the response to a call.
 pub(super) enum CallKind {
-    Quorum { known_as: i32, correlation: Correlation },
+    Quorum { peer_id: i32, correlation: Correlation },
     Register,
     Heartbeat(DesiredBrokerState),
     Broker(Requester),

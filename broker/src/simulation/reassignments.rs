@@ -9,7 +9,7 @@ use ottla_wire::messages::{AlterPartitionReassignmentsRequest, IncrementalAlterC
 use super::Scenario;
 use super::checker::Violation;
 use super::client::AdminOutcome;
-use super::topics::{GROWING, PARTITIONS, TOPIC};
+use super::topics::{GROWING_TOPIC, PARTITIONS, TOPIC};
 use super::world::World;
 
 impl World {
@@ -31,7 +31,7 @@ impl World {
     /// Adds replicas to the growing topic if it has only one, and otherwise shrinks it back to one.
     pub(super) fn grow(&mut self) -> Result<(), Violation> {
         let Some(state) =
-            self.checker.latest_image.partition(GROWING, 0).filter(|state| !state.is_reassigning())
+            self.checker.latest_image.partition(GROWING_TOPIC, 0).filter(|state| !state.is_reassigning())
         else {
             return Ok(());
         };
@@ -50,7 +50,7 @@ impl World {
         } else {
             vec![current[self.rng.below(current.len())]]
         };
-        self.request_reassignment(GROWING, 0, Some(replicas))
+        self.request_reassignment(GROWING_TOPIC, 0, Some(replicas))
     }
 
     /// Changes `min.insync.replicas` of the growing topic.
@@ -63,7 +63,7 @@ impl World {
         };
 
         let value = if self.rng.one_in(2) { "1" } else { "2" };
-        self.trace.record(self.now, &[18], || format!("{GROWING} is to have {value} in sync"));
+        self.trace.record(self.now, &[18], || format!("{GROWING_TOPIC} is to have {value} in sync"));
         let config = AlterableConfig {
             name: "min.insync.replicas".into(),
             value: Some(value.into()),
@@ -71,7 +71,7 @@ impl World {
         };
         let resource = AlterConfigsResource {
             resource_type: resource_type::TOPIC,
-            resource_name: GROWING.into(),
+            resource_name: GROWING_TOPIC.into(),
             configs: vec![config],
             ..Default::default()
         };

@@ -78,7 +78,7 @@ impl SlowDisks {
     }
 
     /// The earliest time at which background tasks and metadata updates can run.
-    pub(super) fn thaws_at(&self) -> Millis {
+    pub(super) fn frozen_until(&self) -> Millis {
         self.fault
             .as_ref()
             .filter(|fault| fault.kind == FaultKind::Frozen)
@@ -109,7 +109,7 @@ impl SlowDisks {
 
     /// Records the metadata offset at which the controller confirmed a handover. Without a confirmation, a
     /// real broker queries the committed offset, which is passed here as `committed`.
-    pub(super) fn heartbeat_answered(
+    pub(super) fn on_heartbeat_response(
         &mut self,
         sent: &DesiredBrokerState,
         mut response: BrokerHeartbeatResponse,
@@ -119,14 +119,14 @@ impl SlowDisks {
             response.unknown_tagged_fields.clear();
         }
 
-        if let Some(acknowledgment) = sent.stall_report.answered(&response) {
+        if let Some(acknowledgment) = sent.stall_report.on_response(&response) {
             let offset = acknowledgment.confirmed_offset.unwrap_or(committed);
-            self.barrier = Some(MetadataBarrier { report: acknowledgment.report, offset });
+            self.barrier = Some(MetadataBarrier { report_version: acknowledgment.report, offset });
         }
     }
 
-    fn advance_handovers(&mut self, partitions: &ReplicaManager, report: u64, applied_offset: i64) {
-        let progress = HandoverProgress { report, barrier: self.barrier, applied_offset };
+    fn advance_handovers(&mut self, partitions: &ReplicaManager, report_version: u64, applied_offset: i64) {
+        let progress = HandoverProgress { report_version, barrier: self.barrier, applied_offset };
         for directory in partitions.directories() {
             let handover = self.handovers.entry(directory.id()).or_default();
             *handover = handover.next(directory.is_stalled(), progress);
@@ -192,12 +192,12 @@ impl World {
         };
         broker.engine.disks.tick(&broker.partitions, clock::monotonic())?;
 
-        if up.wanted.stall_report.update(broker.partitions.directories()) {
+        if up.desired.stall_report.update(broker.partitions.directories()) {
             up.heartbeat_at = 0;
         }
         broker.engine.disks.advance_handovers(
             &broker.partitions,
-            up.wanted.stall_report.version,
+            up.desired.stall_report.version,
             broker.image.offset(),
         );
 

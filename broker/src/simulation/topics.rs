@@ -9,18 +9,18 @@ use super::{ExtraTopic, Scenario, Settings};
 pub(super) const TOPIC: &str = "t";
 pub(super) const PARTITIONS: i32 = 3;
 /// A topic that repeatedly grows from one replica to several.
-pub(super) const GROWING: &str = "growing";
+pub(super) const GROWING_TOPIC: &str = "growing";
 /// A compacted topic with unclean leader election, and therefore without a durability guarantee.
-pub(super) const KEYED: &str = "keyed";
+pub(super) const COMPACTED_TOPIC: &str = "keyed";
 /// The topic that transactions write to.
-pub(super) const ATOMIC: &str = "atomic";
-pub(super) const ATOMIC_PARTITIONS: i32 = 2;
+pub(super) const TXN_DATA_TOPIC: &str = "atomic";
+pub(super) const TXN_DATA_PARTITIONS: i32 = 2;
 /// A nonexistent topic that some transactions add, to model a topic deleted before they end.
-pub(super) const DELETED: &str = "deleted";
+pub(super) const DELETED_TOPIC: &str = "deleted";
 
 /// A topic ID is one of these bytes, repeated 16 times.
 const TOPIC_ID: u8 = 7;
-const ATOMIC_ID: u8 = 11;
+const TXN_DATA_TOPIC_ID: u8 = 11;
 
 const SHORT_RETENTION: &[(&str, &str)] = &[("retention.ms", "20000")];
 /// Compacted like the real offsets topic, but never cleaned, so that its batches can be compared.
@@ -67,22 +67,22 @@ pub(super) fn required_topics(settings: &Settings) -> Vec<TopicSpec> {
         ExtraTopic::Nothing => {}
         ExtraTopic::Transactions => topics.extend([
             topic(
-                ATOMIC,
-                ATOMIC_PARTITIONS,
+                TXN_DATA_TOPIC,
+                TXN_DATA_PARTITIONS,
                 3,
                 if settings.cleans_markers { AGGRESSIVE_COMPACTION } else { UNLIMITED_RETENTION },
-                ATOMIC_ID,
+                TXN_DATA_TOPIC_ID,
             ),
             topic(TRANSACTIONS_TOPIC, 1, 3, OFFSETS, 12),
         ]),
-        ExtraTopic::Growing => topics.push(topic(GROWING, 1, 1, &[], 9)),
-        ExtraTopic::Compacted => topics.push(topic(KEYED, 1, 2, COMPACTED, 10)),
+        ExtraTopic::Growing => topics.push(topic(GROWING_TOPIC, 1, 1, &[], 9)),
+        ExtraTopic::Compacted => topics.push(topic(COMPACTED_TOPIC, 1, 2, COMPACTED, 10)),
     }
 
     // Only half of the backup runs have this topic. It often has no leader, which makes restore points
     // partial.
     if settings.scenario == Scenario::Backup && settings.delays_shutdown {
-        topics.push(topic(KEYED, 1, 2, COMPACTED, 10));
+        topics.push(topic(COMPACTED_TOPIC, 1, 2, COMPACTED, 10));
     }
     if settings.scenario == Scenario::ShareAndStreams {
         topics.push(topic(SHARE_STATE_TOPIC, 1, 3, UNLIMITED_RETENTION, 13));
@@ -92,6 +92,7 @@ pub(super) fn required_topics(settings: &Settings) -> Vec<TopicSpec> {
 
 /// The partitions of the main topic or the transactional topic, as topic ID and index.
 pub(super) fn partitions_of(topic: &str) -> impl Iterator<Item = (Uuid, i32)> + use<> {
-    let (id, count) = if topic == TOPIC { (TOPIC_ID, PARTITIONS) } else { (ATOMIC_ID, ATOMIC_PARTITIONS) };
+    let (id, count) =
+        if topic == TOPIC { (TOPIC_ID, PARTITIONS) } else { (TXN_DATA_TOPIC_ID, TXN_DATA_PARTITIONS) };
     (0..count).map(move |partition| (Uuid::from_bytes([id; 16]), partition))
 }

@@ -14,7 +14,7 @@ use super::client::Client;
 use super::keyed::check_cleaned;
 use super::node::{InboundRequest, Node, NodeProcess, node_of};
 use super::packet::{Call, CallKind, Caller, Packet, RpcRequest, RpcResponse};
-use super::topics::KEYED;
+use super::topics::COMPACTED_TOPIC;
 use super::{Counters, ExtraTopic, MIN_EVENTS, Scenario, Settings};
 use crate::broker::member::{BrokerState, HeartbeatAttempt};
 use crate::partition::set_deterministic_names;
@@ -47,7 +47,7 @@ pub(super) struct World {
     pub(super) checker: Checker,
     pub(super) client: Client,
     pub(super) trace: Trace,
-    pub(super) faulty: bool,
+    pub(super) faults_enabled: bool,
     /// Whether the run starts with a long fault-free period.
     pub(super) starts_fault_free: bool,
     pub(super) next_fault: i64,
@@ -111,7 +111,7 @@ impl World {
             checker: Checker::new(&settings),
             client: Client::default(),
             trace: Trace::new(prints_trace),
-            faulty: true,
+            faults_enabled: true,
             starts_fault_free,
             next_fault: if starts_fault_free { 75_000 } else { 6_000 },
             last_fault: 0,
@@ -153,7 +153,11 @@ impl World {
             }
 
             if self.now >= deadline
-                && self.checker.latest_image.partition(KEYED, 0).is_some_and(|state| state.leader < 0)
+                && self
+                    .checker
+                    .latest_image
+                    .partition(COMPACTED_TOPIC, 0)
+                    .is_some_and(|state| state.leader < 0)
             {
                 until = deadline + UNCLEAN_ELECTION_MS;
             }
@@ -173,7 +177,7 @@ impl World {
     /// Processes the next event.
     fn step(&mut self) -> Result<(), Violation> {
         let mut next = self.network.next_at().min(self.client.next_at);
-        if self.faulty {
+        if self.faults_enabled {
             next = next.min(self.next_fault);
         }
         next = self.nodes.iter().map(Node::next_at).fold(next, i64::min);
@@ -195,7 +199,8 @@ impl World {
             let node = &mut self.nodes[node_index];
             node.set_clock(self.now);
             // The cleaner may clean another log while this one's disk is broken.
-            let compacted = node.up.as_ref().and_then(|up| up.broker.as_ref()?.partitions.find(KEYED, 0));
+            let compacted =
+                node.up.as_ref().and_then(|up| up.broker.as_ref()?.partitions.find(COMPACTED_TOPIC, 0));
             let compacted = compacted.filter(|partition| node.is_healthy(&partition.directory()));
             let Some(up) = &mut node.up else { return self.start(node_index) };
             if let Some(broker) = &mut up.broker {
@@ -212,7 +217,7 @@ impl World {
         if self.now >= self.client.next_at {
             return self.run_client();
         }
-        if self.faulty && self.now >= self.next_fault {
+        if self.faults_enabled && self.now >= self.next_fault {
             return self.inject_fault();
         }
         Ok(())
@@ -298,15 +303,15 @@ impl World {
         let Some(up) = &mut node.up else { return Ok(()) };
 
         let image = up.controller.handle().image();
-        if up.member.reset_if_displaced(image.broker(id).map(|broker| &**broker)) {
+        if up.membership.reset_if_displaced(image.broker(id).map(|broker| &**broker)) {
             up.heartbeat_at = mono;
         }
-        let epoch = up.member.epoch();
+        let epoch = up.membership.epoch();
         if let Some(broker) = up.broker.as_mut().filter(|_| epoch >= 0) {
             broker.epoch = epoch;
         }
 
-        if up.broker.is_none() && epoch >= 0 && image.offset() >= epoch && !up.wanted.stop {
+        if up.broker.is_none() && epoch >= 0 && image.offset() >= epoch && !up.desired.stop {
             match Broker::load(&up.config, directories, image, epoch, self.settings.scenario) {
                 Ok(broker) => {
                     self.checker.counters.resumed_moves += broker.partitions.future_replicas().len() as u64;
@@ -318,16 +323,18 @@ impl World {
                     return Ok(());
                 }
             }
-            up.wanted.serve = true;
+            up.desired.serve = true;
             up.heartbeat_at = mono;
             return self.check_log_locations(node_index);
         }
 
-        if up.member.state() == BrokerState::MayStop {
+        if up.membership.state() == BrokerState::MayStop {
             return self.finish_shutdown(node_index);
         }
-        ensure(!matches!(up.member.state(), BrokerState::Refused(_)), || format!("node {id} is refused"))?;
-        let is_removed = up.member.state() == BrokerState::Removed;
+        ensure(!matches!(up.membership.state(), BrokerState::Refused(_)), || {
+            format!("node {id} is refused")
+        })?;
+        let is_removed = up.membership.state() == BrokerState::Removed;
         if is_removed && self.now - *up.removed_since.get_or_insert(self.now) > RESTART_UNREGISTERED_MS {
             self.kill(node_index, false, 100);
             return Ok(());
@@ -343,13 +350,13 @@ impl World {
         };
 
         up.heartbeat_in_flight = true;
-        up.wanted.force_stop = up.wanted.stop && up.force_stop_at <= self.now;
+        up.desired.force_stop = up.desired.stop && up.force_stop_at <= self.now;
         let (kind, rpc) = if epoch < 0 {
-            (CallKind::Register, RpcRequest::Register(Box::new(up.member.registration())))
+            (CallKind::Register, RpcRequest::Register(Box::new(up.membership.registration())))
         } else {
             let offset = up.broker.as_ref().map_or(-1, |broker| broker.image.offset());
-            let heartbeat = up.member.heartbeat(&up.wanted, offset);
-            (CallKind::Heartbeat(up.wanted.clone()), RpcRequest::Heartbeat(Box::new(heartbeat)))
+            let heartbeat = up.membership.heartbeat(&up.desired, offset);
+            (CallKind::Heartbeat(up.desired.clone()), RpcRequest::Heartbeat(Box::new(heartbeat)))
         };
         self.send_request(node_index, leader, kind, rpc);
         Ok(())
@@ -358,8 +365,8 @@ impl World {
     /// Starts a controlled shutdown of the node's broker.
     pub(super) fn begin_shutdown(&mut self, node_index: usize) {
         let max_delay_ms = if self.settings.delays_shutdown { SHUTDOWN_TIMEOUT_MS } else { 0 };
-        let Some(up) = self.nodes[node_index].up.as_mut().filter(|up| !up.wanted.stop) else { return };
-        (up.wanted.stop, up.heartbeat_at, up.force_stop_at) = (true, 0, self.now + max_delay_ms);
+        let Some(up) = self.nodes[node_index].up.as_mut().filter(|up| !up.desired.stop) else { return };
+        (up.desired.stop, up.heartbeat_at, up.force_stop_at) = (true, 0, self.now + max_delay_ms);
     }
 
     /// Completes a controlled shutdown.
@@ -400,7 +407,7 @@ impl World {
         replies: &mut Vec<OutgoingResponse>,
     ) -> Result<(), Violation> {
         let is_late = self.rng.one_in(4) || self.settings.scenario == Scenario::IgnoreLeaderEpoch;
-        let max_delay_ms = if self.faulty && is_late { 3_000 } else { 15 };
+        let max_delay_ms = if self.faults_enabled && is_late { 3_000 } else { 15 };
         let delays =
             (below(&mut self.rng, 30), 1 + below(&mut self.rng, 15), below(&mut self.rng, max_delay_ms));
 
@@ -420,7 +427,7 @@ impl World {
             ensure(has_disk_fault, || format!("node {id} fences a directory"))?;
             broker.partitions.directories_failed();
             let is_fatal = failed.iter().any(|directory| directory.path() == up.config.metadata_log_dir);
-            up.wanted.offline.extend(failed.iter().map(|directory| directory.id()));
+            up.desired.offline.extend(failed.iter().map(|directory| directory.id()));
             up.heartbeat_at = 0;
             if is_fatal {
                 self.kill(node_index, false, 500);
@@ -429,7 +436,8 @@ impl World {
         }
 
         self.checker.counters.truncations += std::mem::take(&mut broker.engine.truncations);
-        self.checker.counters.truncations_below_clean += u64::from(broker.was_truncated_below_clean());
+        self.checker.counters.truncations_below_clean +=
+            u64::from(broker.was_truncated_below_cleaner_checkpoint());
         let leaving = |peer: &ottla_quorum::image::BrokerImage| peer.in_controlled_shutdown && !peer.fenced;
         if broker.image.offset() != before && broker.image.cluster.brokers.values().any(|peer| leaving(peer))
         {
@@ -588,7 +596,7 @@ impl World {
         let reply = Some(reply).filter(|reply| !matches!(reply, RpcResponse::Disconnected));
 
         match kind {
-            CallKind::Quorum { known_as: from, correlation } => up.controller.deliver_response(match reply {
+            CallKind::Quorum { peer_id: from, correlation } => up.controller.deliver_response(match reply {
                 Some(RpcResponse::Quorum(response)) => {
                     Inbound::Response { from, correlation, response: *response }
                 }
@@ -599,7 +607,7 @@ impl World {
                     Some(RpcResponse::Register(response)) => Ok(*response),
                     _ => Err(disconnected()),
                 };
-                let state = up.member.on_registration_response(result, &up.wanted, mono);
+                let state = up.membership.on_registration_response(result, &up.desired, mono);
                 up.heartbeat_in_flight = false;
                 up.heartbeat_at = mono.0 + if state == BrokerState::Unregistered { 100 } else { 20 };
             }
@@ -611,22 +619,22 @@ impl World {
                 if let Some(broker) = &mut up.broker
                     && let Ok(response) = &result
                 {
-                    broker.engine.disks.heartbeat_answered(
+                    broker.engine.disks.on_heartbeat_response(
                         &desired,
                         response.clone(),
                         self.checker.latest_image.offset(),
                     );
                 }
 
-                let has_active_peers = up.member.has_active_peers(&up.controller.handle().image());
-                up.member.on_heartbeat_response(
+                let has_active_peers = up.membership.has_active_peers(&up.controller.handle().image());
+                up.membership.on_heartbeat_response(
                     result,
                     HeartbeatAttempt { desired: &desired, sent_at: mono, has_active_peers },
                     mono,
                 );
                 up.heartbeat_in_flight = false;
                 let interval = std::time::Duration::from_millis(HEARTBEAT_INTERVAL_MS.unsigned_abs());
-                let pause = up.member.next_heartbeat_delay(&up.wanted, interval).as_millis();
+                let pause = up.membership.next_heartbeat_delay(&up.desired, interval).as_millis();
                 up.heartbeat_at = mono.0 + i64::try_from(pause).unwrap();
             }
             CallKind::Broker(requester) => {
@@ -673,9 +681,9 @@ impl World {
         let quorum = up.controller.quorum();
         let checker = &mut self.checker;
         let end = quorum.next_offset();
-        checker.counters.truncations += u64::from(end < up.seen.1);
+        checker.counters.truncations += u64::from(end < up.checked_offsets.1);
         let before = self.trace.is_printed().then(|| checker.latest_image.clone());
-        up.seen = (checker.check_quorum(node.id, quorum, up.seen.0)?, end);
+        up.checked_offsets = (checker.check_quorum(node.id, quorum, up.checked_offsets.0)?, end);
         if let Some(before) = before.filter(|before| before.offset() < checker.latest_image.offset()) {
             print_changes(&before, &checker.latest_image);
         }
@@ -741,6 +749,6 @@ fn grants_vote(response: &QuorumResponse) -> bool {
 
 impl NodeProcess {
     pub(super) fn is_serving(&self) -> bool {
-        self.member.state() == BrokerState::Serving && self.broker.is_some()
+        self.membership.state() == BrokerState::Serving && self.broker.is_some()
     }
 }

@@ -211,7 +211,7 @@ fn format_one(
     disk.create_dir_all(&path)?;
     bootstrap::write(disk, &path, bootstrap, now.0)?;
     if let Some(set) = voters.set.as_ref().filter(|_| is_metadata) {
-        bootstrap::write_first_voters(disk, &path, set, now.0)?;
+        bootstrap::write_initial_voters(disk, &path, set, now.0)?;
     }
 
     let directory_id = if is_metadata { voters.directory_id } else { random_uuid()? };

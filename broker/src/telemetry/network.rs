@@ -16,7 +16,7 @@ struct ListenerLabel {
 /// Open and accepted connections.
 #[derive(Debug, Default)]
 pub struct NetworkMetrics {
-    open: Family<ListenerLabel, Gauge>,
+    open_connections: Family<ListenerLabel, Gauge>,
     created: Family<ListenerLabel, Counter>,
     authenticated: Family<ListenerLabel, Counter>,
     denied: Family<ListenerLabel, Counter>,
@@ -37,7 +37,7 @@ impl NetworkMetrics {
     pub fn connection_opened(&self, listener: &ListenerName) -> ConnectionGauge {
         let label = ListenerLabel { listener: listener.as_str().to_owned() };
         self.created.get_or_create(&label).inc();
-        let gauge = self.open.get_or_create(&label).clone();
+        let gauge = self.open_connections.get_or_create(&label).clone();
         gauge.inc();
         ConnectionGauge(gauge)
     }
@@ -56,7 +56,7 @@ impl NetworkMetrics {
         registry.register(
             "kafka_server_socket_server_metrics_connection_count",
             "Open connections",
-            self.open.clone(),
+            self.open_connections.clone(),
         );
         registry.register(
             "kafka_server_socket_server_metrics_connection_creation",

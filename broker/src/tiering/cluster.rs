@@ -23,25 +23,25 @@ use tokio::time::{Instant, sleep, timeout};
 use super::state::{Position, StateView};
 use super::{Environment, StateLog, TaskError, TaskFuture};
 use crate::cluster_client::inter_broker_sender::response_error;
-use crate::cluster_client::{ClusterLinks, ReadMetadata as _};
+use crate::cluster_client::{ClusterClients, ReadMetadata as _};
 use crate::partition::{BlockingWork, TopicPartition};
 use crate::replication::Connections;
 
 /// The timeout for retrying a request to an internal topic, and for consuming its records afterward.
-const PATIENCE: Duration = Duration::from_secs(30);
+const INTERNAL_TOPIC_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// The `timeout_ms` of requests to a leader.
 const TIMEOUT_MS: i32 = 10_000;
 /// The limit of in-flight requests, excluding the fetches of the internal topics.
-const IN_FLIGHT: usize = 16;
+const MAX_IN_FLIGHT: usize = 16;
 const LATEST: i64 = -1;
 
 pub(super) struct ClusterEnvironment {
-    pub(super) links: ClusterLinks,
+    pub(super) links: ClusterClients,
     pub(super) state: Arc<StateView>,
     node_id: i32,
     runtime: Handle,
-    idle: Mutex<BTreeMap<i32, <Connections as Connect>::Peer>>,
+    idle_connections: Mutex<BTreeMap<i32, <Connections as Connect>::Peer>>,
     in_flight: Semaphore,
 }
 
@@ -56,7 +56,7 @@ pub(super) fn locate(image: &MetadataImage, log: StateLog) -> Result<(Uuid, (i32
 }
 
 /// The value of a response row, unless the row is missing or has an error code.
-pub(super) fn checked<T>(name: &TopicPartition, node: i32, row: Option<(i16, T)>) -> Result<T, TaskError> {
+pub(super) fn row_result<T>(name: &TopicPartition, node: i32, row: Option<(i16, T)>) -> Result<T, TaskError> {
     match row {
         Some((0, value)) => Ok(value),
         row => {
@@ -67,16 +67,17 @@ pub(super) fn checked<T>(name: &TopicPartition, node: i32, row: Option<(i16, T)>
 }
 
 impl ClusterEnvironment {
-    pub(super) fn new(node_id: i32, links: ClusterLinks, runtime: Handle) -> Self {
-        let (state, idle) = Default::default();
-        Self { links, state, node_id, runtime, idle, in_flight: Semaphore::new(IN_FLIGHT) }
+    pub(super) fn new(node_id: i32, links: ClusterClients, runtime: Handle) -> Self {
+        let (state, idle_connections) = Default::default();
+        Self { links, state, node_id, runtime, idle_connections, in_flight: Semaphore::new(MAX_IN_FLIGHT) }
     }
 
     async fn call<R: Request + Send>(&self, node: i32, request: R) -> Result<R::Response, TaskError> {
         let _permit = self.in_flight.acquire().await;
-        let mut peer = self.idle.lock().remove(&node).unwrap_or_else(|| self.links.connections.peer(node));
+        let mut peer =
+            self.idle_connections.lock().remove(&node).unwrap_or_else(|| self.links.connections.peer(node));
         let response = peer.call(|_| request).await;
-        self.idle.lock().insert(node, peer);
+        self.idle_connections.lock().insert(node, peer);
         response.map_err(|error| TaskError::Unavailable(format!("cannot reach broker {node}: {error}")))
     }
 
@@ -103,7 +104,7 @@ impl ClusterEnvironment {
 
         let response = self.call(leader, request).await?;
         let row = response.topics.first().and_then(|topic| topic.partitions.first());
-        checked(&name, leader, row.map(|row| (row.error_code, Offset(row.offset))))
+        row_result(&name, leader, row.map(|row| (row.error_code, Offset(row.offset))))
     }
 
     /// Returns a position within the batch, which is consumed as a whole.
@@ -125,7 +126,11 @@ impl ClusterEnvironment {
 
         let response = self.call(leader, request).await?;
         let row = response.responses.first().and_then(|topic| topic.partition_responses.first());
-        checked(&name, leader, row.map(|row| (row.error_code, (topic_id, Offset(row.base_offset).plus(1)))))
+        row_result(
+            &name,
+            leader,
+            row.map(|row| (row.error_code, (topic_id, Offset(row.base_offset).plus(1)))),
+        )
     }
 
     /// The log end offset, because a new leader's high watermark can lag behind what is committed.
@@ -142,13 +147,15 @@ impl ClusterEnvironment {
         let began = Instant::now();
         let position = loop {
             match attempt().await {
-                Err(_) if began.elapsed() < PATIENCE => sleep(RETRY_BACKOFF).await,
+                Err(_) if began.elapsed() < INTERNAL_TOPIC_TIMEOUT => sleep(RETRY_BACKOFF).await,
                 position => break position?,
             }
         };
         let timeout_error =
             |_| TaskError::Unavailable(format!("this broker is still loading {}", log.name()));
-        timeout(PATIENCE, self.state.reached(log, position)).await.map_err(timeout_error)
+        timeout(INTERNAL_TOPIC_TIMEOUT, self.state.wait_for_position(log, position))
+            .await
+            .map_err(timeout_error)
     }
 }
 
@@ -171,7 +178,7 @@ impl Environment for ClusterEnvironment {
 
     fn fresh_image(&self) -> TaskFuture<'_, Arc<MetadataImage>> {
         let unavailable = || TaskError::Unavailable("the controller quorum is not available".into());
-        Box::pin(async move { self.links.fresh.read().await.ok_or_else(unavailable) })
+        Box::pin(async move { self.links.metadata_reader.read().await.ok_or_else(unavailable) })
     }
 
     fn append(&self, log: StateLog, batch: Bytes) -> TaskFuture<'_, ()> {
@@ -212,7 +219,7 @@ impl Environment for ClusterEnvironment {
         Box::pin(async move {
             let response = self.call(leader.0, request).await?;
             let row = response.topics.first().and_then(|topic| topic.partitions.first());
-            let row = checked(&name, leader.0, row.map(|row| (row.error_code, row)))?;
+            let row = row_result(&name, leader.0, row.map(|row| (row.error_code, row)))?;
             Ok((row.leader_epoch == epoch.0).then_some(Offset(row.end_offset)))
         })
     }

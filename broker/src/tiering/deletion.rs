@@ -14,7 +14,7 @@ use super::{NextStep, StateLog, TaskError, TieredPartition, TieredStorage, Tieri
 use crate::partition::PartitionError;
 
 /// The maximum number of segments per deletion. Their objects fit into one S3 request.
-const BATCH: usize = 300;
+const MAX_DELETE_BATCH: usize = 300;
 
 impl TieredPartition {
     /// Raises the log start offset, or else deletes segments.
@@ -29,8 +29,8 @@ impl TieredPartition {
                 storage.blocking(move || Ok(partition.expire_below(epoch, start)?)).await?;
                 return Ok(NextStep::Now);
             }
-            Some(_) => view.deletions().take(BATCH).cloned().collect(),
-            None => self.due_after_disabling(view).await?,
+            Some(_) => view.deletions().take(MAX_DELETE_BATCH).cloned().collect(),
+            None => self.deletable_after_disabling(view).await?,
         };
         if to_delete.is_empty() {
             return Ok(NextStep::Later);
@@ -47,7 +47,10 @@ impl TieredPartition {
     }
 
     /// Newest first: if tiering is enabled again, no replica may rely on the segments that overlap its log.
-    async fn due_after_disabling(&self, view: &LeaderView) -> Result<Vec<Arc<RemoteSegment>>, TaskError> {
+    async fn deletable_after_disabling(
+        &self,
+        view: &LeaderView,
+    ) -> Result<Vec<Arc<RemoteSegment>>, TaskError> {
         let mut to_delete: Vec<_> = plan::deletable(&view.remote, view.now).cloned().collect();
         if !view.config.delete_remote_on_disable {
             to_delete.retain(|segment| segment.state == SegmentState::DeleteStarted);
@@ -58,7 +61,7 @@ impl TieredPartition {
             to_delete.retain(|_| config.tiering.is_none() && config.delete_remote_on_disable);
         }
 
-        Ok(to_delete.split_off(to_delete.len().saturating_sub(BATCH)))
+        Ok(to_delete.split_off(to_delete.len().saturating_sub(MAX_DELETE_BATCH)))
     }
 }
 
@@ -87,7 +90,7 @@ impl TieredStorage {
         for partition in orphans {
             let remote = self.state.remote_log(log, partition).unwrap_or_default();
             let to_delete: Vec<_> = plan::deletable(&remote, now).cloned().collect();
-            for batch in to_delete.chunks(BATCH) {
+            for batch in to_delete.chunks(MAX_DELETE_BATCH) {
                 self.delete(batch).await?;
             }
         }

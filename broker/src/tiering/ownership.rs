@@ -29,11 +29,11 @@ const LEASE_MS: i64 = 180_000;
 /// The maximum age of the newest claim, by a correct clock, while deletions are allowed.
 const MAX_CLAIM_AGE_MS: i64 = 2 * RENEW_MS + LEASE_MS;
 /// How many claims are listed or deleted with one request.
-const PAGE: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 /// How many claims stay in the store.
-const KEPT: usize = 10;
+const RETAINED_CLAIMS: usize = 10;
 /// The maximum size of a claim.
-const LARGEST_CLAIM: usize = 4096;
+const MAX_CLAIM_BYTES: usize = 4096;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -51,18 +51,18 @@ pub(super) struct Ownership {
 #[derive(Default)]
 struct OwnershipStatus {
     /// When the last successful check began. `None` at the start, and while the broker is fenced.
-    confirmed: Option<Millis>,
+    confirmed_at: Option<Millis>,
     /// While the broker is fenced: the sequence number needed for a takeover, and the error message.
     fenced: Option<(u64, String)>,
     /// The error of the store. It stays until a check gets a response to all of its requests.
     store_error: Option<String>,
     /// The error that kept the last check from completing.
-    waits_for: Option<String>,
+    blocking_error: Option<String>,
     /// The newest claim's sequence number, and when this broker first saw it.
     head: Option<(u64, Millis)>,
     /// A sequence number and its committed nonce. Retries reuse the nonce, so that an outage does not fill
     /// the topic.
-    prepared: Option<(u64, Uuid)>,
+    prepared_nonce: Option<(u64, Uuid)>,
     /// When the newest claim was written, by the store's clock. `None` unless that clock is seen to advance.
     store_time: Option<TimestampMs>,
     is_clock_ahead: bool,
@@ -71,17 +71,17 @@ struct OwnershipStatus {
 impl OwnershipStatus {
     fn record(&mut self, result: &Result<(), TaskError>, began: Millis) {
         let message = result.as_ref().err().map(ToString::to_string);
-        self.waits_for = None;
+        self.blocking_error = None;
 
         let takeover = match result {
             Ok(()) => None,
             Err(TaskError::Fenced { sequence, .. }) => Some(*sequence),
             Err(TaskError::WrongLocation(_)) => Some(0),
             Err(TaskError::Remote(TieringError::Store(_))) => return self.store_error = message,
-            Err(_) => return self.waits_for = message,
+            Err(_) => return self.blocking_error = message,
         };
 
-        self.confirmed = takeover.is_none().then_some(began);
+        self.confirmed_at = takeover.is_none().then_some(began);
         (self.fenced, self.store_error) = (takeover.zip(message), None);
     }
 }
@@ -93,11 +93,11 @@ impl Ownership {
 
     /// Whether the prefix was this cluster's at the last check that reached the store.
     pub(super) fn is_confirmed(&self) -> bool {
-        self.status.lock().confirmed.is_some()
+        self.status.lock().confirmed_at.is_some()
     }
 
     pub(super) fn allows_writes(&self, now: Millis) -> bool {
-        self.status.lock().confirmed.is_some_and(|at| now.since(at) < LEASE_MS)
+        self.status.lock().confirmed_at.is_some_and(|at| now.since(at) < LEASE_MS)
     }
 
     /// The time by which segments expire: `now`, unless that is far ahead of the store's clock. Call it after
@@ -120,8 +120,8 @@ impl Ownership {
     }
 
     /// Records the error that blocks the ownership check.
-    pub(super) fn wait_for(&self, error: &TaskError) {
-        self.status.lock().waits_for = Some(error.to_string());
+    pub(super) fn record_blocking_error(&self, error: &TaskError) {
+        self.status.lock().blocking_error = Some(error.to_string());
     }
 
     /// Reports the store's state. The caller fills in the size and lag fields.
@@ -132,7 +132,7 @@ impl Ownership {
             (Some((_, message)), _) => (StoreState::Fenced, message.clone()),
             (_, Some(message)) => (StoreState::Unreachable, message.clone()),
             _ if allows_writes => (StoreState::Ready, String::new()),
-            _ => (StoreState::Checking, status.waits_for.clone().unwrap_or_default()),
+            _ => (StoreState::Checking, status.blocking_error.clone().unwrap_or_default()),
         };
 
         let takeover = status.fenced.as_ref().map(|(claim, _)| *claim);
@@ -148,7 +148,7 @@ impl Ownership {
         let mut claims: Vec<(u64, Option<i64>)> = Vec::new();
         let mut after: Option<String> = None;
         loop {
-            let page = self.store.list_page(&self.directory, after.as_deref(), PAGE).await?;
+            let page = self.store.list_page(&self.directory, after.as_deref(), PAGE_SIZE).await?;
             claims.extend(
                 page.objects
                     .iter()
@@ -173,8 +173,13 @@ impl Ownership {
     }
 
     async fn delete_old(&self, claims: &[u64]) -> Result<(), TaskError> {
-        let old: Vec<_> =
-            claims.iter().rev().skip(KEPT).take(PAGE).map(|sequence| self.key(*sequence)).collect();
+        let old: Vec<_> = claims
+            .iter()
+            .rev()
+            .skip(RETAINED_CLAIMS)
+            .take(PAGE_SIZE)
+            .map(|sequence| self.key(*sequence))
+            .collect();
         if !old.is_empty() {
             self.store.delete(&old).await?;
         }
@@ -227,7 +232,7 @@ impl TieredStorage {
         let newest = claims.last().copied();
         let seen = ownership.status.lock().head;
         let is_stale = seen.is_some_and(|(head, since)| Some(head) == newest && now.since(since) >= RENEW_MS);
-        if newest.is_none() && !self.takes_over(0) {
+        if newest.is_none() && !self.is_takeover_configured(0) {
             self.check_unclaimed_location().await?;
         }
         if !ownership.is_confirmed() && self.config().takeover.is_none() {
@@ -254,7 +259,7 @@ impl TieredStorage {
         Ok(())
     }
 
-    fn takes_over(&self, sequence: u64) -> bool {
+    fn is_takeover_configured(&self, sequence: u64) -> bool {
         self.config().takeover.as_ref().is_some_and(|value| value.trim().parse() == Ok(sequence))
     }
 
@@ -262,13 +267,13 @@ impl TieredStorage {
     async fn verified_claims(&self) -> Result<Vec<u64>, TaskError> {
         let claims = self.ownership.list().await?;
         let Some(&sequence) = claims.last() else { return Ok(claims) };
-        if self.takes_over(sequence) {
+        if self.is_takeover_configured(sequence) {
             return Ok(claims);
         }
 
         let key = self.ownership.key(sequence);
-        let claim: Claim =
-            serde_json::from_slice(&self.ownership.store.get(&key, LARGEST_CLAIM).await?).unwrap_or_default();
+        let claim: Claim = serde_json::from_slice(&self.ownership.store.get(&key, MAX_CLAIM_BYTES).await?)
+            .unwrap_or_default();
 
         let is_ours = || claim.nonce.parse().is_ok_and(|nonce| self.state.has_claim(nonce));
         if !is_ours() {
@@ -284,12 +289,15 @@ impl TieredStorage {
 
     async fn write_claim(&self, cluster_id: &str, sequence: u64) -> Result<(), TaskError> {
         let ownership = &self.ownership;
-        let prepared =
-            ownership.status.lock().prepared.filter(|(prepared_sequence, _)| *prepared_sequence == sequence);
+        let prepared = ownership
+            .status
+            .lock()
+            .prepared_nonce
+            .filter(|(prepared_sequence, _)| *prepared_sequence == sequence);
         let nonce = prepared.map_or_else(|| self.environment.new_id(), |(_, nonce)| Ok(nonce))?;
         if !self.state.has_claim(nonce) {
             self.publish(StateLog::Claims, vec![nonce.to_string().into()]).await?;
-            ownership.status.lock().prepared = Some((sequence, nonce));
+            ownership.status.lock().prepared_nonce = Some((sequence, nonce));
         }
 
         let claim = Claim { cluster_id: cluster_id.to_owned(), nonce: nonce.to_string() };

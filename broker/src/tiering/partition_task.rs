@@ -96,11 +96,11 @@ impl TieredPartition {
         if view.is_deposed() || !self.storage.ownership.allows_writes(self.storage.monotonic()) {
             return Ok(NextStep::Later);
         }
-        self.lead(view).await
+        self.run_leader_step(view).await
     }
 
     /// Runs expiration and upload. A failure of one does not block the other.
-    async fn lead(&self, mut view: LeaderView) -> Result<NextStep, TaskError> {
+    async fn run_leader_step(&self, mut view: LeaderView) -> Result<NextStep, TaskError> {
         let local_time = view.now;
         view.now = self.storage.ownership.deletion_time(local_time);
         let expired = self.expire(&view).await;

@@ -29,14 +29,14 @@ use super::{TaskError, TieredPartition, TieredStorage, TieringCounter};
 use crate::partition::{
     MAX_REMOTE_BYTES, Partition, PartitionError, RemoteFetch, RemoteSlice, RemoteTier as _,
 };
-use crate::request::Lifetime;
+use crate::request::ConnectionState;
 
 /// How long a result is always cached, in ms. After a failure, this is the retry backoff.
-const KEEP_MS: i64 = 1000;
+const RESULT_TTL_MS: i64 = 1000;
 /// How much longer a result is cached for a slow consumer, unless memory is low or the consumer disconnects.
-const KEEP_IDLE_MS: i64 = 300_000;
+const IDLE_RESULT_TTL_MS: i64 = 300_000;
 /// The maximum bytes to prefetch for one consumer.
-const MAX_CLAIMED_BYTES: usize = 4 * MAX_REMOTE_BYTES;
+const MAX_PREFETCH_BYTES: usize = 4 * MAX_REMOTE_BYTES;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct ReadKey {
@@ -62,26 +62,26 @@ impl ReadKey {
 enum ReadState {
     /// In progress, with the expected size in bytes.
     Running(usize),
-    Ready(Arc<Downloaded>),
+    Ready(Arc<DownloadedBatches>),
     /// Still reachable, because a fetch can read a partition several times before it responds.
-    Delivered(Weak<Downloaded>),
+    Delivered(Weak<DownloadedBatches>),
     Gap(Offset),
     Failed(PartitionError),
 }
 
-struct Downloaded {
+struct DownloadedBatches {
     batches: Vec<u8>,
     aborted: Vec<AbortedTxn>,
     memory: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
-impl Downloaded {
+impl DownloadedBatches {
     fn held_bytes(&self) -> usize {
         self.memory.lock().as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
     }
 }
 
-struct SharedBatches(Arc<Downloaded>);
+struct SharedBatches(Arc<DownloadedBatches>);
 
 impl AsRef<[u8]> for SharedBatches {
     fn as_ref(&self) -> &[u8] {
@@ -93,7 +93,7 @@ pub(super) struct PendingReads {
     /// Each read's state and expiry time.
     states: Mutex<BTreeMap<ReadKey, (ReadState, Millis)>>,
     /// The connection that started each read. Lock it after `states`.
-    owners: Mutex<BTreeMap<ReadKey, Weak<Lifetime>>>,
+    owners: Mutex<BTreeMap<ReadKey, Weak<ConnectionState>>>,
     running: AtomicUsize,
     /// The expected bytes of the running reads.
     running_bytes: AtomicUsize,
@@ -122,7 +122,7 @@ impl PendingReads {
         self.budget - self.memory.available_permits()
     }
 
-    fn largest_read(&self) -> usize {
+    fn max_read_bytes(&self) -> usize {
         MAX_REMOTE_BYTES.min(self.budget / 4)
     }
 
@@ -135,13 +135,13 @@ impl PendingReads {
     fn has_memory(&self, reserved_bytes: usize, size: usize) -> bool {
         let used = self.held_bytes() + self.running_bytes.load(Ordering::Relaxed) + size;
         let free = self.idle_budget().saturating_sub(used);
-        reserved_bytes == 0 || reserved_bytes + size <= MAX_CLAIMED_BYTES.min(2 * free)
+        reserved_bytes == 0 || reserved_bytes + size <= MAX_PREFETCH_BYTES.min(2 * free)
     }
 
     fn drop_expired(&self, now: Millis) {
         self.states.lock().retain(|_, (state, until)| match state {
             _ if *until > now => true,
-            ReadState::Ready(_) | ReadState::Gap(_) => until.plus(KEEP_IDLE_MS) > now,
+            ReadState::Ready(_) | ReadState::Gap(_) => until.plus(IDLE_RESULT_TTL_MS) > now,
             ReadState::Delivered(downloaded) => {
                 drop(downloaded.upgrade().and_then(|download| download.memory.lock().take()));
                 false
@@ -202,7 +202,12 @@ impl TieredStorage {
     }
 
     /// Ties the result of a started read to a connection, so that it is dropped when the consumer leaves.
-    pub(crate) fn set_read_owner(&self, partition: &Partition, fetch: &RemoteFetch, owner: &Arc<Lifetime>) {
+    pub(crate) fn set_read_owner(
+        &self,
+        partition: &Partition,
+        fetch: &RemoteFetch,
+        owner: &Arc<ConnectionState>,
+    ) {
         let key = ReadKey::of(partition, fetch);
         self.reads.owners.lock().insert(key, Arc::downgrade(owner));
     }
@@ -281,7 +286,7 @@ impl TieredPartition {
         let reads = &self.storage.reads;
         let key = self.read_key(&fetch);
         let oversized = self.oversized_read.load(Ordering::Relaxed);
-        let size = fetch.max_bytes.min(reads.largest_read()).max(oversized).max(1);
+        let size = fetch.max_bytes.min(reads.max_read_bytes()).max(oversized).max(1);
 
         let mut states = reads.states.lock();
         if let Some(started) = states.get(&key).and_then(|(state, _)| state.size()) {
@@ -319,7 +324,7 @@ impl TieredPartition {
         let state = self.download(fetch).await.unwrap_or_else(|error| ReadState::Failed(self.report(error)));
 
         reads.running_bytes.fetch_sub(expected_bytes, Ordering::Relaxed);
-        reads.states.lock().insert(key, (state, self.storage.monotonic().plus(KEEP_MS)));
+        reads.states.lock().insert(key, (state, self.storage.monotonic().plus(RESULT_TTL_MS)));
         reads.running.fetch_sub(1, Ordering::Relaxed);
         self.partition.wake_consumers();
     }
@@ -327,7 +332,7 @@ impl TieredPartition {
     async fn download(&self, fetch: RemoteFetch) -> Result<ReadState, TaskError> {
         let storage = &self.storage;
         let reads = &self.storage.reads;
-        let max_bytes = fetch.max_bytes.min(reads.largest_read());
+        let max_bytes = fetch.max_bytes.min(reads.max_read_bytes());
         let _permit = reads.readers.acquire(|| storage.config().reader_threads).await;
 
         let from = fetch.offsets.start;
@@ -340,7 +345,7 @@ impl TieredPartition {
 
         let mut aborted = Vec::new();
         if fetch.reads_committed && records.is_transactional {
-            aborted = self.aborted(from..records.next_offset).await?;
+            aborted = self.aborted_transactions(from..records.next_offset).await?;
         }
 
         records.batches.shrink_to_fit();
@@ -349,9 +354,9 @@ impl TieredPartition {
         storage.fetch_quota.record(bytes, storage.monotonic());
         self.counters.add(TieringCounter::FetchBytes, bytes as u64);
 
-        let permits = u32::try_from(bytes.min(reads.largest_read())).unwrap_or(u32::MAX);
+        let permits = u32::try_from(bytes.min(reads.max_read_bytes())).unwrap_or(u32::MAX);
         let memory = Arc::clone(&reads.memory).acquire_many_owned(permits).await.ok();
-        Ok(ReadState::Ready(Arc::new(Downloaded {
+        Ok(ReadState::Ready(Arc::new(DownloadedBatches {
             batches: records.batches,
             aborted,
             memory: memory.into(),
@@ -360,7 +365,7 @@ impl TieredPartition {
 
     /// Finds aborted transactions in the remote segments and then in the local ones. Repeats the search if
     /// local segments were deleted meanwhile.
-    async fn aborted(&self, range: Range<Offset>) -> Result<Vec<AbortedTxn>, TaskError> {
+    async fn aborted_transactions(&self, range: Range<Offset>) -> Result<Vec<AbortedTxn>, TaskError> {
         let mut transactions = Vec::new();
         let mut from = range.start;
         let end = range.end;

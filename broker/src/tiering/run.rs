@@ -18,7 +18,7 @@ use super::cleanup_watch::CleanupWatch;
 use super::cluster::{ClusterEnvironment, locate};
 use super::{NextStep, StateLog, TaskError, TieredPartition, TieredStorage};
 use crate::blocking;
-use crate::cluster_client::ClusterLinks;
+use crate::cluster_client::ClusterClients;
 use crate::config::RemoteStorageConfig;
 use crate::net::usable_memory_bytes;
 use crate::partition::ReplicaManager;
@@ -26,10 +26,10 @@ use crate::partition::ReplicaManager;
 /// The polling interval for new partitions, subscriptions and stale reads.
 const TICK: Duration = Duration::from_millis(200);
 /// The number of ticks between runs that unpin unused prefetched data, so that the cache can evict it.
-const TICKS_PER_RELEASE: u64 = 25;
+const TICKS_PER_UNPIN: u64 = 25;
 const SECOND: Duration = Duration::from_secs(1);
 /// The maximum retry backoff, and the maximum interval between ownership checks.
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// Failures of other nodes are logged only after this time, because every leader change causes some.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
@@ -88,7 +88,7 @@ impl TieringRuntime {
         &self,
         config: &RemoteStorageConfig,
         partitions: Arc<ReplicaManager>,
-        links: ClusterLinks,
+        links: ClusterClients,
         stopping: CancellationToken,
     ) -> Arc<TieredStorage> {
         let cluster =
@@ -138,7 +138,7 @@ impl Driver {
     async fn supervise(self) {
         let storage = &self.storage;
         self.wait_for_topics().await;
-        self.spawn(self.clone().own_prefix());
+        self.spawn(self.clone().run_ownership_checks());
 
         let mut consumers = BTreeMap::<_, JoinHandle<_>>::new();
         let mut loaders = BTreeMap::new();
@@ -159,18 +159,18 @@ impl Driver {
             }
 
             storage.drop_stale_reads();
-            if tick % TICKS_PER_RELEASE == 0 {
-                storage.segments.release_abandoned();
+            if tick % TICKS_PER_UNPIN == 0 {
+                storage.segments.unpin_unused_prefetches();
             }
             let _woken = timeout(TICK, storage.partitions.tier_needed()).await;
         }
     }
 
     async fn wait_for_topics(&self) {
-        let mut retry = Retry::up_to(SECOND);
+        let mut retry = Retry::with_max_backoff(SECOND);
         loop {
             let exist = self.cluster.ensure_topics(&self.storage.config()).await;
-            let exist = exist.inspect_err(|error| self.storage.ownership.wait_for(error));
+            let exist = exist.inspect_err(|error| self.storage.ownership.record_blocking_error(error));
             if retry.check(&"the internal topics", exist).await == Some(true) {
                 return;
             }
@@ -188,10 +188,10 @@ impl Driver {
     }
 
     /// Periodically checks that no other cluster writes to this cluster's bucket prefix.
-    async fn own_prefix(self) {
-        let pause = self.interval().clamp(SECOND, LONGEST_PAUSE);
+    async fn run_ownership_checks(self) {
+        let pause = self.interval().clamp(SECOND, MAX_BACKOFF);
         let cluster_id = self.cluster.links.controller.image().cluster_id.clone();
-        let mut retry = Retry::up_to(pause);
+        let mut retry = Retry::with_max_backoff(pause);
 
         loop {
             if retry
@@ -206,7 +206,7 @@ impl Driver {
 
     /// Loads a partition of an internal topic, and cleans up after deleted topics.
     async fn maintain(self, log: StateLog) {
-        let mut retry = Retry::up_to(LONGEST_PAUSE);
+        let mut retry = Retry::with_max_backoff(MAX_BACKOFF);
         let name = log.name();
         let mut watch = CleanupWatch::default();
 
@@ -233,7 +233,7 @@ impl Driver {
 
     async fn consume(self, leader: i32) {
         let mut peer = self.cluster.links.connections.peer(leader);
-        let mut retry = Retry::up_to(SECOND);
+        let mut retry = Retry::with_max_backoff(SECOND);
         loop {
             let mut assignments = self.cluster.assignments();
             assignments.retain(|assignment| assignment.leader.0 == leader);
@@ -251,7 +251,7 @@ impl Driver {
     }
 
     async fn drive(self, tiered: Arc<TieredPartition>) {
-        let mut retry = Retry::up_to(self.interval().clamp(SECOND, LONGEST_PAUSE));
+        let mut retry = Retry::with_max_backoff(self.interval().clamp(SECOND, MAX_BACKOFF));
         loop {
             let mut step = pin!(tiered.step());
             let result = loop {
@@ -275,14 +275,14 @@ impl Driver {
 
 /// Backs off after failures, and logs a repeated failure once per minute.
 struct Retry {
-    longest: Duration,
+    max_backoff: Duration,
     failing_since: Option<Instant>,
     logged: Option<Instant>,
 }
 
 impl Retry {
-    fn up_to(max_backoff: Duration) -> Self {
-        Self { longest: max_backoff, failing_since: None, logged: None }
+    fn with_max_backoff(max_backoff: Duration) -> Self {
+        Self { max_backoff, failing_since: None, logged: None }
     }
 
     async fn check<T>(&mut self, subject: &(dyn Display + Sync), result: Result<T, TaskError>) -> Option<T> {
@@ -303,7 +303,7 @@ impl Retry {
             warn!(%subject, %error, "a tiered storage task failed; retrying");
         }
 
-        sleep(failing_for.clamp(TICK / 2, self.longest)).await;
+        sleep(failing_for.clamp(TICK / 2, self.max_backoff)).await;
         None
     }
 }

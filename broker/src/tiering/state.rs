@@ -47,12 +47,12 @@ pub(super) type Position = (Uuid, Offset);
 /// The state of all partitions that this broker subscribes to.
 #[derive(Default)]
 pub struct StateView {
-    logs: Mutex<BTreeMap<StateLog, Consumed>>,
+    logs: Mutex<BTreeMap<StateLog, ConsumedLog>>,
     advanced: watch::Sender<()>,
 }
 
 #[derive(Default)]
-struct Consumed {
+struct ConsumedLog {
     position: Position,
     /// The consumer has caught up once. From then on, the view has every segment that a local replica relies
     /// on.
@@ -76,16 +76,16 @@ impl StateView {
     /// Clears the state and seeks to `position`, if the current position is still `from`.
     pub(super) fn reset(&self, log: StateLog, from: Position, position: Position) {
         if let Some(consumed) = self.logs.lock().get_mut(&log).filter(|consumed| consumed.position == from) {
-            *consumed = Consumed { position, ..Consumed::default() };
+            *consumed = ConsumedLog { position, ..ConsumedLog::default() };
         }
         self.advanced.send_replace(());
     }
 
     /// Waits until everything below this position is consumed.
-    pub async fn reached(&self, log: StateLog, (topic_id, offset): Position) {
+    pub async fn wait_for_position(&self, log: StateLog, (topic_id, offset): Position) {
         let mut advanced = self.advanced.subscribe();
         let has_reached =
-            |consumed: &Consumed| consumed.position.0 == topic_id && consumed.position.1 >= offset;
+            |consumed: &ConsumedLog| consumed.position.0 == topic_id && consumed.position.1 >= offset;
         while !self.logs.lock().get(&log).is_some_and(has_reached) && advanced.changed().await.is_ok() {}
     }
 
@@ -147,7 +147,7 @@ impl StateView {
     }
 }
 
-impl Consumed {
+impl ConsumedLog {
     fn apply(&mut self, log: StateLog, value: Bytes) -> Option<PartitionId> {
         if log == StateLog::Claims {
             self.claims.drain(..self.claims.len().saturating_sub(MAX_CLAIMS));

@@ -9,7 +9,7 @@ use ottla_wire::messages::fetch_response::PartitionData;
 use ottla_wire::messages::{CreateTopicsRequest, FetchRequest};
 use ottla_wire::{ErrorCode, Records};
 
-use super::cluster::{ClusterEnvironment, checked, locate};
+use super::cluster::{ClusterEnvironment, locate, row_result};
 use super::state::Position;
 use super::{StateLog, TaskError, TieredStorage};
 use crate::cluster_client::inter_broker_sender::response_error;
@@ -114,7 +114,7 @@ impl ClusterEnvironment {
             return Ok(());
         }
 
-        match checked(&log.name(), leader.0, row.map(|row| (row.error_code, &row.records)))? {
+        match row_result(&log.name(), leader.0, row.map(|row| (row.error_code, &row.records)))? {
             Some(Records::Bytes(records)) => storage.consume(log, position, records),
             _ => Ok(()),
         }

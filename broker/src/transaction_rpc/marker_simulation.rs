@@ -35,7 +35,7 @@ const VERSION: i16 = 1;
 
 /// An injected bug: the part of the fencing token that leaders ignore. The simulation must detect each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Ignored {
+enum IgnoredField {
     Nothing,
     Generation,
     LeaderEpoch,
@@ -46,12 +46,12 @@ struct ModelPartition {
     leader: usize,
     leader_epoch: i32,
     /// The number of each producer's open transaction.
-    open: HashMap<i64, i32>,
+    open_transactions: HashMap<i64, i32>,
 }
 
 struct MarkerWorld {
     rng: Rng,
-    ignored: Ignored,
+    ignored: IgnoredField,
     partitions: [ModelPartition; PARTITIONS],
     fences: [MarkerFence; BROKERS],
     violations: Vec<String>,
@@ -89,9 +89,9 @@ impl MarkerWorld {
         let token = MarkerToken::decode(topic).unwrap()[position];
         let partition = &mut self.partitions[usize::try_from(index).unwrap()];
         let token = match self.ignored {
-            Ignored::Nothing => token,
-            Ignored::Generation => MarkerToken { generation: 0, ..token },
-            Ignored::LeaderEpoch => MarkerToken { leader_epoch: partition.leader_epoch, ..token },
+            IgnoredField::Nothing => token,
+            IgnoredField::Generation => MarkerToken { generation: 0, ..token },
+            IgnoredField::LeaderEpoch => MarkerToken { leader_epoch: partition.leader_epoch, ..token },
         };
 
         if partition.leader != node || !self.fences[node].admits(token, TOPIC_ID, partition.leader_epoch) {
@@ -99,7 +99,9 @@ impl MarkerWorld {
         }
 
         let number = marker.coordinator_epoch;
-        if let Some(open) = partition.open.remove(&marker.producer_id).filter(|open| *open != number) {
+        if let Some(open) =
+            partition.open_transactions.remove(&marker.producer_id).filter(|open| *open != number)
+        {
             self.violations.push(format!("the marker of transaction {number} ended {open} in t-{index}"));
         }
         ErrorCode::None
@@ -176,7 +178,7 @@ async fn run_transactions(world: &SharedWorld, markers: &MarkerSender<SharedWorl
             let mut world = world.0.lock();
             let mut partitions = Vec::new();
             for index in 0..=world.rng.below(PARTITIONS) {
-                world.partitions[index].open.insert(producer_id, number);
+                world.partitions[index].open_transactions.insert(producer_id, number);
                 partitions.push(("t".into(), i32::try_from(index).unwrap()));
             }
             (partitions, world.millis_below(5_000))
@@ -194,14 +196,14 @@ async fn run_transactions(world: &SharedWorld, markers: &MarkerSender<SharedWorl
 
         let mut world = world.0.lock();
         if written != Ok(Ok(()))
-            || world.partitions.iter().any(|partition| partition.open.contains_key(&producer_id))
+            || world.partitions.iter().any(|partition| partition.open_transactions.contains_key(&producer_id))
         {
             world.violations.push(format!("transaction {number} is still open: {written:?}"));
         }
     }
 }
 
-fn violations(seed: u64, ignored: Ignored) -> Vec<String> {
+fn violations(seed: u64, ignored: IgnoredField) -> Vec<String> {
     let (partitions, fences, violations) = Default::default();
     let world = MarkerWorld { rng: Rng::new(seed), ignored, partitions, fences, violations };
     let (metadata, images) = watch::channel(world.image());
@@ -220,13 +222,13 @@ fn violations(seed: u64, ignored: Ignored) -> Vec<String> {
 #[test]
 fn every_marker_ends_its_own_transaction_and_no_other() {
     for seed in seeds::from_environment("OTTLA_MARKER", seeds::fresh(), 1_000) {
-        assert_eq!(violations(seed, Ignored::Nothing), [""; 0], "OTTLA_MARKER_SEED={seed}");
+        assert_eq!(violations(seed, IgnoredField::Nothing), [""; 0], "OTTLA_MARKER_SEED={seed}");
     }
 }
 
 #[test]
 fn the_simulation_notices_a_leader_that_ignores_part_of_the_token() {
-    for ignored in [Ignored::Generation, Ignored::LeaderEpoch] {
+    for ignored in [IgnoredField::Generation, IgnoredField::LeaderEpoch] {
         assert!((0..200).any(|seed| !violations(seed, ignored).is_empty()), "{ignored:?}");
     }
 }

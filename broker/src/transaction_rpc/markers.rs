@@ -135,7 +135,7 @@ impl<C: Connect> MarkerSender<C> {
             let topic_id = image.topics.by_name(topic)?.id;
             Some(((topic.clone(), *index), MarkerToken { sender, generation, topic_id, leader_epoch }))
         };
-        let tokens = partitions.iter().filter(|_| !is_harmless_late(marker)).filter_map(token).collect();
+        let tokens = partitions.iter().filter(|_| !is_safe_if_delayed(marker)).filter_map(token).collect();
 
         let can_abandon = |image: &MetadataImage| can_abandon(image, node, marker, &partitions);
         let codes = tokio::select! {
@@ -151,7 +151,7 @@ impl<C: Connect> MarkerSender<C> {
 }
 
 /// Whether the marker's producer epoch already makes a leader reject a late copy.
-fn is_harmless_late(marker: Marker) -> bool {
+fn is_safe_if_delayed(marker: Marker) -> bool {
     marker.bumps_epoch() || !is_enforced(Invariant::FenceLateMarkers)
 }
 
@@ -162,7 +162,7 @@ fn is_harmless_late(marker: Marker) -> bool {
 /// earlier releases ignore the token. The coordinator therefore waits until the broker is fenced or shutting
 /// down, and other brokers lead all the partitions.
 fn can_abandon(image: &MetadataImage, node: i32, marker: Marker, partitions: &[(Str, i32)]) -> bool {
-    if is_harmless_late(marker) {
+    if is_safe_if_delayed(marker) {
         return partitions.iter().any(|(topic, index)| leader(image, topic, *index) != Some(node));
     }
 
@@ -242,7 +242,7 @@ impl BatchedRequest for Delivery {
     }
 
     fn is_idempotent(&self) -> bool {
-        is_harmless_late(self.marker)
+        is_safe_if_delayed(self.marker)
     }
 
     fn results(deliveries: &[Self], response: &WriteTxnMarkersResponse) -> Vec<Vec<ErrorCode>> {

@@ -21,7 +21,7 @@ async fn assert_fenced(client: &mut Client, producer: Producer) {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_transaction_is_aborted_and_its_producer_is_fenced() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &[]).await;
+    let (node, mut client) = store.start_source(&[], &[]).await;
     client.create_topic("other", 1, &[]).await;
     let producer = init_transactions(&mut client, NEW_PRODUCER).await.unwrap();
     produce_transactional(&mut client, producer, "t", "committed").await.unwrap();
@@ -74,7 +74,7 @@ async fn assert_producers_continue(node: TestNode, settings: &[(&str, &str)], id
 #[tokio::test(flavor = "multi_thread")]
 async fn idempotent_producers_continue_after_a_cluster_restore() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &[]).await;
+    let (node, mut client) = store.start_source(&[], &[]).await;
     let ids = producers(&mut client).await;
     destroy(node).await;
     let settings = store.restore(&[]);
@@ -84,11 +84,11 @@ async fn idempotent_producers_continue_after_a_cluster_restore() {
 #[tokio::test(flavor = "multi_thread")]
 async fn idempotent_producers_continue_after_a_topic_restore() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &[]).await;
+    let (node, mut client) = store.start_source(&[], &[]).await;
     let ids = producers(&mut client).await;
-    let restore_point = next_point(&mut client).await;
+    let restore_point = next_restore_point(&mut client).await;
     delete_topic(&mut client, "t").await;
-    next_point(&mut client).await;
+    next_restore_point(&mut client).await;
     restore_topic(&mut client, copy_to("t", Some(restore_point))).await.unwrap();
     assert_producers_continue(node, &store.backup(&[]), ids).await;
 }
@@ -107,8 +107,8 @@ async fn end_of_epoch(client: &mut Client, leader_epoch: i32) -> i64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_beyond_the_restore_point_detects_the_truncation() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &["a", "b"]).await;
-    let restore_point = time::format(next_point(&mut client).await);
+    let (node, mut client) = store.start_source(&[], &["a", "b"]).await;
+    let restore_point = time::format(next_restore_point(&mut client).await);
     let first = leader_epoch(&node);
     append(&mut client, "t", &["lost"]).await;
     let node = node.restart(&[]).await;
@@ -127,7 +127,7 @@ async fn a_consumer_beyond_the_restore_point_detects_the_truncation() {
 #[tokio::test(flavor = "multi_thread")]
 async fn restoring_twice_reuses_no_producer_id_or_leader_epoch() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &["a"]).await;
+    let (node, mut client) = store.start_source(&[], &["a"]).await;
     let mut previous = (new_producer_id(&mut client).await, leader_epoch(&node));
     destroy(node).await;
 
@@ -157,7 +157,7 @@ async fn commit_old_position(client: &mut Client, member_id: &str, generation: i
 #[tokio::test(flavor = "multi_thread")]
 async fn a_former_member_cannot_overwrite_the_restored_offset_but_a_tool_can() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &["a"]).await;
+    let (node, mut client) = store.start_source(&[], &["a"]).await;
     commit_offset(&mut client, "t", 1).await;
     destroy(node).await;
     let (node, mut tool) = start(&store.restore(&[])).await;
@@ -185,7 +185,7 @@ async fn a_former_member_cannot_overwrite_the_restored_offset_but_a_tool_can() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_that_is_added_again_starts_at_the_restored_epoch() {
     let store = Store::new();
-    destroy(store.source(&[], &["a"]).await.0).await;
+    destroy(store.start_source(&[], &["a"]).await.0).await;
     let (node, mut client) = start(&store.restore(&[])).await;
 
     let topics =

@@ -19,7 +19,7 @@ use crate::configs::topic::{alter_broker, alter_topic, record};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_gets_records_offsets_and_configs() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[("ottla.backup.enable", "false")], &["a", "b"]).await;
+    let (node, mut client) = store.start_source(&[("ottla.backup.enable", "false")], &["a", "b"]).await;
     commit_offset(&mut client, "t", 1).await;
     alter_topic(&mut client, "t", "max.message.bytes", Some("2000")).await.unwrap();
     alter_broker(&mut client, "", "message.max.bytes", Some("5000")).await.unwrap();
@@ -51,7 +51,7 @@ async fn excluded_topics_are_left_out() {
 }
 
 /// Formats one of two nodes. Node 1 is also the controller.
-fn formatted(store: &Store, dir: &TempDir, id: &str, quorum: &str) -> Config {
+fn format_restoring_node(store: &Store, dir: &TempDir, id: &str, quorum: &str) -> Config {
     let data = dir.path().join(id);
     let plain = "PLAINTEXT://127.0.0.1:0";
     let (roles, listeners, controllers) = match id {
@@ -83,9 +83,10 @@ async fn a_restore_waits_for_its_brokers() {
     destroy(node).await;
 
     let quorum = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let mut first = node::start(formatted(&store, &dir, "1", &quorum));
+    let mut first = node::start(format_restoring_node(&store, &dir, "1", &quorum));
     assert!(tokio::time::timeout(Duration::from_secs(1), &mut first).await.is_err(), "one broker is too few");
-    let both = futures::future::try_join(first, node::start(formatted(&store, &dir, "2", &quorum)));
+    let both =
+        futures::future::try_join(first, node::start(format_restoring_node(&store, &dir, "2", &quorum)));
     let (first, second) = tokio::time::timeout(TEST_TIMEOUT, both).await.unwrap().unwrap();
 
     let leaders = [0, 1, 2, 3].map(|index| first.broker().image().partition("t", index).unwrap().leader);
@@ -101,7 +102,7 @@ async fn a_restore_waits_for_its_brokers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_restore_properties_are_ignored_at_a_restart() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &["a"]).await;
+    let (node, mut client) = store.start_source(&[], &["a"]).await;
     client.create_topic("deleted", 1, &[]).await;
     destroy(node).await;
 
@@ -142,7 +143,7 @@ async fn the_status_lists_access_revoked_after_the_restore_point() {
     const READ: i8 = 3;
     const TOPIC: i8 = 2;
     let store = Store::new();
-    let (node, mut client) = store.source(&AUTHORIZER, &[]).await;
+    let (node, mut client) = store.start_source(&AUTHORIZER, &[]).await;
     allow(&mut client, READ, (TOPIC, "t")).await;
     allow(&mut client, READ, (TOPIC, "kept")).await;
     let user = |name: &str| ScramCredentialUpsertion {
@@ -155,7 +156,7 @@ async fn the_status_lists_access_revoked_after_the_restore_point() {
     };
     let upsertions = vec![user("ada"), user("bob")];
     client.call(&AlterUserScramCredentialsRequest { upsertions, ..Default::default() }, 0).await;
-    let restore_point = time::format(next_point(&mut client).await);
+    let restore_point = time::format(next_restore_point(&mut client).await);
     revoke(&mut client).await;
     destroy(node).await;
 

@@ -6,7 +6,7 @@ use ottla_backup::state;
 
 use super::*;
 
-const CONSENT: (&str, &str) = ("ottla.restore.allow.damaged", "true");
+const ALLOW_DAMAGED: (&str, &str) = ("ottla.restore.allow.damaged", "true");
 
 fn cluster_id(node: &TestNode) -> String {
     node.node.broker().image().cluster_id.to_string()
@@ -14,21 +14,21 @@ fn cluster_id(node: &TestNode) -> String {
 
 /// Starts a cluster and backs up three records in separate packs. Also returns the path of the second pack.
 async fn source_with_three_packs(store: &Store) -> (TestNode, Client, PathBuf) {
-    let (node, mut client) = store.source(&[HOURLY_POINTS], &[]).await;
+    let (node, mut client) = store.start_source(&[HOURLY_BACKUPS], &[]).await;
     for value in ["first", "second", "third"] {
         append(&mut client, "t", &[value]).await;
-        take_point(&mut client).await;
+        create_restore_point(&mut client).await;
     }
-    let (pack, _) = store.find(&cluster_id(&node), "second");
+    let (pack, _) = store.find_pack(&cluster_id(&node), "second");
     (node, client, pack)
 }
 
-async fn assert_lacks_only_the_second(client: &mut Client, topic: &str) {
+async fn assert_only_second_record_lost(client: &mut Client, topic: &str) {
     until_downloaded(client).await;
     assert_eq!(client.read_all(topic, 0).await, [(0, "first".to_owned()), (2, "third".to_owned())]);
 }
 
-async fn lost(client: &mut Client) -> Vec<String> {
+async fn lost_ranges(client: &mut Client) -> Vec<String> {
     status(client).await.details.lost.iter().map(ToString::to_string).collect()
 }
 
@@ -42,13 +42,13 @@ async fn allow_damaged_restores_a_cluster_despite_a_missing_pack() {
     let next_store = Store::new();
     let settings = next_store.backup(&store.restore(&[("ottla.restore.allow.damaged", "true")]));
     let (node, mut client) = start(&settings).await;
-    assert_lacks_only_the_second(&mut client, "t").await;
-    assert_eq!(lost(&mut client).await, ["t-0 (offsets 1 to 1)"]);
+    assert_only_second_record_lost(&mut client, "t").await;
+    assert_eq!(lost_ranges(&mut client).await, ["t-0 (offsets 1 to 1)"]);
     destroy(node).await;
 
     // The new cluster's own backup is not damaged.
     let (node, mut client) = start(&next_store.restore(&[])).await;
-    assert_lacks_only_the_second(&mut client, "t").await;
+    assert_only_second_record_lost(&mut client, "t").await;
     node.stop().await;
 }
 
@@ -62,12 +62,12 @@ async fn allow_damaged_can_be_set_after_the_download_finds_corruption() {
     let (node, mut client) = start(&store.restore(&[])).await;
     let failed_status =
         poll(async || status(&mut client).await, |status| status.download_problem.is_some()).await;
-    assert_fails(failed_status.download_problem.map_or(Ok(()), Err), CONSENT.0);
+    assert_fails(failed_status.download_problem.map_or(Ok(()), Err), ALLOW_DAMAGED.0);
     assert!(failed_status.details.lost.is_empty());
 
-    let (node, mut client) = start_in(node.stop().await, &store.restore(&[CONSENT])).await;
-    assert_lacks_only_the_second(&mut client, "t").await;
-    assert_eq!(lost(&mut client).await, ["t-0 (offsets 1 to 1)"]);
+    let (node, mut client) = start_in(node.stop().await, &store.restore(&[ALLOW_DAMAGED])).await;
+    assert_only_second_record_lost(&mut client, "t").await;
+    assert_eq!(lost_ranges(&mut client).await, ["t-0 (offsets 1 to 1)"]);
     node.stop().await;
 }
 
@@ -82,8 +82,8 @@ async fn allow_damaged_restores_a_topic_despite_a_missing_pack() {
     let request = DamagedTopicRestore(copy_to("copy", None)).into_kafka();
     let copy = DamagedTopicRestore::result_of(&client.call(&request, 0).await).unwrap();
     assert_eq!(copy.details.lost[0].to_string(), "copy-0 (offsets 1 to 1)");
-    assert_lacks_only_the_second(&mut client, "copy").await;
-    assert_eq!(lost(&mut client).await, ["copy-0 (offsets 1 to 1)"]);
+    assert_only_second_record_lost(&mut client, "copy").await;
+    assert_eq!(lost_ranges(&mut client).await, ["copy-0 (offsets 1 to 1)"]);
 
     // After a downgrade, any other internal config key would permanently disable the topic's retention.
     let image = node.node.broker().image();
@@ -95,9 +95,9 @@ async fn allow_damaged_restores_a_topic_despite_a_missing_pack() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_backed_up_cluster_uploads_a_missing_pack_again() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &["missing"]).await;
-    next_point(&mut client).await;
-    let (pack, _) = store.find(&cluster_id(&node), "missing");
+    let (node, mut client) = store.start_source(&[], &["missing"]).await;
+    next_restore_point(&mut client).await;
+    let (pack, _) = store.find_pack(&cluster_id(&node), "missing");
     std::fs::remove_file(pack).unwrap();
 
     poll(async || restore_topic(&mut client, copy_to("copy", None)).await, Result::is_ok).await.unwrap();
@@ -108,7 +108,7 @@ async fn the_backed_up_cluster_uploads_a_missing_pack_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_reports_failing_garbage_collection_until_it_recovers() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[("ottla.backup.retention.ms", "1000")], &["a"]).await;
+    let (node, mut client) = store.start_source(&[("ottla.backup.retention.ms", "1000")], &["a"]).await;
     let restore_plan_path =
         store.0.path().join(format!("backups/{}/restores/0000000000000007", cluster_id(&node)));
     std::fs::create_dir_all(restore_plan_path.parent().unwrap()).unwrap();
@@ -128,7 +128,7 @@ async fn the_status_reports_failing_garbage_collection_until_it_recovers() {
 async fn verify_lists_the_records_of_missing_and_of_corrupt_packs() {
     let store = Store::new();
     let (node, ..) = source_with_three_packs(&store).await;
-    let [missing, corrupt] = ["first", "third"].map(|value| store.find(&cluster_id(&node), value).0);
+    let [missing, corrupt] = ["first", "third"].map(|value| store.find_pack(&cluster_id(&node), value).0);
     node.stop().await;
     std::fs::remove_file(&missing).unwrap();
     std::fs::write(&corrupt, vec![0; std::fs::read(&corrupt).unwrap().len()]).unwrap();

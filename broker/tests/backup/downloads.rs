@@ -29,21 +29,21 @@ async fn assert_serves_intact_records(client: &mut Client, pack: &Path, time: Ti
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_pack_is_never_served_and_the_download_finishes_after_its_repair() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &["damaged"]).await;
-    let time = next_point(&mut client).await;
+    let (node, mut client) = store.start_source(&[], &["damaged"]).await;
+    let time = next_restore_point(&mut client).await;
     append(&mut client, "t", &["intact"]).await;
 
     let mut producer = init_transactions(&mut client, NEW_PRODUCER).await.unwrap();
     for (value, commits) in [("aborted", false), ("committed", true)] {
         produce_transactional(&mut client, producer, "t", value).await.unwrap();
         // The marker goes into a later pack.
-        next_point(&mut client).await;
+        next_restore_point(&mut client).await;
         producer = end_transaction(&mut client, producer, commits).await.unwrap();
     }
     produce_transactional(&mut client, producer, "t", "open").await.unwrap();
 
     let cluster_id = destroy(node).await;
-    let (pack, position) = store.find(&cluster_id, "damaged");
+    let (pack, position) = store.find_pack(&cluster_id, "damaged");
     let flip = || {
         let mut content = std::fs::read(&pack).unwrap();
         content[position] ^= 1;
@@ -70,7 +70,7 @@ async fn a_corrupt_pack_is_never_served_and_the_download_finishes_after_its_repa
 
 /// Overwrites the pack that contains `value` with zeros. Returns its path and its original content.
 fn corrupt(store: &Store, cluster_id: &str, value: &str) -> (PathBuf, Vec<u8>) {
-    let (pack, _) = store.find(cluster_id, value);
+    let (pack, _) = store.find_pack(cluster_id, value);
     let intact = std::fs::read(&pack).unwrap();
     std::fs::write(&pack, vec![0; intact.len()]).unwrap();
     (pack, intact)
@@ -79,8 +79,8 @@ fn corrupt(store: &Store, cluster_id: &str, value: &str) -> (PathBuf, Vec<u8>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_does_not_download_a_pack_again() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &["early"]).await;
-    next_point(&mut client).await;
+    let (node, mut client) = store.start_source(&[], &["early"]).await;
+    next_restore_point(&mut client).await;
     append(&mut client, "t", &["later"]).await;
     let cluster_id = destroy(node).await;
     let (pack, intact) = corrupt(&store, &cluster_id, "later");
@@ -108,8 +108,8 @@ pub(super) async fn offset_of_max_timestamp(client: &mut Client) -> i64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_largest_timestamp_is_found_during_the_download() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &["damaged"]).await;
-    next_point(&mut client).await;
+    let (node, mut client) = store.start_source(&[], &["damaged"]).await;
+    next_restore_point(&mut client).await;
     let largest = now_ms() + 60_000;
     assert_eq!(client.produce("t", 0, record(largest, 1)).await.error_code, 0);
     corrupt(&store, &destroy(node).await, "damaged");

@@ -25,7 +25,7 @@ async fn drill(store: &Store, directory: &Path) -> Result<String, String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drill_reads_records_and_groups_from_a_broker_and_cleans_up() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &["a", "b"]).await;
+    let (node, mut client) = store.start_source(&[], &["a", "b"]).await;
     client.create_topic("empty", 2, &[]).await;
     commit_offset(&mut client, "t", 1).await;
     destroy(node).await;
@@ -44,11 +44,11 @@ async fn a_drill_reads_records_and_groups_from_a_broker_and_cleans_up() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drill_reports_a_corrupt_or_missing_pack() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[HOURLY_POINTS], &["damaged"]).await;
-    take_point(&mut client).await;
+    let (node, mut client) = store.start_source(&[HOURLY_BACKUPS], &["damaged"]).await;
+    create_restore_point(&mut client).await;
     let id = node.node.broker().image().cluster_id.to_string();
     node.stop().await;
-    let (pack, _) = store.find(&id, "damaged");
+    let (pack, _) = store.find_pack(&id, "damaged");
     let directory = tempdir().unwrap();
 
     std::fs::write(&pack, "truncated").unwrap();
@@ -61,7 +61,7 @@ async fn a_drill_reports_a_corrupt_or_missing_pack() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_temporary_broker_reads_from_the_store_without_writing_to_it() {
     let store = Store::new();
-    let id = destroy(store.source(&[], &["a"]).await.0).await;
+    let id = destroy(store.start_source(&[], &["a"]).await.0).await;
     let settings = store.restore(&[("ottla.restore.drill", "true")]);
 
     let (node, mut client) = start(&settings).await;

@@ -9,23 +9,23 @@ use crate::common::pair::Pair;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_graceful_shutdown_creates_a_final_restore_point() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[HOURLY_POINTS], &["a"]).await;
-    let on_demand = time::format(take_point(&mut client).await);
+    let (node, mut client) = store.start_source(&[HOURLY_BACKUPS], &["a"]).await;
+    let on_demand = time::format(create_restore_point(&mut client).await);
     append(&mut client, "t", &["b"]).await;
     node.stop().await;
 
-    assert_eq!(restored(&store.restore(&[("ottla.restore.time", &on_demand)])).await, "0:a");
-    assert_eq!(restored(&store.restore(&[])).await, "0:a 1:b");
+    assert_eq!(restore_and_consume(&store.restore(&[("ottla.restore.time", &on_demand)])).await, "0:a");
+    assert_eq!(restore_and_consume(&store.restore(&[])).await, "0:a 1:b");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_deletion_through_any_broker_creates_a_final_restore_point() {
     let store = Store::new();
-    let settings = store.backup(&[HOURLY_POINTS]);
+    let settings = store.backup(&[HOURLY_BACKUPS]);
     let pair = Pair::start_with(&settings, &settings).await;
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
     client.create_topic_on("t", &[1]).await;
-    take_point(&mut client).await;
+    create_restore_point(&mut client).await;
     until("the other broker knows the topic", || pair.broker.broker().image().topics.by_name("t").is_some())
         .await;
 
@@ -42,7 +42,8 @@ async fn a_topic_deletion_through_any_broker_creates_a_final_restore_point() {
 async fn a_failing_store_blocks_neither_a_deletion_nor_a_stop() {
     let store = Store::new();
     let absent = format!("{}/absent", store.root());
-    let (node, mut client) = store.source(&[("ottla.backup.store.storage.root", &absent)], &["a"]).await;
+    let (node, mut client) =
+        store.start_source(&[("ottla.backup.store.storage.root", &absent)], &["a"]).await;
 
     assert_fails(PointRequest::result_of(&client.call(&PointRequest.into_kafka(), 0).await), "absent");
     delete_topic(&mut client, "t").await;

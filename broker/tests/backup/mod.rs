@@ -32,7 +32,7 @@ use crate::configs::topic::{FAST_RETENTION_CHECKS, Pairs, files_in, until};
 
 const ONE_COORDINATOR: (&str, &str) = ("transaction.state.log.num.partitions", "1");
 /// A backup interval so long that only the first restore point is automatic. Tests request the others.
-const HOURLY_POINTS: (&str, &str) = ("ottla.backup.interval.ms", "3600000");
+const HOURLY_BACKUPS: (&str, &str) = ("ottla.backup.interval.ms", "3600000");
 const AUTHORIZER: [(&str, &str); 2] = [
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
     ("super.users", "User:ANONYMOUS"),
@@ -91,7 +91,7 @@ impl Store {
     }
 
     /// A node that backs up to this store, with these values in a topic `t`.
-    async fn source(&self, overrides: &[(&str, &str)], values: &[&str]) -> (TestNode, Client) {
+    async fn start_source(&self, overrides: &[(&str, &str)], values: &[&str]) -> (TestNode, Client) {
         let (node, mut client) = start(&self.backup(overrides)).await;
         client.create_topic("t", 1, &[]).await;
         append(&mut client, "t", values).await;
@@ -99,7 +99,7 @@ impl Store {
     }
 
     /// Finds the pack that contains a record value, and the value's byte position in it.
-    fn find(&self, cluster_id: &str, value: &str) -> (PathBuf, usize) {
+    fn find_pack(&self, cluster_id: &str, value: &str) -> (PathBuf, usize) {
         let packs = files_in(&self.0.path().join(format!("backups/{cluster_id}/packs")), "");
         let search = |path: PathBuf| {
             let position = std::fs::read(&path)
@@ -125,14 +125,14 @@ async fn start_in(dir: TempDir, settings: &[(&str, &str)]) -> (TestNode, Client)
 
 /// Waits until everything is backed up, and destroys the cluster. Returns its ID.
 async fn destroy(node: TestNode) -> String {
-    next_point(&mut node.client().await).await;
+    next_restore_point(&mut node.client().await).await;
     let id = node.node.broker().image().cluster_id.to_string();
     node.stop().await;
     id
 }
 
 /// Starts a new cluster with these restore properties, and returns the records of `t-0`.
-async fn restored(settings: &[(&str, &str)]) -> String {
+async fn restore_and_consume(settings: &[(&str, &str)]) -> String {
     let (node, mut client) = start(settings).await;
     let records = consume(&mut client, "t", 0).await;
     node.stop().await;

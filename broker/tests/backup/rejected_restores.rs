@@ -14,8 +14,8 @@ use crate::configs::topic::HOUR;
 #[tokio::test(flavor = "multi_thread")]
 async fn existing_data_is_never_overwritten() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &["a"]).await;
-    next_point(&mut client).await;
+    let (node, mut client) = store.start_source(&[], &["a"]).await;
+    next_restore_point(&mut client).await;
     for name in ["t", "__consumer_offsets"] {
         assert_fails(restore_topic(&mut client, copy_to(name, None)).await, "already exists or is internal");
     }
@@ -37,8 +37,8 @@ async fn a_wrong_time_or_name_is_rejected_and_can_be_corrected() {
     let store = Store::new();
     let dir = tempdir().unwrap();
     assert_start_fails(&dir, &store.restore(&[]), "there is no backup").await;
-    let (node, mut client) = store.source(&[], &["a"]).await;
-    let restore_point = next_point(&mut client).await;
+    let (node, mut client) = store.start_source(&[], &["a"]).await;
+    let restore_point = next_restore_point(&mut client).await;
     for wrong in [restore_point.0 - HOUR, restore_point.0 + HOUR].map(TimestampMs) {
         let text = time::format(wrong);
         let cause = format!("{text} is outside the backup");
@@ -62,9 +62,9 @@ async fn a_wrong_time_or_name_is_rejected_and_can_be_corrected() {
 async fn the_error_identifies_a_missing_pack() {
     let store = Store::new();
     // With a short backup interval, the broker would soon repair the backup.
-    let (node, mut client) = store.source(&[HOURLY_POINTS], &["missing"]).await;
-    take_point(&mut client).await;
-    let (pack, _) = store.find(&node.node.broker().image().cluster_id, "missing");
+    let (node, mut client) = store.start_source(&[HOURLY_BACKUPS], &["missing"]).await;
+    create_restore_point(&mut client).await;
+    let (pack, _) = store.find_pack(&node.node.broker().image().cluster_id, "missing");
     std::fs::remove_file(&pack).unwrap();
 
     let cause = format!("{} is missing", file_name(&pack));
@@ -88,9 +88,9 @@ async fn a_topic_restore_needs_cluster_action() {
         ("sasl.enabled.mechanisms", "PLAIN"),
     ];
     let store = Store::new();
-    let (node, mut admin) = store.source(&[&sasl[..], &AUTHORIZER].concat(), &["a"]).await;
+    let (node, mut admin) = store.start_source(&[&sasl[..], &AUTHORIZER].concat(), &["a"]).await;
     allow(&mut admin, ALTER, CLUSTER).await;
-    next_point(&mut admin).await;
+    next_restore_point(&mut admin).await;
     let mut ada = Client::connect(node.node.address("SASL_PLAINTEXT").unwrap()).await;
     ada.call(&SaslHandshakeRequest { mechanism: "PLAIN".into() }, 1).await;
     let login = SaslAuthenticateRequest { auth_bytes: "\0ada\0lovelace".into(), ..Default::default() };
@@ -106,7 +106,7 @@ async fn a_topic_restore_needs_cluster_action() {
 async fn a_backup_with_a_descendant_requires_allow_outdated() {
     let store = Store::new();
     let dir = tempdir().unwrap();
-    let parent = destroy(store.source(&[], &["a"]).await.0).await;
+    let parent = destroy(store.start_source(&[], &["a"]).await.0).await;
     let (node, mut client) = start(&store.backup(&[("ottla.restore.brokers", "1")])).await;
     append(&mut client, "t", &["b"]).await;
     let child = destroy(node).await;
@@ -116,11 +116,11 @@ async fn a_backup_with_a_descendant_requires_allow_outdated() {
     assert_start_fails(&dir, &store.restore(&[from_parent]), &format!("cluster {child} was restored from"))
         .await;
     assert_eq!(
-        restored(&store.restore(&[from_parent, ("ottla.restore.allow.outdated", "true")])).await,
+        restore_and_consume(&store.restore(&[from_parent, ("ottla.restore.allow.outdated", "true")])).await,
         "0:a"
     );
     std::fs::remove_dir_all(store.0.path().join("backups").join(&parent)).unwrap();
-    assert_eq!(restored(&store.restore(&[from_child])).await, "0:a 1:b");
+    assert_eq!(restore_and_consume(&store.restore(&[from_child])).await, "0:a 1:b");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -131,7 +131,7 @@ async fn a_partial_restore_point_requires_allow_partial() {
     client.create_topic_on("t", &[1]).await;
     client.create_topic_on("offline", &[2]).await;
     append(&mut client, "t", &["a"]).await;
-    next_point(&mut client).await;
+    next_restore_point(&mut client).await;
     pair.broker.stop().await;
     poll(async || status(&mut client).await, |status| status.problem.is_some()).await;
 
@@ -144,8 +144,11 @@ async fn a_partial_restore_point_requires_allow_partial() {
     poll(async || repository.newest().await.unwrap().bytes(), |bytes| *bytes > before).await;
     pair.controller.stop().await;
 
-    assert_eq!(restored(&store.restore(&[])).await, "0:a");
-    assert_eq!(restored(&store.restore(&[("ottla.restore.allow.partial", "true")])).await, "0:a 1:b");
+    assert_eq!(restore_and_consume(&store.restore(&[])).await, "0:a");
+    assert_eq!(
+        restore_and_consume(&store.restore(&[("ottla.restore.allow.partial", "true")])).await,
+        "0:a 1:b"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -163,7 +166,7 @@ async fn invalid_backup_and_restore_properties_prevent_startup() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_descendant_in_another_store_also_requires_allow_outdated() {
     let [store, other] = [Store::new(), Store::new()];
-    let parent = destroy(store.source(&[], &["a"]).await.0).await;
+    let parent = destroy(store.start_source(&[], &["a"]).await.0).await;
     let settings = store.restore(&other.backup(&[]));
     let (node, _) = start(&settings).await;
     let child = node.node.broker().image().cluster_id.to_string();
@@ -172,5 +175,5 @@ async fn a_descendant_in_another_store_also_requires_allow_outdated() {
     node.stop().await;
 
     assert_start_fails(&tempdir().unwrap(), &settings, &format!("cluster {child} was restored from")).await;
-    assert_eq!(restored(&store.restore(&[("ottla.restore.allow.outdated", "true")])).await, "0:a");
+    assert_eq!(restore_and_consume(&store.restore(&[("ottla.restore.allow.outdated", "true")])).await, "0:a");
 }

@@ -27,19 +27,19 @@ pub async fn status(client: &mut Client) -> BackupStatus {
     StatusRequest::result_of(&client.call(&StatusRequest.into_kafka(), 0).await).unwrap()
 }
 
-pub async fn point_after(client: &mut Client, time: TimestampMs) -> TimestampMs {
+pub async fn restore_point_after(client: &mut Client, time: TimestampMs) -> TimestampMs {
     poll(async || status(client).await, |status| status.newest_point > Some(time)).await.newest_point.unwrap()
 }
 
 /// Waits for a complete restore point that includes all writes so far.
-pub async fn next_point(client: &mut Client) -> TimestampMs {
+pub async fn next_restore_point(client: &mut Client) -> TimestampMs {
     // A restore point is timestamped after its offsets are sampled, so the next one may miss recent writes.
-    let in_progress = point_after(client, TimestampMs(now_ms())).await;
-    point_after(client, in_progress).await
+    let in_progress = restore_point_after(client, TimestampMs(now_ms())).await;
+    restore_point_after(client, in_progress).await
 }
 
 /// Requests on-demand restore points until one is complete.
-pub async fn take_point(client: &mut Client) -> TimestampMs {
+pub async fn create_restore_point(client: &mut Client) -> TimestampMs {
     let request = async || PointRequest::result_of(&client.call(&PointRequest.into_kafka(), 0).await);
     poll(request, Result::is_ok).await.unwrap()
 }
@@ -170,7 +170,7 @@ pub async fn init_transactions(
     };
     let response =
         poll(async || client.call(&request, 5).await, |response| !is_retriable(response.error_code)).await;
-    checked(response.error_code).map(|()| (response.producer_id, response.producer_epoch))
+    code_to_result(response.error_code).map(|()| (response.producer_id, response.producer_epoch))
 }
 
 /// Writes a transaction's first record to a topic.
@@ -187,7 +187,7 @@ pub async fn produce_transactional(
         ..produce_request(topic, 0, records.build(), -1)
     };
     let send = async || only_partition(client.call(&request, 12).await).error_code;
-    checked(poll(send, |code| !is_retriable(*code)).await)
+    code_to_result(poll(send, |code| !is_retriable(*code)).await)
 }
 
 pub async fn end_transaction(
@@ -200,7 +200,7 @@ pub async fn end_transaction(
         EndTxnRequest { transactional_id, producer_id, producer_epoch, committed, ..Default::default() };
     let response =
         poll(async || client.call(&request, 5).await, |response| !is_retriable(response.error_code)).await;
-    checked(response.error_code).map(|()| (response.producer_id, response.producer_epoch))
+    code_to_result(response.error_code).map(|()| (response.producer_id, response.producer_epoch))
 }
 
 pub async fn find_coordinator(client: &mut Client, key: &str, key_type: i8) {
@@ -213,11 +213,11 @@ fn is_retriable(code: i16) -> bool {
         ConcurrentTransactions, CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator,
     };
     matches!(
-        checked(code),
+        code_to_result(code),
         Err(ConcurrentTransactions | CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
     )
 }
 
-fn checked(code: i16) -> Result<(), ErrorCode> {
+fn code_to_result(code: i16) -> Result<(), ErrorCode> {
     if code == 0 { Ok(()) } else { Err(code.try_into().unwrap()) }
 }

@@ -24,7 +24,7 @@ fn local_start(node: &Node, topic: &str) -> i64 {
 
 /// Backs up a tiered topic of four offsets and destroys the cluster. Returns its ID and its committed
 /// records.
-async fn lost_cluster(store: &Store, tier: &Store) -> (String, String) {
+async fn back_up_tiered_cluster(store: &Store, tier: &Store) -> (String, String) {
     let (node, mut client) = start(&store.backup(&tier.tiering())).await;
     client.create_topic("t", 1, &TIERED).await;
     let producer = init_transactions(&mut client, NEW_PRODUCER).await.unwrap();
@@ -39,8 +39,8 @@ async fn lost_cluster(store: &Store, tier: &Store) -> (String, String) {
 #[tokio::test(flavor = "multi_thread")]
 async fn new_records_are_tiered_while_restored_records_are_still_in_the_backup() {
     let [store, old_tier, new_tier] = [Store::new(), Store::new(), Store::new()];
-    let (cluster_id, old_records) = lost_cluster(&store, &old_tier).await;
-    let (pack, _) = store.find(&cluster_id, &large("a"));
+    let (cluster_id, old_records) = back_up_tiered_cluster(&store, &old_tier).await;
+    let (pack, _) = store.find_pack(&cluster_id, &large("a"));
     let intact = std::fs::read(&pack).unwrap();
     std::fs::write(&pack, vec![0; intact.len()]).unwrap();
 
@@ -64,7 +64,7 @@ async fn new_records_are_tiered_while_restored_records_are_still_in_the_backup()
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_reports_a_tiered_storage_prefix_that_the_old_cluster_owns() {
     let [store, tier] = [Store::new(), Store::new()];
-    let (_, old_records) = lost_cluster(&store, &tier).await;
+    let (_, old_records) = back_up_tiered_cluster(&store, &tier).await;
 
     let mut settings = store.restore(&tier.tiering());
     let (node, mut client) = start(&settings).await;
@@ -91,7 +91,7 @@ async fn replicas_get_the_restored_leader_epochs_without_storing_the_records() {
     client.create_topic_on("t", &[1, 2]).await;
     alter_topic(&mut client, "t", "remote.storage.enable", Some("true")).await.unwrap();
     append(&mut client, "t", &["a", "b"]).await;
-    next_point(&mut client).await;
+    next_restore_point(&mut client).await;
 
     restore_topic(&mut client, copy_to("copy", None)).await.unwrap();
     until_downloaded(&mut client).await;
@@ -114,11 +114,11 @@ async fn a_new_leader_finishes_the_copy() {
     alter_topic(&mut client, "t", "remote.storage.enable", Some("true")).await.unwrap();
     for value in ["first", "second"] {
         append(&mut client, "t", &[value]).await;
-        next_point(&mut client).await;
+        next_restore_point(&mut client).await;
     }
 
     // The corrupt pack keeps the first leader from finishing.
-    let (pack, _) = store.find(&image().cluster_id, "second");
+    let (pack, _) = store.find_pack(&image().cluster_id, "second");
     let intact = std::fs::read(&pack).unwrap();
     std::fs::write(&pack, vec![0; intact.len()]).unwrap();
     restore_topic(&mut client, copy_to("copy", None)).await.unwrap();

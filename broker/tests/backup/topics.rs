@@ -12,12 +12,12 @@ use crate::share_groups::Member;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_topic_is_restored_with_its_group_offsets() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &["a", "b"]).await;
+    let (node, mut client) = store.start_source(&[], &["a", "b"]).await;
     commit_offset(&mut client, "t", 1).await;
-    next_point(&mut client).await;
+    next_restore_point(&mut client).await;
     delete_topic(&mut client, "t").await;
     poll(async || committed_offset(&mut client, "t").await, |offset| *offset == -1).await;
-    next_point(&mut client).await;
+    next_restore_point(&mut client).await;
 
     let request = TopicRestore { group_offsets: true, ..copy_to("t", None) };
     assert_eq!(restore_topic(&mut client, request).await.unwrap().groups, [("g".to_owned(), true)]);
@@ -25,17 +25,17 @@ async fn a_deleted_topic_is_restored_with_its_group_offsets() {
     append(&mut client, "t", &["c"]).await;
     assert_eq!(consume(&mut client, "t", 0).await, "0:a 1:b 2:c");
     destroy(node).await;
-    assert_eq!(restored(&store.restore(&[])).await, "0:a 1:b 2:c", "it is backed up again");
+    assert_eq!(restore_and_consume(&store.restore(&[])).await, "0:a 1:b 2:c", "it is backed up again");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_earlier_state_is_restored_under_another_name() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &["a"]).await;
+    let (node, mut client) = store.start_source(&[], &["a"]).await;
     commit_offset(&mut client, "t", 1).await;
-    let restore_point = next_point(&mut client).await;
+    let restore_point = next_restore_point(&mut client).await;
     append(&mut client, "t", &["b"]).await;
-    next_point(&mut client).await;
+    next_restore_point(&mut client).await;
 
     assert_eq!(
         restore_topic(&mut client, copy_to("copy", Some(restore_point))).await.unwrap().point,
@@ -66,11 +66,11 @@ async fn start_share_group_at(client: &mut Client, start_offset: i64) {
 async fn share_group_offsets_are_restored_or_reported_in_a_warning() {
     let store = Store::new();
     let (node, mut client) =
-        store.source(&[("group.share.assignment.interval.ms", "0")], &["done", "pending"]).await;
+        store.start_source(&[("group.share.assignment.interval.ms", "0")], &["done", "pending"]).await;
     start_share_group_at(&mut client, 1).await;
-    let restore_point = next_point(&mut client).await;
+    let restore_point = next_restore_point(&mut client).await;
     delete_topic(&mut client, "t").await;
-    next_point(&mut client).await;
+    next_restore_point(&mut client).await;
 
     let request = |name| TopicRestore { group_offsets: true, ..copy_to(name, Some(restore_point)) };
     assert_eq!(restore_topic(&mut client, request("t")).await.unwrap().groups, [("g".to_owned(), true)]);
@@ -88,15 +88,15 @@ async fn share_group_offsets_are_restored_or_reported_in_a_warning() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_that_spans_a_topic_restore_cannot_commit() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &[]).await;
+    let (node, mut client) = store.start_source(&[], &[]).await;
     client.create_topic("other", 1, &[]).await;
     let producer = init_transactions(&mut client, NEW_PRODUCER).await.unwrap();
     for topic in ["t", "other"] {
         produce_transactional(&mut client, producer, topic, "half").await.unwrap();
     }
-    next_point(&mut client).await;
+    next_restore_point(&mut client).await;
     delete_topic(&mut client, "t").await;
-    next_point(&mut client).await;
+    next_restore_point(&mut client).await;
 
     let warnings = restore_topic(&mut client, copy_to("t", None)).await.unwrap().details.warnings.concat();
     assert!(warnings.contains("aborted in t-0") && warnings.contains("transaction of tx"), "{warnings}");

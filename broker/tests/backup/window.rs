@@ -13,12 +13,12 @@ async fn restore_points_are_created_at_the_backup_interval() {
     let hourly = Store::new();
     let frequent = Store::new();
     let (slow_node, mut slow) = start(&hourly.backup(&[("ottla.backup.interval.ms", "3600000")])).await;
-    let first_point = point_after(&mut slow, TimestampMs(0)).await;
+    let first_point = restore_point_after(&mut slow, TimestampMs(0)).await;
     let (fast_node, mut fast) = start(&frequent.backup(&[])).await;
 
     let measure_interval = async || {
-        let point = next_point(&mut fast).await;
-        point_after(&mut fast, point).await.0 - point.0
+        let point = next_restore_point(&mut fast).await;
+        restore_point_after(&mut fast, point).await.0 - point.0
     };
     // Half of the default backup interval.
     poll(measure_interval, |ms| *ms < 2500).await;
@@ -31,22 +31,22 @@ async fn restore_points_are_created_at_the_backup_interval() {
 #[tokio::test(flavor = "multi_thread")]
 async fn old_restore_points_expire() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[("ottla.backup.retention.ms", "1000")], &["a"]).await;
-    let point = next_point(&mut client).await;
+    let (node, mut client) = store.start_source(&[("ottla.backup.retention.ms", "1000")], &["a"]).await;
+    let point = next_restore_point(&mut client).await;
     poll(async || status(&mut client).await, |status| status.oldest_point > Some(point)).await;
     destroy(node).await;
 
     let point = time::format(point);
     let settings = store.restore(&[("ottla.restore.time", &point)]);
     assert_start_fails(&tempdir().unwrap(), &settings, "is outside the backup").await;
-    assert_eq!(restored(&store.restore(&[])).await, "0:a", "later points still need the record");
+    assert_eq!(restore_and_consume(&store.restore(&[])).await, "0:a", "later points still need the record");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_time_selects_the_last_restore_point_before_it() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &["a"]).await;
-    let point = next_point(&mut client).await;
+    let (node, mut client) = store.start_source(&[], &["a"]).await;
+    let point = next_restore_point(&mut client).await;
     let chosen = TimestampMs(point.0 + 1);
     until("the time has passed", || now_ms() > chosen.0).await;
     append(&mut client, "t", &["b"]).await;
@@ -56,7 +56,7 @@ async fn a_time_selects_the_last_restore_point_before_it() {
     assert!((point..=chosen).contains(&status(&mut client).await.restored_point.unwrap()));
     assert_eq!(consume(&mut client, "t", 0).await, "0:a");
     node.stop().await;
-    assert_eq!(restored(&store.restore(&[])).await, "0:a 1:b");
+    assert_eq!(restore_and_consume(&store.restore(&[])).await, "0:a 1:b");
 }
 
 /// Creates a topic with one record that is older than the default retention.
@@ -96,7 +96,10 @@ async fn retention_is_suspended_after_a_restore() {
     node.stop().await;
 }
 
-async fn change_hold(client: &mut Client, until: Option<TimestampMs>) -> Result<Vec<String>, BackupError> {
+async fn change_retention_hold(
+    client: &mut Client,
+    until: Option<TimestampMs>,
+) -> Result<Vec<String>, BackupError> {
     let request = RetentionHoldChange { topic: Some("t".into()), until }.into_kafka();
     RetentionHoldChange::result_of(&client.call(&request, 0).await)
 }
@@ -114,29 +117,29 @@ async fn a_retention_hold_is_reported_and_can_be_changed_and_ended() {
     until_expired(&mut client, "empty").await;
 
     let later = TimestampMs(now_ms() + 3 * DAY);
-    assert_fails(change_hold(&mut client, Some(TimestampMs(0))).await, "has passed");
-    assert_eq!(change_hold(&mut client, Some(later)).await.unwrap(), ["t"]);
+    assert_fails(change_retention_hold(&mut client, Some(TimestampMs(0))).await, "has passed");
+    assert_eq!(change_retention_hold(&mut client, Some(later)).await.unwrap(), ["t"]);
     let holds = poll(async || status(&mut client).await.details.holds, |holds| holds["t"] == later).await;
     assert!(holds["empty"] < later);
     assert_eq!(consume(&mut client, "t", 0).await, "0:x");
 
     until_downloaded(&mut client).await;
-    change_hold(&mut client, None).await.unwrap();
+    change_retention_hold(&mut client, None).await.unwrap();
     until_expired(&mut client, "t").await;
-    assert_fails(change_hold(&mut client, Some(later)).await, "raise retention.ms");
+    assert_fails(change_retention_hold(&mut client, Some(later)).await, "raise retention.ms");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retention_hold_expires_after_the_store_config_is_removed() {
     let store = Store::new();
-    let source = Some(destroy(store.source(&[], &["a"]).await.0).await);
+    let source = Some(destroy(store.start_source(&[], &["a"]).await.0).await);
     let (node, mut client) = start(&store.restore(&[("ottla.restore.brokers", "0")])).await;
     restore_topic(&mut client, TopicRestore { source, ..copy_to("t", None) }).await.unwrap();
     until("the restore has finished", || state::stored_plans(&node.node.broker().image()).is_empty()).await;
 
     let (node, mut client) = start_in(node.stop().await, &[]).await;
-    let shorten = async || change_hold(&mut client, Some(TimestampMs(now_ms() + 500))).await;
+    let shorten = async || change_retention_hold(&mut client, Some(TimestampMs(now_ms() + 500))).await;
     assert_eq!(poll(shorten, Result::is_ok).await.unwrap(), ["t"]);
     poll(async || status(&mut client).await.details.holds, |holds| holds.is_empty()).await;
     node.stop().await;
@@ -146,9 +149,9 @@ async fn a_retention_hold_expires_after_the_store_config_is_removed() {
 async fn ending_the_retention_hold_of_an_unknown_topic_fails() {
     let store = Store::new();
     let (node, mut client) = start(&store.backup(&[])).await;
-    assert_fails(change_hold(&mut client, None).await, "the topic t does not exist");
+    assert_fails(change_retention_hold(&mut client, None).await, "the topic t does not exist");
 
     client.create_topic("t", 1, &[]).await;
-    assert!(change_hold(&mut client, None).await.unwrap().is_empty());
+    assert!(change_retention_hold(&mut client, None).await.unwrap().is_empty());
     node.stop().await;
 }

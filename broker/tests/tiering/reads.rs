@@ -10,7 +10,7 @@ use crate::common::{fetch_request, only_partition, produce_request};
 use crate::share_groups::Member;
 use crate::{log_dir_moves, markers};
 
-const UNVERIFIED: (&str, &str) = ("transaction.partition.verification.enable", "false");
+const NO_TRANSACTION_VERIFICATION: (&str, &str) = ("transaction.partition.verification.enable", "false");
 /// Longer than the client waits for a response.
 const LONG_WAIT: (&str, &str) = ("remote.fetch.max.wait.ms", "600000");
 
@@ -173,7 +173,7 @@ async fn a_share_group_reads_remote_records() {
 }
 
 /// Producer 7 writes offset 0, which becomes remote. Its abort marker at offset 4 stays local.
-async fn abort_across_the_local_start(client: &mut Client) {
+async fn abort_transaction_across_tiers(client: &mut Client) {
     client.create_topic("t", 1, &TIERED).await;
     let batch = numbered(BatchBuilder::new(0).producer(7, 0, 0).transactional(true), 0);
     let request =
@@ -205,8 +205,8 @@ async fn assert_aborted_in_both_tiers(client: &mut Client) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_much_later_abort_marker_hides_remote_records() {
     let store = Directory::new();
-    let (node, mut client) = start(&store.settings(&[UNVERIFIED])).await;
-    abort_across_the_local_start(&mut client).await;
+    let (node, mut client) = start(&store.settings(&[NO_TRANSACTION_VERIFICATION])).await;
+    abort_transaction_across_tiers(&mut client).await;
     assert_aborted_in_both_tiers(&mut client).await;
     node.stop().await;
 }
@@ -215,8 +215,9 @@ async fn a_much_later_abort_marker_hides_remote_records() {
 async fn a_log_dir_move_keeps_an_aborted_transaction_that_spans_both_tiers() {
     let store = Directory::new();
     let dir = tempfile::tempdir().unwrap();
-    let (node, mut client) = log_dir_moves::start(dir.path(), &store.settings(&[UNVERIFIED])).await;
-    abort_across_the_local_start(&mut client).await;
+    let (node, mut client) =
+        log_dir_moves::start(dir.path(), &store.settings(&[NO_TRANSACTION_VERIFICATION])).await;
+    abort_transaction_across_tiers(&mut client).await;
     let target = log_dir_moves::move_target(dir.path(), 0);
     assert_eq!(
         log_dir_moves::move_replica(&mut client, log_dir_moves::path(dir.path(), target), "t", 0).await,

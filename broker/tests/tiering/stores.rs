@@ -82,9 +82,9 @@ pub enum Operation {
 pub struct S3Mock {
     pub endpoint: String,
     objects: Mutex<BTreeMap<String, Bytes>>,
-    held: watch::Sender<Option<(Operation, &'static str)>>,
+    delayed_requests: watch::Sender<Option<(Operation, &'static str)>>,
     requests: Mutex<Vec<(Operation, String)>>,
-    rejected: Mutex<Option<Operation>>,
+    denied_operation: Mutex<Option<Operation>>,
     downloaded_bytes: Mutex<usize>,
     /// The year of the mock's clock. If unset, all objects have the same modification time.
     year: Mutex<Option<u16>>,
@@ -119,16 +119,16 @@ impl S3Mock {
 
     /// Like [`Self::hold`], but only for keys with this suffix.
     pub fn hold_only(&self, operation: Operation, suffix: &'static str) {
-        self.held.send_replace(Some((operation, suffix)));
+        self.delayed_requests.send_replace(Some((operation, suffix)));
     }
 
     pub fn release(&self) {
-        self.held.send_replace(None);
+        self.delayed_requests.send_replace(None);
     }
 
     /// Denies segment uploads or deletions. Ownership claims can still be written.
     pub fn reject(&self, operation: Option<Operation>) {
-        *self.rejected.lock() = operation;
+        *self.denied_operation.lock() = operation;
     }
 
     /// Sets the store's clock. Each ownership claim is listed as one second newer than the previous one.
@@ -147,19 +147,19 @@ impl S3Mock {
     }
 
     pub fn segment_objects(&self) -> usize {
-        self.objects.lock().keys().filter(|key| !is_claim(key)).count()
+        self.objects.lock().keys().filter(|key| !is_ownership_claim(key)).count()
     }
 
-    async fn admit(&self, operation: Operation, key: &str) {
-        if !is_claim(key) {
+    async fn record_and_delay(&self, operation: Operation, key: &str) {
+        if !is_ownership_claim(key) {
             self.requests.lock().push((operation, key.to_owned()));
             let matches = |(held, suffix)| held == operation && key.ends_with(suffix);
-            self.held.subscribe().wait_for(|held| !held.is_some_and(matches)).await.unwrap();
+            self.delayed_requests.subscribe().wait_for(|held| !held.is_some_and(matches)).await.unwrap();
         }
     }
 
     fn rejection(&self, operation: Operation, key: &str) -> Option<Response> {
-        let is_rejected = *self.rejected.lock() == Some(operation) && !is_claim(key);
+        let is_rejected = *self.denied_operation.lock() == Some(operation) && !is_ownership_claim(key);
         is_rejected
             .then(|| (StatusCode::FORBIDDEN, "<Error><Code>AccessDenied</Code></Error>").into_response())
     }
@@ -172,12 +172,12 @@ impl S3Mock {
             format!("<Contents><Key>{key}</Key><Size>1</Size>{time}</Contents>")
         };
         let rows: Vec<_> =
-            self.objects.lock().keys().filter(|key| is_claim(key)).enumerate().map(row).collect();
+            self.objects.lock().keys().filter(|key| is_ownership_claim(key)).enumerate().map(row).collect();
         format!("<R>{}</R>", rows.concat()).into_response()
     }
 
     async fn get(&self, key: &str, headers: &HeaderMap) -> Response {
-        self.admit(Operation::Read, key).await;
+        self.record_and_delay(Operation::Read, key).await;
         let Some(data) = self.objects.lock().get(key).cloned() else {
             return StatusCode::NOT_FOUND.into_response();
         };
@@ -191,7 +191,7 @@ impl S3Mock {
     }
 
     async fn put(&self, key: &str, headers: &HeaderMap, body: Bytes) -> Response {
-        self.admit(Operation::Upload, key).await;
+        self.record_and_delay(Operation::Upload, key).await;
         if let Some(response) = self.rejection(Operation::Upload, key) {
             return response;
         }
@@ -208,7 +208,7 @@ impl S3Mock {
     async fn delete(&self, body: &str) -> Response {
         let keys: Vec<_> =
             body.split("<Key>").skip(1).map(|element| element.split('<').next().unwrap()).collect();
-        self.admit(Operation::Delete, keys[0]).await;
+        self.record_and_delay(Operation::Delete, keys[0]).await;
         if let Some(response) = self.rejection(Operation::Delete, keys[0]) {
             return response;
         }
@@ -234,6 +234,6 @@ async fn handle(
     ([("etag", "tag"), ("last-modified", "Thu, 01 Jan 2026 00:00:00 GMT")], response)
 }
 
-fn is_claim(key: &str) -> bool {
+fn is_ownership_claim(key: &str) -> bool {
     key.starts_with("ottla-claims/")
 }

@@ -8,7 +8,7 @@ pub enum AdoptionError {
     Request(String),
     /// The cluster is not in a state that allows the command.
     #[error("{0}")]
-    Refused(String),
+    Precondition(String),
     /// A wait did not end in time.
     #[error("gave up waiting until {goal}: {obstacle}")]
     Timeout {
@@ -21,6 +21,6 @@ pub enum AdoptionError {
 
 pub(crate) type Result<T, E = AdoptionError> = std::result::Result<T, E>;
 
-pub(crate) fn refuse<T>(message: impl Into<String>) -> Result<T> {
-    Err(AdoptionError::Refused(message.into()))
+pub(crate) fn fail_precondition<T>(message: impl Into<String>) -> Result<T> {
+    Err(AdoptionError::Precondition(message.into()))
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 pub struct Findings {
     /// Problems that block the migration, each with its fix.
-    pub refusals: BTreeSet<String>,
+    pub blockers: BTreeSet<String>,
     /// Reasons why restarting a node would cause downtime.
     pub downtime: BTreeSet<String>,
     /// Settings that the migration drops or changes.

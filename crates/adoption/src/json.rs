@@ -43,7 +43,7 @@ pub(crate) trait Fields {
             .unwrap_or(&Value::Null)
     }
 
-    fn is(&self, condition: &str) -> bool {
+    fn is_condition_true(&self, condition: &str) -> bool {
         self.condition(condition).at("/status") == "True"
     }
 
@@ -51,7 +51,7 @@ pub(crate) trait Fields {
         !self.at("/metadata/deletionTimestamp").is_null()
     }
 
-    fn is_observed(&self) -> bool {
+    fn is_generation_observed(&self) -> bool {
         self.at("/status/observedGeneration") == self.at("/metadata/generation")
     }
 

@@ -11,7 +11,7 @@ pub(crate) use ottla_api::names::{ADOPTED_BY, CLUSTER as CLUSTER_LABEL};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::error::{AdoptionError, Result, refuse};
+use crate::error::{AdoptionError, Result, fail_precondition};
 use crate::json::{self, Fields};
 use crate::kinds::SECRETS;
 use crate::platform::{NodeCredentials, Platform};
@@ -84,7 +84,9 @@ impl FromStr for SourceCluster {
         match text.split_once('/').filter(|(_, name)| is_name(name)) {
             Some(("strimzi", name)) => Ok(Self { kind: SourceKind::Strimzi, name: name.to_owned() }),
             Some(("bitnami", name)) => Ok(Self { kind: SourceKind::Bitnami, name: name.to_owned() }),
-            _ => refuse("use strimzi/NAME for a Kafka resource, or bitnami/NAME for a Helm release"),
+            _ => {
+                fail_precondition("use strimzi/NAME for a Kafka resource, or bitnami/NAME for a Helm release")
+            }
         }
     }
 }
@@ -188,10 +190,10 @@ impl AdoptionPlan {
     /// The plans of the adoptions in progress.
     ///
     /// The plan Secrets cannot be listed or parsed.
-    pub fn stored(platform: &dyn Platform) -> Result<Vec<Self>> {
+    pub fn load_all(platform: &dyn Platform) -> Result<Vec<Self>> {
         let read = |secret: &Value| match secret.decoded(PLAN_KEY).map(|json| serde_json::from_str(&json)) {
             Some(Ok(plan)) => Ok(plan),
-            _ => refuse(format!(
+            _ => fail_precondition(format!(
                 "Secret {} has no readable adoption plan: use the plugin version that started the adoption",
                 secret.name()
             )),
@@ -231,7 +233,7 @@ impl AdoptionPlan {
 /// The labels by which Services select Ottla's brokers, or one node.
 pub(crate) fn pod_selector(cluster: &str, node: Option<i32>) -> Value {
     let (key, value) = node.map_or((names::BROKER, "true".to_owned()), |id| (names::NODE, id.to_string()));
-    json!({CLUSTER_LABEL: cluster, (names::REACHED): "true", key: value})
+    json!({CLUSTER_LABEL: cluster, (names::IN_SERVICE): "true", key: value})
 }
 
 /// The patch that keeps Argo CD, Flux and `helm upgrade` from pruning an object. It does not prevent an

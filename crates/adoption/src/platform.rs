@@ -18,7 +18,7 @@ pub trait Platform {
     /// Lists the objects that match a label selector, which may be empty.
     fn list(&self, kind: &str, selector: &str) -> Result<Vec<Value>>;
     /// Like `list`, across all namespaces.
-    fn list_everywhere(&self, kind: &str, selector: &str) -> Result<Vec<Value>>;
+    fn list_all_namespaces(&self, kind: &str, selector: &str) -> Result<Vec<Value>>;
     /// Creates an object, and fails if it exists.
     fn create(&self, kind: &str, object: &Value) -> Result<()>;
     /// Sends an object, or a `List` of them, through validation and admission without storing it.
@@ -72,7 +72,7 @@ pub trait Platform {
     /// Waits.
     fn sleep(&self, seconds: u32);
     /// Reports progress.
-    fn say(&self, line: &str);
+    fn print_progress(&self, line: &str);
 }
 
 /// What happens to the objects that a deleted object owns.
@@ -146,7 +146,7 @@ pub struct EffectiveConfig {
     /// The values in effect, defaults included.
     pub all: KafkaProperties,
     /// Explicitly set values: a broker's static and dynamic config, or a topic's overrides.
-    pub own: KafkaProperties,
+    pub explicit: KafkaProperties,
     /// A broker's dynamic config.
     pub dynamic: KafkaProperties,
 }

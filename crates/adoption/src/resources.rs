@@ -3,7 +3,7 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::error::{Result, refuse};
+use crate::error::{Result, fail_precondition};
 use crate::json::Fields;
 use crate::platform::Platform;
 
@@ -17,7 +17,7 @@ pub(crate) fn list<T: DeserializeOwned>(platform: &dyn Platform, kind: &str) -> 
 
 fn parse<T: DeserializeOwned>(kind: &str, object: &Value) -> Result<T> {
     T::deserialize(object).or_else(|error| {
-        refuse(format!(
+        fail_precondition(format!(
             "cannot read {kind}/{}: {error}. Use the plugin of the operator's version",
             object.name()
         ))

@@ -18,8 +18,9 @@ pub(crate) struct StrimziUsers {
 impl StrimziUsers {
     pub fn add(&mut self, resources: &[Value]) {
         // The spec of a paused user may not reflect its actual access.
-        let is_reconciled =
-            |user: &&Value| !user.items("/status/conditions").is_empty() && !user.is("ReconciliationPaused");
+        let is_reconciled = |user: &&Value| {
+            !user.items("/status/conditions").is_empty() && !user.is_condition_true("ReconciliationPaused")
+        };
         for user in resources.iter().filter(is_reconciled) {
             let has_acls = user.at("/spec/authorization").is_object();
             let names = if has_acls { &mut self.with_acls } else { &mut self.without_acls };

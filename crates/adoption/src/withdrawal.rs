@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use ottla_api::KafkaUser;
 use ottla_api::user::{AclRule, AuthenticationType, Operation, PatternType, Permission, ResourceType};
 
-use crate::members::Members;
+use crate::members::TopicsAndUsers;
 use crate::platform::AclBinding;
 use crate::strimzi_users::StrimziUsers;
 
@@ -18,21 +18,21 @@ const PREFIXED: i8 = 4;
 
 /// The access in Kafka that no KafkaUser declares.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Withdrawal {
+pub(crate) struct Revocation {
     /// The ACLs to delete.
     pub acls: Vec<AclBinding>,
     /// The users whose SCRAM-SHA-512 credential is to be deleted.
     pub passwords: Vec<String>,
     /// The principals that keep undeclared access, because it is a deny ACL or is not known to be managed by
     /// Strimzi.
-    pub kept: BTreeSet<String>,
+    pub retained_principals: BTreeSet<String>,
 }
 
-impl Withdrawal {
+impl Revocation {
     /// `acls` and `passwords` are all ACLs and all SCRAM-SHA-512 users in Kafka.
     pub fn new(
         strimzi_users: &StrimziUsers,
-        resources: &Members,
+        resources: &TopicsAndUsers,
         acls: Vec<AclBinding>,
         passwords: Vec<String>,
     ) -> Self {
@@ -53,7 +53,7 @@ impl Withdrawal {
             {
                 revocation.acls.push(acl);
             } else {
-                revocation.kept.insert(acl.principal);
+                revocation.retained_principals.insert(acl.principal);
             }
         }
 
@@ -66,7 +66,7 @@ impl Withdrawal {
             if strimzi_users.with_acls.contains(&name) || strimzi_users.without_acls.contains(&name) {
                 revocation.passwords.push(name);
             } else {
-                revocation.kept.insert(format!("User:{name}"));
+                revocation.retained_principals.insert(format!("User:{name}"));
             }
         }
         revocation
@@ -123,7 +123,7 @@ mod tests {
 
     use super::*;
 
-    fn write(user: &str, topic: &str) -> AclBinding {
+    fn write_acl(user: &str, topic: &str) -> AclBinding {
         AclBinding {
             principal: format!("User:{user}"),
             host: "*".to_owned(),
@@ -135,12 +135,12 @@ mod tests {
         }
     }
 
-    fn reconciled(name: &str, spec: &Value) -> Value {
+    fn reconciled_user(name: &str, spec: &Value) -> Value {
         json!({"metadata": {"name": name}, "spec": spec, "status": {"conditions": [{"type": "Ready"}]}})
     }
 
     /// Only `ada` is left, with a password and a Write ACL on `orders`.
-    fn members() -> Members {
+    fn only_ada() -> TopicsAndUsers {
         let acl = json!({"resource": {"type": "topic", "name": "orders"}, "operations": ["Write"]});
         let spec = json!({
             "cluster": "demo",
@@ -148,19 +148,24 @@ mod tests {
             "authorization": {"type": "simple", "acls": [acl]},
         });
         let ada = KafkaUser::new("ada", serde_json::from_value(spec).unwrap());
-        Members { new_users: vec![ada], ..Members::default() }
+        TopicsAndUsers { new_users: vec![ada], ..TopicsAndUsers::default() }
     }
 
     #[test]
     fn revokes_deleted_users_removed_acls_and_a_previous_principal() {
         let mut old = StrimziUsers::default();
-        old.add(&["ada", "bob"].map(|name| reconciled(name, &json!({"authorization": {}}))));
-        let removed = vec![write("ada", "ledger"), write("CN=ada", "orders"), write("bob", "orders")];
-        let acls = [vec![write("ada", "orders")], removed.clone()].concat();
+        old.add(&["ada", "bob"].map(|name| reconciled_user(name, &json!({"authorization": {}}))));
+        let removed =
+            vec![write_acl("ada", "ledger"), write_acl("CN=ada", "orders"), write_acl("bob", "orders")];
+        let acls = [vec![write_acl("ada", "orders")], removed.clone()].concat();
 
         assert_eq!(
-            Withdrawal::new(&old, &members(), acls, vec!["ada".to_owned(), "bob".to_owned()]),
-            Withdrawal { acls: removed, passwords: vec!["bob".to_owned()], kept: BTreeSet::new() }
+            Revocation::new(&old, &only_ada(), acls, vec!["ada".to_owned(), "bob".to_owned()]),
+            Revocation {
+                acls: removed,
+                passwords: vec!["bob".to_owned()],
+                retained_principals: BTreeSet::new()
+            }
         );
     }
 
@@ -168,17 +173,17 @@ mod tests {
     fn deny_acls_and_access_that_strimzi_did_not_manage_are_kept_and_listed() {
         let mut old = StrimziUsers::default();
         old.add(&[
-            reconciled("ada", &json!({"authorization": {}})),
-            reconciled("bob", &json!({})),
+            reconciled_user("ada", &json!({"authorization": {}})),
+            reconciled_user("bob", &json!({})),
             json!({"metadata": {"name": "eve"}, "spec": {"authorization": {}}}),
         ]);
-        let deny = AclBinding { permission_type: 2, ..write("ada", "orders") };
-        let acls = vec![deny, write("bob", "orders"), write("eve", "orders")];
+        let deny = AclBinding { permission_type: 2, ..write_acl("ada", "orders") };
+        let acls = vec![deny, write_acl("bob", "orders"), write_acl("eve", "orders")];
 
         let retained_principals = ["ada", "bob", "eve", "max"].map(|name| format!("User:{name}")).into();
         assert_eq!(
-            Withdrawal::new(&old, &members(), acls, vec!["max".to_owned()]),
-            Withdrawal { kept: retained_principals, ..Withdrawal::default() }
+            Revocation::new(&old, &only_ada(), acls, vec!["max".to_owned()]),
+            Revocation { retained_principals, ..Revocation::default() }
         );
     }
 
@@ -189,16 +194,16 @@ mod tests {
         old.add(&[json!({"metadata": {"name": "ada"}, "spec": {"authorization": {}}, "status": status})]);
 
         assert_eq!(
-            Withdrawal::new(&old, &members(), vec![write("ada", "ledger")], Vec::new()),
-            Withdrawal { kept: ["User:ada".to_owned()].into(), ..Withdrawal::default() }
+            Revocation::new(&old, &only_ada(), vec![write_acl("ada", "ledger")], Vec::new()),
+            Revocation { retained_principals: ["User:ada".to_owned()].into(), ..Revocation::default() }
         );
     }
 
     #[test]
     fn revokes_a_password_whose_secret_was_deleted() {
         let mut old = StrimziUsers::default();
-        old.add(&[reconciled("ada", &json!({}))]);
-        let resources = Members { lacking_password: ["ada".to_owned()].into(), ..members() };
-        assert_eq!(Withdrawal::new(&old, &resources, Vec::new(), vec!["ada".to_owned()]).passwords, ["ada"]);
+        old.add(&[reconciled_user("ada", &json!({}))]);
+        let resources = TopicsAndUsers { lacking_password: ["ada".to_owned()].into(), ..only_ada() };
+        assert_eq!(Revocation::new(&old, &resources, Vec::new(), vec!["ada".to_owned()]).passwords, ["ada"]);
     }
 }

@@ -193,13 +193,13 @@ pub fn carry_over(conditions: &mut Vec<Condition>, previous: &[Condition]) {
 }
 
 /// Precedes each further `Reason: message` in the message of `Degraded`.
-pub const ALSO: &str = "; also ";
+pub const REASON_SEPARATOR: &str = "; also ";
 
 /// Each reason that the condition reports, with its part of the message.
 pub fn problems(condition: &Condition) -> Vec<(&str, &str)> {
     let mut problems = Vec::new();
     let mut rest = condition.message.as_str();
-    while let Some((before, last)) = rest.rsplit_once(ALSO)
+    while let Some((before, last)) = rest.rsplit_once(REASON_SEPARATOR)
         && let Some(problem) = last.split_once(": ").filter(|(reason, _)| !reason.contains(' '))
     {
         problems.push(problem);

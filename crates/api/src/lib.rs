@@ -51,7 +51,7 @@ pub fn duration(text: &str) -> Option<std::time::Duration> {
 }
 
 /// A `KafkaCluster` from the API server, or the error from deserializing it.
-pub type Guarded = DeserializeGuard<KafkaCluster>;
+pub type GuardedCluster = DeserializeGuard<KafkaCluster>;
 
 /// Whether data is deleted together with its resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

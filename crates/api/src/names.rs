@@ -15,7 +15,7 @@ pub const NODE: &str = "ottla.dev/node-id";
 /// Label on pods that may receive client connections.
 pub const BROKER: &str = "ottla.dev/broker";
 /// Label that Services select. Removing it takes the pod out of their endpoints.
-pub const REACHED: &str = "ottla.dev/reached";
+pub const IN_SERVICE: &str = "ottla.dev/reached";
 /// Label on pods that are, or will become, quorum voters.
 pub const CONTROLLER: &str = "ottla.dev/controller";
 /// Label of a pod whose data is in an `emptyDir`.
@@ -33,9 +33,9 @@ pub const DIRECTORY_ID: &str = "ottla.dev/directory-id";
 /// Annotation of a PVC: the directory has been formatted, and must never be formatted again.
 pub const FORMATTED: &str = "ottla.dev/formatted";
 /// Annotation of a pod: comma-separated IDs of the directories that it was created to format.
-pub const FORMATS: &str = "ottla.dev/formats";
+pub const DIRECTORIES_TO_FORMAT: &str = "ottla.dev/formats";
 /// Annotation of a PVC: progress of the volume's removal from the node.
-pub const LEAVING: &str = "ottla.dev/leaving";
+pub const VOLUME_REMOVAL: &str = "ottla.dev/leaving";
 /// Annotation of a PVC: file system size in bytes at the time of the last automatic expansion.
 pub const GROWN_FROM: &str = "ottla.dev/grown-from-bytes";
 /// Annotation of a PVC, set by users: ID of the directory that may be rebuilt empty even though other
@@ -45,20 +45,20 @@ pub const REBUILD: &str = "ottla.dev/rebuild";
 /// makes this resource the owner if several conflict and none is the owner yet.
 pub const OWNER: &str = "ottla.dev/owner";
 /// Annotation of a PVC: whether the node is one of the initial voters and still has its original directory.
-pub const FIRST_VOTER: &str = "ottla.dev/first-voter";
+pub const IS_INITIAL_VOTER: &str = "ottla.dev/first-voter";
 /// Annotation of a PVC: the volume's ID in the pool.
 pub const VOLUME: &str = "ottla.dev/volume-id";
 /// Annotation of a StatefulSet and its pod: digest of the rendered pod template.
 pub const TEMPLATE: &str = "ottla.dev/template";
 /// Annotation of a StatefulSet: digest of the parts of its spec and of the node's configuration that affect a
 /// running node.
-pub const CONTENT: &str = "ottla.dev/content";
+pub const CONTENT_DIGEST: &str = "ottla.dev/content";
 /// Annotation of a node's StatefulSet and ConfigMap: the value of [`TEMPLATE`] when the node was last ready.
-pub const SERVED: &str = "ottla.dev/served";
+pub const LAST_READY_TEMPLATE: &str = "ottla.dev/served";
 /// Annotation of a node's StatefulSet and ConfigMap: snapshot of the revision with which it was last ready.
-pub const FORMER: &str = "ottla.dev/former";
+pub const LAST_READY_REVISION: &str = "ottla.dev/former";
 /// Annotation of a StatefulSet: digest of the spec from which it was rendered.
-pub const REQUEST: &str = "ottla.dev/request";
+pub const SPEC_DIGEST: &str = "ottla.dev/request";
 /// On a `KafkaCluster`, changing this annotation restarts all nodes with the templates of this operator
 /// version. On a pod, it restarts only that node, with its current template.
 pub const RESTART: &str = "ottla.dev/restart";
@@ -69,7 +69,7 @@ pub const CERTIFICATE: &str = "ottla.dev/certificate";
 /// mounted files.
 pub const REVOCATIONS: &str = "ottla.dev/revocations";
 /// Annotation of a StatefulSet: the last time that the operator made Kubernetes retry creating its pod.
-pub const TRIED: &str = "ottla.dev/tried";
+pub const LAST_POD_RETRY: &str = "ottla.dev/tried";
 
 /// Annotation of a `KafkaCluster`: ID of the approved rollout plan, which starts even if it is otherwise
 /// blocked.
@@ -161,13 +161,13 @@ pub const FORMAT_CONTAINER: &str = "format";
 pub const INSTANCE: &str = "app.kubernetes.io/instance";
 
 /// Whether the label or annotation key is reserved for the operator.
-pub fn is_own_key(key: &str) -> bool {
+pub fn is_reserved_key(key: &str) -> bool {
     const LABELS: [&str; 3] = ["app.kubernetes.io/name", INSTANCE, "app.kubernetes.io/managed-by"];
     key.starts_with("ottla.dev/") || LABELS.contains(&key)
 }
 
 /// Whether the pod volume name is reserved for the operator.
-pub fn is_own_volume(name: &str) -> bool {
+pub fn is_reserved_volume(name: &str) -> bool {
     name == "config" || name == ADMIN || name.starts_with("data-")
 }
 
@@ -363,7 +363,7 @@ pub const ADDRESSES: &str = "advertised.listeners";
 /// Environment variable of the format container, and its key in the node's ConfigMap: the initial voters
 /// option. Kubernetes may rerun that container, for example after a node reboot. An empty disk then means
 /// data loss, and must not be formatted as an initial voter again.
-pub const FIRST_CONTROLLERS: &str = "FIRST_CONTROLLERS";
+pub const INITIAL_CONTROLLERS_ENV: &str = "FIRST_CONTROLLERS";
 
 /// Environment variable: the IP of the pod's Kubernetes node.
 pub const HOST_IP: &str = "HOST_IP";
@@ -379,7 +379,7 @@ pub const RACK: &str = "KAFKA_BROKER_RACK";
 pub const SHUTDOWN_DELAY_TIMEOUT: &str = "KAFKA_OTTLA_STOP_PATIENCE_MS";
 
 /// Environment variable: the cluster ID. A broker rejects disks from another cluster.
-pub const OWN_CLUSTER_ID: &str = "OTTLA_CLUSTER_ID";
+pub const CLUSTER_ID_ENV: &str = "OTTLA_CLUSTER_ID";
 
 /// The mount path of a volume.
 pub fn mount_path(volume: i32) -> String {

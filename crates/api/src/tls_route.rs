@@ -73,19 +73,21 @@ impl TlsRoute {
 
     /// Whether `parent`, given with its defaults, has accepted the current generation.
     pub fn is_accepted_by(&self, parent: &ParentRef) -> bool {
-        self.parents().any(|candidate| candidate == *parent) && self.unmet(parent, "Accepted").is_none()
+        self.parents().any(|candidate| candidate == *parent)
+            && self.unmet_condition(parent, "Accepted").is_none()
     }
 
     /// `None` if every parent reports `Accepted` and `ResolvedRefs` for the current generation.
     pub fn problem(&self) -> Option<RouteProblem> {
-        let of_type = |type_| self.spec.parent_refs.iter().find_map(|parent| self.unmet(parent, type_));
+        let of_type =
+            |type_| self.spec.parent_refs.iter().find_map(|parent| self.unmet_condition(parent, type_));
         let unaccepted = of_type("Accepted");
         let is_accepted = unaccepted.is_none();
         let (reason, cause) = unaccepted.or_else(|| of_type("ResolvedRefs"))?;
         Some(RouteProblem { reason, route: Some(self.name_any()), cause, is_accepted })
     }
 
-    fn unmet(&self, parent: &ParentRef, type_: &str) -> Option<(&'static str, String)> {
+    fn unmet_condition(&self, parent: &ParentRef, type_: &str) -> Option<(&'static str, String)> {
         // Controllers may fill in defaults when they repeat the reference.
         let identity = |reference: &ParentRef| {
             let kind = reference.kind.clone().unwrap_or_else(|| "Gateway".to_owned());

@@ -24,7 +24,7 @@ pub struct Audit {
     /// The maximum number of list requests.
     pages: usize,
     /// The sequence numbers from the last catalog to the newest point.
-    replayed: Range<u64>,
+    point_sequences: Range<u64>,
     /// Extents that may be corrupt. They are downloaded, because a listing does not show corruption.
     suspects: Vec<Extent>,
 }
@@ -65,7 +65,7 @@ impl Audit {
             repository,
             packs: packs.into_iter().collect(),
             pages,
-            replayed: last_catalog..newest.id().sequence,
+            point_sequences: last_catalog..newest.id().sequence,
             suspects,
         }
     }
@@ -97,8 +97,8 @@ impl Audit {
     }
 
     async fn lacks_point(&self) -> Result<bool, BackupError> {
-        let mut last = self.replayed.start;
-        while last < self.replayed.end {
+        let mut last = self.point_sequences.start;
+        while last < self.point_sequences.end {
             let page = self.repository.points_after(last).await?;
             let consecutive = page
                 .items

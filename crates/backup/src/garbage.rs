@@ -30,7 +30,7 @@ pub struct Collection {
     /// The oldest catalog to keep.
     oldest: PointId,
     /// The packs up to `oldest` that are still referenced.
-    needed: BTreeSet<PackId>,
+    live_packs: BTreeSet<PackId>,
 }
 
 /// The coordinator's state when the collection became due.
@@ -67,7 +67,7 @@ impl Collection {
             scope,
             phase: Phase::ReadOldest,
             oldest: PointId::default(),
-            needed: BTreeSet::new(),
+            live_packs: BTreeSet::new(),
         }
     }
 
@@ -113,7 +113,7 @@ impl Collection {
         };
 
         let late = self.scope.late_packs.iter().filter(|(_, since)| **since > oldest.sequence);
-        self.needed.extend(catalog.packs().chain(late.map(|(pack, _)| *pack)));
+        self.live_packs.extend(catalog.packs().chain(late.map(|(pack, _)| *pack)));
         self.oldest = oldest;
         Ok(Phase::Catalogs { from: 0 })
     }
@@ -135,7 +135,7 @@ impl Collection {
             // A restore that has just ended has deleted its plan.
             if let Some(plan) = repository.read_if_present::<RestorePlan>(&repository.plan_key(nonce)).await?
             {
-                self.needed.extend(plan.packs());
+                self.live_packs.extend(plan.packs());
             }
         }
 
@@ -144,7 +144,7 @@ impl Collection {
         let last = repository.last_sequence(self.scope.newest).await?;
         let mut points = repository.successors(self.scope.newest..last);
         while let Some(point) = points.next().await {
-            self.needed.extend(point?.packs().filter(|pack| pack.sequence <= self.oldest.sequence));
+            self.live_packs.extend(point?.packs().filter(|pack| pack.sequence <= self.oldest.sequence));
         }
         Ok(Phase::Points { after: 0 })
     }
@@ -192,7 +192,7 @@ impl Collection {
         let keys: Vec<_> = page
             .items
             .iter()
-            .filter(|pack| !self.needed.contains(*pack))
+            .filter(|pack| !self.live_packs.contains(*pack))
             .map(|pack| self.repository.pack_key(*pack))
             .collect();
         self.delete(&keys).await?;

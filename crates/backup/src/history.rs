@@ -14,11 +14,11 @@ use crate::error::BackupError;
 use crate::listing::ANY_TIME;
 use crate::repository::Repository;
 use crate::time;
-use crate::timeline::{ChainPosition, longest_pause_ms};
+use crate::timeline::{ChainPosition, max_point_interval_ms};
 
 const CONCURRENT_READS: usize = 32;
 /// A restore falls back by at most this time, with a warning.
-const GAP_MS: i64 = 60_000;
+const MAX_FALLBACK_MS: i64 = 60_000;
 
 /// Which point to restore.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -195,8 +195,10 @@ impl Repository {
         let Some(usable) = usable.filter(|point| point.sequence > 0) else {
             return Err(self.outside_window(target).await?);
         };
-        if behind_ms(usable, target) > GAP_MS.max(longest_pause_ms(candidate.header.interval_ms)) {
-            return Err(gap(&candidate, usable, target));
+        if behind_ms(usable, target)
+            > MAX_FALLBACK_MS.max(max_point_interval_ms(candidate.header.interval_ms))
+        {
+            return Err(gap_error(&candidate, usable, target));
         }
 
         let warnings = partial_warning(&candidate, usable)
@@ -239,7 +241,7 @@ impl Repository {
         let is_ambiguous = second_closest.sequence > 0
             && behind_ms(second_closest, target) < closest.header.interval_ms.saturating_mul(2);
         if is_ambiguous && closest.id().time != target {
-            return Err(ambiguous(target, closest.id(), second_closest));
+            return Err(ambiguous_time_error(target, closest.id(), second_closest));
         }
         Ok(closest)
     }
@@ -329,13 +331,13 @@ fn partial_warning(candidate: &Catalog, used: PointId) -> Option<String> {
 }
 
 fn pause_warning(candidate: &Catalog, until: TimestampMs) -> Option<String> {
-    (behind_ms(candidate.id(), until) > longest_pause_ms(candidate.header.interval_ms)).then(|| {
+    (behind_ms(candidate.id(), until) > max_point_interval_ms(candidate.header.interval_ms)).then(|| {
         let [from, until] = [candidate.id().time, until].map(time::format);
         format!("the backup has a gap from {from} to {until}, so records from that time are not restored")
     })
 }
 
-fn ambiguous(target: TimestampMs, one: PointId, other: PointId) -> BackupError {
+fn ambiguous_time_error(target: TimestampMs, one: PointId, other: PointId) -> BackupError {
     let [target, before, after] = [target, one.min(other).time, one.max(other).time].map(time::format);
     BackupError::Refused(format!(
         "{target} occurs twice in the backup, because a clock was set back. Set the time to {before} for the \
@@ -343,7 +345,7 @@ fn ambiguous(target: TimestampMs, one: PointId, other: PointId) -> BackupError {
     ))
 }
 
-fn gap(candidate: &Catalog, usable: PointId, target: TimestampMs) -> BackupError {
+fn gap_error(candidate: &Catalog, usable: PointId, target: TimestampMs) -> BackupError {
     let target = time::format(target);
     let usable = time::format(usable.time);
     let partial = candidate.problem().map(|problem| {

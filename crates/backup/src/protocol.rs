@@ -38,7 +38,7 @@ pub trait BackupCall: Into<BackupRequest> {
 
     /// The Kafka response that carries a result.
     fn respond(result: &Result<Self::Response, BackupError>) -> DescribeClusterResponse {
-        carry(result)
+        encode_response(result)
     }
 
     /// The result that a Kafka response carries.
@@ -46,7 +46,7 @@ pub trait BackupCall: Into<BackupRequest> {
     /// # Errors
     /// The request failed, or the node does not know it.
     fn result_of(response: &DescribeClusterResponse) -> Result<Self::Response, BackupError> {
-        carried(response)
+        decode_response(response)
     }
 }
 
@@ -70,11 +70,11 @@ macro_rules! requests {
 
                 $(
                     fn respond(result: &Result<Self::Response, BackupError>) -> DescribeClusterResponse {
-                        with_details(carry(result), result.as_ref().ok().map(|it| &it.$details))
+                        with_details(encode_response(result), result.as_ref().ok().map(|it| &it.$details))
                     }
 
                     fn result_of(response: &DescribeClusterResponse) -> Result<Self::Response, BackupError> {
-                        let mut result: Self::Response = carried(response)?;
+                        let mut result: Self::Response = decode_response(response)?;
                         result.$details = details_of(response)?;
                         Ok(result)
                     }
@@ -399,15 +399,15 @@ impl BackupRequest {
 
 /// The Kafka response to any request that has failed.
 pub fn failure(error: BackupError) -> DescribeClusterResponse {
-    carry::<()>(&Err(error))
+    encode_response::<()>(&Err(error))
 }
 
-fn carry<T: Serialize>(result: &Result<T, BackupError>) -> DescribeClusterResponse {
+fn encode_response<T: Serialize>(result: &Result<T, BackupError>) -> DescribeClusterResponse {
     let unknown_tagged_fields = vec![RawTaggedField { tag: BACKUP_MESSAGE, data: encode(result) }];
     DescribeClusterResponse { unknown_tagged_fields, ..Default::default() }
 }
 
-fn carried<T: DeserializeOwned>(response: &DescribeClusterResponse) -> Result<T, BackupError> {
+fn decode_response<T: DeserializeOwned>(response: &DescribeClusterResponse) -> Result<T, BackupError> {
     decode_message(field(&response.unknown_tagged_fields, BACKUP_MESSAGE).unwrap_or_default())?
 }
 

@@ -264,10 +264,10 @@ impl Repository {
     }
 
     pub(crate) async fn read_extent(&self, extent: &Extent) -> Result<Bytes, BackupError> {
-        self.checked(extent, self.read_range(extent.pack, extent.range()).await?)
+        self.verify_extent(extent, self.read_range(extent.pack, extent.range()).await?)
     }
 
-    pub(crate) fn checked(&self, extent: &Extent, content: Bytes) -> Result<Bytes, BackupError> {
+    pub(crate) fn verify_extent(&self, extent: &Extent, content: Bytes) -> Result<Bytes, BackupError> {
         if extent.matches(&content) {
             return Ok(content);
         }

@@ -145,7 +145,7 @@ impl StateEntry {
 
 impl PlanId {
     /// The cluster key that lets this topic restore skip damaged records.
-    pub fn consent_key(&self) -> String {
+    pub fn allow_damaged_key(&self) -> String {
         format!("{ALLOW_DAMAGED}{self}")
     }
 }

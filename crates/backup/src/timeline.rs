@@ -47,7 +47,7 @@ impl TimeStep {
 
     /// A small forward step is not a jump, because it shortens the retention only negligibly.
     pub(crate) fn is_jump(self, interval_ms: i64, retention_ms: i64) -> bool {
-        !(0..=longest_pause_ms(interval_ms).max(retention_ms / 1000)).contains(&self.duration_ms())
+        !(0..=max_point_interval_ms(interval_ms).max(retention_ms / 1000)).contains(&self.duration_ms())
     }
 }
 
@@ -61,7 +61,7 @@ impl StepKind {
 }
 
 /// The maximum time between two points that is not reported as a gap.
-pub(crate) fn longest_pause_ms(interval_ms: i64) -> i64 {
+pub(crate) fn max_point_interval_ms(interval_ms: i64) -> i64 {
     interval_ms.saturating_mul(3).max(2000)
 }
 

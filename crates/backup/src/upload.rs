@@ -22,14 +22,14 @@ use crate::repository::Repository;
 
 /// A distant store has low throughput per connection. Packs shrink by up to half, so that this many
 /// concurrent PUTs fit into the upload memory limit.
-const WANTED_PUTS: u64 = 16;
+const TARGET_CONCURRENT_PUTS: u64 = 16;
 const MAX_PUTS: u64 = 32;
 /// The approximate limit on new records per restore point, in full packs.
 const TAIL_PACKS: u64 = 32;
 /// How long a backlog is read for one point. At 5 MB/s per connection, [`TAIL_PACKS`] fit into this time.
-const BACKLOG_TURN_MS: i64 = 10_000;
+const BACKLOG_TIME_LIMIT_MS: i64 = 10_000;
 /// The time limit for records that a restore has not downloaded yet. Their PUTs take about as long again.
-const RESTORE_TURN_MS: i64 = 3000;
+const RESTORE_TIME_LIMIT_MS: i64 = 3000;
 
 /// The logs that a broker leads.
 pub trait LeaderLogs: Sync {
@@ -124,7 +124,7 @@ pub async fn upload(
     limit_cleaners(logs, &tasks);
 
     let budget = repository.store().upload_budget_bytes() as u64;
-    let target_bytes = (budget / WANTED_PUTS).clamp(pack_bytes / 2, pack_bytes).max(1);
+    let target_bytes = (budget / TARGET_CONCURRENT_PUTS).clamp(pack_bytes / 2, pack_bytes).max(1);
     let max_puts = (budget / target_bytes).clamp(1, MAX_PUTS);
     // The limits keep a backlog from delaying the point. Whole rounds of PUTs leave no connection idle.
     let round_bytes = target_bytes * max_puts;
@@ -177,7 +177,7 @@ fn limit_cleaners(logs: &dyn LeaderLogs, tasks: &[UploadTask]) {
 
 /// A class of tasks that share a time limit. Each class has its own, so that none starves another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum UploadTurn {
+enum UploadClass {
     Tails,
     Bases,
     Restores,
@@ -196,7 +196,7 @@ struct PackWriter<'a> {
     written: u64,
     limit: u64,
     /// The deadline of each class that has started, in [`LeaderLogs::elapsed_ms`].
-    deadlines: BTreeMap<UploadTurn, i64>,
+    deadlines: BTreeMap<UploadClass, i64>,
 }
 
 impl PackWriter<'_> {
@@ -215,25 +215,26 @@ impl PackWriter<'_> {
         TaskOutcome { error: result.err(), ..outcome }
     }
 
-    fn has_room(&self) -> bool {
+    fn can_continue(&self) -> bool {
         self.written < self.limit && self.failure.is_none() && !self.logs.is_out_of_time()
     }
 
     /// Returns the task's class, and sets the class's deadline if this is its first task.
-    fn join_turn(&mut self, task: &UploadTask, range: &LogRange) -> UploadTurn {
+    fn start_class_timer(&mut self, task: &UploadTask, range: &LogRange) -> UploadClass {
         let class = match task.work {
-            _ if self.logs.is_restoring(task.key, range.from.offsets.end) => UploadTurn::Restores,
-            UploadWork::Base(..) => UploadTurn::Bases,
-            _ => UploadTurn::Tails,
+            _ if self.logs.is_restoring(task.key, range.from.offsets.end) => UploadClass::Restores,
+            UploadWork::Base(..) => UploadClass::Bases,
+            _ => UploadClass::Tails,
         };
 
-        let duration_ms = if class == UploadTurn::Restores { RESTORE_TURN_MS } else { BACKLOG_TURN_MS };
+        let duration_ms =
+            if class == UploadClass::Restores { RESTORE_TIME_LIMIT_MS } else { BACKLOG_TIME_LIMIT_MS };
         let deadline = self.logs.elapsed_ms().saturating_add(duration_ms);
         self.deadlines.entry(class).or_insert(deadline);
         class
     }
 
-    fn is_over(&self, class: UploadTurn) -> bool {
+    fn is_past_deadline(&self, class: UploadClass) -> bool {
         self.deadlines.get(&class).is_some_and(|deadline| self.logs.elapsed_ms() >= *deadline)
     }
 
@@ -245,14 +246,14 @@ impl PackWriter<'_> {
     ) -> Result<(), BackupError> {
         // Tails and bases always get one read. Otherwise many short tails on a slow disk would never all
         // finish.
-        let class = self.join_turn(task, range);
-        if class == UploadTurn::Restores && self.is_over(class) {
+        let class = self.start_class_timer(task, range);
+        if class == UploadClass::Restores && self.is_past_deadline(class) {
             return Ok(());
         }
 
         let mut extent = range.from.clone();
-        while extent.offsets.end < range.end && self.has_room() {
-            self.make_room(1).await;
+        while extent.offsets.end < range.end && self.can_continue() {
+            self.roll_pack_if_full(1).await;
             let position = self.buffer.len();
             let filled = self.fill(task, range, class, &mut extent, outcome).await;
             if filled.is_err() || outcome.needs_base {
@@ -261,7 +262,7 @@ impl PackWriter<'_> {
             }
             let next = extent.successor();
             outcome.extents.push(self.place(std::mem::replace(&mut extent, next), position));
-            if self.is_over(class) {
+            if self.is_past_deadline(class) {
                 break;
             }
         }
@@ -273,7 +274,7 @@ impl PackWriter<'_> {
         &mut self,
         task: &UploadTask,
         range: &LogRange,
-        class: UploadTurn,
+        class: UploadClass,
         extent: &mut Extent,
         outcome: &mut TaskOutcome,
     ) -> Result<(), BackupError> {
@@ -292,7 +293,7 @@ impl PackWriter<'_> {
             if outcome.needs_base
                 || extent.offsets.end >= range.end
                 || self.buffer.len() as u64 >= self.pack_bytes
-                || self.is_over(class)
+                || self.is_past_deadline(class)
                 || self.logs.is_out_of_time()
             {
                 return Ok(());
@@ -334,13 +335,15 @@ impl PackWriter<'_> {
     }
 
     async fn rewrite(&mut self, task: &UploadTask, parts: &[Extent]) -> Result<Option<Extent>, BackupError> {
-        let Some(first) = parts.first().filter(|_| self.has_room()) else { return Ok(None) };
+        let Some(first) = parts.first().filter(|_| self.can_continue()) else { return Ok(None) };
         // These reads would go to the source of the restore too.
-        if self.is_over(UploadTurn::Restores) && self.logs.is_restoring(task.key, first.offsets.start) {
+        if self.is_past_deadline(UploadClass::Restores)
+            && self.logs.is_restoring(task.key, first.offsets.start)
+        {
             return Ok(None);
         }
 
-        self.make_room(total_bytes(parts)).await;
+        self.roll_pack_if_full(total_bytes(parts)).await;
         let level = first.level.saturating_add(u8::from(parts.len() > 1));
         let mut merged = Extent { level, ..Extent::at(first.offsets.start) };
         let position = self.buffer.len();
@@ -374,7 +377,7 @@ impl PackWriter<'_> {
     }
 
     /// Starts a new pack unless this many bytes fit.
-    async fn make_room(&mut self, bytes: u64) {
+    async fn roll_pack_if_full(&mut self, bytes: u64) {
         let size = self.buffer.len() as u64;
         if size == 0 || size.saturating_add(bytes) <= self.pack_bytes {
             return;
@@ -401,7 +404,7 @@ impl PackWriter<'_> {
     }
 
     async fn finish(mut self, mut outcomes: Vec<TaskOutcome>) -> Result<Vec<TaskOutcome>, BackupError> {
-        self.make_room(self.pack_bytes).await;
+        self.roll_pack_if_full(self.pack_bytes).await;
         self.wait_for_puts(0).await;
         for extent in outcomes.iter_mut().flat_map(|outcome| &mut outcome.extents) {
             extent.pack_bytes =

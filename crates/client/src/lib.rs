@@ -49,7 +49,7 @@ pub struct ConnectionOptions {
     /// `client.id` of every request.
     pub client_id: Str,
     /// The timeout for connecting, and for each request.
-    pub deadline: Duration,
+    pub timeout: Duration,
     /// The maximum response size. The buffer grows as data arrives, and is not sized by the length prefix.
     pub max_response_bytes: usize,
     /// The TLS and SASL settings.
@@ -105,7 +105,7 @@ pub enum CallError {
 
 impl CallError {
     /// Whether nothing was sent, so that the connection is still usable.
-    pub fn is_harmless(&self) -> bool {
+    pub fn is_connection_reusable(&self) -> bool {
         matches!(self, Self::Unsupported(_) | Self::Encode(_))
     }
 }
@@ -124,7 +124,7 @@ async fn with_timeout<T>(
     options: &ConnectionOptions,
     operation: impl Future<Output = io::Result<T>>,
 ) -> Result<T, CallError> {
-    into_call_result(address, timeout(options.deadline, operation).await.ok())
+    into_call_result(address, timeout(options.timeout, operation).await.ok())
 }
 
 /// A `result` of `None` means that the operation timed out.
@@ -229,8 +229,8 @@ impl Connection {
     }
 
     /// Sets the timeout for subsequent requests.
-    pub fn set_deadline(&mut self, deadline: Duration) {
-        self.options.deadline = deadline;
+    pub fn set_timeout(&mut self, deadline: Duration) {
+        self.options.timeout = deadline;
     }
 
     /// The highest version of a request that both sides support.

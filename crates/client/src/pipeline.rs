@@ -60,7 +60,7 @@ impl Connection {
         body: Bytes,
         version: i16,
     ) -> Result<InFlightRequest<R>, CallError> {
-        let deadline = Instant::now() + self.options.deadline;
+        let deadline = Instant::now() + self.options.timeout;
         let written = timeout_at(deadline, self.write_frame(&body)).await;
         crate::into_call_result(&self.address, written.ok())?;
         Ok(InFlightRequest { correlation_id: self.correlation_id, version, deadline, request: PhantomData })

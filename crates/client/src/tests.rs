@@ -17,7 +17,7 @@ async fn open(address: &str) -> Result<Connection, CallError> {
         address,
         ConnectionOptions {
             client_id,
-            deadline: timeout,
+            timeout,
             max_response_bytes: 1 << 20,
             security: ConnectionSecurity::default(),
         },
@@ -115,7 +115,7 @@ async fn receive_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, CallE
         let timeout = Duration::from_secs(10);
         let options = ConnectionOptions {
             client_id,
-            deadline: timeout,
+            timeout,
             max_response_bytes: 1 << 20,
             security: ConnectionSecurity::default(),
         };
@@ -177,7 +177,7 @@ async fn falls_back_to_plaintext_unless_tls_is_required() {
         let (address, _) = broker(4, Arc::new(|_, _, _| None)).await;
         let options = ConnectionOptions {
             client_id: Str::from_static("test"),
-            deadline: Duration::from_secs(10),
+            timeout: Duration::from_secs(10),
             max_response_bytes: 1 << 20,
             security: ConnectionSecurity {
                 encryption: Some(Encryption::new(move || settings.clone(), is_required)),

@@ -7,7 +7,7 @@ use crate::keys::{self, Scope};
 use crate::syntax::re2::Pattern;
 use crate::value::Value;
 
-const INTERVALS_MS: RangeInclusive<i32> = 100..=3_600_000;
+const INTERVAL_RANGE_MS: RangeInclusive<i32> = 100..=3_600_000;
 
 /// An invalid subscription config.
 #[derive(Debug, thiserror::Error)]
@@ -72,7 +72,7 @@ impl Subscription {
                         .collect::<Result<_, _>>()?;
                 }
                 ("interval.ms", Value::Number(ms)) => {
-                    let valid_ms = i32::try_from(ms).ok().filter(|ms| INTERVALS_MS.contains(ms));
+                    let valid_ms = i32::try_from(ms).ok().filter(|ms| INTERVAL_RANGE_MS.contains(ms));
                     subscription.interval_ms = valid_ms.ok_or(SubscriptionError::Interval(ms))?;
                 }
                 _ => return Err(SubscriptionError::Unknown(name.into())),

@@ -83,7 +83,7 @@ pub struct Key {
     /// The default value.
     pub default: DefaultValue,
     /// Values that are allowed.
-    pub valid: ValueConstraint,
+    pub constraint: ValueConstraint,
     /// The dynamic update mode.
     pub mode: UpdateMode,
     /// Whether it is public, internal or dynamic-only.
@@ -94,7 +94,7 @@ pub struct Key {
     /// Whether this broker implements it.
     pub status: Status,
     /// The test that fails if the property stops having an effect. Empty if it is not implemented.
-    pub proof: &'static str,
+    pub test_name: &'static str,
     /// Ottla's own short description.
     pub doc: &'static str,
 }
@@ -118,11 +118,11 @@ impl Key {
     /// # Errors
     /// Why the value is invalid, including the allowed range.
     pub fn parse(&self, text: &str) -> Result<Value, String> {
-        let value = match (self.value_type.parse(text)?, &self.valid) {
+        let value = match (self.value_type.parse(text)?, &self.constraint) {
             (Value::List(list), ValueConstraint::List { .. }) => Value::List(value::distinct(list)),
             (value, _) => value,
         };
-        self.valid.check(&value)?;
+        self.constraint.check(&value)?;
         Ok(value)
     }
 
@@ -280,7 +280,7 @@ fn key(row: &Row, in_use: &BTreeMap<(Scope, &'static str), (&'static str, &'stat
         name,
         value_type: Type::from_name(column(row, 2)),
         default: default_value(column(row, 3)),
-        valid: ValueConstraint::from_text(column(row, 4)),
+        constraint: ValueConstraint::from_text(column(row, 4)),
         mode: match column(row, 5) {
             "cluster-wide" => UpdateMode::ClusterWide,
             "per-broker" => UpdateMode::PerBroker,
@@ -293,7 +293,7 @@ fn key(row: &Row, in_use: &BTreeMap<(Scope, &'static str), (&'static str, &'stat
         },
         synonyms: column(row, 7).split(',').filter(|name| !name.is_empty()).collect(),
         status: if in_use_row.is_some() { Status::InUse } else { Status::NoEffect },
-        proof: in_use_row.map_or("", |(test_name, _)| test_name),
+        test_name: in_use_row.map_or("", |(test_name, _)| test_name),
         doc: in_use_row.map_or(NO_EFFECT_DOC, |(_, doc)| doc),
     }
 }

@@ -494,7 +494,7 @@ impl Config {
             return Err(ConfigErrors(security_errors));
         }
 
-        let mut non_fatal_errors = conflicts::tolerated(&settings);
+        let mut non_fatal_errors = conflicts::non_fatal_conflicts(&settings);
         non_fatal_errors.extend(topic::tiering::conflicting_defaults(&settings));
         if sources.is_validate_only() && !non_fatal_errors.is_empty() {
             return Err(ConfigErrors(non_fatal_errors));

@@ -9,14 +9,14 @@ use crate::{ConfigError, Settings};
 
 /// An integer type that a property's `i64` value is clamped to.
 pub(super) trait Bounded: TryFrom<i64> + Default {
-    const LEAST: Self;
-    const MOST: Self;
+    const MIN_VALUE: Self;
+    const MAX_VALUE: Self;
 }
 
 macro_rules! bounded {
     ($($number:ty),*) => { $(impl Bounded for $number {
-        const LEAST: Self = Self::MIN;
-        const MOST: Self = Self::MAX;
+        const MIN: Self = Self::MIN;
+        const MAX: Self = Self::MAX;
     })* };
 }
 
@@ -24,7 +24,7 @@ bounded!(i16, i32, i64, u32, u64, usize);
 
 /// Converts to `T`, saturating at its bounds.
 pub(super) fn saturating_from<T: Bounded>(number: i64) -> T {
-    T::try_from(number).unwrap_or(if number < 0 { T::LEAST } else { T::MOST })
+    T::try_from(number).unwrap_or(if number < 0 { T::MIN_VALUE } else { T::MAX_VALUE })
 }
 
 /// Reads typed values from settings that have already been validated.

@@ -20,7 +20,7 @@ pub async fn maintain_controller_registration(
     settings: ControllerSettings,
     stopping: CancellationToken,
 ) {
-    let auto_join = auto_join::keep_voting(&controller, channel.clone(), &settings);
+    let auto_join = auto_join::maintain_voter_membership(&controller, channel.clone(), &settings);
     let registration = keep_registered(controller.clone(), channel, settings.clone());
     // Cancellation also interrupts a request to an unresponsive controller.
     stopping.run_until_cancelled(futures::future::join(auto_join, registration)).await;

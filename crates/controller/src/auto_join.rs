@@ -11,18 +11,18 @@ use tracing::{info, warn};
 
 use crate::{ControllerChannel, ControllerHandle, ControllerSettings};
 
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT_MS: i32 = 2_000;
 
 /// Runs until the controller stops. A stale voter entry, with this node's ID but an old directory ID, is
 /// removed first.
-pub(super) async fn keep_voting(
+pub(super) async fn maintain_voter_membership(
     controller: &ControllerHandle,
     mut channel: ControllerChannel,
     settings: &ControllerSettings,
 ) {
     if !settings.config.quorum.auto_join {
-        return warn_of_lost_vote(controller, channel, settings).await;
+        return warn_if_voter_entry_is_stale(controller, channel, settings).await;
     }
 
     let mut last_logged = None;
@@ -37,10 +37,13 @@ pub(super) async fn keep_voting(
         if can_join && voter != Some(settings.identity.directory_id) {
             let code = match voter {
                 Some(old_directory_id) => channel
-                    .call_remote(|_| removal(settings, old_directory_id))
+                    .call_remote(|_| remove_voter_request(settings, old_directory_id))
                     .await
                     .map(|response| response.error_code),
-                None => channel.call_remote(|_| addition(settings)).await.map(|response| response.error_code),
+                None => channel
+                    .call_remote(|_| add_voter_request(settings))
+                    .await
+                    .map(|response| response.error_code),
             };
 
             let outcome = code.ok().and_then(|code| ErrorCode::try_from(code).ok());
@@ -56,18 +59,18 @@ pub(super) async fn keep_voting(
             }
         }
 
-        channel.back_off(PAUSE).await;
+        channel.back_off(POLL_INTERVAL).await;
     }
 }
 
 /// A voter that restarts with a different metadata directory becomes an observer, although it looks healthy.
-async fn warn_of_lost_vote(
+async fn warn_if_voter_entry_is_stale(
     controller: &ControllerHandle,
     channel: ControllerChannel,
     settings: &ControllerSettings,
 ) {
     while !controller.has_caught_up() {
-        channel.back_off(PAUSE).await;
+        channel.back_off(POLL_INTERVAL).await;
     }
     if let Ok(status) = controller.quorum_status().await
         && status.kraft_version == KRaftVersion::Dynamic
@@ -84,7 +87,7 @@ async fn warn_of_lost_vote(
     }
 }
 
-fn addition(settings: &ControllerSettings) -> AddRaftVoterRequest {
+fn add_voter_request(settings: &ControllerSettings) -> AddRaftVoterRequest {
     let endpoints = settings.quorum().endpoints.into_iter();
     AddRaftVoterRequest {
         cluster_id: Some(settings.identity.cluster_id.clone()),
@@ -103,7 +106,7 @@ fn addition(settings: &ControllerSettings) -> AddRaftVoterRequest {
     }
 }
 
-fn removal(settings: &ControllerSettings, voter_directory_id: Uuid) -> RemoveRaftVoterRequest {
+fn remove_voter_request(settings: &ControllerSettings, voter_directory_id: Uuid) -> RemoveRaftVoterRequest {
     let cluster_id = Some(settings.identity.cluster_id.clone());
     let voter_id = settings.config.node_id;
     RemoveRaftVoterRequest { cluster_id, voter_id, voter_directory_id, ..Default::default() }

@@ -125,7 +125,7 @@ impl PeerConnection {
         let (_, connection) = self.connection.insert((address, connection));
 
         let result = exchange(connection, request).await;
-        if result.as_ref().err().is_some_and(|error| !error.is_harmless()) {
+        if result.as_ref().err().is_some_and(|error| !error.is_connection_reusable()) {
             self.connection = None;
         }
         result

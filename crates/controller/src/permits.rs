@@ -49,12 +49,12 @@ pub enum RestartBlocker {
         min_isr: usize,
     },
     /// The quorum would lose its majority.
-    Majority {
+    LosesMajority {
         /// The caught-up voters that would remain.
         voters: Vec<i32>,
     },
     /// Another node holds a permit, or has stopped and not yet recovered.
-    Away {
+    NodeUnavailable {
         /// The other node's ID.
         node: i32,
     },
@@ -71,7 +71,7 @@ pub struct RestartImpact {
     /// The partitions that will fall below `min.insync.replicas`.
     pub partitions: Vec<(Str, i32)>,
     /// Whether the quorum will lose its majority.
-    pub majority: bool,
+    pub loses_majority: bool,
 }
 
 /// The result of a restart permit request.
@@ -82,12 +82,12 @@ pub enum PermitDecision {
         /// The permit's expiry time on the controller's monotonic clock.
         until_ms: i64,
         /// The impact on availability.
-        cost: RestartImpact,
+        impact: RestartImpact,
     },
     /// The cluster already considers the node down, so stopping it has no effect.
     NotNeeded,
     /// The node must not stop now, for these reasons.
-    Refused(Vec<RestartBlocker>),
+    Denied(Vec<RestartBlocker>),
 }
 
 /// The permits that a controller has granted.
@@ -148,7 +148,8 @@ impl Permits {
         let is_blocking =
             |other: &&i32| down.len() >= max_concurrent || cluster.share_partition_or_quorum(**other, node);
         let blocking = down.iter().filter(is_blocking);
-        let mut blockers: Vec<_> = blocking.map(|node| RestartBlocker::Away { node: *node }).collect();
+        let mut blockers: Vec<_> =
+            blocking.map(|node| RestartBlocker::NodeUnavailable { node: *node }).collect();
         if now < self.blocked_until_ms && !cluster.is_only_node(node) {
             blockers.push(RestartBlocker::NewController { until_ms: self.blocked_until_ms });
         }
@@ -156,7 +157,7 @@ impl Permits {
         let (availability_blockers, impact) = cluster.assess_stop(&down, node);
         blockers.extend(availability_blockers);
         if !blockers.is_empty() {
-            return PermitDecision::Refused(blockers);
+            return PermitDecision::Denied(blockers);
         }
 
         PermitDecision::Granted { until_ms: self.grant(&cluster, node, now), cost: impact }
@@ -331,9 +332,9 @@ impl Cluster<'_> {
             let all_in_sync = voters.len() + 1 == self.voters.len();
             if voters.len() < majority {
                 if all_in_sync && majority == self.voters.len() {
-                    impact.majority = true;
+                    impact.loses_majority = true;
                 } else {
-                    blockers.push(RestartBlocker::Majority { voters });
+                    blockers.push(RestartBlocker::LosesMajority { voters });
                 }
             }
         }

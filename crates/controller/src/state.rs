@@ -233,12 +233,12 @@ impl Controller {
         self.now = now;
         match inbound {
             Inbound::Response { from, .. } => {
-                self.leader_connection.answered(from, self.quorum.leader_id() == Some(from));
+                self.leader_connection.on_response(from, self.quorum.leader_id() == Some(from));
             }
             Inbound::Failed { from, failure: Failure::Disconnected, .. } => {
-                self.leader_connection.disconnected(from);
+                self.leader_connection.on_disconnect(from);
             }
-            Inbound::Failed { from, .. } => self.leader_connection.timed_out(from),
+            Inbound::Failed { from, .. } => self.leader_connection.on_timeout(from),
             Inbound::Request { .. } => {}
         }
 
@@ -250,7 +250,7 @@ impl Controller {
     /// scheduled. It could not receive messages, so most of that time does not count toward the quorum's
     /// timeouts. See [`stall`].
     pub(super) fn record_stall(&mut self, ms: i64) {
-        self.stalled_ms = self.stalled_ms.saturating_add(stall::uncounted(ms));
+        self.stalled_ms = self.stalled_ms.saturating_add(stall::ignored_stall_ms(ms));
     }
 
     fn quorum_time(&self, now: Now) -> Now {

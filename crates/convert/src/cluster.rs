@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::field::Field;
 use crate::names;
 use crate::output::{put, resource};
-use crate::validation::check_together;
+use crate::validation::validate_broker_config;
 use crate::value::Properties;
 
 pub const MAX_REPLICAS: i64 = 1000;
@@ -72,7 +72,7 @@ impl Listener {
 
     /// Copies the brokers' internal load balancer annotations to the listener. The operator always creates a
     /// bootstrap load balancer, which must not be public if the per-broker load balancers are internal.
-    fn keep_internal(&mut self, source: &Field<'_>) {
+    fn propagate_internal_annotations(&mut self, source: &Field<'_>) {
         let annotations =
             self.advertised.values().filter_map(|fields| fields.get("annotations")?.as_object());
         for (key, value) in annotations.flatten() {
@@ -209,10 +209,10 @@ impl Cluster {
             );
         }
 
-        self.listeners.iter_mut().for_each(|listener| listener.keep_internal(source));
+        self.listeners.iter_mut().for_each(|listener| listener.propagate_internal_annotations(source));
         self.separate_ephemeral_storage(source);
         self.keep_replication_defaults(config);
-        check_together(config, &self.config);
+        validate_broker_config(config, &self.config);
 
         let mut spec = self.spec.clone();
         put(&mut spec, "nodePools", self.pools.iter().map(Pool::to_value).collect::<Value>());

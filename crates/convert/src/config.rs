@@ -10,7 +10,7 @@ use crate::cluster::Cluster;
 use crate::field::Field;
 use crate::property::{ALLOW_EVERYONE, PREALLOCATION, PropertyClass, classify, classify_known};
 use crate::report::Outcome;
-use crate::sensitive::{is_sensitive, protects};
+use crate::sensitive::{is_sensitive, is_sensitive_property};
 use crate::tls;
 use crate::value::{Properties, boolean, scalar};
 
@@ -48,8 +48,12 @@ pub struct Property<'a> {
 
 impl Property<'_> {
     /// Reports that the property is not converted, which is an error for security and retention settings.
-    pub fn lose<T>(&self, reason: &str) -> Option<T> {
-        let outcome = if protects(&self.key, &self.value) { Outcome::Unsupported } else { Outcome::Dropped };
+    pub fn discard<T>(&self, reason: &str) -> Option<T> {
+        let outcome = if is_sensitive_property(&self.key, &self.value) {
+            Outcome::Unsupported
+        } else {
+            Outcome::Dropped
+        };
         self.reject(outcome, reason)
     }
 
@@ -77,7 +81,7 @@ pub fn properties<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
 /// The entry of `spec.config` for a broker property, if it can be kept.
 pub fn broker(property: &Property<'_>, cluster: &Cluster) -> Option<(String, Value)> {
     let name = property.key.as_str();
-    if let Some((outcome, reason)) = objection(name, &property.value) {
+    if let Some((outcome, reason)) = rejection_reason(name, &property.value) {
         return property.reject(outcome, reason);
     }
     if let Some(rest) = name.strip_prefix("listener.name.") {
@@ -87,7 +91,7 @@ pub fn broker(property: &Property<'_>, cluster: &Cluster) -> Option<(String, Val
         return Some((name.to_owned(), allows_everyone(property, cluster)?.into()));
     }
 
-    let mut value = checked(property, keys::broker(name), keys::Scope::Broker)?;
+    let mut value = validate_value(property, keys::broker(name), keys::Scope::Broker)?;
     if cluster.is_secured() && tls::excludes_tls13(name, &property.value) {
         return property.reject(Outcome::Unsupported, "the operator connects with TLS 1.3: allow that too");
     }
@@ -113,7 +117,7 @@ fn allows_everyone(property: &Property<'_>, cluster: &Cluster) -> Option<bool> {
 }
 
 /// Why a broker property cannot be converted. `validate_value` makes further checks.
-fn objection(name: &str, value: &str) -> Option<(Outcome, &'static str)> {
+fn rejection_reason(name: &str, value: &str) -> Option<(Outcome, &'static str)> {
     let starts_with = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(prefix));
     Some(match classify(name, value) {
         PropertyClass::Default => (Outcome::Dropped, "this is the default"),
@@ -147,10 +151,10 @@ fn listener_override(property: &Property<'_>, rest: &str, cluster: &Cluster) -> 
     let (name, key) = rest.split_once('.').unwrap_or_default();
     let listener = cluster.listeners.iter().find(|listener| listener.source_name.eq_ignore_ascii_case(name));
     let Some(listener) = listener.filter(|_| LISTENER_OVERRIDES.contains(&key)) else {
-        return property.lose("cannot be set for this listener: use the fields of spec.listeners");
+        return property.discard("cannot be set for this listener: use the fields of spec.listeners");
     };
 
-    let value = checked(property, keys::broker(key), keys::Scope::Broker)?;
+    let value = validate_value(property, keys::broker(key), keys::Scope::Broker)?;
     let renamed = format!("listener.name.{}.{key}", listener.name);
     if renamed != property.key {
         property.source.changed(&format!("renamed to {renamed}"));
@@ -161,7 +165,7 @@ fn listener_override(property: &Property<'_>, rest: &str, cluster: &Cluster) -> 
 /// The `config` of a KafkaTopic.
 pub fn topic(field: &Field<'_>, cluster: Option<&Cluster>) -> Properties {
     let entry = |property: Property<'_>| {
-        let mut value = checked(&property, keys::topic(&property.key), keys::Scope::Topic)?;
+        let mut value = validate_value(&property, keys::topic(&property.key), keys::Scope::Topic)?;
         if property.key == "min.insync.replicas"
             && let Some((cluster, replicas)) = cluster.zip(value.as_i64())
         {
@@ -176,8 +180,8 @@ pub fn topic(field: &Field<'_>, cluster: Option<&Cluster>) -> Properties {
     properties(field).into_iter().filter_map(entry).collect()
 }
 
-fn checked(property: &Property<'_>, key: Option<&Key>, scope: keys::Scope) -> Option<Value> {
-    let Some(key) = key else { return unknown(property, scope) };
+fn validate_value(property: &Property<'_>, key: Option<&Key>, scope: keys::Scope) -> Option<Value> {
+    let Some(key) = key else { return report_unknown(property, scope) };
     if property.value.contains("${") || property.value.contains("{{") {
         return property.reject(Outcome::Unsupported, TEMPLATE);
     }
@@ -200,9 +204,9 @@ fn checked(property: &Property<'_>, key: Option<&Key>, scope: keys::Scope) -> Op
             property.reject(Outcome::Dropped, "has no effect in Ottla")
         }
         PropertyClass::NoEffect => property
-            .lose("has no effect in Ottla: see docs/operations/configuration.md for what is supported"),
+            .discard("has no effect in Ottla: see docs/operations/configuration.md for what is supported"),
         PropertyClass::Preallocation => property.reject(Outcome::Dropped, PREALLOCATION),
-        _ => Some(typed(with_usable_suites(property, text))),
+        _ => Some(to_typed_value(with_usable_suites(property, text))),
     }
 }
 
@@ -219,7 +223,7 @@ fn with_usable_suites(property: &Property<'_>, value: String) -> String {
     extended
 }
 
-fn typed(text: String) -> Value {
+fn to_typed_value(text: String) -> Value {
     match (text.parse::<i64>(), text.parse::<bool>()) {
         (Ok(number), _) if number.unsigned_abs() < MAX_EXACT_INTEGER => number.into(),
         (_, Ok(flag)) => flag.into(),
@@ -227,12 +231,12 @@ fn typed(text: String) -> Value {
     }
 }
 
-fn unknown(property: &Property<'_>, scope: keys::Scope) -> Option<Value> {
+fn report_unknown(property: &Property<'_>, scope: keys::Scope) -> Option<Value> {
     if property.key.ends_with("timestamp.difference.max.ms") && property.value.parse() == Ok(i64::MAX) {
         return property
             .reject(Outcome::Dropped, "replaced by message.timestamp.before.max.ms and after.max.ms");
     }
-    property.lose(&match (keys::removed(&property.key), keys::nearest(scope, &property.key)) {
+    property.discard(&match (keys::removed(&property.key), keys::nearest(scope, &property.key)) {
         (Some(removed), _) => format!("no longer a Kafka property: {}", removed.advice),
         (None, Some(nearest)) => format!("unknown property. Did you mean {nearest}?"),
         (None, None) => "unknown property. Correct or remove it".to_owned(),

@@ -21,7 +21,7 @@ pub struct Document {
     /// Paths that were read or reported, each including its descendants.
     pub consumed: RefCell<BTreeSet<String>>,
     /// Paths of the mappings and lists whose children were accessed.
-    pub opened: RefCell<BTreeSet<String>>,
+    pub visited: RefCell<BTreeSet<String>>,
     /// Paths of the top-level keys that only hold YAML anchors.
     pub anchor_holders: BTreeSet<String>,
 }
@@ -34,7 +34,7 @@ impl Document {
             value,
             notes: RefCell::new(notes),
             consumed: RefCell::default(),
-            opened: RefCell::default(),
+            visited: RefCell::default(),
             anchor_holders: BTreeSet::new(),
         }
     }

@@ -32,13 +32,13 @@ impl<'a> Field<'a> {
 
     /// The child with this key, which may contain dots.
     pub fn key(&self, key: &str) -> Self {
-        self.open(self.value.is_object(), "must be a mapping");
+        self.mark_visited(self.value.is_object(), "must be a mapping");
         let value = self.value.get(key).unwrap_or(&Value::Null);
         Self { document: self.document, path: child_path(&self.path, key), value }
     }
 
     pub fn entries(&self) -> Vec<(&'a str, Self)> {
-        self.open(self.value.is_object(), "must be a mapping");
+        self.mark_visited(self.value.is_object(), "must be a mapping");
         self.value
             .as_object()
             .into_iter()
@@ -48,15 +48,15 @@ impl<'a> Field<'a> {
     }
 
     pub fn items(&self) -> Vec<Self> {
-        self.open(self.value.is_array(), "must be a list");
+        self.mark_visited(self.value.is_array(), "must be a list");
         let item =
             |(index, value)| Self { document: self.document, path: format!("{}[{index}]", self.path), value };
         self.value.as_array().into_iter().flatten().enumerate().map(item).collect()
     }
 
-    fn open(&self, has_type: bool, problem: &str) {
+    fn mark_visited(&self, has_type: bool, problem: &str) {
         if has_type {
-            self.document.opened.borrow_mut().insert(self.path.clone());
+            self.document.visited.borrow_mut().insert(self.path.clone());
         } else if self.is_set() {
             self.invalid(problem);
         }

@@ -127,7 +127,7 @@ impl ParseState {
         Ok(())
     }
 
-    fn duplicate(&mut self, path: String, earlier: &Value) {
+    fn report_duplicate(&mut self, path: String, earlier: &Value) {
         let outcome = if is_sensitive(&path) || contains_sensitive(earlier) {
             Outcome::Unsupported
         } else {
@@ -216,7 +216,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
                 }
                 value => {
                     if let Some(earlier) = map.get(&key).filter(|earlier| **earlier != value) {
-                        self.state.duplicate(path, earlier);
+                        self.state.report_duplicate(path, earlier);
                     }
                     map.insert(key, value);
                 }

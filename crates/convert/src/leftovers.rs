@@ -48,7 +48,7 @@ impl Document {
             return;
         }
 
-        let is_visited = self.opened.borrow().contains(&field.path);
+        let is_visited = self.visited.borrow().contains(&field.path);
         let has_sensitive_setting = || is_sensitive(&field.path) || contains_sensitive(field.value);
         if is_visited && field.value.is_object() {
             field.entries().iter().for_each(|(_, child)| self.report_leftovers(child, message));

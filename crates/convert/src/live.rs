@@ -17,7 +17,7 @@ use crate::{Finding, Input};
 
 const NOT_ADOPTED: &str = "is not carried over to the KafkaCluster";
 /// Fields of a Kafka's spec that an adoption reads from the running cluster, or checks itself.
-const ADOPTED_OF_CLUSTER: [&str; 10] = [
+const ADOPTED_CLUSTER_FIELDS: [&str; 10] = [
     "clientsCa.generateCertificateAuthority",
     "clusterCa.generateCertificateAuthority",
     "entityOperator",
@@ -30,7 +30,7 @@ const ADOPTED_OF_CLUSTER: [&str; 10] = [
     "kafka.version",
 ];
 /// Fields of `spec.kafka` and of a KafkaNodePool's spec that an adoption handles itself.
-const ADOPTED_OF_NODES: [&str; 15] = [
+const ADOPTED_NODE_FIELDS: [&str; 15] = [
     "replicas",
     "resources",
     "roles",
@@ -61,7 +61,7 @@ pub struct Translation<T> {
 pub fn user(user: &Value, cluster: &str) -> Translation<KafkaUserSpec> {
     let document = document("KafkaUser", user);
     let spec = entities::user(&document.root(), document.name());
-    typed(document, Some(spec), cluster)
+    finish_translation(document, Some(spec), cluster)
 }
 
 /// Translates a Strimzi KafkaTopic for the KafkaCluster `cluster`.
@@ -69,11 +69,11 @@ pub fn topic(topic: &Value, cluster: &str) -> Translation<KafkaTopicSpec> {
     let document = document("KafkaTopic", topic);
     if topic.pointer("/spec/topicName").and_then(Value::as_str).is_some_and(|name| name.starts_with("__")) {
         document.skip("a KafkaTopic cannot manage a name that starts with __. The topic itself is kept");
-        return typed(document, None, cluster);
+        return finish_translation(document, None, cluster);
     }
 
     let spec = entities::topic(&document.root(), document.name(), None);
-    typed(document, spec, cluster)
+    finish_translation(document, spec, cluster)
 }
 
 /// Every setting of a Kafka and its KafkaNodePools that an adoption does not keep.
@@ -82,12 +82,12 @@ pub fn dropped_settings(kafka: &Value, pools: &[Value]) -> Vec<Finding> {
     let spec = cluster.root().at("spec");
     strimzi::kafka::report_dropped(&spec);
     spec.at("kafka.logging").dropped(strimzi::kafka::LOGGING);
-    mark_adopted(&spec, &ADOPTED_OF_CLUSTER);
-    mark_adopted(&spec.at("kafka"), &ADOPTED_OF_NODES);
+    mark_adopted(&spec, &ADOPTED_CLUSTER_FIELDS);
+    mark_adopted(&spec.at("kafka"), &ADOPTED_NODE_FIELDS);
     let mut findings = cluster.finish_with(Some(NOT_ADOPTED));
 
     for pool in pools.iter().map(|pool| document("KafkaNodePool", pool)) {
-        mark_adopted(&pool.root().at("spec"), &ADOPTED_OF_NODES);
+        mark_adopted(&pool.root().at("spec"), &ADOPTED_NODE_FIELDS);
         findings.extend(pool.finish_with(Some(NOT_ADOPTED)));
     }
     findings
@@ -114,7 +114,11 @@ fn document(kind: &str, object: &Value) -> Document {
     document
 }
 
-fn typed<T: DeserializeOwned>(document: Document, spec: Option<Value>, cluster: &str) -> Translation<T> {
+fn finish_translation<T: DeserializeOwned>(
+    document: Document,
+    spec: Option<Value>,
+    cluster: &str,
+) -> Translation<T> {
     let is_valid = document.notes.borrow().iter().all(|(outcome, ..)| !outcome.is_error());
     let spec = spec.filter(|_| is_valid).and_then(|mut spec| {
         put(&mut spec, "cluster", cluster);

@@ -6,17 +6,17 @@ use ottla_api::names::{MAX_CLUSTER_NAME, MAX_LABEL, MAX_LISTENER_NAME, MAX_NODE_
 use crate::field::Field;
 
 pub fn cluster(source: &Field<'_>, name: &str) -> String {
-    reported(source, name, dns_label(name, MAX_CLUSTER_NAME))
+    report_if_renamed(source, name, dns_label(name, MAX_CLUSTER_NAME))
 }
 
 pub fn pool(source: &Field<'_>, name: &str, limit: usize) -> String {
-    reported(source, name, dns_label(name, limit))
+    report_if_renamed(source, name, dns_label(name, limit))
 }
 
 /// The maximum pool name length, given the StatefulSet names `CLUSTER-POOL-ID` and the Service names
 /// `CLUSTER-POOL-ID-LISTENER`. `listener_name_len` is the longest name among the listeners that have
 /// per-broker Services.
-pub fn pool_limit(cluster: &str, highest_id: i64, listener_name_len: usize) -> usize {
+pub fn max_pool_name_len(cluster: &str, highest_id: i64, listener_name_len: usize) -> usize {
     let max_node_name = MAX_NODE_NAME.min(MAX_LABEL - 1 - listener_name_len.min(MAX_LISTENER_NAME));
     max_node_name.saturating_sub(format!("{cluster}--{highest_id}").len())
 }
@@ -27,7 +27,7 @@ pub fn listener(source: &Field<'_>, name: &str) -> String {
     if RESERVED_LISTENERS.contains(&sanitized.as_str()) {
         sanitized.push('1');
     }
-    reported(source, &name, dns_label(&sanitized, MAX_LISTENER_NAME).replace('-', ""))
+    report_if_renamed(source, &name, dns_label(&sanitized, MAX_LISTENER_NAME).replace('-', ""))
 }
 
 /// The name of the resource for a Kafka topic or user.
@@ -70,7 +70,7 @@ fn is_resource_name(name: &str) -> bool {
     name.len() <= 253 && name.split('.').all(is_label)
 }
 
-fn reported(source: &Field<'_>, name: &str, new_name: String) -> String {
+fn report_if_renamed(source: &Field<'_>, name: &str, new_name: String) -> String {
     if new_name != name {
         source.changed(&format!(
             "renamed to {new_name}, because the name is too long, reserved or not a DNS label"

@@ -49,7 +49,7 @@ pub fn labels(field: &Field<'_>) -> Map<String, Value> {
 }
 
 /// The labels of a selector. None can be dropped, because the selector would match more.
-pub fn strings(field: &Field<'_>) -> Map<String, Value> {
+pub fn selector_labels(field: &Field<'_>) -> Map<String, Value> {
     for (_, entry) in field.entries().iter().filter(|(key, value)| is_template(key, value)) {
         entry.invalid(TEMPLATE);
     }
@@ -95,13 +95,13 @@ pub fn pull_secrets(field: &Field<'_>) -> Vec<Value> {
 
 /// Copies the standard `PodSpec` fields into a pool.
 pub fn pod_spec(source: &Field<'_>, pool: &mut Value) {
-    put(pool, "pods.nodeSelector", strings(&source.at("nodeSelector")));
+    put(pool, "pods.nodeSelector", selector_labels(&source.at("nodeSelector")));
     put(pool, "pods.tolerations", source.at("tolerations").items().iter().map(toleration).collect::<Value>());
     put(pool, "pods.priorityClassName", source.at("priorityClassName").text());
     put(
         pool,
         "pods.topologySpreadConstraints",
-        source.at("topologySpreadConstraints").items().iter().map(spread).collect::<Value>(),
+        source.at("topologySpreadConstraints").items().iter().map(spread_constraint).collect::<Value>(),
     );
 
     let grace = source.at("terminationGracePeriodSeconds");
@@ -128,7 +128,7 @@ fn toleration(source: &Field<'_>) -> Value {
     toleration
 }
 
-fn spread(source: &Field<'_>) -> Value {
+fn spread_constraint(source: &Field<'_>) -> Value {
     source.at("labelSelector").dropped("the operator spreads brokers and dedicated controllers separately");
     let policy = source.at("whenUnsatisfiable").one_of(&["DoNotSchedule", "ScheduleAnyway"]);
     json!({
@@ -248,7 +248,7 @@ fn security_context(source: &Field<'_>) -> Value {
 }
 
 /// Reports an environment variable of the source's image, which Ottla does not read.
-pub fn variable(source: &Field<'_>, name: &str) {
+pub fn report_env_var(source: &Field<'_>, name: &str) {
     let value = source.at("value").value;
     if (is_sensitive(name) || crate::sensitive::contains_sensitive(value))
         && (value.is_null() || !crate::sensitive::is_off(value))

@@ -55,16 +55,16 @@ pub fn is_sensitive(key: &str) -> bool {
 }
 
 /// Whether dropping this Kafka or Java property could weaken security or change retention.
-pub fn protects(key: &str, value: &str) -> bool {
+pub fn is_sensitive_property(key: &str, value: &str) -> bool {
     // Ottla has no JMX port to protect, and no JVM that needs a source of randomness.
     let is_for_jvm = key.contains(".jmxremote") || key.ends_with("java.security.egd");
     is_sensitive(key) && !is_for_jvm && !is_plaintext(value)
 }
 
 /// A line has either one property or several command line options.
-fn has_protection(line: &str) -> bool {
+fn has_sensitive_property(line: &str) -> bool {
     let is_sensitive_pair =
-        |text: &str| text.split_once('=').is_some_and(|(key, value)| protects(key, value));
+        |text: &str| text.split_once('=').is_some_and(|(key, value)| is_sensitive_property(key, value));
     if line.trim_start().starts_with('-') {
         line.split_whitespace().any(is_sensitive_pair)
     } else {
@@ -80,7 +80,7 @@ pub fn contains_sensitive(value: &Value) -> bool {
         }
         Value::Array(list) => list.iter().any(contains_sensitive),
         Value::String(text) => {
-            text.lines().any(has_protection) || text.starts_with("KAFKA_") && is_sensitive(text)
+            text.lines().any(has_sensitive_property) || text.starts_with("KAFKA_") && is_sensitive(text)
         }
         _ => false,
     }

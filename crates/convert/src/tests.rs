@@ -77,16 +77,16 @@ fn round_trip<T: DeserializeOwned + Serialize>(resource: &Value) -> Value {
 
 /// Asserts that `actual` contains every field of `expected`. Equality would be too strict, because the API
 /// types add defaults. They also drop unknown fields silently, which this check detects.
-fn assert_kept(expected: &Value, actual: &Value, path: &str) {
+fn assert_subset(expected: &Value, actual: &Value, path: &str) {
     match expected {
         Value::Object(fields) => {
             for (key, field) in fields {
-                assert_kept(field, &actual[key], &format!("{path}.{key}"));
+                assert_subset(field, &actual[key], &format!("{path}.{key}"));
             }
         }
         Value::Array(items) => {
             for (index, item) in items.iter().enumerate() {
-                assert_kept(item, &actual[index], &format!("{path}[{index}]"));
+                assert_subset(item, &actual[index], &format!("{path}[{index}]"));
             }
         }
         Value::Number(number) => assert_eq!(number.as_f64(), actual.as_f64(), "{path}"),
@@ -114,7 +114,7 @@ fn output_round_trips_through_the_api_types() {
                 "KafkaTopic" => round_trip::<KafkaTopic>(resource),
                 _ => round_trip::<KafkaUser>(resource),
             };
-            assert_kept(resource, &round_tripped, kind);
+            assert_subset(resource, &round_tripped, kind);
         }
     }
 }
@@ -130,5 +130,5 @@ fn limits_match_the_crd() {
         "listeners": {"maxItems": MAX_LISTENERS},
         "nodePools": {"maxItems": MAX_POOLS, "items": pool},
     });
-    assert_kept(&limits, spec, "spec");
+    assert_subset(&limits, spec, "spec");
 }

@@ -6,7 +6,7 @@ use crate::field::Field;
 use crate::value::{Properties, scalar};
 
 /// Reports the properties with which a broker would not start.
-pub fn check_together(source: &Field<'_>, config: &Properties) {
+pub fn validate_broker_config(source: &Field<'_>, config: &Properties) {
     let global = config.iter().filter(|(key, _)| keys::broker(key).is_some());
     let lines = global.filter_map(|(key, value)| {
         Some(format!("{key}={}\n", scalar(value)?.replace('\\', r"\\").replace(['\n', '\r'], " ")))

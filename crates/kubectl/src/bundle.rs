@@ -18,8 +18,11 @@ const OWNED_KINDS: &str =
 /// A key whose name contains one of these has a secret value.
 const SECRET_KEYS: [&str; 7] = ["password", "secret", "jaas", "credential", ".key", "-key", "token"];
 /// Annotations that contain a copy of a spec or of a node's configuration.
-const SPEC_COPY_ANNOTATIONS: [&str; 3] =
-    ["kubectl.kubernetes.io/last-applied-configuration", names::SERVED, names::FORMER];
+const SPEC_COPY_ANNOTATIONS: [&str; 3] = [
+    "kubectl.kubernetes.io/last-applied-configuration",
+    names::LAST_READY_TEMPLATE,
+    names::LAST_READY_REVISION,
+];
 
 #[derive(Debug, clap::Args)]
 pub struct Bundle {

@@ -90,7 +90,7 @@ pub struct ResetOffsets {
     #[arg(long)]
     topic: Option<String>,
     #[command(flatten)]
-    consent: Confirmation,
+    confirmation: Confirmation,
 }
 
 impl ResetOffsets {
@@ -118,7 +118,7 @@ impl ResetOffsets {
         // A group that does not exist yet has no current offsets.
         print_line(preview(&planned, &tunnel.run_tool(tool, &["--describe", &group]).unwrap_or_default()));
 
-        self.consent.prompt("Reset these offsets?")?;
+        self.confirmation.prompt("Reset these offsets?")?;
         print_line(format!("Reset {} offsets.", reset("--execute")?.len()));
         Ok(())
     }

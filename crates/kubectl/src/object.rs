@@ -30,7 +30,7 @@ pub fn name(object: &Value) -> &str {
 }
 
 /// The kind and the name, for messages.
-pub fn title(object: &Value) -> String {
+pub fn kind_and_name(object: &Value) -> String {
     format!("{} {}", kind(object), name(object))
 }
 

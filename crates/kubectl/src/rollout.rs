@@ -17,17 +17,17 @@ pub struct Restart {
     #[arg(long, value_name = "ID")]
     node: Option<i32>,
     #[command(flatten)]
-    consent: Confirmation,
+    confirmation: Confirmation,
     #[command(flatten)]
-    following: WaitOptions,
+    wait_options: WaitOptions,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Approve {
     #[command(flatten)]
-    consent: Confirmation,
+    confirmation: Confirmation,
     #[command(flatten)]
-    following: WaitOptions,
+    wait_options: WaitOptions,
 }
 
 #[derive(Debug, clap::Args)]
@@ -52,7 +52,7 @@ impl Restart {
         }
         if cluster.is_in_other_namespace {
             let Metadata { name, namespace, .. } = &cluster.metadata;
-            self.consent.prompt(&format!("{name} is in another namespace, {namespace}. Restart it?"))?;
+            self.confirmation.prompt(&format!("{name} is in another namespace, {namespace}. Restart it?"))?;
         }
 
         let mut pods = cluster.pods(kubectl)?;
@@ -68,7 +68,7 @@ impl Restart {
 
         let requested_at = jiff::Timestamp::now().to_string();
         kubectl.run(&["annotate", "--overwrite", &target, &format!("{}={requested_at}", names::RESTART)])?;
-        self.following
+        self.wait_options
             .watch_restart(kubectl, cluster, &pods, |plan| plan.restart.as_ref() == Some(&requested_at))
     }
 }
@@ -77,7 +77,7 @@ impl Approve {
     pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         let plan = cluster.status.plan.as_ref().context("there is no restart plan to approve")?;
         print_line(status::format_plan(plan));
-        self.consent.prompt("Approve this plan?")?;
+        self.confirmation.prompt("Approve this plan?")?;
 
         let nodes = cluster
             .status
@@ -94,7 +94,7 @@ impl Approve {
             &cluster.reference(),
             &format!("{}={}", names::APPROVE, plan.id),
         ])?;
-        self.following
+        self.wait_options
             .watch_restart(kubectl, cluster, &pods, |current| current.approved || current.id != plan.id)
     }
 }

@@ -18,7 +18,7 @@ const MAX_TIMEOUT_OPTION: &str = "--max-transaction-timeout=5";
 #[derive(Debug, clap::Args)]
 pub struct AbortHanging {
     #[command(flatten)]
-    consent: Confirmation,
+    confirmation: Confirmation,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -58,7 +58,7 @@ impl AbortHanging {
             ]
         });
         print_line(table(["TOPIC", "PARTITION", "FROM OFFSET", "PRODUCER"], rows));
-        self.consent.prompt(
+        self.confirmation.prompt(
             "Abort these transactions? Consumers with read_committed will never receive their records.",
         )?;
 

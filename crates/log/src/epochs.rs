@@ -27,7 +27,7 @@ pub(crate) struct LeaderEpochCache {
     disk: Arc<dyn Disk>,
     /// Shared with views, and copied on write.
     entries: Arc<Vec<EpochStart>>,
-    written: Vec<EpochStart>,
+    saved_entries: Vec<EpochStart>,
     staged: bool,
 }
 
@@ -50,7 +50,7 @@ impl LeaderEpochCache {
 
         let saved_entries = read.unwrap_or_default();
         let mut epochs =
-            Self { path, disk, entries: Arc::default(), written: saved_entries.clone(), staged: false };
+            Self { path, disk, entries: Arc::default(), saved_entries: saved_entries.clone(), staged: false };
         saved_entries.into_iter().for_each(|entry| epochs.assign(entry.epoch, entry.start));
         Ok(epochs)
     }
@@ -80,13 +80,13 @@ impl LeaderEpochCache {
 
     /// Replaces the file durably if the epochs changed since the last write.
     pub(crate) fn save(&mut self) -> Result<(), LogError> {
-        if *self.entries == self.written && !self.staged {
+        if *self.entries == self.saved_entries && !self.staged {
             return Ok(());
         }
 
         let text = render(&self.entries);
         checkpoint::replace(&*self.disk, &self.path, text.as_bytes())?;
-        self.written.clone_from(&self.entries);
+        self.saved_entries.clone_from(&self.entries);
         self.staged = false;
         Ok(())
     }
@@ -104,19 +104,20 @@ impl LeaderEpochCache {
     /// segment's base offset.
     pub(crate) fn save_below(&mut self, active: Offset) -> Result<(), LogError> {
         let below = |entries: &[EpochStart]| entries.iter().take_while(|entry| entry.start < active).count();
-        let same = self.entries.get(..below(&self.entries)) == self.written.get(..below(&self.written));
+        let same =
+            self.entries.get(..below(&self.entries)) == self.saved_entries.get(..below(&self.saved_entries));
         if same { Ok(()) } else { self.save() }
     }
 
     /// Writes a temporary file if the epochs changed. The caller syncs it and then calls
     /// [`LeaderEpochCache::publish`].
     pub(crate) fn stage(&mut self) -> Result<(), LogError> {
-        if *self.entries == self.written {
+        if *self.entries == self.saved_entries {
             return Ok(());
         }
 
         checkpoint::stage(&*self.disk, &self.path, render(&self.entries).as_bytes())?;
-        self.written.clone_from(&self.entries);
+        self.saved_entries.clone_from(&self.entries);
         self.staged = true;
         Ok(())
     }
@@ -132,7 +133,7 @@ impl LeaderEpochCache {
 
     /// Removes the file. The next save writes it again, unless there are no epochs.
     pub(crate) fn remove_file(&mut self) -> Result<(), LogError> {
-        self.written.clear();
+        self.saved_entries.clear();
         self.disk.remove_file(&self.path).map_err(|e| LogError::io("remove", &self.path, e))
     }
 

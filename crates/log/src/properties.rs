@@ -191,7 +191,7 @@ mod tests {
         parse(text.as_bytes()).unwrap().into_iter().map(|p| (p.key, p.value)).collect()
     }
 
-    fn one(text: &str) -> (String, String) {
+    fn parse_single(text: &str) -> (String, String) {
         let all = pairs(text);
         assert_eq!(all.len(), 1, "{all:?}");
         all[0].clone()
@@ -204,12 +204,12 @@ mod tests {
     #[test]
     fn separators_are_equals_colon_and_blank() {
         for text in ["a=b", "a:b", "a b", "a = b", "  a\t:\tb", "a   b", "a =b"] {
-            assert_eq!(one(text), pair("a", "b"), "{text:?}");
+            assert_eq!(parse_single(text), pair("a", "b"), "{text:?}");
         }
-        assert_eq!(one("listeners=PLAINTEXT://:9092"), pair("listeners", "PLAINTEXT://:9092"));
-        assert_eq!(one("a==b"), pair("a", "=b"));
-        assert_eq!(one("a"), pair("a", ""));
-        assert_eq!(one(r"a\=b\ c=d"), pair("a=b c", "d"));
+        assert_eq!(parse_single("listeners=PLAINTEXT://:9092"), pair("listeners", "PLAINTEXT://:9092"));
+        assert_eq!(parse_single("a==b"), pair("a", "=b"));
+        assert_eq!(parse_single("a"), pair("a", ""));
+        assert_eq!(parse_single(r"a\=b\ c=d"), pair("a=b c", "d"));
     }
 
     #[test]
@@ -228,8 +228,8 @@ mod tests {
 
     #[test]
     fn decodes_escapes_and_reports_the_line_of_invalid_ones() {
-        assert_eq!(one(r"a=\u00e4\t\n\q\\"), pair("a", "ä\t\nq\\"));
-        assert_eq!(one(r"a=\ud83d\ude00"), pair("a", "😀"));
+        assert_eq!(parse_single(r"a=\u00e4\t\n\q\\"), pair("a", "ä\t\nq\\"));
+        assert_eq!(parse_single(r"a=\ud83d\ude00"), pair("a", "😀"));
         for bad in [r"\u12", r"\u12x4", r"\ud83d", r"\ud83d\u0041", r"\udc00"] {
             assert_eq!(
                 parse(format!("ok=1\na={bad}").as_bytes()),
@@ -277,7 +277,7 @@ mod tests {
         #[test]
         fn escaped_text_round_trips(key in "\\PC{1,12}|[ =:\\\\#!\n\r]{1,8}", value in "\\PC{0,20}|[ =:\\\\#!\n\r]{0,8}") {
             let text = format!("{} = {}\n", escape(&key, true), escape(&value, false));
-            prop_assert_eq!(one(&text), (key, value));
+            prop_assert_eq!(parse_single(&text), (key, value));
         }
 
         #[test]

@@ -14,7 +14,7 @@ pub(crate) const LOST_SEGMENT: &str = "the segment is missing or empty, but its 
 
 /// The result of a check.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Verified {
+pub struct LogVerifyReport {
     /// From the first segment's base offset to the offset after the last valid batch.
     pub offsets: Range<Offset>,
     /// Records in valid batches.
@@ -31,7 +31,7 @@ pub struct Verified {
 ///
 /// # Errors
 /// A file cannot be read, or `dir` has no segment.
-pub fn verify(disk: &dyn Disk, dir: &Path, only: Option<Offset>) -> Result<Verified, LogError> {
+pub fn verify(disk: &dyn Disk, dir: &Path, only: Option<Offset>) -> Result<LogVerifyReport, LogError> {
     let files = disk.list(dir).map_err(|e| LogError::io("list", dir, e))?;
     let bases = |file_extension: &str| -> BTreeSet<Offset> {
         let parsed = files.iter().filter_map(|name| names::parse(name));
@@ -43,7 +43,7 @@ pub fn verify(disk: &dyn Disk, dir: &Path, only: Option<Offset>) -> Result<Verif
         return Err(LogError::Corrupt { path: dir.to_path_buf(), reason: "no segment found".into() });
     };
 
-    let mut report = Verified { offsets: start..start, ..Verified::default() };
+    let mut report = LogVerifyReport { offsets: start..start, ..LogVerifyReport::default() };
     for base in logs.union(&indexes).copied().filter(|base| only.is_none_or(|only| only == *base)) {
         let end = logs.range(base.plus(1)..).next().copied().unwrap_or(Offset::MAX);
         match report.add_segment(disk, dir, base..end) {
@@ -54,7 +54,7 @@ pub fn verify(disk: &dyn Disk, dir: &Path, only: Option<Offset>) -> Result<Verif
     Ok(report)
 }
 
-impl Verified {
+impl LogVerifyReport {
     fn add_segment(&mut self, disk: &dyn Disk, dir: &Path, offsets: Range<Offset>) -> Result<(), LogError> {
         let base = offsets.start;
         let path = dir.join(names::file_name(base, names::LOG));

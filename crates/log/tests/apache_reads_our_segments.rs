@@ -204,7 +204,7 @@ impl LogAccess for UnsharedLog {
     }
 }
 
-fn keyed(i: i64, codec: Compression) -> Bytes {
+fn keyed_batch(i: i64, codec: Compression) -> Bytes {
     let mut builder = BatchBuilder::new(0).producer(4000 + i % 3, 0, i32::try_from(i / 3 * 7).unwrap());
     for j in 0..7 {
         builder.push(Record {
@@ -239,11 +239,12 @@ fn apache_reads_compacted_segments() {
     log.append_as_leader(superseded_batch.build(), LeaderEpoch(0), AppendOrigin::Client, NOW).unwrap();
     for i in 0..150 {
         let codec = Compression::ALL[usize::try_from(i).unwrap() % Compression::ALL.len()];
-        log.append_as_leader(keyed(i, codec), LeaderEpoch(0), AppendOrigin::Client, NOW).unwrap();
+        log.append_as_leader(keyed_batch(i, codec), LeaderEpoch(0), AppendOrigin::Client, NOW).unwrap();
     }
     fill_transactions(&mut log);
     log.roll(NOW).unwrap();
-    log.append_as_leader(keyed(150, Compression::None), LeaderEpoch(1), AppendOrigin::Client, NOW).unwrap();
+    log.append_as_leader(keyed_batch(150, Compression::None), LeaderEpoch(1), AppendOrigin::Client, NOW)
+        .unwrap();
 
     let before = log.segment_count();
     let log = UnsharedLog(std::cell::RefCell::new(log));

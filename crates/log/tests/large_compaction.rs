@@ -23,9 +23,9 @@ const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 const RECORDS_PER_BATCH: i32 = 64;
 const VALUE_BYTES: usize = 1000;
 
-struct Shared(Mutex<Log>);
+struct LockedLog(Mutex<Log>);
 
-impl LogAccess for &Shared {
+impl LogAccess for &LockedLog {
     fn with_log<R>(&self, work: impl FnOnce(&mut Log) -> R) -> Option<R> {
         Some(work(&mut self.0.lock()))
     }
@@ -41,7 +41,7 @@ fn value(key: usize, offset: i64) -> Vec<u8> {
     value
 }
 
-fn write(log: &Shared, model: &mut Model, rng: &mut Rng) -> usize {
+fn write(log: &LockedLog, model: &mut Model, rng: &mut Rng) -> usize {
     let mut log = log.0.lock();
     let mut builder = BatchBuilder::new(0);
     for delta in 0..RECORDS_PER_BATCH {
@@ -56,7 +56,7 @@ fn write(log: &Shared, model: &mut Model, rng: &mut Rng) -> usize {
 
 /// Compacts the log if it is due, as a cleaner thread does.
 fn clean(
-    log: &Shared,
+    log: &LockedLog,
     checkpoint: &mut Offset,
     buffers: &CleanerBuffers,
     force: bool,
@@ -141,7 +141,7 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
     let large = total > 1 << 29;
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("t-0");
-    let log = Shared(Mutex::new(open(&path, LogOpenOptions::default())));
+    let log = LockedLog(Mutex::new(open(&path, LogOpenOptions::default())));
     if !large {
         let config = log.0.lock().config().clone();
         log.0.lock().update_config(LogConfig { segment_bytes: 1 << 20, ..config });

@@ -126,7 +126,7 @@ pub fn write(disk: &dyn Disk, log_dir: &Path, bootstrap: &Bootstrap, now: i64) -
 ///
 /// # Errors
 /// An I/O operation fails.
-pub fn write_first_voters(
+pub fn write_initial_voters(
     disk: &dyn Disk,
     log_dir: &Path,
     voters: &VoterSet,

@@ -16,13 +16,18 @@ pub struct Dependency {
     /// Name of the required feature.
     pub needs: &'static str,
     /// Minimum level of the required feature.
-    pub at_least: i16,
+    pub required_level: i16,
 }
 
 /// All known feature dependencies.
 pub const DEPENDENCIES: &[Dependency] = &[
     // 4.0-IV1 adds the fields for eligible leader replicas to partition records.
-    Dependency { feature: ELIGIBLE_LEADER_REPLICAS, level: 1, needs: MetadataVersion::FEATURE, at_least: 23 },
+    Dependency {
+        feature: ELIGIBLE_LEADER_REPLICAS,
+        level: 1,
+        needs: MetadataVersion::FEATURE,
+        required_level: 23,
+    },
 ];
 
 /// A dependency that is not met.
@@ -30,7 +35,7 @@ pub const DEPENDENCIES: &[Dependency] = &[
 #[error(
     "{}={wanted} needs {} or higher, not {}",
     .dependency.feature,
-    Level(.dependency.needs, .dependency.at_least),
+    Level(.dependency.needs, .dependency.required_level),
     Level(.dependency.needs, *.found)
 )]
 pub struct UnmetDependency {
@@ -72,7 +77,7 @@ fn unmet(rows: &[Dependency], level: impl Fn(&str) -> i16) -> impl Iterator<Item
     rows.iter().filter_map(move |dependency| {
         let requested_level = level(dependency.feature);
         let actual_level = level(dependency.needs);
-        let is_met = requested_level < dependency.level || actual_level >= dependency.at_least;
+        let is_met = requested_level < dependency.level || actual_level >= dependency.required_level;
         (!is_met).then_some(UnmetDependency {
             dependency: *dependency,
             wanted: requested_level,
@@ -135,7 +140,7 @@ mod tests {
     fn every_required_level_is_supported() {
         for row in DEPENDENCIES {
             let is_supported = |name: &str, level: i16| crate::features::check(name, level).is_ok();
-            assert!(is_supported(row.needs, row.at_least), "{row:?}");
+            assert!(is_supported(row.needs, row.required_level), "{row:?}");
         }
     }
 }

@@ -13,12 +13,12 @@ use crate::record::MetadataRecord;
 /// The time at which each failed partition leader became active again after a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReturnedBrokers {
-    since: Arc<BTreeMap<i32, i64>>,
+    returned_at: Arc<BTreeMap<i32, i64>>,
     failed: Arc<BTreeSet<i32>>,
     /// The brokers in `failed` that have registered again.
     restarted: Arc<BTreeSet<i32>>,
     /// The brokers that lost a partition leadership in the current batch.
-    deposed: BTreeSet<i32>,
+    lost_leadership: BTreeSet<i32>,
     /// The brokers that became active in the current batch.
     activated: BTreeSet<i32>,
 }
@@ -37,7 +37,7 @@ impl ReturnedBrokers {
     /// When the broker came back, in ms since the Unix epoch. `None` unless it failed as a leader and
     /// restarted.
     pub fn since(&self, id: i32) -> Option<i64> {
-        self.since.get(&id).copied()
+        self.returned_at.get(&id).copied()
     }
 
     /// Applies the record to the image, and tracks which brokers fail or come back.
@@ -59,12 +59,12 @@ impl ReturnedBrokers {
 
     /// Ends the current batch, which was written at `timestamp`.
     pub fn end_batch(&mut self, timestamp: i64) {
-        self.deposed.clear();
+        self.lost_leadership.clear();
         for id in std::mem::take(&mut self.activated) {
             if Arc::make_mut(&mut self.failed).remove(&id) && Arc::make_mut(&mut self.restarted).remove(&id) {
-                Arc::make_mut(&mut self.since).insert(id, timestamp);
-            } else if self.since.contains_key(&id) {
-                Arc::make_mut(&mut self.since).remove(&id);
+                Arc::make_mut(&mut self.returned_at).insert(id, timestamp);
+            } else if self.returned_at.contains_key(&id) {
+                Arc::make_mut(&mut self.returned_at).remove(&id);
             }
         }
     }
@@ -89,10 +89,10 @@ impl ReturnedBrokers {
     fn track_change(&mut self, before: PriorState, image: &MetadataImage) {
         match before {
             PriorState::Leader(leader) => {
-                self.deposed.insert(leader);
+                self.lost_leadership.insert(leader);
             }
             PriorState::Broker(id, was_active) => match (was_active, image.active_broker(id).is_some()) {
-                (true, false) if self.deposed.contains(&id) => {
+                (true, false) if self.lost_leadership.contains(&id) => {
                     Arc::make_mut(&mut self.failed).insert(id);
                 }
                 (false, true) => {

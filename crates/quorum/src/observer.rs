@@ -60,9 +60,9 @@ struct PartialSnapshot {
     id: SnapshotId,
     position: i64,
     /// The received bytes of an incomplete batch.
-    rest: BytesMut,
+    incomplete_batch: BytesMut,
     /// The minimum length that `incomplete_batch` must reach before it can be parsed.
-    needed: usize,
+    min_batch_len: usize,
     reader: SnapshotReader,
 }
 
@@ -243,8 +243,13 @@ impl Observer {
         }
 
         let reader = SnapshotReader::new(self.cluster_id.clone());
-        self.partial_snapshot =
-            Some(PartialSnapshot { id, position: 0, rest: BytesMut::new(), needed: 0, reader });
+        self.partial_snapshot = Some(PartialSnapshot {
+            id,
+            position: 0,
+            incomplete_batch: BytesMut::new(),
+            min_batch_len: 0,
+            reader,
+        });
         Ok(FetchOutcome::Behind)
     }
 
@@ -274,17 +279,17 @@ impl Observer {
 impl PartialSnapshot {
     /// Buffers a chunk and applies every complete batch.
     fn append_chunk(&mut self, bytes: &Bytes) -> Result<(), SnapshotContentError> {
-        self.rest.extend_from_slice(bytes);
-        if self.rest.len() < self.needed {
+        self.incomplete_batch.extend_from_slice(bytes);
+        if self.incomplete_batch.len() < self.min_batch_len {
             return Ok(());
         }
 
-        let mut rest = std::mem::take(&mut self.rest).freeze();
-        self.needed = 0;
+        let mut rest = std::mem::take(&mut self.incomplete_batch).freeze();
+        self.min_batch_len = 0;
         while !rest.is_empty() {
             let batch = match Batch::parse(&rest) {
                 Err(BatchError::Truncated { needed, .. }) => {
-                    (self.rest, self.needed) = (BytesMut::from(&*rest), needed);
+                    (self.incomplete_batch, self.min_batch_len) = (BytesMut::from(&*rest), needed);
                     break;
                 }
                 batch => check_batch(batch)?,

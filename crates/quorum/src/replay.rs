@@ -91,7 +91,7 @@ pub struct Replay {
     image: MetadataImage,
     transaction: Option<Transaction>,
     voters: Option<VoterSet>,
-    returned: ReturnedBrokers,
+    returned_brokers: ReturnedBrokers,
     last: Provenance,
 }
 
@@ -103,7 +103,7 @@ impl Replay {
             image,
             transaction: None,
             voters,
-            returned: ReturnedBrokers::default(),
+            returned_brokers: ReturnedBrokers::default(),
         }
     }
 
@@ -119,7 +119,7 @@ impl Replay {
 
     /// The brokers that failed while leading partitions and have since restarted.
     pub fn returned_brokers(&self) -> &ReturnedBrokers {
-        &self.returned
+        &self.returned_brokers
     }
 
     /// Sets the voter set that was just appended, which implies `kraft.version` 1.
@@ -207,7 +207,7 @@ impl Replay {
             record => {
                 let image =
                     self.transaction.as_mut().map_or(&mut self.image, |transaction| &mut transaction.image);
-                let applied = self.returned.apply(record, image);
+                let applied = self.returned_brokers.apply(record, image);
                 applied.map_err(|cause| ReplayError::Apply { offset, cause })?;
             }
         }
@@ -217,7 +217,7 @@ impl Replay {
     /// Marks the end of a batch. The image's provenance also advances, unless a transaction is open.
     pub fn advance(&mut self, to: Provenance) {
         self.last = to;
-        self.returned.end_batch(to.timestamp);
+        self.returned_brokers.end_batch(to.timestamp);
         if self.transaction.is_none() {
             self.image.provenance = to;
         }

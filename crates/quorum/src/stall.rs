@@ -6,14 +6,14 @@
 //! overloaded host would need ten election timeouts to start an election.
 
 /// A stall shorter than this, in ms, counts in full, because it delays no message for long.
-const SHORT_MS: i64 = 100;
+const SHORT_STALL_MS: i64 = 100;
 /// A longer stall counts as at most this many ms.
-const COUNTED_MS: i64 = 250;
+const MAX_COUNTED_MS: i64 = 250;
 
 /// The part of a stall that does not count, in ms. The caller subtracts the sum of these from the
 /// monotonic time that it passes to the node.
-pub fn uncounted(ms: i64) -> i64 {
-    if ms < SHORT_MS { 0 } else { ms.saturating_sub(COUNTED_MS).max(0) }
+pub fn ignored_stall_ms(ms: i64) -> i64 {
+    if ms < SHORT_STALL_MS { 0 } else { ms.saturating_sub(MAX_COUNTED_MS).max(0) }
 }
 
 #[cfg(test)]
@@ -22,7 +22,7 @@ mod tests {
 
     #[test]
     fn a_stall_counts_for_at_most_250_ms() {
-        assert_eq!([0, 99, 250, 251, 4_000].map(uncounted), [0, 0, 0, 1, 3_750]);
-        assert_eq!(uncounted(i64::MAX), i64::MAX - COUNTED_MS);
+        assert_eq!([0, 99, 250, 251, 4_000].map(ignored_stall_ms), [0, 0, 0, 1, 3_750]);
+        assert_eq!(ignored_stall_ms(i64::MAX), i64::MAX - MAX_COUNTED_MS);
     }
 }

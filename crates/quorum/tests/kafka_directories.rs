@@ -72,7 +72,7 @@ fn check_configs(image: &MetadataImage) {
     assert_eq!(image.configs.iter().count(), 3, "the deleted topic's configs are gone");
 }
 
-fn check_rest(image: &MetadataImage) {
+fn check_nodes_and_security(image: &MetadataImage) {
     assert_eq!(image.metadata_version().map(|level| level.level()), Some(30));
     assert_eq!(image.producer_ids.next, 1000);
 
@@ -94,7 +94,7 @@ fn a_static_quorums_log_is_read() {
 
     check_topics("static", image);
     check_configs(image);
-    check_rest(image);
+    check_nodes_and_security(image);
     assert_eq!(image.features.kraft_version, KRaftVersion::Static);
     assert!(loaded.replay.voters().is_none() && loaded.snapshots.is_empty());
     assert_eq!((loaded.log_end, loaded.last_epoch, loaded.torn_bytes), (66, 2, 0));
@@ -107,7 +107,7 @@ fn a_dynamic_quorums_snapshot_and_log_are_read() {
 
     check_topics("dynamic", image);
     check_configs(image);
-    check_rest(image);
+    check_nodes_and_security(image);
     assert_eq!(image.features.kraft_version, KRaftVersion::Dynamic);
     let voters = loaded.replay.voters().expect("in the snapshot");
     assert_eq!(voters.ids().collect::<Vec<_>>(), [1]);

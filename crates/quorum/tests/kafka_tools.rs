@@ -70,7 +70,7 @@ fn dump_log_segments_reads_log_snapshots_and_bootstrap_file() {
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "localhost".into(), port: 9093 };
     let voters = VoterSet::single(Voter::standalone(1, directory_id, vec![endpoint]));
     bootstrap::write(&StdDisk, dir.path(), &Bootstrap::default(), NOW).expect("written");
-    bootstrap::write_first_voters(&StdDisk, dir.path(), &voters, NOW).expect("written");
+    bootstrap::write_initial_voters(&StdDisk, dir.path(), &voters, NOW).expect("written");
 
     let config = QuorumConfig::new(dir.path().to_owned(), 1, directory_id, "4L6g3nShT-eMCtK--X86sw".into());
     let mut quorum = Quorum::open_standalone(config, Arc::new(StdDisk), Now::at(NOW)).expect("opened");

@@ -57,14 +57,14 @@ pub struct Access {
     /// Locked while files are read.
     sources: Mutex<Sources>,
     /// The result of the last reload.
-    outcome: Mutex<AccessReport>,
+    last_reload: Mutex<AccessReport>,
 }
 
 struct Sources {
     file: Reloader<SecurityFile>,
     config: Reloadable<Config>,
     revocations: RevocationSource,
-    others: WatchedFiles,
+    other_files: WatchedFiles,
 }
 
 impl Access {
@@ -105,8 +105,8 @@ impl Access {
             config: ArcSwap::new(base),
             policies,
             authorizer: ArcSwapOption::empty(),
-            sources: Mutex::new(Sources { file, config: current, revocations, others: other_files }),
-            outcome: Mutex::default(),
+            sources: Mutex::new(Sources { file, config: current, revocations, other_files }),
+            last_reload: Mutex::default(),
         };
         access.reload();
         Ok(access)
@@ -131,7 +131,7 @@ impl Access {
         // Read the security file first, so that the other files of the same Secret are at least as new.
         let mut problems = Vec::from_iter(sources.file.reload());
         problems.extend(sources.revocations.reload());
-        problems.extend(sources.others.iter_mut().filter_map(|files| files.reload()));
+        problems.extend(sources.other_files.iter_mut().filter_map(|files| files.reload()));
 
         if let Some(config) =
             sources.config.load_full().filter(|latest| !Arc::ptr_eq(latest, &self.config.load()))
@@ -145,7 +145,7 @@ impl Access {
             self.config.store(config);
         }
 
-        let mut last_reload = self.outcome.lock();
+        let mut last_reload = self.last_reload.lock();
         if problems.is_empty() {
             last_reload.in_force =
                 sources.file.contents().and_then(|(text, _)| text.as_deref()).map(fingerprint);
@@ -199,7 +199,7 @@ impl Access {
 
     /// Reports the settings in effect and the violations seen in permissive mode.
     pub fn report(&self) -> AccessReport {
-        let AccessReport { in_force, revocations, problems, .. } = self.outcome.lock().clone();
+        let AccessReport { in_force, revocations, problems, .. } = self.last_reload.lock().clone();
         AccessReport { in_force, revocations, problems, ..self.violations.report(clock::monotonic()) }
     }
 }

@@ -26,10 +26,10 @@ pub(super) fn log_decision(
         (Purpose::Access, false) if enabled!(target: LOGGER, Level::INFO) => {
             event!(target: LOGGER, Level::INFO, "{decision}");
         }
-        (Purpose::Access | Purpose::Shortcut, true) if enabled!(target: LOGGER, Level::DEBUG) => {
+        (Purpose::Access | Purpose::BroadPermission, true) if enabled!(target: LOGGER, Level::DEBUG) => {
             event!(target: LOGGER, Level::DEBUG, "{decision}");
         }
-        (Purpose::Listing | Purpose::Shortcut, _) if enabled!(target: LOGGER, Level::TRACE) => {
+        (Purpose::Listing | Purpose::BroadPermission, _) if enabled!(target: LOGGER, Level::TRACE) => {
             event!(target: LOGGER, Level::TRACE, "{decision}");
         }
         _ => {}

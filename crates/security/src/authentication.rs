@@ -42,7 +42,7 @@ enum Stage {
 struct Session {
     identity: Identity,
     mechanism: Mechanism,
-    began: Instant,
+    started_at: Instant,
     /// When the client must re-authenticate.
     expires: Option<Instant>,
 }
@@ -140,7 +140,7 @@ impl Authentication {
     pub fn handshake(&mut self, name: &str, framed: bool, now: Instant) -> SaslHandshakeResult {
         if let Some(session) = self.session.as_ref().filter(|_| self.is_complete()) {
             let can_reauthenticate =
-                session.expires.is_some() && now >= session.began + MIN_REAUTHENTICATION_INTERVAL;
+                session.expires.is_some() && now >= session.started_at + MIN_REAUTHENTICATION_INTERVAL;
             if !can_reauthenticate {
                 return SaslHandshakeResult::AlreadyAuthenticated;
             }
@@ -230,7 +230,7 @@ impl Authentication {
         let configured = self.listener.mechanisms.get(&mechanism).copied().flatten();
         let lifetime = configured.into_iter().chain(identity.lifetime).min();
         let expires = lifetime.and_then(|lifetime| now.checked_add(lifetime));
-        self.session = Some(Session { identity, mechanism, began: now, expires });
+        self.session = Some(Session { identity, mechanism, started_at: now, expires });
         self.stage = Stage::Authenticated;
         Ok(lifetime.unwrap_or_default())
     }

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
-use ottla_client::pkix::subject::respelled;
+use ottla_client::pkix::subject::convert_legacy_format;
 use ottla_common::clock;
 use ottla_quorum::image::{AclRecords, SecurityImage};
 
@@ -21,7 +21,7 @@ pub struct Authorizer {
     super_users: HashSet<Principal>,
     /// `allow.everyone.if.no.acl.found`.
     allows_without_acls: bool,
-    indexed: ArcSwap<AclCache>,
+    acl_cache: ArcSwap<AclCache>,
     /// Set in permissive mode, which allows everything and records the would-be denials here.
     violations: Option<Arc<ViolationLog>>,
 }
@@ -33,8 +33,8 @@ struct AclCache {
     acls: Acls,
 }
 
-fn warn_if_misspelled(principal: &str, place: &str) {
-    if let Some(name) = principal.strip_prefix("User:").and_then(respelled) {
+fn warn_if_not_canonical(principal: &str, place: &str) {
+    if let Some(name) = principal.strip_prefix("User:").and_then(convert_legacy_format) {
         let principal = principal.replace(char::is_control, "?");
         let name = name.replace(char::is_control, "?");
         tracing::warn!("{principal} in {place} cannot match a certificate subject: use User:{name}");
@@ -47,7 +47,7 @@ impl Authorizer {
         Self {
             super_users: super_users.into_iter().collect(),
             allows_without_acls,
-            indexed: ArcSwap::default(),
+            acl_cache: ArcSwap::default(),
             violations: None,
         }
     }
@@ -56,15 +56,15 @@ impl Authorizer {
         settings: &ottla_config::AuthorizerConfig,
         violations: &Arc<ViolationLog>,
     ) -> Self {
-        settings.super_users.iter().for_each(|user| warn_if_misspelled(user, "super.users"));
+        settings.super_users.iter().for_each(|user| warn_if_not_canonical(user, "super.users"));
         let super_users = settings.super_users.iter().filter_map(|user| Principal::parse(user));
         let violations = settings.is_permissive.then(|| Arc::clone(violations));
         Self { violations, ..Self::new(super_users, settings.allows_without_acls) }
     }
 
     /// The index of this image's ACLs. The first call after a change rebuilds it.
-    fn indexed(&self, security: &Arc<SecurityImage>) -> Guard<Arc<AclCache>> {
-        let cache = self.indexed.load();
+    fn cached_acls(&self, security: &Arc<SecurityImage>) -> Guard<Arc<AclCache>> {
+        let cache = self.acl_cache.load();
         if Arc::ptr_eq(&cache.records, &security.acls) {
             return cache;
         }
@@ -74,12 +74,12 @@ impl Authorizer {
             .iter()
             .filter(|(id, record)| record.permission_type == ALLOW && !cache.records.contains_key(*id));
         for principal in new_allow_acls.map(|(_, record)| &*record.principal).collect::<HashSet<_>>() {
-            warn_if_misspelled(principal, "an ACL");
+            warn_if_not_canonical(principal, "an ACL");
         }
 
         let acls = Acls::from_records(records.values());
         let cache = Arc::new(AclCache { records, acls });
-        self.indexed.store(Arc::clone(&cache));
+        self.acl_cache.store(Arc::clone(&cache));
         Guard::from_inner(cache)
     }
 
@@ -134,11 +134,11 @@ impl Authorizer {
         resource: Resource<'_>,
         purpose: Purpose,
     ) -> bool {
-        let cache = self.indexed(security);
+        let cache = self.cached_acls(security);
         let rule = self.find_rule(&cache.acls, client, operation, resource);
 
         if let Some(violations) =
-            self.violations.as_ref().filter(|_| !rule.allows() && purpose != Purpose::Shortcut)
+            self.violations.as_ref().filter(|_| !rule.allows() && purpose != Purpose::BroadPermission)
         {
             if purpose == Purpose::Access
                 && violations.record_denial(client.principal, operation, resource, clock::monotonic())
@@ -160,7 +160,7 @@ impl Authorizer {
         operation: Operation,
         kind: ResourceType,
     ) -> bool {
-        let cache = self.indexed(security);
+        let cache = self.cached_acls(security);
         // Like Kafka, check a placeholder name first, which covers super users and wildcard ACLs.
         let placeholder = match kind {
             ResourceType::Group => Resource::Group("hardcode"),

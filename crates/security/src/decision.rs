@@ -25,7 +25,7 @@ pub enum Purpose {
     /// The client is attempting the operation.
     Access,
     /// A check for a broad permission. If it is denied, a narrower permission is checked next.
-    Shortcut,
+    BroadPermission,
     /// The check only filters a listing, or reports authorized operations.
     Listing,
 }

@@ -37,7 +37,7 @@ pub enum RevocationError {
 
 /// A parsed revocation list, and the hash of its file.
 #[derive(Clone, Default)]
-struct Loaded {
+struct LoadedList {
     list: Arc<RevocationList>,
     fingerprint: String,
 }
@@ -47,7 +47,7 @@ struct ListFile(Option<PathBuf>);
 
 impl SettingsFiles for ListFile {
     type Contents = Option<String>;
-    type Settings = Loaded;
+    type Settings = LoadedList;
     type Error = RevocationError;
 
     fn title(&self) -> String {
@@ -67,15 +67,17 @@ impl SettingsFiles for ListFile {
     fn settings(
         &self,
         text: &Option<String>,
-        previous: Option<&Loaded>,
+        previous: Option<&LoadedList>,
         _: UnixTime,
-    ) -> Result<Loaded, RevocationError> {
+    ) -> Result<LoadedList, RevocationError> {
         // Keep the previous list: the file is briefly missing while its Secret is deleted and recreated.
         let (Some(path), Some(text)) = (&self.0, text) else {
             return Ok(previous.cloned().unwrap_or_default());
         };
         match RevocationList::parse(text) {
-            (list, None) => Ok(Loaded { list: Arc::new(list), fingerprint: fingerprint(text.as_bytes()) }),
+            (list, None) => {
+                Ok(LoadedList { list: Arc::new(list), fingerprint: fingerprint(text.as_bytes()) })
+            }
             (_, Some(line)) => Err(RevocationError::Invalid(path.clone(), line)),
         }
     }
@@ -84,7 +86,7 @@ impl SettingsFiles for ListFile {
 /// Reloads the revocation list, and notifies the connections when it changes.
 pub(super) struct RevocationSource {
     file: Reloader<ListFile>,
-    loaded: Reloadable<Loaded>,
+    loaded: Reloadable<LoadedList>,
     sender: watch::Sender<Arc<RevocationList>>,
 }
 
@@ -127,13 +129,13 @@ impl Reload for RevocationSource {
 
 /// The certificate fields that are matched against the revocation list.
 #[derive(Debug)]
-struct Issued {
+struct CertificateFields {
     issuer: String,
     subject: String,
     not_before: i64,
 }
 
-impl Issued {
+impl CertificateFields {
     fn of(certificate: &[u8]) -> Option<Self> {
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
         Some(Self {
@@ -143,7 +145,7 @@ impl Issued {
         })
     }
 
-    fn is_in(&self, list: &RevocationList) -> bool {
+    fn is_revoked_by(&self, list: &RevocationList) -> bool {
         list.revokes(&self.issuer, &self.subject, self.not_before)
     }
 }
@@ -151,24 +153,24 @@ impl Issued {
 /// Watches the list for the certificate of one connection.
 #[derive(Debug)]
 pub struct RevocationWatch {
-    certificate: Issued,
+    certificate: CertificateFields,
     list: Revocations,
 }
 
 impl RevocationWatch {
     pub(super) fn new(certificate: &[u8], list: &Revocations) -> Option<Self> {
-        Some(Self { certificate: Issued::of(certificate)?, list: list.clone() })
+        Some(Self { certificate: CertificateFields::of(certificate)?, list: list.clone() })
     }
 
     /// Whether the certificate is revoked now.
     #[inline]
     pub fn is_revoked(&self) -> bool {
-        self.certificate.is_in(&self.list.borrow())
+        self.certificate.is_revoked_by(&self.list.borrow())
     }
 
     /// Waits until the certificate is revoked, and returns its subject.
-    pub async fn revoked(mut self) -> String {
-        if self.list.wait_for(|list| self.certificate.is_in(list)).await.is_err() {
+    pub async fn wait_until_revoked(mut self) -> String {
+        if self.list.wait_for(|list| self.certificate.is_revoked_by(list)).await.is_err() {
             std::future::pending::<()>().await;
         }
         self.certificate.subject
@@ -190,7 +192,9 @@ impl ClientCertVerifier for RevocationVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.inner.verify_client_cert(leaf, intermediates, now)?;
-        if !self.list.subjects.is_empty() && Issued::of(leaf).is_some_and(|fields| fields.is_in(&self.list)) {
+        if !self.list.subjects.is_empty()
+            && CertificateFields::of(leaf).is_some_and(|fields| fields.is_revoked_by(&self.list))
+        {
             return Err(CertificateError::Revoked.into());
         }
         Ok(verified)

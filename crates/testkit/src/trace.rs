@@ -5,21 +5,21 @@
 #[derive(Debug)]
 pub struct Trace {
     digest: u64,
-    printed: bool,
+    print_events: bool,
 }
 
 impl Trace {
     /// Creates an empty trace. If `print_events` is set, each event is also written to standard output.
     #[must_use]
     pub fn new(print_events: bool) -> Self {
-        Self { digest: 0xcbf2_9ce4_8422_2325, printed: print_events }
+        Self { digest: 0xcbf2_9ce4_8422_2325, print_events }
     }
 
     /// Records an event. `line` is called only if the trace is printed.
     pub fn record(&mut self, at: i64, numbers: &[i64], line: impl FnOnce() -> String) {
         self.mix(at);
         numbers.iter().for_each(|number| self.mix(*number));
-        if self.printed {
+        if self.print_events {
             println!("{at:>7} {}", line());
         }
     }
@@ -38,6 +38,6 @@ impl Trace {
     /// Whether lines are printed.
     #[must_use]
     pub fn is_printed(&self) -> bool {
-        self.printed
+        self.print_events
     }
 }

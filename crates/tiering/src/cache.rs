@@ -48,17 +48,17 @@ struct Entries {
     by_key: BTreeMap<CacheKey, Entry>,
     eviction_order: BTreeMap<(bool, u64), CacheKey>,
     bytes: usize,
-    ahead_bytes: usize,
+    prefetched_bytes: usize,
     clock: u64,
     /// The value of `clock` when unused prefetched entries were last unpinned.
-    released_at: u64,
+    unpinned_at: u64,
 }
 
 #[derive(Debug)]
 struct Entry {
     content: Shared<Download>,
     bytes: usize,
-    is_ahead: bool,
+    is_prefetched: bool,
     used_at: u64,
 }
 
@@ -87,7 +87,7 @@ impl BlockCache {
             let usable = state.remove(&key).filter(|entry| !matches!(entry.content.peek(), Some(Err(_))));
             let entry = usable.unwrap_or_else(|| self.start(key, bytes, download));
             let content = entry.content.clone();
-            state.insert(key, Entry { is_ahead: false, ..entry }, self.capacity);
+            state.insert(key, Entry { is_prefetched: false, ..entry }, self.capacity);
             content
         };
         content.await
@@ -97,8 +97,8 @@ impl BlockCache {
     fn start(self: &Arc<Self>, key: CacheKey, bytes: usize, download: Download) -> Entry {
         let content = download.shared();
         let cache = Arc::clone(self);
-        (self.spawn)(content.clone().map(move |_| cache.settle(key)).boxed());
-        Entry { content, bytes: bytes + OVERHEAD, is_ahead: true, used_at: 0 }
+        (self.spawn)(content.clone().map(move |_| cache.on_download_finished(key)).boxed());
+        Entry { content, bytes: bytes + OVERHEAD, is_prefetched: true, used_at: 0 }
     }
 
     /// The content, if it has been downloaded.
@@ -115,7 +115,7 @@ impl BlockCache {
     pub(crate) fn put(&self, key: CacheKey, content: Bytes) {
         let bytes = content.len() + OVERHEAD;
         let download: Download = Box::pin(std::future::ready(Ok(content)));
-        let entry = Entry { content: download.shared(), bytes, is_ahead: false, used_at: 0 };
+        let entry = Entry { content: download.shared(), bytes, is_prefetched: false, used_at: 0 };
 
         let mut state = self.state.lock();
         state.remove(&key);
@@ -134,7 +134,7 @@ impl BlockCache {
         let mut state = self.state.lock();
         if let Some(entry) = state.remove(&key) {
             state.insert(key, entry, self.capacity);
-        } else if state.ahead_bytes + bytes <= self.read_ahead_budget() {
+        } else if state.prefetched_bytes + bytes <= self.read_ahead_budget() {
             state.insert(key, self.start(key, bytes, download), self.capacity);
         }
     }
@@ -151,7 +151,7 @@ impl BlockCache {
             return false;
         }
 
-        if state.ahead_bytes + parts.iter().map(|(_, bytes)| *bytes).sum::<usize>()
+        if state.prefetched_bytes + parts.iter().map(|(_, bytes)| *bytes).sum::<usize>()
             <= self.read_ahead_budget()
         {
             let shared_download = download.shared();
@@ -181,19 +181,19 @@ impl BlockCache {
 
     /// Removes the eviction protection of entries that were prefetched before the previous call and are still
     /// unused.
-    pub(crate) fn release_abandoned(&self) {
+    pub(crate) fn unpin_unused_prefetches(&self) {
         let mut state = self.state.lock();
-        let old = state.eviction_order.range((true, 0)..=(true, state.released_at));
+        let old = state.eviction_order.range((true, 0)..=(true, state.unpinned_at));
         for key in old.map(|(_, key)| *key).collect::<Vec<_>>() {
             let Some(entry) = state.remove(&key) else { continue };
             let is_pending = entry.content.peek().is_none();
-            state.insert(key, Entry { is_ahead: is_pending, ..entry }, self.capacity);
+            state.insert(key, Entry { is_prefetched: is_pending, ..entry }, self.capacity);
         }
-        state.released_at = state.clock;
+        state.unpinned_at = state.clock;
     }
 
     /// Counts a finished download with its real size, or drops a failed one.
-    fn settle(&self, key: CacheKey) {
+    fn on_download_finished(&self, key: CacheKey) {
         let mut state = self.state.lock();
         let Some(mut entry) = state.remove(&key) else { return };
         match entry.content.peek() {
@@ -216,16 +216,16 @@ impl Entries {
         self.clock += 1;
         entry.used_at = self.clock;
         self.bytes += entry.bytes;
-        self.ahead_bytes += if entry.is_ahead { entry.bytes } else { 0 };
-        self.eviction_order.insert((entry.is_ahead, entry.used_at), key);
+        self.prefetched_bytes += if entry.is_prefetched { entry.bytes } else { 0 };
+        self.eviction_order.insert((entry.is_prefetched, entry.used_at), key);
         self.by_key.insert(key, entry);
     }
 
     fn remove(&mut self, key: &CacheKey) -> Option<Entry> {
         let entry = self.by_key.remove(key)?;
-        self.eviction_order.remove(&(entry.is_ahead, entry.used_at));
+        self.eviction_order.remove(&(entry.is_prefetched, entry.used_at));
         self.bytes -= entry.bytes;
-        self.ahead_bytes -= if entry.is_ahead { entry.bytes } else { 0 };
+        self.prefetched_bytes -= if entry.is_prefetched { entry.bytes } else { 0 };
         Some(entry)
     }
 }

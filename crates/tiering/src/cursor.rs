@@ -10,7 +10,7 @@ use crate::source::{DownloadUnit, SegmentSource};
 use crate::{SegmentStore, TieringError};
 
 /// A longer batch counts as damage, so that a damaged length cannot exhaust memory.
-const LARGEST_BATCH: usize = 128 << 20;
+const MAX_BATCH_BYTES: usize = 128 << 20;
 
 pub(crate) struct BatchCursor<'a> {
     segment: &'a OpenSegment,
@@ -112,7 +112,7 @@ impl<'a> BatchCursor<'a> {
     }
 
     async fn bytes(&mut self, position: u64, length: usize) -> Result<Bytes, TieringError> {
-        if length > LARGEST_BATCH || position + length as u64 > self.segment.manifest.size {
+        if length > MAX_BATCH_BYTES || position + length as u64 > self.segment.manifest.size {
             return Err(self.corrupt(position, "the batch has an invalid length"));
         }
 

@@ -20,9 +20,9 @@ const CHUNK: u64 = 4 << 20;
 /// small cache without downloading anything twice.
 const BLOCK: u64 = 1 << 20;
 /// The largest chunk or index that is read, in bytes.
-const LARGEST_PART: u64 = 128 << 20;
+const MAX_PART_BYTES: u64 = 128 << 20;
 /// The largest manifest, and the largest list of chunk sizes in it, in bytes.
-pub(crate) const LARGEST_MANIFEST: usize = 1 << 20;
+pub(crate) const MAX_MANIFEST_BYTES: usize = 1 << 20;
 
 /// A decoded manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,9 +101,9 @@ impl Manifest {
         if [offset, timestamp, producer_snapshot, leader_epoch]
             .iter()
             .chain(&transaction)
-            .any(|index| index.size > LARGEST_PART)
+            .any(|index| index.size > MAX_PART_BYTES)
         {
-            return Err(format!("an index is larger than {LARGEST_PART} bytes"));
+            return Err(format!("an index is larger than {MAX_PART_BYTES} bytes"));
         }
 
         let size = chunks.original_file_size;
@@ -134,7 +134,7 @@ impl Manifest {
 fn chunk_ends(chunks: &ChunkIndex) -> Option<Vec<u64>> {
     let packed =
         base64::engine::general_purpose::STANDARD.decode(chunks.transformed_chunks.as_ref()?).ok()?;
-    let mut raw = decompress_bounded(Compression::Zstd, &packed.into(), LARGEST_MANIFEST).ok()?;
+    let mut raw = decompress_bounded(Compression::Zstd, &packed.into(), MAX_MANIFEST_BYTES).ok()?;
 
     let count = raw.try_get_uint(4).ok()?;
     let mut sizes = Vec::new();
@@ -148,7 +148,7 @@ fn chunk_ends(chunks: &ChunkIndex) -> Option<Vec<u64>> {
     sizes.push(raw.try_get_uint(4).ok()?);
 
     let is_valid =
-        sizes.iter().chain([&chunks.original_chunk_size]).all(|size| (1..=LARGEST_PART).contains(size))
+        sizes.iter().chain([&chunks.original_chunk_size]).all(|size| (1..=MAX_PART_BYTES).contains(size))
             && chunks.original_file_size.div_ceil(chunks.original_chunk_size) == count;
     let ends = sizes.iter().scan(0, |end, size| {
         *end += size;

@@ -72,7 +72,7 @@ impl RemoteReader<'_> {
             let (segment, end) = self.segment_at(records.next_offset).await?;
             let end = end.min(request.offsets.end);
             let read = self.read_segment(segment, end, request, &mut records).await;
-            let read = self.checked(segment, read);
+            let read = self.evict_if_corrupt(segment, read);
 
             // The intact batches before an error are served.
             if records.batches.is_empty() {
@@ -100,7 +100,7 @@ impl RemoteReader<'_> {
 
             let Ok((segment, end)) = self.segment_at(records.next_offset).await else { return };
             let read = self.read_segment(segment, end.min(request.offsets.end), request, records).await;
-            if self.checked(segment, read).is_err() || records.next_offset < end {
+            if self.evict_if_corrupt(segment, read).is_err() || records.next_offset < end {
                 return;
             }
         }
@@ -117,7 +117,7 @@ impl RemoteReader<'_> {
         let is_sequential = self.is_sequential(segment, from);
         let open_segment = self.store.open(segment).await?;
 
-        let cache_allowance = self.store.streams.lock().share(segment.partition, request);
+        let cache_allowance = self.store.streams.lock().cache_allowance(segment.partition, request);
         let position = self.store.streams.lock().position(segment, from);
         let unit = if cache_allowance.is_some() {
             DownloadUnit::Block
@@ -237,7 +237,7 @@ impl RemoteReader<'_> {
     ) -> Result<ControlFlow<(), Offset>, TieringError> {
         while from < self.lineage.local_start {
             let (segment, end) = self.segment_at(from).await?;
-            let index_entries = self.checked(segment, self.transaction_index(segment).await)?;
+            let index_entries = self.evict_if_corrupt(segment, self.transaction_index(segment).await)?;
             for txn in index_entries.into_iter().filter(|txn| (from..end).contains(&txn.last_offset)) {
                 transactions.extend(Some(txn).filter(|txn| txn.first_offset < range.end));
                 if txn.last_stable_offset >= range.end {
@@ -286,7 +286,7 @@ impl RemoteReader<'_> {
         while from < self.lineage.local_start {
             let (segment, end) = self.segment_at(from).await?;
             if segment.max_timestamp >= at {
-                let found = self.checked(segment, self.search(segment, from, at).await)?;
+                let found = self.evict_if_corrupt(segment, self.search(segment, from, at).await)?;
                 if found.is_some_and(|found| found.offset < end) {
                     return Ok(found);
                 }
@@ -334,7 +334,9 @@ impl RemoteReader<'_> {
 
         let linked = self.remote.find_linked(&self.lineage, offset);
         let (segment, link) = linked.ok_or(TieringError::NoSegment(offset))?;
-        if link == Link::Gap && self.checked(segment, self.has_batches_from(segment, offset).await)? {
+        if link == Link::Gap
+            && self.evict_if_corrupt(segment, self.has_batches_from(segment, offset).await)?
+        {
             return Err(TieringError::NoSegment(offset));
         }
         Ok((segment, segment.offsets.end))
@@ -351,7 +353,7 @@ impl RemoteReader<'_> {
         Ok(cursor.next_offset > offset)
     }
 
-    fn checked<T>(
+    fn evict_if_corrupt<T>(
         &self,
         segment: &RemoteSegment,
         result: Result<T, TieringError>,

@@ -14,7 +14,7 @@ use ottla_wire::batch::Compression;
 use parking_lot::Mutex;
 
 use crate::cache::{BlockCache, Download, Part, Spawner};
-use crate::manifest::{self, LARGEST_MANIFEST};
+use crate::manifest::{self, MAX_MANIFEST_BYTES};
 use crate::streams::ReadStreams;
 use crate::{Manifest, RemoteSegment, SegmentKeys, TieringError};
 
@@ -59,8 +59,8 @@ impl SegmentStore {
     }
 
     /// Frees the read-ahead budget of inactive readers. Call it about every five seconds.
-    pub fn release_abandoned(&self) {
-        self.cache.release_abandoned();
+    pub fn unpin_unused_prefetches(&self) {
+        self.cache.unpin_unused_prefetches();
         self.streams.lock().tick();
     }
 
@@ -197,7 +197,7 @@ impl SegmentStore {
         let store = Arc::clone(&self.store);
         let key = keys.manifest.clone();
         // A copy, because a small body can share a large receive buffer.
-        Box::pin(async move { Ok(Bytes::copy_from_slice(&store.get(&key, LARGEST_MANIFEST).await?)) })
+        Box::pin(async move { Ok(Bytes::copy_from_slice(&store.get(&key, MAX_MANIFEST_BYTES).await?)) })
     }
 
     fn download(&self, OpenSegment { keys, manifest, .. }: &OpenSegment, part: Part) -> (usize, Download) {

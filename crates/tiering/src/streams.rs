@@ -20,7 +20,7 @@ const ACTIVE_TICKS: u64 = 60;
 const MAX_STREAMS: usize = 16_384;
 /// The window of recent traffic, as N times the budget. A stream that stops wastes at most 1/N of its
 /// traffic.
-const HISTORY_BUDGETS: usize = 4;
+const TRAFFIC_WINDOW_FACTOR: usize = 4;
 /// The minimum read-ahead beyond a read, in bytes. With less, partly used blocks would overfill the cache.
 const MIN_READ_AHEAD: usize = 3 << 20;
 
@@ -76,10 +76,11 @@ impl ReadStreams {
     }
 
     /// How many bytes a read may keep in the cache. `None` if it should download only what it returns.
-    pub(crate) fn share(&self, partition: PartitionId, request: &ReadRequest) -> Option<usize> {
+    pub(crate) fn cache_allowance(&self, partition: PartitionId, request: &ReadRequest) -> Option<usize> {
         let own_stream = self.find(partition, request.offsets.start);
-        let traffic_share =
-            own_stream.map_or(0, |(_, stream)| self.recent_bytes(stream) / HISTORY_BUDGETS).min(self.budget);
+        let traffic_share = own_stream
+            .map_or(0, |(_, stream)| self.recent_bytes(stream) / TRAFFIC_WINDOW_FACTOR)
+            .min(self.budget);
 
         let active = self.by_age.values().rev().take_while(|(_, tick)| self.ticks - tick < ACTIVE_TICKS);
         let others = active.filter(|(key, _)| own_stream.is_none_or(|(own_key, _)| own_key != *key));
@@ -137,7 +138,7 @@ impl ReadStreams {
 
     /// A stream's bytes decay with all traffic since its last read.
     fn recent_bytes(&self, stream: &ReadStream) -> usize {
-        let window_bytes = self.budget.saturating_mul(HISTORY_BUDGETS).max(1) as u128;
+        let window_bytes = self.budget.saturating_mul(TRAFFIC_WINDOW_FACTOR).max(1) as u128;
         let since = u128::from(self.total_bytes - stream.read_at);
         usize::try_from(stream.recent_bytes as u128 * window_bytes / (window_bytes + since))
             .unwrap_or(usize::MAX)

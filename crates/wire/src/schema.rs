@@ -83,7 +83,7 @@ impl Schema {
     ///
     /// Also true for undecodable bytes, and for a message with a duplicate tag. Like Kafka, we decode such a
     /// message but never encode it.
-    pub fn settles(&self, bytes: Bytes, version: i16) -> bool {
+    pub fn reencodes_stably(&self, bytes: Bytes, version: i16) -> bool {
         match self.recode(bytes, version, version) {
             Ok(Ok(written)) => self.recode(written.clone(), version, version) == Ok(Ok(written)),
             Ok(Err(error)) => matches!(error.fault, EncodeFault::DuplicateTag(_)),

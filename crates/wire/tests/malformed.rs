@@ -39,7 +39,10 @@ fn mutated_messages_neither_panic_nor_exceed_the_memory_limit() {
             let mutated = mutate(&golden.bytes, &mut random);
             let version = *golden.versions.end();
             if decode_measured(golden.schema, mutated.clone(), version) {
-                assert!(golden.schema.settles(mutated.clone(), version), "{golden:?} as {mutated:02x?}");
+                assert!(
+                    golden.schema.reencodes_stably(mutated.clone(), version),
+                    "{golden:?} as {mutated:02x?}"
+                );
                 decoded += 1;
             }
             drop(decode_frame(mutated.clone()));

@@ -49,30 +49,33 @@ pub fn health(
 
     BackupHealth {
         window,
-        problem: point_problem(coordinator, window.map(|(_, newest)| newest), interval, now),
+        problem: restore_point_problem(coordinator, window.map(|(_, newest)| newest), interval, now),
         maintenance_problem: match coordinator {
             Some(report) => maintenance_problem(report),
             None => old.and_then(|health| health.maintenance_problem.clone()),
         },
         reports_maintenance: coordinator.is_some_and(|report| report.details.is_enabled),
         restore: restore(reports),
-        download_problem: reports.iter().find_map(|report| report.download_problem.as_ref()).map(shortened),
+        download_problem: reports
+            .iter()
+            .find_map(|report| report.download_problem.as_ref())
+            .map(truncate_message),
     }
 }
 
 /// Checks the newest restore point. It must be recent by both the operator's wall clock and the coordinator's
 /// monotonic clock.
-fn point_problem(
+fn restore_point_problem(
     coordinator: Option<&BackupStatus>,
     newest: Option<Timestamp>,
     interval: Duration,
     now: Timestamp,
 ) -> Option<Problem> {
-    let reported_message = |kind: ProblemKind| coordinator?.details.problems.get(&kind).map(shortened);
+    let reported_message = |kind: ProblemKind| coordinator?.details.problems.get(&kind).map(truncate_message);
     let error = coordinator.and_then(|report| report.problem.as_ref());
-    let failure = error.map(|error| ("BackupFailing", shortened(error)));
+    let failure = error.map(|error| ("BackupFailing", truncate_message(error)));
     match error {
-        Some(error @ BackupError::Fenced(_)) => return Some(("BackupFenced", shortened(error))),
+        Some(error @ BackupError::Fenced(_)) => return Some(("BackupFenced", truncate_message(error))),
         Some(BackupError::Refused(_) | BackupError::Damaged(_)) => return failure,
         _ => {}
     }
@@ -105,7 +108,7 @@ fn maintenance_problem(coordinator: &BackupStatus) -> Option<Problem> {
     let problems = &coordinator.details.problems;
     let (reasons, messages): (Vec<_>, Vec<_>) = MAINTENANCE_REASONS
         .into_iter()
-        .filter_map(|(kind, reason)| Some((reason, shortened(problems.get(&kind)?))))
+        .filter_map(|(kind, reason)| Some((reason, truncate_message(problems.get(&kind)?))))
         .unzip();
     Some((*reasons.first()?, messages.join("; ")))
 }
@@ -131,10 +134,10 @@ fn restore(reports: &[BackupStatus]) -> RestoreStatus {
             .take(1)
             .flat_map(|report| &report.revoked)
             .take(MAX_ITEMS)
-            .map(shortened)
+            .map(truncate_message)
             .collect(),
         lost_offsets: lengths.reduce(i64::saturating_add),
-        lost: lost.iter().take(MAX_ITEMS).map(shortened).collect(),
+        lost: lost.iter().take(MAX_ITEMS).map(truncate_message).collect(),
         held_topics: (!holds.is_empty()).then(|| count(holds.len())),
         retention_holds: holds.into_iter().take(MAX_ITEMS).collect(),
     }
@@ -152,7 +155,7 @@ fn retention_holds(reports: &[BackupStatus]) -> Vec<RetentionHoldStatus> {
         .collect()
 }
 
-fn shortened(text: &impl ToString) -> String {
+fn truncate_message(text: &impl ToString) -> String {
     text.to_string().chars().take(MAX_MESSAGE_CHARS).collect()
 }
 
@@ -181,7 +184,7 @@ mod tests {
 
     const POINT: &str = "2026-12-01T09:30:00Z";
 
-    fn after(
+    fn health_after(
         seconds: u64,
         point: Option<&str>,
         problem: Option<BackupError>,
@@ -197,29 +200,29 @@ mod tests {
     fn tolerates_a_transient_failure_but_not_a_persistent_one() {
         let reason = |health: BackupHealth| health.problem.map(|problem| problem.0);
         let transient = || Some(BackupError::unavailable("no leader"));
-        assert_eq!(reason(after(0, None, None, None)), Some("BackupPending"));
-        assert_eq!(reason(after(130, Some(POINT), transient(), None)), None);
-        assert_eq!(reason(after(131, Some(POINT), transient(), None)), Some("BackupFailing"));
+        assert_eq!(reason(health_after(0, None, None, None)), Some("BackupPending"));
+        assert_eq!(reason(health_after(130, Some(POINT), transient(), None)), None);
+        assert_eq!(reason(health_after(131, Some(POINT), transient(), None)), Some("BackupFailing"));
         assert_eq!(
-            reason(after(0, Some(POINT), Some(BackupError::Refused("denied".into())), None)),
+            reason(health_after(0, Some(POINT), Some(BackupError::Refused("denied".into())), None)),
             Some("BackupFailing")
         );
         assert_eq!(
-            reason(after(0, Some(POINT), Some(BackupError::Fenced("b".into())), None)),
+            reason(health_after(0, Some(POINT), Some(BackupError::Fenced("b".into())), None)),
             Some("BackupFenced")
         );
 
-        let old = after(0, Some(POINT), None, None);
-        assert_eq!(reason(after(20, None, None, Some(&old))), None);
-        assert_eq!(reason(after(200, None, None, Some(&old))), Some("BackupBehind"));
+        let old = health_after(0, Some(POINT), None, None);
+        assert_eq!(reason(health_after(20, None, None, Some(&old))), None);
+        assert_eq!(reason(health_after(200, None, None, Some(&old))), Some("BackupBehind"));
     }
 
     #[test]
     fn status_updates_for_new_restore_points_are_rate_limited() {
-        let old = after(0, Some(POINT), None, None);
+        let old = health_after(0, Some(POINT), None, None);
         let due = |new| [0, 60, 300].map(|age| is_due(&old, &new, Duration::from_secs(age)));
-        assert_eq!(due(after(5, Some("2026-12-01T09:30:05Z"), None, None)), [false, false, true]);
-        assert_eq!(due(after(200, Some(POINT), None, None)), [true; 3]);
+        assert_eq!(due(health_after(5, Some("2026-12-01T09:30:05Z"), None, None)), [false, false, true]);
+        assert_eq!(due(health_after(200, Some(POINT), None, None)), [true; 3]);
     }
 
     fn coordinator_with(problems: &[ProblemKind]) -> BackupStatus {
@@ -230,24 +233,24 @@ mod tests {
         report
     }
 
-    fn judged(reports: &[BackupStatus], old: Option<&BackupHealth>) -> BackupHealth {
+    fn health_of(reports: &[BackupStatus], old: Option<&BackupHealth>) -> BackupHealth {
         health(reports, old, Duration::from_secs(5), POINT.parse().unwrap())
     }
 
     #[test]
     fn detects_a_future_restore_point_that_the_broker_does_not_report() {
-        assert_eq!(after(0, Some("2026-12-01T09:30:30Z"), None, None).problem, None);
+        assert_eq!(health_after(0, Some("2026-12-01T09:30:30Z"), None, None).problem, None);
 
-        let ahead = after(0, Some("2026-12-31T09:30:00Z"), None, None);
+        let ahead = health_after(0, Some("2026-12-31T09:30:00Z"), None, None);
         assert_eq!(ahead.problem.as_ref().unwrap().0, "PointInFuture");
         assert!(!ahead.reports_maintenance);
-        assert_eq!(judged(&[], Some(&ahead)).problem, ahead.problem);
-        assert_eq!(after(0, Some(POINT), None, Some(&ahead)).problem, None);
+        assert_eq!(health_of(&[], Some(&ahead)).problem, ahead.problem);
+        assert_eq!(health_after(0, Some(POINT), None, Some(&ahead)).problem, None);
     }
 
     #[test]
     fn each_problem_of_the_coordinator_changes_a_condition_at_once() {
-        let healthy = judged(&[coordinator_with(&[])], None);
+        let healthy = health_of(&[coordinator_with(&[])], None);
         for (kind, current, maintenance) in [
             (ProblemKind::StalePoint, Some("BackupBehind"), None),
             (ProblemKind::MissingPacks, Some("PacksMissing"), None),
@@ -256,15 +259,15 @@ mod tests {
             (ProblemKind::AuditFailing, None, Some("AuditFailing")),
             (ProblemKind::LowMemory, None, Some("BackupMemoryLow")),
         ] {
-            let unhealthy = judged(&[coordinator_with(&[kind])], None);
+            let unhealthy = health_of(&[coordinator_with(&[kind])], None);
             assert!(is_due(&healthy, &unhealthy, Duration::ZERO));
-            assert_eq!(judged(&[], Some(&unhealthy)).maintenance_problem, unhealthy.maintenance_problem);
+            assert_eq!(health_of(&[], Some(&unhealthy)).maintenance_problem, unhealthy.maintenance_problem);
             assert_eq!(unhealthy.problem.map(|problem| problem.0), current);
             assert_eq!(unhealthy.maintenance_problem.map(|problem| problem.0), maintenance);
         }
 
         let empty = BackupStatus { newest_point: None, ..coordinator_with(&[ProblemKind::NoCompletePoint]) };
-        assert_eq!(judged(&[empty], None).problem, Some(("BackupPending", "NoCompletePoint".to_owned())));
+        assert_eq!(health_of(&[empty], None).problem, Some(("BackupPending", "NoCompletePoint".to_owned())));
     }
 
     #[test]

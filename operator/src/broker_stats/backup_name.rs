@@ -24,9 +24,9 @@ const RECHECK_AFTER: Duration = Duration::from_secs(300);
 pub struct BackupNaming {
     location: String,
     is_named: bool,
-    running: Option<JoinHandle<Result<Vec<EarlierBackup>, BackupError>>>,
+    in_flight: Option<JoinHandle<Result<Vec<EarlierBackup>, BackupError>>>,
     /// When to send the next request. `None` if none is needed.
-    due: Option<Instant>,
+    next_request_at: Option<Instant>,
 }
 
 impl BackupNaming {
@@ -34,18 +34,22 @@ impl BackupNaming {
     /// is repeated only while the status warns about earlier backups.
     pub async fn poll(&mut self, key: &ClusterKey, location: &str, has_warning: bool, context: &Context) {
         if self.location != location {
-            *self = Self { location: location.to_owned(), due: Some(Instant::now()), ..Self::default() };
+            *self = Self {
+                location: location.to_owned(),
+                next_request_at: Some(Instant::now()),
+                ..Self::default()
+            };
         }
         let is_needed = !self.is_named || has_warning;
-        if is_needed && self.due.take_if(|at| *at <= Instant::now()).is_some() {
+        if is_needed && self.next_request_at.take_if(|at| *at <= Instant::now()).is_some() {
             let broker = context.kafka.any_broker(key);
             let name = format!("{}.{}", key.namespace, key.name);
-            self.running = Some(tokio::spawn(async move { broker.name_backup(name).await }));
+            self.in_flight = Some(tokio::spawn(async move { broker.name_backup(name).await }));
         }
 
-        let Some(task) = &mut self.running else { return };
+        let Some(task) = &mut self.in_flight else { return };
         let Ok(result) = timeout(REQUEST_TIMEOUT, task).await else { return };
-        self.running = None;
+        self.in_flight = None;
 
         let delay = match result.unwrap_or_else(|error| Err(BackupError::unavailable(error))) {
             Ok(backups) => {
@@ -59,7 +63,7 @@ impl BackupNaming {
                 Some(if matches!(error, BackupError::Refused(_)) { RECHECK_AFTER } else { RETRY_AFTER })
             }
         };
-        self.due = delay.map(|delay| Instant::now() + delay);
+        self.next_request_at = delay.map(|delay| Instant::now() + delay);
     }
 }
 

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     /// Transactions of producer 7 in `orders-0`, by their first offsets.
-    fn at(offsets: &[i64]) -> Transactions {
+    fn transactions_at(offsets: &[i64]) -> Transactions {
         let transaction = |start_offset: &i64| LateTransaction {
             topic: "orders".to_owned(),
             partition: 0,
@@ -72,28 +72,46 @@ mod tests {
     #[test]
     fn reports_a_transaction_from_the_second_poll_until_it_ends() {
         let mut detector = HangingDetector::default();
-        assert_eq!(detector.detect(&at(&[5]), Some(at(&[5])), true), None);
-        assert_eq!(detector.detect(&at(&[5]), Some(at(&[5])), true), Some(at(&[5])));
-        assert_eq!(detector.detect(&at(&[5]), None, true), Some(at(&[5])), "a coordinator is down");
-        assert_eq!(detector.detect(&at(&[]), Some(at(&[])), false), None, "the leader does not respond");
-        assert_eq!(detector.detect(&at(&[]), Some(at(&[])), true), Some(at(&[])));
+        assert_eq!(detector.detect(&transactions_at(&[5]), Some(transactions_at(&[5])), true), None);
+        assert_eq!(
+            detector.detect(&transactions_at(&[5]), Some(transactions_at(&[5])), true),
+            Some(transactions_at(&[5]))
+        );
+        assert_eq!(
+            detector.detect(&transactions_at(&[5]), None, true),
+            Some(transactions_at(&[5])),
+            "a coordinator is down"
+        );
+        assert_eq!(
+            detector.detect(&transactions_at(&[]), Some(transactions_at(&[])), false),
+            None,
+            "the leader does not respond"
+        );
+        assert_eq!(
+            detector.detect(&transactions_at(&[]), Some(transactions_at(&[])), true),
+            Some(transactions_at(&[]))
+        );
     }
 
     #[test]
     fn does_not_report_healthy_transactions_with_old_timestamps() {
         let mut detector = HangingDetector::default();
         for offset in [1, 2, 3] {
-            assert_eq!(detector.detect(&at(&[offset]), Some(at(&[offset])), true), None, "each ends in time");
+            assert_eq!(
+                detector.detect(&transactions_at(&[offset]), Some(transactions_at(&[offset])), true),
+                None,
+                "each ends in time"
+            );
         }
 
         for _ in 0..2 {
-            assert_eq!(detector.detect(&at(&[4]), None, true), None, "its coordinator is down");
+            assert_eq!(detector.detect(&transactions_at(&[4]), None, true), None, "its coordinator is down");
         }
 
         for _ in 0..2 {
             assert_eq!(
-                detector.detect(&at(&[4]), Some(at(&[])), true),
-                Some(at(&[])),
+                detector.detect(&transactions_at(&[4]), Some(transactions_at(&[])), true),
+                Some(transactions_at(&[])),
                 "the coordinator lists it"
             );
         }
@@ -103,7 +121,7 @@ mod tests {
     fn coordinator_must_list_the_same_producer_and_partition() {
         let enlisted = |producer, topic: &str, partition| (producer, topic.to_owned(), partition);
         let others = [enlisted(8, "orders", 0), enlisted(7, "bills", 0), enlisted(7, "orders", 1)];
-        assert_eq!(orphans(&at(&[5]), &others), at(&[5]));
-        assert_eq!(orphans(&at(&[5]), &[enlisted(7, "orders", 0)]), at(&[]));
+        assert_eq!(orphans(&transactions_at(&[5]), &others), transactions_at(&[5]));
+        assert_eq!(orphans(&transactions_at(&[5]), &[enlisted(7, "orders", 0)]), transactions_at(&[]));
     }
 }

@@ -14,7 +14,7 @@ type Reports = BTreeMap<i32, LoadReport>;
 pub struct LoadMeter {
     last: Option<(Instant, Reports)>,
     /// The time that the averages cover.
-    measured: Duration,
+    covered_time: Duration,
     averages: ClusterLoad,
 }
 
@@ -27,14 +27,14 @@ impl LoadMeter {
     /// The averages, if they cover a full window and the last sample is at most one window old.
     pub fn averages(&self, window: Duration, now: Instant) -> Option<&ClusterLoad> {
         let is_recent = self.last.as_ref().is_some_and(|(at, _)| now - *at <= window);
-        (is_recent && self.measured >= window).then_some(&self.averages)
+        (is_recent && self.covered_time >= window).then_some(&self.averages)
     }
 
     /// Adds the reports of all brokers.
     pub fn sample(&mut self, reports: Reports, window: Duration, now: Instant) {
         match self.last.take().map(|(at, before)| (now - at, before)) {
             Some((elapsed, before)) if !elapsed.is_zero() && elapsed <= window => {
-                self.measured = (self.measured + elapsed).min(window);
+                self.covered_time = (self.covered_time + elapsed).min(window);
                 let mut load = rates(&before, &reports, elapsed);
                 self.blend(&mut load, elapsed);
                 self.averages = load;
@@ -48,7 +48,7 @@ impl LoadMeter {
     /// Replaces a sample with the new averages. A new partition starts at its size and without traffic.
     fn blend(&self, sample: &mut ClusterLoad, elapsed: Duration) {
         let weight = elapsed.as_millis();
-        let total = self.measured.as_millis().max(1);
+        let total = self.covered_time.as_millis().max(1);
         let mix = |old: u64, new: u64| {
             let sum = u128::from(old) * total.saturating_sub(weight) + u128::from(new) * weight;
             u64::try_from(sum / total).unwrap_or(u64::MAX)

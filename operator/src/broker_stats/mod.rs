@@ -61,9 +61,9 @@ struct PollState {
     counters: TrafficCounters,
     hanging_detector: HangingDetector,
     /// When the store's health was last passed on to the status.
-    store_reported: Option<Instant>,
-    store_rechecked: Option<Instant>,
-    backup_reported: Option<Instant>,
+    store_reported_at: Option<Instant>,
+    store_rechecked_at: Option<Instant>,
+    backup_reported_at: Option<Instant>,
     backup_naming: backup_name::BackupNaming,
     load: load::LoadMeter,
 }
@@ -107,7 +107,7 @@ async fn lag_loop(context: &Context) {
     loop {
         context.lag_requested.notified().await;
         for cluster in clusters(context) {
-            let (reports, _) = query_brokers(&cluster, context, async |broker| broker.progress().await).await;
+            let (reports, _) = query_brokers(&cluster, context, async |broker| broker.offsets().await).await;
             let is_complete = reports.len() == cluster.brokers.len();
             let lags =
                 (!reports.is_empty()).then(|| lag::combine(reports.into_values().collect(), is_complete));
@@ -205,7 +205,7 @@ async fn poll_store(cluster: &PolledCluster, state: &mut PollState, context: &Co
     let health = tiering::health(&reports, is_complete);
 
     let is_unreachable = health.as_ref().is_some_and(|health| health.unreachable.is_some());
-    let age = state.store_reported.map_or(Duration::MAX, |at| at.elapsed());
+    let age = state.store_reported_at.map_or(Duration::MAX, |at| at.elapsed());
     let old = context.clusters.update_reading(&cluster.key, |reading| {
         reading.store_usage = health.as_ref().and_then(|health| health.usage);
         reading.store_health.clone()
@@ -213,13 +213,13 @@ async fn poll_store(cluster: &PolledCluster, state: &mut PollState, context: &Co
 
     if let Some(new) = health.filter(|new| old.is_none_or(|old| tiering::is_due(&old, new, age))) {
         context.clusters.update_reading(&cluster.key, |reading| reading.store_health = Some(new));
-        state.store_reported = Some(Instant::now());
+        state.store_reported_at = Some(Instant::now());
         context.metadata.trigger_reconcile(&cluster.key);
     } else if is_unreachable
-        && state.store_rechecked.is_none_or(|at| at.elapsed() >= tiering::MESSAGE_INTERVAL)
+        && state.store_rechecked_at.is_none_or(|at| at.elapsed() >= tiering::MESSAGE_INTERVAL)
     {
         // Reconcile periodically, because nothing else detects a corrected CA Secret promptly.
-        state.store_rechecked = Some(Instant::now());
+        state.store_rechecked_at = Some(Instant::now());
         context.metadata.trigger_reconcile(&cluster.key);
     }
 }
@@ -243,17 +243,17 @@ async fn poll_backup(cluster: &PolledCluster, state: &mut PollState, context: &C
         new.restore = cluster.restore.clone();
         new.download_problem = old.as_ref().and_then(|health| health.download_problem.clone());
         if old.is_none()
-            && state.backup_reported.get_or_insert_with(Instant::now).elapsed() < backup::TOLERATED_DELAY
+            && state.backup_reported_at.get_or_insert_with(Instant::now).elapsed() < backup::TOLERATED_DELAY
         {
             return;
         }
     }
 
-    let age = state.backup_reported.map_or(Duration::MAX, |at| at.elapsed());
+    let age = state.backup_reported_at.map_or(Duration::MAX, |at| at.elapsed());
     let is_due = old.is_none_or(|old| backup::is_due(&old, &new, age));
     context.clusters.update_reading(key, |reading| reading.backup = Some(new));
     if is_due {
-        state.backup_reported = Some(Instant::now());
+        state.backup_reported_at = Some(Instant::now());
         context.metadata.trigger_reconcile(key);
     }
 }

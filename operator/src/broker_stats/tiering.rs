@@ -38,7 +38,7 @@ pub fn health(reports: &Reports, is_complete: bool) -> Option<StoreHealth> {
         };
         message(broker) + &broker.1.takeover.map(takeover_hint).unwrap_or_default()
     });
-    let warning = reports.iter().find_map(|(id, report)| Some(quote(*id, report.warning.as_ref()?)));
+    let warning = reports.iter().find_map(|(id, report)| Some(broker_message(*id, report.warning.as_ref()?)));
     let is_usage_complete = is_complete && first(StoreState::Checking).is_none();
 
     Some(StoreHealth {
@@ -68,11 +68,11 @@ pub fn is_due(old: &StoreHealth, new: &StoreHealth, age: Duration) -> bool {
 fn message((id, report): (&i32, &TieringReport)) -> String {
     match report.message.as_str() {
         "" => format!("broker {id} has not finished checking the store"),
-        text => quote(*id, text),
+        text => broker_message(*id, text),
     }
 }
 
-fn quote(id: i32, text: &str) -> String {
+fn broker_message(id: i32, text: &str) -> String {
     format!("broker {id}: {}", text.chars().take(MAX_MESSAGE_CHARS).collect::<String>())
 }
 
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
     use StoreState::{Checking, Fenced, Off, Ready, Unreachable};
 
-    fn of(states: &[StoreState], message: &str, remote_bytes: u64) -> StoreHealth {
+    fn health_of(states: &[StoreState], message: &str, remote_bytes: u64) -> StoreHealth {
         let common = TieringReport {
             message: message.to_owned(),
             takeover: Some(7),
@@ -104,12 +104,14 @@ mod tests {
 
     #[test]
     fn one_failing_broker_sets_the_condition_and_a_restarting_one_does_not() {
-        let unreachable = |states: &[_]| of(states, "denied", 0).unreachable;
+        let unreachable = |states: &[_]| health_of(states, "denied", 0).unreachable;
         assert_eq!(unreachable(&[Ready, Unreachable]), Some(("StoreUnreachable", "broker 1: denied".into())));
         assert_eq!(unreachable(&[Ready, Checking]), None);
         assert_eq!(unreachable(&[Ready, Off]).unwrap().0, "StorePending");
         assert_eq!(unreachable(&[Checking]).unwrap().0, "StorePending");
-        assert!(of(&[Ready, Fenced], "taken", 0).fenced.unwrap().ends_with("ottla.dev/store-takeover=7"));
+        assert!(
+            health_of(&[Ready, Fenced], "taken", 0).fenced.unwrap().ends_with("ottla.dev/store-takeover=7")
+        );
         assert_eq!(health(&Reports::new(), false), None);
     }
 
@@ -120,18 +122,18 @@ mod tests {
         let new = health(&Reports::from([(3, report)]), true).unwrap();
         assert_eq!(new.warning.as_deref(), Some("broker 3: frees no disk"));
         assert_eq!(new.unreachable, None);
-        assert!(is_due(&of(&[Ready], "", 0), &new, MESSAGE_INTERVAL));
+        assert!(is_due(&health_of(&[Ready], "", 0), &new, MESSAGE_INTERVAL));
     }
 
     #[test]
     fn only_a_condition_change_updates_the_status_immediately() {
-        let old = of(&[Ready, Unreachable], "request 1", 5);
+        let old = health_of(&[Ready, Unreachable], "request 1", 5);
         assert_eq!(old.usage.unwrap().remote_bytes, 10);
         let due = |new| [0, 60, 300].map(|age| is_due(&old, &new, Duration::from_secs(age)));
         assert_eq!(due(old.clone()), [false; 3]);
-        assert_eq!(due(of(&[Checking, Unreachable, Ready], "request 1", 0)), [false; 3]);
-        assert_eq!(due(of(&[Ready, Unreachable], "request 1", 6)), [false, false, true]);
-        assert_eq!(due(of(&[Ready, Unreachable], "request 2", 5)), [false, true, true]);
-        assert_eq!(due(of(&[Ready, Ready], "", 5)), [true; 3]);
+        assert_eq!(due(health_of(&[Checking, Unreachable, Ready], "request 1", 0)), [false; 3]);
+        assert_eq!(due(health_of(&[Ready, Unreachable], "request 1", 6)), [false, false, true]);
+        assert_eq!(due(health_of(&[Ready, Unreachable], "request 2", 5)), [false, true, true]);
+        assert_eq!(due(health_of(&[Ready, Ready], "", 5)), [true; 3]);
     }
 }

@@ -273,7 +273,7 @@ impl CertificateAuthority {
     }
 
     /// Describes any corruption in a CA's Secret. [`Self::read`] treats a corrupt CA or part as missing.
-    pub fn damage(secret: &Secret) -> Option<String> {
+    pub fn corruption(secret: &Secret) -> Option<String> {
         let has =
             |key: &str| secret.data.iter().any(|data| data.get(key).is_some_and(|value| !value.0.is_empty()));
         let part = |key| text(secret, key).unwrap_or_default();
@@ -308,7 +308,7 @@ impl CertificateAuthority {
     }
 
     /// The trust bundle, as PEM: the current, next and previous CAs.
-    pub fn trusted(&self) -> String {
+    pub fn trust_bundle(&self) -> String {
         let next = self.next.as_ref().map_or("", |next| next.certificate.as_str());
         format!("{}{next}{}", self.current.certificate, self.old)
     }
@@ -356,9 +356,11 @@ impl CertificateAuthority {
 
         let parents_allow = split_bundle(&self.parents)
             .filter(|_| !current_info.is_root)
-            .all(|(_, parent)| !parent.limits_paths);
-        let cross =
-            self.current.cross_sign(next, now).filter(|_| parents_allow && !current_info.limits_paths)?;
+            .all(|(_, parent)| !parent.has_path_len_constraint);
+        let cross = self
+            .current
+            .cross_sign(next, now)
+            .filter(|_| parents_allow && !current_info.has_path_len_constraint)?;
         Some(split_bundle(&(cross + &self.cross)).take(MAX_CROSS_CERTIFICATES).map(|(pem, _)| pem).collect())
     }
 

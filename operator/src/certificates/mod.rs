@@ -62,7 +62,7 @@ pub struct CertificateInfo {
     /// Whether the subject and the issuer are the same.
     pub is_root: bool,
     /// Whether it has a path length constraint.
-    pub limits_paths: bool,
+    pub has_path_len_constraint: bool,
 }
 
 impl CertificateInfo {
@@ -90,7 +90,7 @@ impl CertificateInfo {
             issuer: certificate.issuer().to_string(),
             is_ca: certificate.is_ca(),
             is_root: certificate.subject() == certificate.issuer(),
-            limits_paths: certificate
+            has_path_len_constraint: certificate
                 .basic_constraints()
                 .ok()?
                 .is_some_and(|constraints| constraints.value.path_len_constraint.is_some()),

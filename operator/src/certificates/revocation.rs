@@ -139,7 +139,7 @@ mod tests {
             (5000, 0, 1)
         );
         assert_eq!(
-            remaining(5000, &CertificateAuthority { old: first.trusted(), ..second.clone() }, 2),
+            remaining(5000, &CertificateAuthority { old: first.trust_bundle(), ..second.clone() }, 2),
             5000
         );
         assert_eq!(

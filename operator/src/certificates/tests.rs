@@ -130,7 +130,7 @@ fn pkcs12_stores_round_trip() {
     let other = generate_ca(now);
     let read = |bytes: &[u8]| KeyStore::from_pkcs12(bytes, "secret", Pkcs12ImportPolicy::Strict).unwrap();
 
-    let both = one.trusted() + &other.trusted();
+    let both = one.trust_bundle() + &other.trust_bundle();
     assert_eq!(read(&trust_store(&both, "secret").unwrap()).entries_len(), 2);
     assert!(trust_store("-----BEGIN CERTIFICATE-----\nnonsense", "secret").is_err());
 

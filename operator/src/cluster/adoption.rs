@@ -8,7 +8,7 @@ use super::{
     act::{addresses, apply, endpoints},
     build::{self, address::Addresses},
     check,
-    observe::{Observed, last_served::named, pod},
+    observe::{Observed, last_served::find_by_name, pod},
     spec::{self, Node, ValidatedCluster},
     status::reporting::{self, Interruption},
 };
@@ -27,7 +27,7 @@ use ottla_api::{
 use std::{collections::BTreeSet, time::Duration};
 
 /// The operator polls, because no watch reports that a pod of the source cluster has terminated.
-const WHILE_ADOPTING: Duration = Duration::from_secs(1);
+const ADOPTION_REQUEUE: Duration = Duration::from_secs(1);
 
 /// Returns when to reconcile again.
 pub(super) async fn reconcile(
@@ -37,7 +37,7 @@ pub(super) async fn reconcile(
     context: &Context,
 ) -> Result<Duration, Interruption> {
     // First, because a rollback must work with an invalid spec.
-    stop_returning_node(adoption, observed, context).await?;
+    stop_node_for_rollback(adoption, observed, context).await?;
     endpoints::update(observed, None, &context.writer).await?;
 
     if context.requires_authentication {
@@ -46,12 +46,12 @@ pub(super) async fn reconcile(
     let cluster = spec::validate(resource, observed, &context.default_image, ids::random)?;
     check::configuration::validate(&cluster)?;
 
-    let applied = apply::foundation(&cluster, observed, None, context).await?;
+    let applied = apply::prerequisites(&cluster, observed, None, context).await?;
     apply::pdbs(&cluster, observed, &BTreeSet::new(), context).await?;
     let is_waiting = start_nodes(&cluster, observed, &applied.addresses, context).await?;
 
     // An address of the Kubernetes node is known only once the pod runs.
-    let desired_addresses = addresses::wanted(&cluster, observed, &applied.addresses);
+    let desired_addresses = addresses::compute_desired(&cluster, observed, &applied.addresses);
     addresses::update_advertised(&cluster, &desired_addresses, applied.certificates.operator.as_ref()).await;
 
     let outcome = match applied.certificates.unusable.first() {
@@ -65,12 +65,12 @@ pub(super) async fn reconcile(
     };
     reporting::write(resource, status, &outcome, Vec::new(), context).await?;
 
-    Ok(if is_waiting { WHILE_ADOPTING } else { reporting::IN_PROGRESS_REQUEUE })
+    Ok(if is_waiting { ADOPTION_REQUEUE } else { reporting::IN_PROGRESS_REQUEUE })
 }
 
 /// Deletes the StatefulSet of a node that is being rolled back (state `Returning`). The state `Source` stops
 /// no node, because reapplying an outdated manifest would set it for all nodes.
-async fn stop_returning_node(
+async fn stop_node_for_rollback(
     adoption: &Adoption,
     observed: &Observed,
     context: &Context,
@@ -103,11 +103,11 @@ async fn start_nodes(
             continue;
         }
 
-        if named(&observed.stateful_sets, &node.name).is_none() {
+        if find_by_name(&observed.stateful_sets, &node.name).is_none() {
             let pods = Api::<Pod>::namespaced(writer.client().clone(), namespace)
                 .list(&ListParams::default())
                 .await?;
-            if pods.iter().any(|pod| pod.name_any() != names::pod(&node.name) && mounts(pod, node)) {
+            if pods.iter().any(|pod| pod.name_any() != names::pod(&node.name) && mounts_pvc_of(pod, node)) {
                 is_waiting = true;
                 continue;
             }
@@ -123,7 +123,7 @@ async fn start_nodes(
     Ok(is_waiting)
 }
 
-fn mounts(pod: &Pod, node: &Node) -> bool {
+fn mounts_pvc_of(pod: &Pod, node: &Node) -> bool {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let mut claims = volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref());
     claims.any(|claim| node.volumes.iter().any(|volume| volume.claim == claim.claim_name))
@@ -131,7 +131,7 @@ fn mounts(pod: &Pod, node: &Node) -> bool {
 
 fn outcome(cluster: &ValidatedCluster, observed: &Observed) -> Outcome {
     let is_running = |node: &&Node| {
-        let is_ready = named(&observed.pods, &names::pod(&node.name)).is_some_and(pod::is_ready);
+        let is_ready = find_by_name(&observed.pods, &names::pod(&node.name)).is_some_and(pod::is_ready);
         is_ready && cluster.adopted(node).is_some_and(|adopted| adopted.state == Adopted)
     };
     let running = cluster.nodes.iter().filter(is_running).count();

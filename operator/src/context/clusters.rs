@@ -5,7 +5,7 @@ use super::{
     tenants::TenantAccess,
 };
 use crate::triggers::ClusterKey;
-use ottla_api::{Guarded, KafkaCluster};
+use ottla_api::{GuardedCluster, KafkaCluster};
 use ottla_wire::Str;
 use parking_lot::Mutex;
 use std::{
@@ -20,7 +20,7 @@ pub type ReplicationFactors = BTreeMap<Str, usize>;
 #[derive(Debug, Default)]
 pub struct ClusterState {
     /// Since when each condition has been failing.
-    pub troubles: ProblemTimers,
+    pub problem_timers: ProblemTimers,
     /// The grace periods of offline partitions and unreachable listeners.
     pub outages: Outages,
     /// The most recent rolling restarts.
@@ -38,7 +38,7 @@ impl ClusterState {
     fn is_empty(&self) -> bool {
         // No `..`, so that a new field cannot be forgotten here.
         let Self {
-            troubles,
+            problem_timers,
             outages,
             rolls,
             tenant_access,
@@ -48,7 +48,7 @@ impl ClusterState {
             substitute,
         } = self;
 
-        troubles.is_empty()
+        problem_timers.is_empty()
             && outages.is_empty()
             && rolls.is_empty()
             && *tenant_access == TenantAccess::default()
@@ -151,7 +151,7 @@ impl ClusterStates {
     }
 
     /// The cluster if it parses, otherwise its substitute if it has one.
-    pub fn parsed_or_substitute(&self, cluster: &Guarded) -> Option<KafkaCluster> {
+    pub fn parsed_or_substitute(&self, cluster: &GuardedCluster) -> Option<KafkaCluster> {
         let invalid = match &cluster.0 {
             Ok(cluster) => return Some(cluster.clone()),
             Err(invalid) => invalid,

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
     use crate::fixtures::{self, SecretStore};
     use kube::runtime::{reflector, watcher::Event};
-    use ottla_api::Guarded;
+    use ottla_api::GuardedCluster;
 
     async fn add_state(context: &Context, key: &ClusterKey) {
         context.clusters.set_requested_replication(key, ReplicationFactors::new());
@@ -145,9 +145,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn no_state_remains_after_a_deletion() {
         let context = SecretStore::default().context(Vec::new());
-        let cluster: Guarded = serde_json::from_value(fixtures::cluster_json(|_| {})).unwrap();
+        let cluster: GuardedCluster = serde_json::from_value(fixtures::cluster_json(|_| {})).unwrap();
         let key = ClusterKey::of(&cluster);
-        let (store, mut writer) = reflector::store::<Guarded>();
+        let (store, mut writer) = reflector::store::<GuardedCluster>();
         context.metrics.clusters.set_stores(vec![store]);
         writer.apply_watcher_event(&Event::Apply(cluster.clone()));
         add_state(&context, &key).await;

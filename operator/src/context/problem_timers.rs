@@ -62,7 +62,7 @@ mod tests {
         let listeners = ConditionType::ListenersReady;
         let reports = |problem, second| {
             states.update(&key, |state| {
-                state.troubles.should_report(problem, start + Duration::from_secs(second))
+                state.problem_timers.should_report(problem, start + Duration::from_secs(second))
             })
         };
 
@@ -73,7 +73,7 @@ mod tests {
         assert!(reports((ready, "ConfigurationRefused"), 30), "has no grace period");
         assert!(!reports((listeners, "RoutePending"), 0) && reports((listeners, "RoutePending"), 120));
 
-        states.update(&key, |state| state.troubles.clear(ready));
+        states.update(&key, |state| state.problem_timers.clear(ready));
         assert!(!reports(fenced, 31) && reports((listeners, "AddressPending"), 330));
 
         states.remove(&key);

@@ -81,7 +81,7 @@ pub struct BackupHealth {
 impl BackupHealth {
     /// Copies the oldest and newest restore points to `status`. They keep their milliseconds, so that a
     /// restore to the displayed time selects exactly that restore point.
-    pub fn set_points(&self, status: &mut ClusterBackupStatus) {
+    pub fn set_restore_points(&self, status: &mut ClusterBackupStatus) {
         if let Some((oldest, newest)) = self.window {
             (status.oldest_point, status.newest_point) =
                 (Some(format!("{oldest:.3}")), Some(format!("{newest:.3}")));

@@ -101,7 +101,8 @@ impl Admin {
         };
         let creations = acls.iter().map(creation).collect();
 
-        let response = self.change(&CreateAclsRequest { creations, ..CreateAclsRequest::default() }).await?;
+        let response =
+            self.send_mutation(&CreateAclsRequest { creations, ..CreateAclsRequest::default() }).await?;
         let results = response.results.iter();
         collect_results(
             acls.len(),
@@ -126,7 +127,8 @@ impl Admin {
         };
         let filters = acls.iter().map(filter).collect();
 
-        let response = self.change(&DeleteAclsRequest { filters, ..DeleteAclsRequest::default() }).await?;
+        let response =
+            self.send_mutation(&DeleteAclsRequest { filters, ..DeleteAclsRequest::default() }).await?;
         let results = response.filter_results.iter().map(|result| {
             KafkaError::check(result.error_code, result.error_message.as_ref())?;
             let mut deleted = result.matching_acls.iter();
@@ -157,7 +159,7 @@ impl Admin {
             ..AlterUserScramCredentialsRequest::default()
         };
 
-        let results = by_user(self.change(&request).await?.results);
+        let results = by_user(self.send_mutation(&request).await?.results);
         credentials.iter().map(|((user, _), _)| outcome(&results, user)).collect()
     }
 
@@ -176,7 +178,7 @@ impl Admin {
             ..AlterUserScramCredentialsRequest::default()
         };
 
-        let results = by_user(self.change(&request).await?.results);
+        let results = by_user(self.send_mutation(&request).await?.results);
         let is_gone = |error: &KafkaError| error.code() == Some(ErrorCode::ResourceNotFound);
         let outcome = |(user, _): &Credential<'_>| match outcome(&results, user)? {
             Err(error) if is_gone(&error) => Ok(Ok(())),
@@ -214,7 +216,7 @@ impl Admin {
         let entries = changes.iter().map(entry).collect();
         let request = AlterClientQuotasRequest { entries, ..AlterClientQuotasRequest::default() };
 
-        let response = self.change(&request).await?;
+        let response = self.send_mutation(&request).await?;
         let results = response.entries.iter();
         collect_results(
             changes.len(),
@@ -260,7 +262,7 @@ impl Admin {
             expiry_time_period_ms: -1,
             ..ExpireDelegationTokenRequest::default()
         };
-        match KafkaError::check(self.change(&request).await?.error_code, None) {
+        match KafkaError::check(self.send_mutation(&request).await?.error_code, None) {
             Err(error) if error.code() == Some(ErrorCode::DelegationTokenNotFound) => Ok(()),
             result => result,
         }

@@ -30,8 +30,8 @@ impl Admin {
         self.0.send(request).await
     }
 
-    pub(super) async fn change<R: Request>(&self, request: &R) -> Result<R::Response, KafkaError> {
-        self.0.change(request).await
+    pub(super) async fn send_mutation<R: Request>(&self, request: &R) -> Result<R::Response, KafkaError> {
+        self.0.send_mutation(request).await
     }
 
     /// The names and types of all properties of broker `node`.
@@ -75,7 +75,7 @@ impl Admin {
             ..UpdateFeaturesRequest::default()
         };
 
-        let response = self.0.change(&request).await?;
+        let response = self.0.send_mutation(&request).await?;
         KafkaError::check(response.error_code, response.error_message.as_ref())
     }
 }

@@ -10,9 +10,9 @@ use ottla_backup::{
 };
 use std::time::Duration;
 
-const RESTORE_DEADLINE: Duration = Duration::from_mins(10);
-const POINT_DEADLINE: Duration = Duration::from_mins(10);
-const NAME_DEADLINE: Duration = Duration::from_mins(2);
+const TOPIC_RESTORE_TIMEOUT: Duration = Duration::from_mins(10);
+const RESTORE_POINT_TIMEOUT: Duration = Duration::from_mins(10);
+const NAME_TIMEOUT: Duration = Duration::from_mins(2);
 
 impl Admin {
     /// The backup status of the connected broker. It is empty for a broker of an earlier release.
@@ -26,8 +26,8 @@ impl Admin {
     ///
     /// # Errors
     /// The broker is not the backup coordinator, or the restore point is incomplete.
-    pub async fn take_point(&self) -> Result<String, BackupError> {
-        let response = self.0.change_on_new_connection(&PointRequest.into_kafka(), POINT_DEADLINE).await;
+    pub async fn create_restore_point(&self) -> Result<String, BackupError> {
+        let response = self.0.send_mutation_unpooled(&PointRequest.into_kafka(), RESTORE_POINT_TIMEOUT).await;
         PointRequest::result_of(&response.map_err(BackupError::unavailable)?).map(ottla_backup::time::format)
     }
 
@@ -36,7 +36,7 @@ impl Admin {
     /// # Errors
     /// An object store request failed, or the broker runs an earlier release.
     pub async fn name_backup(&self, name: String) -> Result<Vec<EarlierBackup>, BackupError> {
-        let response = self.0.change_on_new_connection(&NameRequest(name).into_kafka(), NAME_DEADLINE).await;
+        let response = self.0.send_mutation_unpooled(&NameRequest(name).into_kafka(), NAME_TIMEOUT).await;
         NameRequest::result_of(&response.map_err(BackupError::unavailable)?)
     }
 
@@ -51,7 +51,7 @@ impl Admin {
             let request =
                 if allows_damaged { DamagedTopicRestore(request).into_kafka() } else { request.into_kafka() };
 
-            let response = connection.change_on_new_connection(&request, RESTORE_DEADLINE).await;
+            let response = connection.send_mutation_unpooled(&request, TOPIC_RESTORE_TIMEOUT).await;
             let restored: TopicRestored =
                 TopicRestore::result_of(&response.map_err(|error| error.to_string())?)
                     .map_err(|error| error.to_string())?;

@@ -198,7 +198,7 @@ impl Admin {
             ..IncrementalAlterConfigsRequest::default()
         };
 
-        let response = self.change(&request).await?;
+        let response = self.send_mutation(&request).await?;
         let results = response.responses.into_iter().map(|resource| {
             let result = KafkaError::check(resource.error_code, resource.error_message.as_ref());
             (resource.resource_name, result)

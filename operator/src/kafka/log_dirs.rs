@@ -102,7 +102,7 @@ impl Admin {
         let request =
             AlterReplicaLogDirsRequest { dirs: dirs.collect(), ..AlterReplicaLogDirsRequest::default() };
 
-        let response = self.change(&request).await?;
+        let response = self.send_mutation(&request).await?;
         let mut results = response.results.iter().flat_map(|topic| &topic.partitions);
         results.try_for_each(|partition| KafkaError::check(partition.error_code, None))
     }
@@ -130,7 +130,7 @@ impl Admin {
             ..AssignReplicasToDirsRequest::default()
         };
 
-        let response = self.change(&request).await?;
+        let response = self.send_mutation(&request).await?;
         KafkaError::check(response.error_code, None)?;
         let topics = response.directories.iter().flat_map(|directory| &directory.topics);
         topics
@@ -162,7 +162,7 @@ impl Admin {
             ..IncrementalAlterConfigsRequest::default()
         };
 
-        let response = self.change(&request).await?;
+        let response = self.send_mutation(&request).await?;
         let result = response
             .responses
             .first()

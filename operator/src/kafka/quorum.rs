@@ -138,7 +138,7 @@ impl Admin {
             ..AddRaftVoterRequest::default()
         };
 
-        let response = self.change(&request).await?;
+        let response = self.send_mutation(&request).await?;
         match KafkaError::check(response.error_code, response.error_message.as_ref()) {
             Err(error) if error.code() == Some(ErrorCode::DuplicateVoter) => Ok(()),
             result => result,
@@ -162,7 +162,7 @@ impl Admin {
             ..RemoveRaftVoterRequest::default()
         };
 
-        let response = self.change(&request).await?;
+        let response = self.send_mutation(&request).await?;
         match KafkaError::check(response.error_code, response.error_message.as_ref()) {
             Err(error) if error.code() == Some(ErrorCode::VoterNotFound) => Ok(()),
             result => result,
@@ -175,7 +175,7 @@ impl Admin {
     /// The request failed, or the controller rejected it.
     pub async fn unregister(&self, id: i32) -> Result<(), KafkaError> {
         let request = UnregisterBrokerRequest { broker_id: id, ..UnregisterBrokerRequest::default() };
-        let response = self.change(&request).await?;
+        let response = self.send_mutation(&request).await?;
         match KafkaError::check(response.error_code, response.error_message.as_ref()) {
             Err(error) if error.code() == Some(ErrorCode::BrokerIdNotRegistered) => Ok(()),
             result => result,

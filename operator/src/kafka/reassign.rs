@@ -89,7 +89,7 @@ impl Admin {
             ..AlterPartitionReassignmentsRequest::default()
         };
 
-        let response = self.change(&request).await?;
+        let response = self.send_mutation(&request).await?;
         KafkaError::check(response.error_code, response.error_message.as_ref())?;
         for (topic, partition) in
             response.responses.iter().flat_map(|t| t.partitions.iter().map(move |p| (&t.name, p)))
@@ -124,7 +124,7 @@ impl Admin {
             ..ElectLeadersRequest::default()
         };
 
-        let response = self.change(&request).await?;
+        let response = self.send_mutation(&request).await?;
         KafkaError::check(response.error_code, None)
     }
 
@@ -132,7 +132,7 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if there is no active controller.
-    pub async fn metadata_end(&self) -> Result<i64, KafkaError> {
+    pub async fn metadata_high_watermark(&self) -> Result<i64, KafkaError> {
         let topic = TopicData {
             topic_name: "__cluster_metadata".into(),
             partitions: vec![PartitionData::default()],

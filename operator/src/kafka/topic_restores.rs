@@ -7,20 +7,20 @@ use std::{collections::HashMap, time::Duration};
 use tokio::{task::JoinHandle, time::Instant};
 
 /// Each restore loads the backup's index into a broker's memory.
-const AT_ONCE: usize = 2;
+const MAX_CONCURRENT_RESTORES: usize = 2;
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// Failures of requests that are not repeated are dropped after this time.
-const FORGET_AFTER: Duration = Duration::from_mins(10);
+const FAILURE_TTL: Duration = Duration::from_mins(10);
 
 /// A topic's name and the result of its restore.
-type Restored = (String, TopicRestored);
+type CompletedRestore = (String, TopicRestored);
 
 /// The state of the restores, keyed by the text of their requests.
 #[derive(Default)]
 pub struct TopicRestores {
-    running: HashMap<String, JoinHandle<Result<Restored, String>>>,
+    running: HashMap<String, JoinHandle<Result<CompletedRestore, String>>>,
     failed: HashMap<String, (Instant, String)>,
-    restored: Vec<Restored>,
+    restored: Vec<CompletedRestore>,
 }
 
 impl TopicRestores {
@@ -29,14 +29,14 @@ impl TopicRestores {
     pub fn advance(
         &mut self,
         request: &str,
-        restore: impl Future<Output = Result<Restored, String>> + Send + 'static,
+        restore: impl Future<Output = Result<CompletedRestore, String>> + Send + 'static,
     ) -> Option<String> {
         let was_running = self.running.contains_key(request);
-        self.collect();
+        self.collect_finished();
 
         let failure = self.failed.get(request);
         if !was_running
-            && self.running.len() < AT_ONCE
+            && self.running.len() < MAX_CONCURRENT_RESTORES
             && failure.is_none_or(|(at, _)| at.elapsed() >= RETRY_AFTER)
         {
             self.running.insert(request.to_owned(), tokio::spawn(restore));
@@ -45,12 +45,12 @@ impl TopicRestores {
     }
 
     /// The restores that have succeeded since the last call.
-    pub fn take_restored(&mut self) -> Vec<Restored> {
-        self.collect();
+    pub fn take_restored(&mut self) -> Vec<CompletedRestore> {
+        self.collect_finished();
         std::mem::take(&mut self.restored)
     }
 
-    fn collect(&mut self) {
+    fn collect_finished(&mut self) {
         self.running.retain(|request, task| {
             let Some(result) = task.now_or_never() else { return true };
             self.failed.remove(request);
@@ -60,7 +60,7 @@ impl TopicRestores {
             }
             false
         });
-        self.failed.retain(|_, (at, _)| at.elapsed() < FORGET_AFTER);
+        self.failed.retain(|_, (at, _)| at.elapsed() < FAILURE_TTL);
     }
 }
 

@@ -46,7 +46,7 @@ impl Admin {
             ..CreateTopicsRequest::default()
         };
 
-        let response = self.change(&request).await?;
+        let response = self.send_mutation(&request).await?;
         let result = |topic: CreatableTopicResult| {
             let result = KafkaError::check(topic.error_code, topic.error_message.as_ref());
             (topic.name, result)
@@ -72,7 +72,7 @@ impl Admin {
             ..CreatePartitionsRequest::default()
         };
 
-        let response = self.change(&request).await?;
+        let response = self.send_mutation(&request).await?;
         let result = |entry: CreatePartitionsTopicResult| {
             let result = KafkaError::check(entry.error_code, entry.error_message.as_ref());
             (entry.name, result)
@@ -96,7 +96,7 @@ impl Admin {
             ..DeleteTopicsRequest::default()
         };
 
-        let response = self.change(&request).await?;
+        let response = self.send_mutation(&request).await?;
         let result = |entry: DeletableTopicResult| {
             let result = match KafkaError::check(entry.error_code, entry.error_message.as_ref()) {
                 Err(error) if error.code() == Some(ErrorCode::UnknownTopicId) => Ok(()),

@@ -48,19 +48,19 @@ pub enum LeaseAction {
 pub struct Election {
     identity: String,
     /// The last resource version written by another holder, and when it was first observed.
-    seen: Option<(String, Duration)>,
+    last_observed: Option<(String, Duration)>,
 }
 
 impl Election {
     /// Creates a candidate named `identity`.
     pub fn new(identity: impl Into<String>) -> Self {
-        Self { identity: identity.into(), seen: None }
+        Self { identity: identity.into(), last_observed: None }
     }
 
     /// Chooses the action for the Lease as observed at `now`, a monotonic time.
     pub fn next_action(&mut self, lease: Option<&Lease>, now: Duration) -> LeaseAction {
         let Some(lease) = lease else {
-            self.seen = None;
+            self.last_observed = None;
             return LeaseAction::Create;
         };
 
@@ -70,7 +70,7 @@ impl Election {
         }
 
         let version = lease.resource_version().unwrap_or_default();
-        match &self.seen {
+        match &self.last_observed {
             Some((seen, since)) if *seen == version => {
                 if now.saturating_sub(*since) >= LEASE_DURATION {
                     LeaseAction::Write
@@ -79,14 +79,14 @@ impl Election {
                 }
             }
             _ => {
-                self.seen = Some((version, now));
+                self.last_observed = Some((version, now));
                 LeaseAction::Wait
             }
         }
     }
 
     /// The Lease with this instance as its holder.
-    pub fn claim(&self, lease: Option<Lease>, name: &str, now: Timestamp) -> Lease {
+    pub fn desired_lease(&self, lease: Option<Lease>, name: &str, now: Timestamp) -> Lease {
         let mut lease = lease.unwrap_or_else(|| Lease {
             metadata: ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() },
             spec: None,
@@ -182,7 +182,7 @@ pub struct LeaderElector {
     expiry: watch::Sender<Option<Instant>>,
     epoch: Instant,
     /// The Lease as this instance last wrote it.
-    written: Option<Lease>,
+    last_written: Option<Lease>,
 }
 
 impl LeaderElector {
@@ -192,7 +192,7 @@ impl LeaderElector {
         let api = Api::namespaced(client, namespace);
         let election = Election::new(identity);
         let elector =
-            Self { api, name: name.to_owned(), election, expiry, epoch: Instant::now(), written: None };
+            Self { api, name: name.to_owned(), election, expiry, epoch: Instant::now(), last_written: None };
         (elector, Leadership(receiver))
     }
 
@@ -244,20 +244,20 @@ impl LeaderElector {
     /// and is not an error.
     async fn try_acquire_or_renew(&mut self) -> Result<bool, kube::Error> {
         // The holder renews without a read: the write fails if the Lease has changed since.
-        if let Some(written) = self.written.take()
-            && self.claim(Some(written)).await?
+        if let Some(written) = self.last_written.take()
+            && self.try_write_lease(Some(written)).await?
         {
             return Ok(true);
         }
 
         let lease = self.api.get_opt(&self.name).await?;
-        self.claim(lease).await
+        self.try_write_lease(lease).await
     }
 
     /// Writes the Lease, unless another instance holds it. Returns whether it was written.
-    async fn claim(&mut self, lease: Option<Lease>) -> Result<bool, kube::Error> {
+    async fn try_write_lease(&mut self, lease: Option<Lease>) -> Result<bool, kube::Error> {
         let action = self.election.next_action(lease.as_ref(), self.epoch.elapsed());
-        let desired = self.election.claim(lease, &self.name, crate::clock::now());
+        let desired = self.election.desired_lease(lease, &self.name, crate::clock::now());
         let result = match action {
             LeaseAction::Wait => return Ok(false),
             LeaseAction::Create => self.api.create(&PostParams::default(), &desired).await,
@@ -266,7 +266,7 @@ impl LeaderElector {
 
         match result {
             Ok(lease) => {
-                self.written = Some(lease);
+                self.last_written = Some(lease);
                 Ok(true)
             }
             Err(kube::Error::Api(status))

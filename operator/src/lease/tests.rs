@@ -46,8 +46,8 @@ fn lease_duration_exceeds_the_renew_deadline_plus_a_write() {
 #[test]
 fn a_transition_is_counted_once() {
     let election = Election::new("me");
-    let acquired = election.claim(Some(lease("other", "1")), "x", Timestamp::UNIX_EPOCH);
-    let renewed = election.claim(Some(acquired.clone()), "x", Timestamp::from_second(9).unwrap());
+    let acquired = election.desired_lease(Some(lease("other", "1")), "x", Timestamp::UNIX_EPOCH);
+    let renewed = election.desired_lease(Some(acquired.clone()), "x", Timestamp::from_second(9).unwrap());
 
     for lease in [&acquired, &renewed] {
         let spec = lease.spec.as_ref().unwrap();

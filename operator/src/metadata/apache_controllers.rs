@@ -86,7 +86,7 @@ async fn follows_the_metadata_log_of_an_apache_kafka_controller() {
 
     let options = ConnectionOptions {
         client_id: "test".into(),
-        deadline: Duration::from_secs(30),
+        timeout: Duration::from_secs(30),
         max_response_bytes: 1 << 20,
         security: ConnectionSecurity::default(),
     };

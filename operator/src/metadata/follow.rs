@@ -40,7 +40,7 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
             Err(error) => Err(error.to_string()),
         };
 
-        if cluster.give_up_if_too_large(&observer, limit) {
+        if cluster.discard_if_too_large(&observer, limit) {
             (observer, connection, is_followed) = (new_observer(), None, false);
             tokio::time::sleep(RETRY_TOO_LARGE).await;
             continue;
@@ -115,7 +115,7 @@ async fn fetch(
 fn options(security: &ConnectionSecurity) -> ConnectionOptions {
     ConnectionOptions {
         client_id: Str::from_static("ottla-operator"),
-        deadline: REQUEST_TIMEOUT,
+        timeout: REQUEST_TIMEOUT,
         max_response_bytes: MAX_RESPONSE_BYTES,
         security: security.clone(),
     }

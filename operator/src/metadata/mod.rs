@@ -243,7 +243,7 @@ impl Cluster {
 
     /// Drops the published image if the observer exceeds the memory limit. The caller then drops the
     /// observer.
-    fn give_up_if_too_large(&self, observer: &Observer, limit: Option<u64>) -> bool {
+    fn discard_if_too_large(&self, observer: &Observer, limit: Option<u64>) -> bool {
         if !budget::is_exceeded(observer, limit) {
             return false;
         }

@@ -21,14 +21,14 @@ fn key() -> ClusterKey {
 struct Fixture {
     metadata: Metadata,
     observer: Observer,
-    next: i64,
+    next_offset: i64,
 }
 
 impl Fixture {
     fn new() -> Self {
         let metadata = Metadata::new(Arc::default());
         metadata.follow(&key(), "id", vec!["127.0.0.1:1".into()], ConnectionSecurity::default());
-        Self { metadata, observer: Observer::new("id".into(), 0), next: 0 }
+        Self { metadata, observer: Observer::new("id".into(), 0), next_offset: 0 }
     }
 
     fn cluster(&self) -> Arc<Cluster> {
@@ -38,12 +38,12 @@ impl Fixture {
     /// Delivers a committed record from the leader.
     fn commit(&mut self, record: impl Into<MetadataRecord>) {
         let value = record.into().at(MetadataVersion::LATEST).encode().unwrap();
-        let mut batch = BatchBuilder::new(self.next).leader_epoch(1);
+        let mut batch = BatchBuilder::new(self.next_offset).leader_epoch(1);
         batch.push(Record { timestamp: 0, key: None, value: Some(value), headers: Vec::new() });
-        self.next += 1;
+        self.next_offset += 1;
 
         let partition = PartitionData {
-            high_watermark: self.next,
+            high_watermark: self.next_offset,
             records: Some(Records::from(batch.build())),
             ..PartitionData::default()
         };
@@ -143,7 +143,7 @@ async fn a_cluster_over_the_memory_budget_is_dropped_until_it_fits() {
         fixture.create_topic(name);
     }
 
-    let is_discarded = |limit| fixture.cluster().give_up_if_too_large(&fixture.observer, limit);
+    let is_discarded = |limit| fixture.cluster().discard_if_too_large(&fixture.observer, limit);
     assert!(!is_discarded(None) && !is_discarded(Some(6_000)) && fixture.metadata.image(&key()).is_some());
     assert!(is_discarded(Some(4_000)));
     assert!(fixture.metadata.is_too_large(&key()) && fixture.metadata.image(&key()).is_none());

@@ -115,17 +115,17 @@ pub fn choose(claimants: &[Claimant<'_>], recorded: Option<&str>, exists: bool) 
         return Ok(index);
     }
 
-    if let Some(index) = only(claimants, |claimant| Some(claimant.resource) == recorded) {
+    if let Some(index) = single_match(claimants, |claimant| Some(claimant.resource) == recorded) {
         return Ok(index);
     }
 
-    let designated = only(claimants, |claimant| claimant.is_designated);
+    let designated = single_match(claimants, |claimant| claimant.is_designated);
     if let Some(owner) = recorded.filter(|_| exists) {
-        let next = designated.or_else(|| only(claimants, |claimant| claimant.is_successor));
+        let next = designated.or_else(|| single_match(claimants, |claimant| claimant.is_successor));
         return next.ok_or_else(|| NoOwner::Reserved(owner.to_owned()));
     }
 
-    only(claimants, |claimant| claimant.is_in_effect)
+    single_match(claimants, |claimant| claimant.is_in_effect)
         .or(designated)
         .or_else(|| oldest.filter(|_| claimants.len() == 1 || !exists))
         .ok_or_else(|| undecided(claimants))
@@ -143,7 +143,7 @@ pub fn is_restoring(cluster: &KafkaCluster, image: &MetadataImage) -> bool {
 }
 
 /// The index of the matching claimant, if there is exactly one.
-fn only(claimants: &[Claimant<'_>], is_match: impl Fn(&Claimant<'_>) -> bool) -> Option<usize> {
+fn single_match(claimants: &[Claimant<'_>], is_match: impl Fn(&Claimant<'_>) -> bool) -> Option<usize> {
     let mut matching = claimants.iter().enumerate().filter(|(_, claimant)| is_match(claimant));
     let (index, _) = matching.next()?;
     matching.next().is_none().then_some(index)

@@ -36,13 +36,13 @@ impl Successor {
 pub struct OwnerRecords {
     kind: OwnedKind,
     /// The owners stored in Kafka, by name. An interrupted update can leave several, and the first is used.
-    stored: BTreeMap<String, Vec<String>>,
+    stored_owners: BTreeMap<String, Vec<String>>,
     /// The owners to save, by name.
-    confirmed: BTreeMap<String, String>,
+    desired_owners: BTreeMap<String, String>,
     /// The names whose records are to be deleted.
-    forgotten: BTreeSet<String>,
+    obsolete_names: BTreeSet<String>,
     stored_successors: BTreeMap<String, Vec<String>>,
-    confirmed_successors: BTreeMap<String, String>,
+    desired_successors: BTreeMap<String, String>,
 }
 
 impl OwnerRecords {
@@ -50,27 +50,27 @@ impl OwnerRecords {
     pub fn read(kind: OwnedKind, image: &MetadataImage) -> Self {
         Self {
             kind,
-            stored: read_groups(OWNER_PREFIX, kind, image),
-            confirmed: BTreeMap::new(),
-            forgotten: BTreeSet::new(),
+            stored_owners: read_groups(OWNER_PREFIX, kind, image),
+            desired_owners: BTreeMap::new(),
+            obsolete_names: BTreeSet::new(),
             stored_successors: read_groups(SUCCESSOR_PREFIX, kind, image),
-            confirmed_successors: BTreeMap::new(),
+            desired_successors: BTreeMap::new(),
         }
     }
 
     /// Whether there is no record, either in Kafka or to be saved.
     pub fn is_empty(&self) -> bool {
-        self.stored.is_empty() && self.confirmed.is_empty()
+        self.stored_owners.is_empty() && self.desired_owners.is_empty()
     }
 
     /// The names that have a record in Kafka.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.stored.keys().map(String::as_str)
+        self.stored_owners.keys().map(String::as_str)
     }
 
     /// The stored owner of a name.
     pub fn owner(&self, name: &str) -> Option<&str> {
-        self.stored.get(name)?.first().map(String::as_str)
+        self.stored_owners.get(name)?.first().map(String::as_str)
     }
 
     /// Whether this successor is stored for a name.
@@ -79,31 +79,34 @@ impl OwnerRecords {
     }
 
     /// Sets the successor to save for a name, if the name has an owner to save and exactly one candidate.
-    pub fn confirm_successor(&mut self, name: &str, candidates: &[Successor]) {
+    pub fn set_successor(&mut self, name: &str, candidates: &[Successor]) {
         if let [successor] = candidates
-            && self.confirmed.contains_key(name)
+            && self.desired_owners.contains_key(name)
         {
-            self.confirmed_successors.insert(name.to_owned(), successor.0.clone());
+            self.desired_successors.insert(name.to_owned(), successor.0.clone());
         }
     }
 
     /// Sets the owner to save for a name. No record is needed if no other resource ever competed for the
     /// name, except during a rename.
-    pub fn confirm(&mut self, name: &str, owner: &str, is_contested: bool) {
+    pub fn set_owner(&mut self, name: &str, owner: &str, is_contested: bool) {
         let mut successors = self.stored_successors.get(name).into_iter().flatten();
         let is_renamed = successors.any(|successor| successor.split('@').next() == Some(owner));
 
         if is_renamed && !is_contested {
-            self.forgotten.insert(name.to_owned());
-        } else if is_contested || self.stored.contains_key(name) {
-            self.confirmed.insert(name.to_owned(), owner.to_owned());
+            self.obsolete_names.insert(name.to_owned());
+        } else if is_contested || self.stored_owners.contains_key(name) {
+            self.desired_owners.insert(name.to_owned(), owner.to_owned());
         }
     }
 
     /// Marks records for deletion if their name has no owner to save and does not exist in Kafka.
-    pub fn forget_unused(&mut self, exists: impl Fn(&str) -> bool) {
-        let unused = self.stored.keys().filter(|name| !self.confirmed.contains_key(*name) && !exists(name));
-        self.forgotten.extend(unused.cloned());
+    pub fn remove_unused(&mut self, exists: impl Fn(&str) -> bool) {
+        let unused = self
+            .stored_owners
+            .keys()
+            .filter(|name| !self.desired_owners.contains_key(*name) && !exists(name));
+        self.obsolete_names.extend(unused.cloned());
     }
 
     /// Writes the changes, if there are any. A rejection is only logged, because the oldest supported brokers
@@ -132,11 +135,11 @@ impl OwnerRecords {
     /// name without a record.
     pub(super) fn changes(&self) -> Vec<(ConfigResource, Vec<ConfigChange>)> {
         let tables = [
-            (OWNER_PREFIX, &self.stored, &self.confirmed),
-            (SUCCESSOR_PREFIX, &self.stored_successors, &self.confirmed_successors),
+            (OWNER_PREFIX, &self.stored_owners, &self.desired_owners),
+            (SUCCESSOR_PREFIX, &self.stored_successors, &self.desired_successors),
         ];
 
-        let names: BTreeSet<_> = self.confirmed.keys().chain(&self.forgotten).collect();
+        let names: BTreeSet<_> = self.desired_owners.keys().chain(&self.obsolete_names).collect();
         let mut changes = Vec::new();
         for name in names {
             for (prefix, stored, desired_by_name) in tables {

@@ -40,9 +40,9 @@ fn owner_record_is_written_once_then_replaced_and_removed() {
     let mut reconcile = |owner: Option<&str>, is_contested: bool, exists: bool| {
         let mut records = OwnerRecords::read(OwnedKind::User, &image);
         if let Some(owner) = owner {
-            records.confirm("a:b", owner, is_contested);
+            records.set_owner("a:b", owner, is_contested);
         }
-        records.forget_unused(|_| exists);
+        records.remove_unused(|_| exists);
         records.apply_to(&mut image);
 
         assert!(OwnerRecords::read(OwnedKind::Topic, &image).is_empty());

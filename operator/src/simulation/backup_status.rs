@@ -3,23 +3,23 @@
 
 use super::{
     api::{CLUSTERS, TENANTS, USERS, text},
-    harness::Verdict,
+    harness::CheckResult,
     history::{History, Step},
     manifests::{CLUSTER, key},
-    play::{Player, ensure},
+    play::{ScenarioDriver, ensure},
     script,
-    tenants::{TEAMS, of_team, simulate, user},
+    tenants::{TEAMS, simulate, tenant_resource, user},
 };
 use serde_json::json;
 
-fn backup_status(driver: &Player, field: &str) -> String {
+fn backup_status(driver: &ScenarioDriver, field: &str) -> String {
     let cluster = driver.harness.world.lock().store.get(&key(CLUSTERS, CLUSTER)).unwrap();
     text(&cluster["status"]["backup"][field]).to_owned()
 }
 
 /// Hibernates the cluster, and checks the reason of the `BackupCurrent` condition.
-fn hibernate(driver: &mut Player, expected: &str) -> Verdict {
-    driver.take(Step::ToggleHibernation)?;
+fn hibernate(driver: &mut ScenarioDriver, expected: &str) -> CheckResult {
+    driver.run_step(Step::ToggleHibernation)?;
     driver.apply();
     driver.harness.run_for(400)?;
 
@@ -30,13 +30,13 @@ fn hibernate(driver: &mut Player, expected: &str) -> Verdict {
     ensure(current["reason"] == expected, format!("BackupCurrent is {current}"))
 }
 
-fn set_store_down(driver: &Player, is_down: bool) {
+fn set_store_down(driver: &ScenarioDriver, is_down: bool) {
     for kafka in driver.harness.world.lock().clusters.values_mut() {
         kafka.object_store.is_down = is_down;
     }
 }
 
-fn await_export_state(driver: &mut Player, expected: &str) -> Verdict {
+fn await_export_state(driver: &mut ScenarioDriver, expected: &str) -> CheckResult {
     driver.harness.run_for(330)?;
     let state = backup_status(driver, "secrets");
     ensure(state == expected, format!("the state is {state}, not {expected}"))
@@ -50,7 +50,7 @@ fn hibernation_creates_a_final_restore_point_or_reports_failure() {
         hibernate(driver, "LastPointFailed")?;
 
         set_store_down(driver, false);
-        driver.take(Step::ToggleHibernation)?;
+        driver.run_step(Step::ToggleHibernation)?;
         driver.converge()?;
         driver.harness.run_until(120, |world| world.check_condition("BackupCurrent"))?;
 
@@ -65,10 +65,10 @@ fn a_cluster_with_an_unparsable_spec_still_hibernates_with_a_failing_store() {
     script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
         driver.enable_backup()?;
         set_store_down(driver, true);
-        driver.take(Step::ToggleHibernation)?;
+        driver.run_step(Step::ToggleHibernation)?;
         driver.await_condition("Ready", "Pausing", "")?;
 
-        driver.wanted.spec.is_unparsable = true;
+        driver.desired.spec.is_unparsable = true;
         driver.await_condition("BackupCurrent", "LastPointFailed", "")?;
         driver.harness.run_until(200, |world| ensure(world.sandboxes.is_empty(), "a pod still runs"))
     });
@@ -81,7 +81,7 @@ fn a_new_user_of_a_tenant_or_a_deleted_tenant_outdates_the_export() {
         driver.export()?;
         await_export_state(driver, "Exported")?;
 
-        driver.put(&of_team(USERS, TEAMS[0], "new"), "KafkaUser", user("scram-sha-512", &json!([])));
+        driver.put(&tenant_resource(USERS, TEAMS[0], "new"), "KafkaUser", user("scram-sha-512", &json!([])));
         await_export_state(driver, "ExportOutdated")?;
         driver.export()?;
         await_export_state(driver, "Exported")?;
@@ -95,7 +95,8 @@ fn a_new_user_of_a_tenant_or_a_deleted_tenant_outdates_the_export() {
 #[test]
 fn polling_for_earlier_backups_stops_when_the_warning_expires() {
     script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
-        let requests = |driver: &Player| driver.harness.world.lock().kafka().unwrap().backup_name_requests();
+        let requests =
+            |driver: &ScenarioDriver| driver.harness.world.lock().kafka().unwrap().backup_name_requests();
         driver.enable_backup()?;
         driver.lose_namespace()?;
         driver.enable_backup()?;

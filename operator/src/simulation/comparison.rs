@@ -6,12 +6,12 @@
 
 use super::{
     api::{
-        Actor, CLAIMS, CLUSTERS, CONFIG_MAPS, Key, Object, PODS, SECRETS, SERVICES, SETS, TOPICS, USERS,
-        items, text,
+        Actor, CLUSTERS, CONFIG_MAPS, Key, Object, PODS, PVCS, SECRETS, SERVICES, STATEFUL_SETS, TOPICS,
+        USERS, items, text,
     },
     history::{History, Step},
     manifests::NAMESPACE,
-    play::Player,
+    play::ScenarioDriver,
     world::World,
 };
 use ottla_api::names;
@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/simulated-histories.json");
 const RESOURCES: [&str; 3] = [CLUSTERS, TOPICS, USERS];
 const CHILDREN: [&str; 8] =
-    [CLAIMS, CONFIG_MAPS, SECRETS, SERVICES, SETS, PODS, "networkpolicies", "poddisruptionbudgets"];
+    [PVCS, CONFIG_MAPS, SECRETS, SERVICES, STATEFUL_SETS, PODS, "networkpolicies", "poddisruptionbudgets"];
 
 fn histories() -> [(&'static str, History); 5] {
     use Step::*;
@@ -32,7 +32,7 @@ fn histories() -> [(&'static str, History); 5] {
         ("scaling", history(1, false, &[Scale(3), Scale(4), Scale(3)])),
         ("reapply", history(1, true, &[Reapply, ReapplyWithoutUser(1)])),
         ("hibernation", history(1, false, &[ToggleHibernation, EditStatic, ToggleHibernation])),
-        ("repairs", history(3, false, &[DeleteOfNode(PODS, 1), DeleteOfNode(SETS, 2), ToggleTypo])),
+        ("repairs", history(3, false, &[DeleteOfNode(PODS, 1), DeleteOfNode(STATEFUL_SETS, 2), ToggleTypo])),
     ]
 }
 
@@ -95,11 +95,11 @@ impl Recorder {
 }
 
 fn record(history: &History) -> Vec<Value> {
-    let mut driver = Player::new(0, history);
+    let mut driver = ScenarioDriver::new(0, history);
     let mut recorder = Recorder::default();
     let steps = [None].into_iter().chain(history.steps.iter().map(Some));
     let record_step = |step: Option<&Step>| {
-        step.into_iter().for_each(|step| driver.take(*step).unwrap());
+        step.into_iter().for_each(|step| driver.run_step(*step).unwrap());
         // A resource that was still terminating has to be applied again.
         for _ in 0..2 {
             driver.apply();

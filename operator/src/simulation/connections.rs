@@ -6,7 +6,7 @@ use super::{
     kafka::Kafka,
     manifests::{CLUSTER, TOPIC_NAMES, key},
     on_large_stack,
-    play::{Player, RESYNC_SECONDS, ensure},
+    play::{RESYNC_SECONDS, ScenarioDriver, ensure},
     world::World,
 };
 use jiff::Timestamp;
@@ -58,7 +58,7 @@ fn a_plaintext_broker_is_changed_only_if_it_reports_the_cluster_id() {
             restart_operator(&mut driver, source);
             replace_certificate(&driver, None);
             with_kafka(&driver, |kafka| kafka.described_id = Some("another-cluster"));
-            driver.take(Step::ApplyTopic(0)).unwrap();
+            driver.run_step(Step::ApplyTopic(0)).unwrap();
             driver.apply();
             assert_ne!(plaintext_requests_in_a_minute(&mut driver), 0, "{source:?}");
             assert_eq!(partitions(&driver.harness.world.lock()), 1, "{source:?}");
@@ -70,8 +70,8 @@ fn a_plaintext_broker_is_changed_only_if_it_reports_the_cluster_id() {
     }
 }
 
-fn ready_cluster(is_secured: bool) -> Player {
-    let mut driver = Player::new(0, &History { replicas: 1, is_secured, steps: Vec::new() });
+fn ready_cluster(is_secured: bool) -> ScenarioDriver {
+    let mut driver = ScenarioDriver::new(0, &History { replicas: 1, is_secured, steps: Vec::new() });
     driver.converge().unwrap();
     // A pending refresh of the node's Secret would undo `replace_certificate`.
     driver.harness.run_for(120).unwrap();
@@ -79,8 +79,8 @@ fn ready_cluster(is_secured: bool) -> Player {
 }
 
 /// Returns while the operator is still down.
-fn restart_operator(driver: &mut Player, source: Source) {
-    driver.take(Step::Crash { after_writes: 0, down_seconds: 2 }).unwrap();
+fn restart_operator(driver: &mut ScenarioDriver, source: Source) {
+    driver.run_step(Step::Crash { after_writes: 0, down_seconds: 2 }).unwrap();
     driver.harness.run_for(1).unwrap();
 
     match source {
@@ -91,14 +91,14 @@ fn restart_operator(driver: &mut Player, source: Source) {
         Source::Status => {
             let last_valid_spec = key(CONFIG_MAPS, &names::last_valid_spec(CLUSTER));
             driver.harness.world.lock().store.delete(&last_valid_spec, Actor::User).unwrap();
-            driver.take(Step::ToggleTypo).unwrap();
+            driver.run_step(Step::ToggleTypo).unwrap();
             driver.apply();
         }
     }
 }
 
 /// Also closes the node's connections. A node without a certificate speaks no TLS.
-fn replace_certificate(driver: &Player, identity: Option<Identity>) {
+fn replace_certificate(driver: &ScenarioDriver, identity: Option<Identity>) {
     with_kafka(driver, |kafka| {
         let node = kafka.nodes.values_mut().next().unwrap();
         node.identity = identity.map(|identity| (identity, Timestamp::MAX));
@@ -112,12 +112,12 @@ fn self_signed() -> Identity {
     Identity::read(certificate.as_bytes(), pair.serialize_pem().as_bytes(), certificate.as_bytes()).unwrap()
 }
 
-fn plaintext_requests_in_a_minute(driver: &mut Player) -> usize {
+fn plaintext_requests_in_a_minute(driver: &mut ScenarioDriver) -> usize {
     with_kafka(driver, |kafka| kafka.plaintext_requests = 0);
     driver.harness.run_for(60).unwrap();
     with_kafka(driver, |kafka| kafka.plaintext_requests)
 }
 
-fn with_kafka<T>(driver: &Player, action: impl FnOnce(&mut Kafka) -> T) -> T {
+fn with_kafka<T>(driver: &ScenarioDriver, action: impl FnOnce(&mut Kafka) -> T) -> T {
     action(driver.harness.world.lock().clusters.values_mut().next().unwrap())
 }

@@ -2,7 +2,7 @@
 //! and `OnDelete`, and PVC binding and protection.
 
 use super::{
-    api::{Actor::Kubernetes, CLAIMS, NAMESPACES, Object, PODS, SETS, items, text},
+    api::{Actor::Kubernetes, NAMESPACES, Object, PODS, PVCS, STATEFUL_SETS, items, text},
     kubelet::Volume,
     world::World,
 };
@@ -12,12 +12,13 @@ use std::collections::BTreeSet;
 impl World {
     /// Runs the controllers for the namespaces in which something changed.
     pub fn run_controllers(&mut self) {
-        let changes =
-            self.store.changes[self.controlled..].iter().filter(|change| change.after.key.kind != "leases");
+        let changes = self.store.changes[self.reconciled_version..]
+            .iter()
+            .filter(|change| change.after.key.kind != "leases");
         let has_orphans =
             changes.clone().any(|change| change.is_removed || has_absent_owner(self, &change.after));
         let namespaces: BTreeSet<_> = changes.map(|change| change.after.key.namespace.clone()).collect();
-        self.controlled = self.store.changes.len();
+        self.reconciled_version = self.store.changes.len();
 
         if has_orphans {
             let orphans: Vec<_> =
@@ -26,8 +27,11 @@ impl World {
         }
 
         for namespace in namespaces {
-            self.store.list(CLAIMS, &namespace).iter().for_each(|pvc| self.control_claim(pvc));
-            self.store.list(SETS, &namespace).iter().for_each(|set| self.control_set(set));
+            self.store.list(PVCS, &namespace).iter().for_each(|pvc| self.reconcile_pvc(pvc));
+            self.store
+                .list(STATEFUL_SETS, &namespace)
+                .iter()
+                .for_each(|set| self.reconcile_stateful_set(set));
             self.store.list(PODS, &namespace).iter().for_each(|pod| self.schedule(pod));
         }
 
@@ -54,11 +58,11 @@ impl World {
         }
     }
 
-    fn control_claim(&mut self, pvc: &Object) {
+    fn reconcile_pvc(&mut self, pvc: &Object) {
         let patch = if pvc.is_terminating() {
             let pods = self.store.list(PODS, &pvc.key.namespace);
             let mounts = |pod: &Object| {
-                pod["spec"]["nodeName"].is_string() && claims_of(pod).any(|name| name == pvc.key.name)
+                pod["spec"]["nodeName"].is_string() && mounted_pvcs(pod).any(|name| name == pvc.key.name)
             };
             if pods.iter().any(|pod| mounts(pod)) {
                 return;
@@ -77,7 +81,7 @@ impl World {
         self.store.patch(&pvc.key, Kubernetes, &patch).unwrap();
     }
 
-    fn control_set(&mut self, set: &Object) {
+    fn reconcile_stateful_set(&mut self, set: &Object) {
         // The StatefulSet of a Bitnami cluster is simulated in `adoption::source`.
         if set["spec"]["template"].is_null() {
             return;
@@ -107,7 +111,7 @@ impl World {
 }
 
 /// The names of the PVCs that a pod mounts.
-pub fn claims_of(pod: &Object) -> impl Iterator<Item = &str> {
+pub fn mounted_pvcs(pod: &Object) -> impl Iterator<Item = &str> {
     items(&pod["spec"]["volumes"])
         .iter()
         .filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())

@@ -2,11 +2,11 @@
 
 use super::{
     api::{CLUSTERS, CONFIG_MAPS, SECRETS, TOPICS, USERS, text},
-    harness::Verdict,
+    harness::CheckResult,
     invariants::has_access,
     kafka::Kafka,
     manifests::{CLUSTER, DYNAMIC, STATIC, Spec, key},
-    play::{Player, RESYNC_SECONDS, Wanted, ensure},
+    play::{DesiredResources, RESYNC_SECONDS, ScenarioDriver, ensure},
     world::World,
 };
 use crate::{certificates, user::credentials::scram::Mechanism};
@@ -16,11 +16,11 @@ use ottla_api::names;
 const CONVERGENCE_TIMEOUT: u64 = 900;
 /// With a backup, the operator writes the newest restore point to the status every five minutes, so the
 /// required idle time is less than half of that.
-const BACKUP_SILENCE_SECONDS: u64 = 130;
+const BACKUP_IDLE_SECONDS: u64 = 130;
 
-impl Player {
-    pub fn converge(&mut self) -> Verdict {
-        let desired = self.wanted.clone();
+impl ScenarioDriver {
+    pub fn converge(&mut self) -> CheckResult {
+        let desired = self.desired.clone();
         let check = |world: &World| {
             let kafka = world.kafka().ok_or("no node has started")?;
             desired.check_cluster(world, kafka)?;
@@ -44,7 +44,7 @@ impl Player {
 
     /// Lets the operator accept the desired spec, then replaces it with an invalid one that has other
     /// settings.
-    pub fn reject_next_spec(&mut self) -> Verdict {
+    pub fn reject_next_spec(&mut self) -> CheckResult {
         self.apply();
         self.harness.run_until(CONVERGENCE_TIMEOUT, |world| {
             let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
@@ -60,16 +60,16 @@ impl Player {
             )
         })?;
 
-        let mut rejected = Spec { has_typo: true, ..self.wanted.spec.clone() };
+        let mut rejected = Spec { has_typo: true, ..self.desired.spec.clone() };
         rejected.static_value += 1;
         rejected.dynamic_value += 1;
-        self.wanted.rejected = Some(rejected);
+        self.desired.rejected = Some(rejected);
         Ok(())
     }
 
     /// Waits for a whole resync period without a write.
-    pub fn await_silence(&mut self) -> Verdict {
-        let seconds = if self.wanted.spec.has_backup { BACKUP_SILENCE_SECONDS } else { RESYNC_SECONDS };
+    pub fn await_idle(&mut self) -> CheckResult {
+        let seconds = if self.desired.spec.has_backup { BACKUP_IDLE_SECONDS } else { RESYNC_SECONDS };
         self.harness.run_until(CONVERGENCE_TIMEOUT + RESYNC_SECONDS, |world| {
             let (at, request) = &world.last_write;
             ensure(world.now > at + seconds * 1000, format!("the operator still writes: {request}"))
@@ -78,7 +78,7 @@ impl Player {
     }
 }
 
-pub fn check_ready(world: &World, kind: &str, name: &str) -> Verdict {
+pub fn check_ready(world: &World, kind: &str, name: &str) -> CheckResult {
     let object = world
         .store
         .get(&key(kind, name))
@@ -92,15 +92,15 @@ pub fn check_ready(world: &World, kind: &str, name: &str) -> Verdict {
     )
 }
 
-fn check_rejected(world: &World) -> Verdict {
+fn check_rejected(world: &World) -> CheckResult {
     let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).ok_or("the cluster is missing")?;
     let degraded = cluster.condition("Degraded");
     let is_reported = degraded["status"] == "True" && degraded["reason"] == "InvalidSpec";
     ensure(cluster.is_ready() && is_reported, format!("the last valid spec is not ready: {degraded}"))
 }
 
-impl Wanted {
-    fn check_cluster(&self, world: &World, kafka: &Kafka) -> Verdict {
+impl DesiredResources {
+    fn check_cluster(&self, world: &World, kafka: &Kafka) -> CheckResult {
         match self.rejected {
             None => check_ready(world, CLUSTERS, CLUSTER)?,
             Some(_) => check_rejected(world)?,
@@ -137,7 +137,7 @@ impl Wanted {
         )
     }
 
-    fn check_topics(&self, world: &World, kafka: &Kafka) -> Verdict {
+    fn check_topics(&self, world: &World, kafka: &Kafka) -> CheckResult {
         for (name, count) in &self.topics {
             check_ready(world, TOPICS, name)?;
             let actual = kafka.image.topics.by_name(name).map(|topic| topic.partitions.len());
@@ -173,7 +173,7 @@ impl Wanted {
     }
 }
 
-fn check_user(world: &World, kafka: &Kafka, name: &str) -> Verdict {
+fn check_user(world: &World, kafka: &Kafka, name: &str) -> CheckResult {
     check_ready(world, USERS, name)?;
 
     let secret = world.store.get(&key(SECRETS, name)).ok_or(format!("user {name} has no Secret"))?.secret();

@@ -1,11 +1,11 @@
 //! Scenarios for clusters with ephemeral storage.
 
 use super::{
-    api::{CLUSTERS, PODS, SETS, text},
-    harness::Verdict,
+    api::{CLUSTERS, PODS, STATEFUL_SETS, text},
+    harness::CheckResult,
     history::{History, Step},
     manifests::{CLUSTER, TOPIC_NAMES, key},
-    play::{Player, ensure},
+    play::{ScenarioDriver, ensure},
     script,
 };
 use Step::{DeleteOfNode, EditStatic, Scale, Settle, ToggleMissingImage, Wait};
@@ -16,22 +16,26 @@ const DELETE_ALL: [Step; 4] =
 
 /// Runs a script on a ready, secured cluster. `controllers` is the number of dedicated controllers, which
 /// have persistent storage.
-fn simulate(replicas: usize, controllers: usize, run: impl FnOnce(&mut Player) -> Verdict + Send) {
+fn simulate(
+    replicas: usize,
+    controllers: usize,
+    run: impl FnOnce(&mut ScenarioDriver) -> CheckResult + Send,
+) {
     let seed = ottla_testkit::seeds::env_number("OTTLA_OPERATOR_SEED").unwrap_or(0);
     script(seed, &History { replicas, is_secured: true, steps: Vec::new() }, |driver| {
-        (driver.wanted.spec.is_ephemeral, driver.wanted.spec.controllers) = (true, controllers);
+        (driver.desired.spec.is_ephemeral, driver.desired.spec.controllers) = (true, controllers);
         driver.converge()?;
         run(driver)
     });
 }
 
-impl Player {
-    fn take_all(&mut self, steps: &[Step]) -> Verdict {
-        steps.iter().try_for_each(|step| self.take(*step).map(|()| self.apply()))
+impl ScenarioDriver {
+    fn run_steps(&mut self, steps: &[Step]) -> CheckResult {
+        steps.iter().try_for_each(|step| self.run_step(*step).map(|()| self.apply()))
     }
 
     /// Checks how many Kafka clusters have existed, and whether a loss of data was reported.
-    fn expect_clusters(&self, count: usize, is_loss_reported: bool) -> Verdict {
+    fn expect_clusters(&self, count: usize, is_loss_reported: bool) -> CheckResult {
         let world = self.harness.world.lock();
         let actual =
             (world.clusters.len(), world.trace.iter().any(|line| line.contains("EphemeralDataLost")));
@@ -43,7 +47,7 @@ impl Player {
         )
     }
 
-    fn await_reason(&mut self, reason: &str, message_part: &str) -> Verdict {
+    fn await_reason(&mut self, reason: &str, message_part: &str) -> CheckResult {
         self.harness.run_until(300, |world| {
             let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
             let ready = cluster.condition("Ready");
@@ -59,7 +63,13 @@ impl Player {
 fn replaced_pods_are_rebuilt_from_their_replicas() {
     simulate(3, 0, |driver| {
         driver.harness.world.lock().wipe_empty_dir(&key(PODS, "demo-main-2-0"));
-        driver.play(&[DeleteOfNode(PODS, 0), Settle, DeleteOfNode(SETS, 1), Settle, EditStatic])?;
+        driver.run_scenario(&[
+            DeleteOfNode(PODS, 0),
+            Settle,
+            DeleteOfNode(STATEFUL_SETS, 1),
+            Settle,
+            EditStatic,
+        ])?;
         driver.expect_clusters(1, false)
     });
 }
@@ -67,8 +77,8 @@ fn replaced_pods_are_rebuilt_from_their_replicas() {
 #[test]
 fn scaling_and_a_reverted_image_keep_the_data() {
     simulate(3, 0, |driver| {
-        driver.take_all(&[ToggleMissingImage, Wait { seconds: 90 }, ToggleMissingImage, Settle])?;
-        driver.take_all(&[Scale(5), Settle, Scale(3), DeleteOfNode(PODS, 4), Settle])?;
+        driver.run_steps(&[ToggleMissingImage, Wait { seconds: 90 }, ToggleMissingImage, Settle])?;
+        driver.run_steps(&[Scale(5), Settle, Scale(3), DeleteOfNode(PODS, 4), Settle])?;
         driver.expect_clusters(1, false)
     });
 }
@@ -77,7 +87,7 @@ fn scaling_and_a_reverted_image_keep_the_data() {
 fn a_cluster_without_volumes_starts_empty_although_the_operator_crashes_after_each_write() {
     simulate(3, 0, |driver| {
         driver.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
-        driver.take_all(&DELETE_ALL)?;
+        driver.run_steps(&DELETE_ALL)?;
         driver.converge()?;
         driver.harness.world.lock().faults.crashed_after = None;
         driver.harness.run_for(60)?;
@@ -88,9 +98,9 @@ fn a_cluster_without_volumes_starts_empty_although_the_operator_crashes_after_ea
 #[test]
 fn a_single_node_starts_empty_after_each_new_pod_and_not_after_a_crash() {
     simulate(1, 0, |driver| {
-        driver.take_all(&[Step::KillProcess(0), Settle])?;
+        driver.run_steps(&[Step::KillProcess(0), Settle])?;
         driver.expect_clusters(1, false)?;
-        driver.play(&[DeleteOfNode(PODS, 0), Settle, EditStatic, Settle, Step::DeleteTopic(0)])?;
+        driver.run_scenario(&[DeleteOfNode(PODS, 0), Settle, EditStatic, Settle, Step::DeleteTopic(0)])?;
         driver.expect_clusters(3, true)?;
         let world = driver.harness.world.lock();
         ensure(world.kafka().unwrap().image.topics.by_name(TOPIC_NAMES[0]).is_none(), "the topic is kept")
@@ -100,10 +110,11 @@ fn a_single_node_starts_empty_after_each_new_pod_and_not_after_a_crash() {
 #[test]
 fn an_empty_majority_never_replaces_the_surviving_voter() {
     simulate(3, 0, |driver| {
-        let started = |driver: &Player| driver.harness.world.lock().kafka().unwrap().nodes[&2].started;
+        let started =
+            |driver: &ScenarioDriver| driver.harness.world.lock().kafka().unwrap().nodes[&2].started;
         let before = started(driver);
 
-        driver.take_all(&[
+        driver.run_steps(&[
             DeleteOfNode(PODS, 0),
             DeleteOfNode(PODS, 1),
             EditStatic,
@@ -113,7 +124,7 @@ fn an_empty_majority_never_replaces_the_surviving_voter() {
         driver.expect_clusters(1, false)?;
         ensure(started(driver) == before, "the survivor was restarted")?;
 
-        driver.take_all(&[DeleteOfNode(PODS, 2), Settle])?;
+        driver.run_steps(&[DeleteOfNode(PODS, 2), Settle])?;
         driver.expect_clusters(2, true)
     });
 }
@@ -121,9 +132,9 @@ fn an_empty_majority_never_replaces_the_surviving_voter() {
 #[test]
 fn two_voters_are_restarted_only_after_a_third_has_joined() {
     simulate(2, 0, |driver| {
-        driver.take_all(&[EditStatic])?;
+        driver.run_steps(&[EditStatic])?;
         driver.await_reason("RolloutHeld", "fewer than 3 ephemeral controllers")?;
-        driver.take_all(&[Scale(3), Settle])?;
+        driver.run_steps(&[Scale(3), Settle])?;
         driver.expect_clusters(1, false)
     });
 }
@@ -131,9 +142,9 @@ fn two_voters_are_restarted_only_after_a_third_has_joined() {
 #[test]
 fn persistent_controllers_keep_the_metadata_and_lost_partitions_start_empty() {
     simulate(3, 1, |driver| {
-        driver.take_all(&[EditStatic, Settle])?;
+        driver.run_steps(&[EditStatic, Settle])?;
         driver.expect_clusters(1, false)?;
-        driver.play(&DELETE_ALL)?;
+        driver.run_scenario(&DELETE_ALL)?;
         driver.expect_clusters(1, true)
     });
 }

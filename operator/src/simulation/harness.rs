@@ -4,8 +4,8 @@
 use super::{
     api::{self, Actor, Key, NAMESPACES},
     kafka::network,
-    kubelet::MACHINES,
-    world::{Ms, Shared, World},
+    kubelet::KUBE_NODES,
+    world::{Ms, SharedWorld, World},
 };
 use crate::{ids, run};
 use futures::future::LocalBoxFuture;
@@ -30,12 +30,12 @@ const TICK: Ms = 500;
 /// 2030-01-01, in milliseconds since the Unix epoch.
 const START: u64 = 1_893_456_000_000;
 
-struct Outside {
-    world: Shared,
+struct SimulatedEnvironment {
+    world: SharedWorld,
     wall_clock: AtomicU64,
 }
 
-impl Environment for Outside {
+impl Environment for SimulatedEnvironment {
     fn connect(&self, address: &str) -> Connecting {
         Box::pin(network::connect(self.world.clone(), address.to_owned()))
     }
@@ -55,11 +55,11 @@ struct Process {
 }
 
 /// `Err` has the violated invariant.
-pub type Verdict = Result<(), String>;
+pub type CheckResult = Result<(), String>;
 
 pub struct Harness {
-    pub world: Shared,
-    outside: Arc<Outside>,
+    pub world: SharedWorld,
+    environment: Arc<SimulatedEnvironment>,
     operator: Option<Process>,
     /// How long the operator stays down after its next crash.
     pub downtime: Ms,
@@ -68,18 +68,19 @@ pub struct Harness {
 impl Harness {
     /// A Kubernetes cluster with a few nodes and a running operator.
     pub fn new(seed: u64) -> Self {
-        let world = Shared::new(World::new(seed));
-        let environment = Arc::new(Outside { world: world.clone(), wall_clock: AtomicU64::new(START) });
+        let world = SharedWorld::new(World::new(seed));
+        let environment =
+            Arc::new(SimulatedEnvironment { world: world.clone(), wall_clock: AtomicU64::new(START) });
         simulated::set(Some(environment.clone()));
         ids::seeded::set(Some(Rng::new(!seed)));
         // kube draws the jitter of its watch retries from this generator.
         fastrand::seed(seed);
 
-        let harness = Self { world, outside: environment, operator: None, downtime: 0 };
+        let harness = Self { world, environment, operator: None, downtime: 0 };
         let create = |kind, name: &str, object| {
             harness.world.lock().store.create(&Key::new(kind, "", name), object, Actor::User).unwrap();
         };
-        for index in 0..MACHINES {
+        for index in 0..KUBE_NODES {
             let addresses = json!([{"type": "InternalIP", "address": format!("192.0.2.{}", index + 1)}]);
             create("nodes", &format!("machine-{index}"), json!({"status": {"addresses": addresses}}));
         }
@@ -102,12 +103,12 @@ impl Harness {
         self.world.lock().store.create(&Key::new(NAMESPACES, "", name), namespace, Actor::User).unwrap();
     }
 
-    pub fn run_for(&mut self, seconds: u64) -> Verdict {
+    pub fn run_for(&mut self, seconds: u64) -> CheckResult {
         (0..seconds * 1000 / TICK).try_for_each(|_| self.tick())
     }
 
     /// Runs until `check` passes. Fails with its last message if that takes more than `seconds`.
-    pub fn run_until(&mut self, seconds: u64, check: impl Fn(&World) -> Verdict) -> Verdict {
+    pub fn run_until(&mut self, seconds: u64, check: impl Fn(&World) -> CheckResult) -> CheckResult {
         for _ in 0..seconds / 2 {
             if check(&self.world.lock()).is_ok() {
                 return Ok(());
@@ -119,10 +120,10 @@ impl Harness {
 
     /// Advances only the wall clock.
     pub fn skip_days(&self, days: u64) {
-        self.outside.wall_clock.fetch_add(days * 86_400_000, Relaxed);
+        self.environment.wall_clock.fetch_add(days * 86_400_000, Relaxed);
     }
 
-    fn tick(&mut self) -> Verdict {
+    fn tick(&mut self) -> CheckResult {
         if self.world.lock().faults.is_operator_down {
             self.kill();
             self.downtime = self.downtime.saturating_sub(TICK);
@@ -134,7 +135,7 @@ impl Harness {
             assert!(exit.is_err(), "the operator has exited: {exit:?}");
         }
 
-        self.outside.wall_clock.fetch_add(TICK, Relaxed);
+        self.environment.wall_clock.fetch_add(TICK, Relaxed);
         let mut world = self.world.lock();
         world.tick(TICK);
         world.violation.clone().map_or(Ok(()), Err)
@@ -156,7 +157,7 @@ impl Drop for Harness {
     }
 }
 
-fn start(world: &Shared) -> Process {
+fn start(world: &SharedWorld) -> Process {
     world.lock().log("the operator starts".to_owned());
     let options = run::Options {
         identity: "operator".to_owned(),

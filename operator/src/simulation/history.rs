@@ -1,7 +1,7 @@
 //! A history is a test scenario: a sequence of user actions and faults, generated from a seed.
 
 use super::{
-    api::{CLUSTERS, CONFIG_MAPS, PODS, SECRETS, SERVICES, SETS, TOPICS, USERS},
+    api::{CLUSTERS, CONFIG_MAPS, PODS, SECRETS, SERVICES, STATEFUL_SETS, TOPICS, USERS},
     tiering::StoreStep,
 };
 use ottla_testkit::Rng;
@@ -133,7 +133,9 @@ fn fault(rng: &mut Rng) -> Step {
         0 => Step::Crash { after_writes: 0, down_seconds: seconds },
         1..=3 => Step::Crash { after_writes: 1 + rng.below(12), down_seconds: seconds },
         4 => Step::KillProcess(node),
-        5 => Step::DeleteOfNode(pick(rng, &[PODS, PODS, SETS, CONFIG_MAPS, SERVICES, SECRETS]), node),
+        5 => {
+            Step::DeleteOfNode(pick(rng, &[PODS, PODS, STATEFUL_SETS, CONFIG_MAPS, SERVICES, SECRETS]), node)
+        }
         6 => Step::LoseVolume { node, is_wiped: rng.one_in(2) },
         7 => Step::DropWatches,
         8 => Step::StaleCache { kind: pick(rng, &[CLUSTERS, TOPICS, USERS, PODS, SECRETS]), seconds },

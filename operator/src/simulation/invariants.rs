@@ -3,8 +3,8 @@
 //! starts with the invariant's number.
 
 use super::{
-    api::{Actor, CLAIMS, CLUSTERS, Change, Object, PODS, SECRETS, SETS, USERS, items, text},
-    combined::Intent,
+    api::{Actor, CLUSTERS, Change, Object, PODS, PVCS, SECRETS, STATEFUL_SETS, USERS, items, text},
+    combined::ExpectedState,
     kafka::Kafka,
     kubelet::Volume,
     manifests::{CLUSTER, NAMESPACE, key},
@@ -20,13 +20,13 @@ use ottla_wire::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a status may be wrong, or a deleted user keep access, while no fault affects the operator.
-const BOUND: Ms = 150_000;
+const GRACE_PERIOD: Ms = 150_000;
 /// Maximum age of the operator's view of a node. The controller's approval of a restart is valid for 30 s.
-const VIEW: Ms = 35_000;
+const MAX_STALENESS: Ms = 35_000;
 
 /// The user's destructive actions, and the state that the invariant checks keep.
 #[derive(Default)]
-pub struct Ledger {
+pub struct InvariantState {
     pub deleted_topics: BTreeSet<String>,
     pub deleted_users: BTreeSet<String>,
     /// Tenant users whose KafkaTenant or KafkaUser was deleted.
@@ -39,7 +39,7 @@ pub struct Ledger {
     /// The namespace was lost with its volumes, so clusters with new IDs may start.
     pub has_lost_namespace: bool,
     /// Expected access, topic ownership and retention (invariants 8 to 10). Set only in combined scenarios.
-    pub intent: Option<Intent>,
+    pub expected: Option<ExpectedState>,
     /// Directory IDs of the initial voters that were formatted.
     pub formatted: BTreeSet<Uuid>,
     /// CA keys and passwords, by Secret.
@@ -49,8 +49,8 @@ pub struct Ledger {
     /// The certificates that users had when they were deleted.
     pub revoked: BTreeSet<String>,
     /// The ID of the new cluster that started after all volumes were lost.
-    restarted_as: Option<String>,
-    checked: usize,
+    replacement_cluster_id: Option<String>,
+    checked_version: usize,
     available_at: Option<Ms>,
     /// When each current problem was first seen.
     problems: BTreeMap<String, Ms>,
@@ -59,18 +59,21 @@ pub struct Ledger {
 impl World {
     /// The current Kafka cluster. Earlier ones exist if all volumes were lost.
     pub fn kafka(&self) -> Option<&Kafka> {
-        self.ledger.restarted_as.as_ref().map_or(self.clusters.values().next(), |id| self.clusters.get(id))
+        self.invariants
+            .replacement_cluster_id
+            .as_ref()
+            .map_or(self.clusters.values().next(), |id| self.clusters.get(id))
     }
 
     /// Called when the first volume is formatted with this cluster ID.
     pub fn check_new_cluster(&mut self, id: &str) {
-        if !self.ledger.has_lost_namespace && self.store.all().any(|object| object.key.kind == CLAIMS) {
+        if !self.invariants.has_lost_namespace && self.store.all().any(|object| object.key.kind == PVCS) {
             return;
         }
         if self.pods_with_data() > 0 {
             self.violate("1: an empty cluster starts, although a pod still has data".to_owned());
         }
-        self.ledger.restarted_as = Some(id.to_owned());
+        self.invariants.replacement_cluster_id = Some(id.to_owned());
     }
 
     fn pods_with_data(&self) -> usize {
@@ -81,8 +84,8 @@ impl World {
     }
 
     pub fn check_changes(&mut self) {
-        let changes = self.store.changes[self.ledger.checked..].to_vec();
-        self.ledger.checked = self.store.changes.len();
+        let changes = self.store.changes[self.invariants.checked_version..].to_vec();
+        self.invariants.checked_version = self.store.changes.len();
 
         for change in changes.iter().filter(|change| change.after.key.namespace == NAMESPACE) {
             let after = &change.after;
@@ -97,17 +100,16 @@ impl World {
                 CLUSTERS if after.is_ready() && !before.is_some_and(|old| old.is_ready()) => {
                     self.check_ready()
                 }
-                CLAIMS
-                    if deletes
-                        && !self.is_namespace_deleted()
-                        && !self.ledger.lost_volumes.contains(volume) =>
+                PVCS if deletes
+                    && !self.is_namespace_deleted()
+                    && !self.invariants.lost_volumes.contains(volume) =>
                 {
                     self.violate(format!("1: {} is deleted, although its policy is Retain", after.key));
                 }
-                PODS | SETS if deletes && change.by == Actor::Operator => self.check_stop(change),
+                PODS | STATEFUL_SETS if deletes && change.by == Actor::Operator => self.check_stop(change),
                 // The StatefulSet of a cluster that is being adopted, which has its own invariants.
-                SETS if after["metadata"]["labels"][names::NODE].is_null() => {}
-                SETS if after["spec"]["replicas"] == 0 && !self.ledger.has_hibernated => {
+                STATEFUL_SETS if after["metadata"]["labels"][names::NODE].is_null() => {}
+                STATEFUL_SETS if after["spec"]["replicas"] == 0 && !self.invariants.has_hibernated => {
                     self.check_stop(change);
                 }
                 _ => {}
@@ -124,22 +126,26 @@ impl World {
         let name = &object.key.name;
         let secret = object.secret();
         if let Some(issued) = certificates::text(&secret, "user.crt") {
-            self.ledger.certificates.entry(name.clone()).or_default().insert(issued.to_owned());
+            self.invariants.certificates.entry(name.clone()).or_default().insert(issued.to_owned());
         }
 
         let (value, may_change) = match name.ends_with("-ca") {
             true => {
-                let is_rotated = self.ledger.has_rotated_ca && *name == names::cluster_ca_secret(CLUSTER);
+                let is_rotated = self.invariants.has_rotated_ca && *name == names::cluster_ca_secret(CLUSTER);
                 (CertificateAuthority::read(&secret).map(|ca| ca.current.key), is_rotated)
             }
             false => (
                 certificates::text(&secret, "password").map(str::to_owned),
-                self.ledger.deleted_users.contains(name),
+                self.invariants.deleted_users.contains(name),
             ),
         };
 
         let Some(value) = value else { return };
-        if self.ledger.secrets.insert(name.clone(), value.clone()).is_some_and(|previous| previous != value)
+        if self
+            .invariants
+            .secrets
+            .insert(name.clone(), value.clone())
+            .is_some_and(|previous| previous != value)
             && !may_change
         {
             self.violate(format!("1: the key or password in Secret {name} is replaced"));
@@ -148,14 +154,14 @@ impl World {
 
     fn check_ready(&mut self) {
         let is_available = self.kafka().is_some_and(is_available);
-        if !is_available && self.ledger.available_at.is_none_or(|at| self.now > at + VIEW) {
+        if !is_available && self.invariants.available_at.is_none_or(|at| self.now > at + MAX_STALENESS) {
             self.violate("4: Ready becomes True while no broker serves".to_owned());
         }
     }
 
     /// The operator cannot know of a fault that is more recent than its view.
     fn has_recent_node_loss(&self) -> bool {
-        self.faults.node_lost_at.is_some_and(|at| self.now < at + VIEW)
+        self.faults.node_lost_at.is_some_and(|at| self.now < at + MAX_STALENESS)
     }
 
     /// Checks that it is safe for the operator to stop a node.
@@ -168,7 +174,7 @@ impl World {
         };
 
         // While the whole cluster starts, there is no majority that replacing a new pod could break.
-        let is_starting = kafka.nodes.values().all(|node| self.now < node.started + VIEW);
+        let is_starting = kafka.nodes.values().all(|node| self.now < node.started + MAX_STALENESS);
         if is_starting && 2 * kafka.live_voters().len() <= kafka.voter_count() && kafka.serving().count() == 0
         {
             return;
@@ -179,8 +185,9 @@ impl World {
                 .sandboxes
                 .values()
                 .find(|sandbox| sandbox.node.as_ref().is_some_and(|node| node.1 == *other));
-            let has_set =
-                |owner: &serde_json::Value| self.store.get(&key(SETS, text(&owner["name"]))).is_some();
+            let has_set = |owner: &serde_json::Value| {
+                self.store.get(&key(STATEFUL_SETS, text(&owner["name"]))).is_some()
+            };
             let pod = sandbox.and_then(|sandbox| self.store.get(&sandbox.pod.key));
             pod.is_some_and(|pod| {
                 !pod.is_terminating() && items(&pod["metadata"]["ownerReferences"]).iter().all(has_set)
@@ -189,7 +196,7 @@ impl World {
 
         let remaining: Vec<_> =
             kafka.nodes.keys().copied().filter(|other| *other != id && keeps_running(other)).collect();
-        if let Some(outage) = harm_of_stop(kafka, id, &remaining) {
+        if let Some(outage) = outage_if_stopped(kafka, id, &remaining) {
             self.violate(format!("2: the operator stops node {id}, although {outage}"));
         }
     }
@@ -199,16 +206,16 @@ impl World {
         if self.is_empty_successor(cluster) {
             return;
         }
-        self.check_intent(cluster);
+        self.check_expected_state(cluster);
 
         let tiered = |image: &MetadataImage| metadata::tiered_topics(image).count();
-        if tiered(&self.clusters[cluster].image) < tiered(before) && !self.ledger.has_disabled_tiering {
+        if tiered(&self.clusters[cluster].image) < tiered(before) && !self.invariants.has_disabled_tiering {
             self.violate("1: the remote records of a topic are deleted".to_owned());
         }
 
         let kafka = &self.clusters[cluster];
         let after = &kafka.image;
-        let state = &self.ledger;
+        let state = &self.invariants;
         let topics = before
             .topics
             .iter()
@@ -241,13 +248,14 @@ impl World {
 
     /// Whether a cluster has replaced a lost one and is not restored, so that it has nothing to protect.
     fn is_empty_successor(&self, cluster: &str) -> bool {
-        self.ledger.has_lost_namespace
-            && self.ledger.restarted_as.as_deref() == Some(cluster)
+        self.invariants.has_lost_namespace
+            && self.invariants.replacement_cluster_id.as_deref() == Some(cluster)
             && ottla_backup::state::restored_point(&self.clusters[cluster].image).is_none()
     }
 
-    pub fn check_intent(&mut self, cluster: &str) {
-        let result = self.ledger.intent.as_ref().map(|expected| expected.check(&self.clusters[cluster]));
+    pub fn check_expected_state(&mut self, cluster: &str) {
+        let result =
+            self.invariants.expected.as_ref().map(|expected| expected.check(&self.clusters[cluster]));
         if let Some(Err(violation)) = result {
             self.violate(violation);
         }
@@ -257,7 +265,7 @@ impl World {
     pub fn check_state(&mut self) {
         let is_available = self.kafka().is_some_and(is_available);
         if is_available {
-            self.ledger.available_at = Some(self.now);
+            self.invariants.available_at = Some(self.now);
         }
         if !self.now.is_multiple_of(5000) {
             return;
@@ -279,22 +287,22 @@ impl World {
             let is_gone =
                 |name: &&String| self.store.get(&key(USERS, name)).is_none_or(|user| user.is_terminating());
             let users_with_access = self
-                .ledger
+                .invariants
                 .deleted_users
                 .iter()
                 .filter(is_gone)
                 .filter(|name| is_available && has_access(kafka, name));
             problems.extend(users_with_access.map(|name| format!("3: the deleted user {name} keeps access")));
-            let accepts = |id: &i32| self.ledger.revoked.iter().any(|pem| kafka.nodes[id].accepts(pem));
+            let accepts = |id: &i32| self.invariants.revoked.iter().any(|pem| kafka.nodes[id].accepts(pem));
             let accepting = kafka.serving().filter(accepts);
             problems
                 .extend(accepting.map(|id| format!("3: node {id} accepts a certificate of a deleted user")));
         }
 
-        self.ledger.problems.retain(|problem, _| problems.contains(problem));
+        self.invariants.problems.retain(|problem, _| problems.contains(problem));
         for problem in problems {
-            let since = *self.ledger.problems.entry(problem.clone()).or_insert(self.now);
-            if self.now > since.max(self.faults.hindered_until) + BOUND {
+            let since = *self.invariants.problems.entry(problem.clone()).or_insert(self.now);
+            if self.now > since.max(self.faults.active_until) + GRACE_PERIOD {
                 self.violate(problem);
             }
         }
@@ -327,7 +335,7 @@ impl World {
 
 /// Describes the outage if node `id` stops and only the processes in `remaining` keep running. This shares no
 /// logic with the simulated controller's restart approval, so a wrong approval is detected too.
-fn harm_of_stop(kafka: &Kafka, id: i32, remaining: &[i32]) -> Option<String> {
+fn outage_if_stopped(kafka: &Kafka, id: i32, remaining: &[i32]) -> Option<String> {
     let count_remaining = |ids: &[i32]| ids.iter().filter(|id| remaining.contains(id)).count();
     let voters = kafka.live_voters();
     let size = kafka.voter_count();

@@ -2,8 +2,8 @@
 //! that it mounts, restarts it after a crash, and stops it when it is deleted.
 
 use super::{
-    api::{Actor::Kubernetes, CLAIMS, CONFIG_MAPS, Key, Object, SECRETS, items, store::timestamp, text},
-    controllers::claims_of,
+    api::{Actor::Kubernetes, CONFIG_MAPS, Key, Object, PVCS, SECRETS, items, store::timestamp, text},
+    controllers::mounted_pvcs,
     kafka::{Kafka, Node},
     world::{Ms, World},
 };
@@ -16,9 +16,9 @@ use std::sync::Arc;
 
 /// An image that cannot be pulled.
 pub const MISSING_IMAGE: &str = "ottla-broker:missing";
-pub const MACHINES: usize = 3;
+pub const KUBE_NODES: usize = 3;
 /// How often a kubelet refreshes the Secrets of a pod that has not changed.
-const SYNC: Ms = 60_000;
+const SYNC_INTERVAL: Ms = 60_000;
 
 /// The content of a PersistentVolume.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,21 +37,21 @@ pub struct Sandbox {
     syncs_at: Ms,
     is_initialized: bool,
     /// The readiness last written to the pod's status.
-    reported: Option<bool>,
+    reported_ready: Option<bool>,
 }
 
 impl World {
     pub fn schedule(&mut self, pod: &Arc<Object>) {
         let is_usable = |pvc: Arc<Object>| !pvc.is_terminating() && pvc["status"]["phase"] == "Bound";
         let has_pvcs =
-            claims_of(pod).all(|name| self.store.get(&pod.key.sibling(CLAIMS, name)).is_some_and(is_usable));
+            mounted_pvcs(pod).all(|name| self.store.get(&pod.key.sibling(PVCS, name)).is_some_and(is_usable));
         let is_gated = !items(&pod["spec"]["schedulingGates"]).is_empty();
         if pod["spec"]["nodeName"].is_string() || !has_pvcs || is_gated {
             return;
         }
 
         let kube_node =
-            text(&pod["metadata"]["labels"][names::NODE]).parse::<usize>().unwrap_or(0) % MACHINES;
+            text(&pod["metadata"]["labels"][names::NODE]).parse::<usize>().unwrap_or(0) % KUBE_NODES;
         let number = self.store.changes.len();
         let patch = json!({"spec": {"nodeName": format!("machine-{kube_node}")}, "status": {
             "hostIP": format!("192.0.2.{}", kube_node + 1), "startTime": timestamp(0),
@@ -69,7 +69,7 @@ impl World {
             stops_at: None,
             syncs_at: 0,
             is_initialized: false,
-            reported: None,
+            reported_ready: None,
         };
         self.sandboxes.insert(uid, sandbox);
     }
@@ -103,9 +103,9 @@ impl World {
         }
 
         if sandbox.node.is_some() && self.node(sandbox).is_none() {
-            (sandbox.node, sandbox.reported, sandbox.starts_at) =
+            (sandbox.node, sandbox.reported_ready, sandbox.starts_at) =
                 (None, None, self.now + self.random(500, 10_000));
-            self.report(sandbox, json!({"terminated": {"exitCode": 137}}), None);
+            self.update_pod_status(sandbox, json!({"terminated": {"exitCode": 137}}), None);
         }
 
         match sandbox.node.clone() {
@@ -119,7 +119,7 @@ impl World {
                 if let Err((reason, message)) = self.start(sandbox) {
                     self.log(format!("{}: {reason} {message}", pod.key));
                     let last = (reason == "CrashLoopBackOff").then_some(message);
-                    self.report(sandbox, json!({"waiting": {"reason": reason}}), last);
+                    self.update_pod_status(sandbox, json!({"waiting": {"reason": reason}}), last);
                 }
             }
             None => {}
@@ -132,17 +132,17 @@ impl World {
         let store_key = secret.as_ref().and_then(|_| self.store_key(&sandbox.pod));
         let node = self.clusters.get_mut(cluster).unwrap().nodes.get_mut(&id).unwrap();
         if let Some(secret) = secret {
-            sandbox.syncs_at = self.now + SYNC;
+            sandbox.syncs_at = self.now + SYNC_INTERVAL;
             node.store_key = store_key;
             secret.into_iter().for_each(|secret| node.load(secret));
         }
 
         node.stopping_since = sandbox.stops_at.filter(|at| self.now >= *at);
         let is_ready = node.is_ready && node.stopping_since.is_none();
-        if sandbox.reported.replace(is_ready) != Some(is_ready) {
+        if sandbox.reported_ready.replace(is_ready) != Some(is_ready) {
             let state = json!({"running": {"startedAt": node.started_at}});
             self.log(format!("{}: ready is {is_ready}", sandbox.pod.key));
-            self.report(sandbox, state, None);
+            self.update_pod_status(sandbox, state, None);
         }
     }
 
@@ -171,7 +171,7 @@ impl World {
 
         let crash = |message| ("CrashLoopBackOff", message);
         let config = load_config(&pod, &map).map_err(crash)?;
-        let pvc = claims_of(&pod).next().map(|name| self.store.get(&pod.key.sibling(CLAIMS, name)).unwrap());
+        let pvc = mounted_pvcs(&pod).next().map(|name| self.store.get(&pod.key.sibling(PVCS, name)).unwrap());
         // An `emptyDir` is named after its pod's UID.
         let volume = pvc.as_ref().map_or(pod.uid(), |pvc| text(&pvc["spec"]["volumeName"]));
         self.volumes.entry(volume.to_owned()).or_insert(Volume::Empty);
@@ -181,7 +181,8 @@ impl World {
         sandbox.is_initialized = true;
         if should_format && self.volumes[volume] == Volume::Empty {
             let variables = environment(&pod["spec"]["initContainers"][0], &pod, &map);
-            let (_, flag) = variables.iter().find(|(name, _)| name == names::FIRST_CONTROLLERS).unwrap();
+            let (_, flag) =
+                variables.iter().find(|(name, _)| name == names::INITIAL_CONTROLLERS_ENV).unwrap();
             let directory = self.format(&cluster_id, config.node_id, flag);
             self.volumes
                 .insert(volume.to_owned(), Volume::Formatted { cluster: cluster_id.clone(), directory });
@@ -216,17 +217,17 @@ impl World {
         let Some(list) = flag.strip_prefix("--initial-controllers=") else { return ids::random() };
         let directory = kafka.bootstrap(list, id);
 
-        if self.ledger.formatted.contains(&directory) {
+        if self.invariants.formatted.contains(&directory) {
             self.violate(format!(
                 "1: voter {id} is formatted again with the directory ID that it voted with"
             ));
         }
-        self.ledger.formatted.insert(directory);
+        self.invariants.formatted.insert(directory);
         directory
     }
 
-    fn report(&mut self, sandbox: &mut Sandbox, state: Value, last_message: Option<String>) {
-        let is_ready = sandbox.reported == Some(true);
+    fn update_pod_status(&mut self, sandbox: &mut Sandbox, state: Value, last_message: Option<String>) {
+        let is_ready = sandbox.reported_ready == Some(true);
         let status = if is_ready { "True" } else { "False" };
         let condition = |type_| json!({"type": type_, "status": status, "lastTransitionTime": timestamp(0)});
         let container = |name, state| {

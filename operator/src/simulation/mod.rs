@@ -35,11 +35,11 @@ mod world;
 
 use crate::fault_injection::{self, Bug};
 use api::{Actor, USERS};
-use harness::Verdict;
+use harness::CheckResult;
 use history::{History, Step};
 use manifests::{DYNAMIC, TOPIC_NAMES, key};
 use ottla_testkit::seeds;
-use play::{Player, ensure};
+use play::{ScenarioDriver, ensure};
 use serde_json::json;
 use tracing_subscriber::EnvFilter;
 use world::World;
@@ -65,13 +65,13 @@ fn run(seed: u64, history: &History, bug: Option<Bug>) -> Result<(), String> {
 }
 
 /// Runs a history, and returns the result and the trace.
-fn play(seed: u64, history: &History, bug: Option<Bug>) -> (Verdict, Vec<String>) {
+fn play(seed: u64, history: &History, bug: Option<Bug>) -> (CheckResult, Vec<String>) {
     on_large_stack(|| {
         fault_injection::inject(bug);
         let _seed_guard = seeds::SeedGuard("OTTLA_OPERATOR_SEED", seed);
         let _logs = seeds::env_number("OTTLA_OPERATOR_SEED").map(|_| print_log());
-        let mut driver = Player::new(seed, history);
-        let result = driver.play(&history.steps);
+        let mut driver = ScenarioDriver::new(seed, history);
+        let result = driver.run_scenario(&history.steps);
         (result, std::mem::take(&mut driver.harness.world.lock().trace))
     })
 }
@@ -84,9 +84,9 @@ fn print_log() -> tracing::subscriber::DefaultGuard {
 }
 
 /// Runs a script on a new cluster. A failure prints the end of the trace.
-fn script(seed: u64, history: &History, run: impl FnOnce(&mut Player) -> Verdict + Send) {
+fn script(seed: u64, history: &History, run: impl FnOnce(&mut ScenarioDriver) -> CheckResult + Send) {
     on_large_stack(|| {
-        let mut driver = Player::new(seed, history);
+        let mut driver = ScenarioDriver::new(seed, history);
         if let Err(failure) = run(&mut driver) {
             let trace = &driver.harness.world.lock().trace;
             panic!("seed {seed}: {failure}\n{}", trace[trace.len().saturating_sub(TAIL)..].join("\n"));
@@ -119,8 +119,9 @@ fn a_partial_restore_deletes_no_topic() {
 #[test]
 fn a_topic_with_the_delete_policy_is_deleted_with_its_resource() {
     on_large_stack(|| {
-        let mut driver = Player::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
-        driver.play(&[Step::DeleteTopic(0)]).unwrap();
+        let mut driver =
+            ScenarioDriver::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
+        driver.run_scenario(&[Step::DeleteTopic(0)]).unwrap();
         let world = driver.harness.world.lock();
         let exists = TOPIC_NAMES.map(|name| world.kafka().unwrap().image.topics.by_name(name).is_some());
         assert_eq!(exists, [false, true, true]);
@@ -218,7 +219,8 @@ fn a_cluster_that_does_not_parse_is_reconciled_with_its_last_valid_spec() {
 fn the_operator_stops_writing_while_a_users_secret_is_rejected() {
     for code in [403, 500] {
         on_large_stack(|| {
-            let mut driver = Player::new(0, &History { replicas: 1, is_secured: true, steps: Vec::new() });
+            let mut driver =
+                ScenarioDriver::new(0, &History { replicas: 1, is_secured: true, steps: Vec::new() });
             driver.converge().unwrap();
 
             let world = driver.harness.world.clone();
@@ -238,7 +240,7 @@ fn the_operator_stops_writing_while_a_users_secret_is_rejected() {
             assert_eq!([reason(&dave), reason(&erin)], ["ApplyRefused", "SecretNotFound"]);
 
             world.lock().faults.secret_writes_fail_with = None;
-            driver.wanted.users.insert("dave");
+            driver.desired.users.insert("dave");
             driver.converge().unwrap();
         });
     }
@@ -265,15 +267,16 @@ fn a_static_edit_while_all_nodes_start_keeps_the_quorum() {
 #[test]
 fn an_edit_is_noticed_soon_after_all_watches_have_expired() {
     on_large_stack(|| {
-        let mut driver = Player::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
+        let mut driver =
+            ScenarioDriver::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
         driver.converge().unwrap();
 
         for step in [Step::DropWatches, Step::Wait { seconds: 1 }, Step::EditDynamic] {
-            driver.take(step).unwrap();
+            driver.run_step(step).unwrap();
         }
         driver.apply();
 
-        let expected = Some(driver.wanted.spec.dynamic_setting());
+        let expected = Some(driver.desired.spec.dynamic_setting());
         let is_applied = |world: &World| {
             ensure(world.kafka().unwrap().setting(DYNAMIC) == expected, "the edit is not applied")
         };
@@ -284,11 +287,12 @@ fn an_edit_is_noticed_soon_after_all_watches_have_expired() {
 #[test]
 fn a_cluster_over_the_memory_budget_is_reported() {
     on_large_stack(|| {
-        let mut driver = Player::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
+        let mut driver =
+            ScenarioDriver::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
         driver.converge().unwrap();
 
         MEMORY_LIMIT.set(Some(3_000));
-        driver.take(Step::Crash { after_writes: 0, down_seconds: 2 }).unwrap();
+        driver.run_step(Step::Crash { after_writes: 0, down_seconds: 2 }).unwrap();
         let is_reported = |world: &World| {
             ensure(world.trace.iter().any(|line| line.contains("TopicsNotLookedAfter")), "there is no event")
         };
@@ -299,15 +303,16 @@ fn a_cluster_over_the_memory_budget_is_reported() {
 #[test]
 fn user_deleted_during_hibernation_reports_why_it_is_blocked() {
     on_large_stack(|| {
-        let mut driver = Player::new(0, &History { replicas: 1, is_secured: true, steps: Vec::new() });
+        let mut driver =
+            ScenarioDriver::new(0, &History { replicas: 1, is_secured: true, steps: Vec::new() });
         driver.converge().unwrap();
 
         let wait = || Step::Wait { seconds: 60 };
         for step in [Step::ToggleHibernation, wait(), Step::DeleteUser(0), wait()] {
-            driver.take(step).unwrap();
+            driver.run_step(step).unwrap();
             driver.apply();
         }
-        let ready = |driver: &Player| {
+        let ready = |driver: &ScenarioDriver| {
             driver
                 .harness
                 .world
@@ -318,9 +323,9 @@ fn user_deleted_during_hibernation_reports_why_it_is_blocked() {
         };
         assert!(ready(&driver).unwrap().contains("is hibernated, so the user's credentials"));
 
-        driver.take(Step::ToggleHibernation).unwrap();
+        driver.run_step(Step::ToggleHibernation).unwrap();
         driver.converge().unwrap();
-        driver.take(wait()).unwrap();
+        driver.run_step(wait()).unwrap();
         assert_eq!(ready(&driver), None);
     });
 }

@@ -2,18 +2,18 @@
 
 use super::{
     api::{Actor, CLUSTERS, PODS},
-    harness::Verdict,
+    harness::CheckResult,
     history::{History, Step},
     manifests::{CLUSTER, key},
-    play::{Player, ensure},
+    play::{ScenarioDriver, ensure},
     script,
 };
 use ottla_testkit::Rng;
 use serde_json::json;
 
-impl Player {
+impl ScenarioDriver {
     /// Runs for `seconds`, during which `Degraded` must keep this reason.
-    pub fn expect_degraded_for(&mut self, seconds: u64, reason: &str) -> Verdict {
+    pub fn expect_degraded_for(&mut self, seconds: u64, reason: &str) -> CheckResult {
         for _ in 0..seconds {
             self.harness.run_for(1)?;
             let cluster = self.harness.world.lock().store.get(&key(CLUSTERS, CLUSTER)).unwrap();
@@ -25,7 +25,7 @@ impl Player {
 }
 
 /// Calls `run` with the ID of the node that hosts the partition.
-fn simulate(replicas: usize, run: impl FnOnce(&mut Player, usize) -> Verdict + Send) {
+fn simulate(replicas: usize, run: impl FnOnce(&mut ScenarioDriver, usize) -> CheckResult + Send) {
     script(0, &History { replicas, is_secured: false, steps: Vec::new() }, |driver| {
         driver.converge()?;
         let node = {
@@ -41,14 +41,14 @@ fn simulate(replicas: usize, run: impl FnOnce(&mut Player, usize) -> Verdict + S
 }
 
 /// Kills the node, and leaves its pod in `ContainerCreating`.
-fn block_start(driver: &mut Player, node: usize) -> Verdict {
+fn block_start(driver: &mut ScenarioDriver, node: usize) -> CheckResult {
     let pod = key(PODS, &format!("{CLUSTER}-main-{node}-0"));
     let mut volumes = driver.harness.world.lock().store.get(&pod).unwrap()["spec"]["volumes"].clone();
     volumes.as_array_mut().unwrap().retain(|volume| volume["configMap"].is_null());
 
     let patch = json!({"spec": {"volumes": volumes}});
     driver.harness.world.lock().store.patch(&pod, Actor::Kubernetes, &patch).unwrap();
-    driver.take(Step::KillProcess(node))
+    driver.run_step(Step::KillProcess(node))
 }
 
 #[test]
@@ -60,10 +60,10 @@ fn a_broker_that_does_not_come_back_degrades_the_cluster_until_it_does() {
             driver.expect_degraded_for(200, "AsExpected")?;
             driver.await_condition("Degraded", "PartitionsOffline", message_part)?;
 
-            driver.take(Step::Crash { after_writes: 0, down_seconds: 2 })?;
+            driver.run_step(Step::Crash { after_writes: 0, down_seconds: 2 })?;
             driver.expect_degraded_for(60, "PartitionsOffline")?;
 
-            driver.take(Step::DeleteOfNode(PODS, node))?;
+            driver.run_step(Step::DeleteOfNode(PODS, node))?;
             driver.await_condition("Degraded", "AsExpected", "")
         });
     }
@@ -73,7 +73,7 @@ fn a_broker_that_does_not_come_back_degrades_the_cluster_until_it_does() {
 fn a_rolling_restart_reports_no_offline_partitions() {
     for replicas in [1, 3] {
         simulate(replicas, |driver, _| {
-            driver.take(Step::EditStatic)?;
+            driver.run_step(Step::EditStatic)?;
             driver.apply();
 
             for _ in 0..400 {

@@ -1,14 +1,12 @@
 //! Runs the steps of a test scenario (`History`).
 
 use super::{
-    api::{
-        Actor, CLAIMS, CLUSTERS, CONFIG_MAPS, Key, NAMESPACES, Object, PODS, SECRETS, TOPICS, USERS, text,
-    },
-    harness::{Harness, Verdict},
+    api::{Actor, CLUSTERS, CONFIG_MAPS, Key, NAMESPACES, Object, PODS, PVCS, SECRETS, TOPICS, USERS, text},
+    harness::{CheckResult, Harness},
     history::{History, Step},
     kubelet::Volume,
     manifests::{self, CLUSTER, NAMESPACE, Spec, TOPIC_NAMES, USER_NAMES, key},
-    tiering::WantedStore,
+    tiering::DesiredStore,
     world::World,
 };
 use ottla_api::names;
@@ -22,24 +20,24 @@ const JUMP_DAYS: u64 = 25;
 
 /// The resources that the user wants to exist.
 #[derive(Clone, Default)]
-pub struct Wanted {
+pub struct DesiredResources {
     pub spec: Spec,
     /// An invalid spec that is applied instead, while `spec` must stay in effect.
     pub rejected: Option<Spec>,
     /// Partitions, by topic.
     pub topics: BTreeMap<&'static str, usize>,
     pub users: BTreeSet<&'static str>,
-    pub store: Option<WantedStore>,
+    pub store: Option<DesiredStore>,
 }
 
-pub struct Player {
+pub struct ScenarioDriver {
     pub harness: Harness,
-    pub wanted: Wanted,
+    pub desired: DesiredResources,
 }
 
-impl Player {
+impl ScenarioDriver {
     pub fn new(seed: u64, history: &History) -> Self {
-        let desired = Wanted {
+        let desired = DesiredResources {
             spec: Spec { replicas: history.replicas, is_secured: history.is_secured, ..Spec::default() },
             rejected: None,
             store: None,
@@ -48,21 +46,21 @@ impl Player {
         };
         let harness = Harness::new(seed);
         harness.create_namespace(NAMESPACE);
-        Self { harness, wanted: desired }
+        Self { harness, desired }
     }
 
-    pub fn play(&mut self, steps: &[Step]) -> Verdict {
+    pub fn run_scenario(&mut self, steps: &[Step]) -> CheckResult {
         self.converge()?;
         for step in steps {
             self.harness.world.lock().log(format!("STEP {step:?}"));
-            self.take(*step)?;
+            self.run_step(*step)?;
             self.apply();
         }
 
         self.harness.world.lock().log("STEP the faults stop, and the user corrects the spec".to_owned());
         self.end_faults()?;
         self.repair_store();
-        let spec = &mut self.wanted.spec;
+        let spec = &mut self.desired.spec;
         let ends_invalid = spec.has_typo;
         (spec.has_typo, spec.has_missing_image, spec.needs_approval, spec.is_hibernated) = Default::default();
         spec.is_unparsable = false;
@@ -71,18 +69,18 @@ impl Player {
         }
 
         self.converge()?;
-        self.await_silence()
+        self.await_idle()
     }
 
     /// Applies all desired resources, as a GitOps tool does.
     pub fn apply(&self) {
         let mut world = self.harness.world.lock();
         let topics =
-            self.wanted.topics.iter().map(|(name, count)| (key(TOPICS, name), manifests::topic(*count)));
-        let users = self.wanted.users.iter().map(|name| (key(USERS, name), manifests::user(name)));
-        let spec = self.wanted.rejected.as_ref().unwrap_or(&self.wanted.spec);
+            self.desired.topics.iter().map(|(name, count)| (key(TOPICS, name), manifests::topic(*count)));
+        let users = self.desired.users.iter().map(|name| (key(USERS, name), manifests::user(name)));
+        let spec = self.desired.rejected.as_ref().unwrap_or(&self.desired.spec);
 
-        self.wanted.store.iter().for_each(|store| store.apply(&mut world));
+        self.desired.store.iter().for_each(|store| store.apply(&mut world));
         if spec.has_backup {
             world.create_backup_store();
         }
@@ -90,7 +88,7 @@ impl Player {
         for (key, mut manifest) in
             [(key(CLUSTERS, CLUSTER), spec.manifest())].into_iter().chain(topics).chain(users)
         {
-            self.wanted.store.iter().for_each(|store| store.amend(&key.name, &mut manifest["spec"]));
+            self.desired.store.iter().for_each(|store| store.amend(&key.name, &mut manifest["spec"]));
             if world
                 .store
                 .update(&key, Actor::User, |stored| stored["spec"] = manifest["spec"].clone())
@@ -101,11 +99,11 @@ impl Player {
         }
     }
 
-    pub fn take(&mut self, step: Step) -> Verdict {
+    pub fn run_step(&mut self, step: Step) -> CheckResult {
         match step {
             Step::Wait { seconds } => return self.harness.run_for(seconds),
-            Step::Age { days } => return self.age(days),
-            Step::Store(step) => return self.take_store_step(step),
+            Step::Age { days } => return self.advance_days(days),
+            Step::Store(step) => return self.run_store_step(step),
             Step::Settle => return self.settle(),
             Step::Reapply => return self.reapply(),
             Step::ReapplyWithoutUser(index) => return self.reapply_without(USER_NAMES[index]),
@@ -114,31 +112,31 @@ impl Player {
             _ => {}
         }
         let mut world = self.harness.world.lock();
-        self.wanted.edit(step, &mut world);
+        self.desired.edit(step, &mut world);
         world.inject(step);
         Ok(())
     }
 
-    pub fn end_faults(&mut self) -> Verdict {
+    pub fn end_faults(&mut self) -> CheckResult {
         self.harness.world.lock().faults.crash_after_writes = None;
         self.harness.run_until(120, |world| {
             ensure(
-                world.now > world.faults.hindered_until && !world.faults.is_operator_down,
+                world.now > world.faults.active_until && !world.faults.is_operator_down,
                 "a fault is still active",
             )
         })
     }
 
-    fn settle(&mut self) -> Verdict {
+    fn settle(&mut self) -> CheckResult {
         self.end_faults()?;
         self.repair_store();
-        let spec = &self.wanted.spec;
+        let spec = &self.desired.spec;
         let is_invalid = spec.has_typo || spec.is_unparsable;
         let is_blocked = is_invalid || spec.has_missing_image || spec.needs_approval || spec.is_hibernated;
         if is_blocked { Ok(()) } else { self.converge() }
     }
 
-    fn age(&mut self, days: u64) -> Verdict {
+    fn advance_days(&mut self, days: u64) -> CheckResult {
         self.end_faults()?;
         self.harness.run_for(60)?;
         for _ in 0..days / JUMP_DAYS {
@@ -149,7 +147,7 @@ impl Player {
         Ok(())
     }
 
-    fn reapply(&mut self) -> Verdict {
+    fn reapply(&mut self) -> CheckResult {
         let seconds = {
             let mut world = self.harness.world.lock();
             world.store.delete(&key(CLUSTERS, CLUSTER), Actor::User).unwrap();
@@ -159,23 +157,23 @@ impl Player {
         self.harness.run_for(seconds)
     }
 
-    fn reapply_without(&mut self, omitted: &str) -> Verdict {
+    fn reapply_without(&mut self, omitted: &str) -> CheckResult {
         self.reapply()?;
-        for name in self.wanted.users.clone() {
+        for name in self.desired.users.clone() {
             self.harness.world.lock().delete_user(name);
         }
-        self.wanted.users.remove(omitted);
+        self.desired.users.remove(omitted);
         self.harness.run_for(10)
     }
 
-    fn restore_without(&mut self, omitted: &str) -> Verdict {
+    fn restore_without(&mut self, omitted: &str) -> CheckResult {
         // A backup of a cluster whose volumes are being replaced would not match the volumes.
         self.end_faults()?;
         self.harness.run_for(30)?;
 
         let namespace = Key::new(NAMESPACES, "", NAMESPACE);
         let world = self.harness.world.clone();
-        let kinds = [CLAIMS, SECRETS, CONFIG_MAPS, CLUSTERS, TOPICS, USERS];
+        let kinds = [PVCS, SECRETS, CONFIG_MAPS, CLUSTERS, TOPICS, USERS];
         let backup = kinds.map(|kind| world.lock().store.list(kind, NAMESPACE)).concat();
         if backup.iter().any(|object| object.is_terminating() || object["status"]["phase"] == "Lost") {
             return Ok(());
@@ -187,7 +185,7 @@ impl Player {
         })?;
 
         self.harness.create_namespace(NAMESPACE);
-        self.wanted.topics.remove(omitted);
+        self.desired.topics.remove(omitted);
         for object in backup.iter().filter(|object| object.key != key(TOPICS, omitted)) {
             // Like Velero, this skips an object that exists already.
             drop(world.lock().store.create(&object.key, restored(object), Actor::User));
@@ -198,7 +196,7 @@ impl Player {
     }
 }
 
-pub fn ensure(condition: bool, problem: impl Into<String>) -> Verdict {
+pub fn ensure(condition: bool, problem: impl Into<String>) -> CheckResult {
     if condition { Ok(()) } else { Err(problem.into()) }
 }
 
@@ -212,7 +210,7 @@ fn restored(object: &Object) -> Value {
     copy
 }
 
-impl Wanted {
+impl DesiredResources {
     fn edit(&mut self, step: Step, world: &mut World) {
         let spec = &mut self.spec;
         match step {
@@ -224,11 +222,11 @@ impl Wanted {
             Step::ToggleApproval => spec.needs_approval ^= true,
             Step::ToggleHibernation => {
                 spec.is_hibernated ^= true;
-                (world.ledger.has_hibernated, world.faults.node_lost_at) = (true, Some(world.now));
+                (world.invariants.has_hibernated, world.faults.node_lost_at) = (true, Some(world.now));
             }
             Step::Scale(replicas) => spec.replicas = replicas,
             Step::RotateCa => {
-                (spec.ca_generation, world.ledger.has_rotated_ca) = (spec.ca_generation + 1, true);
+                (spec.ca_generation, world.invariants.has_rotated_ca) = (spec.ca_generation + 1, true);
             }
             Step::Approve => {
                 let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
@@ -245,7 +243,7 @@ impl Wanted {
                     .or_insert(existing_topic.map_or(0, |topic| topic.partitions.len())) += 1;
             }
             Step::DeleteTopic(index) if self.topics.remove(TOPIC_NAMES[index]).is_some() => {
-                world.ledger.deleted_topics.insert(TOPIC_NAMES[index].to_owned());
+                world.invariants.deleted_topics.insert(TOPIC_NAMES[index].to_owned());
                 world.store.delete(&key(TOPICS, TOPIC_NAMES[index]), Actor::User).unwrap();
             }
             Step::ReleaseTopic(index) if self.topics.remove(TOPIC_NAMES[index]).is_some() => {
@@ -269,8 +267,8 @@ impl Wanted {
 
 impl World {
     fn delete_user(&mut self, name: &str) {
-        self.ledger.deleted_users.insert(name.to_owned());
-        self.ledger.revoked.extend(self.ledger.certificates.remove(name).unwrap_or_default());
+        self.invariants.deleted_users.insert(name.to_owned());
+        self.invariants.revoked.extend(self.invariants.certificates.remove(name).unwrap_or_default());
         drop(self.store.delete(&key(USERS, name), Actor::User));
     }
 
@@ -304,7 +302,7 @@ impl World {
         | Step::RejectWrites { seconds }
         | Step::Partition { seconds } = step
         {
-            self.hinder_until(now + seconds * 1000);
+            self.extend_faults_until(now + seconds * 1000);
         }
     }
 
@@ -323,7 +321,7 @@ impl World {
             .store
             .get(&key(CLUSTERS, CLUSTER))
             .is_some_and(|cluster| cluster.condition("Ready")["reason"] == "Ready");
-        let pvc = self.store.get(&key(CLAIMS, &format!("data-0-{CLUSTER}-main-{node}")));
+        let pvc = self.store.get(&key(PVCS, &format!("data-0-{CLUSTER}-main-{node}")));
         let Some(pvc) = pvc.filter(|_| is_redundant && is_ready) else { return };
 
         let volume = text(&pvc["spec"]["volumeName"]).to_owned();
@@ -337,7 +335,7 @@ impl World {
         }
 
         self.volumes.insert(volume.clone(), Volume::Empty);
-        self.ledger.lost_volumes.insert(volume);
+        self.invariants.lost_volumes.insert(volume);
         if !is_wiped {
             self.store.patch(&pvc.key, Actor::Kubernetes, &json!({"status": {"phase": "Lost"}})).unwrap();
         }

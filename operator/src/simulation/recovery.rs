@@ -1,11 +1,11 @@
 //! The steps of a disaster recovery. The export and the restore are those of the kubectl plugin.
 
 use super::{
-    api::{Actor, CLAIMS, CLUSTERS, CONFIG_MAPS, Key, PODS, SECRETS, STORES, TENANTS, TOPICS, USERS, text},
-    harness::Verdict,
+    api::{Actor, CLUSTERS, CONFIG_MAPS, Key, PODS, PVCS, SECRETS, STORES, TENANTS, TOPICS, USERS, text},
+    harness::CheckResult,
     invariants::is_available,
     manifests::{self, BACKUP_STORE, CLUSTER, NAMESPACE, key},
-    play::{Player, ensure},
+    play::{ScenarioDriver, ensure},
     world::World,
 };
 use crate::{
@@ -24,21 +24,21 @@ const EXPORTED_KINDS: [&str; 6] = [TOPICS, USERS, TENANTS, STORES, SECRETS, CONF
 
 /// The output of `kubectl ottla backup export`.
 #[derive(Clone)]
-pub struct Exported {
+pub struct ExportFile {
     pub items: Vec<Value>,
     pub warnings: Vec<String>,
 }
 
-impl Player {
-    pub fn enable_backup(&mut self) -> Verdict {
-        self.wanted.spec.has_backup = true;
+impl ScenarioDriver {
+    pub fn enable_backup(&mut self) -> CheckResult {
+        self.desired.spec.has_backup = true;
         self.converge()?;
         self.harness.run_until(600, |world| world.check_condition("BackupCurrent"))?;
         self.converge()
     }
 
     /// Runs `kubectl ottla backup export`.
-    pub fn export(&self) -> Result<Exported, String> {
+    pub fn export(&self) -> Result<ExportFile, String> {
         let mut world = self.harness.world.lock();
         let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).ok_or("the cluster is missing")?;
         let objects = world.objects_of(&EXPORTED_KINDS);
@@ -46,11 +46,11 @@ impl Player {
 
         let patch = json!({"metadata": {"annotations": {names::SECRETS_EXPORTED: plan.digest}}});
         world.store.patch(&cluster.key, Actor::User, &patch).unwrap();
-        Ok(Exported { items: plan.items, warnings: plan.warnings })
+        Ok(ExportFile { items: plan.items, warnings: plan.warnings })
     }
 
     /// Like [`Self::lose_namespace_now`], once a running cluster has backed up its latest change.
-    pub fn lose_namespace(&mut self) -> Verdict {
+    pub fn lose_namespace(&mut self) -> CheckResult {
         self.harness.run_until(120, |world| {
             let is_behind = world.kafka().is_some_and(|kafka| is_available(kafka) && !kafka.is_backed_up());
             ensure(!is_behind, "the backup is behind")
@@ -59,29 +59,29 @@ impl Player {
     }
 
     /// Deletes the cluster's namespace with its volumes, and creates an empty one.
-    pub fn lose_namespace_now(&mut self) -> Verdict {
+    pub fn lose_namespace_now(&mut self) -> CheckResult {
         self.delete_namespace(NAMESPACE)?;
         self.end_faults()?;
         self.harness.run_for(2)?;
         self.harness.create_namespace(NAMESPACE);
 
-        self.wanted.spec.restore = None;
+        self.desired.spec.restore = None;
         let mut world = self.harness.world.lock();
-        world.ledger.has_lost_namespace = true;
-        world.ledger.secrets.clear();
+        world.invariants.has_lost_namespace = true;
+        world.invariants.secrets.clear();
         Ok(())
     }
 
     /// Deletes the `KafkaCluster` and its PVCs before a restore.
-    pub fn discard_cluster(&mut self) -> Verdict {
+    pub fn discard_cluster(&mut self) -> CheckResult {
         self.end_faults()?;
         self.remove(&key(CLUSTERS, CLUSTER));
         self.harness.run_for(10)?;
 
         let mut world = self.harness.world.lock();
-        world.ledger.has_lost_namespace = true;
-        for pvc in world.store.list(CLAIMS, NAMESPACE) {
-            world.ledger.lost_volumes.insert(text(&pvc["spec"]["volumeName"]).to_owned());
+        world.invariants.has_lost_namespace = true;
+        for pvc in world.store.list(PVCS, NAMESPACE) {
+            world.invariants.lost_volumes.insert(text(&pvc["spec"]["volumeName"]).to_owned());
             world.store.delete(&pvc.key, Actor::User).unwrap();
         }
         drop(world);
@@ -94,15 +94,15 @@ impl Player {
     }
 
     /// Runs `kubectl ottla restore cluster` without flags.
-    pub fn restore(&mut self, exported: &Exported) -> Verdict {
+    pub fn restore(&mut self, exported: &ExportFile) -> CheckResult {
         self.restore_with(exported, &RestoreOptions::default())
     }
 
     /// Runs `kubectl ottla restore cluster`. Returns its error message if it rejects the restore.
-    pub fn restore_with(&mut self, exported: &Exported, options: &RestoreOptions) -> Verdict {
+    pub fn restore_with(&mut self, exported: &ExportFile, options: &RestoreOptions) -> CheckResult {
         let mut world = self.harness.world.lock();
         let existing_objects =
-            [world.objects_of(&EXPORTED_KINDS), world.objects_of(&[CLUSTERS, CLAIMS])].concat();
+            [world.objects_of(&EXPORTED_KINDS), world.objects_of(&[CLUSTERS, PVCS])].concat();
         let plan =
             restore::plan(&exported.items, &existing_objects, options).map_err(|error| error.to_string())?;
 
@@ -117,7 +117,7 @@ impl Player {
         }
         drop(world);
 
-        self.want_restored_spec();
+        self.use_restored_spec();
         Ok(())
     }
 
@@ -129,20 +129,20 @@ impl Player {
                 world.accept_restored(&created.key);
             }
         }
-        self.want_restored_spec();
+        self.use_restored_spec();
     }
 
-    pub fn await_restored(&mut self) -> Verdict {
+    pub fn await_restored(&mut self) -> CheckResult {
         self.harness.run_until(400, |world| {
             world.check_condition("Restored")?;
             world.check_condition("Ready")
         })
     }
 
-    fn want_restored_spec(&mut self) {
+    fn use_restored_spec(&mut self) {
         let cluster = self.harness.world.lock().store.get(&key(CLUSTERS, CLUSTER));
-        self.wanted.spec.restore = cluster.and_then(|cluster| cluster["spec"].get("restore").cloned());
-        self.wanted.spec.is_hibernated = false;
+        self.desired.spec.restore = cluster.and_then(|cluster| cluster["spec"].get("restore").cloned());
+        self.desired.spec.is_hibernated = false;
     }
 }
 
@@ -160,7 +160,7 @@ impl World {
     }
 
     /// Fails unless this condition of the `KafkaCluster` is true.
-    pub fn check_condition(&self, type_: &str) -> Verdict {
+    pub fn check_condition(&self, type_: &str) -> CheckResult {
         let cluster = self.store.get(&key(CLUSTERS, CLUSTER)).ok_or("the cluster is missing")?;
         let condition = cluster.condition(type_);
         ensure(condition["status"] == "True", format!("{type_} is {condition}"))
@@ -179,7 +179,7 @@ impl World {
     /// Exempts a restored Secret from the check that keys and passwords never change.
     fn accept_restored(&mut self, key: &Key) {
         if key.kind == SECRETS {
-            self.ledger.secrets.remove(&key.name);
+            self.invariants.secrets.remove(&key.name);
         }
     }
 
@@ -189,7 +189,7 @@ impl World {
         for stored in kinds.iter().flat_map(|kind| self.store.list(kind, NAMESPACE)) {
             let mut object = Value::clone(&stored);
             // The modeled API server also accepts objects without their type.
-            let core = [(SECRETS, "Secret"), (CONFIG_MAPS, "ConfigMap"), (CLAIMS, "PersistentVolumeClaim")];
+            let core = [(SECRETS, "Secret"), (CONFIG_MAPS, "ConfigMap"), (PVCS, "PersistentVolumeClaim")];
             if let Some((_, kind)) = core.iter().find(|(plural, _)| stored.key.kind == *plural) {
                 object["apiVersion"] = json!("v1");
                 object["kind"] = json!(kind);
@@ -216,14 +216,16 @@ mod tests {
     use ottla_kubectl::restore::SecretPolicy;
 
     /// The CA keys and a password, on which clients depend.
-    fn credentials(driver: &Player) -> (BTreeMap<String, String>, Option<String>) {
+    fn credentials(driver: &ScenarioDriver) -> (BTreeMap<String, String>, Option<String>) {
         let world = driver.harness.world.lock();
         (world.ca_keys(), secret_text(&world, &key(SECRETS, "ada"), "password"))
     }
 
     /// Lets GitOps recreate the lost cluster empty and deletes it again. Then runs `first_try`, and restores
     /// with `--replace-secrets`.
-    fn restore_after_an_empty_cluster(first_try: impl FnOnce(&mut Player, &Exported) -> Verdict + Send) {
+    fn restore_after_empty_recreation(
+        first_try: impl FnOnce(&mut ScenarioDriver, &ExportFile) -> CheckResult + Send,
+    ) {
         script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |driver| {
             driver.enable_backup()?;
             let exported = driver.export()?;
@@ -263,7 +265,7 @@ mod tests {
 
     #[test]
     fn restore_command_rejects_conflicting_ca_secrets() {
-        restore_after_an_empty_cluster(|driver, exported| {
+        restore_after_empty_recreation(|driver, exported| {
             let error = driver.restore(exported).err().unwrap_or_default();
             ensure(error.contains("--replace-secrets"), format!("the refusal is {error:?}"))
         });
@@ -271,7 +273,7 @@ mod tests {
 
     #[test]
     fn no_node_starts_if_existing_cas_differ_from_the_export() {
-        restore_after_an_empty_cluster(|driver, exported| {
+        restore_after_empty_recreation(|driver, exported| {
             driver.create_all(&exported.items);
             driver.harness.run_for(40)?;
 
@@ -286,13 +288,13 @@ mod tests {
     #[test]
     fn hibernation_creates_a_final_restore_point() {
         script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
-            driver.wanted.spec.backup_interval = Some("30m");
+            driver.desired.spec.backup_interval = Some("30m");
             driver.enable_backup()?;
             let exported = driver.export()?;
-            driver.take(Step::ApplyTopic(0))?;
+            driver.run_step(Step::ApplyTopic(0))?;
             driver.converge()?;
 
-            driver.take(Step::ToggleHibernation)?;
+            driver.run_step(Step::ToggleHibernation)?;
             driver.apply();
             driver.harness.run_until(200, |world| ensure(world.sandboxes.is_empty(), "a pod still runs"))?;
 

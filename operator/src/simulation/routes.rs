@@ -1,11 +1,11 @@
 //! Scenarios for a cluster with a `gateway` listener, and a model of the Gateway's controller.
 
 use super::{
-    api::{Actor, CLUSTERS, Object, PODS, ROUTES, SETS, items, store::timestamp, text},
-    harness::Verdict,
+    api::{Actor, CLUSTERS, Object, PODS, ROUTES, STATEFUL_SETS, items, store::timestamp, text},
+    harness::CheckResult,
     history::{History, Step},
     manifests::{CLUSTER, NAMESPACE, key},
-    play::{Player, ensure},
+    play::{ScenarioDriver, ensure},
     script,
     world::World,
 };
@@ -25,7 +25,7 @@ pub struct Gateway {
     delayed: BTreeSet<String>,
     is_rejecting: bool,
     /// A domain that the Gateway does not serve. It accepts a route that has any other name.
-    foreign_domain: Option<&'static str>,
+    unserved_domain: Option<&'static str>,
     /// A second Gateway, which DNS points to as soon as it exists.
     successor: Option<&'static str>,
     /// A Gateway that does not exist, but is given the status of another parent of the route, as in Traefik.
@@ -38,11 +38,11 @@ pub struct Gateway {
 
 impl Gateway {
     fn serves(&self, host: &str) -> bool {
-        !self.is_rejecting && self.foreign_domain.is_none_or(|domain| !host.ends_with(domain))
+        !self.is_rejecting && self.unserved_domain.is_none_or(|domain| !host.ends_with(domain))
     }
 
     /// The route's `status.parents`. No controller reports for a Gateway that does not exist.
-    fn reports(&self, route: &Object, accepts: bool) -> Vec<Value> {
+    fn parent_statuses(&self, route: &Object, accepts: bool) -> Vec<Value> {
         let (status, reason) =
             if accepts { ("True", "Accepted") } else { ("False", "NotAllowedByListeners") };
         let conditions = ["Accepted", "ResolvedRefs"].map(|type_| {
@@ -60,7 +60,7 @@ impl Gateway {
 }
 
 /// Whether the route already has these parent statuses, ignoring timestamps.
-fn has_reports(route: &Object, statuses: &[Value]) -> bool {
+fn has_parent_statuses(route: &Object, statuses: &[Value]) -> bool {
     let current = items(&route["status"]["parents"]);
     let is_same = |(a, b): (&Value, &Value)| {
         ["status", "observedGeneration"]
@@ -82,13 +82,13 @@ impl World {
                 .map(text)
                 .filter(|host| self.gateway.serves(host))
                 .collect();
-            let statuses = self.gateway.reports(route, !hosts.is_empty());
+            let statuses = self.gateway.parent_statuses(route, !hosts.is_empty());
             if statuses.iter().any(|status| status["parentRef"]["name"] == dns_target) {
                 forwarded.extend(hosts.into_iter().map(str::to_owned));
             }
 
             // Like Traefik, the controller leaves a stale status on a route that has none of its Gateways.
-            if !statuses.is_empty() && !has_reports(route, &statuses) {
+            if !statuses.is_empty() && !has_parent_statuses(route, &statuses) {
                 self.store
                     .patch(&route.key, Actor::Kubernetes, &json!({"status": {"parents": statuses}}))
                     .unwrap();
@@ -111,17 +111,20 @@ impl World {
     }
 }
 
-fn simulate(set_up: impl FnOnce(&mut Gateway) + Send, run: impl FnOnce(&mut Player) -> Verdict + Send) {
+fn simulate(
+    set_up: impl FnOnce(&mut Gateway) + Send,
+    run: impl FnOnce(&mut ScenarioDriver) -> CheckResult + Send,
+) {
     script(0, &History { replicas: 3, is_secured: true, steps: Vec::new() }, |driver| {
-        driver.wanted.spec.gateway_domain = Some("example.org");
+        driver.desired.spec.gateway_domain = Some("example.org");
         set_up(&mut driver.harness.world.lock().gateway);
         driver.converge()?;
         run(driver)
     });
 }
 
-impl Player {
-    pub fn await_condition(&mut self, type_: &str, reason: &str, message_part: &str) -> Verdict {
+impl ScenarioDriver {
+    pub fn await_condition(&mut self, type_: &str, reason: &str, message_part: &str) -> CheckResult {
         self.apply();
         self.harness.run_until(400, |world| {
             let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
@@ -133,7 +136,7 @@ impl Player {
         })
     }
 
-    fn connect_clients(&mut self) -> Verdict {
+    fn connect_clients(&mut self) -> CheckResult {
         self.await_condition("ListenersReady", "AsExpected", "")?;
         self.harness.run_until(200, |world| {
             ensure(world.unreachable_broker().is_none(), "a broker is unreachable")
@@ -142,20 +145,20 @@ impl Player {
         Ok(())
     }
 
-    fn expect_bootstrap(&self, address: &str) -> Verdict {
+    fn expect_bootstrap(&self, address: &str) -> CheckResult {
         let world = self.harness.world.lock();
         let listeners = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["status"]["listeners"].to_string();
         ensure(listeners.contains(address), listeners)
     }
 
-    fn await_route_count(&mut self, count: usize) -> Verdict {
+    fn await_route_count(&mut self, count: usize) -> CheckResult {
         self.harness.run_until(400, |world| {
             let actual = world.store.list(ROUTES, NAMESPACE).len();
             ensure(actual == count, format!("there are {actual} routes"))
         })
     }
 
-    fn expect_hosts(&self, expected: &[&str]) -> Verdict {
+    fn expect_hosts(&self, expected: &[&str]) -> CheckResult {
         let forwarded = &self.harness.world.lock().gateway.forwarded;
         ensure(forwarded.iter().eq(expected), format!("the routes have {forwarded:?}"))
     }
@@ -169,19 +172,19 @@ fn broker_starts_after_its_route_is_accepted_and_keeps_the_route_until_removed()
             driver.connect_clients()?;
             driver.harness.world.lock().gateway.delayed.insert("demo-main-3-edge".to_owned());
             driver.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
-            driver.take(Step::Scale(4))?;
+            driver.run_step(Step::Scale(4))?;
             driver.await_condition("Ready", "RoutePending", "demo-main-3-edge")?;
 
-            driver.take(Step::Crash { after_writes: 0, down_seconds: 2 })?;
+            driver.run_step(Step::Crash { after_writes: 0, down_seconds: 2 })?;
             driver.harness.run_for(120)?;
             ensure(
-                driver.harness.world.lock().store.get(&key(SETS, "demo-main-3")).is_none(),
+                driver.harness.world.lock().store.get(&key(STATEFUL_SETS, "demo-main-3")).is_none(),
                 "it has started",
             )?;
 
             driver.harness.world.lock().faults.crashed_after = None;
             driver.harness.world.lock().gateway.delayed.clear();
-            driver.play(&[Step::EditStatic, Step::Settle, Step::Scale(3)])?;
+            driver.run_scenario(&[Step::EditStatic, Step::Settle, Step::Scale(3)])?;
             driver.expect_hosts(&HOSTS)
         },
     );
@@ -194,11 +197,11 @@ fn a_scale_up_that_waits_for_a_route_can_be_reverted() {
         |driver| {
             driver.connect_clients()?;
             driver.harness.world.lock().gateway.delayed.insert("demo-main-3-edge".to_owned());
-            driver.take(Step::Scale(4))?;
+            driver.run_step(Step::Scale(4))?;
             driver.await_condition("Ready", "RoutePending", "demo-main-3-edge")?;
 
-            driver.take(Step::Scale(3))?;
-            driver.play(&[])?;
+            driver.run_step(Step::Scale(3))?;
+            driver.run_scenario(&[])?;
             ensure(driver.harness.world.lock().store.list(ROUTES, NAMESPACE).len() == 4, "the route stays")
         },
     );
@@ -213,7 +216,7 @@ fn a_missing_crd_and_rejected_routes_are_reported_and_block_nothing_else() {
 
             driver.harness.world.lock().gateway.is_crd_missing = false;
             driver.await_condition("ListenersReady", "RouteRejected", "NotAllowedByListeners")?;
-            driver.play(&[Step::Scale(4)])?;
+            driver.run_scenario(&[Step::Scale(4)])?;
 
             driver.harness.world.lock().gateway.is_rejecting = false;
             driver.connect_clients()
@@ -232,7 +235,7 @@ fn brokers_keep_their_address_when_a_route_loses_its_status() {
             drop(world);
 
             driver.await_condition("ListenersReady", "RouteRejected", "")?;
-            driver.play(&[Step::DeleteOfNode(PODS, 1), Step::Wait { seconds: 30 }])?;
+            driver.run_scenario(&[Step::DeleteOfNode(PODS, 1), Step::Wait { seconds: 30 }])?;
 
             let world = driver.harness.world.lock();
             let broker = world.kafka().unwrap().image.broker(1).unwrap();
@@ -247,8 +250,11 @@ fn new_host_names_replace_the_old_ones_without_a_gap_and_a_removed_listener_lose
         |_| {},
         |driver| {
             driver.connect_clients()?;
-            driver.wanted.spec.gateway_domain = Some("example.net");
-            driver.play(&[Step::Crash { after_writes: 3, down_seconds: 2 }, Step::Wait { seconds: 300 }])?;
+            driver.desired.spec.gateway_domain = Some("example.net");
+            driver.run_scenario(&[
+                Step::Crash { after_writes: 3, down_seconds: 2 },
+                Step::Wait { seconds: 300 },
+            ])?;
             driver.expect_hosts(&[
                 "b0.example.net",
                 "b1.example.net",
@@ -257,8 +263,8 @@ fn new_host_names_replace_the_old_ones_without_a_gap_and_a_removed_listener_lose
             ])?;
 
             driver.harness.world.lock().gateway.has_clients = false;
-            driver.wanted.spec.gateway_domain = None;
-            driver.play(&[])?;
+            driver.desired.spec.gateway_domain = None;
+            driver.run_scenario(&[])?;
             driver.expect_hosts(&[])
         },
     );
@@ -267,16 +273,16 @@ fn new_host_names_replace_the_old_ones_without_a_gap_and_a_removed_listener_lose
 #[test]
 fn all_host_names_stay_until_the_gateway_serves_the_new_ones() {
     simulate(
-        |gateway| gateway.foreign_domain = Some("example.net"),
+        |gateway| gateway.unserved_domain = Some("example.net"),
         |driver| {
             driver.connect_clients()?;
-            driver.wanted.spec.gateway_domain = Some("example.net");
+            driver.desired.spec.gateway_domain = Some("example.net");
             driver.await_condition("ListenersReady", "RouteRejected", "")?;
-            driver.play(&[Step::DeleteOfNode(PODS, 1), Step::Wait { seconds: 60 }])?;
+            driver.run_scenario(&[Step::DeleteOfNode(PODS, 1), Step::Wait { seconds: 60 }])?;
             driver.expect_hosts(&HOSTS)?;
             driver.expect_bootstrap("kafka.example.org:")?;
 
-            driver.harness.world.lock().gateway.foreign_domain = None;
+            driver.harness.world.lock().gateway.unserved_domain = None;
             driver.connect_clients()?;
             driver.harness.run_for(200)?;
             driver.expect_bootstrap("kafka.example.net:")?;
@@ -292,7 +298,7 @@ fn a_broker_that_waits_for_its_route_blocks_no_rolling_restart() {
         |driver| {
             driver.connect_clients()?;
             driver.harness.world.lock().gateway.delayed.insert("demo-main-3-edge".to_owned());
-            driver.take(Step::Scale(4))?;
+            driver.run_step(Step::Scale(4))?;
             driver.await_condition("Ready", "RoutePending", "demo-main-3-edge")?;
 
             let uids = |world: &World| -> BTreeSet<_> {
@@ -304,7 +310,7 @@ fn a_broker_that_waits_for_its_route_blocks_no_rolling_restart() {
                     .collect()
             };
             let before = uids(&driver.harness.world.lock());
-            driver.take(Step::EditStatic)?;
+            driver.run_step(Step::EditStatic)?;
             driver.apply();
             driver
                 .harness
@@ -320,7 +326,7 @@ fn routes_stay_on_their_gateway_through_mistyped_parents_and_their_correction() 
         |driver| {
             driver.connect_clients()?;
             driver.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
-            driver.wanted.spec.gateway_parents = vec!["egde"];
+            driver.desired.spec.gateway_parents = vec!["egde"];
             driver.await_condition(
                 "ListenersReady",
                 "RoutePending",
@@ -328,13 +334,13 @@ fn routes_stay_on_their_gateway_through_mistyped_parents_and_their_correction() 
             )?;
             driver.harness.world.lock().faults.crashed_after = None;
 
-            driver.wanted.spec.gateway_parents = vec!["edgy"];
+            driver.desired.spec.gateway_parents = vec!["edgy"];
             let message = "demo-main-1-edge, demo-main-2-edge: waiting for Gateway shop/edgy";
             driver.await_condition("Degraded", "RoutePending", message)?;
-            driver.play(&[Step::EditStatic])?;
+            driver.run_scenario(&[Step::EditStatic])?;
             driver.expect_hosts(&HOSTS)?;
 
-            driver.wanted.spec.gateway_parents = vec![GATEWAY];
+            driver.desired.spec.gateway_parents = vec![GATEWAY];
             driver.await_condition("Degraded", "AsExpected", "")?;
             driver.await_route_count(4)?;
             driver.expect_hosts(&HOSTS)
@@ -348,10 +354,10 @@ fn old_host_names_stay_on_the_old_gateway_until_the_new_one_exists() {
         |_| {},
         |driver| {
             driver.connect_clients()?;
-            driver.wanted.spec.gateway_parents = vec!["next"];
-            driver.wanted.spec.gateway_domain = Some("example.net");
+            driver.desired.spec.gateway_parents = vec!["next"];
+            driver.desired.spec.gateway_domain = Some("example.net");
             driver.await_condition("ListenersReady", "RoutePending", "shop/next")?;
-            driver.play(&[])?;
+            driver.run_scenario(&[])?;
             driver.expect_hosts(&HOSTS)?;
             driver.expect_bootstrap("kafka.example.org:")?;
 
@@ -368,9 +374,9 @@ fn a_gateway_is_detached_only_once_the_remaining_ones_have_accepted_every_route(
         |_| {},
         |driver| {
             driver.connect_clients()?;
-            driver.wanted.spec.gateway_parents = vec![GATEWAY, "next"];
+            driver.desired.spec.gateway_parents = vec![GATEWAY, "next"];
             driver.await_condition("ListenersReady", "RoutePending", "shop/next")?;
-            driver.wanted.spec.gateway_parents = vec!["next"];
+            driver.desired.spec.gateway_parents = vec!["next"];
             driver.await_condition("ListenersReady", "RoutePending", "previous parentRefs")?;
 
             driver.harness.world.lock().gateway.delayed.insert("demo-edge-bootstrap".to_owned());
@@ -390,12 +396,12 @@ fn falsely_accepted_parent_does_not_replace_the_working_parent() {
     simulate(
         |gateway| gateway.falsely_reported = Some("nxet"),
         |driver| {
-            driver.wanted.spec.gateway_parents = vec![GATEWAY, "nxet"];
+            driver.desired.spec.gateway_parents = vec![GATEWAY, "nxet"];
             driver.apply();
             driver.connect_clients()?;
             driver.harness.run_for(30)?;
 
-            driver.wanted.spec.gateway_parents = vec!["nxet"];
+            driver.desired.spec.gateway_parents = vec!["nxet"];
             driver.await_condition("ListenersReady", "RoutePending", "previous parentRefs")?;
             driver.expect_hosts(&HOSTS)
         },
@@ -407,12 +413,12 @@ fn a_broker_that_is_removed_under_mistyped_parents_stays_reachable_to_the_end() 
     simulate(
         |_| {},
         |driver| {
-            driver.play(&[Step::Scale(4)])?;
+            driver.run_scenario(&[Step::Scale(4)])?;
             driver.connect_clients()?;
-            driver.wanted.spec.gateway_parents = vec!["egde"];
+            driver.desired.spec.gateway_parents = vec!["egde"];
             driver.await_condition("ListenersReady", "RoutePending", "shop/egde")?;
 
-            driver.play(&[Step::Scale(3)])?;
+            driver.run_scenario(&[Step::Scale(3)])?;
             driver.expect_hosts(&HOSTS)
         },
     );
@@ -428,7 +434,7 @@ fn rejected_routes_degrade_the_cluster_after_a_grace_period_unless_it_hibernates
             driver.expect_degraded_for(20, "AsExpected")?;
             driver.await_condition("Degraded", "RouteRejected", "listener edge")?;
 
-            driver.take(Step::ToggleHibernation)?;
+            driver.run_step(Step::ToggleHibernation)?;
             driver.await_condition("Ready", "Paused", "")?;
             driver.expect_degraded_for(60, "AsExpected")
         },

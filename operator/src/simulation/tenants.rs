@@ -2,11 +2,11 @@
 
 use super::{
     api::{Actor, CLUSTERS, CONFIG_MAPS, Key, NAMESPACES, SECRETS, TENANTS, TOPICS, USERS, text},
-    harness::Verdict,
+    harness::CheckResult,
     history::{History, Step},
     invariants::has_access,
     manifests::{self, CLUSTER, NAMESPACE, TOPIC_NAMES, key},
-    play::{Player, ensure},
+    play::{ScenarioDriver, ensure},
     script,
     world::World,
 };
@@ -21,19 +21,19 @@ pub const APPS: [&str; 2] = ["app", "job"];
 pub const TEAM_TOPICS: [&str; 3] = ["a", "b", "c"];
 
 /// Runs a script once both teams have their topics and users.
-pub fn simulate(seed: u64, run: impl FnOnce(&mut Player) -> Verdict + Send) {
+pub fn simulate(seed: u64, run: impl FnOnce(&mut ScenarioDriver) -> CheckResult + Send) {
     script(seed, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |driver| {
         driver.converge()?;
         for team in TEAMS {
-            driver.grant(team, &json!({}));
-            driver.apply_team(team);
+            driver.apply_tenant(team, &json!({}));
+            driver.apply_tenant_resources(team);
         }
         TEAMS.iter().try_for_each(|team| driver.await_ready(team))?;
         run(driver)
     });
 }
 
-pub fn of_team(kind: &str, team: &str, name: &str) -> Key {
+pub fn tenant_resource(kind: &str, team: &str, name: &str) -> Key {
     Key::new(kind, team, &format!("{team}.{name}"))
 }
 
@@ -53,7 +53,7 @@ pub fn acls_on(world: &World, name: &str) -> usize {
     world.kafka().unwrap().image.security.acls.values().filter(|acl| *acl.resource_name == *name).count()
 }
 
-impl Player {
+impl ScenarioDriver {
     pub fn put(&self, key: &Key, kind: &str, mut spec: Value) {
         spec["cluster"] = json!(CLUSTER);
         if key.namespace != NAMESPACE {
@@ -69,26 +69,26 @@ impl Player {
         drop(self.harness.world.lock().store.delete(key, Actor::User));
     }
 
-    pub fn grant(&self, team: &str, limits: &Value) {
+    pub fn apply_tenant(&self, team: &str, limits: &Value) {
         let spec = json!({"namespaces": [team], "prefix": format!("{team}."), "limits": limits});
         self.put(&key(TENANTS, team), "KafkaTenant", spec);
     }
 
-    pub fn apply_team(&self, team: &str) {
+    pub fn apply_tenant_resources(&self, team: &str) {
         if self.harness.world.lock().store.get(&Key::new(NAMESPACES, "", team)).is_none() {
             self.harness.create_namespace(team);
         }
 
         for name in TEAM_TOPICS {
-            self.put(&of_team(TOPICS, team, name), "KafkaTopic", json!({"partitions": 1}));
+            self.put(&tenant_resource(TOPICS, team, name), "KafkaTopic", json!({"partitions": 1}));
         }
         let acls = json!([acl("prefix", &format!("{team}."), "Write")]);
         for (name, type_) in APPS.into_iter().zip(["scram-sha-512", "tls"]) {
-            self.put(&of_team(USERS, team, name), "KafkaUser", user(type_, &acls));
+            self.put(&tenant_resource(USERS, team, name), "KafkaUser", user(type_, &acls));
         }
     }
 
-    pub fn await_reason_of(&mut self, key: &Key, reason: &str) -> Verdict {
+    pub fn await_reason_of(&mut self, key: &Key, reason: &str) -> CheckResult {
         self.harness.run_until(200, |world| {
             let object = world.store.get(key).ok_or(format!("{key} is missing"))?;
             let is_current = object["status"]["observedGeneration"] == object["metadata"]["generation"];
@@ -97,9 +97,9 @@ impl Player {
         })
     }
 
-    pub fn await_ready(&mut self, team: &str) -> Verdict {
-        let topics = TEAM_TOPICS.map(|name| of_team(TOPICS, team, name));
-        let users = APPS.map(|name| of_team(USERS, team, name));
+    pub fn await_ready(&mut self, team: &str) -> CheckResult {
+        let topics = TEAM_TOPICS.map(|name| tenant_resource(TOPICS, team, name));
+        let users = APPS.map(|name| tenant_resource(USERS, team, name));
         let tenant = key(TENANTS, team);
         topics
             .iter()
@@ -113,8 +113,8 @@ impl Player {
                 APPS.iter().all(|app| has_access(kafka, &format!("{team}.{app}"))),
                 "a user has no access",
             )?;
-            let certificate =
-                secret_text(world, &of_team(SECRETS, team, APPS[1]), "user.crt").ok_or("no Secret")?;
+            let certificate = secret_text(world, &tenant_resource(SECRETS, team, APPS[1]), "user.crt")
+                .ok_or("no Secret")?;
             ensure(kafka.nodes.values().all(|node| node.accepts(&certificate)), "the certificate is rejected")
         })
     }
@@ -123,11 +123,11 @@ impl Player {
     /// certificate.
     pub fn expect_revocation(&self, team: &str) -> Option<String> {
         let mut world = self.harness.world.lock();
-        world.ledger.revoked_tenant_users.extend(APPS.map(|app| format!("{team}.{app}")));
-        secret_text(&world, &of_team(SECRETS, team, APPS[1]), "user.crt")
+        world.invariants.revoked_tenant_users.extend(APPS.map(|app| format!("{team}.{app}")));
+        secret_text(&world, &tenant_resource(SECRETS, team, APPS[1]), "user.crt")
     }
 
-    pub fn await_revoked(&mut self, team: &str, certificate: Option<&str>) -> Verdict {
+    pub fn await_revoked(&mut self, team: &str, certificate: Option<&str>) -> CheckResult {
         self.harness.run_until(300, |world| {
             let kafka = world.kafka().unwrap();
             ensure(
@@ -140,14 +140,14 @@ impl Player {
         })
     }
 
-    pub fn delete_namespace(&mut self, team: &str) -> Verdict {
+    pub fn delete_namespace(&mut self, team: &str) -> CheckResult {
         let namespace = Key::new(NAMESPACES, "", team);
         self.remove(&namespace);
         self.harness
             .run_until(200, |world| ensure(world.store.get(&namespace).is_none(), "it is terminating"))
     }
 
-    pub fn await_topics(&mut self, team: &str, count: usize) -> Verdict {
+    pub fn await_topics(&mut self, team: &str, count: usize) -> CheckResult {
         self.harness.run_for(20)?;
         self.harness
             .run_until(60, |world| ensure(team_topics(world, team) == count, "wrong number of topics"))
@@ -161,8 +161,9 @@ pub fn secret_text(world: &World, key: &Key, entry: &str) -> Option<String> {
 #[test]
 fn deleting_a_tenant_revokes_access_and_keeps_data_and_recreating_it_restores_the_password() {
     simulate(0, |driver| {
-        let password = |driver: &Player| {
-            secret_text(&driver.harness.world.lock(), &of_team(SECRETS, "red", "app"), "password").unwrap()
+        let password = |driver: &ScenarioDriver| {
+            secret_text(&driver.harness.world.lock(), &tenant_resource(SECRETS, "red", "app"), "password")
+                .unwrap()
         };
         let before = password(driver);
 
@@ -170,19 +171,19 @@ fn deleting_a_tenant_revokes_access_and_keeps_data_and_recreating_it_restores_th
         driver.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
         driver.remove(&key(TENANTS, "red"));
         driver.await_revoked("red", certificate.as_deref())?;
-        driver.await_reason_of(&of_team(USERS, "red", "app"), "NotPermitted")?;
+        driver.await_reason_of(&tenant_resource(USERS, "red", "app"), "NotPermitted")?;
         driver.harness.world.lock().faults.crashed_after = None;
-        driver.await_reason_of(&of_team(TOPICS, "red", "b"), "NotPermitted")?;
+        driver.await_reason_of(&tenant_resource(TOPICS, "red", "b"), "NotPermitted")?;
 
-        driver.remove(&of_team(TOPICS, "red", "a"));
+        driver.remove(&tenant_resource(TOPICS, "red", "a"));
         driver.await_topics("red", 3)?;
 
-        driver.grant("red", &json!({}));
+        driver.apply_tenant("red", &json!({}));
         driver.await_topics("red", 3)?;
-        driver.apply_team("red");
+        driver.apply_tenant_resources("red");
         TEAMS.iter().try_for_each(|team| driver.await_ready(team))?;
         ensure(password(driver) == before, "the password has changed")?;
-        driver.await_silence()
+        driver.await_idle()
     });
 }
 
@@ -190,8 +191,8 @@ fn deleting_a_tenant_revokes_access_and_keeps_data_and_recreating_it_restores_th
 fn a_deleted_namespace_revokes_access_and_keeps_data_even_with_one_topic() {
     simulate(0, |driver| {
         for name in ["a", "b"] {
-            driver.harness.world.lock().ledger.deleted_topics.insert(format!("red.{name}"));
-            driver.remove(&of_team(TOPICS, "red", name));
+            driver.harness.world.lock().invariants.deleted_topics.insert(format!("red.{name}"));
+            driver.remove(&tenant_resource(TOPICS, "red", name));
         }
         driver.await_topics("red", 1)?;
 
@@ -206,7 +207,7 @@ fn a_deleted_namespace_revokes_access_and_keeps_data_even_with_one_topic() {
 #[test]
 fn deleting_all_topics_of_one_namespace_needs_confirmation() {
     simulate(0, |driver| {
-        TEAM_TOPICS.iter().for_each(|name| driver.remove(&of_team(TOPICS, "red", name)));
+        TEAM_TOPICS.iter().for_each(|name| driver.remove(&tenant_resource(TOPICS, "red", name)));
         TOPIC_NAMES.iter().for_each(|name| driver.remove(&key(TOPICS, name)));
         driver.await_topics("red", 3)?;
         let world = driver.harness.world.lock();
@@ -220,10 +221,10 @@ fn deleting_all_topics_of_one_namespace_needs_confirmation() {
 fn a_user_that_is_removed_without_its_finalizer_while_the_operator_is_down_is_revoked() {
     simulate(0, |driver| {
         let certificate = driver.expect_revocation("red");
-        driver.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
+        driver.run_step(Step::Crash { after_writes: 0, down_seconds: 10 })?;
         driver.harness.run_for(1)?;
 
-        for user in APPS.map(|name| of_team(USERS, "red", name)) {
+        for user in APPS.map(|name| tenant_resource(USERS, "red", name)) {
             let patch = json!({"metadata": {"finalizers": null}});
             driver.harness.world.lock().store.patch(&user, Actor::User, &patch).unwrap();
             driver.remove(&user);
@@ -243,7 +244,7 @@ fn without_the_tenant_crd_a_user_that_is_removed_without_its_finalizer_is_revoke
         let patch = json!({"metadata": {"finalizers": null}});
         let mut world = driver.harness.world.lock();
         ensure(has_access(world.kafka().unwrap(), "ada"), "the user has no access")?;
-        world.ledger.deleted_users.insert("ada".to_owned());
+        world.invariants.deleted_users.insert("ada".to_owned());
         world.store.patch(&user, Actor::User, &patch).unwrap();
         drop(world);
 
@@ -287,8 +288,8 @@ fn unauthorized_resources_change_nothing_even_when_they_are_deleted() {
 #[test]
 fn a_reader_has_its_acl_only_while_the_owner_lists_it() {
     simulate(0, |driver| {
-        let reader = of_team(USERS, "red", "app");
-        let topic = of_team(TOPICS, "blue", "a");
+        let reader = tenant_resource(USERS, "red", "app");
+        let topic = tenant_resource(TOPICS, "blue", "a");
         let acls = json!([acl("prefix", "red.", "Write"), acl("literal", "blue.a", "Read")]);
         driver.put(&reader, "KafkaUser", user("scram-sha-512", &acls));
 
@@ -297,7 +298,7 @@ fn a_reader_has_its_acl_only_while_the_owner_lists_it() {
         {
             driver.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": readers}));
             driver.await_reason_of(&reader, reason)?;
-            driver.take(Step::Crash { after_writes: 0, down_seconds: 1 })?;
+            driver.run_step(Step::Crash { after_writes: 0, down_seconds: 1 })?;
             driver.harness.run_for(40)?;
             let world = driver.harness.world.lock();
             ensure((acls_on(&world, "blue.a"), acls_on(&world, "red.")) == (*count, 2), "wrong ACLs")?;
@@ -309,16 +310,16 @@ fn a_reader_has_its_acl_only_while_the_owner_lists_it() {
 #[test]
 fn lowered_limits_reach_the_controller_and_delete_nothing() {
     simulate(0, |driver| {
-        driver.grant("red", &json!({"topics": 1, "partitions": 1, "users": 1}));
+        driver.apply_tenant("red", &json!({"topics": 1, "partitions": 1, "users": 1}));
         driver.await_reason_of(&key(TENANTS, "red"), "LimitExceeded")?;
 
-        driver.put(&of_team(TOPICS, "red", "d"), "KafkaTopic", json!({}));
-        driver.put(&of_team(USERS, "red", "more"), "KafkaUser", user("scram-sha-512", &json!([])));
-        driver.await_reason_of(&of_team(TOPICS, "red", "d"), "LimitExceeded")?;
-        driver.await_reason_of(&of_team(USERS, "red", "more"), "LimitExceeded")?;
+        driver.put(&tenant_resource(TOPICS, "red", "d"), "KafkaTopic", json!({}));
+        driver.put(&tenant_resource(USERS, "red", "more"), "KafkaUser", user("scram-sha-512", &json!([])));
+        driver.await_reason_of(&tenant_resource(TOPICS, "red", "d"), "LimitExceeded")?;
+        driver.await_reason_of(&tenant_resource(USERS, "red", "more"), "LimitExceeded")?;
         driver.await_topics("red", 3)?;
 
-        let limits = |driver: &Player| {
+        let limits = |driver: &ScenarioDriver| {
             let configs = driver.harness.world.lock().kafka().unwrap().image.configs.default_broker();
             configs.get(ottla_config::PARTITION_LIMITS).map(ToString::to_string)
         };
@@ -326,20 +327,20 @@ fn lowered_limits_reach_the_controller_and_delete_nothing() {
         let usage =
             driver.harness.world.lock().store.get(&key(TENANTS, "red")).unwrap()["status"]["usage"].clone();
         ensure(usage == json!({"topics": 3, "partitions": 3, "users": 2}), usage.to_string())?;
-        driver.await_silence()?;
+        driver.await_idle()?;
 
-        driver.grant("red", &json!({}));
-        driver.await_reason_of(&of_team(TOPICS, "red", "d"), "Ready")?;
-        driver.await_reason_of(&of_team(USERS, "red", "more"), "Ready")?;
+        driver.apply_tenant("red", &json!({}));
+        driver.await_reason_of(&tenant_resource(TOPICS, "red", "d"), "Ready")?;
+        driver.await_reason_of(&tenant_resource(USERS, "red", "more"), "Ready")?;
         ensure(limits(driver).is_none(), "the limit stays")
     });
 }
 
 /// Revokes one team's access in a random way, under random faults, and then restores it.
-fn random_round(driver: &mut Player, rng: &mut Rng) -> Verdict {
+fn random_round(driver: &mut ScenarioDriver, rng: &mut Rng) -> CheckResult {
     let team = TEAMS[rng.below(2)];
     let seconds = [2, 10, 40][rng.below(3)];
-    driver.take(match rng.below(5) {
+    driver.run_step(match rng.below(5) {
         0 => Step::Crash { after_writes: rng.below(8), down_seconds: seconds },
         1 => Step::StaleCache { kind: [TENANTS, TOPICS, USERS][rng.below(3)], seconds },
         2 => Step::RejectWrites { seconds },
@@ -350,7 +351,7 @@ fn random_round(driver: &mut Player, rng: &mut Rng) -> Verdict {
     let certificate = driver.expect_revocation(team);
     match rng.below(4) {
         0 => driver.delete_namespace(team)?,
-        1 => APPS.iter().for_each(|name| driver.remove(&of_team(USERS, team, name))),
+        1 => APPS.iter().for_each(|name| driver.remove(&tenant_resource(USERS, team, name))),
         2 => driver.put(
             &key(TENANTS, team),
             "KafkaTenant",
@@ -358,7 +359,7 @@ fn random_round(driver: &mut Player, rng: &mut Rng) -> Verdict {
         ),
         _ => {
             driver.remove(&key(TENANTS, team));
-            driver.remove(&of_team(TOPICS, team, "a"));
+            driver.remove(&tenant_resource(TOPICS, team, "a"));
         }
     }
 
@@ -370,10 +371,10 @@ fn random_round(driver: &mut Player, rng: &mut Rng) -> Verdict {
         ensure(users.iter().all(|user| !user.is_terminating()), "a user is stuck")
     })?;
 
-    driver.grant(team, &json!({}));
-    driver.apply_team(team);
+    driver.apply_tenant(team, &json!({}));
+    driver.apply_tenant_resources(team);
     TEAMS.iter().try_for_each(|team| driver.await_ready(team))?;
-    driver.harness.world.lock().ledger.revoked_tenant_users.clear();
+    driver.harness.world.lock().invariants.revoked_tenant_users.clear();
     Ok(())
 }
 
@@ -384,7 +385,7 @@ fn random_revocations_under_faults_lose_no_topic_and_spare_the_other_team() {
         simulate(seed, |driver| {
             let rng = &mut Rng::new(seed);
             (0..3).try_for_each(|_| random_round(driver, rng))?;
-            driver.await_silence()
+            driver.await_idle()
         });
     }
 }
@@ -392,8 +393,8 @@ fn random_revocations_under_faults_lose_no_topic_and_spare_the_other_team() {
 #[test]
 fn a_reader_loses_its_acl_although_its_secret_keeps_it_from_being_reconciled() {
     simulate(0, |driver| {
-        let reader = of_team(USERS, "red", "app");
-        let topic = of_team(TOPICS, "blue", "a");
+        let reader = tenant_resource(USERS, "red", "app");
+        let topic = tenant_resource(TOPICS, "blue", "a");
         driver.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": ["red"]}));
         driver.put(&reader, "KafkaUser", user("scram-sha-512", &json!([acl("literal", "blue.a", "Read")])));
         driver.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 1, "the ACL is missing"))?;
@@ -405,7 +406,7 @@ fn a_reader_loses_its_acl_although_its_secret_keeps_it_from_being_reconciled() {
             .world
             .lock()
             .store
-            .patch(&of_team(SECRETS, "red", "app"), Actor::User, &unlabeled)
+            .patch(&tenant_resource(SECRETS, "red", "app"), Actor::User, &unlabeled)
             .unwrap();
         driver.await_reason_of(&reader, "NameTaken")?;
 
@@ -418,14 +419,14 @@ fn a_reader_loses_its_acl_although_its_secret_keeps_it_from_being_reconciled() {
 fn certificate_is_revoked_if_its_user_is_recreated_while_the_operator_is_down() {
     simulate(0, |driver| {
         let certificate = driver.expect_revocation("red").unwrap();
-        driver.take(Step::Crash { after_writes: 0, down_seconds: 30 })?;
+        driver.run_step(Step::Crash { after_writes: 0, down_seconds: 30 })?;
         driver.harness.run_for(1)?;
 
-        let user = of_team(USERS, "red", APPS[1]);
+        let user = tenant_resource(USERS, "red", APPS[1]);
         let patch = json!({"metadata": {"finalizers": null}});
         driver.harness.world.lock().store.patch(&user, Actor::User, &patch).unwrap();
         driver.remove(&user);
-        driver.apply_team("red");
+        driver.apply_tenant_resources("red");
 
         driver.harness.run_until(300, |world| {
             ensure(
@@ -440,7 +441,7 @@ fn certificate_is_revoked_if_its_user_is_recreated_while_the_operator_is_down() 
 #[test]
 fn restored_users_without_resources_keep_access_until_the_tenant_is_deleted() {
     simulate(0, |driver| {
-        driver.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
+        driver.run_step(Step::Crash { after_writes: 0, down_seconds: 10 })?;
         driver.harness.run_for(1)?;
 
         // As after a restore: the ConfigMap that tracks tenant users has another KafkaCluster's UID, and the
@@ -450,7 +451,7 @@ fn restored_users_without_resources_keep_access_until_the_tenant_is_deleted() {
         let config_map = key(CONFIG_MAPS, &ottla_api::names::tenant_user_record(CLUSTER));
         let users = text(&world.store.get(&config_map).unwrap()["data"]["users"]).replace(&uid, "\"lost\"");
         world.store.patch(&config_map, Actor::User, &json!({"data": {"users": users}})).unwrap();
-        for user in TEAMS.into_iter().flat_map(|team| APPS.map(|name| of_team(USERS, team, name))) {
+        for user in TEAMS.into_iter().flat_map(|team| APPS.map(|name| tenant_resource(USERS, team, name))) {
             world.store.patch(&user, Actor::User, &json!({"metadata": {"finalizers": null}})).unwrap();
             drop(world.store.delete(&user, Actor::User));
         }
@@ -458,7 +459,7 @@ fn restored_users_without_resources_keep_access_until_the_tenant_is_deleted() {
 
         driver.harness.run_for(120)?;
         ensure(has_access(driver.harness.world.lock().kafka().unwrap(), "red.job"), "a user was revoked")?;
-        driver.apply_team("blue");
+        driver.apply_tenant_resources("blue");
         driver.await_ready("blue")?;
 
         let certificate = driver.expect_revocation("red");

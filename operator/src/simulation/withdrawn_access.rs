@@ -3,13 +3,13 @@
 
 use super::{
     api::{Actor, Key, SECRETS, TENANTS, TOPICS, USERS},
-    harness::Verdict,
+    harness::CheckResult,
     history::Step,
     invariants::has_access,
     kafka::Operation,
     manifests::key,
-    play::{Player, ensure},
-    tenants::{acl, acls_on, of_team, secret_text, simulate, user},
+    play::{ScenarioDriver, ensure},
+    tenants::{acl, acls_on, secret_text, simulate, tenant_resource, user},
 };
 use crate::ids;
 use ottla_api::user::EXPORTED_AT;
@@ -22,67 +22,67 @@ const SCRAM: &str = "scram-sha-512";
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 
-fn put_writer(driver: &mut Player, resource: &Key, type_: &str, topics: &[&str]) -> Verdict {
+fn put_writer(driver: &mut ScenarioDriver, resource: &Key, type_: &str, topics: &[&str]) -> CheckResult {
     let acls: Vec<_> = topics.iter().map(|topic| acl("literal", topic, "Write")).collect();
     driver.put(resource, "KafkaUser", user(type_, &json!(acls)));
     driver.await_reason_of(resource, "Ready")
 }
 
-fn delete(driver: &mut Player, resource: &Key) -> Verdict {
-    driver.harness.world.lock().ledger.revoked_tenant_users.insert(resource.name.clone());
+fn delete(driver: &mut ScenarioDriver, resource: &Key) -> CheckResult {
+    driver.harness.world.lock().invariants.revoked_tenant_users.insert(resource.name.clone());
     driver.remove(resource);
     driver.harness.run_until(200, |world| ensure(world.store.get(resource).is_none(), "it is terminating"))
 }
 
-fn export(driver: &mut Player) -> Result<Vec<Value>, String> {
+fn export(driver: &mut ScenarioDriver) -> Result<Vec<Value>, String> {
     driver.enable_backup()?;
     Ok(driver.export()?.items)
 }
 
-fn restore(driver: &mut Player, items: &[Value]) -> Verdict {
+fn restore(driver: &mut ScenarioDriver, items: &[Value]) -> CheckResult {
     driver.create_all(items);
     driver.await_restored()?;
     driver.await_ready("blue")
 }
 
-fn stop_operator(driver: &mut Player) -> Verdict {
-    driver.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
+fn stop_operator(driver: &mut ScenarioDriver) -> CheckResult {
+    driver.run_step(Step::Crash { after_writes: 0, down_seconds: 10 })?;
     driver.harness.run_for(1)
 }
 
-fn confirm(driver: &Player, resource: &Key) {
+fn confirm_restored_access(driver: &ScenarioDriver, resource: &Key) {
     let patch = json!({"metadata": {"annotations": {EXPORTED_AT: null}}});
     driver.harness.world.lock().store.patch(resource, Actor::User, &patch).unwrap();
 }
 
-fn certificate(driver: &Player, name: &str) -> String {
-    secret_text(&driver.harness.world.lock(), &of_team(SECRETS, "red", name), "user.crt").unwrap()
+fn certificate(driver: &ScenarioDriver, name: &str) -> String {
+    secret_text(&driver.harness.world.lock(), &tenant_resource(SECRETS, "red", name), "user.crt").unwrap()
 }
 
-fn await_rejected(driver: &mut Player, certificate: &str) -> Verdict {
+fn await_rejected(driver: &mut ScenarioDriver, certificate: &str) -> CheckResult {
     driver.harness.run_until(300, |world| {
         ensure(!world.kafka().unwrap().nodes.values().any(|node| node.accepts(certificate)), "it is accepted")
     })
 }
 
-fn await_access(driver: &mut Player, name: &str, expected: bool) -> Verdict {
+fn await_access(driver: &mut ScenarioDriver, name: &str, expected: bool) -> CheckResult {
     driver.harness.run_until(200, |world| {
         ensure(has_access(world.kafka().unwrap(), name) == expected, format!("wrong access of {name}"))
     })
 }
 
-fn await_unmanaged(driver: &mut Player, expected: &Value) -> Verdict {
+fn await_unmanaged(driver: &mut ScenarioDriver, expected: &Value) -> CheckResult {
     driver.harness.run_until(200, |world| {
         let listed = world.store.get(&key(TENANTS, "red")).unwrap()["status"]["unmanagedUsers"].clone();
         ensure(listed == *expected, format!("the unmanaged users are {listed}"))
     })
 }
 
-fn may_write(driver: &Player, name: &str, topic: &str) -> bool {
+fn may_write(driver: &ScenarioDriver, name: &str, topic: &str) -> bool {
     driver.harness.world.lock().kafka().unwrap().allows(&format!("User:{name}"), Operation::Write, topic)
 }
 
-fn by_hand(driver: &Player, record: impl Into<MetadataRecord>) {
+fn append_out_of_band(driver: &ScenarioDriver, record: impl Into<MetadataRecord>) {
     driver.harness.world.lock().clusters.values_mut().next().unwrap().append(record);
 }
 
@@ -104,13 +104,13 @@ fn write_acl(name: &str, permission_type: i8, topic: &str) -> AccessControlEntry
 fn users_that_are_deleted_during_an_outage_lose_their_passwords_and_certificates() {
     simulate(0, |driver| {
         let items = export(driver)?;
-        put_writer(driver, &of_team(USERS, "red", "new-app"), SCRAM, &["red.a"])?;
-        put_writer(driver, &of_team(USERS, "red", "new-job"), "tls", &["red.a"])?;
+        put_writer(driver, &tenant_resource(USERS, "red", "new-app"), SCRAM, &["red.a"])?;
+        put_writer(driver, &tenant_resource(USERS, "red", "new-job"), "tls", &["red.a"])?;
         let certificates = ["job", "new-job"].map(|name| certificate(driver, name));
 
         driver.lose_namespace()?;
         let names = ["app", "job", "new-app", "new-job"];
-        names.iter().try_for_each(|name| delete(driver, &of_team(USERS, "red", name)))?;
+        names.iter().try_for_each(|name| delete(driver, &tenant_resource(USERS, "red", name)))?;
         restore(driver, &items)?;
 
         names.iter().try_for_each(|name| await_access(driver, &format!("red.{name}"), false))?;
@@ -122,7 +122,7 @@ fn users_that_are_deleted_during_an_outage_lose_their_passwords_and_certificates
 fn users_of_a_lost_tenant_namespace_are_listed_and_revoked_on_tenant_deletion() {
     simulate(0, |driver| {
         let items = export(driver)?;
-        put_writer(driver, &of_team(USERS, "red", "new"), "tls", &["red.a"])?;
+        put_writer(driver, &tenant_resource(USERS, "red", "new"), "tls", &["red.a"])?;
         let new_cert = certificate(driver, "new");
 
         driver.lose_namespace()?;
@@ -143,9 +143,9 @@ fn a_certificate_that_was_revoked_after_the_export_stays_revoked() {
         simulate(0, |driver| {
             let items = export(driver)?;
             let leaked = certificate(driver, "job");
-            delete(driver, &of_team(USERS, "red", "job"))?;
+            delete(driver, &tenant_resource(USERS, "red", "job"))?;
             if is_replaced {
-                driver.apply_team("red");
+                driver.apply_tenant_resources("red");
                 driver.await_ready("red")?;
             }
 
@@ -168,10 +168,10 @@ fn old_export_restores_a_deleted_tenant_only_after_confirmation() {
         driver.lose_namespace()?;
         restore(driver, &items)?;
         driver.await_reason_of(&key(TENANTS, "red"), "AccessWithdrawn")?;
-        driver.await_reason_of(&of_team(USERS, "red", "app"), "NotPermitted")?;
+        driver.await_reason_of(&tenant_resource(USERS, "red", "app"), "NotPermitted")?;
         driver.await_revoked("red", certificate.as_deref())?;
 
-        confirm(driver, &key(TENANTS, "red"));
+        confirm_restored_access(driver, &key(TENANTS, "red"));
         driver.await_ready("red")
     });
 }
@@ -197,7 +197,7 @@ fn an_old_export_restores_neither_a_deleted_user_nor_a_removed_acl() {
             "wrong ACLs",
         )?;
 
-        confirm(driver, &deleted);
+        confirm_restored_access(driver, &deleted);
         await_access(driver, "deleted", true)?;
         // Once a resource's spec has matched the restored state, later edits are applied again.
         put_writer(driver, &narrowed, "tls", &["a"])?;
@@ -234,8 +234,8 @@ fn duplicate_user_stays_rejected_after_a_restore_and_after_the_original_is_delet
 fn tenant_deletion_revokes_unmanaged_users_but_not_users_of_the_cluster_namespace() {
     simulate(0, |driver| {
         put_writer(driver, &key(USERS, "red.monitor"), SCRAM, &["a"])?;
-        by_hand(driver, write_acl("red.manual", ALLOW, "a"));
-        by_hand(driver, write_acl("red.manual", DENY, "denied"));
+        append_out_of_band(driver, write_acl("red.manual", ALLOW, "a"));
+        append_out_of_band(driver, write_acl("red.manual", DENY, "denied"));
         await_unmanaged(driver, &json!(["red.manual"]))?;
 
         driver.expect_revocation("red");
@@ -257,7 +257,7 @@ fn tenant_deletion_expires_delegation_tokens() {
                 renewers: vec!["User:red.app".into()],
                 ..Default::default()
             };
-            by_hand(driver, token);
+            append_out_of_band(driver, token);
         }
         await_unmanaged(driver, &json!(["red.former"]))?;
 
@@ -273,7 +273,7 @@ fn tenant_deletion_expires_delegation_tokens() {
 #[test]
 fn deleting_an_acl_outside_the_prefix_is_reported() {
     simulate(0, |driver| {
-        by_hand(driver, write_acl("red.app", ALLOW, "outside"));
+        append_out_of_band(driver, write_acl("red.app", ALLOW, "outside"));
         driver.harness.run_until(200, |world| {
             ensure(acls_on(world, "outside") == 0, "the ACL stays")?;
             ensure(world.trace.iter().any(|line| line.contains("AclRemoved")), "there is no event")
@@ -285,8 +285,8 @@ fn deleting_an_acl_outside_the_prefix_is_reported() {
 fn reader_created_after_the_export_loses_its_acl_on_a_topic_that_is_no_longer_shared() {
     simulate(0, |driver| {
         let items = export(driver)?;
-        let topic = of_team(TOPICS, "blue", "a");
-        let reader = of_team(USERS, "red", "reader");
+        let topic = tenant_resource(TOPICS, "blue", "a");
+        let reader = tenant_resource(USERS, "red", "reader");
         let spec = user(SCRAM, &json!([acl("literal", "blue.a", "Read")]));
         driver.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": ["red"]}));
         driver.put(&reader, "KafkaUser", spec.clone());
@@ -343,11 +343,11 @@ fn deleted_user_certificate_stays_revoked_after_cluster_is_recreated_and_restore
             driver.enable_backup()?;
             let exported = driver.export()?;
             let leaked = certificate(driver, "job");
-            delete(driver, &of_team(USERS, "red", "job"))?;
+            delete(driver, &tenant_resource(USERS, "red", "job"))?;
 
             driver.lose_namespace()?;
             driver.converge()?;
-            driver.grant("red", &json!({}));
+            driver.apply_tenant("red", &json!({}));
             await_access(driver, "red.app", true)?;
             driver.discard_cluster()?;
             if creates_export_first {
@@ -366,17 +366,17 @@ fn deleted_user_certificate_stays_revoked_after_cluster_is_recreated_and_restore
 #[test]
 fn recreated_tenant_keeps_unmanaged_users_only_if_the_operator_missed_the_deletion() {
     simulate(0, |driver| {
-        by_hand(driver, write_acl("red.manual", ALLOW, "a"));
+        append_out_of_band(driver, write_acl("red.manual", ALLOW, "a"));
         stop_operator(driver)?;
         driver.remove(&key(TENANTS, "red"));
         driver.harness.run_for(5)?;
-        driver.grant("red", &json!({}));
+        driver.apply_tenant("red", &json!({}));
         await_unmanaged(driver, &json!(["red.manual"]))?;
 
         let certificate = driver.expect_revocation("red");
         driver.remove(&key(TENANTS, "red"));
         driver.await_revoked("red", certificate.as_deref())?;
-        driver.grant("red", &json!({}));
+        driver.apply_tenant("red", &json!({}));
         driver.await_ready("red")?;
         await_access(driver, "red.manual", false)
     });
@@ -385,7 +385,7 @@ fn recreated_tenant_keeps_unmanaged_users_only_if_the_operator_missed_the_deleti
 #[test]
 fn user_deletion_is_reapplied_on_each_restore_but_does_not_affect_a_recreated_user() {
     simulate(0, |driver| {
-        let job = of_team(USERS, "red", "job");
+        let job = tenant_resource(USERS, "red", "job");
         let items = export(driver)?;
         driver.lose_namespace()?;
         delete(driver, &job)?;
@@ -395,7 +395,7 @@ fn user_deletion_is_reapplied_on_each_restore_but_does_not_affect_a_recreated_us
         driver.lose_namespace()?;
         restore(driver, &items)?;
         await_access(driver, "red.job", false)?;
-        driver.apply_team("red");
+        driver.apply_tenant_resources("red");
         driver.await_ready("red")?;
         let new_cert = certificate(driver, "job");
         let items = export(driver)?;

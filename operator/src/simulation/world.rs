@@ -2,7 +2,7 @@
 
 use super::{
     api::{Store, server::Cache},
-    invariants::Ledger,
+    invariants::InvariantState,
     kafka::Kafka,
     kubelet::{Sandbox, Volume},
     routes::Gateway,
@@ -31,7 +31,7 @@ pub struct Faults {
     /// Until then, packets between the operator and the Kafka nodes are dropped.
     pub partitioned_until: Ms,
     /// The end of the last fault that affected the operator.
-    pub hindered_until: Ms,
+    pub active_until: Ms,
     /// When a fault or hibernation last took a node down.
     pub node_lost_at: Option<Ms>,
 }
@@ -42,7 +42,7 @@ pub struct World {
     pub store: Store,
     pub cache: Cache,
     /// The resource version that the built-in controllers have processed.
-    pub controlled: usize,
+    pub reconciled_version: usize,
     /// Scheduled pods, by UID.
     pub sandboxes: BTreeMap<String, Sandbox>,
     /// By name of the PersistentVolume.
@@ -51,7 +51,7 @@ pub struct World {
     pub clusters: BTreeMap<String, Kafka>,
     pub gateway: Gateway,
     pub faults: Faults,
-    pub ledger: Ledger,
+    pub invariants: InvariantState,
     /// The operator's API requests, by method and kind.
     pub requests: BTreeMap<String, usize>,
     /// The operator's latest write to Kubernetes or Kafka, other than to its Lease and to events.
@@ -68,13 +68,13 @@ impl World {
             rng: Rng::new(seed),
             store: Store::default(),
             cache: Cache::default(),
-            controlled: 0,
+            reconciled_version: 0,
             sandboxes: BTreeMap::new(),
             volumes: BTreeMap::new(),
             clusters: BTreeMap::new(),
             gateway: Gateway::default(),
             faults: Faults::default(),
-            ledger: Ledger::default(),
+            invariants: InvariantState::default(),
             requests: BTreeMap::new(),
             last_write: (0, String::new()),
             trace: Vec::new(),
@@ -85,7 +85,7 @@ impl World {
     pub fn tick(&mut self, elapsed: Ms) {
         self.now += elapsed;
         if self.faults.is_operator_down {
-            self.hinder_until(self.now);
+            self.extend_faults_until(self.now);
         }
 
         self.run_controllers();
@@ -104,8 +104,8 @@ impl World {
         from + self.rng.next_u64() % (to - from)
     }
 
-    pub fn hinder_until(&mut self, until: Ms) {
-        self.faults.hindered_until = self.faults.hindered_until.max(until);
+    pub fn extend_faults_until(&mut self, until: Ms) {
+        self.faults.active_until = self.faults.active_until.max(until);
     }
 
     pub fn log(&mut self, line: String) {
@@ -146,9 +146,9 @@ impl World {
 
 /// The world, shared between the test and the operator's connections. All run on one thread.
 #[derive(Clone)]
-pub struct Shared(Arc<Mutex<World>>);
+pub struct SharedWorld(Arc<Mutex<World>>);
 
-impl Shared {
+impl SharedWorld {
     pub fn new(world: World) -> Self {
         Self(Arc::new(Mutex::new(world)))
     }
@@ -158,7 +158,7 @@ impl Shared {
     }
 
     /// Never returns once the operator has crashed. Its tasks are dropped at the end of the tick.
-    pub async fn while_operator_runs(&self) {
+    pub async fn hang_if_operator_crashed(&self) {
         let is_down = self.lock().faults.is_operator_down;
         if is_down {
             std::future::pending::<()>().await;

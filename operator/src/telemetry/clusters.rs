@@ -6,7 +6,7 @@ use kube::{
     ResourceExt,
     runtime::reflector::{ObjectRef, Store},
 };
-use ottla_api::{Guarded, KafkaClusterStatus, cluster::Stage, rollout::RolloutState};
+use ottla_api::{GuardedCluster, KafkaClusterStatus, cluster::Stage, rollout::RolloutState};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric},
@@ -19,23 +19,23 @@ use std::{
 
 /// The watch caches of the managed clusters. Empty until the controllers start.
 #[derive(Clone, Default)]
-pub struct KafkaClusters(Arc<OnceLock<Vec<Store<Guarded>>>>);
+pub struct KafkaClusters(Arc<OnceLock<Vec<Store<GuardedCluster>>>>);
 
 impl KafkaClusters {
     /// Sets the caches, one per watched namespace.
-    pub fn set_stores(&self, stores: Vec<Store<Guarded>>) {
+    pub fn set_stores(&self, stores: Vec<Store<GuardedCluster>>) {
         // Only the first call has an effect.
         drop(self.0.set(stores));
     }
 
     /// Whether a cluster is cached, even if it does not parse.
     pub fn contains(&self, namespace: &str, name: &str) -> bool {
-        let reference = ObjectRef::<Guarded>::new(name).within(namespace);
+        let reference = ObjectRef::<GuardedCluster>::new(name).within(namespace);
         self.0.get().into_iter().flatten().any(|store| store.get(&reference).is_some())
     }
 
     /// All cached clusters, in arbitrary order.
-    pub fn all(&self) -> Vec<Arc<Guarded>> {
+    pub fn all(&self) -> Vec<Arc<GuardedCluster>> {
         self.0.get().into_iter().flatten().flat_map(Store::state).collect()
     }
 }
@@ -121,7 +121,7 @@ pub(super) fn gauges<L: EncodeLabelSet>(
 }
 
 /// The cluster's labels and status. The status is `None` if this release cannot parse the cluster.
-fn read(cluster: &Guarded) -> (ClusterLabels, Option<KafkaClusterStatus>) {
+fn read(cluster: &GuardedCluster) -> (ClusterLabels, Option<KafkaClusterStatus>) {
     let labels =
         ClusterLabels { namespace: cluster.namespace().unwrap_or_default(), cluster: cluster.name_any() };
     (labels, cluster.0.as_ref().ok().map(|parsed| parsed.status.clone().unwrap_or_default()))

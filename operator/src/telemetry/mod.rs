@@ -35,7 +35,7 @@ pub use topics::KafkaTopics;
 
 /// Labels of a reconcile.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct Reconcile {
+pub struct ReconcileLabels {
     /// Kind of the resource.
     pub kind: &'static str,
     /// The outcome, as a reason from a fixed set.
@@ -44,21 +44,21 @@ pub struct Reconcile {
 
 /// Labels of a shutdown permit request, which asks the active controller whether a node can stop safely.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Permit {
+struct PermitLabels {
     answer: &'static str,
 }
 
 /// The metrics of this process.
 pub struct Metrics {
     registry: Registry,
-    reconciles: Family<Reconcile, Counter>,
+    reconciles: Family<ReconcileLabels, Counter>,
     durations: Histogram,
     leader: Gauge,
     kafka_requests: Counter,
     kafka_changes: Counter,
     kubernetes_writes: Counter,
     restarts: Counter,
-    permits: Family<Permit, Counter>,
+    permits: Family<PermitLabels, Counter>,
     /// Metrics of the metadata followers.
     pub metadata: MetadataMetrics,
     /// Metrics derived from the status of KafkaClusters.
@@ -185,7 +185,7 @@ impl Default for Metrics {
         let permits = Family::default();
         // Initialize both series to zero, so that Prometheus sees the first increment.
         for answer in ["granted", "refused"] {
-            drop(permits.get_or_create(&Permit { answer }));
+            drop(permits.get_or_create(&PermitLabels { answer }));
         }
         registry.register(
             "permits",
@@ -230,7 +230,7 @@ impl Metrics {
 
     /// Counts a reconcile.
     pub fn reconciled(&self, kind: &'static str, result: &'static str, duration: Duration) {
-        self.reconciles.get_or_create(&Reconcile { kind, result }).inc();
+        self.reconciles.get_or_create(&ReconcileLabels { kind, result }).inc();
         self.durations.observe(duration.as_secs_f64());
     }
 
@@ -257,7 +257,7 @@ impl Metrics {
     /// Counts a response to a shutdown permit request.
     pub fn count_permit(&self, is_granted: bool) {
         let answer = if is_granted { "granted" } else { "refused" };
-        self.permits.get_or_create(&Permit { answer }).inc();
+        self.permits.get_or_create(&PermitLabels { answer }).inc();
     }
 }
 
@@ -267,7 +267,7 @@ pub struct Health {
     /// The metrics to export.
     pub metrics: Arc<Metrics>,
     /// Set after the initial sync of the caches.
-    pub warm: Arc<AtomicBool>,
+    pub caches_synced: Arc<AtomicBool>,
     /// The source of the `leader` metric.
     pub leadership: Leadership,
     /// Whether metrics have the label `cluster`.
@@ -304,7 +304,7 @@ pub async fn serve(
 }
 
 async fn readyz(State(health): State<Health>) -> (StatusCode, &'static str) {
-    match health.warm.load(Ordering::Acquire) {
+    match health.caches_synced.load(Ordering::Acquire) {
         true => (StatusCode::OK, "ok\n"),
         false => (StatusCode::SERVICE_UNAVAILABLE, "waiting for the initial sync of Kubernetes resources\n"),
     }

@@ -23,7 +23,7 @@ use kube::{
         watcher::{self, Event, watcher},
     },
 };
-use ottla_api::{Guarded, KafkaTenant};
+use ottla_api::{GuardedCluster, KafkaTenant};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -35,12 +35,12 @@ const METADATA_DEBOUNCE: Duration = Duration::from_secs(3);
 /// Runs until `stop`.
 pub async fn run(
     context: Arc<Context>,
-    clusters: Vec<Store<Guarded>>,
+    clusters: Vec<Store<GuardedCluster>>,
     scopes: Vec<Option<String>>,
     stop: CancellationToken,
 ) {
     let watched_namespaces = scopes.iter().flatten().cloned().collect();
-    let controller = TenantController { context, clusters, watched: watched_namespaces };
+    let controller = TenantController { context, clusters, watched_namespaces };
     let watches = future::join_all(scopes.iter().map(|scope| controller.watch(scope.as_deref())));
     stop.run_until_cancelled(future::join(watches, controller.schedule())).await;
 }
@@ -48,8 +48,8 @@ pub async fn run(
 #[derive(Clone)]
 struct TenantController {
     context: Arc<Context>,
-    clusters: Vec<Store<Guarded>>,
-    watched: Vec<String>,
+    clusters: Vec<Store<GuardedCluster>>,
+    watched_namespaces: Vec<String>,
 }
 
 impl TenantController {
@@ -64,32 +64,32 @@ impl TenantController {
             match event {
                 Ok(Event::InitDone) => {
                     last_error = None;
-                    self.listed(scope, &store);
+                    self.on_list_complete(scope, &store);
                 }
-                Ok(event) => self.changed(event).await,
+                Ok(event) => self.on_tenant_event(event).await,
                 Err(error) if last_error.replace(error.to_string()) == Some(error.to_string()) => {}
                 Err(watcher::Error::InitialListFailed(kube::Error::Api(status))) if status.code == 404 => {
                     tracing::info!("the KafkaTenant CRD is not installed, so there are no tenants");
-                    self.listed(scope, &store);
+                    self.on_list_complete(scope, &store);
                 }
                 Err(error) => tracing::warn!(%error, "watch of KafkaTenants failed; will retry"),
             }
         }
     }
 
-    fn listed(&self, scope: Option<&str>, store: &Store<GuardedTenant>) {
+    fn on_list_complete(&self, scope: Option<&str>, store: &Store<GuardedTenant>) {
         self.context.tenants.set_store(scope, store.clone());
-        self.all_keys().into_iter().for_each(|key| self.reconcile_members(key));
+        self.all_keys().into_iter().for_each(|key| self.enqueue_cluster(key));
     }
 
-    async fn changed(&self, event: Event<GuardedTenant>) {
+    async fn on_tenant_event(&self, event: Event<GuardedTenant>) {
         match event {
             // The operator's own status updates do not affect topics or users.
             Event::Apply(DeserializeGuard(Ok(tenant))) if is_reconciled(&tenant) => {
                 self.context.tenants.tenant_triggers.schedule(cluster_of(&tenant), METADATA_DEBOUNCE);
             }
             Event::Apply(DeserializeGuard(Ok(tenant))) | Event::Delete(DeserializeGuard(Ok(tenant))) => {
-                self.reconcile_members(cluster_of(&tenant));
+                self.enqueue_cluster(cluster_of(&tenant));
             }
             Event::Apply(DeserializeGuard(Err(invalid)))
             | Event::InitApply(DeserializeGuard(Err(invalid)))
@@ -105,7 +105,7 @@ impl TenantController {
     }
 
     /// Queues the reconciliation of a cluster's tenants, topics and users.
-    fn reconcile_members(&self, key: ClusterKey) {
+    fn enqueue_cluster(&self, key: ClusterKey) {
         let Context { triggers, tenants, .. } = &*self.context;
         triggers.schedule(key.clone(), DEBOUNCE);
         tenants.user_triggers.schedule(key.clone(), DEBOUNCE);
@@ -138,8 +138,10 @@ impl TenantController {
 
         let start = Instant::now();
         let backoff_key = BackoffKey::new("KafkaTenant", &key);
-        let result =
-            tokio::time::timeout(RECONCILE_DEADLINE, reconcile(&key, cluster, &self.watched, context));
+        let result = tokio::time::timeout(
+            RECONCILE_DEADLINE,
+            reconcile(&key, cluster, &self.watched_namespaces, context),
+        );
         let error = result.await.map_or_else(
             |timeout| Some(timeout.to_string()),
             |reconciled| reconciled.err().map(|e| e.to_string()),

@@ -49,7 +49,7 @@ impl Grants {
             overlapping: Vec::new(),
             undecided: Vec::new(),
             owners: OwnerRecords::read(OwnedKind::Prefix, image),
-            suspension: suspension(cluster),
+            suspension: suspension_reason(cluster),
             super_users: cluster
                 .spec
                 .authorization
@@ -135,7 +135,7 @@ impl Grants {
 }
 
 /// The condition of a resource from another namespace while its cluster's tenants are unknown.
-pub fn unknown(cluster: &ClusterKey) -> Outcome {
+pub fn tenants_unknown(cluster: &ClusterKey) -> Outcome {
     let message = format!(
         "the operator has not read the KafkaTenants in namespace {} yet; if this persists, check their \
          conditions and the operator's log",
@@ -154,7 +154,7 @@ pub fn topic_usage(image: &MetadataImage, prefix: &str) -> TenantUsage {
     usage
 }
 
-fn suspension(cluster: &KafkaCluster) -> Option<String> {
+fn suspension_reason(cluster: &KafkaCluster) -> Option<String> {
     let security = cluster.status.as_ref().and_then(|status| status.security.as_ref());
     let stage = security.and_then(|security| security.protections.get(protections::AUTHORIZATION));
     let weakening_override = security
@@ -200,12 +200,12 @@ mod tests {
 
     #[test]
     fn tenants_are_suspended_unless_acls_are_enforced_for_everything() {
-        assert_eq!(suspension(&secured_cluster()), None);
-        assert!(suspension(&crate::fixtures::cluster(|_| {})).unwrap().contains("spec.authorization"));
+        assert_eq!(suspension_reason(&secured_cluster()), None);
+        assert!(suspension_reason(&crate::fixtures::cluster(|_| {})).unwrap().contains("spec.authorization"));
 
         let with = |security| {
             let status = serde_json::from_value(json!({"security": security})).unwrap();
-            suspension(&KafkaCluster { status, ..secured_cluster() })
+            suspension_reason(&KafkaCluster { status, ..secured_cluster() })
         };
         assert!(with(json!({"protections": {"authorization": "Trial"}})).unwrap().contains("not Enforced"));
 

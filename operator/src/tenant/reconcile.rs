@@ -3,7 +3,7 @@
 
 use super::{
     grants::{self, Grants, PREFIX_OVERLAPS},
-    status::{self, ClusterFacts},
+    status::{self, TenantStatusInputs},
     withdrawals::RestoredWithdrawals,
 };
 use crate::{clock, context::Context, kafka::KafkaError, ownership, triggers::ClusterKey, write::WriteError};
@@ -48,7 +48,7 @@ pub async fn reconcile(
     };
     let Some(image) = context.metadata.image(key).filter(|image| !ownership::is_restoring(&cluster, image))
     else {
-        return report_waiting(key, &tenants, context).await;
+        return report_cluster_unavailable(key, &tenants, context).await;
     };
 
     let grants = Grants::new(&cluster, tenants, &image);
@@ -61,9 +61,9 @@ pub async fn reconcile(
     }
 
     let limits_error = set_limits(key, &grants, &image, context).await?;
-    report_owners(
+    write_active_statuses(
         key,
-        &ClusterFacts { grants: &grants, watched: watched_namespaces, limits_error },
+        &TenantStatusInputs { grants: &grants, watched_namespaces, limits_error },
         &image,
         context,
     )
@@ -72,9 +72,9 @@ pub async fn reconcile(
 
 /// Writes the statuses of the active tenants. Their user counts stay unchanged until the user controller has
 /// run.
-async fn report_owners(
+async fn write_active_statuses(
     key: &ClusterKey,
-    inputs: &ClusterFacts<'_>,
+    inputs: &TenantStatusInputs<'_>,
     image: &MetadataImage,
     context: &Context,
 ) -> Result<(), TenantError> {
@@ -102,7 +102,7 @@ async fn report_owners(
 
 /// Reports that the cluster is unavailable, except on tenants whose spec was already applied or rejected.
 /// `status.usage` is always preserved, because it marks the tenant as the owner of its prefix.
-async fn report_waiting(
+async fn report_cluster_unavailable(
     key: &ClusterKey,
     tenants: &[KafkaTenant],
     context: &Context,

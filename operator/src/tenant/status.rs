@@ -30,17 +30,17 @@ pub fn set_unmanaged_users(status: &mut KafkaTenantStatus, users: Option<&BTreeS
 }
 
 /// The status inputs that all tenants of a cluster share.
-pub struct ClusterFacts<'a> {
+pub struct TenantStatusInputs<'a> {
     /// The tenants.
     pub grants: &'a Grants,
     /// The namespaces that the operator watches. Empty means all.
-    pub watched: &'a [String],
+    pub watched_namespaces: &'a [String],
     /// Why Kafka does not enforce the partition limits.
     pub limits_error: Option<String>,
 }
 
 /// The condition of an active tenant.
-pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, inputs: &ClusterFacts<'_>) -> Outcome {
+pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, inputs: &TenantStatusInputs<'_>) -> Outcome {
     if let Some(explanation) = &inputs.grants.suspension {
         return Outcome::degraded(NOT_ENFORCED, explanation, false);
     }
@@ -54,18 +54,19 @@ pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, inputs: &ClusterFacts<'
         ("LimitNotEnforced", message)
     });
 
-    let problem = unenforced.or_else(|| wrong_namespace(tenant, inputs)).or_else(|| excess(tenant, usage));
+    let problem =
+        unenforced.or_else(|| wrong_namespace(tenant, inputs)).or_else(|| exceeded_limit(tenant, usage));
     match problem {
         Some((reason, message)) => Outcome::degraded(reason, message, true),
         None => Outcome::ready(format!("the tenant can use names that start with {}", tenant.spec.prefix)),
     }
 }
 
-fn wrong_namespace(tenant: &KafkaTenant, inputs: &ClusterFacts<'_>) -> Option<(&'static str, String)> {
+fn wrong_namespace(tenant: &KafkaTenant, inputs: &TenantStatusInputs<'_>) -> Option<(&'static str, String)> {
     tenant.spec.namespaces.iter().find_map(|name| {
         let problem = if tenant.namespace().as_ref() == Some(name) {
             "is the cluster's own namespace, where the prefix and the limits restrict no resource; remove it"
-        } else if !inputs.watched.is_empty() && !inputs.watched.contains(name) {
+        } else if !inputs.watched_namespaces.is_empty() && !inputs.watched_namespaces.contains(name) {
             "is not watched by the operator; add it to the Helm value watchNamespaces"
         } else {
             return None;
@@ -74,7 +75,7 @@ fn wrong_namespace(tenant: &KafkaTenant, inputs: &ClusterFacts<'_>) -> Option<(&
     })
 }
 
-fn excess(tenant: &KafkaTenant, usage: TenantUsage) -> Option<(&'static str, String)> {
+fn exceeded_limit(tenant: &KafkaTenant, usage: TenantUsage) -> Option<(&'static str, String)> {
     let limits = tenant.limits();
     let all = [
         ("topics", usage.topics, limits.topics),
@@ -128,8 +129,8 @@ mod tests {
     fn a_tenant_reports_why_its_spec_is_not_in_effect() {
         let red = tenant("red", 0, &json!({"limits": {"partitions": 4}}));
         let grants = Grants::new(&secured_cluster(), vec![red.clone()], &MetadataImage::default());
-        let condition = |partitions, watched: &[String], limits_error| {
-            let inputs = ClusterFacts { grants: &grants, watched, limits_error };
+        let condition = |partitions, watched_namespaces: &[String], limits_error| {
+            let inputs = TenantStatusInputs { grants: &grants, watched_namespaces, limits_error };
             let outcome = outcome(&red, TenantUsage { partitions, ..TenantUsage::default() }, &inputs);
             (outcome.reason, outcome.state)
         };

@@ -21,7 +21,7 @@ pub const ACCESS_WITHDRAWN: &str = "AccessWithdrawn";
 const GROUP_PREFIX: &str = "__ottla_withdrawn:";
 const PROPERTY: &str = "share.auto.offset.reset";
 const VALUE: &str = "latest";
-const BATCH: usize = 250;
+const MAX_TOMBSTONES_PER_REQUEST: usize = 250;
 
 /// One namespace's permission to use one prefix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub struct NamespaceGrant {
     pub namespace: String,
 }
 
-struct Note<'a> {
+struct Tombstone<'a> {
     group: &'a ConfigResource,
     /// The cluster on which the grant was removed.
     cluster_id: &'a str,
@@ -48,20 +48,20 @@ impl RestoredWithdrawals {
         let mut by_prefix = BTreeMap::<_, BTreeSet<_>>::new();
         // Skip tombstones written by this cluster. Without a restore, an existing grant is newer than its
         // tombstone.
-        for tombstone in notes(image).filter(|tombstone| tombstone.cluster_id != &*image.cluster_id) {
+        for tombstone in tombstones(image).filter(|tombstone| tombstone.cluster_id != &*image.cluster_id) {
             by_prefix.entry(tombstone.grant.prefix).or_default().insert(tombstone.grant.namespace);
         }
         Self(by_prefix)
     }
 
     /// Whether [`remove_revoked_namespaces`] can affect a tenant with this prefix.
-    pub fn may_withhold(&self, prefix: &str) -> bool {
+    pub fn has_revocations(&self, prefix: &str) -> bool {
         self.0.contains_key(prefix)
     }
 
     /// The condition of a tenant that [`remove_revoked_namespaces`] would change.
     pub fn outcome(&self, tenant: &KafkaTenant) -> Option<Outcome> {
-        let revoked = Vec::from_iter(self.withheld_namespaces(tenant));
+        let revoked = Vec::from_iter(self.revoked_namespaces(tenant));
         if revoked.is_empty() {
             return None;
         }
@@ -75,7 +75,7 @@ impl RestoredWithdrawals {
         Some(Outcome::degraded(ACCESS_WITHDRAWN, message, revoked.len() < tenant.spec.namespaces.len()))
     }
 
-    fn withheld_namespaces(&self, tenant: &KafkaTenant) -> BTreeSet<String> {
+    fn revoked_namespaces(&self, tenant: &KafkaTenant) -> BTreeSet<String> {
         let is_exported = tenant.annotations().contains_key(EXPORTED_AT);
         let Some(withdrawn) = self.0.get(&tenant.spec.prefix).filter(|_| is_exported) else {
             return BTreeSet::new();
@@ -85,10 +85,10 @@ impl RestoredWithdrawals {
 }
 
 /// Removes from exported tenants the namespaces that had lost their grant when the backup was taken.
-pub fn withhold(tenants: &mut [KafkaTenant], image: &MetadataImage) {
+pub fn remove_revoked_namespaces(tenants: &mut [KafkaTenant], image: &MetadataImage) {
     let withdrawals = RestoredWithdrawals::read(image);
     for tenant in tenants {
-        let revoked = withdrawals.withheld_namespaces(tenant);
+        let revoked = withdrawals.revoked_namespaces(tenant);
         tenant.spec.namespaces.retain(|namespace| !revoked.contains(namespace));
     }
 }
@@ -108,11 +108,11 @@ pub async fn record_withdrawals(
 }
 
 /// The tombstones of grants that are active again.
-pub fn obsolete_notes(
+pub fn obsolete_tombstones(
     active_grants: &BTreeSet<NamespaceGrant>,
     image: &MetadataImage,
 ) -> Vec<ConfigResource> {
-    notes(image)
+    tombstones(image)
         .filter(|tombstone| active_grants.contains(&tombstone.grant))
         .map(|tombstone| tombstone.group.clone())
         .collect()
@@ -122,13 +122,13 @@ pub fn obsolete_notes(
 ///
 /// # Errors
 /// Kafka does not respond.
-pub async fn delete_notes(groups: &[ConfigResource], admin: &Admin) -> Result<(), KafkaError> {
+pub async fn delete_tombstones(groups: &[ConfigResource], admin: &Admin) -> Result<(), KafkaError> {
     write(groups, None, admin).await
 }
 
 async fn write(groups: &[ConfigResource], value: Option<&str>, admin: &Admin) -> Result<(), KafkaError> {
     let change = vec![(PROPERTY.to_owned(), value.map(str::to_owned))];
-    for batch in groups.chunks(BATCH) {
+    for batch in groups.chunks(MAX_TOMBSTONES_PER_REQUEST) {
         let changes: BTreeMap<_, _> =
             batch.iter().map(|resource| (resource.clone(), change.clone())).collect();
         for (group, result) in admin.alter_all(&changes).await? {
@@ -149,12 +149,12 @@ fn group(cluster_id: &str, grant: &NamespaceGrant) -> ConfigResource {
     ConfigResource { resource_type: resource_type::GROUP, name: name.into() }
 }
 
-fn notes(image: &MetadataImage) -> impl Iterator<Item = Note<'_>> {
+fn tombstones(image: &MetadataImage) -> impl Iterator<Item = Tombstone<'_>> {
     image.configs.of_type(resource_type::GROUP).filter_map(|(group, _)| {
         let (rest, prefix) = group.name.strip_prefix(GROUP_PREFIX)?.rsplit_once(':')?;
         let (cluster_id, namespace) = rest.rsplit_once(':')?;
         let grant = NamespaceGrant { prefix: prefix.to_owned(), namespace: namespace.to_owned() };
-        Some(Note { group, cluster_id, grant })
+        Some(Tombstone { group, cluster_id, grant })
     })
 }
 
@@ -165,7 +165,7 @@ mod tests {
     use ottla_wire::records::metadata::ConfigRecord;
     use serde_json::json;
 
-    fn image_with_notes(grants: impl IntoIterator<Item = NamespaceGrant>) -> MetadataImage {
+    fn image_with_tombstones(grants: impl IntoIterator<Item = NamespaceGrant>) -> MetadataImage {
         let mut image = MetadataImage::default();
         for grant in grants {
             let record = ConfigRecord {
@@ -186,20 +186,20 @@ mod tests {
             prefix: format!("t{}.", index % 200),
             namespace: format!("n{index}"),
         };
-        let withdrawals = RestoredWithdrawals::read(&image_with_notes((0..2000).map(grant)));
+        let withdrawals = RestoredWithdrawals::read(&image_with_tombstones((0..2000).map(grant)));
 
         for (prefix, expected) in [("t1.", "n1 n201"), ("t2.", "n2"), ("t200.", "")] {
             let mut team = tenant("team", 0, &json!({"prefix": prefix, "namespaces": ["n1", "n2", "n201"]}));
             team.annotations_mut().insert(EXPORTED_AT.to_owned(), String::new());
-            assert_eq!(Vec::from_iter(withdrawals.withheld_namespaces(&team)).join(" "), expected);
-            assert_eq!(withdrawals.may_withhold(prefix), !expected.is_empty());
+            assert_eq!(Vec::from_iter(withdrawals.revoked_namespaces(&team)).join(" "), expected);
+            assert_eq!(withdrawals.has_revocations(prefix), !expected.is_empty());
         }
     }
 
     #[test]
     fn only_an_exported_tenant_on_another_cluster_loses_a_withdrawn_namespace() {
         let grant = NamespaceGrant { prefix: "red.".to_owned(), namespace: "jobs".to_owned() };
-        let mut image = image_with_notes([grant.clone()]);
+        let mut image = image_with_tombstones([grant.clone()]);
 
         for (cluster_id, is_exported, remaining) in [("new", true, 1), ("new", false, 2), ("old", true, 2)] {
             image.cluster_id = cluster_id.into();
@@ -207,9 +207,9 @@ mod tests {
             red.annotations_mut().extend(is_exported.then(|| (EXPORTED_AT.to_owned(), String::new())));
             assert_eq!(RestoredWithdrawals::read(&image).outcome(&red).is_some(), remaining == 1);
 
-            withhold(std::slice::from_mut(&mut red), &image);
+            remove_revoked_namespaces(std::slice::from_mut(&mut red), &image);
             assert_eq!(red.spec.namespaces, ["red", "jobs"][..remaining]);
         }
-        assert_eq!(obsolete_notes(&[grant].into(), &image).len(), 1);
+        assert_eq!(obsolete_tombstones(&[grant].into(), &image).len(), 1);
     }
 }

@@ -24,7 +24,7 @@ pub fn assign(claims: &mut Claims<'_>, image: &MetadataImage) {
                 claim.others = claim.all().filter(|topic| topic.name != owner.name).collect();
                 claim.owner = owner;
             }
-            Err(problem) => claim.rejection = Some(Box::new(refusal(claim, &problem))),
+            Err(problem) => claim.rejection = Some(Box::new(conflict_rejection(claim, &problem))),
         }
     }
 }
@@ -33,21 +33,21 @@ pub fn assign(claims: &mut Claims<'_>, image: &MetadataImage) {
 pub fn records(claims: &Claims<'_>, image: &MetadataImage) -> OwnerRecords {
     let exists = |name: &str| image.topics.by_name(name).is_some();
     let mut records = OwnerRecords::read(OwnedKind::Topic, image);
-    for (name, claim) in claims.iter().filter(|(_, claim)| claim.has_manager(image)) {
+    for (name, claim) in claims.iter().filter(|(_, claim)| claim.is_managed_by_owner(image)) {
         // Do not record an owner for a new topic that exceeds its tenant's limits.
         let is_contested = !claim.others.is_empty() && (claim.rejection.is_none() || exists(name));
-        records.confirm(name, &claim.owner.name, is_contested);
+        records.set_owner(name, &claim.owner.name, is_contested);
 
-        let copies = claim.others.iter().copied().filter(|other| can_succeed(claim.owner, other));
-        records.confirm_successor(name, &Vec::from_iter(copies.map(successor)));
+        let copies = claim.others.iter().copied().filter(|other| can_take_over(claim.owner, other));
+        records.set_successor(name, &Vec::from_iter(copies.map(successor)));
     }
 
-    records.forget_unused(exists);
+    records.remove_unused(exists);
     records
 }
 
 /// Whether `other` would change nothing by taking over, and would not make a retained topic deletable.
-fn can_succeed(owner: &Topic, other: &Topic) -> bool {
+fn can_take_over(owner: &Topic, other: &Topic) -> bool {
     other.partitions == owner.partitions
         && other.replicas == owner.replicas
         && other.config == owner.config
@@ -100,7 +100,7 @@ fn claimant<'a>(
 }
 
 /// All resources of the topic get the same message.
-fn refusal(claim: &Claimants<'_>, problem: &NoOwner) -> SpecRejection {
+fn conflict_rejection(claim: &Claimants<'_>, problem: &NoOwner) -> SpecRejection {
     let value = match claim.others.is_empty() {
         true => &*claim.owner.name,
         false => "its own name (NAMESPACE/NAME in a tenant's namespace)",

@@ -18,13 +18,13 @@ const FAILED: &str = "RestoreFailed";
 /// that did not happen.
 pub fn is_name_taken(topic: &Topic, existing: &ExistingTopic) -> bool {
     topic.restore.is_some()
-        && !(existing.is_restored && is_announced(topic))
+        && !(existing.is_restored && status_reports_restore(topic))
         && !adoption::is_managed(topic, existing.id)
 }
 
 /// Whether the status reports a restore. The restore starts only after that, so that its topic can be
 /// distinguished from the result of an earlier restore.
-fn is_announced(topic: &Topic) -> bool {
+fn status_reports_restore(topic: &Topic) -> bool {
     let status = &topic.status_digest;
     status.is_for_generation(topic.generation)
         && [RESTORING, FAILED].iter().any(|reason| status.has_reason(reason))
@@ -35,7 +35,7 @@ pub fn advance(admin: &Admin, topic: &Topic, spec: &TopicRestoreSpec) -> Outcome
     let name = topic.topic_name();
     let failure = match spec.time.as_deref().map(time::parse).transpose() {
         Err(error) => Some(error.to_string()),
-        Ok(_) if !is_announced(topic) => None,
+        Ok(_) if !status_reports_restore(topic) => None,
         Ok(time) => admin.restore_topic(
             TopicRestore {
                 source: spec.cluster_id.clone(),

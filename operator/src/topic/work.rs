@@ -22,7 +22,7 @@ pub struct TopicReconcileResult {
     /// The state for the next reconciliation. `None` if this one was skipped.
     pub state: Option<TopicState>,
     /// The number of topics in the input. More may have been created since.
-    pub seen: usize,
+    pub topic_count: usize,
     /// The statuses written, and the work that remains.
     pub progress: TopicProgress,
     /// Delay until the next reconciliation, even if no event triggers one.
@@ -41,7 +41,7 @@ pub async fn run_reconcile(
     let pending = input.topics.iter().filter(|topic| !topic.is_applied()).count();
     let mut progress = TopicProgress { pending, ..TopicProgress::default() };
     if context.writer.is_leading().is_err() {
-        return TopicReconcileResult { key, state: None, seen: topic_count, progress, requeue_after: None };
+        return TopicReconcileResult { key, state: None, topic_count, progress, requeue_after: None };
     }
 
     let start = Instant::now();
@@ -64,7 +64,7 @@ pub async fn run_reconcile(
     };
 
     context.metrics.reconciled("KafkaTopic", label, start.elapsed());
-    TopicReconcileResult { key, state: Some(state), seen: topic_count, progress, requeue_after }
+    TopicReconcileResult { key, state: Some(state), topic_count, progress, requeue_after }
 }
 
 /// Logs the error, and reports it in the statuses if it persists. Returns the retry delay.

@@ -76,7 +76,7 @@ pub async fn wait_for_propagation(reconciler: &UserReconciler<'_>, tasks: &[User
         .collect();
 
     let cache_caught_up = async {
-        if let Ok(end) = reconciler.admin.metadata_end().await {
+        if let Ok(end) = reconciler.admin.metadata_high_watermark().await {
             reconciler.context.metadata.wait_for_offset(&reconciler.input.key, end).await;
         }
     };

@@ -2,7 +2,7 @@
 
 use super::{
     reconcile::{self, UserCache, UserInput, UserReconcileError},
-    removed::Removed,
+    removed::RemovedUsers,
 };
 use crate::{
     batch::{self, BatchController, BatchLoop, Sources},
@@ -25,7 +25,7 @@ use kube::{
         watcher::{self, Event, watcher},
     },
 };
-use ottla_api::{Guarded, KafkaUser};
+use ottla_api::{GuardedCluster, KafkaUser};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
@@ -45,7 +45,7 @@ type GuardedUser = DeserializeGuard<KafkaUser>;
 /// Reconciles until `stop` is canceled, then waits for running reconciliations.
 pub async fn run(
     context: Arc<Context>,
-    clusters: Vec<Store<Guarded>>,
+    clusters: Vec<Store<GuardedCluster>>,
     scopes: Vec<Option<String>>,
     leadership: Leadership,
     stop: CancellationToken,
@@ -119,19 +119,19 @@ struct UserReconcileResult {
 struct Controller {
     context: Arc<Context>,
     triggers: Triggers,
-    clusters: Vec<Store<Guarded>>,
+    clusters: Vec<Store<GuardedCluster>>,
     users: Vec<Store<GuardedUser>>,
     events: SelectAll<BoxStream<'static, Event<GuardedUser>>>,
     /// Whether the watches have synced. Until then, a missing resource must not be treated as deleted.
     is_ready: bool,
     caches: HashMap<ClusterKey, UserCache>,
     /// Resources that were deleted without their finalizer since the cluster's last reconciliation started.
-    removed: HashMap<ClusterKey, Removed>,
+    removed: HashMap<ClusterKey, RemovedUsers>,
 }
 
 impl Controller {
     /// Filters and maps the users that were parsed successfully.
-    fn readable<T>(&self, select: impl Fn(&KafkaUser) -> Option<T>) -> impl Iterator<Item = T> {
+    fn filter_map_users<T>(&self, select: impl Fn(&KafkaUser) -> Option<T>) -> impl Iterator<Item = T> {
         self.users.iter().flat_map(Store::state).filter_map(move |guarded| select(guarded.0.as_ref().ok()?))
     }
 
@@ -139,7 +139,7 @@ impl Controller {
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
         let mut users: Vec<_> =
-            self.readable(|user| (self::key(user) == *key).then(|| Arc::new(user.clone()))).collect();
+            self.filter_map_users(|user| (self::key(user) == *key).then(|| Arc::new(user.clone()))).collect();
         users.sort_by_cached_key(|user| user.qualified_name());
 
         UserInput {
@@ -164,7 +164,7 @@ impl BatchController for Controller {
         let clusters = self.clusters.iter().flat_map(Store::state);
         let clusters = clusters.map(|cluster| ClusterKey::of(&*cluster));
         let cached = self.caches.keys().cloned();
-        self.readable(|user| Some(key(user))).chain(clusters).chain(cached).collect()
+        self.filter_map_users(|user| Some(key(user))).chain(clusters).chain(cached).collect()
     }
 
     fn is_ready(&self) -> bool {

@@ -10,7 +10,7 @@ use super::{
     revocation, tombstone,
     work::{CachedUser, FINALIZER, UserAction, UserTask, has_credentials},
 };
-use crate::{cluster::observe::permitted, context::Context};
+use crate::{cluster::observe::ignore_forbidden, context::Context};
 use k8s_openapi::{
     api::core::v1::{Namespace, Secret},
     apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
@@ -34,8 +34,8 @@ pub async fn is_crd_or_namespace_terminating(
     let client = context.writer.client();
     let crds: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(client.clone());
     let namespaces: Api<PartialObjectMeta<Namespace>> = Api::all(client.clone());
-    let crd = permitted(crds.get_opt(CRD).await)?.flatten();
-    let namespace = permitted(namespaces.get_opt(namespace).await)?.flatten();
+    let crd = ignore_forbidden(crds.get_opt(CRD).await)?.flatten();
+    let namespace = ignore_forbidden(namespaces.get_opt(namespace).await)?.flatten();
 
     let metadata = [crd.map(|object| object.metadata), namespace.map(|object| object.metadata)];
     Ok(metadata.into_iter().flatten().any(|meta| meta.deletion_timestamp.is_some()))
@@ -48,7 +48,7 @@ pub async fn is_crd_or_namespace_terminating(
 /// The API server does not respond.
 pub async fn is_crd_deleted(name: &str, context: &Context) -> Result<bool, kube::Error> {
     let api: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(context.writer.client().clone());
-    let response = permitted(api.get_opt(name).await)?;
+    let response = ignore_forbidden(api.get_opt(name).await)?;
     Ok(response.is_some_and(|crd| crd.is_none_or(|crd| crd.metadata.deletion_timestamp.is_some())))
 }
 

@@ -46,7 +46,7 @@ pub fn skip_unchanged(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>
             let [user_secret_version, provided] = &check.versions;
             task.has_same_inputs(check)
                 && check.problem.is_none()
-                && check.signer == with_revocation(ca_digest, reconciler, task)
+                && check.ca_digest == with_revocation(ca_digest, reconciler, task)
                 && now < check.expires
                 && is_at(&task.user.name_any(), user_secret_version)
                 && password::source(task.user).is_none_or(|(name, _)| is_at(name, provided))
@@ -60,13 +60,13 @@ pub fn skip_unchanged(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>
 
 fn digest(signer: Option<&CertificateAuthority>) -> u64 {
     let mut hasher = DefaultHasher::new();
-    signer.map(|ca| (&ca.current.certificate, ca.trusted())).hash(&mut hasher);
+    signer.map(|ca| (&ca.current.certificate, ca.trust_bundle())).hash(&mut hasher);
     hasher.finish()
 }
 
 /// Extends the digest of the CA by the user's entry in the revocation list.
 fn with_revocation(ca_digest: u64, reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> u64 {
-    ca_digest ^ reconciler.revoked.valid_from(&task.username).unwrap_or(0).unsigned_abs()
+    ca_digest ^ reconciler.revocation_list.valid_from(&task.username).unwrap_or(0).unsigned_abs()
 }
 
 /// When the user's certificate is next due for renewal. One that expires with its CA is not renewed.
@@ -95,7 +95,7 @@ async fn check_user_secrets(reconciler: &UserReconciler<'_>, task: &mut UserTask
     };
 
     // A Secret that is deleted with its namespace cannot be recreated, and the backup must keep its password.
-    if secrets.own.is_none() && !task.stored.is_empty() {
+    if secrets.user_secret.is_none() && !task.stored_credentials.is_empty() {
         let namespace = task.user.namespace().unwrap_or_default();
         match finalizer::is_crd_or_namespace_terminating(&namespace, reconciler.context).await {
             Ok(false) => {}
@@ -110,13 +110,14 @@ async fn check_user_secrets(reconciler: &UserReconciler<'_>, task: &mut UserTask
         salts: task.salts(),
         versions: secrets.versions(),
         at: reconciler.input.now,
-        signer: with_revocation(digest(reconciler.signer.as_ref()), reconciler, task),
+        ca_digest: with_revocation(digest(reconciler.signer.as_ref()), reconciler, task),
         // Recheck daily, in case the watch is stuck.
         expires: later(now, DAY),
         problem: None,
     };
     let is_same = |before: &SecretCheck| {
-        SecretCheck { at: check.at, signer: check.signer, expires: check.expires, ..before.clone() } == check
+        SecretCheck { at: check.at, ca_digest: check.ca_digest, expires: check.expires, ..before.clone() }
+            == check
     };
     let is_unchanged = task.cached.last_check.as_ref().is_some_and(is_same);
     task.pending_check = Some(check);
@@ -143,7 +144,7 @@ async fn plan_credentials(
     secrets: Secrets,
 ) -> Result<(), Outcome> {
     password::check_secret_ownership(task.user, &secrets)?;
-    if secrets.own.is_none() && reconciler.client_listeners.is_changing {
+    if secrets.user_secret.is_none() && reconciler.client_listeners.is_changing {
         // An application starts as soon as its Secret appears, and exits if any broker rejects it.
         return Err(Outcome::progressing(
             "ClusterNotReady",
@@ -156,9 +157,12 @@ async fn plan_credentials(
             let password = password(task, type_, &secrets)?;
             for credential in &task.plan.managed.passwords {
                 let Some(mechanism) = Mechanism::of(*credential) else { continue };
-                let salted =
-                    credential_if_changed(mechanism, task.stored.get(credential).cloned(), password.clone())
-                        .await;
+                let salted = credential_if_changed(
+                    mechanism,
+                    task.stored_credentials.get(credential).cloned(),
+                    password.clone(),
+                )
+                .await;
                 task.passwords.extend(salted.map(|salted| (mechanism, salted)));
             }
             outdated::withhold_password(task, type_);
@@ -177,9 +181,10 @@ async fn plan_credentials(
 
     let desired = secret::secret(task.user, data);
     let is_new_spec = task.cached.status.observed_generation != task.user.metadata.generation;
-    if is_new_spec || !secrets.own.as_ref().is_some_and(|existing| secret::is_up_to_date(existing, &desired))
+    if is_new_spec
+        || !secrets.user_secret.as_ref().is_some_and(|existing| secret::is_up_to_date(existing, &desired))
     {
-        task.secret = Some((desired, secrets.own));
+        task.secret = Some((desired, secrets.user_secret));
     }
     Ok(())
 }
@@ -193,11 +198,11 @@ fn password(
     let existing = password::find(
         task.user,
         secrets,
-        task.stored.keys().any(|stored_type| !managed_types.contains(stored_type)),
+        task.stored_credentials.keys().any(|stored_type| !managed_types.contains(stored_type)),
     );
     let existing = existing.map_err(|problem| {
         // A user that already has a password can keep using it.
-        let has_password = task.stored.contains_key(&type_) && managed_types.contains(&type_);
+        let has_password = task.stored_credentials.contains_key(&type_) && managed_types.contains(&type_);
         let state = if has_password { State::ReadyDegraded } else { State::Degraded };
         Outcome { state, ..problem }
     });
@@ -224,9 +229,10 @@ async fn ensure_certificate(
 
     let desired = certificate::desired_certificate(&task.user.common_name(), authentication);
     let now = clock::now();
-    let current = revocation::current_certificate(task.user, secrets.own.as_ref());
-    let valid_from = later(Timestamp::UNIX_EPOCH, reconciler.revoked.valid_from(&task.username).unwrap_or(0));
-    let issue_reason = match UserCertificate::read(secrets.own.as_ref(), &desired, ca, now) {
+    let current = revocation::current_certificate(task.user, secrets.user_secret.as_ref());
+    let valid_from =
+        later(Timestamp::UNIX_EPOCH, reconciler.revocation_list.valid_from(&task.username).unwrap_or(0));
+    let issue_reason = match UserCertificate::read(secrets.user_secret.as_ref(), &desired, ca, now) {
         Ok(_) if current.as_ref().is_some_and(|info| info.not_before < valid_from) => {
             IssueReason::Invalid("the certificate is revoked".to_owned())
         }

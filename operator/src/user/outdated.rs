@@ -22,7 +22,7 @@ use ottla_api::{
 };
 use serde_json::json;
 
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENT_REQUESTS: usize = 8;
 
 /// Removes from `desired` the allow ACLs that Kafka lacks, and returns them. `None` if the resource is not
 /// outdated.
@@ -51,7 +51,7 @@ pub fn withhold_acls(
 pub fn withhold_password(task: &mut UserTask<'_>, type_: AuthenticationType) {
     let differs = task.passwords.iter().any(|(mechanism, _)| Some(*mechanism) == Mechanism::of(type_));
     // A password that was generated just now is not from the export.
-    let is_rotation = task.cached.unsaved_password.is_some() && task.stored.contains_key(&type_);
+    let is_rotation = task.cached.unsaved_password.is_some() && task.stored_credentials.contains_key(&type_);
 
     task.cached.is_password_withheld = task.withheld_acls.is_some() && differs && !is_rotation;
     if task.cached.is_password_withheld {
@@ -88,7 +88,7 @@ pub async fn finish(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>])
         task.withheld_acls.is_some() && task.is_active() && outcome(task).is_none()
     };
     let finished = stream::iter(tasks.iter_mut().filter(matches_backup));
-    finished.for_each_concurrent(AT_ONCE, |task| remove_annotation(reconciler, task)).await;
+    finished.for_each_concurrent(MAX_CONCURRENT_REQUESTS, |task| remove_annotation(reconciler, task)).await;
 }
 
 async fn remove_annotation(reconciler: &UserReconciler<'_>, task: &mut UserTask<'_>) {

@@ -44,7 +44,7 @@ pub fn claims<'a>(
         let resources: Vec<&KafkaUser> = group.iter().copied().map(Arc::as_ref).collect();
         // The cluster's namespace takes precedence over a tenant's resource.
         let recorded = records.owner(&name).filter(|owner| !owner.contains('/'));
-        let owner = choose(&name, &resources, recorded, shows_ownership, existing_users);
+        let owner = choose(&name, &resources, recorded, status_shows_ownership, existing_users);
         for user in group {
             match conflict(user, &owner) {
                 Some(outcome) => claims.rejected.push((Arc::as_ref(user), outcome)),
@@ -52,7 +52,7 @@ pub fn claims<'a>(
             }
         }
         if let Ok(owner) = &owner {
-            records.confirm(&name, owner, resources.len() > 1);
+            records.set_owner(&name, owner, resources.len() > 1);
         }
     }
     claims.owners.extend(tenant_users);
@@ -105,7 +105,7 @@ pub fn conflict(user: &KafkaUser, owner: &Result<String, NoOwner>) -> Option<Out
     Some(Outcome::degraded(CONFLICT, message, false))
 }
 
-fn shows_ownership(user: &KafkaUser) -> bool {
+fn status_shows_ownership(user: &KafkaUser) -> bool {
     user.status.as_ref().is_some_and(|status| {
         let ready = conditions::find(ConditionType::Ready, &status.conditions);
         has_credentials(status)

@@ -21,9 +21,9 @@ use std::{
 
 /// One cluster's `KafkaUser`s that were deleted without a finalizer, by name.
 #[derive(Default)]
-pub struct Removed(BTreeMap<String, (Arc<KafkaUser>, CachedUser)>);
+pub struct RemovedUsers(BTreeMap<String, (Arc<KafkaUser>, CachedUser)>);
 
-impl Removed {
+impl RemovedUsers {
     /// Adds the resource of a delete event, unless it went through its finalizer or has nothing to revoke.
     pub fn add(&mut self, mut user: KafkaUser) {
         // Tenant users are revoked through the stored list of tenant users instead.
@@ -62,14 +62,15 @@ impl Removed {
         }
 
         let input = input.with_users(self.0.values().map(|(user, _)| Arc::clone(user)).collect());
-        let revocation_result = revocation::record(&input, self.known(), &mut None, context).await;
-        let tombstone_result = finalizer::finalize_without_cluster(&input, &mut self.known(), context).await;
+        let revocation_result = revocation::record(&input, self.cached_users(), &mut None, context).await;
+        let tombstone_result =
+            finalizer::finalize_without_cluster(&input, &mut self.cached_users(), context).await;
 
         self.0.retain(|_, (_, cached)| cached.has_finalizer);
         revocation_result.and(tombstone_result)
     }
 
-    fn known(&mut self) -> HashMap<String, &mut CachedUser> {
+    fn cached_users(&mut self) -> HashMap<String, &mut CachedUser> {
         self.0.iter_mut().map(|(name, (_, cached))| (name.clone(), cached)).collect()
     }
 }

@@ -40,15 +40,15 @@ use std::{
     time::Duration,
 };
 
-const BATCH: usize = 250;
-const AT_ONCE: usize = 8;
+const MAX_CHECKS_PER_RECONCILE: usize = 250;
+const MAX_CONCURRENT_REQUESTS: usize = 8;
 /// Delay before the remaining users are checked.
-const SOON: Duration = Duration::from_millis(200);
+const REQUEUE_DELAY: Duration = Duration::from_millis(200);
 
 /// The result of checking a user for certificates to revoke.
-enum Finding {
+enum CertificateCheck {
     /// It has no certificate.
-    Nothing,
+    NoCertificate,
     /// The cached resource is stale.
     Outdated,
     /// Its certificates are to be revoked. The second field is the `notBefore` of the one in its Secret.
@@ -110,15 +110,19 @@ pub async fn record(
 
     // Creating thousands of users must not delay a revocation.
     due.sort_by_key(|(_, cached)| cached.status.certificate_not_after.is_none());
-    let checks: Vec<_> = due.iter().take(BATCH).map(|(user, cached)| check(user, cached, context)).collect();
-    let results: Vec<_> = stream::iter(checks).buffered(AT_ONCE).try_collect().await?;
+    let checks: Vec<_> = due
+        .iter()
+        .take(MAX_CHECKS_PER_RECONCILE)
+        .map(|(user, cached)| check(user, cached, context))
+        .collect();
+    let results: Vec<_> = stream::iter(checks).buffered(MAX_CONCURRENT_REQUESTS).try_collect().await?;
 
     let mut to_revoke = Vec::new();
     for ((user, cached), result) in due.iter_mut().zip(results) {
         match result {
-            Finding::Nothing => cached.revocation_checked = Some(version(user)),
-            Finding::Outdated => {}
-            Finding::Issued(entry, current) => to_revoke.push((*user, cached, entry, current)),
+            CertificateCheck::NoCertificate => cached.revocation_checked = Some(version(user)),
+            CertificateCheck::Outdated => {}
+            CertificateCheck::Issued(entry, current) => to_revoke.push((*user, cached, entry, current)),
         }
     }
 
@@ -130,10 +134,14 @@ pub async fn record(
         to_revoke.into_iter().for_each(|(user, cached, ..)| cached.revocation_checked = Some(version(user)));
     }
 
-    Ok(due.iter().any(|(user, cached)| is_due(user, cached)).then_some(SOON))
+    Ok(due.iter().any(|(user, cached)| is_due(user, cached)).then_some(REQUEUE_DELAY))
 }
 
-async fn check(user: &KafkaUser, cached: &CachedUser, context: &Context) -> Result<Finding, kube::Error> {
+async fn check(
+    user: &KafkaUser,
+    cached: &CachedUser,
+    context: &Context,
+) -> Result<CertificateCheck, kube::Error> {
     let client = context.writer.client();
     let namespace = user.namespace().unwrap_or_default();
     let secret = Api::<Secret>::namespaced(client.clone(), &namespace).get_opt(&user.name_any()).await?;
@@ -142,22 +150,24 @@ async fn check(user: &KafkaUser, cached: &CachedUser, context: &Context) -> Resu
         && conditions::is_false_with_reason(ConditionType::Ready, CONFLICT, &cached.status.conditions)
         && is_from_discarded_ca(certificate, user, context).await?
     {
-        return Ok(Finding::Nothing);
+        return Ok(CertificateCheck::NoCertificate);
     }
 
-    let Some(expires) = last_expiry(current.as_ref(), cached) else { return Ok(Finding::Nothing) };
+    let Some(expires) = last_expiry(current.as_ref(), cached) else {
+        return Ok(CertificateCheck::NoCertificate);
+    };
     let latest = Api::<KafkaUser>::namespaced(client.clone(), &namespace).get_opt(&user.name_any()).await?;
     if !cached.is_removed
         && latest.is_some_and(|latest| latest.uid() != user.uid() || version(&latest) != version(user))
     {
-        return Ok(Finding::Outdated);
+        return Ok(CertificateCheck::Outdated);
     }
     let now = clock::now().as_second();
     let current = current.map(|info| info.not_before.as_second());
     // The operator that issued the certificate may have had a faster clock.
     let newest = current.unwrap_or(0).clamp(now - BACKDATED, now);
     let entry = Revocation { issued_before: newest + 1, expires: expires.as_second().min(now + CA_VALIDITY) };
-    Ok(Finding::Issued(entry, current))
+    Ok(CertificateCheck::Issued(entry, current))
 }
 
 /// Whether the certificate's CA is no longer trusted. A duplicate `KafkaUser` can have such a certificate
@@ -175,7 +185,7 @@ async fn is_from_discarded_ca(
         return Ok(false);
     };
 
-    let trusted = authority.trusted();
+    let trusted = authority.trust_bundle();
     Ok(certificates::split_bundle(&trusted).all(|(_, ca)| ca.subject != certificate.issuer))
 }
 
@@ -222,7 +232,7 @@ async fn revoke(
         let subject = subject(user);
         let cluster = &input.key.name;
         if rejected.contains(&subject) {
-            report_full(&subject, &user.object_ref(&()), cluster, context).await;
+            report_list_full(&subject, &user.object_ref(&()), cluster, context).await;
         } else {
             tracing::info!(user = subject, cluster, "added the user's certificates to the revocation list");
         }
@@ -256,7 +266,7 @@ pub async fn revoke_subjects(
 
 /// The value of `status.certificatesRevokedBefore`. A tenant's resource can outlive the revocation list.
 pub fn time_for_status(reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> Option<String> {
-    let seconds = reconciler.revoked.valid_from(&task.username)?;
+    let seconds = reconciler.revocation_list.valid_from(&task.username)?;
     let time = Timestamp::from_second(seconds).ok()?;
     (task.user.belongs_to_tenant() && lost_entry(reconciler, task).is_none()).then(|| time.to_string())
 }
@@ -265,8 +275,8 @@ pub fn time_for_status(reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> 
 pub fn lost_entry(reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> Option<(String, Revocation)> {
     let time: Timestamp = task.cached.status.certificates_revoked_before.as_ref()?.parse().ok()?;
     let entry = Revocation { issued_before: time.as_second(), expires: time.as_second() + CA_VALIDITY };
-    let is_lost =
-        is_tls(task.user) && reconciler.revoked.valid_from(&task.username) < Some(entry.issued_before);
+    let is_lost = is_tls(task.user)
+        && reconciler.revocation_list.valid_from(&task.username) < Some(entry.issued_before);
     is_lost.then(|| (task.username.clone(), entry))
 }
 
@@ -290,12 +300,13 @@ async fn store_or_report(
 ) -> Result<(), UserReconcileError> {
     for subject in store(&reconciler.input.key, entries, reconciler.context).await? {
         let Some(cluster) = &reconciler.input.cluster else { continue };
-        report_full(&subject, &cluster.object_ref(&()), &reconciler.input.key.name, reconciler.context).await;
+        report_list_full(&subject, &cluster.object_ref(&()), &reconciler.input.key.name, reconciler.context)
+            .await;
     }
     Ok(())
 }
 
-async fn report_full(subject: &str, object: &ObjectReference, cluster: &str, context: &Context) {
+async fn report_list_full(subject: &str, object: &ObjectReference, cluster: &str, context: &Context) {
     let note = format!(
         "the certificates of {subject} stay valid, because the revocation list of KafkaCluster {cluster} is full: {HOW_TO_SHORTEN}"
     );

@@ -80,7 +80,8 @@ pub async fn report_results(reconciler: &UserReconciler<'_>, tasks: &mut [UserTa
         let outcome = outcome(task, reconciler);
 
         let is_new = task.not_after.map(|time| time.to_string()) != task.cached.status.certificate_not_after;
-        if let Some(note) = shortened(task, reconciler).filter(|_| is_new && task.not_after.is_some())
+        if let Some(note) =
+            early_expiry_warning(task, reconciler).filter(|_| is_new && task.not_after.is_some())
             && events.fetch_add(1, Ordering::Relaxed) < MAX_EVENTS
         {
             let user = task.user.object_ref(&());
@@ -149,7 +150,7 @@ fn outcome(task: &UserTask<'_>, reconciler: &UserReconciler<'_>) -> Outcome {
             message +=
                 &format!("; its ACLs are not enforced until KafkaCluster {cluster} has spec.authorization");
         }
-        if let Some(note) = shortened(task, reconciler) {
+        if let Some(note) = early_expiry_warning(task, reconciler) {
             message += &format!("; {note}");
         }
         Outcome::ready(message)
@@ -159,7 +160,7 @@ fn outcome(task: &UserTask<'_>, reconciler: &UserReconciler<'_>) -> Outcome {
 }
 
 /// Explains a certificate that expires with the clients CA, and so earlier than its spec requests.
-fn shortened(task: &UserTask<'_>, reconciler: &UserReconciler<'_>) -> Option<String> {
+fn early_expiry_warning(task: &UserTask<'_>, reconciler: &UserReconciler<'_>) -> Option<String> {
     task.credential_type().filter(|type_| *type_ == AuthenticationType::Tls)?;
     let recorded = || task.cached.status.certificate_not_after.as_ref()?.parse().ok();
     let not_after = task.not_after.or_else(recorded)?;

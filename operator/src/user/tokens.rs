@@ -7,7 +7,7 @@ use kube::{Resource, runtime::events::EventType};
 use std::collections::BTreeSet;
 
 /// Each token needs its own request.
-const BATCH: usize = 100;
+const MAX_TOKENS_PER_RECONCILE: usize = 100;
 
 /// Expires the tokens of `users`. Returns the users that have tokens left for the next reconciliation.
 ///
@@ -25,7 +25,7 @@ pub async fn expire(
     match expire_batch(reconciler, &owners).await {
         // Brokers of earlier releases reject the request, which must not block the deletion of a KafkaUser.
         Err(error) if error.is_permanent() => {
-            report_refusal(reconciler, owners, &error).await;
+            report_rejection(reconciler, owners, &error).await;
             Ok(BTreeSet::new())
         }
         result => result,
@@ -45,13 +45,13 @@ async fn expire_batch(
     owners: &BTreeSet<String>,
 ) -> Result<BTreeSet<String>, KafkaError> {
     let tokens = reconciler.admin.delegation_tokens(owners).await?;
-    for token in tokens.iter().take(BATCH) {
+    for token in tokens.iter().take(MAX_TOKENS_PER_RECONCILE) {
         reconciler.admin.expire_token(token).await?;
     }
-    Ok(tokens.into_iter().skip(BATCH).map(|token| token.owner).collect())
+    Ok(tokens.into_iter().skip(MAX_TOKENS_PER_RECONCILE).map(|token| token.owner).collect())
 }
 
-async fn report_refusal(reconciler: &UserReconciler<'_>, owners: BTreeSet<String>, error: &KafkaError) {
+async fn report_rejection(reconciler: &UserReconciler<'_>, owners: BTreeSet<String>, error: &KafkaError) {
     let Some(cluster) = &reconciler.input.cluster else { return };
     let note = format!(
         "the brokers refused to expire delegation tokens ({error}). Upgrade the brokers. Until the tokens \

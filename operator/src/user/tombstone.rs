@@ -25,7 +25,7 @@ use std::{collections::BTreeSet, sync::Arc};
 const DELETED_USER_OF: &str = "ottla.dev/deleted-user-of";
 /// Key of the user's last status, in JSON.
 const STATUS: &str = "status";
-const BATCH: usize = 250;
+const MAX_TOMBSTONES_PER_RECONCILE: usize = 250;
 
 /// The cluster's PVCs that are not being deleted.
 ///
@@ -138,7 +138,7 @@ pub async fn revoke(
     // Kafka rejects a request that names a user twice.
     let mut usernames = BTreeSet::new();
     let distinct = tombstones.iter().filter(|user| usernames.insert(user.username()));
-    let batch: Vec<_> = distinct.take(BATCH).cloned().collect();
+    let batch: Vec<_> = distinct.take(MAX_TOMBSTONES_PER_RECONCILE).cloned().collect();
     let (revoked, failure) = remove_from_kafka(reconciler, &batch, existing_users).await;
 
     let cluster = &reconciler.input.key;

@@ -89,7 +89,7 @@ pub struct SecretCheck {
     /// The time of the check.
     pub at: Duration,
     /// Digest of the clients CA.
-    pub signer: u64,
+    pub ca_digest: u64,
     /// When the Secrets are read again even if nothing has changed.
     pub expires: Timestamp,
     /// The problem that the check found, if any.
@@ -130,7 +130,7 @@ pub struct UserTask<'a> {
     /// Set if the resource is older than the restored backup: its allow ACLs that the backup lacks.
     pub withheld_acls: Option<AclSet>,
     /// The user's current SCRAM credentials in Kafka.
-    pub stored: BTreeMap<AuthenticationType, UserScramCredentialRecord>,
+    pub stored_credentials: BTreeMap<AuthenticationType, UserScramCredentialRecord>,
     /// Digest of the other inputs that its Secret depends on.
     pub inputs_digest: u64,
     /// This reconciliation's check of the Secrets. It is cached only after all resulting writes are done.
@@ -268,7 +268,7 @@ impl<'a> UserTask<'a> {
             cached,
             plan,
             withheld_acls,
-            stored: stored_credentials,
+            stored_credentials,
             inputs_digest: digest.finish(),
             pending_check: None,
             passwords: Vec::new(),
@@ -325,7 +325,10 @@ impl<'a> UserTask<'a> {
 
     /// The salts of the stored credentials, by mechanism code.
     pub fn salts(&self) -> BTreeMap<i8, Bytes> {
-        self.stored.values().map(|credential| (credential.mechanism, credential.salt.clone())).collect()
+        self.stored_credentials
+            .values()
+            .map(|credential| (credential.mechanism, credential.salt.clone()))
+            .collect()
     }
 
     /// Whether the task can continue, because it has had no blocking problem or failure.

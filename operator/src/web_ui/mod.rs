@@ -18,7 +18,7 @@ use axum::{
     routing::get,
 };
 use kube::ResourceExt;
-use ottla_api::Guarded;
+use ottla_api::GuardedCluster;
 use serde::Serialize;
 use std::{net::SocketAddr, sync::Arc};
 use view::ClusterView;
@@ -48,11 +48,11 @@ pub fn routes(context: Arc<Context>, local_only: bool) -> Router {
         .route("/overview", get(overview))
         .route("/clusters", get(clusters))
         .route("/clusters/{namespace}/{name}", get(cluster))
-        .route_layer(middleware::from_fn_with_state(local_only, admit))
+        .route_layer(middleware::from_fn_with_state(local_only, enforce_local_only))
         .with_state(context)
 }
 
-async fn admit(
+async fn enforce_local_only(
     State(local_only): State<bool>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     request: Request,
@@ -100,7 +100,7 @@ async fn cluster(
 
 /// The selected clusters as `peer` may see them, by namespace and name. Every route gets its data here.
 fn views(context: &Context, peer: SocketAddr, is_selected: impl Fn(&ClusterKey) -> bool) -> Vec<ClusterView> {
-    let view = |cluster: &Guarded| {
+    let view = |cluster: &GuardedCluster| {
         let key = ClusterKey { namespace: cluster.namespace().unwrap_or_default(), name: cluster.name_any() };
         is_selected(&key).then(|| ClusterView::new(key, cluster, context))
     };

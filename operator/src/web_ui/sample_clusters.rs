@@ -13,7 +13,7 @@ use crate::{
 use jiff::Timestamp;
 use kube::runtime::{reflector::store, watcher::Event};
 use ottla_api::{
-    Guarded,
+    GuardedCluster,
     cluster::Role,
     conditions::{self, ConditionType, Outcome, State},
     names,
@@ -40,7 +40,7 @@ pub fn context() -> Context {
 
     let (reader, mut writer) = store();
     for cluster in running.into_iter().chain([resource(&key("staging", "new"), |_| {}), unreadable]) {
-        writer.apply_watcher_event(&Event::Apply(serde_json::from_value::<Guarded>(cluster).unwrap()));
+        writer.apply_watcher_event(&Event::Apply(serde_json::from_value::<GuardedCluster>(cluster).unwrap()));
     }
     context.metrics.clusters.set_stores(vec![reader]);
     context

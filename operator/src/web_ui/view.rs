@@ -10,7 +10,7 @@ use crate::{
     metadata,
     triggers::ClusterKey,
 };
-use ottla_api::{Guarded, KafkaCluster, KafkaClusterStatus, cluster::StoreUsage, names};
+use ottla_api::{GuardedCluster, KafkaCluster, KafkaClusterStatus, cluster::StoreUsage, names};
 use ottla_quorum::{
     MetadataImage,
     image::{PartitionImage, TopicImage},
@@ -19,7 +19,7 @@ use serde::Serialize;
 use std::{collections::BTreeMap, time::Duration};
 
 /// The maximum number of partitions or topics in a list.
-const MAX_NAMED: usize = 50;
+const MAX_LISTED_ITEMS: usize = 50;
 
 /// Older consumer lag is not shown. The operator only collects lag while a client requests it.
 const MAX_LAG_AGE: Duration = Duration::from_secs(60);
@@ -102,7 +102,7 @@ struct PartitionView {
 
 impl ClusterView {
     /// The unredacted view.
-    pub fn new(key: ClusterKey, cluster: &Guarded, context: &Context) -> Self {
+    pub fn new(key: ClusterKey, cluster: &GuardedCluster, context: &Context) -> Self {
         let resource = cluster.0.as_ref().ok();
         let image = context.metadata.image(&key);
         let mut status = resource.and_then(|parsed| parsed.status.clone());
@@ -110,7 +110,7 @@ impl ClusterView {
         if let Some((backup, health)) =
             status.as_mut().and_then(|status| status.backup.as_mut()).zip(stats.backup)
         {
-            health.set_points(backup);
+            health.set_restore_points(backup);
         }
 
         let expiries = context.metrics.certificates.of(&key.namespace, &key.name).into_iter();
@@ -190,10 +190,10 @@ fn partitions(image: &MetadataImage) -> Partitions {
     Partitions {
         count: image.topics.iter().map(|topic| topic.partitions.len()).sum(),
         lacking: metadata::under_replicated_partitions(image).count(),
-        named: metadata::under_replicated_partitions(image).take(MAX_NAMED).map(partition).collect(),
+        named: metadata::under_replicated_partitions(image).take(MAX_LISTED_ITEMS).map(partition).collect(),
         offline: Listing {
             count: offline().count(),
-            named: offline().take(MAX_NAMED).map(partition).collect(),
+            named: offline().take(MAX_LISTED_ITEMS).map(partition).collect(),
         },
     }
 }
@@ -214,7 +214,10 @@ fn single_replica_topics(image: &MetadataImage) -> Listing<String> {
         .filter(|topic| topic.partitions.values().any(|partition| partition.replicas.len() == 1));
     let mut names: Vec<&str> = topics.map(|topic| &*topic.name).collect();
     names.sort_unstable();
-    Listing { count: names.len(), named: names.into_iter().take(MAX_NAMED).map(str::to_owned).collect() }
+    Listing {
+        count: names.len(),
+        named: names.into_iter().take(MAX_LISTED_ITEMS).map(str::to_owned).collect(),
+    }
 }
 
 fn tiered_topics(image: &MetadataImage) -> Listing<TieredTopic> {
@@ -229,5 +232,5 @@ fn tiered_topics(image: &MetadataImage) -> Listing<TieredTopic> {
     };
 
     let all = || metadata::tiered_topics(image);
-    Listing { count: all().count(), named: all().take(MAX_NAMED).map(topic).collect() }
+    Listing { count: all().count(), named: all().take(MAX_LISTED_ITEMS).map(topic).collect() }
 }

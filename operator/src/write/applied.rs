@@ -24,11 +24,11 @@ pub struct ApplyCache(Mutex<HashMap<String, Record>>);
 
 #[derive(Debug)]
 struct Record {
-    sent: String,
-    stored: String,
+    desired_digest: String,
+    stored_digest: String,
     /// Hash of both objects when they last matched. It is several times cheaper than their digests.
-    matched: Option<u64>,
-    seen: Instant,
+    last_match_hash: Option<u64>,
+    last_used: Instant,
 }
 
 impl ApplyCache {
@@ -36,14 +36,14 @@ impl ApplyCache {
     pub fn record<K: Resource + Serialize>(&self, desired: &K, stored: &K) {
         let Some(uid) = stored.uid() else { return };
         let record = Record {
-            sent: content_digest(desired),
-            stored: content_digest(stored),
-            matched: None,
-            seen: Instant::now(),
+            desired_digest: content_digest(desired),
+            stored_digest: content_digest(stored),
+            last_match_hash: None,
+            last_used: Instant::now(),
         };
 
         let mut records = self.0.lock();
-        records.retain(|_, record| record.seen.elapsed() < RECORD_TTL);
+        records.retain(|_, record| record.last_used.elapsed() < RECORD_TTL);
         records.insert(uid, record);
     }
 
@@ -56,10 +56,11 @@ impl ApplyCache {
 
         let mut records = self.0.lock();
         let record = records.get_mut(&uid).filter(|record| {
-            record.matched == hash
-                || (record.sent == content_digest(desired) && record.stored == content_digest(live))
+            record.last_match_hash == hash
+                || (record.desired_digest == content_digest(desired)
+                    && record.stored_digest == content_digest(live))
         });
-        record.map(|record| (record.matched, record.seen) = (hash, Instant::now())).is_some()
+        record.map(|record| (record.last_match_hash, record.last_used) = (hash, Instant::now())).is_some()
     }
 }
 

@@ -43,7 +43,7 @@ fn config_map(labels: &[(&str, &str)]) -> ConfigMap {
     .unwrap()
 }
 
-fn ours() -> ConfigMap {
+fn managed_config_map() -> ConfigMap {
     config_map(&[(names::CLUSTER, "demo"), ("app.kubernetes.io/managed-by", FIELD_MANAGER)])
 }
 
@@ -64,10 +64,10 @@ const PATH: &str = "/api/v1/namespaces/shop/configmaps/demo-main-0";
 async fn checks_for_an_existing_object_before_applying_a_new_one() {
     let (writer, requests) = writer(Leadership::always(), |method, _| match method {
         "GET" => status(404),
-        _ => (200, serde_json::to_value(ours()).unwrap()),
+        _ => (200, serde_json::to_value(managed_config_map()).unwrap()),
     });
 
-    writer.apply("shop", &[ours()], &[]).await.unwrap();
+    writer.apply("shop", &[managed_config_map()], &[]).await.unwrap();
     let apply = format!("PATCH {PATH}?&force=true&fieldManager={FIELD_MANAGER}");
     assert_eq!(steps(&requests), [format!("GET {PATH}"), apply]);
 }
@@ -75,22 +75,26 @@ async fn checks_for_an_existing_object_before_applying_a_new_one() {
 #[tokio::test]
 async fn applies_a_known_object_without_reading_it() {
     let (writer, requests) =
-        writer(Leadership::always(), |_, _| (200, serde_json::to_value(ours()).unwrap()));
-    writer.apply("shop", &[ours()], &[ours()]).await.unwrap();
+        writer(Leadership::always(), |_, _| (200, serde_json::to_value(managed_config_map()).unwrap()));
+    writer.apply("shop", &[managed_config_map()], &[managed_config_map()]).await.unwrap();
     assert_eq!(steps(&requests).len(), 1);
 }
 
 #[tokio::test]
 async fn skips_an_object_that_is_unchanged_since_the_last_apply() {
     let (writer, requests) =
-        writer(Leadership::always(), |_, _| (200, serde_json::to_value(ours()).unwrap()));
-    for existing in [ours(), ours()] {
-        assert_eq!(writer.apply("shop", &[ours()], &[existing]).await.unwrap(), [ours()]);
+        writer(Leadership::always(), |_, _| (200, serde_json::to_value(managed_config_map()).unwrap()));
+    for existing in [managed_config_map(), managed_config_map()] {
+        assert_eq!(
+            writer.apply("shop", &[managed_config_map()], &[existing]).await.unwrap(),
+            [managed_config_map()]
+        );
     }
     assert_eq!(steps(&requests).len(), 1);
 
-    let edited = ConfigMap { data: Some([("key".to_owned(), "other".to_owned())].into()), ..ours() };
-    writer.apply("shop", &[ours()], &[edited]).await.unwrap();
+    let edited =
+        ConfigMap { data: Some([("key".to_owned(), "other".to_owned())].into()), ..managed_config_map() };
+    writer.apply("shop", &[managed_config_map()], &[edited]).await.unwrap();
     assert_eq!(steps(&requests).len(), 2);
 }
 
@@ -100,7 +104,7 @@ async fn does_not_take_over_a_foreign_object() {
     {
         let foreign = serde_json::to_value(config_map(labels)).unwrap();
         let (writer, requests) = writer(Leadership::always(), move |_, _| (200, foreign.clone()));
-        let error = writer.apply("shop", &[ours()], &[]).await.unwrap_err();
+        let error = writer.apply("shop", &[managed_config_map()], &[]).await.unwrap_err();
         assert!(matches!(&error, WriteError::NameTaken { kind, .. } if kind == "ConfigMap"), "{error}");
         assert!(error.rejection_message().is_some());
         assert_eq!(steps(&requests), [format!("GET {PATH}")]);
@@ -113,10 +117,10 @@ async fn sends_no_request_without_the_lease() {
     let (writer, requests) = writer(lapsed, |_, _| status(500));
 
     let results = [
-        writer.apply("shop", &[ours()], &[ours()]).await.map(drop),
+        writer.apply("shop", &[managed_config_map()], &[managed_config_map()]).await.map(drop),
         writer.delete::<Pod>("shop", "p", "u".into()).await,
         writer.status::<Pod>("shop", "p", &json!({})).await,
-        writer.prune("shop", "owner", &[owned()], &[]).await,
+        writer.prune("shop", "owner", &[owned_config_map()], &[]).await,
     ];
 
     for result in results {
@@ -125,8 +129,8 @@ async fn sends_no_request_without_the_lease() {
     assert!(steps(&requests).is_empty());
 }
 
-fn owned() -> ConfigMap {
-    let mut map = ours();
+fn owned_config_map() -> ConfigMap {
+    let mut map = managed_config_map();
     map.metadata.owner_references = Some(vec![
         serde_json::from_value(json!({
             "apiVersion": "ottla.dev/v1alpha1", "kind": "KafkaCluster", "name": "demo", "uid": "owner"
@@ -140,11 +144,11 @@ fn owned() -> ConfigMap {
 async fn prunes_only_owned_unwanted_objects_by_uid() {
     let (writer, requests) =
         writer(Leadership::always(), |_, _| (200, json!({"kind": "Status", "status": "Success"})));
-    writer.prune("shop", "owner", &[ours()], &[]).await.unwrap();
-    writer.prune("shop", "owner", &[owned()], &["demo-main-0".to_owned()]).await.unwrap();
+    writer.prune("shop", "owner", &[managed_config_map()], &[]).await.unwrap();
+    writer.prune("shop", "owner", &[owned_config_map()], &["demo-main-0".to_owned()]).await.unwrap();
     assert!(steps(&requests).is_empty());
 
-    writer.prune("shop", "owner", &[owned()], &[]).await.unwrap();
+    writer.prune("shop", "owner", &[owned_config_map()], &[]).await.unwrap();
     let requests = requests.lock().unwrap();
     assert_eq!(requests.len(), 1);
     assert_eq!((requests[0].0.as_str(), &requests[0].2["preconditions"]["uid"]), ("DELETE", &json!("u1")));
@@ -174,7 +178,7 @@ async fn patch_ignores_every_error_that_means_the_object_was_recreated() {
     ] {
         let case = format!("{response:?}");
         let (writer, _) = writer(Leadership::always(), move |_, _| response.clone());
-        let result = writer.label::<Pod>("shop", "p", "u", names::REACHED, None).await;
+        let result = writer.label::<Pod>("shop", "p", "u", names::IN_SERVICE, None).await;
         assert_eq!(result.is_ok(), is_harmless, "{case}");
         assert_eq!(writer.scale("shop", "s", "u", 0).await.is_ok(), is_harmless, "{case}");
     }
@@ -184,7 +188,7 @@ async fn patch_ignores_every_error_that_means_the_object_was_recreated() {
 async fn distinguishes_rejections_from_transient_errors() {
     for (code, is_rejection) in [(422, true), (403, true), (500, false), (409, false), (429, false)] {
         let (writer, _) = writer(Leadership::always(), move |_, _| status(code));
-        let error = writer.apply("shop", &[ours()], &[ours()]).await.unwrap_err();
+        let error = writer.apply("shop", &[managed_config_map()], &[managed_config_map()]).await.unwrap_err();
         assert_eq!(error.rejection_message().is_some(), is_rejection, "{code}");
     }
 }
@@ -193,7 +197,7 @@ async fn distinguishes_rejections_from_transient_errors() {
 async fn times_out_if_the_api_server_does_not_respond() {
     let (service, _handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
     let writer = Writer::new(Client::new(service, "shop"), Leadership::always(), Arc::default());
-    let objects = [ours()];
+    let objects = [managed_config_map()];
 
     let start = tokio::time::Instant::now();
     let result = writer.apply("shop", &objects, &objects).await;
@@ -207,7 +211,8 @@ fn slow_writer(leadership: Leadership, webhooks: Duration) -> Writer {
     tokio::spawn(async move {
         while let Some((_, respond)) = handle.next_request().await {
             tokio::time::sleep(webhooks).await;
-            respond.send_response(Response::new(Body::from(serde_json::to_vec(&ours()).unwrap())));
+            respond
+                .send_response(Response::new(Body::from(serde_json::to_vec(&managed_config_map()).unwrap())));
         }
     });
     Writer::new(Client::new(service, "shop"), leadership, Arc::default())
@@ -216,7 +221,7 @@ fn slow_writer(leadership: Leadership, webhooks: Duration) -> Writer {
 #[tokio::test(start_paused = true)]
 async fn a_write_waits_for_admission_webhooks_while_the_lease_is_held_and_no_longer() {
     let webhooks = Duration::from_secs(30);
-    let objects = [ours()];
+    let objects = [managed_config_map()];
     let writer = slow_writer(Leadership::always(), webhooks);
     writer.apply("shop", &objects, &objects).await.unwrap();
 

@@ -14,11 +14,11 @@ use super::Options;
 use crate::compare::node::CLUSTER_ID;
 use crate::compare::scratch::Scratch;
 use crate::compare::store::minio::{KEY_PREFIX, Minio};
-use crate::compare::store::{borrowed, wait_for, wait_for_brokers};
+use crate::compare::store::{as_str_pairs, wait_for, wait_for_brokers};
 use crate::compare::{BrokerKind, BrokerOptions, Cluster, Node, READY_TIMEOUT};
 
-const NEWEST_POINT: &str = "ottla_backup_newest_point_timestamp_seconds ";
-const METRICS_POLL: Duration = Duration::from_millis(100);
+const NEWEST_RESTORE_POINT_METRIC: &str = "ottla_backup_newest_point_timestamp_seconds ";
+const METRICS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Selects the ports and the directory, so that the two compared brokers can run at the same time.
 #[derive(Debug, Clone, Copy)]
@@ -46,7 +46,7 @@ pub(super) struct BackedUpBroker {
 }
 
 /// Backup activity from the last restore point before a load to the first restore point after it.
-pub(super) struct BackupWork {
+pub(super) struct BackupActivity {
     pub points: usize,
     pub points_under_load: usize,
     pub puts: u64,
@@ -61,14 +61,16 @@ impl Broker {
         properties: &[(String, String)],
     ) -> anyhow::Result<Self> {
         let home = Scratch::create(&options.disk, &format!("backup-{side:?}"))?;
-        let broker_options =
-            BrokerOptions { port: options.programs.port + 3 * side as u16, ..options.programs.clone() };
+        let broker_options = BrokerOptions {
+            port: options.broker_options.port + 3 * side as u16,
+            ..options.broker_options.clone()
+        };
         let mut cluster = Cluster::configure(
             BrokerKind::Ottla,
             &home.path().join("node"),
             &broker_options,
             1,
-            &borrowed(properties),
+            &as_str_pairs(properties),
         )?;
         cluster.nodes().try_for_each(|node| node.format_storage_as(cluster_id))?;
         Ok(Self { cluster, home })
@@ -94,7 +96,7 @@ impl Broker {
 impl Bucket {
     fn start(options: &Options, name: &str) -> anyhow::Result<Self> {
         let home = Scratch::create(&options.tmpfs, &format!("minio-{name}"))?;
-        let minio = Minio::start(&options.programs, home, options.store_priority)?;
+        let minio = Minio::start(&options.broker_options, home, options.store_priority)?;
         minio.proxy.set_delay(options.delay_ms);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(Self { client: minio.client()?, runtime, minio })
@@ -120,7 +122,7 @@ impl BackedUpBroker {
     pub fn run<T>(
         &mut self,
         load: impl FnOnce(&mut Broker) -> anyhow::Result<(T, f64)>,
-    ) -> anyhow::Result<(T, BackupWork)> {
+    ) -> anyhow::Result<(T, BackupActivity)> {
         let newest = self.newest_point()?;
         self.wait_for_point_after(newest)?;
         let before = self.bucket.list("points")?.len();
@@ -137,7 +139,7 @@ impl BackedUpBroker {
 
         ensure!(bytes > 0.0 && uploaded >= bytes, "produced {bytes:.0} bytes, but uploaded {uploaded}");
         ensure!(points > 0 && puts > points as u64, "counted {points} points and {puts} PUTs");
-        Ok((result, BackupWork { points, points_under_load, puts, uploaded_per_byte: uploaded / bytes }))
+        Ok((result, BackupActivity { points, points_under_load, puts, uploaded_per_byte: uploaded / bytes }))
     }
 
     pub fn wait_until_backed_up(&mut self) -> anyhow::Result<()> {
@@ -146,7 +148,7 @@ impl BackedUpBroker {
 
     fn wait_for_point_after(&mut self, time: u64) -> anyhow::Result<()> {
         wait_for("a complete restore point", || {
-            std::thread::sleep(METRICS_POLL);
+            std::thread::sleep(METRICS_POLL_INTERVAL);
             Ok(self.newest_point()? > time)
         })
     }
@@ -162,7 +164,7 @@ impl BackedUpBroker {
         socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
         socket.read_to_string(&mut response)?;
 
-        let value = response.lines().find_map(|line| line.strip_prefix(NEWEST_POINT));
+        let value = response.lines().find_map(|line| line.strip_prefix(NEWEST_RESTORE_POINT_METRIC));
         Ok(value.context("the broker has no backup metrics; check --ottla")?.parse()?)
     }
 }

@@ -24,7 +24,7 @@ const RECORD_BYTES: u32 = 1024;
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
     #[command(flatten)]
-    programs: BrokerOptions,
+    broker_options: BrokerOptions,
     /// Measures to run, in order
     #[arg(
         long,

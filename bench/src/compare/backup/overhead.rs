@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::deployment::{BackedUpBroker, BackupWork, Broker, Side};
+use super::deployment::{BackedUpBroker, BackupActivity, Broker, Side};
 use super::{INTERVAL_SECONDS, Options, RECORD_BYTES};
 use crate::compare::BROKER_CPU;
-use crate::compare::coordinators::transactions::unpaced;
+use crate::compare::coordinators::transactions::unthrottled_transaction_rate;
 use crate::compare::coordinators::{TOPIC, create_topic, pin_clients};
 use crate::compare::phase::LoadRun;
 use crate::compare::store::join;
@@ -88,13 +88,17 @@ fn commit(options: &Options, broker: &mut Broker) -> anyhow::Result<(f64, f64)> 
     let mut rate = 0.0;
     let mut bytes = 0.0;
     for seconds in [RAMP_SECONDS, options.seconds] {
-        rate = unpaced(broker.node()?, options.producers, Duration::from_secs(seconds.into()))?;
+        rate = unthrottled_transaction_rate(
+            broker.node()?,
+            options.producers,
+            Duration::from_secs(seconds.into()),
+        )?;
         bytes += rate * f64::from(seconds) * f64::from(RECORD_BYTES);
     }
     Ok((rate, bytes))
 }
 
-fn warn_if_behind(options: &Options, measure: &str, work: &BackupWork, report: &mut Report) {
+fn warn_if_behind(options: &Options, measure: &str, work: &BackupActivity, report: &mut Report) {
     let completed = work.points_under_load;
     let expected = usize::from(options.seconds / INTERVAL_SECONDS);
     if completed < expected {

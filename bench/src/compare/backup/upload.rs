@@ -15,7 +15,7 @@ const CONNECTION_BYTES_PER_SECOND: u64 = 5_000_000;
 const TARGET_MB_PER_SECOND: f64 = 60.0;
 const SEGMENT_BYTES: u64 = 1 << 30;
 /// The upload counts as started after this many bytes, which is more than an idle broker uploads.
-const FIRST_BYTES: u64 = 100_000;
+const UPLOAD_STARTED_BYTES: u64 = 100_000;
 
 pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     for _ in 0..options.pairs {
@@ -41,7 +41,7 @@ fn rate(options: &Options) -> anyhow::Result<f64> {
         })?;
         anyhow::Ok(received)
     };
-    let backlog = log_bytes.saturating_sub(wait_for_bytes(FIRST_BYTES)?);
+    let backlog = log_bytes.saturating_sub(wait_for_bytes(UPLOAD_STARTED_BYTES)?);
     let start = Instant::now();
     wait_for_bytes(log_bytes)?;
     let seconds = start.elapsed().as_secs_f64();

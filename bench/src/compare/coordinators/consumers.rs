@@ -107,14 +107,14 @@ struct Members {
     topic: &'static str,
     members: BTreeMap<usize, Member>,
     heartbeats_due: BTreeSet<(Instant, usize)>,
-    unread_since: BTreeMap<i32, Instant>,
+    unassigned_since: BTreeMap<i32, Instant>,
     gaps: Vec<Duration>,
 }
 
 impl Members {
     fn new(target: &Target, topic: &'static str) -> anyhow::Result<Self> {
-        let (members, heartbeats_due, unread_since, gaps) = Default::default();
-        Ok(Self { connection: target.connect()?, topic, members, heartbeats_due, unread_since, gaps })
+        let (members, heartbeats_due, unassigned_since, gaps) = Default::default();
+        Ok(Self { connection: target.connect()?, topic, members, heartbeats_due, unassigned_since, gaps })
     }
 
     /// Applies `change`. Measures the time until the assignment is balanced, and how long partitions have no
@@ -147,7 +147,7 @@ impl Members {
 
     fn leave(&mut self, index: usize) -> anyhow::Result<()> {
         let Some(member) = self.members.remove(&index) else { return Ok(()) };
-        self.unread_since.extend(member.partitions.iter().map(|partition| (*partition, Instant::now())));
+        self.unassigned_since.extend(member.partitions.iter().map(|partition| (*partition, Instant::now())));
         let request =
             heartbeat_request(&Member { epoch: -1, assignment_reported: true, ..member }, index, self.topic);
         call_with_retry(&mut self.connection, &request, 1, |response| response.error_code).map(drop)
@@ -198,11 +198,11 @@ impl Members {
         if let Some(assignment) = heartbeat.assignment {
             let topic = assignment.topic_partitions.into_iter().next().unwrap_or_default();
             let partitions: BTreeSet<i32> = topic.partitions.into_iter().collect();
-            self.unread_since
+            self.unassigned_since
                 .extend(member.partitions.difference(&partitions).map(|partition| (*partition, now)));
             let unowned_since = partitions
                 .difference(&member.partitions)
-                .filter_map(|partition| self.unread_since.remove(partition));
+                .filter_map(|partition| self.unassigned_since.remove(partition));
             self.gaps.extend(unowned_since.map(|since| now - since));
             member.assignment_reported = partitions == member.partitions;
             (member.topic_id, member.partitions) = (topic.topic_id, partitions);

@@ -22,7 +22,7 @@ const GROUPS: usize = 10_000;
 pub(super) fn commits(target: &Target) -> anyhow::Result<Measurements> {
     target.find_coordinator(0)?;
 
-    let end = Instant::now() + target.time;
+    let end = Instant::now() + target.duration;
     let (counts, seconds, cpu) = target.run_concurrently((0..COMMITTERS).collect(), |client| {
         let mut connection = target.connect()?;
         let mut count = 0_u32;

@@ -39,7 +39,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 pub struct Options {
     /// The brokers
     #[command(flatten)]
-    pub programs: BrokerOptions,
+    pub broker_options: BrokerOptions,
     /// Compare with this earlier Ottla build instead of Apache Kafka
     #[arg(long, value_name = "FILE")]
     pub before: Option<PathBuf>,
@@ -87,7 +87,7 @@ struct Target {
     address: SocketAddr,
     pid: u32,
     /// How long each load lasts.
-    time: Duration,
+    duration: Duration,
     /// Used to make names unique across rounds.
     round: u32,
     /// The number of topics per share group in the many-groups workload.
@@ -104,15 +104,15 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
 
     let baseline_options = BrokerOptions {
         ottla: options.before.clone(),
-        port: options.programs.port + 3,
-        ..options.programs.clone()
+        port: options.broker_options.port + 3,
+        ..options.broker_options.clone()
     };
     let (name, kind) = if options.before.is_some() {
         ("before", BrokerKind::Ottla)
     } else {
         ("Apache Kafka", BrokerKind::Apache)
     };
-    let sides = [(kind, &baseline_options), (BrokerKind::Ottla, &options.programs)];
+    let sides = [(kind, &baseline_options), (BrokerKind::Ottla, &options.broker_options)];
     let mut measurements = [Measurements::new(), Measurements::new()];
 
     let mut nodes = sides
@@ -130,8 +130,8 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
     drop(nodes);
 
     for load in &options.loads {
-        for ((kind, programs), measurements) in sides.into_iter().zip(&mut measurements) {
-            let mut fresh_node = start(options, kind, programs)?;
+        for ((kind, broker_options), measurements) in sides.into_iter().zip(&mut measurements) {
+            let mut fresh_node = start(options, kind, broker_options)?;
             measurements.extend(load.run_at_scale(&target(options, &mut fresh_node, 0)?)?);
         }
     }
@@ -246,7 +246,7 @@ fn target(options: &Options, node: &mut Node, round: u32) -> anyhow::Result<Targ
     Ok(Target {
         address: node.address(),
         pid: node.pid()?,
-        time: Duration::from_secs(options.seconds),
+        duration: Duration::from_secs(options.seconds),
         round,
         share_topics: options.share_topics.into(),
     })

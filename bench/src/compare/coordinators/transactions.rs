@@ -67,8 +67,12 @@ fn peak_rate(target: &Target, interval: Duration, partitions: i32) -> anyhow::Re
 
 /// Measures transactions per second without rate limiting. Each transaction writes one 1 KiB record to
 /// [`TOPIC`].
-pub(crate) fn unpaced(node: &mut Node, producers: u64, time: Duration) -> anyhow::Result<f64> {
-    let target = Target { address: node.address(), pid: node.pid()?, time, round: 0, share_topics: 0 };
+pub(crate) fn unthrottled_transaction_rate(
+    node: &mut Node,
+    producers: u64,
+    duration: Duration,
+) -> anyhow::Result<f64> {
+    let target = Target { address: node.address(), pid: node.pid()?, duration, round: 0, share_topics: 0 };
     target.find_coordinator(1)?;
     rate(&target, producers, Duration::ZERO, 1)
 }
@@ -80,7 +84,7 @@ fn rate(target: &Target, count: u64, interval: Duration, partitions: i32) -> any
     let start = Instant::now();
     let (counts, seconds, _) = target.run_concurrently(producers, |mut producer| {
         let mut count = 0_u32;
-        while start.elapsed() < target.time {
+        while start.elapsed() < target.duration {
             let due = Instant::now() + interval;
             producer.write(1, 0)?;
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
@@ -102,7 +106,7 @@ fn run_fixed_rate(
 ) -> anyhow::Result<(Vec<BatchTiming>, f64)> {
     let mut producer = Producer::new(target, "steady".to_owned(), partitions)?;
     let mut reader = Reader::new(target, partitions)?;
-    let writes = u32::try_from(target.time.as_millis() / WRITE_INTERVAL.as_millis())?;
+    let writes = u32::try_from(target.duration.as_millis() / WRITE_INTERVAL.as_millis())?;
     let records = RATE * u64::try_from(WRITE_INTERVAL.as_millis())? / 1_000 / u64::try_from(partitions)?;
 
     let start = Instant::now();

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) const KIB: u32 = 1 << 10;
 pub(crate) const MIB: u32 = 1 << 20;
-pub(crate) const LARGEST_RECORD: u32 = 5_000_000;
+pub(crate) const MAX_RECORD_BYTES: u32 = 5_000_000;
 /// The Java producer's default `buffer.memory`. It is divided among all producers, to keep the flush after
 /// the peak load short.
 pub(crate) const PRODUCER_BUFFER: u32 = 32 * MIB;
@@ -153,7 +153,7 @@ impl ParityCase {
         let Self { producers, consumers, cluster, machine, .. } = self;
         let ranges = [
             ("producers.count", producers.count, 1..=64),
-            ("producers.record_bytes", producers.record_bytes, 100..=LARGEST_RECORD),
+            ("producers.record_bytes", producers.record_bytes, 100..=MAX_RECORD_BYTES),
             ("consumers.groups", consumers.groups, 1..=16),
             ("cluster.nodes", cluster.nodes.into(), 1..=3),
             ("cluster.replicas", cluster.replicas.into(), 1..=3),

@@ -12,11 +12,11 @@ use super::admin::NodeAdmin;
 use super::deadline::RunDeadline;
 use super::outcome::Problem;
 use crate::connection::Connection;
-use crate::requests::{FETCH, fetch};
+use crate::requests::{FETCH_VERSION, fetch};
 
 const TOPIC: &str = "paused";
-const OPENERS: u8 = 6;
-const MOST_PAUSED: usize = 1300;
+const CONNECT_THREADS: u8 = 6;
+const MAX_PAUSED_CONNECTIONS: usize = 1300;
 /// More than the socket buffers hold.
 const RECORD_BYTES: usize = 500_000;
 
@@ -40,12 +40,13 @@ impl ExtraConnections {
                 .with_context(|| format!("connection {index}"))?;
             Ok(connection)
         };
-        let open_part =
-            |first: u32| (first..count).step_by(OPENERS.into()).map(open).collect::<anyhow::Result<Vec<_>>>();
+        let open_part = |first: u32| {
+            (first..count).step_by(CONNECT_THREADS.into()).map(open).collect::<anyhow::Result<Vec<_>>>()
+        };
 
         std::thread::scope(|scope| {
             let threads: Vec<_> =
-                (0..OPENERS).map(|first| scope.spawn(move || open_part(first.into()))).collect();
+                (0..CONNECT_THREADS).map(|first| scope.spawn(move || open_part(first.into()))).collect();
             let mut connections = Vec::new();
             for handle in threads {
                 connections.extend(handle.join().ok().context("connecting panicked")??);
@@ -55,8 +56,8 @@ impl ExtraConnections {
     }
 
     pub fn fetch_and_pause(&mut self) -> anyhow::Result<()> {
-        for connection in self.0.iter_mut().take(MOST_PAUSED) {
-            connection.send(&connection.frame(&fetch(TOPIC, 0, 1 << 20), FETCH)?)?;
+        for connection in self.0.iter_mut().take(MAX_PAUSED_CONNECTIONS) {
+            connection.send(&connection.frame(&fetch(TOPIC, 0, 1 << 20), FETCH_VERSION)?)?;
         }
         Ok(())
     }
@@ -66,7 +67,7 @@ impl ExtraConnections {
         let mut failures = None;
         for (index, connection) in self.0.iter_mut().enumerate() {
             deadline.check()?;
-            let result = if index < MOST_PAUSED {
+            let result = if index < MAX_PAUSED_CONNECTIONS {
                 read_record(connection)
             } else {
                 connection.call(&ApiVersionsRequest::default(), 0).map(drop)
@@ -100,7 +101,7 @@ fn write_record(admin: &mut NodeAdmin) -> anyhow::Result<()> {
 }
 
 fn read_record(connection: &mut Connection) -> anyhow::Result<()> {
-    let response = connection.receive::<FetchRequest>(FETCH)?;
+    let response = connection.receive::<FetchRequest>(FETCH_VERSION)?;
     let partition =
         response.responses.into_iter().flat_map(|topic| topic.partitions).next().context("empty response")?;
 

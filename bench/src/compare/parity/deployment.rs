@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use super::Options;
 use super::admin::{NodeAdmin, placement};
 use super::case::{ClientLibrary, ParityCase};
-use super::client::jobs::{BYSTANDER_PARTITIONS, BYSTANDER_TOPIC, LOAD_TOPIC, largest_batch};
+use super::client::jobs::{BYSTANDER_PARTITIONS, BYSTANDER_TOPIC, LOAD_TOPIC, max_batch_bytes};
 use super::client::protocol::ClientProperties;
 use super::deadline::RunDeadline;
 use super::machine::{DelayedNetwork, LoopDisk, NodeLimits, is_cgroup_v2};
@@ -91,7 +91,7 @@ impl ParityDeployment {
         let disks = (0..self.case.cluster.disks).map(|disk| LoopDisk::mount(path(&format!("disk{disk}"))));
         let disks = disks.collect::<anyhow::Result<Vec<_>>>()?;
         let advertised =
-            self.network.route_to((Ipv4Addr::LOCALHOST, slot.port(options.programs.port)).into())?;
+            self.network.route_to((Ipv4Addr::LOCALHOST, slot.port(options.broker_options.port)).into())?;
 
         let directories: Vec<_> =
             disks.iter().map(|disk| disk.log_directory().display().to_string()).collect();
@@ -100,7 +100,7 @@ impl ParityDeployment {
         let mut properties =
             [&SETTINGS[..], &[("log.dirs", &directories), ("advertised.listeners", &listener)]].concat();
         properties.extend(self.identity.iter().flat_map(Identity::broker_properties));
-        let node = Node::configure(kind, path("home"), &options.programs, slot, &properties)?;
+        let node = Node::configure(kind, path("home"), &options.broker_options, slot, &properties)?;
 
         let mut limits = NodeLimits::new(slot.index);
         if kind == BrokerKind::Ottla && self.case.machine.memory_limit {
@@ -115,7 +115,7 @@ impl ParityDeployment {
             BrokerKind::Ottla => format!("TOKIO_WORKER_THREADS={}", machine.workers),
             // The class archive of `tests/setup.sh` shortens the start. The JVM ignores it if it is missing.
             BrokerKind::Apache => {
-                let archive = options.programs.peers.join("kafka/broker.jsa");
+                let archive = options.broker_options.peers.join("kafka/broker.jsa");
                 format!("JAVA_TOOL_OPTIONS=\"-XX:SharedArchiveFile={}\"", archive.display())
             }
         };
@@ -174,7 +174,7 @@ impl ParityDeployment {
         let configs = [
             min_isr(cluster.replicas),
             ("segment.bytes", cluster.segment_bytes.to_string()),
-            ("max.message.bytes", (largest_batch(&self.case) + 12).to_string()),
+            ("max.message.bytes", (max_batch_bytes(&self.case) + 12).to_string()),
             ("cleanup.policy", if cluster.compacted { "compact" } else { "delete" }.to_owned()),
         ];
         admin.create_topic(

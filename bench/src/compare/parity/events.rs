@@ -6,14 +6,14 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::admin::placement;
 use super::case::ClusterEvent;
 use super::client::jobs::LOAD_TOPIC;
-use super::measure::SideRun;
+use super::measure::BrokerRun;
 
 /// The node to disrupt. It leads the first partition of both test topics.
 const VICTIM: i32 = 1;
-const MOST_REASSIGNED: u32 = 100;
+const MAX_REASSIGNED_PARTITIONS: u32 = 100;
 const PAUSES: i32 = 3;
 
-impl SideRun<'_> {
+impl BrokerRun<'_> {
     pub fn trigger_event(&mut self) -> anyhow::Result<()> {
         match self.case.event {
             ClusterEvent::None => {}
@@ -42,7 +42,8 @@ impl SideRun<'_> {
     fn reassign(&mut self) -> anyhow::Result<()> {
         let cluster = &self.case.cluster;
         let mut admin = self.deployment.admin(VICTIM)?;
-        let target = placement(cluster.partitions.min(MOST_REASSIGNED), cluster.replicas, cluster.nodes, 1);
+        let target =
+            placement(cluster.partitions.min(MAX_REASSIGNED_PARTITIONS), cluster.replicas, cluster.nodes, 1);
         admin.reassign(LOAD_TOPIC, target.clone())?;
 
         self.deadline.retry(|| {

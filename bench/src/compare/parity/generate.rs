@@ -4,7 +4,7 @@
 
 use super::case::{
     ClientLibrary, ClusterEvent, ClusterSetup, ConsumerSetup, DeliveryGuarantee, DiskSpeed, KIB,
-    LARGEST_RECORD, MIB, MachineSetup, PRODUCER_BUFFER, ParityCase, ProducerSetup,
+    MAX_RECORD_BYTES, MIB, MachineSetup, PRODUCER_BUFFER, ParityCase, ProducerSetup,
 };
 use crate::record::Random;
 
@@ -63,7 +63,7 @@ fn producers(
         count,
         guarantee,
         codec: pick(random, library.codecs()).to_owned(),
-        record_bytes: pick(random, &[100, 1000, 1000, 10_000, 10_000, 100_000, 900_000, LARGEST_RECORD]),
+        record_bytes: pick(random, &[100, 1000, 1000, 10_000, 10_000, 100_000, 900_000, MAX_RECORD_BYTES]),
         batch_bytes,
         linger_ms: pick(random, &[0, 5, 20, 100]).min(max_linger_ms),
         sticky: one_in(random, 2) || lacks_buffer || floods_broker,

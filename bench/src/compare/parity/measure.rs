@@ -11,14 +11,14 @@ use anyhow::{Context as _, ensure};
 use super::Options;
 use super::case::{ClientLibrary, ClusterEvent, DeliveryGuarantee, ParityCase};
 use super::client::jobs::{LOAD_TOPIC, bystander_job, load_job};
-use super::client::{ClientProcess, ClientPrograms};
+use super::client::{ClientLauncher, ClientProcess};
 use super::connections::ExtraConnections;
 use super::deadline::RunDeadline;
 use super::deployment::ParityDeployment;
 use super::isr_watch::IsrWatch;
 use super::machine::LoopDisk;
-use super::outcome::{ParityMetric, Problem, SideOutcome};
-use super::tally::{ClientTally, Promises};
+use super::outcome::{BrokerOutcome, ParityMetric, Problem};
+use super::tally::{ClientTally, ExpectedGuarantees};
 use crate::compare::BrokerKind;
 
 /// Records per second.
@@ -29,25 +29,25 @@ const PEAK_VOLUME: (u32, u32) = (400_000_000, 1_000_000);
 const WARM_UP_RATE: (u32, u32) = (10_000_000, 20_000);
 const EVENT_RATE: (u32, u32) = (5_000_000, 5_000);
 /// Consumers that receive nothing for this long will not catch up. librdkafka reconnects within 10 s.
-const SILENCE: Duration = Duration::from_secs(15);
+const CONSUMER_STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The inputs shared by the Apache Kafka run and the Ottla run of a case.
 #[derive(Clone, Copy)]
-pub(super) struct AttemptPlan<'a> {
+pub(super) struct AttemptContext<'a> {
     pub case: &'a ParityCase,
     pub options: &'a Options,
-    pub clients: &'a ClientPrograms,
+    pub clients: &'a ClientLauncher,
     pub logs: &'a Path,
 }
 
-pub(super) struct SideRun<'a> {
+pub(super) struct BrokerRun<'a> {
     pub case: &'a ParityCase,
     options: &'a Options,
     pub deadline: RunDeadline,
     /// Apache Kafka's peak throughput in MB/s. If that is unknown, the peak measured in this run.
     reference_peak: Option<f64>,
     may_have_lost_records: bool,
-    outcome: SideOutcome,
+    outcome: BrokerOutcome,
     pub load: ClientProcess,
     bystander: ClientProcess,
     connections: ExtraConnections,
@@ -55,14 +55,14 @@ pub(super) struct SideRun<'a> {
     pub deployment: ParityDeployment,
 }
 
-impl AttemptPlan<'_> {
+impl AttemptContext<'_> {
     /// An error means that this machine cannot run the case. A broker's failure is part of the outcome.
     pub fn measure(
         self,
         kind: BrokerKind,
         reference_peak: Option<f64>,
         deadline: RunDeadline,
-    ) -> anyhow::Result<SideOutcome> {
+    ) -> anyhow::Result<BrokerOutcome> {
         let Self { case, options, clients, .. } = self;
         let start = Instant::now();
         let logs = self.logs.join(format!("{kind:?}").to_lowercase());
@@ -71,18 +71,21 @@ impl AttemptPlan<'_> {
         let mut deployment = ParityDeployment::start(case, kind, options, &logs)?;
         deployment.limit_dirty_pages()?;
         if let Err(error) = deployment.create_topics(deadline) {
-            return Ok(SideOutcome { failure: Some(format!("start: {error:#}")), ..SideOutcome::default() });
+            return Ok(BrokerOutcome {
+                failure: Some(format!("start: {error:#}")),
+                ..BrokerOutcome::default()
+            });
         }
 
         let load = load_job(case, &deployment.client_properties(case.library));
         let bystander = bystander_job(&deployment.client_properties(ClientLibrary::Librdkafka));
-        let mut run = SideRun {
+        let mut run = BrokerRun {
             case,
             options,
             deadline,
             reference_peak,
             may_have_lost_records: false,
-            outcome: SideOutcome::default(),
+            outcome: BrokerOutcome::default(),
             load: ClientProcess::start(clients, case.library, load, &logs)?,
             bystander: ClientProcess::start(clients, ClientLibrary::Librdkafka, bystander, &logs)?,
             connections: ExtraConnections::default(),
@@ -101,7 +104,7 @@ impl AttemptPlan<'_> {
     }
 }
 
-impl SideRun<'_> {
+impl BrokerRun<'_> {
     fn all_steps(&mut self) -> anyhow::Result<()> {
         let measures_throughput = !matches!(self.case.event, ClusterEvent::BrokerPauses { .. });
 
@@ -157,7 +160,7 @@ impl SideRun<'_> {
     fn warm_up(&mut self) -> anyhow::Result<()> {
         self.connections.fetch_and_pause()?;
 
-        self.load.produce_at(self.records_within(WARM_UP_RATE).into())?;
+        self.load.produce_at(self.record_limit(WARM_UP_RATE).into())?;
         self.deadline.sleep(self.options.warm_up)?;
         self.finish_load()
     }
@@ -167,7 +170,7 @@ impl SideRun<'_> {
     fn peak(&mut self) -> anyhow::Result<()> {
         let start = Instant::now();
         let length = Duration::from_secs(self.options.seconds.into());
-        self.load.produce_unthrottled(self.records_within(PEAK_VOLUME))?;
+        self.load.produce_unthrottled(self.record_limit(PEAK_VOLUME))?;
         self.wait_until(|run| run.load.tally().is_done || start.elapsed() >= length)?;
         let finished = self.finish_load();
 
@@ -202,7 +205,7 @@ impl SideRun<'_> {
     }
 
     fn event(&mut self) -> anyhow::Result<()> {
-        self.load.produce_at(self.half_rate().min(self.records_within(EVENT_RATE).into()))?;
+        self.load.produce_at(self.half_rate().min(self.record_limit(EVENT_RATE).into()))?;
         self.deadline.sleep(1)?;
         self.may_have_lost_records = self.case.allows_loss();
         self.trigger_event()?;
@@ -251,22 +254,22 @@ impl SideRun<'_> {
         self.bystander.read_topic()?;
         self.wait_until(|run| run.bystander.tally().is_done)?;
 
-        let guarantees = Promises {
+        let guarantees = ExpectedGuarantees {
             no_loss: !self.case.allows_loss(),
             once_and_in_order: self.case.producers.guarantee >= DeliveryGuarantee::Idempotent,
             read_committed: self.case.consumers.read_committed,
         };
         self.check_client("load", |run| &run.load, guarantees)?;
-        self.check_client("bystander", |run| &run.bystander, Promises::ALL)
+        self.check_client("bystander", |run| &run.bystander, ExpectedGuarantees::ALL)
     }
 
     fn check_client(
         &mut self,
         role: &str,
         client: fn(&Self) -> &ClientProcess,
-        guarantees: Promises,
+        guarantees: ExpectedGuarantees,
     ) -> anyhow::Result<()> {
-        client(self).tally().expect_the_log();
+        client(self).tally().expect_all_log_records();
         self.wait_for_consumers(client)?;
 
         let violations = client(self).tally().take_violations(guarantees);
@@ -298,7 +301,7 @@ impl SideRun<'_> {
 
         let start = Instant::now();
         let is_stalled = |tally: &ClientTally| {
-            tally.window.deliveries.last.unwrap_or(start).max(start).elapsed() > SILENCE
+            tally.window.deliveries.last.unwrap_or(start).max(start).elapsed() > CONSUMER_STALL_TIMEOUT
         };
         self.wait_until(|run| {
             let tally = client(run).tally();
@@ -308,7 +311,10 @@ impl SideRun<'_> {
 
         let mut tally = client(self).tally();
         if !tally.groups_caught_up() && !self.may_have_lost_records {
-            tally.add_error("delivery".to_owned(), format!("a group received nothing for {SILENCE:?}"));
+            tally.add_error(
+                "delivery".to_owned(),
+                format!("a group received nothing for {CONSUMER_STALL_TIMEOUT:?}"),
+            );
         }
         Ok(())
     }
@@ -330,7 +336,7 @@ impl SideRun<'_> {
         self.reference_peak.map_or(BYSTANDER_RATE, |peak| peak * 1e6 / 2.0 / record_bytes)
     }
 
-    fn records_within(&self, (bytes, records): (u32, u32)) -> u32 {
+    fn record_limit(&self, (bytes, records): (u32, u32)) -> u32 {
         (bytes / self.case.producers.record_bytes).min(records)
     }
 

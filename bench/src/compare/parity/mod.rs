@@ -31,10 +31,10 @@ use anyhow::{Context as _, ensure};
 use rustix::process::{Resource, Rlimit, geteuid, getrlimit, setrlimit};
 
 use self::case::ParityCase;
-use self::client::ClientPrograms;
+use self::client::ClientLauncher;
 pub use self::client::librdkafka::run_client;
 use self::deadline::{RunDeadline, catch_interrupts, check_interrupt};
-use self::measure::AttemptPlan;
+use self::measure::AttemptContext;
 use self::outcome::{CaseResult, CaseVerdict, ParityAttempt, ParityMetric};
 use self::results::ResultDirectory;
 use super::scratch::Scratch;
@@ -52,7 +52,7 @@ pub struct Options {
     pub print: bool,
     /// The brokers
     #[command(flatten)]
-    pub programs: BrokerOptions,
+    pub broker_options: BrokerOptions,
     /// Seconds of load before the first measurement
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..))]
     pub warm_up: u8,
@@ -85,9 +85,9 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
 
     // Nodes run in their own working directories, so they need absolute paths to the Kafka install directory
     // (`--peers`) and the Ottla binary.
-    options.programs.peers = std::path::absolute(&options.programs.peers)?;
-    options.programs.ottla = Some(std::path::absolute(options.programs.ottla()?)?);
-    check_machine(&options.programs)?;
+    options.broker_options.peers = std::path::absolute(&options.broker_options.peers)?;
+    options.broker_options.ottla = Some(std::path::absolute(options.broker_options.ottla()?)?);
+    check_machine(&options.broker_options)?;
 
     let files = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files })?;
@@ -112,11 +112,11 @@ fn check_machine(broker_options: &BrokerOptions) -> anyhow::Result<()> {
 }
 
 fn run_cases(cases: Vec<(String, ParityCase)>, options: &Options) -> anyhow::Result<()> {
-    let build = build_of(&options.programs)?;
+    let build = hash_ottla_binary(&options.broker_options)?;
     let durations = (options.warm_up, options.seconds);
     let results = ResultDirectory::open(&options.output)?;
     let classes = Scratch::create(&options.disk, "parity-client")?;
-    let clients = ClientPrograms::compile(&options.programs.peers.join("kafka"), classes.path())?;
+    let clients = ClientLauncher::compile(&options.broker_options.peers.join("kafka"), classes.path())?;
 
     let mut failed = Vec::new();
     for (name, case) in cases {
@@ -139,12 +139,12 @@ fn run_cases(cases: Vec<(String, ParityCase)>, options: &Options) -> anyhow::Res
 fn run_case(
     mut result: CaseResult,
     results: &ResultDirectory,
-    clients: &ClientPrograms,
+    clients: &ClientLauncher,
     options: &Options,
 ) -> anyhow::Result<CaseVerdict> {
     while result.verdict() == CaseVerdict::Unfinished {
         let logs = results.logs_of_next_attempt(&result);
-        let attempt = attempt(AttemptPlan { case: &result.case, options, clients, logs: &logs });
+        let attempt = attempt(AttemptContext { case: &result.case, options, clients, logs: &logs });
         check_interrupt()?;
 
         let attempt = attempt?;
@@ -154,7 +154,7 @@ fn run_case(
             .iter()
             .for_each(|failure| println!("  Apache Kafka did not finish: {failure}"));
         attempt
-            .flags()
+            .regressions()
             .iter()
             .for_each(|regression| println!("  attempt {}: {regression}", result.attempts.len() + 1));
 
@@ -165,7 +165,7 @@ fn run_case(
     Ok(result.verdict())
 }
 
-fn attempt(context: AttemptPlan<'_>) -> anyhow::Result<ParityAttempt> {
+fn attempt(context: AttemptContext<'_>) -> anyhow::Result<ParityAttempt> {
     // The default limit is 235 s, which leaves time to clean up within four minutes. Apache Kafka is slower
     // and gets the larger share.
     let load_seconds = u64::from(context.options.warm_up) + 2 * u64::from(context.options.seconds);
@@ -180,7 +180,7 @@ fn attempt(context: AttemptPlan<'_>) -> anyhow::Result<ParityAttempt> {
     Ok(ParityAttempt { apache, ottla })
 }
 
-fn build_of(broker_options: &BrokerOptions) -> anyhow::Result<String> {
+fn hash_ottla_binary(broker_options: &BrokerOptions) -> anyhow::Result<String> {
     let path = broker_options.ottla()?;
     let binary =
         std::fs::read(&path).with_context(|| format!("cannot read {}; check --ottla", path.display()))?;

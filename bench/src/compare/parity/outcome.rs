@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use super::case::ParityCase;
 use crate::compare::results::median;
 
-pub(super) const LEAST_THROUGHPUT: f64 = 0.8;
-pub(super) const MOST_LATENCY: f64 = 1.25;
+pub(super) const MIN_THROUGHPUT_RATIO: f64 = 0.8;
+pub(super) const MAX_LATENCY_RATIO: f64 = 1.25;
 const LATENCY_MARGIN_MS: f64 = 20.0;
 /// Allows for clients refreshing their metadata only about once per second after a leader change.
 const OUTAGE_MARGIN_MS: f64 = 2000.0;
 /// Ottla may have up to this many times as many errors of each kind as Apache Kafka.
 const ERROR_FACTOR: u64 = 10;
-const ATTEMPTS: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 
 /// Error counts, keyed by a label such as `commit errors (bystander, event)`.
 pub(super) type Problems = BTreeMap<String, Problem>;
@@ -43,7 +43,7 @@ pub(super) enum ParityMetric {
 
 /// One run of a case on one broker.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct SideOutcome {
+pub(super) struct BrokerOutcome {
     pub metrics: BTreeMap<ParityMetric, f64>,
     pub problems: Problems,
     /// Delivery guarantee violations and broker crashes.
@@ -56,8 +56,8 @@ pub(super) struct SideOutcome {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct ParityAttempt {
-    pub apache: SideOutcome,
-    pub ottla: SideOutcome,
+    pub apache: BrokerOutcome,
+    pub ottla: BrokerOutcome,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -110,12 +110,12 @@ impl ParityMetric {
         matches!(self, Self::Peak | Self::Backlog)
     }
 
-    fn flag(self, apache: f64, ottla: f64) -> Option<String> {
+    fn describe_regression(self, apache: f64, ottla: f64) -> Option<String> {
         let (is_worse, unit) = if self.is_throughput() {
-            (ottla < apache * LEAST_THROUGHPUT, "MB/s")
+            (ottla < apache * MIN_THROUGHPUT_RATIO, "MB/s")
         } else {
             let margin = if self == Self::Outage { OUTAGE_MARGIN_MS } else { LATENCY_MARGIN_MS };
-            (ottla > apache * MOST_LATENCY + margin, "ms")
+            (ottla > apache * MAX_LATENCY_RATIO + margin, "ms")
         };
         is_worse.then(|| format!("{}: {ottla:.1} {unit} against {apache:.1}", self.name()))
     }
@@ -123,23 +123,23 @@ impl ParityMetric {
 
 impl ParityAttempt {
     /// Describes each way in which Ottla did worse than Apache Kafka.
-    pub fn flags(&self) -> Vec<String> {
+    pub fn regressions(&self) -> Vec<String> {
         let Self { apache, ottla } = self;
         let failure = ottla.failure.clone().filter(|_| apache.failure.is_none());
 
-        let problems = unexcused(&ottla.problems, &apache.problems).chain(self.violations());
+        let problems = above_tolerance(&ottla.problems, &apache.problems).chain(self.violations());
         let problems =
             problems.map(|(kind, problem)| format!("{} {kind}: {}", problem.count, problem.example));
 
         let metrics = ottla
             .metrics
             .iter()
-            .filter_map(|(metric, value)| metric.flag(*apache.metrics.get(metric)?, *value));
+            .filter_map(|(metric, value)| metric.describe_regression(*apache.metrics.get(metric)?, *value));
         failure.into_iter().chain(problems).chain(metrics).collect()
     }
 
     fn violations(&self) -> impl Iterator<Item = (&String, &Problem)> {
-        unexcused(&self.ottla.violations, &self.apache.violations)
+        above_tolerance(&self.ottla.violations, &self.apache.violations)
     }
 
     fn ratio(&self, metric: ParityMetric) -> Option<f64> {
@@ -152,7 +152,10 @@ impl ParityAttempt {
     }
 }
 
-fn unexcused<'a>(ottla: &'a Problems, apache: &Problems) -> impl Iterator<Item = (&'a String, &'a Problem)> {
+fn above_tolerance<'a>(
+    ottla: &'a Problems,
+    apache: &Problems,
+) -> impl Iterator<Item = (&'a String, &'a Problem)> {
     ottla.iter().filter(|(kind, problem)| {
         problem.count > apache.get(*kind).map_or(0, |baseline| baseline.count * ERROR_FACTOR)
     })
@@ -166,8 +169,12 @@ impl CaseResult {
         if last.violations().next().is_some() {
             return CaseVerdict::Worse;
         }
-        if !last.flags().is_empty() {
-            return if self.attempts.len() < ATTEMPTS { CaseVerdict::Unfinished } else { CaseVerdict::Worse };
+        if !last.regressions().is_empty() {
+            return if self.attempts.len() < MAX_ATTEMPTS {
+                CaseVerdict::Unfinished
+            } else {
+                CaseVerdict::Worse
+            };
         }
         if last.apache.failure.is_none() {
             return CaseVerdict::Passed;

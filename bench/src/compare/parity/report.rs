@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::outcome::{CaseResult, LEAST_THROUGHPUT, MOST_LATENCY, ParityMetric};
+use super::outcome::{CaseResult, MAX_LATENCY_RATIO, MIN_THROUGHPUT_RATIO, ParityMetric};
 use crate::compare::results::median;
 use crate::plot::{self, Line, Panel};
 
@@ -40,7 +40,7 @@ fn notes(result: &CaseResult) -> String {
     let mut text = String::new();
     for (number, attempt) in (1..).zip(&result.attempts) {
         let apache = attempt.apache.failure.iter().map(|failure| format!("Apache Kafka: {failure}"));
-        for note in attempt.flags().into_iter().chain(apache) {
+        for note in attempt.regressions().into_iter().chain(apache) {
             let _ = writeln!(text, "- Case {}, attempt {number}: {}", escape(&result.name), escape(&note));
         }
     }
@@ -52,8 +52,8 @@ fn escape(text: &str) -> String {
 }
 
 pub(super) fn svg(results: &[CaseResult]) -> String {
-    let throughput = format!("Throughput: higher is better, flagged below {LEAST_THROUGHPUT}");
-    let latency = format!("Latency: lower is better, flagged above {MOST_LATENCY} plus 20 ms");
+    let throughput = format!("Throughput: higher is better, flagged below {MIN_THROUGHPUT_RATIO}");
+    let latency = format!("Latency: lower is better, flagged above {MAX_LATENCY_RATIO} plus 20 ms");
 
     plot::page(
         "Ottla divided by Apache Kafka",

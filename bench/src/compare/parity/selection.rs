@@ -8,7 +8,7 @@ use super::case::ParityCase;
 use super::generate::generate;
 
 const PAUSED_BROKER: &str = "paused-broker";
-const MOST_SEEDS: u64 = 10_000;
+const MAX_SEEDS: u64 = 10_000;
 
 /// The cases of one argument, with their names.
 pub(super) fn select(argument: &str) -> anyhow::Result<Vec<(String, ParityCase)>> {
@@ -26,8 +26,8 @@ pub(super) fn select(argument: &str) -> anyhow::Result<Vec<(String, ParityCase)>
         )
     })?;
     ensure!(
-        first <= last && last - first < MOST_SEEDS,
-        "the range {argument} is not usable; put the lower seed first, and name at most {MOST_SEEDS}"
+        first <= last && last - first < MAX_SEEDS,
+        "the range {argument} is not usable; put the lower seed first, and name at most {MAX_SEEDS}"
     );
 
     Ok((first..=last).map(|seed| (seed.to_string(), generate(seed))).collect())

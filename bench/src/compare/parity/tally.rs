@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use super::client::protocol::{ClientEvent, ClientJob, FlushOutcome, PlacedRecord, RUN};
+use super::client::protocol::{ClientEvent, ClientJob, FlushOutcome, RUN, RecordLocation};
 use super::outcome::{Problem, Problems};
 use crate::checker::{Deliveries, Ledger, LogChecker, LogRecord};
 use crate::record::RecordId;
 
 /// The delivery guarantees that follow from a client's configuration.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Promises {
+pub(super) struct ExpectedGuarantees {
     pub no_loss: bool,
     pub once_and_in_order: bool,
     pub read_committed: bool,
 }
 
-impl Promises {
+impl ExpectedGuarantees {
     pub const ALL: Self = Self { no_loss: true, once_and_in_order: true, read_committed: true };
 }
 
@@ -40,10 +40,10 @@ pub(super) struct EventTimes {
 pub(super) struct ClientTally {
     job: ClientJob,
     producers: Vec<ProducerTally>,
-    groups: Vec<(Deliveries, Frontier)>,
+    groups: Vec<(Deliveries, Positions)>,
     /// How far every group has to read.
-    expected: Frontier,
-    log: Vec<PlacedRecord>,
+    expected: Positions,
+    log: Vec<RecordLocation>,
     pub window: TallyWindow,
     /// By operation.
     pub errors: Problems,
@@ -55,18 +55,18 @@ struct ProducerTally {
     ledger: Ledger,
     flushed: u64,
     /// Acknowledged records that do not count as written until the next flush or transaction commit.
-    unflushed: Vec<PlacedRecord>,
+    unflushed: Vec<RecordLocation>,
     aborted: Vec<Range<u64>>,
 }
 
 /// The highest record number and offset, by producer and partition. With `acks=0`, only the number is known.
 #[derive(Clone)]
-struct Frontier(Vec<Vec<(Option<u64>, i64)>>);
+struct Positions(Vec<Vec<(Option<u64>, i64)>>);
 
 impl ClientTally {
     pub fn new(job: ClientJob) -> Self {
         let partitions = job.partitions as usize;
-        let expected = Frontier(vec![vec![(None, -1); partitions]; job.producers as usize]);
+        let expected = Positions(vec![vec![(None, -1); partitions]; job.producers as usize]);
         let group =
             |index: u32| (Deliveries::new(index.to_string(), RUN, &vec![0; partitions]), expected.clone());
         let producer = |index| ProducerTally {
@@ -98,7 +98,7 @@ impl ClientTally {
             }
             ClientEvent::Delivered { group, record, latency_ms } => {
                 self.window.deliveries.add(latency_ms, now);
-                self.delivered(group, record);
+                self.record_delivery(group, record);
             }
             ClientEvent::Read { record } => {
                 self.window.reads.add(0, now);
@@ -106,7 +106,7 @@ impl ClientTally {
                     self.log.push(record);
                 }
             }
-            ClientEvent::Flushed { producer, count, outcome } => self.flushed(producer, count, outcome),
+            ClientEvent::Flushed { producer, count, outcome } => self.record_flush(producer, count, outcome),
             ClientEvent::Error { operation, message } => self.add_error(operation, message),
             ClientEvent::Done => self.is_done = true,
         }
@@ -127,13 +127,13 @@ impl ClientTally {
 
     /// Requires the groups to receive every record that the `read` command returned, even unacknowledged
     /// ones.
-    pub fn expect_the_log(&mut self) {
+    pub fn expect_all_log_records(&mut self) {
         self.expected.0.iter_mut().for_each(|partitions| partitions.fill((None, -1)));
         self.log.iter().for_each(|record| self.expected.advance(record));
     }
 
     /// Compares the log with the acknowledgments and deliveries, and clears them.
-    pub fn take_violations(&mut self, guarantees: Promises) -> Problems {
+    pub fn take_violations(&mut self, guarantees: ExpectedGuarantees) -> Problems {
         let aborted = self.log.iter().filter(|record| self.is_aborted(record)).count() as u64;
 
         let ledgers = self.producers.drain(..).map(|producer| producer.ledger).collect();
@@ -167,7 +167,7 @@ impl ClientTally {
             .collect()
     }
 
-    fn delivered(&mut self, group: usize, record: PlacedRecord) {
+    fn record_delivery(&mut self, group: usize, record: RecordLocation) {
         if let Some((deliveries, positions)) = self.groups.get_mut(group)
             && !self.job.shares_key(record.number)
         {
@@ -176,7 +176,7 @@ impl ClientTally {
         }
     }
 
-    fn flushed(&mut self, index: u32, count: u64, outcome: FlushOutcome) {
+    fn record_flush(&mut self, index: u32, count: u64, outcome: FlushOutcome) {
         let Some(producer) = self.producers.get_mut(index as usize) else { return };
         let numbers = std::mem::replace(&mut producer.flushed, count)..count;
         numbers.clone().for_each(|number| producer.ledger.record_send(self.job.partition_of(index, number)));
@@ -194,18 +194,18 @@ impl ClientTally {
         }
     }
 
-    fn is_aborted(&self, record: &PlacedRecord) -> bool {
+    fn is_aborted(&self, record: &RecordLocation) -> bool {
         let producer = self.producers.get(record.producer as usize);
         producer.is_some_and(|state| state.aborted.iter().any(|numbers| numbers.contains(&record.number)))
     }
 }
 
-fn id_of(record: &PlacedRecord) -> RecordId {
+fn id_of(record: &RecordLocation) -> RecordId {
     RecordId { run: RUN, producer: record.producer, number: record.number }
 }
 
-impl Frontier {
-    fn advance(&mut self, record: &PlacedRecord) {
+impl Positions {
+    fn advance(&mut self, record: &RecordLocation) {
         let partitions = self.0.get_mut(record.producer as usize);
         if let Some((number, offset)) =
             partitions.and_then(|entries| entries.get_mut(usize::try_from(record.partition).ok()?))

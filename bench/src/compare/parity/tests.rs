@@ -11,7 +11,7 @@ use super::machine::DelayedNetwork;
 use super::outcome::{CaseResult, CaseVerdict, ParityAttempt, ParityMetric, Problem};
 use super::results::ResultDirectory;
 use super::selection::{parse, select};
-use super::tally::{ClientTally, Promises};
+use super::tally::{ClientTally, ExpectedGuarantees};
 use crate::compare::scratch::Scratch;
 
 /// Applies semicolon-separated events to a tally with one producer, one partition and one group.
@@ -28,7 +28,7 @@ fn tally(compacted: bool, events: &str) -> ClientTally {
     tally
 }
 
-fn violations(events: &str, guarantees: Promises) -> Vec<String> {
+fn violations(events: &str, guarantees: ExpectedGuarantees) -> Vec<String> {
     tally(false, events).take_violations(guarantees).into_keys().collect()
 }
 
@@ -107,7 +107,7 @@ fn only_weak_acks_with_a_fault_allow_a_loss() {
 
 #[test]
 fn a_violation_counts_only_if_the_settings_forbid_it() {
-    let none = Promises { no_loss: false, once_and_in_order: false, read_committed: false };
+    let none = ExpectedGuarantees { no_loss: false, once_and_in_order: false, read_committed: false };
     let scenarios = [
         ("lost", "acked 0 0 0 0 1; flushed 0 1 Committed"),
         ("aborted but visible", "acked 0 0 0 0 1; flushed 0 1 Aborted; delivered 0 0 0 0 0 1; read 0 0 0 0"),
@@ -122,17 +122,17 @@ fn a_violation_counts_only_if_the_settings_forbid_it() {
     ];
 
     for (name, events) in scenarios {
-        assert_eq!(violations(events, Promises::ALL), [format!("records {name}")]);
+        assert_eq!(violations(events, ExpectedGuarantees::ALL), [format!("records {name}")]);
         assert!(violations(events, none).is_empty(), "{name}");
     }
     assert_eq!(violations("flushed 0 1 Committed; read 0 0 0 0", none), ["records misdelivered"]);
-    assert!(violations("acked 0 0 0 0 1; flushed 0 1 Unknown", Promises::ALL).is_empty());
+    assert!(violations("acked 0 0 0 0 1; flushed 0 1 Unknown", ExpectedGuarantees::ALL).is_empty());
 }
 
 #[test]
 fn compaction_may_remove_only_records_that_share_a_key() {
     let events = "acked 0 2 0 2 1; acked 0 3 0 3 1; flushed 0 4 Committed; delivered 0 0 2 0 2 1";
-    let violations = tally(true, events).take_violations(Promises::ALL);
+    let violations = tally(true, events).take_violations(ExpectedGuarantees::ALL);
 
     assert_eq!((violations.len(), violations["records lost"].count), (1, 1));
 }
@@ -154,11 +154,14 @@ fn the_p99_ignores_the_slowest_percent() {
 
 #[test]
 fn metrics_just_beyond_their_thresholds_are_regressions() {
-    assert!(attempt(ParityMetric::Backlog, 100.0, 80.0).flags().is_empty());
-    assert_eq!(attempt(ParityMetric::Backlog, 100.0, 79.0).flags(), ["backlog: 79.0 MB/s against 100.0"]);
-    assert!(attempt(ParityMetric::ProduceP99, 100.0, 145.0).flags().is_empty());
+    assert!(attempt(ParityMetric::Backlog, 100.0, 80.0).regressions().is_empty());
     assert_eq!(
-        attempt(ParityMetric::ProduceP99, 100.0, 146.0).flags(),
+        attempt(ParityMetric::Backlog, 100.0, 79.0).regressions(),
+        ["backlog: 79.0 MB/s against 100.0"]
+    );
+    assert!(attempt(ParityMetric::ProduceP99, 100.0, 145.0).regressions().is_empty());
+    assert_eq!(
+        attempt(ParityMetric::ProduceP99, 100.0, 146.0).regressions(),
         ["produce p99: 146.0 ms against 100.0"]
     );
 }
@@ -170,10 +173,10 @@ fn errors_are_regressions_unless_apache_kafka_has_a_similar_count() {
     attempt.apache.problems.extend([problem("commit errors")]);
     attempt.ottla.problems.extend([problem("commit errors"), problem("produce errors")]);
 
-    assert_eq!(attempt.flags(), ["2 produce errors: timeout"]);
+    assert_eq!(attempt.regressions(), ["2 produce errors: timeout"]);
 
     attempt.ottla.problems.get_mut("commit errors").unwrap().count = 21;
-    assert_eq!(attempt.flags().len(), 2);
+    assert_eq!(attempt.regressions().len(), 2);
 }
 
 #[test]

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 
 use super::report::{Load, Sample};
-use super::running::Running;
+use super::running::ExternalBroker;
 use super::topic::{Topic, check_single_broker};
-use super::{Contender, Options};
+use super::{Options, SystemUnderTest};
 use crate::client::Target;
 use crate::compare::floor_process::FloorProcess;
 use crate::compare::phase::LoadRun;
@@ -32,7 +32,7 @@ struct Measurement<'a> {
     scratch: Scratch,
 }
 
-pub(super) fn run(system: Contender<'_>, load: Load, options: &Options) -> anyhow::Result<Sample> {
+pub(super) fn run(system: SystemUnderTest<'_>, load: Load, options: &Options) -> anyhow::Result<Sample> {
     let measurement = Measurement { options, load, scratch: Scratch::create(&options.tmpfs, "peak")? };
     // A tmpfs can be larger than the free memory. The factor covers the warm-up and the record headers.
     let free = measurement.free_bytes()?.min(usage::available_memory()?) / 1_000_000;
@@ -41,9 +41,9 @@ pub(super) fn run(system: Contender<'_>, load: Load, options: &Options) -> anyho
     ensure!(free >= needed, "{tmpfs} has room for {free} MB and needs {needed}; lower --megabytes");
 
     let load_run = match system {
-        Contender::Ottla => measurement.ottla(),
-        Contender::Floor => measurement.floor(),
-        Contender::Running(running) => measurement.running(running),
+        SystemUnderTest::Ottla => measurement.measure_ottla(),
+        SystemUnderTest::Floor => measurement.measure_floor(),
+        SystemUnderTest::Running(running) => measurement.measure_external(running),
     }?;
 
     let seconds = load_run.outcome.bytes as f64 / MB / load_run.outcome.rate;
@@ -59,7 +59,7 @@ pub(super) fn run(system: Contender<'_>, load: Load, options: &Options) -> anyho
 }
 
 impl Measurement<'_> {
-    fn ottla(&self) -> anyhow::Result<LoadRun> {
+    fn measure_ottla(&self) -> anyhow::Result<LoadRun> {
         let options = self.options;
         let identity = Identity::create(&self.scratch)?;
         let ottla = options.broker.as_deref().map(std::path::absolute).transpose()?;
@@ -101,12 +101,12 @@ impl Measurement<'_> {
             std::thread::sleep(Duration::from_millis(20));
         }
 
-        let load_run = self.broker(&target, &[node.pid()?]);
+        let load_run = self.measure_broker(&target, &[node.pid()?]);
         // The node's exit is reported first, because it explains the client's failure.
         node.pid().and(load_run)
     }
 
-    fn floor(&self) -> anyhow::Result<LoadRun> {
+    fn measure_floor(&self) -> anyhow::Result<LoadRun> {
         let port = self.options.port;
         let identity = Identity::create(&self.scratch)?;
         let mut arguments = vec![
@@ -124,9 +124,9 @@ impl Measurement<'_> {
         self.flood(&target, &pids, "load", 1)
     }
 
-    fn running(&self, external_broker: &Running) -> anyhow::Result<LoadRun> {
+    fn measure_external(&self, external_broker: &ExternalBroker) -> anyhow::Result<LoadRun> {
         let free = self.free_bytes()?;
-        let load_run = self.broker(&external_broker.target(self.options), &external_broker.pids)?;
+        let load_run = self.measure_broker(&external_broker.target(self.options), &external_broker.pids)?;
         ensure!(
             load_run.cpu > load_run.outcome.cpu * MIN_CPU_FRACTION,
             "processes {:?} were idle during the load; pass the broker's own process IDs",
@@ -146,7 +146,7 @@ impl Measurement<'_> {
         Ok(load_run)
     }
 
-    fn broker(&self, target: &Target, pids: &[u32]) -> anyhow::Result<LoadRun> {
+    fn measure_broker(&self, target: &Target, pids: &[u32]) -> anyhow::Result<LoadRun> {
         let configs = [
             ("segment.bytes", SEGMENT_BYTES),
             ("retention.bytes", self.retention().unwrap_or("-1")),

@@ -13,7 +13,7 @@ use anyhow::{Context as _, ensure};
 use clap::value_parser;
 
 use self::report::{Load, Report};
-use self::running::Running;
+use self::running::ExternalBroker;
 use crate::client::parse_key_value;
 
 /// What to run.
@@ -30,7 +30,7 @@ pub struct Options {
     tls: bool,
     /// Also measure this running single-node broker. Can be repeated
     #[arg(long, value_name = "NAME=HOST:PORT,PID[,PID]")]
-    running: Vec<Running>,
+    running: Vec<ExternalBroker>,
     /// PEM files for running brokers: ssl.ca.location, ssl.certificate.location and ssl.key.location
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value, requires = "tls")]
     client: Vec<(String, String)>,
@@ -68,10 +68,10 @@ pub struct Options {
 }
 
 #[derive(Clone, Copy)]
-enum Contender<'a> {
+enum SystemUnderTest<'a> {
     Ottla,
     Floor,
-    Running(&'a Running),
+    Running(&'a ExternalBroker),
 }
 
 /// Runs `--pairs` rounds, writes the results after each measurement, and prints the final table.
@@ -80,9 +80,9 @@ enum Contender<'a> {
 ///
 /// Fails if an external broker is unusable or a measurement fails.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let mut contenders = vec![Contender::Ottla];
-    contenders.extend(options.tls.then_some(Contender::Floor));
-    contenders.extend(options.running.iter().map(Contender::Running));
+    let mut contenders = vec![SystemUnderTest::Ottla];
+    contenders.extend(options.tls.then_some(SystemUnderTest::Floor));
+    contenders.extend(options.running.iter().map(SystemUnderTest::Running));
     let names: Vec<_> = contenders.iter().map(|contender| contender.name().to_owned()).collect();
     ensure!(BTreeSet::from_iter(&names).len() == names.len(), "names must differ: {}", names.join(", "));
 
@@ -109,7 +109,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl Contender<'_> {
+impl SystemUnderTest<'_> {
     fn name(&self) -> &str {
         match self {
             Self::Ottla => "Ottla",

@@ -10,9 +10,9 @@ use serde::Serialize;
 use crate::compare::results::{format_ratio, format_with_range, median};
 
 /// A client that uses this much of its core may be the bottleneck.
-const SATURATED: f64 = 0.9;
+const CLIENT_SATURATION_CORES: f64 = 0.9;
 /// Other processes that use this many cores make a result unreliable.
-const BUSY_MACHINE: f64 = 0.25;
+const NOISY_HOST_CORES: f64 = 0.25;
 const METRICS: [(&str, Metric); 6] = [
     ("MB/s", |sample| sample.mb_per_second),
     ("broker CPU s/GiB", |sample| sample.cpu_seconds_per_gib),
@@ -93,10 +93,12 @@ impl Report {
                 let _ = writeln!(text, "| {load} | {title} | {} |", self.cells(load, metric).join(" | "));
             }
             for name in &self.contenders {
-                if median(&self.values(load, name, |sample| sample.other_cores)) >= Some(BUSY_MACHINE) {
+                if median(&self.values(load, name, |sample| sample.other_cores)) >= Some(NOISY_HOST_CORES) {
                     warnings.push(format!("{name}, {load}: other processes were busy; measure again"));
                 }
-                if median(&self.values(load, name, |sample| sample.client_cores)) >= Some(SATURATED) {
+                if median(&self.values(load, name, |sample| sample.client_cores))
+                    >= Some(CLIENT_SATURATION_CORES)
+                {
                     warnings
                         .push(format!("{name}, {load}: the client saturated its core; compare CPU s/GiB"));
                 }

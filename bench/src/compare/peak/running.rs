@@ -11,13 +11,13 @@ use crate::compare::BROKER_CPU;
 use crate::usage;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Running {
+pub(super) struct ExternalBroker {
     pub name: String,
     address: String,
     pub pids: Vec<u32>,
 }
 
-impl Running {
+impl ExternalBroker {
     pub fn target(&self, options: &Options) -> Target {
         Target { bootstrap: self.address.clone(), settings: options.client.clone() }
     }
@@ -49,7 +49,7 @@ impl Running {
     }
 }
 
-impl FromStr for Running {
+impl FromStr for ExternalBroker {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -71,10 +71,10 @@ mod tests {
 
     #[test]
     fn a_running_broker_needs_a_name_an_address_and_process_ids() {
-        let expected = Running { name: "a".into(), address: "[::1]:9".into(), pids: vec![7, 8] };
+        let expected = ExternalBroker { name: "a".into(), address: "[::1]:9".into(), pids: vec![7, 8] };
         assert_eq!("a=[::1]:9,7,8,7".parse(), Ok(expected));
         for text in ["", "h:9,7", "=h:9,7", "a=h,7", "a=h:x,7", "a=h:9", "a=h:9,", "a=h:9,-1"] {
-            assert!(text.parse::<Running>().is_err(), "{text}");
+            assert!(text.parse::<ExternalBroker>().is_err(), "{text}");
         }
     }
 }

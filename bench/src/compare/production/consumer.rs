@@ -10,7 +10,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 
 use super::deployment::{Deployment, TIMEOUT, TOPIC};
 use super::load::Load;
-use super::tool::{Tool, check_consumed, consumed};
+use super::tool::{Tool, check_consumed, consumed_count};
 use crate::client::{ClientErrorLogger, Target};
 
 pub(super) enum Consumer {
@@ -102,7 +102,7 @@ fn start_tool(deployment: &Deployment, records: u64) -> anyhow::Result<Tool> {
     let mut consumer = deployment.tool("kafka-consumer-perf-test", &arguments)?;
 
     let deadline = Instant::now() + TIMEOUT;
-    while consumed(&consumer.output()?) == 0 {
+    while consumed_count(&consumer.output()?) == 0 {
         let is_running = !consumer.has_finished().context("consumer")?;
         ensure!(is_running && Instant::now() < deadline, "the group read nothing: {}", consumer.output()?);
         std::thread::sleep(Duration::from_millis(50));

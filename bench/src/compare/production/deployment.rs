@@ -32,7 +32,7 @@ pub(super) enum Server {
     /// `formatted` keeps a copy of each node's newly formatted log directory.
     Broker {
         kind: BrokerKind,
-        programs: BrokerOptions,
+        broker_options: BrokerOptions,
         formatted: Scratch,
     },
     Floor {
@@ -66,10 +66,10 @@ impl Deployment {
         std::fs::write(directory.file("client.properties"), format!("security.protocol=SSL\n{lines}"))?;
 
         match server {
-            Server::Broker { kind, programs, formatted } => {
+            Server::Broker { kind, broker_options, formatted } => {
                 let properties = [&SETTINGS[..], &identity.broker_properties()].concat();
                 let home = directory.path().join("node");
-                let mut cluster = Cluster::configure(*kind, &home, programs, NODES, &properties)?;
+                let mut cluster = Cluster::configure(*kind, &home, broker_options, NODES, &properties)?;
                 format_once(&mut cluster, formatted)?;
                 cluster.start(None)?;
 

@@ -9,7 +9,7 @@ use super::consumer::Consumer;
 use super::deployment::{Deployment, TIMEOUT};
 use super::load::{Load, Rate};
 use super::report::{Metric, Sample};
-use super::tool::Produced;
+use super::tool::ProducerSummary;
 use crate::compare::GIB;
 use crate::load::MB;
 use crate::usage::{MemoryPeak, total_cpu_seconds};
@@ -23,11 +23,16 @@ const MAX_LAG: Duration = Duration::from_secs(2);
 pub(super) fn run(deployment: &mut Deployment, load: Load, options: &Options) -> anyhow::Result<Sample> {
     let records = |mb: u16| (u64::from(mb) * 1_000_000).div_ceil(RECORD_BYTES);
     let mut sample = match load.rate {
-        Rate::Idle => idle(deployment, load.partitions, options),
-        Rate::Peak => loaded(deployment, load, None, [records(options.peak_mb); 2]),
+        Rate::Idle => measure_idle(deployment, load.partitions, options),
+        Rate::Peak => measure_under_load(deployment, load, None, [records(options.peak_mb); 2]),
         Rate::Fixed(mb) => {
             let seconds = [u64::from(options.warm_up), u64::from(options.seconds) + 1];
-            loaded(deployment, load, Some(records(mb)), seconds.map(|duration| duration * records(mb)))
+            measure_under_load(
+                deployment,
+                load,
+                Some(records(mb)),
+                seconds.map(|duration| duration * records(mb)),
+            )
         }
     }?;
 
@@ -37,7 +42,7 @@ pub(super) fn run(deployment: &mut Deployment, load: Load, options: &Options) ->
     Ok(sample)
 }
 
-fn idle(deployment: &mut Deployment, partitions: u32, options: &Options) -> anyhow::Result<Sample> {
+fn measure_idle(deployment: &mut Deployment, partitions: u32, options: &Options) -> anyhow::Result<Sample> {
     prime(deployment, partitions)?;
     std::thread::sleep(Duration::from_secs(options.warm_up.into()));
     let ((), cpu, rss) = with_usage(deployment, |_| {
@@ -49,7 +54,7 @@ fn idle(deployment: &mut Deployment, partitions: u32, options: &Options) -> anyh
 }
 
 /// `rate` is in records per second, and `warm_up` and `measured` are record counts.
-fn loaded(
+fn measure_under_load(
     deployment: &mut Deployment,
     load: Load,
     rate: Option<u64>,
@@ -101,7 +106,7 @@ fn produce(
     records: u64,
     rate: Option<u64>,
     extra_arguments: &str,
-) -> anyhow::Result<Produced> {
+) -> anyhow::Result<ProducerSummary> {
     let throughput = rate.map_or_else(|| "-1".to_owned(), |rate| rate.to_string());
     let arguments = format!(
         "--num-records={records} --record-size={RECORD_BYTES} --throughput={throughput} {extra_arguments}"
@@ -109,7 +114,7 @@ fn produce(
     // Allows half of a fixed rate, or about 5 MB/s at peak.
     let timeout = TIMEOUT + Duration::from_secs(2 * records / rate.unwrap_or(10_000));
     let mut producer = deployment.tool("kafka-producer-perf-test", &arguments)?;
-    Produced::parse(&producer.finish(timeout).context("producer")?, records)
+    ProducerSummary::parse(&producer.finish(timeout).context("producer")?, records)
 }
 
 /// Returns the result of `step`, and the nodes' CPU seconds and peak RSS in MB during it.

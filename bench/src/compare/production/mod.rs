@@ -135,17 +135,17 @@ fn measure_all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
 fn contenders(options: &Options, current: BrokerOptions) -> anyhow::Result<Vec<(Contender, Server)>> {
     let broker = |contender: Contender, kind, broker_options| {
         let formatted = Scratch::create(&options.disk, &format!("{contender:?}"))?;
-        anyhow::Ok((contender, Server::Broker { kind, programs: broker_options, formatted }))
+        anyhow::Ok((contender, Server::Broker { kind, broker_options, formatted }))
     };
 
     let mut all = vec![broker(Contender::Ottla, BrokerKind::Ottla, current.clone())?];
     if let Some(kafka_install_dir) = &options.peers {
-        let programs = BrokerOptions { peers: resolve(kafka_install_dir)?, ..current.clone() };
-        all.push(broker(Contender::Apache, BrokerKind::Apache, programs)?);
+        let broker_options = BrokerOptions { peers: resolve(kafka_install_dir)?, ..current.clone() };
+        all.push(broker(Contender::Apache, BrokerKind::Apache, broker_options)?);
     }
     if let Some(earlier_binary) = &options.before {
-        let programs = BrokerOptions { ottla: Some(resolve(earlier_binary)?), ..current };
-        all.push(broker(Contender::Before, BrokerKind::Ottla, programs)?);
+        let broker_options = BrokerOptions { ottla: Some(resolve(earlier_binary)?), ..current };
+        all.push(broker(Contender::Before, BrokerKind::Ottla, broker_options)?);
     }
     all.extend(options.floor.then_some((Contender::Floor, Server::Floor { port: options.port })));
     Ok(all)

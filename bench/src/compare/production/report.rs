@@ -13,7 +13,7 @@ use crate::compare::results::{format_ratio, format_with_range, median};
 use crate::plot::{self, Line, Panel};
 
 /// The limit on Ottla's CPU at 1 MB/s with 1,000 partitions, relative to 10 partitions.
-const GUARD: f64 = 1.3;
+const MAX_CPU_SCALING_RATIO: f64 = 1.3;
 
 /// A system under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -54,7 +54,7 @@ type Row = BTreeMap<Contender, Vec<f64>>;
 
 /// The parts of `production.json` from which the rest is derived.
 #[derive(Deserialize)]
-struct Saved {
+struct SavedReport {
     results: Vec<SavedResult>,
     warnings: Vec<String>,
     failures: Vec<String>,
@@ -124,7 +124,7 @@ impl Report {
 
     /// Adds the contents of a `production.json`.
     pub fn merge(&mut self, json: &str) -> anyhow::Result<()> {
-        let saved: Saved = serde_json::from_str(json).context("not a production.json file")?;
+        let saved: SavedReport = serde_json::from_str(json).context("not a production.json file")?;
         for SavedResult { load, metric, contender, samples } in saved.results {
             self.rows.entry((load, metric)).or_default().entry(contender).or_default().extend(samples);
         }
@@ -137,8 +137,8 @@ impl Report {
     pub fn check(&self) -> anyhow::Result<()> {
         if let Some(ratio) = self.scaling(Contender::Ottla).get(&1000) {
             ensure!(
-                *ratio <= GUARD,
-                "CPU at 1 MB/s with 1,000 partitions is {ratio:.3} times that with 10; the limit is {GUARD}"
+                *ratio <= MAX_CPU_SCALING_RATIO,
+                "CPU at 1 MB/s with 1,000 partitions is {ratio:.3} times that with 10; the limit is {MAX_CPU_SCALING_RATIO}"
             );
         }
         ensure!(self.failures.is_empty(), "{} of the measurements failed", self.failures.len());
@@ -177,8 +177,11 @@ impl Report {
                 let name = contender.name();
                 let _ = write!(text, "- {name}, CPU at 1 MB/s, {partitions} partitions / 10: {ratio:.2}");
                 if (contender, partitions) == (Contender::Ottla, 1000) {
-                    let _ =
-                        write!(text, " (≤ {GUARD}: {})", if ratio <= GUARD { "met" } else { "**not met**" });
+                    let _ = write!(
+                        text,
+                        " (≤ {MAX_CPU_SCALING_RATIO}: {})",
+                        if ratio <= MAX_CPU_SCALING_RATIO { "met" } else { "**not met**" }
+                    );
                 }
                 text.push('\n');
             }

@@ -17,7 +17,7 @@ pub(super) struct Tool {
 
 /// A summary line of `kafka-producer-perf-test`.
 #[derive(Debug, PartialEq)]
-pub(super) struct Produced {
+pub(super) struct ProducerSummary {
     pub records: u64,
     pub records_per_second: f64,
     pub p99_ms: f64,
@@ -60,7 +60,7 @@ impl Drop for Tool {
     }
 }
 
-impl Produced {
+impl ProducerSummary {
     /// Returns the steady-state summary if there is one, and otherwise the total. The tool exits with 0 even
     /// if records failed, so this checks the count.
     pub fn parse(output: &str, expected: u64) -> anyhow::Result<Self> {
@@ -82,13 +82,13 @@ impl Produced {
 }
 
 /// The latest record count that `kafka-consumer-perf-test` printed. It can omit the last interval.
-pub(super) fn consumed(output: &str) -> u64 {
+pub(super) fn consumed_count(output: &str) -> u64 {
     output.lines().rev().find_map(|line| line.split(", ").nth(4)?.parse().ok()).unwrap_or(0)
 }
 
 /// Checks the output of a consumer that exited with 0, which it also does when it times out.
 pub(super) fn check_consumed(output: &str, expected: u64) -> anyhow::Result<()> {
-    let records = consumed(output);
+    let records = consumed_count(output);
     let is_complete = records > 0 && !output.contains("Exiting before consuming");
     ensure!(is_complete, "the consumer reported only {records} of {expected} records");
     Ok(())
@@ -109,18 +109,21 @@ mod tests {
         let rest = "records sent, 976.500000 records/sec (0.95 MB/sec), 5.00 ms avg latency, \
                     40.00 ms max latency, 4 ms 50th, 8 ms 95th, 12 ms 99th, 30 ms 99.9th.";
         let total = format!("{window}\n100 {rest}\n");
-        let expected = Produced { records: 100, records_per_second: 976.5, p99_ms: 12.0 };
+        let expected = ProducerSummary { records: 100, records_per_second: 976.5, p99_ms: 12.0 };
 
-        assert_eq!(Produced::parse(&total, 100).unwrap(), expected);
-        assert_eq!(Produced::parse(&format!("{total}80 steady state {rest}"), 100).unwrap().records, 80);
-        assert!(Produced::parse(&total, 101).is_err());
-        assert!(Produced::parse(window, 50).is_err());
+        assert_eq!(ProducerSummary::parse(&total, 100).unwrap(), expected);
+        assert_eq!(
+            ProducerSummary::parse(&format!("{total}80 steady state {rest}"), 100).unwrap().records,
+            80
+        );
+        assert!(ProducerSummary::parse(&total, 101).is_err());
+        assert!(ProducerSummary::parse(window, 50).is_err());
     }
 
     #[test]
     fn a_consumer_that_timed_out_is_an_error() {
         let line = "2026-01-01 10:00:00:000, 0, 0.0977, 1.0000, 100, 976.0000, 0, 5, 1.0000, 976.0000\n";
-        assert_eq!(consumed(line), 100);
+        assert_eq!(consumed_count(line), 100);
         assert!(check_consumed(line, 100).is_ok());
         let short = format!("{line}WARNING: Exiting before consuming the expected number of records");
         assert!(check_consumed(&short, 200).is_err());

@@ -25,7 +25,7 @@ const SMALL_FLOOD: &str = "flood --batch=16384";
 pub struct Options {
     /// The brokers
     #[command(flatten)]
-    pub programs: BrokerOptions,
+    pub broker_options: BrokerOptions,
     /// Another Ottla build to compare with over plaintext
     #[arg(long, value_name = "FILE")]
     pub before: Option<PathBuf>,
@@ -70,8 +70,9 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
     )?;
 
     if let Some(earlier_build) = &options.before {
-        let broker_options = BrokerOptions { ottla: Some(earlier_build.clone()), ..options.programs.clone() };
-        let earlier_build = Server::unsecured(&Options { programs: broker_options, ..options.clone() }, 1)?;
+        let broker_options =
+            BrokerOptions { ottla: Some(earlier_build.clone()), ..options.broker_options.clone() };
+        let earlier_build = Server::unsecured(&Options { broker_options, ..options.clone() }, 1)?;
         compare_concurrently(
             "plain text, this build / before",
             (Server::unsecured(options, 0)?, Listener::Plain),

@@ -87,7 +87,7 @@ impl Server {
         secured: Option<&str>,
         extra_properties: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
-        let port = options.programs.port + slot * PORTS;
+        let port = options.broker_options.port + slot * PORTS;
         let secured = secured
             .map(|protocol| format!(",{protocol}://127.0.0.1:{}", port + PORTS - 1))
             .unwrap_or_default();
@@ -106,7 +106,7 @@ impl Server {
             std::path::absolute(&options.tmpfs)?.join(format!("ottla-bench-{}-{slot}", std::process::id()));
         std::fs::create_dir_all(&home)?;
 
-        let broker_options = BrokerOptions { port, ..options.programs.clone() };
+        let broker_options = BrokerOptions { port, ..options.broker_options.clone() };
         let mut cluster =
             Cluster::format(kind, &home, &broker_options, 1, &[&common, extra_properties].concat())?;
         cluster.start(Some(BROKER_CPU))?;

@@ -40,7 +40,7 @@ impl Minio {
             Priority::Idle => ["chrt", "--idle", "0"],
         };
         let process = child_command(&wrapper.map(str::to_owned), None)?
-            .arg(broker_options.peer("minio/bin/minio")?)
+            .arg(broker_options.third_party_path("minio/bin/minio")?)
             .args(["server", &home.file("data"), "--address", &address.to_string()])
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())

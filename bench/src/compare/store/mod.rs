@@ -45,6 +45,6 @@ pub(super) fn wait_for_brokers(cluster: &mut Cluster) -> anyhow::Result<()> {
     })
 }
 
-pub(super) fn borrowed(properties: &[(String, String)]) -> Vec<(&str, &str)> {
+pub(super) fn as_str_pairs(properties: &[(String, String)]) -> Vec<(&str, &str)> {
     properties.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect()
 }

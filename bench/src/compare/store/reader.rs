@@ -11,7 +11,7 @@ use ottla_wire::{ErrorCode, Records, Str};
 use super::STEP_TIMEOUT;
 use super::partition::Partition;
 use crate::connection::Connection;
-use crate::requests::{FETCH, fetch};
+use crate::requests::{FETCH_VERSION, fetch};
 
 /// The default `max.partition.fetch.bytes` of consumers.
 pub(crate) const FETCH_BYTES: i32 = 1 << 20;
@@ -48,7 +48,7 @@ impl CheckingReader {
 
     /// Fetches once and advances `offset`. Returns the total size of the complete batches received.
     pub fn fetch(&mut self, offset: &mut i64) -> anyhow::Result<u64> {
-        let response = self.connection.call(&fetch(&self.topic, *offset, self.fetch_bytes), FETCH)?;
+        let response = self.connection.call(&fetch(&self.topic, *offset, self.fetch_bytes), FETCH_VERSION)?;
         let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let partition = partition.context("a fetch response has no partition")?;
         let error = ErrorCode::try_from(partition.error_code)?;

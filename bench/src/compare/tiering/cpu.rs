@@ -27,46 +27,46 @@ const PLUGIN: [(&str, &str); 7] = [
 /// More and smaller fetches make the JVM compile the read path sooner.
 const WARM_UP_FETCH_BYTES: i32 = 150_000;
 /// Lets the broker finish the previous step's work, such as deleting files.
-const SETTLE: Duration = Duration::from_millis(700);
+const SETTLE_TIME: Duration = Duration::from_millis(700);
 
-struct DirectoryDeployment {
+struct FileSystemDeployment {
     cluster: Cluster,
     _home: Scratch,
 }
 
 /// CPU seconds per GiB.
 struct RoundCost {
-    tiered: f64,
+    upload: f64,
     read: f64,
 }
 
 pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
-    let mut apache = DirectoryDeployment::start(options.clone(), BrokerKind::Apache)?;
-    let mut ottla = DirectoryDeployment::start(options.clone(), BrokerKind::Ottla)?;
+    let mut apache = FileSystemDeployment::start(options.clone(), BrokerKind::Apache)?;
+    let mut ottla = FileSystemDeployment::start(options.clone(), BrokerKind::Ottla)?;
 
     for round in 0..options.warm_up_rounds {
         apache.round(&format!("warm-up-{round}"), options.cpu_mb, WARM_UP_FETCH_BYTES)?;
     }
 
     for pair in 0..options.pairs {
-        let round = |deployment: &mut DirectoryDeployment| {
+        let round = |deployment: &mut FileSystemDeployment| {
             deployment.round(&format!("pair-{pair}"), options.cpu_mb, FETCH_BYTES)
         };
         let sides = [&round(&mut ottla)?, &round(&mut apache)?];
-        report.pair("cpu: s/GiB tiered, Ottla / Apache Kafka", sides.map(|cpu| cpu.tiered));
+        report.pair("cpu: s/GiB tiered, Ottla / Apache Kafka", sides.map(|cpu| cpu.upload));
         report.pair("cpu: s/GiB read, Ottla / Apache Kafka", sides.map(|cpu| cpu.read));
     }
     Ok(())
 }
 
-impl DirectoryDeployment {
+impl FileSystemDeployment {
     fn start(mut options: Options, kind: BrokerKind) -> anyhow::Result<Self> {
         let home = Scratch::create(&options.disk, &format!("{kind:?}"))?;
         let root = home.file("store");
         let cache = home.file("cache");
         [&root, &cache].into_iter().try_for_each(std::fs::create_dir)?;
 
-        let jars = format!("{}/*", options.programs.peer("aiven")?.display());
+        let jars = format!("{}/*", options.broker_options.third_party_path("aiven")?.display());
         let paths = [
             ("remote.log.storage.manager.class.path", jars.as_str()),
             ("rsm.config.storage.root", &root),
@@ -74,8 +74,8 @@ impl DirectoryDeployment {
         ];
         if kind == BrokerKind::Apache {
             link_earlier_kafka(&options, &home.path().join("kafka"))?;
-            options.programs.peers = home.path().to_owned();
-            options.programs.port += 3;
+            options.broker_options.peers = home.path().to_owned();
+            options.broker_options.port += 3;
         }
 
         let cluster = start_cluster(&options, kind, &home, 1, &[&PLUGIN[..], &paths].concat())?;
@@ -85,18 +85,18 @@ impl DirectoryDeployment {
     /// Each round uses a new topic, so that no read hits the broker's cache.
     fn round(&mut self, topic: &str, megabytes: u32, fetch_bytes: i32) -> anyhow::Result<RoundCost> {
         let partition = Partition::write(&mut self.cluster, topic, megabytes, SEGMENT_BYTES)?;
-        let (uploaded, tiered) = self.cost(|| partition.upload())?;
+        let (uploaded, upload) = self.cost(|| partition.upload())?;
         let local_start = partition.retain_locally(1)?;
         let (received, read) =
             self.cost(|| CheckingReader::open(&partition, fetch_bytes)?.read(0..local_start))?;
         ensure!(received == uploaded, "read {received} of {uploaded} bytes of {topic}");
         partition.target().delete_topic(topic)?;
-        Ok(RoundCost { tiered, read })
+        Ok(RoundCost { upload, read })
     }
 
     /// Returns the bytes that `step` transferred, and the broker's CPU-seconds per GiB.
     fn cost(&mut self, step: impl FnOnce() -> anyhow::Result<u64>) -> anyhow::Result<(u64, f64)> {
-        std::thread::sleep(SETTLE);
+        std::thread::sleep(SETTLE_TIME);
         let before = self.cluster.cpu_seconds()?;
         let bytes = step()?;
         Ok((bytes, (self.cluster.cpu_seconds()? - before) * GIB / bytes as f64))
@@ -106,7 +106,8 @@ impl DirectoryDeployment {
 /// Aiven's plugin does not load in Kafka 4.4. Symlinks an earlier release's jars into `target`, together with
 /// the current release's third-party libraries.
 fn link_earlier_kafka(options: &Options, target: &Path) -> anyhow::Result<()> {
-    let files = |name| anyhow::Ok(std::fs::read_dir(options.programs.peer(name)?)?.flatten());
+    let files =
+        |name| anyhow::Ok(std::fs::read_dir(options.broker_options.third_party_path(name)?)?.flatten());
     let is_library =
         |name: &str| name.ends_with(".jar") && !name.starts_with("kafka") && !name.starts_with("connect-");
     let libraries = files("kafka")?.filter(|entry| is_library(&entry.file_name().to_string_lossy()));

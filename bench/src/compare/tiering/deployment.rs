@@ -9,11 +9,11 @@ use crate::compare::scratch::Scratch;
 use crate::compare::store::minio::Minio;
 use crate::compare::store::partition::{Partition, SEGMENT_BYTES};
 use crate::compare::store::proxy::Traffic;
-use crate::compare::store::{borrowed, join, wait_for_brokers};
+use crate::compare::store::{as_str_pairs, join, wait_for_brokers};
 use crate::compare::{BrokerKind, Cluster};
 use crate::load::Priority;
 
-const SETTLE: Duration = Duration::from_secs(1);
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// Ottla's nodes and their store.
 pub(super) struct MinioDeployment {
@@ -23,7 +23,7 @@ pub(super) struct MinioDeployment {
 }
 
 /// One node with a partition whose closed segments are only in the store.
-pub(super) struct History {
+pub(super) struct TieredFixture {
     pub deployment: MinioDeployment,
     pub partition: Partition,
     /// The first offset on the broker's disk.
@@ -34,10 +34,10 @@ pub(super) struct History {
 impl MinioDeployment {
     pub fn start(options: &Options, nodes: u16) -> anyhow::Result<Self> {
         let minio =
-            Minio::start(&options.programs, Scratch::create(&options.tmpfs, "minio")?, Priority::Idle)?;
+            Minio::start(&options.broker_options, Scratch::create(&options.tmpfs, "minio")?, Priority::Idle)?;
         let home = Scratch::create(&options.disk, "tiering")?;
         let store = minio.properties("rsm.config.");
-        let cluster = start_cluster(options, BrokerKind::Ottla, &home, nodes, &borrowed(&store))?;
+        let cluster = start_cluster(options, BrokerKind::Ottla, &home, nodes, &as_str_pairs(&store))?;
         Ok(Self { cluster, minio, home })
     }
 
@@ -46,7 +46,7 @@ impl MinioDeployment {
         self.cluster.stop()?;
         self.cluster.start(None)?;
         wait_for_brokers(&mut self.cluster)?;
-        std::thread::sleep(SETTLE);
+        std::thread::sleep(SETTLE_TIME);
         self.cluster.pids()?.pop().context("the cluster has no nodes")
     }
 
@@ -65,7 +65,7 @@ impl MinioDeployment {
     }
 }
 
-impl History {
+impl TieredFixture {
     pub fn write(options: &Options) -> anyhow::Result<Self> {
         let mut deployment = MinioDeployment::start(options, 1)?;
         let partition =
@@ -119,10 +119,10 @@ pub(super) fn start_cluster(
         ("log.initial.task.delay.ms", "1000"),
         ("log.segment.delete.delay.ms", "100"),
     ];
-    let properties = [&common, store, &borrowed(&options.broker_config)].concat();
+    let properties = [&common, store, &as_str_pairs(&options.broker_config)].concat();
 
     let mut cluster =
-        Cluster::format(kind, &home.path().join("node"), &options.programs, nodes, &properties)?;
+        Cluster::format(kind, &home.path().join("node"), &options.broker_options, nodes, &properties)?;
     cluster.start(None)?;
     wait_for_brokers(&mut cluster)?;
     Ok(cluster)

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 
 use super::Options;
-use super::deployment::History;
+use super::deployment::TieredFixture;
 use crate::compare::phase::LoadRun;
 use crate::compare::store::join;
 use crate::compare::store::reader::CheckingReader;
@@ -22,7 +22,11 @@ const TIERED: &str = "--topic-config=local.retention.bytes=8388608 --topic-confi
 const RAMP_SECONDS: u32 = 2;
 const COLD_FETCH_BYTES: i32 = 4_000_000;
 
-pub(super) fn measure(options: &Options, fixture: &mut History, report: &mut Report) -> anyhow::Result<()> {
+pub(super) fn measure(
+    options: &Options,
+    fixture: &mut TieredFixture,
+    report: &mut Report,
+) -> anyhow::Result<()> {
     let pids = fixture.deployment.cluster.pids()?;
     let mut offset = 0;
     let fixture = &*fixture;
@@ -63,7 +67,7 @@ pub(super) fn measure(options: &Options, fixture: &mut History, report: &mut Rep
 
 fn produce(
     options: &Options,
-    fixture: &History,
+    fixture: &TieredFixture,
     pids: &[u32],
     topic: &str,
     configs: &str,
@@ -84,7 +88,12 @@ fn produce(
 }
 
 /// Reads the remote records in a cycle, at `rate` MB/s at most. Returns the bytes read.
-fn read_paced(fixture: &History, offset: &mut i64, rate: f64, stop: &AtomicBool) -> anyhow::Result<u64> {
+fn read_paced(
+    fixture: &TieredFixture,
+    offset: &mut i64,
+    rate: f64,
+    stop: &AtomicBool,
+) -> anyhow::Result<u64> {
     let mut reader = CheckingReader::open(&fixture.partition, COLD_FETCH_BYTES)?;
     let start = Instant::now();
     let mut bytes = 0;

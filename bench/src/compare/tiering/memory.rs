@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::Options;
-use super::deployment::History;
+use super::deployment::TieredFixture;
 use crate::compare::store::reader::{CheckingReader, FETCH_BYTES};
 use crate::compare::store::report::Report;
 use crate::compare::store::{join, wait_for};
@@ -12,7 +12,11 @@ use crate::usage;
 
 const ALLOWANCE_MB: f64 = 32.0;
 
-pub(super) fn measure(options: &Options, fixture: &mut History, report: &mut Report) -> anyhow::Result<()> {
+pub(super) fn measure(
+    options: &Options,
+    fixture: &mut TieredFixture,
+    report: &mut Report,
+) -> anyhow::Result<()> {
     let limit_mb = options.cache_bytes() as f64 / MB + ALLOWANCE_MB;
     for _ in 0..options.pairs {
         let pid = fixture.deployment.restart()?;
@@ -36,7 +40,7 @@ pub(super) fn measure(options: &Options, fixture: &mut History, report: &mut Rep
 }
 
 /// Each reader reads its own part of the remote offsets. Returns the bytes that all have read.
-fn read_in_parallel(fixture: &History, readers: i64) -> anyhow::Result<u64> {
+fn read_in_parallel(fixture: &TieredFixture, readers: i64) -> anyhow::Result<u64> {
     let start = |index| fixture.local_start * index / readers;
     let read =
         |index| CheckingReader::open(&fixture.partition, FETCH_BYTES)?.read(start(index)..start(index + 1));

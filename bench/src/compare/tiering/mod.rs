@@ -14,7 +14,7 @@ use std::path::PathBuf;
 
 use clap::value_parser;
 
-use self::deployment::History;
+use self::deployment::TieredFixture;
 use super::BrokerOptions;
 use crate::client::parse_key_value;
 use crate::compare::store::report::Report;
@@ -23,7 +23,7 @@ use crate::compare::store::report::Report;
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
     #[command(flatten)]
-    programs: BrokerOptions,
+    broker_options: BrokerOptions,
     /// Measures to run, in order
     #[arg(
         long,
@@ -133,7 +133,7 @@ impl Measure {
     fn run(
         self,
         options: &Options,
-        cached_fixture: &mut Option<History>,
+        cached_fixture: &mut Option<TieredFixture>,
         report: &mut Report,
     ) -> anyhow::Result<()> {
         let fixture =
@@ -148,7 +148,7 @@ impl Measure {
             Self::Cpu => return cpu::measure(options, report),
         };
 
-        let mut fixture = fixture.map_or_else(|| History::write(options), Ok)?;
+        let mut fixture = fixture.map_or_else(|| TieredFixture::write(options), Ok)?;
         measure(options, &mut fixture, report)?;
         *cached_fixture = Some(fixture);
         Ok(())

@@ -15,7 +15,7 @@ use crate::compare::store::reader::FETCH_BYTES;
 use crate::compare::store::report::Report;
 use crate::connection::Connection;
 use crate::load::MB;
-use crate::requests::{FETCH, fetch};
+use crate::requests::{FETCH_VERSION, fetch};
 
 const PARTITIONS: usize = 64;
 /// The default `fetch.max.bytes` of consumers.
@@ -24,7 +24,7 @@ const SLOW_MB_PER_SECOND: f64 = 2.0;
 const ALLOWED_RATIO: f64 = 1.5;
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Lets the last downloads finish.
-const SETTLE: Duration = Duration::from_secs(1);
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 struct Position<'a> {
@@ -101,7 +101,7 @@ fn replay(
     }
     let seconds = start.elapsed().as_secs_f64();
 
-    std::thread::sleep(SETTLE);
+    std::thread::sleep(SETTLE_TIME);
     let downloaded_mb = deployment.minio.proxy.take_traffic().downloaded as f64 / MB;
     ensure!(downloaded_mb >= consumed_mb, "read {consumed_mb} MB, but the store sent only {downloaded_mb}");
     Ok(Replay { consumed_mb, downloaded_mb, seconds })
@@ -114,7 +114,8 @@ fn poll(connection: &mut Connection, positions: &mut [Position<'_>]) -> anyhow::
         .iter()
         .flat_map(|position| fetch(&position.partition.topic, position.offset, FETCH_BYTES).topics);
     let request = FetchRequest { topics: topics.collect(), ..fetch("", 0, RESPONSE_BYTES) };
-    let rows = connection.call(&request, FETCH)?.responses.into_iter().flat_map(|topic| topic.partitions);
+    let rows =
+        connection.call(&request, FETCH_VERSION)?.responses.into_iter().flat_map(|topic| topic.partitions);
 
     let mut bytes = 0;
     for (position, row) in positions.iter_mut().zip(rows) {

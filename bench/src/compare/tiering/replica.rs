@@ -12,7 +12,7 @@ use crate::compare::store::report::Report;
 use crate::compare::store::wait_for;
 use crate::load::MB;
 
-const SETTLE: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 struct CatchUp {
     seconds: f64,
@@ -44,7 +44,7 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
 fn catch_up(partition: &Partition, follower: &Node) -> anyhow::Result<CatchUp> {
     // Flush the previous measurement's writes and deletions, so that they do not slow down this one.
     rustix::fs::syncfs(std::fs::File::open(follower.home())?)?;
-    std::thread::sleep(SETTLE);
+    std::thread::sleep(SETTLE_TIME);
 
     let start = Instant::now();
     partition.reassign(&[1, 2])?;

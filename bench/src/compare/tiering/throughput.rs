@@ -8,7 +8,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ottla_store::Store;
 
 use super::Options;
-use super::deployment::History;
+use super::deployment::TieredFixture;
 use crate::compare::GIB;
 use crate::compare::store::minio::KEY_PREFIX;
 use crate::compare::store::reader::{CheckingReader, FETCH_BYTES};
@@ -30,7 +30,11 @@ struct ReadPass {
     busy_cores: f64,
 }
 
-pub(super) fn measure(options: &Options, fixture: &mut History, report: &mut Report) -> anyhow::Result<()> {
+pub(super) fn measure(
+    options: &Options,
+    fixture: &mut TieredFixture,
+    report: &mut Report,
+) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let store = fixture.deployment.minio.client()?;
     let ranges = runtime.block_on(ranges(&*store, &fixture.partition.topic))?;
@@ -53,7 +57,7 @@ pub(super) fn measure(options: &Options, fixture: &mut History, report: &mut Rep
     Ok(())
 }
 
-fn timed(fixture: &History, read: impl FnOnce() -> anyhow::Result<u64>) -> anyhow::Result<ReadPass> {
+fn timed(fixture: &TieredFixture, read: impl FnOnce() -> anyhow::Result<u64>) -> anyhow::Result<ReadPass> {
     fixture.take_traffic(0)?;
 
     let host_cpu_before = usage::host_cpu_seconds()?;

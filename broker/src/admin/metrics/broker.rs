@@ -37,13 +37,13 @@ impl Collector for BrokerCollector {
             ConstGauge::new(value).encode(family)?;
         }
 
-        isr_changes(&broker, &mut encoder)?;
-        moves(&broker.partitions.move_metrics(), &mut encoder)?;
-        uncleanable(&broker, &mut encoder)?;
-        directory_flags(&broker, &mut encoder)?;
-        disks(&broker, &mut encoder)?;
-        failed_reads(&broker, &mut encoder)?;
-        logs(&broker, &mut encoder)
+        encode_isr_changes(&broker, &mut encoder)?;
+        encode_log_dir_moves(&broker.partitions.move_metrics(), &mut encoder)?;
+        encode_uncleanable(&broker, &mut encoder)?;
+        encode_directory_flags(&broker, &mut encoder)?;
+        encode_disks(&broker, &mut encoder)?;
+        encode_failed_reads(&broker, &mut encoder)?;
+        encode_logs(&broker, &mut encoder)
     }
 }
 
@@ -143,7 +143,7 @@ fn replica_gauges(broker: &Broker) -> Vec<GaugeSample> {
     ]
 }
 
-fn isr_changes(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
+fn encode_isr_changes(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
     let changes = broker.partitions.context().isr_changes.counts();
     for (name, help, count) in [
         (
@@ -178,7 +178,7 @@ impl EncodeLabelSet for MovesLabel {
     }
 }
 
-fn moves(metrics: &MoveMetrics, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
+fn encode_log_dir_moves(metrics: &MoveMetrics, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
     let stalled = gauge_value(metrics.stalled);
     for (name, help, value) in [
         (
@@ -247,7 +247,7 @@ const UNCLEANABLE: [UncleanableMetric; 2] = [
     ),
 ];
 
-fn uncleanable(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
+fn encode_uncleanable(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
     let all = broker.cleaner.uncleanable();
     for (name, help, read) in UNCLEANABLE {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
@@ -274,7 +274,7 @@ const DIRECTORY_FLAGS: [DirectoryFlag; 2] = [
     ("ottla_disk_stalled", "1 while the log directory's disk completes no writes", LogDirectory::is_paused),
 ];
 
-fn directory_flags(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
+fn encode_directory_flags(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
     for (name, help, read) in DIRECTORY_FLAGS {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for directory in broker.partitions.directories() {
@@ -297,7 +297,7 @@ const DISKS: [DiskMetric; 3] = [
     }),
 ];
 
-fn disks(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
+fn encode_disks(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
     for (name, help, read) in DISKS {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for directory in broker.partitions.directories().iter().filter(|directory| !directory.is_offline()) {
@@ -348,7 +348,7 @@ const LEADER_METRICS: [LogMetric; 2] = [
     }),
 ];
 
-fn logs(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
+fn encode_logs(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
     let all = broker.partitions.all();
     let leader_partitions: Vec<_> =
         all.iter().filter(|partition| partition.leadership().is_leader).cloned().collect();
@@ -368,7 +368,7 @@ fn logs(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Erro
 }
 
 /// Omits partitions without failed reads.
-fn failed_reads(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
+fn encode_failed_reads(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
     let name = "ottla_log_failed_reads";
     let help = "Log reads that failed because of corrupt or missing records or an I/O error";
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;

@@ -103,7 +103,7 @@ async fn heartbeat(
     let epoch = request.broker_epoch;
     let response = node.controller.broker_heartbeat(request, arrived_ms(call)).await;
 
-    let connection = &call.context.lifetime;
+    let connection = &call.context.connection_state;
     if response.error_code == 0 && connection.is_first_heartbeat(epoch) {
         let node = Arc::clone(node);
         let connection = Arc::clone(connection);

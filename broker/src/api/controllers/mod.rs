@@ -170,7 +170,7 @@ impl Service for ControllerService {
         peer: &mut ConnectionContext,
         frame: Frame,
     ) -> Result<HandlerFuture, FatalRequestError> {
-        match Call::open(&SERVED, &self.node, peer, frame)? {
+        match Call::parse_frame(&SUPPORTED_APIS, &self.node, peer, frame)? {
             ParsedFrame::Call(call, body) => route(Arc::clone(&self.node), call, body),
             ParsedFrame::Handled(handling) => Ok(handling),
         }
@@ -182,7 +182,7 @@ impl Service for ControllerService {
 }
 
 /// All APIs that the listeners serve, each in all its stable versions.
-static SERVED: LazyLock<Vec<ApiKey>> =
+static SUPPORTED_APIS: LazyLock<Vec<ApiKey>> =
     LazyLock::new(|| [LOCAL_APIS, CONTROLLER_APIS, inter_node::SERVED].concat());
 
 fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<HandlerFuture, FatalRequestError> {
@@ -191,7 +191,7 @@ fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<HandlerFut
             let request: ApiVersionsRequest = call.decode(body)?;
             Ok(Box::pin(async move {
                 let image = node.controller.image();
-                let versions = SERVED.iter().copied().map(api_versions::range);
+                let versions = SUPPORTED_APIS.iter().copied().map(api_versions::range);
                 let response = api_versions::build_response(versions, &image, &call.context, &request);
                 call.encode(&response).map(HandlerOutcome::Now)
             }))

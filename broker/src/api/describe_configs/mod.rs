@@ -72,7 +72,7 @@ pub(crate) fn build_response(
     let node_id = node.node_id;
     let loggers = &node.loggers;
     describe(
-        &ConfigView { node_id, layers, topic: &topic, stored: &stored, loggers, allowed: &allowed },
+        &ConfigView { node_id, layers, topic: &topic, resource_configs: &stored, loggers, allowed: &allowed },
         &request,
     )
 }
@@ -86,7 +86,7 @@ struct ConfigView<'a> {
     topic: &'a dyn Fn(&str) -> Option<Arc<dyn Lookup>>,
     /// The configs of a group or a client metrics subscription, by type and name. A group can have configs
     /// before it exists.
-    stored: &'a dyn Fn(i8, &Str) -> Arc<dyn Lookup>,
+    resource_configs: &'a dyn Fn(i8, &Str) -> Arc<dyn Lookup>,
     /// This node's loggers.
     loggers: &'a Loggers,
     /// Whether the client may see the resource.
@@ -260,7 +260,7 @@ fn describe_group(
     name: &Str,
     requested: &RequestedKeys<'_>,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let overrides = (view.stored)(GROUP, name);
+    let overrides = (view.resource_configs)(GROUP, name);
     let is_listed = |key: &&Key| {
         requested.includes(key.name)
             && (key.visibility == Visibility::Public || overrides.lookup(key.name).is_some())
@@ -277,7 +277,7 @@ fn describe_subscription(
     name: &Str,
     requested: &RequestedKeys<'_>,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let overrides = (view.stored)(CLIENT_METRICS, name);
+    let overrides = (view.resource_configs)(CLIENT_METRICS, name);
     let entry = |key: &'static Key| {
         let configured_value = overrides.lookup(key.name);
         let source = ConfigSource::DynamicClientMetrics;

@@ -47,7 +47,7 @@ fn describe_with(
             node_id: 1,
             layers,
             topic: &topics,
-            stored: &|_, _| Arc::new(crate::config::NoConfigs),
+            resource_configs: &|_, _| Arc::new(crate::config::NoConfigs),
             loggers: &Loggers::default(),
             allowed: &|resource| &*resource.resource_name != "secret",
         },

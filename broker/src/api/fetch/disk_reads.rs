@@ -23,7 +23,7 @@ pub(super) async fn read(
     limits: &FetchLimits,
 ) -> FetchResult {
     let preferred = |target: &FetchTarget| {
-        let partition = target.partition.as_ref().ok().filter(|_| limits.prefers_own_rack(broker))?;
+        let partition = target.partition.as_ref().ok().filter(|_| limits.is_rack_aware(broker))?;
         preferred::replica(broker, context, partition, target.params.offset, &limits.rack)
     };
 

@@ -30,13 +30,13 @@ use crate::net::timed;
 use crate::quota::QuotaKind;
 
 /// The approximate size of a partition's entry in a response, without its records.
-const ROW_BYTES: usize = 48;
+const PARTITION_OVERHEAD_BYTES: usize = 48;
 /// The first version with fetch sessions and a top-level error code (KIP-227).
 const SESSIONS_FROM: i16 = 7;
 /// From this version on, requests name topics by id (KIP-516).
-const IDS_FROM: i16 = 13;
+const TOPIC_IDS_VERSION: i16 = 13;
 /// From this version on, the response names new leaders (KIP-951).
-const HINTS_FROM: i16 = 16;
+const LEADER_HINTS_VERSION: i16 = 16;
 
 /// Resolves the fetch session, waits for enough data, and responds with the changes since the last fetch.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: FetchRequest) -> FetchResponse {
@@ -60,7 +60,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
         Err(error) => return FetchResponse { error_code: error.code(), ..Default::default() },
     };
 
-    let find = reading::finder(broker, context, limits.replica.is_some());
+    let find = reading::partition_resolver(broker, context, limits.replica.is_some());
     let mut fetch = PendingFetch::new(session, limits, broker.acl_version(), partitions, find);
     let (result, handler_time) = timed(pin!(poll(broker, context, &mut fetch, deadline, linger))).await;
     if let Some(throttle_time_ms) = throttle(broker, context, &fetch.limits, &result, handler_time) {
@@ -95,7 +95,7 @@ fn throttle(
 
     let client = context.client_id.as_deref().unwrap_or_default();
     let user = &context.principal.name;
-    let bytes = result.bytes + ROW_BYTES * result.responses.len();
+    let bytes = result.bytes + PARTITION_OVERHEAD_BYTES * result.responses.len();
     let pause = broker.quotas.record(QuotaKind::Fetch, user, client, bytes, Instant::now());
     let request_throttle_ms = context.throttle_time(&broker.quotas, handler_time);
     if pause.is_zero() && request_throttle_ms == 0 {
@@ -153,7 +153,7 @@ fn record_consumer_metrics(broker: &Broker, fetch: &PendingFetch, result: &Fetch
 
     // Consumers in this broker's rack would keep reading here after a leader change, so their reads do not
     // count as leader traffic.
-    if limits.prefers_own_rack(broker) && !limits.rack.is_empty() && rack == Some(&*limits.rack) {
+    if limits.is_rack_aware(broker) && !limits.rack.is_empty() && rack == Some(&*limits.rack) {
         return;
     }
 
@@ -216,8 +216,8 @@ async fn read_again(
     fetch: &mut PendingFetch,
     mut last: FetchResult,
 ) -> FetchResult {
-    let mut find = reading::finder(broker, context, fetch.limits.replica.is_some());
-    let Some(outdated) = fetch.outdated(&last, &mut find) else {
+    let mut find = reading::partition_resolver(broker, context, fetch.limits.replica.is_some());
+    let Some(outdated) = fetch.stale_targets(&last, &mut find) else {
         fetch.refresh(find);
         return disk_reads::read(broker, context, &fetch.targets, &fetch.limits).await;
     };
@@ -287,7 +287,7 @@ fn build_response(
     let mut hints = LeaderHints::new(&image, &context.listener);
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
     for (key, mut data) in partitions {
-        if context.api_version >= HINTS_FROM && is_leadership_error(data.error_code) {
+        if context.api_version >= LEADER_HINTS_VERSION && is_leadership_error(data.error_code) {
             let name = topic_name(&image, &key);
             let (leader, epoch) = hints.leader(&name, key.partition);
             data.current_leader.leader_id = leader;

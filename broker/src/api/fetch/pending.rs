@@ -22,8 +22,8 @@ pub(crate) struct PendingFetch {
     pub(crate) targets: Vec<FetchTarget>,
     /// The session's wakeups before `targets` was computed. `None` unless the session tracks changes for this
     /// request.
-    since: Option<WakeupCount>,
-    repeated: Vec<(PartitionKey, Arc<Partition>)>,
+    wakeups_before_read: Option<WakeupCount>,
+    refetched_partitions: Vec<(PartitionKey, Arc<Partition>)>,
 }
 
 impl PendingFetch {
@@ -38,7 +38,8 @@ impl PendingFetch {
     ) -> Self {
         let target = |params: PartitionFetchParams| FetchTarget { partition: find(&params.key), params };
         let targets = fetch_params.into_iter().map(target).collect();
-        let mut fetch = Self { limits, session, targets, since: None, repeated: Vec::new() };
+        let mut fetch =
+            Self { limits, session, targets, wakeups_before_read: None, refetched_partitions: Vec::new() };
 
         if let FetchSessionContext::Incremental(session) = &fetch.session {
             session.set_reader(fetch.limits.reader(acl_version), context);
@@ -46,7 +47,7 @@ impl PendingFetch {
         }
         if let Some(replica) = fetch.limits.replica {
             fetch.session = fetch.session.for_follower();
-            fetch.repeated = replica::record_progress(&fetch.targets, replica, context.now());
+            fetch.refetched_partitions = replica::record_progress(&fetch.targets, replica, context.now());
         }
 
         fetch
@@ -60,16 +61,16 @@ impl PendingFetch {
         if let FetchSessionContext::Incremental(session) = &self.session
             && let Some((since, targets)) = session.targets(self.limits.isolation, &mut find)
         {
-            (self.since, self.targets) = (Some(since), targets);
+            (self.wakeups_before_read, self.targets) = (Some(since), targets);
         } else {
-            self.since = None;
+            self.wakeups_before_read = None;
             self.targets.iter_mut().for_each(|target| target.partition = find(&target.params.key));
         }
     }
 
     /// Replaces [`Self::refresh`] for a consumer's full fetch. Returns the positions and targets of the
     /// partitions in `result` that must be read again. The other partitions are still empty and unchanged.
-    pub(super) fn outdated(
+    pub(super) fn stale_targets(
         &self,
         result: &FetchResult,
         mut find: impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
@@ -107,7 +108,7 @@ impl PendingFetch {
     /// Whether to respond with `result` before the deadline.
     pub(crate) fn is_complete(&self, result: &FetchResult) -> bool {
         result.is_enough(&self.limits)
-            || (self.since.is_none() && self.targets.is_empty())
+            || (self.wakeups_before_read.is_none() && self.targets.is_empty())
             || self
                 .limits
                 .replica
@@ -119,7 +120,9 @@ impl PendingFetch {
     pub(crate) fn watch(&self, result: &FetchResult) -> (Arc<Waiter>, bool) {
         let waiter = Arc::new(Waiter::new(self.limits.min_bytes.saturating_sub(result.bytes)));
         let mut is_current = true;
-        if let (FetchSessionContext::Incremental(session), Some(since)) = (&self.session, self.since) {
+        if let (FetchSessionContext::Incremental(session), Some(since)) =
+            (&self.session, self.wakeups_before_read)
+        {
             is_current = session.feed.watch(Arc::downgrade(&waiter), since);
         } else {
             for (target, since) in self.targets.iter().zip(&result.wakeups) {
@@ -141,7 +144,7 @@ impl PendingFetch {
         now: Instant,
     ) -> (i32, Vec<(PartitionKey, PartitionData)>) {
         if let Some(replica) = self.limits.replica {
-            replica::record_resent(&self.repeated, &result, replica);
+            replica::record_resent(&self.refetched_partitions, &result, replica);
             replica::record_high_watermarks(&self.targets, &result, replica);
         }
 

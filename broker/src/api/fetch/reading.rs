@@ -93,13 +93,13 @@ impl FetchLimits {
             replica,
             rack: request.rack_id.clone(),
             follows_redirects: true,
-            by_id: api_version >= super::IDS_FROM,
+            by_id: api_version >= super::TOPIC_IDS_VERSION,
             is_incremental: request.session_epoch > 0,
         }
     }
 
     /// Whether the consumer is sent to a replica in its rack, if there is one.
-    pub(super) fn prefers_own_rack(&self, broker: &Broker) -> bool {
+    pub(super) fn is_rack_aware(&self, broker: &Broker) -> bool {
         self.allows_follower_reads && self.follows_redirects && broker.config.replication.rack_aware
     }
 
@@ -166,7 +166,7 @@ impl FetchResult {
     }
 
     /// How many more bytes a partition may add.
-    fn room(&self, limits: &FetchLimits, is_remote: bool) -> usize {
+    fn remaining_bytes(&self, limits: &FetchLimits, is_remote: bool) -> usize {
         let left = limits.max_bytes.saturating_sub(self.bytes);
         if is_remote {
             left.min(MAX_REMOTE_BYTES.saturating_sub(self.remote_bytes.unwrap_or(0)))
@@ -177,7 +177,7 @@ impl FetchResult {
 
     /// Whether this pass skips the records of a partition in tiered storage: its download either is not
     /// ready, or does not fit in this response. Sending a part of the download would discard the rest.
-    fn postpones(
+    fn defers_remote_read(
         &mut self,
         partition: &Partition,
         offset: Offset,
@@ -189,7 +189,7 @@ impl FetchResult {
 
         let size = self.downloads.add(self.responses.len(), partition, fetch);
         size.is_none_or(|size| {
-            self.remote_bytes > Some(0) && size.min(requested_bytes) > self.room(limits, true)
+            self.remote_bytes > Some(0) && size.min(requested_bytes) > self.remaining_bytes(limits, true)
         })
     }
 
@@ -203,7 +203,7 @@ impl FetchResult {
         // Delay storage errors: clients would retry at once, and the disk or object store may recover while
         // the request waits.
         let is_slow = |partition: &Arc<Partition>| {
-            !partition.directory().is_offline() && (is_remote || partition.is_paused())
+            !partition.directory().is_offline() && (is_remote || partition.is_disk_paused())
         };
         let may_recover = [ErrorCode::KafkaStorageError, ErrorCode::ReplicaNotAvailable]
             .map(ErrorCode::code)
@@ -237,7 +237,7 @@ pub(crate) fn read_partitions<'a>(
             .map_or(offset, |partition| partition.remote_fetch_start(offset, limits.isolation));
         let is_remote = lookup.as_ref().is_ok_and(|partition| partition.is_remote(offset));
         let index = params.key.partition;
-        let remaining_bytes = result.room(limits, is_remote);
+        let remaining_bytes = result.remaining_bytes(limits, is_remote);
         let requested_bytes = usize::try_from(params.max_bytes).unwrap_or(0);
 
         let response = match lookup {
@@ -245,13 +245,14 @@ pub(crate) fn read_partitions<'a>(
                 (failed(index, ErrorCode::InvalidRequest), false)
             }
             Ok(partition) => {
-                let is_postponed = is_remote && result.postpones(partition, offset, requested_bytes, limits);
+                let is_postponed =
+                    is_remote && result.defers_remote_read(partition, offset, requested_bytes, limits);
                 let size = if is_postponed {
                     (0, false)
                 } else {
                     (requested_bytes.min(remaining_bytes), result.bytes == 0)
                 };
-                let fetch = PartitionFetch { partition, wanted: params, offset, limits, preferred, size };
+                let fetch = PartitionFetch { partition, params, offset, limits, preferred, size };
                 match fetch.run(result, access) {
                     Err(PartitionError::NeedsDisk) => return Some(partition.device()),
                     response => response.unwrap_or_else(|error| (failed(index, error.code()), false)),
@@ -270,13 +271,13 @@ pub(crate) fn read_partitions<'a>(
 }
 
 /// Looks up partitions in the current metadata. Successive partitions of a topic share one authorization.
-pub(super) fn finder<'a>(
+pub(super) fn partition_resolver<'a>(
     broker: &'a Broker,
     context: &'a RequestContext,
     is_replica: bool,
 ) -> impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode> + 'a {
     let authorized_name = move |key: &PartitionKey| {
-        let topic = if context.api_version < super::IDS_FROM {
+        let topic = if context.api_version < super::TOPIC_IDS_VERSION {
             key.topic.clone()
         } else {
             broker.image().topics.by_id(&key.topic_id).ok_or(ErrorCode::UnknownTopicId)?.name.clone()
@@ -301,7 +302,7 @@ pub(super) fn finder<'a>(
 #[derive(Clone, Copy)]
 struct PartitionFetch<'a> {
     partition: &'a Partition,
-    wanted: &'a PartitionFetchParams,
+    params: &'a PartitionFetchParams,
     /// The fetch offset, after any emptied remote segments.
     offset: Offset,
     limits: &'a FetchLimits,
@@ -319,7 +320,7 @@ impl PartitionFetch<'_> {
         }
 
         // The request or its session may have partitions on other disks, which must not wait.
-        let is_skipped = self.partition.is_paused() && self.partition.context().has_several_disks();
+        let is_skipped = self.partition.is_disk_paused() && self.partition.context().has_several_disks();
         if result.is_full || is_skipped {
             Self { size: (0, false), ..self }.read(FileAccess::Denied)
         } else if access == DiskAccess::Device(self.partition.device()) {
@@ -330,7 +331,7 @@ impl PartitionFetch<'_> {
     }
 
     fn read(self, files: FileAccess) -> Result<PartitionResult, PartitionError> {
-        let Self { partition, wanted: params, limits, .. } = self;
+        let Self { partition, params, limits, .. } = self;
         check(partition, params, limits)?;
         let reader = partition.reader()?;
         let empty = || offsets_only(partition, &reader, params);
@@ -338,7 +339,7 @@ impl PartitionFetch<'_> {
         if let Some(replica) = self.preferred {
             return Ok((PartitionData { preferred_read_replica: replica, ..empty() }, false));
         }
-        if let Some((epoch, end)) = diverging(&reader, params)? {
+        if let Some((epoch, end)) = find_diverging_epoch(&reader, params)? {
             let diverging_epoch = EpochEndOffset { epoch: epoch.0, end_offset: end.0, ..Default::default() };
             return Ok((PartitionData { diverging_epoch, ..empty() }, false));
         }
@@ -403,7 +404,7 @@ fn with_records(read: LogRead, params: &PartitionFetchParams, isolation: Isolati
 }
 
 /// Where the reader's log diverges from this one, if it does (KIP-595).
-pub(super) fn diverging(
+pub(super) fn find_diverging_epoch(
     reader: &PartitionReader<'_>,
     params: &PartitionFetchParams,
 ) -> Result<Option<(LeaderEpoch, Offset)>, PartitionError> {

@@ -18,9 +18,9 @@ use crate::partition::{Partition, RemoteFetch};
 #[derive(Debug, Default)]
 pub(super) struct RemoteDownloads {
     /// The total size of the downloads that are running, finished or in this response.
-    claimed: usize,
+    reserved_bytes: usize,
     /// The remote reads that have no download yet, each with its index in the fetch's targets.
-    missing: Vec<(usize, RemoteFetch)>,
+    unstarted: Vec<(usize, RemoteFetch)>,
 }
 
 impl RemoteDownloads {
@@ -28,8 +28,8 @@ impl RemoteDownloads {
     pub(super) fn add(&mut self, index: usize, partition: &Partition, fetch: RemoteFetch) -> Option<usize> {
         let size = partition.remote_tier(fetch.offsets.start).and_then(|tier| tier.download_size(&fetch));
         match size {
-            Some(size) => self.claimed += size,
-            None => self.missing.push((index, fetch)),
+            Some(size) => self.reserved_bytes += size,
+            None => self.unstarted.push((index, fetch)),
         }
         size
     }
@@ -37,7 +37,7 @@ impl RemoteDownloads {
     /// Shuffles the downloads to start. Otherwise a sessionless client that never reorders its partitions
     /// would advance only the first few. The download that the response waits for stays first.
     fn shuffle(&mut self, seed: i32) {
-        if let Some(others) = self.missing.get_mut(usize::from(self.claimed == 0)..) {
+        if let Some(others) = self.unstarted.get_mut(usize::from(self.reserved_bytes == 0)..) {
             let hasher = BuildHasherDefault::<DefaultHasher>::default();
             others.sort_by_cached_key(|(index, _)| hasher.hash_one((seed, *index)));
         }
@@ -56,7 +56,7 @@ pub(super) fn start_downloads(
         result.downloads.shuffle(context.correlation_id);
     }
 
-    let RemoteDownloads { claimed: mut reserved_bytes, missing: unstarted } =
+    let RemoteDownloads { reserved_bytes: mut reserved_bytes, unstarted } =
         std::mem::take(&mut result.downloads);
     for (index, fetch) in unstarted {
         let waits_for_records = result.responses.get(index).is_some_and(|(_, data)| {
@@ -73,7 +73,7 @@ pub(super) fn start_downloads(
             None => return,
         }
         if let Some(tiering) = &broker.tiering {
-            tiering.set_read_owner(partition, &fetch, &context.lifetime);
+            tiering.set_read_owner(partition, &fetch, &context.connection_state);
         }
     }
 }

@@ -145,7 +145,9 @@ fn record_partition_progress(
 ) -> bool {
     let epoch = requested.leader_epoch.max(-1);
     let is_valid = partition.check_leader(epoch).is_ok()
-        && partition.reader().is_ok_and(|reader| matches!(reading::diverging(&reader, requested), Ok(None)));
+        && partition
+            .reader()
+            .is_ok_and(|reader| matches!(reading::find_diverging_epoch(&reader, requested), Ok(None)));
     is_valid && partition.record_follower_fetch(&replica.fetch(requested, at), epoch)
 }
 

@@ -8,14 +8,14 @@ use ottla_common::clock;
 use tokio::time::Instant;
 
 use super::batches::{AcceptedBatch, PartitionBatch, ProduceBatches};
-use super::{LARGE, timed};
+use super::{LARGE_REQUEST_BYTES, timed};
 use crate::blocking;
 use crate::broker::Broker;
 use crate::partition::{AppendMode, Partition, ProduceError, WriteKind};
 use crate::request::FatalRequestError;
 
 /// From this weighted size of compressed data on, decompression would delay an async worker's other clients.
-const EXPENSIVE: usize = 256 * 1024;
+const DECOMPRESSION_OFFLOAD_THRESHOLD: usize = 256 * 1024;
 
 /// The conditions under which a request stops waiting for a log.
 #[derive(Clone, Copy)]
@@ -35,7 +35,7 @@ impl<'a> WaitLimit<'a> {
 
         self.has_timed_out()
             || partition.has_other_leader()
-            || (partition.is_paused() && (starves_other_disks || resources.stopping.is_cancelled()))
+            || (partition.is_disk_paused() && (starves_other_disks || resources.stopping.is_cancelled()))
     }
 
     /// Rejects a batch whose wait limit was reached.
@@ -86,9 +86,9 @@ pub(super) async fn append(
 }
 
 fn write_kind(batches: &ProduceBatches, size: usize) -> WriteKind {
-    if size >= LARGE {
+    if size >= LARGE_REQUEST_BYTES {
         WriteKind::Large
-    } else if batches.decompression_cost() >= EXPENSIVE {
+    } else if batches.decompression_cost() >= DECOMPRESSION_OFFLOAD_THRESHOLD {
         WriteKind::Compressed
     } else {
         WriteKind::Ordinary

@@ -16,7 +16,7 @@ use ottla_wire::{ErrorCode, Records, Str, Uuid};
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::IDS_FROM;
+use super::TOPIC_IDS_VERSION;
 use super::failure::ProduceFailure;
 use super::pending::{PartitionProduceStatus, PendingProduce, TopicProduceStatus};
 use crate::broker::Broker;
@@ -127,7 +127,7 @@ impl ProduceBatches {
     /// A log directory with untried batches. Directories whose disk is unresponsive come last.
     pub(super) fn next_directory(&self) -> Option<Arc<LogDirectory>> {
         let next =
-            self.untried().find(|batch| !batch.partition.is_paused()).or_else(|| self.untried().next());
+            self.untried().find(|batch| !batch.partition.is_disk_paused()).or_else(|| self.untried().next());
         next.map(|batch| batch.partition.directory())
     }
 
@@ -146,7 +146,7 @@ impl ProduceBatches {
     /// Appends or postpones the batches whose partitions are in `directory`.
     pub(super) fn append_in(mut self, directory: &LogDirectory) -> Self {
         self.try_each(|batch| {
-            batch.partition.is_stored_in(directory).then(|| batch.append(AppendMode::Quick))
+            batch.partition.is_stored_in(directory).then(|| batch.append(AppendMode::NonBlocking))
         });
         self
     }
@@ -208,7 +208,7 @@ impl PartitionBatch {
         };
 
         broker.metrics.topics.record_produce(topic, outcome.as_ref().map_err(|failure| failure.code));
-        PartitionProduceStatus { index: self.index, awaited: waiting_on, outcome }
+        PartitionProduceStatus { index: self.index, waiting_on, outcome }
     }
 }
 
@@ -257,7 +257,7 @@ impl AcceptedBatch {
 
         partition.count_bytes_in(if appended.duplicate { 0 } else { appended.size });
         let waits = match acks {
-            RequiredAcks::All => !partition.is_committed_alone(&appended),
+            RequiredAcks::All => !partition.is_committed_as_sole_replica(&appended),
             RequiredAcks::Leader | RequiredAcks::None => !partition.is_acknowledgeable(&appended),
         };
         Ok((appended, waits.then_some(partition)))
@@ -303,7 +303,7 @@ fn merge_topics(topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
 
 /// The name of the topic; `None` for an unknown id.
 fn topic_name(image: &MetadataImage, context: &RequestContext, name: Str, id: Uuid) -> Option<Str> {
-    if context.api_version < IDS_FROM {
+    if context.api_version < TOPIC_IDS_VERSION {
         return Some(name);
     }
     image.topics.by_id(&id).map(|topic| topic.name.clone())

@@ -27,9 +27,9 @@ use crate::partition::RequiredAcks;
 use crate::quota::QuotaKind;
 
 /// From this version on, requests name topics by id (KIP-516).
-const IDS_FROM: i16 = 13;
+const TOPIC_IDS_VERSION: i16 = 13;
 /// Requests of at least this many bytes are appended on the blocking pool.
-const LARGE: usize = 2 * 1024 * 1024;
+const LARGE_REQUEST_BYTES: usize = 2 * 1024 * 1024;
 /// A large request with this many topics and partitions is also resolved on the blocking pool.
 const MANY_ENTRIES: usize = 1000;
 
@@ -62,7 +62,7 @@ pub(super) fn start(
                 call.release();
                 Box::pin(broker.resources.stopping.run_until_cancelled(pending.wait())).await;
             }
-            return pending.unacknowledged();
+            return pending.finish_without_response();
         }
 
         let request_throttle_ms = call.context.throttle_time(&broker.quotas, resolve_time + append_time);
@@ -108,7 +108,7 @@ async fn resolve_batches(
     request_error: Option<ErrorCode>,
 ) -> Result<(ProduceBatches, Duration), FatalRequestError> {
     let entries = || request.topic_data.iter().map(|topic| 1 + topic.partition_data.len()).sum::<usize>();
-    if size < LARGE || entries() < MANY_ENTRIES {
+    if size < LARGE_REQUEST_BYTES || entries() < MANY_ENTRIES {
         return Ok(timed(|| ProduceBatches::of(broker, context, request, request_error)));
     }
 

@@ -10,7 +10,7 @@ use ottla_wire::messages::produce_response::{
 use ottla_wire::{ErrorCode, Str, Uuid};
 use tokio::time::Instant;
 
-use super::IDS_FROM;
+use super::TOPIC_IDS_VERSION;
 use super::failure::ProduceFailure;
 use crate::api::call::Call;
 use crate::api::leader_hint::{HintedNode, LeaderHints};
@@ -20,7 +20,7 @@ use crate::partition::{Partition, RequiredAcks};
 use crate::request::{FatalRequestError, RequestContext};
 
 /// From this version on, NOT_LEADER_OR_FOLLOWER comes with the partition's current leader.
-const HINTS_FROM: i16 = 10;
+const LEADER_HINTS_VERSION: i16 = 10;
 
 /// A produce request whose batches are appended and may still wait for replication.
 #[doc(alias = "DelayedProduce")]
@@ -40,13 +40,13 @@ pub(super) struct TopicProduceStatus {
 pub(super) struct PartitionProduceStatus {
     pub(super) index: i32,
     /// The partition, if the batch must wait for replication or for a pending leader change.
-    pub(super) awaited: Option<Arc<Partition>>,
+    pub(super) waiting_on: Option<Arc<Partition>>,
     pub(super) outcome: Result<LogAppendInfo, ProduceFailure>,
 }
 
 impl PendingProduce {
     pub(super) fn is_waiting(&self) -> bool {
-        self.topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.awaited.is_some())
+        self.topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.waiting_on.is_some())
     }
 
     /// Frees the request's memory.
@@ -68,14 +68,16 @@ impl PendingProduce {
     /// the appends.
     pub(super) async fn wait(&mut self) {
         for partition in self.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-            let (Some(target), Ok(appended)) = (&partition.awaited, &partition.outcome) else {
+            let (Some(target), Ok(appended)) = (&partition.waiting_on, &partition.outcome) else {
                 continue;
             };
 
             let end = Offset(appended.last_offset.0 + 1);
             let completed = async {
                 match self.acks {
-                    Some(RequiredAcks::All) => target.wait_committed_under(appended.leader_epoch, end).await,
+                    Some(RequiredAcks::All) => {
+                        target.wait_committed_in_epoch(appended.leader_epoch, end).await
+                    }
                     _ => target.wait_acknowledgeable(appended).await,
                 }
             };
@@ -90,7 +92,7 @@ impl PendingProduce {
     }
 
     /// Completes an acks=0 request, which has no response. An error closes the connection.
-    pub(super) fn unacknowledged(self) -> Result<HandlerOutcome, FatalRequestError> {
+    pub(super) fn finish_without_response(self) -> Result<HandlerOutcome, FatalRequestError> {
         let mut outcomes = self.topics.into_iter().flat_map(|topic| topic.partitions).map(|p| p.outcome);
         match outcomes.find_map(Result::err) {
             None => Ok(HandlerOutcome::Nothing),
@@ -101,15 +103,19 @@ impl PendingProduce {
     pub(super) fn response(self, broker: &Broker, context: &RequestContext) -> ProduceResponse {
         let throttle_time_ms = self.throttle_time_ms;
         let image = broker.committed_image();
-        let mut hints =
-            (context.api_version >= HINTS_FROM).then(|| LeaderHints::new(&image, &context.listener));
+        let mut hints = (context.api_version >= LEADER_HINTS_VERSION)
+            .then(|| LeaderHints::new(&image, &context.listener));
 
         let mut responses = Vec::with_capacity(self.topics.len());
         for topic in self.topics {
             let row = |partition| partition_response(&topic.name, partition, hints.as_mut());
             responses.push(TopicProduceResponse {
                 partition_responses: topic.partitions.into_iter().map(row).collect(),
-                name: if context.api_version < IDS_FROM { topic.name.clone() } else { Str::default() },
+                name: if context.api_version < TOPIC_IDS_VERSION {
+                    topic.name.clone()
+                } else {
+                    Str::default()
+                },
                 topic_id: topic.id,
                 ..Default::default()
             });

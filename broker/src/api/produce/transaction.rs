@@ -18,7 +18,7 @@ use crate::request::RequestContext;
 /// The first version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 11;
 /// From this version on, the leader adds the partition, and each transaction has an epoch of its own.
-const ADDS_FROM: i16 = 12;
+const TRANSACTION_V2_FROM: i16 = 12;
 
 /// Whether any batch is transactional. A transactional ID in the request does not imply that.
 pub(super) fn is_transactional(request: &ProduceRequest) -> bool {
@@ -56,7 +56,7 @@ pub(super) async fn verify(broker: &Broker, id: &Str, version: i16, batches: &mu
         return;
     }
 
-    let adds_partitions = version >= ADDS_FROM;
+    let adds_partitions = version >= TRANSACTION_V2_FROM;
     if !broker.verifier.needs_coordinator(!adds_partitions) {
         return;
     }
@@ -153,7 +153,7 @@ fn to_produce_failure(code: ErrorCode, version: i16) -> ProduceFailure {
         | ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::NotCoordinator => retriable(),
-        ErrorCode::ConcurrentTransactions if version < ADDS_FROM => retriable(),
+        ErrorCode::ConcurrentTransactions if version < TRANSACTION_V2_FROM => retriable(),
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch.into(),
         ErrorCode::TransactionAbortable if version < ABORTABLE_FROM => not_in_transaction(),
         ErrorCode::InvalidTxnState => not_in_transaction(),

@@ -68,7 +68,7 @@ async fn serve(
     let (group, member) = identify(broker, context, request.group_id.as_ref(), request.member_id.as_ref())?;
     let session = open_or_resume_session(broker, context, (group, member), &request, &acks)?;
     let requested = Vec::from_iter(acks.keys().copied());
-    let settings = broker.sharing.limits(group);
+    let settings = broker.sharing.delivery_settings(group);
 
     if acks.values().all(Vec::is_empty) {
         acks.clear();
@@ -108,7 +108,9 @@ fn open_or_resume_session(
     match request.share_session_epoch {
         _ if (request.is_renew_ack && fetches) || !is_known_mode => Err(ErrorCode::InvalidRequest),
         OPENING_EPOCH if acks.values().any(|ranges| !ranges.is_empty()) => Err(ErrorCode::InvalidRequest),
-        OPENING_EPOCH => broker.sharing.open(owned(group), owned(member), Arc::clone(&context.lifetime)),
+        OPENING_EPOCH => {
+            broker.sharing.open(owned(group), owned(member), Arc::clone(&context.connection_state))
+        }
         epoch => broker.sharing.sessions.resume(group, member, epoch),
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct SharePoll<'a> {
     broker: &'a Broker,
     context: &'a RequestContext,
     session: &'a Arc<ShareSession>,
-    limits: &'a DeliverySettings,
+    settings: &'a DeliverySettings,
     acquire_request: AcquireRequest,
     min_bytes: usize,
     max_bytes: usize,
@@ -60,7 +60,7 @@ impl<'a> SharePoll<'a> {
             broker,
             context,
             session,
-            limits: settings,
+            settings,
             acquire_request,
             min_bytes,
             max_bytes,
@@ -77,7 +77,9 @@ impl<'a> SharePoll<'a> {
             let active = self.active_partitions(waiter.as_ref());
             // Register the waiter before reading the partitions, so that no wakeup is missed.
             let next_lock_expiry = waiter.as_ref().and_then(|waiter| {
-                hosted(&active).filter_map(|partition| partition.watch(waiter, self.limits)).min()
+                hosted_partitions(&active)
+                    .filter_map(|partition| partition.watch(waiter, self.settings))
+                    .min()
             });
 
             let is_last =
@@ -106,7 +108,7 @@ impl<'a> SharePoll<'a> {
     fn active_partitions(&self, waiter: Option<&Arc<Waiter>>) -> ActivePartitions {
         let mut topics = TopicResolver::new(self.broker, self.context);
         let mut partitions = self.session.partitions.lock();
-        partitions.refresh(self.limits, self.broker.acl_version(), waiter);
+        partitions.refresh(self.settings, self.broker.acl_version(), waiter);
         let mut active = partitions.active(|partition, cached| {
             topics.name(partition.0)?;
             let key = || SharePartitionKey {
@@ -128,7 +130,7 @@ impl<'a> SharePoll<'a> {
     /// Whether waiting would be pointless, or would delay a new error.
     fn is_urgent(&self, active: &ActivePartitions) -> bool {
         let partitions = self.session.partitions.lock();
-        let is_empty = hosted(active).next().is_none() && !partitions.has_idle();
+        let is_empty = hosted_partitions(active).next().is_none() && !partitions.has_idle();
         let has_new_error = active
             .iter()
             .any(|(key, result)| result.as_ref().is_err_and(|error| partitions.error_changed(key, *error)));
@@ -137,9 +139,10 @@ impl<'a> SharePoll<'a> {
 
     async fn has_min_bytes(&self, active: &ActivePartitions) -> bool {
         let mut missing = if self.min_bytes > 1 { self.min_bytes } else { 0 };
-        for partition in hosted(active) {
+        for partition in hosted_partitions(active) {
             if missing > 0 {
-                missing = missing.saturating_sub(partition.readable_bytes(self.limits, self.max_bytes).await);
+                missing =
+                    missing.saturating_sub(partition.readable_bytes(self.settings, self.max_bytes).await);
             }
         }
         missing == 0
@@ -156,7 +159,7 @@ impl<'a> SharePoll<'a> {
                 continue;
             };
 
-            match partition.fetch(&request, self.limits, (self.max_bytes - bytes, bytes == 0)).await {
+            match partition.fetch(&request, self.settings, (self.max_bytes - bytes, bytes == 0)).await {
                 Ok(fetched) if fetched.acquired.is_empty() => {}
                 Ok(fetched) => {
                     request.records -= fetched.acquired.iter().map(Span::size).sum::<i64>();
@@ -182,13 +185,13 @@ impl<'a> SharePoll<'a> {
                 partitions.record_response(&key, error);
                 rows.entry(key).or_default().error = error;
             }
-            partitions.try_idle(key, self.limits);
+            partitions.try_idle(key, self.settings);
         }
 
         rows
     }
 }
 
-fn hosted(active: &ActivePartitions) -> impl Iterator<Item = &Arc<HostedSharePartition>> {
+fn hosted_partitions(active: &ActivePartitions) -> impl Iterator<Item = &Arc<HostedSharePartition>> {
     active.iter().filter_map(|(_, partition)| partition.as_ref().ok())
 }

@@ -11,7 +11,7 @@ use memmap2::MmapMut;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Frame, FrameError, LENGTH, MMAP_THRESHOLD};
+use super::{Frame, FrameError, LENGTH_PREFIX_BYTES, MMAP_THRESHOLD};
 use crate::blocking;
 use crate::net::budget::{MAX_SMALL_FRAME, MemoryBudget, MemoryPermit};
 use crate::net::spool::{ArrivalRate, SpoolFile, SpoolSpace};
@@ -53,11 +53,11 @@ impl LargeFrame {
     /// Starts from the bytes already read, including the length prefix. They must not be the whole frame.
     pub(super) fn new(mut beginning: BytesMut, length: usize, permit: MemoryPermit) -> io::Result<Self> {
         let memory = if length < MMAP_THRESHOLD {
-            beginning.reserve((LENGTH + length).saturating_sub(beginning.len()));
+            beginning.reserve((LENGTH_PREFIX_BYTES + length).saturating_sub(beginning.len()));
             Memory::Heap(beginning)
         } else {
             let mut pages = MmapMut::map_anon(length)?;
-            let read = beginning.get(LENGTH..).unwrap_or_default();
+            let read = beginning.get(LENGTH_PREFIX_BYTES..).unwrap_or_default();
             pages.get_mut(..read.len()).unwrap_or_default().copy_from_slice(read);
             Memory::Pages(pages, read.len())
         };
@@ -158,7 +158,7 @@ impl BufferedFrame {
 
     fn arrived(&self) -> &[u8] {
         let arrived = match &self.memory {
-            Memory::Heap(bytes) => bytes.get(LENGTH..),
+            Memory::Heap(bytes) => bytes.get(LENGTH_PREFIX_BYTES..),
             Memory::Pages(pages, filled) => pages.get(..*filled),
         };
         arrived.unwrap_or_default()
@@ -189,7 +189,7 @@ impl BufferedFrame {
                     let length = self.length;
                     tokio::select! {
                         ready = stream.readable(length - arrived) => ready?,
-                        Some(space) = evicted(&mut self.rate, arrived, length, budget) => return Ok(Some(space)),
+                        Some(space) = wait_for_eviction(&mut self.rate, arrived, length, budget) => return Ok(Some(space)),
                         () = self.window.stalled(budget) => {
                             let space = self.rate.as_ref().and_then(|_| budget.reserve_spool_space(length));
                             return space.map(Some).ok_or(FrameError::Stalled { arrived, length });
@@ -235,7 +235,7 @@ impl BufferedFrame {
 
     fn freeze(self) -> Frame {
         let bytes = match self.memory {
-            Memory::Heap(bytes) => bytes.freeze().split_off(LENGTH),
+            Memory::Heap(bytes) => bytes.freeze().split_off(LENGTH_PREFIX_BYTES),
             Memory::Pages(pages, _) => Bytes::from_owner(pages),
         };
         Frame { bytes, arrived: std::time::Instant::now(), permit: Some(self.permit) }
@@ -243,7 +243,7 @@ impl BufferedFrame {
 }
 
 /// Returns once a frame is slow, others wait for memory, and there is disk space for it.
-async fn evicted(
+async fn wait_for_eviction(
     rate: &mut Option<ArrivalRate>,
     arrived: usize,
     length: usize,

@@ -16,9 +16,9 @@ use super::stream::Stream;
 
 /// The minimum size of a read, in bytes.
 const SMALL: usize = 4 * 1024;
-const LENGTH: usize = 4;
+const LENGTH_PREFIX_BYTES: usize = 4;
 /// The length and the API key.
-const HEAD: usize = LENGTH + 2;
+const HEADER_BYTES: usize = LENGTH_PREFIX_BYTES + 2;
 /// Frames of at least this many bytes get their own memory mapping, which returns to the OS on drop.
 const MMAP_THRESHOLD: usize = 1024 * 1024;
 
@@ -105,28 +105,33 @@ impl FrameReader {
             }
 
             let read = match self.length()? {
-                None => self.read(stream, LENGTH, LENGTH).await?,
-                Some(length) if self.buffer.len() >= LENGTH + length => {
+                None => self.read(stream, LENGTH_PREFIX_BYTES, LENGTH_PREFIX_BYTES).await?,
+                Some(length) if self.buffer.len() >= LENGTH_PREFIX_BYTES + length => {
                     return Ok(Some(self.split_frame(length)));
                 }
                 Some(length) if length > MAX_SMALL_FRAME => {
                     // A frame that will have to wait leaves its bytes in the socket.
                     let will_wait = self.reservation.is_some() || self.budget.has_large_waiters();
-                    let until = if will_wait { SMALL } else { LENGTH + MAX_SMALL_FRAME };
+                    let until = if will_wait { SMALL } else { LENGTH_PREFIX_BYTES + MAX_SMALL_FRAME };
                     if self.buffer.len() >= until {
                         self.start_large_frame(length).await?;
                         continue;
                     }
 
-                    let capacity =
-                        if will_wait || length >= MMAP_THRESHOLD { until } else { LENGTH + length };
+                    let capacity = if will_wait || length >= MMAP_THRESHOLD {
+                        until
+                    } else {
+                        LENGTH_PREFIX_BYTES + length
+                    };
                     self.read(stream, until, capacity).await?
                 }
-                Some(length) if length > SMALL && self.buffer.len() < HEAD => {
-                    self.read(stream, HEAD, HEAD).await?
+                Some(length) if length > SMALL && self.buffer.len() < HEADER_BYTES => {
+                    self.read(stream, HEADER_BYTES, HEADER_BYTES).await?
                 }
                 Some(length) if length > SMALL => return self.read_small(stream, length).await.map(Some),
-                Some(length) => self.read(stream, LENGTH + length, LENGTH + length).await?,
+                Some(length) => {
+                    self.read(stream, LENGTH_PREFIX_BYTES + length, LENGTH_PREFIX_BYTES + length).await?
+                }
             };
 
             if read == 0 {
@@ -136,7 +141,7 @@ impl FrameReader {
     }
 
     fn length(&self) -> Result<Option<usize>, FrameError> {
-        let Some(prefix) = self.buffer.first_chunk::<LENGTH>() else { return Ok(None) };
+        let Some(prefix) = self.buffer.first_chunk::<LENGTH_PREFIX_BYTES>() else { return Ok(None) };
         let length = i32::from_be_bytes(*prefix);
         match usize::try_from(length) {
             Ok(size) if size <= self.max => Ok(Some(size)),
@@ -145,7 +150,9 @@ impl FrameReader {
     }
 
     fn small_kind(&self) -> Option<SmallKind> {
-        let is = |api: ApiKey| self.buffer.get(LENGTH..HEAD) == Some(&api.code().to_be_bytes()[..]);
+        let is = |api: ApiKey| {
+            self.buffer.get(LENGTH_PREFIX_BYTES..HEADER_BYTES) == Some(&api.code().to_be_bytes()[..])
+        };
 
         // JoinGroup needs no reservation: its responses wait for all members, so early members could
         // otherwise use up the memory that the last one needs.
@@ -158,7 +165,7 @@ impl FrameReader {
     /// Reads the rest of a frame. It holds no reservation while it waits for the client, or after it is
     /// cancelled, so slow clients cannot exhaust the pool.
     async fn read_small(&mut self, stream: &mut Stream, length: usize) -> Result<Frame, FrameError> {
-        let end = LENGTH + length;
+        let end = LENGTH_PREFIX_BYTES + length;
         loop {
             self.readable(stream, end).await?;
             let permit = self.reserve_small(length).await;
@@ -222,8 +229,8 @@ impl FrameReader {
     }
 
     fn split_frame(&mut self, length: usize) -> Frame {
-        let mut bytes = self.buffer.split_to(LENGTH + length).freeze();
-        bytes::Buf::advance(&mut bytes, LENGTH);
+        let mut bytes = self.buffer.split_to(LENGTH_PREFIX_BYTES + length).freeze();
+        bytes::Buf::advance(&mut bytes, LENGTH_PREFIX_BYTES);
         if self.buffer.is_empty() {
             // The frame takes the buffer's memory with it, so an idle connection holds none.
             self.buffer = BytesMut::new();

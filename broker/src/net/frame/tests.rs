@@ -72,7 +72,7 @@ async fn a_small_fetch_request_waits_in_its_socket_and_delays_no_producer_or_hea
 
     drop((waiting, first));
     assert_eq!(second.reader.buffer.capacity(), SMALL);
-    assert_eq!(second.frame().await.bytes, fetch[LENGTH..]);
+    assert_eq!(second.frame().await.bytes, fetch[LENGTH_PREFIX_BYTES..]);
 }
 
 #[tokio::test]
@@ -92,7 +92,7 @@ async fn a_small_produce_request_waits_in_its_socket_and_delays_no_other_api() {
 
     drop((waiting, first, permits));
     assert_eq!((second.reader.buffer.capacity(), budget.used()), (SMALL, 0));
-    assert_eq!(second.frame().await.bytes, produce[LENGTH..]);
+    assert_eq!(second.frame().await.bytes, produce[LENGTH_PREFIX_BYTES..]);
 }
 
 #[tokio::test]
@@ -102,7 +102,7 @@ async fn slow_senders_long_polls_and_large_requests_delay_no_small_produce_reque
     let _large = budget.reserve(BUDGET).await;
     let _long_poll = Peer::sending(&budget, &request(ApiKey::Fetch, SIZE)).await.frame().await;
 
-    for sent in [LENGTH, HEAD, SIZE] {
+    for sent in [LENGTH_PREFIX_BYTES, HEADER_BYTES, SIZE] {
         let mut slow = Peer::sending(&budget, &produce[..sent]).await;
         let mut waiting = Box::pin(slow.frame());
         assert!(waits(&mut waiting).await);
@@ -111,7 +111,7 @@ async fn slow_senders_long_polls_and_large_requests_delay_no_small_produce_reque
 
         slow.client.write_all(&produce[sent..]).await.unwrap();
         let frame = slow.frame().await;
-        assert!(frame.permit.is_some() && frame.bytes == produce[LENGTH..]);
+        assert!(frame.permit.is_some() && frame.bytes == produce[LENGTH_PREFIX_BYTES..]);
     }
 }
 
@@ -128,5 +128,5 @@ async fn a_large_request_behind_others_waits_in_its_socket() {
     assert_eq!(peer.reader.buffer.capacity(), SMALL);
 
     drop((ahead, all));
-    assert_eq!(peer.frame().await.bytes, produce[LENGTH..]);
+    assert_eq!(peer.frame().await.bytes, produce[LENGTH_PREFIX_BYTES..]);
 }

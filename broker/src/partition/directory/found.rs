@@ -9,7 +9,9 @@ use ottla_log::{LogError, LogOpenOptions, Offset};
 use ottla_wire::Uuid;
 use tracing::warn;
 
-use super::partition_dir::{DELETED, STRAY, copy_name, partition_name, remove, topic_id, unique_suffix};
+use super::partition_dir::{
+    DELETED, STRAY, parse_future_dir_name, partition_name, remove, topic_id, unique_suffix,
+};
 use super::{Checkpoints, LogDirectory};
 use crate::partition::TopicPartition;
 
@@ -18,9 +20,9 @@ use crate::partition::TopicPartition;
 pub(in crate::partition) struct DirectoryScan {
     pub(in crate::partition) directory: Arc<LogDirectory>,
     pub(in crate::partition) checkpoints: Checkpoints,
-    pub(in crate::partition) clean: bool,
+    pub(in crate::partition) had_clean_shutdown: bool,
     partitions: BTreeMap<TopicPartition, Option<Uuid>>,
-    copies: Vec<FutureDir>,
+    future_dirs: Vec<FutureDir>,
     preserved: Vec<TopicPartition>,
 }
 
@@ -37,7 +39,7 @@ impl DirectoryScan {
     pub(in crate::partition) fn scan(directory: &Arc<LogDirectory>) -> Result<Self, LogError> {
         let disk = directory.disk();
         let path = directory.path();
-        let clean = CleanShutdown::read(&**disk, path)?.is_some();
+        let had_clean_shutdown = CleanShutdown::read(&**disk, path)?.is_some();
 
         let mut partitions = BTreeMap::new();
         let mut future_dirs = Vec::new();
@@ -48,7 +50,7 @@ impl DirectoryScan {
                 remove(&**disk, &path.join(&name));
             } else if let Some(partition) = partition_name(&name) {
                 partitions.insert(partition, topic_id(&**disk, &path.join(&name))?);
-            } else if let Some(partition) = copy_name(&name) {
+            } else if let Some(partition) = parse_future_dir_name(&name) {
                 let path = path.join(&name);
                 future_dirs.push(FutureDir { name: partition, topic_id: topic_id(&**disk, &path)?, path });
             }
@@ -58,20 +60,20 @@ impl DirectoryScan {
         Ok(Self {
             directory: Arc::clone(directory),
             checkpoints,
-            clean,
+            had_clean_shutdown,
             partitions,
-            copies: future_dirs,
+            future_dirs,
             preserved: Vec::new(),
         })
     }
 
     /// Removes the partition's directory from the scan result, and returns whether there was one. A directory
     /// of an older topic with the same name remains, and becomes a stray.
-    pub(in crate::partition) fn claim(&mut self, name: &TopicPartition, topic_id: Uuid) -> bool {
+    pub(in crate::partition) fn take_partition_dir(&mut self, name: &TopicPartition, topic_id: Uuid) -> bool {
         let is_match = match self.partitions.get(name) {
             None => false,
             Some(Some(id)) => *id == topic_id,
-            Some(None) => self.clean || self.is_empty(name),
+            Some(None) => self.had_clean_shutdown || self.is_empty(name),
         };
 
         if is_match {
@@ -81,26 +83,26 @@ impl DirectoryScan {
     }
 
     /// Removes a future replica of the partition from the scan result, and returns its path.
-    pub(in crate::partition) fn claim_copy(
+    pub(in crate::partition) fn take_future_dir(
         &mut self,
         name: &TopicPartition,
         topic_id: Uuid,
     ) -> Option<PathBuf> {
         let is_match = |future: &FutureDir| future.name == *name && future.topic_id == Some(topic_id);
-        let index = self.copies.iter().position(is_match)?;
-        Some(self.copies.swap_remove(index).path)
+        let index = self.future_dirs.iter().position(is_match)?;
+        Some(self.future_dirs.swap_remove(index).path)
     }
 
     /// Whether this directory contains a future replica of the partition.
-    pub(in crate::partition) fn has_copy(&self, name: &TopicPartition, topic_id: Uuid) -> bool {
-        self.copies.iter().any(|future| future.name == *name && future.topic_id == Some(topic_id))
+    pub(in crate::partition) fn has_future_dir(&self, name: &TopicPartition, topic_id: Uuid) -> bool {
+        self.future_dirs.iter().any(|future| future.name == *name && future.topic_id == Some(topic_id))
     }
 
     /// Keeps the partition's future replicas from being renamed as strays.
-    pub(in crate::partition) fn preserve_copies(&mut self, name: &TopicPartition) {
-        let before = self.copies.len();
-        self.copies.retain(|future| future.name != *name);
-        if self.copies.len() < before {
+    pub(in crate::partition) fn preserve_future_dirs(&mut self, name: &TopicPartition) {
+        let before = self.future_dirs.len();
+        self.future_dirs.retain(|future| future.name != *name);
+        if self.future_dirs.len() < before {
             self.preserved.push(name.clone());
         }
     }
@@ -132,7 +134,7 @@ impl DirectoryScan {
         let partitions = std::mem::take(&mut self.partitions).into_keys();
         let partitions = partitions.map(|name| (self.directory.path().join(name.to_string()), name));
         let future_dirs =
-            std::mem::take(&mut self.copies).into_iter().map(|future| (future.path, future.name));
+            std::mem::take(&mut self.future_dirs).into_iter().map(|future| (future.path, future.name));
 
         for (from, name) in partitions.chain(future_dirs).collect::<Vec<_>>() {
             let to = self.directory.path().join(format!("{name}.{}{STRAY}", unique_suffix()));
@@ -161,9 +163,9 @@ impl DirectoryScan {
     ) -> CheckpointedState {
         let Checkpoints { recovery_point, log_start, high_watermark, cleaner } = &self.checkpoints;
         CheckpointedState {
-            opening: LogOpenOptions {
+            open_options: LogOpenOptions {
                 restored: None,
-                clean: self.clean,
+                clean: self.had_clean_shutdown,
                 recovery_point: recovery_point.get(name).unwrap_or_default(),
                 log_start_offset: log_start.get(name).unwrap_or_default(),
                 cleaned_up_to: cleaner.get(name),
@@ -179,7 +181,7 @@ impl DirectoryScan {
 #[derive(Debug, Default)]
 pub(in crate::partition) struct CheckpointedState {
     /// Options for opening the log.
-    pub(in crate::partition) opening: LogOpenOptions,
+    pub(in crate::partition) open_options: LogOpenOptions,
     /// The last checkpointed high watermark, or 0 if there is none.
     pub(in crate::partition) high_watermark: Offset,
 }

@@ -92,17 +92,20 @@ impl Rounds {
             return !self.waiting.is_empty();
         }
 
-        let is_urgent = |request: &FlushRequest| request.ticket.is_some() && self.is_free(request);
-        self.running < MAX_CONCURRENT_ROUNDS && self.costs.are_high() && self.waiting.iter().any(is_urgent)
+        let is_urgent = |request: &FlushRequest| request.ticket.is_some() && self.can_flush(request);
+        self.running < MAX_CONCURRENT_ROUNDS
+            && self.costs.are_syncs_slow()
+            && self.waiting.iter().any(is_urgent)
     }
 
-    fn is_free(&self, request: &FlushRequest) -> bool {
+    fn can_flush(&self, request: &FlushRequest) -> bool {
         !self.flushing.contains(&request.address())
     }
 
     fn begin(&mut self) -> Vec<FlushRequest> {
         let waiting = std::mem::take(&mut self.waiting);
-        let (round, later): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|request| self.is_free(request));
+        let (round, later): (Vec<_>, Vec<_>) =
+            waiting.into_iter().partition(|request| self.can_flush(request));
         self.waiting = later;
 
         self.flushing.extend(round.iter().map(FlushRequest::address));

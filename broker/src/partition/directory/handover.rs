@@ -17,7 +17,7 @@ pub enum Handover {
     /// The disk has recovered.
     Withdrawn {
         /// The first version of the stall report without the directory.
-        report: u64,
+        report_version: u64,
         /// All resulting leader changes are at or below this metadata offset.
         offset: Option<i64>,
     },
@@ -27,7 +27,7 @@ pub enum Handover {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MetadataBarrier {
     /// The version of the stall report in that heartbeat.
-    pub report: u64,
+    pub report_version: u64,
     /// The offset, which may not be committed yet.
     pub offset: i64,
 }
@@ -36,7 +36,7 @@ pub struct MetadataBarrier {
 #[derive(Debug, Clone, Copy)]
 pub struct HandoverProgress {
     /// The version of the stall report that heartbeats carry from now on.
-    pub report: u64,
+    pub report_version: u64,
     /// The latest barrier.
     pub barrier: Option<MetadataBarrier>,
     /// The offset of the metadata that the partitions have applied.
@@ -47,20 +47,22 @@ impl Handover {
     /// The next state. `is_reported` says whether the current stall report lists the directory.
     #[must_use]
     pub fn next(self, is_reported: bool, progress: HandoverProgress) -> Self {
-        let (report, offset) = match self {
+        let (report_version, offset) = match self {
             _ if is_reported => return Self::Requested,
             Self::Settled => return Self::Settled,
-            Self::Requested => (progress.report, None),
-            Self::Withdrawn { report, offset } => (report, offset),
+            Self::Requested => (progress.report_version, None),
+            Self::Withdrawn { report_version, offset } => (report_version, offset),
         };
 
         // Use the lowest barrier offset: a slow broker may never reach the latest one, and a controller
         // failover can truncate the metadata log.
-        let latest =
-            progress.barrier.filter(|barrier| barrier.report >= report).map(|barrier| barrier.offset);
+        let latest = progress
+            .barrier
+            .filter(|barrier| barrier.report_version >= report_version)
+            .map(|barrier| barrier.offset);
         match offset.into_iter().chain(latest).min() {
             Some(offset) if offset <= progress.applied_offset => Self::Settled,
-            offset => Self::Withdrawn { report, offset },
+            offset => Self::Withdrawn { report: report_version, offset },
         }
     }
 }
@@ -70,10 +72,14 @@ mod tests {
     use super::Handover::{Requested, Settled};
     use super::*;
 
-    fn progress(report: u64, (acked_version, offset): (u64, i64), applied_offset: i64) -> HandoverProgress {
+    fn progress(
+        report_version: u64,
+        (acked_version, offset): (u64, i64),
+        applied_offset: i64,
+    ) -> HandoverProgress {
         HandoverProgress {
-            report,
-            barrier: Some(MetadataBarrier { report: acked_version, offset }),
+            report_version,
+            barrier: Some(MetadataBarrier { report_version: acked_version, offset }),
             applied_offset,
         }
     }

@@ -57,7 +57,7 @@ pub struct LogDirectory {
     file_system: Arc<FileSystem>,
     offline: AtomicBool,
     cordoned: AtomicBool,
-    hosted: AtomicUsize,
+    partition_count: AtomicUsize,
     load_progress: Mutex<LogLoadProgress>,
     failures: Arc<Notify>,
     /// Opened up front, because a sync reports only the write errors since the open. `None` if the platform
@@ -114,7 +114,7 @@ impl LogDirectory {
         failures: Arc<Notify>,
         offline: bool,
     ) -> Self {
-        let (cordoned, hosted, commits, write_back, write_queue, stalls) = Default::default();
+        let (cordoned, partition_count, commits, write_back, write_queue, stalls) = Default::default();
         let disk: Arc<dyn Disk> = watched_disk::WatchedDisk::new(disk, &stalls);
         let tree = disk.tree(&path).ok();
         let offline = offline.into();
@@ -126,7 +126,7 @@ impl LogDirectory {
             file_system,
             offline,
             cordoned,
-            hosted,
+            partition_count,
             load_progress: Mutex::new(LogLoadProgress {
                 found: 0,
                 opened: 0,
@@ -181,8 +181,8 @@ impl LogDirectory {
     }
 
     /// Number of partitions in it.
-    pub fn hosted(&self) -> usize {
-        self.hosted.load(Ordering::Relaxed)
+    pub fn partition_count(&self) -> usize {
+        self.partition_count.load(Ordering::Relaxed)
     }
 
     /// The progress of log loading at startup.
@@ -203,18 +203,18 @@ impl LogDirectory {
         progress.last_progress = clock::monotonic();
     }
 
-    pub(in crate::partition) fn increment_hosted(&self) {
-        self.hosted.fetch_add(1, Ordering::Relaxed);
+    pub(in crate::partition) fn increment_partition_count(&self) {
+        self.partition_count.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(in crate::partition) fn decrement_hosted(&self) {
-        self.hosted.fetch_sub(1, Ordering::Relaxed);
+    pub(in crate::partition) fn decrement_partition_count(&self) {
+        self.partition_count.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// Makes the entries of the partition directories durable. A failure takes the directory offline.
     pub(in crate::partition) fn sync_entries(&self) {
         if let Err(error) = self.disk.sync_dir(&self.path) {
-            self.fence(&format!("failed to sync {}: {error}", self.path.display()));
+            self.take_offline(&format!("failed to sync {}: {error}", self.path.display()));
         }
     }
 
@@ -281,7 +281,7 @@ impl LogDirectory {
             return;
         }
 
-        self.fence(&format!("{partition}: {error}"));
+        self.take_offline(&format!("{partition}: {error}"));
     }
 
     /// The path that clients see.
@@ -290,7 +290,7 @@ impl LogDirectory {
     }
 
     /// Takes the directory offline. Its partitions reject all operations from now on.
-    pub fn fence(&self, reason: &str) {
+    pub fn take_offline(&self, reason: &str) {
         if !self.offline.swap(true, Ordering::AcqRel) {
             error!(directory = %self.path.display(), reason, "log directory failed and is now offline; \
                  its replicas are unavailable on this broker (see \

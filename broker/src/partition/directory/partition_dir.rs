@@ -128,7 +128,7 @@ pub(super) fn partition_name(name: &str) -> Option<TopicPartition> {
 }
 
 /// Parses the name of a future replica's directory.
-pub(super) fn copy_name(name: &str) -> Option<TopicPartition> {
+pub(super) fn parse_future_dir_name(name: &str) -> Option<TopicPartition> {
     split(name.strip_suffix(FUTURE)?.rsplit_once('.')?.0)
 }
 
@@ -217,9 +217,12 @@ mod tests {
     #[test]
     fn parses_kafka_future_directory_names() {
         let unique = unique_suffix();
-        assert_eq!(copy_name(&format!("a.b-c-3.{unique}-future")), Some(TopicPartition::new("a.b-c", 3)));
+        assert_eq!(
+            parse_future_dir_name(&format!("a.b-c-3.{unique}-future")),
+            Some(TopicPartition::new("a.b-c", 3))
+        );
         for other in ["a-3", "a-3.-delete", "a-x.1-future", "a-3-future"] {
-            assert_eq!(copy_name(other), None, "{other}");
+            assert_eq!(parse_future_dir_name(other), None, "{other}");
         }
     }
 }

@@ -32,7 +32,7 @@ pub(super) struct SyncCosts {
     /// Time to sync the file system, for any number of logs.
     file_system: Option<Duration>,
     /// Duration of a round with either strategy.
-    wait: Duration,
+    round_duration: Duration,
     preferred: SyncStrategy,
     /// When the slower strategy is next tried.
     next_probe: Duration,
@@ -41,12 +41,12 @@ pub(super) struct SyncCosts {
 
 impl Default for SyncCosts {
     fn default() -> Self {
-        let wait = Duration::ZERO;
+        let round_duration = Duration::ZERO;
         let next_probe = Duration::ZERO;
         Self {
             per_log: None,
             file_system: None,
-            wait,
+            round_duration,
             preferred: SyncStrategy::FileSystem,
             next_probe,
             probe_interval: MIN_PROBE_INTERVAL,
@@ -85,13 +85,13 @@ impl SyncCosts {
     }
 
     /// Whether syncs are so slow that several should run concurrently.
-    pub(super) fn are_high(&self) -> bool {
-        self.wait >= SLOW_SYNC
+    pub(super) fn are_syncs_slow(&self) -> bool {
+        self.round_duration >= SLOW_SYNC
     }
 
     /// Records the duration of a round.
     pub(super) fn record(&mut self, strategy: SyncStrategy, logs: usize, time: Duration) {
-        self.wait = smoothed(Some(self.wait), time, AVERAGE_WINDOW);
+        self.round_duration = smoothed(Some(self.round_duration), time, AVERAGE_WINDOW);
 
         // The slower strategy's average is stale, so the new sample replaces it.
         let window = if strategy == self.preferred { AVERAGE_WINDOW } else { 1 };
@@ -173,12 +173,12 @@ mod tests {
         for _ in 0..LOGS {
             costs.record(SyncStrategy::PerLog, LOGS, 4 * SLOW_SYNC);
         }
-        assert!(costs.are_high());
+        assert!(costs.are_syncs_slow());
 
         for _ in 0..2 * LOGS {
             costs.record(SyncStrategy::FileSystem, LOGS, SLOW_SYNC / 4);
         }
-        assert!(!costs.are_high());
+        assert!(!costs.are_syncs_slow());
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub enum RequiredAcks {
 pub enum AppendMode {
     /// It only writes to the page cache. If the log is locked for long or must roll, it fails with
     /// [`ProduceError::WouldBlock`], and the caller repeats it with [`Partition::run_queued`].
-    Quick,
+    NonBlocking,
     /// It waits for the log's lock and for syncs.
     MayBlock,
 }
@@ -77,7 +77,7 @@ impl From<Verification> for TransactionCheck<'_> {
 
 impl Partition {
     /// Appends one produce request's records as the leader. With [`RequiredAcks::All`], the caller then
-    /// awaits [`Partition::wait_committed_under`]. The write goes to the page cache, so it is fast but can
+    /// awaits [`Partition::wait_committed_in_epoch`]. The write goes to the page cache, so it is fast but can
     /// block. Transactions are not verified: see [`Partition::append_verified`].
     ///
     /// # Errors
@@ -121,7 +121,7 @@ impl Partition {
         self.check_may_append(&leadership, RequiredAcks::Leader)?;
 
         // Fail before validating, because the queued attempt would validate again.
-        if mode == AppendMode::Quick && self.has_slow_writes() && self.log.is_locked() {
+        if mode == AppendMode::NonBlocking && self.has_slow_writes() && self.log.is_locked() {
             return Err(ProduceError::WouldBlock);
         }
 
@@ -130,12 +130,12 @@ impl Partition {
         let batch = ValidatedBatch::new(&append.records, view.config(), epoch, append.origin, append.now);
 
         let mut locked = match mode {
-            AppendMode::Quick => self.lock_briefly().ok_or(ProduceError::WouldBlock)?,
+            AppendMode::NonBlocking => self.lock_briefly().ok_or(ProduceError::WouldBlock)?,
             AppendMode::MayBlock => self.log.write(),
         };
         let log = locked.as_mut().ok_or(ProduceError::NotLeader)?;
         let is_slow = batch.as_ref().is_ok_and(|batch| log.is_slow_append(batch, append.now));
-        if is_slow && mode == AppendMode::Quick {
+        if is_slow && mode == AppendMode::NonBlocking {
             return Err(ProduceError::WouldBlock);
         }
 
@@ -185,7 +185,7 @@ impl Partition {
         self: &Arc<Self>,
         append: impl FnOnce(&Arc<Self>) -> Result<LogAppendInfo, ProduceError> + Send + 'static,
     ) -> Result<LogAppendInfo, ProduceError> {
-        let is_blocked = || self.is_paused() || self.is_write_blocked();
+        let is_blocked = || self.is_disk_paused() || self.is_write_blocked();
         let blocked =
             || if self.leadership().is_leader { ProduceError::Stalled } else { ProduceError::NotLeader };
 

@@ -65,7 +65,7 @@ impl Partition {
             let log = self.log.view()?;
             match log.read_retained(offsets.start, limits) {
                 Err(ReadError::Outdated) => Err(PartitionError::Outdated),
-                read => Ok((read, log.cleanings())),
+                read => Ok((read, log.compaction_swaps())),
             }
         })?;
 

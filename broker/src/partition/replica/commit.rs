@@ -16,34 +16,34 @@ pub(super) struct CommitWatch(watch::Sender<CommitState>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct CommitState {
     high_watermark: Offset,
-    led: EpochsLed,
+    epochs_led: EpochsLed,
     /// The directory has not failed.
     is_alive: bool,
 }
 
 impl CommitWatch {
     pub(super) fn new(high_watermark: Offset, epochs_led: EpochsLed) -> Self {
-        Self(watch::Sender::new(CommitState { high_watermark, led: epochs_led, is_alive: true }))
+        Self(watch::Sender::new(CommitState { high_watermark, epochs_led, is_alive: true }))
     }
 }
 
 impl CommitState {
     /// Whether the records below `offset` that were appended under `epoch` are committed.
     fn is_committed(&self, epoch: i32, offset: Offset) -> bool {
-        self.led.contains(epoch) && self.high_watermark >= offset
+        self.epochs_led.contains(epoch) && self.high_watermark >= offset
     }
 
     /// Whether waiting is pointless: this broker has lost the leadership under `epoch`, or its disk has
     /// failed.
     fn has_lost_leadership(&self, epoch: i32) -> bool {
-        !self.led.contains(epoch) || !self.is_alive
+        !self.epochs_led.contains(epoch) || !self.is_alive
     }
 }
 
 impl Partition {
     /// Whether the batch is already committed because this is the only replica. Otherwise the caller must
     /// wait.
-    pub fn is_committed_alone(&self, appended: &LogAppendInfo) -> bool {
+    pub fn is_committed_as_sole_replica(&self, appended: &LogAppendInfo) -> bool {
         let leadership = self.leadership_state.leadership();
         leadership.is_sole_replica()
             && leadership.epoch == appended.leader_epoch.0
@@ -52,14 +52,14 @@ impl Partition {
 
     /// Whether this broker has been the leader continuously since `epoch`.
     pub fn leads_since(&self, epoch: i32) -> bool {
-        self.leadership_state.leadership().is_leader && self.commits.0.borrow().led.contains(epoch)
+        self.leadership_state.leadership().is_leader && self.commits.0.borrow().epochs_led.contains(epoch)
     }
 
     /// The high watermark for records appended under `epoch`. Returns `None` once another broker may have
     /// led, because those offsets may then hold different records.
-    pub fn committed_under(&self, epoch: LeaderEpoch) -> Option<Offset> {
+    pub fn high_watermark_in_epoch(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let committed = *self.commits.0.borrow();
-        let is_valid = committed.led.contains(epoch.0) || !is_enforced(Invariant::CheckLeaderEpoch);
+        let is_valid = committed.epochs_led.contains(epoch.0) || !is_enforced(Invariant::CheckLeaderEpoch);
         is_valid.then_some(committed.high_watermark)
     }
 
@@ -67,7 +67,7 @@ impl Partition {
     #[cfg(test)]
     pub(crate) async fn wait_committed(&self, offset: Offset) -> Result<(), ProduceError> {
         let epoch = self.leadership_state.leadership().epoch;
-        self.wait_committed_under(LeaderEpoch(epoch), offset).await
+        self.wait_committed_in_epoch(LeaderEpoch(epoch), offset).await
     }
 
     /// Waits until the records below `offset` that were appended under `epoch` are committed.
@@ -75,7 +75,11 @@ impl Partition {
     /// # Errors
     /// The leader changed, the partition was removed, its directory failed, or the ISR has shrunk below
     /// `min.insync.replicas`.
-    pub async fn wait_committed_under(&self, epoch: LeaderEpoch, offset: Offset) -> Result<(), ProduceError> {
+    pub async fn wait_committed_in_epoch(
+        &self,
+        epoch: LeaderEpoch,
+        offset: Offset,
+    ) -> Result<(), ProduceError> {
         let mut committed = self.commits.0.subscribe();
         let is_done =
             |state: &CommitState| state.is_committed(epoch.0, offset) || state.has_lost_leadership(epoch.0);
@@ -139,7 +143,8 @@ impl Partition {
         let mut committed = self.commits.0.subscribe();
         let reached = || self.low_watermark().filter(|low| *low >= offset);
         let is_done = |state: &CommitState| reached().is_some() || state.has_lost_leadership(epoch);
-        let kept_leadership = committed.wait_for(is_done).await.is_ok_and(|state| state.led.contains(epoch));
+        let kept_leadership =
+            committed.wait_for(is_done).await.is_ok_and(|state| state.epochs_led.contains(epoch));
 
         self.check_leader(-1)?;
         reached().filter(|_| kept_leadership).ok_or(PartitionError::NotLeader)
@@ -148,11 +153,11 @@ impl Partition {
     /// Publishes the commit state and wakes the waiters. The high watermark is read under the channel's lock.
     /// Otherwise a thread could overwrite a newer value that another thread has just published.
     pub(super) fn publish_commit_state(&self) {
-        self.context.due.mark_high_watermarks();
+        self.context.due_work.mark_high_watermarks_dirty();
         self.commits.0.send_modify(|committed| {
             *committed = CommitState {
                 high_watermark: self.high_watermark(),
-                led: self.leadership_state.epochs_led(),
+                epochs_led: self.leadership_state.epochs_led(),
                 is_alive: !self.log.is_offline(),
             };
         });

@@ -118,8 +118,9 @@ impl Partition {
         now: TimestampMs,
     ) -> Result<(), LogError> {
         let flushed = self.with_log(|log| log.complete_flush(flush, result, now)).unwrap_or(Ok(()));
-        flushed
-            .inspect_err(|error| self.directory().fence(&format!("{}: failed to flush: {error}", self.name)))
+        flushed.inspect_err(|error| {
+            self.directory().take_offline(&format!("{}: failed to flush: {error}", self.name))
+        })
     }
 
     /// Whether the partition acknowledges only flushed records and has unflushed ones.

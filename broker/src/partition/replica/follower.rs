@@ -33,7 +33,7 @@ pub(super) struct FollowerProgress {
     /// The high watermark in its last response. Tracked only if consumers read from followers.
     pub(super) sent_high_watermark: Option<Offset>,
     /// The fetch session that skips this partition because the follower has the whole log.
-    pub(super) idle_in: Option<LastFetchTime>,
+    pub(super) idle_session: Option<LastFetchTime>,
 }
 
 /// A follower keeps fetching from the same offset, although records were available at its previous fetch.
@@ -60,7 +60,7 @@ impl FollowerProgress {
     /// Records a fetch. A follower that fetches from the leader's log end is caught up now. One that fetches
     /// from the log end as of its previous fetch was caught up at that time.
     pub(super) fn record_fetch(&mut self, fetch: &FollowerFetch, leader_end: Offset) {
-        self.end_idleness();
+        self.mark_active();
 
         let is_repeated =
             self.end == Some(fetch.offset) && self.last_fetch.is_some_and(|(end, _)| end > fetch.offset);
@@ -83,23 +83,24 @@ impl FollowerProgress {
 
     /// Like `caught_up_at`, but including the fetches that skipped the partition.
     pub(super) fn last_caught_up(&self) -> Option<Millis> {
-        self.caught_up_at.max(self.idle_in.as_ref().map(|session| Millis(session.0.load(Ordering::Relaxed))))
+        self.caught_up_at
+            .max(self.idle_session.as_ref().map(|session| Millis(session.0.load(Ordering::Relaxed))))
     }
 
     pub(super) fn is_idle_in(&self, session: &LastFetchTime) -> bool {
-        self.idle_in.as_ref().is_some_and(|idle_session| Arc::ptr_eq(&idle_session.0, &session.0))
+        self.idle_session.as_ref().is_some_and(|idle_session| Arc::ptr_eq(&idle_session.0, &session.0))
     }
 
     /// From now on, only fetches that read the partition count.
-    pub(super) fn end_idleness(&mut self) {
-        (self.caught_up_at, self.idle_in) = (self.last_caught_up(), None);
+    pub(super) fn mark_active(&mut self) {
+        (self.caught_up_at, self.idle_session) = (self.last_caught_up(), None);
     }
 
     /// Resets a follower that left the ISR, so that the high watermark ignores it until it catches up again.
     /// A repeated fetch is remembered. Otherwise a stuck follower would flap in and out of the ISR and delay
     /// producers each time.
     pub(super) fn mark_out_of_sync(&mut self) {
-        (self.caught_up_at, self.idle_in) = (None, None);
+        (self.caught_up_at, self.idle_session) = (None, None);
         if self.repeated_fetch.is_none() {
             self.last_fetch = None;
         }

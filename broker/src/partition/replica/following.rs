@@ -116,7 +116,7 @@ impl Partition {
         mode: AppendMode,
         now: TimestampMs,
     ) -> Result<(), FollowError> {
-        let is_nonblocking = matches!(mode, AppendMode::Quick);
+        let is_nonblocking = matches!(mode, AppendMode::NonBlocking);
         let mut guard = if is_nonblocking {
             self.lock_briefly().ok_or(FollowError::WouldBlock)?
         } else {
@@ -309,7 +309,7 @@ impl Partition {
             }
 
             self.marker_gaps.lock().trust(leader_epoch);
-            log.restart_after(prefix, now)
+            log.reset_to_remote_prefix(prefix, now)
         })
     }
 
@@ -366,13 +366,13 @@ impl Partition {
     }
 
     /// Whether the log was truncated since its future replica was last aligned with it.
-    pub(in crate::partition) fn is_copy_stale(&self) -> bool {
-        self.pending_truncation.is_copy_stale()
+    pub(in crate::partition) fn is_future_log_stale(&self) -> bool {
+        self.pending_truncation.is_future_log_stale()
     }
 
     /// The offset at which `future_log` diverges from the log, if it does. Resets the tracking of truncations
     /// for the future replica.
-    pub(in crate::partition) fn copy_divergence(&self, future_log: &Log) -> Option<Offset> {
+    pub(in crate::partition) fn future_log_divergence(&self, future_log: &Log) -> Option<Offset> {
         // The log's lock ensures that the next call sees any later truncation.
         self.read_log(|log| future_log.diverging_offset(log, self.pending_truncation.take_lowest_end()))
             .flatten()

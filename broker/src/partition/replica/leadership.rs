@@ -74,7 +74,7 @@ impl Leadership {
 #[derive(Debug)]
 pub(super) struct LeadershipState {
     leadership: ArcSwap<Leadership>,
-    since: AtomicI32,
+    first_epoch: AtomicI32,
     /// The latest epoch that the new leader has confirmed as ended, even if the local metadata is behind.
     superseded_epoch: AtomicI32,
 }
@@ -96,7 +96,7 @@ impl EpochsLed {
 impl LeadershipState {
     pub(super) fn new(leadership: Leadership) -> Self {
         Self {
-            since: AtomicI32::new(leadership.epoch),
+            first_epoch: AtomicI32::new(leadership.epoch),
             superseded_epoch: AtomicI32::new(i32::MIN),
             leadership: ArcSwap::from_pointee(leadership),
         }
@@ -107,7 +107,7 @@ impl LeadershipState {
     }
 
     pub(super) fn epochs_led(&self) -> EpochsLed {
-        EpochsLed { first: self.since.load(Ordering::Acquire), last: self.leadership.load().epoch }
+        EpochsLed { first: self.first_epoch.load(Ordering::Acquire), last: self.leadership.load().epoch }
     }
 
     /// Applies the leadership from the current metadata.
@@ -115,14 +115,14 @@ impl LeadershipState {
         let new = Arc::new(leadership);
         let old = self.leadership.swap(Arc::clone(&new));
         if old != new && !new.continues(&old) {
-            self.since.store(new.epoch, Ordering::Release);
+            self.first_epoch.store(new.epoch, Ordering::Release);
         }
     }
 
     /// Ends the leadership and empties the range of led epochs.
     pub(super) fn end(&self) {
         self.leadership.rcu(|leadership| Leadership { is_leader: false, ..(**leadership).clone() });
-        self.since.store(i32::MAX, Ordering::Release);
+        self.first_epoch.store(i32::MAX, Ordering::Release);
     }
 }
 

@@ -308,7 +308,7 @@ impl Partition {
         }
 
         if self.bounds.raise_high_watermark(log.start_offset()) {
-            self.context.due.mark_high_watermarks();
+            self.context.due_work.mark_high_watermarks_dirty();
         }
         self.update_watermarks(role);
 
@@ -343,7 +343,7 @@ impl Partition {
         drop(role);
 
         if let Some(before) = was_above {
-            self.context.due.mark_high_watermarks();
+            self.context.due_work.mark_high_watermarks_dirty();
             let now = log.end_offset();
             warn!(partition = %self.name(), %before, %now, "log truncation lowered the high watermark: \
                  this replica dropped committed records that the leader does not have, as after an \

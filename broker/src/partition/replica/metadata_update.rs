@@ -91,7 +91,7 @@ impl Partition {
         }
         let needs_flush =
             leadership.is_leader && leadership.durable_acks && log.recovery_point() < log.end_offset();
-        self.enter(log, leadership);
+        self.apply_leadership(log, leadership);
 
         drop(locked);
         self.notify_changed();
@@ -102,7 +102,7 @@ impl Partition {
 
     /// Becomes leader or follower according to `leadership`. A leader's epoch starts at its log end offset at
     /// the election, whether it appends or not (KIP-101).
-    pub(super) fn enter(&self, log: &mut Log, leadership: Leadership) {
+    pub(super) fn apply_leadership(&self, log: &mut Log, leadership: Leadership) {
         if !leadership.continues(&self.leadership_state.leadership()) {
             // Drop the verification guards: another leader may append the markers that would invalidate them.
             self.guards.lock().clear();

@@ -55,7 +55,7 @@ use ottla_log::{Log, LogError, LogView, Offset, Purge, TimestampMs};
 use ottla_wire::Uuid;
 use parking_lot::Mutex;
 
-use super::due::{DueMarks, PeriodicTask};
+use super::due::{PeriodicTask, QueuedFlags};
 use super::{BrokerContext, LogDirectory, TopicPartition};
 use bounds::{Bounds, LsoChange};
 use cleaning::CleaningGate;
@@ -94,7 +94,7 @@ pub struct Partition {
     rejected_batches: Mutex<RejectedBatches>,
     guards: Mutex<VerificationGuards>,
     marker_gaps: Mutex<MarkerGapDetector>,
-    pub(super) due: DueMarks,
+    pub(super) queued_tasks: QueuedFlags,
     failed_reads: AtomicU64,
     traffic: traffic::LeaderTraffic,
     slow_writes: SlowWrites,
@@ -121,7 +121,7 @@ impl Partition {
         let lost_segments = log.take_lost_segments();
 
         let partition = Arc::new_cyclic(|partition| Self {
-            due: DueMarks::new(partition),
+            queued_tasks: QueuedFlags::new(partition),
             name,
             topic_id,
             context,
@@ -146,7 +146,7 @@ impl Partition {
             marker_gaps: Mutex::default(),
         });
 
-        partition.with_log(|log| partition.enter(log, leadership));
+        partition.with_log(|log| partition.apply_leadership(log, leadership));
         for lost in lost_segments {
             partition.report_damage(&lost);
         }
@@ -174,7 +174,7 @@ impl Partition {
     }
 
     /// Whether its directory's disk completes no writes at the moment.
-    pub fn is_paused(&self) -> bool {
+    pub fn is_disk_paused(&self) -> bool {
         self.log.directory().is_paused()
     }
 
@@ -264,7 +264,7 @@ impl Partition {
     /// Replaces the log with `copy`, which is stored in `target`, if `prepare` returns true. `prepare` gets
     /// the copy and the original while appends and flushes are blocked. Returns the unused log: the original
     /// after a swap, otherwise the copy.
-    pub(super) fn exchange_log<E>(
+    pub(super) fn swap_log<E>(
         &self,
         mut copy: Log,
         target: &Arc<LogDirectory>,
@@ -330,7 +330,7 @@ impl Partition {
         self.bounds.set_transactions(log.first_open_offset(), log.last_marker());
         if log.start_offset() != self.log_start_offset() || log.end_offset() < self.log_end_offset() {
             // Sessions see the new offsets, because their reads wait until the view is published.
-            self.waiters.mark_all();
+            self.waiters.notify_all_sessions();
         }
 
         if log.has_files_to_purge() {
@@ -370,7 +370,7 @@ impl Partition {
         match self.bounds.lso_change_since(before) {
             LsoChange::Follows => self.waiters.committed.notify(wakeup),
             LsoChange::MayJump => self.waiters.committed.notify(WakeUp::Changed),
-            LsoChange::Blocked => self.waiters.committed.mark(),
+            LsoChange::Blocked => self.waiters.committed.notify_sessions(),
         }
     }
 

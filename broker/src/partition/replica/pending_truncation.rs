@@ -71,7 +71,7 @@ impl PendingTruncation {
     }
 
     /// Whether the log was truncated since the future replica was last aligned.
-    pub(super) fn is_copy_stale(&self) -> bool {
+    pub(super) fn is_future_log_stale(&self) -> bool {
         self.lowest.load(Ordering::Acquire) != NOT_TRUNCATED
     }
 
@@ -106,13 +106,13 @@ mod tests {
     #[test]
     fn a_future_replica_is_truncated_to_the_lowest_end() {
         let pending = PendingTruncation::default();
-        assert!(!pending.is_copy_stale());
+        assert!(!pending.is_future_log_stale());
 
         [7, 3, 5].into_iter().for_each(|end| pending.record_end(Offset(end)));
-        assert!(pending.is_copy_stale());
+        assert!(pending.is_future_log_stale());
         assert_eq!(pending.take_lowest_end(), Offset(3));
 
-        assert!(!pending.is_copy_stale());
+        assert!(!pending.is_future_log_stale());
         assert_eq!(pending.take_lowest_end(), Offset(NOT_TRUNCATED));
     }
 }

@@ -162,7 +162,7 @@ impl PartitionReader<'_> {
 
         let reads_committed = isolation == Isolation::ReadCommitted;
         let generation = self.log.generation();
-        self.partition.tier.serving(&self.log, offsets.start)?.read(RemoteFetch {
+        self.partition.tier.source_for(&self.log, offsets.start)?.read(RemoteFetch {
             offsets,
             max_bytes,
             min_one,

@@ -39,7 +39,7 @@ impl SlowWrites {
 impl Partition {
     /// Whether the log is locked by a segment roll, a truncation or a write to an unresponsive disk.
     pub fn is_write_blocked(&self) -> bool {
-        self.slow_writes.is_running.load(Ordering::Relaxed) || (self.is_paused() && self.log.is_locked())
+        self.slow_writes.is_running.load(Ordering::Relaxed) || (self.is_disk_paused() && self.log.is_locked())
     }
 
     /// Runs `work`, which locks the log, on the blocking pool, after the work that was queued before. Returns

@@ -116,7 +116,7 @@ impl TierLink {
 
     /// Selects the backup or tiered storage for `offset`. This uses the local log's state, because tiered
     /// storage would report offsets that are not yet restored as expired.
-    pub(super) fn serving(
+    pub(super) fn source_for(
         &self,
         log: &LogView,
         offset: Offset,
@@ -167,7 +167,7 @@ impl Partition {
 
     /// The remote storage for an offset below the local log start offset, once it is attached.
     pub fn remote_tier(&self, offset: Offset) -> Option<Arc<dyn RemoteTier>> {
-        self.tier.serving(&*self.log.view().ok()?, offset).ok()
+        self.tier.source_for(&*self.log.view().ok()?, offset).ok()
     }
 
     /// Builds a consumer's remote read from `offset`. `None` unless that offset is remote and visible to it.
@@ -421,7 +421,7 @@ impl Partition {
     pub fn request_bootstrap(&self) {
         match self.tier.get() {
             Ok(tier) => tier.request_bootstrap(),
-            Err(_) => self.context().due.tier_needed.notify_one(),
+            Err(_) => self.context().due_work.tier_needed.notify_one(),
         }
     }
 }

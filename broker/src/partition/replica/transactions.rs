@@ -13,7 +13,7 @@ use super::{Partition, RequiredAcks};
 use crate::partition::ProduceError;
 
 impl Partition {
-    /// Appends a marker with acks=all. The caller then awaits [`Partition::wait_committed_under`]. Markers
+    /// Appends a marker with acks=all. The caller then awaits [`Partition::wait_committed_in_epoch`]. Markers
     /// may use the disk space reserved for coordinators.
     ///
     /// # Errors

@@ -17,7 +17,7 @@ const MAX_UNSEEN_CHANGES: usize = 1024;
 /// may change the response.
 #[derive(Debug)]
 pub struct Waiter {
-    missing: AtomicUsize,
+    missing_bytes: AtomicUsize,
     wake: Notify,
 }
 
@@ -33,7 +33,7 @@ pub(super) enum WakeUp {
 impl Waiter {
     /// Waits for `missing` more bytes, at least one.
     pub fn new(missing: usize) -> Self {
-        Self { missing: AtomicUsize::new(missing.max(1)), wake: Notify::new() }
+        Self { missing_bytes: AtomicUsize::new(missing.max(1)), wake: Notify::new() }
     }
 
     /// Waits until the fetch should read again.
@@ -57,7 +57,7 @@ impl Waiter {
             WakeUp::Changed => true,
             WakeUp::Bytes(bytes) => {
                 let subtract = |missing: usize| Some(missing.saturating_sub(bytes));
-                let before = self.missing.fetch_update(Ordering::AcqRel, Ordering::Acquire, subtract);
+                let before = self.missing_bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, subtract);
                 before.is_ok_and(|before| before <= bytes)
             }
         };
@@ -151,10 +151,10 @@ impl Waiters {
         self.followers.notify(event);
     }
 
-    pub(super) fn mark_all(&self) {
-        self.uncommitted.mark();
-        self.committed.mark();
-        self.followers.mark();
+    pub(super) fn notify_all_sessions(&self) {
+        self.uncommitted.notify_sessions();
+        self.committed.notify_sessions();
+        self.followers.notify_sessions();
     }
 }
 
@@ -208,7 +208,7 @@ impl WaitList {
     }
 
     /// Reports a change that belongs in a session's next response, but does not end a long poll.
-    pub(super) fn mark(&self) {
+    pub(super) fn notify_sessions(&self) {
         self.list.lock().report(None);
     }
 

@@ -113,9 +113,9 @@ impl ReplicaManager {
             return;
         };
 
-        directory.increment_hosted();
-        let restored = backup_state::restored_offsets(image, &name.topic, name.partition);
-        let creation = Creation { directory, topic_id: topic.id, config: config.log.clone(), restored };
+        directory.increment_partition_count();
+        let restored_range = backup_state::restored_offsets(image, &name.topic, name.partition);
+        let creation = Creation { directory, topic_id: topic.id, config: config.log.clone(), restored_range };
         self.changes.push(name, Change::Create(Box::new(creation)), now);
     }
 
@@ -176,14 +176,14 @@ impl ReplicaManager {
         let leadership = leadership(&self.config, (name.partition, state), config);
         let context = Arc::clone(&self.context);
         let partition = Partition::new(name, topic_id, directory, context, log, leadership, Offset::ZERO);
-        self.new.add(Arc::clone(&partition));
+        self.new_partitions.add(Arc::clone(&partition));
         self.insert(partition, Some(state));
         true
     }
 
     /// Adds the replicas that a full or blocked disk delayed. `image` is the one that was applied last.
     pub fn create_missing(self: &Arc<Self>, image: &MetadataImage, now: TimestampMs) {
-        if self.shortage.take() {
+        if self.space_shortage.take() {
             for topic in image.topics.iter() {
                 self.apply_topic(image, topic, &|_| false, false, now);
             }
@@ -201,7 +201,7 @@ impl ReplicaManager {
         let hosted = Arc::clone(&partition);
         self.hosted.write().entry(name.topic).or_default().insert(name.partition, hosted);
 
-        self.context.due.mark_high_watermarks();
+        self.context.due_work.mark_high_watermarks_dirty();
         self.track_if_misplaced(&partition, state);
     }
 

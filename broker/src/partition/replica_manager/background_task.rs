@@ -62,15 +62,16 @@ impl BackgroundTask {
         });
 
         let sync_new = partitions.directories.iter().map(|directory| {
-            let schedule = Schedule::SyncNew(partitions.new.added.subscribe(), Arc::clone(directory));
+            let schedule =
+                Schedule::SyncNew(partitions.new_partitions.added.subscribe(), Arc::clone(directory));
             Self::new("new partitions", partitions, schedule, now)
         });
 
-        repeated.chain(sync_new).chain(Self::movers(partitions, now)).collect()
+        repeated.chain(sync_new).chain(Self::move_tasks(partitions, now)).collect()
     }
 
     /// One task per concurrent move, as set by `num.replica.alter.log.dirs.threads`.
-    pub(super) fn movers(partitions: &Arc<ReplicaManager>, now: Millis) -> impl Iterator<Item = Self> {
+    pub(super) fn move_tasks(partitions: &Arc<ReplicaManager>, now: Millis) -> impl Iterator<Item = Self> {
         let threads = partitions.config.replication.alter_log_dirs_threads.max(1);
         let threads = if partitions.directories().len() < 2 { 0 } else { threads };
         let schedule = || Schedule::Move(partitions.moves.changed.subscribe());
@@ -136,7 +137,8 @@ fn periodic(
     let isr_check: Periodic =
         ("lagging replicas", half_lag, half_lag, Arc::new(|manager, _| manager.shrink_isrs()));
 
-    let maintenance = partitions.directories.iter().flat_map(|directory| upkeep(partitions, directory));
+    let maintenance =
+        partitions.directories.iter().flat_map(|directory| maintenance_tasks(partitions, directory));
     file_systems.into_iter().map(space_check).chain(maintenance).chain([isr_check])
 }
 
@@ -153,7 +155,7 @@ fn space_check(file_system: Arc<FileSystem>) -> Periodic {
 }
 
 /// The maintenance of one log directory.
-fn upkeep(partitions: &ReplicaManager, directory: &Arc<LogDirectory>) -> [Periodic; 7] {
+fn maintenance_tasks(partitions: &ReplicaManager, directory: &Arc<LogDirectory>) -> [Periodic; 7] {
     let log = &partitions.config.log;
     let delay = partitions.config.log.initial_delay;
     let expiry_interval = partitions.config.producers.expiration_check_interval;
@@ -169,7 +171,7 @@ fn upkeep(partitions: &ReplicaManager, directory: &Arc<LogDirectory>) -> [Period
     let high_watermarks = task(|manager, directory, _| manager.checkpoint_high_watermarks(directory));
 
     [
-        ("retention", delay, log.retention_check_interval, task(ReplicaManager::retain_in)),
+        ("retention", delay, log.retention_check_interval, task(ReplicaManager::enforce_retention_in)),
         ("flush", delay, log.flush_check_interval, task(ReplicaManager::flush_due)),
         ("purge", PURGE_INTERVAL, PURGE_INTERVAL, task(ReplicaManager::purge_files)),
         ("producer expiry", expiry_interval, expiry_interval, task(ReplicaManager::expire_producers)),

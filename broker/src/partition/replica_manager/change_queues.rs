@@ -175,7 +175,7 @@ impl ReplicaManager {
             if catch_unwind(AssertUnwindSafe(|| partitions.drain(&id))).is_err()
                 && let Some(queue) = partitions.changes.state.lock().queues.remove(&id)
             {
-                queue.directory.fence("internal error: creating or deleting a replica panicked");
+                queue.directory.take_offline("internal error: creating or deleting a replica panicked");
                 partitions.changes.changed.notify_all();
             }
         };

@@ -29,7 +29,7 @@ pub(super) struct Creation {
     pub(super) directory: Arc<LogDirectory>,
     pub(super) topic_id: Uuid,
     pub(super) config: LogConfig,
-    pub(super) restored: Option<(Offset, Offset)>,
+    pub(super) restored_range: Option<(Offset, Offset)>,
 }
 
 /// A log that is not hosted yet.
@@ -85,33 +85,33 @@ impl ReplicaManager {
             Change::Discard(new) => (Some(new.log), new.directory),
         };
 
-        directory.decrement_hosted();
-        if log.is_some_and(|log| self.retire(log, &directory, name, now)) {
+        directory.decrement_partition_count();
+        if log.is_some_and(|log| self.schedule_deletion(log, &directory, name, now)) {
             renamed.push(directory);
         }
         Outcome::Absent
     }
 
     fn create_log(&self, name: &TopicPartition, creation: Creation, now: TimestampMs) -> Outcome {
-        let Creation { directory, topic_id, config, restored } = creation;
+        let Creation { directory, topic_id, config, restored_range } = creation;
         if directory.is_offline() {
-            directory.decrement_hosted();
+            directory.decrement_partition_count();
             return Outcome::Skipped;
         }
 
         if self.remove_stale_checkpoints(&directory, name) {
-            match partition_dir::create(&directory, name, topic_id, config, restored, now) {
+            match partition_dir::create(&directory, name, topic_id, config, restored_range, now) {
                 Ok(log) => return Outcome::Created(Box::new(NewLog { directory, topic_id, log })),
                 Err(error) => {
                     if error.is_no_space() {
-                        self.shortage.record_missing();
+                        self.space_shortage.record_missing();
                     }
                     directory.handle_log_error(name, &error);
                 }
             }
         }
 
-        directory.decrement_hosted();
+        directory.decrement_partition_count();
         Outcome::Absent
     }
 }

@@ -80,7 +80,7 @@ impl CheckpointKind {
 
     /// The offset to checkpoint for a future replica. It uses the original's log start offset, which clients
     /// may have seen.
-    fn offset_of_copy(self, moving: &Move) -> Option<Offset> {
+    fn offset_of_future_replica(self, moving: &Move) -> Option<Offset> {
         match self {
             Self::RecoveryPoint => Some(moving.recovery_point()),
             Self::LogStart => self.offset_of(moving.partition()),
@@ -227,7 +227,7 @@ impl ReplicaManager {
 
     /// Writes a directory's high watermarks, unless none on the broker has changed.
     pub(in crate::partition) fn checkpoint_high_watermarks(&self, directory: &LogDirectory) {
-        if self.context.due.take_high_watermarks() {
+        if self.context.due_work.take_high_watermarks_dirty() {
             for files in &self.checkpoints.directories {
                 files.are_high_watermarks_due.store(true, Ordering::SeqCst);
             }
@@ -267,8 +267,8 @@ impl ReplicaManager {
         let hosted = self.hosted_in(directory);
         let future_offsets =
             moves.iter().filter(|moving| std::ptr::eq(Arc::as_ptr(moving.target()), directory));
-        let future_offsets =
-            future_offsets.filter_map(|moving| Some((moving.partition(), kind.offset_of_copy(moving)?)));
+        let future_offsets = future_offsets
+            .filter_map(|moving| Some((moving.partition(), kind.offset_of_future_replica(moving)?)));
         let current_offsets =
             hosted.iter().filter_map(|partition| Some((partition, kind.offset_of(partition)?)));
         let offsets = future_offsets.chain(current_offsets).map(|(partition, offset)| {
@@ -316,10 +316,11 @@ impl ReplicaManager {
             Err(error) if error.is_no_space() => {
                 error!(partition = %name, %error, "failed to create partition: the disk is full. \
                      Free space or expand the disk (see docs/operations/disks.md)");
-                self.shortage.record_missing();
+                self.space_shortage.record_missing();
             }
-            _ => directory
-                .fence(&format!("failed to replace the checkpoints of a previous partition named {name}")),
+            _ => directory.take_offline(&format!(
+                "failed to replace the checkpoints of a previous partition named {name}"
+            )),
         }
         false
     }

@@ -32,7 +32,9 @@ impl ReplicaManager {
         self.checkpoints.is_closing.store(true, Ordering::SeqCst);
         let all = self.all();
         let mut offsets = FinalOffsets::capture(&all);
-        offsets.rows.extend(self.moves.all().iter().filter_map(|moving| close_copy(moving, &unclean, now)));
+        offsets
+            .rows
+            .extend(self.moves.all().iter().filter_map(|moving| close_future_replica(moving, &unclean, now)));
 
         let unsynced = |partition: &&Arc<Partition>| partition.read_log(Log::is_unsynced).unwrap_or(false);
         if all.iter().filter(unsynced).count() > MAX_INDIVIDUAL_SYNCS {
@@ -136,7 +138,7 @@ fn commit_staged(
         return;
     };
     if let Err(error) = tree.sync() {
-        return directory.fence(&format!("failed to sync: {error}"));
+        return directory.take_offline(&format!("failed to sync: {error}"));
     }
 
     let mut replaced = false;
@@ -148,7 +150,7 @@ fn commit_staged(
     }
 
     if replaced && let Err(error) = tree.sync() {
-        directory.fence(&format!("failed to sync: {error}"));
+        directory.take_offline(&format!("failed to sync: {error}"));
     }
 }
 
@@ -160,7 +162,7 @@ fn close_one(partition: &Partition, unclean: &UncleanDirs, now: TimestampMs) {
 }
 
 /// Closes the future replica of an unfinished log directory move, and returns its offsets.
-fn close_copy(moving: &Move, unclean: &UncleanDirs, now: TimestampMs) -> Option<Row> {
+fn close_future_replica(moving: &Move, unclean: &UncleanDirs, now: TimestampMs) -> Option<PartitionOffsets> {
     let name = moving.partition().name();
     let target = moving.target();
     let copy = moving.take_copy()?;
@@ -209,11 +211,11 @@ impl UncleanDirs {
 }
 
 /// A partition's directory, name, log start, log end and high watermark.
-type Row = (Arc<LogDirectory>, (String, i32), Offset, Offset, Offset);
+type PartitionOffsets = (Arc<LogDirectory>, (String, i32), Offset, Offset, Offset);
 
 /// The partitions' offsets at shutdown, for the checkpoints.
 struct FinalOffsets {
-    rows: Vec<Row>,
+    rows: Vec<PartitionOffsets>,
 }
 
 impl FinalOffsets {

@@ -22,7 +22,7 @@ struct DeletedLog {
 impl ReplicaManager {
     /// Renames a log for later removal, or removes it now if the disk is too full for the longer name.
     /// Returns whether its name is free.
-    pub(super) fn retire(
+    pub(super) fn schedule_deletion(
         &self,
         mut log: Log,
         directory: &LogDirectory,

@@ -33,9 +33,9 @@ struct LoadJob {
     topic: TopicConfig,
     /// `None` if the partition must be created.
     checkpointed: Option<CheckpointedState>,
-    restored: Option<(Offset, Offset)>,
+    restored_range: Option<(Offset, Offset)>,
     /// The future replica of an interrupted move.
-    copy: Option<ResumableCopy>,
+    future_replica: Option<ResumableCopy>,
     leadership: Leadership,
 }
 
@@ -102,7 +102,7 @@ impl ReplicaManager {
 
         let partitions = Self::from_scans(context, config, directories, scans);
         if lacks_space {
-            partitions.shortage.record_missing();
+            partitions.space_shortage.record_missing();
         }
         for (partition, copy) in opened {
             partitions.host_loaded(partition, copy, image);
@@ -133,8 +133,8 @@ impl ReplicaManager {
             changes: Default::default(),
             deferred: Default::default(),
             deleted: Default::default(),
-            shortage: Default::default(),
-            new: Default::default(),
+            space_shortage: Default::default(),
+            new_partitions: Default::default(),
             moves: Moves::with_preserved(preserved),
             misplaced: Default::default(),
         }
@@ -143,7 +143,7 @@ impl ReplicaManager {
     fn host_loaded(&self, partition: Arc<Partition>, copy: Option<FutureLog>, image: &MetadataImage) {
         let name = partition.name();
         let state = image.partition(&name.topic, name.partition);
-        partition.directory().increment_hosted();
+        partition.directory().increment_partition_count();
         self.insert(Arc::clone(&partition), state.map(|state| &**state));
         if let Some(copy) = copy {
             self.moves.resume(image, self.config.node_id, &partition, copy);
@@ -154,7 +154,7 @@ impl ReplicaManager {
 /// Scans the online directories, and takes unreadable ones offline.
 fn scan_directories(directories: &[Arc<LogDirectory>]) -> Vec<DirectoryScan> {
     let scan = |directory: &Arc<LogDirectory>| {
-        DirectoryScan::scan(directory).inspect_err(|error| directory.fence(&error.to_string())).ok()
+        DirectoryScan::scan(directory).inspect_err(|error| directory.take_offline(&error.to_string())).ok()
     };
     directories.iter().filter(|directory| !directory.is_offline()).filter_map(scan).collect()
 }
@@ -177,24 +177,33 @@ fn plan_load_jobs(
             let name = TopicPartition::new(topic.name.clone(), *index);
             let all_online = !directories.iter().any(|directory| directory.is_offline());
             let location = locate_partition(scans, &name, topic.id, state, config.node_id, all_online);
-            let Some((location, checkpointed, copy)) = location else {
+            let Some((location, checkpointed, future_replica)) = location else {
                 error!(partition = %name, "partition is offline because its log directory is offline (see \
                      docs/operations/disks.md#recover-from-a-failed-disk)");
                 // With no directory offline, the disk was replaced. The copy of an unfinished move must then
                 // become a stray, or it would block creating the replica after another one is elected.
                 if directories.iter().any(|directory| directory.is_offline()) {
-                    scans.iter_mut().for_each(|scan| scan.preserve_copies(&name));
+                    scans.iter_mut().for_each(|scan| scan.preserve_future_dirs(&name));
                 }
                 continue;
             };
 
             location.record_log_found();
             let leadership = leadership(config, (*index, state), &resolved);
-            let restored = ottla_backup::state::restored_offsets(image, &topic.name, *index);
+            let restored_range = ottla_backup::state::restored_offsets(image, &topic.name, *index);
             let directory = location;
             let topic_id = topic.id;
             let topic = resolved.clone();
-            jobs.push(LoadJob { name, topic_id, directory, topic, checkpointed, restored, copy, leadership });
+            jobs.push(LoadJob {
+                name,
+                topic_id,
+                directory,
+                topic,
+                checkpointed,
+                restored_range,
+                future_replica,
+                leadership,
+            });
         }
     }
     jobs
@@ -211,8 +220,8 @@ fn locate_partition(
     all_online: bool,
 ) -> Option<(Arc<LogDirectory>, Option<CheckpointedState>, Option<ResumableCopy>)> {
     let assigned = state.directory_of(node_id);
-    if let Some(at) = alter_log_dirs::claim_current_log(scans, name, topic_id, assigned, all_online) {
-        let copy = alter_log_dirs::claim_resumable_copy(scans, name, topic_id, at, assigned);
+    if let Some(at) = alter_log_dirs::take_current_log(scans, name, topic_id, assigned, all_online) {
+        let copy = alter_log_dirs::take_resumable_copy(scans, name, topic_id, at, assigned);
         let scan = scans.get(at)?;
         return Some((
             Arc::clone(&scan.directory),
@@ -223,7 +232,7 @@ fn locate_partition(
 
     // The log may not be in its assigned directory, if a move is in progress or its cancellation has not
     // reached the controller.
-    let has_copy = || scans.iter().any(|scan| scan.has_copy(name, topic_id));
+    let has_copy = || scans.iter().any(|scan| scan.has_future_dir(name, topic_id));
     if !all_online && (is_electable(state, node_id) || has_copy()) {
         return None;
     }
@@ -266,30 +275,40 @@ impl LoadJob {
     }
 
     fn open(self, context: &Arc<BrokerContext>, now: TimestampMs) -> Option<LoadOutcome> {
-        let Self { name, topic_id, directory, topic, checkpointed, restored, copy, leadership } = self;
+        let Self {
+            name,
+            topic_id,
+            directory,
+            topic,
+            checkpointed,
+            restored_range,
+            future_replica,
+            leadership,
+        } = self;
         let is_new = checkpointed.is_none();
-        let CheckpointedState { opening: options, high_watermark } = checkpointed.unwrap_or_default();
+        let CheckpointedState { open_options: options, high_watermark } = checkpointed.unwrap_or_default();
         let config = topic.log.clone();
 
         let opened = match is_new {
-            true => partition_dir::create(&directory, &name, topic_id, topic.log, restored, now),
+            true => partition_dir::create(&directory, &name, topic_id, topic.log, restored_range, now),
             false => partition_dir::open(
                 &directory,
                 &name,
                 topic_id,
                 topic.log,
-                LogOpenOptions { restored, ..options },
+                LogOpenOptions { restored: restored_range, ..options },
                 now,
             ),
         };
 
         match opened {
             Ok(log) => {
-                let copy = copy.and_then(|copy| copy.open(&name, topic_id, config, now));
+                let future_replica = future_replica
+                    .and_then(|future_replica| future_replica.open(&name, topic_id, config, now));
                 let at = high_watermark;
                 let context = Arc::clone(context);
                 let partition = Partition::new(name, topic_id, directory, context, log, leadership, at);
-                Some(LoadOutcome::Partition(partition, copy))
+                Some(LoadOutcome::Partition(partition, future_replica))
             }
             Err(error) if error.is_no_space() => {
                 error!(partition = %name, %error, "failed to open partition: the disk is full. \
@@ -301,7 +320,7 @@ impl LoadJob {
                     error!(partition = %name, %error, "failed to open partition: its log is corrupt; \
                          taking the log directory offline (see docs/operations/disks.md#damaged-records)");
                 }
-                directory.fence(&error.to_string());
+                directory.take_offline(&error.to_string());
                 None
             }
         }

@@ -70,8 +70,8 @@ pub struct ReplicaManager {
     changes: ChangeQueues,
     deferred: DeferredUpdates,
     deleted: DeletedLogs,
-    shortage: SpaceShortage,
-    new: NewPartitions,
+    space_shortage: SpaceShortage,
+    new_partitions: NewPartitions,
     moves: Moves,
     misplaced: Misplaced,
 }
@@ -115,12 +115,12 @@ impl ReplicaManager {
 
     /// The partitions that need tiered storage and are not attached to it yet.
     pub fn take_newly_tiered(&self) -> impl Iterator<Item = Arc<Partition>> {
-        self.context.due.take(PeriodicTask::AttachTier)
+        self.context.due_work.take(PeriodicTask::AttachTier)
     }
 
     /// Waits until a follower that is not yet attached to tiered storage cannot continue without it.
     pub async fn tier_needed(&self) {
-        self.context.due.tier_needed.notified().await;
+        self.context.due_work.tier_needed.notified().await;
     }
 
     /// The settings of a topic's logs according to `image`.
@@ -137,7 +137,7 @@ impl ReplicaManager {
     pub fn shrink_isrs(&self) {
         // This skips leaders on an unresponsive disk: their followers may be unable to fetch, and must stay
         // in the ISR.
-        self.context.due.take(PeriodicTask::IsrCheck).for_each(|partition| partition.shrink_isr());
+        self.context.due_work.take(PeriodicTask::IsrCheck).for_each(|partition| partition.shrink_isr());
     }
 
     /// Advances the directory's stall detector. When its disk recovers, this wakes the fetches that have

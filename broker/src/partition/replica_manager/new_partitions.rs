@@ -42,7 +42,7 @@ impl ReplicaManager {
     /// Syncs the partitions created since the last call, unless there are too many. Blocks on the disk. A
     /// failure takes the directory offline.
     pub(crate) fn sync_new(&self, directory: &LogDirectory) {
-        let new = self.new.unsynced.lock().remove(directory.path()).unwrap_or_default();
+        let new = self.new_partitions.unsynced.lock().remove(directory.path()).unwrap_or_default();
         if new.len() <= MAX_EAGER_SYNCS {
             new.iter().for_each(|partition| sync(&partition.directory(), partition));
         }
@@ -57,6 +57,6 @@ fn sync(directory: &LogDirectory, partition: &Partition) {
         }
         // The partition has since been renamed for deletion.
         Err(LogError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {}
-        Err(error) => directory.fence(&format!("{}: {error}", partition.name())),
+        Err(error) => directory.take_offline(&format!("{}: {error}", partition.name())),
     }
 }

@@ -49,7 +49,7 @@ impl ReplicaManager {
                 directory.is_cordoned(),
                 directory.is_paused(),
                 directory.file_system().is_low(),
-                directory.hosted(),
+                directory.partition_count(),
             )
         };
         assigned_dir.or_else(|| online().min_by_key(|directory| order(directory))).cloned()

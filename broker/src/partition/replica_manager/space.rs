@@ -17,7 +17,7 @@ const RETENTION_MS: i64 = 2_000;
 /// Tracks whether a full disk has prevented creating partitions.
 #[derive(Debug, Default)]
 pub(super) struct SpaceShortage {
-    missing: AtomicBool,
+    has_missing_partitions: AtomicBool,
     space_available: Notify,
     /// When retention last ran in each full log directory.
     last_retention: Mutex<BTreeMap<PathBuf, TimestampMs>>,
@@ -25,24 +25,24 @@ pub(super) struct SpaceShortage {
 
 impl SpaceShortage {
     pub(super) fn record_missing(&self) {
-        self.missing.store(true, Ordering::Release);
+        self.has_missing_partitions.store(true, Ordering::Release);
     }
 
     /// Returns and clears the flag for missing partitions.
     pub(super) fn take(&self) -> bool {
-        self.missing.swap(false, Ordering::AcqRel)
+        self.has_missing_partitions.swap(false, Ordering::AcqRel)
     }
 }
 
 impl ReplicaManager {
     /// Whether a full disk has prevented creating partitions.
     pub fn lacks_space(&self) -> bool {
-        self.shortage.missing.load(Ordering::Acquire)
+        self.space_shortage.has_missing_partitions.load(Ordering::Acquire)
     }
 
     /// Waits until there is enough space to call [`ReplicaManager::create_missing`].
     pub async fn space_returned(&self) {
-        self.shortage.space_available.notified().await;
+        self.space_shortage.space_available.notified().await;
     }
 
     /// Runs after each free space check. Frees space if it is low, or signals that it is available again.
@@ -53,18 +53,19 @@ impl ReplicaManager {
 
         self.retry_truncation_checkpoints(directory);
         if directory.file_system().is_low() {
-            self.make_room(directory, now);
+            self.reclaim_space(directory, now);
         } else if self.lacks_space() {
-            self.shortage.space_available.notify_one();
+            self.space_shortage.space_available.notify_one();
         }
     }
 
     /// Removes deleted files now instead of after `file.delete.delay.ms`, and runs retention more often.
-    fn make_room(&self, directory: &LogDirectory, now: TimestampMs) {
-        let last = self.shortage.last_retention.lock().get(directory.path()).copied().unwrap_or_default();
+    fn reclaim_space(&self, directory: &LogDirectory, now: TimestampMs) {
+        let last =
+            self.space_shortage.last_retention.lock().get(directory.path()).copied().unwrap_or_default();
         if now.0.saturating_sub(last.0) >= RETENTION_MS {
-            self.shortage.last_retention.lock().insert(directory.path().to_owned(), now);
-            self.retain_in(directory, now);
+            self.space_shortage.last_retention.lock().insert(directory.path().to_owned(), now);
+            self.enforce_retention_in(directory, now);
         }
 
         self.purge_now(directory);

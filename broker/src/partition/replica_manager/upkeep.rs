@@ -19,12 +19,12 @@ impl ReplicaManager {
     /// Runs retention in all directories.
     #[cfg(test)]
     pub(crate) fn retain(&self, now: TimestampMs) {
-        self.directories.iter().for_each(|directory| self.retain_in(directory, now));
+        self.directories.iter().for_each(|directory| self.enforce_retention_in(directory, now));
     }
 
     /// Deletes the segments that exceed the retention time or size, or are below the log start offset.
-    pub(super) fn retain_in(&self, directory: &LogDirectory, now: TimestampMs) {
-        visit(self.hosted_in(directory), "retention", |partition| {
+    pub(super) fn enforce_retention_in(&self, directory: &LogDirectory, now: TimestampMs) {
+        for_each_online(self.hosted_in(directory), "retention", |partition| {
             let start = partition.log_start_offset();
             let high_watermark = partition.high_watermark();
             if !self.persist_tiered_start(partition) {
@@ -54,7 +54,7 @@ impl ReplicaManager {
 
     /// Flushes the logs that have reached `flush.ms` or `flush.messages`.
     pub fn flush_due(&self, directory: &LogDirectory, now: TimestampMs) {
-        visit(self.hosted_in(directory), "flush", |partition| {
+        for_each_online(self.hosted_in(directory), "flush", |partition| {
             match partition.read_log(|log| log.should_flush(now)) {
                 Some(true) => partition.flush(now),
                 _ => Ok(()),
@@ -64,32 +64,34 @@ impl ReplicaManager {
 
     /// Writes the resume points that are due, and then the recovery points that make them usable.
     pub(in crate::partition) fn checkpoint_recovery(&self, directory: &LogDirectory, now: TimestampMs) {
-        let due = self.context.due.take_in(directory, PeriodicTask::ResumePoint);
+        let due = self.context.due_work.take_in(directory, PeriodicTask::ResumePoint);
         for (index, batch) in due.chunks(RESUME_POINTS_PER_CHECKPOINT).enumerate() {
             if index > 0 {
                 drop(self.checkpoint_in(directory, CheckpointKind::RecoveryPoint));
             }
-            visit(batch.iter().cloned(), "resume point", |partition| write_resume_point(partition, now));
+            for_each_online(batch.iter().cloned(), "resume point", |partition| {
+                write_resume_point(partition, now)
+            });
         }
 
         drop(self.checkpoint_in(directory, CheckpointKind::RecoveryPoint));
     }
 
     pub(in crate::partition) fn purge_files(&self, directory: &LogDirectory, now: TimestampMs) {
-        let due = self.context.due.take_in(directory, PeriodicTask::Purge);
-        visit(due, "purge", |partition| partition.purge_files(now));
+        let due = self.context.due_work.take_in(directory, PeriodicTask::Purge);
+        for_each_online(due, "purge", |partition| partition.purge_files(now));
         self.remove_deleted(directory, now);
     }
 
     /// Removes deleted files before their delay is over.
     pub(super) fn purge_now(&self, directory: &LogDirectory) {
         let end_of_time = TimestampMs(i64::MAX);
-        visit(self.hosted_in(directory), "purge", |partition| partition.purge_files(end_of_time));
+        for_each_online(self.hosted_in(directory), "purge", |partition| partition.purge_files(end_of_time));
         self.remove_deleted(directory, end_of_time);
     }
 
     pub(super) fn expire_producers(&self, directory: &LogDirectory, now: TimestampMs) {
-        visit(self.hosted_in(directory), "producer expiry", |partition| {
+        for_each_online(self.hosted_in(directory), "producer expiry", |partition| {
             partition.with_log(|log| log.expire_producers(now));
             Ok(())
         });
@@ -106,7 +108,7 @@ fn write_resume_point(partition: &Partition, now: TimestampMs) -> Result<(), Log
 }
 
 /// Runs `work` on those partitions whose directory is healthy. A failure takes the directory offline.
-fn visit(
+fn for_each_online(
     partitions: impl IntoIterator<Item = Arc<Partition>>,
     task: &str,
     work: impl Fn(&Arc<Partition>) -> Result<(), LogError>,

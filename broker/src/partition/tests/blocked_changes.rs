@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 
 /// Runs `apply` while the disk watchdog ticks rapidly.
-fn watched(fixture: &mut Fixture, apply: impl FnOnce(&mut Fixture) + Send) {
+fn with_watchdog(fixture: &mut Fixture, apply: impl FnOnce(&mut Fixture) + Send) {
     let partitions = Arc::clone(&fixture.partitions);
     std::thread::scope(|scope| {
         let applying = scope.spawn(|| apply(fixture));
@@ -34,7 +34,7 @@ fn deleting_a_locked_log_ends_its_leadership_and_does_not_pause_the_metadata() {
 
     partition.with_log(|_| {
         let reassigned = PartitionChangeRecord { leader: 2, replicas, isr, ..Default::default() };
-        watched(&mut fixture, |fixture| fixture.change(reassigned));
+        with_watchdog(&mut fixture, |fixture| fixture.change(reassigned));
         assert!(fixture.partitions.find("t", 0).is_none() && partition.check_leader(-1).is_err());
         append(&fixture.create(1), 1).unwrap();
     });
@@ -51,7 +51,7 @@ fn no_directory_recreates_a_replica_before_its_deletion_has_finished() {
     fixture.directories[0].set_cordoned(true);
 
     partition.with_log(|_| {
-        watched(&mut fixture, Fixture::recreate);
+        with_watchdog(&mut fixture, Fixture::recreate);
         assert!(fixture.partitions.find("t", 0).is_none());
         assert!(!fixture.dir.path().join("d1/t-0").exists());
     });
@@ -77,11 +77,11 @@ fn with_earlier_replica(directories: usize) -> Fixture {
 }
 
 /// Applies `newer` metadata while the creation of partition 0 is blocked, and returns that partition.
-fn overtaken_creation(newer: impl FnOnce(&mut Fixture)) -> Arc<Partition> {
+fn create_during_metadata_change(newer: impl FnOnce(&mut Fixture)) -> Arc<Partition> {
     let mut fixture = with_earlier_replica(1);
 
     fixture.disks[0].clone().while_syncs_wait(|| {
-        watched(&mut fixture, |fixture| fixture.change(assign(NODE)));
+        with_watchdog(&mut fixture, |fixture| fixture.change(assign(NODE)));
         newer(&mut fixture);
         assert!(fixture.partitions.find("t", 0).is_none());
     });
@@ -89,14 +89,14 @@ fn overtaken_creation(newer: impl FnOnce(&mut Fixture)) -> Arc<Partition> {
     let partition = until_hosted(&fixture, 0);
     let stored = PartitionMetadata::read(&StdDisk, &fixture.dir.path().join("d0/t-0")).unwrap().unwrap();
     assert_eq!(stored.topic_id, partition.topic_id().to_string());
-    assert_eq!(fixture.directories[0].hosted(), 1);
+    assert_eq!(fixture.directories[0].partition_count(), 1);
     partition
 }
 
 #[test]
 fn a_delayed_replica_starts_with_the_newest_metadata() {
-    assert_eq!(overtaken_creation(|fixture| fixture.elect(-1)).leadership().leader, -1);
-    assert_ne!(overtaken_creation(Fixture::recreate).topic_id(), TOPIC);
+    assert_eq!(create_during_metadata_change(|fixture| fixture.elect(-1)).leadership().leader, -1);
+    assert_ne!(create_during_metadata_change(Fixture::recreate).topic_id(), TOPIC);
 }
 
 fn eventually(condition: impl Fn() -> bool) -> bool {

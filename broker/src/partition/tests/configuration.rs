@@ -117,7 +117,7 @@ fn min_insync_replicas_is_dynamic() {
 /// arrived, or until a timeout.
 #[derive(Debug)]
 struct BarrierDisk {
-    wanted: usize,
+    expected_threads: usize,
     threads: Mutex<HashSet<ThreadId>>,
     arrived: Condvar,
 }
@@ -128,7 +128,9 @@ impl BarrierDisk {
         threads.insert(std::thread::current().id());
         self.arrived.notify_all();
         let until = Instant::now() + Duration::from_millis(200);
-        while threads.len() < self.wanted && !self.arrived.wait_until(&mut threads, until).timed_out() {}
+        while threads.len() < self.expected_threads
+            && !self.arrived.wait_until(&mut threads, until).timed_out()
+        {}
     }
 }
 
@@ -187,7 +189,8 @@ impl Disk for BarrierDisk {
 fn logs_are_opened_by_as_many_threads_as_configured() {
     const KEY: &str = "num.recovery.threads.per.data.dir";
     let threads = |settings: &[(&str, &str)], image: &MetadataImage| {
-        let disk = Arc::new(BarrierDisk { wanted: 8, threads: Mutex::default(), arrived: Condvar::new() });
+        let disk =
+            Arc::new(BarrierDisk { expected_threads: 8, threads: Mutex::default(), arrived: Condvar::new() });
         let (_dir, partitions) = load(settings, image, Arc::clone(&disk) as Arc<dyn Disk>);
         assert_eq!(partitions.all().len(), 8);
         disk.threads.lock().len()

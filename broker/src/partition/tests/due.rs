@@ -8,7 +8,7 @@ use crate::partition::due::PeriodicTask;
 
 /// The partitions that `task` would visit now.
 fn due(fixture: &Fixture, task: PeriodicTask) -> Vec<i32> {
-    let due: Vec<_> = fixture.partitions.context().due.take(task).collect();
+    let due: Vec<_> = fixture.partitions.context().due_work.take(task).collect();
     due.iter().for_each(|partition| partition.mark_due(task));
     due.iter().map(|partition| partition.name().partition).collect()
 }
@@ -60,7 +60,7 @@ fn a_partition_is_purged_until_its_deleted_files_are_gone() {
 fn high_watermarks_are_checkpointed_after_every_change_and_only_then() {
     let checkpoint = |fixture: &Fixture| {
         fixture.partitions.checkpoint_high_watermarks(&fixture.directories[0]);
-        assert!(!fixture.partitions.context().due.take_high_watermarks());
+        assert!(!fixture.partitions.context().due_work.take_high_watermarks_dirty());
         std::fs::read_to_string(fixture.dir.path().join("d0").join(HIGH_WATERMARK)).unwrap()
     };
 

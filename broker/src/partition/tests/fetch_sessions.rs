@@ -35,7 +35,7 @@ impl Scenario {
         }
 
         let request =
-            FetchRequest { min_bytes: 1, session_epoch: 0, topics: from(0, 0), ..Default::default() };
+            FetchRequest { min_bytes: 1, session_epoch: 0, topics: topics_at(0, 0), ..Default::default() };
         Self { fixture, partition, rng, producer: (0, 0), sessions: FetchSessionCache::new(1, seed), request }
     }
 
@@ -106,7 +106,7 @@ impl Scenario {
         let next = if is_committed { partition.last_stable_offset() } else { partition.high_watermark() };
         let advances_offset = fetch.pending.is_complete(&result);
         self.request.topics =
-            if advances_offset { from(next.0, partition.leadership().epoch) } else { Vec::new() };
+            if advances_offset { topics_at(next.0, partition.leadership().epoch) } else { Vec::new() };
 
         self.change();
         self.request.session_id = fetch.finish(&self.sessions, result).session_id;
@@ -115,7 +115,7 @@ impl Scenario {
     }
 }
 
-fn from(fetch_offset: i64, current_leader_epoch: i32) -> Vec<FetchTopic> {
+fn topics_at(fetch_offset: i64, current_leader_epoch: i32) -> Vec<FetchTopic> {
     let partition = FetchPartition {
         fetch_offset,
         current_leader_epoch,
@@ -157,9 +157,9 @@ impl FollowerClient {
     fn fetch(&mut self, offset: i64, meanwhile: impl FnOnce()) -> bool {
         let find = |_: &PartitionKey| Ok(Arc::clone(&self.partition));
         let mut request = self.request.clone();
-        self.request.topics = from(offset, -1);
+        self.request.topics = topics_at(offset, -1);
         let is_known = request.session_epoch > 0 && request.topics == self.request.topics;
-        request.topics = if is_known { Vec::new() } else { from(offset, -1) };
+        request.topics = if is_known { Vec::new() } else { topics_at(offset, -1) };
 
         let mut fetch = ServedFetch::begin(find, &self.sessions, request, self.partition.context()).unwrap();
         let mut result = fetch.read();

@@ -55,8 +55,8 @@ async fn a_follower_starts_a_concurrent_round_when_syncs_are_slow() {
 
     let wait_for = |syncs| {
         let end = Instant::now() + Duration::from_secs(20);
-        while disk.syncs_kept_waiting() < syncs {
-            assert!(Instant::now() < end, "{} syncs at once", disk.syncs_kept_waiting());
+        while disk.blocked_sync_count() < syncs {
+            assert!(Instant::now() < end, "{} syncs at once", disk.blocked_sync_count());
             std::thread::sleep(Duration::from_millis(1));
         }
     };

@@ -486,7 +486,7 @@ fn shutdown_waits_for_a_running_flush() {
         let flushed = Arc::clone(&partition);
         let partitions = Arc::clone(&fixture.partitions);
         let flushing = std::thread::spawn(move || flushed.flush(clock::now()).unwrap());
-        while fixture.disks[0].syncs_kept_waiting() == 0 {
+        while fixture.disks[0].blocked_sync_count() == 0 {
             std::thread::yield_now();
         }
         let closing = std::thread::spawn(move || partitions.close(1, 1, clock::now()));
@@ -632,7 +632,7 @@ fn concurrent_updates_publish_the_latest_high_watermark() {
             partition.record_follower_fetch(&fetch, 0);
             barrier.wait();
             // A failed assertion here would leave the other thread at the barrier forever.
-            let published = partition.committed_under(LeaderEpoch(0));
+            let published = partition.high_watermark_in_epoch(LeaderEpoch(0));
             outdated.fetch_add(usize::from(published != Some(partition.high_watermark())), Ordering::Relaxed);
         }
     };

@@ -38,14 +38,15 @@ fn readers_do_not_wait_for_a_locked_log() {
 fn a_nonblocking_append_fails_if_the_log_is_locked_or_must_roll() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
-    let would_block =
-        |sequence| matches!(produce(&partition, sequence, AppendMode::Quick), Err(ProduceError::WouldBlock));
+    let would_block = |sequence| {
+        matches!(produce(&partition, sequence, AppendMode::NonBlocking), Err(ProduceError::WouldBlock))
+    };
 
     partition.with_log(|log| {
         assert!(would_block(0));
         log.update_config(ottla_log::LogConfig { segment_bytes: 100, ..log.config().clone() });
     });
-    assert_eq!(produce(&partition, 0, AppendMode::Quick).unwrap(), 0);
+    assert_eq!(produce(&partition, 0, AppendMode::NonBlocking).unwrap(), 0);
 
     assert!(would_block(1));
     assert_eq!(produce(&partition, 1, AppendMode::MayBlock).unwrap(), 1);
@@ -59,7 +60,7 @@ fn a_blocked_leader_steps_down_at_once_and_applies_its_metadata_later() {
     let appended = append(&partition, 3).unwrap();
     partition.with_log(|_| {
         fixture.elect(-1);
-        assert_eq!(partition.committed_under(appended.leader_epoch), None);
+        assert_eq!(partition.high_watermark_in_epoch(appended.leader_epoch), None);
         fixture.elect(NODE);
         assert!(matches!(append(&partition, 1), Err(ProduceError::NotLeader)));
         append(&fixture.create(1), 1).unwrap();
@@ -73,7 +74,7 @@ fn a_blocked_leader_steps_down_at_once_and_applies_its_metadata_later() {
     fixture.partitions.forget_applied_updates();
     assert!(!fixture.partitions.is_deferred(partition.name()));
     assert_eq!(append(&partition, 1).unwrap().leader_epoch, LeaderEpoch(2));
-    assert_eq!(partition.committed_under(appended.leader_epoch), None);
+    assert_eq!(partition.high_watermark_in_epoch(appended.leader_epoch), None);
 }
 
 #[test]
@@ -91,7 +92,7 @@ fn the_batches_behind_a_rejected_one_wait_for_its_retry() {
 
 /// The result for an acks=1 batch after `event`. Its acknowledgment was delayed by a pending handover: the
 /// controller may have elected another leader because of a disk stall.
-fn withheld_until(event: impl FnOnce(&mut Fixture, &Arc<Partition>)) -> Option<Result<(), ErrorCode>> {
+fn delayed_ack_after(event: impl FnOnce(&mut Fixture, &Arc<Partition>)) -> Option<Result<(), ErrorCode>> {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     let both = Some(vec![NODE, 2]);
@@ -108,10 +109,10 @@ fn withheld_until(event: impl FnOnce(&mut Fixture, &Arc<Partition>)) -> Option<R
 
 #[test]
 fn a_pending_handover_delays_acks_until_the_leader_is_known() {
-    assert_eq!(withheld_until(|_, partition| partition.notify_changed()), None);
+    assert_eq!(delayed_ack_after(|_, partition| partition.notify_changed()), None);
 
     for (leader, expected) in [(NODE, Ok(())), (2, Err(ErrorCode::NotLeaderOrFollower))] {
-        let result = withheld_until(|fixture, partition| {
+        let result = delayed_ack_after(|fixture, partition| {
             fixture.elect(leader);
             assert!(partition.directory().set_handover(Handover::Settled));
         });
@@ -122,7 +123,7 @@ fn a_pending_handover_delays_acks_until_the_leader_is_known() {
 #[test]
 fn a_pending_handover_does_not_delay_acks_for_committed_batches_or_an_isr_of_one() {
     let alone = PartitionChangeRecord { isr: Some(vec![NODE]), ..Default::default() };
-    let without_successor = withheld_until(|fixture, partition| {
+    let without_successor = delayed_ack_after(|fixture, partition| {
         fixture.change(alone);
         assert!(partition.is_acknowledgeable(&append(partition, 1).unwrap()));
     });
@@ -131,7 +132,7 @@ fn a_pending_handover_does_not_delay_acks_for_committed_batches_or_an_isr_of_one
     let offset = Offset(1);
     let log_start = Offset::ZERO;
     let fetch = FollowerFetch { replica: 2, broker_epoch: NO_BROKER_EPOCH, offset, log_start, at: Millis(0) };
-    let committed = withheld_until(|_, partition| {
+    let committed = delayed_ack_after(|_, partition| {
         partition.record_follower_fetch(&fetch, -1);
     });
     assert_eq!(committed, Some(Ok(())));

@@ -153,7 +153,7 @@ impl World {
     /// Fences the brokers that are down.
     pub(super) fn fence_dead_brokers(&mut self) {
         for id in NODES {
-            if self.up(id).is_none() && self.active(id) {
+            if self.running_broker(id).is_none() && self.active(id) {
                 self.fence(id);
             }
         }

@@ -83,7 +83,7 @@ struct Node {
     id: i32,
     dir: PathBuf,
     disk: FaultyDisk,
-    up: Option<RunningBroker>,
+    running: Option<RunningBroker>,
 }
 
 /// An append that waits for its acknowledgement.
@@ -97,7 +97,7 @@ struct PendingAck {
 
 struct World {
     rng: Rng,
-    broken: Scenario,
+    scenario: Scenario,
     durable: bool,
     now: Arc<AtomicI64>,
     controller_image: MetadataImage,
@@ -138,12 +138,12 @@ impl World {
             let dir = PathBuf::from(format!("/node-{id}"));
             let disk = FaultyDisk::in_memory();
             disk.create_dir_all(&dir).unwrap();
-            disk.settle();
-            Node { id, dir, disk, up: None }
+            disk.make_durable();
+            Node { id, dir, disk, running: None }
         };
         let mut world = Self {
             rng,
-            broken: scenario,
+            scenario,
             durable,
             now: Arc::new(AtomicI64::new(1000)),
             controller_image,
@@ -161,7 +161,7 @@ impl World {
         for id in NODES {
             // The initial files are durable.
             world.load(id);
-            world.node(id).disk.settle();
+            world.node(id).disk.make_durable();
         }
         world
     }
@@ -174,12 +174,13 @@ impl World {
         self.nodes.iter_mut().find(|node| node.id == id).unwrap()
     }
 
-    fn up(&self, id: i32) -> Option<&RunningBroker> {
-        self.nodes.iter().find(|node| node.id == id)?.up.as_ref()
+    fn running_broker(&self, id: i32) -> Option<&RunningBroker> {
+        self.nodes.iter().find(|node| node.id == id)?.running.as_ref()
     }
 
     fn random_running_broker(&mut self) -> Option<i32> {
-        let up: Vec<i32> = self.nodes.iter().filter(|node| node.up.is_some()).map(|node| node.id).collect();
+        let up: Vec<i32> =
+            self.nodes.iter().filter(|node| node.running.is_some()).map(|node| node.id).collect();
         let at = self.rng.below(up.len());
         up.get(at).copied()
     }
@@ -187,7 +188,7 @@ impl World {
     /// Starts a broker from its disk, with the current metadata.
     fn load(&mut self, id: i32) {
         // The injected bug acknowledges unflushed records, which the disks can lose.
-        let durable = self.durable && self.broken != Scenario::CountUnsynced;
+        let durable = self.durable && self.scenario != Scenario::CountUnsynced;
         let clock = Arc::clone(&self.now);
         let image = Arc::new(self.controller_image.clone());
         let broker_epoch = image.cluster.brokers[&id].epoch;
@@ -224,7 +225,7 @@ impl World {
 
         let mut supervisor = FetcherSupervisor::new(&config, Arc::clone(&partitions));
         let started = supervisor.apply(&MetadataImage::default(), &image);
-        node.up = Some(RunningBroker {
+        node.running = Some(RunningBroker {
             proposer: IsrProposer::new(Arc::clone(partitions.context())),
             partitions,
             image,
@@ -241,7 +242,7 @@ impl World {
     fn kill(&mut self, id: i32, cut_power: bool) {
         let seed = self.rng.next_u64();
         let node = self.node(id);
-        let Some(up) = node.up.take() else { return };
+        let Some(up) = node.running.take() else { return };
         up.work.lock().clear();
         drop(up);
 
@@ -257,7 +258,7 @@ impl World {
     /// Puts the newest metadata into effect.
     fn apply(&mut self, id: i32) {
         let new = Arc::new(self.controller_image.clone());
-        let Some(up) = self.node(id).up.as_mut() else { return };
+        let Some(up) = self.node(id).running.as_mut() else { return };
         up.partitions.apply(&up.image, &new, NOW);
 
         let started = up.supervisor.apply(&up.image, &new);
@@ -271,7 +272,9 @@ impl World {
         let records = self.rng.below(3) + 1;
         self.next_value += 1;
         let value = Bytes::from(format!("{}-{}", self.next_value, "x".repeat(self.rng.below(200))));
-        let Some(partition) = self.up(id).and_then(|up| up.partitions.find("t", index)) else { return };
+        let Some(partition) = self.running_broker(id).and_then(|up| up.partitions.find("t", index)) else {
+            return;
+        };
 
         let now = TimestampMs(NOW.0 + self.now().0);
         let mut batch = BatchBuilder::new(0);
@@ -283,7 +286,7 @@ impl World {
 
         let end = Offset(appended.last_offset.0 + 1);
         let pending = PendingAck { node: id, partition: index, epoch: appended.leader_epoch, end, value };
-        if self.broken == Scenario::AckUnreplicated {
+        if self.scenario == Scenario::AckUnreplicated {
             self.acked.insert((index, end.0 - 1), pending.value);
         } else {
             self.pending.push(pending);
@@ -292,9 +295,10 @@ impl World {
 
     fn acknowledge(&mut self) {
         for pending in std::mem::take(&mut self.pending) {
-            let partition = self.up(pending.node).and_then(|up| up.partitions.find("t", pending.partition));
+            let partition =
+                self.running_broker(pending.node).and_then(|up| up.partitions.find("t", pending.partition));
             let Some(partition) = partition else { continue };
-            match partition.wait_committed_under(pending.epoch, pending.end).now_or_never() {
+            match partition.wait_committed_in_epoch(pending.epoch, pending.end).now_or_never() {
                 None => self.pending.push(pending),
                 Some(Ok(())) => {
                     self.counters.acked += 1;
@@ -310,14 +314,14 @@ impl World {
         let lost = drops_messages && self.rng.one_in(12);
         let now = self.now();
         let at = self.rng.below(NODES.len());
-        let Some(up) = self.node(id).up.as_mut().filter(|up| !up.fetchers.is_empty()) else { return };
+        let Some(up) = self.node(id).running.as_mut().filter(|up| !up.fetchers.is_empty()) else { return };
         let at = at % up.fetchers.len();
         let broker_epoch = up.broker_epoch;
         let (mut fetch_loop, flight) = up.fetchers.remove(at);
 
         let is_on_the_wire = !matches!(flight, InFlight::Nothing | InFlight::Sent(FetchAction::Work(_)));
         self.counters.lost_messages += usize::from(lost && is_on_the_wire);
-        let leader = self.up(fetch_loop.leader).filter(|_| !lost).ok_or_else(no_response);
+        let leader = self.running_broker(fetch_loop.leader).filter(|_| !lost).ok_or_else(no_response);
 
         let mut next = InFlight::Nothing;
         match flight {
@@ -354,7 +358,7 @@ impl World {
             }
         }
 
-        self.node(id).up.as_mut().unwrap().fetchers.insert(at, (fetch_loop, next));
+        self.node(id).running.as_mut().unwrap().fetchers.insert(at, (fetch_loop, next));
     }
 
     fn change_logs(&mut self, fetch_loop: &mut FetchLoop, work: LogWork) {
@@ -363,7 +367,7 @@ impl World {
         self.counters.offset_resets +=
             test_support::count(&work, |action| matches!(action, LogAction::ResetToRange { .. }));
 
-        let positions = match self.broken {
+        let positions = match self.scenario {
             Scenario::NoTruncation => {
                 test_support::run_without_truncations(work, &fetch_loop.partitions, NOW)
             }
@@ -375,7 +379,7 @@ impl World {
     /// Delivers a broker's AlterPartition request or its response. Either may be dropped.
     fn propose(&mut self, id: i32, drops_messages: bool) {
         let now = self.now();
-        let Some(up) = self.node(id).up.as_mut() else { return };
+        let Some(up) = self.node(id).running.as_mut() else { return };
         if let Some(result) = up.alter_response.take() {
             return up.proposer.handle_response(result, now);
         }
@@ -384,11 +388,11 @@ impl World {
         let request_lost = drops_messages && self.rng.one_in(6);
         let response_lost = drops_messages && self.rng.one_in(6);
         let response = (!request_lost).then(|| self.alter_partition(&request(3))).filter(|_| !response_lost);
-        self.node(id).up.as_mut().unwrap().alter_response = Some(response.ok_or_else(no_response));
+        self.node(id).running.as_mut().unwrap().alter_response = Some(response.ok_or_else(no_response));
     }
 
     fn sync(&mut self, id: i32) {
-        let Some(up) = self.up(id) else { return };
+        let Some(up) = self.running_broker(id) else { return };
         let work = std::mem::take(&mut *up.work.lock());
         work.into_iter().for_each(|work| work());
     }
@@ -396,7 +400,9 @@ impl World {
     fn delete_records(&mut self, id: i32) {
         let index = i32::try_from(self.rng.below(2)).unwrap();
         let back = i64::try_from(self.rng.below(40)).unwrap();
-        let Some(partition) = self.up(id).and_then(|up| up.partitions.find("t", index)) else { return };
+        let Some(partition) = self.running_broker(id).and_then(|up| up.partitions.find("t", index)) else {
+            return;
+        };
         let before = Offset(partition.high_watermark().0.saturating_sub(back).max(0));
         self.counters.deletions += usize::from(partition.delete_records(Some(before)).is_ok());
     }
@@ -412,7 +418,7 @@ impl World {
 
         let line = |(index, state): (i32, PartitionImage)| {
             let log = |node: &Node| {
-                let partition = node.up.as_ref()?.partitions.find("t", index)?;
+                let partition = node.running.as_ref()?.partitions.find("t", index)?;
                 let start = partition.log_start_offset();
                 let end = partition.log_end_offset();
                 let high = partition.high_watermark();
@@ -439,7 +445,7 @@ impl World {
             64..=71 => self.sync(id),
             72..=79 => self.apply(id),
             80..=85 => self.propose(id, true),
-            86..=87 => self.node(id).up.as_ref().unwrap().partitions.shrink_isrs(),
+            86..=87 => self.node(id).running.as_ref().unwrap().partitions.shrink_isrs(),
             88..=90 => self.pass_time(6_000),
             91 => self.move_leader(),
             92 => {
@@ -463,7 +469,7 @@ impl World {
 
     /// Restarts a stopped broker, fenced and with a new epoch, and randomly unfences running brokers.
     fn restart_broker(&mut self) {
-        let down: Vec<i32> = NODES.into_iter().filter(|id| self.up(*id).is_none()).collect();
+        let down: Vec<i32> = NODES.into_iter().filter(|id| self.running_broker(*id).is_none()).collect();
         let at = self.rng.below(down.len());
         if let Some(id) = down.get(at).copied() {
             self.fence(id);
@@ -472,7 +478,7 @@ impl World {
         }
 
         for id in NODES {
-            if self.up(id).is_some() && !self.active(id) && self.rng.one_in(2) {
+            if self.running_broker(id).is_some() && !self.active(id) && self.rng.one_in(2) {
                 self.unfence(id);
             }
         }
@@ -485,7 +491,7 @@ impl World {
             let logs: Vec<_> = self
                 .nodes
                 .iter()
-                .filter_map(|node| Some((node.id, node.up.as_ref()?.partitions.find("t", index)?)))
+                .filter_map(|node| Some((node.id, node.running.as_ref()?.partitions.find("t", index)?)))
                 .collect();
             for (at, (id, partition)) in logs.iter().enumerate() {
                 for (other_id, other) in logs.iter().skip(at + 1) {
@@ -529,7 +535,8 @@ impl World {
 
     /// Stops injecting faults, and runs until all replicas are in sync.
     fn heal(&mut self) -> Result<(), Failure> {
-        self.broken = if self.broken == Scenario::NoTruncation { self.broken } else { Scenario::Baseline };
+        self.scenario =
+            if self.scenario == Scenario::NoTruncation { self.scenario } else { Scenario::Baseline };
         for _ in 0..400 {
             self.restart_broker();
             self.fence_dead_brokers();
@@ -555,7 +562,7 @@ impl World {
         self.states().iter().all(|(index, state)| {
             let logs: Vec<_> = NODES
                 .into_iter()
-                .filter_map(|id| self.up(id)?.partitions.find("t", *index))
+                .filter_map(|id| self.running_broker(id)?.partitions.find("t", *index))
                 .map(|partition| (partition.high_watermark(), partition.log_end_offset()))
                 .collect();
             let ends: BTreeSet<_> = logs.iter().flat_map(|(high, end)| [*high, *end]).collect();

@@ -104,7 +104,7 @@ impl Node {
 }
 
 /// An in-memory connection to the leader that encodes and decodes each message.
-struct Wire {
+struct InMemoryPeer {
     partitions: Arc<ReplicaManager>,
     sessions: Arc<FetchSessionCache>,
     version: i16,
@@ -116,7 +116,7 @@ fn encode_message<M: Message>(message: &M, version: i16) -> Bytes {
     encode_to_bytes(message, version).expect("encodable in this version")
 }
 
-impl Peer for Wire {
+impl Peer for InMemoryPeer {
     async fn call<R: Request + Send>(
         &mut self,
         build: impl FnOnce(i16) -> R + Send,
@@ -146,18 +146,18 @@ impl Peer for Wire {
     }
 }
 
-struct WireConnector {
+struct InMemoryConnector {
     leader: Arc<ReplicaManager>,
     version: i16,
     failures: Arc<Mutex<usize>>,
 }
 
-impl Connect for WireConnector {
-    type Peer = Wire;
+impl Connect for InMemoryConnector {
+    type Peer = InMemoryPeer;
 
-    fn peer(&self, node: i32) -> Wire {
+    fn peer(&self, node: i32) -> InMemoryPeer {
         assert_eq!(node, 1, "only the leader is contacted");
-        Wire {
+        InMemoryPeer {
             partitions: Arc::clone(&self.leader),
             sessions: Arc::new(FetchSessionCache::new(10, 1)),
             version: self.version,
@@ -234,7 +234,7 @@ async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
     let old = append(&leader.partition(), RequiredAcks::Leader, "before");
 
     let failures = Arc::new(Mutex::new(failures));
-    let connector = WireConnector { leader: Arc::clone(&leader.partitions), version, failures };
+    let connector = InMemoryConnector { leader: Arc::clone(&leader.partitions), version, failures };
     let replication = Replication::new(
         &follower.config,
         Arc::clone(&follower.partitions),

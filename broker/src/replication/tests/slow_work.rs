@@ -14,11 +14,11 @@ use crate::replication::{FetchAction, FetchLoop, LogWork};
 
 const PARTITIONS: i32 = 20;
 /// A batch with this timestamp rolls a segment that begins at time 1.
-const ROLLS: i64 = 1 << 40;
+const ROLL_TIMESTAMP: i64 = 1 << 40;
 
 struct Follower {
     node: Node,
-    steps: FetchLoop,
+    fetch_loop: FetchLoop,
     jobs: Vec<LogWork>,
     now: Millis,
 }
@@ -40,7 +40,7 @@ impl Follower {
             backoff_ms: 1000,
         };
         let fetch_loop = FetchLoop::new(1, settings, Arc::clone(&node.partitions));
-        let mut follower = Self { node, steps: fetch_loop, jobs: Vec::new(), now: Millis(0) };
+        let mut follower = Self { node, fetch_loop, jobs: Vec::new(), now: Millis(0) };
 
         (0..PARTITIONS).for_each(|index| follower.follow(index, 0));
         follower.next_fetch(0).unwrap();
@@ -50,14 +50,14 @@ impl Follower {
 
     fn follow(&self, partition: i32, leader_epoch: i32) {
         let followed = FollowerAssignment { name: TopicPartition::new("t", partition), leader_epoch };
-        self.steps.inbox.push(FollowedKey { topic_id: TOPIC, partition }, Some(followed));
+        self.fetch_loop.inbox.push(FollowedKey { topic_id: TOPIC, partition }, Some(followed));
     }
 
     /// Returns `None` if the loop waits.
     fn next_fetch(&mut self, after_ms: i64) -> Option<FetchRequest> {
         self.now = self.now.plus(after_ms);
         loop {
-            match self.steps.next_action(200, self.now) {
+            match self.fetch_loop.next_action(200, self.now) {
                 FetchAction::Work(work) => self.run(work),
                 FetchAction::Background(work) => self.jobs.push(work),
                 FetchAction::Fetch(request) => return Some(request),
@@ -71,7 +71,7 @@ impl Follower {
         let partitions =
             indexes.map(|partition_index| PartitionData { partition_index, ..data.clone() }).collect();
         let responses = vec![FetchableTopicResponse { topic_id: TOPIC, partitions, ..Default::default() }];
-        self.steps.on_fetch_response(
+        self.fetch_loop.on_fetch_response(
             Ok(FetchResponse { session_id: 5, responses, ..Default::default() }),
             self.now,
         );
@@ -79,7 +79,7 @@ impl Follower {
     }
 
     fn run(&mut self, work: LogWork) {
-        self.steps.on_work_done(work.run(&self.node.partitions, clock::now()), self.now);
+        self.fetch_loop.on_work_done(work.run(&self.node.partitions, clock::now()), self.now);
     }
 
     fn finish_job(&mut self) {
@@ -102,7 +102,7 @@ fn offsets(request: &FetchRequest) -> Vec<(i32, i64)> {
 #[test]
 fn a_quick_roll_misses_no_fetch() {
     let mut follower = Follower::new(10_000);
-    assert_eq!(follower.respond(0..1, &record(1, ROLLS)), None);
+    assert_eq!(follower.respond(0..1, &record(1, ROLL_TIMESTAMP)), None);
     follower.finish_job();
 
     let next = follower.next_fetch(0).unwrap();
@@ -113,7 +113,7 @@ fn a_quick_roll_misses_no_fetch() {
 #[test]
 fn other_partitions_are_fetched_during_a_slow_roll() {
     let mut follower = Follower::new(10_000);
-    follower.respond(0..1, &record(1, ROLLS));
+    follower.respond(0..1, &record(1, ROLL_TIMESTAMP));
 
     let without = follower.next_fetch(20).unwrap();
     assert_eq!(without.forgotten_topics_data[0].partitions, [0]);
@@ -142,7 +142,7 @@ fn other_partitions_are_fetched_while_a_log_is_locked() {
 #[test]
 fn a_new_leader_epoch_waits_for_the_partitions_job() {
     let mut follower = Follower::new(10_000);
-    follower.respond(0..1, &record(1, ROLLS));
+    follower.respond(0..1, &record(1, ROLL_TIMESTAMP));
     follower.follow(0, 1);
     assert_eq!(offsets(&follower.next_fetch(20).unwrap()), []);
 
@@ -166,9 +166,9 @@ fn the_truncations_of_a_response_are_one_job() {
 #[test]
 fn threads_and_memory_are_bounded() {
     // The limit is between the sizes of 18 and 19 batches.
-    let size = i32::try_from(record(1, ROLLS).records.unwrap().len()).unwrap();
+    let size = i32::try_from(record(1, ROLL_TIMESTAMP).records.unwrap().len()).unwrap();
     let mut follower = Follower::new(size * 9);
-    follower.respond(0..19, &record(1, ROLLS));
+    follower.respond(0..19, &record(1, ROLL_TIMESTAMP));
     assert_eq!((follower.next_fetch(1000), follower.jobs.len()), (None, MAX_RUNNING));
 
     follower.finish_job();

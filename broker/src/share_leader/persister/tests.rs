@@ -22,7 +22,7 @@ use super::*;
 const TOPIC_ID: Uuid = Uuid::from_bytes([b't'; 16]);
 const STATE_TOPIC_ID: Uuid = Uuid::from_bytes([b's'; 16]);
 const BROKERS: [i32; 2] = [7, 8];
-const LONG: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request has reached a broker, which responds when the sender is dropped.
 type Arrival = (i32, ApiKey, oneshot::Sender<()>);
@@ -54,8 +54,8 @@ impl Cluster {
         let config = Arc::new(Config::from_overrides(&[]).unwrap());
         let (images, changes) = watch::channel(Arc::clone(&first));
         let addresses = Arc::new(move || Arc::clone(&first));
-        let connections = Connections::new(addresses, "L".into(), "test".into(), LONG, Default::default());
-        let channel = ControllerChannel::new(ControllerHandle::detached(), "test".into(), LONG);
+        let connections = Connections::new(addresses, "L".into(), "test".into(), TIMEOUT, Default::default());
+        let channel = ControllerChannel::new(ControllerHandle::detached(), "test".into(), TIMEOUT);
 
         let share_config = config.group.share.coordinator;
         let local = Coordinator::new(
@@ -84,7 +84,7 @@ impl Cluster {
     }
 
     async fn receives(&mut self, node: i32, api: ApiKey) -> oneshot::Sender<()> {
-        let (at, key, response) = timeout(LONG, self.arrivals.recv()).await.unwrap().unwrap();
+        let (at, key, response) = timeout(TIMEOUT, self.arrivals.recv()).await.unwrap().unwrap();
         assert_eq!((at, key), (node, api));
         response
     }

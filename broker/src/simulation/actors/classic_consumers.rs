@@ -13,13 +13,13 @@ use ottla_wire::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscript
 use ottla_wire::records::{decode_value, encode_value};
 use ottla_wire::{ErrorCode, Str};
 
-use super::Wire;
+use super::SimHandle;
 use super::consumers::{REBALANCE_TIMEOUT_MS, call_coordinator, random_topics};
 use super::ownership::GROUP;
-use crate::simulation::topics::{ATOMIC, TOPIC, partitions_of};
+use crate::simulation::topics::{TOPIC, TXN_DATA_TOPIC, partitions_of};
 
 /// Runs one member until it leaves or crashes.
-pub(super) async fn run_member(sim: &Wire, slot: usize, name: Str) {
+pub(super) async fn run_member(sim: &SimHandle, slot: usize, name: Str) {
     let topics = random_topics(sim);
     let subscribed = topics.iter().flat_map(|topic| partitions_of(topic)).collect();
     sim.0.ownership.borrow_mut().slots.get_mut(&slot).unwrap().subscribed = subscribed;
@@ -44,13 +44,13 @@ pub(super) async fn run_member(sim: &Wire, slot: usize, name: Str) {
         }
 
         sim.sleep(if generation.is_some() { 700 } else { 100 }).await;
-        if sim.fails(40) {
+        if sim.fault_one_in(40) {
             break;
         }
     }
 
     sim.0.ownership.borrow_mut().retain_owned(slot, |_| false);
-    if sim.below(3) > 0 {
+    if sim.random_below(3) > 0 {
         let leaving = [LeavingMember { member_id: id, instance_id: None }];
         let _ = call_coordinator(sim, move |shard, context, reply| {
             reply.send(Ok(shard.leave(&GROUP.into(), &leaving, context)))
@@ -59,7 +59,7 @@ pub(super) async fn run_member(sim: &Wire, slot: usize, name: Str) {
     }
 }
 
-async fn heartbeat(sim: &Wire, id: Str, generation: i32) -> Result<(), ErrorCode> {
+async fn heartbeat(sim: &SimHandle, id: Str, generation: i32) -> Result<(), ErrorCode> {
     let response = call_coordinator(sim, move |shard, context, reply| {
         reply.send(shard.heartbeat(
             &GROUP.into(),
@@ -72,7 +72,7 @@ async fn heartbeat(sim: &Wire, id: Str, generation: i32) -> Result<(), ErrorCode
 }
 
 /// Sends JoinGroup and SyncGroup, and acquires the assigned partitions. Returns the generation.
-async fn rebalance(sim: &Wire, slot: usize, id: &mut Str, join: JoinRequest) -> Result<i32, ErrorCode> {
+async fn rebalance(sim: &SimHandle, slot: usize, id: &mut Str, join: JoinRequest) -> Result<i32, ErrorCode> {
     let join = JoinRequest { member_id: id.clone(), ..join };
     let (joined, _) =
         call_coordinator(sim, |shard, context, reply| shard.join(&GROUP.into(), join, reply, context))
@@ -137,7 +137,7 @@ fn join_request(fresh_member_id: Str, topics: &BTreeSet<Str>) -> JoinRequest {
 /// The group leader's assignor: distributes each topic round-robin among its subscribers.
 fn assign(members: &[JoinedMember]) -> BTreeMap<Str, Bytes> {
     let mut assignments = BTreeMap::<Str, ConsumerProtocolAssignment>::new();
-    for topic in [TOPIC, ATOMIC].map(Str::from) {
+    for topic in [TOPIC, TXN_DATA_TOPIC].map(Str::from) {
         let subscribes = |member: &&JoinedMember| {
             decode_value::<ConsumerProtocolSubscription>(member.metadata.clone())
                 .unwrap()

@@ -15,25 +15,25 @@ use ottla_wire::{ErrorCode, Str};
 use tokio_util::sync::CancellationToken;
 
 use super::ownership::{ConsumerSlot, GROUP, GroupSnapshot};
-use super::{To, Wire, classic_consumers};
+use super::{Destination, SimHandle, classic_consumers};
 use crate::simulation::broker::Broker;
 use crate::simulation::coordinator::single_result;
-use crate::simulation::topics::{ATOMIC, TOPIC, partitions_of};
+use crate::simulation::topics::{TOPIC, TXN_DATA_TOPIC, partitions_of};
 
 const SLOTS: usize = 4;
 /// The time that a member has to revoke partitions.
 pub(super) const REBALANCE_TIMEOUT_MS: i32 = 5_000;
 
-pub(super) fn start(sim: &Wire) {
+pub(super) fn start(sim: &SimHandle) {
     for slot in 0..SLOTS {
         let sim = sim.clone();
         sim.clone().spawn(async move {
             for incarnation in 0.. {
-                sim.sleep(sim.below(4_000)).await;
+                sim.sleep(sim.random_below(4_000)).await;
                 let name = Str::from(format!("member-{slot}-{incarnation}"));
                 sim.0.ownership.borrow_mut().slots.insert(slot, ConsumerSlot::default());
 
-                if sim.below(5) < 3 {
+                if sim.random_below(5) < 3 {
                     classic_consumers::run_member(&sim, slot, name).await;
                 } else {
                     Consumer::new(&sim, slot, name).run().await;
@@ -46,12 +46,12 @@ pub(super) fn start(sim: &Wire) {
 
 /// Runs a group's background work outside the coordinator, which may be unloaded before the work finishes.
 pub(super) async fn run_group_work(
-    sim: Wire,
-    coordinator: To,
+    sim: SimHandle,
+    coordinator: Destination,
     stop: CancellationToken,
     (id, work): (Str, BackgroundWork),
 ) {
-    sim.sleep(sim.below(300)).await;
+    sim.sleep(sim.random_below(300)).await;
     let outcome = work.run();
 
     let report = move |broker: &mut Broker, _| {
@@ -67,7 +67,7 @@ pub(super) async fn run_group_work(
 
 /// Sends one request to the coordinator. Returns the response and the group's state right after the request.
 pub(super) async fn call_coordinator<T: Send + 'static>(
-    sim: &Wire,
+    sim: &SimHandle,
     request: impl FnOnce(&mut Shard, &mut WriteContext<Shard>, Reply<T>) + Send + 'static,
 ) -> Result<(T, GroupSnapshot), ErrorCode> {
     let shared = sim.clone();
@@ -82,21 +82,22 @@ pub(super) async fn call_coordinator<T: Send + 'static>(
         futures::future::join(response, snapshot).map(|(response, snapshot)| Ok((response?, snapshot?)))
     };
 
-    let (response, snapshot) = sim.call(To::Leader(OFFSETS_TOPIC.into(), 0), false, handle).await?;
+    let (response, snapshot) = sim.call(Destination::Leader(OFFSETS_TOPIC.into(), 0), false, handle).await?;
     let is_current = sim.0.ownership.borrow_mut().record_response(&snapshot);
     if is_current { Ok((response, snapshot)) } else { Err(ErrorCode::NetworkException) }
 }
 
 /// Picks one of the two topics, or both.
-pub(super) fn random_topics(sim: &Wire) -> BTreeSet<Str> {
+pub(super) fn random_topics(sim: &SimHandle) -> BTreeSet<Str> {
     let chosen: &[&str] =
-        [&[TOPIC][..], &[ATOMIC], &[TOPIC, ATOMIC], &[TOPIC, ATOMIC]][usize::try_from(sim.below(4)).unwrap()];
+        [&[TOPIC][..], &[TXN_DATA_TOPIC], &[TOPIC, TXN_DATA_TOPIC], &[TOPIC, TXN_DATA_TOPIC]]
+            [usize::try_from(sim.random_below(4)).unwrap()];
     chosen.iter().map(|name| Str::from(*name)).collect()
 }
 
 /// A member that uses the consumer protocol, from its first heartbeat until it leaves or crashes.
 struct Consumer<'a> {
-    wire: &'a Wire,
+    sim: &'a SimHandle,
     slot: usize,
     id: Str,
     instance_id: Option<Str>,
@@ -113,12 +114,12 @@ struct Consumer<'a> {
 }
 
 impl<'a> Consumer<'a> {
-    fn new(sim: &'a Wire, slot: usize, id: Str) -> Self {
+    fn new(sim: &'a SimHandle, slot: usize, id: Str) -> Self {
         let instance_id = (slot % 2 == 1).then(|| format!("instance-{slot}").into());
         let (topics, uses_regex, needs_full_heartbeat, pending_assignment, delayed_commit) =
             Default::default();
         Self {
-            wire: sim,
+            sim,
             slot,
             id,
             instance_id,
@@ -133,22 +134,22 @@ impl<'a> Consumer<'a> {
 
     async fn run(mut self) {
         self.subscribe();
-        while !self.wire.fails(25) {
+        while !self.sim.fault_one_in(25) {
             let delay_ms = self.heartbeat().await;
             self.commit().await;
-            self.wire.sleep(if self.wire.fails(60) { 8_000 } else { delay_ms.max(150) }).await;
+            self.sim.sleep(if self.sim.fault_one_in(60) { 8_000 } else { delay_ms.max(150) }).await;
 
-            if self.wire.fails(30) {
+            if self.sim.fault_one_in(30) {
                 self.subscribe();
             }
-            if !self.wire.fails(3) {
+            if !self.sim.fault_one_in(3) {
                 self.revoke_unassigned();
             }
         }
 
         self.reset();
-        if self.wire.below(3) > 0 {
-            self.epoch = if self.instance_id.is_some() && self.wire.below(3) > 0 {
+        if self.sim.random_below(3) > 0 {
+            self.epoch = if self.instance_id.is_some() && self.sim.random_below(3) > 0 {
                 STATIC_LEAVE_EPOCH
             } else {
                 LEAVE_EPOCH
@@ -159,9 +160,9 @@ impl<'a> Consumer<'a> {
 
     fn subscribe(&mut self) {
         (self.topics, self.uses_regex, self.needs_full_heartbeat) =
-            (random_topics(self.wire), self.wire.below(3) == 0, true);
+            (random_topics(self.sim), self.sim.random_below(3) == 0, true);
 
-        let mut ownership = self.wire.0.ownership.borrow_mut();
+        let mut ownership = self.sim.0.ownership.borrow_mut();
         let slot = ownership.slots.get_mut(&self.slot).unwrap();
         (slot.member_id, slot.subscribed) =
             (self.id.clone(), self.topics.iter().flat_map(|topic| partitions_of(topic)).collect());
@@ -170,7 +171,7 @@ impl<'a> Consumer<'a> {
     /// Returns the delay until the next heartbeat, in ms.
     async fn heartbeat(&mut self) -> i64 {
         let request = self.request();
-        let response = call_coordinator(self.wire, |shard, context, reply| {
+        let response = call_coordinator(self.sim, |shard, context, reply| {
             let response = shard.consumer_heartbeat(&GROUP.into(), request, context);
             context.respond(reply, Ok(response));
         });
@@ -184,7 +185,7 @@ impl<'a> Consumer<'a> {
                     assignment.map(|partitions| (partitions, snapshot)).or(self.pending_assignment.take());
                 // Acquire new partitions immediately, so that the next heartbeat reports them as owned.
                 if let Some((assigned, snapshot)) = &self.pending_assignment {
-                    self.wire.0.ownership.borrow_mut().acquire(self.slot, assigned, snapshot);
+                    self.sim.0.ownership.borrow_mut().acquire(self.slot, assigned, snapshot);
                 }
                 return interval_ms.into();
             }
@@ -210,7 +211,8 @@ impl<'a> Consumer<'a> {
             rebalance_timeout_ms: is_full.then_some(REBALANCE_TIMEOUT_MS),
             topics: is_full.then_some(topics),
             regex: is_full.then(|| expression.into()),
-            owned: (is_full || !self.wire.fails(4)).then(|| self.wire.0.ownership.borrow().owned(self.slot)),
+            owned: (is_full || !self.sim.fault_one_in(4))
+                .then(|| self.sim.0.ownership.borrow().owned(self.slot)),
             ..ConsumerHeartbeat::default()
         }
     }
@@ -218,7 +220,7 @@ impl<'a> Consumer<'a> {
     /// Revokes the partitions that are not in the latest assignment.
     fn revoke_unassigned(&mut self) {
         if let Some((assigned, _)) = self.pending_assignment.take() {
-            self.wire
+            self.sim
                 .0
                 .ownership
                 .borrow_mut()
@@ -228,15 +230,15 @@ impl<'a> Consumer<'a> {
 
     fn reset(&mut self) {
         (self.epoch, self.pending_assignment, self.delayed_commit) = (JOIN_EPOCH, None, None);
-        self.wire.0.ownership.borrow_mut().retain_owned(self.slot, |_| false);
+        self.sim.0.ownership.borrow_mut().retain_owned(self.slot, |_| false);
     }
 
     /// Prepares an offset commit, or sends the one prepared a few heartbeats ago.
     async fn commit(&mut self) {
         let Some((epoch, partition, request_number)) =
-            self.delayed_commit.take_if(|_| self.wire.below(5) == 0)
+            self.delayed_commit.take_if(|_| self.sim.random_below(5) == 0)
         else {
-            let ownership = self.wire.0.ownership.borrow();
+            let ownership = self.sim.0.ownership.borrow();
             let last = ownership
                 .owned(self.slot)
                 .pop_last()
@@ -245,21 +247,21 @@ impl<'a> Consumer<'a> {
             return;
         };
 
-        let has_moved = self.wire.0.ownership.borrow().has_moved(self.slot, &partition, request_number);
+        let has_moved = self.sim.0.ownership.borrow().has_moved(self.slot, &partition, request_number);
         let commit = commit_request(self.id.clone(), epoch, partition);
-        let results = call_coordinator(self.wire, |shard, context, reply| {
+        let results = call_coordinator(self.sim, |shard, context, reply| {
             let results = shard.commit(commit, context);
             context.respond(reply, single_result(results));
         });
 
         if let Ok(((), snapshot)) = results.await {
-            self.wire.0.ownership.borrow_mut().check_commit(&self.id, epoch, has_moved, &snapshot);
+            self.sim.0.ownership.borrow_mut().check_commit(&self.id, epoch, has_moved, &snapshot);
         }
     }
 }
 
 fn commit_request(member_id: Str, epoch: i32, (topic_id, partition): TopicPartition) -> CommitOffsets {
-    let topic = if partitions_of(TOPIC).any(|(id, _)| id == topic_id) { TOPIC } else { ATOMIC };
+    let topic = if partitions_of(TOPIC).any(|(id, _)| id == topic_id) { TOPIC } else { TXN_DATA_TOPIC };
     let topic = topic.into();
     let metadata = Str::default();
     CommitOffsets {

@@ -10,7 +10,7 @@ use ottla_wire::batch::{BatchHeader, batches};
 use crate::partition::{Isolation, Partition};
 use crate::replication::test_support::content;
 use crate::simulation::checker::{Checker, Violation, ensure};
-use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS};
+use crate::simulation::topics::{TXN_DATA_PARTITIONS, TXN_DATA_TOPIC};
 use crate::simulation::world::World;
 
 /// The outcome of a transaction, as its producer knows it.
@@ -130,14 +130,15 @@ impl Ledger {
 /// Whether a partition that transactions depend on may have lost acknowledged records. In that case the
 /// transaction guarantees are not checked.
 pub(super) fn are_transactions_exempt(checker: &Checker) -> bool {
-    let has_lost_records = (0..ATOMIC_PARTITIONS).any(|index| checker.is_partition_exempt(ATOMIC, index));
+    let has_lost_records =
+        (0..TXN_DATA_PARTITIONS).any(|index| checker.is_partition_exempt(TXN_DATA_TOPIC, index));
     has_lost_records || checker.is_exempt(OFFSETS_TOPIC) || checker.is_exempt(TRANSACTIONS_TOPIC)
 }
 
 impl World {
     /// Returns the reason if transactions have not all completed after the faults have ended.
     pub(in crate::simulation) fn transactions_unconverged(&self) -> Option<String> {
-        let sim = self.client.actors.wire.as_ref().filter(|_| !are_transactions_exempt(&self.checker))?;
+        let sim = self.client.actors.sim.as_ref().filter(|_| !are_transactions_exempt(&self.checker))?;
         if sim.0.ledger.borrow().producers > 0 || !sim.0.requests.borrow().is_empty() {
             return Some("producers still run".to_owned());
         }
@@ -146,7 +147,7 @@ impl World {
             let stable = partition.last_stable_offset();
             let end = partition.log_end_offset();
             if stable < end
-                && [ATOMIC, OFFSETS_TOPIC].contains(&&*partition.name().topic)
+                && [TXN_DATA_TOPIC, OFFSETS_TOPIC].contains(&&*partition.name().topic)
                 && partition.oldest_transaction_time().is_some()
             {
                 let after = content(&partition, stable, end)
@@ -159,40 +160,41 @@ impl World {
                     after.filter(BatchHeader::is_transactional).map(summarize).take(8).collect();
                 return Some(format!("a transaction hangs in {}: {after:?}", partition.name()));
             }
-            if stable < end && *partition.name().topic == *ATOMIC {
+            if stable < end && *partition.name().topic == *TXN_DATA_TOPIC {
                 return Some(format!("{} is stable up to {stable} of {end}", partition.name()));
             }
         }
 
-        match self.brokers().find_map(|broker| broker.transactions.machine("")) {
+        match self.brokers().find_map(|broker| broker.transactions.state_machine("")) {
             None => Some("there is no transaction coordinator".to_owned()),
             Some(coordinator) => {
-                (coordinator.open() > 0).then(|| "the coordinator has an open transaction".to_owned())
+                (coordinator.open_count() > 0).then(|| "the coordinator has an open transaction".to_owned())
             }
         }
     }
 
     /// Compares every replica and the committed offsets with the outcomes that the producers saw.
     pub(in crate::simulation) fn check_transactions(&mut self) -> Result<(), Violation> {
-        let Some(sim) = self.client.actors.wire.as_ref().filter(|_| !are_transactions_exempt(&self.checker))
+        let Some(sim) = self.client.actors.sim.as_ref().filter(|_| !are_transactions_exempt(&self.checker))
         else {
             return Ok(());
         };
 
         self.checker.counters.compared_ledgers += 1;
         let mut visible = BTreeMap::new();
-        for index in 0..ATOMIC_PARTITIONS {
-            for replica in self.brokers().filter_map(|broker| broker.partitions.find(ATOMIC, index)) {
+        for index in 0..TXN_DATA_PARTITIONS {
+            for replica in self.brokers().filter_map(|broker| broker.partitions.find(TXN_DATA_TOPIC, index)) {
                 let replica_visible = read_committed(&replica)?;
                 let first = visible.entry(index).or_insert_with(|| replica_visible.clone());
                 ensure(*first == replica_visible, || {
-                    format!("replicas of {ATOMIC}-{index} show {first:?} and {replica_visible:?}")
+                    format!("replicas of {TXN_DATA_TOPIC}-{index} show {first:?} and {replica_visible:?}")
                 })?;
             }
         }
 
         for (group, expected) in sim.0.ledger.borrow().check(&visible)? {
-            let actual = self.brokers().find_map(|broker| broker.groups.committed(&group, &ATOMIC.into(), 0));
+            let actual =
+                self.brokers().find_map(|broker| broker.groups.committed(&group, &TXN_DATA_TOPIC.into(), 0));
             ensure(actual.is_none_or(|actual| actual == expected), || {
                 format!("{group} has the offset {actual:?}, not {expected:?}")
             })?;

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{To, Wire, handlers};
+use super::{Destination, SimHandle, handlers};
 use crate::simulation::Scenario;
 use crate::simulation::broker::Broker;
 use crate::simulation::checker::{Violation, ensure};
@@ -32,18 +32,18 @@ const SLOW_MARKERS_MS: i64 = 100;
 /// Runs the senders' tasks and timers in simulation time.
 pub(super) struct SenderRuntime {
     pub(super) runtime: Runtime,
-    began: Instant,
+    started_at: Instant,
 }
 
 impl SenderRuntime {
     pub(super) fn new() -> Self {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-        let began = runtime.block_on(async { Instant::now() });
-        Self { runtime, began }
+        let started_at = runtime.block_on(async { Instant::now() });
+        Self { runtime, started_at }
     }
 
     pub(super) fn run_until(&self, now: i64) {
-        let until = self.began + Duration::from_millis(now.unsigned_abs());
+        let until = self.started_at + Duration::from_millis(now.unsigned_abs());
         self.runtime.block_on(async {
             tokio::time::advance(until - Instant::now()).await;
             tokio::task::yield_now().await;
@@ -53,8 +53,8 @@ impl SenderRuntime {
 
 /// Writes the markers and reports the result to the coordinator. Runs until `stop` is canceled.
 pub(super) async fn write_markers(
-    sim: Wire,
-    (coordinator, markers): (To, MarkerSender<Mailbox>),
+    sim: SimHandle,
+    (coordinator, markers): (Destination, MarkerSender<Mailbox>),
     stop: CancellationToken,
     WriteMarkers { id, marker, partitions }: WriteMarkers,
 ) {
@@ -62,7 +62,7 @@ pub(super) async fn write_markers(
     // Only in version 2 can a successor send markers while this coordinator is paused and still in the ISR.
     let may_be_slow = sim.0.scenario == Scenario::MovingCoordinator && marker.transaction_version >= 2;
     let writing = async {
-        if may_be_slow && sim.fails(2) {
+        if may_be_slow && sim.fault_one_in(2) {
             sim.sleep(3 * SLOW_MARKERS_MS).await;
         }
         markers.write(marker, partitions).await
@@ -71,8 +71,8 @@ pub(super) async fn write_markers(
     let outcome = match select(pin!(writing), pin!(sim.sleep(SLOW_MARKERS_MS))).await {
         Either::Left((outcome, _)) => outcome,
         Either::Right(((), writing)) => {
-            if let To::Node(at, _) = coordinator {
-                sim.0.waits_for_markers.set(Some(at));
+            if let Destination::Node(at, _) = coordinator {
+                sim.0.slow_marker_node.set(Some(at));
             }
             writing.await
         }
@@ -105,7 +105,7 @@ pub(super) async fn write_markers(
 
 impl World {
     /// Collects and transmits the outgoing requests of all running brokers.
-    pub(super) fn collect_requests(&mut self, sim: &Wire) {
+    pub(super) fn collect_requests(&mut self, sim: &SimHandle) {
         let running = self.nodes.iter().filter(|node| node.paused_until <= self.now);
         for (from, broker) in running.filter_map(|node| Some((node.id, node.up.as_ref()?.broker.as_ref()?))) {
             for outgoing in broker.senders.mailbox.take() {
@@ -126,7 +126,7 @@ impl World {
     }
 
     /// Checks that partitions reject markers only from a coordinator that has been replaced.
-    pub(super) fn check_coordinator_not_fenced(&self, sim: &Wire) -> Result<(), Violation> {
+    pub(super) fn check_coordinator_not_fenced(&self, sim: &SimHandle) -> Result<(), Violation> {
         let Some(epoch) = sim.0.fenced_in_epoch.take() else { return Ok(()) };
         let is_replaced = self
             .checker
@@ -147,23 +147,23 @@ impl World {
     }
 }
 
-async fn transmit(sim: Wire, from: i32, request: EncodedRequest, reply: oneshot::Sender<Bytes>) {
+async fn transmit(sim: SimHandle, from: i32, request: EncodedRequest, reply: oneshot::Sender<Bytes>) {
     let is_remote = from != request.to;
-    if is_remote && !is_idempotent(&request) && sim.fails(4) {
-        return sim.0.held_markers.borrow_mut().push((from, request));
+    if is_remote && !is_idempotent(&request) && sim.fault_one_in(4) {
+        return sim.0.delayed_markers.borrow_mut().push((from, request));
     }
 
-    let is_reset = is_remote && sim.fails(15);
-    if is_remote && (is_reset || is_idempotent(&request)) && sim.fails(15) {
+    let is_reset = is_remote && sim.fault_one_in(15);
+    if is_remote && (is_reset || is_idempotent(&request)) && sim.fault_one_in(15) {
         deliver_later(&sim, from, request.clone());
     }
     if is_reset {
         deliver_later(&sim, from, request);
-        return sim.sleep(sim.below(150)).await;
+        return sim.sleep(sim.random_below(150)).await;
     }
 
-    if is_remote && sim.fails(8) {
-        sim.sleep(sim.below(300)).await;
+    if is_remote && sim.fault_one_in(8) {
+        sim.sleep(sim.random_below(300)).await;
     }
     if let Some(response) = deliver(&sim, from, request).await {
         drop(reply.send(response));
@@ -185,22 +185,22 @@ fn markers_of(request: &EncodedRequest) -> Vec<WritableTxnMarker> {
 
 /// Delivers the markers that were delayed by a connection reset. Called at the most dangerous time: after the
 /// next transaction has written its records, but before it ends.
-pub(super) async fn deliver_held_markers(sim: &Wire) {
-    let delayed = sim.0.held_markers.take();
+pub(super) async fn deliver_delayed_markers(sim: &SimHandle) {
+    let delayed = sim.0.delayed_markers.take();
     join_all(delayed.into_iter().map(|(from, request)| deliver(sim, from, request))).await;
 }
 
-fn deliver_later(sim: &Wire, from: i32, request: EncodedRequest) {
+fn deliver_later(sim: &SimHandle, from: i32, request: EncodedRequest) {
     let task_sim = sim.clone();
-    let delay = sim.below(2_000);
+    let delay = sim.random_below(2_000);
     sim.spawn(async move {
         task_sim.sleep(delay).await;
         deliver(&task_sim, from, request).await;
     });
 }
 
-async fn deliver(sim: &Wire, from: i32, request: EncodedRequest) -> Option<Bytes> {
-    let link = To::Link(from, request.to);
+async fn deliver(sim: &SimHandle, from: i32, request: EncodedRequest) -> Option<Bytes> {
+    let link = Destination::Link(from, request.to);
     let is_remote = from != request.to;
     let handler_sim = sim.clone();
 

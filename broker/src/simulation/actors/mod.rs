@@ -50,7 +50,7 @@ const RESPONSE_TIMEOUT_MS: i64 = 2_000;
 
 #[derive(Default)]
 pub(super) struct Actors {
-    wire: Option<Wire>,
+    sim: Option<SimHandle>,
     running: Vec<LocalBoxFuture<'static, ()>>,
     senders: Option<Rc<SenderRuntime>>,
     backups: Option<Rc<RefCell<backup::Backups>>>,
@@ -58,7 +58,7 @@ pub(super) struct Actors {
 
 /// The destination of a request.
 #[derive(Clone)]
-enum To {
+enum Destination {
     /// The leader of a partition or, occasionally, a random node.
     Leader(Str, i32),
     /// The node at this index, as long as it runs this incarnation.
@@ -69,14 +69,14 @@ enum To {
     Link(i32, i32),
 }
 
-type Handler = Box<dyn FnOnce(&mut Broker, To) -> LocalBoxFuture<'static, ()>>;
+type Handler = Box<dyn FnOnce(&mut Broker, Destination) -> LocalBoxFuture<'static, ()>>;
 
 struct Shared {
     scenario: Scenario,
     now: Cell<i64>,
-    is_faulty: Cell<bool>,
+    faults_enabled: Cell<bool>,
     rng: RefCell<Rng>,
-    requests: RefCell<Vec<(i64, To, Handler)>>,
+    requests: RefCell<Vec<(i64, Destination, Handler)>>,
     spawned: RefCell<Vec<LocalBoxFuture<'static, ()>>>,
     ledger: RefCell<Ledger>,
     ownership: RefCell<Ownership>,
@@ -86,23 +86,23 @@ struct Shared {
     /// The leader epoch that a transaction coordinator knew when its marker was rejected.
     fenced_in_epoch: Cell<Option<i32>>,
     /// The node of a transaction coordinator whose markers are slow.
-    waits_for_markers: Cell<Option<usize>>,
+    slow_marker_node: Cell<Option<usize>>,
     /// Delayed WriteTxnMarkers requests, each with the ID of its sender.
-    held_markers: RefCell<Vec<(i32, EncodedRequest)>>,
+    delayed_markers: RefCell<Vec<(i32, EncodedRequest)>>,
 }
 
 /// The actors' handle to the simulation: network, clock and random numbers.
 #[derive(Clone)]
-struct Wire(Rc<Shared>);
+struct SimHandle(Rc<Shared>);
 
-impl Wire {
-    fn below(&self, bound: usize) -> i64 {
+impl SimHandle {
+    fn random_below(&self, bound: usize) -> i64 {
         below(&mut self.0.rng.borrow_mut(), bound)
     }
 
     /// Returns true with a probability of 1 in `n` while faults are enabled.
-    fn fails(&self, n: usize) -> bool {
-        self.0.is_faulty.get() && self.below(n) == 0
+    fn fault_one_in(&self, n: usize) -> bool {
+        self.0.faults_enabled.get() && self.random_below(n) == 0
     }
 
     fn spawn(&self, actor: impl Future<Output = ()> + 'static) {
@@ -125,22 +125,22 @@ impl Wire {
                 context.respond(reply, Ok(result));
             })
         };
-        self.call(To::Leader(OFFSETS_TOPIC.into(), 0), false, handle).await
+        self.call(Destination::Leader(OFFSETS_TOPIC.into(), 0), false, handle).await
     }
 
     /// Runs `handle` on a broker. If `may_be_late`, the request can arrive after its sender has timed out.
     async fn call<T: 'static, F: Future<Output = Result<T, ErrorCode>> + 'static>(
         &self,
-        to: To,
+        to: Destination,
         may_be_late: bool,
-        handle: impl FnOnce(&mut Broker, To) -> F + 'static,
+        handle: impl FnOnce(&mut Broker, Destination) -> F + 'static,
     ) -> Result<T, ErrorCode> {
         let (reply, response) = Reply::new();
         // Only late requests expose missing verification, so that scenario gets more of them.
-        let is_late =
-            may_be_late && self.fails(if self.0.scenario == Scenario::NoVerification { 4 } else { 30 });
-        let delay = if is_late { RESPONSE_TIMEOUT_MS + self.below(1_500) } else { 0 };
-        let drops_response = self.fails(40);
+        let is_late = may_be_late
+            && self.fault_one_in(if self.0.scenario == Scenario::NoVerification { 4 } else { 30 });
+        let delay = if is_late { RESPONSE_TIMEOUT_MS + self.random_below(1_500) } else { 0 };
+        let drops_response = self.fault_one_in(40);
 
         let handler: Handler = Box::new(move |broker, here| {
             let handled = handle(broker, here);
@@ -161,14 +161,14 @@ impl Wire {
 
 impl Actors {
     pub(super) fn have_started(&self) -> bool {
-        self.wire.is_some()
+        self.sim.is_some()
     }
 }
 
 impl Drop for Actors {
     /// Breaks a reference cycle: queued requests and actors own a clone of the `SimHandle`.
     fn drop(&mut self) {
-        if let Some(sim) = &self.wire {
+        if let Some(sim) = &self.sim {
             drop((sim.0.requests.take(), sim.0.spawned.take()));
         }
     }
@@ -177,9 +177,9 @@ impl Drop for Actors {
 impl World {
     /// Runs all actors until none can make progress.
     pub(super) fn run_actors(&mut self) -> Result<(), Violation> {
-        let sim = self.wire();
+        let sim = self.sim_handle();
         sim.0.now.set(self.now);
-        sim.0.is_faulty.set(self.faulty);
+        sim.0.faults_enabled.set(self.faults_enabled);
 
         let senders =
             Rc::clone(self.client.actors.senders.get_or_insert_with(|| SenderRuntime::new().into()));
@@ -218,14 +218,14 @@ impl World {
 
     /// Returns the reason if the consumer group has not converged, or differs from a replay of its log.
     pub(super) fn consumers_unconverged(&self) -> Option<String> {
-        let sim = self.client.actors.wire.as_ref().filter(|_| !self.checker.is_exempt(OFFSETS_TOPIC))?;
+        let sim = self.client.actors.sim.as_ref().filter(|_| !self.checker.is_exempt(OFFSETS_TOPIC))?;
         let reason = sim.0.ownership.borrow().unconverged();
         reason.or_else(|| self.differs_from_replay::<Consumer>())
     }
 
     /// Like `consumers_unconverged`, for the share group and the streams group.
     pub(super) fn share_and_streams_unconverged(&self) -> Option<String> {
-        let actors = self.client.actors.wire.as_ref().filter(|sim| {
+        let actors = self.client.actors.sim.as_ref().filter(|sim| {
             sim.0.scenario == Scenario::ShareAndStreams && !self.checker.is_exempt(OFFSETS_TOPIC)
         })?;
         let reason = actors
@@ -242,7 +242,7 @@ impl World {
     fn differs_from_replay<K: ShardGroupKind>(&self) -> Option<String> {
         let entries = |shard: &Shard| Vec::from_iter(shard.groups_of::<K>().map(Group::entries));
         let both = |broker: &Broker| {
-            Some((entries(broker.groups.machine(GROUP)?), entries(&broker.groups.replay(GROUP)?)))
+            Some((entries(broker.groups.state_machine(GROUP)?), entries(&broker.groups.replay(GROUP)?)))
         };
         let (in_memory, replayed) = self.brokers().find_map(both)?;
         (in_memory != replayed).then(|| format!("a group is {in_memory:?}, and {replayed:?} after a replay"))
@@ -252,17 +252,17 @@ impl World {
         self.nodes.iter().filter_map(|node| node.up.as_ref()?.broker.as_ref())
     }
 
-    fn wire(&mut self) -> Wire {
-        if let Some(sim) = &self.client.actors.wire {
+    fn sim_handle(&mut self) -> SimHandle {
+        if let Some(sim) = &self.client.actors.sim {
             return sim.clone();
         }
 
         let (now, faults_enabled, requests, spawned, ledger, ownership, threads, queue) = Default::default();
         let rng = RefCell::new(Rng::new(self.rng.below(1 << 30) as u64));
-        let sim = Wire(Rc::new(Shared {
+        let sim = SimHandle(Rc::new(Shared {
             scenario: self.settings.scenario,
             now,
-            is_faulty: faults_enabled,
+            faults_enabled,
             rng,
             requests,
             spawned,
@@ -272,8 +272,8 @@ impl World {
             queue,
             stale_read: RefCell::default(),
             fenced_in_epoch: Cell::default(),
-            waits_for_markers: Cell::default(),
-            held_markers: RefCell::default(),
+            slow_marker_node: Cell::default(),
+            delayed_markers: RefCell::default(),
         }));
 
         if self.settings.scenario == Scenario::ShareAndStreams {
@@ -287,40 +287,50 @@ impl World {
 
         self.client.actors.backups =
             (self.settings.scenario == Scenario::Backup).then(|| backup::start(&sim));
-        self.client.actors.wire.insert(sim).clone()
+        self.client.actors.sim.insert(sim).clone()
     }
 
-    fn spawn_coordinator_commands(&mut self, sim: &Wire) -> Result<(), Violation> {
+    fn spawn_coordinator_commands(&mut self, sim: &SimHandle) -> Result<(), Violation> {
         for (node_index, node) in self.nodes.iter_mut().enumerate() {
             let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { continue };
             for (stop, command) in broker.groups.commands.drain(..) {
                 sim.spawn(consumers::run_group_work(
                     sim.clone(),
-                    To::Node(node_index, node.incarnation),
+                    Destination::Node(node_index, node.incarnation),
                     stop,
                     command,
                 ));
             }
             for (stop, command) in broker.transactions.commands.drain(..) {
-                let coordinator = (To::Node(node_index, node.incarnation), broker.senders.markers.clone());
+                let coordinator =
+                    (Destination::Node(node_index, node.incarnation), broker.senders.markers.clone());
                 let sender = links::write_markers(sim.clone(), coordinator, stop.clone(), command);
                 sim.spawn(stop.run_until_cancelled_owned(sender).map(drop));
             }
         }
 
-        let waiting = sim.0.waits_for_markers.take();
-        waiting.filter(|_| sim.fails(2)).map_or(Ok(()), |node_index| self.hand_over_and_back(node_index))
+        let waiting = sim.0.slow_marker_node.take();
+        waiting
+            .filter(|_| sim.fault_one_in(2))
+            .map_or(Ok(()), |node_index| self.move_coordinator_away_and_back(node_index))
     }
 
-    fn dispatch_actor_request(&mut self, sim: &Wire, to: To, handler: Handler) -> Result<(), Violation> {
+    fn dispatch_actor_request(
+        &mut self,
+        sim: &SimHandle,
+        to: Destination,
+        handler: Handler,
+    ) -> Result<(), Violation> {
         let target_node = match to.clone() {
-            To::Node(node_index, incarnation) => {
+            Destination::Node(node_index, incarnation) => {
                 Some(node_index).filter(|node_index| self.nodes[*node_index].incarnation == incarnation)
             }
-            To::Link(from, id) if self.is_cut_either_way(from, id) => None,
-            To::Broker(id) | To::Link(_, id) => self.nodes.iter().position(|node| node.id == id),
-            To::Leader(..) if sim.fails(15) => self.random_running_node(),
-            To::Leader(topic, index) => {
+            Destination::Link(from, id) if self.is_cut_either_way(from, id) => None,
+            Destination::Broker(id) | Destination::Link(_, id) => {
+                self.nodes.iter().position(|node| node.id == id)
+            }
+            Destination::Leader(..) if sim.fault_one_in(15) => self.random_running_node(),
+            Destination::Leader(topic, index) => {
                 let leader = self.checker.latest_image.partition(&topic, index).map(|state| state.leader);
                 self.nodes.iter().position(|node| Some(node.id) == leader)
             }
@@ -329,7 +339,7 @@ impl World {
         if let Some(until) = target_node
             .map(|node_index| self.nodes[node_index].paused_until)
             .filter(|until| *until > self.now)
-            && matches!(to, To::Link(..))
+            && matches!(to, Destination::Link(..))
         {
             // The request waits in the socket buffer of the paused broker.
             sim.0.requests.borrow_mut().push((until, to, handler));
@@ -345,7 +355,7 @@ impl World {
         node.set_clock(self.now);
         let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
 
-        let handled = handler(broker, To::Node(node_index, node.incarnation));
+        let handled = handler(broker, Destination::Node(node_index, node.incarnation));
         let sim = sim.clone();
         // A handler keeps its partition alive, and a partition must not outlive its node for long.
         sim.clone()

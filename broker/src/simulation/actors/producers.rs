@@ -16,18 +16,18 @@ use ottla_wire::batch::{BatchBuilder, NO_SEQUENCE, Record};
 use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::ledger::TransactionOutcome;
-use super::{To, Wire, links};
+use super::{Destination, SimHandle, links};
 use crate::partition::{Partition, ProduceError, RequiredAcks};
 use crate::simulation::Scenario;
 use crate::simulation::broker::Broker;
 use crate::simulation::coordinator::single_result;
-use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS, DELETED};
+use crate::simulation::topics::{DELETED_TOPIC, TXN_DATA_PARTITIONS, TXN_DATA_TOPIC};
 
 const TIMEOUT_MS: i32 = 6_000;
 
 /// Starts two producers with distinct transactional IDs, and a third that occasionally fences one of them by
 /// reusing its ID.
-pub(super) fn start(sim: &Wire) {
+pub(super) fn start(sim: &SimHandle) {
     for (id, version, max_pause_ms) in [
         ("one", TransactionProtocol::One, 300),
         ("two", TransactionProtocol::Two, 300),
@@ -38,8 +38,8 @@ pub(super) fn start(sim: &Wire) {
         sim.0.ledger.borrow_mut().producers += 1;
 
         sim.clone().spawn(async move {
-            while sim.0.is_faulty.get() {
-                sim.sleep(50 + sim.below(max_pause_ms)).await;
+            while sim.0.faults_enabled.get() {
+                sim.sleep(50 + sim.random_below(max_pause_ms)).await;
                 let _ = ProducerSession::run(&sim, &id, version).await;
             }
             sim.0.ledger.borrow_mut().producers -= 1;
@@ -50,7 +50,7 @@ pub(super) fn start(sim: &Wire) {
 /// A producer session, which starts with InitProducerId.
 #[derive(Clone)]
 struct ProducerSession {
-    wire: Wire,
+    sim: SimHandle,
     id: Str,
     version: TransactionProtocol,
     producer: Producer,
@@ -58,31 +58,31 @@ struct ProducerSession {
 
 impl ProducerSession {
     /// Writes transactions until the producer is fenced, cannot determine an outcome, or crashes.
-    async fn run(sim: &Wire, id: &Str, version: TransactionProtocol) -> Result<(), ErrorCode> {
+    async fn run(sim: &SimHandle, id: &Str, version: TransactionProtocol) -> Result<(), ErrorCode> {
         let new_producer_id = sim.0.ledger.borrow_mut().fresh_producer_id();
         let init = move |state: &mut Transactions, id: &Str, context: &mut _| {
             state.init(id, TIMEOUT_MS, None, Some(new_producer_id), context)
         };
         let producer = call_coordinator(sim, id, false, init).await?;
 
-        let mut this = Self { wire: sim.clone(), id: id.clone(), version, producer };
+        let mut this = Self { sim: sim.clone(), id: id.clone(), version, producer };
         let mut sequences = [0; 2];
         sim.0.ledger.borrow_mut().record_issued(producer);
 
-        while sim.0.is_faulty.get() {
-            sim.sleep(sim.below(200)).await;
+        while sim.0.faults_enabled.get() {
+            sim.sleep(sim.random_below(200)).await;
             let number = sim.0.ledger.borrow_mut().begin(id);
             let written = this.write(number, &mut sequences).await;
             tracing::info!(at = sim.0.now.get(), %id, number, ?written, "a transaction is written");
 
             if version == TransactionProtocol::One {
-                links::deliver_held_markers(sim).await;
+                links::deliver_delayed_markers(sim).await;
             }
-            if sim.fails(15) || !sim.0.is_faulty.get() {
+            if sim.fault_one_in(15) || !sim.0.faults_enabled.get() {
                 return Ok(());
             }
 
-            let next = this.end(number, written.is_ok() && !sim.fails(4)).await?;
+            let next = this.end(number, written.is_ok() && !sim.fault_one_in(4)).await?;
             match version {
                 // Only an epoch bump keeps a delayed batch out of the next transaction.
                 TransactionProtocol::One => written?,
@@ -95,11 +95,12 @@ impl ProducerSession {
     }
 
     async fn write(&self, number: i64, sequences: &mut [i32; 2]) -> Result<(), ErrorCode> {
-        let first = i32::try_from(self.wire.below(2)).unwrap();
-        for (index, sequence) in (0..ATOMIC_PARTITIONS).zip(sequences).skip_while(|(index, _)| *index < first)
+        let first = i32::try_from(self.sim.random_below(2)).unwrap();
+        for (index, sequence) in
+            (0..TXN_DATA_PARTITIONS).zip(sequences).skip_while(|(index, _)| *index < first)
         {
-            if self.wire.fails(40) {
-                self.wire.sleep(i64::from(TIMEOUT_MS) + 2_000).await;
+            if self.sim.fault_one_in(40) {
+                self.sim.sleep(i64::from(TIMEOUT_MS) + 2_000).await;
             }
 
             let mut batch = BatchBuilder::new(0)
@@ -108,35 +109,35 @@ impl ProducerSession {
             let value = Some(Bytes::from(number.to_string()));
             batch.push(Record { timestamp: clock::now().0, key: value.clone(), value, ..Record::default() });
 
-            self.send((ATOMIC.into(), index), *sequence, Payload::Batch(batch.build())).await?;
-            self.wire.0.ledger.borrow_mut().entry_mut(number).partitions.insert(index);
+            self.send((TXN_DATA_TOPIC.into(), index), *sequence, Payload::Batch(batch.build())).await?;
+            self.sim.0.ledger.borrow_mut().entry_mut(number).partitions.insert(index);
             *sequence += 1;
         }
 
-        if self.wire.fails(10) {
-            self.add((DELETED.into(), 0)).await?;
+        if self.sim.fault_one_in(10) {
+            self.add((DELETED_TOPIC.into(), 0)).await?;
         }
 
-        if self.wire.below(2) == 0 {
+        if self.sim.random_below(2) == 0 {
             self.send((OFFSETS_TOPIC.into(), 0), NO_SEQUENCE, Payload::Offset(number)).await?;
-            self.wire.0.ledger.borrow_mut().entry_mut(number).has_offset = true;
+            self.sim.0.ledger.borrow_mut().entry_mut(number).has_offset = true;
         }
         Ok(())
     }
 
     async fn end(&self, number: i64, commit: bool) -> Result<Producer, ErrorCode> {
-        let set_outcome = |outcome| self.wire.0.ledger.borrow_mut().entry_mut(number).outcome = outcome;
+        let set_outcome = |outcome| self.sim.0.ledger.borrow_mut().entry_mut(number).outcome = outcome;
         set_outcome(if commit { TransactionOutcome::Unknown } else { TransactionOutcome::Open });
 
         let producer = self.producer;
         let end_kind = (commit, self.version);
         // In version 1, a delayed EndTxn is indistinguishable from the next transaction's EndTxn.
         let may_be_late =
-            self.version == TransactionProtocol::Two || self.wire.0.scenario == Scenario::LateEndTxn;
+            self.version == TransactionProtocol::Two || self.sim.0.scenario == Scenario::LateEndTxn;
         let end = move |state: &mut Transactions, id: &Str, context: &mut _| {
             state.end(id, producer, end_kind, None, context)
         };
-        let next = call_coordinator(&self.wire, &self.id, may_be_late, end).await?;
+        let next = call_coordinator(&self.sim, &self.id, may_be_late, end).await?;
 
         set_outcome(if commit { TransactionOutcome::Committed } else { TransactionOutcome::Aborted });
         Ok(next)
@@ -155,7 +156,7 @@ impl ProducerSession {
         for _ in 0..if may_retry { 8 } else { 1 } {
             match self.attempt(partition.clone(), sequence, payload.clone()).await {
                 Err(error) if error.is_retriable() || error == ErrorCode::ConcurrentTransactions => {
-                    self.wire.sleep(100).await;
+                    self.sim.sleep(100).await;
                 }
                 result => return result,
             }
@@ -165,8 +166,8 @@ impl ProducerSession {
 
     async fn attempt(&self, partition: (Str, i32), sequence: i32, payload: Payload) -> Result<(), ErrorCode> {
         let this = self.clone();
-        let to = To::Leader(partition.0.clone(), partition.1);
-        let serve = move |broker: &mut Broker, this_node: To| {
+        let to = Destination::Leader(partition.0.clone(), partition.1);
+        let serve = move |broker: &mut Broker, this_node: Destination| {
             let Producer { id, epoch } = this.producer;
             let adds_partition = this.version == TransactionProtocol::Two;
             let local_replica =
@@ -180,18 +181,18 @@ impl ProducerSession {
             let verifier = std::sync::Arc::clone(&broker.senders.verifier);
             async move {
                 let guard = guard?;
-                if guard.is_some() && (adds_partition || this.wire.0.scenario != Scenario::NoVerification) {
+                if guard.is_some() && (adds_partition || this.sim.0.scenario != Scenario::NoVerification) {
                     single_result(Ok(verifier
                         .verify(&this.id, id, epoch, !adds_partition, vec![partition.clone()])
                         .await))?;
                 }
-                let sim = this.wire.clone();
+                let sim = this.sim.clone();
                 sim.call(this_node, true, move |broker, _| this.append(broker, partition.1, guard, payload))
                     .await
             }
         };
 
-        self.wire.call(to, true, serve).await
+        self.sim.call(to, true, serve).await
     }
 
     async fn add(&self, partition: (Str, i32)) -> Result<(), ErrorCode> {
@@ -200,10 +201,16 @@ impl ProducerSession {
         let add = move |state: &mut Transactions, id: &Str, context: &mut WriteContext<Transactions>| {
             Ok(state.add(id, producer, std::slice::from_ref(&partition), version, context)?)
         };
-        call_coordinator(&self.wire, &self.id, true, add).await
+        call_coordinator(&self.sim, &self.id, true, add).await
     }
 
-    fn append(&self, broker: &mut Broker, index: i32, guard: Option<Guard>, payload: Payload) -> Replicated {
+    fn append(
+        &self,
+        broker: &mut Broker,
+        index: i32,
+        guard: Option<Guard>,
+        payload: Payload,
+    ) -> AppendFuture {
         let offset = match payload {
             Payload::Batch(batch) => {
                 let append = |replica: &std::sync::Arc<Partition>| {
@@ -215,13 +222,13 @@ impl ProducerSession {
                         clock::now(),
                     )
                 };
-                return append_and_replicate(broker, ATOMIC, index, append);
+                return append_and_replicate(broker, TXN_DATA_TOPIC, index, append);
             }
             Payload::Offset(offset) => offset,
         };
 
         let partition = CommitPartition {
-            topic: ATOMIC.into(),
+            topic: TXN_DATA_TOPIC.into(),
             topic_id: Uuid::ZERO,
             partition: 0,
             offset,
@@ -255,11 +262,11 @@ enum Payload {
     Offset(i64),
 }
 
-type Replicated = LocalBoxFuture<'static, Result<(), ErrorCode>>;
+type AppendFuture = LocalBoxFuture<'static, Result<(), ErrorCode>>;
 
 /// Runs an operation on the transaction coordinator, and retries on the same errors as real clients.
 async fn call_coordinator<T: Send + 'static>(
-    sim: &Wire,
+    sim: &SimHandle,
     id: &Str,
     may_be_late: bool,
     operation: impl FnOnce(
@@ -289,7 +296,7 @@ async fn call_coordinator<T: Send + 'static>(
                 });
             };
 
-        let to = To::Leader(TRANSACTIONS_TOPIC.into(), 0);
+        let to = Destination::Leader(TRANSACTIONS_TOPIC.into(), 0);
         match sim.call(to, may_be_late, |broker, _| broker.transactions.submit("", job)).await {
             Err(error) if error.is_retriable() || error == ErrorCode::ConcurrentTransactions => {
                 sim.sleep(100).await;
@@ -305,7 +312,7 @@ fn append_and_replicate(
     topic: &str,
     index: i32,
     append: impl FnOnce(&std::sync::Arc<Partition>) -> Result<LogAppendInfo, ProduceError>,
-) -> Replicated {
+) -> AppendFuture {
     let Some(partition) = broker.partitions.find(topic, index) else {
         return ready(Err(ErrorCode::NotLeaderOrFollower)).boxed_local();
     };
@@ -313,7 +320,7 @@ fn append_and_replicate(
     let appended = append(&partition);
     let wait = async move {
         let appended = appended?;
-        partition.wait_committed_under(appended.leader_epoch, appended.last_offset.plus(1)).await
+        partition.wait_committed_in_epoch(appended.leader_epoch, appended.last_offset.plus(1)).await
     };
     wait.map(|waited| waited.map_err(|error| error.code())).boxed_local()
 }

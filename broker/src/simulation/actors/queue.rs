@@ -20,23 +20,23 @@ use ottla_coordinators::share_state::{
 };
 use ottla_wire::{ErrorCode, Str};
 
-use super::{RESPONSE_TIMEOUT_MS, To, Wire};
+use super::{Destination, RESPONSE_TIMEOUT_MS, SimHandle};
 use crate::config::OffsetReset;
 use crate::share_leader::Persister;
 use crate::simulation::broker::Broker;
 use crate::simulation::checker::{Checker, Violation, ensure};
 use crate::simulation::senders::Mailbox;
-use crate::simulation::topics::{ATOMIC, partitions_of};
+use crate::simulation::topics::{TXN_DATA_TOPIC, partitions_of};
 
 const GROUP: &str = "queue";
 const MEMBERS: usize = 5;
 /// The number of records per partition, in batches of five.
 const RECORDS: i64 = 300;
-const LIMITS: DeliverySettings = DeliverySettings {
-    deliveries: 3,
+const SETTINGS: DeliverySettings = DeliverySettings {
+    max_deliveries: 3,
     lock_ms: 3_000,
     max_locks: 40,
-    renews: true,
+    allows_renewal: true,
     reads_committed: false,
     reset: OffsetReset::Earliest,
     dlq_topic: None,
@@ -49,7 +49,7 @@ struct Leader {
     epochs: (i32, i32),
     records: SharePartition,
     /// The member that believes it has locked each record, and when the lock expires.
-    holders: BTreeMap<i64, (Str, i64)>,
+    lock_owners: BTreeMap<i64, (Str, i64)>,
 }
 
 #[derive(Debug, Default)]
@@ -92,14 +92,14 @@ impl Queue {
             state.stored_start == RECORDS && (0..RECORDS).eq(state.delivered.keys().copied())
         };
         let starts: Vec<_> = self.partitions.values().map(|state| state.stored_start).collect();
-        let is_all_done =
-            partitions_of(ATOMIC).all(|partition| self.partitions.get(&partition).is_some_and(is_done));
+        let is_all_done = partitions_of(TXN_DATA_TOPIC)
+            .all(|partition| self.partitions.get(&partition).is_some_and(is_done));
         (!is_all_done && !checker.is_exempt(SHARE_STATE_TOPIC))
             .then(|| format!("{GROUP} stands at {starts:?}"))
     }
 }
 
-pub(super) fn start(sim: &Wire) {
+pub(super) fn start(sim: &SimHandle) {
     for slot in 0..MEMBERS {
         let sim = sim.clone();
         sim.clone().spawn(async move {
@@ -110,14 +110,14 @@ pub(super) fn start(sim: &Wire) {
     }
 }
 
-async fn run_member(sim: &Wire, id: Str) {
+async fn run_member(sim: &SimHandle, id: Str) {
     let mut epoch = JOIN_EPOCH;
     let mut assigned = Partitions::new();
-    while !sim.fails(40) {
+    while !sim.fault_one_in(40) {
         let request = ShareHeartbeat {
             member_id: id.clone(),
             epoch,
-            topics: Some([ATOMIC.into()].into()),
+            topics: Some([TXN_DATA_TOPIC.into()].into()),
             ..ShareHeartbeat::default()
         };
         match sim
@@ -137,14 +137,14 @@ async fn run_member(sim: &Wire, id: Str) {
         for partition in &assigned {
             consume(sim, &id, *partition).await;
         }
-        sim.sleep(if sim.0.is_faulty.get() { 400 } else { 100 }).await;
+        sim.sleep(if sim.0.faults_enabled.get() { 400 } else { 100 }).await;
     }
 }
 
-async fn initialize_state(sim: Wire, initialization: ShareInitialization) {
+async fn initialize_state(sim: SimHandle, initialization: ShareInitialization) {
     let request =
         async |persister: &Persister<_>| Ok(persister.initialize(&GROUP.into(), &initialization).await);
-    let outcomes = call_persister(&sim, To::Leader(OFFSETS_TOPIC.into(), 0), request).await;
+    let outcomes = call_persister(&sim, Destination::Leader(OFFSETS_TOPIC.into(), 0), request).await;
     let succeeded = outcomes.is_ok_and(|all| all.values().all(Result::is_ok));
     let _ = sim
         .run_on_coordinator(move |shard, context| {
@@ -154,26 +154,27 @@ async fn initialize_state(sim: Wire, initialization: ShareInitialization) {
 }
 
 /// Fetches records from a leader and acknowledges them.
-async fn consume(sim: &Wire, id: &Str, partition: TopicPartition) -> Option<()> {
+async fn consume(sim: &SimHandle, id: &Str, partition: TopicPartition) -> Option<()> {
     let leader = pick_leader(sim, partition).await?;
     let acquired = acquire(sim, id, partition, &mut leader.borrow_mut());
-    sim.sleep(if sim.fails(15) { 4_000 } else { sim.below(50) }).await;
+    sim.sleep(if sim.fault_one_in(15) { 4_000 } else { sim.random_below(50) }).await;
 
     let kinds = [Acknowledgement::Release, Acknowledgement::Reject];
-    let value = if sim.fails(3) { kinds[usize::from(sim.fails(5))] } else { Acknowledgement::Accept };
+    let value =
+        if sim.fault_one_in(3) { kinds[usize::from(sim.fault_one_in(5))] } else { Acknowledgement::Accept };
     let offsets = || acquired.iter().flat_map(|span| span.first..=span.last);
     let (epochs, update) = {
         let mut leader = leader.borrow_mut();
         let now = sim.0.now.get();
-        leader.records.expire(&LIMITS, now);
+        leader.records.expire(&SETTINGS, now);
         let start = leader.records.start();
         leader
             .records
-            .acknowledge(id, &Vec::from_iter(acquired.iter().map(|span| span.with(value))), &LIMITS, now)
+            .acknowledge(id, &Vec::from_iter(acquired.iter().map(|span| span.with(value))), &SETTINGS, now)
             .ok()?;
 
         for offset in offsets().filter(|offset| *offset >= start) {
-            let owns_lock = leader.holders.remove(&offset).is_some_and(|(holder, _)| holder == *id);
+            let owns_lock = leader.lock_owners.remove(&offset).is_some_and(|(holder, _)| holder == *id);
             sim.0
                 .queue
                 .borrow_mut()
@@ -206,11 +207,11 @@ async fn consume(sim: &Wire, id: &Str, partition: TopicPartition) -> Option<()> 
     Some(())
 }
 
-fn acquire(sim: &Wire, id: &Str, partition: TopicPartition, leader: &mut Leader) -> Vec<Span<i16>> {
+fn acquire(sim: &SimHandle, id: &Str, partition: TopicPartition, leader: &mut Leader) -> Vec<Span<i16>> {
     let now = sim.0.now.get();
     let mut queue = sim.0.queue.borrow_mut();
-    leader.records.expire(&LIMITS, now);
-    let Some(from) = leader.records.next_offset(&LIMITS) else { return Vec::new() };
+    leader.records.expire(&SETTINGS, now);
+    let Some(from) = leader.records.next_offset(&SETTINGS) else { return Vec::new() };
 
     let batches: Vec<_> = (from / 5..RECORDS / 5)
         .take(6)
@@ -218,18 +219,18 @@ fn acquire(sim: &Wire, id: &Str, partition: TopicPartition, leader: &mut Leader)
         .collect();
     let request = AcquireRequest {
         member: id.clone(),
-        records: 1 + sim.below(8),
-        is_exact: sim.below(2) == 0,
+        records: 1 + sim.random_below(8),
+        is_exact: sim.random_below(2) == 0,
         range_size: 5,
     };
-    let acquired = leader.records.acquire(&request, from, &batches, &LIMITS, now);
+    let acquired = leader.records.acquire(&request, from, &batches, &SETTINGS, now);
 
     for (offset, count) in
         acquired.iter().flat_map(|span| (span.first..=span.last).map(|offset| (offset, span.value)))
     {
-        let before = leader.holders.insert(offset, (id.clone(), now + i64::from(LIMITS.lock_ms)));
+        let before = leader.lock_owners.insert(offset, (id.clone(), now + i64::from(SETTINGS.lock_ms)));
         queue.check(before.is_none_or(|(_, until)| until <= now), || format!("{offset} has two holders"));
-        queue.check(count <= LIMITS.deliveries, || format!("{offset} is delivered {count} times"));
+        queue.check(count <= SETTINGS.max_deliveries, || format!("{offset} is delivered {count} times"));
         // A stale leader cannot know which records were accepted through its successor.
         let is_deliverable =
             queue.partitions[&partition].accepted.get(&offset).is_none_or(|epoch| leader.epochs.0 < *epoch);
@@ -242,13 +243,13 @@ fn acquire(sim: &Wire, id: &Str, partition: TopicPartition, leader: &mut Leader)
 
 /// Picks the leader for a member's request. Occasionally that is a stale leader, or a new one that must first
 /// load the state.
-async fn pick_leader(sim: &Wire, partition: TopicPartition) -> Option<Rc<RefCell<Leader>>> {
+async fn pick_leader(sim: &SimHandle, partition: TopicPartition) -> Option<Rc<RefCell<Leader>>> {
     let (epoch, known_start) = {
         let mut queue = sim.0.queue.borrow_mut();
         let state = queue.partitions.entry(partition).or_default();
         let existing_leader =
-            state.leaders.iter().rev().nth(usize::from(state.leaders.len() > 1 && sim.fails(3)));
-        if existing_leader.is_some() && !sim.fails(20) {
+            state.leaders.iter().rev().nth(usize::from(state.leaders.len() > 1 && sim.fault_one_in(3)));
+        if existing_leader.is_some() && !sim.fault_one_in(20) {
             return existing_leader.cloned();
         }
 
@@ -268,7 +269,7 @@ async fn pick_leader(sim: &Wire, partition: TopicPartition) -> Option<Rc<RefCell
     let leader = Rc::new(RefCell::new(Leader {
         epochs: (epoch, stored.state_epoch),
         records,
-        holders: BTreeMap::new(),
+        lock_owners: BTreeMap::new(),
     }));
     queue.partitions.get_mut(&partition)?.leaders.push(Rc::clone(&leader));
     Some(leader)
@@ -276,8 +277,8 @@ async fn pick_leader(sim: &Wire, partition: TopicPartition) -> Option<Rc<RefCell
 
 /// Calls the share coordinator through the persister of broker `to`.
 async fn call_persister<T>(
-    sim: &Wire,
-    to: To,
+    sim: &SimHandle,
+    to: Destination,
     request: impl AsyncFnOnce(&Persister<Mailbox>) -> Result<T, ErrorCode>,
 ) -> Result<T, ErrorCode> {
     let find = |broker: &mut Broker, _| ready(Ok(Arc::clone(&broker.senders.persister)));
@@ -294,6 +295,6 @@ fn key((topic_id, partition): TopicPartition) -> SharePartitionKey {
 }
 
 /// The modeled leaders run on the first three brokers in turn.
-fn broker_of(leader_epoch: i32) -> To {
-    To::Broker(1 + leader_epoch % 3)
+fn broker_of(leader_epoch: i32) -> Destination {
+    Destination::Broker(1 + leader_epoch % 3)
 }

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use ottla_coordinators::group::shard::{CommitOffsets, CommitPartition};
 use ottla_wire::{ErrorCode, Str};
 
-use super::{To, Wire};
+use super::{Destination, SimHandle};
 use crate::simulation::Scenario;
 use crate::simulation::broker::Broker;
 use crate::simulation::coordinator::single_result;
@@ -15,11 +15,11 @@ use crate::simulation::topics::{TOPIC, partitions_of};
 
 const GROUP: &str = "stable";
 
-pub(super) fn start(sim: &Wire, brokers: i32) {
+pub(super) fn start(sim: &SimHandle, brokers: i32) {
     let sim = sim.clone();
     sim.clone().spawn(async move {
-        for offset in (0..).take_while(|_| sim.0.is_faulty.get()) {
-            sim.sleep(200 + sim.below(600)).await;
+        for offset in (0..).take_while(|_| sim.0.faults_enabled.get()) {
+            sim.sleep(200 + sim.random_below(600)).await;
             let committed =
                 sim.run_on_coordinator(move |shard, context| shard.commit(commit(offset), context)).await;
             if single_result(committed.flatten()).is_err() {
@@ -50,7 +50,7 @@ fn commit(offset: i64) -> CommitOffsets {
     }
 }
 
-async fn fetch(sim: &Wire, broker: i32) -> Result<Option<i64>, ErrorCode> {
+async fn fetch(sim: &SimHandle, broker: i32) -> Result<Option<i64>, ErrorCode> {
     let checks_leadership = sim.0.scenario != Scenario::NoLeadershipCheck;
     let handle = move |broker: &mut Broker, _| {
         let log = broker.groups.coordinator.log_of(GROUP);
@@ -71,5 +71,5 @@ async fn fetch(sim: &Wire, broker: i32) -> Result<Option<i64>, ErrorCode> {
         }
     };
 
-    sim.call(To::Broker(broker), false, handle).await
+    sim.call(Destination::Broker(broker), false, handle).await
 }

@@ -12,9 +12,9 @@ use ottla_coordinators::group::streams::{
 };
 use ottla_wire::Str;
 
-use super::Wire;
+use super::SimHandle;
 use crate::simulation::checker::{Checker, Violation, ensure};
-use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS, PARTITIONS, TOPIC};
+use crate::simulation::topics::{PARTITIONS, TOPIC, TXN_DATA_PARTITIONS, TXN_DATA_TOPIC};
 
 const GROUP: &str = "application";
 const SLOTS: usize = 4;
@@ -88,18 +88,18 @@ impl Threads {
         };
         let actual =
             [count(TaskRole::Active), count(TaskRole::Standby)].map(|total| i32::try_from(total).unwrap());
-        let expected = [PARTITIONS + ATOMIC_PARTITIONS, PARTITIONS];
+        let expected = [PARTITIONS + TXN_DATA_PARTITIONS, PARTITIONS];
         (self.slots.len() < SLOTS || actual != expected)
             .then(|| format!("{GROUP} runs {actual:?} tasks, not {expected:?}"))
     }
 }
 
-pub(super) fn start(sim: &Wire) {
+pub(super) fn start(sim: &SimHandle) {
     for slot in 0..SLOTS {
         let sim = sim.clone();
         sim.clone().spawn(async move {
             for incarnation in 0.. {
-                sim.sleep(sim.below(3_000)).await;
+                sim.sleep(sim.random_below(3_000)).await;
                 let id = Str::from(format!("thread-{slot}-{incarnation}"));
                 sim.0.threads.borrow_mut().slots.insert(slot, (id.clone(), BTreeMap::new()));
                 run_thread(&sim, slot, id).await;
@@ -109,12 +109,12 @@ pub(super) fn start(sim: &Wire) {
     }
 }
 
-async fn run_thread(sim: &Wire, slot: usize, id: Str) {
+async fn run_thread(sim: &SimHandle, slot: usize, id: Str) {
     let mut epoch = JOIN_EPOCH;
     let mut pending_assignment = None;
     let threads = &sim.0.threads;
 
-    while !sim.fails(25) {
+    while !sim.fault_one_in(25) {
         match heartbeat(sim, slot, &id, epoch).await {
             Some(Ok((next, assignment, snapshot))) => {
                 epoch = next;
@@ -130,19 +130,19 @@ async fn run_thread(sim: &Wire, slot: usize, id: Str) {
             None => {}
         }
 
-        sim.sleep(if sim.fails(60) { 8_000 } else { 300 }).await;
-        if let Some(tasks) = pending_assignment.take_if(|_| !sim.fails(3)) {
+        sim.sleep(if sim.fault_one_in(60) { 8_000 } else { 300 }).await;
+        if let Some(tasks) = pending_assignment.take_if(|_| !sim.fault_one_in(3)) {
             threads.borrow_mut().retain_owned(slot, &tasks);
         }
     }
 
     threads.borrow_mut().retain_owned(slot, &Tasks::new());
-    if sim.below(3) > 0 {
+    if sim.random_below(3) > 0 {
         heartbeat(
             sim,
             slot,
             &id,
-            if slot % 2 == 1 && sim.below(3) > 0 { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH },
+            if slot % 2 == 1 && sim.random_below(3) > 0 { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH },
         )
         .await;
     }
@@ -150,7 +150,7 @@ async fn run_thread(sim: &Wire, slot: usize, id: Str) {
 
 /// Returns the thread's epoch and tasks, or `None` if the coordinator did not respond.
 async fn heartbeat(
-    sim: &Wire,
+    sim: &SimHandle,
     slot: usize,
     id: &Str,
     epoch: i32,
@@ -189,6 +189,9 @@ fn topology() -> Arc<Topology> {
     let state_changelog_topics = vec![TopicInfo { name: TOPIC.into(), ..Default::default() }];
     Arc::new(Topology::new(
         0,
-        vec![Subtopology { state_changelog_topics, ..subtopology("0", TOPIC) }, subtopology("1", ATOMIC)],
+        vec![
+            Subtopology { state_changelog_topics, ..subtopology("0", TOPIC) },
+            subtopology("1", TXN_DATA_TOPIC),
+        ],
     ))
 }

@@ -305,7 +305,7 @@ impl Engine {
     /// because the checker must see a record as committed before retention deletes it.
     pub(in crate::simulation) fn run_background_tasks(&mut self, duration_ms: i64) -> Vec<CompletedMove> {
         let now = clock::monotonic();
-        if self.disks.thaws_at() > now {
+        if self.disks.frozen_until() > now {
             return Vec::new();
         }
 
@@ -351,7 +351,7 @@ impl Engine {
             deadline_of(&assigner.1, assigner.0.next_deadline()),
         ];
         let jobs = self.fetchers.iter().flat_map(|(.., jobs)| &jobs.running).map(|(_, until)| Some(*until));
-        let tasks = self.background_tasks.iter().map(|task| Some(task.due()?.max(self.disks.thaws_at())));
+        let tasks = self.background_tasks.iter().map(|task| Some(task.due()?.max(self.disks.frozen_until())));
         let all = fetchers.chain(others).chain(jobs).chain(tasks).chain([self.disks.next_deadline()]);
         all.flatten().min().map_or(i64::MAX, |due| due.0)
     }

@@ -25,7 +25,7 @@ use self::engine::{Engine, OutgoingRequest};
 use super::Scenario;
 use super::packet::{Caller, RpcResponse};
 use super::senders::Senders;
-use super::topics::KEYED;
+use super::topics::COMPACTED_TOPIC;
 use crate::cleaner::LogCleaner;
 use crate::config::Config;
 use crate::config::ShareCoordinator;
@@ -60,10 +60,10 @@ pub(super) struct Broker {
     cleaner: Arc<LogCleaner>,
     clean_at: i64,
     /// The compacted log's end offset and cleaner checkpoint at the last check.
-    seen_clean: (Offset, Option<Offset>),
-    groups_at: i64,
+    last_cleaner_state: (Offset, Option<Offset>),
+    notify_coordinators_at: i64,
     known_offline: usize,
-    pub(super) loaded: Vec<i32>,
+    pub(super) loaded_group_partitions: Vec<i32>,
 }
 
 struct ParkedFetch {
@@ -131,10 +131,10 @@ impl Broker {
             work_at: None,
             cleaner,
             clean_at: mono + 2_000,
-            seen_clean: (Offset::ZERO, None),
-            groups_at: i64::MAX,
+            last_cleaner_state: (Offset::ZERO, None),
+            notify_coordinators_at: i64::MAX,
             known_offline,
-            loaded: Vec::new(),
+            loaded_group_partitions: Vec::new(),
         };
 
         broker.groups.apply(&image, &broker.partitions);
@@ -164,7 +164,7 @@ impl Broker {
     /// Runs the log cleaner if it is due. Returns whether a log was cleaned.
     pub(super) fn clean(&mut self) -> bool {
         let mono = clock::monotonic_ms();
-        if self.clean_at.max(self.engine.disks.thaws_at().0) > mono {
+        if self.clean_at.max(self.engine.disks.frozen_until().0) > mono {
             return false;
         }
 
@@ -174,11 +174,11 @@ impl Broker {
     }
 
     /// Whether the compacted log was truncated below the cleaner checkpoint since the last call.
-    pub(super) fn was_truncated_below_clean(&mut self) -> bool {
-        let Some(partition) = self.partitions.find(KEYED, 0) else { return false };
+    pub(super) fn was_truncated_below_cleaner_checkpoint(&mut self) -> bool {
+        let Some(partition) = self.partitions.find(COMPACTED_TOPIC, 0) else { return false };
         let end = partition.log_end_offset();
         let clean = partition.cleaned_up_to();
-        let (end_before, clean_before) = std::mem::replace(&mut self.seen_clean, (end, clean));
+        let (end_before, clean_before) = std::mem::replace(&mut self.last_cleaner_state, (end, clean));
         end < end_before && clean < clean_before
     }
 
@@ -189,14 +189,17 @@ impl Broker {
         self.engine.apply_image(&self.image, &new);
         self.senders.images.send_replace(Arc::clone(&new));
         self.image = new;
-        if self.groups_at == i64::MAX {
-            self.groups_at = clock::monotonic_ms() + coordinator_delay_ms;
+        if self.notify_coordinators_at == i64::MAX {
+            self.notify_coordinators_at = clock::monotonic_ms() + coordinator_delay_ms;
         }
     }
 
     /// The leader epoch of the transaction state partition, once the coordinators know the broker's image.
     pub(super) fn transaction_leader_epoch(&self) -> Option<i32> {
-        let state = self.image.partition(TRANSACTIONS_TOPIC, 0).filter(|_| self.groups_at == i64::MAX)?;
+        let state = self
+            .image
+            .partition(TRANSACTIONS_TOPIC, 0)
+            .filter(|_| self.notify_coordinators_at == i64::MAX)?;
         Some(state.leader_epoch)
     }
 
@@ -205,7 +208,7 @@ impl Broker {
     pub(super) fn run_due(&mut self, newest: &Arc<MetadataImage>, delays: (i64, i64, i64)) -> BrokerOutput {
         let mono = clock::monotonic_ms();
         if newest.offset() > self.image.offset() && self.apply_at.is_none() {
-            self.apply_at = Some((mono + delays.0).max(self.engine.disks.thaws_at().0));
+            self.apply_at = Some((mono + delays.0).max(self.engine.disks.frozen_until().0));
         }
         if self.apply_at.is_some_and(|at| at <= mono) {
             self.apply_at = None;
@@ -215,7 +218,7 @@ impl Broker {
         if self.partitions.space_returned().now_or_never().is_some() {
             self.partitions.create_missing(&self.image, clock::now());
             self.engine.apply_image(&MetadataImage::default(), &self.image);
-            self.groups_at = mono;
+            self.notify_coordinators_at = mono;
         }
 
         let requests = self.engine.run_loops(&self.image, self.epoch, delays.1);
@@ -228,16 +231,16 @@ impl Broker {
             self.work_at = Some(self.engine.disks.delay(Millis(mono + delays.1)).0);
         }
 
-        if self.groups_at <= mono {
-            self.groups_at = i64::MAX;
+        if self.notify_coordinators_at <= mono {
+            self.notify_coordinators_at = i64::MAX;
             // A coordinator task may still run after its partition has changed, but before it is notified.
-            self.loaded.extend(self.groups.run_tasks());
+            self.loaded_group_partitions.extend(self.groups.run_tasks());
             self.groups.apply(&self.image, &self.partitions);
             self.transactions.apply(&self.image, &self.partitions);
             self.share_states.apply(&self.image, &self.partitions);
         }
-        if self.groups_at == i64::MAX {
-            self.loaded.extend(self.groups.run_tasks());
+        if self.notify_coordinators_at == i64::MAX {
+            self.loaded_group_partitions.extend(self.groups.run_tasks());
             self.transactions.run_tasks();
             self.share_states.run_tasks();
         }
@@ -249,11 +252,15 @@ impl Broker {
     /// The time at which `run_due` next has work.
     pub(super) fn next_deadline(&self) -> i64 {
         let mut due = self.engine.next_deadline();
-        if self.groups_at == i64::MAX {
+        if self.notify_coordinators_at == i64::MAX {
             due = due.min(self.groups.next_deadline()).min(self.transactions.next_deadline());
             due = due.min(self.share_states.next_deadline());
         }
-        due = self.apply_at.into_iter().chain(self.work_at).fold(due.min(self.groups_at), i64::min);
+        due = self
+            .apply_at
+            .into_iter()
+            .chain(self.work_at)
+            .fold(due.min(self.notify_coordinators_at), i64::min);
         self.parked.iter().map(|parked| parked.until).fold(due, i64::min)
     }
 

@@ -23,7 +23,7 @@ pub(crate) use users::{USER_OF, is_user_secret_of_strimzi};
 const DRY_RUN_BATCH: usize = 100;
 
 #[derive(Default)]
-pub(crate) struct Members {
+pub(crate) struct TopicsAndUsers {
     pub new_topics: Vec<KafkaTopic>,
     pub new_users: Vec<KafkaUser>,
     /// All KafkaUsers that the cluster has already.
@@ -34,7 +34,7 @@ pub(crate) struct Members {
     pub lacking_password: BTreeSet<String>,
 }
 
-impl Members {
+impl TopicsAndUsers {
     pub fn read(
         platform: &dyn Platform,
         plan: &AdoptionPlan,
@@ -66,7 +66,7 @@ impl Members {
         for (kind, manifests) in self.manifests() {
             for manifest in manifests.chunks(DRY_RUN_BATCH).filter(is_rejected).flatten() {
                 if let Err(error) = platform.dry_run(manifest) {
-                    findings.refusals.insert(format!(
+                    findings.blockers.insert(format!(
                         "{kind}/{} would be rejected; correct the old resource, or create this one \
                          yourself: {error}",
                         manifest.name()
@@ -78,7 +78,11 @@ impl Members {
 }
 
 /// The Strimzi KafkaTopics or KafkaUsers of the source cluster.
-pub(crate) fn of_strimzi(platform: &dyn Platform, plan: &AdoptionPlan, kind: &str) -> Result<Vec<Value>> {
+pub(crate) fn list_strimzi_resources(
+    platform: &dyn Platform,
+    plan: &AdoptionPlan,
+    kind: &str,
+) -> Result<Vec<Value>> {
     match plan.source.kind {
         SourceKind::Strimzi => platform.list(kind, &format!("strimzi.io/cluster={}", plan.source.name)),
         SourceKind::Bitnami => Ok(Vec::new()),
@@ -87,12 +91,12 @@ pub(crate) fn of_strimzi(platform: &dyn Platform, plan: &AdoptionPlan, kind: &st
 
 fn report<T>(translation: Translation<T>, findings: &mut Findings) -> Option<T> {
     for finding in translation.findings {
-        let list = if finding.outcome.is_error() { &mut findings.refusals } else { &mut findings.notes };
+        let list = if finding.outcome.is_error() { &mut findings.blockers } else { &mut findings.notes };
         list.insert(finding.to_string());
     }
     translation.spec
 }
 
-fn name_taken(kind: &str, name: &str) -> String {
+fn name_conflict_message(kind: &str, name: &str) -> String {
     format!("{kind}/{name} belongs to another cluster: rename it")
 }

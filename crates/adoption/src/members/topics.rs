@@ -6,7 +6,7 @@ use kube::ResourceExt as _;
 use ottla_api::{DeletionPolicy, KafkaTopic};
 use serde_json::{Value, json};
 
-use super::{name_taken, of_strimzi, report};
+use super::{list_strimzi_resources, name_conflict_message, report};
 use crate::error::Result;
 use crate::findings::Findings;
 use crate::json::{Fields, merged};
@@ -24,10 +24,10 @@ pub(super) fn read(
     broker: &NodeEndpoint,
     findings: &mut Findings,
 ) -> Result<Vec<KafkaTopic>> {
-    let mut old = of_strimzi(platform, plan, STRIMZI_TOPICS)?;
+    let mut old = list_strimzi_resources(platform, plan, STRIMZI_TOPICS)?;
     old.retain(|topic| !topic.is_terminating() && topic.annotation(MANAGED) != Some("false"));
     let old =
-        without_successor(old, &resources::list::<KafkaTopic>(platform, TOPICS)?, plan.name(), findings);
+        filter_unmigrated(old, &resources::list::<KafkaTopic>(platform, TOPICS)?, plan.name(), findings);
     if old.is_empty() {
         return Ok(Vec::new());
     }
@@ -37,7 +37,7 @@ pub(super) fn read(
     let translate = |old: &Value| {
         let name = topic_name(old);
         let spec = match live.get(name).zip(configs.get(name)) {
-            Some((partitions, config)) => live_spec(old, partitions.len() as u64, &config.own),
+            Some((partitions, config)) => live_spec(old, partitions.len() as u64, &config.explicit),
             None => old.at("/spec").clone(),
         };
         let mut current = old.entries("");
@@ -57,7 +57,7 @@ fn topic_name(old: &Value) -> &str {
 
 /// Keeps one Strimzi resource per topic that has no Ottla KafkaTopic yet. A duplicate that Strimzi rejects
 /// must not take effect.
-fn without_successor(
+fn filter_unmigrated(
     mut old: Vec<Value>,
     existing_topics: &[KafkaTopic],
     cluster: &str,
@@ -73,7 +73,7 @@ fn without_successor(
         existing_topics.iter().filter(|topic| is_ours(topic)).map(KafkaTopic::topic_name).collect();
 
     old.sort_by_cached_key(|topic| {
-        (!topic.is("Ready"), topic.text("/metadata/creationTimestamp").to_owned())
+        (!topic.is_condition_true("Ready"), topic.text("/metadata/creationTimestamp").to_owned())
     });
     old.retain(|resource| {
         let topic = topic_name(resource);
@@ -84,7 +84,7 @@ fn without_successor(
                 findings.notes.insert(format!("KafkaTopic/{name} is dropped: another one manages {topic}"));
             }
             Some(false) => {
-                findings.refusals.insert(name_taken(TOPICS, resource.name()));
+                findings.blockers.insert(name_conflict_message(TOPICS, resource.name()));
             }
             Some(true) => {}
         }
@@ -97,7 +97,7 @@ fn without_successor(
 /// stopped.
 fn live_spec(old: &Value, partitions: u64, config: &KafkaProperties) -> Value {
     let live = json!({"partitions": partitions, "config": config});
-    if old.is_observed() || !old.is("Ready") {
+    if old.is_generation_observed() || !old.is_condition_true("Ready") {
         return live;
     }
     let partitions = old.at("/spec/partitions").as_u64().max(Some(partitions));
@@ -135,7 +135,7 @@ mod tests {
         };
         let old = vec![topic("clicks", "False"), topic("ledger", "True")];
         let mut findings = Findings::default();
-        assert_eq!(without_successor(old, &[], "demo", &mut findings), [topic("ledger", "True")]);
+        assert_eq!(filter_unmigrated(old, &[], "demo", &mut findings), [topic("ledger", "True")]);
         assert!(findings.notes.first().unwrap().starts_with("KafkaTopic/clicks is dropped"));
     }
 }

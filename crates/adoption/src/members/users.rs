@@ -7,7 +7,7 @@ use ottla_api::user::{Authentication, AuthenticationType};
 use ottla_api::{KafkaUser, KafkaUserSpec};
 use serde_json::{Value, json};
 
-use super::{Members, name_taken, of_strimzi, report};
+use super::{TopicsAndUsers, list_strimzi_resources, name_conflict_message, report};
 use crate::error::Result;
 use crate::findings::Findings;
 use crate::json::{Fields, merged};
@@ -21,16 +21,20 @@ pub(crate) const USER_OF: &str = "ottla.dev/user-of";
 
 type SecretsByName = BTreeMap<String, Value>;
 
-pub(super) fn read(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut Findings) -> Result<Members> {
+pub(super) fn read(
+    platform: &dyn Platform,
+    plan: &AdoptionPlan,
+    findings: &mut Findings,
+) -> Result<TopicsAndUsers> {
     let cluster = plan.name();
     let is_ours = |user: &KafkaUser| user.spec.cluster == cluster && !user.belongs_to_tenant();
     let existing_users: Vec<KafkaUser> = resources::list(platform, USERS)?;
     let by_name: BTreeMap<_, _> =
         existing_users.iter().map(|user| (user.name_any(), is_ours(user))).collect();
 
-    let mut result = Members::default();
+    let mut result = TopicsAndUsers::default();
     for (index, name) in plan.plain_users.keys().enumerate() {
-        let user = of_chart(cluster, index, name);
+        let user = bitnami_user(cluster, index, name);
         result.adopted_users.insert(user.name_any());
         if !by_name.contains_key(&user.name_any()) {
             result.new_users.push(user);
@@ -44,7 +48,7 @@ pub(super) fn read(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut 
     }
 
     let conflicting_names = result.adopted_users.iter().filter(|name| by_name.get(*name) == Some(&false));
-    findings.refusals.extend(conflicting_names.map(|name| name_taken(USERS, name)));
+    findings.blockers.extend(conflicting_names.map(|name| name_conflict_message(USERS, name)));
     result.existing_users = existing_users.into_iter().filter(is_ours).collect();
 
     if !result.new_users.is_empty() {
@@ -56,7 +60,7 @@ pub(super) fn read(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut 
 }
 
 fn strimzi_users(platform: &dyn Platform, plan: &AdoptionPlan) -> Result<Vec<Value>> {
-    let mut users = of_strimzi(platform, plan, STRIMZI_USERS)?;
+    let mut users = list_strimzi_resources(platform, plan, STRIMZI_USERS)?;
     users.retain(|user| !user.is_terminating());
     if users.is_empty() {
         return Ok(users);
@@ -80,7 +84,7 @@ pub(crate) fn is_user_secret_of_strimzi(secret: &Value) -> bool {
     secret.label("strimzi.io/kind") == Some("KafkaUser") && secret.label(USER_OF).is_none()
 }
 
-fn of_chart(cluster: &str, index: usize, user: &str) -> KafkaUser {
+fn bitnami_user(cluster: &str, index: usize, user: &str) -> KafkaUser {
     let is_plain_name =
         user.len() <= 30 && user.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
     let name =
@@ -110,7 +114,7 @@ fn translate(cluster: &str, old: &Value, findings: &mut Findings) -> Option<Kafk
     let mut spec = report(ottla_convert::live::user(old, cluster), findings)?;
     spec.user_name = (resource_name(old) != old.name()).then(|| old.name().to_owned());
 
-    if !old.is("Ready") || !old.is_observed() {
+    if !old.is_condition_true("Ready") || !old.is_generation_observed() {
         findings.notes.insert(format!(
             "KafkaUser/{}: Strimzi has not applied its spec, and the commit grants the access in it",
             old.name()
@@ -120,7 +124,7 @@ fn translate(cluster: &str, old: &Value, findings: &mut Findings) -> Option<Kafk
 }
 
 fn check_credentials(
-    result: &mut Members,
+    result: &mut TopicsAndUsers,
     plan: &AdoptionPlan,
     secrets: &SecretsByName,
     findings: &mut Findings,
@@ -128,14 +132,14 @@ fn check_credentials(
     for user in &result.new_users {
         let name = user.name_any();
         findings
-            .refusals
+            .blockers
             .extend(secret_problem(user, secrets).map(|problem| format!("KafkaUser/{name}: {problem}")));
 
         if let Some(password) = plan.plain_users.get(&user.username()) {
             if !is_usable(password) {
                 let user = user.username();
                 findings
-                    .refusals
+                    .blockers
                     .insert(format!("the password of {user} is not one line of text: change it"));
             }
         } else if lacks_password(user, secrets) {
@@ -185,7 +189,7 @@ mod tests {
     use super::*;
     use crate::json::secret;
 
-    fn ada(spec: &Value) -> KafkaUser {
+    fn translated_user(spec: &Value) -> KafkaUser {
         let old = json!({"kind": "KafkaUser", "metadata": {"name": "ada"}, "spec": spec, "status": {"secret": "kafka-ada"}});
         translate("demo", &old, &mut Findings::default()).unwrap()
     }
@@ -193,7 +197,7 @@ mod tests {
     #[test]
     fn keeps_principal_secret_name_and_legacy_acls() {
         let acl = json!({"resource": {"type": "topic", "name": "t"}, "operation": "Read"});
-        let user = ada(&json!({"authorization": {"type": "simple", "acls": [acl]}}));
+        let user = translated_user(&json!({"authorization": {"type": "simple", "acls": [acl]}}));
         assert_eq!(user.name_any(), "kafka-ada");
         assert_eq!(user.username(), "ada");
         assert_eq!(user.spec.cluster, "demo");
@@ -216,14 +220,15 @@ mod tests {
     #[test]
     fn a_name_on_the_cluster_resource_is_ignored_as_in_strimzi() {
         let acl = json!({"resource": {"type": "cluster", "name": "my-cluster"}, "operations": ["Describe"]});
-        let user = ada(&json!({"authorization": {"type": "simple", "acls": [acl]}}));
+        let user = translated_user(&json!({"authorization": {"type": "simple", "acls": [acl]}}));
         assert_eq!(user.spec.authorization.unwrap().acls[0].resource.name, None);
     }
 
     #[test]
     fn reports_unusable_secrets() {
         let password = json!({"valueFrom": {"secretKeyRef": {"name": "vault", "key": "ada"}}});
-        let user = ada(&json!({"authentication": {"type": "scram-sha-512", "password": password}}));
+        let user =
+            translated_user(&json!({"authentication": {"type": "scram-sha-512", "password": password}}));
         let problem = |name: &str, key: &str, value: &str| {
             let secrets = SecretsByName::from([(name.to_owned(), secret(name, &json!({}), &[(key, value)]))]);
             secret_problem(&user, &secrets)

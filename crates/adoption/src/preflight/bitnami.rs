@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::node::SourceNode;
-use super::survey::Survey;
+use super::survey::SourceSnapshot;
 use super::{helm, sasl};
-use crate::error::{Result, refuse};
+use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
 use crate::json::{self, Fields};
 use crate::kinds::{PDBS, SECRETS, STATEFUL_SETS};
@@ -48,10 +48,14 @@ pub(super) fn sources(platform: &dyn Platform) -> Result<Vec<SourceCluster>> {
         .collect())
 }
 
-pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Result<Survey> {
+pub(super) fn read_snapshot(
+    platform: &dyn Platform,
+    source: &SourceCluster,
+    name: &str,
+) -> Result<SourceSnapshot> {
     let sets = platform.list(STATEFUL_SETS, &format!("{},{KAFKA_SETS}", source.selector()))?;
     if sets.is_empty() {
-        return refuse(format!(
+        return fail_precondition(format!(
             "Helm release {} has no Kafka StatefulSet here: check the name and --namespace",
             source.name
         ));
@@ -64,7 +68,7 @@ pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str
         for ordinal in 0..set.at("/spec/replicas").as_u64().unwrap_or(1) {
             let node = SourceNode::read(platform, &format!("{}-{ordinal}", set.name()), CONFIG_FILE)?;
             if node.pod.label("controller-revision-hash") != set.at("/status/updateRevision").as_str() {
-                return refuse(format!(
+                return fail_precondition(format!(
                     "pod {} has an outdated template: finish the rolling restart",
                     node.pod.name()
                 ));
@@ -73,18 +77,18 @@ pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str
         }
     }
 
-    Survey::read(platform, name, (sets, nodes), &sasl::credentials)
+    SourceSnapshot::read(platform, name, (sets, nodes), &sasl::credentials)
 }
 
 /// Adds the source objects to the plan: the patches to apply (`pauses`, `handovers`), the objects to
 /// write-protect during the migration (`guarded`), and the objects to delete at its end (`retired`).
-pub(super) fn complete(
+pub(super) fn extend_plan(
     platform: &dyn Platform,
-    snapshot: &Survey,
+    snapshot: &SourceSnapshot,
     plan: &mut AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<()> {
-    helm::retire_records(platform, snapshot, plan, findings)?;
+    helm::plan_record_deletion(platform, snapshot, plan, findings)?;
     findings.notes.extend(snapshot.nodes.iter().flat_map(dropped_settings));
 
     for set in &snapshot.workloads {
@@ -106,12 +110,12 @@ pub(super) fn complete(
     let secrets = platform.list(SECRETS, &selector)?;
     plan.handovers.extend(secrets.iter().map(|secret| ReversibleChange::new(SECRETS, secret, never_prune())));
     plan.guarded.extend(secrets.iter().map(|secret| (SECRETS.to_owned(), secret.name().to_owned())));
-    import_logins(platform, snapshot, plan, findings)
+    import_sasl_credentials(platform, snapshot, plan, findings)
 }
 
-fn import_logins(
+fn import_sasl_credentials(
     platform: &dyn Platform,
-    snapshot: &Survey,
+    snapshot: &SourceSnapshot,
     plan: &mut AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<()> {
@@ -151,7 +155,7 @@ fn dropped_settings(node: &SourceNode) -> Vec<String> {
     let has_logs = |volume: &Value| {
         node.volumes
             .iter()
-            .any(|log_volume| volume.at("/persistentVolumeClaim/claimName") == log_volume.claim.name())
+            .any(|log_volume| volume.at("/persistentVolumeClaim/claimName") == log_volume.pvc.name())
     };
 
     let lists: [(&str, Vec<&str>); 4] = [

@@ -7,8 +7,8 @@ use ottla_quorum::MetadataVersion;
 use serde_json::{Value, json};
 
 use super::node::USE_MIRRORMAKER;
-use super::survey::Survey;
-use crate::error::{Result, refuse};
+use super::survey::SourceSnapshot;
+use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
 use crate::health;
 use crate::json::Fields;
@@ -16,7 +16,7 @@ use crate::kinds::{
     ADMISSION_BINDINGS, ADMISSION_POLICIES, CLUSTERS, HPAS, NETWORK_POLICIES, PODS, PVCS, SECRETS,
     STRIMZI_TOPICS, STRIMZI_USERS, VPAS,
 };
-use crate::members::Members;
+use crate::members::TopicsAndUsers;
 use crate::plan::{AdoptionPlan, CLUSTER_LABEL, SourceKind};
 use crate::platform::{EffectiveConfig, Platform};
 
@@ -24,25 +24,29 @@ use crate::platform::{EffectiveConfig, Platform};
 const OLDEST_METADATA_VERSION: i16 = 21;
 /// Set by the user on a resource whose GitOps tool no longer syncs it.
 const SYNC_SUSPENDED: &str = "ottla.dev/sync-suspended";
-const GITOPS_MARKS: [&str; 4] = [
+const GITOPS_TRACKING_KEYS: [&str; 4] = [
     "argocd.argoproj.io/instance",
     "argocd.argoproj.io/tracking-id",
     "helm.toolkit.fluxcd.io/name",
     "kustomize.toolkit.fluxcd.io/name",
 ];
 
-pub(super) fn kafka(platform: &dyn Platform, snapshot: &Survey, findings: &mut Findings) -> Result<()> {
+pub(super) fn kafka(
+    platform: &dyn Platform,
+    snapshot: &SourceSnapshot,
+    findings: &mut Findings,
+) -> Result<()> {
     let controllers = snapshot.nodes.iter().filter(|node| node.is_controller());
     let expected: BTreeSet<_> = controllers.clone().map(|node| node.id).collect();
     let mut endpoints = controllers.map(|node| node.endpoint(&snapshot.controller));
     let Some((voters, active)) =
         endpoints.find_map(|endpoint| Some((platform.voters(&endpoint).ok()?, endpoint)))
     else {
-        return refuse("no active controller responds: adopt the cluster when it is healthy");
+        return fail_precondition("no active controller responds: adopt the cluster when it is healthy");
     };
 
     if !platform.may_upgrade_features(&active)? {
-        findings.refusals.insert(format!(
+        findings.blockers.insert(format!(
             "the nodes' user on listener {} may not raise feature levels, which the commit does: give it \
              the ACL Alter on the cluster",
             snapshot.controller.name
@@ -53,13 +57,13 @@ pub(super) fn kafka(platform: &dyn Platform, snapshot: &Survey, findings: &mut F
     let metadata = platform.metadata(&broker)?;
     let brokers = Vec::from_iter(snapshot.brokers().map(|node| node.id));
     let problem = health::problem(&voters, &metadata, &brokers, None);
-    findings.refusals.extend(
+    findings.blockers.extend(
         problem.map(|problem| format!("{problem}: wait until the cluster is healthy and no partition moves")),
     );
 
     if !voters.keys().eq(&expected) || metadata.brokers.iter().any(|id| !brokers.contains(id)) {
         findings
-            .refusals
+            .blockers
             .insert("Kafka's voters or brokers are not exactly the pods: finish scaling first".to_owned());
     }
     if voters.len() < 3 {
@@ -78,22 +82,22 @@ pub(super) fn kafka(platform: &dyn Platform, snapshot: &Survey, findings: &mut F
         ));
     }
 
-    findings.refusals.extend(version_problem(snapshot));
+    findings.blockers.extend(version_problem(snapshot));
     check_preallocation(&configs, findings);
     Ok(())
 }
 
 fn check_preallocation(topics: &BTreeMap<String, EffectiveConfig>, findings: &mut Findings) {
     for (topic, config) in topics {
-        if config.own.iter().any(|(key, value)| preallocates(key, value)) {
+        if config.explicit.iter().any(|(key, value)| preallocates(key, value)) {
             findings
-                .refusals
+                .blockers
                 .insert(format!("topic {topic} sets preallocate, but {PREALLOCATION}: remove it first"));
         }
     }
 }
 
-fn version_problem(snapshot: &Survey) -> Option<String> {
+fn version_problem(snapshot: &SourceSnapshot) -> Option<String> {
     match snapshot.features.get(MetadataVersion::FEATURE).copied().unwrap_or_default() {
         ..OLDEST_METADATA_VERSION => {
             Some("metadata.version is older than 3.9: upgrade Kafka and that feature first".to_owned())
@@ -105,13 +109,17 @@ fn version_problem(snapshot: &Survey) -> Option<String> {
     }
 }
 
-pub(super) fn kubernetes(platform: &dyn Platform, snapshot: &Survey, findings: &mut Findings) -> Result<()> {
+pub(super) fn kubernetes(
+    platform: &dyn Platform,
+    snapshot: &SourceSnapshot,
+    findings: &mut Findings,
+) -> Result<()> {
     let mut seen = BTreeSet::new();
-    for pvc in snapshot.nodes.iter().flat_map(|node| &node.volumes).map(|volume| &volume.claim) {
+    for pvc in snapshot.nodes.iter().flat_map(|node| &node.volumes).map(|volume| &volume.pvc) {
         let name = pvc.name();
         if !seen.insert(name) || *pvc.at("/spec/accessModes") != json!(["ReadWriteOnce"]) {
             findings
-                .refusals
+                .blockers
                 .insert(format!("PVC {name} is shared, or is not ReadWriteOnce: {USE_MIRRORMAKER}"));
         }
     }
@@ -121,18 +129,18 @@ pub(super) fn kubernetes(platform: &dyn Platform, snapshot: &Survey, findings: &
             |name: &str| snapshot.nodes.iter().any(|node| node.workload == name || node.pool == name);
         for scaler in platform.list(kind, "")?.iter().filter(|scaler| is_target(scaler.text(field))) {
             findings
-                .refusals
+                .blockers
                 .insert(format!("{kind}/{} would restart or scale the nodes: delete it", scaler.name()));
         }
     }
 
     let top_level_objects =
         if snapshot.kafka.is_null() { &snapshot.workloads } else { std::slice::from_ref(&snapshot.kafka) };
-    findings.refusals.extend(top_level_objects.iter().filter_map(gitops_problem));
+    findings.blockers.extend(top_level_objects.iter().filter_map(gitops_problem));
 
     for kind in [PVCS, SECRETS] {
         if let Some(object) = platform.list(kind, &format!("{CLUSTER_LABEL}={}", snapshot.name))?.first() {
-            findings.refusals.insert(format!(
+            findings.blockers.insert(format!(
                 "{kind}/{} belongs to an earlier KafkaCluster {}: choose another name with --kafka",
                 object.name(),
                 snapshot.name
@@ -143,8 +151,9 @@ pub(super) fn kubernetes(platform: &dyn Platform, snapshot: &Survey, findings: &
 }
 
 fn gitops_problem(object: &Value) -> Option<String> {
-    let tracking_key =
-        GITOPS_MARKS.into_iter().find(|key| object.label(key).or(object.annotation(key)).is_some())?;
+    let tracking_key = GITOPS_TRACKING_KEYS
+        .into_iter()
+        .find(|key| object.label(key).or(object.annotation(key)).is_some())?;
     (object.annotation(SYNC_SUSPENDED) != Some("true")).then(|| {
         format!(
             "{} {} has {tracking_key}, so Argo CD or Flux would undo the adoption: suspend its sync, and then annotate \
@@ -160,7 +169,7 @@ fn gitops_problem(object: &Value) -> Option<String> {
 pub(super) fn admission(
     platform: &dyn Platform,
     plan: &AdoptionPlan,
-    topics_and_users: &Members,
+    topics_and_users: &TopicsAndUsers,
     findings: &mut Findings,
 ) -> Result<()> {
     let created_kinds = [ADMISSION_POLICIES, ADMISSION_BINDINGS, CLUSTERS, NETWORK_POLICIES, SECRETS];
@@ -181,7 +190,7 @@ pub(super) fn admission(
     if !platform.is_allowed("*", "*")? {
         for (verb, kind) in permissions {
             if !platform.is_allowed(verb, kind)? {
-                findings.refusals.insert(format!("you may not {verb} {kind}: ask a cluster administrator"));
+                findings.blockers.insert(format!("you may not {verb} {kind}: ask a cluster administrator"));
             }
         }
     }
@@ -189,18 +198,18 @@ pub(super) fn admission(
     for secret in &plan.secrets {
         if platform.get(SECRETS, secret.name())?.is_some() {
             findings
-                .refusals
+                .blockers
                 .insert(format!("Secret {} exists: choose another name with --kafka", secret.name()));
         }
     }
-    if !findings.refusals.is_empty() {
+    if !findings.blockers.is_empty() {
         return Ok(());
     }
 
     match platform.dry_run(&json!(plan.cluster)) {
         Ok(()) => topics_and_users.dry_run(platform, findings),
         Err(error) => {
-            findings.refusals.insert(format!(
+            findings.blockers.insert(format!(
                 "the KafkaCluster is rejected; check that the operator of this version is installed: {error}"
             ));
         }

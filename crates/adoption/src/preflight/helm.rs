@@ -8,7 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 
 use super::node::USE_MIRRORMAKER;
-use super::survey::Survey;
+use super::survey::SourceSnapshot;
 use crate::error::Result;
 use crate::findings::Findings;
 use crate::json::Fields;
@@ -18,9 +18,9 @@ use crate::platform::Platform;
 
 const MAX_RELEASE_BYTES: u64 = 64 << 20;
 
-pub(super) fn retire_records(
+pub(super) fn plan_record_deletion(
     platform: &dyn Platform,
-    snapshot: &Survey,
+    snapshot: &SourceSnapshot,
     plan: &mut AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<()> {
@@ -29,7 +29,7 @@ pub(super) fn retire_records(
         |record: &Value| release(record).is_some_and(|decoded| decoded.at("/chart/metadata/name") == "kafka");
     if records.last().is_some_and(|record| !is_kafka(record)) {
         let name = &plan.source.name;
-        findings.refusals.insert(format!("Kafka is only a part of Helm release {name}: {USE_MIRRORMAKER}"));
+        findings.blockers.insert(format!("Kafka is only a part of Helm release {name}: {USE_MIRRORMAKER}"));
     }
 
     for record in &records {
@@ -40,7 +40,7 @@ pub(super) fn retire_records(
             findings.notes.insert(format!("the commit deletes Helm's records in namespace {namespace}"));
             plan.remote_helm_records.push((namespace.to_owned(), record.name().to_owned()));
         } else {
-            findings.refusals.insert(format!(
+            findings.blockers.insert(format!(
                 "you may not delete Helm's records in namespace {namespace}: ask a cluster administrator"
             ));
         }
@@ -52,7 +52,7 @@ pub(super) fn retire_records(
 /// the pods' namespace.
 fn records(
     platform: &dyn Platform,
-    snapshot: &Survey,
+    snapshot: &SourceSnapshot,
     plan: &AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<Vec<Value>> {
@@ -62,12 +62,12 @@ fn records(
         snapshot.workloads.iter().find_map(|workload| workload.annotation(HELM_NAMESPACE));
     let target = release_namespace.unwrap_or(plan.namespace());
 
-    let mut records = of_release(platform.list(SECRETS, &selector)?, target);
+    let mut records = filter_by_target_namespace(platform.list(SECRETS, &selector)?, target);
     if records.is_empty() && release_namespace.is_some() {
-        match platform.list_everywhere(SECRETS, &selector) {
-            Ok(all) => records = of_release(all, target),
+        match platform.list_all_namespaces(SECRETS, &selector) {
+            Ok(all) => records = filter_by_target_namespace(all, target),
             Err(error) => {
-                findings.refusals.insert(format!(
+                findings.blockers.insert(format!(
                     "the records of Helm release {name} are not in this namespace, and the others cannot \
                      be searched; ask a cluster administrator: {error}"
                 ));
@@ -79,7 +79,7 @@ fn records(
 }
 
 /// Other teams can have a release of the same name.
-fn of_release(mut records: Vec<Value>, target: &str) -> Vec<Value> {
+fn filter_by_target_namespace(mut records: Vec<Value>, target: &str) -> Vec<Value> {
     records.retain(|record| match release(record) {
         Some(release) => release.at("/namespace") == target,
         None => record.at("/metadata/namespace") == target,

@@ -13,14 +13,14 @@ use serde_json::Value;
 
 use super::node::{SourceNode, USE_MIRRORMAKER};
 use super::services;
-use super::survey::Survey;
+use super::survey::SourceSnapshot;
 use crate::findings::Findings;
 use crate::json::Fields;
 
 const RESERVED_PORTS: [i32; 4] =
     [names::CONTROLLER_PORT, names::REPLICATION_PORT, names::HTTP_PORT, names::ADMIN_PORT];
 
-pub(super) fn all(snapshot: &Survey, findings: &mut Findings) -> Vec<Listener> {
+pub(super) fn translate_all(snapshot: &SourceSnapshot, findings: &mut Findings) -> Vec<Listener> {
     let listeners = snapshot.client_listeners(&snapshot.broker);
     for node in snapshot.brokers() {
         let has_same_security = |name: &str| {
@@ -31,14 +31,14 @@ pub(super) fn all(snapshot: &Survey, findings: &mut Findings) -> Vec<Listener> {
             || !listeners.iter().all(|listener| has_same_security(&listener.0))
         {
             findings
-                .refusals
+                .blockers
                 .insert("the brokers have different listeners: give all of them the same".to_owned());
         }
     }
     listeners.iter().map(|(name, port)| listener(snapshot, name, *port, findings)).collect()
 }
 
-fn listener(snapshot: &Survey, name: &str, port: u16, findings: &mut Findings) -> Listener {
+fn listener(snapshot: &SourceSnapshot, name: &str, port: u16, findings: &mut Findings) -> Listener {
     let mut listener = internal(name, port);
     listener.tls = snapshot.broker.protocol(name).ends_with("SSL");
     let results = [
@@ -49,7 +49,7 @@ fn listener(snapshot: &Survey, name: &str, port: u16, findings: &mut Findings) -
         expose(&mut listener, snapshot, name, port),
     ];
     let problems = results.into_iter().filter_map(Result::err);
-    findings.refusals.extend(problems.map(|why| format!("listener {name} {why}")));
+    findings.blockers.extend(problems.map(|why| format!("listener {name} {why}")));
 
     findings.notes.extend(match listener.type_ {
         ListenerType::Nodeport => {
@@ -138,7 +138,7 @@ fn authentication(node: &SourceNode, name: &str) -> Result<Option<Authentication
 }
 
 /// The user's own server certificate on a Strimzi listener.
-fn certificate(snapshot: &Survey, port: u16) -> Result<Option<String>, String> {
+fn certificate(snapshot: &SourceSnapshot, port: u16) -> Result<Option<String>, String> {
     let listener =
         snapshot.kafka.items("/spec/kafka/listeners").iter().find(|listener| listener.at("/port") == port);
     let listener = listener.unwrap_or(&Value::Null);
@@ -155,9 +155,10 @@ fn certificate(snapshot: &Survey, port: u16) -> Result<Option<String>, String> {
     Ok(custom_cert.at("/secretName").as_str().map(str::to_owned))
 }
 
-fn expose(listener: &mut Listener, snapshot: &Survey, name: &str, port: u16) -> Result<(), String> {
+fn expose(listener: &mut Listener, snapshot: &SourceSnapshot, name: &str, port: u16) -> Result<(), String> {
     let service_of = |node| {
-        services::of_node(snapshot, node).find(|service| services::port_to(service, node, port).is_some())
+        services::of_node(snapshot, node)
+            .find(|service| services::port_targeting(service, node, port).is_some())
     };
     let per_broker_services: Vec<_> = snapshot.brokers().filter_map(service_of).collect();
     let service = per_broker_services.first().copied().unwrap_or(&Value::Null);
@@ -182,7 +183,7 @@ fn expose(listener: &mut Listener, snapshot: &Survey, name: &str, port: u16) -> 
         let (_, host, port) =
             advertised_address.ok_or("is not advertised by every broker: advertise it first")?;
         let node_address =
-            node.machine.items("/status/addresses").iter().find(|address| address.at("/address") == host);
+            node.kube_node.items("/status/addresses").iter().find(|address| address.at("/address") == host);
         if node.pod.at("/status/podIP") == host || (node_address.is_some() && type_ == ListenerType::Internal)
         {
             return Err("advertises pod or host ports, which cannot be kept: use a Service first".to_owned());
@@ -230,7 +231,7 @@ fn load_balancer_annotations(service: &Value, all: &[&Value]) -> BTreeMap<String
 }
 
 /// The sources that today's NetworkPolicies admit to a port. An empty list stands for all.
-fn allowed_peers(snapshot: &Survey, port: u16) -> Result<Vec<Peer>, String> {
+fn allowed_peers(snapshot: &SourceSnapshot, port: u16) -> Result<Vec<Peer>, String> {
     let node = &snapshot.broker;
     let covers = |rule_port: &Value| {
         let first = node.port_number(rule_port.at("/port"));

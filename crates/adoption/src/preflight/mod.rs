@@ -24,16 +24,16 @@ use ottla_api::rollout::Rollout;
 use ottla_api::{KafkaCluster, KafkaClusterSpec};
 use serde_json::Value;
 
-use crate::error::{Result, refuse};
+use crate::error::{Result, fail_precondition};
 pub use crate::findings::Findings;
 use crate::json::Fields;
 use crate::kinds::{CLUSTERS, CONFIG_MAPS, NETWORK_POLICIES, PDBS, PVCS, SERVICES};
-use crate::members::Members;
+use crate::members::TopicsAndUsers;
 use crate::plan::{AdoptionPlan, PlannedNode, SourceCluster, SourceKind};
 use crate::platform::Platform;
 pub(crate) use config::is_cluster_wide;
 pub(crate) use strimzi::cipher_problem;
-use survey::Survey;
+use survey::SourceSnapshot;
 
 /// The clusters in the namespace that could be adopted.
 ///
@@ -49,15 +49,15 @@ pub fn sources(platform: &dyn Platform) -> Result<Vec<SourceCluster>> {
 /// The cluster cannot be read, or its setup is unsupported.
 pub fn run(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Result<(AdoptionPlan, Findings)> {
     if name == source.name || platform.get(CLUSTERS, name)?.is_some() {
-        return refuse(format!(
+        return fail_precondition(format!(
             "the name {name} is in use: choose another for the KafkaCluster with --kafka"
         ));
     }
 
     let mut findings = Findings::default();
     let snapshot = match source.kind {
-        SourceKind::Strimzi => strimzi::survey(platform, source, name)?,
-        SourceKind::Bitnami => bitnami::survey(platform, source, name)?,
+        SourceKind::Strimzi => strimzi::read_snapshot(platform, source, name)?,
+        SourceKind::Bitnami => bitnami::read_snapshot(platform, source, name)?,
     };
 
     checks::kafka(platform, &snapshot, &mut findings)?;
@@ -66,8 +66,8 @@ pub fn run(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Resul
 
     let mut plan = common_plan(source, &snapshot, &mut findings);
     match source.kind {
-        SourceKind::Strimzi => strimzi::complete(platform, &snapshot, &mut plan, &mut findings)?,
-        SourceKind::Bitnami => bitnami::complete(platform, &snapshot, &mut plan, &mut findings)?,
+        SourceKind::Strimzi => strimzi::extend_plan(platform, &snapshot, &mut plan, &mut findings)?,
+        SourceKind::Bitnami => bitnami::extend_plan(platform, &snapshot, &mut plan, &mut findings)?,
     }
 
     // ConfigMaps are write-protected during the adoption. The other kinds are deleted at its end.
@@ -78,13 +78,17 @@ pub fn run(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Resul
         }
     }
 
-    let topics_and_users =
-        Members::read(platform, &plan, &snapshot.broker.endpoint(&snapshot.replication), &mut findings)?;
+    let topics_and_users = TopicsAndUsers::read(
+        platform,
+        &plan,
+        &snapshot.broker.endpoint(&snapshot.replication),
+        &mut findings,
+    )?;
     checks::admission(platform, &plan, &topics_and_users, &mut findings)?;
     Ok((plan, findings))
 }
 
-fn common_plan(source: &SourceCluster, snapshot: &Survey, findings: &mut Findings) -> AdoptionPlan {
+fn common_plan(source: &SourceCluster, snapshot: &SourceSnapshot, findings: &mut Findings) -> AdoptionPlan {
     let plan_node = |node: &node::SourceNode| PlannedNode {
         id: node.id,
         is_broker: node.is_broker(),
@@ -93,7 +97,7 @@ fn common_plan(source: &SourceCluster, snapshot: &Survey, findings: &mut Finding
         old_pod_uid: node.pod.text("/metadata/uid").to_owned(),
         old_host: node.host(),
         name: node.new_name(&snapshot.name),
-        claims: node.volumes.iter().map(|volume| volume.claim.name().to_owned()).collect(),
+        claims: node.volumes.iter().map(|volume| volume.pvc.name().to_owned()).collect(),
         workload: node.workload.clone(),
         manifest: Value::Null,
         services: services::of_node(snapshot, node)
@@ -112,8 +116,9 @@ fn common_plan(source: &SourceCluster, snapshot: &Survey, findings: &mut Finding
         controller: snapshot.controller.clone(),
         replication: snapshot.replication.clone(),
         pauses: Vec::new(),
-        handovers: [pools::claim_handovers(snapshot), services::handovers(snapshot, findings)].concat(),
-        bootstrap_services: services::shared(snapshot)
+        handovers: [pools::pvc_ownership_patches(snapshot), services::ownership_patches(snapshot, findings)]
+            .concat(),
+        bootstrap_services: services::bootstrap(snapshot)
             .map(|service| services::redirect(snapshot, service, None))
             .collect(),
         has_network_policy: snapshot.policies_of(&snapshot.broker, "Ingress").next().is_some(),
@@ -127,7 +132,7 @@ fn common_plan(source: &SourceCluster, snapshot: &Survey, findings: &mut Finding
     }
 }
 
-fn cluster(snapshot: &Survey, findings: &mut Findings) -> KafkaCluster {
+fn cluster(snapshot: &SourceSnapshot, findings: &mut Findings) -> KafkaCluster {
     let config::ClusterConfig { config, node_config, authorization } =
         config::translate(&snapshot.nodes, findings);
     let adoption = Adoption {
@@ -141,7 +146,7 @@ fn cluster(snapshot: &Survey, findings: &mut Findings) -> KafkaCluster {
     };
     let spec = KafkaClusterSpec {
         node_pools: pools::node_pools(snapshot, findings),
-        listeners: listeners::all(snapshot, findings),
+        listeners: listeners::translate_all(snapshot, findings),
         authorization,
         config,
         node_config,

@@ -3,25 +3,26 @@
 use serde_json::{Value, json};
 
 use super::node::SourceNode;
-use super::survey::{Survey, matches};
+use super::survey::{SourceSnapshot, matches};
 use crate::findings::Findings;
 use crate::json::{Fields, merged};
 use crate::kinds::{NETWORK_POLICIES, PODS};
 use crate::plan::{CLUSTER_LABEL, operator_labels, pod_selector};
 use crate::platform::Platform;
 
-pub(super) fn check(platform: &dyn Platform, snapshot: &Survey, findings: &mut Findings) {
-    findings.refusals.extend(snapshot.nodes.iter().filter_map(|node| node_problem(snapshot, node)));
+pub(super) fn check(platform: &dyn Platform, snapshot: &SourceSnapshot, findings: &mut Findings) {
+    findings.blockers.extend(snapshot.nodes.iter().filter_map(|node| node_problem(snapshot, node)));
 
-    let policies = platform.list_everywhere(NETWORK_POLICIES, "").unwrap_or_else(|error| {
+    let policies = platform.list_all_namespaces(NETWORK_POLICIES, "").unwrap_or_else(|error| {
         findings.notes.insert(format!("the NetworkPolicies of other namespaces were not checked: {error}"));
         snapshot.network_policies.clone()
     });
     let cluster = &snapshot.name;
-    for policy in
-        policies.iter().filter(|policy| snapshot.brokers().any(|node| cuts_off(policy, &node.pod, cluster)))
+    for policy in policies
+        .iter()
+        .filter(|policy| snapshot.brokers().any(|node| blocks_new_pod(policy, &node.pod, cluster)))
     {
-        findings.refusals.insert(format!(
+        findings.blockers.insert(format!(
             "NetworkPolicy {}/{} allows egress only to the old pods' labels: add a peer with \
              {CLUSTER_LABEL}={cluster} to that rule",
             policy.text("/metadata/namespace"),
@@ -34,13 +35,13 @@ pub(super) fn check(platform: &dyn Platform, snapshot: &Survey, findings: &mut F
          service mesh must select {CLUSTER_LABEL}={cluster}"
     ));
 
-    let dns = platform.list_everywhere(PODS, "k8s-app=kube-dns").unwrap_or_default();
+    let dns = platform.list_all_namespaces(PODS, "k8s-app=kube-dns").unwrap_or_default();
     if dns
         .iter()
         .flat_map(|pod| pod.items("/spec/containers"))
         .any(|container| container.at("/name") == "kubedns")
     {
-        findings.refusals.insert(
+        findings.blockers.insert(
             "kube-dns runs in this Kubernetes cluster, and cannot serve the old broker names from \
              EndpointSlices: switch to another DNS server, and scale kube-dns to zero"
                 .to_owned(),
@@ -49,7 +50,7 @@ pub(super) fn check(platform: &dyn Platform, snapshot: &Survey, findings: &mut F
 }
 
 /// Whether an egress rule allows traffic to the old pod, but not to its replacement.
-fn cuts_off(policy: &Value, old: &Value, cluster: &str) -> bool {
+fn blocks_new_pod(policy: &Value, old: &Value, cluster: &str) -> bool {
     let new =
         json!({"metadata": {"labels": merged(&operator_labels(cluster), &pod_selector(cluster, None))}});
     let is_local = policy.at("/metadata/namespace") == old.at("/metadata/namespace");
@@ -70,7 +71,7 @@ fn cuts_off(policy: &Value, old: &Value, cluster: &str) -> bool {
     policy.items("/spec/egress").iter().any(|rule| admits(rule, old) && !admits(rule, &new))
 }
 
-fn node_problem(snapshot: &Survey, node: &SourceNode) -> Option<String> {
+fn node_problem(snapshot: &SourceSnapshot, node: &SourceNode) -> Option<String> {
     let is_isolated = |node| snapshot.policies_of(node, "Ingress").next().is_some();
     if is_isolated(node) != is_isolated(&snapshot.broker) {
         return Some(
@@ -113,7 +114,7 @@ mod tests {
             ("shop", json!([{"namespaceSelector": {}}]), false),
         ] {
             let policy = json!({"metadata": {"namespace": namespace}, "spec": {"egress": [{"to": to}]}});
-            assert_eq!(cuts_off(&policy, &pod, "demo"), expected, "{policy}");
+            assert_eq!(blocks_new_pod(&policy, &pod, "demo"), expected, "{policy}");
         }
     }
 }

@@ -4,7 +4,7 @@ use ottla_api::ids::NodeId;
 use ottla_api::names;
 use serde_json::Value;
 
-use crate::error::{AdoptionError, Result, refuse};
+use crate::error::{AdoptionError, Result, fail_precondition};
 use crate::json::Fields;
 use crate::kinds::{NODES, PODS, PVCS};
 use crate::plan::InterNodeListener;
@@ -26,7 +26,7 @@ pub(super) struct SourceNode {
     /// The UID and GID of the process.
     pub user: (i64, i64),
     /// The Kubernetes node.
-    pub machine: Value,
+    pub kube_node: Value,
     /// The subject alternative names of its certificate.
     pub certificate_names: Vec<String>,
 }
@@ -34,7 +34,7 @@ pub(super) struct SourceNode {
 #[derive(Clone)]
 pub(super) struct SourceVolume {
     pub id: i32,
-    pub claim: Value,
+    pub pvc: Value,
     /// The log directory, relative to the volume's root.
     pub path: String,
     pub meta: KafkaProperties,
@@ -42,24 +42,24 @@ pub(super) struct SourceVolume {
 
 impl SourceNode {
     pub fn read(platform: &dyn Platform, name: &str, config_path: &str) -> Result<Self> {
-        let Some(pod) = platform.get(PODS, name)?.filter(|pod| pod.is("Ready") && !pod.is_terminating())
+        let Some(pod) =
+            platform.get(PODS, name)?.filter(|pod| pod.is_condition_true("Ready") && !pod.is_terminating())
         else {
-            return refuse(format!(
+            return fail_precondition(format!(
                 "pod {name} is not ready: adopt the cluster when all its nodes are healthy"
             ));
         };
 
         let file = read_properties(platform, name, config_path)?;
         if file.contains_key("zookeeper.connect") || !file.contains_key("process.roles") {
-            return refuse(format!(
+            return fail_precondition(format!(
                 "pod {name} uses ZooKeeper: migrate to KRaft first, or {USE_MIRRORMAKER}"
             ));
         }
 
         let id = |flag| number(name, "user ID", &platform.exec(name, &["id", flag])?);
         let kube_node = platform.get(NODES, pod.text("/spec/nodeName"))?.unwrap_or_default();
-        let mut node =
-            Self { pod, file, user: (id("-u")?, id("-g")?), machine: kube_node, ..Self::default() };
+        let mut node = Self { pod, file, user: (id("-u")?, id("-g")?), kube_node, ..Self::default() };
         let directories = (0..).zip(node.log_directories()?);
         node.volumes =
             directories.map(|(id, directory)| node.volume(platform, id, directory)).collect::<Result<_>>()?;
@@ -76,7 +76,7 @@ impl SourceNode {
 
     /// The properties that are set, in the file or dynamically.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
-        self.file.keys().chain(self.effective.own.keys()).map(String::as_str)
+        self.file.keys().chain(self.effective.explicit.keys()).map(String::as_str)
     }
 
     pub fn list(&self, key: &str) -> impl Iterator<Item = &str> + use<'_> {
@@ -157,7 +157,9 @@ impl SourceNode {
         let metadata = self.get("metadata.log.dir").trim_end_matches('/');
         if !metadata.is_empty() && !all.contains(&metadata) {
             let pod = self.pod.name();
-            return refuse(format!("pod {pod}: metadata.log.dir is not one of log.dirs: {USE_MIRRORMAKER}"));
+            return fail_precondition(format!(
+                "pod {pod}: metadata.log.dir is not one of log.dirs: {USE_MIRRORMAKER}"
+            ));
         }
 
         all.sort_by_key(|directory| *directory != metadata);
@@ -167,27 +169,33 @@ impl SourceNode {
     fn volume(&self, platform: &dyn Platform, id: i32, directory: &str) -> Result<SourceVolume> {
         let pod = self.pod.name();
         let Some((pvc, path)) = self.location(directory) else {
-            return refuse(format!("pod {pod}: {directory} is not a directory on a PVC: {USE_MIRRORMAKER}"));
+            return fail_precondition(format!(
+                "pod {pod}: {directory} is not a directory on a PVC: {USE_MIRRORMAKER}"
+            ));
         };
         let Some(pvc) = platform.get(PVCS, pvc)?.filter(|pvc| !pvc.is_terminating()) else {
-            return refuse(format!("PVC {pvc} is being deleted: let Kafka rebuild pod {pod} first"));
+            return fail_precondition(format!(
+                "PVC {pvc} is being deleted: let Kafka rebuild pod {pod} first"
+            ));
         };
 
         let meta = read_properties(platform, pod, &format!("{directory}/meta.properties"))?;
         if !meta.contains_key("directory.id") {
-            return refuse(format!("pod {pod}: {directory} has no directory ID: upgrade Kafka to 3.9 first"));
+            return fail_precondition(format!(
+                "pod {pod}: {directory} has no directory ID: upgrade Kafka to 3.9 first"
+            ));
         }
 
         let cluster_id = meta.get("cluster.id").map_or("", String::as_str);
         let has_valid_chars =
             cluster_id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
         if !has_valid_chars || cluster_id.starts_with('-') || !(1..=64).contains(&cluster_id.len()) {
-            return refuse(format!(
+            return fail_precondition(format!(
                 "pod {pod}: the operator cannot use the cluster ID {cluster_id:?}: {USE_MIRRORMAKER}"
             ));
         }
 
-        Ok(SourceVolume { id, claim: pvc, path, meta })
+        Ok(SourceVolume { id, pvc, path, meta })
     }
 
     /// The PVC of a directory, and its path there.

@@ -9,7 +9,7 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::node::{SourceNode, SourceVolume};
-use super::survey::{Survey, matches};
+use super::survey::{SourceSnapshot, matches};
 use crate::findings::Findings;
 use crate::json::{Fields, merged, without_nulls};
 use crate::kinds::PVCS;
@@ -24,7 +24,7 @@ const SCHEDULING: [&str; 6] = [
     "topologySpreadConstraints",
 ];
 
-pub(super) fn node_pools(snapshot: &Survey, findings: &mut Findings) -> Vec<NodePool> {
+pub(super) fn node_pools(snapshot: &SourceSnapshot, findings: &mut Findings) -> Vec<NodePool> {
     let mut pools = BTreeMap::new();
     for node in &snapshot.nodes {
         let (first, replicas) = pools.entry(&node.pool).or_insert((node, 0));
@@ -34,7 +34,7 @@ pub(super) fn node_pools(snapshot: &Survey, findings: &mut Findings) -> Vec<Node
             (node.workload.clone(), node.is_broker(), node.is_controller(), node.volumes.len())
         };
         if shape(first) != shape(node) {
-            findings.refusals.insert(format!(
+            findings.blockers.insert(format!(
                 "the nodes of pool {} differ in roles or volumes: finish that change",
                 node.pool
             ));
@@ -50,11 +50,11 @@ pub(super) fn node_pools(snapshot: &Survey, findings: &mut Findings) -> Vec<Node
     pools.into_values().map(|(node, replicas)| node_pool(snapshot, node, replicas)).collect()
 }
 
-fn node_pool(snapshot: &Survey, node: &SourceNode, replicas: i32) -> NodePool {
+fn node_pool(snapshot: &SourceSnapshot, node: &SourceNode, replicas: i32) -> NodePool {
     let volume = |volume: &SourceVolume| Volume {
         id: volume.id,
-        size: volume.claim.text("/spec/resources/requests/storage").to_owned(),
-        class: Some(volume.claim.text("/spec/storageClassName").to_owned()).filter(|class| !class.is_empty()),
+        size: volume.pvc.text("/spec/resources/requests/storage").to_owned(),
+        class: Some(volume.pvc.text("/spec/storageClassName").to_owned()).filter(|class| !class.is_empty()),
         auto_grow: None,
     };
     let storage = Storage {
@@ -82,7 +82,7 @@ fn node_pool(snapshot: &Survey, node: &SourceNode, replicas: i32) -> NodePool {
 }
 
 /// The old scheduling rules, and the UID and GID that own the data files.
-fn pod_spec(snapshot: &Survey, node: &SourceNode) -> Value {
+fn pod_spec(snapshot: &SourceSnapshot, node: &SourceNode) -> Value {
     let mut fields = node.pod.entries("/spec");
     fields.retain(|key, _| SCHEDULING.contains(&key.as_str()));
     let mut spec = Value::from(fields);
@@ -131,14 +131,14 @@ fn retarget(value: &mut Value, cluster: &str, nodes: &[SourceNode]) {
 }
 
 /// `spec.adoption.nodes`.
-pub(super) fn adopted_nodes(snapshot: &Survey, findings: &mut Findings) -> Vec<AdoptedNode> {
+pub(super) fn adopted_nodes(snapshot: &SourceSnapshot, findings: &mut Findings) -> Vec<AdoptedNode> {
     let to_adopted_node = |node: &SourceNode| {
         let controller = node.is_controller().then(|| controller_host(snapshot, node));
         if let Some(host) =
             controller.as_ref().filter(|host| !host.starts_with(&format!("{}.", node.pod.name())))
         {
             findings
-                .refusals
+                .blockers
                 .insert(format!("controller {} is reached as {host}: use its pod's DNS name", node.id));
         }
 
@@ -150,7 +150,7 @@ pub(super) fn adopted_nodes(snapshot: &Survey, findings: &mut Findings) -> Vec<A
         let names: BTreeSet<_> = node.certificate_names.iter().chain(&controller).cloned().collect();
         let volume = |volume: &SourceVolume| AdoptedVolume {
             id: volume.id,
-            claim: volume.claim.name().to_owned(),
+            claim: volume.pvc.name().to_owned(),
             path: volume.path.clone(),
         };
         AdoptedNode {
@@ -169,7 +169,7 @@ pub(super) fn adopted_nodes(snapshot: &Survey, findings: &mut Findings) -> Vec<A
     snapshot.nodes.iter().map(to_adopted_node).collect()
 }
 
-fn controller_host(snapshot: &Survey, node: &SourceNode) -> String {
+fn controller_host(snapshot: &SourceSnapshot, node: &SourceNode) -> String {
     let id = format!("{}@", node.id);
     let pod = format!("{}.", node.pod.name());
     let voter = node.list("controller.quorum.voters").find_map(|voter| voter.strip_prefix(&id));
@@ -185,7 +185,7 @@ fn controller_host(snapshot: &Survey, node: &SourceNode) -> String {
 
 /// Patches that add the operator's labels and annotations to each PVC, so that it is never formatted. Setting
 /// all of them here lets a rollback remove them.
-pub(super) fn claim_handovers(snapshot: &Survey) -> Vec<ReversibleChange> {
+pub(super) fn pvc_ownership_patches(snapshot: &SourceSnapshot) -> Vec<ReversibleChange> {
     let patch_pvc = |node: &SourceNode, volume: &SourceVolume| {
         let labels = json!({(names::POOL): node.pool, (names::NODE): node.id.to_string()});
         let metadata = json!({
@@ -195,12 +195,12 @@ pub(super) fn claim_handovers(snapshot: &Survey) -> Vec<ReversibleChange> {
                 (names::ADOPTED_AS): names::pvc(&node.new_name(&snapshot.name), volume.id),
                 (names::CLUSTER_ID): volume.meta.get("cluster.id"),
                 (names::DIRECTORY_ID): volume.meta.get("directory.id"),
-                (names::FIRST_VOTER): "false",
+                (names::IS_INITIAL_VOTER): "false",
                 (names::FORMATTED): "true",
                 (names::VOLUME): volume.id.to_string(),
             },
         });
-        ReversibleChange::new(PVCS, &volume.claim, merged(&json!({"metadata": metadata}), &never_prune()))
+        ReversibleChange::new(PVCS, &volume.pvc, merged(&json!({"metadata": metadata}), &never_prune()))
     };
     snapshot.nodes.iter().flat_map(|node| node.volumes.iter().map(|volume| patch_pvc(node, volume))).collect()
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use ottla_config::jaas;
 
 use super::node::{SourceNode, USE_MIRRORMAKER};
-use super::survey::Survey;
-use crate::error::{Result, refuse};
+use super::survey::SourceSnapshot;
+use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
 use crate::json::Fields;
 use crate::platform::{KafkaProperties, NodeCredentials, NodeEndpoint, Platform};
@@ -21,7 +21,7 @@ pub(super) fn credentials(node: &SourceNode, listener: &str, mechanism_key: &str
     let pod = node.pod.name();
     let mechanism = node.get(mechanism_key).to_uppercase();
     if node.addresses("listeners").any(|address| node.protocol(&address.0).ends_with("SSL")) {
-        return refuse(format!(
+        return fail_precondition(format!(
             "pod {pod} uses TLS, and the chart keeps no CA key to renew it with: {USE_MIRRORMAKER}"
         ));
     }
@@ -32,21 +32,21 @@ pub(super) fn credentials(node: &SourceNode, listener: &str, mechanism_key: &str
     let mut options = options(node, listener, &mechanism).unwrap_or_default();
     match (options.remove("username"), options.remove("password")) {
         (Some(username), Some(password)) => Ok(NodeCredentials::Sasl { mechanism, username, password }),
-        _ => refuse(format!(
+        _ => fail_precondition(format!(
             "pod {pod} has no PLAIN or SCRAM login for listener {listener}: set {mechanism_key}=PLAIN"
         )),
     }
 }
 
 /// The properties that the operator adds to each node's security config until the migration is committed.
-pub(super) fn security_properties(snapshot: &Survey, findings: &mut Findings) -> String {
+pub(super) fn security_properties(snapshot: &SourceSnapshot, findings: &mut Findings) -> String {
     let internal_listeners = [&snapshot.controller.name, &snapshot.replication.name];
     let mut properties = KafkaProperties::new();
     for node in &snapshot.nodes {
         let is_login = |key: &str| key.ends_with(".sasl.jaas.config") || key.starts_with("sasl.mechanism.");
         for (key, value) in node.file.iter().filter(|(key, _)| is_login(key)) {
             if properties.insert(key.clone(), value.clone()).is_some_and(|other| other != *value) {
-                findings.refusals.insert(format!("{key} differs between nodes: restart them with one value"));
+                findings.blockers.insert(format!("{key} differs between nodes: restart them with one value"));
             }
         }
 
@@ -71,7 +71,7 @@ pub(super) fn security_properties(snapshot: &Survey, findings: &mut Findings) ->
 }
 
 /// The passwords by user. After the commit, every SASL listener accepts all of them.
-pub(super) fn plain_users(snapshot: &Survey, findings: &mut Findings) -> BTreeMap<String, String> {
+pub(super) fn plain_users(snapshot: &SourceSnapshot, findings: &mut Findings) -> BTreeMap<String, String> {
     let node = &snapshot.broker;
     let mut first_listener_users = None;
     for (name, _) in snapshot.client_listeners(node) {
@@ -88,7 +88,7 @@ pub(super) fn plain_users(snapshot: &Survey, findings: &mut Findings) -> BTreeMa
             .map(|options| BTreeMap::from_iter(options.into_iter().filter_map(user)));
         if users.is_none() || *first_listener_users.get_or_insert_with(|| users.clone()) != users {
             findings
-                .refusals
+                .blockers
                 .insert(format!("listener {name} has its own PLAIN users: list all in sasl.client.users"));
         }
     }
@@ -100,7 +100,7 @@ pub(super) fn plain_users(snapshot: &Survey, findings: &mut Findings) -> BTreeMa
 /// the two can differ.
 pub(super) fn check_scram_passwords(
     platform: &dyn Platform,
-    snapshot: &Survey,
+    snapshot: &SourceSnapshot,
     plain_users: &BTreeMap<String, String>,
     findings: &mut Findings,
 ) -> Result<()> {
@@ -119,7 +119,7 @@ pub(super) fn check_scram_passwords(
         );
         let credentials = NodeCredentials::Sasl { mechanism, username, password };
         if !platform.accepts_login(&NodeEndpoint { pod: node.pod.name().to_owned(), port, credentials })? {
-            findings.refusals.insert(problem);
+            findings.blockers.insert(problem);
         }
     }
     Ok(())

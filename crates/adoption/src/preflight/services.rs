@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::node::SourceNode;
-use super::survey::{Survey, selects};
+use super::survey::{SourceSnapshot, selects};
 use crate::findings::Findings;
 use crate::json::{Fields, merged};
 use crate::kinds::SERVICES;
@@ -18,38 +18,45 @@ fn is_for_one_pod(service: &Value) -> bool {
     POD_LABELS.iter().any(|label| service.at("/spec/selector").get(label).is_some())
 }
 
-fn names_pods(snapshot: &Survey, service: &Value) -> bool {
+fn is_governing_service(snapshot: &SourceSnapshot, service: &Value) -> bool {
     snapshot.nodes.iter().any(|node| node.pod.text("/spec/subdomain") == service.name())
 }
 
 /// The Service port that targets a listener's port.
-pub(super) fn port_to<'a>(service: &'a Value, node: &SourceNode, port: u16) -> Option<&'a Value> {
+pub(super) fn port_targeting<'a>(service: &'a Value, node: &SourceNode, port: u16) -> Option<&'a Value> {
     service
         .items("/spec/ports")
         .iter()
         .find(|service_port| node.port_number(service_port.at("/targetPort")) == Some(port))
 }
 
-pub(super) fn of_node<'a>(snapshot: &'a Survey, node: &'a SourceNode) -> impl Iterator<Item = &'a Value> {
+pub(super) fn of_node<'a>(
+    snapshot: &'a SourceSnapshot,
+    node: &'a SourceNode,
+) -> impl Iterator<Item = &'a Value> {
     snapshot.services.iter().filter(|service| is_for_one_pod(service) && selects(service, node))
 }
 
 /// The bootstrap Services.
-pub(super) fn shared(snapshot: &Survey) -> impl Iterator<Item = &Value> {
+pub(super) fn bootstrap(snapshot: &SourceSnapshot) -> impl Iterator<Item = &Value> {
     let has_kafka_port = |service: &Value| {
         let mut selected = snapshot.brokers().filter(|node| selects(service, node));
         selected.any(|node| {
-            node.addresses("listeners").any(|address| port_to(service, node, address.2).is_some())
+            node.addresses("listeners").any(|address| port_targeting(service, node, address.2).is_some())
         })
     };
     snapshot.services.iter().filter(move |service| {
-        !is_for_one_pod(service) && !names_pods(snapshot, service) && has_kafka_port(service)
+        !is_for_one_pod(service) && !is_governing_service(snapshot, service) && has_kafka_port(service)
     })
 }
 
 /// Points a Service at Ottla's brokers, or at one node. Target ports become numeric, because the port names
 /// differ.
-pub(super) fn redirect(snapshot: &Survey, service: &Value, node: Option<&SourceNode>) -> ReversibleChange {
+pub(super) fn redirect(
+    snapshot: &SourceSnapshot,
+    service: &Value,
+    node: Option<&SourceNode>,
+) -> ReversibleChange {
     let mut selector = service.entries("/spec/selector");
     selector.values_mut().for_each(|value| *value = Value::Null);
     selector.extend(pod_selector(&snapshot.name, node.map(|node| node.id)).entries(""));
@@ -70,10 +77,10 @@ pub(super) fn redirect(snapshot: &Survey, service: &Value, node: Option<&SourceN
 }
 
 /// Keeps the Services from being pruned, and lets the operator add the old pods' DNS names.
-pub(super) fn handovers(snapshot: &Survey, findings: &mut Findings) -> Vec<ReversibleChange> {
+pub(super) fn ownership_patches(snapshot: &SourceSnapshot, findings: &mut Findings) -> Vec<ReversibleChange> {
     for node in &snapshot.nodes {
         if !snapshot.services.iter().any(|service| service.name() == node.pod.text("/spec/subdomain")) {
-            findings.refusals.insert(format!("pod {} has no headless Service: restore it", node.pod.name()));
+            findings.blockers.insert(format!("pod {} has no headless Service: restore it", node.pod.name()));
         }
     }
     let patch = merged(&never_prune(), &json!({"metadata": {"annotations": {ADOPTED_BY: snapshot.name}}}));

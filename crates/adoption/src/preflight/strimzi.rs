@@ -9,8 +9,8 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 
 use super::node::{SourceNode, USE_MIRRORMAKER};
-use super::survey::Survey;
-use crate::error::{Result, refuse};
+use super::survey::SourceSnapshot;
+use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
 use crate::json::{self, Fields};
 use crate::kinds::{
@@ -32,18 +32,24 @@ pub(super) fn sources(platform: &dyn Platform) -> Result<Vec<SourceCluster>> {
     Ok(platform.list(STRIMZI_KAFKAS, "")?.iter().map(source).collect())
 }
 
-pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Result<Survey> {
+pub(super) fn read_snapshot(
+    platform: &dyn Platform,
+    source: &SourceCluster,
+    name: &str,
+) -> Result<SourceSnapshot> {
     let cluster = &source.name;
     let Some(kafka) = platform.get(STRIMZI_KAFKAS, cluster)? else {
-        return refuse(format!("{STRIMZI_KAFKAS}/{cluster} does not exist: check the name and --namespace"));
+        return fail_precondition(format!(
+            "{STRIMZI_KAFKAS}/{cluster} does not exist: check the name and --namespace"
+        ));
     };
     if !matches!(kafka.text("/status/kafkaMetadataState"), "" | "KRaft") {
-        return refuse(format!(
+        return fail_precondition(format!(
             "Kafka {cluster} uses ZooKeeper: migrate to KRaft first, or {USE_MIRRORMAKER}"
         ));
     }
-    if !kafka.is("Ready") || !kafka.is_observed() {
-        return refuse(format!(
+    if !kafka.is_condition_true("Ready") || !kafka.is_generation_observed() {
+        return fail_precondition(format!(
             "Kafka {cluster} is not Ready: unpause it, and wait until Strimzi has reconciled it"
         ));
     }
@@ -64,7 +70,7 @@ pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str
         }
     }
 
-    let read_pem = |suffix: &str, key| value(platform, &format!("{cluster}-{suffix}"), key);
+    let read_pem = |suffix: &str, key| read_secret_key(platform, &format!("{cluster}-{suffix}"), key);
     let keystore = [
         read_pem("cluster-operator-certs", "cluster-operator.key")?,
         read_pem("cluster-operator-certs", "cluster-operator.crt")?,
@@ -75,12 +81,12 @@ pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str
     };
     let credentials = |node: &SourceNode, listener: &str, _: &str| match node.protocol(listener) == "SSL" {
         true => Ok(tls.clone()),
-        false => {
-            refuse(format!("listener {listener} does not use mTLS: restore Strimzi's default between nodes"))
-        }
+        false => fail_precondition(format!(
+            "listener {listener} does not use mTLS: restore Strimzi's default between nodes"
+        )),
     };
 
-    Ok(Survey { kafka, ..Survey::read(platform, name, (sets, nodes), &credentials)? })
+    Ok(SourceSnapshot { kafka, ..SourceSnapshot::read(platform, name, (sets, nodes), &credentials)? })
 }
 
 fn read_node(platform: &dyn Platform, cluster: &str, manifest: &Value) -> Result<SourceNode> {
@@ -88,21 +94,23 @@ fn read_node(platform: &dyn Platform, cluster: &str, manifest: &Value) -> Result
     let revision = "strimzi.io/revision";
     let node = SourceNode::read(platform, pod, CONFIG_FILE)?;
     if node.pod.annotation(revision) != manifest.annotation(revision) {
-        return refuse(format!("pod {pod} has an outdated template: wait for Strimzi's rolling restart"));
+        return fail_precondition(format!(
+            "pod {pod} has an outdated template: wait for Strimzi's rolling restart"
+        ));
     }
 
     // Before Strimzi 0.46, all nodes shared one Secret.
     let key = format!("{pod}.crt");
-    let pem =
-        value(platform, pod, &key).or_else(|_| value(platform, &format!("{cluster}-kafka-brokers"), &key))?;
-    Ok(SourceNode { certificate_names: lasting_certificate(platform, &format!("pod {pod}"), &pem)?, ..node })
+    let pem = read_secret_key(platform, pod, &key)
+        .or_else(|_| read_secret_key(platform, &format!("{cluster}-kafka-brokers"), &key))?;
+    Ok(SourceNode { certificate_names: validate_certificate(platform, &format!("pod {pod}"), &pem)?, ..node })
 }
 
 /// Adds the source objects to the plan: the patches to apply (`pauses`, `handovers`), the objects to
 /// write-protect during the migration (`guarded`), and the objects to delete at its end (`retired`).
-pub(super) fn complete(
+pub(super) fn extend_plan(
     platform: &dyn Platform,
-    snapshot: &Survey,
+    snapshot: &SourceSnapshot,
     plan: &mut AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<()> {
@@ -148,25 +156,25 @@ pub(super) fn complete(
     for (kind, field) in [(STRIMZI_TOPICS, "topicOperator"), (STRIMZI_USERS, "userOperator")] {
         let operator = kafka.at(&format!("/spec/entityOperator/{field}"));
         let is_standalone = operator.is_null()
-            && platform.list(kind, &cluster_selector)?.iter().any(|member| member.is("Ready"));
+            && platform.list(kind, &cluster_selector)?.iter().any(|member| member.is_condition_true("Ready"));
         if is_standalone || !["", plan.namespace()].contains(&operator.text("/watchedNamespace")) {
-            findings.refusals.insert(format!(
+            findings.blockers.insert(format!(
                 "{kind} must be in this namespace and managed by spec.entityOperator.{field}: move them first"
             ));
         }
     }
-    import_authorities(platform, kafka, plan, findings)
+    import_cas(platform, kafka, plan, findings)
 }
 
 /// Checks the TLS protocols and cipher suites. Strimzi also sets them dynamically, which overrides the spec,
 /// so they must be fixed in the source cluster.
-fn check_tls(snapshot: &Survey, findings: &mut Findings) {
+fn check_tls(snapshot: &SourceSnapshot, findings: &mut Findings) {
     for node in &snapshot.nodes {
         let protocols = node.get("ssl.enabled.protocols");
         let serves_tls12 = node.is_broker() && (protocols.is_empty() || protocols.contains("TLSv1.2"));
         for key in node.keys() {
             if tls::excludes_tls13(key, node.get(key)) {
-                findings.refusals.insert(format!(
+                findings.blockers.insert(format!(
                     "pod {} does not allow TLS 1.3, which Ottla uses between nodes: allow it in ssl.protocol, \
                      ssl.enabled.protocols and ssl.cipher.suites",
                     node.pod.name()
@@ -174,7 +182,7 @@ fn check_tls(snapshot: &Survey, findings: &mut Findings) {
             }
 
             let problem = cipher_problem(key, node.get(key)).filter(|_| serves_tls12);
-            findings.refusals.extend(problem.map(|problem| format!("in spec.kafka.config, {problem}")));
+            findings.blockers.extend(problem.map(|problem| format!("in spec.kafka.config, {problem}")));
         }
     }
 
@@ -196,7 +204,7 @@ pub(crate) fn cipher_problem(key: &str, value: &str) -> Option<String> {
 }
 
 /// Copies the cluster CA and the clients CA into the operator's CA Secrets.
-fn import_authorities(
+fn import_cas(
     platform: &dyn Platform,
     kafka: &Value,
     plan: &mut AdoptionPlan,
@@ -210,16 +218,16 @@ fn import_authorities(
     ] {
         if kafka.at(&format!("/spec/{field}/generateCertificateAuthority")) == false {
             findings
-                .refusals
+                .blockers
                 .insert(format!("spec.{field} is your own CA, which cannot be adopted: {USE_MIRRORMAKER}"));
             continue;
         }
 
         let key_secret = format!("{}-{old}", kafka.name());
         let cert_secret = format!("{}-{old}-cert", kafka.name());
-        let key = value(platform, &key_secret, "ca.key")?;
-        let certificate = value(platform, &cert_secret, "ca.crt")?;
-        lasting_certificate(platform, &format!("Secret {cert_secret}"), &certificate)?;
+        let key = read_secret_key(platform, &key_secret, "ca.key")?;
+        let certificate = read_secret_key(platform, &cert_secret, "ca.crt")?;
+        validate_certificate(platform, &format!("Secret {cert_secret}"), &certificate)?;
 
         let secret = platform.get(SECRETS, &cert_secret)?.unwrap_or_default();
         let files = secret.entries("/data");
@@ -241,21 +249,23 @@ fn import_authorities(
     Ok(())
 }
 
-fn value(platform: &dyn Platform, secret: &str, key: &str) -> Result<String> {
+fn read_secret_key(platform: &dyn Platform, secret: &str, key: &str) -> Result<String> {
     match platform.get(SECRETS, secret)?.and_then(|secret| secret.decoded(key)) {
         Some(value) => Ok(value),
-        None => refuse(format!("Secret {secret} has no {key}: adoption supports Strimzi 0.45 to 1.2")),
+        None => {
+            fail_precondition(format!("Secret {secret} has no {key}: adoption supports Strimzi 0.45 to 1.2"))
+        }
     }
 }
 
 /// Checks a certificate's remaining validity, and returns its subject alternative names.
-fn lasting_certificate(platform: &dyn Platform, owner: &str, pem: &str) -> Result<Vec<String>> {
+fn validate_certificate(platform: &dyn Platform, owner: &str, pem: &str) -> Result<Vec<String>> {
     let pem = parse_x509_pem(pem.as_bytes()).ok();
     let certificate = pem.as_ref().and_then(|(_, pem)| pem.parse_x509().ok());
     let needed_until = platform.now() + MIN_VALIDITY_DAYS * 86_400;
     let Some(certificate) = certificate.filter(|cert| cert.validity().not_after.timestamp() > needed_until)
     else {
-        return refuse(format!(
+        return fail_precondition(format!(
             "the certificate of {owner} is not valid for {MIN_VALIDITY_DAYS} more days: let Strimzi renew it"
         ));
     };

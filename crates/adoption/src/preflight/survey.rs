@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::node::SourceNode;
-use crate::error::{Result, refuse};
+use crate::error::{Result, fail_precondition};
 use crate::json::Fields;
 use crate::kinds::{NETWORK_POLICIES, SERVICES};
 use crate::plan::{InterNodeListener, SourceCluster, SourceKind};
 use crate::platform::{NodeCredentials, Platform};
 
-pub(super) struct Survey {
+pub(super) struct SourceSnapshot {
     /// The name of the new KafkaCluster.
     pub name: String,
     /// Strimzi's Kafka resource, or null.
@@ -32,7 +32,7 @@ pub(super) struct Survey {
     pub network_policies: Vec<Value>,
 }
 
-impl Survey {
+impl SourceSnapshot {
     /// `credentials` is called with a node, a listener name, and the key of that listener's SASL mechanism.
     pub fn read(
         platform: &dyn Platform,
@@ -49,7 +49,9 @@ impl Survey {
                 ))
             });
             let Some((node, (name, _, port))) = node_and_address else {
-                return refuse(format!("no running node has exactly one listener in {key}: set it first"));
+                return fail_precondition(format!(
+                    "no running node has exactly one listener in {key}: set it first"
+                ));
             };
             Ok(InterNodeListener { credentials: credentials(node, &name, mechanism)?, name, port })
         };

@@ -8,8 +8,8 @@ use ottla_api::reassignment::Rebalance;
 use serde_json::json;
 
 use super::state::Progress;
-use super::{Obstacle, Procedure, Timing};
-use crate::error::{Result, refuse};
+use super::{Procedure, Timing, WaitReason};
+use crate::error::{Result, fail_precondition};
 use crate::json::Fields;
 use crate::kinds::{DEPLOYMENTS, PODS, SECRETS, SERVICES};
 use crate::plan::{ADOPTED_BY, HELM_NAMESPACE, HELM_RELEASE, SUPER_USERS, SourceKind};
@@ -33,10 +33,12 @@ impl Procedure<'_> {
                 self.wait_until(&format!("{feature} is raised"), || self.raise_feature(feature, level))?;
             }
             // Once the properties are set dynamically, they can be removed from the static config files.
-            self.wait_until("the operator has applied the configuration", || self.unsettled())?;
-            self.wait_until("topics and users are created", || self.create_members().map(|()| None))?;
+            self.wait_until("the operator has applied the configuration", || self.reconciliation_blocker())?;
+            self.wait_until("topics and users are created", || {
+                self.create_topics_and_users().map(|()| None)
+            })?;
             self.remove_dynamic_overrides()?;
-            self.retire_source()?;
+            self.delete_source_resources()?;
             self.update(|progress| {
                 progress.set_phase(AdoptionPhase::Committed);
                 remove_temporary_settings(progress.spec_mut(), &self.plan.cluster.spec);
@@ -44,11 +46,11 @@ impl Procedure<'_> {
             })?;
         }
 
-        self.platform.say("restarting the nodes with their final configuration");
+        self.platform.print_progress("restarting the nodes with their final configuration");
         let timeout =
             self.timing.timeout.saturating_mul(self.plan.nodes.len().try_into().unwrap_or(u32::MAX));
         Procedure { timing: Timing { timeout, ..self.timing }, ..*self }
-            .wait_until("the rolling restart is done", || self.unsettled())?;
+            .wait_until("the rolling restart is done", || self.reconciliation_blocker())?;
         if let Some(secret) =
             self.plan.cluster.spec.adoption.as_ref().and_then(|adoption| adoption.sasl_secret.as_ref())
         {
@@ -66,14 +68,15 @@ impl Procedure<'_> {
             .iter()
             .find(|node| progress.state(node) != AdoptedNodeState::Adopted)
         {
-            Some(node) => {
-                refuse(format!("node {} is not adopted yet: run the command without --commit", node.id))
-            }
+            Some(node) => fail_precondition(format!(
+                "node {} is not adopted yet: run the command without --commit",
+                node.id
+            )),
             None => Ok(()),
         };
         require_adopted(&self.progress()?)?;
         self.wait_until("the operator accepts the KafkaCluster", || {
-            Ok(self.progress()?.operator_obstacle())
+            Ok(self.progress()?.spec_acceptance_blocker())
         })?;
         self.wait_until("the cluster is healthy", || self.health_problem(None))?;
         if self.plan.source.kind == SourceKind::Strimzi {
@@ -87,14 +90,14 @@ impl Procedure<'_> {
             })?;
         }
 
-        self.check_members()?;
+        self.check_topics_and_users()?;
         self.require_no_drift()?;
         self.update(|progress| {
             require_adopted(progress).map(|()| progress.set_phase(AdoptionPhase::Committing))
         })
     }
 
-    fn raise_feature(&self, feature: &str, level: i16) -> Obstacle {
+    fn raise_feature(&self, feature: &str, level: i16) -> WaitReason {
         let (controller, _) = self.active_controller(&self.progress()?)?;
         if self.platform.features(&controller)?.get(feature).is_some_and(|current| *current >= level) {
             return Ok(None);
@@ -103,15 +106,17 @@ impl Procedure<'_> {
         Ok(Some(format!("it is still below level {level}")))
     }
 
-    fn unsettled(&self) -> Obstacle {
+    fn reconciliation_blocker(&self) -> WaitReason {
         let progress = self.progress()?;
         let expected_conditions = [
             (ConditionType::Ready, true),
             (ConditionType::Progressing, false),
             (ConditionType::ConfigurationApplied, true),
         ];
-        let unmet = expected_conditions.into_iter().find_map(|(type_, status)| progress.unmet(type_, status));
-        Ok(progress.operator_obstacle().or(unmet))
+        let unmet = expected_conditions
+            .into_iter()
+            .find_map(|(type_, status)| progress.unmet_condition(type_, status));
+        Ok(progress.spec_acceptance_blocker().or(unmet))
     }
 
     /// Removes Helm's ownership annotations, so that a new `helm install` fails before it changes anything.
@@ -130,19 +135,19 @@ impl Procedure<'_> {
     }
 
     /// Services, routes and Secrets are orphaned, because applications still use them.
-    fn retire_source(&self) -> Result<()> {
-        self.platform.say(&format!("deleting the resources of {}", self.plan.source));
+    fn delete_source_resources(&self) -> Result<()> {
+        self.platform.print_progress(&format!("deleting the resources of {}", self.plan.source));
         match self.plan.source.kind {
-            SourceKind::Strimzi => self.delete_strimzi_members()?,
+            SourceKind::Strimzi => self.delete_strimzi_topics_and_users()?,
             SourceKind::Bitnami => self.disown_from_helm()?,
         }
-        self.release_old_objects()?;
+        self.relax_admission_policy()?;
 
         for (namespace, name) in &self.plan.remote_helm_records {
             self.platform.delete_in(namespace, SECRETS, name)?;
         }
         self.plan.retired.iter().try_for_each(|(kind, name)| {
-            self.delete_released(
+            self.delete_and_wait(
                 kind,
                 name,
                 if kind == DEPLOYMENTS { Dependents::Delete } else { Dependents::Orphan },

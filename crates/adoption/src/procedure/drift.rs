@@ -5,7 +5,7 @@ use ottla_api::KafkaClusterSpec;
 use ottla_convert::property::{PropertyClass, classify, normalized};
 
 use super::Procedure;
-use crate::error::{AdoptionError, Result, refuse};
+use crate::error::{AdoptionError, Result, fail_precondition};
 use crate::plan::{PlannedNode, SourceKind};
 use crate::platform::KafkaProperties;
 use crate::preflight::{cipher_problem, is_cluster_wide};
@@ -18,7 +18,7 @@ impl Procedure<'_> {
         for node in self.plan.nodes.iter().filter(|node| node.is_broker) {
             let live = self.platform.broker_config(&self.broker_endpoint(&progress, node), node.id)?;
             if let Some((key, value)) = drift(progress.spec(), node.id, &live.dynamic) {
-                return refuse(format!(
+                return fail_precondition(format!(
                     "broker {} has the dynamic setting {key}={value}, which the commit could overwrite: set \
                      the same in spec.config or spec.nodeConfig of KafkaCluster {}",
                     node.id,
@@ -39,7 +39,7 @@ impl Procedure<'_> {
         });
         match result {
             // There is no rollback any more, and the values equal the spec's.
-            Err(error @ AdoptionError::Timeout { .. }) => self.platform.say(&format!(
+            Err(error @ AdoptionError::Timeout { .. }) => self.platform.print_progress(&format!(
                 "warning: {error}. Per-broker settings override the spec: delete them with kafka-configs.sh"
             )),
             result => result?,
@@ -65,7 +65,7 @@ impl Procedure<'_> {
         if self.plan.source.kind == SourceKind::Strimzi {
             for (key, value) in self.progress()?.spec().config.rendered().unwrap_or_default() {
                 if let Some(problem) = cipher_problem(&key, &value) {
-                    self.platform.say(&format!("warning: in spec.config, {problem}"));
+                    self.platform.print_progress(&format!("warning: in spec.config, {problem}"));
                 }
             }
         }
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
     use crate::json::merged;
 
-    fn typed(spec: &Value) -> KafkaClusterSpec {
+    fn parse_spec(spec: &Value) -> KafkaClusterSpec {
         serde_json::from_value(merged(spec, &json!({"nodePools": [], "listeners": []}))).unwrap()
     }
 
@@ -116,8 +116,8 @@ mod tests {
     fn whitespace_in_a_list_is_not_drift() {
         const KEY: &str = "ssl.enabled.protocols";
         let dynamic = KafkaProperties::from([(KEY.to_owned(), "TLSv1.3, TLSv1.2".to_owned())]);
-        assert!(drift(&typed(&json!({"config": {KEY: "TLSv1.3,TLSv1.2"}})), 0, &dynamic).is_none());
-        assert!(drift(&typed(&json!({"config": {KEY: "TLSv1.3"}})), 0, &dynamic).is_some());
+        assert!(drift(&parse_spec(&json!({"config": {KEY: "TLSv1.3,TLSv1.2"}})), 0, &dynamic).is_none());
+        assert!(drift(&parse_spec(&json!({"config": {KEY: "TLSv1.3"}})), 0, &dynamic).is_some());
     }
 
     #[test]
@@ -134,7 +134,7 @@ mod tests {
             (json!({"config": {KEY: "1000"}, "nodeConfig": [{"node": 0, "config": {KEY: "-1"}}]}), false),
             (json!({"nodeConfig": [{"node": 1, "config": {KEY: "-1"}}]}), true),
         ] {
-            assert_eq!(drift(&typed(&spec), 0, &dynamic).is_some(), expected, "{spec}");
+            assert_eq!(drift(&parse_spec(&spec), 0, &dynamic).is_some(), expected, "{spec}");
         }
     }
 }

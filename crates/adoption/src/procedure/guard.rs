@@ -21,13 +21,13 @@ use crate::platform::Dependents;
 
 /// An update that changes this annotation bypasses the policy, which prevents accidents and is not access
 /// control.
-pub(super) const WRITE_MARK: &str = "ottla.dev/adoption-write";
+pub(super) const POLICY_BYPASS_ANNOTATION: &str = "ottla.dev/adoption-write";
 const KEEPS_SELECTOR: &str = "request.kind.kind == 'Pod' || request.operation == 'DELETE' || \
     (request.operation == 'UPDATE' && dyn(object).spec.?selector == dyn(oldObject).spec.?selector)";
 const API_VERSION: &str = "admissionregistration.k8s.io/v1";
 
 impl Procedure<'_> {
-    pub(super) fn create_guard(&self) -> Result<()> {
+    pub(super) fn create_admission_policy(&self) -> Result<()> {
         let name = name(self.plan);
         // The policy and its binding are garbage-collected with the namespace.
         let owners = self.platform.get(NAMESPACES, self.plan.namespace())?.map(|namespace| {
@@ -48,7 +48,7 @@ impl Procedure<'_> {
 
     /// Reserves the PVCs of the first `adopted_count` nodes for Ottla's pods and the rest for the old pods.
     /// Waits until the policy is enforced for `node`.
-    pub(super) fn fence(&self, node: &PlannedNode, adopted_count: usize) -> Result<()> {
+    pub(super) fn restrict_pvc_access(&self, node: &PlannedNode, adopted_count: usize) -> Result<()> {
         let name = name(self.plan);
         self.platform.patch(
             ADMISSION_POLICIES,
@@ -70,7 +70,7 @@ impl Procedure<'_> {
     }
 
     /// Keeps only the rules for the case that the old manifests are applied again.
-    pub(super) fn release_old_objects(&self) -> Result<()> {
+    pub(super) fn relax_admission_policy(&self) -> Result<()> {
         self.platform.patch(
             ADMISSION_POLICIES,
             &name(self.plan),
@@ -78,13 +78,13 @@ impl Procedure<'_> {
         )
     }
 
-    pub(super) fn delete_guard(&self) -> Result<()> {
+    pub(super) fn delete_admission_policy(&self) -> Result<()> {
         let delete = |kind| self.platform.delete(kind, &name(self.plan), Dependents::Delete);
         [ADMISSION_BINDINGS, ADMISSION_POLICIES].into_iter().try_for_each(delete)
     }
 
     /// Retries the deletion, because a policy change takes a moment to propagate.
-    pub(super) fn delete_released(&self, kind: &str, name: &str, dependents: Dependents) -> Result<()> {
+    pub(super) fn delete_and_wait(&self, kind: &str, name: &str, dependents: Dependents) -> Result<()> {
         self.wait_until(&format!("{kind}/{name} is deleted"), || {
             self.platform.delete(kind, name, dependents).map(|()| None)
         })?;
@@ -154,7 +154,8 @@ fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
     };
 
     let annotation = |object, key| format!("{object}.metadata.?annotations[?'{key}'].orValue('')");
-    let [bypass, old_bypass] = ["object", "oldObject"].map(|object| annotation(object, WRITE_MARK));
+    let [bypass, old_bypass] =
+        ["object", "oldObject"].map(|object| annotation(object, POLICY_BYPASS_ANNOTATION));
     let [pause, old_pause] = ["object", "oldObject"].map(|object| annotation(object, PAUSE));
     let unchanged = format!(
         "request.operation == 'CREATE' || namespaceObject.status.phase == 'Terminating' || \

@@ -7,59 +7,60 @@ use ottla_api::conditions::{self, ConditionType};
 use ottla_api::{KafkaUser, names};
 use serde_json::json;
 
-use super::{Obstacle, Procedure};
-use crate::error::{Result, refuse};
+use super::{Procedure, WaitReason};
+use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
 use crate::json::{self, Fields};
 use crate::kinds::{SECRETS, STRIMZI_TOPICS, STRIMZI_USERS, USERS};
-use crate::members::{MANAGED, Members, USER_OF, is_user_secret_of_strimzi, of_strimzi};
+use crate::members::{MANAGED, TopicsAndUsers, USER_OF, is_user_secret_of_strimzi, list_strimzi_resources};
 use crate::plan::{ALLOW_EVERYONE, MANAGED_BY, SourceKind};
 use crate::platform::{Dependents, NodeEndpoint};
 use crate::resources;
-use crate::withdrawal::Withdrawal;
+use crate::withdrawal::Revocation;
 
 impl Procedure<'_> {
     /// Repeats the checks of preflight, because topics and users may have changed since.
-    pub(super) fn check_members(&self) -> Result<()> {
+    pub(super) fn check_topics_and_users(&self) -> Result<()> {
         let mut findings = Findings::default();
-        let topics_and_users = Members::read(self.platform, self.plan, &self.any_broker()?, &mut findings)?;
+        let topics_and_users =
+            TopicsAndUsers::read(self.platform, self.plan, &self.any_broker()?, &mut findings)?;
         topics_and_users.dry_run(self.platform, &mut findings);
-        require_none(findings.refusals)
+        require_no_blockers(findings.blockers)
     }
 
-    pub(super) fn create_members(&self) -> Result<()> {
+    pub(super) fn create_topics_and_users(&self) -> Result<()> {
         let broker = self.any_broker()?;
         let mut findings = Findings::default();
-        let topics_and_users = Members::read(self.platform, self.plan, &broker, &mut findings)?;
-        require_none(findings.refusals)?;
-        findings.notes.iter().for_each(|note| self.platform.say(&format!("note: {note}")));
+        let topics_and_users = TopicsAndUsers::read(self.platform, self.plan, &broker, &mut findings)?;
+        require_no_blockers(findings.blockers)?;
+        findings.notes.iter().for_each(|note| self.platform.print_progress(&format!("note: {note}")));
 
         // Revoke first, so that the operator can then replace a revoked password.
         if self.plan.source.kind == SourceKind::Strimzi {
-            self.withdraw_access(&topics_and_users, &broker)?;
+            self.revoke_stale_access(&topics_and_users, &broker)?;
         }
 
         for user in
             topics_and_users.users().filter(|user| topics_and_users.adopted_users.contains(&user.name_any()))
         {
-            self.hand_over_secret(user)?;
+            self.transfer_secret(user)?;
         }
         for (kind, manifests) in topics_and_users.manifests() {
             for manifest in manifests {
-                self.platform.say(&format!("creating {kind}/{}", manifest.name()));
+                self.platform.print_progress(&format!("creating {kind}/{}", manifest.name()));
                 self.platform.create(kind, &manifest)?;
             }
         }
         self.wait_until("all KafkaUsers are Ready", || self.unready_user(&topics_and_users.adopted_users))
     }
 
-    fn withdraw_access(&self, topics_and_users: &Members, broker: &NodeEndpoint) -> Result<()> {
+    fn revoke_stale_access(&self, topics_and_users: &TopicsAndUsers, broker: &NodeEndpoint) -> Result<()> {
         let mut strimzi_users = self.plan.strimzi_users.clone();
-        strimzi_users.add(&of_strimzi(self.platform, self.plan, STRIMZI_USERS)?);
+        strimzi_users.add(&list_strimzi_resources(self.platform, self.plan, STRIMZI_USERS)?);
         let credentials = self.platform.scram_credentials(broker)?.into_iter();
         let passwords =
             credentials.filter(|(_, mechanism)| mechanism == "SCRAM-SHA-512").map(|(user, _)| user);
-        let revocation = Withdrawal::new(
+        let revocation = Revocation::new(
             &strimzi_users,
             topics_and_users,
             self.platform.acls(broker)?,
@@ -67,12 +68,14 @@ impl Procedure<'_> {
         );
 
         for user in &revocation.passwords {
-            self.platform.say(&format!("deleting the withdrawn password of User:{user}"));
+            self.platform.print_progress(&format!("deleting the withdrawn password of User:{user}"));
             self.platform.delete_scram_sha_512(broker, user)?;
         }
         for acl in &revocation.acls {
-            self.platform
-                .say(&format!("deleting a withdrawn ACL of {} on {}", acl.principal, acl.resource_name));
+            self.platform.print_progress(&format!(
+                "deleting a withdrawn ACL of {} on {}",
+                acl.principal, acl.resource_name
+            ));
             self.platform.delete_acl(broker, acl)?;
         }
 
@@ -81,12 +84,12 @@ impl Procedure<'_> {
         if !revocation.acls.is_empty()
             && allow_everyone.is_some_and(|value| value.eq_ignore_ascii_case("true"))
         {
-            self.platform.say(&format!(
+            self.platform.print_progress(&format!(
                 "warning: {ALLOW_EVERYONE} is true, so a resource that has no ACL left is open to all clients"
             ));
         }
-        for principal in &revocation.kept {
-            self.platform.say(&format!(
+        for principal in &revocation.retained_principals {
+            self.platform.print_progress(&format!(
                 "warning: {principal} keeps a password or ACLs that no KafkaUser declares; check them with \
                  kafka-configs.sh and kafka-acls.sh"
             ));
@@ -95,7 +98,7 @@ impl Procedure<'_> {
     }
 
     /// Transfers a user's Secret to the operator, which keeps using the password or certificate in it.
-    fn hand_over_secret(&self, user: &KafkaUser) -> Result<()> {
+    fn transfer_secret(&self, user: &KafkaUser) -> Result<()> {
         let name = user.name_any();
         let labels = json!({USER_OF: self.plan.name(), MANAGED_BY: names::FIELD_MANAGER});
         if let Some(password) = self.plan.plain_users.get(&user.username()) {
@@ -111,7 +114,7 @@ impl Procedure<'_> {
 
     /// A Strimzi user keeps its credentials if its KafkaUser fails, so that only causes a warning. A PLAIN
     /// user of the Bitnami chart would be locked out.
-    fn unready_user(&self, adopted: &BTreeSet<String>) -> Obstacle {
+    fn unready_user(&self, adopted: &BTreeSet<String>) -> WaitReason {
         let mut failures = Vec::new();
         for user in resources::list::<KafkaUser>(self.platform, USERS)? {
             let name = user.name_any();
@@ -130,13 +133,13 @@ impl Procedure<'_> {
             }
             failures.push(problem);
         }
-        failures.iter().for_each(|failure| self.platform.say(&format!("warning: {failure}")));
+        failures.iter().for_each(|failure| self.platform.print_progress(&format!("warning: {failure}")));
         Ok(None)
     }
 
     /// Only `strimzi.io/managed=false` keeps a topic operator from deleting the topic too.
-    pub(super) fn delete_strimzi_members(&self) -> Result<()> {
-        for topic in of_strimzi(self.platform, self.plan, STRIMZI_TOPICS)? {
+    pub(super) fn delete_strimzi_topics_and_users(&self) -> Result<()> {
+        for topic in list_strimzi_resources(self.platform, self.plan, STRIMZI_TOPICS)? {
             let others = topic
                 .items("/metadata/finalizers")
                 .iter()
@@ -146,11 +149,11 @@ impl Procedure<'_> {
             self.platform.delete(STRIMZI_TOPICS, topic.name(), Dependents::Orphan)?;
         }
 
-        let users = of_strimzi(self.platform, self.plan, STRIMZI_USERS)?;
+        let users = list_strimzi_resources(self.platform, self.plan, STRIMZI_USERS)?;
         users.iter().try_for_each(|user| self.platform.delete(STRIMZI_USERS, user.name(), Dependents::Orphan))
     }
 }
 
-fn require_none(blockers: BTreeSet<String>) -> Result<()> {
-    if blockers.is_empty() { Ok(()) } else { refuse(Vec::from_iter(blockers).join("\n")) }
+fn require_no_blockers(blockers: BTreeSet<String>) -> Result<()> {
+    if blockers.is_empty() { Ok(()) } else { fail_precondition(Vec::from_iter(blockers).join("\n")) }
 }

@@ -13,7 +13,7 @@ mod state;
 use ottla_api::cluster::AdoptedNodeState;
 use serde_json::{Value, json};
 
-use crate::error::{AdoptionError, Result, refuse};
+use crate::error::{AdoptionError, Result, fail_precondition};
 use crate::json::{Fields, merged};
 use crate::kinds::PODS;
 use crate::plan::{AdoptionPlan, ReversibleChange};
@@ -43,7 +43,7 @@ pub struct Procedure<'a> {
 }
 
 /// The reason to keep waiting, or `None` if the condition is met.
-type Obstacle = Result<Option<String>>;
+type WaitReason = Result<Option<String>>;
 
 impl Procedure<'_> {
     /// Adopts up to `limit` more nodes, and returns how many are left.
@@ -80,7 +80,7 @@ impl Procedure<'_> {
     }
 
     /// Polls until `check` returns `None`. Failed requests are retried.
-    fn wait_until(&self, goal: &str, check: impl Fn() -> Obstacle) -> Result<()> {
+    fn wait_until(&self, goal: &str, check: impl Fn() -> WaitReason) -> Result<()> {
         let start = self.platform.now();
         let mut last_report = start;
         loop {
@@ -95,7 +95,7 @@ impl Procedure<'_> {
                 return Err(AdoptionError::Timeout { goal: goal.to_owned(), obstacle: reason });
             }
             if now - last_report >= PROGRESS_SECONDS {
-                self.platform.say(&format!("  waiting until {goal}: {reason}"));
+                self.platform.print_progress(&format!("  waiting until {goal}: {reason}"));
                 last_report = now;
             }
 
@@ -124,8 +124,10 @@ impl Procedure<'_> {
             let mut metadata = patch.entries("/metadata");
             let mut annotations = patch.entries("/metadata/annotations");
             if kind != PODS {
-                annotations
-                    .insert(guard::WRITE_MARK.to_owned(), object.at("/metadata/resourceVersion").clone());
+                annotations.insert(
+                    guard::POLICY_BYPASS_ANNOTATION.to_owned(),
+                    object.at("/metadata/resourceVersion").clone(),
+                );
                 metadata.insert("annotations".to_owned(), annotations.into());
             }
             fields.insert("metadata".to_owned(), metadata.into());
@@ -139,9 +141,10 @@ impl Procedure<'_> {
         changes.iter().try_for_each(|change| {
             match self.patch_if_changed(&change.kind, &change.name, &change.apply)? {
                 true => Ok(()),
-                false => {
-                    refuse(format!("{}/{} was deleted: restore it, or roll back", change.kind, change.name))
-                }
+                false => fail_precondition(format!(
+                    "{}/{} was deleted: restore it, or roll back",
+                    change.kind, change.name
+                )),
             }
         })
     }

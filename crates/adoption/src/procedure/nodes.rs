@@ -7,9 +7,9 @@
 use ottla_api::cluster::AdoptedNodeState::{Adopted, Adopting, Preparing, Returning, Source};
 use serde_json::{Value, json};
 
-use super::guard::WRITE_MARK;
-use super::{Obstacle, Procedure};
-use crate::error::{AdoptionError, Result, refuse};
+use super::guard::POLICY_BYPASS_ANNOTATION;
+use super::{Procedure, WaitReason};
+use crate::error::{AdoptionError, Result, fail_precondition};
 use crate::json::{Fields, inverse, merged};
 use crate::kinds::{PODS, PVCS, SERVICES, STATEFUL_SETS, STRIMZI_POD_SETS};
 use crate::plan::{CLUSTER_LABEL, PlannedNode, SourceKind, pod_selector};
@@ -20,7 +20,7 @@ impl Procedure<'_> {
     pub(super) fn adopt_node(&self, node: &PlannedNode) -> Result<()> {
         let adopted_count = self.position(node) + 1;
         let count = self.plan.nodes.len();
-        self.platform.say(&format!(
+        self.platform.print_progress(&format!(
             "[{adopted_count}/{count}] node {}: replacing pod {} with {}",
             node.id,
             node.old_pod,
@@ -29,12 +29,12 @@ impl Procedure<'_> {
 
         if self.progress()?.state(node) != Adopting {
             self.wait_until("the operator accepts the KafkaCluster", || {
-                Ok(self.progress()?.operator_obstacle())
+                Ok(self.progress()?.spec_acceptance_blocker())
             })?;
             self.advance(node, Source, Preparing)?;
             // An interrupted run may have left the old pod unable to restart.
             if !self.is_ready(&node.old_pod)? {
-                self.fence(node, adopted_count - 1)?;
+                self.restrict_pvc_access(node, adopted_count - 1)?;
                 self.wait_for_old_pod(node)?;
             }
         }
@@ -42,9 +42,9 @@ impl Procedure<'_> {
         match self.replace(node, adopted_count) {
             Ok(()) => self.advance(node, Adopting, Adopted),
             Err(error @ AdoptionError::Timeout { .. }) => {
-                self.platform.say(&format!("node {}: {error}", node.id));
+                self.platform.print_progress(&format!("node {}: {error}", node.id));
                 self.roll_back_node(node)?;
-                refuse(format!(
+                fail_precondition(format!(
                     "node {} was given back: {error}. Fix that and run the command again, or use --rollback",
                     node.id
                 ))
@@ -57,14 +57,14 @@ impl Procedure<'_> {
         if self.progress()?.state(node) == Preparing {
             // With these labels, a Service can select the node whichever pod runs it.
             self.wait_until("the old DNS name leads to the new Service", || {
-                self.patch_if_changed(PODS, &node.old_pod, &self.bridge_labels(node))?;
-                self.dns_obstacle(node)
+                self.patch_if_changed(PODS, &node.old_pod, &self.selector_labels_patch(node))?;
+                self.check_dns_alias(node)
             })?;
             self.wait_until("the cluster is healthy", || self.health_problem(None))?;
 
             self.apply(&node.services)?;
             self.route_bootstrap(adopted_count)?;
-            self.fence(node, adopted_count)?;
+            self.restrict_pvc_access(node, adopted_count)?;
             self.advance(node, Preparing, Adopting)?;
         }
 
@@ -81,7 +81,7 @@ impl Procedure<'_> {
     pub(super) fn roll_back_node(&self, node: &PlannedNode) -> Result<()> {
         let adopted_count = self.position(node);
         let state = self.progress()?.state(node);
-        self.platform.say(&format!("node {}: giving it back to pod {}", node.id, node.old_pod));
+        self.platform.print_progress(&format!("node {}: giving it back to pod {}", node.id, node.old_pod));
 
         self.wait_until("the other nodes are healthy", || match state {
             _ if !self.is_ready(&node.new_pod())? => Ok(None),
@@ -98,12 +98,16 @@ impl Procedure<'_> {
         self.wait_for_deletion(PODS, &node.new_pod())?;
 
         self.undo(&node.services)?;
-        self.fence(node, adopted_count)?;
+        self.restrict_pvc_access(node, adopted_count)?;
         self.resize_workload(node, adopted_count)?;
         if self.plan.nodes.iter().take(adopted_count).all(|other| !other.is_broker) {
             self.route_bootstrap(adopted_count)?;
         }
-        self.patch_if_changed(PODS, &node.old_pod, &inverse(&Value::Null, &self.bridge_labels(node)))?;
+        self.patch_if_changed(
+            PODS,
+            &node.old_pod,
+            &inverse(&Value::Null, &self.selector_labels_patch(node)),
+        )?;
 
         self.wait_for_old_pod(node)?;
         self.wait_for_recovery(node)?;
@@ -118,7 +122,7 @@ impl Procedure<'_> {
             self.wait_for_deletion(PODS, &node.new_pod())?;
         }
 
-        self.delete_guard()?;
+        self.delete_admission_policy()?;
         for node in &self.plan.nodes {
             self.undo(&node.services)?;
             // If the PVC was never transferred to the operator, the user still manages the workload and may
@@ -137,14 +141,14 @@ impl Procedure<'_> {
         self.plan.nodes.iter().take_while(|other| other.id != node.id).count()
     }
 
-    fn bridge_labels(&self, node: &PlannedNode) -> Value {
+    fn selector_labels_patch(&self, node: &PlannedNode) -> Value {
         let labels = pod_selector(self.plan.name(), Some(node.id));
         let role = if node.is_broker { pod_selector(self.plan.name(), None) } else { json!({}) };
         json!({"metadata": {"labels": merged(&labels, &role)}})
     }
 
     /// Checks that the old pod's DNS name resolves to the new Service, while the old pod still runs.
-    fn dns_obstacle(&self, node: &PlannedNode) -> Obstacle {
+    fn check_dns_alias(&self, node: &PlannedNode) -> WaitReason {
         let service = self.platform.get(SERVICES, &node.name)?.unwrap_or_default();
         let address = service.text("/spec/clusterIP");
         let host = &node.old_host;
@@ -182,7 +186,7 @@ impl Procedure<'_> {
         let goal = format!("node {} has started", node.id);
         self.wait_until(&goal, || {
             let pod = self.platform.get(PODS, &node.new_pod())?.unwrap_or_default();
-            if pod.is("Ready") {
+            if pod.is_condition_true("Ready") {
                 return Ok(None);
             }
 
@@ -208,7 +212,7 @@ impl Procedure<'_> {
             self.patch_if_changed(
                 kind,
                 &node.workload,
-                &json!({"metadata": {"annotations": {WRITE_MARK: ""}}}),
+                &json!({"metadata": {"annotations": {POLICY_BYPASS_ANNOTATION: ""}}}),
             )?;
             Ok(Some(format!("check the events of {kind}/{}", node.workload)))
         })
@@ -216,8 +220,10 @@ impl Procedure<'_> {
 
     fn wait_for_recovery(&self, node: &PlannedNode) -> Result<()> {
         self.wait_until(&format!("node {} is in sync", node.id), || self.health_problem(None))?;
-        self.platform
-            .say(&format!("node {}: in sync; waiting {} s for DNS caches", node.id, self.timing.settle));
+        self.platform.print_progress(&format!(
+            "node {}: in sync; waiting {} s for DNS caches",
+            node.id, self.timing.settle
+        ));
         self.platform.sleep(self.timing.settle);
         self.wait_until(&format!("node {} is in sync", node.id), || self.health_problem(None))
     }

@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 
 use super::Procedure;
-use super::guard::WRITE_MARK;
-use crate::error::{Result, refuse};
+use super::guard::POLICY_BYPASS_ANNOTATION;
+use crate::error::{Result, fail_precondition};
 use crate::json::Fields;
 use crate::kinds::{
     CLUSTERS, NETWORK_POLICIES, PODS, SECRETS, STATEFUL_SETS, STRIMZI_KAFKAS, STRIMZI_POD_SETS,
@@ -22,28 +22,33 @@ impl Procedure<'_> {
     pub(super) fn prepare(&self) -> Result<()> {
         let plan = self.plan;
         if self.is_rolling_back()? {
-            return refuse("a rollback was interrupted: finish it with --rollback");
+            return fail_precondition("a rollback was interrupted: finish it with --rollback");
         }
         if let Some(progress) = self.progress_if_created()? {
             return progress.require_migrating();
         }
 
-        self.platform.say(&format!("pausing {} and creating KafkaCluster {}", plan.source, plan.name()));
+        self.platform.print_progress(&format!(
+            "pausing {} and creating KafkaCluster {}",
+            plan.source,
+            plan.name()
+        ));
         self.create_if_missing(SECRETS, &plan.to_secret())?;
         self.apply(&plan.pauses)?;
         if plan.source.kind == SourceKind::Strimzi {
             self.wait_until("Strimzi has paused the cluster", || {
                 let kafka = self.platform.get(STRIMZI_KAFKAS, &plan.source.name)?.unwrap_or_default();
-                Ok((!kafka.is("ReconciliationPaused")).then(|| "check that its operator runs".to_owned()))
+                Ok((!kafka.is_condition_true("ReconciliationPaused"))
+                    .then(|| "check that its operator runs".to_owned()))
             })?;
         }
 
-        self.create_guard()?;
+        self.create_admission_policy()?;
         self.require_unchanged()?;
         self.apply(&plan.handovers)?;
 
         plan.secrets.iter().try_for_each(|secret| self.create_if_missing(SECRETS, secret))?;
-        self.bridge_policies()
+        self.migration_network_policies()
             .iter()
             .try_for_each(|policy| self.create_if_missing(NETWORK_POLICIES, policy))?;
         self.platform.create(CLUSTERS, &json!(plan.cluster))
@@ -69,7 +74,7 @@ impl Procedure<'_> {
             };
 
             if !is_same || pod.text("/metadata/uid") != node.old_pod_uid {
-                return refuse(format!(
+                return fail_precondition(format!(
                     "pod {} has changed since preflight: use --rollback, and start again",
                     node.old_pod
                 ));
@@ -80,7 +85,7 @@ impl Procedure<'_> {
 
     /// NetworkPolicies that let old and new nodes reach each other. They select only pods that other policies
     /// already isolate.
-    pub(super) fn bridge_policies(&self) -> Vec<Value> {
+    pub(super) fn migration_network_policies(&self) -> Vec<Value> {
         let plan = self.plan;
         let (key, value) = self.plan.source.pod_label();
         let old = json!({"matchLabels": {key: value}});
@@ -112,15 +117,19 @@ impl Procedure<'_> {
             self.restart_old_pods()?;
         }
 
-        self.platform.say(&format!("deleting KafkaCluster {} and resuming {}", plan.name(), plan.source));
+        self.platform.print_progress(&format!(
+            "deleting KafkaCluster {} and resuming {}",
+            plan.name(),
+            plan.source
+        ));
         self.patch_if_changed(
             SECRETS,
             &plan.secret_name(),
             &json!({"metadata": {"annotations": {ROLLING_BACK: "true"}}}),
         )?;
 
-        self.delete_guard()?;
-        self.delete_released(CLUSTERS, plan.name(), Dependents::Delete)?;
+        self.delete_admission_policy()?;
+        self.delete_and_wait(CLUSTERS, plan.name(), Dependents::Delete)?;
         self.undo(&plan.handovers)?;
         self.undo(&plan.pauses)?;
 
@@ -132,15 +141,23 @@ impl Procedure<'_> {
 
     /// Removes the temporary objects and annotations. The plan's Secret is deleted last.
     pub(super) fn clean_up(&self) -> Result<()> {
-        for policy in self.bridge_policies() {
+        for policy in self.migration_network_policies() {
             self.platform.delete(NETWORK_POLICIES, policy.name(), Dependents::Delete)?;
         }
         for (kind, name) in &self.plan.guarded {
-            if self.platform.get(kind, name)?.is_some_and(|object| object.annotation(WRITE_MARK).is_some()) {
-                self.platform.patch(kind, name, &json!({"metadata": {"annotations": {WRITE_MARK: null}}}))?;
+            if self
+                .platform
+                .get(kind, name)?
+                .is_some_and(|object| object.annotation(POLICY_BYPASS_ANNOTATION).is_some())
+            {
+                self.platform.patch(
+                    kind,
+                    name,
+                    &json!({"metadata": {"annotations": {POLICY_BYPASS_ANNOTATION: null}}}),
+                )?;
             }
         }
-        self.delete_released(SECRETS, &self.plan.secret_name(), Dependents::Delete)
+        self.delete_and_wait(SECRETS, &self.plan.secret_name(), Dependents::Delete)
     }
 
     fn is_rolling_back(&self) -> Result<bool> {

@@ -6,8 +6,8 @@ use ottla_api::cluster::AdoptedNodeState;
 use serde_json::Value;
 
 use super::state::{CONCURRENT_RUN, Progress};
-use super::{Obstacle, Procedure};
-use crate::error::{AdoptionError, Result, refuse};
+use super::{Procedure, WaitReason};
+use crate::error::{AdoptionError, Result, fail_precondition};
 use crate::health;
 use crate::json::Fields;
 use crate::kinds::PODS;
@@ -41,14 +41,17 @@ fn failure(pod: &Value) -> String {
 
 impl Procedure<'_> {
     pub(super) fn is_ready(&self, pod: &str) -> Result<bool> {
-        Ok(self.platform.get(PODS, pod)?.is_some_and(|pod| pod.is("Ready") && !pod.is_terminating()))
+        Ok(self
+            .platform
+            .get(PODS, pod)?
+            .is_some_and(|pod| pod.is_condition_true("Ready") && !pod.is_terminating()))
     }
 
-    pub(super) fn unready_pod(&self, progress: &Progress, ignored: Option<i32>) -> Obstacle {
+    pub(super) fn unready_pod(&self, progress: &Progress, ignored: Option<i32>) -> WaitReason {
         let pods = self.platform.list(PODS, "")?;
         let problem = |name: String| match pods.iter().find(|pod| pod.name() == name) {
             None => Some(format!("pod {name} does not exist")),
-            Some(pod) if pod.is("Ready") && !pod.is_terminating() => None,
+            Some(pod) if pod.is_condition_true("Ready") && !pod.is_terminating() => None,
             Some(pod) => Some(format!("pod {name} is not ready{}", failure(pod))),
         };
         Ok(self
@@ -59,22 +62,22 @@ impl Procedure<'_> {
             .find_map(|node| problem(pod(progress, node))))
     }
 
-    pub(super) fn health_problem(&self, ignored: Option<i32>) -> Obstacle {
+    pub(super) fn health_problem(&self, ignored: Option<i32>) -> WaitReason {
         self.problem_of(self.progress()?, ignored)
     }
 
     /// For a node that is being adopted, but whose old pod may still be the active controller.
-    pub(super) fn health_problem_with_old_pod(&self, node: &PlannedNode) -> Obstacle {
+    pub(super) fn health_problem_with_old_pod(&self, node: &PlannedNode) -> WaitReason {
         let mut progress = self.progress()?;
         if progress.state(node) != AdoptedNodeState::Adopting {
-            return refuse(CONCURRENT_RUN);
+            return fail_precondition(CONCURRENT_RUN);
         }
         progress.set_state(node, AdoptedNodeState::Preparing);
         self.problem_of(progress, Some(node.id))
     }
 
     /// Queries every broker, because a partitioned broker reports stale metadata.
-    fn problem_of(&self, progress: Progress, ignored: Option<i32>) -> Obstacle {
+    fn problem_of(&self, progress: Progress, ignored: Option<i32>) -> WaitReason {
         if let Some(problem) = self.unready_pod(&progress, ignored)? {
             return Ok(Some(problem));
         }
@@ -100,9 +103,10 @@ impl Procedure<'_> {
     pub(super) fn any_broker(&self) -> Result<NodeEndpoint> {
         match self.plan.nodes.iter().find(|node| node.is_broker) {
             Some(node) => Ok(self.broker_endpoint(&self.progress()?, node)),
-            None => {
-                refuse(format!("the plan in Secret {} has no broker: restore it", self.plan.secret_name()))
-            }
+            None => fail_precondition(format!(
+                "the plan in Secret {} has no broker: restore it",
+                self.plan.secret_name()
+            )),
         }
     }
 

@@ -5,8 +5,8 @@ use ottla_api::conditions::{self, ConditionType};
 use ottla_api::{KafkaCluster, KafkaClusterSpec};
 use serde_json::json;
 
-use super::{Obstacle, Procedure};
-use crate::error::{AdoptionError, Result, refuse};
+use super::{Procedure, WaitReason};
+use crate::error::{AdoptionError, Result, fail_precondition};
 use crate::json::difference;
 use crate::kinds::CLUSTERS;
 use crate::plan::PlannedNode;
@@ -57,7 +57,7 @@ impl Progress {
         if self.is_in(AdoptionPhase::Migrating) {
             return Ok(());
         }
-        refuse("the commit has begun, so it cannot be rolled back: finish it with --commit")
+        fail_precondition("the commit has begun, so it cannot be rolled back: finish it with --commit")
     }
 
     pub fn is_observed(&self) -> bool {
@@ -65,21 +65,21 @@ impl Progress {
     }
 
     /// The message of a condition, unless it has the `expected` status.
-    pub fn unmet(&self, type_: ConditionType, expected: bool) -> Option<String> {
+    pub fn unmet_condition(&self, type_: ConditionType, expected: bool) -> Option<String> {
         let all = self.0.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
         let message = conditions::find(type_, all).map_or("", |condition| condition.message.as_str());
         (conditions::is_true(type_, all) != expected).then(|| message.to_owned())
     }
 
     /// The reason why the operator has not accepted the current spec, if any.
-    pub fn operator_obstacle(&self) -> Option<String> {
+    pub fn spec_acceptance_blocker(&self) -> Option<String> {
         if !self.is_observed() {
             return Some(
                 "the operator has not reconciled it; check that it runs and watches this namespace"
                     .to_owned(),
             );
         }
-        self.unmet(ConditionType::Degraded, false)
+        self.unmet_condition(ConditionType::Degraded, false)
     }
 }
 
@@ -90,19 +90,19 @@ impl Procedure<'_> {
 
         let progress = Progress(cluster);
         if self.plan.nodes.iter().any(|node| progress.recorded_state(node).is_none()) {
-            return refuse(format!("KafkaCluster {name} is not part of this adoption: rename it"));
+            return fail_precondition(format!("KafkaCluster {name} is not part of this adoption: rename it"));
         }
         Ok(Some(progress))
     }
 
     pub(super) fn progress(&self) -> Result<Progress> {
         let missing = || format!("KafkaCluster {} does not exist: run adopt or --rollback", self.plan.name());
-        self.progress_if_created()?.ok_or_else(|| AdoptionError::Refused(missing()))
+        self.progress_if_created()?.ok_or_else(|| AdoptionError::Precondition(missing()))
     }
 
     /// Changes the spec by compare-and-swap, so that two runs cannot both stop a node.
     pub(super) fn update(&self, change: impl Fn(&mut Progress) -> Result<()>) -> Result<()> {
-        self.wait_until("the KafkaCluster is updated", || -> Obstacle {
+        self.wait_until("the KafkaCluster is updated", || -> WaitReason {
             let mut progress = self.progress()?;
             let before = json!(progress.spec());
             change(&mut progress)?;
@@ -131,7 +131,7 @@ impl Procedure<'_> {
                 .all(|earlier| progress.state(earlier) == AdoptedNodeState::Adopted)
                 && nodes.all(|later| progress.state(later) == AdoptedNodeState::Source);
             if !is_next || ![from, to].contains(&progress.state(node)) {
-                return refuse(CONCURRENT_RUN);
+                return fail_precondition(CONCURRENT_RUN);
             }
 
             progress.set_state(node, to);

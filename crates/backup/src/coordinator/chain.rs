@@ -17,9 +17,9 @@ use crate::listing::ANY_TIME;
 use crate::protocol::MetadataChange;
 use crate::repository::Repository;
 use crate::state::{self, CLUSTER, PlanId, StateEntry, WRITER};
-use crate::timeline::{StepKind, TimeStep, longest_pause_ms, next_time};
+use crate::timeline::{StepKind, TimeStep, max_point_interval_ms, next_time};
 
-const NONCE_MS: u64 = 60_000;
+const NONCE_ROTATION_MS: u64 = 60_000;
 
 pub(super) struct Chain {
     /// Includes the unpublished point.
@@ -28,12 +28,12 @@ pub(super) struct Chain {
     pub(super) oldest_catalog: Option<PointId>,
     pub(super) last_catalog: Option<PointId>,
     /// The last catalog that started a garbage collection.
-    pub(super) maintained: Option<PointId>,
+    pub(super) last_gc_catalog: Option<PointId>,
     /// Clock jumps between consecutive points, oldest first.
     pub(super) jumps: Vec<TimeStep>,
     /// Clock jumps and gaps to store once their point is published, because another coordinator's point could
     /// win.
-    unrecorded: Vec<(StepKind, TimeStep)>,
+    pending_steps: Vec<(StepKind, TimeStep)>,
     /// The current nonce, and when it was committed.
     nonce: Option<(u64, TimestampMs)>,
     /// The store has changed, so the chain must be loaded again.
@@ -61,9 +61,9 @@ impl Chain {
             unpublished: None,
             oldest_catalog: repository.oldest_catalog().await?,
             last_catalog,
-            maintained: last_catalog,
+            last_gc_catalog: last_catalog,
             jumps: repository.steps(StepKind::Jump).await?,
-            unrecorded: Vec::new(),
+            pending_steps: Vec::new(),
             nonce: None,
             is_outdated: false,
         };
@@ -93,7 +93,7 @@ impl Chain {
         }
 
         let mut header = self.catalog.header.clone();
-        header.writer = self.claim(cluster, repository).await?;
+        header.writer = self.writer_nonce(cluster, repository).await?;
         header.id.sequence += 1;
         header.id.time = next_time(header.id.time, header.id.time);
         header.interval_ms = settings.interval_ms;
@@ -111,9 +111,9 @@ impl Chain {
         }
         if let Some(gap) = self.catalog.last_complete.map(|last| TimeStep { from: last.time, to })
             && point.header.problem.is_none()
-            && gap.duration_ms() > longest_pause_ms(settings.interval_ms)
+            && gap.duration_ms() > max_point_interval_ms(settings.interval_ms)
         {
-            self.unrecorded.push((StepKind::Gap, gap));
+            self.pending_steps.push((StepKind::Gap, gap));
         }
 
         self.catalog.finish(point);
@@ -123,19 +123,20 @@ impl Chain {
     fn record_jump(&mut self, step: TimeStep, settings: &BackupSettings) {
         if step.is_jump(settings.interval_ms, settings.retention_ms) {
             self.jumps.push(step);
-            self.unrecorded.push((StepKind::Jump, step));
+            self.pending_steps.push((StepKind::Jump, step));
         }
     }
 
     /// Returns the nonce for the next point. Before it rotates the nonce, it checks that this cluster owns
     /// the chain.
-    pub(super) async fn claim(
+    pub(super) async fn writer_nonce(
         &mut self,
         cluster: &dyn BackupCluster,
         repository: &Repository,
     ) -> Result<u64, BackupError> {
         let now = cluster.now();
-        if let Some((nonce, _)) = self.nonce.filter(|(_, since)| now.0.abs_diff(since.0) < NONCE_MS) {
+        if let Some((nonce, _)) = self.nonce.filter(|(_, since)| now.0.abs_diff(since.0) < NONCE_ROTATION_MS)
+        {
             return Ok(nonce);
         }
         let image = cluster.fresh_image().await?;
@@ -174,7 +175,7 @@ impl Chain {
         let known_sequence = self.last_catalog.unwrap_or_default().sequence;
         let last = repository.last_catalog(known_sequence..u64::MAX, ANY_TIME).await?;
         if last < self.last_catalog || last.is_some_and(|last| last.sequence > head) {
-            return Err(self.outdated());
+            return Err(self.mark_outdated());
         }
 
         self.oldest_catalog = repository.oldest_catalog().await?;
@@ -188,13 +189,13 @@ impl Chain {
         if let Some(point) = self.unpublished.clone()
             && !repository.create(&repository.point_key(self.catalog.id().sequence), point).await?
         {
-            return Err(self.outdated());
+            return Err(self.mark_outdated());
         }
         self.unpublished = None;
 
-        while let Some((kind, step)) = self.unrecorded.last().copied() {
+        while let Some((kind, step)) = self.pending_steps.last().copied() {
             repository.record_step(kind, step).await?;
-            self.unrecorded.pop();
+            self.pending_steps.pop();
         }
         Ok(())
     }
@@ -209,7 +210,7 @@ impl Chain {
         Ok(())
     }
 
-    fn outdated(&mut self) -> BackupError {
+    fn mark_outdated(&mut self) -> BackupError {
         self.is_outdated = true;
         BackupError::unavailable("another broker or program has changed the backup")
     }

@@ -11,7 +11,7 @@ use std::fmt::Display;
 use ottla_common::fault_injection::{Invariant, is_enforced};
 
 use super::environment::{BackupCluster, BackupSettings, call_each};
-use super::planning::{PendingBase, common_extents, has_outgrown, next_rewrites, range_after};
+use super::planning::{PendingBase, common_extents, needs_full_upload, next_rewrites, range_after};
 use super::sampling::ClusterSample;
 use crate::catalog::{Catalog, PartitionChange, PartitionKey, Point};
 use crate::error::BackupError;
@@ -32,8 +32,8 @@ pub(super) struct PointDraft<'a> {
     pub(super) catalog: &'a mut Catalog,
     pub(super) bases: &'a mut BTreeMap<PartitionKey, PendingBase>,
     /// Packs with much unreferenced data.
-    pub(super) wasteful: &'a BTreeSet<PackId>,
-    pub(super) missing: &'a BTreeSet<PackId>,
+    pub(super) sparse_packs: &'a BTreeSet<PackId>,
+    pub(super) missing_packs: &'a BTreeSet<PackId>,
     pub(super) point: Point,
     /// Whether records remain that an immediate next point would upload.
     pub(super) has_backlog: bool,
@@ -50,7 +50,7 @@ impl PointDraft<'_> {
 
         let mut tasks = BTreeMap::<i32, Vec<UploadTask>>::new();
         for (&key, (broker, sample)) in &self.sample.partitions {
-            if self.knows_leader(sample) {
+            if self.has_current_leader_epoch(sample) {
                 self.advance_start(sample)?;
                 self.use_base(sample)?;
                 let partition_tasks = self.plan_uploads(sample).into_iter().map(|work| UploadTask {
@@ -75,7 +75,7 @@ impl PointDraft<'_> {
         Ok(())
     }
 
-    fn knows_leader(&self, sample: &PartitionSample) -> bool {
+    fn has_current_leader_epoch(&self, sample: &PartitionSample) -> bool {
         self.catalog
             .partitions
             .get(&sample.key)
@@ -126,7 +126,7 @@ impl PointDraft<'_> {
     async fn check_new_leaders(&mut self) -> Result<(), BackupError> {
         let mut by_new_leader = BTreeMap::<i32, Vec<&PartitionSample>>::new();
         for (broker, sample) in
-            self.sample.partitions.values().filter(|(_, sample)| !self.knows_leader(sample))
+            self.sample.partitions.values().filter(|(_, sample)| !self.has_current_leader_epoch(sample))
         {
             by_new_leader.entry(*broker).or_default().push(sample);
         }
@@ -178,7 +178,7 @@ impl PointDraft<'_> {
     fn plan_uploads(&mut self, sample: &PartitionSample) -> Vec<UploadWork> {
         let Some(stored) = self.catalog.partitions.get(&sample.key) else { return Vec::new() };
         let end = stored.offsets().end;
-        if has_outgrown(stored, sample, self.point.header.oldest, self.settings) {
+        if needs_full_upload(stored, sample, self.point.header.oldest, self.settings) {
             self.bases.entry(sample.key).or_insert_with(|| PendingBase::new(sample.epoch, end));
         }
 
@@ -190,7 +190,7 @@ impl PointDraft<'_> {
         }
         match base {
             Some(base) => work.push(base.next_work(stored.start)),
-            None => work.extend(next_rewrites(stored, self.missing, self.wasteful, self.settings)),
+            None => work.extend(next_rewrites(stored, self.missing_packs, self.sparse_packs, self.settings)),
         }
         work
     }
@@ -254,7 +254,7 @@ impl PointDraft<'_> {
     }
 
     /// A repair that has failed or ended early is repeated with the next point.
-    fn take_repair(
+    fn apply_repair(
         &mut self,
         task: &UploadTask,
         lost_extent: Extent,
@@ -289,7 +289,7 @@ impl PointDraft<'_> {
         outcome: TaskOutcome,
     ) -> Result<(), BackupError> {
         if let Some(lost_extent) = self.repaired_by(task).cloned() {
-            return self.take_repair(task, lost_extent, outcome);
+            return self.apply_repair(task, lost_extent, outcome);
         }
 
         let TaskOutcome { extents, cleanings, needs_base, error } = outcome;

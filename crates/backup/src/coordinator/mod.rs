@@ -19,7 +19,7 @@ use ottla_log::TimestampMs;
 use self::chain::Chain;
 use self::draft::PointDraft;
 pub use self::environment::{BackupCluster, BackupFuture, BackupSettings, call_each, for_all};
-use self::planning::{PendingBase, wasteful_packs};
+use self::planning::{PendingBase, find_sparse_packs};
 use self::probes::BrokerProbes;
 use crate::audit::{Audit, AuditReport};
 use crate::catalog::{Catalog, PartitionKey, Point, PointHeader, PointId};
@@ -47,26 +47,26 @@ pub struct BackupCoordinator {
     /// Full re-uploads of partitions that are in progress.
     bases: BTreeMap<PartitionKey, PendingBase>,
     /// Packs of which less than half is still referenced.
-    wasteful: BTreeSet<PackId>,
+    sparse_packs: BTreeSet<PackId>,
     window: Option<(TimestampMs, TimestampMs)>,
     probes: BrokerProbes,
     index_bytes: u64,
     /// The last pack that the audit has checked.
-    audited: PackId,
+    audit_cursor: PackId,
     /// Packs that the newest point needs and the store has lost.
-    missing: BTreeSet<PackId>,
+    missing_packs: BTreeSet<PackId>,
     /// The offset ranges that restores have skipped. A restored topic can still reference the corrupt
     /// extents.
-    lost: Vec<LostRange>,
+    lost_ranges: Vec<LostRange>,
     /// The packs and positions of the extents in `lost` that the audit has found intact.
-    verified: BTreeSet<(PackId, u64)>,
+    verified_extents: BTreeSet<(PackId, u64)>,
     /// The store has lost a point since the last catalog.
     lacks_point: bool,
     has_collected: bool,
 }
 
 /// A published restore point.
-pub struct PointTaken {
+pub struct PublishedPoint {
     /// Its sequence number and time.
     pub id: PointId,
     /// Why it is partial.
@@ -85,14 +85,14 @@ impl BackupCoordinator {
             settings,
             chain: None,
             bases: BTreeMap::new(),
-            wasteful: BTreeSet::new(),
+            sparse_packs: BTreeSet::new(),
             window: None,
             probes: BrokerProbes::default(),
             index_bytes: 0,
-            audited: PackId::default(),
-            missing: BTreeSet::new(),
-            lost: Vec::new(),
-            verified: BTreeSet::new(),
+            audit_cursor: PackId::default(),
+            missing_packs: BTreeSet::new(),
+            lost_ranges: Vec::new(),
+            verified_extents: BTreeSet::new(),
             lacks_point: false,
             has_collected: false,
         }
@@ -110,12 +110,12 @@ impl BackupCoordinator {
 
     /// The backup's problems, excluding the result of the last attempt to create a point.
     pub fn problems(&self) -> BTreeMap<ProblemKind, String> {
-        let missing = self.missing.first().map(|first| {
+        let missing = self.missing_packs.first().map(|first| {
             format!(
                 "{} is missing or corrupt (damaged packs: {}), so the brokers upload its records again: \
                  check what deletes objects from the store",
                 self.repository.pack_key(*first),
-                self.missing.len()
+                self.missing_packs.len()
             )
         });
         let problems = [
@@ -134,7 +134,7 @@ impl BackupCoordinator {
             self.repository.clone(),
             &chain.catalog,
             chain.last_catalog?.sequence,
-            self.audited,
+            self.audit_cursor,
             pages,
             self.suspects(&chain.catalog),
         ))
@@ -142,7 +142,7 @@ impl BackupCoordinator {
 
     /// The next unchecked extents that overlap offsets skipped by a restore.
     fn suspects(&self, catalog: &Catalog) -> Vec<Extent> {
-        let overlapping = self.lost.iter().filter_map(|lost| {
+        let overlapping = self.lost_ranges.iter().filter_map(|lost| {
             let key = catalog.topics.get(&lost.topic)?.key(lost.partition);
             let extents = &catalog.partitions.get(&key)?.extents;
             let first = extents.partition_point(|extent| extent.offsets.end <= lost.offsets.start);
@@ -151,25 +151,25 @@ impl BackupCoordinator {
 
         let unchecked = overlapping.flatten().filter(|extent| {
             extent.bytes > 0
-                && !self.missing.contains(&extent.pack)
-                && !self.verified.contains(&(extent.pack, extent.position))
+                && !self.missing_packs.contains(&extent.pack)
+                && !self.verified_extents.contains(&(extent.pack, extent.position))
         });
         unchecked.take(SUSPECTS_PER_AUDIT).cloned().collect()
     }
 
     /// Schedules the objects that an audit found missing for re-upload with the next points.
     pub fn repair(&mut self, report: AuditReport) {
-        self.audited = report.cursor.unwrap_or_default();
+        self.audit_cursor = report.cursor.unwrap_or_default();
         self.lacks_point |= report.lacks_point;
-        self.missing.extend(report.missing_packs);
-        self.verified.extend(report.verified);
+        self.missing_packs.extend(report.missing_packs);
+        self.verified_extents.extend(report.verified);
     }
 
     /// Creates and publishes the next restore point. The future may be canceled.
     ///
     /// # Errors
     /// The store or the quorum is not available, or another cluster writes this backup.
-    pub async fn take_point(&mut self, cluster: &dyn BackupCluster) -> Result<PointTaken, BackupError> {
+    pub async fn take_point(&mut self, cluster: &dyn BackupCluster) -> Result<PublishedPoint, BackupError> {
         let mut chain = match self.chain.take().filter(|chain| !chain.is_outdated) {
             Some(chain) => chain,
             None => {
@@ -194,7 +194,7 @@ impl BackupCoordinator {
         &mut self,
         chain: &mut Chain,
         cluster: &dyn BackupCluster,
-    ) -> Result<PointTaken, BackupError> {
+    ) -> Result<PublishedPoint, BackupError> {
         chain.bridge_damage(cluster, &self.repository, &self.settings).await?;
         chain.publish(&self.repository).await?;
         // The restore window starts at the first catalog.
@@ -207,12 +207,13 @@ impl BackupCoordinator {
         chain.publish(&self.repository).await?;
 
         self.index_bytes = chain.catalog.index_bytes();
-        if !self.missing.is_empty() {
-            self.missing = chain.catalog.packs().filter(|pack| self.missing.contains(pack)).collect();
+        if !self.missing_packs.is_empty() {
+            self.missing_packs =
+                chain.catalog.packs().filter(|pack| self.missing_packs.contains(pack)).collect();
         }
 
         let collection = self.maintain(chain, point_bytes).await?;
-        Ok(PointTaken { id: point.header.id, problem: point.header.problem, has_backlog, collection })
+        Ok(PublishedPoint { id: point.header.id, problem: point.header.problem, has_backlog, collection })
     }
 
     /// Samples all partitions' offsets and requests the uploads. Also returns whether a backlog remains.
@@ -221,12 +222,12 @@ impl BackupCoordinator {
         chain: &mut Chain,
         cluster: &dyn BackupCluster,
     ) -> Result<(Point, bool), BackupError> {
-        let writer = chain.claim(cluster, &self.repository).await?;
+        let writer = chain.writer_nonce(cluster, &self.repository).await?;
         let sample = &sampling::sample(cluster, &self.settings).await?;
         let now = self.read_clocks(cluster, &sample.brokers).await;
-        self.lost = state::lost_ranges(&sample.image);
+        self.lost_ranges = state::lost_ranges(&sample.image);
 
-        let Self { repository, settings, bases, wasteful, missing, .. } = self;
+        let Self { repository, settings, bases, sparse_packs, missing_packs, .. } = self;
         let previous = chain.catalog.id();
         let id = PointId { sequence: previous.sequence + 1, time: next_time(previous.time, now) };
         let header = PointHeader {
@@ -249,8 +250,8 @@ impl BackupCoordinator {
             sample,
             catalog,
             bases,
-            wasteful,
-            missing,
+            sparse_packs,
+            missing_packs,
             point,
             has_backlog: false,
         };
@@ -273,7 +274,7 @@ impl BackupCoordinator {
         point_bytes: u64,
     ) -> Result<Option<Collection>, BackupError> {
         let id = chain.catalog.id();
-        let is_due = chain.maintained.is_none_or(|last| {
+        let is_due = chain.last_gc_catalog.is_none_or(|last| {
             id.sequence >= last.sequence + POINTS_PER_CATALOG
                 || id.time.0.abs_diff(last.time.0) >= self.settings.retention_ms.unsigned_abs() / 4
         });
@@ -286,8 +287,8 @@ impl BackupCoordinator {
         }
 
         if is_due {
-            let previous = chain.maintained.replace(id).unwrap_or_default();
-            self.wasteful = wasteful_packs(&chain.catalog, previous.sequence);
+            let previous = chain.last_gc_catalog.replace(id).unwrap_or_default();
+            self.sparse_packs = find_sparse_packs(&chain.catalog, previous.sequence);
         }
 
         // A new coordinator continues an unfinished collection, and finds out at once if deletes fail.

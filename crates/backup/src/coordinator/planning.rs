@@ -70,7 +70,7 @@ pub(super) fn common_extents(
 
 /// Whether the backup of a compacted log is much larger than the log, or still has compacted-away records
 /// from before the `oldest` restore point. A record deleted by a tombstone must eventually leave the store.
-pub(super) fn has_outgrown(
+pub(super) fn needs_full_upload(
     stored: &PartitionBackup,
     sample: &PartitionSample,
     oldest: u64,
@@ -145,7 +145,7 @@ fn next_rewrite<'a>(
 }
 
 /// The packs up to sequence number `up_to` whose bytes are less than half referenced.
-pub(super) fn wasteful_packs(catalog: &Catalog, up_to: u64) -> BTreeSet<PackId> {
+pub(super) fn find_sparse_packs(catalog: &Catalog, up_to: u64) -> BTreeSet<PackId> {
     let mut used = BTreeMap::<_, u64>::new();
     for extent in catalog.extents().filter(|extent| extent.pack.sequence <= up_to) {
         *used.entry((extent.pack, extent.pack_bytes)).or_default() += extent.bytes;

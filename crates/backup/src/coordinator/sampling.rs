@@ -65,12 +65,12 @@ async fn attempt(
 
     let starts = rounds.sample(SampleScope::All).await;
     let nonce = cluster.nonce();
-    let mut held: Vec<(i32, HeldCoordinator)> = rounds.ask(HoldRequest { nonce, duration_ms }).await;
+    let mut held: Vec<(i32, HeldCoordinator)> = rounds.broadcast(HoldRequest { nonce, duration_ms }).await;
     let mut ends = BTreeMap::new();
     for scope in scopes {
         ends.append(&mut rounds.sample(scope).await);
     }
-    let released: Vec<(i32, i32)> = rounds.ask(ReleaseRequest { nonce }).await;
+    let released: Vec<(i32, i32)> = rounds.broadcast(ReleaseRequest { nonce }).await;
     held.retain(|(broker, coordinator)| released.contains(&(*broker, coordinator.index)));
     ends.retain(|key, end| {
         starts
@@ -103,7 +103,7 @@ struct Rounds<'a> {
 }
 
 impl Rounds<'_> {
-    async fn ask<T, C: BackupCall<Response = Vec<T>> + Clone>(&mut self, request: C) -> Vec<(i32, T)> {
+    async fn broadcast<T, C: BackupCall<Response = Vec<T>> + Clone>(&mut self, request: C) -> Vec<(i32, T)> {
         let mut rows = Vec::new();
         for (broker, result) in call_each(self.cluster, for_all(&self.brokers, &request)).await {
             match result {
@@ -116,7 +116,7 @@ impl Rounds<'_> {
     }
 
     async fn sample(&mut self, scope: SampleScope) -> SamplesByBroker {
-        let rows = self.ask(scope).await;
+        let rows = self.broadcast(scope).await;
         rows.into_iter().map(|(broker, sample)| ((broker, sample.key), sample)).collect()
     }
 }

@@ -24,7 +24,7 @@ use crate::state::LostRange;
 const RANGES_IN_MESSAGE: usize = 20;
 
 /// Extends a corruption error with instructions for restoring without the affected records.
-pub fn without_consent(error: BackupError) -> BackupError {
+pub fn with_allow_damaged_hint(error: BackupError) -> BackupError {
     match error {
         BackupError::Damaged(cause) => BackupError::Damaged(format!(
             "{cause}. To restore without those records, set ottla.restore.allow.damaged=true for a cluster, \
@@ -36,7 +36,7 @@ pub fn without_consent(error: BackupError) -> BackupError {
 
 impl PartitionPlan {
     /// The offset range of the extent that contains `offset`, clamped to the log start offset.
-    pub fn lost_with(&self, offset: Offset) -> Range<Offset> {
+    pub fn extent_offsets_at(&self, offset: Offset) -> Range<Offset> {
         let extent = self.extents_in(&(offset..Offset::MAX)).first();
         extent
             .map_or(offset..offset, |extent| extent.offsets.start.max(self.offsets.start)..extent.offsets.end)
@@ -97,7 +97,7 @@ impl RestorePlan {
                 ranges.extend(lost_extents.map(|extent| LostRange {
                     topic: topic.name.clone(),
                     partition: key.index,
-                    offsets: partition.lost_with(extent.offsets.start),
+                    offsets: partition.extent_offsets_at(extent.offsets.start),
                 }));
             }
         }
@@ -119,7 +119,7 @@ impl Repository {
         let sample: Vec<_> = packs.into_iter().step_by(stride).collect();
         let missing = self.find_missing(&sample).await?;
         if !allows_damaged {
-            return self.refuse_missing(plan, &missing);
+            return self.fail_if_missing(plan, &missing);
         }
 
         let lost = plan.ranges_in(&missing);
@@ -134,7 +134,7 @@ impl Repository {
         Ok(missing)
     }
 
-    fn refuse_missing(&self, plan: &RestorePlan, missing: &[PackId]) -> Result<(), BackupError> {
+    fn fail_if_missing(&self, plan: &RestorePlan, missing: &[PackId]) -> Result<(), BackupError> {
         let Some(first) = missing.first().map(|pack| self.pack_key(*pack)) else { return Ok(()) };
         Err(report_losses(&format!("{first} is missing"), &plan.ranges_in(missing)))
     }
@@ -145,7 +145,10 @@ pub(super) fn report_losses(cause: &str, lost: &[LostRange]) -> BackupError {
     if lost.len() > RANGES_IN_MESSAGE {
         names.push(format!("and {} more", lost.len() - RANGES_IN_MESSAGE));
     }
-    without_consent(BackupError::Damaged(format!("{cause}. Damaged partitions: {}", names.join(", "))))
+    with_allow_damaged_hint(BackupError::Damaged(format!(
+        "{cause}. Damaged partitions: {}",
+        names.join(", ")
+    )))
 }
 
 /// Returns the `transactions` that end in the extent, and whether each commits.

@@ -57,7 +57,7 @@ struct PackRead {
 }
 
 /// The index of each extent's partition, its first offset, and its content.
-type Downloaded = Vec<(usize, Offset, Result<Bytes, BackupError>)>;
+type DownloadedExtents = Vec<(usize, Offset, Result<Bytes, BackupError>)>;
 
 /// Downloads a range of each partition, and returns the result of each. Damage fails only its own partition.
 ///
@@ -88,7 +88,7 @@ pub async fn download(
 
             let content = match (content, ranges.get(index)) {
                 (Err(corruption), Some((plan, range))) => {
-                    let mut lost = plan.lost_with(offset);
+                    let mut lost = plan.extent_offsets_at(offset);
                     lost.end = lost.end.min(range.end);
                     let accepted = target.accept_loss(index, lost, corruption).await;
                     accepted.and_then(|()| plan.replacement(offset, range.end))
@@ -164,7 +164,7 @@ fn windows(requests: Vec<PackRead>) -> Vec<Vec<PackRead>> {
 fn read_window(
     repository: Repository,
     window: Vec<PackRead>,
-) -> BoxFuture<'static, Result<Downloaded, BackupError>> {
+) -> BoxFuture<'static, Result<DownloadedExtents, BackupError>> {
     async move {
         let reads: Vec<_> =
             window.iter().map(|read| repository.read_range(read.pack, read.range.clone())).collect();
@@ -182,7 +182,7 @@ fn read_window(
                     let at = |position: u64| {
                         usize::try_from(position - request.range.start).unwrap_or(usize::MAX).min(body.len())
                     };
-                    repository.checked(extent, body.slice(at(extent.position)..at(extent.range().end)))
+                    repository.verify_extent(extent, body.slice(at(extent.position)..at(extent.range().end)))
                 });
                 let batches = if extent.bytes == 0 { Ok(Bytes::new()) } else { batches };
                 downloaded.push((*index, extent.offsets.start, batches));

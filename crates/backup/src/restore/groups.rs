@@ -17,7 +17,7 @@ use ottla_wire::records::{decode_value, encode_key, encode_value, split_prefix};
 use ottla_wire::{Record as _, Uuid, decode_exact};
 use serde::{Deserialize, Serialize};
 
-use super::damage::without_consent;
+use super::damage::with_allow_damaged_hint;
 use super::download::{DownloadTarget, download};
 use super::partition::PartitionPlan;
 use super::read::MAX_DECOMPRESSED_BYTES;
@@ -101,7 +101,7 @@ impl DownloadTarget for Vec<GroupReplay> {
         corruption: BackupError,
     ) -> BoxFuture<'_, Result<(), BackupError>> {
         let Some(replay) = self.get_mut(index).filter(|replay| replay.allows_damaged) else {
-            return Box::pin(ready(Err(without_consent(corruption))));
+            return Box::pin(ready(Err(with_allow_damaged_hint(corruption))));
         };
 
         let partition = i32::try_from(index).unwrap_or(i32::MAX);
@@ -124,7 +124,7 @@ impl GroupReplay {
             decompress_bounded(header.compression().ok()?, &batch.body(), MAX_DECOMPRESSED_BYTES).ok()?;
         for record in RecordIter::new(header, body) {
             let record = record.ok()?;
-            let Some(key) = record.key.and_then(kept_key) else { continue };
+            let Some(key) = record.key.and_then(restorable_key) else { continue };
             let value = (header.base_offset, record.value.as_deref().map(Bytes::copy_from_slice));
             let values = match header.is_transactional() {
                 true => self.pending.entry(header.producer_id).or_default(),
@@ -163,7 +163,7 @@ impl GroupReplay {
 }
 
 /// Returns the key in the current format, or `None` if its record type is not restored.
-fn kept_key(key: Bytes) -> Option<Bytes> {
+fn restorable_key(key: Bytes) -> Option<Bytes> {
     let (kind, rest) = split_prefix(key).ok()?;
     let kind = match kind {
         LegacyOffsetCommitKey::API_KEY | OffsetCommitKey::API_KEY => OffsetCommitKey::API_KEY,

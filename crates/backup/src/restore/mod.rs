@@ -16,11 +16,11 @@ mod source;
 mod verify;
 
 pub use chunk::HistoryChunk;
-pub use damage::without_consent;
+pub use damage::with_allow_damaged_hint;
 pub use download::{DownloadTarget, download};
 pub use groups::GroupOffset;
 pub use partition::PartitionPlan;
-pub use plan::{RestorePlan, RestoreTerms, RestoredTopic, TopicPlan};
+pub use plan::{RestoreOptions, RestorePlan, RestoredTopic, TopicPlan};
 pub use read::{BackupSlice, ReadPosition};
 pub use shares::replay_share_state;
 pub use source::{ClusterRestore, TopicRestore};

@@ -85,7 +85,7 @@ pub struct RestoredTopic {
 
 /// The current time and the options of a restore.
 #[derive(Debug, Clone, Copy)]
-pub struct RestoreTerms {
+pub struct RestoreOptions {
     /// Leader epochs and producer IDs are derived from this time, so that a second restore does not reuse
     /// them.
     pub now: TimestampMs,
@@ -139,7 +139,7 @@ impl RestorePlan {
         name: &str,
         entry: &TopicEntry,
         partitions: Vec<PartitionPlan>,
-        options: RestoreTerms,
+        options: RestoreOptions,
     ) {
         let epoch_from_time = i32::try_from(options.now.0 / 1000 - EPOCH_ORIGIN).unwrap_or(0);
         let max_stored_epoch =
@@ -166,7 +166,7 @@ impl Repository {
     pub async fn plan_cluster(
         &self,
         catalog: &Catalog,
-        options: RestoreTerms,
+        options: RestoreOptions,
     ) -> Result<RestorePlan, BackupError> {
         check_size(catalog)?;
 
@@ -204,7 +204,7 @@ impl Repository {
         &self,
         request: &TopicRestore,
         id: Uuid,
-        options: RestoreTerms,
+        options: RestoreOptions,
     ) -> Result<TopicPlan, BackupError> {
         let name = &request.topic;
         let ChosenPoint { catalog, mut warnings } =

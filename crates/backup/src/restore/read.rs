@@ -82,7 +82,7 @@ impl PartitionPlan {
         repository: &Repository,
         offset: Offset,
     ) -> Result<(BackupSlice, Range<Offset>), BackupError> {
-        let mut lost = self.lost_with(offset);
+        let mut lost = self.extent_offsets_at(offset);
         let mut content = self.replacement(offset, Offset::MAX)?.to_vec();
         for _ in 1..MAX_LOST_EXTENTS {
             match self.read(repository, lost.end, None).await {
@@ -92,7 +92,7 @@ impl PartitionPlan {
                 }
                 Err(BackupError::Damaged(_)) => {
                     content.extend_from_slice(&self.replacement(lost.end, Offset::MAX)?);
-                    lost.end = self.lost_with(lost.end).end;
+                    lost.end = self.extent_offsets_at(lost.end).end;
                 }
                 // The next read will handle the gap or the failure.
                 _ => break,

@@ -12,7 +12,7 @@ use ottla_wire::records::share::{ShareSnapshotKey, ShareSnapshotValue, ShareUpda
 use ottla_wire::records::{decode_value, split_prefix};
 use ottla_wire::{Record as _, Uuid, decode_exact};
 
-use super::damage::without_consent;
+use super::damage::with_allow_damaged_hint;
 use super::download::{DownloadTarget, download};
 use super::groups::GroupOffset;
 use super::partition::PartitionPlan;
@@ -139,7 +139,7 @@ impl DownloadTarget for ShareReplay {
         corruption: BackupError,
     ) -> BoxFuture<'_, Result<(), BackupError>> {
         if !self.allows_damaged {
-            return Box::pin(ready(Err(without_consent(corruption))));
+            return Box::pin(ready(Err(with_allow_damaged_hint(corruption))));
         }
 
         let partition = i32::try_from(index).unwrap_or(i32::MAX);

@@ -24,7 +24,7 @@ fn assert_catches_up(mut backup: Backup, partial_points: usize, limit_ms: i64) {
         assert!(backup.state().upload_ms <= limit_ms);
         assert!(point.has_backlog);
         assert!(point.problem.unwrap().contains("is behind"));
-        let restored = backup.restored(PointChoice { allows_partial: true, ..NEWEST });
+        let restored = backup.restored_records(PointChoice { allows_partial: true, ..NEWEST });
         assert_eq!(restored.matches('x').count(), 20 * round);
     }
     backup.point();

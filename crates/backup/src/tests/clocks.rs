@@ -25,7 +25,7 @@ fn a_wrong_clock_expires_nothing_and_leaves_no_trace_after_the_retention() {
         assert_eq!(after.time, backup.state().now);
         for (point, records) in [(before, "0:a"), (wrong, "1:b"), (after, "1:b 2:c")] {
             let time = Some(TimestampMs(point.time.0 + 1));
-            assert_eq!(backup.restored(PointChoice { time, ..NEWEST }), records);
+            assert_eq!(backup.restored_records(PointChoice { time, ..NEWEST }), records);
         }
 
         backup.idle(12);
@@ -46,7 +46,7 @@ fn the_next_coordinator_records_a_clock_jump_that_was_not_stored() {
     *backup.store.denied.lock() = None;
     backup.restart();
     backup.idle(2);
-    assert_eq!(backup.restored(at(first)), "0:a");
+    assert_eq!(backup.restored_records(at(first)), "0:a");
 }
 
 #[test]
@@ -62,6 +62,6 @@ fn an_ambiguous_restore_time_is_rejected() {
         backup.plan(choice),
         &["occurs twice", &time::format(first.time), &time::format(second.time)],
     );
-    assert_eq!(backup.restored(at(first)), "0:a");
-    assert_eq!(backup.restored(at(second)), "0:a 1:b");
+    assert_eq!(backup.restored_records(at(first)), "0:a");
+    assert_eq!(backup.restored_records(at(second)), "0:a 1:b");
 }

@@ -152,7 +152,7 @@ impl ClusterState {
         self.apply(&MetadataRecord::Partition(record));
     }
 
-    fn answer(&self, request: &BackupRequest) -> DescribeClusterResponse {
+    fn handle_request(&self, request: &BackupRequest) -> DescribeClusterResponse {
         match request {
             BackupRequest::Sample(scope) => {
                 let logs = self.logs.iter().filter(|_| scope.includes("t"));
@@ -226,7 +226,7 @@ impl BackupCluster for FakeCluster {
                     async move { Ok(UploadRequest::respond(&upload(&self.repository, self, request).await)) },
                 )
             }
-            other => Box::pin(ready(Ok(state.answer(&other)))),
+            other => Box::pin(ready(Ok(state.handle_request(&other)))),
         }
     }
 

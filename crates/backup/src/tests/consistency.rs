@@ -16,8 +16,8 @@ fn an_open_transaction_ends_as_its_coordinator_has_decided() {
     let undecided = backup.point_with("c");
     backup.state().committing = vec![2];
     backup.point();
-    assert_eq!(backup.restored(at(undecided)), "2:c");
-    assert_eq!(backup.restored(NEWEST), "1:b 2:c");
+    assert_eq!(backup.restored_records(at(undecided)), "2:c");
+    assert_eq!(backup.restored_records(NEWEST), "1:b 2:c");
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn compaction_between_offset_sampling_and_upload_loses_no_key() {
         });
 
         assert!((0..5).any(|_| backup.try_point().unwrap().problem.is_none()));
-        backup.restored(NEWEST)
+        backup.restored_records(NEWEST)
     };
 
     assert_eq!(first_complete_point(), "1:k=v2");
@@ -56,8 +56,8 @@ fn an_unclean_election_replaces_the_records_at_reused_offsets() {
         backup.log().append("x");
         backup.point_with("y");
 
-        assert_eq!(backup.restored(at(before)), "0:a 1:b 2:lost");
-        backup.restored(NEWEST)
+        assert_eq!(backup.restored_records(at(before)), "0:a 1:b 2:lost");
+        backup.restored_records(NEWEST)
     };
 
     assert_eq!(after_election(), "0:a 1:b 2:x 3:y");
@@ -74,10 +74,10 @@ fn a_purge_after_the_offsets_are_sampled_belongs_to_the_next_point() {
     });
 
     backup.point_with("b");
-    assert_eq!(backup.restored(NEWEST), "0:a 1:b");
+    assert_eq!(backup.restored_records(NEWEST), "0:a 1:b");
 
     backup.point();
-    assert_eq!(backup.restored(NEWEST), "1:b");
+    assert_eq!(backup.restored_records(NEWEST), "1:b");
 }
 
 #[test]
@@ -92,13 +92,13 @@ fn an_offline_partition_leaves_a_gap_and_the_newest_complete_point_stays() {
     }
     assert_eq!(backup.coordinator.window().unwrap().1, complete.time);
     assert_fails(backup.plan(at(expired)), &["is outside the backup"]);
-    assert_eq!(backup.restored(at(complete)), "0:a 1:b 2:c 3:d");
+    assert_eq!(backup.restored_records(at(complete)), "0:a 1:b 2:c 3:d");
     assert_fails(backup.plan(NEWEST), &["has a gap", &time::format(complete.time), "t-1 has no leader"]);
-    assert_eq!(backup.restored(PointChoice { allows_partial: true, ..NEWEST }), "4:e");
+    assert_eq!(backup.restored_records(PointChoice { allows_partial: true, ..NEWEST }), "4:e");
 
     backup.state().elect(1, BROKER);
     backup.point_with("f");
-    assert_eq!(backup.restored(NEWEST), "4:e 5:f");
+    assert_eq!(backup.restored_records(NEWEST), "4:e 5:f");
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn a_clone_with_outdated_metadata_is_fenced() {
     // With the current metadata, it is just the next coordinator of the same cluster.
     backup.state().image = current;
     backup.point();
-    assert_eq!(backup.restored(NEWEST), "0:a 1:b");
+    assert_eq!(backup.restored_records(NEWEST), "0:a 1:b");
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn a_missing_or_corrupt_point_is_not_mistaken_for_the_end_of_the_backup() {
         }
 
         assert_fails(backup.plan(NEWEST), &["is damaged", &key, &time::format(intact.time)]);
-        assert_eq!(backup.restored(at(intact)), "0:a 1:b");
+        assert_eq!(backup.restored_records(at(intact)), "0:a 1:b");
     }
 }
 
@@ -38,7 +38,7 @@ fn a_corrupt_catalog_is_replaced_by_an_earlier_one_and_the_points() {
     let mut backup = Backup::new(1, settings());
     let [first, _, third, _] = ["a", "b", "c", "d"].map(|value| backup.point_with(value));
     backup.store.flip(&backup.repository.catalog_key(third), BODY);
-    assert_eq!(backup.restored(NEWEST), "0:a 1:b 2:c 3:d");
+    assert_eq!(backup.restored_records(NEWEST), "0:a 1:b 2:c 3:d");
     backup.store.flip(&backup.repository.catalog_key(first), BODY);
     assert_fails(backup.plan(NEWEST), &["is damaged", "catalogs/", "fails its checksum"]);
 }
@@ -117,5 +117,5 @@ fn damage_that_a_merge_finds_is_reported_and_repaired() {
     assert!(backup.try_point().unwrap().problem.unwrap().contains("fails its checksum"));
     backup.try_point().unwrap();
     backup.point();
-    assert_eq!(backup.restored(NEWEST), "1:k=new");
+    assert_eq!(backup.restored_records(NEWEST), "1:k=new");
 }

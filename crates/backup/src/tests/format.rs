@@ -101,7 +101,7 @@ fn a_backup_in_format_version_1_is_restored() {
         ("deleted", points[0].header.id)
     );
 
-    assert_eq!(backup.restored(at(points[1].header.id)), "0:purged 4:truncated");
+    assert_eq!(backup.restored_records(at(points[1].header.id)), "0:purged 4:truncated");
     for plan in [backup.plan(NEWEST).unwrap(), block_on(repository.load_plan(PLAN)).unwrap()] {
         assert_eq!(backup.records(&plan), "3:committed 5:plain");
         assert_eq!(decode_record(&plan.records[0]), Ok(acl()));

@@ -20,7 +20,8 @@ fn delete_topic(backup: &mut Backup) {
 fn undelete(backup: &Backup, point: PointChoice) -> (PointId, String) {
     let request =
         TopicRestore { source: None, topic: "t".into(), new_name: "t".into(), point, group_offsets: false };
-    let planned = block_on(backup.repository.plan_topic(&request, Uuid::from_bytes([9; 16]), TERMS)).unwrap();
+    let planned =
+        block_on(backup.repository.plan_topic(&request, Uuid::from_bytes([9; 16]), RESTORE_OPTIONS)).unwrap();
     (planned.plan.point, planned.warnings.concat())
 }
 

@@ -18,14 +18,14 @@ use crate::restore::{DownloadTarget, VerifyOptions, download, verify};
 use crate::state::{self, LostRange, lost_ranges};
 
 /// A download target that skips missing or corrupt records.
-struct ConsentingLog {
+struct LossTolerantLog {
     log: Log,
     lost: Vec<String>,
 }
 
-impl DownloadTarget for ConsentingLog {
+impl DownloadTarget for LossTolerantLog {
     fn append(&mut self, _: usize, batches: Bytes) -> Result<(), BackupError> {
-        self.log.append_as_follower(batches, TERMS.now).map(drop).map_err(BackupError::unavailable)
+        self.log.append_as_follower(batches, RESTORE_OPTIONS.now).map(drop).map_err(BackupError::unavailable)
     }
 
     fn accept_loss(
@@ -79,7 +79,7 @@ fn transactions_around_a_lost_pack_keep_their_outcome() {
     remove_pack(&backup, 1);
 
     assert_fails(backup.plan(NEWEST), &["t-0 (offsets 3 to 6)", "ottla.restore.allow.damaged"]);
-    let options = RestoreTerms { allows_damaged: true, ..TERMS };
+    let options = RestoreOptions { allows_damaged: true, ..RESTORE_OPTIONS };
     let plan = block_on(backup.repository.plan_cluster(&backup.newest(), options)).unwrap();
     assert_eq!(plan.lost, [lost(3, 7)]);
 
@@ -89,10 +89,10 @@ fn transactions_around_a_lost_pack_keep_their_outcome() {
         LogConfig::default(),
         disk,
         LogOpenOptions::default(),
-        TERMS.now,
+        RESTORE_OPTIONS.now,
     )
     .unwrap();
-    let mut target = ConsentingLog { log, lost: Vec::new() };
+    let mut target = LossTolerantLog { log, lost: Vec::new() };
     let partition = &plan.partitions[&key(0)];
     let results =
         block_on(download(&backup.repository, &[(partition, partition.offsets.clone())], &mut target));
@@ -171,7 +171,7 @@ fn a_repair_that_runs_out_of_time_does_not_upload_the_whole_partition() {
     backup.state().reads_left = None;
     let repaired = backup.point().sequence;
     assert_eq!(Vec::from_iter(backup.newest().packs().map(|pack| pack.sequence)), [repaired, intact]);
-    assert_eq!(backup.restored(NEWEST).matches('x').count(), 21);
+    assert_eq!(backup.restored_records(NEWEST).matches('x').count(), 21);
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn a_missing_pack_of_a_compacted_log_is_replaced_by_a_new_copy() {
 
     audit_pass(&mut backup);
     assert!((0..5).any(|_| backup.try_point().unwrap().problem.is_none()));
-    assert_eq!(backup.restored(NEWEST), "1:k=new");
+    assert_eq!(backup.restored_records(NEWEST), "1:k=new");
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn a_new_catalog_makes_a_missing_point_unnecessary() {
 
     audit_pass(&mut backup);
     backup.point();
-    assert_eq!(backup.restored(NEWEST), "0:a 1:b 2:c");
+    assert_eq!(backup.restored_records(NEWEST), "0:a 1:b 2:c");
 }
 
 #[test]
@@ -254,8 +254,8 @@ fn a_new_coordinator_continues_after_a_damaged_point() {
         backup.point_with("e");
         assert_fails(block_on(old_coordinator.take_point(&backup.cluster)), &["has changed the backup"]);
 
-        assert_eq!(backup.restored(NEWEST), "0:a 1:b 2:c 3:d 4:e");
-        assert_eq!(backup.restored(at(points[1])), "0:a 1:b");
+        assert_eq!(backup.restored_records(NEWEST), "0:a 1:b 2:c 3:d 4:e");
+        assert_eq!(backup.restored_records(at(points[1])), "0:a 1:b");
         assert_eq!(backup.newest().packs().next().unwrap().sequence, points[0].sequence);
     }
 }
@@ -347,7 +347,7 @@ fn a_corrupt_extent_skipped_by_a_restore_is_removed_from_the_backup() {
     audit_pass(&mut backup);
     assert!(backup.coordinator.problems().contains_key(&ProblemKind::MissingPacks));
     assert!((0..5).any(|_| backup.try_point().unwrap().problem.is_none()));
-    assert_eq!(backup.restored(NEWEST), "1:b");
+    assert_eq!(backup.restored_records(NEWEST), "1:b");
 
     audit_pass(&mut backup);
     assert!(backup.coordinator.problems().is_empty());
@@ -371,7 +371,7 @@ fn neither_a_failed_read_nor_the_log_start_makes_a_repair_upload_the_whole_parti
     backup.log().batches.remove(&Offset(0));
     let repaired = backup.point().sequence;
     assert_eq!(Vec::from_iter(backup.newest().packs().map(|pack| pack.sequence)), [repaired, intact]);
-    assert_eq!(backup.restored(NEWEST), "1:b 2:c");
+    assert_eq!(backup.restored_records(NEWEST), "1:b 2:c");
 }
 
 #[test]
@@ -384,8 +384,9 @@ fn the_filler_for_a_lost_extent_ends_at_the_requested_offset() {
 
     let disk = Arc::new(FaultyDisk::in_memory());
     let path = Path::new("/logs/t-0").to_owned();
-    let log = Log::open(path, LogConfig::default(), disk, LogOpenOptions::default(), TERMS.now).unwrap();
-    let mut target = ConsentingLog { log, lost: Vec::new() };
+    let log =
+        Log::open(path, LogConfig::default(), disk, LogOpenOptions::default(), RESTORE_OPTIONS.now).unwrap();
+    let mut target = LossTolerantLog { log, lost: Vec::new() };
     let ranges = [(&plan.partitions[&key(0)], Offset(0)..Offset(2))];
     assert_eq!(block_on(download(&backup.repository, &ranges, &mut target)), Ok(vec![Ok(())]));
 

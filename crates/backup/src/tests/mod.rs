@@ -27,14 +27,14 @@ use ottla_wire::batch::batches;
 
 use self::cluster::{ClusterState, FakeCluster, FakeLog, key};
 use self::store::TestStore;
-use crate::coordinator::{BackupCoordinator, BackupSettings, PointTaken};
+use crate::coordinator::{BackupCoordinator, BackupSettings, PublishedPoint};
 use crate::garbage::Collection;
-use crate::restore::{RestorePlan, RestoreTerms, restore_log};
+use crate::restore::{RestoreOptions, RestorePlan, restore_log};
 use crate::{BackupError, BackupLocation, Catalog, PointChoice, PointId, Repository};
 
 const INTERVAL_MS: i64 = 5000;
-const TERMS: RestoreTerms =
-    RestoreTerms { now: TimestampMs(1_900_000_000_000), hold_ms: 1000, allows_damaged: false };
+const RESTORE_OPTIONS: RestoreOptions =
+    RestoreOptions { now: TimestampMs(1_900_000_000_000), hold_ms: 1000, allows_damaged: false };
 
 /// Retains eight restore points, with a catalog (index snapshot) at every second one.
 fn settings() -> BackupSettings {
@@ -74,7 +74,7 @@ impl Backup {
     }
 
     /// Advances the clock by one interval, creates a restore point, and collects garbage if that is due.
-    fn try_point(&mut self) -> Result<PointTaken, BackupError> {
+    fn try_point(&mut self) -> Result<PublishedPoint, BackupError> {
         self.state().now.0 += INTERVAL_MS;
         let mut point = block_on(self.coordinator.take_point(&self.cluster))?;
         point.collection.take().map_or(Ok(()), |collection| block_on(collect(collection)))?;
@@ -111,11 +111,11 @@ impl Backup {
 
     fn plan(&self, choice: PointChoice) -> Result<RestorePlan, BackupError> {
         let catalog = block_on(self.repository.choose(choice))?.catalog;
-        block_on(self.repository.plan_cluster(&catalog, TERMS))
+        block_on(self.repository.plan_cluster(&catalog, RESTORE_OPTIONS))
     }
 
     #[track_caller]
-    fn restored(&self, choice: PointChoice) -> String {
+    fn restored_records(&self, choice: PointChoice) -> String {
         self.records(&self.plan(choice).unwrap())
     }
 
@@ -123,8 +123,13 @@ impl Backup {
     fn records(&self, plan: &RestorePlan) -> String {
         let plan = &plan.partitions[&key(0)];
         let disk = Arc::new(FaultyDisk::in_memory());
-        let log =
-            block_on(restore_log(&self.repository, plan, (disk, Path::new("/logs/t-0")), TERMS.now)).unwrap();
+        let log = block_on(restore_log(
+            &self.repository,
+            plan,
+            (disk, Path::new("/logs/t-0")),
+            RESTORE_OPTIONS.now,
+        ))
+        .unwrap();
         assert_eq!(log.start_offset()..log.end_offset(), plan.offsets);
         assert_eq!(log.first_open_offset(), None);
 

@@ -35,7 +35,7 @@ fn gc_deletes_orphans_and_keeps_the_packs_of_a_stored_plan() {
     assert_eq!(block_on(repository.points_after(0)).unwrap().items, (17..=25).collect::<Vec<u64>>());
     let oldest = block_on(repository.oldest_catalog()).unwrap().unwrap();
     assert_eq!(oldest.sequence, 17);
-    assert_eq!(backup.restored(at(oldest)), "2:live");
+    assert_eq!(backup.restored_records(at(oldest)), "2:live");
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn merges_bound_the_number_of_extents() {
 
     assert!(*backup.store.range_bytes.lock() > 0);
     assert_eq!(
-        backup.restored(NEWEST),
+        backup.restored_records(NEWEST),
         (0..100).map(|offset| format!("{offset}:{offset}")).collect::<Vec<_>>().join(" ")
     );
 }
@@ -86,8 +86,8 @@ fn the_backup_of_a_compacted_log_shrinks_with_it() {
     let before = backup.point_with("k=new");
     backup.log().clean(0..40);
     backup.idle(2);
-    assert_eq!(backup.restored(NEWEST), "40:k=new");
-    assert_eq!(backup.restored(at(before)).matches("k=old").count(), 40);
+    assert_eq!(backup.restored_records(NEWEST), "40:k=new");
+    assert_eq!(backup.restored_records(at(before)).matches("k=old").count(), 40);
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_record_removed_by_compaction_is_eventually_deleted_from_the_store() {
 
     backup.idle(30);
     assert!(!is_stored(&backup));
-    assert_eq!(backup.restored(NEWEST), "1:k=new");
+    assert_eq!(backup.restored_records(NEWEST), "1:k=new");
 }
 
 #[test]
@@ -165,8 +165,8 @@ fn concurrent_puts_scale_with_the_backlog_up_to_the_memory_limit() {
         (0..records).for_each(|_| backup.log().append("x"));
         backup.point();
 
-        assert_eq!(*backup.store.most_concurrent_puts.lock(), puts, "{records} records, {budget} bytes");
-        assert_eq!(backup.restored(NEWEST).matches('x').count(), records);
+        assert_eq!(*backup.store.max_concurrent_puts.lock(), puts, "{records} records, {budget} bytes");
+        assert_eq!(backup.restored_records(NEWEST).matches('x').count(), records);
     }
 }
 

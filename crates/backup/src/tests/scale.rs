@@ -13,12 +13,12 @@ use crate::timeline::ChainPosition;
 
 const SIZES: [u64; 2] = [100_000, 1_000_000];
 const LIVE_PACKS: u64 = 10_000;
-const HOURLY: u64 = 720;
+const POINTS_PER_HOUR: u64 = 720;
 
 /// Runs a broker's restore steps up to serving a fetch of the oldest record.
 async fn restore_until_first_fetch(repository: &Repository, choice: PointChoice) {
     let catalog = repository.choose(choice).await.unwrap().catalog;
-    let mut plan = repository.plan_cluster(&catalog, TERMS).await.unwrap();
+    let mut plan = repository.plan_cluster(&catalog, RESTORE_OPTIONS).await.unwrap();
     plan.revoked = repository.revoked_after(&catalog).await.unwrap();
     repository.store_plan(7, &plan).await.unwrap();
     drop((catalog, plan));
@@ -31,7 +31,7 @@ async fn restore_until_first_fetch(repository: &Repository, choice: PointChoice)
 
 /// A garbage collection that keeps everything from `hours` after the first catalog.
 fn collection(store: &GeneratedStore, repository: &Repository, hours: u64) -> Collection {
-    let time = point_id(FIRST_CATALOG + hours * HOURLY).time;
+    let time = point_id(FIRST_CATALOG + hours * POINTS_PER_HOUR).time;
     let scope = CollectionScope {
         keep_from: ChainPosition { sequences: 0..store.points + 1, time },
         unpublished_from: u64::MAX,
@@ -53,7 +53,7 @@ fn assert_similar(task: &str, [small, large]: [Cost; 2]) {
 fn a_restore_costs_the_same_with_ten_times_the_packs() {
     for (task, choice) in [("newest point", NEWEST), ("early point", at(point_id(5000)))] {
         let costs = SIZES.map(|packs| {
-            let (store, repository) = GeneratedStore::open(packs, LIVE_PACKS, HOURLY);
+            let (store, repository) = GeneratedStore::open(packs, LIVE_PACKS, POINTS_PER_HOUR);
             store.measure(restore_until_first_fetch(&repository, choice))
         });
         assert!(costs[1].requests < LIVE_PACKS / 5, "clients wait for a check of all packs");
@@ -64,7 +64,7 @@ fn a_restore_costs_the_same_with_ten_times_the_packs() {
 #[test]
 fn a_collection_costs_the_same_with_ten_times_the_packs() {
     let costs = SIZES.map(|packs| {
-        let (store, repository) = GeneratedStore::open(packs, LIVE_PACKS, HOURLY);
+        let (store, repository) = GeneratedStore::open(packs, LIVE_PACKS, POINTS_PER_HOUR);
         let cost = store.measure(async { collect(collection(&store, &repository, 2)).await.unwrap() });
         assert_eq!(*store.deleted_packs.lock(), 7200);
         cost
@@ -74,7 +74,7 @@ fn a_collection_costs_the_same_with_ten_times_the_packs() {
 
 #[test]
 fn a_large_collection_takes_small_steps_and_resumes_after_a_restart() {
-    let (store, repository) = GeneratedStore::open(1_000_000, LIVE_PACKS, HOURLY);
+    let (store, repository) = GeneratedStore::open(1_000_000, LIVE_PACKS, POINTS_PER_HOUR);
     let mut interrupted = collection(&store, &repository, 11);
     while *store.deleted_packs.lock() < 48_000 {
         assert!(!interrupted.is_finished());
@@ -101,7 +101,7 @@ fn a_catalog_is_found_without_listing_the_others() {
 #[test]
 fn peak_memory_stays_within_the_estimate_of_the_low_memory_warning() {
     for live_packs in [LIVE_PACKS, 10 * LIVE_PACKS] {
-        let (store, repository) = GeneratedStore::open(1_000_000, live_packs, HOURLY);
+        let (store, repository) = GeneratedStore::open(1_000_000, live_packs, POINTS_PER_HOUR);
         let index_bytes = store.catalog(store.points).index_bytes();
         let collected = store.measure(async { collect(collection(&store, &repository, 15)).await.unwrap() });
         let restored = store.measure(restore_until_first_fetch(&repository, NEWEST));

@@ -20,7 +20,7 @@ pub struct TestStore {
     /// A key that is listed, although its object is deleted.
     pub stale_listing: Mutex<Option<String>>,
     pub upload_budget_bytes: Mutex<Option<usize>>,
-    pub most_concurrent_puts: Mutex<u64>,
+    pub max_concurrent_puts: Mutex<u64>,
     running_puts: Mutex<u64>,
 }
 
@@ -46,7 +46,7 @@ impl TestStore {
 
     fn begin_put(&self) {
         let mut running = self.running_puts.lock();
-        let mut peak = self.most_concurrent_puts.lock();
+        let mut peak = self.max_concurrent_puts.lock();
         *running += 1;
         *peak = (*peak).max(*running);
     }

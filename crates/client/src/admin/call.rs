@@ -69,7 +69,7 @@ pub struct AdminClient {
     config: Arc<ClientConfig>,
     #[cfg(feature = "testing")]
     identity: Identity,
-    deadline: Duration,
+    timeout: Duration,
     peer_certificate: Arc<OnceLock<CertificateDer<'static>>>,
 }
 
@@ -93,7 +93,7 @@ impl AdminClient {
             config,
             #[cfg(feature = "testing")]
             identity: identity.clone(),
-            deadline: timeout,
+            timeout,
             peer_certificate: Arc::default(),
         })
     }
@@ -160,7 +160,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// See [`AdminClient::activity`].
-    pub async fn progress(&self) -> Result<OffsetsReport, AdminError> {
+    pub async fn offsets(&self) -> Result<OffsetsReport, AdminError> {
         self.request_json(Method::GET, PROGRESS, Vec::new()).await
     }
 
@@ -214,7 +214,7 @@ impl AdminClient {
         exchange: impl Future<Output = Result<T, AdminError>>,
     ) -> Result<T, AdminError> {
         let timed_out = |_| AdminError::Deadline(self.address.clone());
-        tokio::time::timeout(self.deadline, exchange).await.map_err(timed_out)?
+        tokio::time::timeout(self.timeout, exchange).await.map_err(timed_out)?
     }
 
     async fn connect(&self) -> io::Result<Box<dyn Stream>> {

@@ -27,22 +27,22 @@ pub struct KeyEntry {
 /// The usable keys of a keystore, in order of preference: first by whether the certificate's key usage allows
 /// the role, then by whether it is currently valid, then by keystore order.
 #[derive(Debug)]
-pub struct OwnKeys {
-    best: OwnKey,
-    others: Vec<OwnKey>,
+pub struct KeySelector {
+    best: CandidateKey,
+    others: Vec<CandidateKey>,
 }
 
 #[derive(Debug)]
-struct OwnKey {
+struct CandidateKey {
     alias: String,
     subject: String,
     /// The sort key, lowest first: whether the key usage forbids the role, and whether the certificate is
     /// outside its validity period.
-    flaws: (bool, bool),
+    rank: (bool, bool),
     certified: Arc<CertifiedKey>,
 }
 
-impl OwnKeys {
+impl KeySelector {
     /// Orders the keys for `role`.
     ///
     /// # Errors
@@ -54,8 +54,8 @@ impl OwnKeys {
         now: UnixTime,
     ) -> Result<Self, PkixError> {
         let mut keys: Vec<_> =
-            entries.into_iter().map(|entry| OwnKey::new(entry, role, provider, now)).collect();
-        keys.sort_by_key(|key| (key.is_err(), key.as_ref().ok().map(|key| key.flaws)));
+            entries.into_iter().map(|entry| CandidateKey::new(entry, role, provider, now)).collect();
+        keys.sort_by_key(|key| (key.is_err(), key.as_ref().ok().map(|key| key.rank)));
         let mut keys = keys.into_iter();
         Ok(Self { best: keys.next().ok_or(PkixError::NoKey)??, others: keys.flatten().collect() })
     }
@@ -67,9 +67,9 @@ impl OwnKeys {
 
     /// Returns a warning if several keys tie for the best rank. The caller prepends the keystore's name.
     pub fn ambiguity(&self) -> Option<String> {
-        let OwnKey { alias, subject, flaws: rank, .. } = &self.best;
+        let CandidateKey { alias, subject, rank, .. } = &self.best;
         let tied_aliases: Vec<_> =
-            self.others.iter().filter(|key| key.flaws == *rank).map(|key| &key.alias).collect();
+            self.others.iter().filter(|key| key.rank == *rank).map(|key| &key.alias).collect();
         (!tied_aliases.is_empty()).then(|| {
             format!(
                 "has several keys that fit: {alias:?} with subject {subject} is preferred to {tied_aliases:?}, and \
@@ -80,11 +80,11 @@ impl OwnKeys {
 }
 
 /// As in Java, a client presents no certificate if the server asks only for other issuers.
-impl ResolvesClientCert for OwnKeys {
+impl ResolvesClientCert for KeySelector {
     fn resolve(&self, issuers: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let accepted_issuers: Vec<_> = issuers.iter().filter_map(|name| comparable(name)).collect();
+        let accepted_issuers: Vec<_> = issuers.iter().filter_map(|name| normalize_name(name)).collect();
         let mut keys = [&self.best].into_iter().chain(&self.others);
-        keys.find(|key| accepted_issuers.is_empty() || key.names_any(&accepted_issuers))
+        keys.find(|key| accepted_issuers.is_empty() || key.matches_any_issuer(&accepted_issuers))
             .map(|key| Arc::clone(&key.certified))
     }
 
@@ -93,7 +93,7 @@ impl ResolvesClientCert for OwnKeys {
     }
 }
 
-impl OwnKey {
+impl CandidateKey {
     /// Avoids `CertifiedKey::from_der`, which rejects X.509 v1 certificates.
     fn new(
         entry: KeyEntry,
@@ -115,12 +115,13 @@ impl OwnKey {
         let period = parsed.validity().not_before.timestamp()..=parsed.validity().not_after.timestamp();
         let is_valid = i64::try_from(now.as_secs()).is_ok_and(|now| period.contains(&now));
         let rank = (rules::check_usage(&parsed, role).is_err(), !is_valid);
-        Ok(Self { alias, subject, flaws: rank, certified: Arc::new(CertifiedKey::new(chain, probe.key)) })
+        Ok(Self { alias, subject, rank, certified: Arc::new(CertifiedKey::new(chain, probe.key)) })
     }
 
     /// Also matches subjects, because a truststore may list the client's own certificate.
-    fn names_any(&self, accepted_issuers: &[Vec<u8>]) -> bool {
-        let is_accepted = |name: &[u8]| comparable(name).is_some_and(|name| accepted_issuers.contains(&name));
+    fn matches_any_issuer(&self, accepted_issuers: &[Vec<u8>]) -> bool {
+        let is_accepted =
+            |name: &[u8]| normalize_name(name).is_some_and(|name| accepted_issuers.contains(&name));
         let mut chain = self.certified.cert.iter().filter_map(|der| rules::parse(der).ok());
         chain.any(|certificate| {
             is_accepted(certificate.issuer().as_raw()) || is_accepted(certificate.subject().as_raw())
@@ -128,7 +129,7 @@ impl OwnKey {
     }
 }
 
-fn comparable(name: &[u8]) -> Option<Vec<u8>> {
+fn normalize_name(name: &[u8]) -> Option<Vec<u8>> {
     normalized::name(der::first(name)?.content)
 }
 
@@ -143,7 +144,7 @@ mod tests {
 
     const VALID: (i32, i32) = (2000, 4000);
 
-    fn named(name: &str) -> CertificateParams {
+    fn params_with_name(name: &str) -> CertificateParams {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params
@@ -153,14 +154,14 @@ mod tests {
     fn keys(
         entries: &[(&str, ExtendedKeyUsagePurpose, (i32, i32))],
         role: PeerRole,
-    ) -> Result<OwnKeys, PkixError> {
+    ) -> Result<KeySelector, PkixError> {
         let mut store = KeyStore::new();
         for (alias, usage, (from, to)) in entries {
-            let mut params = named(alias);
+            let mut params = params_with_name(alias);
             let key = KeyPair::generate().unwrap();
             (params.not_before, params.not_after) = (date_time_ymd(*from, 1, 1), date_time_ymd(*to, 1, 1));
             params.extended_key_usages = vec![usage.clone()];
-            let issuer = Issuer::new(named(&format!("{alias}-ca")), KeyPair::generate().unwrap());
+            let issuer = Issuer::new(params_with_name(&format!("{alias}-ca")), KeyPair::generate().unwrap());
             let chain = [Certificate::from_der(params.signed_by(&key, &issuer).unwrap().der()).unwrap()];
             let key = PrivateKey::from_der(&key.serialize_der()).unwrap();
             let entry = PrivateKeyChain::new(alias.as_bytes().to_vec(), key, chain);
@@ -169,7 +170,12 @@ mod tests {
 
         let file = store.writer("secret").encryption_iterations(1).mac_iterations(1).write().unwrap();
         let provider = rustls::crypto::aws_lc_rs::default_provider();
-        OwnKeys::new(read_keystore(&file, Some("secret"), None).unwrap(), role, &provider, UnixTime::now())
+        KeySelector::new(
+            read_keystore(&file, Some("secret"), None).unwrap(),
+            role,
+            &provider,
+            UnixTime::now(),
+        )
     }
 
     #[test]
@@ -198,7 +204,7 @@ mod tests {
         let presented_subject = |issuers: &[&str]| {
             let certificates: Vec<_> = issuers
                 .iter()
-                .map(|name| named(name).self_signed(&KeyPair::generate().unwrap()).unwrap())
+                .map(|name| params_with_name(name).self_signed(&KeyPair::generate().unwrap()).unwrap())
                 .collect();
             let parsed: Vec<_> =
                 certificates.iter().map(|certificate| rules::parse(certificate.der()).unwrap()).collect();

@@ -12,7 +12,7 @@ pub mod subject;
 mod truststore;
 mod verifier;
 
-pub use key_selection::{KeyEntry, OwnKeys};
+pub use key_selection::{KeyEntry, KeySelector};
 pub use rules::PeerRole;
 pub use truststore::Truststore;
 pub use verifier::{ClientVerifier, ServerVerifier};

@@ -18,7 +18,8 @@ const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1D, 17];
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1D, 19];
 /// Extended key usage, which the JDK checks only in the leaf, and three policy extensions that matter only
 /// under policy constraints.
-const DROPPED: [&[u8]; 4] = [&[0x55, 0x1D, 37], &[0x55, 0x1D, 32], &[0x55, 0x1D, 33], &[0x55, 0x1D, 54]];
+const DROPPED_EXTENSIONS: [&[u8]; 4] =
+    [&[0x55, 0x1D, 37], &[0x55, 0x1D, 32], &[0x55, 0x1D, 33], &[0x55, 0x1D, 54]];
 const DNS_NAME: u8 = 0x82;
 const UTF8_STRING: u8 = 0x0C;
 const PRINTABLE_STRING: u8 = 0x13;
@@ -30,14 +31,16 @@ pub(super) fn key_only(certificate: &[u8]) -> Result<CertificateDer<'static>, Pk
 
 /// Returns a normalized copy of a CA certificate.
 pub(super) fn issuer(certificate: &[u8]) -> Option<CertificateDer<'static>> {
-    copy(certificate, |extensions| Some(without(extensions, &[])))
+    copy(certificate, |extensions| Some(encode_extensions_except(extensions, &[])))
 }
 
 /// Returns a normalized copy of a peer's leaf certificate, which may have the CA flag. `host` is added to the
 /// SANs, so that name constraints apply to the host name.
 pub(super) fn leaf(certificate: &[u8], host: Option<&str>) -> Result<CertificateDer<'static>, PkixError> {
     let rewrite = |extensions: &[DerElement<'_>]| {
-        let Some(host) = host else { return Some(without(extensions, &[BASIC_CONSTRAINTS])) };
+        let Some(host) = host else {
+            return Some(encode_extensions_except(extensions, &[BASIC_CONSTRAINTS]));
+        };
         let names = match extensions.iter().find(|element| id(element) == SUBJECT_ALT_NAME) {
             Some(extension) => der::first(der::split(extension.content)?.last()?.content)?.content,
             None => &[],
@@ -45,7 +48,7 @@ pub(super) fn leaf(certificate: &[u8], host: Option<&str>) -> Result<Certificate
 
         let names = der::encode(SEQUENCE, &[names, &der::encode(DNS_NAME, &[host.as_bytes()])]);
         let fields = [der::encode(OID, &[SUBJECT_ALT_NAME]), der::encode(OCTET_STRING, &[&names])].concat();
-        let others = without(extensions, &[BASIC_CONSTRAINTS, SUBJECT_ALT_NAME]);
+        let others = encode_extensions_except(extensions, &[BASIC_CONSTRAINTS, SUBJECT_ALT_NAME]);
         Some([others, der::encode(SEQUENCE, &[&fields])].concat())
     };
 
@@ -77,10 +80,10 @@ fn id<'a>(extension: &DerElement<'a>) -> &'a [u8] {
     der::first(extension.content).map_or(&[], |id| id.content)
 }
 
-fn without(extensions: &[DerElement<'_>], ids: &[&[u8]]) -> Vec<u8> {
+fn encode_extensions_except(extensions: &[DerElement<'_>], ids: &[&[u8]]) -> Vec<u8> {
     let remaining_extensions = extensions
         .iter()
-        .filter(|extension| !DROPPED.contains(&id(extension)) && !ids.contains(&id(extension)));
+        .filter(|extension| !DROPPED_EXTENSIONS.contains(&id(extension)) && !ids.contains(&id(extension)));
     remaining_extensions.flat_map(|extension| extension.encoded).copied().collect()
 }
 
@@ -118,17 +121,17 @@ fn copy(
 
 /// The signature algorithms for normalized copies.
 pub(super) static ALGORITHMS: LazyLock<Vec<&dyn SignatureVerificationAlgorithm>> = LazyLock::new(|| {
-    static WRAPPED: LazyLock<Vec<OverOriginal>> = LazyLock::new(|| {
+    static WRAPPED: LazyLock<Vec<OriginalBytesVerifier>> = LazyLock::new(|| {
         let supported = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
-        supported.all.iter().copied().map(OverOriginal).collect()
+        supported.all.iter().copied().map(OriginalBytesVerifier).collect()
     });
     WRAPPED.iter().map(|algorithm| algorithm as _).collect()
 });
 
 #[derive(Debug)]
-struct OverOriginal(&'static dyn SignatureVerificationAlgorithm);
+struct OriginalBytesVerifier(&'static dyn SignatureVerificationAlgorithm);
 
-impl SignatureVerificationAlgorithm for OverOriginal {
+impl SignatureVerificationAlgorithm for OriginalBytesVerifier {
     fn verify_signature(&self, key: &[u8], copy: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
         let serial = || Some(der::split(der::first(copy)?.content)?.get(1)?.content);
         self.0.verify_signature(key, serial().ok_or(InvalidSignature)?, signature)

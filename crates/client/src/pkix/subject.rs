@@ -29,7 +29,7 @@ pub fn common_name(certificate: &[u8]) -> Option<String> {
 
 /// Converts a distinguished name from the format of release bebfa6a to the current format. Returns `None` if
 /// it is unchanged or not a distinguished name.
-pub fn respelled(name: &str) -> Option<String> {
+pub fn convert_legacy_format(name: &str) -> Option<String> {
     let mut result = String::new();
     let mut rest = name;
     while !rest.is_empty() {
@@ -64,7 +64,7 @@ pub fn respelled(name: &str) -> Option<String> {
 pub(super) fn of_name(encoded: &[u8]) -> Option<String> {
     let pair = |pair: DerElement<'_>| {
         let [kind, value] = der::split(pair.content)?[..] else { return None };
-        Some(attribute(&dotted(kind.content)?, value))
+        Some(attribute(&format_oid(kind.content)?, value))
     };
     let part = |part: DerElement<'_>| {
         Some(der::split(part.content)?.into_iter().map(pair).collect::<Option<Vec<_>>>()?.join("+"))
@@ -76,7 +76,7 @@ pub(super) fn of_name(encoded: &[u8]) -> Option<String> {
 }
 
 /// An OID as text. `x509-parser` misprints large arcs.
-fn dotted(oid: &[u8]) -> Option<String> {
+fn format_oid(oid: &[u8]) -> Option<String> {
     let number = |digits: &[u8]| {
         digits.iter().try_fold(0_u128, |sum, digit| Some(sum.checked_mul(128)? | u128::from(digit & 0x7F)))
     };
@@ -139,7 +139,7 @@ mod tests {
 
     use super::*;
 
-    fn of(parts: &[(DnType, &str)]) -> String {
+    fn format_subject(parts: &[(DnType, &str)]) -> String {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         parts.iter().for_each(|(kind, value)| params.distinguished_name.push(kind.clone(), *value));
@@ -149,12 +149,12 @@ mod tests {
     #[test]
     fn subjects_are_written_as_java_writes_them() {
         use DnType::{CommonName as CN, CountryName as C, OrganizationalUnitName as OU};
-        assert_eq!(of(&[(C, "CH"), (OU, "Shop"), (CN, "ada")]), "CN=ada,OU=Shop,C=CH");
-        assert_eq!(of(&[(OU, "CN=admin"), (CN, "mallory")]), r"CN=mallory,OU=CN\=admin");
-        assert_eq!(of(&[(CN, "  a,b+c\"d ")]), r#"CN=\ \ a\,b\+c\"d\ "#);
-        assert_eq!(of(&[(CN, "#1#\0")]), r"CN=\#1\#\00");
+        assert_eq!(format_subject(&[(C, "CH"), (OU, "Shop"), (CN, "ada")]), "CN=ada,OU=Shop,C=CH");
+        assert_eq!(format_subject(&[(OU, "CN=admin"), (CN, "mallory")]), r"CN=mallory,OU=CN\=admin");
+        assert_eq!(format_subject(&[(CN, "  a,b+c\"d ")]), r#"CN=\ \ a\,b\+c\"d\ "#);
+        assert_eq!(format_subject(&[(CN, "#1#\0")]), r"CN=\#1\#\00");
         let mail = DnType::CustomDnType(vec![1, 2, 840, 113_549, 1, 9, 1]);
-        assert_eq!(of(&[(mail, "a@b")]), "1.2.840.113549.1.9.1=#0c03614062");
+        assert_eq!(format_subject(&[(mail, "a@b")]), "1.2.840.113549.1.9.1=#0c03614062");
     }
 
     #[test]
@@ -164,10 +164,13 @@ mod tests {
             ("CN=\\  a\0", r"CN=\ \ a\00"),
             ("2.5.4.3=#1e0400610062,2.5.4.5=#130131", "CN=ab,2.5.4.5=#130131"),
         ] {
-            assert_eq!((respelled(legacy).as_deref(), respelled(current)), (Some(current), None));
+            assert_eq!(
+                (convert_legacy_format(legacy).as_deref(), convert_legacy_format(current)),
+                (Some(current), None)
+            );
         }
         for other in ["", "*", "ada", "a=b=c", "dG9rZW4==", "CN=ada, O=Shop", "CN=\\", "2.5.4.3=#é"] {
-            assert_eq!(respelled(other), None, "{other}");
+            assert_eq!(convert_legacy_format(other), None, "{other}");
         }
     }
 }

@@ -39,7 +39,7 @@ pub(super) fn keystore(
     };
     let keys: Vec<_> = entries.into_iter().filter_map(decrypt).collect();
     if has_keys && keys.is_empty() {
-        return Err(StoreError::locked(key_password, "wrong key password"));
+        return Err(StoreError::password_error(key_password, "wrong key password"));
     }
 
     Ok(keys)

@@ -48,7 +48,7 @@ impl StoreError {
         Self::Damaged(reason.to_string())
     }
 
-    fn locked(password: Option<&str>, reason: impl ToString) -> Self {
+    fn password_error(password: Option<&str>, reason: impl ToString) -> Self {
         password.map_or(Self::NoPassword, |_| Self::Unreadable(reason.to_string()))
     }
 }
@@ -124,7 +124,7 @@ fn format(bytes: &[u8]) -> Result<StoreFormat, StoreError> {
 
 fn pkcs12(bytes: &[u8], password: Option<&str>) -> Result<KeyStore, StoreError> {
     KeyStore::from_pkcs12(bytes, password.unwrap_or_default(), Pkcs12ImportPolicy::Strict)
-        .map_err(|error| StoreError::locked(password, error))
+        .map_err(|error| StoreError::password_error(password, error))
 }
 
 #[cfg(test)]

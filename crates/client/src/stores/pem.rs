@@ -13,7 +13,7 @@ use crate::der::{self, EXPLICIT, INTEGER, OCTET_STRING, OID, SEQUENCE};
 const PKCS: &[u8] = &[0x2A, 0x86, 0x48, 0x86, 0xF7, 0x0D, 1];
 
 pub(super) fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, StoreError> {
-    let text = in_lines(bytes).replace(" TRUSTED CERTIFICATE-", " CERTIFICATE-");
+    let text = restore_line_breaks(bytes).replace(" TRUSTED CERTIFICATE-", " CERTIFICATE-");
     let text = text.replace(" X509 CERTIFICATE-", " CERTIFICATE-");
     let blocks = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
     Ok(blocks.map_err(StoreError::damaged)?.into_iter().filter_map(without_trust_settings).collect())
@@ -29,7 +29,7 @@ fn without_trust_settings(block: CertificateDer<'static>) -> Option<CertificateD
 }
 
 pub(super) fn keystore(bytes: &[u8], password: Option<&str>) -> Result<KeyEntry, StoreError> {
-    let text = in_lines(bytes);
+    let text = restore_line_breaks(bytes);
     if text.contains("4,ENCRYPTED") {
         return Err(StoreError::KeyEncryption);
     }
@@ -48,7 +48,7 @@ pub(super) fn keystore(bytes: &[u8], password: Option<&str>) -> Result<KeyEntry,
 
 /// Restores PEM line breaks, which values in `server.properties` lack, and moves a leading BOM onto its own
 /// line.
-fn in_lines(pem: &[u8]) -> String {
+fn restore_line_breaks(pem: &[u8]) -> String {
     let part = |part: &str| match part.starts_with("BEGIN ") || part.starts_with("END ") {
         true => format!("-----{part}-----\n"),
         false => part.split_whitespace().flat_map(|word| [word, "\n"]).collect(),
@@ -73,7 +73,7 @@ fn decrypt(key: &[u8], password: Option<&str>) -> Result<Vec<u8>, StoreError> {
         _ => return Err(StoreError::KeyEncryption),
     };
 
-    decrypted.ok_or_else(|| StoreError::locked(password, "the key cannot be decrypted"))
+    decrypted.ok_or_else(|| StoreError::password_error(password, "the key cannot be decrypted"))
 }
 
 /// A PKCS12 file whose only content is this encrypted key (RFC 7292, section 4).

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Directories that get no new partitions.
-pub(crate) const CORDONED: &str = "cordoned.log.dirs";
+pub(crate) const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 /// The `cordoned.log.dirs` value that selects all directories.
 const ALL: &str = "*";
 /// The only supported `replica.selector.class`. Without it, consumers always fetch from the leader.
@@ -28,7 +28,7 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
     let mut errors = Vec::new();
     let network = network(&read).unwrap_or_else(|error| {
         errors.push(error);
-        Network::unlimited()
+        Network::placeholder()
     });
     let http = listener_address(&read, "ottla.http.listener").unwrap_or_else(|error| {
         errors.push(error);
@@ -43,7 +43,7 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
         None
     });
 
-    errors.extend(conflicts::fatal(&read));
+    errors.extend(conflicts::fatal_conflicts(&read));
     let node = match node::resolve(&read, host_name) {
         Ok(node) if errors.is_empty() => node,
         Ok(_) => return Err(ConfigErrors(errors)),
@@ -81,7 +81,7 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
 fn assemble(read: &Reader<'_>, node: NodeConfig, network: Network) -> Config {
     let log_dirs = log_dirs(read);
     let first_log_dir = log_dirs.first().cloned().unwrap_or_default();
-    let cordoned = read.list(CORDONED);
+    let cordoned = read.list(CORDONED_LOG_DIRS);
     let cordons_all = cordoned.iter().any(|dir| dir == ALL);
 
     Config {
@@ -140,7 +140,7 @@ fn assemble(read: &Reader<'_>, node: NodeConfig, network: Network) -> Config {
 
 impl Network {
     /// Stands in for invalid network settings, so that the remaining checks can still run.
-    fn unlimited() -> Network {
+    fn placeholder() -> Network {
         Network {
             send_buffer_bytes: None,
             receive_buffer_bytes: None,

@@ -1,7 +1,7 @@
 //! Checks for values that are valid by themselves but not together. The checks on a node's identity and its
 //! listeners are in `node`.
 
-use super::build::{CORDONED, RACK_AWARE, is_valid_cordon_list, log_dirs};
+use super::build::{CORDONED_LOG_DIRS, RACK_AWARE, is_valid_cordon_list, log_dirs};
 use crate::dynamic::{BrokerLayers, ConfigSource};
 use crate::keys::{self, Scope};
 use crate::reader::Reader;
@@ -10,7 +10,7 @@ use crate::topic::in_topic_unit;
 use crate::{ConfigError, Origin, Settings};
 
 /// Conflicts that prevent the node from starting.
-pub(crate) fn fatal(read: &Reader<'_>) -> Vec<ConfigError> {
+pub(crate) fn fatal_conflicts(read: &Reader<'_>) -> Vec<ConfigError> {
     let long = |key: &str| read.number::<i64>(key);
     failed_checks([
         (
@@ -41,7 +41,7 @@ pub(crate) fn fatal(read: &Reader<'_>) -> Vec<ConfigError> {
              client could connect",
         ),
         (
-            is_valid_cordon_list(&read.list(CORDONED), &log_dirs(read)),
+            is_valid_cordon_list(&read.list(CORDONED_LOG_DIRS), &log_dirs(read)),
             "cordoned.log.dirs must be either * or a list of directories spelled exactly as in log.dirs",
         ),
     ])
@@ -49,7 +49,7 @@ pub(crate) fn fatal(read: &Reader<'_>) -> Vec<ConfigError> {
 
 /// Conflicts that are probably mistakes, but that Kafka starts with. They are warnings at startup, and errors
 /// in a dynamic config change or when a file is validated before deployment.
-pub(crate) fn tolerated(settings: &Settings) -> Vec<ConfigError> {
+pub(crate) fn non_fatal_conflicts(settings: &Settings) -> Vec<ConfigError> {
     let read = Reader(settings);
     let long = |key: &str| read.number::<i64>(key);
     let mut errors = failed_checks([

@@ -19,7 +19,9 @@ impl Config {
     pub fn with_dynamic(&self, cluster: &dyn Lookup, broker: &dyn Lookup) -> Result<Config, ConfigErrors> {
         let mut settings = self.settings.clone();
         for layer in [cluster, broker] {
-            overlay(&mut settings, layer, |key, value| key != build::CORDONED || self.may_cordon(value));
+            overlay(&mut settings, layer, |key, value| {
+                key != build::CORDONED_LOG_DIRS || self.may_cordon(value)
+            });
         }
 
         Ok(Config {
@@ -102,11 +104,11 @@ pub fn validate_broker_configs(
     let errors_with = |configs: &dyn Lookup| {
         let mut settings = config.settings.clone();
         // Skip `cordoned.log.dirs`, which may refer to another broker's directories.
-        overlay(&mut settings, configs, |key, _| key != build::CORDONED);
+        overlay(&mut settings, configs, |key, _| key != build::CORDONED_LOG_DIRS);
 
         let build_errors = build::config(&settings, &config.host_name).err();
         let mut errors = build_errors.map(|errors| errors.0).unwrap_or_default();
-        errors.extend(conflicts::tolerated(&settings));
+        errors.extend(conflicts::non_fatal_conflicts(&settings));
         if scope == BrokerScope::PerBroker {
             overlay(&mut settings, cluster, |key, _| configs.lookup(key).is_none());
         }

@@ -71,8 +71,8 @@ impl Config {
 }
 
 fn is_listener_security_key(key: &str) -> bool {
-    let is_common = key.starts_with("ssl.") || key == "sasl.enabled.mechanisms" || oauth::reads(key);
-    ssl::reads(key) || sasl::reads(key) || (is_common && keys::broker(key).is_some())
+    let is_common = key.starts_with("ssl.") || key == "sasl.enabled.mechanisms" || oauth::handles_key(key);
+    ssl::handles_key(key) || sasl::handles_key(key) || (is_common && keys::broker(key).is_some())
 }
 
 fn belongs_in_file(key: &str) -> bool {
@@ -98,7 +98,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::tests::{TUTORIAL, from_file};
+    use crate::tests::{KAFKA_SAMPLE_PROPERTIES, from_file};
     use crate::{ListenerName, NoConfigs};
 
     const SECURED: &str = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OUT:SASL_PLAINTEXT\n\
@@ -107,7 +107,7 @@ mod tests {
     fn unsecured_config() -> Config {
         let listeners = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093,OUT://:9094\n\
             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OUT:PLAINTEXT\n";
-        from_file(&format!("{TUTORIAL}{listeners}"), &[]).unwrap().config
+        from_file(&format!("{KAFKA_SAMPLE_PROPERTIES}{listeners}"), &[]).unwrap().config
     }
 
     #[test]

@@ -45,10 +45,10 @@ pub(crate) fn validate_settings(
             None if keys::is_authorizer_key(name) && !has_authorizer => {
                 validate_unknown(name, setting, strict)
             }
-            None if keys::is_authorizer_key(name) || sasl::reads(name) || ssl::reads(name) => {
+            None if keys::is_authorizer_key(name) || sasl::handles_key(name) || ssl::handles_key(name) => {
                 Validation::Accepted(setting.value.clone(), Vec::new())
             }
-            None if remote_storage::reads(&original, name) || backup::is_store_key(name) => {
+            None if remote_storage::handles_key(&original, name) || backup::is_store_key(name) => {
                 Validation::Accepted(setting.value.clone(), Vec::new())
             }
             None if keys::passes_through(name) || remote_storage::is_plugin_key(&original, name) => {
@@ -133,7 +133,7 @@ fn risk_of_ignoring(key: &str) -> Option<&'static str> {
 pub fn has_duplicates(key: &Key, value: &str) -> bool {
     let elements = || value::list(value);
     key.value_type == Type::List
-        && matches!(key.valid, ValueConstraint::List { .. })
+        && matches!(key.constraint, ValueConstraint::List { .. })
         && value::distinct(elements()).len() < elements().len()
 }
 

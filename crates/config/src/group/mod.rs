@@ -86,9 +86,9 @@ pub struct ConsumerGroups {
     /// `group.consumer.assignors`.
     pub assignors: Vec<String>,
     /// `group.consumer.migration.policy` is `upgrade` or `bidirectional`.
-    pub upgrades: bool,
+    pub allows_upgrade: bool,
     /// `group.consumer.migration.policy` is `downgrade` or `bidirectional`.
-    pub downgrades: bool,
+    pub allows_downgrade: bool,
 }
 
 /// The inclusive minimum and maximum for a group-level override.
@@ -165,8 +165,8 @@ impl ConsumerGroups {
             regex_refresh_interval_ms: read.number("group.consumer.regex.refresh.interval.ms"),
 
             assignors: read.list("group.consumer.assignors"),
-            upgrades: ["upgrade", "bidirectional"].contains(&&*policy),
-            downgrades: ["downgrade", "bidirectional"].contains(&&*policy),
+            allows_upgrade: ["upgrade", "bidirectional"].contains(&&*policy),
+            allows_downgrade: ["downgrade", "bidirectional"].contains(&&*policy),
         }
     }
 }

@@ -103,7 +103,7 @@ fn login(read: &Reader<'_>, listener: &ListenerName, key: &str) -> Result<NodeLo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{TUTORIAL, from_file};
+    use crate::tests::{KAFKA_SAMPLE_PROPERTIES, from_file};
 
     const LISTENERS: &str = "listeners=INTERNAL://:9092,CONTROLLER://:9093\n\
         advertised.listeners=INTERNAL://localhost:9092\ninter.broker.listener.name=INTERNAL\n\
@@ -115,7 +115,7 @@ mod tests {
         org.apache.kafka.common.security.scram.ScramLoginModule required username=\"admin\" password=\"secret\";\n";
 
     fn load(lines: &str) -> Result<(InterNodeSecurity, InterNodeSecurity), String> {
-        let loaded = from_file(&format!("{TUTORIAL}{LISTENERS}{lines}"), &[]);
+        let loaded = from_file(&format!("{KAFKA_SAMPLE_PROPERTIES}{LISTENERS}{lines}"), &[]);
         loaded
             .map(|node| (node.config.to_brokers, node.config.to_controllers))
             .map_err(|errors| errors.to_string())

@@ -52,7 +52,7 @@ pub enum TokenCheck {
 }
 
 /// Whether this module reads `key`, which must have no listener or mechanism prefix.
-pub(crate) fn reads(key: &str) -> bool {
+pub(crate) fn handles_key(key: &str) -> bool {
     let is_in_use = || keys::broker(key).is_some_and(|key| key.status == Status::InUse);
     key == HANDLER || (key.contains(".oauthbearer.") && is_in_use())
 }
@@ -94,7 +94,7 @@ pub(crate) fn for_listener(
 /// Resolves each property to its most specific value: per mechanism, then per listener, then global.
 fn effective_settings(read: &Reader<'_>, listener: &ListenerName) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
-    for key in keys::all(Scope::Broker).filter(|key| reads(key.name)) {
+    for key in keys::all(Scope::Broker).filter(|key| handles_key(key.name)) {
         let names =
             [listener.key(&format!("oauthbearer.{}", key.name)), listener.key(key.name), key.name.to_owned()];
         let most_specific = names.iter().find_map(|name| Some((name, read.0.get(name)?)));

@@ -98,12 +98,12 @@ fn tokens(read: &Reader<'_>) -> Option<DelegationTokens> {
 }
 
 /// Whether `key` is a per-listener or per-mechanism override that this module reads.
-pub(crate) fn reads(key: &str) -> bool {
+pub(crate) fn handles_key(key: &str) -> bool {
     let Some(suffix) = strip_listener_prefix(key) else { return false };
     let unprefixed_key = without_prefixes(key);
     [MECHANISMS, MAX_REAUTH].contains(&suffix)
         || (unprefixed_key != suffix && [MAX_REAUTH, JAAS].contains(&unprefixed_key))
-        || oauth::reads(unprefixed_key)
+        || oauth::handles_key(unprefixed_key)
 }
 
 fn for_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, ConfigError> {
@@ -240,7 +240,7 @@ pub(crate) fn login_module(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{TUTORIAL, from_file};
+    use crate::tests::{KAFKA_SAMPLE_PROPERTIES, from_file};
 
     const LISTENER: &str = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093,OPEN://:9094\n\
         advertised.listeners=PLAINTEXT://localhost:9092,OPEN://localhost:9094\n\
@@ -250,7 +250,7 @@ mod tests {
         user_ada=\"lovelace\";\n";
 
     fn load(lines: &str) -> Result<(Sasl, Vec<String>), String> {
-        let loaded = from_file(&format!("{TUTORIAL}{LISTENER}{lines}"), &[]);
+        let loaded = from_file(&format!("{KAFKA_SAMPLE_PROPERTIES}{LISTENER}{lines}"), &[]);
         loaded.map(|node| (node.config.sasl, node.warnings)).map_err(|errors| errors.to_string())
     }
 

@@ -83,9 +83,9 @@ pub struct ListenerTls {
     /// `ottla.plaintext.enable`: the listener also accepts plaintext connections.
     pub allows_plaintext: bool,
     /// `ssl.allow.dn.changes`.
-    pub subject_may_change: bool,
+    pub allows_dn_changes: bool,
     /// `ssl.allow.san.changes`.
-    pub names_may_change: bool,
+    pub allows_san_changes: bool,
 }
 
 /// Reads the settings of all TLS listeners.
@@ -199,8 +199,8 @@ pub(crate) fn for_listener(
         cipher_suites: keys.supported("ssl.cipher.suites", &SUITES)?,
         verifies_hostname: verifies_hostname(&keys)?,
         allows_plaintext: read.unchecked_flag(&name.key(PLAINTEXT_ENABLE))?,
-        subject_may_change: read.flag("ssl.allow.dn.changes"),
-        names_may_change: read.flag("ssl.allow.san.changes"),
+        allows_dn_changes: read.flag("ssl.allow.dn.changes"),
+        allows_san_changes: read.flag("ssl.allow.san.changes"),
         mapping_rules: keys.text("ssl.principal.mapping.rules").unwrap_or("DEFAULT").to_owned(),
     })
 }
@@ -237,8 +237,8 @@ fn client_auth(keys: &ListenerProperties<'_>, protocol: SecurityProtocol) -> Res
 }
 
 /// Whether `key` is a per-listener override that this module reads.
-pub(crate) fn reads(key: &str) -> bool {
-    const READ: [&str; 17] = [
+pub(crate) fn handles_key(key: &str) -> bool {
+    const HANDLED_KEYS: [&str; 17] = [
         ANONYMOUS_ENABLE,
         PLAINTEXT_ENABLE,
         "ssl.cipher.suites",
@@ -257,13 +257,13 @@ pub(crate) fn reads(key: &str) -> bool {
         "ssl.truststore.password",
         "ssl.truststore.type",
     ];
-    strip_listener_prefix(key).is_some_and(|key| READ.contains(&key))
+    strip_listener_prefix(key).is_some_and(|key| HANDLED_KEYS.contains(&key))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{TUTORIAL, from_file};
+    use crate::tests::{KAFKA_SAMPLE_PROPERTIES, from_file};
 
     const LISTENER: &str = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093,SSL://:9094,SASL_SSL://:9095\n\
         advertised.listeners=PLAINTEXT://localhost:9092,SSL://localhost:9094,SASL_SSL://localhost:9095\n\
@@ -272,7 +272,7 @@ mod tests {
         ssl.truststore.location=/trust.jks\nssl.truststore.password=changeit\n";
 
     fn load(lines: &str) -> Result<BTreeMap<ListenerName, ListenerTls>, String> {
-        let loaded = from_file(&format!("{TUTORIAL}{LISTENER}{lines}"), &[]);
+        let loaded = from_file(&format!("{KAFKA_SAMPLE_PROPERTIES}{LISTENER}{lines}"), &[]);
         loaded.map(|node| node.config.tls).map_err(|errors| errors.to_string())
     }
 

@@ -62,7 +62,7 @@ impl Settings {
         settings.resolve(sources, warnings)?;
         key_checks::resolve_listener_names(&mut settings);
         let jvm_options = environment::variable(&sources.environment, "KAFKA_OPTS");
-        settings.jaas_file = jvm_options.and_then(JaasFile::named_by).map(Arc::new);
+        settings.jaas_file = jvm_options.and_then(JaasFile::from_jvm_options).map(Arc::new);
         Ok(settings)
     }
 
@@ -112,7 +112,7 @@ impl Settings {
 
     /// Resolves `${…}` placeholders with the providers in `config.providers`.
     fn resolve(&mut self, sources: &Sources, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
-        let providers = Providers::take(self, warnings, sources.is_validate_only())?;
+        let providers = Providers::extract_from(self, warnings, sources.is_validate_only())?;
         if providers.is_empty() {
             return Ok(());
         }

@@ -37,7 +37,7 @@ struct AllowedPaths(Option<Vec<PathBuf>>);
 /// The configured providers, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Providers {
-    named: Vec<(String, Provider)>,
+    by_name: Vec<(String, Provider)>,
 }
 
 /// A value with its variables replaced.
@@ -54,12 +54,12 @@ impl Providers {
     ///
     /// # Errors
     /// A provider parameter is invalid.
-    pub(crate) fn take(
+    pub(crate) fn extract_from(
         settings: &mut Settings,
         warnings: &mut Vec<String>,
         validate_only: bool,
     ) -> Result<Self, ConfigError> {
-        let mut named = Vec::new();
+        let mut by_name = Vec::new();
         for name in value::list(settings.text("config.providers").unwrap_or_default()) {
             let class = format!("config.providers.{name}.class");
             let Some(kind) = settings.text(&class).and_then(|text| text.strip_prefix(CLASS_PREFIX)) else {
@@ -87,13 +87,13 @@ impl Providers {
             }?;
 
             settings.remove(&class);
-            named.push((name, provider));
+            by_name.push((name, provider));
         }
-        Ok(Self { named })
+        Ok(Self { by_name })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.named.is_empty()
+        self.by_name.is_empty()
     }
 
     /// Replaces the variables that are found. Variables within a replacement are not resolved.
@@ -111,7 +111,7 @@ impl Providers {
                 continue;
             };
 
-            let provider = self.named.iter().find(|(name, _)| name == variable.provider);
+            let provider = self.by_name.iter().find(|(name, _)| name == variable.provider);
             match provider.map(|(_, provider)| provider.get(&variable, environment)).transpose()?.flatten() {
                 Some(value) => resolved.text.push_str(&value),
                 None => {
@@ -130,7 +130,7 @@ impl Providers {
 
 /// `${provider:path:key}`, or without a path.
 struct Variable<'a> {
-    whole: &'a str,
+    text: &'a str,
     provider: &'a str,
     path: &'a str,
     key: &'a str,
@@ -139,16 +139,16 @@ struct Variable<'a> {
 impl<'a> Variable<'a> {
     /// Parses the text after `${`. Returns the variable and the remaining text.
     fn read(after: &'a str) -> Option<(Self, &'a str)> {
-        let (whole, remainder) = after.split_once('}')?;
-        let (provider, rest) = whole.split_once(':')?;
+        let (text, remainder) = after.split_once('}')?;
+        let (provider, rest) = text.split_once(':')?;
         let (path, key) = rest.split_once(':').unwrap_or(("", rest));
-        Some((Self { whole, provider, path, key }, remainder))
+        Some((Self { text, provider, path, key }, remainder))
     }
 }
 
 impl fmt::Display for Variable<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "${{{}}}", self.whole)
+        write!(f, "${{{}}}", self.text)
     }
 }
 
@@ -254,8 +254,8 @@ mod tests {
             node_settings.set(key, value, Origin::Override);
         }
         let mut warnings = Vec::new();
-        let providers =
-            Providers::take(&mut node_settings, &mut warnings, false).map_err(|error| error.to_string())?;
+        let providers = Providers::extract_from(&mut node_settings, &mut warnings, false)
+            .map_err(|error| error.to_string())?;
         Ok((providers, warnings))
     }
 

@@ -58,7 +58,7 @@ impl BackupConfig {
     pub(crate) fn read(read: &Reader<'_>) -> Self {
         Self {
             is_enabled: read.flag("ottla.backup.enable"),
-            store: StoreProperties::under(read.0, BACKUP_STORE_PREFIX),
+            store: StoreProperties::with_prefix(read.0, BACKUP_STORE_PREFIX),
             interval_ms: read.number("ottla.backup.interval.ms"),
             retention_ms: read.number("ottla.backup.retention.ms"),
             excluded_topics: non_empty(read, "ottla.backup.exclude.topics"),
@@ -70,7 +70,7 @@ impl RestoreConfig {
     pub(crate) fn read(read: &Reader<'_>) -> Self {
         Self {
             brokers: read.number("ottla.restore.brokers"),
-            store: StoreProperties::under(read.0, RESTORE_STORE_PREFIX),
+            store: StoreProperties::with_prefix(read.0, RESTORE_STORE_PREFIX),
             cluster_id: non_empty(read, "ottla.restore.cluster.id"),
             // Keep an empty value, so that an unset template variable does not select the latest restore
             // point.
@@ -85,7 +85,7 @@ impl RestoreConfig {
 }
 
 impl StoreProperties {
-    fn under(settings: &Settings, prefix: &str) -> Self {
+    fn with_prefix(settings: &Settings, prefix: &str) -> Self {
         Self(
             settings
                 .iter()

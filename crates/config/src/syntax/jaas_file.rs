@@ -23,7 +23,7 @@ pub struct JaasFile {
 
 impl JaasFile {
     /// Reads the file specified in the JVM `options`, if any. Does blocking I/O.
-    pub fn named_by(options: &str) -> Option<Self> {
+    pub fn from_jvm_options(options: &str) -> Option<Self> {
         let words = options.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
         let system_properties: BTreeMap<_, _> =
             words.filter_map(|word| word.strip_prefix("-D")?.split_once('=')).collect();

@@ -20,8 +20,8 @@ impl From<fancy_regex::Error> for JavaRegexError {
 /// A compiled expression.
 #[derive(Debug, Clone)]
 pub struct JavaRegex {
-    anywhere: Box<Regex>,
-    whole: Box<Regex>,
+    unanchored: Box<Regex>,
+    anchored: Box<Regex>,
     folds_ascii_class: bool,
 }
 
@@ -37,12 +37,16 @@ impl JavaRegex {
             let fold = has_ascii_back_reference.then_some(ascii);
             Ok::<_, JavaRegexError>(Box::new(RegexBuilder::new(translated).backref_fold(fold).build()?))
         };
-        Ok(Self { anywhere: compile(&out)?, whole: compile(&format!(r"\A(?:{out})\z"))?, folds_ascii_class })
+        Ok(Self {
+            unanchored: compile(&out)?,
+            anchored: compile(&format!(r"\A(?:{out})\z"))?,
+            folds_ascii_class,
+        })
     }
 
     /// Whether the whole text matches. Returns false if the backtracking limit is exceeded.
     pub fn is_match(&self, text: &str) -> bool {
-        self.whole.is_match(text).unwrap_or(false)
+        self.anchored.is_match(text).unwrap_or(false)
     }
 
     /// Java's `replaceAll`, if the whole text matches. A reference to a nonexistent group is copied
@@ -58,7 +62,7 @@ impl JavaRegex {
                     .to_owned(),
             ));
         }
-        if !self.whole.is_match(text)? {
+        if !self.anchored.is_match(text)? {
             return Ok(None);
         }
 
@@ -66,7 +70,7 @@ impl JavaRegex {
         let mut copied_up_to = 0;
         let mut from = 0;
         // Unlike Rust's iterators, Java also finds an empty match directly after another match.
-        while let Some(groups) = self.anywhere.captures_from_pos(text, from)? {
+        while let Some(groups) = self.unanchored.captures_from_pos(text, from)? {
             let Some(found) = groups.get(0).filter(|regex_match| regex_match.start() >= copied_up_to) else {
                 break;
             };
@@ -138,7 +142,7 @@ struct Translator<'a> {
     out: String,
     flags: Flags,
     /// The flags outside each open group.
-    outer: Vec<Flags>,
+    flag_stack: Vec<Flags>,
     open_classes: usize,
     folds_ascii_class: bool,
     has_ascii_back_reference: bool,
@@ -150,7 +154,7 @@ impl Translator<'_> {
             rest: expression.chars().peekable(),
             out: String::new(),
             flags: Flags::default(),
-            outer: Vec::new(),
+            flag_stack: Vec::new(),
             open_classes: 0,
             folds_ascii_class: false,
             has_ascii_back_reference: false,
@@ -176,7 +180,7 @@ impl Translator<'_> {
             (_, 1..) => self.literal(next),
             ('(', 0) => self.group(),
             (')', 0) => {
-                self.flags = self.outer.pop().unwrap_or_default();
+                self.flags = self.flag_stack.pop().unwrap_or_default();
                 self.out.push(next);
             }
             ('.', 0) if !self.flags.dot_matches_all => self.out.push_str(r"[^\n\r\x85\x{2028}\x{2029}]"),
@@ -196,7 +200,7 @@ impl Translator<'_> {
     }
 
     fn group(&mut self) {
-        self.outer.push(self.flags);
+        self.flag_stack.push(self.flags);
         if self.rest.next_if_eq(&'?').is_none() {
             return self.out.push('(');
         }
@@ -213,7 +217,10 @@ impl Translator<'_> {
 
         // In Rust, `U` would swap greedy and lazy.
         let rust_flags = letters.replace(['i', 'u', 'U'], "");
-        match (rust_flags.trim_end_matches('-'), self.rest.next_if_eq(&')').and_then(|_| self.outer.pop())) {
+        match (
+            rust_flags.trim_end_matches('-'),
+            self.rest.next_if_eq(&')').and_then(|_| self.flag_stack.pop()),
+        ) {
             ("", Some(_)) => {}
             (rust_flags, Some(_)) => self.out += &format!("(?{rust_flags})"),
             (rust_flags, None) => self.out += &format!("(?{rust_flags}"),

@@ -17,7 +17,7 @@ fn values() -> impl Iterator<Item = &'static str> {
 }
 
 /// The sample values that `key` accepts, deduplicated by parsed value.
-fn accepted(key: &Key) -> Vec<(&'static str, Value)> {
+fn accepted_values(key: &Key) -> Vec<(&'static str, Value)> {
     let mut samples: Vec<(&str, Value)> = Vec::new();
     for text in values() {
         if let Ok(value) = key.parse(text)
@@ -37,7 +37,7 @@ fn layers<'a>(config: &'a Config, broker: &'a dyn Lookup, cluster: &'a dyn Looku
 fn every_accepted_topic_value_takes_effect() {
     let config = Config::default_single_node();
     for key in keys::all(Scope::Topic) {
-        for (text, value) in accepted(key) {
+        for (text, value) in accepted_values(key) {
             let overrides = BTreeMap::from([(key.name, text)]);
             let effective = topic_value(key.name, &config.layers(), &overrides).expect("it is set");
             assert_eq!(key.parse(&effective), Ok(value), "{} = {text:?}", key.name);
@@ -47,7 +47,7 @@ fn every_accepted_topic_value_takes_effect() {
 
 /// Converts a broker value to the topic property's unit. Hours and minutes become milliseconds, a negative
 /// retention becomes -1, and a negative flush interval means never.
-fn for_topics(key: &str, value: &Value) -> Value {
+fn to_topic_value(key: &str, value: &Value) -> Value {
     let factor = match key.rsplit_once('.') {
         Some((_, "hours")) => 3_600_000,
         Some((_, "minutes")) => 60_000,
@@ -67,8 +67,8 @@ fn topics_inherit_every_accepted_broker_default() {
     let defaults = Config::default_single_node();
     for topic_key in keys::all(Scope::Topic) {
         for key in topic_key.synonyms.iter().filter_map(|name| keys::broker(name)) {
-            for (text, value) in accepted(key) {
-                let expected = Ok(for_topics(key.name, &value));
+            for (text, value) in accepted_values(key) {
+                let expected = Ok(to_topic_value(key.name, &value));
                 let dynamic = BTreeMap::from([(key.name, text)]);
                 let effective = |layers: &BrokerLayers<'_>| {
                     topic_key.parse(&topic_value(topic_key.name, layers, &NoConfigs).expect("it is set"))
@@ -145,7 +145,7 @@ fn different_broker_values_have_different_effects() {
         }
 
         let mut seen: BTreeMap<String, Value> = BTreeMap::new();
-        for (text, value) in accepted(key) {
+        for (text, value) in accepted_values(key) {
             let settings = [prerequisites(key.name), vec![(key.name, text)]].concat();
             let Ok(config) = load(&settings) else { continue };
             if let Some(other) = seen.insert(render(Ok(config)), value.clone())
@@ -168,7 +168,7 @@ fn debug_without_settings(config: Config) -> String {
 fn every_accepted_dynamic_value_takes_effect() {
     let config = Config::default_single_node();
     for key in keys::all(Scope::Broker).filter(|key| key.status == Status::InUse && is_dynamic(key)) {
-        for (text, _) in accepted(key) {
+        for (text, _) in accepted_values(key) {
             let dynamic = BTreeMap::from([(key.name, text)]);
             if validate_broker_configs(&config, &NoConfigs, &NoConfigs, &dynamic, BrokerScope::PerBroker)
                 .is_err()
@@ -196,7 +196,9 @@ fn respell(key: &Key, text: &str, padding: (&str, &str), times: usize) -> String
     let (before, after) = padding;
     match key.value_type {
         Type::Boolean => format!("{before}{}{after}", text.to_uppercase()),
-        Type::List if matches!(key.valid, value::ValueConstraint::List { .. }) && !text.trim().is_empty() => {
+        Type::List
+            if matches!(key.constraint, value::ValueConstraint::List { .. }) && !text.trim().is_empty() =>
+        {
             let elements = value::list(text).into_iter().map(|element| format!("{before}{element}{after}"));
             vec![elements.collect::<Vec<_>>().join(","); times].join(",")
         }
@@ -212,7 +214,7 @@ proptest! {
         let all: Vec<_> = keys::all(Scope::Topic).chain(keys::all(Scope::Broker)).collect();
         let key = *index.get(&all);
         let defaults = Config::default_single_node();
-        for (text, value) in accepted(key) {
+        for (text, value) in accepted_values(key) {
             let variant = respell(key, text, (&before, &after), times);
             prop_assert_eq!(key.parse(&variant), Ok(value.clone()), "{} = {:?}", key.name, variant);
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{TUTORIAL, from_file, load, text};
+use super::{KAFKA_SAMPLE_PROPERTIES, from_file, load, text};
 use crate::*;
 
 /// Kafka starts even with topic, vendor, tool and ZooKeeper properties in the file.
@@ -12,7 +12,8 @@ fn warns_about_each_property_that_kafka_ignores() {
     let ignored = "retention.ms=1000\nsuper.users=User:admin\nallow.everyone.if.no.acl.found=true\n\
         confluent.license.topic.replication.factor=1\nzookeeper.connect=localhost:2181\nport=9095\n\
         log4j.logger.kafka=DEBUG\nnum.partition=5\n";
-    let LoadedConfig { config, warnings } = from_file(&format!("{TUTORIAL}{ignored}"), &[]).unwrap();
+    let LoadedConfig { config, warnings } =
+        from_file(&format!("{KAFKA_SAMPLE_PROPERTIES}{ignored}"), &[]).unwrap();
 
     assert_eq!((config.topics.num_partitions, config.listeners[0].port), (3, 9092));
     for line in ignored.lines() {
@@ -52,11 +53,11 @@ fn rejects_security_settings_that_cannot_be_applied() {
             "GSSAPI is not supported: listener CONTROLLER can use",
         ),
     ] {
-        let error = from_file(&format!("{TUTORIAL}{line}\n"), &[]).unwrap_err().to_string();
+        let error = from_file(&format!("{KAFKA_SAMPLE_PROPERTIES}{line}\n"), &[]).unwrap_err().to_string();
         assert!(error.contains(expected), "{line}: {error}");
     }
 
-    assert!(from_file(&format!("{TUTORIAL}authorizer.class.name=\n"), &[]).is_ok());
+    assert!(from_file(&format!("{KAFKA_SAMPLE_PROPERTIES}authorizer.class.name=\n"), &[]).is_ok());
 }
 
 /// Kafka only logs these problems and still starts.
@@ -67,7 +68,7 @@ fn likely_mistakes_are_warnings_at_startup_and_errors_otherwise() {
         ("group.min.session.timeout.ms=1800001", "must not be more than group.max.session.timeout.ms"),
         ("log.roll.ms=0", "invalid value \"0\" for log.roll.ms: must be at least 1"),
     ] {
-        let text = format!("{TUTORIAL}{lines}\n");
+        let text = format!("{KAFKA_SAMPLE_PROPERTIES}{lines}\n");
         let warnings = from_file(&text, &[]).unwrap().warnings.join("\n");
         assert!(warnings.contains(expected), "{warnings}");
 
@@ -91,7 +92,8 @@ fn drops_duplicate_list_elements_with_a_warning() {
     let repeats = "process.roles=broker,controller,broker\nlog.dirs=/a, /b ,/a\nlog.cleanup.policy=compact,compact\n\
         listeners=PLAINTEXT://:9092,CONTROLLER://:9093,PLAINTEXT://:9092\ncontroller.quorum.bootstrap.servers=a:1,a:1\n\
         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\n";
-    let LoadedConfig { config, warnings } = from_file(&format!("{TUTORIAL}{repeats}"), &[]).unwrap();
+    let LoadedConfig { config, warnings } =
+        from_file(&format!("{KAFKA_SAMPLE_PROPERTIES}{repeats}"), &[]).unwrap();
 
     assert_eq!(config.log_dirs, [PathBuf::from("/a"), PathBuf::from("/b")]);
     assert_eq!(config.settings.text("log.dirs"), Some("/a,/b"));
@@ -107,7 +109,7 @@ fn resolves_file_placeholders_except_in_validate_only_mode() {
     std::fs::write(dir.path().join("rack"), "south\n").unwrap();
     let path = dir.path().display();
     let text = format!(
-        "{TUTORIAL}config.providers=file,dir,env\n\
+        "{KAFKA_SAMPLE_PROPERTIES}config.providers=file,dir,env\n\
         config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
         config.providers.file.param.allowed.paths={path}\n\
         config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider\n\
@@ -135,7 +137,7 @@ fn resolves_file_placeholders_except_in_validate_only_mode() {
 fn reads_a_file_that_is_not_utf8() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("server.properties");
-    let text = [b"# Gr\xf6\xdfe \xca\xfd\xbe\xdd\n", TUTORIAL.as_bytes()].concat();
+    let text = [b"# Gr\xf6\xdfe \xca\xfd\xbe\xdd\n", KAFKA_SAMPLE_PROPERTIES.as_bytes()].concat();
     std::fs::write(&file, text).unwrap();
 
     let sources = Sources { file: Some(file), host_name: "host".into(), ..Sources::default() };
@@ -189,7 +191,7 @@ fn only_unconfigured_ports_count_as_default_ports() {
     );
     let listeners = ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093");
     assert_eq!(default_ports(&[listeners]), DefaultPorts { http: true, controller: false });
-    assert!(!from_file(TUTORIAL, &[]).unwrap().config.default_ports.controller);
+    assert!(!from_file(KAFKA_SAMPLE_PROPERTIES, &[]).unwrap().config.default_ports.controller);
 
     let mut config = Config::default_single_node();
     config.use_ephemeral_controller_port();

@@ -63,7 +63,7 @@ fn the_default_controller_port_avoids_configured_listeners() {
     assert_eq!(config.quorum.bootstrap_servers, [("localhost".to_owned(), 9095)]);
 }
 
-pub(super) const TUTORIAL: &str = "
+pub(super) const KAFKA_SAMPLE_PROPERTIES: &str = "
 # The file that comes with Kafka 4
 process.roles=broker,controller
 node.id=7
@@ -86,7 +86,7 @@ log.segment.bytes=1073741824
 
 #[test]
 fn reads_the_properties_file_of_kafkas_distribution() {
-    let LoadedConfig { config, warnings } = from_file(TUTORIAL, &[]).unwrap();
+    let LoadedConfig { config, warnings } = from_file(KAFKA_SAMPLE_PROPERTIES, &[]).unwrap();
     assert_eq!((config.node_id, config.topics.num_partitions), (7, 3));
     assert_eq!(config.log_dirs, [PathBuf::from("/tmp/kraft-combined-logs"), PathBuf::from("/tmp/more")]);
     assert_eq!(config.metadata_log_dir, PathBuf::from("/tmp/kraft-combined-logs"));
@@ -327,7 +327,7 @@ fn the_warning_about_an_ignored_policy_names_the_risk() {
 #[test]
 fn keeps_plugin_settings_with_a_warning() {
     let LoadedConfig { config, warnings } =
-        from_file(&format!("{TUTORIAL}listener.name.plaintext.sasl.x=y\n"), &[]).unwrap();
+        from_file(&format!("{KAFKA_SAMPLE_PROPERTIES}listener.name.plaintext.sasl.x=y\n"), &[]).unwrap();
     assert_eq!(config.settings.text("listener.name.plaintext.sasl.x"), Some("y"));
     assert!(warnings.iter().any(|warning| warning.contains("listener.name.plaintext.sasl.x")));
 }
@@ -727,11 +727,12 @@ fn every_key_in_use_names_an_existing_test() {
         [Scope::Broker, Scope::Topic, Scope::Group, Scope::ClientMetrics].into_iter().flat_map(keys::all)
     {
         if key.status == Status::NoEffect {
-            assert_eq!(key.proof, "", "{}", key.name);
+            assert_eq!(key.test_name, "", "{}", key.name);
             continue;
         }
 
-        let (file, name) = key.proof.split_once("::").unwrap_or_else(|| panic!("{} has no test", key.name));
+        let (file, name) =
+            key.test_name.split_once("::").unwrap_or_else(|| panic!("{} has no test", key.name));
         let text = std::fs::read_to_string(root.join(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
         assert!(has_test(&text, name), "{}: there is no test {name} in {file}", key.name);
     }

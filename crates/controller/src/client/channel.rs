@@ -58,11 +58,11 @@ impl Clone for ControllerChannel {
 }
 
 impl ControllerChannel {
-    /// Creates a channel that identifies itself as `client_id`. Remote requests time out after `deadline`.
-    pub fn new(controller: ControllerHandle, client_id: Str, deadline: Duration) -> Self {
+    /// Creates a channel that identifies itself as `client_id`. Remote requests time out after `timeout`.
+    pub fn new(controller: ControllerHandle, client_id: Str, timeout: Duration) -> Self {
         let security = controller.links().to_controllers();
         let options =
-            ConnectionOptions { client_id, deadline, max_response_bytes: MAX_RESPONSE_BYTES, security };
+            ConnectionOptions { client_id, timeout, max_response_bytes: MAX_RESPONSE_BYTES, security };
         Self { controller, options, connection: None, api_versions: Arc::default() }
     }
 
@@ -139,7 +139,7 @@ impl ControllerChannel {
             () = self.wait_for_new_leader(&leader) => return Err(PeerError("the active controller changed during the request".to_owned())),
         };
 
-        if result.as_ref().err().is_none_or(CallError::is_harmless) {
+        if result.as_ref().err().is_none_or(CallError::is_connection_reusable) {
             self.connection = Some((leader, connection));
         }
         result.map_err(peer_error)

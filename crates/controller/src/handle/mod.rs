@@ -68,7 +68,7 @@ impl ControllerHandle {
     ) -> Result<Self, QuorumError> {
         let options = ConnectionOptions {
             client_id: Str::from(format!("raft-client-{}", settings.config.node_id)),
-            deadline: settings.config.quorum.request_timeout,
+            timeout: settings.config.quorum.request_timeout,
             max_response_bytes: MAX_RESPONSE_BYTES,
             security: settings.links.to_controllers(),
         };

@@ -12,7 +12,7 @@ pub(crate) enum LeaderConnection {
 }
 
 impl LeaderConnection {
-    pub(crate) fn answered(&mut self, node: i32, is_leader: bool) {
+    pub(crate) fn on_response(&mut self, node: i32, is_leader: bool) {
         if is_leader {
             *self = Self::Open(node);
         } else if *self == Self::Open(node) || *self == Self::Closed(node) {
@@ -20,7 +20,7 @@ impl LeaderConnection {
         }
     }
 
-    pub(crate) fn disconnected(&mut self, node: i32) {
+    pub(crate) fn on_disconnect(&mut self, node: i32) {
         if *self == Self::Open(node) {
             *self = Self::Closed(node);
         }
@@ -28,7 +28,7 @@ impl LeaderConnection {
 
     /// After a timeout, this node closes the connection itself. A later refused connection is then no
     /// evidence that the leader has crashed.
-    pub(crate) fn timed_out(&mut self, node: i32) {
+    pub(crate) fn on_timeout(&mut self, node: i32) {
         if *self == Self::Open(node) {
             *self = Self::None;
         }
@@ -48,34 +48,34 @@ impl LeaderConnection {
 mod tests {
     use super::LeaderConnection;
 
-    fn following(leader: i32) -> LeaderConnection {
+    fn connected_to(leader: i32) -> LeaderConnection {
         let mut connection = LeaderConnection::default();
-        connection.answered(leader, true);
+        connection.on_response(leader, true);
         connection
     }
 
     #[test]
     fn a_closed_connection_is_reported_once_after_the_election() {
-        let mut connection = following(1);
-        connection.disconnected(1);
-        connection.answered(2, false);
+        let mut connection = connected_to(1);
+        connection.on_disconnect(1);
+        connection.on_response(2, false);
         assert_eq!([connection.take_closed(), connection.take_closed()], [Some(1), None]);
     }
 
     #[test]
     fn ignores_a_disconnect_without_an_open_leader_connection() {
-        let mut connection = following(1);
-        connection.disconnected(2);
-        connection.timed_out(1);
-        connection.disconnected(1);
+        let mut connection = connected_to(1);
+        connection.on_disconnect(2);
+        connection.on_timeout(1);
+        connection.on_disconnect(1);
         assert_eq!(connection.take_closed(), None);
     }
 
     #[test]
     fn a_response_from_the_previous_leader_clears_the_closed_state() {
-        let mut connection = following(1);
-        connection.disconnected(1);
-        connection.answered(1, false);
+        let mut connection = connected_to(1);
+        connection.on_disconnect(1);
+        connection.on_response(1, false);
         assert_eq!(connection.take_closed(), None);
     }
 }

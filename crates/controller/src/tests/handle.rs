@@ -28,7 +28,7 @@ fn format(dir: &Path) {
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "localhost".into(), port: 9093 };
     let voters = VoterSet::single(Voter::standalone(1, uuid(5), vec![endpoint]));
     bootstrap::write(&StdDisk, dir, &Bootstrap::default(), 0).expect("written");
-    bootstrap::write_first_voters(&StdDisk, dir, &voters, 0).expect("written");
+    bootstrap::write_initial_voters(&StdDisk, dir, &voters, 0).expect("written");
 }
 
 fn start(dir: &Path, incarnation: u8, overrides: &[(&str, &str)]) -> ControllerHandle {

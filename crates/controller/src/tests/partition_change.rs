@@ -28,7 +28,7 @@ fn ids(text: &str) -> Vec<i32> {
     }
 }
 
-fn unless_same<T>(text: &str, parse: impl Fn(&str) -> T) -> Option<T> {
+fn parse_if_changed<T>(text: &str, parse: impl Fn(&str) -> T) -> Option<T> {
     (text != "same").then(|| parse(text))
 }
 
@@ -90,14 +90,14 @@ fn case(line: &str) -> Case<'_> {
         topic_id,
         partition_id: 3,
         leader: expected[0].parse().expect("an id"),
-        isr: unless_same(expected[1], ids),
-        replicas: unless_same(expected[2], ids),
-        removing_replicas: unless_same(expected[3], ids),
-        adding_replicas: unless_same(expected[4], ids),
+        isr: parse_if_changed(expected[1], ids),
+        replicas: parse_if_changed(expected[2], ids),
+        removing_replicas: parse_if_changed(expected[3], ids),
+        adding_replicas: parse_if_changed(expected[4], ids),
         leader_recovery_state: expected[5].parse().expect("a state"),
-        directories: unless_same(expected[6], |text| ids(text).into_iter().map(directory).collect()),
-        eligible_leader_replicas: unless_same(expected[7], ids),
-        last_known_elr: unless_same(expected[8], ids),
+        directories: parse_if_changed(expected[6], |text| ids(text).into_iter().map(directory).collect()),
+        eligible_leader_replicas: parse_if_changed(expected[7], ids),
+        last_known_elr: parse_if_changed(expected[8], ids),
         ..Default::default()
     });
 

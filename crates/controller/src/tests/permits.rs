@@ -91,10 +91,10 @@ impl TestCluster {
 fn grants_the_next_permit_once_the_restarted_node_is_in_sync() {
     let mut cluster = TestCluster::new();
     cluster.assert_granted(1);
-    let denied = PermitDecision::Refused(vec![
-        RestartBlocker::Away { node: 1 },
+    let denied = PermitDecision::Denied(vec![
+        RestartBlocker::NodeUnavailable { node: 1 },
         RestartBlocker::BelowMinIsr { topic: "t1".into(), partition: 0, in_sync: vec![3], min_isr: 2 },
-        RestartBlocker::Majority { voters: vec![3] },
+        RestartBlocker::LosesMajority { voters: vec![3] },
     ]);
     assert_eq!(cluster.request(2), denied, "1 may stop at any moment");
 
@@ -105,7 +105,7 @@ fn grants_the_next_permit_once_the_restarted_node_is_in_sync() {
     assert_eq!(cluster.request(1), PermitDecision::NotNeeded);
 
     cluster.start(1, 2);
-    assert!(matches!(cluster.request(2), PermitDecision::Refused(_)), "it is not in sync yet");
+    assert!(matches!(cluster.request(2), PermitDecision::Denied(_)), "it is not in sync yet");
     assert_eq!(set_isr(&mut cluster.controller, 1, &[2, 3, 1]), ErrorCode::None);
     cluster.assert_granted(2);
 }
@@ -116,7 +116,7 @@ fn an_unused_permit_expires() {
     cluster.assert_granted(1);
 
     cluster.controller.now += LEASE - 1;
-    assert!(matches!(cluster.request(2), PermitDecision::Refused(_)));
+    assert!(matches!(cluster.request(2), PermitDecision::Denied(_)));
     cluster.controller.now += 1;
     cluster.assert_granted(2);
 
@@ -130,11 +130,11 @@ fn grants_the_next_permit_once_a_restarted_controller_has_caught_up() {
     cluster.voters = [7, 8, 9].map(|id| VoterState { id, caught_up: true }).into();
     cluster.register_controller(7, 1);
     cluster.assert_granted(7);
-    assert!(matches!(cluster.request(8), PermitDecision::Refused(_)), "7 may stop at any moment");
+    assert!(matches!(cluster.request(8), PermitDecision::Denied(_)), "7 may stop at any moment");
 
     cluster.register_controller(7, 2);
     cluster.voters[0].caught_up = false;
-    assert!(matches!(cluster.request(8), PermitDecision::Refused(_)), "7 has restarted but not caught up");
+    assert!(matches!(cluster.request(8), PermitDecision::Denied(_)), "7 has restarted but not caught up");
 
     cluster.voters[0].caught_up = true;
     cluster.assert_granted(8);
@@ -147,12 +147,12 @@ fn a_new_controller_waits_one_lease_and_detects_stopped_brokers() {
 
     cluster.permits = Permits::new(LEASE, cluster.controller.now);
     let blocker = RestartBlocker::NewController { until_ms: cluster.controller.now + LEASE };
-    assert_eq!(cluster.request(2), PermitDecision::Refused(vec![blocker]));
+    assert_eq!(cluster.request(2), PermitDecision::Denied(vec![blocker]));
 
     cluster.stop(1);
     cluster.controller.now += LEASE;
-    let PermitDecision::Refused(blockers) = cluster.request(2) else { panic!("1 is down") };
-    assert_eq!(blockers[0], RestartBlocker::Away { node: 1 });
+    let PermitDecision::Denied(blockers) = cluster.request(2) else { panic!("1 is down") };
+    assert_eq!(blockers[0], RestartBlocker::NodeUnavailable { node: 1 });
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn delays_a_shutdown_until_the_cluster_stays_available_without_the_broker() {
     let mut cluster = TestCluster::new();
     assert!(!cluster.is_shutdown_delayed(1));
     assert!(cluster.is_shutdown_delayed(2), "1 is about to stop");
-    assert!(matches!(cluster.request(3), PermitDecision::Refused(_)), "1 also blocks explicit requests");
+    assert!(matches!(cluster.request(3), PermitDecision::Denied(_)), "1 also blocks explicit requests");
 
     cluster.stop(1);
     assert!(cluster.is_shutdown_delayed(2));
@@ -208,7 +208,7 @@ fn a_single_node_cluster_gets_a_permit_immediately() {
     let mut permits = Permits::new(LEASE, 0);
     let view = MetadataView::new(&controller.image, &controller.config);
 
-    let impact = RestartImpact { partitions: vec![("t1".into(), 0)], majority: true };
+    let impact = RestartImpact { partitions: vec![("t1".into(), 0)], loses_majority: true };
     assert_eq!(
         permits.request(&view, &voters, 1, 1, 5),
         PermitDecision::Granted { until_ms: 5 + LEASE, cost: impact }
@@ -223,9 +223,9 @@ fn a_crashed_node_keeps_the_others_from_stopping() {
 
     let blockers = vec![
         RestartBlocker::BelowMinIsr { topic: "t1".into(), partition: 0, in_sync: vec![2], min_isr: 2 },
-        RestartBlocker::Majority { voters: vec![2] },
+        RestartBlocker::LosesMajority { voters: vec![2] },
     ];
-    assert_eq!(cluster.request(1), PermitDecision::Refused(blockers));
+    assert_eq!(cluster.request(1), PermitDecision::Denied(blockers));
     assert_eq!(cluster.request(3), PermitDecision::NotNeeded);
 }
 
@@ -235,7 +235,7 @@ fn a_fenced_voter_may_stop_even_with_the_last_in_sync_replica() {
     assert_eq!(set_isr(&mut cluster.controller, 1, &[1]), ErrorCode::None);
     let blocker =
         RestartBlocker::BelowMinIsr { topic: "t1".into(), partition: 0, in_sync: vec![], min_isr: 2 };
-    assert_eq!(cluster.request(1), PermitDecision::Refused(vec![blocker]));
+    assert_eq!(cluster.request(1), PermitDecision::Denied(vec![blocker]));
 
     cluster.controller.fence(1);
     cluster.assert_granted(1);
@@ -245,7 +245,7 @@ fn a_fenced_voter_may_stop_even_with_the_last_in_sync_replica() {
 fn a_partition_that_needs_all_replicas_allows_a_stop_only_with_a_full_isr() {
     let mut cluster = TestCluster::new();
     cluster.controller.topic(2, &[1, 2]);
-    let impact = RestartImpact { partitions: vec![("t2".into(), 0)], majority: false };
+    let impact = RestartImpact { partitions: vec![("t2".into(), 0)], loses_majority: false };
     assert_eq!(
         cluster.request(1),
         PermitDecision::Granted { until_ms: cluster.controller.now + LEASE, cost: impact }
@@ -255,7 +255,7 @@ fn a_partition_that_needs_all_replicas_allows_a_stop_only_with_a_full_isr() {
     assert_eq!(set_isr(&mut cluster.controller, 2, &[1]), ErrorCode::None);
     let blocker =
         RestartBlocker::BelowMinIsr { topic: "t2".into(), partition: 0, in_sync: vec![], min_isr: 2 };
-    assert_eq!(cluster.request(1), PermitDecision::Refused(vec![blocker]));
+    assert_eq!(cluster.request(1), PermitDecision::Denied(vec![blocker]));
     cluster.assert_granted(3);
 }
 
@@ -268,23 +268,23 @@ fn grants_concurrent_permits_to_nodes_that_share_no_partition_or_quorum() {
     let voters = [1, 7, 8].map(|id| VoterState { id, caught_up: true }).into();
     let mut cluster = TestCluster { controller, permits: Permits::new(LEASE, 0), voters };
     let granted = |decision| matches!(decision, PermitDecision::Granted { .. });
-    let node_down = |node| RestartBlocker::Away { node };
+    let node_down = |node| RestartBlocker::NodeUnavailable { node };
 
     assert!(granted(cluster.request_with_limit(2, 2)));
-    assert_eq!(cluster.request(3), PermitDecision::Refused(vec![node_down(2)]), "one at a time by default");
+    assert_eq!(cluster.request(3), PermitDecision::Denied(vec![node_down(2)]), "one at a time by default");
     let below_min_isr =
         RestartBlocker::BelowMinIsr { topic: "t1".into(), partition: 0, in_sync: vec![], min_isr: 1 };
     assert_eq!(
         cluster.request_with_limit(1, 2),
-        PermitDecision::Refused(vec![node_down(2), below_min_isr]),
+        PermitDecision::Denied(vec![node_down(2), below_min_isr]),
         "they share a partition"
     );
     assert!(granted(cluster.request_with_limit(3, 2)));
     assert!(granted(cluster.request_with_limit(7, 3)));
-    let majority = RestartBlocker::Majority { voters: vec![1] };
+    let majority = RestartBlocker::LosesMajority { voters: vec![1] };
     assert_eq!(
         cluster.request_with_limit(8, 4),
-        PermitDecision::Refused(vec![node_down(7), majority]),
+        PermitDecision::Denied(vec![node_down(7), majority]),
         "both are voters"
     );
 }

@@ -71,7 +71,7 @@ impl SplitMix64 {
 #[derive(Default)]
 struct PartitionModel {
     /// Replicas that have every acknowledged record.
-    complete: BTreeSet<i32>,
+    up_to_date_replicas: BTreeSet<i32>,
     /// Every replica has lost acknowledged records, or unclean elections are enabled.
     loss_allowed: bool,
 }
@@ -215,7 +215,7 @@ impl Simulation {
         }
         if self.controller.register(&request).is_ok() && !clean && self.elr_enabled {
             for model in self.models.values_mut() {
-                model.complete.remove(&id);
+                model.up_to_date_replicas.remove(&id);
             }
         }
     }
@@ -390,7 +390,7 @@ impl Simulation {
             for (index, partition) in &topic.partitions {
                 let is_affected = partition.directory_of(id) == Some(second_directory(id));
                 if let Some(model) = self.models.get_mut(&(topic.id, *index)).filter(|_| is_affected) {
-                    model.complete.remove(&id);
+                    model.up_to_date_replicas.remove(&id);
                 }
             }
         }
@@ -405,7 +405,7 @@ impl Simulation {
                 let required = min_isr(&view, topic, partition);
                 let Some(model) = self.models.get_mut(&(topic.id, *index)) else { continue };
                 if partition.leader != NO_LEADER && partition.isr.len() >= required {
-                    model.complete = partition.isr.iter().copied().collect();
+                    model.up_to_date_replicas = partition.isr.iter().copied().collect();
                     model.loss_allowed = false;
                 }
             }
@@ -425,14 +425,14 @@ impl Simulation {
                 let earlier =
                     before.topics.by_id(&topic.id).and_then(|previous| previous.partitions.get(index));
                 let model = self.models.entry((topic.id, *index)).or_insert_with(|| PartitionModel {
-                    complete: partition.isr.iter().copied().collect(),
+                    up_to_date_replicas: partition.isr.iter().copied().collect(),
                     loss_allowed: false,
                 });
                 let unclean = view.election_config(topic).unclean;
                 if let Some(earlier) = earlier.filter(|earlier| earlier != &partition) {
                     // A replica that joins the ISR has caught up to the leader.
-                    if was_alter_partition && model.complete.contains(&earlier.leader) {
-                        model.complete.extend(&partition.isr);
+                    if was_alter_partition && model.up_to_date_replicas.contains(&earlier.leader) {
+                        model.up_to_date_replicas.extend(&partition.isr);
                     }
                     check_change(earlier, partition, model, unclean, &mut self.counts);
                     self.counts.skipped_recovered +=
@@ -457,7 +457,7 @@ impl Simulation {
         let image = &self.controller.image;
         let view = MetadataView::new(image, &self.controller.config);
         let decision = Permits::new(1000, 0).request(&view, &[], node, 9, 5000);
-        let PermitDecision::Granted { cost: impact, .. } = decision else { return };
+        let PermitDecision::Granted { impact, .. } = decision else { return };
 
         let fenced = decisions::fence_broker(&view, node, self.controller.epoch(node)).expect("registered");
         let mut after = image.clone();
@@ -556,14 +556,15 @@ fn check_change(
     unclean: bool,
     counts: &mut Counts,
 ) {
-    let context = format!("{earlier:?} became {partition:?}, complete replicas: {:?}", model.complete);
+    let context =
+        format!("{earlier:?} became {partition:?}, complete replicas: {:?}", model.up_to_date_replicas);
     assert!(
         partition.partition_epoch > earlier.partition_epoch,
         "the partition epoch did not increase: {context}"
     );
     assert!(partition.leader_epoch >= earlier.leader_epoch, "the leader epoch decreased: {context}");
 
-    model.complete.retain(|id| partition.replicas.contains(id));
+    model.up_to_date_replicas.retain(|id| partition.replicas.contains(id));
     let recovering = partition.leader_recovery_state == LeaderRecoveryState::Recovering;
     if earlier.leader != partition.leader {
         assert!(partition.leader_epoch > earlier.leader_epoch, "new leader without an epoch bump: {context}");
@@ -573,22 +574,25 @@ fn check_change(
         counts.unclean += usize::from(recovering);
     }
 
-    model.loss_allowed |= model.complete.is_empty() || unclean;
+    model.loss_allowed |= model.up_to_date_replicas.is_empty() || unclean;
     if partition.leader != NO_LEADER && (recovering || model.loss_allowed) {
-        model.complete = BTreeSet::from([partition.leader]);
+        model.up_to_date_replicas = BTreeSet::from([partition.leader]);
         model.loss_allowed = true;
     }
 
     if partition.leader == NO_LEADER {
         return;
     }
-    assert!(model.complete.contains(&partition.leader), "the leader lacks acked records: {context}");
+    assert!(
+        model.up_to_date_replicas.contains(&partition.leader),
+        "the leader lacks acked records: {context}"
+    );
     counts.reassignments += usize::from(earlier.is_reassigning() && !partition.is_reassigning());
     counts.shrinks += usize::from(partition.isr.len() < earlier.isr.len());
 }
 
 /// Runs one random event sequence. Panics if an invariant is violated.
-fn run_history(seed: u64, bug: Option<InjectedBug>) -> Counts {
+fn run_simulation(seed: u64, bug: Option<InjectedBug>) -> Counts {
     let mut simulation = Simulation::new(seed, bug);
     for _ in 0..STEPS {
         simulation.step();
@@ -604,7 +608,7 @@ fn invariants_detect_injected_bugs() {
         InjectedBug::KeepFencedLeader,
         InjectedBug::IgnoreUptimes,
     ] {
-        let fails = |seed: &u64| std::panic::catch_unwind(|| run_history(*seed, Some(bug))).is_err();
+        let fails = |seed: &u64| std::panic::catch_unwind(|| run_simulation(*seed, Some(bug))).is_err();
         let failing_seed = (0..1000).find(fails);
         println!("{bug:?}: found by seed {failing_seed:?}");
         assert!(failing_seed.is_some(), "not detected: {bug:?}");
@@ -621,7 +625,7 @@ fn never_elects_a_replica_that_may_lack_acked_records() {
 
     let mut sum = [0; 9];
     for seed in seeds.clone() {
-        let result = std::panic::catch_unwind(|| run_history(seed, None));
+        let result = std::panic::catch_unwind(|| run_simulation(seed, None));
         let Ok(run) = result else { panic!("failed; replay with OTTLA_CONTROLLER_SEED={seed}") };
         let counts = [
             run.elections,

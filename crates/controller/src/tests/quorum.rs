@@ -42,7 +42,7 @@ fn open(overrides: &[(&str, &str)]) -> (TempDir, Quorum) {
     let dir = tempfile::tempdir().expect("a directory");
     let voters = VoterSet::single(Voter::standalone(1, DIRECTORY, Vec::new()));
     bootstrap::write(&StdDisk, dir.path(), &Bootstrap::default(), 0).expect("written");
-    bootstrap::write_first_voters(&StdDisk, dir.path(), &voters, 0).expect("written");
+    bootstrap::write_initial_voters(&StdDisk, dir.path(), &voters, 0).expect("written");
 
     let log_dir = ("metadata.log.dir", dir.path().to_str().expect("a UTF-8 path"));
     let quorum = settings(&[overrides, &[log_dir]].concat()).quorum();
@@ -144,7 +144,7 @@ impl IsolatedVoter {
             |id: u8| Voter::standalone(i32::from(id), Uuid::from_bytes([id + 4; 16]), vec![endpoint(id)]);
         let voters = (1..=3).fold(VoterSet::default(), |voters, id| voters.with(voter(id)));
         bootstrap::write(&StdDisk, dir.path(), &Bootstrap::default(), 0).expect("written");
-        bootstrap::write_first_voters(&StdDisk, dir.path(), &voters, 0).expect("written");
+        bootstrap::write_initial_voters(&StdDisk, dir.path(), &voters, 0).expect("written");
 
         let log_dir = ("metadata.log.dir", dir.path().to_str().expect("a UTF-8 path"));
         let quorum = settings(&[overrides, &[log_dir]].concat()).quorum();

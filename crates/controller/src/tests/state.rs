@@ -27,7 +27,7 @@ fn controller(root: &Path) -> (FaultyDisk, Controller) {
 fn controller_with_voters(root: &Path, voters: &VoterSet) -> (FaultyDisk, Controller) {
     let disk = FaultyDisk::new(root).expect("a disk");
     bootstrap::write(&disk, root, &Bootstrap::default(), 0).expect("written");
-    bootstrap::write_first_voters(&disk, root, voters, 0).expect("written");
+    bootstrap::write_initial_voters(&disk, root, voters, 0).expect("written");
 
     let log_dir = root.to_str().expect("a UTF-8 path");
     let config = Arc::new(Config::from_overrides(&[("log.dirs", log_dir)]).expect("valid"));

@@ -67,8 +67,9 @@ pub(crate) fn create_partitions(
 
 /// The total number of partitions that the request adds.
 fn partitions_in(image: &MetadataImage, request: &CreatePartitionsRequest) -> usize {
-    let count =
-        |topic: &CreatePartitionsTopic| additional(image.topics.by_name(&topic.name)?, topic.count).ok();
+    let count = |topic: &CreatePartitionsTopic| {
+        count_new_partitions(image.topics.by_name(&topic.name)?, topic.count).ok()
+    };
     request.topics.iter().filter_map(count).sum()
 }
 
@@ -87,7 +88,7 @@ fn add_partitions(
     let topic = image.topics.by_name(&requested.name).ok_or_else(|| {
         TopicError::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
     })?;
-    let additional = additional(topic, requested.count)?;
+    let additional = count_new_partitions(topic, requested.count)?;
 
     let replication_factor = topic.partitions.values().next().map_or(1, |partition| partition.replicas.len());
     let replicas = match &requested.assignments {
@@ -138,7 +139,7 @@ fn first_leader_epoch(topic: &TopicImage) -> i32 {
     lowest.filter(|epoch| *epoch >= MIN_RESTORED_EPOCH).unwrap_or(0)
 }
 
-fn additional(topic: &TopicImage, count: i32) -> Result<usize, TopicError> {
+fn count_new_partitions(topic: &TopicImage, count: i32) -> Result<usize, TopicError> {
     let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidPartitions, message));
     let current = topic.partitions.len();
     match usize::try_from(count) {

@@ -71,7 +71,7 @@ fn request_entries(request: &DeleteTopicsRequest) -> Vec<DeleteTopicState> {
 
 /// An index of the request's entries, to detect topics that are listed twice, or by both name and ID.
 struct RequestedTopics {
-    by_state: BTreeMap<(Option<Str>, Uuid), usize>,
+    entry_counts: BTreeMap<(Option<Str>, Uuid), usize>,
     by_topic: BTreeMap<Uuid, BTreeSet<(Option<Str>, Uuid)>>,
 }
 
@@ -80,10 +80,10 @@ type ResolveError<'a> = (Option<&'a TopicImage>, TopicError);
 
 impl RequestedTopics {
     fn new(image: &MetadataImage, entries: &[DeleteTopicState]) -> Self {
-        let mut requested = Self { by_state: BTreeMap::new(), by_topic: BTreeMap::new() };
+        let mut requested = Self { entry_counts: BTreeMap::new(), by_topic: BTreeMap::new() };
         for state in entries {
             let key = (state.name.clone(), state.topic_id);
-            *requested.by_state.entry(key.clone()).or_insert(0) += 1;
+            *requested.entry_counts.entry(key.clone()).or_insert(0) += 1;
             let existing_topic = match &state.name {
                 Some(name) => image.topics.by_name(name),
                 None => image.topics.by_id(&state.topic_id),
@@ -102,7 +102,7 @@ impl RequestedTopics {
     ) -> Result<&'a TopicImage, ResolveError<'a>> {
         let invalid = |message: &str| Err((None, TopicError::new(ErrorCode::InvalidRequest, message)));
         let key = (state.name.clone(), state.topic_id);
-        let is_duplicate = self.by_state.get(&key).is_some_and(|count| *count > 1);
+        let is_duplicate = self.entry_counts.get(&key).is_some_and(|count| *count > 1);
 
         let topic = match (&state.name, state.topic_id) {
             (None, Uuid::ZERO) => return invalid("Neither topic name nor id were specified."),

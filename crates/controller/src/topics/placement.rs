@@ -19,7 +19,7 @@ pub(crate) enum PlacementError {
         "The target replication factor of {wanted} cannot be reached because only {registered} broker(s) are \
          registered or some brokers have all their log directories cordoned."
     )]
-    TooFew {
+    NotEnoughBrokers {
         /// The requested replication factor.
         wanted: usize,
         /// The number of brokers that can host new partitions.
@@ -42,7 +42,10 @@ pub(crate) fn place(
         return Err(PlacementError::AllFenced);
     }
     if racks.brokers < replication_factor {
-        return Err(PlacementError::TooFew { wanted: replication_factor, registered: racks.brokers });
+        return Err(PlacementError::NotEnoughBrokers {
+            wanted: replication_factor,
+            registered: racks.brokers,
+        });
     }
 
     Ok((0..count).map(|_| racks.place(replication_factor)).collect())

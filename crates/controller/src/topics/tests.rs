@@ -20,7 +20,7 @@ fn topic(name: &str, partitions: i32, replication_factor: i16) -> CreatableTopic
     CreatableTopic { name: name.into(), num_partitions: partitions, replication_factor, ..Default::default() }
 }
 
-fn assigned(name: &str, replicas: &[(i32, &[i32])]) -> CreatableTopic {
+fn topic_with_assignment(name: &str, replicas: &[(i32, &[i32])]) -> CreatableTopic {
     let assignments = replicas.iter().map(|(index, ids)| CreatableReplicaAssignment {
         partition_index: *index,
         broker_ids: ids.to_vec(),
@@ -29,7 +29,7 @@ fn assigned(name: &str, replicas: &[(i32, &[i32])]) -> CreatableTopic {
     CreatableTopic { assignments: assignments.collect(), ..topic(name, -1, -1) }
 }
 
-fn configured(name: &str, key: &str, value: Option<&str>) -> CreatableTopic {
+fn topic_with_config(name: &str, key: &str, value: Option<&str>) -> CreatableTopic {
     let config =
         CreatableTopicConfig { name: key.into(), value: value.map(Into::into), ..Default::default() };
     CreatableTopic { configs: vec![config], ..topic(name, 1, 1) }
@@ -63,7 +63,7 @@ fn creates_a_topic_with_partitions_configs_and_id() {
     let mut image = cluster(&[1]);
     let requested = CreatableTopic {
         num_partitions: 3,
-        ..configured("orders", "cleanup.policy", Some(" compact,compact"))
+        ..topic_with_config("orders", "cleanup.policy", Some(" compact,compact"))
     };
 
     let results = create(&mut image, vec![requested]);
@@ -92,7 +92,8 @@ fn creates_a_topic_with_partitions_configs_and_id() {
 #[test]
 fn the_response_has_an_internal_config_only_if_it_was_set() {
     let key = "internal.segment.bytes";
-    let results = create(&mut cluster(&[1]), vec![configured("a", key, Some("1000")), topic("b", 1, 1)]);
+    let results =
+        create(&mut cluster(&[1]), vec![topic_with_config("a", key, Some("1000")), topic("b", 1, 1)]);
     let value = |result: &CreatableTopicResult| {
         result.configs.iter().flatten().find(|config| &*config.name == key).map(|config| config.value.clone())
     };
@@ -172,16 +173,19 @@ fn rejects_invalid_topics_with_kafkas_error_codes() {
         (topic("r", -2, 1), E::InvalidPartitions),
         (topic("r", 10_001, 1), E::PolicyViolation),
         (topic("r", i32::MAX, 1), E::PolicyViolation),
-        (configured("r", "nope", Some("1")), E::InvalidConfig),
-        (configured("r", "retention.ms", Some("x")), E::InvalidConfig),
-        (configured("r", "retention.ms", None), E::InvalidConfig),
-        (CreatableTopic { num_partitions: 1, ..assigned("r", &[(0, &[1])]) }, E::InvalidRequest),
-        (CreatableTopic { replication_factor: 1, ..assigned("r", &[(0, &[1])]) }, E::InvalidRequest),
-        (assigned("r", &[(0, &[9])]), E::InvalidReplicaAssignment),
-        (assigned("r", &[(0, &[1, 1])]), E::InvalidReplicaAssignment),
-        (assigned("r", &[(0, &[])]), E::InvalidReplicaAssignment),
-        (assigned("r", &[(0, &[1]), (2, &[1])]), E::InvalidReplicaAssignment),
-        (assigned("r", &[(0, &[1]), (0, &[1])]), E::InvalidReplicaAssignment),
+        (topic_with_config("r", "nope", Some("1")), E::InvalidConfig),
+        (topic_with_config("r", "retention.ms", Some("x")), E::InvalidConfig),
+        (topic_with_config("r", "retention.ms", None), E::InvalidConfig),
+        (CreatableTopic { num_partitions: 1, ..topic_with_assignment("r", &[(0, &[1])]) }, E::InvalidRequest),
+        (
+            CreatableTopic { replication_factor: 1, ..topic_with_assignment("r", &[(0, &[1])]) },
+            E::InvalidRequest,
+        ),
+        (topic_with_assignment("r", &[(0, &[9])]), E::InvalidReplicaAssignment),
+        (topic_with_assignment("r", &[(0, &[1, 1])]), E::InvalidReplicaAssignment),
+        (topic_with_assignment("r", &[(0, &[])]), E::InvalidReplicaAssignment),
+        (topic_with_assignment("r", &[(0, &[1]), (2, &[1])]), E::InvalidReplicaAssignment),
+        (topic_with_assignment("r", &[(0, &[1]), (0, &[1])]), E::InvalidReplicaAssignment),
     ];
 
     for (requested, expected) in cases {
@@ -208,7 +212,7 @@ fn an_invalid_topic_does_not_fail_the_others() {
 #[test]
 fn an_error_that_repeats_a_long_value_fits_into_the_response() {
     for value in ["x".repeat(32_760), "é".repeat(16_380), format!("x{}", "é".repeat(16_380))] {
-        let topics = vec![configured("a", "cleanup.policy", Some(&value)), topic("b", 1, 1)];
+        let topics = vec![topic_with_config("a", "cleanup.policy", Some(&value)), topic("b", 1, 1)];
         let results = create(&mut cluster(&[1]), topics);
         assert_eq!(Vec::from_iter(results.iter().map(code)), [ErrorCode::InvalidConfig, ErrorCode::None]);
         assert!(results[0].error_message.as_ref().is_some_and(|message| message.len() <= 32_767));
@@ -226,7 +230,7 @@ fn all_partitions_of_a_restored_topic_count_against_the_limit() {
 #[test]
 fn uses_manual_assignments() {
     let mut image = cluster(&[1, 2, 3]);
-    let results = create(&mut image, vec![assigned("a", &[(1, &[3, 1]), (0, &[2, 3])])]);
+    let results = create(&mut image, vec![topic_with_assignment("a", &[(1, &[3, 1]), (0, &[2, 3])])]);
     assert_eq!((results[0].num_partitions, results[0].replication_factor), (2, 2));
     assert_eq!(image.partition("a", 0).map(|p| (p.leader, p.replicas.clone())), Some((2, vec![2, 3])));
     assert_eq!(image.partition("a", 1).map(|p| (p.leader, p.replicas.clone())), Some((3, vec![3, 1])));

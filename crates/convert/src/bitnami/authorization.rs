@@ -46,7 +46,7 @@ pub fn convert(pools: &mut [EffectiveProperties<'_>], cluster: &mut Cluster) {
         }
     } else {
         authorizers.into_iter().for_each(report_authorizer);
-        report_open_controllers(&PropertyByRole::new(ALLOW_EVERYONE, pools, cluster));
+        report_allow_everyone_on_controllers(&PropertyByRole::new(ALLOW_EVERYONE, pools, cluster));
         put(&mut cluster.spec, "authorization", json!({"type": "simple"}));
         put(&mut cluster.spec, "authorization.superUsers", super_user_names(&super_user_lists));
     }
@@ -66,7 +66,7 @@ fn report_authorizer(Property { value, source, .. }: &Property<'_>) {
 }
 
 /// The brokers' properties become `spec.config`, which also applies to dedicated controllers.
-fn report_open_controllers(allow_everyone: &PropertyByRole<'_>) {
+fn report_allow_everyone_on_controllers(allow_everyone: &PropertyByRole<'_>) {
     if allow_everyone.controllers.iter().all(Option::is_some) {
         return;
     }

@@ -11,7 +11,7 @@ use crate::output::{put, resource, text_at};
 use crate::{Outcome, config, names};
 
 /// The sections that define SASL users in older charts, highest precedence first. Some charts read both.
-const LEGACY_LOGINS: [&str; 2] = ["auth.sasl.jaas", "auth.jaas"];
+const LEGACY_JAAS_SECTIONS: [&str; 2] = ["auth.sasl.jaas", "auth.jaas"];
 
 /// The KafkaUsers, and a Secret if the values contain passwords.
 pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
@@ -21,7 +21,7 @@ pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
         chart.values.drop_all(sasl_paths, "no client listener uses SASL");
         return Vec::new();
     };
-    report_other_logins(chart);
+    report_non_client_credentials(chart);
 
     let users = sasl_field(chart, "client.users", "clientUsers");
     let passwords = sasl_field(chart, "client.passwords", "clientPasswords");
@@ -59,16 +59,16 @@ pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
 }
 
 fn sasl_field<'a>(chart: &Chart<'a>, current: &str, legacy: &str) -> Field<'a> {
-    let [newer, older] = LEGACY_LOGINS.map(|prefix| format!("{prefix}.{legacy}"));
+    let [newer, older] = LEGACY_JAAS_SECTIONS.map(|prefix| format!("{prefix}.{legacy}"));
     let field = chart.renamed(&format!("sasl.{current}"), &[newer.as_str(), older.as_str()]);
     // An empty list of users is not the same as the default list.
     if chart.is_legacy && !field.exists() && chart.at(&older).exists() { chart.at(&older) } else { field }
 }
 
-fn report_other_logins(chart: &Chart<'_>) {
+fn report_non_client_credentials(chart: &Chart<'_>) {
     let keys =
         ["oauthbearer", "interBrokerUser", "interBrokerPassword", "zookeeperUser", "zookeeperPassword"];
-    let sections: &[&str] = if chart.is_legacy { &LEGACY_LOGINS } else { &["sasl"] };
+    let sections: &[&str] = if chart.is_legacy { &LEGACY_JAAS_SECTIONS } else { &["sasl"] };
     for section in sections {
         chart.at(section).drop_all(&keys, "only the client users are converted");
     }

@@ -46,7 +46,7 @@ pub fn yaml_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
             return Vec::new();
         }
         for property in text_or_mapping(field) {
-            property.lose::<()>(
+            property.discard::<()>(
                 "chart 32 ignores text that is not a YAML mapping. To apply it, use key: value lines",
             );
         }
@@ -85,7 +85,7 @@ fn embedded<'a>(field: &Field<'a>, key: &str, value: &str) -> Property<'a> {
 pub fn variable(source: Field<'_>) -> Option<Property<'_>> {
     let name = text_at(source.value, "/name");
     let Some(key) = name.strip_prefix("KAFKA_CFG_") else {
-        pods::variable(&source, name);
+        pods::report_env_var(&source, name);
         return None;
     };
 

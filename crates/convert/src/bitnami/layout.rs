@@ -91,7 +91,7 @@ impl<'a> Chart<'a> {
         }
 
         let chart = Self { values, version, is_legacy };
-        chart.report_other_layout();
+        chart.report_ignored_legacy_keys();
         chart
     }
 
@@ -128,7 +128,7 @@ impl<'a> Chart<'a> {
         self.at("kraft.enabled").flag().map_or(has_zookeeper || by_default, |kraft| !kraft)
     }
 
-    fn report_other_layout(&self) {
+    fn report_ignored_legacy_keys(&self) {
         if !self.is_legacy {
             let keys = [
                 "replicaCount",

@@ -95,7 +95,7 @@ fn shared_rule(source: &Field<'_>, cluster: &mut Cluster) {
     if source.at("addExternalClientAccess").flag() != Some(false) {
         peers.push(labeled_clients(source, cluster));
     }
-    let [local, namespaces, remote] = selectors.map(|key| pods::strings(&source.at(key)));
+    let [local, namespaces, remote] = selectors.map(|key| pods::selector_labels(&source.at(key)));
     if !local.is_empty() {
         peers.push(select(local.into()));
     }

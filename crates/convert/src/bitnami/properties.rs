@@ -9,7 +9,7 @@ use crate::config::{self, EffectiveProperties, Property};
 use crate::field::Field;
 use crate::output::put;
 use crate::property::{ALLOW_EVERYONE, AUTHORIZER, SUPER_USERS};
-use crate::validation::check_together;
+use crate::validation::validate_broker_config;
 use crate::value::Properties;
 
 /// The chart values that add broker properties, lowest precedence first, with the chart versions that support
@@ -89,12 +89,12 @@ pub fn convert<'a>(chart: &Chart<'a>, sources: &[Field<'a>], cluster: &mut Clust
     cluster.config.retain(|key, value| broker_configs().all(|config| config.get(key) == Some(&*value)));
 
     for ((pool, mut pool_config), properties) in cluster.pools.iter_mut().zip(configs).zip(&pools) {
-        check_together(&chart.values, &pool_config);
+        validate_broker_config(&chart.values, &pool_config);
         pool_config.retain(|key, value| cluster.config.get(key) != Some(&*value));
         for (key, property) in properties {
             let is_dynamic = ottla_config::keys::broker(key).is_some_and(ottla_config::is_dynamic);
             if is_dynamic && !pool.roles.contains(&"broker") && pool_config.remove(key).is_some() {
-                property.lose::<()>("cannot be set for dedicated controllers alone: set it for all nodes");
+                property.discard::<()>("cannot be set for dedicated controllers alone: set it for all nodes");
             }
         }
         put(&mut pool.spec, "config", pool_config);
@@ -144,7 +144,7 @@ fn additions<'a>(chart: &Chart<'a>, levels: &[&Field<'a>], has_file: bool) -> Ve
                 let reason =
                     format!("{reason}. To apply it, set it in {}", place_for_properties(chart, has_file));
                 for property in formats::text_or_mapping(&field) {
-                    property.lose::<()>(&reason);
+                    property.discard::<()>(&reason);
                 }
                 continue;
             }
@@ -185,14 +185,14 @@ fn applied_variable<'a>(chart: &Chart<'_>, property: Property<'a>, has_file: boo
             place_for_properties(chart, has_file)
         );
         if chart.version.is_none() && !has_file {
-            return property.lose(&format!("{reason}. To confirm the version, pass --chart-version"));
+            return property.discard(&format!("{reason}. To confirm the version, pass --chart-version"));
         }
         property.source.dropped(&reason);
         return None;
     }
 
     if property.source.at("valueFrom").is_set() {
-        return property.lose("its value is not in the input: replace valueFrom with the value");
+        return property.discard("its value is not in the input: replace valueFrom with the value");
     }
     if chart.version.is_none() {
         report_assumed_version(&property.source, &(0..FIRST_WITH_ROLES));
@@ -247,7 +247,7 @@ fn legacy<'a>(chart: &Chart<'a>, has_file: bool) -> Vec<Property<'a>> {
 
         let configured = source.text();
         if !chart.is_legacy || has_file {
-            return property(&configured?).lose(&format!(
+            return property(&configured?).discard(&format!(
                 "ignored by charts from version 24, and when config is set. To apply it, set \
                  {key} in {}",
                 place_for_properties(chart, has_file)

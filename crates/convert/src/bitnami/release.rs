@@ -11,7 +11,7 @@ use crate::output::text_at;
 use crate::value::scalar;
 use crate::{Input, input};
 
-const ELSEWHERE: &str = "can set security and retention settings outside the inline values: copy them into \
+const EXTERNAL_VALUES: &str = "can set security and retention settings outside the inline values: copy them into \
     those, or convert all values as files with --chart-version";
 /// A lower version probably belongs to another chart named `kafka`, such as a wrapper.
 const FIRST_PLAUSIBLE_VERSION: u32 = 10;
@@ -56,7 +56,7 @@ fn flux(root: &Field<'_>) -> Option<Release> {
     let mut release = read(&chart, is_packaged, &template.at("version"), &spec.at("values"))?;
 
     for path in ["valuesFrom", "postRenderers", "chart.spec.valuesFiles", "chart.spec.valuesFile"] {
-        spec.at(path).unsupported(ELSEWHERE);
+        spec.at(path).unsupported(EXTERNAL_VALUES);
     }
 
     let target = spec.at("targetNamespace").text();
@@ -82,7 +82,7 @@ fn argo(root: &Field<'_>, source: &Field<'_>) -> Option<Release> {
         helm.at("values").dropped("Argo CD ignores it when valuesObject is set");
     }
     for key in ["valueFiles", "parameters", "fileParameters"] {
-        helm.at(key).unsupported(ELSEWHERE);
+        helm.at(key).unsupported(EXTERNAL_VALUES);
     }
 
     release.name = helm.at("releaseName").or(root.at("metadata.name")).text();
@@ -101,7 +101,7 @@ fn read(chart: &Field<'_>, is_packaged: bool, version: &Field<'_>, inline: &Fiel
 
     let is_direct = is_named_kafka && is_packaged && is_nested != Some(true);
     if !is_direct {
-        chart.unsupported(&format!("the values.yaml of this chart {ELSEWHERE}"));
+        chart.unsupported(&format!("the values.yaml of this chart {EXTERNAL_VALUES}"));
     }
 
     let version = scalar(version.value).and_then(|text| major(&text)).filter(|_| is_direct);

@@ -60,7 +60,7 @@ fn max_pool_name(root: &Field<'_>, pools: &[&Document], cluster: &str) -> usize 
         .filter(|listener| text_at(listener, "/type") != "internal")
         .map(|listener| text_at(listener, "/name").len());
     // A reserved listener name grows by one character.
-    names::pool_limit(cluster, (nodes - 1).max(0), name_lengths.max().unwrap_or(0) + 1)
+    names::max_pool_name_len(cluster, (nodes - 1).max(0), name_lengths.max().unwrap_or(0) + 1)
 }
 
 fn node_pool(document: &Document, kafka: &Field<'_>, cluster: &mut Cluster) {
@@ -117,7 +117,7 @@ fn add(
     container.at("volumeMounts").dropped(pods::EXTRAS);
     source.at("template.initContainer").dropped("the operator manages its own");
     for variable in container.at("env").items() {
-        pods::variable(&variable, text_at(variable.value, "/name"));
+        pods::report_env_var(&variable, text_at(variable.value, "/name"));
     }
 
     let template = inherited("template.perPodService");

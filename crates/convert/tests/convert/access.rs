@@ -16,7 +16,11 @@ fn allow_everyone_is_enabled_only_by_the_literal_true() {
 #[test]
 fn a_super_user_that_was_not_in_effect_is_not_added() {
     let quoted = format!("extraConfig: |\n  {AUTHORIZER}\n  super.users=\"User:eve\"");
-    check(&waived(&quoted, "extraConfig[super.users]"), "/0/spec/authorization", "{type: simple}");
+    check(
+        &convert_with_allow_drop(&quoted, "extraConfig[super.users]"),
+        "/0/spec/authorization",
+        "{type: simple}",
+    );
 
     let emptied = "authorizerClassName: kafka.security.authorizer.AclAuthorizer\nsuperUsers: ''";
     check(&converted_with(emptied, &chart(20)), "/0/spec/authorization", "{type: simple}");
@@ -36,7 +40,7 @@ broker:
     let conversion = converted_with(&values, &chart(31));
     for key in ["super.users", ALLOW_EVERYONE] {
         assert!(
-            has(&conversion, Outcome::Changed, &format!("broker.extraConfig[{key}]")),
+            has_finding(&conversion, Outcome::Changed, &format!("broker.extraConfig[{key}]")),
             "{}",
             conversion.report()
         );
@@ -53,8 +57,8 @@ fn mtls_in_an_old_chart_also_covers_its_tls_listener() {
 #[test]
 fn an_empty_host_does_not_become_all_hosts() {
     let conversion =
-        attempt(&[file(SECURED.replace("operation: Write", "operation: Write, host: ''"))]).unwrap();
-    assert!(has(&conversion, Outcome::Invalid, "spec.authorization.acls[0].host"));
+        try_convert(&[file(SECURED.replace("operation: Write", "operation: Write, host: ''"))]).unwrap();
+    assert!(has_finding(&conversion, Outcome::Invalid, "spec.authorization.acls[0].host"));
 }
 
 #[test]
@@ -67,6 +71,6 @@ fn mtls_on_a_disabled_external_listener_still_covers_the_client_listener() {
 fn tls_is_reported_where_it_required_client_certificates() {
     for (version, expected) in [(11, true), (20, false)] {
         let conversion = converted_with("auth: {clientProtocol: tls}", &chart(version));
-        assert_eq!(has(&conversion, Outcome::Changed, "auth.clientProtocol"), expected, "{version}");
+        assert_eq!(has_finding(&conversion, Outcome::Changed, "auth.clientProtocol"), expected, "{version}");
     }
 }

@@ -27,7 +27,7 @@ fn values_are_found_under_an_umbrella_chart() {
         "/4/spec",
         "{cluster: market, partitions: 3, replicas: 2, deletionPolicy: Retain, config: {cleanup.policy: compact}}",
     );
-    assert!(has(&conversion, Outcome::Dropped, "storefront"));
+    assert!(has_finding(&conversion, Outcome::Dropped, "storefront"));
     assert_eq!(converted(&UMBRELLA.replace("\nkafka:", "\nbus:")).resources, conversion.resources);
 }
 
@@ -90,7 +90,7 @@ fn unsupported_settings_require_allow_drop() {
             "externalAccess.controller.service.loadBalancerSourceRanges",
         ),
     ] {
-        waived(&format!("controller: {{replicaCount: 1}}\n{values}"), path);
+        convert_with_allow_drop(&format!("controller: {{replicaCount: 1}}\n{values}"), path);
     }
 }
 
@@ -107,8 +107,8 @@ fn internal_load_balancers_get_no_public_bootstrap() {
 #[test]
 fn unused_security_settings_do_not_require_allow_drop() {
     let conversion = converted("sasl: {}\ntls: {type: JKS}\nnetworkPolicy: {addExternalClientAccess: true}");
-    assert!(has(&conversion, Outcome::Dropped, "tls"));
-    assert!(has(&conversion, Outcome::Dropped, "networkPolicy.addExternalClientAccess"));
+    assert!(has_finding(&conversion, Outcome::Dropped, "tls"));
+    assert!(has_finding(&conversion, Outcome::Dropped, "networkPolicy.addExternalClientAccess"));
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn old_defaults_need_the_chart_version() {
     let conversion = converted(values);
     check(&conversion, "/0/spec/config", "{log.segment.bytes: 2000000, default.replication.factor: 1}");
     check(&conversion, "/0/spec/listeners/0/tls", "true");
-    assert!(has(&conversion, Outcome::Changed, "logRetentionBytes"));
+    assert!(has_finding(&conversion, Outcome::Changed, "logRetentionBytes"));
     let conversion = converted_with(values, &Options { chart_version: Some(20), ..Options::default() });
     check(&conversion, "/0/spec/config/log.retention.bytes", "1073741824");
     check(&conversion, "/0/spec/nodePools/1/roles", "[controller]");
@@ -131,7 +131,7 @@ fn ambiguous_authentication_default_requires_the_chart_version() {
         "{replicaCount: 3, zookeeper: {enabled: true}}",
         "auth: {interBrokerProtocol: tls}",
     ] {
-        let conversion = attempt(&[file(values)]).unwrap();
+        let conversion = try_convert(&[file(values)]).unwrap();
         assert!(
             conversion.resources.is_empty() && conversion.report().contains("pass --chart-version"),
             "{values}"
@@ -143,11 +143,11 @@ fn ambiguous_authentication_default_requires_the_chart_version() {
 #[test]
 fn files_are_merged_only_in_a_known_order() {
     let files = [file(UMBRELLA), file("kafka: {controller: {replicaCount: 5}}")];
-    let conversion = attempt(&files).unwrap();
+    let conversion = try_convert(&files).unwrap();
     check(&conversion, "/0/spec/nodePools/0/replicas", "5");
     check(&conversion, "/0/metadata/name", "market");
     let directory_files = files.map(|input| Input { from_directory: true, ..input });
-    assert!(matches!(attempt(&directory_files), Err(ConvertError::SeveralValues(_))));
+    assert!(matches!(try_convert(&directory_files), Err(ConvertError::SeveralValues(_))));
 }
 
 #[test]
@@ -158,12 +158,12 @@ broker: {replicaCount: 1, extraConfig: 'super.users=User:a'}";
     let conversion = converted(values);
     let path = "controller.extraConfig[super.users]";
     check(&conversion, "/0/spec/authorization/superUsers", "[a]");
-    assert!(has(&conversion, Outcome::Dropped, path));
+    assert!(has_finding(&conversion, Outcome::Dropped, path));
 
     let combined = values.replace("true", "false");
     for list in ["", "super.users=User:a"] {
-        let conversion = attempt(&[file(combined.replace("super.users=User:a", list))]).unwrap();
-        assert!(has(&conversion, Outcome::Invalid, path));
+        let conversion = try_convert(&[file(combined.replace("super.users=User:a", list))]).unwrap();
+        assert!(has_finding(&conversion, Outcome::Invalid, path));
     }
     converted(&combined.replace("=User:a", "=User:a;User:ANONYMOUS"));
 }
@@ -180,16 +180,18 @@ externalAccess: {enabled: true, controller: {service: {annotations: {team: b}}}}
 
 #[test]
 fn templates_in_metadata_are_not_copied() {
-    let conversion =
-        waived("controller: {podLabels: {a: '{{ .Release.Name }}', b: c}}", "controller.podLabels.a");
+    let conversion = convert_with_allow_drop(
+        "controller: {podLabels: {a: '{{ .Release.Name }}', b: c}}",
+        "controller.podLabels.a",
+    );
     check(&conversion, "/0/spec/nodePools/0/pods/metadata/labels", "{b: c}");
-    let conversion = attempt(&[file("controller: {nodeSelector: {a: '{{ .Values.a }}'}}")]).unwrap();
-    assert!(has(&conversion, Outcome::Invalid, "controller.nodeSelector.a"));
+    let conversion = try_convert(&[file("controller: {nodeSelector: {a: '{{ .Values.a }}'}}")]).unwrap();
+    assert!(has_finding(&conversion, Outcome::Invalid, "controller.nodeSelector.a"));
 }
 
 #[test]
 fn users_need_no_change_for_another_scram_mechanism() {
-    assert!(!has(&converted("sasl: {client: {users: [a]}}"), Outcome::Changed, "sasl.client.users"));
+    assert!(!has_finding(&converted("sasl: {client: {users: [a]}}"), Outcome::Changed, "sasl.client.users"));
 }
 
 #[test]
@@ -212,8 +214,8 @@ fn passwords_are_split_as_the_chart_splits_them() {
 fn only_kafka_security_jvm_options_require_allow_drop() {
     let jmx = "-Dcom.sun.management.jmxremote.authenticate=false -Dcom.sun.management.jmxremote.ssl=false";
     let values = |options: &str| format!("extraEnvVars: [{{name: KAFKA_JMX_OPTS, value: '{options}'}}]");
-    assert!(has(&converted(&values(jmx)), Outcome::Dropped, "extraEnvVars[0]"));
-    waived(&values("-Da=b -Djava.security.auth.login.config=/jaas"), "extraEnvVars[0]");
+    assert!(has_finding(&converted(&values(jmx)), Outcome::Dropped, "extraEnvVars[0]"));
+    convert_with_allow_drop(&values("-Da=b -Djava.security.auth.login.config=/jaas"), "extraEnvVars[0]");
 }
 
 #[test]
@@ -222,16 +224,19 @@ fn a_key_that_only_holds_anchors_is_dropped() {
                   provisioning: {enabled: true, topics: [{name: orders, config: *topic}]}";
     let conversion = converted(values);
 
-    assert!(has(&conversion, Outcome::Dropped, "defaults") && conversion.yaml().contains("86400000"));
-    waived(&values.replace("*topic", "{}"), "defaults");
+    assert!(has_finding(&conversion, Outcome::Dropped, "defaults") && conversion.yaml().contains("86400000"));
+    convert_with_allow_drop(&values.replace("*topic", "{}"), "defaults");
 }
 
 #[test]
 fn a_used_anchor_does_not_exempt_a_sensitive_setting() {
     let values = |block: &str| format!("{block}\nkraft: {{enabled: true}}\nunrelated: *a");
 
-    waived(&values("contoller:\n  resources: &a {cpu: 1}\n  tls: &t {type: PEM}"), "contoller");
-    waived(&values("defaults:\n  retention.ms: &a 5"), "defaults");
+    convert_with_allow_drop(
+        &values("contoller:\n  resources: &a {cpu: 1}\n  tls: &t {type: PEM}"),
+        "contoller",
+    );
+    convert_with_allow_drop(&values("defaults:\n  retention.ms: &a 5"), "defaults");
     converted(&values("x-defaults:\n  retention.ms: &a 5"));
 }
 
@@ -246,11 +251,11 @@ fn anchor_only_key_is_dropped_only_if_anchor_only_in_every_document() {
         ("{kraft: {enabled: true}, defaults: {tls: true}}", Outcome::Unsupported),
     ] {
         for texts in [[anchors_only, other], [other, anchors_only]] {
-            let files = attempt(&texts.map(file)).unwrap();
-            assert!(has(&files, outcome, "defaults"), "{texts:?}");
+            let files = try_convert(&texts.map(file)).unwrap();
+            assert!(has_finding(&files, outcome, "defaults"), "{texts:?}");
 
-            let documents = attempt(&[file(texts.join("\n---\n"))]).unwrap();
-            assert!(has(&documents, outcome, "defaults"), "{texts:?}");
+            let documents = try_convert(&[file(texts.join("\n---\n"))]).unwrap();
+            assert!(has_finding(&documents, outcome, "defaults"), "{texts:?}");
         }
     }
 }
@@ -258,10 +263,11 @@ fn anchor_only_key_is_dropped_only_if_anchor_only_in_every_document() {
 #[test]
 fn a_duplicate_topic_is_reported_with_both_paths() {
     let values = "provisioning: {enabled: true, topics: [{name: a}, {name: b}, {name: a}]}";
-    let conversion = attempt(&[file(values)]).unwrap();
+    let conversion = try_convert(&[file(values)]).unwrap();
 
     assert!(
-        conversion.resources.is_empty() && has(&conversion, Outcome::Invalid, "provisioning.topics[2].name")
+        conversion.resources.is_empty()
+            && has_finding(&conversion, Outcome::Invalid, "provisioning.topics[2].name")
     );
     assert!(conversion.report().contains("topic a is already defined at provisioning.topics[0]"));
 }

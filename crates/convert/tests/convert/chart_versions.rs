@@ -8,15 +8,19 @@ fn properties_that_the_chart_ignores_are_dropped() {
     {
         let conversion = converted_with(values, &chart(version));
         check(&conversion, "/0/spec/config/num.partitions", expected);
-        assert!(has(&conversion, Outcome::Dropped, &format!("{ignored_key}[num.partitions]")));
+        assert!(has_finding(&conversion, Outcome::Dropped, &format!("{ignored_key}[num.partitions]")));
         assert!(conversion.report().contains(&format!("set it in {effective_key}")));
 
         let retention = file(values.replace("num.partitions", "log.retention.hours"));
         let conversion = ottla_convert::convert(&[retention], &chart(version)).unwrap();
-        assert!(has(&conversion, Outcome::Unsupported, &format!("{ignored_key}[log.retention.hours]")));
+        assert!(has_finding(
+            &conversion,
+            Outcome::Unsupported,
+            &format!("{ignored_key}[log.retention.hours]")
+        ));
     }
 
-    assert!(has(&attempt(&[file(values)]).unwrap(), Outcome::Invalid, ""));
+    assert!(has_finding(&try_convert(&[file(values)]).unwrap(), Outcome::Invalid, ""));
 }
 
 #[test]
@@ -37,7 +41,7 @@ fn the_network_policy_follows_the_chart_version() {
     let peers = "[{ipBlock: {cidr: 10.0.0.0/8}}]";
     let restricted = values(&format!("enabled: true, externalAccess: {{from: {peers}}}"));
     check(&converted_with(&restricted, &chart(26)), "/0/spec/listeners/1/allowFrom", peers);
-    waived(&restricted, "networkPolicy.externalAccess.from");
+    convert_with_allow_drop(&restricted, "networkPolicy.externalAccess.from");
 }
 
 const VARIABLES: &str = "extraEnvVars:
@@ -65,11 +69,11 @@ fn variables_have_no_effect_where_the_chart_mounts_a_file() {
 #[test]
 fn env_vars_apply_to_old_charts_and_are_an_error_if_the_version_is_unknown() {
     check(&converted_with(VARIABLES, &chart(23)), RETENTION, "1");
-    assert!(has(&attempt(&[file(VARIABLES)]).unwrap(), Outcome::Unsupported, "extraEnvVars[0]"));
+    assert!(has_finding(&try_convert(&[file(VARIABLES)]).unwrap(), Outcome::Unsupported, "extraEnvVars[0]"));
 
     let indirect = file(VARIABLES.replace("value: '1'", "valueFrom: {a: b}"));
     let conversion = ottla_convert::convert(&[indirect], &chart(23)).unwrap();
-    assert!(has(&conversion, Outcome::Unsupported, "extraEnvVars[0]"));
+    assert!(has_finding(&conversion, Outcome::Unsupported, "extraEnvVars[0]"));
 }
 
 #[test]
@@ -83,7 +87,7 @@ fn chart_32_reads_text_only_as_yaml() {
             let options = Options { allow_drop: vec![path.clone()], ..chart(32) };
             let conversion = converted_with(&format!("{key}: |\n  {text}\n"), &options);
             check(&conversion, RETENTION, "null");
-            assert!(has(&conversion, Outcome::Dropped, &path));
+            assert!(has_finding(&conversion, Outcome::Dropped, &path));
         }
     }
 }
@@ -91,15 +95,15 @@ fn chart_32_reads_text_only_as_yaml() {
 #[test]
 fn config_replaces_extra_config() {
     let values = "config: num.partitions=2\nextraConfig: log.retention.hours=1";
-    check(&waived(values, "extraConfig[log.retention.hours]"), RETENTION, "null");
+    check(&convert_with_allow_drop(values, "extraConfig[log.retention.hours]"), RETENTION, "null");
 }
 
 #[test]
 fn properties_that_depend_on_an_unknown_version_are_reported() {
     for (key, version) in [("extraConfig", 31), ("extraConfigYaml", 31), ("overrideConfiguration", 32)] {
         let values = format!("{key}: {{log.retention.hours: 1}}");
-        assert!(has(&converted(&values), Outcome::Changed, key));
-        assert!(!has(&converted_with(&values, &chart(version)), Outcome::Changed, key));
+        assert!(has_finding(&converted(&values), Outcome::Changed, key));
+        assert!(!has_finding(&converted_with(&values, &chart(version)), Outcome::Changed, key));
     }
 }
 
@@ -107,7 +111,7 @@ fn properties_that_depend_on_an_unknown_version_are_reported() {
 fn ignored_plaintext_protocol_map_does_not_require_allow_drop() {
     let conversion =
         converted_with("extraConfig: listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT", &chart(32));
-    assert!(has(&conversion, Outcome::Dropped, "extraConfig[listener.security.protocol.map]"));
+    assert!(has_finding(&conversion, Outcome::Dropped, "extraConfig[listener.security.protocol.map]"));
 }
 
 #[test]
@@ -125,10 +129,13 @@ fn both_spellings_of_the_old_sasl_keys_are_read() {
 fn a_template_in_yaml_text_affects_only_its_property() {
     let values = |line: &str| format!("overrideConfiguration: |\n  log.retention.hours: 1\n  {line}\n");
     check(&converted(&values(r#"advertised.listeners: "A://{{ include "a" . }}:1""#)), RETENTION, "1");
-    waived(&values("num.partitions: {{ .Values.a }}"), "overrideConfiguration[num.partitions]");
+    convert_with_allow_drop(
+        &values("num.partitions: {{ .Values.a }}"),
+        "overrideConfiguration[num.partitions]",
+    );
 
     for line in ["{{- if .Values.a }}", "{{ .Values.a }}: 1"] {
-        let conversion = attempt(&[file(values(line))]).unwrap();
-        assert!(has(&conversion, Outcome::Invalid, "overrideConfiguration"), "{line}");
+        let conversion = try_convert(&[file(values(line))]).unwrap();
+        assert!(has_finding(&conversion, Outcome::Invalid, "overrideConfiguration"), "{line}");
     }
 }

@@ -45,7 +45,7 @@ fn encoding_and_syntax_do_not_affect_the_output() {
                 .replace("        tls: true", "        <<: *apps"),
         ),
     ] {
-        assert_eq!(attempt(&[input]).unwrap().resources, converted(SECURED).resources);
+        assert_eq!(try_convert(&[input]).unwrap().resources, converted(SECURED).resources);
     }
 }
 
@@ -53,8 +53,8 @@ fn encoding_and_syntax_do_not_affect_the_output() {
 fn duplicate_keys_are_reported() {
     let conversion = converted(&SECURED.replace("partitions: 4", "partitions: 4, partitions: 5"));
     check(&conversion, "/1/spec/partitions", "5");
-    assert!(has(&conversion, Outcome::Dropped, "spec.partitions"));
-    waived(&SECURED.replace("807}", "807}, config: {}"), "spec.config");
+    assert!(has_finding(&conversion, Outcome::Dropped, "spec.partitions"));
+    convert_with_allow_drop(&SECURED.replace("807}", "807}, config: {}"), "spec.config");
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn an_unknown_field_is_copied_or_reported_wherever_it_is() {
             let Some(Value::Object(map)) = input.pointer_mut(&pointer) else { continue };
             map.insert("novelty".to_owned(), "1".into());
 
-            let conversion = attempt(&[file(input.to_string())]).unwrap();
+            let conversion = try_convert(&[file(input.to_string())]).unwrap();
             assert!(
                 conversion.report().contains("novelty") || conversion.yaml().contains("novelty"),
                 "{pointer}"
@@ -78,7 +78,8 @@ fn an_unknown_field_is_copied_or_reported_wherever_it_is() {
 fn no_value_is_ignored() {
     for original in [SECURED, ZOOKEEPER, &UMBRELLA.replace("storefront: {replicas: 2}", "")].map(documents) {
         let result = |input: &Value| {
-            attempt(&[file(input.to_string())]).map(|conversion| (conversion.resources, conversion.findings))
+            try_convert(&[file(input.to_string())])
+                .map(|conversion| (conversion.resources, conversion.findings))
         };
         let unchanged = result(&original);
 
@@ -119,7 +120,7 @@ fn unusable_files_are_rejected_with_a_reason() {
         (file("[".repeat(100_000)), "nested too deeply"),
         (file(aliases), "expands to too much data"),
     ] {
-        let error = attempt(&[input]).unwrap_err().to_string();
+        let error = try_convert(&[input]).unwrap_err().to_string();
         assert!(
             error.starts_with("input.yaml: ") != expected.starts_with("found") && error.contains(expected),
             "{error}"

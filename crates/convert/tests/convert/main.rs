@@ -23,7 +23,7 @@ fn chart(version: u32) -> Options {
     Options { chart_version: Some(version), ..Options::default() }
 }
 
-fn attempt(inputs: &[Input]) -> Result<Conversion, ConvertError> {
+fn try_convert(inputs: &[Input]) -> Result<Conversion, ConvertError> {
     ottla_convert::convert(inputs, &Options::default())
 }
 
@@ -41,21 +41,21 @@ fn converted(text: &str) -> Conversion {
 
 /// Asserts that this field fails the conversion, then converts again with `--allow-drop` for it.
 #[track_caller]
-fn waived(text: &str, path: &str) -> Conversion {
-    let rejected = attempt(&[file(text)]).unwrap();
+fn convert_with_allow_drop(text: &str, path: &str) -> Conversion {
+    let rejected = try_convert(&[file(text)]).unwrap();
     assert!(
-        rejected.resources.is_empty() && has(&rejected, Outcome::Unsupported, path),
+        rejected.resources.is_empty() && has_finding(&rejected, Outcome::Unsupported, path),
         "{path}: {}",
         rejected.report()
     );
 
     let conversion =
         converted_with(text, &Options { allow_drop: vec![path.to_owned()], ..Options::default() });
-    assert!(has(&conversion, Outcome::Dropped, path));
+    assert!(has_finding(&conversion, Outcome::Dropped, path));
     conversion
 }
 
-fn has(conversion: &Conversion, outcome: Outcome, path: &str) -> bool {
+fn has_finding(conversion: &Conversion, outcome: Outcome, path: &str) -> bool {
     conversion.findings.iter().any(|finding| finding.outcome == outcome && finding.path == path)
 }
 

@@ -40,12 +40,14 @@ fn a_release_provides_values_version_name_and_namespace() {
 
 #[test]
 fn external_values_require_allow_drop() {
-    waived(&format!("{FLUX}  valuesFrom: [{{kind: Secret, name: a}}]"), "spec.valuesFrom");
+    convert_with_allow_drop(&format!("{FLUX}  valuesFrom: [{{kind: Secret, name: a}}]"), "spec.valuesFrom");
     for key in ["valueFiles", "parameters", "fileParameters"] {
-        waived(&format!("{ARGO}      {key}: [a]"), &format!("spec.source.helm.{key}"));
+        convert_with_allow_drop(&format!("{ARGO}      {key}: [a]"), &format!("spec.source.helm.{key}"));
     }
-    let conversion =
-        waived(&FLUX.replace("replicaCount: 2", "kafka: {kraft: {enabled: true}}"), "spec.chart.spec.chart");
+    let conversion = convert_with_allow_drop(
+        &FLUX.replace("replicaCount: 2", "kafka: {kraft: {enabled: true}}"),
+        "spec.chart.spec.chart",
+    );
     check(&conversion, "/0/spec/listeners/0/authentication/type", "sasl");
 }
 
@@ -57,12 +59,15 @@ fn unclear_releases_are_rejected() {
         (ARGO.replace("replicaCount: 2", "text"), "one mapping"),
         (format!("{FLUX}---\n{UMBRELLA}"), "cannot be combined"),
     ] {
-        let conversion = attempt(&[file(text)]).unwrap();
+        let conversion = try_convert(&[file(text)]).unwrap();
         assert!(
             conversion.resources.is_empty() && conversion.report().contains(message),
             "{}",
             conversion.report()
         );
     }
-    assert!(matches!(attempt(&[file(FLUX.replace("kafka", "kafka-ui"))]), Err(ConvertError::NothingFound)));
+    assert!(matches!(
+        try_convert(&[file(FLUX.replace("kafka", "kafka-ui"))]),
+        Err(ConvertError::NothingFound)
+    ));
 }

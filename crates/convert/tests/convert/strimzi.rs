@@ -75,15 +75,21 @@ fn unsupported_settings_require_allow_drop() {
             "spec.kafka.listeners[0].networkPolicyPeers[0].podSelector.app",
         ),
     ] {
-        waived(&SECURED.replace(from, to), path);
+        convert_with_allow_drop(&SECURED.replace(from, to), path);
     }
 }
 
 #[test]
 fn dropping_a_plugin_does_not_leave_the_cluster_unsecured() {
-    let conversion = waived(&SECURED.replace("{type: tls}}", "{type: custom}}"), "spec.kafka.listeners[0]");
+    let conversion = convert_with_allow_drop(
+        &SECURED.replace("{type: tls}}", "{type: custom}}"),
+        "spec.kafka.listeners[0]",
+    );
     check(&conversion, "/0/spec/listeners/0/name", "vans");
-    let conversion = waived(&SECURED.replace("{type: simple,", "{type: opa,"), "spec.kafka.authorization");
+    let conversion = convert_with_allow_drop(
+        &SECURED.replace("{type: simple,", "{type: opa,"),
+        "spec.kafka.authorization",
+    );
     check(&conversion, "/0/spec/authorization/type", "simple");
 }
 
@@ -113,8 +119,8 @@ fn oauth_needs_an_audience() {
         "/0/spec/listeners/0/authentication/oauth",
         "{issuer: idp, audience: k, jwksUrl: 'https://idp.example/keys'}",
     );
-    waived(&with(""), "spec.kafka.listeners[0]");
-    waived(
+    convert_with_allow_drop(&with(""), "spec.kafka.listeners[0]");
+    convert_with_allow_drop(
         &with(", checkAudience: true, customClaimCheck: x"),
         "spec.kafka.listeners[0].authentication.customClaimCheck",
     );
@@ -124,7 +130,7 @@ fn oauth_needs_an_audience() {
 fn properties_that_strimzi_ignores_stay_without_effect() {
     let conversion = converted(&SECURED.replace("log.retention.ms: -1", "super.users: 'User:eve'"));
     assert!(
-        has(&conversion, Outcome::Dropped, "spec.kafka.config[super.users]")
+        has_finding(&conversion, Outcome::Dropped, "spec.kafka.config[super.users]")
             && !conversion.yaml().contains("User:eve")
     );
 }
@@ -198,7 +204,7 @@ fn incomplete_or_contradictory_clusters_are_rejected() {
         (&SECURED.replace("log.retention.ms: -1", "log.retention.ms: 0"), "must not be 0"),
         (&SECURED.replace("size: 1Gi", "size: 1GB"), "spec.storage.size: must be a quantity"),
     ] {
-        let conversion = attempt(&[file(text)]).unwrap();
+        let conversion = try_convert(&[file(text)]).unwrap();
         assert!(
             conversion.resources.is_empty() && conversion.report().contains(expected),
             "{}",
@@ -206,7 +212,7 @@ fn incomplete_or_contradictory_clusters_are_rejected() {
         );
     }
 
-    assert!(matches!(attempt(&[file(SECURED), file(parts[3])]), Err(ConvertError::Duplicate(_))));
+    assert!(matches!(try_convert(&[file(SECURED), file(parts[3])]), Err(ConvertError::Duplicate(_))));
 }
 
 #[test]
@@ -214,20 +220,20 @@ fn dropping_the_token_type_check_requires_allow_drop() {
     let oauth = "{type: oauth, validIssuerUri: idp, jwksEndpointUri: 'https://idp.example/keys', clientId: k";
     for rest in ["", ", checkAccessTokenType: true"] {
         let text = SECURED.replace("{type: tls}}", &[oauth, ", checkAudience: true", rest, "}}"].concat());
-        waived(&text, "spec.kafka.listeners[0].authentication.checkAccessTokenType");
+        convert_with_allow_drop(&text, "spec.kafka.listeners[0].authentication.checkAccessTokenType");
     }
 }
 
 #[test]
 fn a_misspelled_kind_or_api_version_is_an_error() {
     for typo in ["kind: KafkaTopik", "kind: kafkatopic", "knd: KafkaTopic"] {
-        waived(&SECURED.replace("kind: KafkaTopic", typo), "kind");
+        convert_with_allow_drop(&SECURED.replace("kind: KafkaTopic", typo), "kind");
     }
     for typo in ["kafka.strimzi.com/v1beta2", "kafka.strmzi.io/v1beta2", ""] {
-        let conversion = attempt(&[file(SECURED.replace("kafka.strimzi.io/v1beta2", typo))]).unwrap();
-        assert!(has(&conversion, Outcome::Invalid, "apiVersion"), "{typo}");
+        let conversion = try_convert(&[file(SECURED.replace("kafka.strimzi.io/v1beta2", typo))]).unwrap();
+        assert!(has_finding(&conversion, Outcome::Invalid, "apiVersion"), "{typo}");
     }
-    assert!(has(&converted(&SECURED.replace("KafkaTopic", "KafkaBridge")), Outcome::Dropped, ""));
+    assert!(has_finding(&converted(&SECURED.replace("KafkaTopic", "KafkaBridge")), Outcome::Dropped, ""));
 }
 
 #[test]
@@ -240,9 +246,12 @@ fn tls_properties_are_adapted_to_operator_certificates() {
         "/0/spec/config/ssl.cipher.suites",
         &format!("{suites},TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"),
     );
-    assert!(has(&conversion, Outcome::Changed, "spec.kafka.config[ssl.cipher.suites]"));
+    assert!(has_finding(&conversion, Outcome::Changed, "spec.kafka.config[ssl.cipher.suites]"));
 
-    waived(&with("ssl.enabled.protocols: TLSv1.2"), "spec.kafka.config[ssl.enabled.protocols]");
+    convert_with_allow_drop(
+        &with("ssl.enabled.protocols: TLSv1.2"),
+        "spec.kafka.config[ssl.enabled.protocols]",
+    );
 }
 
 #[test]
@@ -250,15 +259,22 @@ fn preallocation_is_not_carried_over() {
     let text = SECURED.replace("log.retention.ms: -1", "log.preallocate: true");
     let conversion = converted(&text.replace("807}", "807, preallocate: true}"));
     assert!(!conversion.yaml().contains("preallocate"));
-    assert!(has(&conversion, Outcome::Dropped, "spec.kafka.config[log.preallocate]"));
-    assert!(has(&conversion, Outcome::Dropped, "spec.config.preallocate"));
+    assert!(has_finding(&conversion, Outcome::Dropped, "spec.kafka.config[log.preallocate]"));
+    assert!(has_finding(&conversion, Outcome::Dropped, "spec.config.preallocate"));
 }
 
 #[test]
 fn only_security_plugins_require_allow_drop() {
     let with = |key: &str| SECURED.replace("log.retention.ms: -1", &format!("{key}: org.example.Custom"));
     let conversion = converted(&with("group.share.persister.class.name"));
-    assert!(has(&conversion, Outcome::Dropped, "spec.kafka.config[group.share.persister.class.name]"));
+    assert!(has_finding(
+        &conversion,
+        Outcome::Dropped,
+        "spec.kafka.config[group.share.persister.class.name]"
+    ));
 
-    waived(&with("create.topic.policy.class.name"), "spec.kafka.config[create.topic.policy.class.name]");
+    convert_with_allow_drop(
+        &with("create.topic.policy.class.name"),
+        "spec.kafka.config[create.topic.policy.class.name]",
+    );
 }

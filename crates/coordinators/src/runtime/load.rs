@@ -74,7 +74,7 @@ pub(super) fn replay(
 
         replayed
             .and(if offset == read_offset { Err(LoadError::Stuck { offset, end }) } else { Ok(()) })
-            .inspect_err(|error| log.report_damage(read_offset, byte_position, error))?;
+            .inspect_err(|error| log.report_corruption(read_offset, byte_position, error))?;
     }
     Ok(end)
 }

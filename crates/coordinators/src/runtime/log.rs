@@ -32,5 +32,5 @@ pub trait StateLog: Send + Sync {
 
     /// Reports a batch that cannot be replayed. It starts `skipped` bytes into the data that was read at
     /// `offset`.
-    fn report_damage(&self, offset: i64, skipped: usize, error: &dyn Display);
+    fn report_corruption(&self, offset: i64, skipped: usize, error: &dyn Display);
 }

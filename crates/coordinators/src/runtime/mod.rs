@@ -70,14 +70,14 @@ pub struct Runtime<M: StateMachine> {
     loaded_end: Option<i64>,
     replicated: usize,
     appended: usize,
-    open: Option<BatchBuilder>,
+    open_batch: Option<BatchBuilder>,
     /// The end offset and end position of each unreplicated batch.
     batches: VecDeque<(i64, usize)>,
     /// Deferred responses, each with the position that it waits for and its deadline.
     responses: VecDeque<(usize, i64, DeferredResponse)>,
     commands: VecDeque<(usize, M::Command)>,
     /// A position and an offset: once the position is replicated, the log can be deleted below the offset.
-    superseded: Option<(usize, i64)>,
+    pending_deletion: Option<(usize, i64)>,
 }
 
 impl<M: StateMachine> Runtime<M> {
@@ -94,13 +94,13 @@ impl<M: StateMachine> Runtime<M> {
                 now,
                 epoch,
                 image,
-                author: batch_kind,
+                batch_kind,
                 atomic_groups,
                 undos,
                 responses,
                 commands,
-                supersedes: false,
-                hold: None,
+                is_full_snapshot: false,
+                active_pause: None,
             },
             log,
             commit_timeout_ms: settings.commit_timeout_ms,
@@ -108,11 +108,11 @@ impl<M: StateMachine> Runtime<M> {
             loaded_end: Some(end),
             replicated: 0,
             appended: 0,
-            open: None,
+            open_batch: None,
             batches: VecDeque::new(),
             responses: VecDeque::new(),
             commands: VecDeque::new(),
-            superseded: None,
+            pending_deletion: None,
         })
     }
 
@@ -123,13 +123,17 @@ impl<M: StateMachine> Runtime<M> {
 
     /// The high watermark at which [`Runtime::advance`] has something to do.
     pub fn awaited_offset(&self) -> Option<i64> {
-        self.loaded_end.or(self.batches.front().filter(|_| self.context.hold.is_none()).map(|(end, _)| *end))
+        self.loaded_end.or(self
+            .batches
+            .front()
+            .filter(|_| self.context.active_pause.is_none())
+            .map(|(end, _)| *end))
     }
 
     /// When [`Runtime::advance`] is due, on the monotonic clock.
     pub fn next_deadline(&self) -> i64 {
         let earliest = self.responses.front().map_or(i64::MAX, |(_, deadline, _)| *deadline);
-        let earliest = self.context.hold.map_or(earliest, |(_, until)| earliest.min(until));
+        let earliest = self.context.active_pause.map_or(earliest, |(_, until)| earliest.min(until));
         if self.is_ready() { earliest.min(self.machine.next_deadline()) } else { earliest }
     }
 
@@ -143,8 +147,8 @@ impl<M: StateMachine> Runtime<M> {
         self.responses
             .extend(self.context.responses.drain(..).map(|response| (position, deadline, response)));
         self.commands.extend(self.context.commands.drain(..).map(|command| (position, command)));
-        if std::mem::take(&mut self.context.supersedes) {
-            self.superseded = Some((position, self.log.bounds().1));
+        if std::mem::take(&mut self.context.is_full_snapshot) {
+            self.pending_deletion = Some((position, self.log.bounds().1));
         }
 
         if let Err(error) = self.batch_records() {
@@ -170,15 +174,15 @@ impl<M: StateMachine> Runtime<M> {
         let committed =
             if is_enforced(Invariant::AwaitReplication) { self.log.committed()? } else { i64::MAX };
         // A backup can pause the coordinator: newly replicated records then trigger no responses or commands.
-        self.context.hold.take_if(|(_, until)| *until <= now.monotonic_ms);
-        let is_paused = self.context.hold.is_some() && is_enforced(Invariant::HoldCoordinators);
+        self.context.active_pause.take_if(|(_, until)| *until <= now.monotonic_ms);
+        let is_paused = self.context.active_pause.is_some() && is_enforced(Invariant::HoldCoordinators);
         Some(self.complete_pending(if is_paused { i64::MIN } else { committed }, now))
     }
 
     /// Adds the last operation's records to the open batch. Transactional records get their own batch, so
     /// that the partition can reject them without affecting other operations.
     fn batch_records(&mut self) -> Result<(), ErrorCode> {
-        let batch_kind = std::mem::take(&mut self.context.author);
+        let batch_kind = std::mem::take(&mut self.context.batch_kind);
         let record_groups = std::mem::take(&mut self.context.atomic_groups);
         if let BatchKind::Marker(marker) = batch_kind {
             self.append()?;
@@ -191,7 +195,7 @@ impl<M: StateMachine> Runtime<M> {
             let group_bytes = records.as_ref().map_or(BATCH_BYTES, |records| records.iter().map(size).sum());
             // Flush first, so that an oversized operation does not fail the others.
             let is_full =
-                self.open.as_ref().is_some_and(|open| open.size_in_bytes() + group_bytes > BATCH_BYTES);
+                self.open_batch.as_ref().is_some_and(|open| open.size_in_bytes() + group_bytes > BATCH_BYTES);
             if is_full || matches!(batch_kind, BatchKind::Producer(_)) {
                 self.append()?;
             }
@@ -217,7 +221,9 @@ impl<M: StateMachine> Runtime<M> {
                 records.for_each(|record| batch.push(record));
                 self.append_batch(batch, writer.guard)?;
             } else {
-                records.for_each(|record| self.open.get_or_insert_with(|| BatchBuilder::new(0)).push(record));
+                records.for_each(|record| {
+                    self.open_batch.get_or_insert_with(|| BatchBuilder::new(0)).push(record)
+                });
             }
 
             if group_bytes >= BATCH_BYTES {
@@ -228,7 +234,7 @@ impl<M: StateMachine> Runtime<M> {
     }
 
     fn append(&mut self) -> Result<(), ErrorCode> {
-        self.open.take().map_or(Ok(()), |batch| self.append_batch(batch, None))
+        self.open_batch.take().map_or(Ok(()), |batch| self.append_batch(batch, None))
     }
 
     fn append_batch(&mut self, batch: BatchBuilder, guard: Option<Guard>) -> Result<(), ErrorCode> {
@@ -266,7 +272,7 @@ impl<M: StateMachine> Runtime<M> {
         while let Some((_, command)) = self.commands.pop_back_if(|(position, _)| *position > self.appended) {
             self.machine.on_command_dropped(command, self.context.now);
         }
-        self.superseded.take_if(|(position, _)| *position > self.appended);
+        self.pending_deletion.take_if(|(position, _)| *position > self.appended);
     }
 
     /// Sends the responses that are replicated or timed out, and returns the commands that are ready. The
@@ -278,7 +284,7 @@ impl<M: StateMachine> Runtime<M> {
         }
 
         let replicated = self.replicated;
-        if let Some((_, offset)) = self.superseded.take_if(|(position, _)| *position <= replicated) {
+        if let Some((_, offset)) = self.pending_deletion.take_if(|(position, _)| *position <= replicated) {
             self.log.delete_before(offset);
         }
 

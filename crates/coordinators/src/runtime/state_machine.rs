@@ -149,16 +149,16 @@ pub struct WriteContext<M: StateMachine> {
     /// The leader epoch in which this coordinator was loaded.
     pub epoch: i32,
     pub(super) image: Arc<ArcSwap<MetadataImage>>,
-    pub(super) author: BatchKind,
+    pub(super) batch_kind: BatchKind,
     /// Groups of records. A group is never split across batches.
     pub(super) atomic_groups: Vec<Vec<Result<KeyValue, EncodeError>>>,
     /// The undo information of each unreplicated record, oldest first.
     pub(super) undos: VecDeque<M::Undo>,
     pub(super) responses: Vec<DeferredResponse>,
     pub(super) commands: Vec<M::Command>,
-    pub(super) supersedes: bool,
+    pub(super) is_full_snapshot: bool,
     /// The nonce of the current pause, and its expiry time on the monotonic clock.
-    pub(super) hold: Option<(u64, i64)>,
+    pub(super) active_pause: Option<(u64, i64)>,
 }
 
 impl<M: StateMachine> WriteContext<M> {
@@ -176,18 +176,18 @@ impl<M: StateMachine> WriteContext<M> {
 
     /// Makes this operation part of a producer's transaction. Must be called before its first write.
     pub fn in_transaction(&mut self, writer: TransactionalWriter) {
-        self.author = BatchKind::Producer(writer);
+        self.batch_kind = BatchKind::Producer(writer);
     }
 
     /// The producer ID, if this operation is transactional.
     pub fn transaction(&self) -> Option<i64> {
-        if let BatchKind::Producer(writer) = self.author { Some(writer.producer_id) } else { None }
+        if let BatchKind::Producer(writer) = self.batch_kind { Some(writer.producer_id) } else { None }
     }
 
     /// Writes a transaction marker and applies it. The operation must not write anything else.
     pub fn end_transaction(&mut self, machine: &mut M, marker: Marker) {
         if let Some(record) = M::marker(marker.producer_id, marker.commit) {
-            self.author = BatchKind::Marker(marker);
+            self.batch_kind = BatchKind::Marker(marker);
             self.undos.push_back(machine.apply(record, None, self.now));
         }
     }
@@ -214,19 +214,19 @@ impl<M: StateMachine> WriteContext<M> {
 
     /// Marks this operation's records as a full snapshot of the state. Once they are replicated, all earlier
     /// records are deleted from the log.
-    pub fn supersede(&mut self) {
-        self.supersedes = true;
+    pub fn mark_full_snapshot(&mut self) {
+        self.is_full_snapshot = true;
     }
 
     /// Pauses responses and commands by treating no further records as replicated, until `resume` is called
     /// or `duration_ms` elapses. Replaces any earlier pause.
-    pub fn hold(&mut self, nonce: u64, duration_ms: i64) {
-        self.hold = Some((nonce, self.now.monotonic_ms.saturating_add(duration_ms)));
+    pub fn pause(&mut self, nonce: u64, duration_ms: i64) {
+        self.active_pause = Some((nonce, self.now.monotonic_ms.saturating_add(duration_ms)));
     }
 
     /// Ends the pause with this nonce. Returns `false` if it has expired or was replaced.
-    pub fn end_hold(&mut self, nonce: u64) -> bool {
-        self.hold.take_if(|(current, _)| *current == nonce).is_some()
+    pub fn resume(&mut self, nonce: u64) -> bool {
+        self.active_pause.take_if(|(current, _)| *current == nonce).is_some()
     }
 
     /// The undo information of the unreplicated records, oldest first.

@@ -59,7 +59,7 @@ impl SharePartition {
                 let record = piece
                     .value
                     .filter(is_acquired_by_member)
-                    .filter(|_| settings.renews || span.value != Acknowledgement::Renew);
+                    .filter(|_| settings.allows_renewal || span.value != Acknowledgement::Renew);
                 validated.push(
                     piece.with((record.ok_or(ErrorCode::InvalidRecordState)?.delivery_state, span.value)),
                 );

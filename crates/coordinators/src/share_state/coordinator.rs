@@ -338,7 +338,7 @@ impl StateMachine for ShareState {
                 self.snapshot(&key, state, context);
                 context.split();
             }
-            context.supersede();
+            context.mark_full_snapshot();
         }
     }
 }

@@ -15,13 +15,13 @@ const MIN_DLQ_VERSION: i16 = 2;
 #[derive(Debug, Clone)]
 pub struct DeliverySettings {
     /// `share.delivery.count.limit`.
-    pub deliveries: i16,
+    pub max_deliveries: i16,
     /// `share.record.lock.duration.ms`.
     pub lock_ms: i32,
     /// `share.partition.max.record.locks`.
     pub max_locks: i32,
     /// `share.renew.acknowledge.enable`.
-    pub renews: bool,
+    pub allows_renewal: bool,
     /// `share.isolation.level` is `read_committed`.
     pub reads_committed: bool,
     /// `share.auto.offset.reset`.
@@ -50,11 +50,11 @@ impl DeliverySettings {
         let is_set_to = |key, value| text(key).is_some_and(|actual| actual.eq_ignore_ascii_case(value));
 
         Self {
-            deliveries: i16::try_from(bounded("delivery.count.limit", broker.delivery_limit))
+            max_deliveries: i16::try_from(bounded("delivery.count.limit", broker.delivery_limit))
                 .unwrap_or(i16::MAX),
             lock_ms: bounded("record.lock.duration.ms", broker.lock_ms),
             max_locks: bounded("partition.max.record.locks", broker.max_locks),
-            renews: !is_set_to("share.renew.acknowledge.enable", "false"),
+            allows_renewal: !is_set_to("share.renew.acknowledge.enable", "false"),
             reads_committed: is_set_to("share.isolation.level", "read_committed"),
             reset: text("share.auto.offset.reset").and_then(OffsetReset::parse).unwrap_or_default(),
             dlq_topic: dlq_topic.map(Str::from),

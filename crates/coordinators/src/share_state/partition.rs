@@ -31,7 +31,7 @@ pub struct SharePartition {
     /// The records from the start offset on. Missing offsets have never been delivered.
     pub(super) records: Spans<Delivery>,
     /// The delivery states that are not persisted yet, each with the version at which it changed.
-    unstored: Spans<(DeliveryState, u64)>,
+    dirty_states: Spans<(DeliveryState, u64)>,
     /// Incremented by each change that must be persisted.
     version: u64,
     stored_version: u64,
@@ -59,7 +59,7 @@ impl SharePartition {
             .iter()
             .for_each(|span| records.set(&span.with(Delivery { delivery_state: span.value, lock: None })));
 
-        let mut partition = Self { start, records, unstored: dirty_states, version: 0, stored_version: 0 };
+        let mut partition = Self { start, records, dirty_states, version: 0, stored_version: 0 };
         partition.advance_start();
         partition
     }
@@ -138,14 +138,14 @@ impl SharePartition {
             version: self.version,
             start: self.start,
             completed: i32::try_from(completed).unwrap_or(i32::MAX),
-            delivery_states: self.unstored.all().iter().map(|span| span.with(span.value.0)).collect(),
+            delivery_states: self.dirty_states.all().iter().map(|span| span.with(span.value.0)).collect(),
         }
     }
 
     /// Records that the update with this version has been persisted.
     pub fn on_stored(&mut self, version: u64) {
         self.stored_version = self.stored_version.max(version);
-        self.unstored
+        self.dirty_states
             .change(i64::MIN, i64::MAX, |entry| entry.copied().filter(|(_, since)| *since > version));
     }
 
@@ -153,7 +153,7 @@ impl SharePartition {
     pub(super) fn transition(&mut self, span: Span<DeliveryState>) {
         self.version += 1;
         self.records.set(&span.with(Delivery { delivery_state: span.value, lock: None }));
-        self.unstored.set(&span.with((span.value, self.version)));
+        self.dirty_states.set(&span.with((span.value, self.version)));
     }
 
     /// Advances the start offset past completed records.
@@ -167,7 +167,7 @@ impl SharePartition {
         }
 
         self.records.drop_below(self.start);
-        self.unstored.drop_below(self.start);
+        self.dirty_states.drop_below(self.start);
     }
 
     fn locks(&self) -> impl Iterator<Item = &(Str, i64)> {
@@ -189,7 +189,7 @@ impl SharePartition {
 
 /// The delivery state of a record whose delivery has failed.
 pub(super) fn state_after_release(deliveries: i16, settings: &DeliverySettings) -> DeliveryState {
-    if deliveries >= settings.deliveries && is_enforced(Invariant::LimitDeliveries) {
+    if deliveries >= settings.max_deliveries && is_enforced(Invariant::LimitDeliveries) {
         state_after_reject(deliveries, settings)
     } else {
         DeliveryState { deliveries, state: RecordState::Available }

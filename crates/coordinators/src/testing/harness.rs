@@ -77,7 +77,7 @@ impl StateLog for Mutex<MemoryLog> {
         Ok(log.batches.get(index).cloned().unwrap_or_default())
     }
 
-    fn report_damage(&self, offset: i64, _: usize, error: &dyn std::fmt::Display) {
+    fn report_corruption(&self, offset: i64, _: usize, error: &dyn std::fmt::Display) {
         panic!("the log cannot be replayed at offset {offset}: {error}");
     }
 }

@@ -43,7 +43,7 @@ pub struct Transactions {
     ongoing: BTreeMap<Str, i64>,
     /// The IDs whose transaction is prepared but not complete.
     completions: BTreeMap<Str, PendingCompletion>,
-    next_timeouts: i64,
+    next_timeout_check: i64,
     next_expiry: i64,
 }
 
@@ -192,7 +192,7 @@ impl Transactions {
     }
 
     /// The number of ongoing and prepared transactions.
-    pub fn open(&self) -> usize {
+    pub fn open_count(&self) -> usize {
         self.ongoing.len() + self.completions.len()
     }
 
@@ -271,9 +271,9 @@ impl StateMachine for Transactions {
 
     fn new(config: TransactionsConfig, now: Now) -> Self {
         let (by_id, ongoing, completions) = Default::default();
-        let next_timeouts = now.monotonic_ms + config.timeouts_interval_ms;
+        let next_timeout_check = now.monotonic_ms + config.timeouts_interval_ms;
         let next_expiry = now.monotonic_ms + config.expiry_interval_ms;
-        Self { config, by_id, ongoing, completions, next_timeouts, next_expiry }
+        Self { config, by_id, ongoing, completions, next_timeout_check, next_expiry }
     }
 
     fn encode(record: &TransactionRecord) -> Result<KeyValue, EncodeError> {
@@ -312,15 +312,15 @@ impl StateMachine for Transactions {
         self.completions
             .values()
             .map(PendingCompletion::deadline)
-            .fold(self.next_timeouts.min(self.next_expiry), i64::min)
+            .fold(self.next_timeout_check.min(self.next_expiry), i64::min)
     }
 
     fn on_deadline(&mut self, context: &mut WriteContext<Self>) {
         let now = context.now.monotonic_ms;
         self.resume_due_completions(context);
 
-        if self.next_timeouts <= now {
-            self.next_timeouts = now + self.config.timeouts_interval_ms;
+        if self.next_timeout_check <= now {
+            self.next_timeout_check = now + self.config.timeouts_interval_ms;
             self.abort_timed_out(context);
         }
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use ottla_wire::{ErrorCode, Str};
 
 /// The highest epoch that is given to a client. The next is reserved for the markers that fence the client.
-const LAST_EPOCH: i16 = i16::MAX - 1;
+const MAX_CLIENT_EPOCH: i16 = i16::MAX - 1;
 /// The timeout value that identifies a two-phase commit transaction (KIP-939), which the coordinator never
 /// aborts on its own.
-const TWO_PHASE: i32 = i32::MAX;
+const TWO_PHASE_TIMEOUT_MS: i32 = i32::MAX;
 
 /// A producer ID with an epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -168,11 +168,11 @@ impl Transaction {
                 let next_id = self.next_id(TransactionProtocol::of_level(level), unused_producer_id)?;
                 return Ok(Self { next_id, ..self.fenced(level, now) });
             }
-            _ if is_retry && epoch <= LAST_EPOCH => (self.producer, self.last_epoch),
+            _ if is_retry && epoch <= MAX_CLIENT_EPOCH => (self.producer, self.last_epoch),
             _ if !is_retry && request_epoch.is_some_and(|request_epoch| request_epoch != epoch) => {
                 return Err(ErrorCode::ProducerFenced.into());
             }
-            _ if epoch >= LAST_EPOCH => (
+            _ if epoch >= MAX_CLIENT_EPOCH => (
                 Producer { id: unused_producer_id.ok_or(TransactionRejection::NeedsProducerId)?, epoch: 0 },
                 request_epoch,
             ),
@@ -263,12 +263,12 @@ impl Transaction {
     /// timestamp may come from a clock that was ahead.
     pub(super) fn has_timed_out(&self, now: i64, min_age_ms: i64) -> bool {
         let age = now.saturating_sub(self.started_ms).max(min_age_ms);
-        self.timeout_ms != TWO_PHASE && age > self.timeout_ms.into()
+        self.timeout_ms != TWO_PHASE_TIMEOUT_MS && age > self.timeout_ms.into()
     }
 
     /// Whether the transaction includes this topic, and the coordinator may abort it.
     pub(super) fn is_abortable_with(&self, topic: &str) -> bool {
-        self.timeout_ms != TWO_PHASE && self.partitions.iter().any(|(name, _)| &**name == topic)
+        self.timeout_ms != TWO_PHASE_TIMEOUT_MS && self.partitions.iter().any(|(name, _)| &**name == topic)
     }
 
     /// The new producer ID for the next transaction, if ending this one exhausts the epochs.
@@ -277,7 +277,7 @@ impl Transaction {
         version: TransactionProtocol,
         unused_producer_id: Option<i64>,
     ) -> Result<Option<i64>, TransactionRejection> {
-        let rotates = version == TransactionProtocol::Two && self.producer.epoch >= LAST_EPOCH;
+        let rotates = version == TransactionProtocol::Two && self.producer.epoch >= MAX_CLIENT_EPOCH;
         rotates.then(|| unused_producer_id.ok_or(TransactionRejection::NeedsProducerId)).transpose()
     }
 
@@ -299,7 +299,7 @@ impl Transaction {
     fn check_producer(&self, producer: Producer) -> Result<(), ErrorCode> {
         if producer.id != self.producer.id {
             Err(ErrorCode::InvalidProducerIdMapping)
-        } else if producer.epoch != self.producer.epoch || producer.epoch > LAST_EPOCH {
+        } else if producer.epoch != self.producer.epoch || producer.epoch > MAX_CLIENT_EPOCH {
             Err(ErrorCode::ProducerFenced)
         } else {
             Ok(())
@@ -315,7 +315,7 @@ impl Transaction {
         match self.state {
             // If a timeout has exhausted the epochs, only InitProducerId can provide a usable epoch.
             CompleteCommit | CompleteAbort
-                if is_rotated || (is_bumped && self.producer.epoch <= LAST_EPOCH) =>
+                if is_rotated || (is_bumped && self.producer.epoch <= MAX_CLIENT_EPOCH) =>
             {
                 Ok(true)
             }
@@ -328,6 +328,6 @@ impl Transaction {
     fn has_replaced(&self, producer: Producer) -> bool {
         self.previous_id == Some(producer.id)
             && producer.id != self.producer.id
-            && producer.epoch >= LAST_EPOCH
+            && producer.epoch >= MAX_CLIENT_EPOCH
     }
 }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail};
 use ottla_adoption::platform::{
     AclBinding, ClusterMetadata, EffectiveConfig, NodeCredentials, NodeEndpoint, PartitionReplicas,
 };
-use ottla_client::pkix::{OwnKeys, PeerRole, ServerVerifier};
+use ottla_client::pkix::{KeySelector, PeerRole, ServerVerifier};
 use ottla_client::{
     CallError, ClientConfig, Connection, ConnectionOptions, ConnectionSecurity, Encryption, Login, Mechanism,
     stores,
@@ -142,7 +142,7 @@ impl ForwardedNodes {
                     result.resource_name.to_string(),
                     EffectiveConfig {
                         all: values(None),
-                        own: values(Some(explicit_sources)),
+                        explicit: values(Some(explicit_sources)),
                         dynamic: values(Some(DYNAMIC)),
                     },
                 );
@@ -319,7 +319,7 @@ impl ForwardedNodes {
 
         let options = ConnectionOptions {
             client_id: CLIENT_ID.into(),
-            deadline: Duration::from_secs(30),
+            timeout: Duration::from_secs(30),
             max_response_bytes: 256 << 20,
             security: security(&node.credentials)?,
         };
@@ -355,7 +355,7 @@ fn security(credentials: &NodeCredentials) -> Result<ConnectionSecurity> {
                 truststore: stores::read_truststore(truststore.as_bytes(), None)?,
                 checks_host: false,
             };
-            let keys = OwnKeys::new(
+            let keys = KeySelector::new(
                 stores::read_keystore(keystore.as_bytes(), None, None)?,
                 PeerRole::Client,
                 &provider,

@@ -37,7 +37,7 @@ pub struct Adopt {
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     settle: u32,
     #[command(flatten)]
-    consent: Confirmation,
+    confirmation: Confirmation,
 }
 
 impl Adopt {
@@ -57,12 +57,12 @@ impl Adopt {
         let name = plan.name();
 
         if self.rollback {
-            self.consent
+            self.confirmation
                 .prompt(&format!("Give the nodes back to {source}, and delete KafkaCluster {name}?"))?;
             procedure.roll_back().context("the rollback is incomplete; run it again to resume")?;
             print_line(format!("{source} runs the cluster again"));
         } else if self.commit {
-            self.consent.prompt(&format!("Delete the resources of {source}? This cannot be undone."))?;
+            self.confirmation.prompt(&format!("Delete the resources of {source}? This cannot be undone."))?;
             procedure.commit().context("not committed yet, and safe to run again")?;
             print_line(format!(
                 "KafkaCluster {name} is committed. Replace the old manifests with the output of `kubectl ottla manifests`"
@@ -70,7 +70,7 @@ impl Adopt {
         } else {
             print_line(table(["NODE", "OLD POD", "NEW POD", "PVCS"], plan.steps()));
             if !self.dry_run {
-                self.consent
+                self.confirmation
                     .prompt(&format!("Adopt {source} as KafkaCluster {name}, one node at a time?"))?;
                 match procedure
                     .adopt(self.nodes.unwrap_or(usize::MAX))
@@ -93,7 +93,7 @@ impl Adopt {
         platform: &KubectlPlatform,
         name: Option<&str>,
     ) -> anyhow::Result<Option<AdoptionPlan>> {
-        let mut plans = AdoptionPlan::stored(platform)?;
+        let mut plans = AdoptionPlan::load_all(platform)?;
         plans.retain(|plan| self.source.as_ref().is_none_or(|source| *source == plan.source));
         let sources = Vec::from_iter(plans.iter().map(|plan| plan.source.to_string())).join(", ");
         ensure!(plans.len() < 2, "several adoptions are in progress; name one of: {sources}");
@@ -116,16 +116,16 @@ impl Adopt {
         let name = name.map_or_else(|| source.default_cluster_name(), str::to_owned);
         let (plan, findings) = preflight::run(platform, source, &name).context("preflight failed")?;
 
-        if findings.refusals.is_empty() {
+        if findings.blockers.is_empty() {
             print_line(serde_yaml::to_string(&plan.cluster)?);
         }
         for (title, lines) in
-            [("note", &findings.notes), ("downtime", &findings.downtime), ("refused", &findings.refusals)]
+            [("note", &findings.notes), ("downtime", &findings.downtime), ("refused", &findings.blockers)]
         {
             lines.iter().for_each(|line| print_line(format!("{title}: {line}")));
         }
 
-        ensure!(findings.refusals.is_empty(), "preflight failed, and nothing was changed");
+        ensure!(findings.blockers.is_empty(), "preflight failed, and nothing was changed");
         ensure!(
             findings.downtime.is_empty() || self.allow_downtime,
             "clients would be interrupted, so nothing was changed; add replicas, or use --allow-downtime"

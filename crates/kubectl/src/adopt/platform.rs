@@ -25,18 +25,18 @@ impl KubectlPlatform {
 
     /// Objects go through standard input, because arguments are visible to other users and limited in size.
     fn send(&self, arguments: &[&str], object: &Value) -> Result<()> {
-        self.kubectl.run_with_input(arguments, object).map(drop).map_err(failed)
+        self.kubectl.run_with_input(arguments, object).map(drop).map_err(request_error)
     }
 }
 
-fn failed(error: anyhow::Error) -> AdoptionError {
+fn request_error(error: anyhow::Error) -> AdoptionError {
     AdoptionError::Request(format!("{error:#}"))
 }
 
 fn empty_without_crd<T: Default>(result: anyhow::Result<T>) -> Result<T> {
     match result {
         Err(error) if error.to_string().contains("doesn't have a resource type") => Ok(T::default()),
-        result => result.map_err(failed),
+        result => result.map_err(request_error),
     }
 }
 
@@ -44,7 +44,7 @@ fn is_allowed(kubectl: &Kubectl, verb: &str, kind: &str) -> Result<bool> {
     let is_cluster_wide = kind == "*" || kind.ends_with(".admissionregistration.k8s.io");
     let scope = format!("--all-namespaces={is_cluster_wide}");
     let output = kubectl.command(&["auth", "can-i", verb, kind, &scope]).output();
-    Ok(output.map_err(|error| failed(error.into()))?.status.success())
+    Ok(output.map_err(|error| request_error(error.into()))?.status.success())
 }
 
 impl Platform for KubectlPlatform {
@@ -56,12 +56,14 @@ impl Platform for KubectlPlatform {
         empty_without_crd(self.kubectl.list(&[kind, &format!("--selector={selector}")]))
     }
 
-    fn list_everywhere(&self, kind: &str, selector: &str) -> Result<Vec<Value>> {
-        self.kubectl.list(&[kind, "--all-namespaces", &format!("--selector={selector}")]).map_err(failed)
+    fn list_all_namespaces(&self, kind: &str, selector: &str) -> Result<Vec<Value>> {
+        self.kubectl
+            .list(&[kind, "--all-namespaces", &format!("--selector={selector}")])
+            .map_err(request_error)
     }
 
     fn create(&self, _: &str, object: &Value) -> Result<()> {
-        self.kubectl.create(object).map(drop).map_err(failed)
+        self.kubectl.create(object).map(drop).map_err(request_error)
     }
 
     fn dry_run(&self, object: &Value) -> Result<()> {
@@ -89,31 +91,32 @@ impl Platform for KubectlPlatform {
 
     fn delete_in(&self, namespace: &str, kind: &str, name: &str) -> Result<()> {
         let arguments = ["delete", &format!("{kind}/{name}"), "--ignore-not-found", "--wait=false"];
-        self.kubectl.with_namespace(namespace).run(&arguments).map(drop).map_err(failed)
+        self.kubectl.with_namespace(namespace).run(&arguments).map(drop).map_err(request_error)
     }
 
     fn exec(&self, pod: &str, command: &[&str]) -> Result<String> {
         let output = self.kubectl.run(&[&["exec", pod, "--container=kafka", "--"], command].concat());
-        output.map_err(|error| failed(error.context(format!("pod {pod}: {}", command.join(" ")))))
+        output.map_err(|error| request_error(error.context(format!("pod {pod}: {}", command.join(" ")))))
     }
 
     fn voters(&self, controller: &NodeEndpoint) -> Result<BTreeMap<i32, bool>> {
-        self.nodes.voters(controller).map_err(failed)
+        self.nodes.voters(controller).map_err(request_error)
     }
 
     fn metadata(&self, broker: &NodeEndpoint) -> Result<ClusterMetadata> {
-        self.nodes.metadata(broker).map_err(failed)
+        self.nodes.metadata(broker).map_err(request_error)
     }
 
     fn broker_config(&self, broker: &NodeEndpoint, id: i32) -> Result<EffectiveConfig> {
-        let mut configs = self.nodes.configs(broker, kafka::BROKER, &[id.to_string()]).map_err(failed)?;
+        let mut configs =
+            self.nodes.configs(broker, kafka::BROKER, &[id.to_string()]).map_err(request_error)?;
         configs
             .remove(&id.to_string())
             .ok_or_else(|| AdoptionError::Request(format!("broker {id} did not describe its configuration")))
     }
 
     fn delete_broker_config(&self, broker: &NodeEndpoint, id: i32, key: &str) -> Result<()> {
-        self.nodes.delete_broker_config(broker, id, key).map_err(failed)
+        self.nodes.delete_broker_config(broker, id, key).map_err(request_error)
     }
 
     fn topic_configs(
@@ -121,39 +124,39 @@ impl Platform for KubectlPlatform {
         broker: &NodeEndpoint,
         topics: &[String],
     ) -> Result<BTreeMap<String, EffectiveConfig>> {
-        self.nodes.configs(broker, kafka::TOPIC, topics).map_err(failed)
+        self.nodes.configs(broker, kafka::TOPIC, topics).map_err(request_error)
     }
 
     fn scram_credentials(&self, broker: &NodeEndpoint) -> Result<Vec<(String, String)>> {
-        self.nodes.scram_credentials(broker).map_err(failed)
+        self.nodes.scram_credentials(broker).map_err(request_error)
     }
 
     fn delete_scram_sha_512(&self, broker: &NodeEndpoint, user: &str) -> Result<()> {
-        self.nodes.delete_scram_sha_512(broker, user).map_err(failed)
+        self.nodes.delete_scram_sha_512(broker, user).map_err(request_error)
     }
 
     fn acls(&self, broker: &NodeEndpoint) -> Result<Vec<AclBinding>> {
-        self.nodes.acls(broker).map_err(failed)
+        self.nodes.acls(broker).map_err(request_error)
     }
 
     fn delete_acl(&self, broker: &NodeEndpoint, acl: &AclBinding) -> Result<()> {
-        self.nodes.delete_acl(broker, acl).map_err(failed)
+        self.nodes.delete_acl(broker, acl).map_err(request_error)
     }
 
     fn accepts_login(&self, broker: &NodeEndpoint) -> Result<bool> {
-        self.nodes.accepts_login(broker).map_err(failed)
+        self.nodes.accepts_login(broker).map_err(request_error)
     }
 
     fn features(&self, node: &NodeEndpoint) -> Result<BTreeMap<String, i16>> {
-        self.nodes.features(node).map_err(failed)
+        self.nodes.features(node).map_err(request_error)
     }
 
     fn may_upgrade_features(&self, controller: &NodeEndpoint) -> Result<bool> {
-        self.nodes.may_upgrade_features(controller).map_err(failed)
+        self.nodes.may_upgrade_features(controller).map_err(request_error)
     }
 
     fn upgrade_feature(&self, controller: &NodeEndpoint, feature: &str, level: i16) -> Result<()> {
-        self.nodes.upgrade_feature(controller, feature, level).map_err(failed)
+        self.nodes.upgrade_feature(controller, feature, level).map_err(request_error)
     }
 
     fn now(&self) -> i64 {
@@ -164,7 +167,7 @@ impl Platform for KubectlPlatform {
         std::thread::sleep(Duration::from_secs(seconds.into()));
     }
 
-    fn say(&self, line: &str) {
+    fn print_progress(&self, line: &str) {
         terminal::print_line(line);
     }
 }

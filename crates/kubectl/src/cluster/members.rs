@@ -18,12 +18,12 @@ type List<'a> = &'a dyn Fn(&str, Option<&str>) -> anyhow::Result<Vec<Value>>;
 pub struct ClusterMembers {
     pub tenants: Vec<KafkaTenant>,
     /// Tenants, topics and users that do not match their specs.
-    pub waiting: Vec<Member>,
+    pub unreconciled: Vec<Member>,
     /// Resources that may be meant for this cluster: they name a cluster that does not exist, or no
     /// KafkaTenant lists their namespace.
-    pub strays: Vec<Member>,
+    pub orphans: Vec<Member>,
     /// A warning for each kind of resource that could not be listed.
-    pub unchecked: Vec<String>,
+    pub list_warnings: Vec<String>,
 }
 
 impl ClusterMembers {
@@ -57,7 +57,7 @@ impl ClusterMembers {
         list(TENANTS, Some(namespace)).unwrap_or_else(|error| {
             // An older operator has no such CRD.
             if !error.to_string().contains("doesn't have a resource type") {
-                self.unchecked.push(format!("the tenants were not checked: {error:#}"));
+                self.list_warnings.push(format!("the tenants were not checked: {error:#}"));
             }
             Vec::new()
         })
@@ -87,7 +87,8 @@ impl ClusterMembers {
 
         if let Some(first) = errors.first() {
             let count = errors.len();
-            self.unchecked.push(format!("{count} namespace(s) of tenants were not checked, such as {first}"));
+            self.list_warnings
+                .push(format!("{count} namespace(s) of tenants were not checked, such as {first}"));
         }
         Ok(all)
     }
@@ -102,9 +103,9 @@ impl ClusterMembers {
             *namespace == cluster.metadata.namespace || tenant_namespaces.contains(namespace);
         let has_no_cluster = member.conditions.iter().any(|condition| condition.reason == "ClusterNotFound");
         if is_namespace_allowed && member.refers_to(cluster) {
-            self.waiting.push(member);
+            self.unreconciled.push(member);
         } else if member.refers_to(cluster) || (is_namespace_allowed && has_no_cluster) {
-            self.strays.push(member);
+            self.orphans.push(member);
         }
     }
 }
@@ -160,18 +161,18 @@ mod tests {
     fn tenants_and_their_resources_are_found_in_all_namespaces() {
         let members = read(|_, _| None);
 
-        assert_eq!(names(&members.waiting), ["shop", "own", "orders", "app"]);
-        assert_eq!(names(&members.strays), ["lost", "ungranted"]);
-        assert!(members.unchecked.is_empty());
+        assert_eq!(names(&members.unreconciled), ["shop", "own", "orders", "app"]);
+        assert_eq!(names(&members.orphans), ["lost", "ungranted"]);
+        assert!(members.list_warnings.is_empty());
     }
 
     #[test]
     fn forbidden_namespace_is_reported_and_others_are_still_listed() {
         let members = read(|_, namespace| matches!(namespace, None | Some("blue")).then_some("forbidden"));
 
-        assert_eq!(names(&members.waiting), ["shop", "own", "orders"]);
+        assert_eq!(names(&members.unreconciled), ["shop", "own", "orders"]);
         assert_eq!(
-            members.unchecked,
+            members.list_warnings,
             ["1 namespace(s) of tenants were not checked, such as blue: forbidden"]
         );
     }
@@ -179,10 +180,10 @@ mod tests {
     #[test]
     fn unreadable_tenants_are_reported_unless_their_crd_is_missing() {
         let forbidden = read(|kinds, _| (kinds == TENANTS).then_some("forbidden"));
-        assert_eq!(forbidden.unchecked, ["the tenants were not checked: forbidden"]);
+        assert_eq!(forbidden.list_warnings, ["the tenants were not checked: forbidden"]);
 
         let old = read(|kinds, _| (kinds == TENANTS).then_some("the server doesn't have a resource type"));
-        assert_eq!(names(&old.waiting), ["own"]);
-        assert!(old.unchecked.is_empty());
+        assert_eq!(names(&old.unreconciled), ["own"]);
+        assert!(old.list_warnings.is_empty());
     }
 }

@@ -12,7 +12,7 @@ use ottla_api::names::{self, OWNER, SECRETS_EXPORTED};
 use ottla_api::user::EXPORTED_AT;
 use serde_json::{Value, json};
 
-use super::{members, plan, portable};
+use super::{members, plan, to_portable};
 use crate::cluster::{Cluster, MEMBERS};
 use crate::kubectl::Kubectl;
 use crate::object::{TENANT, kind, remove};
@@ -97,7 +97,7 @@ pub fn read_objects(kubectl: &Kubectl, cluster: &str) -> anyhow::Result<Vec<Valu
 }
 
 fn manifest(object: &Value) -> Value {
-    let mut manifest = portable(object);
+    let mut manifest = to_portable(object);
     for key in [OWNER, EXPORTED_AT, RESTORE_CAS] {
         remove(&mut manifest, "/metadata/annotations", key);
     }

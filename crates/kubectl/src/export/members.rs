@@ -9,12 +9,12 @@ use ottla_api::user::EXPORTED_AT;
 use serde_json::Value;
 
 use crate::object::{
-    TENANT, TOPIC, USER, annotate, has, has_reason, is_terminating, kind, list, name, text, title,
+    TENANT, TOPIC, USER, annotate, has, has_reason, is_terminating, kind, kind_and_name, list, name, text,
 };
 
 /// Condition reasons of rejected resources. Such a resource has no effect now, but could take effect in a
 /// restored cluster.
-const REJECTIONS: [&str; 3] = ["Conflict", "PrefixOverlaps", "TopicExists"];
+const REJECTION_REASONS: [&str; 3] = ["Conflict", "PrefixOverlaps", "TopicExists"];
 
 pub fn is_member(object: &Value, cluster: &Value) -> bool {
     text(object, "/spec/cluster") == name(cluster)
@@ -32,8 +32,8 @@ pub fn select<'a>(cluster: &Value, objects: &'a [Value], warnings: &mut Vec<Stri
         .collect();
 
     members.retain(|member| {
-        let Some(cause) = objection(member, &owned_topics) else { return true };
-        warnings.push(format!("{} is left out, because {cause}", title(member)));
+        let Some(cause) = exclusion_reason(member, &owned_topics) else { return true };
+        warnings.push(format!("{} is left out, because {cause}", kind_and_name(member)));
         false
     });
     members
@@ -41,7 +41,7 @@ pub fn select<'a>(cluster: &Value, objects: &'a [Value], warnings: &mut Vec<Stri
 
 /// Adds the owner and export time annotations. The operator needs them after a restore, because the status is
 /// not exported.
-pub fn marked(member: &Value, now: Timestamp) -> Value {
+pub fn with_export_annotations(member: &Value, now: Timestamp) -> Value {
     let mut annotated = member.clone();
     if is_in_effect(member) {
         annotate(&mut annotated, OWNER, name(member));
@@ -55,12 +55,12 @@ pub fn marked(member: &Value, now: Timestamp) -> Value {
     annotated
 }
 
-fn objection(member: &Value, owned_topics: &BTreeSet<&str>) -> Option<String> {
+fn exclusion_reason(member: &Value, owned_topics: &BTreeSet<&str>) -> Option<String> {
     if is_terminating(member) {
         let access = if kind(member) == USER { ". Its access may still be in the backup" } else { "" };
         return Some(format!("it is being deleted{access}"));
     }
-    if let Some(reason) = REJECTIONS.iter().find(|reason| has_reason(member, reason)) {
+    if let Some(reason) = REJECTION_REASONS.iter().find(|reason| has_reason(member, reason)) {
         return Some(format!("it is rejected with {reason}. Correct or delete it"));
     }
     if kind(member) != TOPIC || is_in_effect(member) {

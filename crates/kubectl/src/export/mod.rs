@@ -44,7 +44,7 @@ pub enum ExportError {
     NoBackup(String),
     /// The cluster's backup has no restore point yet.
     #[error("KafkaCluster {0} has no restore point; set spec.backup, and wait for BackupCurrent")]
-    NoPoint(String),
+    NoRestorePoint(String),
     /// The spec may name another store than the brokers write to.
     #[error("the spec is not in effect, so the file might restore nothing; run `kubectl ottla status`")]
     SpecNotInEffect,
@@ -62,13 +62,13 @@ pub fn plan(cluster: &Value, objects: &[Value], now: Timestamp) -> Result<Cluste
     let resources = resources(cluster, objects, now, &mut warnings);
     let secrets = secrets(name(cluster), &resources, objects, &mut warnings);
 
-    let items = secrets.into_iter().chain(&resources).map(portable).collect();
+    let items = secrets.into_iter().chain(&resources).map(to_portable).collect();
     Ok(ClusterExport { items, warnings, digest: versions_digest(cluster, objects) })
 }
 
 fn check_restorable(cluster: &Value) -> Result<(), ExportError> {
     if !has(cluster, "/status/backup/newestPoint") || !has(cluster, "/status/clusterId") {
-        return Err(ExportError::NoPoint(name(cluster).to_owned()));
+        return Err(ExportError::NoRestorePoint(name(cluster).to_owned()));
     }
     if !has(cluster, "/spec/backup/store") {
         return Err(ExportError::NoBackup(name(cluster).to_owned()));
@@ -93,24 +93,30 @@ fn resources(cluster: &Value, objects: &[Value], now: Timestamp, warnings: &mut 
         ["/spec/backup/store", "/spec/tieredStorage/store"].map(|pointer| text(cluster, pointer));
     let stores =
         objects.iter().filter(|object| kind(object) == STORE && store_names.contains(&name(object))).cloned();
-    let tenant_users = tenant_user_record(cluster, objects).cloned();
+    let tenant_users = tenant_users_config_map(cluster, objects).cloned();
 
     // Tenants must precede the cluster. If a tenant is missing when the cluster starts, the operator revokes
     // the users that the ConfigMap lists for it.
-    let members =
-        members::select(cluster, objects, warnings).into_iter().map(|member| members::marked(member, now));
+    let members = members::select(cluster, objects, warnings)
+        .into_iter()
+        .map(|member| members::with_export_annotations(member, now));
     let (tenants, members): (Vec<Value>, Vec<Value>) = members.partition(|member| kind(member) == TENANT);
 
-    stores.chain(tenants).chain(tenant_users).chain([restoring(cluster, objects)]).chain(members).collect()
+    stores
+        .chain(tenants)
+        .chain(tenant_users)
+        .chain([with_restore_spec(cluster, objects)])
+        .chain(members)
+        .collect()
 }
 
-fn tenant_user_record<'a>(cluster: &Value, objects: &'a [Value]) -> Option<&'a Value> {
+fn tenant_users_config_map<'a>(cluster: &Value, objects: &'a [Value]) -> Option<&'a Value> {
     let config_map_name = names::tenant_user_record(name(cluster));
     objects.iter().find(|object| kind(object) == CONFIG_MAP && name(object) == config_map_name)
 }
 
 /// A copy of the KafkaCluster `old` that restores from `old`'s backup.
-fn restoring(old: &Value, objects: &[Value]) -> Value {
+fn with_restore_spec(old: &Value, objects: &[Value]) -> Value {
     let mut cluster = old.clone();
     let restore =
         json!({"store": text(old, "/spec/backup/store"), "clusterId": text(old, "/status/clusterId")});
@@ -189,7 +195,7 @@ pub(crate) fn is_generated(cluster: &str, object: &Value) -> bool {
 }
 
 /// Strips the status, the namespace, server-side metadata and other fields tied to the original cluster.
-pub(crate) fn portable(object: &Value) -> Value {
+pub(crate) fn to_portable(object: &Value) -> Value {
     let mut object = object.clone();
     remove(&mut object, "", "status");
     if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
@@ -210,7 +216,7 @@ fn versions_digest(cluster: &Value, objects: &[Value]) -> String {
     let tenants = Vec::from_iter(
         objects.iter().filter(|object| kind(object) == TENANT && members::is_member(object, cluster)),
     );
-    let tenant_users = tenant_user_record(cluster, objects).filter(|_| !tenants.is_empty());
+    let tenant_users = tenant_users_config_map(cluster, objects).filter(|_| !tenants.is_empty());
 
     let mut versions = ExportedVersions::default();
     for object in objects.iter().filter(|object| is_generated(name(cluster), object)).chain(tenant_users) {

@@ -8,13 +8,13 @@ fn object(kind: &str, name: &str, spec: &Value) -> Value {
     json!({"kind": kind, "metadata": metadata, "spec": spec, "status": {"clusterId": "new"}})
 }
 
-fn exported(mut cluster: Value, objects: &[Value]) -> Result<ClusterExport, ExportError> {
+fn export_cluster(mut cluster: Value, objects: &[Value]) -> Result<ClusterExport, ExportError> {
     cluster["status"]["backup"] = json!({"newestPoint": "noon", "location": "s3://kafka"});
     plan(&cluster, objects, Timestamp::UNIX_EPOCH)
 }
 
-fn select(cluster: Value, objects: &[Value]) -> Option<Vec<Value>> {
-    exported(cluster, objects).ok().map(|export| export.items)
+fn exported_items(cluster: Value, objects: &[Value]) -> Option<Vec<Value>> {
+    export_cluster(cluster, objects).ok().map(|export| export.items)
 }
 
 fn hibernated() -> Value {
@@ -36,7 +36,7 @@ fn reason(reason: &str) -> Value {
 fn an_adopted_cluster_is_restored_without_its_old_addresses() {
     let listener = json!({"name": "tls", "advertised": [{"node": 0, "host": "old"}]});
     let spec = json!({"backup": {"store": "main"}, "adoption": {}, "listeners": [listener]});
-    let spec = &select(object("KafkaCluster", "demo", &spec), &[]).unwrap()[0]["spec"];
+    let spec = &exported_items(object("KafkaCluster", "demo", &spec), &[]).unwrap()[0]["spec"];
     assert_eq!((spec.get("adoption"), &spec["listeners"]), (None, &json!([{"name": "tls"}])));
 }
 
@@ -49,7 +49,8 @@ fn exports_tenants_before_the_cluster_and_skips_resources_of_other_clusters() {
         object("ConfigMap", "demo.tenant-users", &Value::Null),
     ];
     let items =
-        select(object("KafkaCluster", "demo", &json!({"backup": {"store": "main"}})), &others).unwrap();
+        exported_items(object("KafkaCluster", "demo", &json!({"backup": {"store": "main"}})), &others)
+            .unwrap();
     assert_eq!(Vec::from_iter(items.iter().map(name)), ["red", "demo.tenant-users", "demo", "own"]);
 }
 
@@ -70,7 +71,7 @@ fn an_export_has_this_clusters_objects_and_restores_its_own_backup() {
         ["demo-admin-ca", "demo-2-admin-ca", "demo-main-0-admin", "given", "password", "keys", "old-keys"];
     others.extend(secrets.map(|name| object("Secret", name, &Value::Null)));
 
-    let items = select(object("KafkaCluster", "demo", &spec), &others).unwrap();
+    let items = exported_items(object("KafkaCluster", "demo", &spec), &others).unwrap();
 
     assert_eq!(
         Vec::from_iter(items.iter().map(name)),
@@ -79,7 +80,7 @@ fn an_export_has_this_clusters_objects_and_restores_its_own_backup() {
     assert_eq!(items[5]["spec"]["restore"], json!({"store": "main", "clusterId": "new"}));
     let metadata = json!({"name": "orders", "annotations": {"ottla.dev/owner": "orders"}});
     assert_eq!(items[7], json!({"kind": "KafkaTopic", "metadata": metadata, "spec": {"cluster": "demo"}}));
-    assert_eq!(select(object("KafkaCluster", "demo", &json!({})), &others), None);
+    assert_eq!(exported_items(object("KafkaCluster", "demo", &json!({})), &others), None);
 }
 
 #[test]
@@ -95,7 +96,7 @@ fn annotates_active_resources_and_skips_rejected_resources_with_a_warning() {
         member(USER, "copy", json!({}), reason("Conflict")),
         member(USER, "app", json!({}), json!({"made": {"acls": ["read"]}})),
     ];
-    let export = exported(hibernated(), &objects).unwrap();
+    let export = export_cluster(hibernated(), &objects).unwrap();
 
     assert_eq!(Vec::from_iter(export.items.iter().map(name)), ["shop", "demo", "ledger", "new", "app"]);
     let owners = export.items.iter().filter_map(|item| annotation(item, names::OWNER));
@@ -106,14 +107,15 @@ fn annotates_active_resources_and_skips_rejected_resources_with_a_warning() {
 
 #[test]
 fn a_hibernated_cluster_is_restored_running() {
-    assert!(!has(&select(hibernated(), &[]).unwrap()[0], "/spec/mode"));
+    assert!(!has(&exported_items(hibernated(), &[]).unwrap()[0], "/spec/mode"));
 }
 
 #[test]
 fn re_export_keeps_the_export_time_of_a_revoked_user() {
     let mut revoked_user = member(USER, "old", json!({}), reason("AccessWithdrawn"));
     annotate(&mut revoked_user, EXPORTED_AT, "earlier");
-    let items = select(hibernated(), &[revoked_user, member(USER, "app", json!({}), Value::Null)]).unwrap();
+    let items =
+        exported_items(hibernated(), &[revoked_user, member(USER, "app", json!({}), Value::Null)]).unwrap();
 
     let times = items.iter().filter_map(|item| annotation(item, EXPORTED_AT));
     assert_eq!(Vec::from_iter(times), ["earlier", "1970-01-01T00:00:00.000Z"]);
@@ -121,7 +123,7 @@ fn re_export_keeps_the_export_time_of_a_revoked_user() {
 
 #[test]
 fn digest_includes_tenant_state_only_if_there_are_tenants() {
-    let digest = |objects: &[Value]| exported(hibernated(), objects).unwrap().digest;
+    let digest = |objects: &[Value]| export_cluster(hibernated(), objects).unwrap().digest;
     let objects = [
         json!({"kind": SECRET, "metadata": {"name": "demo-admin-ca", "resourceVersion": "7"}}),
         object(CONFIG_MAP, "demo.tenant-users", &Value::Null),

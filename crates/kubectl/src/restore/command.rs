@@ -92,7 +92,7 @@ fn read_namespace(kubectl: &Kubectl, export: &ExportFile) -> anyhow::Result<Vec<
 }
 
 fn write(kubectl: &Kubectl, steps: &[RestoreStep], dry_run: &str) -> anyhow::Result<()> {
-    for batch in steps.chunk_by(share_a_call) {
+    for batch in steps.chunk_by(can_batch) {
         let items: Vec<&Value> = batch.iter().map(object_of).collect();
         if matches!(batch, [RestoreStep::Create(_), ..]) {
             let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
@@ -139,7 +139,7 @@ fn patch(kubectl: &Kubectl, object: &Value, dry_run: &str) -> anyhow::Result<()>
 }
 
 /// kubectl continues after an error, so a step must not be batched with a step that it depends on.
-fn share_a_call(first: &RestoreStep, second: &RestoreStep) -> bool {
+fn can_batch(first: &RestoreStep, second: &RestoreStep) -> bool {
     discriminant(first) == discriminant(second) && kind(object_of(first)) == kind(object_of(second))
 }
 

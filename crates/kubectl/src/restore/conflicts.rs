@@ -10,42 +10,44 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_api::names::OWNER;
 use serde_json::Value;
 
-use crate::object::{TENANT, TOPIC, USER, kind, name, remove, text, title};
+use crate::object::{TENANT, TOPIC, USER, kind, kind_and_name, name, remove, text};
 
 /// For each kind, the field that has its name in Kafka.
-const CLAIM_FIELDS: [(&str, &str); 3] =
+const KAFKA_NAME_FIELDS: [(&str, &str); 3] =
     [(TOPIC, "/spec/topicName"), (TENANT, "/spec/prefix"), (USER, "/spec/userName")];
 
 /// Removes the owner annotation from each conflicting resource in `exported`, and returns warnings.
-pub(super) fn unmark_contested(exported: &mut [Value], existing: &[Value]) -> Vec<String> {
-    let exported_names: BTreeSet<_> = exported.iter().map(title).collect();
-    let others = existing.iter().filter(|object| !exported_names.contains(&title(object)));
-    let by_identity: BTreeMap<_, _> = others.filter_map(|object| Some((claim(object)?, object))).collect();
+pub(super) fn clear_conflicting_owners(exported: &mut [Value], existing: &[Value]) -> Vec<String> {
+    let exported_names: BTreeSet<_> = exported.iter().map(kind_and_name).collect();
+    let others = existing.iter().filter(|object| !exported_names.contains(&kind_and_name(object)));
+    let by_identity: BTreeMap<_, _> =
+        others.filter_map(|object| Some((kafka_identity(object)?, object))).collect();
 
     let mut warnings = Vec::new();
     for resource in exported {
-        let Some(conflicting) = claim(resource).and_then(|identity| by_identity.get(&identity)) else {
+        let Some(conflicting) = kafka_identity(resource).and_then(|identity| by_identity.get(&identity))
+        else {
             continue;
         };
         remove(resource, "/metadata/annotations", OWNER);
         warnings.push(format!(
             "the exported {} and the existing {} claim the same name in Kafka. Delete the outdated one",
-            title(resource),
-            title(conflicting)
+            kind_and_name(resource),
+            kind_and_name(conflicting)
         ));
     }
     warnings
 }
 
 /// Whether two versions of a resource specify the same cluster and the same name in Kafka.
-pub(super) fn have_same_claim(left: &Value, right: &Value) -> bool {
+pub(super) fn have_same_kafka_identity(left: &Value, right: &Value) -> bool {
     let agree = |field: &str| text(left, field) == text(right, field);
-    agree("/spec/cluster") && CLAIM_FIELDS.into_iter().all(|(_, field)| agree(field))
+    agree("/spec/cluster") && KAFKA_NAME_FIELDS.into_iter().all(|(_, field)| agree(field))
 }
 
 /// The kind, the cluster, and the name in Kafka.
-fn claim(resource: &Value) -> Option<[String; 3]> {
-    let (_, field) = CLAIM_FIELDS.into_iter().find(|(field_kind, _)| *field_kind == kind(resource))?;
+fn kafka_identity(resource: &Value) -> Option<[String; 3]> {
+    let (_, field) = KAFKA_NAME_FIELDS.into_iter().find(|(field_kind, _)| *field_kind == kind(resource))?;
 
     let kafka_name = Some(text(resource, field)).filter(|value| !value.is_empty()).unwrap_or(name(resource));
     Some([kind(resource), text(resource, "/spec/cluster"), kafka_name].map(str::to_owned))
@@ -63,8 +65,8 @@ mod tests {
             for (field, is_same) in [(name_field, false), ("cluster", false), ("other", true)] {
                 let [left, right] = ["a", "b"].map(|value| json!({"kind": kind, "spec": {field: value}}));
 
-                assert_eq!(have_same_claim(&left, &right), is_same, "{kind} {field}");
-                assert_eq!(claim(&left) == claim(&right), is_same, "{kind} {field}");
+                assert_eq!(have_same_kafka_identity(&left, &right), is_same, "{kind} {field}");
+                assert_eq!(kafka_identity(&left) == kafka_identity(&right), is_same, "{kind} {field}");
             }
         }
     }

@@ -9,13 +9,14 @@ use ottla_convert::Input;
 use serde_json::Value;
 
 use super::RestoreError;
-use crate::export::portable;
+use crate::export::to_portable;
 use crate::object::{
-    CLUSTER, CONFIG_MAP, SECRET, STORE, TENANT, TOPIC, USER, has, kind, name, remove, set_secret_text, title,
+    CLUSTER, CONFIG_MAP, SECRET, STORE, TENANT, TOPIC, USER, has, kind, kind_and_name, name, remove,
+    set_secret_text,
 };
 
 const KINDS: [&str; 7] = [CLUSTER, CONFIG_MAP, SECRET, STORE, TENANT, TOPIC, USER];
-const DECRYPT: &str = "If the file is encrypted or compressed, decrypt or unpack it first";
+const DECRYPT_HINT: &str = "If the file is encrypted or compressed, decrypt or unpack it first";
 
 /// The checked objects of an export, without server-side fields.
 pub struct ExportFile {
@@ -33,7 +34,7 @@ pub fn decode(file_name: &str, bytes: Vec<u8>) -> Result<Vec<Value>, RestoreErro
 
     let input = Input { name: file_name.to_owned(), bytes, from_directory: false };
     ottla_convert::read_objects(&input)
-        .map_err(|error| RestoreError::InvalidFile(format!("{error}. {DECRYPT}")))
+        .map_err(|error| RestoreError::InvalidFile(format!("{error}. {DECRYPT_HINT}")))
 }
 
 /// Reads a List, or a stream of objects as from `jq '.items[]'`, which is not valid YAML.
@@ -56,12 +57,12 @@ impl ExportFile {
         check_names(items).map_err(RestoreError::InvalidFile)?;
         let cluster = only_cluster(items).map_err(RestoreError::InvalidFile)?;
 
-        let others = items.iter().filter(|item| kind(item) != CLUSTER).map(portable);
+        let others = items.iter().filter(|item| kind(item) != CLUSTER).map(to_portable);
         let (mut secrets, resources): (Vec<Value>, Vec<Value>) =
             others.partition(|item| kind(item) == SECRET);
         secrets.iter_mut().try_for_each(normalize_data).map_err(RestoreError::InvalidFile)?;
 
-        Ok(Self { cluster: portable(cluster), secrets, resources })
+        Ok(Self { cluster: to_portable(cluster), secrets, resources })
     }
 }
 
@@ -70,13 +71,13 @@ fn check_names(items: &[Value]) -> Result<(), String> {
     for (index, item) in items.iter().enumerate() {
         if !KINDS.contains(&kind(item)) || name(item).is_empty() {
             return Err(format!(
-                "object {} needs a name and one of the kinds {}. Create others with kubectl. {DECRYPT}",
+                "object {} needs a name and one of the kinds {}. Create others with kubectl. {DECRYPT_HINT}",
                 index + 1,
                 KINDS.join(", ")
             ));
         }
-        if !seen.insert(title(item)) {
-            return Err(format!("it has {} twice; pass a single export", title(item)));
+        if !seen.insert(kind_and_name(item)) {
+            return Err(format!("it has {} twice; pass a single export", kind_and_name(item)));
         }
     }
     Ok(())
@@ -86,7 +87,7 @@ fn only_cluster(items: &[Value]) -> Result<&Value, String> {
     let clusters: Vec<&Value> = items.iter().filter(|item| kind(item) == CLUSTER).collect();
     let problem = match clusters[..] {
         [only] if has(only, "/spec/restore/store") => return Ok(only),
-        [only] => format!("{} has no spec.restore.store, so it would start empty", title(only)),
+        [only] => format!("{} has no spec.restore.store, so it would start empty", kind_and_name(only)),
         _ => format!("it has {} KafkaClusters instead of one", clusters.len()),
     };
     Err(format!("{problem}; pass a file from `kubectl ottla backup export`"))
@@ -94,7 +95,7 @@ fn only_cluster(items: &[Value]) -> Result<&Value, String> {
 
 /// Normalizes a Secret's data to the form that the API server returns, so that it can be compared.
 fn normalize_data(secret: &mut Value) -> Result<(), String> {
-    let title = title(secret);
+    let title = kind_and_name(secret);
     if let Some(Value::Object(plain)) = remove(secret, "", "stringData") {
         for (key, value) in plain {
             let text = value.as_str().ok_or_else(|| format!("{title}: put stringData.{key} in quotes"))?;
@@ -105,7 +106,7 @@ fn normalize_data(secret: &mut Value) -> Result<(), String> {
     for (key, value) in secret.get_mut("data").and_then(Value::as_object_mut).into_iter().flatten() {
         let unwrapped = value.as_str().map(|text| text.split_whitespace().collect::<String>());
         let Some(encoded) = unwrapped.filter(|text| STANDARD.decode(text).is_ok()) else {
-            return Err(format!("{title}: data.{key} is not base64. {DECRYPT}"));
+            return Err(format!("{title}: data.{key} is not base64. {DECRYPT_HINT}"));
         };
         *value = Value::String(encoded);
     }

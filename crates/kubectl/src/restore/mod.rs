@@ -18,14 +18,14 @@ use serde_json::Value;
 
 use self::file::ExportFile;
 use self::secrets::SecretComparison;
-use crate::export::{ca_fingerprints, portable};
+use crate::export::{ca_fingerprints, to_portable};
 use crate::object::{
-    CONFIG_MAP, TENANT, USER, annotate, annotation, has, is_terminating, kind, label, name, remove, set,
-    text, title,
+    CONFIG_MAP, TENANT, USER, annotate, annotation, has, is_terminating, kind, kind_and_name, label, name,
+    remove, set, text,
 };
 
 /// The maximum number of conflicting Secrets that an error lists.
-const MAX_LISTED: usize = 20;
+const MAX_LISTED_SECRETS: usize = 20;
 /// Exports from earlier releases have no timestamp, and are treated as older than the backup.
 const UNKNOWN_EXPORT_TIME: &str = "1970-01-01T00:00:00Z";
 
@@ -85,11 +85,11 @@ pub enum RestoreError {
 }
 
 /// The objects of the namespace, by kind and name.
-struct PresentObjects<'a>(BTreeMap<String, &'a Value>);
+struct LiveObjects<'a>(BTreeMap<String, &'a Value>);
 
-impl<'a> PresentObjects<'a> {
-    fn like(&self, object: &Value) -> Option<&'a Value> {
-        self.0.get(&title(object)).copied()
+impl<'a> LiveObjects<'a> {
+    fn find_matching(&self, object: &Value) -> Option<&'a Value> {
+        self.0.get(&kind_and_name(object)).copied()
     }
 
     fn has_pvcs(&self, cluster: &str) -> bool {
@@ -129,13 +129,14 @@ pub fn plan(
     options: &RestoreOptions,
 ) -> Result<RestorePlan, RestoreError> {
     let mut file = prepare(items, options)?;
-    let conflict_warnings = conflicts::unmark_contested(&mut file.resources, live_objects);
+    let conflict_warnings = conflicts::clear_conflicting_owners(&mut file.resources, live_objects);
 
-    let live_objects = PresentObjects(live_objects.iter().map(|object| (title(object), object)).collect());
+    let live_objects =
+        LiveObjects(live_objects.iter().map(|object| (kind_and_name(object), object)).collect());
     let secrets = SecretComparison::new(&file, &live_objects);
     let state = target_state(&file.cluster, &live_objects);
 
-    let blockers = obstacles(&file, &live_objects, state, options.secrets);
+    let blockers = find_blockers(&file, &live_objects, state, options.secrets);
     if !blockers.is_empty() {
         return Err(RestoreError::Refused(blockers));
     }
@@ -147,9 +148,9 @@ pub fn plan(
     };
     if state == TargetState::Restoring {
         // A missing resource may have been deleted on purpose since the restore started.
-        let missing = file.resources.iter().filter(|resource| live_objects.like(resource).is_none());
+        let missing = file.resources.iter().filter(|resource| live_objects.find_matching(resource).is_none());
         plan.warnings.extend(
-            missing.map(|resource| format!("{} does not exist, and is not created", title(resource))),
+            missing.map(|resource| format!("{} does not exist, and is not created", kind_and_name(resource))),
         );
         return Ok(plan);
     }
@@ -163,13 +164,13 @@ pub fn plan(
         .map(name)
         .collect();
     let (existing, missing): (Vec<&Value>, Vec<&Value>) =
-        file.resources.iter().partition(|resource| live_objects.like(resource).is_some());
+        file.resources.iter().partition(|resource| live_objects.find_matching(resource).is_some());
 
     // Annotate KafkaUsers before changing their Secrets. After an interruption, a rerun could not detect that
     // the Secrets were changed.
     for resource in existing {
-        if is_tenant_record(resource, &plan.cluster)
-            && let Some(config_map) = live_objects.like(resource)
+        if is_tenant_users_config_map(resource, &plan.cluster)
+            && let Some(config_map) = live_objects.find_matching(resource)
         {
             let source_cluster_id = text(&file.cluster, "/spec/restore/clusterId");
             plan.update(config_map, tenant_record::merged(config_map, resource, source_cluster_id));
@@ -215,13 +216,13 @@ fn prepare(items: &[Value], options: &RestoreOptions) -> Result<ExportFile, Rest
     Ok(file)
 }
 
-fn is_tenant_record(object: &Value, cluster: &str) -> bool {
+fn is_tenant_users_config_map(object: &Value, cluster: &str) -> bool {
     kind(object) == CONFIG_MAP && name(object) == names::tenant_user_record(cluster)
 }
 
-fn target_state(cluster: &Value, live_objects: &PresentObjects<'_>) -> TargetState {
+fn target_state(cluster: &Value, live_objects: &LiveObjects<'_>) -> TargetState {
     let has_pvcs = live_objects.has_pvcs(name(cluster));
-    let Some(existing) = live_objects.like(cluster) else {
+    let Some(existing) = live_objects.find_matching(cluster) else {
         return if has_pvcs { TargetState::Occupied } else { TargetState::Free };
     };
 
@@ -236,9 +237,9 @@ fn target_state(cluster: &Value, live_objects: &PresentObjects<'_>) -> TargetSta
 }
 
 /// Collects everything that blocks the restore, so that the user can fix it all before retrying.
-fn obstacles(
+fn find_blockers(
     file: &ExportFile,
-    live_objects: &PresentObjects<'_>,
+    live_objects: &LiveObjects<'_>,
     state: TargetState,
     policy: SecretPolicy,
 ) -> Vec<String> {
@@ -260,9 +261,9 @@ fn obstacles(
 
     let objects = file.secrets.iter().chain(&file.resources).chain([&file.cluster]);
     if let Some(object) =
-        objects.filter_map(|object| live_objects.like(object)).find(|object| is_terminating(object))
+        objects.filter_map(|object| live_objects.find_matching(object)).find(|object| is_terminating(object))
     {
-        blockers.push(format!("{} is being deleted. Wait until it is gone", title(object)));
+        blockers.push(format!("{} is being deleted. Wait until it is gone", kind_and_name(object)));
     }
 
     if !conflicts.is_empty() && policy == SecretPolicy::Refuse {
@@ -273,9 +274,9 @@ fn obstacles(
 
 fn describe_conflicts(mut lines: Vec<String>) -> Vec<String> {
     let count = lines.len();
-    if count > MAX_LISTED {
-        lines.truncate(MAX_LISTED);
-        lines.push(format!("{} more Secrets differ", count - MAX_LISTED));
+    if count > MAX_LISTED_SECRETS {
+        lines.truncate(MAX_LISTED_SECRETS);
+        lines.push(format!("{} more Secrets differ", count - MAX_LISTED_SECRETS));
     }
 
     lines.push(
@@ -298,24 +299,25 @@ fn missing_cas(file: &ExportFile) -> Vec<String> {
 /// Secrets that get their password from the export.
 fn restore_resource(
     exported: &Value,
-    live_objects: &PresentObjects<'_>,
+    live_objects: &LiveObjects<'_>,
     restored_passwords: &BTreeSet<&str>,
     plan: &mut RestorePlan,
 ) {
-    let Some(existing) = live_objects.like(exported) else {
+    let Some(existing) = live_objects.find_matching(exported) else {
         plan.steps.push(RestoreStep::Create(exported.clone()));
         return;
     };
 
     if comparable_spec(existing) != comparable_spec(exported) {
-        plan.warnings.push(format!("{} differs from the export, and keeps its spec", title(existing)));
+        plan.warnings
+            .push(format!("{} differs from the export, and keeps its spec", kind_and_name(existing)));
     }
     if existing.get("data") != exported.get("data") {
-        plan.warnings.push(format!("{} differs from the export, and is kept", title(existing)));
+        plan.warnings.push(format!("{} differs from the export, and is kept", kind_and_name(existing)));
     }
 
     // The exported owner annotation is valid only for the same cluster and the same name in Kafka.
-    if !conflicts::have_same_claim(existing, exported) {
+    if !conflicts::have_same_kafka_identity(existing, exported) {
         return;
     }
 
@@ -338,7 +340,7 @@ fn restore_resource(
 }
 
 fn comparable_spec(resource: &Value) -> Option<Value> {
-    let mut spec = remove(&mut portable(resource), "", "spec")?;
+    let mut spec = remove(&mut to_portable(resource), "", "spec")?;
     // The API server adds defaults to these.
     remove(&mut spec, "", "restore");
     remove(&mut spec, "", "mode");

@@ -9,28 +9,30 @@ use ottla_client::admin::{REVOCATION_FILE, RevocationList, fingerprint};
 use serde_json::{Value, json};
 
 use super::file::ExportFile;
-use super::{PresentObjects, RestorePlan, RestoreStep, SecretPolicy};
+use super::{LiveObjects, RestorePlan, RestoreStep, SecretPolicy};
 use crate::export::{is_generated, signing_ca};
-use crate::object::{name, secret_text, set, set_secret_text, text, title};
+use crate::object::{kind_and_name, name, secret_text, set, set_secret_text, text};
 
-const PROVIDED_CAS: [&str; 2] =
+const USER_PROVIDED_CA_FIELDS: [&str; 2] =
     ["/spec/security/clusterCa/secretName", "/spec/security/clientsCa/secretName"];
 
 pub(super) struct SecretComparison<'a> {
     cluster: &'a Value,
-    present: &'a PresentObjects<'a>,
+    live_objects: &'a LiveObjects<'a>,
     /// With the same clients CA, exported user certificates stay valid even if they have been renewed since.
     has_same_clients_ca: bool,
 }
 
 impl<'a> SecretComparison<'a> {
-    pub(super) fn new(file: &'a ExportFile, live_objects: &'a PresentObjects<'a>) -> Self {
+    pub(super) fn new(file: &'a ExportFile, live_objects: &'a LiveObjects<'a>) -> Self {
         let clients_ca = names::clients_ca_secret(name(&file.cluster));
         let exported = file.secrets.iter().find(|secret| name(secret) == clients_ca);
         let has_same_clients_ca = exported.is_some_and(|exported| {
-            live_objects.like(exported).is_some_and(|existing| continues_ca(existing, exported))
+            live_objects
+                .find_matching(exported)
+                .is_some_and(|existing| is_same_or_rotated_ca(existing, exported))
         });
-        Self { cluster: &file.cluster, present: live_objects, has_same_clients_ca }
+        Self { cluster: &file.cluster, live_objects, has_same_clients_ca }
     }
 
     pub(super) fn is_ca(&self, secret: &Value) -> bool {
@@ -39,12 +41,13 @@ impl<'a> SecretComparison<'a> {
 
     /// Describes the difference that would lock out the clients of the exported cluster.
     pub(super) fn conflict(&self, exported: &Value) -> Option<String> {
-        let existing = self.present.like(exported)?;
+        let existing = self.live_objects.find_matching(exported)?;
         let differs = |key: &str| secret_text(exported, key) != secret_text(existing, key);
 
         let difference = if self.is_ca(exported) {
-            (!continues_ca(existing, exported)).then_some("CA")
-        } else if PROVIDED_CAS.iter().any(|pointer| text(self.cluster, pointer) == name(exported)) {
+            (!is_same_or_rotated_ca(existing, exported)).then_some("CA")
+        } else if USER_PROVIDED_CA_FIELDS.iter().any(|pointer| text(self.cluster, pointer) == name(exported))
+        {
             (differs(names::CERTIFICATE_FILE) || differs(names::CA_FILE)).then_some("CA")
         } else if !is_generated(name(self.cluster), exported) {
             None
@@ -53,18 +56,20 @@ impl<'a> SecretComparison<'a> {
         } else {
             (differs("user.crt") && !self.has_same_clients_ca).then_some("certificate")
         };
-        difference.map(|difference| format!("{} has another {difference} than the export", title(exported)))
+        difference
+            .map(|difference| format!("{} has another {difference} than the export", kind_and_name(exported)))
     }
 
     /// Whether the restore puts the exported password into a Secret that does not have it.
     pub(super) fn writes_password(&self, exported: &Value, policy: SecretPolicy) -> bool {
         let is_replaced = policy == SecretPolicy::Replace && self.conflict(exported).is_some();
-        secret_text(exported, "password").is_some() && (is_replaced || self.present.like(exported).is_none())
+        secret_text(exported, "password").is_some()
+            && (is_replaced || self.live_objects.find_matching(exported).is_none())
     }
 
     /// Plans the writes for one Secret, and returns the resulting Secret.
     pub(super) fn restore(&self, exported: &Value, policy: SecretPolicy, plan: &mut RestorePlan) -> Value {
-        let Some(existing) = self.present.like(exported) else {
+        let Some(existing) = self.live_objects.find_matching(exported) else {
             plan.steps.push(RestoreStep::Create(exported.clone()));
             return exported.clone();
         };
@@ -79,7 +84,8 @@ impl<'a> SecretComparison<'a> {
             None if !is_generated(&plan.cluster, exported)
                 && existing.get("data") != exported.get("data") =>
             {
-                plan.warnings.push(format!("{} differs from the export, and is kept", title(exported)));
+                plan.warnings
+                    .push(format!("{} differs from the export, and is kept", kind_and_name(exported)));
             }
             None => {}
         }
@@ -97,7 +103,8 @@ impl<'a> SecretComparison<'a> {
         let stem = format!("{:.230}", name(secret));
         let copy_name =
             format!("{}.replaced-{:.8}", stem.trim_end_matches(['.', '-']), fingerprint(version.as_bytes()));
-        plan.warnings.push(format!("{} is replaced, and its old data is kept in {copy_name}", title(secret)));
+        plan.warnings
+            .push(format!("{} is replaced, and its old data is kept in {copy_name}", kind_and_name(secret)));
 
         let copy = json!({
             "apiVersion": "v1",
@@ -105,13 +112,13 @@ impl<'a> SecretComparison<'a> {
             "metadata": {"name": copy_name, "labels": {REPLACED_FOR: plan.cluster}},
             "data": secret.get("data"),
         });
-        if self.present.like(&copy).is_none() {
+        if self.live_objects.find_matching(&copy).is_none() {
             plan.steps.push(RestoreStep::Create(copy));
         }
     }
 }
 
-fn continues_ca(existing: &Value, exported: &Value) -> bool {
+fn is_same_or_rotated_ca(existing: &Value, exported: &Value) -> bool {
     let ca_history: String =
         CA_LINEAGE_KEYS.into_iter().filter_map(|key| secret_text(existing, key)).collect();
     signing_ca(exported).is_some_and(|ca| certificate_bodies(&ca_history).any(|body| body == ca))

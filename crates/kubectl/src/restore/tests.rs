@@ -45,14 +45,21 @@ fn pvc() -> Value {
     json!({"kind": "PersistentVolumeClaim", "metadata": metadata})
 }
 
-fn planned(items: &[Value], live_objects: &[Value], secrets: SecretPolicy) -> Result<RestorePlan, String> {
+fn plan_restore(
+    items: &[Value],
+    live_objects: &[Value],
+    secrets: SecretPolicy,
+) -> Result<RestorePlan, String> {
     plan(items, live_objects, &RestoreOptions { secrets, time: None }).map_err(|error| error.to_string())
 }
 
-fn after(steps: &[RestoreStep], mut live_objects: Vec<Value>) -> Vec<Value> {
+fn apply_steps(steps: &[RestoreStep], mut live_objects: Vec<Value>) -> Vec<Value> {
     for step in steps {
         let (RestoreStep::Create(object) | RestoreStep::Replace(object)) = step;
-        match (step, live_objects.iter().position(|existing| title(existing) == title(object))) {
+        match (
+            step,
+            live_objects.iter().position(|existing| kind_and_name(existing) == kind_and_name(object)),
+        ) {
             (RestoreStep::Create(_), None) => live_objects.push(object.clone()),
             (RestoreStep::Replace(_), Some(index)) => live_objects[index] = object.clone(),
             _ => panic!("the API server would reject {step:?}"),
@@ -61,8 +68,8 @@ fn after(steps: &[RestoreStep], mut live_objects: Vec<Value>) -> Vec<Value> {
     live_objects
 }
 
-fn restored(items: &[Value], live_objects: Vec<Value>, policy: SecretPolicy) -> Vec<Value> {
-    after(&planned(items, &live_objects, policy).unwrap().steps, live_objects)
+fn run_restore(items: &[Value], live_objects: Vec<Value>, policy: SecretPolicy) -> Vec<Value> {
+    apply_steps(&plan_restore(items, &live_objects, policy).unwrap().steps, live_objects)
 }
 
 fn find<'a>(objects: &'a [Value], prefix: &str) -> &'a Value {
@@ -71,7 +78,7 @@ fn find<'a>(objects: &'a [Value], prefix: &str) -> &'a Value {
 
 #[test]
 fn adds_the_safety_annotations_to_an_export_from_an_earlier_release() {
-    let objects = restored(&export(), Vec::new(), Refuse);
+    let objects = run_restore(&export(), Vec::new(), Refuse);
     let cluster = objects.last().unwrap();
 
     assert_eq!(objects.len(), export().len());
@@ -82,7 +89,7 @@ fn adds_the_safety_annotations_to_an_export_from_an_earlier_release() {
 
 #[test]
 fn conflicting_secrets_fail_the_restore_by_default() {
-    let message = planned(&export(), &secrets_of("empty"), Refuse).unwrap_err();
+    let message = plan_restore(&export(), &secrets_of("empty"), Refuse).unwrap_err();
 
     for part in
         ["admin-ca has another CA", CLIENTS_CA, "ca-cert", "app has another password", "--replace-secrets"]
@@ -94,7 +101,7 @@ fn conflicting_secrets_fail_the_restore_by_default() {
 #[test]
 fn replace_backs_up_secrets_and_keeps_object_store_credentials() {
     let empty = secrets_of("empty");
-    let objects = restored(&export(), empty.clone(), Replace);
+    let objects = run_restore(&export(), empty.clone(), Replace);
 
     assert_eq!(objects[..4], export()[..4]);
     assert_eq!(objects[4], empty[4]);
@@ -107,21 +114,24 @@ fn replace_backs_up_secrets_and_keeps_object_store_credentials() {
 
 #[test]
 fn a_restore_can_be_interrupted_after_any_step() {
-    let steps = planned(&export(), &secrets_of("empty"), Replace).unwrap().steps;
-    let complete = after(&steps, secrets_of("empty"));
+    let steps = plan_restore(&export(), &secrets_of("empty"), Replace).unwrap().steps;
+    let complete = apply_steps(&steps, secrets_of("empty"));
 
     for count in 0..=steps.len() {
-        assert_eq!(restored(&export(), after(&steps[..count], secrets_of("empty")), Replace), complete);
+        assert_eq!(
+            run_restore(&export(), apply_steps(&steps[..count], secrets_of("empty")), Replace),
+            complete
+        );
     }
 }
 
 #[test]
 fn replace_and_keep_both_unblock_a_cluster_waiting_for_its_cas() {
     let mut live_objects = secrets_of("empty");
-    live_objects.extend(restored(&export(), Vec::new(), Refuse).pop());
+    live_objects.extend(run_restore(&export(), Vec::new(), Refuse).pop());
 
     for (policy, expected) in [(Replace, "old"), (Keep, "empty")] {
-        let objects = restored(&export(), live_objects.clone(), policy);
+        let objects = run_restore(&export(), live_objects.clone(), policy);
         assert_eq!(objects[..4], secrets_of(expected)[..4]);
         assert_eq!(annotation(&objects[5], RESTORE_CAS).unwrap(), ca_fingerprints("demo", &objects));
     }
@@ -132,20 +142,20 @@ fn never_restores_over_another_cluster_or_its_pvcs() {
     for object in [pvc(), json!({"kind": CLUSTER, "metadata": {"name": "demo"}})] {
         let live_objects = [object];
         for policy in [Refuse, Replace, Keep] {
-            assert!(planned(&export(), &live_objects, policy).unwrap_err().contains("already exist"));
+            assert!(plan_restore(&export(), &live_objects, policy).unwrap_err().contains("already exist"));
         }
     }
 }
 
 #[test]
 fn rerun_after_the_restore_started_recreates_no_user_and_replaces_no_secret() {
-    let mut objects = restored(&export(), Vec::new(), Refuse);
+    let mut objects = run_restore(&export(), Vec::new(), Refuse);
     objects.retain(|object| kind(object) != USER && name(object) != CA);
     objects.push(pvc());
-    assert!(planned(&export(), &objects, Replace).unwrap().steps.is_empty());
+    assert!(plan_restore(&export(), &objects, Replace).unwrap().steps.is_empty());
 
     objects.push(secret(CA, "ca.crt", &pem("other")));
-    assert!(planned(&export(), &objects, Replace).is_err());
+    assert!(plan_restore(&export(), &objects, Replace).is_err());
 }
 
 #[test]
@@ -154,7 +164,7 @@ fn a_ca_that_was_rotated_since_the_export_is_kept() {
     set_secret_text(&mut rotated, "old.crt", &(pem("between") + &pem("old").replace('\n', "\r\n")));
 
     for policy in [Refuse, Replace] {
-        assert_eq!(restored(&export(), vec![rotated.clone()], policy)[0], rotated);
+        assert_eq!(run_restore(&export(), vec![rotated.clone()], policy)[0], rotated);
     }
 }
 
@@ -166,7 +176,7 @@ fn merges_the_existing_and_exported_revocation_lists() {
     for (value, policy) in [("old", Refuse), ("empty", Replace), ("empty", Keep)] {
         let mut live_objects = secrets_of(value);
         set_secret_text(&mut live_objects[1], REVOCATION_FILE, "subject 1 2 CN=bob");
-        let list = secret_text(&restored(&items, live_objects, policy)[1], REVOCATION_FILE).unwrap();
+        let list = secret_text(&run_restore(&items, live_objects, policy)[1], REVOCATION_FILE).unwrap();
         assert!(list.contains("CN=ada") && list.contains("CN=bob"), "{list}");
     }
 }
@@ -179,7 +189,7 @@ fn existing_topic_keeps_its_spec_and_gets_the_owner_annotation_only_for_the_same
     annotate(items.last_mut().unwrap(), OWNER, "ledger");
 
     for (spec, owner) in [(json!({"partitions": 2}), Some("ledger")), (json!({"topicName": "other"}), None)] {
-        let objects = restored(&items, vec![topic(&spec)], Refuse);
+        let objects = run_restore(&items, vec![topic(&spec)], Refuse);
         assert_eq!(objects[0]["spec"], spec);
         assert_eq!(annotation(&objects[0], OWNER), owner);
     }
@@ -195,11 +205,11 @@ fn drops_the_owner_annotation_on_conflict_with_a_renamed_resource() {
         for (cluster, owner) in [("demo", None), ("other", Some("pay"))] {
             let spec = json!({"cluster": cluster, field: "pay"});
             let live_objects = vec![json!({"kind": kind, "metadata": {"name": "renamed"}, "spec": spec})];
-            let plan = planned(&items, &live_objects, Refuse).unwrap();
+            let plan = plan_restore(&items, &live_objects, Refuse).unwrap();
             assert_eq!(plan.warnings.iter().any(|warning| warning.contains("renamed")), owner.is_none());
 
             // A second run finds both resources.
-            let objects = restored(&items, after(&plan.steps, live_objects), Refuse);
+            let objects = run_restore(&items, apply_steps(&plan.steps, live_objects), Refuse);
             assert_eq!(annotation(find(&objects, "pay"), OWNER), owner);
         }
     }
@@ -218,9 +228,9 @@ fn existing_user_gets_the_export_time_before_the_exported_password() {
         (secrets_of("old"), Replace, None),
     ] {
         live_objects.insert(0, user.clone());
-        let steps = planned(&items, &live_objects, policy).unwrap().steps;
+        let steps = plan_restore(&items, &live_objects, policy).unwrap().steps;
         for count in 0..=steps.len() {
-            let objects = restored(&items, after(&steps[..count], live_objects.clone()), policy);
+            let objects = run_restore(&items, apply_steps(&steps[..count], live_objects.clone()), policy);
             assert_eq!(annotation(&objects[0], EXPORTED_AT), expected);
         }
     }
@@ -232,7 +242,7 @@ fn a_config_map_with_other_data_is_kept_with_a_warning() {
     let mut items = export();
     items.push(map("old"));
 
-    let warnings = planned(&items, &[map("new")], Refuse).unwrap().warnings;
+    let warnings = plan_restore(&items, &[map("new")], Refuse).unwrap().warnings;
     assert_eq!(warnings, ["ConfigMap map differs from the export, and is kept"]);
 }
 
@@ -247,27 +257,27 @@ fn tenant_users_config_map_is_merged_only_if_it_is_from_another_cluster() {
     items.push(config_map("id", &json!({"both": {"expires": 9, "uid": "old"}, "old": {}})));
     let users = json!({"both": {"expires": 5, "uid": "new"}, "new": {}});
 
-    let objects = restored(&items, vec![config_map("empty", &users)], Refuse);
+    let objects = run_restore(&items, vec![config_map("empty", &users)], Refuse);
     let all = json!({"both": {"expires": 9, "uid": "new"}, "new": {}, "old": {}});
     assert_eq!(objects[0], config_map("id", &all));
-    assert!(planned(&items, &objects, Refuse).unwrap().steps.is_empty());
+    assert!(plan_restore(&items, &objects, Refuse).unwrap().steps.is_empty());
 
     let same_cluster_map = config_map("id", &users);
-    assert_eq!(restored(&items, vec![same_cluster_map.clone()], Refuse)[0], same_cluster_map);
+    assert_eq!(run_restore(&items, vec![same_cluster_map.clone()], Refuse)[0], same_cluster_map);
 }
 
-fn saved(items: &[Value]) -> String {
+fn to_json_list(items: &[Value]) -> String {
     format!("{:#}\n", json!({"apiVersion": "v1", "kind": "List", "items": items}))
 }
 
 fn steps_of(bytes: Vec<u8>) -> Result<Vec<RestoreStep>, String> {
     let items = file::decode("export", bytes).map_err(|error| error.to_string())?;
-    planned(&items, &[], Refuse).map(|plan| plan.steps)
+    plan_restore(&items, &[], Refuse).map(|plan| plan.steps)
 }
 
 #[test]
 fn encoding_and_format_do_not_affect_the_restore() {
-    let windows = format!("\u{feff}{}", saved(&export()).replace('\n', "\r\n"));
+    let windows = format!("\u{feff}{}", to_json_list(&export()).replace('\n', "\r\n"));
     let documents = Vec::from_iter(export().iter().map(|object| serde_yaml::to_string(object).unwrap()));
     let mut edited = export();
     edited[3]["data"]["password"] = json!("b2\nxk\n");
@@ -281,9 +291,9 @@ fn encoding_and_format_do_not_affect_the_restore() {
         windows.into_bytes(),
         format!("# Export\n---\n{}---\n", documents.join("---\n")).into_bytes(),
         json!(export()).to_string().into_bytes(),
-        saved(&edited).into_bytes(),
+        to_json_list(&edited).into_bytes(),
     ];
-    let expected = steps_of(saved(&export()).into_bytes()).unwrap();
+    let expected = steps_of(to_json_list(&export()).into_bytes()).unwrap();
     for variant in variants {
         assert_eq!(steps_of(variant).unwrap(), expected);
     }
@@ -291,7 +301,7 @@ fn encoding_and_format_do_not_affect_the_restore() {
 
 #[test]
 fn rejects_invalid_files_with_the_cause() {
-    let valid = saved(&export());
+    let valid = to_json_list(&export());
     for (content, cause) in [
         (String::new(), "0 KafkaClusters"),
         (valid[..valid.len() / 2].to_owned(), "line"),

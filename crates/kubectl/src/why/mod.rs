@@ -69,7 +69,7 @@ fn report(
     }
 
     // A topic with a misspelled `spec.cluster` would otherwise be reported for no cluster.
-    problems.extend(member_findings(cluster, &members.strays));
+    problems.extend(member_findings(cluster, &members.orphans));
     for finding in problems {
         let kubectl =
             kubectl.with_namespace(finding.namespace.as_ref().unwrap_or(&cluster.metadata.namespace));
@@ -87,7 +87,7 @@ fn report(
 pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, members: &ClusterMembers) -> Vec<Finding> {
     let pending_deletions = held_topics::message(kubectl, cluster);
 
-    let mut problems = findings(cluster, &members.waiting);
+    let mut problems = findings(cluster, &members.unreconciled);
     problems
         .extend(pending_deletions.map(|message| Finding::new(CLUSTER, held_topics::REASON, &message, None)));
     problems.extend(export_finding(cluster));
@@ -114,7 +114,7 @@ pub fn warnings(cluster: &Cluster, members: &ClusterMembers) -> Vec<String> {
         }
     }
 
-    warnings.extend_from_slice(&members.unchecked);
+    warnings.extend_from_slice(&members.list_warnings);
     warnings
 }
 

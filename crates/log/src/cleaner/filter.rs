@@ -33,7 +33,7 @@ pub(super) struct FilteredBatch {
     /// The header and bytes to write, or `None` if the whole batch is discarded.
     pub batch: Option<(BatchHeader, Bytes)>,
     pub records: u64,
-    pub kept: u64,
+    pub retained_records: u64,
     /// Records that were dropped because they have no key, which a compacted topic should not have.
     pub keyless: u64,
 }
@@ -41,14 +41,19 @@ pub(super) struct FilteredBatch {
 impl FilteredBatch {
     fn unchanged(batch: &Batch) -> Self {
         let records = record_count_of(&batch.header);
-        Self { batch: Some((batch.header, batch.bytes.clone())), records, kept: records, keyless: 0 }
+        Self {
+            batch: Some((batch.header, batch.bytes.clone())),
+            records,
+            retained_records: records,
+            keyless: 0,
+        }
     }
 
     fn without_records(header: &BatchHeader, keep_offsets: bool) -> Self {
         Self {
             batch: keep_offsets.then(|| strip_records(header)),
             records: record_count_of(header),
-            kept: 0,
+            retained_records: 0,
             keyless: 0,
         }
     }
@@ -57,7 +62,7 @@ impl FilteredBatch {
 /// Statistics over the records of one batch.
 #[derive(Debug, Default)]
 struct RecordStats {
-    kept: i32,
+    retained_records: i32,
     dropped: i32,
     keyless: u64,
     /// Whether a tombstone within the offset map's range is retained.
@@ -98,7 +103,7 @@ impl RecordFilter<'_> {
         match header.delete_horizon_ms() {
             None => {
                 let stats = RecordStats {
-                    kept: header.record_count,
+                    retained_records: header.record_count,
                     max_timestamp: header.max_timestamp,
                     ..RecordStats::default()
                 };
@@ -120,7 +125,7 @@ impl RecordFilter<'_> {
 
         let stats = self.collect_stats(header, &body)?;
         let horizon = self.new_horizon(header, &stats);
-        let rewritten = if stats.kept == 0 {
+        let rewritten = if stats.retained_records == 0 {
             keep_offsets.then(|| strip_records(header))
         } else if stats.dropped == 0 && horizon.is_none() {
             Some((*header, batch.bytes.clone()))
@@ -131,7 +136,7 @@ impl RecordFilter<'_> {
         Ok(FilteredBatch {
             batch: rewritten,
             records: record_count_of(header),
-            kept: u64::try_from(stats.kept).unwrap_or_default(),
+            retained_records: u64::try_from(stats.retained_records).unwrap_or_default(),
             keyless: stats.keyless,
         })
     }
@@ -151,7 +156,7 @@ impl RecordFilter<'_> {
         let mut stats = RecordStats { max_timestamp: NO_TIMESTAMP, ..RecordStats::default() };
         for_each_record(header, body, |record| {
             if self.should_retain(header, record) {
-                stats.kept += 1;
+                stats.retained_records += 1;
                 stats.has_tombstone |= !record.has_value && offset(header, record) <= self.map.latest();
                 let timestamp = header.base_timestamp.wrapping_add(record.timestamp_delta);
                 stats.max_timestamp = stats.max_timestamp.max(timestamp);
@@ -210,7 +215,7 @@ impl RecordFilter<'_> {
         if header.timestamp_type() == TimestampType::CreateTime {
             header.max_timestamp = stats.max_timestamp;
         }
-        header.record_count = stats.kept;
+        header.record_count = stats.retained_records;
 
         let records = if codec == Compression::None {
             records

@@ -167,7 +167,7 @@ impl CompactionJob {
                 let filtered = filtered.map_err(|reason| self.corrupt(&batch, &reason))?;
 
                 stats.records_before += filtered.records;
-                stats.records_after += filtered.kept;
+                stats.records_after += filtered.retained_records;
                 stats.keyless += filtered.keyless;
 
                 match &filtered.batch {

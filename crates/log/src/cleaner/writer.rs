@@ -12,10 +12,10 @@ use std::io::IoSlice;
 
 /// A cleaned segment that is being written.
 pub(super) struct CleanedSegmentWriter<'a> {
-    cleaning: &'a CompactionJob,
+    job: &'a CompactionJob,
     /// The base offset of the segment right before `group`, if compaction emptied it. The new segment
     /// replaces that segment too.
-    absorbed: Option<Offset>,
+    merged_base: Option<Offset>,
     group: &'a [SourceSegment],
     segment: Segment,
     last_batch: Option<BatchHeader>,
@@ -39,8 +39,8 @@ impl<'a> CleanedSegmentWriter<'a> {
         let base = merged_base.or(group.first().map(|source| source.base)).unwrap_or(Offset::ZERO);
         Ok(Self {
             segment: Segment::create_cleaned(&job.disk, &job.dir, base, now)?,
-            cleaning: job,
-            absorbed: merged_base,
+            job,
+            merged_base,
             group,
             last_batch: None,
             now,
@@ -82,7 +82,7 @@ impl<'a> CleanedSegmentWriter<'a> {
             return Err(CleanError::Interrupted);
         }
 
-        self.segment.append(&[IoSlice::new(&self.buffer)], &self.infos, &self.cleaning.config)?;
+        self.segment.append(&[IoSlice::new(&self.buffer)], &self.infos, &self.job.config)?;
 
         // Releases the extra memory after a very large batch.
         self.buffer.clear();
@@ -103,7 +103,7 @@ impl<'a> CleanedSegmentWriter<'a> {
 
         self.segment.sync().map_err(LogError::for_rebuildable_file)?;
 
-        let disk = &self.cleaning.disk;
+        let disk = &self.job.disk;
         let [path, ..] = self.segment.paths();
         let modified = self.group.last().map_or(self.now, |source| source.modified);
         Ok(disk.set_modified_ms(&path, modified.0).map_err(|e| LogError::io("set the time of", &path, e))?)
@@ -128,7 +128,7 @@ impl<'a> CleanedSegmentWriter<'a> {
         }
 
         let mut sources: Vec<_> = self.group.iter().map(|source| (source.base, source.size)).collect();
-        if let Some(base) = self.absorbed {
+        if let Some(base) = self.merged_base {
             sources.insert(0, (base, EMPTIED_SIZE));
             stats.bytes_after -= EMPTIED_SIZE;
         }
@@ -136,10 +136,10 @@ impl<'a> CleanedSegmentWriter<'a> {
         let replacement = ReplacementSegment {
             segment: self.segment,
             sources,
-            truncations: self.cleaning.truncations,
+            truncations: self.job.truncations,
             dropped_markers: self.dropped_markers,
         };
-        crate::log::swap(access, &*self.cleaning.disk, &self.cleaning.dir, replacement, now)
+        crate::log::swap(access, &*self.job.disk, &self.job.dir, replacement, now)
     }
 
     /// Removes the partially written segment. If that fails, it is removed when the log is next opened.

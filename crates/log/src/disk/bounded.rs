@@ -8,14 +8,14 @@ use std::sync::Arc;
 /// Wraps another [`Disk`], and limits its open log files by [`OpenFiles`].
 #[derive(Debug)]
 pub struct BoundedDisk<D: ?Sized> {
-    open: OpenFiles,
+    open_files: OpenFiles,
     inner: Arc<D>,
 }
 
 impl<D: Disk + ?Sized> BoundedDisk<D> {
     /// Keeps about `limit` log files open. Files of other kinds are not counted.
     pub fn new(inner: Arc<D>, limit: usize) -> Self {
-        Self { open: OpenFiles::new(limit), inner }
+        Self { open_files: OpenFiles::new(limit), inner }
     }
 
     /// The wrapped disk.
@@ -30,7 +30,7 @@ impl<D: Disk + ?Sized> Disk for BoundedDisk<D> {
     }
 
     fn open_files(&self) -> Option<&OpenFiles> {
-        Some(&self.open)
+        Some(&self.open_files)
     }
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {

@@ -19,24 +19,24 @@ const MAX_EVICTION_SCAN: usize = 32;
 #[derive(Debug)]
 pub struct OpenFiles {
     limit: usize,
-    open: Mutex<VecDeque<Weak<FileSlot>>>,
+    slots: Mutex<VecDeque<Weak<FileSlot>>>,
 }
 
 impl OpenFiles {
     /// Keeps about `limit` files open; more only while all of them are in use at once.
     #[must_use]
     pub fn new(limit: usize) -> Self {
-        Self { limit, open: Mutex::default() }
+        Self { limit, slots: Mutex::default() }
     }
 
     /// Number of files that are counted as open.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.open.lock().len()
+        self.slots.lock().len()
     }
 
     fn add(&self, slot: &Arc<FileSlot>) {
-        self.open.lock().push_back(Arc::downgrade(slot));
+        self.slots.lock().push_back(Arc::downgrade(slot));
         if !self.evict_idle() {
             self.sync_and_close_one();
         }
@@ -45,7 +45,7 @@ impl OpenFiles {
     /// Closes idle files, oldest first, and returns whether the count is within the limit. A file that was
     /// used since the previous scan gets a second chance.
     fn evict_idle(&self) -> bool {
-        let mut slots = self.open.lock();
+        let mut slots = self.slots.lock();
         let mut scans_left = MAX_EVICTION_SCAN.min(slots.len());
         while slots.len() > self.limit {
             let Some(weak) = slots.pop_front() else { break };
@@ -66,12 +66,12 @@ impl OpenFiles {
     /// The slow path, for when no examined file could be closed without a sync.
     fn sync_and_close_one(&self) {
         for _ in 0..MAX_EVICTION_SCAN {
-            let Some(weak) = self.open.lock().pop_front() else { return };
+            let Some(weak) = self.slots.lock().pop_front() else { return };
             let Some(slot) = weak.upgrade() else { return };
             if slot.sync_and_close() {
                 return;
             }
-            self.open.lock().push_back(weak);
+            self.slots.lock().push_back(weak);
         }
     }
 }

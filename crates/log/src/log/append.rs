@@ -14,7 +14,7 @@ use std::io::IoSlice;
 /// A leader's batch that has passed all checks that need no lock on the log. It has no offsets yet.
 #[derive(Debug)]
 pub struct ValidatedBatch {
-    valid: PreparedBatch,
+    prepared: PreparedBatch,
     origin: AppendOrigin,
 }
 
@@ -31,7 +31,7 @@ impl ValidatedBatch {
         now: TimestampMs,
     ) -> Result<Self, AppendError> {
         let context = ValidationContext { config, base_offset: Offset::ZERO, leader_epoch, origin, now };
-        Ok(Self { valid: validate::validate(records, &context)?, origin })
+        Ok(Self { prepared: validate::validate(records, &context)?, origin })
     }
 }
 
@@ -60,7 +60,7 @@ impl Log {
     /// Whether appending the batch rolls the log or searches it for a duplicate. Both can block on disk I/O.
     #[must_use]
     pub fn is_slow_append(&self, batch: &ValidatedBatch, now: TimestampMs) -> bool {
-        let header = &batch.valid.header;
+        let header = &batch.prepared.header;
         let last = self.end.plus(i64::from(header.last_offset_delta));
         let rolls = self.must_roll(last, TimestampMs(header.max_timestamp), header.size_in_bytes(), now);
         rolls.unwrap_or(true) || self.needs_duplicate_search(header, batch.origin)
@@ -90,7 +90,7 @@ impl Log {
     /// See [`Log::append_as_leader`].
     pub fn append_validated(
         &mut self,
-        ValidatedBatch { valid: mut prepared, origin }: ValidatedBatch,
+        ValidatedBatch { prepared: mut prepared, origin }: ValidatedBatch,
         epoch: LeaderEpoch,
         verification: TxnVerification,
         now: TimestampMs,

@@ -20,11 +20,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 /// The number of bytes that verification reads at a time.
-const WINDOW: usize = 256 << 10;
+const READ_WINDOW_BYTES: usize = 256 << 10;
 /// The largest buffer that is kept for the next read.
-const LARGEST_SPARE: usize = 2 << 20;
+const MAX_REUSED_BUFFER_BYTES: usize = 2 << 20;
 /// A longer batch is treated as corrupt, so that a corrupt length field cannot exhaust memory.
-const LARGEST_BATCH: usize = 128 << 20;
+const MAX_BATCH_BYTES: usize = 128 << 20;
 
 /// The files that accompany a segment in tiered storage, in Kafka's formats.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub struct SegmentExport {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     /// The result of the last read. Reusing its memory saves page faults, which cost as much as the read.
-    spare: Mutex<Bytes>,
+    reusable_buffer: Mutex<Bytes>,
 }
 
 impl Log {
@@ -101,7 +101,7 @@ impl Log {
             index_interval: self.config.index_interval_bytes.into(),
             path: self.log_file(base),
             file: segment.file()?,
-            spare: Mutex::default(),
+            reusable_buffer: Mutex::default(),
         }))
     }
 }
@@ -113,8 +113,11 @@ impl SegmentExport {
     /// When the range cannot be read in full.
     pub fn read(&self, range: Range<u64>) -> Result<Bytes, LogError> {
         let length = range.end.min(self.size).saturating_sub(range.start);
-        let reusable_buffer =
-            self.spare.lock().ok().and_then(|mut buffer| std::mem::take(&mut *buffer).try_into_mut().ok());
+        let reusable_buffer = self
+            .reusable_buffer
+            .lock()
+            .ok()
+            .and_then(|mut buffer| std::mem::take(&mut *buffer).try_into_mut().ok());
         let mut raw = reusable_buffer.unwrap_or_default();
         raw.resize(usize::try_from(length).unwrap_or(0), 0);
 
@@ -125,8 +128,8 @@ impl SegmentExport {
         }
 
         let raw = raw.freeze();
-        if raw.len() <= LARGEST_SPARE
-            && let Ok(mut reusable_buffer) = self.spare.lock()
+        if raw.len() <= MAX_REUSED_BUFFER_BYTES
+            && let Ok(mut reusable_buffer) = self.reusable_buffer.lock()
         {
             *reusable_buffer = raw.clone();
         }
@@ -185,7 +188,7 @@ impl SegmentExport {
             if window.len() < length {
                 *window = Bytes::new();
                 // Batches tend to have the same length, so reading a multiple of it rarely splits a batch.
-                let read_len = WINDOW.next_multiple_of(length).min(LARGEST_BATCH) + HEADER_LEN;
+                let read_len = READ_WINDOW_BYTES.next_multiple_of(length).min(MAX_BATCH_BYTES) + HEADER_LEN;
                 *window = self.read(position..position + read_len as u64)?;
             }
             Ok::<_, LogError>(())

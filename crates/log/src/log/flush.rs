@@ -157,7 +157,7 @@ impl Log {
     /// Skips the active segment's indexes. They are synced when the segment rolls. Until then, recovery
     /// rebuilds them from the resume point, a recovery checkpoint within the active segment.
     fn collect_dirty_files(&mut self) -> Result<PendingFlush, LogError> {
-        let first = self.floor(self.recovery_checkpoint()).unwrap_or_default();
+        let first = self.floor_segment_base(self.recovery_checkpoint()).unwrap_or_default();
         let active = self.active()?.base();
         self.unflushed_bytes = 0;
 
@@ -209,7 +209,7 @@ impl Log {
             if self.segment_needing_dir_sync == flush.segment_needing_dir_sync {
                 self.segment_needing_dir_sync = None;
             }
-            self.sync_finished_below(flush.up_to)?;
+            self.sync_rolled_segments_below(flush.up_to)?;
             self.first_unindexed_segment = flush.first_unindexed_segment;
             self.recovery_point = self.recovery_point.max(flush.up_to);
             self.last_flush = now;
@@ -222,20 +222,20 @@ impl Log {
 
     /// Syncs segments that rolled while a flush was running. Once the recovery point passes them, later
     /// flushes skip them and recovery does not rebuild their indexes.
-    fn sync_finished_below(&mut self, end: Offset) -> Result<(), LogError> {
-        let first = self.floor(self.recovery_point).unwrap_or_default();
-        let last = self.floor(end).unwrap_or_default();
+    fn sync_rolled_segments_below(&mut self, end: Offset) -> Result<(), LogError> {
+        let first = self.floor_segment_base(self.recovery_point).unwrap_or_default();
+        let last = self.floor_segment_base(end).unwrap_or_default();
         if last <= first {
             return Ok(());
         }
 
         let bases: Vec<_> = self.segments.range(first..last).map(|(base, _)| *base).collect();
-        let synced = bases.into_iter().try_for_each(|base| self.sync_finished(base));
+        let synced = bases.into_iter().try_for_each(|base| self.sync_rolled_segment(base));
         self.poison_on_error(synced)
     }
 
     /// Syncs a rolled segment and its directory entries, because recovery may never scan it again.
-    pub(super) fn sync_finished(&mut self, base: Offset) -> Result<(), LogError> {
+    pub(super) fn sync_rolled_segment(&mut self, base: Offset) -> Result<(), LogError> {
         let Some(segment) = self.segments.get_mut(&base) else { return Ok(()) };
         let needs_dir_sync = segment.txn_index().is_dirty();
         segment.sync()?;

@@ -12,7 +12,7 @@ use crate::types::{Offset, TimestampMs};
 
 impl Log {
     /// The end offset of the restored records, if the retention hold is active and any of them remain.
-    pub(super) fn held_end(&self) -> Option<Offset> {
+    pub(super) fn retention_hold_end(&self) -> Option<Offset> {
         let epoch = self.config.held_below_epoch?;
         let first_new = self.epochs.entries().iter().find(|entry| entry.epoch >= epoch);
         Some(first_new.map_or(self.end, |entry| entry.start)).filter(|end| self.start < *end)
@@ -30,7 +30,7 @@ impl Log {
         }
 
         let retention_ms = self.config.retention_ms;
-        let downtime_ms = self.pause_at(restored_end)?;
+        let downtime_ms = self.downtime_ms_at(restored_end)?;
         let has_remote_prefix = self.start < self.local_start;
         let count = self.delete_while(high_watermark, now, |segment, _| {
             let mut write_time_ms = segment.retention_time()?.0;
@@ -57,8 +57,8 @@ impl Log {
     }
 
     /// The time in ms from the last restored segment to the first new records.
-    fn pause_at(&self, restored_end: Offset) -> Result<i64, LogError> {
-        let boundary = self.floor(restored_end).unwrap_or_default();
+    fn downtime_ms_at(&self, restored_end: Offset) -> Result<i64, LogError> {
+        let boundary = self.floor_segment_base(restored_end).unwrap_or_default();
         let Some((_, restored)) = self.segments.range(..boundary).next_back() else { return Ok(0) };
 
         let first_new_time = match self.segments.get(&boundary) {

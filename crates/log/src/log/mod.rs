@@ -168,7 +168,7 @@ pub struct Log {
     /// Counts truncations, so that a concurrent flush does not mark truncated offsets as durable.
     truncations: u64,
     /// The number of cleaned segments that were swapped in since the log was opened.
-    cleanings: u64,
+    compaction_swaps: u64,
     epochs: LeaderEpochCache,
     producers: ProducerStates,
     snapshots: ProducerSnapshots,
@@ -205,7 +205,7 @@ impl Log {
         if self.config.tiering.is_some() != config.tiering.is_some()
             || self.config.is_downloading != config.is_downloading
         {
-            self.forget_uploads();
+            self.reset_upload_state();
 
             let is_in_backup = config.is_downloading && self.local_start <= self.restored_end;
             if config.tiering.is_none() && !is_in_backup {
@@ -251,8 +251,8 @@ impl Log {
 
     /// How often the cleaner has replaced segments since the log was opened.
     #[must_use]
-    pub fn cleanings(&self) -> u64 {
-        self.cleanings
+    pub fn compaction_swaps(&self) -> u64 {
+        self.compaction_swaps
     }
 
     /// Bytes of all segments.
@@ -358,7 +358,7 @@ impl Log {
     }
 
     /// Base offset of the segment that contains `offset`, or of the first segment.
-    fn floor(&self, offset: Offset) -> Option<Offset> {
+    fn floor_segment_base(&self, offset: Offset) -> Option<Offset> {
         let below = self.segments.range(..=offset).next_back();
         below.or_else(|| self.segments.first_key_value()).map(|(base, _)| *base)
     }

@@ -65,7 +65,7 @@ impl Log {
             dir_entries_synced: options.clean || options.dir_entries_synced,
             segment_needing_dir_sync: None,
             truncations: 0,
-            cleanings: 0,
+            compaction_swaps: 0,
             producers: ProducerStates::default(),
             resume: ResumeState::default(),
             tail: Arc::default(),
@@ -131,7 +131,7 @@ impl Log {
         self.local_start = first.max(options.log_start_offset);
         self.start = if self.config.tiering.is_some() { options.log_start_offset } else { self.local_start };
         if let Some(restored) = options.restored {
-            self.expect_restored(restored, options.log_start_offset);
+            self.apply_restored_range(restored, options.log_start_offset);
         }
 
         self.recover_local_epochs()?;
@@ -244,7 +244,7 @@ impl Log {
         resume_point: Option<ResumePoint>,
         now: TimestampMs,
     ) -> Result<(), LogError> {
-        let first = self.floor(options.recovery_point).unwrap_or_default();
+        let first = self.floor_segment_base(options.recovery_point).unwrap_or_default();
         let bases: Vec<_> = self.segments.range(first..).map(|(base, _)| *base).collect();
 
         self.repair_indexes(first)?;
@@ -341,7 +341,7 @@ impl Log {
         let mut states = self.producers_of_resume_point(snapshot.end().plus(1)..=end).unwrap_or(snapshot);
 
         let from = states.end();
-        let first_base = self.floor(from).unwrap_or_default();
+        let first_base = self.floor_segment_base(from).unwrap_or_default();
         for segment in self.segments.range(first_base..).map(|(_, segment)| segment) {
             if segment.base() >= end {
                 break;

@@ -17,7 +17,7 @@ const CAPACITY: usize = 16;
 pub(super) struct PositionCache {
     /// Segment base offset, batch position, and the number of reads that started there.
     entries: Mutex<VecDeque<(Offset, BatchLocation, u32)>>,
-    damage: Mutex<VecDeque<(Offset, CorruptBatch)>>,
+    corrupt_batches: Mutex<VecDeque<(Offset, CorruptBatch)>>,
 }
 
 impl PositionCache {
@@ -45,25 +45,25 @@ impl PositionCache {
         *reads
     }
 
-    pub(super) fn record_damage(&self, segment: Offset, corrupt_batch: CorruptBatch) {
-        let mut batches = self.damage.lock();
+    pub(super) fn record_corrupt_batch(&self, segment: Offset, corrupt_batch: CorruptBatch) {
+        let mut batches = self.corrupt_batches.lock();
         batches.retain(|(base, known)| (*base, known.position) != (segment, corrupt_batch.position));
         batches.push_front((segment, corrupt_batch));
         batches.truncate(CAPACITY);
     }
 
     /// A corrupt batch that contains `offset`, although its header has other offsets.
-    pub(super) fn damage_hiding(&self, segment: Offset, offset: Offset) -> Option<CorruptBatch> {
-        let batches = self.damage.lock();
+    pub(super) fn corrupt_batch_containing(&self, segment: Offset, offset: Offset) -> Option<CorruptBatch> {
+        let batches = self.corrupt_batches.lock();
         batches
             .iter()
-            .find(|(base, batch)| *base == segment && batch.hidden.contains(&offset))
+            .find(|(base, batch)| *base == segment && batch.skipped_offsets.contains(&offset))
             .map(|entry| entry.1.clone())
     }
 
     /// The first known corrupt batch within `positions`.
-    pub(super) fn damage(&self, segment: Offset, positions: Range<u64>) -> Option<CorruptBatch> {
-        let batches = self.damage.lock();
+    pub(super) fn first_corrupt_batch(&self, segment: Offset, positions: Range<u64>) -> Option<CorruptBatch> {
+        let batches = self.corrupt_batches.lock();
         let within =
             batches.iter().filter(|(base, batch)| *base == segment && positions.contains(&batch.position));
         within.map(|(_, batch)| batch).min_by_key(|batch| batch.position).cloned()

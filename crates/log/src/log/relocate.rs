@@ -13,7 +13,7 @@ impl Log {
     /// # Errors
     /// When the directory cannot be renamed. The log is then unchanged.
     pub fn rename(&mut self, to: &Path) -> Result<(), LogError> {
-        self.segments.values_mut().for_each(|segment| segment.outdate_snapshots());
+        self.segments.values_mut().for_each(|segment| segment.invalidate_snapshots());
         self.disk.rename(&self.dir, to).map_err(|e| LogError::io("rename", &self.dir, e))?;
 
         self.segments.values_mut().for_each(|segment| segment.set_dir(to));

@@ -38,7 +38,7 @@ const WRITE_BACK_BYTES: usize = 4 << 20;
 pub struct RestoredPrefix {
     pub(super) log: Log,
     pub(super) end: Offset,
-    pub(super) began: TimestampMs,
+    pub(super) started_at: TimestampMs,
     /// False for segments staged for tiered storage, which need not survive a restart.
     is_durable: bool,
     /// Bytes appended since the last writeback.
@@ -78,7 +78,7 @@ impl InterruptedRestore {
         };
         let log = Log::open(self.dir, self.config, self.disk, options, now)?;
         // The previous process's last writes may be only in the page cache.
-        let first_unflushed_base = log.floor(recovery_point).unwrap_or_default();
+        let first_unflushed_base = log.floor_segment_base(recovery_point).unwrap_or_default();
         log.segments.range(first_unflushed_base..).for_each(|(_, segment)| segment.set_dirty());
 
         let has_start = log.start <= self.offsets.start;
@@ -96,7 +96,7 @@ impl RestoredPrefix {
     pub(super) fn new(mut log: Log, end: Offset, is_durable: bool, now: TimestampMs) -> Self {
         // Once a topic is no longer compacted, a gap between two segments looks like a lost file.
         log.rolls_without_gaps = true;
-        Self { log, end, began: now, is_durable, dirty_bytes: 0 }
+        Self { log, end, started_at: now, is_durable, dirty_bytes: 0 }
     }
 
     /// The offsets that are still missing.
@@ -126,18 +126,18 @@ impl RestoredPrefix {
         }
         // The log start offset can lie within a batch.
         if let Some(base) = first.filter(|base| *base < self.log.end && self.log.size() == 0) {
-            self.log.truncate_fully_and_start_at(base, self.began)?;
+            self.log.truncate_fully_and_start_at(base, self.started_at)?;
         }
 
         let segments = self.log.segment_count();
-        self.log.append_as_follower(records.slice(byte_range), self.began)?;
+        self.log.append_as_follower(records.slice(byte_range), self.started_at)?;
         self.log.forget_replicated(self.log.end);
         if !self.is_durable {
             return Ok(());
         }
 
         if self.log.segment_count() > segments {
-            self.log.flush(self.began)?;
+            self.log.flush(self.started_at)?;
             self.write_progress(self.log.recovery_checkpoint())?;
         }
         self.dirty_bytes += records.len();
@@ -170,7 +170,7 @@ impl RestoredPrefix {
         let segments =
             self.log.segments.range(..self.end).map(|(base, segment)| (*base, segment.size())).collect();
         let epochs = self.log.leader_epochs().to_vec();
-        self.log.close_clean(self.began)?;
+        self.log.close_clean(self.started_at)?;
         Ok(SealedPrefix { end: self.end, epochs, segments })
     }
 }
@@ -265,12 +265,12 @@ impl Log {
         for (base, _) in &prefix.segments {
             [names::INDEX, names::TIME_INDEX, names::TXN_INDEX]
                 .into_iter()
-                .try_for_each(|extension| self.move_up(*base, extension))?;
+                .try_for_each(|extension| self.move_to_partition_dir(*base, extension))?;
         }
         self.sync_moves()?;
 
         for (base, size) in prefix.segments.into_iter().rev() {
-            self.move_up(base, names::LOG)?;
+            self.move_to_partition_dir(base, names::LOG)?;
             self.sync_moves()?;
             self.segments.insert(base, Box::new(Segment::existing(&self.disk, &self.dir, base, size, now)));
             self.local_start = base.max(self.start);
@@ -280,7 +280,11 @@ impl Log {
     }
 
     /// Adjusts the start offsets when opening a log whose offsets from `start` to `end` come from a backup.
-    pub(super) fn expect_restored(&mut self, (start, end): (Offset, Offset), checkpointed_start: Offset) {
+    pub(super) fn apply_restored_range(
+        &mut self,
+        (start, end): (Offset, Offset),
+        checkpointed_start: Offset,
+    ) {
         // Otherwise DeleteRecords or retention has already deleted the restored range.
         if self.local_start <= end || self.config.tiering.is_some() {
             self.start = start.max(checkpointed_start);
@@ -295,7 +299,7 @@ impl Log {
         sync(&self.dir.join(DIRECTORY))
     }
 
-    fn move_up(&self, base: Offset, extension: &str) -> Result<(), LogError> {
+    fn move_to_partition_dir(&self, base: Offset, extension: &str) -> Result<(), LogError> {
         let name = names::file_name(base, extension);
         let from = self.dir.join(DIRECTORY).join(&name);
         match self.disk.rename(&from, &self.dir.join(name)) {

@@ -47,7 +47,7 @@ impl Log {
         self.producers.forget_replicated(high_watermark);
 
         let mut count = self.delete_below_start(high_watermark, now)?;
-        if let Some(tiering) = self.uploading() {
+        if let Some(tiering) = self.tiering_if_copy_enabled() {
             count += self.delete_uploaded(tiering, high_watermark, now)?;
         } else if self.config.delete {
             count += self.delete_over_size(self.config.retention_bytes, high_watermark, now)?;
@@ -93,7 +93,7 @@ impl Log {
             return Ok(0);
         }
         // After a restore from backup, a retention hold protects the restored records from expiring.
-        if let Some(restored_end) = self.held_end() {
+        if let Some(restored_end) = self.retention_hold_end() {
             return self.delete_despite_hold(restored_end, high_watermark, now);
         }
         // Advancing the log start offset here would also delete the remote segments. The leader expires those
@@ -146,7 +146,9 @@ impl Log {
         // Readers check the start offset first, so it must advance before the files are renamed.
         let last = bases.last().copied().unwrap_or_default();
         match self.base_after(last) {
-            Some(first_kept) if self.uploading().is_some() => self.advance_local_start(first_kept, now)?,
+            Some(first_kept) if self.tiering_if_copy_enabled().is_some() => {
+                self.advance_local_start(first_kept, now)?
+            }
             Some(first_kept) => drop(self.advance_start_offset(first_kept)?),
             None => {}
         }
@@ -162,7 +164,7 @@ impl Log {
     }
 
     pub(super) fn delete_snapshot(&mut self, offset: Offset, due: TimestampMs) -> Result<(), LogError> {
-        let Some(snapshot) = self.snapshots.forget(offset) else { return Ok(()) };
+        let Some(snapshot) = self.snapshots.untrack(offset) else { return Ok(()) };
         self.deleted.extend(rename_to_deleted(&*self.disk, &snapshot)?.map(|path| (due, path)));
         Ok(())
     }

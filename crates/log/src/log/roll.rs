@@ -126,7 +126,7 @@ impl Log {
     /// Like [`Log::flush`], but also syncs files that a concurrent flush has collected. These are already
     /// marked as synced, although that flush may still be running.
     fn force_flush(&mut self, now: TimestampMs) -> Result<(), LogError> {
-        let first = self.floor(self.recovery_checkpoint()).unwrap_or_default();
+        let first = self.floor_segment_base(self.recovery_checkpoint()).unwrap_or_default();
         self.segments.range(first..).for_each(|(_, segment)| segment.set_dirty());
         self.flush(now)
     }
@@ -146,7 +146,7 @@ impl Log {
         }
 
         let base = active.base();
-        if flushed { self.sync_finished(base) } else { Ok(()) }
+        if flushed { self.sync_rolled_segment(base) } else { Ok(()) }
     }
 
     fn remove_partial_segment(&mut self, base: Offset) -> Result<(), LogError> {

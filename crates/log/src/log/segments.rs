@@ -11,14 +11,16 @@ use std::sync::{Arc, OnceLock};
 #[derive(Debug, Default)]
 pub(super) struct Segments {
     by_base: BTreeMap<Offset, Box<Segment>>,
-    finished: OnceLock<Arc<[Segment]>>,
+    rolled_segments: OnceLock<Arc<[Segment]>>,
 }
 
 impl Segments {
     /// Snapshots of all segments but the active one.
-    pub(super) fn finished(&self) -> Arc<[Segment]> {
+    pub(super) fn rolled_segments(&self) -> Arc<[Segment]> {
         let rolled_segments = self.by_base.values().take(self.by_base.len().saturating_sub(1));
-        Arc::clone(self.finished.get_or_init(|| rolled_segments.map(|segment| segment.snapshot()).collect()))
+        Arc::clone(
+            self.rolled_segments.get_or_init(|| rolled_segments.map(|segment| segment.snapshot()).collect()),
+        )
     }
 
     pub(super) fn active_mut(&mut self) -> Option<&mut Segment> {
@@ -41,7 +43,7 @@ impl Deref for Segments {
 
 impl DerefMut for Segments {
     fn deref_mut(&mut self) -> &mut Self::Target {
-        self.finished.take();
+        self.rolled_segments.take();
         &mut self.by_base
     }
 }

@@ -16,8 +16,8 @@ use crate::types::{Offset, TimestampMs};
 pub struct StagedSegments {
     log: Log,
     /// Segments at or above this offset have already been exported.
-    exported: Offset,
-    began: TimestampMs,
+    exported_from: Offset,
+    started_at: TimestampMs,
 }
 
 impl Log {
@@ -59,7 +59,7 @@ impl RestoredPrefix {
     /// # Errors
     /// The disk failed.
     pub fn into_staged(self) -> Result<StagedSegments, LogError> {
-        let Self { mut log, end, began: started_at, .. } = self;
+        let Self { mut log, end, started_at, .. } = self;
         // Replicas read leader epochs from the remote segments, so the first epoch must also cover leading
         // offsets that compaction removed.
         if let Some(first) = log.epochs.entries().first().copied() {
@@ -69,7 +69,7 @@ impl RestoredPrefix {
         log.roll_to(end, started_at)?;
         // No sync is needed, because a restart discards the files.
         log.recovery_point = end;
-        Ok(StagedSegments { log, exported: end, began: started_at })
+        Ok(StagedSegments { log, exported_from: end, started_at })
     }
 }
 
@@ -85,16 +85,16 @@ impl StagedSegments {
     /// # Errors
     /// The disk failed, or the segment is damaged.
     pub fn export_next(&mut self) -> Result<Option<(SegmentExport, SegmentIndexes)>, LogError> {
-        let next = self.log.segments.range(..self.exported).next_back().map(|(base, _)| *base);
+        let next = self.log.segments.range(..self.exported_from).next_back().map(|(base, _)| *base);
         let Some(base) = next else { return Ok(None) };
         let path = self.log.log_file(base);
-        let Some(mut export) = self.log.export(base, self.began)? else {
+        let Some(mut export) = self.log.export(base, self.started_at)? else {
             return Err(corrupt(&path, "its last batch ends beyond the restored offsets"));
         };
         if export.epochs.is_empty() {
             return Err(corrupt(&path, "its batches have no leader epoch, which tiered storage needs"));
         }
-        self.exported = base;
+        self.exported_from = base;
 
         // The backup's checksums have shown that no batch is missing.
         export.allows_gap = true;

@@ -55,7 +55,7 @@ impl Log {
     pub fn cleanable(&self, stable: Offset, now: TimestampMs) -> Result<CleanableRange, LogError> {
         let first_dirty = self.cleaned_up_to().unwrap_or(self.start);
         let first_uncleanable = self.first_uncleanable(first_dirty, stable, now)?;
-        let dirty_base = self.floor(first_dirty).unwrap_or_default();
+        let dirty_base = self.floor_segment_base(first_dirty).unwrap_or_default();
         let bytes = |from: Offset, to: Offset| -> u64 {
             if from < to { self.segments.range(from..to).map(|(_, segment)| segment.size()).sum() } else { 0 }
         };
@@ -82,7 +82,7 @@ impl Log {
 
         let lag = self.config.min_compaction_lag_ms;
         if lag > 0 {
-            let dirty_base = self.floor(first_dirty).unwrap_or_default();
+            let dirty_base = self.floor_segment_base(first_dirty).unwrap_or_default();
             for (base, segment) in self.segments.range(dirty_base..active.max(dirty_base)) {
                 if segment.max_timestamp()?.timestamp.0 > now.0.saturating_sub(lag) {
                     limit = limit.min(*base);
@@ -91,7 +91,7 @@ impl Log {
             }
         }
 
-        Ok(self.floor(limit.max(first_dirty)).unwrap_or(active).min(active))
+        Ok(self.floor_segment_base(limit.max(first_dirty)).unwrap_or(active).min(active))
     }
 
     /// Milliseconds by which the oldest record from `dirty_base` on exceeds `max.compaction.lag.ms`.
@@ -119,7 +119,7 @@ impl Log {
         self.check_usable()?;
 
         // A truncation may have reopened a transaction since `cleanable` was computed.
-        let first_open_segment = self.first_open_offset().and_then(|first| self.floor(first));
+        let first_open_segment = self.first_open_offset().and_then(|first| self.floor_segment_base(first));
         let upper = cleanable.first_uncleanable.min(first_open_segment.unwrap_or(Offset::MAX));
 
         let mut aborted = AbortedTxnRanges::default();
@@ -242,7 +242,7 @@ impl Log {
 
     fn replace_segments(&mut self, swap: &Swap, now: TimestampMs) -> Result<(), LogError> {
         let due = TimestampMs(now.0.saturating_add(self.config.file_delete_delay_ms));
-        self.cleanings += 1;
+        self.compaction_swaps += 1;
 
         for (base, _) in &swap.sources {
             let Some(mut old) = self.segments.remove(base) else { continue };

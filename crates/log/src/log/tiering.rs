@@ -71,7 +71,7 @@ impl Log {
     /// # Errors
     /// When a time index cannot be read.
     pub fn local_segments(&self, from: Offset) -> Result<Vec<LocalSegment>, LogError> {
-        let segments = self.segments.range(self.floor(from).unwrap_or_default()..);
+        let segments = self.segments.range(self.floor_segment_base(from).unwrap_or_default()..);
         let local_segments = segments.map(|(base, segment)| {
             let offsets = *base..self.base_after(*base).unwrap_or(self.end);
             Ok(LocalSegment { offsets, size: segment.size(), max_timestamp: segment.retention_time()? })
@@ -112,7 +112,11 @@ impl Log {
     ///
     /// # Errors
     /// A damaged snapshot changes nothing. I/O errors poison the log.
-    pub fn restart_after(&mut self, prefix: &RemotePrefix, now: TimestampMs) -> Result<(), LogError> {
+    pub fn reset_to_remote_prefix(
+        &mut self,
+        prefix: &RemotePrefix,
+        now: TimestampMs,
+    ) -> Result<(), LogError> {
         self.check_usable()?;
         let end = prefix.offsets.end;
         let entries = snapshot::decode(&prefix.producers)
@@ -146,18 +150,18 @@ impl Log {
         files.iter().try_for_each(|(path, _)| checkpoint::publish(&*self.disk, path))?;
         self.sync_dir()?;
 
-        self.snapshots.adopt(end);
+        self.snapshots.track(end);
         self.epochs = LeaderEpochCache::open(self.disk.clone(), &self.dir)?;
         self.create_first_segment(end, now)?;
         self.sync_truncation()
     }
 
     /// The tiering settings, if segments are uploaded before they are deleted.
-    pub(super) fn uploading(&self) -> Option<TieringConfig> {
+    pub(super) fn tiering_if_copy_enabled(&self) -> Option<TieringConfig> {
         self.config.tiering.filter(|tiering| !tiering.is_copy_disabled)
     }
 
-    pub(super) fn forget_uploads(&mut self) {
+    pub(super) fn reset_upload_state(&mut self) {
         self.generation += 1;
         self.uploaded_end = Offset::ZERO;
     }

@@ -38,7 +38,7 @@ impl Log {
 
     fn try_truncate_to(&mut self, offset: Offset, now: TimestampMs) -> Result<(), LogError> {
         self.truncations += 1;
-        self.forget_uploads();
+        self.reset_upload_state();
         self.abandon_swap()?;
         self.tail = Arc::default();
         self.position_cache = Arc::default();
@@ -112,7 +112,7 @@ impl Log {
 
     pub(super) fn discard_all(&mut self, now: TimestampMs) -> Result<(), LogError> {
         self.truncations += 1;
-        self.forget_uploads();
+        self.reset_upload_state();
         self.abandon_swap()?;
         self.tail = Arc::default();
         self.position_cache = Arc::default();

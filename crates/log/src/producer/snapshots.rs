@@ -34,7 +34,7 @@ impl ProducerSnapshots {
     }
 
     /// Adds a snapshot whose file the caller has written and synced.
-    pub(crate) fn adopt(&mut self, offset: Offset) {
+    pub(crate) fn track(&mut self, offset: Offset) {
         self.offsets.insert(offset);
     }
 
@@ -113,7 +113,7 @@ impl ProducerSnapshots {
     }
 
     /// Stops tracking a snapshot and returns its path, for the caller to rename.
-    pub(crate) fn forget(&mut self, offset: Offset) -> Option<PathBuf> {
+    pub(crate) fn untrack(&mut self, offset: Offset) -> Option<PathBuf> {
         self.unsynced.remove(&offset);
         self.offsets.remove(&offset).then(|| self.path(offset))
     }

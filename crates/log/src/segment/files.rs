@@ -84,7 +84,7 @@ impl Segment {
 
     /// Renames all files to `.deleted`, and returns their new paths. Open files stay readable.
     pub(crate) fn rename_to_deleted(&mut self) -> Result<Vec<PathBuf>, LogError> {
-        self.outdate_snapshots();
+        self.invalidate_snapshots();
         let mut renamed = Vec::new();
         for path in self.paths() {
             if self.disk.len(&path).map_err(|e| LogError::io("stat", &path, e))?.is_some() {
@@ -96,7 +96,7 @@ impl Segment {
 
     /// Removes all files immediately.
     pub(crate) fn remove(&mut self) -> Result<(), LogError> {
-        self.outdate_snapshots();
+        self.invalidate_snapshots();
         self.paths().iter().try_for_each(|path| remove(&*self.disk, path))
     }
 

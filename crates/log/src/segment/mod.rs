@@ -19,7 +19,7 @@ mod view;
 mod tests;
 
 pub(crate) use files::{DirtyFile, rename_to_deleted};
-pub(crate) use order::{Misplaced, OffsetOrder};
+pub(crate) use order::{OffsetOrder, OutOfOrderBatch};
 pub(crate) use prefix::{Prefix, PrefixFiles};
 pub(crate) use recover::{RecoveredSegment, ScannedBatch, info};
 pub(crate) use scan::{BatchAt, HeaderWalk};

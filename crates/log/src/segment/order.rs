@@ -17,7 +17,7 @@ pub(crate) struct OffsetOrder {
 
 /// A batch whose offsets are impossible at its position.
 #[derive(Debug)]
-pub(crate) struct Misplaced {
+pub(crate) struct OutOfOrderBatch {
     pub batch: BatchAt,
     /// The offset range allowed at the batch's position.
     pub allowed: Range<Offset>,
@@ -31,17 +31,17 @@ impl OffsetOrder {
 
     /// Checks the next batch. The error may be about the previous one: a base offset that is too large looks
     /// like a compaction gap until the batch after it goes backwards.
-    pub(crate) fn check(&mut self, batch: BatchAt) -> Result<(), Box<Misplaced>> {
+    pub(crate) fn check(&mut self, batch: BatchAt) -> Result<(), Box<OutOfOrderBatch>> {
         let base = Offset(batch.header.base_offset);
         let last = Offset(batch.header.last_offset());
         if base < self.next
             && let Some((previous, start)) = self.previous
             && start.plus(i64::from(previous.header.last_offset_delta)) < base
         {
-            return Err(Box::new(Misplaced { batch: previous, allowed: start..base }));
+            return Err(Box::new(OutOfOrderBatch { batch: previous, allowed: start..base }));
         }
         if base < self.next || last < base || last >= self.segment.end {
-            return Err(Box::new(Misplaced { batch, allowed: self.next..self.segment.end }));
+            return Err(Box::new(OutOfOrderBatch { batch, allowed: self.next..self.segment.end }));
         }
 
         (self.previous, self.next) = (Some((batch, self.next)), last.plus(1));
@@ -49,7 +49,7 @@ impl OffsetOrder {
     }
 }
 
-impl fmt::Display for Misplaced {
+impl fmt::Display for OutOfOrderBatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { batch: BatchAt { header, position }, allowed } = self;
         write!(

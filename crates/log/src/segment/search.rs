@@ -63,7 +63,7 @@ impl Segment {
 
     /// Truncates the segment at the batch that contains `offset`. Returns the new end offset.
     pub(crate) fn truncate_to(&mut self, offset: Offset, now: TimestampMs) -> Result<Offset, LogError> {
-        self.outdate_snapshots();
+        self.invalidate_snapshots();
         let Some(first_removed) = self.find(offset)? else { return Ok(offset) };
         let end = offset.min(Offset(first_removed.header.base_offset)).max(self.base);
 

@@ -26,7 +26,7 @@ impl Segment {
     }
 
     /// Marks all snapshots that exist now as outdated.
-    pub(crate) fn outdate_snapshots(&mut self) {
+    pub(crate) fn invalidate_snapshots(&mut self) {
         std::mem::take(&mut self.is_outdated).store(true, Ordering::SeqCst);
     }
 

@@ -1,6 +1,6 @@
 //! Searches a segment for batches, without needing the log's lock.
 
-use super::{BatchAt, HeaderWalk, Misplaced, OffsetOrder, Segment};
+use super::{BatchAt, HeaderWalk, OffsetOrder, OutOfOrderBatch, Segment};
 use crate::disk::DiskFile;
 use crate::error::LogError;
 use crate::index::{IndexView, OffsetEntry};
@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The largest batch whose CRC a read checks, in bytes.
-const LARGEST_CHECKED: usize = 16 << 20;
+const MAX_CRC_CHECK_BYTES: usize = 16 << 20;
 
 /// The largest batch that a check of base offsets reads through to reach the next header, in bytes.
-const LARGEST_READ_THROUGH: usize = 128 << 10;
+const MAX_READ_THROUGH_BYTES: usize = 128 << 10;
 
 /// A batch with an invalid header, CRC or base offset.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub(crate) struct CorruptBatch {
     /// The offset after the last intact batch.
     pub offset: Offset,
     /// Offsets for which a search skips the batch, because its base offset is too small.
-    pub hidden: Range<Offset>,
+    pub skipped_offsets: Range<Offset>,
     path: PathBuf,
     reason: String,
 }
@@ -84,7 +84,7 @@ impl SegmentView {
 
     /// Checks the header at `position`, where `offset` starts, and the CRCs of the batches that end by
     /// `crcs_end`.
-    pub(crate) fn first_damage(
+    pub(crate) fn find_corrupt_batch(
         &self,
         mut position: u64,
         mut offset: Offset,
@@ -98,7 +98,7 @@ impl SegmentView {
             };
 
             // A corrupt length must not cause a huge allocation.
-            let size = Some(batch.header.size_in_bytes()).filter(|size| *size <= LARGEST_CHECKED);
+            let size = Some(batch.header.size_in_bytes()).filter(|size| *size <= MAX_CRC_CHECK_BYTES);
             let mut raw = vec![0; size.filter(|_| batch.end() <= crcs_end)?];
             self.file.read_at(&mut raw, position).ok()?;
             if let Err(error) = Batch::parse(&raw.into()).and_then(|batch| batch.verify_crc()) {
@@ -107,7 +107,13 @@ impl SegmentView {
             (position, offset) = (batch.end(), Offset(batch.header.next_offset()));
         };
 
-        Some(CorruptBatch { position, offset, hidden: offset..offset, path: self.path.clone(), reason })
+        Some(CorruptBatch {
+            position,
+            offset,
+            skipped_offsets: offset..offset,
+            path: self.path.clone(),
+            reason,
+        })
     }
 
     /// The size of the prefix that already existed when the segment was opened.
@@ -117,7 +123,12 @@ impl SegmentView {
 
     /// Checks the base offsets from the batch before `offset` to the first batch at or after the position
     /// `until`. The segment's offsets are below `end`. Invalid headers are left to `find_corrupt_batch`.
-    pub(crate) fn first_misplaced(&self, offset: Offset, end: Offset, until: u64) -> Option<CorruptBatch> {
+    pub(crate) fn find_out_of_order_batch(
+        &self,
+        offset: Offset,
+        end: Offset,
+        until: u64,
+    ) -> Option<CorruptBatch> {
         let mut walk = self.walk_before(offset.plus(-1)).ok()?;
         let first = walk.next().ok()??;
         // The index puts this batch below `offset`. If its header agrees, it is the reference for the rest.
@@ -133,12 +144,12 @@ impl SegmentView {
                 Ok(()) => {}
             }
             // Seek past a large batch instead of reading through it.
-            let is_large = batch.header.size_in_bytes() > LARGEST_READ_THROUGH;
+            let is_large = batch.header.size_in_bytes() > MAX_READ_THROUGH_BYTES;
             walk.expect_to_reach(if is_large { 0 } else { until });
             batch = walk.next().ok()??;
         };
 
-        let Misplaced { batch, allowed } = &*out_of_order;
+        let OutOfOrderBatch { batch, allowed } = &*out_of_order;
         let is_start_known = batch.position == 0 || batch.position > first.position;
         let offset = if is_start_known { allowed.start } else { offset };
         let is_skipped = is_start_known && batch.header.base_offset < offset.0;
@@ -149,7 +160,7 @@ impl SegmentView {
         Some(CorruptBatch {
             position: batch.position,
             offset,
-            hidden: offset..offset.plus(count),
+            skipped_offsets: offset..offset.plus(count),
             path,
             reason,
         })

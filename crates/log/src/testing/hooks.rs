@@ -33,7 +33,7 @@ pub(crate) fn is_enforced(invariant: LogInvariant) -> bool {
 
 /// Runs `f` with the invariant disabled on this thread.
 #[cfg(any(test, feature = "testing"))]
-pub fn breaking<T>(invariant: LogInvariant, f: impl FnOnce() -> T) -> T {
+pub fn with_invariant_disabled<T>(invariant: LogInvariant, f: impl FnOnce() -> T) -> T {
     struct Restore;
     impl Drop for Restore {
         fn drop(&mut self) {

@@ -15,6 +15,6 @@ pub use faulty_disk::FaultyDisk;
 pub(crate) use hooks::LogInvariant;
 pub(crate) use hooks::is_enforced;
 #[cfg(any(test, feature = "testing"))]
-pub use hooks::{LogInvariant, breaking};
+pub use hooks::{LogInvariant, with_invariant_disabled};
 #[cfg(any(test, feature = "testing"))]
 pub use rng::Rng;

@@ -36,7 +36,7 @@ fn compressed(codec: Compression) -> Bytes {
     builder().build_with(codec, compress).unwrap()
 }
 
-fn join(prepared: &PreparedBatch) -> Batch {
+fn assemble_batch(prepared: &PreparedBatch) -> Batch {
     let mut raw = BytesMut::from(&prepared.header.to_bytes()[..]);
     raw.extend_from_slice(&prepared.body);
     let batch = Batch::parse(&raw.freeze()).unwrap();
@@ -44,7 +44,7 @@ fn join(prepared: &PreparedBatch) -> Batch {
     batch
 }
 
-fn code(records: &Bytes, config: &LogConfig) -> i16 {
+fn error_code_for(records: &Bytes, config: &LogConfig) -> i16 {
     validate(records, &context(config)).unwrap_err().code()
 }
 
@@ -53,7 +53,7 @@ fn keeps_the_body_and_sets_only_header_fields() {
     for codec in Compression::ALL {
         let raw = compressed(codec);
         let prepared = validate(&raw, &context(&LogConfig::default())).unwrap();
-        let batch = join(&prepared);
+        let batch = assemble_batch(&prepared);
         assert_eq!((batch.header.base_offset, batch.header.partition_leader_epoch), (77, 5));
         assert_eq!(batch.header.max_timestamp, 30);
         assert_eq!(prepared.body.as_ptr(), raw[HEADER_LEN..].as_ptr(), "{codec:?}: not copied");
@@ -65,7 +65,7 @@ fn keeps_the_body_and_sets_only_header_fields() {
 fn sets_the_max_timestamp_and_updates_the_checksum() {
     let config = LogConfig { timestamp_type: TimestampType::LogAppendTime, ..LogConfig::default() };
     for codec in Compression::ALL {
-        let batch = join(&validate(&compressed(codec), &context(&config)).unwrap());
+        let batch = assemble_batch(&validate(&compressed(codec), &context(&config)).unwrap());
         assert_eq!(
             (batch.header.max_timestamp, batch.header.timestamp_type()),
             (NOW.0, config.timestamp_type)
@@ -74,7 +74,7 @@ fn sets_the_max_timestamp_and_updates_the_checksum() {
 
     let mut wrong_max = builder().build().to_vec();
     patch_max_timestamp(&mut wrong_max, TimestampType::CreateTime, 999_999).unwrap();
-    let batch = join(&validate(&wrong_max.into(), &context(&LogConfig::default())).unwrap());
+    let batch = assemble_batch(&validate(&wrong_max.into(), &context(&LogConfig::default())).unwrap());
     assert_eq!(batch.header.max_timestamp, 30, "the producer's max timestamp is not trusted");
 }
 
@@ -84,7 +84,7 @@ fn recompression_preserves_the_records() {
         for target in Compression::ALL {
             let config =
                 LogConfig { compression_type: CompressionType::Fixed(target), ..LogConfig::default() };
-            let batch = join(&validate(&compressed(source), &context(&config)).unwrap());
+            let batch = assemble_batch(&validate(&compressed(source), &context(&config)).unwrap());
             assert_eq!(batch.header.compression(), Ok(target));
 
             let body = compression::decompress_bounded(target, &batch.body(), 1 << 20).unwrap();
@@ -118,7 +118,7 @@ fn recompression_does_not_buffer_the_decompressed_body() {
         let used = allocation_counter::measure(|| outcome = Some(validate(&raw, &context(&config))));
         assert!(used.bytes_max < 40 << 20, "{target:?}: {used:?}");
         match outcome.unwrap() {
-            Ok(prepared) => assert_eq!(join(&prepared).header.record_count, 2, "{target:?}"),
+            Ok(prepared) => assert_eq!(assemble_batch(&prepared).header.record_count, 2, "{target:?}"),
             Err(error) => assert_eq!((target, error.code()), (Compression::None, 10)),
         }
     }
@@ -141,7 +141,7 @@ fn wrong_inner_offsets_are_rewritten() {
         builder.push_at(delta, 10, None, Some(b"v"), &[]);
     }
 
-    let batch = join(&validate(&builder.build(), &context(&LogConfig::default())).unwrap());
+    let batch = assemble_batch(&validate(&builder.build(), &context(&LogConfig::default())).unwrap());
     let offsets: Vec<_> = batch.records().unwrap().map(|r| r.unwrap().offset).collect();
     assert_eq!(offsets, [77, 78, 79]);
 }
@@ -157,42 +157,42 @@ fn each_violation_returns_kafkas_error_code() {
         Bytes::from([&header.to_bytes()[..], &good[HEADER_LEN..]].concat())
     };
 
-    assert_eq!(code(&Bytes::new(), &default), 87);
-    assert_eq!(code(&[&good[..], &good[..]].concat().into(), &default), 87, "two batches");
-    assert_eq!(code(&good.slice(..good.len() - 1), &default), 87, "truncated");
+    assert_eq!(error_code_for(&Bytes::new(), &default), 87);
+    assert_eq!(error_code_for(&[&good[..], &good[..]].concat().into(), &default), 87, "two batches");
+    assert_eq!(error_code_for(&good.slice(..good.len() - 1), &default), 87, "truncated");
 
     let mut bad = good.to_vec();
     bad[100] ^= 1;
-    assert_eq!(code(&bad.clone().into(), &default), 2, "checksum");
+    assert_eq!(error_code_for(&bad.clone().into(), &default), 2, "checksum");
     bad[16] = 1;
-    assert_eq!(code(&bad.into(), &default), 87, "magic 1");
+    assert_eq!(error_code_for(&bad.into(), &default), 87, "magic 1");
 
-    assert_eq!(code(&header(&|h| h.base_offset = 3), &default), 87);
-    assert_eq!(code(&header(&|h| h.record_count = 0), &default), 87);
-    assert_eq!(code(&header(&|h| h.record_count = -1), &default), 87);
+    assert_eq!(error_code_for(&header(&|h| h.base_offset = 3), &default), 87);
+    assert_eq!(error_code_for(&header(&|h| h.record_count = 0), &default), 87);
+    assert_eq!(error_code_for(&header(&|h| h.record_count = -1), &default), 87);
     assert_eq!(
-        code(&header(&|h| (h.record_count, h.last_offset_delta) = (4, 3)), &default),
+        error_code_for(&header(&|h| (h.record_count, h.last_offset_delta) = (4, 3)), &default),
         87,
         "a record too few"
     );
     assert_eq!(
-        code(&header(&|h| (h.record_count, h.last_offset_delta) = (2, 1)), &default),
+        error_code_for(&header(&|h| (h.record_count, h.last_offset_delta) = (2, 1)), &default),
         87,
         "a record too many"
     );
-    assert_eq!(code(&header(&|h| h.last_offset_delta = 5), &default), 87);
-    assert_eq!(code(&header(&|h| h.attributes |= 0x20), &default), 87, "control");
-    assert_eq!(code(&header(&|h| h.producer_id = 3), &default), 87, "no sequence");
-    assert_eq!(code(&header(&|h| h.attributes |= 5), &default), 76, "codec 5");
+    assert_eq!(error_code_for(&header(&|h| h.last_offset_delta = 5), &default), 87);
+    assert_eq!(error_code_for(&header(&|h| h.attributes |= 0x20), &default), 87, "control");
+    assert_eq!(error_code_for(&header(&|h| h.producer_id = 3), &default), 87, "no sequence");
+    assert_eq!(error_code_for(&header(&|h| h.attributes |= 5), &default), 76, "codec 5");
 
     let append_time = LogConfig { timestamp_type: TimestampType::LogAppendTime, ..LogConfig::default() };
     let with_append_time = header(&|h| h.attributes |= 8);
-    assert_eq!(code(&with_append_time, &append_time), 32, "append time set by the producer");
+    assert_eq!(error_code_for(&with_append_time, &append_time), 32, "append time set by the producer");
     // As in Kafka, a `CreateTime` topic corrects the batch's timestamp type.
     assert!(validate(&with_append_time, &context(&default)).is_ok());
 
     let small = LogConfig { max_message_bytes: 100, ..LogConfig::default() };
-    assert_eq!(code(&good, &small), 10);
+    assert_eq!(error_code_for(&good, &small), 10);
     assert!(
         validate(
             &good,
@@ -244,7 +244,7 @@ fn rejects_a_decompression_bomb_and_never_panics_on_corrupt_bodies() {
     for codec in Compression::ALL.into_iter().skip(1) {
         let compress = |body: &[u8]| compression::compress(codec, CompressionLevels::default(), body);
         let bomb = builder.clone().build_with(codec, compress).unwrap();
-        assert_eq!(code(&bomb, &config), 10, "{codec:?}");
+        assert_eq!(error_code_for(&bomb, &config), 10, "{codec:?}");
     }
 
     let mut state = 5u64;

@@ -138,7 +138,7 @@ impl Quorum {
 
         let ids: Vec<i32> = self.raft.voters().ids().collect();
         let mut records = vec![ControlRecord::leader_change(self.config.node_id, &ids, granting_voters)];
-        let new_voters = self.voters_to_announce();
+        let new_voters = self.voters_to_append();
         if let Some(voters) = &new_voters {
             if !self.history.is_in_log() && self.has_only_bootstrap_snapshot() {
                 records.push(ControlRecord::kraft_version(KRaftVersion::Dynamic.level()));
@@ -212,7 +212,7 @@ impl Quorum {
     }
 
     /// The voter set to append, if the log has none yet or has stale endpoints for this node.
-    fn voters_to_announce(&self) -> Option<VoterSet> {
+    fn voters_to_append(&self) -> Option<VoterSet> {
         if self.history.version() == KRaftVersion::Static {
             return None;
         }

@@ -49,7 +49,7 @@ impl Quorum {
     ///
     /// # Errors
     /// A feature level is unsupported, a file is corrupt, or the voter set is invalid for this node.
-    pub fn examine(config: &QuorumConfig, disk: &dyn Disk) -> Result<ValidatedLog, QuorumError> {
+    pub fn load_and_validate(config: &QuorumConfig, disk: &dyn Disk) -> Result<ValidatedLog, QuorumError> {
         let dir = config.dir();
         let bootstrap = bootstrap::read(disk, &config.log_dir)?.unwrap_or_default();
         let loaded = load(disk, &dir, &config.cluster_id)?;
@@ -79,7 +79,7 @@ impl Quorum {
     /// # Errors
     /// The errors of [`Quorum::load_and_validate`], or a failed write.
     pub fn open(config: QuorumConfig, disk: Arc<dyn Disk>, now: Now) -> Result<Self, QuorumError> {
-        let validated = Self::examine(&config, &*disk)?;
+        let validated = Self::load_and_validate(&config, &*disk)?;
         Self::open_validated(config, disk, validated, now)
     }
 
@@ -88,7 +88,7 @@ impl Quorum {
     /// # Errors
     /// There are other voters, in which case nothing is written. See also [`Quorum::open`].
     pub fn open_standalone(config: QuorumConfig, disk: Arc<dyn Disk>, now: Now) -> Result<Self, QuorumError> {
-        let validated = Self::examine(&config, &*disk)?;
+        let validated = Self::load_and_validate(&config, &*disk)?;
         let (voters, version) = effective_voters(&config, &validated.loaded.history);
         let source = match version {
             KRaftVersion::Static => "controller.quorum.voters",
@@ -172,7 +172,7 @@ impl Quorum {
         if self.open_transaction().is_some() {
             let reason = "this controller took over in the middle of the transaction";
             let abort = AbortTransactionRecord { reason: Some(reason.into()), ..Default::default() };
-            self.append(&[unversioned(MetadataRecord::AbortTransaction(abort))], now)?;
+            self.append(&[at_version_zero(MetadataRecord::AbortTransaction(abort))], now)?;
         }
 
         if self.image().features.levels.is_empty() {
@@ -270,14 +270,14 @@ fn initial_records(bootstrap: &Bootstrap, min_isr: i32) -> Vec<VersionedRecord> 
     let name = Some("Bootstrap records".into());
     let begin = BeginTransactionRecord { name, ..Default::default() };
     let end = EndTransactionRecord::default();
-    std::iter::once(unversioned(MetadataRecord::BeginTransaction(begin)))
+    std::iter::once(at_version_zero(MetadataRecord::BeginTransaction(begin)))
         .chain(records)
-        .chain([unversioned(MetadataRecord::EndTransaction(end))])
+        .chain([at_version_zero(MetadataRecord::EndTransaction(end))])
         .collect()
 }
 
 fn cluster_min_isr_record(value: i32) -> VersionedRecord {
-    unversioned(MetadataRecord::Config(ConfigRecord {
+    at_version_zero(MetadataRecord::Config(ConfigRecord {
         resource_type: resource_type::BROKER,
         resource_name: Str::default(),
         name: "min.insync.replicas".into(),
@@ -286,7 +286,7 @@ fn cluster_min_isr_record(value: i32) -> VersionedRecord {
     }))
 }
 
-fn unversioned(record: MetadataRecord) -> VersionedRecord {
+fn at_version_zero(record: MetadataRecord) -> VersionedRecord {
     VersionedRecord { record, version: 0 }
 }
 

@@ -349,7 +349,7 @@ impl Raft {
 
     pub(super) fn handle_end_epoch_response(&mut self, from: i32) {
         if let Role::Resigned(state) = &mut self.role {
-            state.informed.insert(from);
+            state.end_epoch_acks.insert(from);
         }
     }
 
@@ -358,7 +358,7 @@ impl Raft {
         let deadline = state.deadline;
         let candidates = state.successors.clone();
         let mut ready = self.ready_voters(now);
-        ready.retain(|(key, _)| !state.informed.contains(&key.id));
+        ready.retain(|(key, _)| !state.end_epoch_acks.contains(&key.id));
 
         if now >= deadline {
             // This node led the epoch, so it voted for itself, and no other node can lead the same epoch.

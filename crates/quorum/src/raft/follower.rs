@@ -15,7 +15,7 @@ impl Raft {
     pub(super) fn poll_follower(&mut self, now: i64, log: &dyn LogView) -> bool {
         let Role::Follower(state) = &self.role else { return false };
         let state = *state;
-        if now >= state.fetch_deadline && !state.busy {
+        if now >= state.fetch_deadline && !state.is_writing {
             if self.can_start_election() {
                 self.start_election(now);
             } else {
@@ -27,7 +27,7 @@ impl Raft {
         }
 
         let Some(to) = self.leader.as_ref().and_then(|leader| self.endpoint_of(leader)) else { return false };
-        if state.busy || !self.peers.is_ready(to.id, now) {
+        if state.is_writing || !self.peers.is_ready(to.id, now) {
             return false;
         }
 
@@ -90,7 +90,7 @@ impl Raft {
                 self.follow_high_watermark(high_watermark, log);
             }
             FetchData::Records { records, high_watermark } => {
-                state.busy = true;
+                state.is_writing = true;
                 self.out.push(Command::AppendFetched { records, high_watermark });
             }
             FetchData::Diverging { epoch, end_offset } => {
@@ -122,14 +122,14 @@ impl Raft {
         if let Role::Follower(state) = &mut self.role
             && offset < log.end_offset()
         {
-            state.busy = true;
+            state.is_writing = true;
             self.out.push(Command::TruncateTo { offset });
         }
     }
 
     pub(super) fn on_log_changed(&mut self, high_watermark: i64, log: &dyn LogView) {
         let Role::Follower(state) = &mut self.role else { return };
-        state.busy = false;
+        state.is_writing = false;
         self.follow_high_watermark(high_watermark, log);
     }
 
@@ -181,20 +181,20 @@ impl Raft {
 
         state.fetch_deadline = fetch_deadline;
         state.has_fetched = true;
-        state.busy = true;
+        state.is_writing = true;
         state.snapshot = Some((id, end));
         self.out.push(Command::WriteSnapshot { id, position, bytes, is_last: end == size });
     }
 
     pub(super) fn on_snapshot_chunk_written(&mut self) {
         if let Role::Follower(state) = &mut self.role {
-            state.busy = false;
+            state.is_writing = false;
         }
     }
 
     pub(super) fn on_snapshot_installed(&mut self, id: SnapshotId) {
         if let Role::Follower(state) = &mut self.role {
-            (state.busy, state.snapshot) = (false, None);
+            (state.is_writing, state.snapshot) = (false, None);
         }
         self.advance_high_watermark(id.end_offset);
     }
@@ -202,7 +202,7 @@ impl Raft {
     pub(super) fn on_apply_failed(&mut self, now: i64) {
         let leader = self.leader.as_ref().map(|leader| leader.id);
         if let Role::Follower(state) = &mut self.role {
-            (state.busy, state.snapshot) = (false, None);
+            (state.is_writing, state.snapshot) = (false, None);
         }
         if let Some(leader) = leader {
             self.peers.back_off(leader, now);

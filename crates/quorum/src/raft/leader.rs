@@ -33,8 +33,8 @@ impl Raft {
         self.role = Role::Leader(Box::new(LeaderState {
             epoch_start: None,
             is_active: false,
-            since: now,
-            granting: granting_voters.clone(),
+            elected_at: now,
+            granting_voters: granting_voters.clone(),
             progress: BTreeMap::new(),
             begin_epoch_acks: BTreeMap::new(),
             parked: Vec::new(),
@@ -264,8 +264,9 @@ impl Raft {
                 if voter.covers(key) {
                     return i64::MAX;
                 }
-                progress_of(leader_state, voter)
-                    .map_or(leader_state.since, |progress| progress.last_fetch.max(leader_state.since))
+                progress_of(leader_state, voter).map_or(leader_state.elected_at, |progress| {
+                    progress.last_fetch.max(leader_state.elected_at)
+                })
             })
             .collect();
 
@@ -308,7 +309,7 @@ impl Raft {
         self.role = Role::Resigned(Resigned {
             deadline: now.saturating_add(self.election_timeout()),
             successors: successors.into_iter().map(|(_, voter)| voter).collect(),
-            informed: BTreeSet::new(),
+            end_epoch_acks: BTreeSet::new(),
         });
     }
 

@@ -93,7 +93,7 @@ pub struct RaftConfig {
 }
 
 /// The timeout of a ballot (one voting round) doubles with each lost ballot, at most this many times.
-const MAX_GROWTH_SHIFT: u32 = 3;
+const MAX_BALLOT_BACKOFF_SHIFT: u32 = 3;
 
 /// The state machine's read-only view of the log.
 pub trait LogView {
@@ -584,7 +584,7 @@ impl Raft {
         FollowerState {
             fetch_deadline: now.saturating_add(self.config.timeouts.fetch_ms),
             has_fetched: false,
-            busy: false,
+            is_writing: false,
             snapshot: None,
             next_update: now,
             has_reported: false,
@@ -707,7 +707,7 @@ impl Raft {
     /// it grows to eight times the election timeout, because the other voters may be starved of CPU. The
     /// interval between ballots does not grow, so a restarted node can take part immediately.
     fn ballot_timeout(&mut self) -> i64 {
-        self.election_timeout() << self.lost_ballots.min(MAX_GROWTH_SHIFT)
+        self.election_timeout() << self.lost_ballots.min(MAX_BALLOT_BACKOFF_SHIFT)
     }
 
     /// Whether a request is addressed to this replica. A request without a voter key always is.

@@ -57,7 +57,7 @@ pub struct FollowerState {
     /// A fetch succeeded in this epoch, so the leader is presumed alive.
     pub has_fetched: bool,
     /// A log or snapshot write is in progress, so the next fetch position is not known yet.
-    pub busy: bool,
+    pub is_writing: bool,
     /// The snapshot being fetched, and the number of bytes received.
     pub snapshot: Option<(SnapshotId, i64)>,
     /// The earliest time for the next UpdateRaftVoter request.
@@ -74,7 +74,7 @@ pub struct Resigned {
     /// The preferred successors, best first.
     pub successors: Vec<ReplicaKey>,
     /// Voters that have acknowledged EndQuorumEpoch.
-    pub informed: BTreeSet<i32>,
+    pub end_epoch_acks: BTreeSet<i32>,
 }
 
 /// See [`Role::Leader`].
@@ -85,9 +85,9 @@ pub struct LeaderState {
     /// A record of this epoch is committed, so the controller can accept writes.
     pub is_active: bool,
     /// When the epoch began.
-    pub since: i64,
+    pub elected_at: i64,
     /// The voters that granted their vote.
-    pub granting: Vec<i32>,
+    pub granting_voters: Vec<i32>,
     /// The progress of each replica that has fetched.
     pub progress: BTreeMap<ReplicaKey, ReplicaProgress>,
     /// When voters last acknowledged BeginQuorumEpoch.

@@ -19,7 +19,7 @@ const SEEDS: u64 = 150;
 /// Every nth seed includes a diskless follower.
 const FOLLOWER_EVERY: u64 = 4;
 /// A disabled invariant must be detected within this many seeds.
-const FOUND_WITHIN: u64 = 1_000;
+const MAX_SEEDS_TO_DETECT: u64 = 1_000;
 
 #[test]
 fn nothing_committed_is_lost_and_no_epoch_has_two_leaders() {
@@ -48,7 +48,7 @@ fn disabled_invariants_are_detected() {
         RaftInvariant::NewEpoch,
     ] {
         let first_failure = with_disabled(invariant, || {
-            (0..FOUND_WITHIN).find_map(|seed| Some((seed, run(seed, false).err()?)))
+            (0..MAX_SEEDS_TO_DETECT).find_map(|seed| Some((seed, run(seed, false).err()?)))
         });
         let Some((seed, violation)) = first_failure else {
             panic!("{invariant:?} was disabled without a violation")

@@ -23,10 +23,10 @@ use super::model::{Model, Violation, ensure};
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// The wall clock when a run begins, in ms since 1970.
-const EPOCH_MS: i64 = 1_700_000_000_000;
+const START_TIME_MS: i64 = 1_700_000_000_000;
 /// Duration of the fault injection phase. The cluster must converge afterward.
-const FAULTS_MS: i64 = 25_000;
-const HEALED_MS: i64 = 30_000;
+const FAULT_PHASE_MS: i64 = 25_000;
+const RECOVERY_PHASE_MS: i64 = 30_000;
 /// Network conditions during fault injection.
 const FAULTY_NETWORK: NetworkConditions =
     NetworkConditions { lost: 40, duplicated: 40, slow: 30, slow_ms: 1_500, delay_ms: 10 };
@@ -68,12 +68,12 @@ struct Node {
     /// `controller.quorum.voters` is set.
     has_static_voters: bool,
     quorum: Option<Quorum>,
-    up_at: i64,
+    restart_at: i64,
     /// The committed offset and the log end offset at the last check.
     last_checked: (i64, i64),
     next_token: u64,
     /// The sender of each pending request, by token.
-    waiting: BTreeMap<u64, Caller>,
+    pending_requests: BTreeMap<u64, Caller>,
 }
 
 /// `known_as` is the node ID that the sender used for the destination. It is negative for a bootstrap server.
@@ -101,7 +101,7 @@ struct World {
     /// The quorum starts with static voters, and the administrator will upgrade it to `kraft.version` 1.
     should_upgrade: bool,
     /// The leader, epoch and log end offset of an upgrade that is not yet known to be committed.
-    upgrading: Option<(i32, i32, i64)>,
+    pending_upgrade: Option<(i32, i32, i64)>,
     voters: VoterSet,
     nodes: Vec<Node>,
     network: Network<Packet>,
@@ -110,8 +110,8 @@ struct World {
     next_client: i64,
     next_topic: u32,
     /// Topics that are not yet known to be committed: leader, epoch, offset and name.
-    pending: Vec<(i32, i32, i64, String)>,
-    faulty: bool,
+    pending_topics: Vec<(i32, i32, i64, String)>,
+    injects_faults: bool,
     follower: Follower,
     model: Model,
     counters: Counters,
@@ -120,9 +120,9 @@ struct World {
 /// Runs one simulation. Adding a follower changes the sequence of events, because it shares the network.
 pub fn run(seed: u64, has_follower: bool) -> Result<Counters, Violation> {
     let mut world = World::new(seed, has_follower)?;
-    world.run_until(FAULTS_MS)?;
+    world.run_until(FAULT_PHASE_MS)?;
     world.heal();
-    world.run_until(FAULTS_MS + HEALED_MS)?;
+    world.run_until(FAULT_PHASE_MS + RECOVERY_PHASE_MS)?;
     world.check_converged()?;
 
     world.counters.elections = world.model.elections;
@@ -170,10 +170,10 @@ impl World {
                 root,
                 has_static_voters: is_static,
                 quorum: None,
-                up_at: 0,
+                restart_at: 0,
                 last_checked: (-1, 0),
                 next_token: 0,
-                waiting: BTreeMap::new(),
+                pending_requests: BTreeMap::new(),
             }
         });
 
@@ -182,15 +182,15 @@ impl World {
             rng,
             now: 0,
             should_upgrade,
-            upgrading: None,
+            pending_upgrade: None,
             voters,
             network: Network::default(),
             conditions: FAULTY_NETWORK,
             next_fault: 3_000,
             next_client: 100,
             next_topic: 0,
-            pending: Vec::new(),
-            faulty: true,
+            pending_topics: Vec::new(),
+            injects_faults: true,
             follower: Follower::new(CLUSTER_ID, if has_follower { 0 } else { i64::MAX }),
             model: Model::default(),
             counters: Counters::default(),
@@ -203,7 +203,7 @@ impl World {
     }
 
     fn clock(&self) -> Now {
-        Now { wall: EPOCH_MS + self.now, monotonic: self.now }
+        Now { wall: START_TIME_MS + self.now, monotonic: self.now }
     }
 
     fn config(&self, index: usize) -> QuorumConfig {
@@ -234,20 +234,20 @@ impl World {
         let node = &mut self.nodes[index];
         node.last_checked = (-1, quorum.next_offset());
         node.quorum = Some(quorum);
-        node.waiting.clear();
+        node.pending_requests.clear();
         self.check_and_send(index)
     }
 
     fn run_until(&mut self, end: i64) -> Result<(), Violation> {
         loop {
             let mut next = self.network.next_at().min(self.next_client).min(self.follower.due);
-            if self.faulty {
+            if self.injects_faults {
                 next = next.min(self.next_fault);
             }
             for node in &self.nodes {
                 next = next.min(match &node.quorum {
                     Some(quorum) => quorum.next_deadline(),
-                    None => node.up_at,
+                    None => node.restart_at,
                 });
             }
 
@@ -272,7 +272,7 @@ impl World {
         for index in 0..self.nodes.len() {
             let (due, is_up) = match &self.nodes[index].quorum {
                 Some(quorum) => (quorum.next_deadline(), true),
-                None => (self.nodes[index].up_at, false),
+                None => (self.nodes[index].restart_at, false),
             };
             if due <= self.now {
                 let clock = self.clock();
@@ -295,7 +295,7 @@ impl World {
             return self.run_client();
         }
 
-        if self.faulty && self.now >= self.next_fault {
+        if self.injects_faults && self.now >= self.next_fault {
             self.next_fault = self.now + 1 + below(&mut self.rng, 1_500);
             return self.inject_fault();
         }
@@ -347,7 +347,7 @@ impl World {
 
     fn respond(&mut self, index: usize, token: Token, response: QuorumResponse) -> Result<(), Violation> {
         let id = self.nodes[index].id;
-        match self.nodes[index].waiting.remove(&token.0) {
+        match self.nodes[index].pending_requests.remove(&token.0) {
             Some(Caller::Node { id: to, known_as, correlation }) => {
                 self.send(id, to, Packet::Response { known_as, correlation, response: Ok(response) });
                 Ok(())
@@ -382,13 +382,14 @@ impl World {
         let is_upgraded = |(leader, in_epoch, end): &(i32, i32, i64)| {
             *leader == id && *in_epoch == epoch && *end <= high_watermark
         };
-        self.counters.upgrades += u64::from(self.upgrading.take_if(|upgrade| is_upgraded(upgrade)).is_some());
+        self.counters.upgrades +=
+            u64::from(self.pending_upgrade.take_if(|upgrade| is_upgraded(upgrade)).is_some());
 
         let is_done = |(leader, in_epoch, offset, _): &(i32, i32, i64, String)| {
             *leader == id && *in_epoch == epoch && *offset < high_watermark
         };
-        let (done, waiting) = std::mem::take(&mut self.pending).into_iter().partition(is_done);
-        self.pending = waiting;
+        let (done, waiting) = std::mem::take(&mut self.pending_topics).into_iter().partition(is_done);
+        self.pending_topics = waiting;
         let done: Vec<_> = done;
         for (_, _, offset, name) in done {
             self.model.record_ack(name, offset);
@@ -482,7 +483,7 @@ impl World {
     fn token(&mut self, index: usize, caller: Caller) -> Token {
         let node = &mut self.nodes[index];
         node.next_token += 1;
-        node.waiting.insert(node.next_token, caller);
+        node.pending_requests.insert(node.next_token, caller);
         Token(node.next_token)
     }
 
@@ -504,20 +505,20 @@ impl World {
         }
 
         let id = self.nodes[index].id;
-        let wall = EPOCH_MS + self.now;
+        let wall = START_TIME_MS + self.now;
         for _ in 0..=self.rng.below(3) {
             self.next_topic += 1;
             let name = format!("topic-{}", self.next_topic);
             let Some(quorum) = &mut self.nodes[index].quorum else { return Ok(()) };
             let offset = quorum.append(&[topic(&name, self.next_topic)], wall);
             let offset = offset.map_err(|error| format!("node {id}: {error}"))?;
-            self.pending.push((id, quorum.epoch(), offset, name));
+            self.pending_topics.push((id, quorum.epoch(), offset, name));
         }
         self.with_quorum(index, |quorum| quorum.commit(wall))
     }
 
     fn snapshot_and_clean(&mut self) -> Result<(), Violation> {
-        let wall = EPOCH_MS + self.now;
+        let wall = START_TIME_MS + self.now;
         for index in 0..self.nodes.len() {
             self.with_quorum(index, |quorum| {
                 quorum.maybe_snapshot(wall)?;
@@ -564,7 +565,7 @@ impl World {
             Err(error) => Err(error),
         })?;
 
-        self.upgrading = upgrading.or(self.upgrading);
+        self.pending_upgrade = upgrading.or(self.pending_upgrade);
         self.acknowledge(index);
         Ok(())
     }
@@ -606,7 +607,7 @@ impl World {
             return Ok(());
         }
 
-        node.up_at = self.now + downtime;
+        node.restart_at = self.now + downtime;
         self.counters.crashes += 1;
         if power_loss {
             self.counters.power_cuts += 1;
@@ -623,9 +624,11 @@ impl World {
         let downtime = 20 + below(&mut self.rng, 1_000);
         let node = &mut self.nodes[index];
         let Some(quorum) = node.quorum.take() else { return Ok(()) };
-        node.up_at = self.now + downtime;
+        node.restart_at = self.now + downtime;
         self.counters.stops += 1;
-        quorum.close(EPOCH_MS + self.now).map_err(|error| format!("node {} does not close: {error}", node.id))
+        quorum
+            .close(START_TIME_MS + self.now)
+            .map_err(|error| format!("node {} does not close: {error}", node.id))
     }
 
     /// Restarts a node with an empty disk and a new directory ID. Only one disk is replaced at a time, and
@@ -662,23 +665,23 @@ impl World {
         node.root = node.root.with_file_name(format!("node-{}-{generation}", node.id));
         node.disk = format(&node.root, None);
         node.has_static_voters = false;
-        node.up_at = self.now + 100;
+        node.restart_at = self.now + 100;
         Ok(())
     }
 
     fn heal(&mut self) {
-        self.faulty = false;
+        self.injects_faults = false;
         self.conditions = NetworkConditions::RELIABLE;
         self.network.heal();
         for node in &mut self.nodes {
-            node.up_at = node.up_at.min(self.now + 10);
+            node.restart_at = node.restart_at.min(self.now + 10);
         }
     }
 
     /// Checks that there is exactly one leader after the faults, and that all nodes have caught up.
     fn check_converged(&mut self) -> Result<(), Violation> {
         self.next_client = i64::MAX;
-        self.run_until(FAULTS_MS + HEALED_MS + 5_000)?;
+        self.run_until(FAULT_PHASE_MS + RECOVERY_PHASE_MS + 5_000)?;
 
         let quorums = || self.nodes.iter().filter_map(|node| Some((node.id, node.quorum.as_ref()?)));
         let leaders: Vec<_> = quorums().filter(|(_, quorum)| quorum.is_active()).collect();
@@ -727,12 +730,12 @@ impl World {
 fn format(root: &std::path::Path, voters: Option<&VoterSet>) -> FaultyDisk {
     let disk = FaultyDisk::in_memory();
     disk.create_dir_all(root).expect("created");
-    bootstrap::write(&disk, root, &Bootstrap::default(), EPOCH_MS).expect("written");
+    bootstrap::write(&disk, root, &Bootstrap::default(), START_TIME_MS).expect("written");
     if let Some(voters) = voters {
-        bootstrap::write_first_voters(&disk, root, voters, EPOCH_MS).expect("written");
+        bootstrap::write_initial_voters(&disk, root, voters, START_TIME_MS).expect("written");
     }
     // Make the formatted files durable.
-    disk.settle();
+    disk.make_durable();
     disk
 }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::net::IpAddr;
 
-use ottla_client::pkix::subject::respelled;
+use ottla_client::pkix::subject::convert_legacy_format;
 use ottla_wire::Str;
 use ottla_wire::records::metadata::AccessControlEntryRecord;
 
@@ -198,7 +198,7 @@ impl Acls {
             } else if entry.allows {
                 index.grants.entry(principal).or_default()
             } else {
-                let name = respelled(&principal.name)
+                let name = convert_legacy_format(&principal.name)
                     .map(|name| Principal { name: name.into(), ..principal.clone() });
                 if let Some((principal, entry)) = name.zip(Entry::from_record(record)) {
                     index

@@ -68,15 +68,15 @@ fn header(token: &str) -> Result<Header, TokenError> {
 /// A cache of one provider's signing keys.
 pub(super) struct JwksCache {
     provider: Provider,
-    refresh: Duration,
+    refresh_interval: Duration,
     cached: ArcSwapOption<KeySet>,
     refresher: Once,
     /// Locked while a request is in flight.
-    last: Mutex<Option<Attempt>>,
+    last_attempt: Mutex<Option<Attempt>>,
 }
 
 struct Attempt {
-    ended: Instant,
+    ended_at: Instant,
     outcome: Result<(), TokenError>,
 }
 
@@ -84,10 +84,10 @@ impl JwksCache {
     pub(super) fn new(provider: Provider, refresh_interval: Duration) -> Self {
         Self {
             provider,
-            refresh: refresh_interval,
+            refresh_interval,
             cached: ArcSwapOption::empty(),
             refresher: Once::new(),
-            last: Mutex::new(None),
+            last_attempt: Mutex::new(None),
         }
     }
 
@@ -97,8 +97,9 @@ impl JwksCache {
         header(token)?;
         let verify_cached =
             || self.cached.load().as_ref().map_or(Err(TokenError::UnknownKey), |keys| keys.verify(token));
-        self.refresher
-            .call_once(|| drop(tokio::spawn(Self::refresh_periodically(Arc::downgrade(self), self.refresh))));
+        self.refresher.call_once(|| {
+            drop(tokio::spawn(Self::refresh_periodically(Arc::downgrade(self), self.refresh_interval)))
+        });
 
         let result = verify_cached();
         if result != Err(TokenError::UnknownKey) {
@@ -125,10 +126,10 @@ impl JwksCache {
     /// Fetches the keys. Concurrent callers share one request.
     async fn fetch(&self) -> Result<(), TokenError> {
         let requested_at = Instant::now();
-        let mut last = self.last.lock().await;
+        let mut last = self.last_attempt.lock().await;
         match &*last {
-            Some(attempt) if attempt.ended >= requested_at => return attempt.outcome.clone(),
-            Some(attempt) => tokio::time::sleep_until((attempt.ended + MIN_FETCH_INTERVAL).into()).await,
+            Some(attempt) if attempt.ended_at >= requested_at => return attempt.outcome.clone(),
+            Some(attempt) => tokio::time::sleep_until((attempt.ended_at + MIN_FETCH_INTERVAL).into()).await,
             None => {}
         }
 
@@ -142,7 +143,7 @@ impl JwksCache {
                 Check the provider and sasl.oauthbearer.jwks.endpoint.url");
         }
 
-        *last = Some(Attempt { ended: Instant::now(), outcome: outcome.clone() });
+        *last = Some(Attempt { ended_at: Instant::now(), outcome: outcome.clone() });
         outcome
     }
 }

@@ -19,7 +19,7 @@ pub use keys::KeySet;
 use provider::Provider;
 
 /// Maximum token size in bytes, four times that of a token with hundreds of groups.
-const LONGEST_TOKEN: usize = 64 * 1024;
+const MAX_TOKEN_BYTES: usize = 64 * 1024;
 
 type Claims = serde_json::Map<String, serde_json::Value>;
 
@@ -27,7 +27,7 @@ type Claims = serde_json::Map<String, serde_json::Value>;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The token exceeds the size limit.
-    #[error("the token is longer than {LONGEST_TOKEN} bytes")]
+    #[error("the token is longer than {MAX_TOKEN_BYTES} bytes")]
     TooLong,
     /// The token cannot be parsed.
     #[error("the token is not a signed JWT")]
@@ -87,7 +87,7 @@ impl OAuthValidator {
     /// The token is invalid, or the provider request failed.
     pub async fn validate(&self, bearer: &Bearer) -> Result<Identity, TokenError> {
         let token = &bearer.token.0;
-        if token.len() > LONGEST_TOKEN {
+        if token.len() > MAX_TOKEN_BYTES {
             return Err(TokenError::TooLong);
         }
 

@@ -44,7 +44,7 @@ impl SettingsFiles for ClientTlsStores {
             key_material.leaf.check_validity(now)?;
         }
 
-        let keys = Arc::new(key_material.own);
+        let keys = Arc::new(key_material.keys);
         let config = ClientConfig::builder_with_provider(Arc::clone(&key_material.provider))
             .with_protocol_versions(&key_material.versions)
             .map_err(TlsError::Settings)?;

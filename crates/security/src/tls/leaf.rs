@@ -55,13 +55,13 @@ impl Leaf {
     pub fn check_can_replace(&self, previous: &Self, settings: &ListenerTls) -> Result<(), TlsError> {
         let old = &previous.subject;
         let new = &self.subject;
-        if old != new && !settings.subject_may_change {
+        if old != new && !settings.allows_dn_changes {
             return Err(TlsError::InvalidReplacement(format!(
                 "has subject {new} instead of {old}, and ssl.allow.dn.changes is false"
             )));
         }
 
-        match previous.names.difference(&self.names).next().filter(|_| !settings.names_may_change) {
+        match previous.names.difference(&self.names).next().filter(|_| !settings.allows_san_changes) {
             Some(name) => Err(TlsError::InvalidReplacement(format!(
                 "lacks the subject alternative name {name}, and ssl.allow.san.changes is false"
             ))),

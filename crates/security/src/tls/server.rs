@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_client::admin::RevocationList;
-use ottla_client::pkix::{ClientVerifier, OwnKeys, PeerRole, PkixError, Truststore};
+use ottla_client::pkix::{ClientVerifier, KeySelector, PeerRole, PkixError, Truststore};
 use ottla_client::stores::{self, StoreError};
 use ottla_config::{ClientAuth, ListenerTls, MappingRuleError, Secret, Store};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -56,13 +56,13 @@ pub enum TlsError {
 /// The raw contents of a listener's keystore and truststore.
 #[derive(PartialEq, Eq)]
 pub struct Stores {
-    keys: Vec<u8>,
-    trusted: Option<Vec<u8>>,
+    keystore_bytes: Vec<u8>,
+    truststore_bytes: Option<Vec<u8>>,
 }
 
 /// A parsed keystore, with the configured cipher suites and protocol versions.
 pub(super) struct KeyMaterial {
-    pub(super) own: OwnKeys,
+    pub(super) keys: KeySelector,
     pub(super) leaf: Leaf,
     pub(super) provider: Arc<CryptoProvider>,
     pub(super) versions: Vec<&'static SupportedProtocolVersion>,
@@ -75,7 +75,7 @@ impl Stores {
     /// A file cannot be read.
     pub fn read(settings: &ListenerTls) -> Result<Self, TlsError> {
         let truststore_bytes = settings.truststore.as_ref().map(bytes).transpose()?;
-        Ok(Self { keys: bytes(&settings.keystore)?, trusted: truststore_bytes })
+        Ok(Self { keystore_bytes: bytes(&settings.keystore)?, truststore_bytes })
     }
 
     /// Parses the keystore, and resolves the cipher suites and protocol versions.
@@ -90,11 +90,11 @@ impl Stores {
     ) -> Result<KeyMaterial, TlsError> {
         let store = &settings.keystore;
         let key_password = settings.key_password.as_ref().map(|secret| &*secret.0);
-        let keystore = stores::read_keystore(&self.keys, password(store), key_password)
+        let keystore = stores::read_keystore(&self.keystore_bytes, password(store), key_password)
             .map_err(|source| TlsError::Store { store: name(store), source })?;
 
         let provider = provider(&settings.cipher_suites);
-        let keys = OwnKeys::new(keystore, role, &provider, now).map_err(|error| match error {
+        let keys = KeySelector::new(keystore, role, &provider, now).map_err(|error| match error {
             PkixError::NoKey | PkixError::NoCertificate => TlsError::NoKey(name(store)),
             error => TlsError::Key(name(store), error),
         })?;
@@ -108,7 +108,7 @@ impl Stores {
         let all = [("TLSv1.2", &TLS12), ("TLSv1.3", &TLS13)];
         let enabled_versions = all.into_iter().filter(|(name, _)| settings.versions.contains(name));
         let versions = enabled_versions.map(|(_, version)| version).collect();
-        Ok(KeyMaterial { own: keys, leaf, provider, versions })
+        Ok(KeyMaterial { keys, leaf, provider, versions })
     }
 
     /// The trusted certificates; `None` without a truststore.
@@ -116,7 +116,7 @@ impl Stores {
     /// # Errors
     /// The truststore cannot be read.
     pub(super) fn truststore(&self, settings: &ListenerTls) -> Result<Option<Truststore>, TlsError> {
-        let Some((store, bytes)) = settings.truststore.as_ref().zip(self.trusted.as_ref()) else {
+        let Some((store, bytes)) = settings.truststore.as_ref().zip(self.truststore_bytes.as_ref()) else {
             return Ok(None);
         };
 
@@ -134,8 +134,7 @@ impl Stores {
         revoked: &Arc<RevocationList>,
         now: UnixTime,
     ) -> Result<(ServerConfig, Leaf), TlsError> {
-        let KeyMaterial { own: keys, leaf, provider, versions } =
-            self.open(settings, PeerRole::Server, now)?;
+        let KeyMaterial { keys, leaf, provider, versions } = self.open(settings, PeerRole::Server, now)?;
 
         // Without client authentication, the truststore does not need to be valid.
         let truststore =

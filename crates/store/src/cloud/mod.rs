@@ -44,7 +44,7 @@ impl CloudStore {
         Ok(Self { bucket: Arc::new(Bucket::new(cloud, config)?), location: config.backend.location() })
     }
 
-    fn described<'a, T>(
+    fn with_error_context<'a, T>(
         &'a self,
         verb: &'a str,
         key: &'a str,
@@ -62,23 +62,23 @@ impl fmt::Debug for CloudStore {
 
 impl Store for CloudStore {
     fn put<'a>(&'a self, key: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
-        self.described("write", key, self.bucket.put(key, data, PutMode::Overwrite))
+        self.with_error_context("write", key, self.bucket.put(key, data, PutMode::Overwrite))
     }
 
     fn create<'a>(&'a self, key: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
-        self.described("create", key, self.bucket.put(key, data, PutMode::Create))
+        self.with_error_context("create", key, self.bucket.put(key, data, PutMode::Create))
     }
 
     fn upload<'a>(&'a self, key: &'a str, source: Arc<dyn UploadSource>) -> StoreFuture<'a, ()> {
-        self.described("upload", key, upload::run(&self.bucket, key, source))
+        self.with_error_context("upload", key, upload::run(&self.bucket, key, source))
     }
 
     fn get<'a>(&'a self, key: &'a str, max_bytes: usize) -> StoreFuture<'a, Bytes> {
-        self.described("read", key, self.bucket.read(key, Extent::Whole { max_bytes }))
+        self.with_error_context("read", key, self.bucket.read(key, Extent::Whole { max_bytes }))
     }
 
     fn get_range<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
-        self.described("read", key, self.bucket.read(key, Extent::Range(range)))
+        self.with_error_context("read", key, self.bucket.read(key, Extent::Range(range)))
     }
 
     fn delete<'a>(&'a self, keys: &'a [String]) -> StoreFuture<'a, ()> {
@@ -89,7 +89,7 @@ impl Store for CloudStore {
                 let mut batches = Vec::new();
                 for batch in round.chunks(batch_size) {
                     let (verb, first) = name_deletion(batch);
-                    batches.push(self.described(verb, first, self.bucket.delete(batch)));
+                    batches.push(self.with_error_context(verb, first, self.bucket.delete(batch)));
                 }
                 futures::future::try_join_all(batches).await?;
             }
@@ -98,7 +98,7 @@ impl Store for CloudStore {
     }
 
     fn list<'a>(&'a self, directory: &'a str) -> StoreFuture<'a, Vec<String>> {
-        self.described(
+        self.with_error_context(
             "list",
             directory,
             self.bucket.list(directory, None, usize::MAX).map_ok(ObjectPage::into_keys),
@@ -111,11 +111,11 @@ impl Store for CloudStore {
         after: Option<&'a str>,
         limit: usize,
     ) -> StoreFuture<'a, ObjectPage> {
-        self.described("list", directory, self.bucket.list(directory, after, limit))
+        self.with_error_context("list", directory, self.bucket.list(directory, after, limit))
     }
 
     fn stat<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<ObjectMetadata>> {
-        self.described("look up", key, self.bucket.stat(key))
+        self.with_error_context("look up", key, self.bucket.stat(key))
     }
 
     fn upload_budget_bytes(&self) -> usize {

@@ -20,12 +20,12 @@ pub(super) struct RequestQueue {
     limit: Limit,
     timeouts: Timeouts,
     /// The time since any request last made progress.
-    stalled: Stopwatch,
+    since_progress: Stopwatch,
 }
 
 impl RequestQueue {
     pub(super) fn new(concurrency: usize, timeouts: Timeouts) -> Self {
-        Self { limit: Limit::new(concurrency), timeouts, stalled: Stopwatch::start() }
+        Self { limit: Limit::new(concurrency), timeouts, since_progress: Stopwatch::start() }
     }
 
     /// Runs a request that is one call of the library.
@@ -44,7 +44,7 @@ impl RequestQueue {
     }
 
     pub(super) fn progress(&self) -> RequestProgress<'_> {
-        RequestProgress::new(&self.stalled)
+        RequestProgress::new(&self.since_progress)
     }
 
     /// Runs a request that reports to `progress`.
@@ -82,7 +82,7 @@ impl RequestQueue {
 
     /// Waits for a permit. Time queued behind requests that make progress does not count toward the timeout.
     async fn admit(&self, operation: &Stopwatch) -> Result<OwnedSemaphorePermit, StoreError> {
-        let stalled_for = || operation.elapsed().min(self.stalled.elapsed());
+        let stalled_for = || operation.elapsed().min(self.since_progress.elapsed());
         let permit = unless_stalled(self.timeouts.operation, stalled_for, self.limit.acquire(1)).await?;
 
         operation.discount(operation.elapsed().saturating_sub(stalled_for()));

@@ -70,7 +70,7 @@ impl WorkloadIdentity {
         let (endpoint, token_variable) = if role_arn.is_some() {
             let region = self.pod_region(environment).unwrap_or_else(|| region.to_owned());
             let sts = self.endpoint.clone().unwrap_or_else(|| super::s3::aws_endpoint("sts", &region));
-            (encrypted(sts)?, "AWS_WEB_IDENTITY_TOKEN_FILE")
+            (require_tls(sts)?, "AWS_WEB_IDENTITY_TOKEN_FILE")
         } else {
             let problem = "found neither IRSA nor EKS Pod Identity; \
                 give the service account an IAM role and recreate the pod";
@@ -90,7 +90,7 @@ impl WorkloadIdentity {
             token_file: get(TOKEN_FILE, &self.token_file, "AZURE_FEDERATED_TOKEN_FILE")?,
             endpoint: parse_url(
                 ENDPOINT,
-                &encrypted(get(ENDPOINT, &self.endpoint, "AZURE_AUTHORITY_HOST")?)?,
+                &require_tls(get(ENDPOINT, &self.endpoint, "AZURE_AUTHORITY_HOST")?)?,
             )?,
         })
     }
@@ -121,7 +121,7 @@ impl WorkloadIdentity {
 }
 
 /// The service account's token must not cross a network in clear text.
-fn encrypted(endpoint: String) -> Result<String, StoreConfigError> {
+fn require_tls(endpoint: String) -> Result<String, StoreConfigError> {
     let is_safe = |uri: hyper::Uri| {
         uri.scheme_str() == Some("https") || matches!(uri.host(), Some("127.0.0.1" | "[::1]" | "localhost"))
     };
@@ -141,6 +141,6 @@ mod tests {
     #[test]
     fn a_token_is_sent_in_clear_text_only_to_loopback() {
         let urls = ["https://sts.example", "http://127.0.0.1:1", "http://sts.example"];
-        assert_eq!(urls.map(|url| super::encrypted(url.into()).is_ok()), [true, true, false]);
+        assert_eq!(urls.map(|url| super::require_tls(url.into()).is_ok()), [true, true, false]);
     }
 }

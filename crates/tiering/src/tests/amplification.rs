@@ -16,7 +16,7 @@ fn read_next(tier: &Tier, log: &Log, all: &[Bytes], offset: &mut usize, max_byte
 fn many_interleaved_readers_download_what_they_read() {
     for (batch_bytes, max_bytes) in [(20_000, 250_000), (110_000, 250_000), (300_000, 1)] {
         let per_reader = 2 * MIB / batch_bytes;
-        let all = sized((0..).take(24 * per_reader), 0, batch_bytes);
+        let all = sized_batches((0..).take(24 * per_reader), 0, batch_bytes);
         let (tier, log) = Tier::of(&all, 5 * per_reader);
         let mut offsets: Vec<_> = (0..24).map(|reader| reader * per_reader).collect();
         let mut round = || -> usize {
@@ -34,7 +34,7 @@ fn many_interleaved_readers_download_what_they_read() {
 
 #[test]
 fn a_slow_reader_keeps_what_was_read_ahead() {
-    let all = sized(0..120, 0, MIB / 2);
+    let all = sized_batches(0..120, 0, MIB / 2);
     let mut tier = Tier::with_cache(24 * MIB);
     let mut log = replica(&all, all.len());
     tier.offload(&mut log);
@@ -42,14 +42,14 @@ fn a_slow_reader_keeps_what_was_read_ahead() {
     let mut offset = 0;
     while offset < all.len() {
         read_next(&tier, &log, &all, &mut offset, 1);
-        tier.segments.release_abandoned();
+        tier.segments.unpin_unused_prefetches();
     }
     assert!(tier.store.bytes() < 61 * MIB, "{} bytes", tier.store.bytes());
 }
 
 #[test]
 fn a_fast_reader_among_many_slow_ones_reads_ahead() {
-    let all = sized(0..140, 0, MIB / 2);
+    let all = sized_batches(0..140, 0, MIB / 2);
     let mut tier = Tier::with_cache(48 * MIB);
     let mut log = replica(&all, all.len());
     tier.offload(&mut log);
@@ -84,7 +84,7 @@ fn an_uncached_read_returns_the_batches_before_corruption_and_caches_no_corrupt_
 
 #[test]
 fn a_read_that_bypasses_the_cache_leaves_a_partly_downloaded_batch_to_the_next_read() {
-    let all = sized(0..10, 0, 600_000);
+    let all = sized_batches(0..10, 0, 600_000);
     let (tier, log) = Tier::of(&all, 10);
     for (offset, batch) in (0..).zip(&all) {
         let request = ReadRequest { readers: 100, ..request(offset, MIB) };
@@ -96,7 +96,7 @@ fn a_read_that_bypasses_the_cache_leaves_a_partly_downloaded_batch_to_the_next_r
 /// As a share group does, the reader uses one batch of each read.
 #[test]
 fn overlapping_reads_among_many_readers_are_not_downloaded_again() {
-    let all = sized(0..45, 0, 50_000);
+    let all = sized_batches(0..45, 0, 50_000);
     let (tier, log) = Tier::of(&all, all.len());
     for (offset, expected) in (0..).zip(all.windows(5)) {
         let request = ReadRequest { readers: 100, ..request(offset, MIB / 4) };

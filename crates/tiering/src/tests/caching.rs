@@ -6,7 +6,7 @@ use super::*;
 
 /// Twenty segments of two batches, which are together twice as large as the cache.
 fn larger_than_the_cache() -> (Tier, Log, Vec<Bytes>) {
-    let all = sized(0..40, 0, Tier::CACHE_BYTES / 20);
+    let all = sized_batches(0..40, 0, Tier::CACHE_BYTES / 20);
     let (tier, log) = Tier::of(&all, 2);
     (tier, log, all)
 }
@@ -75,7 +75,7 @@ fn the_read_ahead_budget_of_a_reader_that_left_is_released() {
 
     assert_eq!([0, 10].map(reads_ahead_of), [true, false]);
 
-    (0..2).for_each(|_| tier.segments.release_abandoned());
+    (0..2).for_each(|_| tier.segments.unpin_unused_prefetches());
     assert!(reads_ahead_of(10));
 }
 
@@ -90,7 +90,7 @@ fn an_evicted_index_is_downloaded_again() {
 
 #[test]
 fn a_sequential_reader_downloads_four_blocks_per_request() {
-    let all = sized(0..140, 0, MIB / 2);
+    let all = sized_batches(0..140, 0, MIB / 2);
     let mut tier = Tier::with_cache(48 * MIB);
     let mut log = replica(&all, 70);
     tier.offload(&mut log);

@@ -49,7 +49,7 @@ fn any_damaged_byte_of_a_segment_gives_an_error_or_the_right_batches() {
 
 #[test]
 fn a_damaged_offset_index_does_not_change_what_is_read() {
-    let all = sized(0..4, 0, 66_000);
+    let all = sized_batches(0..4, 0, 66_000);
     let (tier, log) = Tier::of(&all, 4);
     let key = tier.keys(0).indexes;
 

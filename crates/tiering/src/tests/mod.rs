@@ -36,26 +36,30 @@ const PREFIX: &str = "prefix/";
 const MIB: usize = 1 << 20;
 
 /// One record, whose timestamp is its offset.
-fn finish(mut builder: BatchBuilder, offset: i64, size: usize) -> Bytes {
+fn single_record_batch(mut builder: BatchBuilder, offset: i64, size: usize) -> Bytes {
     // The pattern has 11 bytes, so bytes from a wrong block differ.
     let value = format!("{offset:010},").repeat(size.div_ceil(11));
     builder.push(Record { timestamp: offset, value: Some(value.into()), ..Record::default() });
     builder.build()
 }
 
-fn sized(offsets: impl IntoIterator<Item = i64>, epoch: i32, size: usize) -> Vec<Bytes> {
+fn sized_batches(offsets: impl IntoIterator<Item = i64>, epoch: i32, size: usize) -> Vec<Bytes> {
     offsets
         .into_iter()
-        .map(|offset| finish(BatchBuilder::new(offset).leader_epoch(epoch), offset, size))
+        .map(|offset| single_record_batch(BatchBuilder::new(offset).leader_epoch(epoch), offset, size))
         .collect()
 }
 
 fn batches(offsets: impl IntoIterator<Item = i64>, epoch: i32) -> Vec<Bytes> {
-    sized(offsets, epoch, 1)
+    sized_batches(offsets, epoch, 1)
 }
 
 fn transactional(offset: i64, producer: i64) -> Bytes {
-    finish(BatchBuilder::new(offset).leader_epoch(0).producer(producer, 0, 0).transactional(true), offset, 1)
+    single_record_batch(
+        BatchBuilder::new(offset).leader_epoch(0).producer(producer, 0, 0).transactional(true),
+        offset,
+        1,
+    )
 }
 
 fn marker(offset: i64, producer: i64, commits: bool) -> Bytes {

@@ -4,7 +4,12 @@ use super::*;
 
 #[test]
 fn headers_and_records_can_cross_block_boundaries() {
-    let all = [sized([0], 0, MIB - 100), sized([1], 0, 2 * MIB + 100), sized(2..5, 0, 400_000)].concat();
+    let all = [
+        sized_batches([0], 0, MIB - 100),
+        sized_batches([1], 0, 2 * MIB + 100),
+        sized_batches(2..5, 0, 400_000),
+    ]
+    .concat();
     assert!((MIB - 60..MIB).contains(&all[0].len()), "the second header crosses a boundary");
     let (tier, log) = Tier::of(&all, 5);
 

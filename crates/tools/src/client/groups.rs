@@ -187,7 +187,7 @@ impl Client {
 
     /// Describes a consumer group. Fails with `GroupIdNotFound` if it does not exist.
     pub async fn group(&self, id: &Str) -> Result<Group> {
-        let mut group = match self.modern_group(id).await {
+        let mut group = match self.consumer_protocol_group(id).await {
             Err(error) if error.is_unsupported() || error.is(ErrorCode::GroupIdNotFound) => {
                 self.classic_group(id).await?
             }
@@ -197,7 +197,7 @@ impl Client {
         Ok(group)
     }
 
-    async fn modern_group(&self, id: &Str) -> Result<Group> {
+    async fn consumer_protocol_group(&self, id: &Str) -> Result<Group> {
         let request = ConsumerGroupDescribeRequest { group_ids: vec![id.clone()], ..Default::default() };
         let mut reply = self
             .send_to_coordinator(id, &request, |response| {

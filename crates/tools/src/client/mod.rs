@@ -103,7 +103,7 @@ impl Client {
 
         let options = ConnectionOptions {
             client_id: properties.text("client.id").unwrap_or("ottla-tools").into(),
-            deadline: properties.millis("request.timeout.ms", 30_000)?,
+            timeout: properties.millis("request.timeout.ms", 30_000)?,
             max_response_bytes: MAX_RESPONSE_BYTES,
             security: security::from_properties(properties)?,
         };
@@ -125,7 +125,7 @@ impl Client {
 
     /// The value for a request's `timeout_ms` field.
     pub fn timeout_ms(&self) -> i32 {
-        i32::try_from(self.options.deadline.as_millis()).unwrap_or(i32::MAX)
+        i32::try_from(self.options.timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
     /// Returns a connection for exclusive use, from the pool if possible.
@@ -144,10 +144,10 @@ impl Client {
     /// Sends a request once. `wait` extends the timeout, for requests that the node may delay.
     pub async fn call<R: Request>(&self, address: &str, request: &R, wait: Duration) -> Result<R::Response> {
         let mut connection = self.connect(address).await?;
-        connection.set_deadline(self.options.deadline + wait);
+        connection.set_timeout(self.options.timeout + wait);
 
         let response = connection.send(request).await;
-        if response.as_ref().err().is_none_or(CallError::is_harmless) {
+        if response.as_ref().err().is_none_or(CallError::is_connection_reusable) {
             self.idle.borrow_mut().push((address.to_owned(), connection));
         }
         Ok(response?)

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_client::pkix::{OwnKeys, PeerRole, ServerVerifier, Truststore};
+use ottla_client::pkix::{KeySelector, PeerRole, ServerVerifier, Truststore};
 use ottla_client::stores::{self, StoreError};
 use ottla_client::{ConnectionSecurity, Encryption, Login, Mechanism};
 use ottla_config::JaasFile;
@@ -57,7 +57,7 @@ fn login_module(properties: &Properties) -> std::result::Result<LoginModule, Str
         return jaas::parse(entry);
     }
 
-    let file = std::env::var("KAFKA_OPTS").ok().and_then(|options| JaasFile::named_by(&options));
+    let file = std::env::var("KAFKA_OPTS").ok().and_then(|options| JaasFile::from_jvm_options(&options));
     let file = file.ok_or("is empty: set it, or name a JAAS file in KAFKA_OPTS")?;
     file.login(&["KafkaClient"]).cloned().map_err(|error| format!("is not set; {error}"))
 }
@@ -85,7 +85,7 @@ fn tls(properties: &Properties) -> Result<ClientConfig> {
         return Ok(config.with_no_client_auth());
     }
 
-    let keys = OwnKeys::new(keystore, PeerRole::Client, &provider, UnixTime::now())
+    let keys = KeySelector::new(keystore, PeerRole::Client, &provider, UnixTime::now())
         .map_err(|error| PropertyError::value("ssl.keystore.location", format!("cannot be used: {error}")))?;
     if let Some(warning) = keys.ambiguity() {
         eprintln!("ssl.keystore.location {warning}");

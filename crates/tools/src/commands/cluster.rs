@@ -30,7 +30,7 @@ enum Action {
     /// List the brokers, or the controllers
     ListEndpoints {
         #[command(flatten)]
-        way: ConnectionArgs,
+        connection: ConnectionArgs,
         /// Include fenced brokers
         #[arg(long)]
         include_fenced_brokers: bool,
@@ -42,7 +42,7 @@ enum Action {
 #[derive(Debug, Args)]
 struct UnregisterArgs {
     #[command(flatten)]
-    way: ConnectionArgs,
+    connection: ConnectionArgs,
     /// Node ID
     #[arg(long, short)]
     id: i32,
@@ -85,7 +85,7 @@ impl Tool for Cluster {
                 let (id, _) = connection.client(out)?.cluster(false).await?;
                 out.result(&json!({"clusterId": &*id}), format!("Cluster ID: {id}"));
             }
-            Action::Unregister(UnregisterArgs { way: connection, id }) => {
+            Action::Unregister(UnregisterArgs { connection, id }) => {
                 let response = connection
                     .client(out)?
                     .send(&UnregisterBrokerRequest { broker_id: id, ..Default::default() })
@@ -93,11 +93,11 @@ impl Tool for Cluster {
                 check(response.error_code, response.error_message.as_ref())?;
                 print_unregistered("Broker", id);
             }
-            Action::UnregisterController(UnregisterArgs { way: connection, id }) => {
+            Action::UnregisterController(UnregisterArgs { connection, id }) => {
                 unregister_controller(&connection.client(out)?, id).await?;
                 print_unregistered("Controller", id);
             }
-            Action::ListEndpoints { way: connection, include_fenced_brokers } => {
+            Action::ListEndpoints { connection, include_fenced_brokers } => {
                 let are_brokers = connection.nodes.bootstrap_controller.is_none();
                 ensure_usage!(
                     are_brokers || !include_fenced_brokers,

@@ -291,7 +291,7 @@ fn show_dependencies(name: &str, level: i16, out: Output) -> anyhow::Result<()> 
     let dependencies =
         DEPENDENCIES.iter().filter(|dependency| dependency.feature == name && dependency.level <= level);
     let dependencies: BTreeMap<_, _> =
-        dependencies.map(|dependency| (dependency.needs, dependency.at_least)).collect();
+        dependencies.map(|dependency| (dependency.needs, dependency.required_level)).collect();
     let summary = if dependencies.is_empty() { "has no dependencies." } else { "requires:" };
     out.result(
         &json!({"feature": name, "level": level, "requires": dependencies}),

@@ -27,7 +27,7 @@ pub struct ShareGroups {
     #[command(flatten)]
     brokers: BrokerConnectionArgs,
     #[command(flatten)]
-    verbs: GroupOptions,
+    actions: GroupOptions,
 }
 
 impl Tool for ShareGroups {
@@ -35,7 +35,7 @@ impl Tool for ShareGroups {
     const FAILURE_EXIT_CODE: u8 = 0;
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
-        let options = &self.verbs;
+        let options = &self.actions;
         ensure_usage!(!options.delete_offsets || !options.topic.is_empty(), "--delete-offsets needs --topic");
         options.check(KIND)?;
 
@@ -54,7 +54,7 @@ impl Tool for ShareGroups {
 
 impl ShareGroups {
     async fn describe(&self, client: &Client, out: Output) -> anyhow::Result<()> {
-        let options = &self.verbs;
+        let options = &self.actions;
         let mut groups = Vec::new();
         for id in options.selected_groups(client, KIND).await? {
             groups.push(client.share_group(&id).await?);
@@ -79,7 +79,7 @@ impl ShareGroups {
     }
 
     async fn reset(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<()> {
-        let options = &self.verbs;
+        let options = &self.actions;
         let description = ignore_not_found(client.share_group(group).await)?;
         if description.as_ref().is_some_and(|group| !group.members.is_empty()) {
             return Err(AlreadyReported(format!(
@@ -103,7 +103,7 @@ impl ShareGroups {
     }
 
     async fn delete_offsets(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<()> {
-        let mut topics: Vec<Str> = self.verbs.topic.iter().map(|topic| topic.as_str().into()).collect();
+        let mut topics: Vec<Str> = self.actions.topic.iter().map(|topic| topic.as_str().into()).collect();
         topics.sort();
         topics.dedup();
 

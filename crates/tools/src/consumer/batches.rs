@@ -39,7 +39,7 @@ pub struct FetchedPartition {
     /// Aborted transactions that start in later batches, by descending first offset.
     aborted: Vec<AbortedTransaction>,
     /// The producers that are inside an aborted transaction at the current batch.
-    aborting: BTreeSet<i64>,
+    aborted_producer_ids: BTreeSet<i64>,
 }
 
 impl FetchedPartition {
@@ -58,7 +58,7 @@ impl FetchedPartition {
             batches: complete.collect::<Result<_, _>>()?,
             records: None,
             aborted,
-            aborting: BTreeSet::new(),
+            aborted_producer_ids: BTreeSet::new(),
         })
     }
 
@@ -101,13 +101,14 @@ impl FetchedPartition {
         while let Some(aborted_txn) =
             self.aborted.pop_if(|transaction| transaction.first_offset <= header.last_offset())
         {
-            self.aborting.insert(aborted_txn.producer_id);
+            self.aborted_producer_ids.insert(aborted_txn.producer_id);
         }
         if header.is_control() {
-            self.aborting.remove(&header.producer_id);
+            self.aborted_producer_ids.remove(&header.producer_id);
         }
 
-        header.is_control() || (header.is_transactional() && self.aborting.contains(&header.producer_id))
+        header.is_control()
+            || (header.is_transactional() && self.aborted_producer_ids.contains(&header.producer_id))
     }
 }
 

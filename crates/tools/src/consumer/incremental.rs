@@ -114,8 +114,9 @@ impl Consumer {
 
     /// Runs the periodic tasks that are due, then revokes or adds partitions to match the target assignment.
     async fn reconcile_assignment(&mut self) -> Result<Option<Rebalance>> {
-        if self.joined.is_none() || self.metadata_refresh.is_due() {
-            (self.joined, self.heartbeat) = (Some(self.topics().await?), PeriodicTimer::new(Duration::ZERO));
+        if self.joined_topics.is_none() || self.metadata_refresh.is_due() {
+            (self.joined_topics, self.heartbeat) =
+                (Some(self.topics().await?), PeriodicTimer::new(Duration::ZERO));
         }
         if self.auto_commit.as_mut().is_some_and(PeriodicTimer::is_due) {
             self.commit().await?;
@@ -126,7 +127,7 @@ impl Consumer {
             return Ok(None);
         };
         if self.heartbeat.is_due() {
-            let topics = self.joined.clone().unwrap_or_default();
+            let topics = self.joined_topics.clone().unwrap_or_default();
             self.heartbeat =
                 PeriodicTimer::new(incremental.heartbeat(member, &self.client, topics, &owned).await?);
         }

@@ -84,7 +84,7 @@ pub struct Consumer {
     /// Set if the member uses the consumer protocol (KIP-848).
     incremental: Option<ConsumerProtocolState>,
     /// The subscribed topics at the last join. `None` if the member must join or rejoin.
-    joined: Option<Vec<Str>>,
+    joined_topics: Option<Vec<Str>>,
     creates_topics: bool,
     heartbeat: PeriodicTimer,
     auto_commit: Option<PeriodicTimer>,
@@ -117,7 +117,7 @@ impl Consumer {
             subscription,
             member,
             incremental,
-            joined: None,
+            joined_topics: None,
             creates_topics: properties.get("allow.auto.create.topics", true)?,
             heartbeat: PeriodicTimer::new(properties.millis("heartbeat.interval.ms", 3000)?),
             auto_commit: properties.get("enable.auto.commit", true)?.then_some(commit_timer),
@@ -136,7 +136,7 @@ impl Consumer {
         if self.incremental.is_some() {
             return self.poll_incrementally().await;
         }
-        if self.member.is_some() && self.joined.is_none() {
+        if self.member.is_some() && self.joined_topics.is_none() {
             return Ok(Some(Rebalance::Assigned(self.join().await?)));
         }
 
@@ -202,7 +202,7 @@ impl Consumer {
             Some((topics, counts)) => fetch_partition_counts(&self.client, topics, false).await? != *counts,
             None => false,
         };
-        Ok(!is_resized && self.joined == Some(self.topics().await?))
+        Ok(!is_resized && self.joined_topics == Some(self.topics().await?))
     }
 
     async fn topics(&self) -> Result<Vec<Str>> {
@@ -232,7 +232,7 @@ impl Consumer {
         };
         self.fetcher
             .assign(assigned.iter().map(|partition| (partition.clone(), position(partition))).collect());
-        self.joined = Some(topics);
+        self.joined_topics = Some(topics);
         Ok(assigned)
     }
 
@@ -244,7 +244,7 @@ impl Consumer {
 
         let revoked = self.fetcher.partitions().cloned().collect();
         self.fetcher.assign(BTreeMap::new());
-        self.joined = None;
+        self.joined_topics = None;
         Ok(revoked)
     }
 }

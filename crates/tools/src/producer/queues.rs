@@ -15,7 +15,7 @@ use super::partitioner;
 use super::settings::ProducerSettings;
 
 /// The maximum size of a record without key, value and headers, in bytes.
-const OVERHEAD: usize = 21;
+const RECORD_OVERHEAD: usize = 21;
 
 /// A record to send.
 #[derive(Debug, Clone, Copy, Default)]
@@ -32,7 +32,7 @@ impl Record<'_> {
     pub fn size(&self) -> usize {
         let headers =
             self.headers.iter().map(|(name, value)| 10 + name.len() + value.as_ref().map_or(0, Bytes::len));
-        OVERHEAD
+        RECORD_OVERHEAD
             + self.key.map_or(0, <[u8]>::len)
             + self.value.map_or(0, <[u8]>::len)
             + headers.sum::<usize>()
@@ -47,8 +47,8 @@ pub struct Batch<T> {
     pub attempts: u32,
     /// Bytes before compression.
     size: usize,
-    open: Option<BatchBuilder>,
-    sealed: Bytes,
+    builder: Option<BatchBuilder>,
+    encoded: Bytes,
     /// The producer ID and epoch in the encoded batch.
     identity: Option<ProducerIdAndEpoch>,
 }
@@ -59,7 +59,7 @@ pub type ProducerIdAndEpoch = (i64, i16);
 impl<T> Batch<T> {
     /// The encoded batch.
     pub fn bytes(&self) -> &Bytes {
-        &self.sealed
+        &self.encoded
     }
 
     fn seal(
@@ -71,23 +71,23 @@ impl<T> Batch<T> {
         let (id, epoch, sequence) = identity.map_or((-1, -1, -1), |(id, epoch)| (id, epoch, sequence));
         self.identity = identity;
 
-        if let Some(builder) = self.open.take() {
+        if let Some(builder) = self.builder.take() {
             let compress_body =
                 |body: &[u8]| anyhow::Ok(compress(settings.compression, settings.levels, body)?);
             let builder = builder.producer(id, epoch, sequence).transactional(settings.is_transactional);
-            self.sealed = builder.build_with(settings.compression, compress_body)?;
+            self.encoded = builder.build_with(settings.compression, compress_body)?;
             return Ok(());
         }
 
-        let body = self.sealed.slice(HEADER_LEN..);
+        let body = self.encoded.slice(HEADER_LEN..);
         let mut header = BatchHeader {
             producer_id: id,
             producer_epoch: epoch,
             base_sequence: sequence,
-            ..BatchHeader::parse(&self.sealed)?
+            ..BatchHeader::parse(&self.encoded)?
         };
         header.seal(&body);
-        self.sealed = [&header.to_bytes()[..], &body].concat().into();
+        self.encoded = [&header.to_bytes()[..], &body].concat().into();
         Ok(())
     }
 }
@@ -145,23 +145,24 @@ impl<T> RecordAccumulator<T> {
             record.key.map_or_else(|| self.sticky_partition(size), |key| partitioner::of_key(key, count));
         let Some(queue) = self.partitions.get_mut(partition) else { return false };
 
-        let fits = queue.batches.back().is_some_and(|last| last.open.is_some() && last.size + size <= limit);
+        let fits =
+            queue.batches.back().is_some_and(|last| last.builder.is_some() && last.size + size <= limit);
         if !fits {
             let new_builder = Some(BatchBuilder::new(0));
-            let sealed = Bytes::new();
+            let encoded = Bytes::new();
             queue.batches.push_back(Batch {
                 partition,
                 tags: Vec::new(),
                 created_at: now,
                 attempts: 0,
                 size: 0,
-                open: new_builder,
-                sealed,
+                builder: new_builder,
+                encoded,
                 identity: None,
             });
         }
 
-        if let Some(Batch { open: Some(builder), tags, size: total, .. }) = queue.batches.back_mut() {
+        if let Some(Batch { builder: Some(builder), tags, size: total, .. }) = queue.batches.back_mut() {
             builder.push_at(
                 builder.record_count(),
                 record.timestamp,
@@ -198,7 +199,7 @@ impl<T> RecordAccumulator<T> {
         self.partitions.iter().filter_map(move |queue| {
             let first = queue.batches.front()?;
             let is_closed =
-                queue.batches.len() > 1 || first.open.is_none() || first.size >= self.settings.batch_size;
+                queue.batches.len() > 1 || first.builder.is_none() || first.size >= self.settings.batch_size;
             Some((queue.leader, if is_closed { first.created_at } else { first.created_at + linger }))
         })
     }
@@ -215,7 +216,7 @@ impl<T> RecordAccumulator<T> {
             let fits =
                 |first: &mut Batch<T>| size == 0 || size + first.size <= self.settings.max_request_size;
             let Some(mut batch) = queue.batches.pop_front_if(fits) else { continue };
-            if batch.open.is_some() || batch.identity != self.identity {
+            if batch.builder.is_some() || batch.identity != self.identity {
                 batch.seal(self.identity, queue.sequence, &self.settings)?;
                 queue.sequence = queue.sequence.wrapping_add(i32::try_from(batch.tags.len())?) & i32::MAX;
             }

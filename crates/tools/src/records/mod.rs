@@ -34,7 +34,7 @@ const TRANSACTION_STATES: [&str; 8] = [
 /// Decodes a metadata log record.
 pub fn metadata(value: Bytes) -> anyhow::Result<Json> {
     let frame = decode_frame(value)?;
-    let schema = Schema::numbered("metadata", frame.api_key).with_context(|| {
+    let schema = Schema::by_api_key("metadata", frame.api_key).with_context(|| {
         format!("unknown metadata record type {}: a newer version may have written it", frame.api_key)
     })?;
 
@@ -68,7 +68,7 @@ pub fn control(record: &BatchRecord) -> anyhow::Result<String> {
     match (2..)
         .zip(CONTROL)
         .find(|(known, _)| *known == kind)
-        .and_then(|(_, (label, name))| Some((label, Schema::named(name)?)))
+        .and_then(|(_, (label, name))| Some((label, Schema::by_name(name)?)))
     {
         Some((label, schema)) => Ok(format!("{label} {}", schema.read(value, version)?)),
         None => Ok(format!("controlType: UNKNOWN({kind})")),
@@ -92,22 +92,22 @@ impl CoordinatorRecord {
     /// Decodes a `__consumer_offsets` record. Returns `None` for an unknown type.
     pub fn decode_group(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
         Self::read(record, |kind| {
-            Schema::numbered("coordinator-key", kind).zip(Schema::numbered("coordinator-value", kind))
+            Schema::by_api_key("coordinator-key", kind).zip(Schema::by_api_key("coordinator-value", kind))
         })
     }
 
     /// Decodes a `__share_group_state` record. Returns `None` for an unknown type.
     pub fn decode_share(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
         Self::read(record, |kind| match kind {
-            0 => Schema::named("ShareSnapshotKey").zip(Schema::named("ShareSnapshotValue")),
-            1 => Schema::named("ShareUpdateKey").zip(Schema::named("ShareUpdateValue")),
+            0 => Schema::by_name("ShareSnapshotKey").zip(Schema::by_name("ShareSnapshotValue")),
+            1 => Schema::by_name("ShareUpdateKey").zip(Schema::by_name("ShareUpdateValue")),
             _ => None,
         })
     }
 
     /// Decodes a `__transaction_state` record. Returns `None` for an unknown type.
     pub fn decode_transaction(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
-        let schemas = Schema::named("TransactionLogKey").zip(Schema::named("TransactionLogValue"));
+        let schemas = Schema::by_name("TransactionLogKey").zip(Schema::by_name("TransactionLogValue"));
         let mut decoded = Self::read(record, |kind| schemas.filter(|_| kind == 0))?;
 
         let value = decoded.as_mut().and_then(|decoded| decoded.value.as_mut());
@@ -152,6 +152,6 @@ fn decode_field(member: &mut Json, field: &str, schema: &str) -> Option<()> {
     let field = member.field(field)?;
     let Json::Bytes(bytes) = field else { return None };
     let (version, body) = split_prefix(bytes.clone()).ok()?;
-    *field = Schema::named(schema)?.read(body, version).ok()?;
+    *field = Schema::by_name(schema)?.read(body, version).ok()?;
     Some(())
 }

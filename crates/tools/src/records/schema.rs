@@ -95,13 +95,13 @@ fn covers(versions: &str, version: i16) -> bool {
 
 impl Schema {
     /// Looks up a schema by name.
-    pub fn named(name: &str) -> Option<&'static Self> {
+    pub fn by_name(name: &str) -> Option<&'static Self> {
         SCHEMAS.iter().find(|schema| schema.name == name)
     }
 
     /// Returns the first schema with this type and API key. Group records precede those of other
     /// coordinators.
-    pub fn numbered(kind: &str, number: i16) -> Option<&'static Self> {
+    pub fn by_api_key(kind: &str, number: i16) -> Option<&'static Self> {
         SCHEMAS.iter().find(|schema| schema.r#type == kind && schema.api_key == Some(number))
     }
 

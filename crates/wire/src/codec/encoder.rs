@@ -20,7 +20,7 @@ pub(super) const MAX_STRING_LEN: usize = 0x7fff;
 /// Writes fields. Small fields are collected in a buffer. Large byte fields and file regions are not copied.
 #[derive(Debug, Default)]
 pub struct Encoder {
-    done: Parts,
+    finished_parts: Parts,
     buffer: BytesMut,
 }
 
@@ -41,12 +41,12 @@ impl Encoder {
 
     /// An empty encoder with enough capacity to write a small message without reallocating.
     pub(crate) fn for_message() -> Self {
-        Self { done: Parts::default(), buffer: BytesMut::with_capacity(SMALL_MESSAGE) }
+        Self { finished_parts: Parts::default(), buffer: BytesMut::with_capacity(SMALL_MESSAGE) }
     }
 
     /// The number of bytes written so far.
     pub fn len(&self) -> usize {
-        self.done.len() + self.buffer.len()
+        self.finished_parts.len() + self.buffer.len()
     }
 
     /// Whether nothing was written yet.
@@ -57,7 +57,7 @@ impl Encoder {
     /// Returns the encoded parts.
     pub fn finish(mut self) -> Parts {
         self.flush();
-        self.done
+        self.finished_parts
     }
 
     fixed_width! {
@@ -188,14 +188,14 @@ impl Encoder {
             self.buffer.put_slice(value);
         } else {
             self.flush();
-            self.done.push(Part::Bytes(value.clone()));
+            self.finished_parts.push(Part::Bytes(value.clone()));
         }
     }
 
     /// Writes a file region without a length.
     pub fn region(&mut self, region: &FileRegion) {
         self.flush();
-        self.done.push(Part::Region(region.clone()));
+        self.finished_parts.push(Part::Region(region.clone()));
     }
 
     pub(crate) fn parts(&mut self, parts: Parts) {
@@ -208,7 +208,7 @@ impl Encoder {
     }
 
     fn flush(&mut self) {
-        self.done.push(Part::Bytes(self.buffer.split().freeze()));
+        self.finished_parts.push(Part::Bytes(self.buffer.split().freeze()));
     }
 
     fn null(&mut self, flexible: bool) -> Result<(), EncodeFault> {

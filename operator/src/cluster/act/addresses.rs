@@ -32,7 +32,7 @@ const TLS_RELOAD_DELAY: Duration = Duration::from_secs(3);
 
 /// The addresses that a running broker should advertise, as far as they are known.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WantedAddresses {
+pub struct DesiredAddresses {
     id: NodeId,
     name: String,
     /// A ready broker serves clients, so it is expected to be reachable.
@@ -44,11 +44,11 @@ pub struct WantedAddresses {
 }
 
 /// Computes the desired advertised addresses of every running node.
-pub fn wanted(
+pub fn compute_desired(
     cluster: &ValidatedCluster,
     observed: &Observed,
     addresses: &Addresses,
-) -> Vec<WantedAddresses> {
+) -> Vec<DesiredAddresses> {
     let with_tls = cluster.listeners.iter().filter(|listener| listener.tls);
     let for_node = |node: &Node| {
         let name = names::pod(&node.name);
@@ -60,7 +60,7 @@ pub fn wanted(
         let port = u16::try_from(names::REPLICATION_PORT).ok()?;
         let replication = Address { host: names::service_host(&node.name, &cluster.namespace), port };
 
-        Some(WantedAddresses {
+        Some(DesiredAddresses {
             id: node.id,
             name: node.name.clone(),
             is_ready: pod::is_ready(pod),
@@ -109,7 +109,7 @@ pub struct AddressUpdates {
     /// Ready nodes that were unreachable, with the error.
     pub unreachable: BTreeMap<NodeId, String>,
     /// Nodes whose certificate does not include a new address yet.
-    pub uncertified: BTreeSet<NodeId>,
+    pub awaiting_certificate: BTreeSet<NodeId>,
     /// Nodes that present a certificate that expires soon, although it was renewed weeks ago.
     pub expiring: BTreeSet<NodeId>,
 }
@@ -118,14 +118,14 @@ pub struct AddressUpdates {
 #[derive(Default)]
 struct BrokerUpdate {
     changes: Vec<String>,
-    is_uncertified: bool,
+    awaits_certificate: bool,
     is_expiring: bool,
 }
 
 /// Queries the registered addresses of all brokers concurrently, and corrects those that differ.
 pub async fn update_advertised(
     cluster: &ValidatedCluster,
-    brokers: &[WantedAddresses],
+    brokers: &[DesiredAddresses],
     identity: Option<&Identity>,
 ) -> AddressUpdates {
     let Some(identity) = identity else { return AddressUpdates::default() };
@@ -136,7 +136,7 @@ pub async fn update_advertised(
     for (broker, update) in brokers.iter().zip(results) {
         match update {
             Ok(update) => {
-                updates.uncertified.extend(update.is_uncertified.then_some(broker.id));
+                updates.awaiting_certificate.extend(update.awaits_certificate.then_some(broker.id));
                 updates.expiring.extend(update.is_expiring.then_some(broker.id));
                 if !update.changes.is_empty() {
                     let summary = format!("broker {}: {}", broker.id, update.changes.join(", "));
@@ -170,7 +170,7 @@ pub async fn update_advertised(
 
 async fn update_broker(
     cluster: &ValidatedCluster,
-    broker: &WantedAddresses,
+    broker: &DesiredAddresses,
     identity: &Identity,
 ) -> Result<BrokerUpdate, AdminError> {
     let address = names::admin_address(&broker.name, &cluster.namespace);
@@ -193,7 +193,7 @@ async fn update_broker(
         // the server name verifies it.
         if client(host)?.addresses().await.is_err() {
             desired.remove(listener);
-            update.is_uncertified = true;
+            update.awaits_certificate = true;
         }
     }
 
@@ -209,7 +209,7 @@ async fn update_broker(
 }
 
 /// Returns the TLS listeners whose advertised host changes, each with its new host.
-fn new_tls_hosts(registered: &admin::Addresses, broker: &WantedAddresses) -> Vec<(String, String)> {
+fn new_tls_hosts(registered: &admin::Addresses, broker: &DesiredAddresses) -> Vec<(String, String)> {
     let is_new = |listener: &String, desired: &Address| match registered.0.get(listener) {
         Some(Some(current)) => current.host != desired.host,
         Some(None) => true,
@@ -231,7 +231,7 @@ mod tests {
         Address { host: host.to_owned(), port }
     }
 
-    fn wanted_for_pod_status(status: &Value) -> Vec<WantedAddresses> {
+    fn desired_for_pod_status(status: &Value) -> Vec<DesiredAddresses> {
         let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
         let pod = json!({
             "metadata": {"name": "demo-main-0-0", "labels": {names::BROKER: "true"}},
@@ -239,14 +239,14 @@ mod tests {
             "status": status,
         });
         let observed = Observed { pods: vec![serde_json::from_value(pod).unwrap()], ..Observed::default() };
-        wanted(&cluster, &observed, &Addresses::node_ports([("demo-main-0-external", 31_001)]))
+        compute_desired(&cluster, &observed, &Addresses::node_ports([("demo-main-0-external", 31_001)]))
     }
 
     #[test]
     fn derives_the_addresses_of_a_running_broker_from_its_pod() {
         let running = json!([{"name": "broker", "image": "", "imageID": "", "ready": true, "restartCount": 0, "state": {"running": {}}}]);
         let mut status = json!({"hostIP": "10.0.0.7", "containerStatuses": running});
-        let [broker] = wanted_for_pod_status(&status).try_into().unwrap();
+        let [broker] = desired_for_pod_status(&status).try_into().unwrap();
         assert!(!broker.is_ready);
         let expected = [
             ("EXTERNAL", address("10.0.0.7", 31_001)),
@@ -256,10 +256,10 @@ mod tests {
         assert_eq!(broker.addresses, expected.map(|(name, address)| (name.to_owned(), address)).into());
 
         status["conditions"] = json!([{"type": "Ready", "status": "True"}]);
-        assert!(wanted_for_pod_status(&status)[0].is_ready);
+        assert!(desired_for_pod_status(&status)[0].is_ready);
 
         status["containerStatuses"][0]["state"] = json!({"waiting": {"reason": "CrashLoopBackOff"}});
-        assert_eq!(wanted_for_pod_status(&status), []);
+        assert_eq!(desired_for_pod_status(&status), []);
     }
 
     #[test]
@@ -308,7 +308,7 @@ mod tests {
             ("PLAIN".to_owned(), Some(address("a", 1))),
         ]));
         let desired_hosts = [("SAME", "a"), ("OTHER", "b"), ("FIRST", "c"), ("PLAIN", "d"), ("LATER", "e")];
-        let broker = WantedAddresses {
+        let broker = DesiredAddresses {
             id: NodeId(0),
             name: "demo-main-0".to_owned(),
             is_ready: true,

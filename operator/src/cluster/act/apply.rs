@@ -28,7 +28,7 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The objects that are applied before the pods.
-pub struct Foundation {
+pub struct AppliedPrerequisites {
     /// The Services, as returned by the API server.
     pub services: Vec<Service>,
     /// The NetworkPolicies, as returned by the API server.
@@ -43,15 +43,15 @@ pub struct Foundation {
 ///
 /// # Errors
 /// The first write that fails.
-pub async fn foundation(
+pub async fn prerequisites(
     cluster: &ValidatedCluster,
     observed: &Observed,
     status: Option<&KafkaClusterStatus>,
     context: &Context,
-) -> Result<Foundation, WriteError> {
+) -> Result<AppliedPrerequisites, WriteError> {
     let security = status.and_then(|status| status.security.as_ref());
     let namespace = cluster.namespace.as_str();
-    let build::Foundation { claims, services } = build::foundation(cluster, observed);
+    let build::Prerequisites { claims, services } = build::prerequisites(cluster, observed);
 
     // Run all three to completion, so that the reported error is deterministic if several fail.
     let (claims, services, policies) = futures::join!(
@@ -67,7 +67,7 @@ pub async fn foundation(
     addresses.routes = Box::pin(super::routes::reconcile(cluster, observed, status, context)).await?;
     let mut certificates = certificates::reconcile(cluster, observed, &addresses, security, context).await?;
     certificates.warnings.extend(super::inherited::reconcile(cluster, observed, &addresses, context).await?);
-    Ok(Foundation { services, policies, addresses, certificates })
+    Ok(AppliedPrerequisites { services, policies, addresses, certificates })
 }
 
 /// Applies and returns the NetworkPolicies. The previous policies may have blocked the operator's access to
@@ -123,11 +123,11 @@ pub async fn nodes(
 ) -> Result<(), WriteError> {
     let writer = &context.writer;
     let namespace = cluster.namespace.as_str();
-    let config_maps = workload.config_maps(&plan.write, &plan.repair, observed);
+    let config_maps = workload.config_maps(&plan.nodes_to_apply, &plan.repair, observed);
     writer.apply(namespace, &config_maps, &observed.config_maps).await?;
 
     let (nodes_to_apply, others): (Vec<_>, Vec<_>) =
-        workload.nodes.iter().partition(|n| plan.write.contains(&n.id));
+        workload.nodes.iter().partition(|n| plan.nodes_to_apply.contains(&n.id));
     let nodes_to_apply = nodes_to_apply.into_iter().map(|node| (node.stateful_set.clone(), node.raw_json()));
     let sets_with_json: Vec<_> =
         nodes_to_apply.chain(workload.repaired_sets(cluster, &plan.repair, observed)).collect();
@@ -141,10 +141,12 @@ pub async fn nodes(
         let name = node.stateful_set.name_any();
         let annotations = node.stateful_set.annotations();
         let existing = observed.stateful_sets.iter().find(|set| set.name_any() == name);
-        let is_outdated =
-            |set: &StatefulSet| set.annotations().get(names::SERVED) != annotations.get(names::SERVED);
-        if annotations.contains_key(names::SERVED) && existing.is_some_and(is_outdated) {
-            let patch = [names::SERVED, names::FORMER].map(|key| (key, annotations.get(key)));
+        let is_outdated = |set: &StatefulSet| {
+            set.annotations().get(names::LAST_READY_TEMPLATE) != annotations.get(names::LAST_READY_TEMPLATE)
+        };
+        if annotations.contains_key(names::LAST_READY_TEMPLATE) && existing.is_some_and(is_outdated) {
+            let patch = [names::LAST_READY_TEMPLATE, names::LAST_READY_REVISION]
+                .map(|key| (key, annotations.get(key)));
             let patch = json!({"metadata": {"annotations": BTreeMap::from(patch)}});
             writer.patch::<StatefulSet>(namespace, &name, &patch).await?;
         }

@@ -44,7 +44,7 @@ fn routes_to_ready_only(service: &Service) -> bool {
 mod tests {
     use super::*;
     use crate::{
-        cluster::build::foundation,
+        cluster::build::prerequisites,
         fixtures::{cluster, observed_running, validated},
         lease::Leadership,
         write::tests::{steps, writer},
@@ -59,7 +59,7 @@ mod tests {
         }
 
         let validated = validated(&three, &observed).unwrap();
-        observed.services = foundation(&validated, &observed).services;
+        observed.services = prerequisites(&validated, &observed).services;
         observed
     }
 
@@ -84,7 +84,7 @@ mod tests {
         }
 
         let mut leaving = with_ready_brokers(1);
-        leaving.pods[0].labels_mut().remove(names::REACHED);
+        leaving.pods[0].labels_mut().remove(names::IN_SERVICE);
         assert!(!any_broker_ready(&leaving.pods), "a stopping broker gets no new clients");
     }
 
@@ -92,7 +92,7 @@ mod tests {
     fn always_routes_to_a_single_broker() {
         let one = cluster(|_| {});
         let observed = observed_running(&one);
-        let services = foundation(&validated(&one, &observed).unwrap(), &observed).services;
+        let services = prerequisites(&validated(&one, &observed).unwrap(), &observed).services;
         assert!(!services.iter().any(routes_to_ready_only));
     }
 

@@ -45,7 +45,7 @@ pub const UNREACHABLE: &str = "BrokerUnreached";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DynamicConfigOutcome {
     /// The dynamic properties and loggers that the operator has set, or may have set, from the spec.
-    pub record: LiveStatus,
+    pub managed_keys: LiveStatus,
     /// Human-readable descriptions of the changes.
     pub changes: Vec<String>,
     /// The metadata is unavailable, so external configuration changes must be detected by polling.
@@ -65,7 +65,8 @@ pub async fn record_intent(
     context: &Context,
 ) -> Result<(), WriteError> {
     let mut status = object.status.clone().unwrap_or_default();
-    let managed_keys = dynamic_config::merge_records(&status.live, &DesiredConfig::of(cluster).record());
+    let managed_keys =
+        dynamic_config::merge_managed_keys(&status.live, &DesiredConfig::of(cluster).managed_keys());
     if managed_keys == status.live {
         return Ok(());
     }
@@ -92,7 +93,10 @@ pub async fn reconcile(
     let managed_keys = &recorded_settings(resource);
     let image = kafka_state.image.as_deref();
     if managed_keys.is_empty() || cluster.mode == Mode::Paused {
-        return DynamicConfigOutcome { record: managed_keys.clone(), ..DynamicConfigOutcome::default() };
+        return DynamicConfigOutcome {
+            managed_keys: managed_keys.clone(),
+            ..DynamicConfigOutcome::default()
+        };
     }
 
     let ready = |node: &&Node| {
@@ -110,14 +114,14 @@ pub async fn reconcile(
         cluster,
         nodes,
         node_count,
-        record: managed_keys,
-        wanted: desired,
+        managed_keys,
+        desired,
         kafka,
         failures: Failures::default(),
     };
     let current = updater.read_all(image).await;
-    let mut changes = dynamic_config::plan(&updater.wanted, managed_keys, &current);
-    for (resource, resets) in dynamic_config::logger_resets(&updater.wanted, managed_keys, &current) {
+    let mut changes = dynamic_config::plan(&updater.desired, managed_keys, &current);
+    for (resource, resets) in dynamic_config::logger_resets(&updater.desired, managed_keys, &current) {
         changes.entry(resource).or_default().extend(resets);
     }
 
@@ -139,8 +143,8 @@ struct ConfigUpdater<'a> {
     nodes: Vec<&'a Node>,
     /// The number of affected nodes, ready or not.
     node_count: usize,
-    record: &'a LiveStatus,
-    wanted: DesiredConfig,
+    managed_keys: &'a LiveStatus,
+    desired: DesiredConfig,
     kafka: &'a Pool,
     failures: Failures,
 }
@@ -183,16 +187,16 @@ impl ConfigUpdater<'_> {
         let mut current = image.map(|image| CurrentConfig::in_image(image, node.id)).unwrap_or_default();
         let admin = self.admin(node);
 
-        if image.is_none() && node.is_broker() && !self.record.config.is_empty() {
+        if image.is_none() && node.is_broker() && !self.managed_keys.config.is_empty() {
             let both = [ConfigResource::default_broker(), ConfigResource::broker(id)];
             let mut described_configs =
-                with_timeout(node, admin.configs(&both, Some(&self.record.config))).await?;
+                with_timeout(node, admin.configs(&both, Some(&self.managed_keys.config))).await?;
             let [defaults, overrides] =
                 both.map(|resource| described_configs.remove(&resource).unwrap_or_default());
             (current.cluster_wide, current.per_broker) = (defaults, overrides);
         }
 
-        if !self.wanted.loggers.is_empty() {
+        if !self.desired.loggers.is_empty() {
             let described_configs = with_timeout(node, admin.configs(&[configs::loggers(id)], None)).await?;
             current.loggers = described_configs.into_values().next().unwrap_or_default();
         }
@@ -260,7 +264,7 @@ impl ConfigUpdater<'_> {
              KafkaCluster's conditions"
         );
 
-        let is_reset = |key: &String| is_loggers(resource) && !self.wanted.loggers.contains_key(key);
+        let is_reset = |key: &String| is_loggers(resource) && !self.desired.loggers.contains_key(key);
         if error.is_permanent() {
             // A logger that never existed does not need to be reset.
             let changes = changes.iter().filter(|(key, _)| !is_reset(key));
@@ -278,7 +282,7 @@ impl ConfigUpdater<'_> {
         let deadline = Instant::now() + PROPAGATION_TIMEOUT;
         loop {
             let current = self.read_all(None).await;
-            let mut pending = dynamic_config::plan(&self.wanted, self.record, &current);
+            let mut pending = dynamic_config::plan(&self.desired, self.managed_keys, &current);
             for (resource, changes) in &mut pending {
                 changes.retain(|(key, _)| {
                     !self.failures.rejected.contains_key(&(resource.clone(), key.clone()))
@@ -296,13 +300,13 @@ impl ConfigUpdater<'_> {
     fn outcome(self, changes: Vec<String>, pending: &Changes) -> DynamicConfigOutcome {
         let not_in_effect = self.not_in_effect(pending);
         let is_complete = not_in_effect.is_none() && self.nodes.len() == self.node_count;
-        let desired_keys = self.wanted.record();
+        let desired_keys = self.desired.managed_keys();
         let managed_keys = if is_complete {
             desired_keys
         } else {
-            dynamic_config::merge_records(self.record, &desired_keys)
+            dynamic_config::merge_managed_keys(self.managed_keys, &desired_keys)
         };
-        DynamicConfigOutcome { record: managed_keys, changes, not_in_effect, is_polled: false }
+        DynamicConfigOutcome { managed_keys, changes, not_in_effect, is_polled: false }
     }
 
     fn not_in_effect(&self, pending: &Changes) -> Option<(&'static str, String)> {

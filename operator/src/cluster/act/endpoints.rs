@@ -113,7 +113,7 @@ pub async fn set_in_service(
     writer: &Writer,
 ) -> Result<(), WriteError> {
     let value = in_service.then_some("true");
-    writer.label::<Pod>(namespace, pod, uid, names::REACHED, value).await
+    writer.label::<Pod>(namespace, pod, uid, names::IN_SERVICE, value).await
 }
 
 /// Waits up to a few seconds until the Service at `address`, whose pod was removed, refuses connections.
@@ -142,7 +142,7 @@ fn deletion_requested_at(pod: &Pod) -> Option<Timestamp> {
 }
 
 fn is_in_service(pod: &Pod) -> bool {
-    pod.labels().contains_key(names::REACHED)
+    pod.labels().contains_key(names::IN_SERVICE)
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ pub async fn start_pods(
     let plan = ephemeral::plan(cluster, &observed.pods, gated_pods, &voters, ids::random);
 
     if plan.starts_empty
-        && observed.stateful_sets.iter().any(|set| set.annotations().contains_key(names::SERVED))
+        && observed.stateful_sets.iter().any(|set| set.annotations().contains_key(names::LAST_READY_TEMPLATE))
     {
         let note = format!(
             "all ephemeral volumes of cluster ID {} are lost, with all records and consumer offsets. The \

@@ -74,7 +74,8 @@ fn feature_upgrades(levels: TargetLevels) -> Vec<(&'static str, i16, String, &'s
     let metadata = metadata.map(|version| {
         (MetadataVersion::FEATURE, version.level(), version.to_string(), "MetadataVersionRaised")
     });
-    let others =
-        levels.raised().map(|(feature, level)| (feature.name, level, level.to_string(), feature.reason));
+    let others = levels
+        .feature_upgrades()
+        .map(|(feature, level)| (feature.name, level, level.to_string(), feature.reason));
     metadata.into_iter().chain(others).collect()
 }

@@ -31,10 +31,10 @@ use tokio::{
 /// The reason of `BackupCurrent` after a hibernation without a final restore point.
 pub const FAILED: &str = "LastPointFailed";
 /// No attempt starts after this time, so that a broken store does not prevent hibernation.
-const RETRY_FOR: Duration = Duration::from_secs(150);
-const RETRY_AFTER: Duration = Duration::from_secs(2);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(150);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long one reconciliation waits for the task.
-const WAIT: Duration = Duration::from_secs(5);
+const TASK_WAIT: Duration = Duration::from_secs(5);
 
 /// Starts the final restore point if it is due. Returns whether the brokers must keep running for it.
 pub async fn delays_hibernation(
@@ -56,7 +56,7 @@ pub async fn delays_hibernation(
     let mut progress = running.unwrap_or_else(|| start(ready_brokers(cluster, observed, context)));
     context.clusters.update_reading(&key, |stats| stats.last_point = Some(progress.clone()));
     // This returns at once if the task has ended.
-    let _ = timeout(WAIT, progress.changed()).await;
+    let _ = timeout(TASK_WAIT, progress.changed()).await;
 
     let current_conditions =
         resource.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
@@ -86,29 +86,31 @@ fn start(brokers: Vec<Admin>) -> watch::Receiver<LastPoint> {
         tokio::select! {
             biased;
             () = sender.closed() => {}
-            outcome = take(&brokers) => drop(sender.send(outcome)),
+            outcome = create_with_retries(&brokers) => drop(sender.send(outcome)),
         }
     });
     receiver
 }
 
-async fn take(brokers: &[Admin]) -> LastPoint {
+async fn create_with_retries(brokers: &[Admin]) -> LastPoint {
     if brokers.is_empty() {
         return LastPoint::Failed("no broker was ready".to_owned());
     }
 
     let started_at = Instant::now();
-    let mut periodic = RegularPoints::default();
+    let mut periodic = PeriodicRestorePoints::default();
     loop {
         match attempt(brokers, &mut periodic).await {
             Ok(point) => return LastPoint::Taken(point),
-            Err(error) if started_at.elapsed() >= RETRY_FOR => return LastPoint::Failed(error.to_string()),
-            Err(_) => sleep(RETRY_AFTER).await,
+            Err(error) if started_at.elapsed() >= RETRY_TIMEOUT => {
+                return LastPoint::Failed(error.to_string());
+            }
+            Err(_) => sleep(RETRY_INTERVAL).await,
         }
     }
 }
 
-async fn attempt(brokers: &[Admin], periodic: &mut RegularPoints) -> Result<String, BackupError> {
+async fn attempt(brokers: &[Admin], periodic: &mut PeriodicRestorePoints) -> Result<String, BackupError> {
     let requests: Vec<_> = brokers.iter().map(Admin::backup_status).collect();
     let reports = join_all(requests).await;
     let (coordinator, report) = brokers
@@ -117,7 +119,7 @@ async fn attempt(brokers: &[Admin], periodic: &mut RegularPoints) -> Result<Stri
         .find_map(|(broker, report)| Some((broker, report.filter(|report| report.is_coordinator)?)))
         .ok_or_else(|| BackupError::unavailable("no broker coordinates the backup"))?;
     if report.details.is_enabled {
-        return coordinator.take_point().await;
+        return coordinator.create_restore_point().await;
     }
 
     periodic.observe(report.newest_point.map(time::format)).ok_or_else(|| {
@@ -129,9 +131,9 @@ async fn attempt(brokers: &[Admin], periodic: &mut RegularPoints) -> Result<Stri
 
 /// The periodic restore points observed so far, for brokers of a release without on-demand restore points.
 #[derive(Default)]
-struct RegularPoints(Vec<String>);
+struct PeriodicRestorePoints(Vec<String>);
 
-impl RegularPoints {
+impl PeriodicRestorePoints {
     /// Returns the second new restore point. The first may have been started before hibernation was
     /// requested.
     fn observe(&mut self, newest: Option<String>) -> Option<String> {
@@ -147,7 +149,7 @@ mod tests {
 
     #[test]
     fn older_brokers_need_two_periodic_restore_points() {
-        let mut periodic = RegularPoints::default();
+        let mut periodic = PeriodicRestorePoints::default();
         for point in [None, Some("1"), Some("1"), None, Some("1"), Some("2"), Some("2")] {
             assert_eq!(periodic.observe(point.map(str::to_owned)), None);
         }

@@ -20,7 +20,7 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const BATCH: usize = 1000;
 
 /// An offline partition whose last in-sync replica is lost.
-struct Lost<'a> {
+struct LostPartition<'a> {
     topic: &'a str,
     topic_id: Uuid,
     index: i32,
@@ -108,13 +108,13 @@ async fn reset_on(
     )))
 }
 
-fn lost_on<'a>(broker: &BrokerImage, image: &'a MetadataImage) -> Vec<Lost<'a>> {
+fn lost_on<'a>(broker: &BrokerImage, image: &'a MetadataImage) -> Vec<LostPartition<'a>> {
     let mut lost = Vec::new();
     for topic in image.topics.iter().filter(|_| broker.is_active()) {
         for (index, partition) in &topic.partitions {
             let is_gone = || partition.directory_of(broker.id).is_some_and(|id| !broker.has_online_dir(id));
             if partition.leader < 0 && partition.isr == [broker.id] && is_gone() {
-                lost.push(Lost {
+                lost.push(LostPartition {
                     topic: &topic.name,
                     topic_id: topic.id,
                     index: *index,
@@ -127,12 +127,12 @@ fn lost_on<'a>(broker: &BrokerImage, image: &'a MetadataImage) -> Vec<Lost<'a>> 
 }
 
 /// Drops the partitions of which `broker` may have records. No `directories` means that this is unknown.
-fn exclude_surviving(lost: &mut Vec<Lost<'_>>, broker: i32, directories: &[LogDirectory]) {
+fn exclude_surviving(lost: &mut Vec<LostPartition<'_>>, broker: i32, directories: &[LogDirectory]) {
     let replicas =
         directories.iter().flat_map(|directory| &directory.replicas).filter(|replica| replica.size > 0);
     let surviving: BTreeSet<_> =
         replicas.map(|replica| (replica.topic.as_str(), replica.partition)).collect();
-    let is_empty = |partition: &Lost<'_>| {
+    let is_empty = |partition: &LostPartition<'_>| {
         !directories.is_empty() && !surviving.contains(&(partition.topic, partition.index))
     };
     lost.retain(|partition| !partition.replicas.contains(&broker) || is_empty(partition));
@@ -146,7 +146,8 @@ mod tests {
     #[test]
     fn a_partition_is_not_reset_while_another_replica_may_have_records() {
         let reset = |directories: &[LogDirectory]| {
-            let partition = |index, replicas| Lost { topic: "t", topic_id: Uuid::default(), index, replicas };
+            let partition =
+                |index, replicas| LostPartition { topic: "t", topic_id: Uuid::default(), index, replicas };
             let mut lost = vec![partition(0, &[0][..]), partition(1, &[0, 1]), partition(2, &[0, 1])];
             exclude_surviving(&mut lost, 1, directories);
             lost.iter().map(|remaining| remaining.index).collect::<Vec<_>>()

@@ -112,7 +112,7 @@ pub async fn execute(
 ) -> Result<ActionOutcome, WriteError> {
     // This comes first: rendering needs the Services' addresses, and requests to brokers need certificates.
     let security = resource.status.as_ref().and_then(|status| status.security.as_ref());
-    let applied = apply::foundation(cluster, observed, resource.status.as_ref(), context).await?;
+    let applied = apply::prerequisites(cluster, observed, resource.status.as_ref(), context).await?;
     let security_outcome = SecurityOutcome::of(cluster, security, &applied.certificates);
     let addresses = &applied.addresses;
     let identity = applied.certificates.operator.as_ref();
@@ -122,7 +122,7 @@ pub async fn execute(
     let mut workload = build::workload(cluster, observed, addresses);
     let leaving = leaving_nodes(cluster, observed, context);
     let is_due = plan::restart::is_due(cluster, &workload, observed);
-    let desired_addresses = addresses::wanted(cluster, observed, addresses);
+    let desired_addresses = addresses::compute_desired(cluster, observed, addresses);
     let (address_updates, kafka_state) = futures::join!(
         addresses::update_advertised(cluster, &desired_addresses, identity),
         brokers::fetch_kafka_state(cluster, observed, &leaving, is_due, context),
@@ -171,7 +171,7 @@ pub async fn execute(
 }
 
 /// Sets the expected cluster ID and the client certificate for the operator's connections to the nodes.
-fn load_identity(cluster: &ValidatedCluster, applied: &apply::Foundation, context: &Context) {
+fn load_identity(cluster: &ValidatedCluster, applied: &apply::AppliedPrerequisites, context: &Context) {
     context.kafka.identities.expect_id(&cluster.key(), &cluster.cluster_id.to_string());
 
     let identity = applied.certificates.operator.as_ref();
@@ -210,7 +210,7 @@ async fn apply_workload(
     apply::pdbs(cluster, observed, &restart.evictable, context).await?;
 
     if !last_point::delays_hibernation(cluster, observed, resource, context).await {
-        for set in plan::pause::plan(cluster, observed, &restart.write) {
+        for set in plan::pause::plan(cluster, observed, &restart.nodes_to_apply) {
             context.writer.scale(&cluster.namespace, &set.name, &set.uid, set.replicas).await?;
         }
     }
@@ -229,7 +229,7 @@ async fn restart_nodes(
     restart::restart_pods(scope, restart, context).await?;
 
     if scope.cluster.has_ephemeral_quorum() {
-        let gated_pods = plan::ephemeral::waiting(scope.observed, workload, restart);
+        let gated_pods = plan::ephemeral::find_gated_pods(scope.observed, workload, restart);
         Box::pin(ephemeral::start_pods(scope, &gated_pods, resource, context)).await?;
     }
     Ok(())

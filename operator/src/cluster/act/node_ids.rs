@@ -27,7 +27,7 @@ pub async fn validate(
     loop {
         let result = spec::validate(&resource, observed, &context.default_image, ids::random);
         let Ok(cluster) = &result else { return Ok(result) };
-        let Some(node) = first_taken(cluster, observed, context).await? else {
+        let Some(node) = find_secret_conflict(cluster, observed, context).await? else {
             return Ok(with_stranded(resource, cluster, observed, context).map_or(result, Ok));
         };
 
@@ -66,13 +66,13 @@ fn with_stranded(
     Some(ValidatedCluster { nodes: enlarged.nodes, stranded: nodes, ..cluster.clone() })
 }
 
-async fn first_taken<'a>(
+async fn find_secret_conflict<'a>(
     cluster: &'a ValidatedCluster,
     observed: &Observed,
     context: &Context,
 ) -> Result<Option<&'a Node>, kube::Error> {
     let api: Api<Secret> = Api::namespaced(context.writer.client().clone(), &cluster.namespace);
-    let previous_ids = &cluster.reassignment.known;
+    let previous_ids = &cluster.reassignment.previous_node_ids;
     // A cluster that is recreated on retained PVCs has no status yet, and must keep all its node IDs.
     let is_restored = previous_ids.is_empty() && !observed.claims.is_empty();
     let is_new = |node: &Node| {

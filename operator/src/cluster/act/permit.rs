@@ -87,13 +87,13 @@ fn node_id(labels: &std::collections::BTreeMap<String, String>) -> Option<i32> {
 pub struct StopPermit {
     /// The controller that granted the permit, and the node ID. `None` if no permit was needed.
     granted: Option<(AdminClient, i32)>,
-    cost: Option<String>,
+    impact: Option<String>,
 }
 
 impl StopPermit {
     /// The loss of availability that stopping the node causes, and that waiting would not avoid.
-    pub fn cost(&self) -> Option<String> {
-        self.cost.clone()
+    pub fn impact(&self) -> Option<String> {
+        self.impact.clone()
     }
 
     /// Returns the permit because the node will not stop after all. If that fails, other nodes wait up to 30
@@ -153,7 +153,7 @@ pub async fn request(
     );
 
     let impact = evaluate_permit(&response)?;
-    Ok(StopPermit { granted: Some((client, node.0)), cost: impact })
+    Ok(StopPermit { granted: Some((client, node.0)), impact })
 }
 
 /// Checks that an unready voter knows of no active controller. An unresponsive voter is assumed not to vote.
@@ -249,7 +249,7 @@ fn evaluate_permit(response: &Permit) -> Result<Option<String>, String> {
     let (blockers, count) = match response {
         Permit::Refused { blockers, count } => (blockers, count),
         Permit::NotNeeded => return Ok(None),
-        Permit::Granted { cost, .. } => return Ok(describe_cost(cost)),
+        Permit::Granted { cost, .. } => return Ok(describe_impact(cost)),
     };
 
     let first = blockers
@@ -261,7 +261,7 @@ fn evaluate_permit(response: &Permit) -> Result<Option<String>, String> {
     })
 }
 
-fn describe_cost(impact: &StopImpact) -> Option<String> {
+fn describe_impact(impact: &StopImpact) -> Option<String> {
     let majority =
         impact.majority.then(|| "the controller quorum has no majority without this node".to_owned());
     let first = impact.partitions.first();

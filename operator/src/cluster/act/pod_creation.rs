@@ -23,7 +23,8 @@ pub async fn retry(observed: &Observed, writer: &Writer) -> Result<(), WriteErro
                 .is_none_or(|last| observed.at.duration_since(last) >= pod_events::RETRY_INTERVAL)
         {
             let namespace = set.namespace().unwrap_or_default();
-            let patch = json!({"metadata": {"annotations": {names::TRIED: observed.at.to_string()}}});
+            let patch =
+                json!({"metadata": {"annotations": {names::LAST_POD_RETRY: observed.at.to_string()}}});
             writer.patch::<StatefulSet>(&namespace, &set.name_any(), &patch).await?;
         }
     }

@@ -1,6 +1,6 @@
 //! Deletes the objects that a cluster no longer needs.
 
-use super::{apply::Foundation, certificates};
+use super::{apply::AppliedPrerequisites, certificates};
 use crate::{
     cluster::{
         observe::{KafkaState, Observed},
@@ -58,7 +58,7 @@ fn names_still_in_use<K: Resource>(objects: &[K], scale_down: &scale_down::Scale
 pub async fn delete_obsolete(
     cluster: &ValidatedCluster,
     observed: &Observed,
-    applied: &Foundation,
+    applied: &AppliedPrerequisites,
     scale_down: &scale_down::ScaleDownPlan,
     kafka_state: &KafkaState,
     context: &Context,

@@ -48,7 +48,7 @@ pub async fn reconcile(
         image.unwrap_or(&empty_image),
     );
     inputs.unreachable = addresses.unreachable(cluster);
-    let desired_brokers = inputs.staying.clone();
+    let desired_brokers = inputs.desired_brokers.clone();
     inputs.resource.mark_added_brokers(&desired_brokers, inputs.image);
 
     let preliminary = plan(&inputs);
@@ -93,9 +93,9 @@ pub async fn reconcile(
         return Ok(plan);
     }
 
-    if plan.record != status.reassignment || plan.balance != status.balance {
+    if plan.status != status.reassignment || plan.balance != status.balance {
         let updated =
-            KafkaClusterStatus { reassignment: plan.record.clone(), balance: plan.balance.clone(), ..status };
+            KafkaClusterStatus { reassignment: plan.status.clone(), balance: plan.balance.clone(), ..status };
         context.writer.status::<KafkaCluster>(&cluster.namespace, &cluster.name, &updated).await?;
     }
 
@@ -108,8 +108,8 @@ pub async fn reconcile(
     }
 
     // If the request fails, the end offset is at least known to be past the observed image.
-    let end = context.kafka.any_broker(&cluster.key()).metadata_end().await;
-    plan.record.metadata_offset = end.unwrap_or_else(|_| inputs.image.offset().saturating_add(2));
+    let end = context.kafka.any_broker(&cluster.key()).metadata_high_watermark().await;
+    plan.status.metadata_offset = end.unwrap_or_else(|_| inputs.image.offset().saturating_add(2));
     Ok(plan)
 }
 
@@ -166,7 +166,7 @@ async fn submit(
     tracing::info!(
         cluster = cluster.name,
         config_changes = plan.settings.len(),
-        reassignments_to_start = plan.begin.len(),
+        reassignments_to_start = plan.moves_to_start.len(),
         reassignments_to_cancel = plan.cancel.len(),
         leader_elections = plan.elect.len(),
         "reassigning partitions"
@@ -180,7 +180,7 @@ async fn submit(
         |topic: &Str, partition, replicas| ReassignmentTarget { topic: topic.clone(), partition, replicas };
     let to_target = |planned: &Move| target(&planned.topic, planned.partition, Some(planned.to.clone()));
     let (resized, moved): (Vec<_>, Vec<_>) =
-        plan.begin.iter().partition(|planned| planned.from.len() != planned.to.len());
+        plan.moves_to_start.iter().partition(|planned| planned.from.len() != planned.to.len());
     let canceled = plan.cancel.iter().map(|(topic, partition)| target(topic, *partition, None));
     let moved: Vec<_> = canceled.chain(moved.into_iter().map(to_target)).collect();
     let resized: Vec<_> = resized.into_iter().map(to_target).collect();

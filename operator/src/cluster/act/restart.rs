@@ -148,7 +148,7 @@ async fn acquire_permit(scope: &ActionScope<'_>, next: &restart::Restart) -> Res
     }
 
     let permit = scope.permit(next.node).await?;
-    match permit.cost().filter(|_| scope.cluster.rollout.unprotected == Unprotected::Wait) {
+    match permit.impact().filter(|_| scope.cluster.rollout.unprotected == Unprotected::Wait) {
         None => Ok(permit),
         Some(impact) => {
             permit.release().await;

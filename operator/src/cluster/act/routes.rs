@@ -39,7 +39,7 @@ pub async fn reconcile(
     }
     let applied = match apply(cluster, observed, context).await {
         Ok(applied) => Ok(applied),
-        Err(error) => Err(lasting_problem(&error).ok_or(error)?),
+        Err(error) => Err(permanent_problem(&error).ok_or(error)?),
     };
     Ok(RouteStates::of(cluster, observed, applied.as_deref()))
 }
@@ -76,7 +76,7 @@ async fn apply(
     Ok(applied)
 }
 
-fn lasting_problem(error: &WriteError) -> Option<RouteProblem> {
+fn permanent_problem(error: &WriteError) -> Option<RouteProblem> {
     let (reason, cause) = match error.status() {
         Some(404) => {
             let fix = "install the Gateway API 1.5 or later";

@@ -26,7 +26,7 @@ pub async fn write(
     context: &Context,
 ) -> Result<(), WriteError> {
     let data = last_valid::data(resource);
-    let existing = last_valid::record(resource, observed);
+    let existing = last_valid::read_saved_data(resource, observed);
     let digest = last_valid::digest(&data);
     let trusted_digests = last_valid::digests(resource);
     let set_digests = async |digests: &[&str]| {
@@ -78,7 +78,7 @@ pub async fn read(
     observed: &Observed,
     context: &Context,
 ) -> Result<Option<KafkaCluster>, kube::Error> {
-    let Some(saved_data) = last_valid::record(cluster, observed) else { return Ok(None) };
+    let Some(saved_data) = last_valid::read_saved_data(cluster, observed) else { return Ok(None) };
     if let Some(last) = last_valid::of(cluster, saved_data, last_valid::digests(cluster)) {
         return Ok(Some(last));
     }

@@ -55,7 +55,7 @@ pub fn build(cluster: &ValidatedCluster, ids: PodIds) -> Option<CronJob> {
             suspend: Some(drill.is_none()),
             concurrency_policy: Some("Forbid".to_owned()),
             successful_jobs_history_limit: Some(1),
-            job_template: JobTemplateSpec { metadata: Some(labeled(cluster)), spec: Some(job) },
+            job_template: JobTemplateSpec { metadata: Some(job_metadata(cluster)), spec: Some(job) },
             ..CronJobSpec::default()
         }
         .into(),
@@ -64,7 +64,7 @@ pub fn build(cluster: &ValidatedCluster, ids: PodIds) -> Option<CronJob> {
 }
 
 /// With the cluster's usual labels, a drill's pod would count as a Kafka node.
-fn labeled(cluster: &ValidatedCluster) -> ObjectMeta {
+fn job_metadata(cluster: &ValidatedCluster) -> ObjectMeta {
     let labels = [(names::DRILL_OF, cluster.name.clone()), (names::BACKUP_LOCATION, location_label(cluster))];
     ObjectMeta {
         labels: Some(labels.map(|(key, value)| (key.to_owned(), value)).into()),
@@ -119,7 +119,7 @@ fn template(cluster: &ValidatedCluster, args: Vec<String>, ids: PodIds) -> Optio
         ..PodSpec::default()
     };
 
-    let mut metadata = labeled(cluster);
+    let mut metadata = job_metadata(cluster);
     metadata.labels.get_or_insert_default().extend(node.pods.labels.clone());
     metadata.annotations = Some(node.pods.annotations.clone()).filter(|annotations| !annotations.is_empty());
 

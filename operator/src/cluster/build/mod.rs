@@ -41,7 +41,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The objects that must exist before the pods.
 #[derive(Clone, Debug, Default)]
-pub struct Foundation {
+pub struct Prerequisites {
     /// One per node and volume.
     pub claims: Vec<PersistentVolumeClaim>,
     /// The Services of the nodes and listeners.
@@ -79,9 +79,9 @@ impl NodeWorkload {
 }
 
 /// Builds the PVCs and Services.
-pub fn foundation(cluster: &ValidatedCluster, observed: &Observed) -> Foundation {
+pub fn prerequisites(cluster: &ValidatedCluster, observed: &Observed) -> Prerequisites {
     let claims = |node| pvc::build(cluster, node);
-    Foundation {
+    Prerequisites {
         claims: cluster.nodes.iter().flat_map(claims).collect(),
         services: service::build(cluster, observed),
     }
@@ -112,13 +112,17 @@ pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Add
 
     Workload {
         nodes: cluster.nodes.iter().map(node).collect(),
-        unrouted: addresses.routes.held.keys().copied().collect(),
+        unrouted: addresses.routes.blocked_brokers.keys().copied().collect(),
     }
 }
 
 /// Whether the deployed StatefulSet matches the rendered one, apart from the replication defaults, which
 /// depend on the broker count.
-pub fn differs_only_in_size(cluster: &ValidatedCluster, node: &Node, observed: &Observed) -> bool {
+pub fn differs_only_in_replication_defaults(
+    cluster: &ValidatedCluster,
+    node: &Node,
+    observed: &Observed,
+) -> bool {
     let Some(set) = pinned::deployed_set(&node.name, observed) else { return false };
     properties::for_all_sizes(cluster, node).any(|properties| {
         let rendered = stateful_set::build(cluster, node, &properties, observed.pod_ids, Some(set));
@@ -141,7 +145,7 @@ impl Workload {
             if pinned::deployed_set(&node.stateful_set.name_any(), observed).is_none() {
                 *node = other;
                 if is_requested {
-                    node.stateful_set.annotations_mut().remove(names::REQUEST);
+                    node.stateful_set.annotations_mut().remove(names::SPEC_DIGEST);
                 }
             }
         }
@@ -194,7 +198,7 @@ fn config_map(cluster: &ValidatedCluster, node: &Node, properties: String, addre
     let data = [
         (names::CONFIG_FILE, properties),
         (names::ADDRESSES, addresses),
-        (names::FIRST_CONTROLLERS, stateful_set::initial_controllers_option(cluster, node)),
+        (names::INITIAL_CONTROLLERS_ENV, stateful_set::initial_controllers_option(cluster, node)),
     ];
     ConfigMap {
         metadata: node_metadata(cluster, node),

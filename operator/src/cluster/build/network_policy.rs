@@ -156,7 +156,7 @@ mod tests {
     use kube::ResourceExt;
     use serde_json::{Value, json};
 
-    fn built(change: impl FnOnce(&mut Value), operator: Option<&str>) -> Vec<NetworkPolicy> {
+    fn build_policies(change: impl FnOnce(&mut Value), operator: Option<&str>) -> Vec<NetworkPolicy> {
         build(&validated(&cluster(change), &Observed::default()).unwrap(), operator)
     }
 
@@ -183,13 +183,13 @@ mod tests {
         ]);
         insta::assert_yaml_snapshot!(
             "policies",
-            built(|s| s["listeners"][0]["allowFrom"] = from, Some("ottla-system"))
+            build_policies(|s| s["listeners"][0]["allowFrom"] = from, Some("ottla-system"))
         );
     }
 
     #[test]
     fn internal_ports_are_closed_to_clients() {
-        let policies = built(|_| {}, Some("ottla-system"));
+        let policies = build_policies(|_| {}, Some("ottla-system"));
         let peers = |port| allowed_peers(&policies, port).unwrap().len();
         assert_eq!((peers(9090), peers(9091), peers(9405)), (2, 2, 1));
         for open in [9404, 9092, 9094] {
@@ -206,15 +206,15 @@ mod tests {
                 json!([{"name": "internal", "port": 9092, "type": "internal", "allowFrom": allow_from}]);
         };
 
-        let policies = built(restrict_clients, Some("ottla-system"));
+        let policies = build_policies(restrict_clients, Some("ottla-system"));
         let peers = allowed_peers(&policies, MESH_PORT).unwrap();
         assert_eq!(peers.len(), 3, "the cluster's own pods, the operator, and the shop: {peers:?}");
-        assert_eq!(allowed_peers(&built(|_| {}, Some("ottla-system")), MESH_PORT), Some(Vec::new()));
+        assert_eq!(allowed_peers(&build_policies(|_| {}, Some("ottla-system")), MESH_PORT), Some(Vec::new()));
     }
 
     #[test]
     fn operator_ports_are_open_if_its_namespace_is_unknown() {
-        let policies = built(|_| {}, None);
+        let policies = build_policies(|_| {}, None);
         for port in [9090, 9091, 9405] {
             assert_eq!(allowed_peers(&policies, port), Some(Vec::new()), "{port}");
         }
@@ -226,7 +226,7 @@ mod tests {
             {"name": "broker", "ports": [{"containerPort": 9090}]},
             {"name": "exporter", "ports": [{"containerPort": 5556}, {"containerPort": 53, "protocol": "UDP"}]},
         ]}});
-        let policies = built(|s| s["nodePools"][0]["podOverrides"] = sidecar, Some("ottla-system"));
+        let policies = build_policies(|s| s["nodePools"][0]["podOverrides"] = sidecar, Some("ottla-system"));
         assert_eq!(
             (allowed_peers(&policies, 5556), allowed_peers(&policies, 53)),
             (Some(Vec::new()), Some(Vec::new()))
@@ -236,8 +236,8 @@ mod tests {
 
     #[test]
     fn builds_no_policies_when_disabled() {
-        assert!(built(|s| s["networkPolicies"] = json!("Disabled"), Some("x")).is_empty());
-        let names: Vec<_> = built(|_| {}, Some("x")).iter().map(ResourceExt::name_any).collect();
+        assert!(build_policies(|s| s["networkPolicies"] = json!("Disabled"), Some("x")).is_empty());
+        let names: Vec<_> = build_policies(|_| {}, Some("x")).iter().map(ResourceExt::name_any).collect();
         assert_eq!(names, ["demo-nodes", "demo-internal-clients", "demo-external-clients"]);
     }
 }

@@ -119,7 +119,7 @@ mod tests {
     use serde_json::{Value, json};
 
     /// The PDBs of a cluster with `nodes` nodes, where the first node's container is in `state`.
-    fn built(
+    fn build_pdbs(
         nodes: i32,
         state: Value,
         ready: bool,
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn per_node_pdbs_allow_eviction_only_of_evictable_nodes() {
-        let pdbs = |nodes, state, ready| built(nodes, state, ready, Some(KubeNodes::default()));
+        let pdbs = |nodes, state, ready| build_pdbs(nodes, state, ready, Some(KubeNodes::default()));
         let budgets = pdbs(3, json!({"running": {}}), true);
         assert_eq!(budgets.iter().map(allows_eviction).collect::<Vec<_>>(), [false, true, false]);
         insta::assert_yaml_snapshot!("budgets", budgets[..2]);
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn the_cluster_wide_pdb_allows_one_eviction_except_during_log_recovery() {
         use IntOrString::Int;
-        let minimum = |nodes, state, ready| min_available(&built(nodes, state, ready, None));
+        let minimum = |nodes, state, ready| min_available(&build_pdbs(nodes, state, ready, None));
         assert_eq!(minimum(1, json!({"running": {}}), false), [Int(1)]);
         assert_eq!(minimum(1, json!({"running": {}}), true), [Int(0)]);
         assert_eq!(minimum(1, json!({"waiting": {"reason": "CrashLoopBackOff"}}), false), [Int(0)]);

@@ -37,7 +37,7 @@ fn build_pvc(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> Pe
         annotations.insert(names::FORMATTED.to_owned(), "true".to_owned());
     }
     if let Some(phase) = volume.directory.removal.as_str() {
-        annotations.insert(names::LEAVING.to_owned(), phase.to_owned());
+        annotations.insert(names::VOLUME_REMOVAL.to_owned(), phase.to_owned());
     }
     if let Some(store) = &cluster.store {
         annotations.insert(names::STORE_LOCATION.to_owned(), store.location(cluster.cluster_id));
@@ -45,7 +45,7 @@ fn build_pvc(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> Pe
     if let Some(restore) = &cluster.backup.restore {
         annotations.insert(names::RESTORE_TARGET.to_owned(), backup::restore_target(&restore.spec));
     }
-    annotations.insert(names::FIRST_VOTER.to_owned(), node.first_voter.to_string());
+    annotations.insert(names::IS_INITIAL_VOTER.to_owned(), node.is_initial_voter.to_string());
 
     let mut labels = node.claim_metadata.labels.clone();
     labels.extend(names::pvc_labels(&cluster.name, &node.pool, node.id));

@@ -28,7 +28,7 @@ pub const PREVIOUS: &str = ".previous";
 /// The Gateway API's limit for one route.
 const MAX_PARENTS: usize = 32;
 /// The maximum number of routes listed in a status message.
-const MAX_NAMED: usize = 5;
+const MAX_LISTED_ROUTES: usize = 5;
 
 /// The routes that do not work yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,10 +40,10 @@ pub struct RouteStates {
     /// The bootstrap host names that stay in effect, by listener.
     pub previous_bootstrap: BTreeMap<String, String>,
     /// The listeners whose routes stay attached to their previous parents.
-    moving: BTreeSet<String>,
+    switching_listeners: BTreeSet<String>,
     /// New brokers that must not start yet, each with the cause. A running broker would be assigned
     /// partitions of new topics while clients cannot reach it.
-    pub held: BTreeMap<NodeId, RouteProblem>,
+    pub blocked_brokers: BTreeMap<NodeId, RouteProblem>,
 }
 
 /// Identifies a route by its listener and broker. The bootstrap route has no broker.
@@ -70,21 +70,21 @@ fn previous_name(route: &str) -> String {
 
 /// The bootstrap name that stays in effect until the Gateway accepts the listener's new one.
 fn previous_bootstrap_host(listener: &Listener, name: &str, routes: &[TlsRoute]) -> Option<String> {
-    let current = last_served::named(routes, name);
+    let current = last_served::find_by_name(routes, name);
     let accepted = current.filter(|route| route.problem().is_none_or(|problem| problem.is_accepted));
-    let route = accepted.or_else(|| last_served::named(routes, &previous_name(name))).or(current)?;
+    let route = accepted.or_else(|| last_served::find_by_name(routes, &previous_name(name))).or(current)?;
     let desired_bootstrap = &listener.hosts.as_ref()?.bootstrap;
     route.spec.hostnames.first().filter(|host| *host != desired_bootstrap).cloned()
 }
 
 /// The parents of all routes of one listener, with their defaults.
 struct ListenerParents {
-    wanted: Vec<ParentRef>,
+    desired: Vec<ParentRef>,
     /// The parents of the `.previous` routes, then the parents being removed from the current routes.
     previous: Vec<ParentRef>,
     /// A parent was removed from the spec, and the desired parents have not accepted every route yet. Clients
     /// need all routes on one Gateway, so the routes switch together.
-    is_moving: bool,
+    is_switching: bool,
 }
 
 impl ListenerParents {
@@ -93,13 +93,13 @@ impl ListenerParents {
             listener.parent_refs.iter().map(|parent| parent.with_defaults(&cluster.namespace)).collect();
         let names: Vec<_> = targets(cluster, listener).map(|target| name(cluster, target)).collect();
         let current: Vec<_> =
-            names.iter().filter_map(|name| last_served::named(existing_routes, name)).collect();
+            names.iter().filter_map(|name| last_served::find_by_name(existing_routes, name)).collect();
 
         let previous_routes =
-            names.iter().filter_map(|name| last_served::named(existing_routes, &previous_name(name)));
+            names.iter().filter_map(|name| last_served::find_by_name(existing_routes, &previous_name(name)));
         let removed =
             current.iter().flat_map(|route| route.parents()).filter(|parent| !desired.contains(parent));
-        let previous = for_one_route(previous_routes.flat_map(TlsRoute::parents).chain(removed));
+        let previous = compatible_parents(previous_routes.flat_map(TlsRoute::parents).chain(removed));
 
         // Traefik reports `Accepted` even for a missing Gateway if the route also has a working parent. The
         // status is therefore trusted only after the old parents are removed from the route.
@@ -109,25 +109,25 @@ impl ListenerParents {
         };
         let is_accepted = !current.is_empty() && current.iter().copied().all(has_moved);
         let is_switching = !is_accepted && previous.iter().any(|parent| !desired.contains(parent));
-        Self { wanted: desired, previous, is_moving: is_switching }
+        Self { desired, previous, is_switching }
     }
 
     /// The parents for a previous host name, which clients may resolve to any of the Gateways.
     fn all(&self) -> Vec<ParentRef> {
-        for_one_route(self.previous.iter().chain(&self.wanted).cloned())
+        compatible_parents(self.previous.iter().chain(&self.desired).cloned())
     }
 
     /// The previous parents, except those that `current` stays attached to.
     fn not_covered_by(&self, current: Option<&TlsRoute>) -> Vec<ParentRef> {
         let is_covered = |parent: &ParentRef| {
-            self.wanted.contains(parent) && current.is_some_and(|route| route.is_accepted_by(parent))
+            self.desired.contains(parent) && current.is_some_and(|route| route.is_accepted_by(parent))
         };
         self.previous.iter().filter(|parent| !is_covered(parent)).cloned().collect()
     }
 }
 
 /// Selects the parents that can share one route, up to the limit. Earlier parents take precedence.
-fn for_one_route(parents: impl Iterator<Item = ParentRef>) -> Vec<ParentRef> {
+fn compatible_parents(parents: impl Iterator<Item = ParentRef>) -> Vec<ParentRef> {
     let mut chosen: Vec<ParentRef> = Vec::new();
     for parent in parents {
         if chosen.len() < MAX_PARENTS && chosen.iter().all(|other| other.can_share_route_with(&parent)) {
@@ -149,14 +149,14 @@ pub fn build(
         let parents = ListenerParents::of(cluster, listener, existing_routes);
         for target in targets(cluster, listener) {
             let name = name(cluster, target);
-            let hosts = Vec::from_iter(wanted_host(target));
+            let hosts = Vec::from_iter(desired_host(target));
 
             let mut in_use = hosts_in_use(target, &name, observed, existing_routes, image);
             if in_use.iter().any(|host| !hosts.contains(host)) {
-                in_use.retain(|host| parents.is_moving || !hosts.contains(host));
+                in_use.retain(|host| parents.is_switching || !hosts.contains(host));
                 routes.push(route(cluster, target, previous_name(&name), in_use, parents.all()));
-            } else if parents.is_moving {
-                let old_parents = parents.not_covered_by(last_served::named(existing_routes, &name));
+            } else if parents.is_switching {
+                let old_parents = parents.not_covered_by(last_served::find_by_name(existing_routes, &name));
                 routes.push(route(cluster, target, previous_name(&name), hosts.clone(), old_parents));
             }
 
@@ -166,7 +166,7 @@ pub fn build(
     routes
 }
 
-fn wanted_host((listener, node): Target<'_>) -> Option<String> {
+fn desired_host((listener, node): Target<'_>) -> Option<String> {
     match node {
         Some(node) => listener.host_of(node.id),
         None => listener.hosts.as_ref().map(|hosts| hosts.bootstrap.clone()),
@@ -194,8 +194,8 @@ fn hosts_in_use(
     };
 
     let routes = [
-        last_served::named(existing_routes, name),
-        last_served::named(existing_routes, &previous_name(name)),
+        last_served::find_by_name(existing_routes, name),
+        last_served::find_by_name(existing_routes, &previous_name(name)),
     ];
     let routed = routes.into_iter().flatten().flat_map(|route| &route.spec.hostnames);
     let hosts: BTreeSet<_> = routed.filter(is_advertised).cloned().collect();
@@ -231,16 +231,16 @@ impl RouteStates {
         applied: Result<&[TlsRoute], &RouteProblem>,
     ) -> Self {
         let is_switching = |listener: &&Listener| {
-            applied.is_ok_and(|routes| ListenerParents::of(cluster, listener, routes).is_moving)
+            applied.is_ok_and(|routes| ListenerParents::of(cluster, listener, routes).is_switching)
         };
         let switching_listeners =
             gateway_listeners(cluster).filter(is_switching).map(|listener| listener.name.clone()).collect();
 
-        let mut states = Self { moving: switching_listeners, ..Self::default() };
+        let mut states = Self { switching_listeners, ..Self::default() };
         for (listener, node) in gateway_listeners(cluster).flat_map(|listener| targets(cluster, listener)) {
             let name = name(cluster, (listener, node));
             let problem = match applied {
-                Ok(routes) => last_served::named(routes, &name).and_then(TlsRoute::problem),
+                Ok(routes) => last_served::find_by_name(routes, &name).and_then(TlsRoute::problem),
                 Err(problem) => Some(problem.clone()),
             };
             let Some(problem) = problem else { continue };
@@ -259,7 +259,7 @@ impl RouteStates {
                 // growing.
                 let is_in_use = cluster.brokers().any(|other| address(other).is_some());
                 if is_in_use && pinned::deployed_set(&node.name, observed).is_none() {
-                    states.held.insert(node.id, problem.clone());
+                    states.blocked_brokers.insert(node.id, problem.clone());
                 }
             }
 
@@ -279,7 +279,7 @@ impl RouteStates {
         }
 
         let mut messages: Vec<_> = by_cause.iter().map(|(cause, routes)| describe(cause, routes)).collect();
-        if self.moving.contains(&listener.name) {
+        if self.switching_listeners.contains(&listener.name) {
             messages.push("the previous parentRefs stay in effect".to_owned());
         }
         messages
@@ -292,19 +292,19 @@ impl RouteStates {
 }
 
 fn describe(cause: &str, routes: &[&str]) -> String {
-    let named = Vec::from_iter(routes.iter().copied().take(MAX_NAMED)).join(", ");
+    let named = Vec::from_iter(routes.iter().copied().take(MAX_LISTED_ROUTES)).join(", ");
     match routes.len() {
         0 => cause.to_owned(),
         1 => format!("TLSRoute {named}: {cause}"),
-        2..=MAX_NAMED => format!("TLSRoutes {named}: {cause}"),
-        count => format!("TLSRoutes {named} and {} more: {cause}", count - MAX_NAMED),
+        2..=MAX_LISTED_ROUTES => format!("TLSRoutes {named}: {cause}"),
+        count => format!("TLSRoutes {named} and {} more: {cause}", count - MAX_LISTED_ROUTES),
     }
 }
 
 /// The listener's address in the node's ConfigMap.
 fn start_address(node: &Node, listener: &Listener, observed: &Observed) -> Option<Address> {
     let addresses =
-        last_served::named(&observed.config_maps, &node.name)?.data.as_ref()?.get(names::ADDRESSES)?;
+        last_served::find_by_name(&observed.config_maps, &node.name)?.data.as_ref()?.get(names::ADDRESSES)?;
     let scheme = format!("{}://", names::kafka_listener(&listener.name));
     let (host, port) =
         addresses.split(',').find_map(|entry| entry.strip_prefix(&scheme))?.rsplit_once(':')?;

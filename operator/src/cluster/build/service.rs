@@ -87,7 +87,7 @@ fn broker_selector(cluster: &ValidatedCluster) -> BTreeMap<String, String> {
     BTreeMap::from([
         (names::CLUSTER.to_owned(), cluster.name.clone()),
         (names::BROKER.to_owned(), "true".to_owned()),
-        (names::REACHED.to_owned(), "true".to_owned()),
+        (names::IN_SERVICE.to_owned(), "true".to_owned()),
     ])
 }
 
@@ -136,7 +136,7 @@ fn node_selector(cluster: &ValidatedCluster, node: &Node) -> BTreeMap<String, St
     BTreeMap::from([
         (names::CLUSTER.to_owned(), cluster.name.clone()),
         (names::NODE.to_owned(), node.id.to_string()),
-        (names::REACHED.to_owned(), "true".to_owned()),
+        (names::IN_SERVICE.to_owned(), "true".to_owned()),
     ])
 }
 

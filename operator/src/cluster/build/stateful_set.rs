@@ -81,11 +81,15 @@ pub fn build(
     let digest = digest.unwrap_or_else(|| content.clone());
     annotate(&mut template.metadata, names::TEMPLATE, &digest);
     if let Some(ids) = unformatted_directories(node) {
-        annotate(&mut template.metadata, names::FORMATS, &ids);
+        annotate(&mut template.metadata, names::DIRECTORIES_TO_FORMAT, &ids);
     }
 
     let mut metadata = super::node_metadata(cluster, node);
-    let digests = [(names::TEMPLATE, &digest), (names::CONTENT, &content), (names::REQUEST, &node.request)];
+    let digests = [
+        (names::TEMPLATE, &digest),
+        (names::CONTENT_DIGEST, &content),
+        (names::SPEC_DIGEST, &node.spec_digest),
+    ];
     for (key, value) in digests {
         metadata.annotations.get_or_insert_default().insert(key.to_owned(), value.clone());
     }
@@ -122,7 +126,7 @@ fn reusable_digest(
     legacy_digest: impl Fn() -> String,
 ) -> Option<String> {
     let digest = set.annotations().get(names::TEMPLATE)?;
-    let is_same = match set.annotations().get(names::CONTENT) {
+    let is_same = match set.annotations().get(names::CONTENT_DIGEST) {
         Some(before) => before == content,
         None => *digest == legacy_digest(),
     };
@@ -177,7 +181,7 @@ fn selector(cluster: &ValidatedCluster, node: &Node) -> BTreeMap<String, String>
 
 fn template(cluster: &ValidatedCluster, node: &Node, ids: PodIds) -> PodTemplateSpec {
     let mut labels = names::node_labels(&cluster.name, &node.pool, node.id);
-    labels.insert(names::REACHED.to_owned(), "true".to_owned());
+    labels.insert(names::IN_SERVICE.to_owned(), "true".to_owned());
     if node.is_broker() {
         labels.insert(names::BROKER.to_owned(), "true".to_owned());
     }
@@ -267,9 +271,10 @@ fn unformatted_directories(node: &Node) -> Option<String> {
 /// The quorum option of the format container. It lists all initial voters with their operator-assigned
 /// directory IDs only if this node is one of them and its metadata log is not formatted yet.
 pub fn initial_controllers_option(cluster: &ValidatedCluster, node: &Node) -> String {
-    let bootstraps_quorum = node.first_voter && node.volumes.first().is_some_and(|v| !v.directory.formatted);
+    let bootstraps_quorum =
+        node.is_initial_voter && node.volumes.first().is_some_and(|v| !v.directory.formatted);
     match bootstraps_quorum {
-        true => format!("--initial-controllers={}", cluster.first_voters),
+        true => format!("--initial-controllers={}", cluster.initial_voters),
         false => "--no-initial-controllers".to_owned(),
     }
 }
@@ -282,12 +287,15 @@ pub(super) fn format_container(cluster: &ValidatedCluster, node: &Node) -> Optio
 
     let (cluster_id, env) = match cluster.has_ephemeral_quorum() {
         true => (
-            format!("$({})", names::OWN_CLUSTER_ID),
-            vec![cluster_id(cluster), env_from_annotation(names::FIRST_CONTROLLERS, names::FORMAT_OPTION)],
+            format!("$({})", names::CLUSTER_ID_ENV),
+            vec![
+                cluster_id(cluster),
+                env_from_annotation(names::INITIAL_CONTROLLERS_ENV, names::FORMAT_OPTION),
+            ],
         ),
         false => (
             cluster.cluster_id.to_string(),
-            vec![env_from_config_map(node, names::FIRST_CONTROLLERS, names::FIRST_CONTROLLERS)],
+            vec![env_from_config_map(node, names::INITIAL_CONTROLLERS_ENV, names::INITIAL_CONTROLLERS_ENV)],
         ),
     };
 
@@ -298,7 +306,7 @@ pub(super) fn format_container(cluster: &ValidatedCluster, node: &Node) -> Optio
         "--config",
         &config_path(),
         "--ignore-formatted",
-        &format!("$({})", names::FIRST_CONTROLLERS),
+        &format!("$({})", names::INITIAL_CONTROLLERS_ENV),
     ];
     let args = args.map(str::to_owned).to_vec();
 
@@ -374,10 +382,10 @@ fn env_from_annotation(name: &str, key: &str) -> EnvVar {
 /// read from a pod annotation instead of being part of the template.
 fn cluster_id(cluster: &ValidatedCluster) -> EnvVar {
     if cluster.has_ephemeral_quorum() {
-        return env_from_annotation(names::OWN_CLUSTER_ID, names::CLUSTER_ID);
+        return env_from_annotation(names::CLUSTER_ID_ENV, names::CLUSTER_ID);
     }
     EnvVar {
-        name: names::OWN_CLUSTER_ID.to_owned(),
+        name: names::CLUSTER_ID_ENV.to_owned(),
         value: Some(cluster.cluster_id.to_string()),
         ..EnvVar::default()
     }

@@ -12,9 +12,9 @@ fn ports() -> Addresses {
     Addresses::node_ports([("demo-main-0-external", 31001), ("demo-external-bootstrap", 31000)])
 }
 
-pub(super) fn built(change: impl FnOnce(&mut serde_json::Value)) -> (Foundation, Workload) {
+pub(super) fn build_objects(change: impl FnOnce(&mut serde_json::Value)) -> (Prerequisites, Workload) {
     let cluster = validated(&cluster(change), &Observed::default()).unwrap();
-    (foundation(&cluster, &Observed::default()), workload(&cluster, &Observed::default(), &ports()))
+    (prerequisites(&cluster, &Observed::default()), workload(&cluster, &Observed::default(), &ports()))
 }
 
 /// Changes the spec to 3 brokers and 3 dedicated controllers.
@@ -53,7 +53,7 @@ fn advertised(workload: &Workload) -> &str {
 
 #[test]
 fn renders_a_single_node_cluster() {
-    let (objects, workload) = built(|_| {});
+    let (objects, workload) = build_objects(|_| {});
     insta::assert_yaml_snapshot!("claims", objects.claims);
     insta::assert_yaml_snapshot!("services", objects.services);
     insta::assert_yaml_snapshot!("config_maps", config_maps(&workload));
@@ -62,7 +62,7 @@ fn renders_a_single_node_cluster() {
 
 #[test]
 fn renders_brokers_and_dedicated_controllers() {
-    let (objects, workload) = built(|s| {
+    let (objects, workload) = build_objects(|s| {
         dedicated_controllers(s);
         s["rack"] = json!({});
     });
@@ -91,11 +91,11 @@ fn replication_defaults_follow_the_broker_count_unless_overridden() {
     for (brokers, expected) in
         [(1, ["1", "1", "1"]), (2, ["2", "1", "2"]), (3, ["3", "2", "3"]), (5, ["3", "2", "3"])]
     {
-        let (_, workload) = built(|s| s["nodePools"][0]["replicas"] = json!(brokers));
+        let (_, workload) = build_objects(|s| s["nodePools"][0]["replicas"] = json!(brokers));
         assert_eq!(keys.map(|key| property(&workload, 0, key).unwrap()), expected, "{brokers} brokers");
     }
 
-    let (_, workload) = built(|s| {
+    let (_, workload) = build_objects(|s| {
         s["nodePools"][0]["replicas"] = json!(3);
         s["config"]["default.replication.factor"] = json!(1);
     });
@@ -108,7 +108,7 @@ fn replication_defaults_follow_the_broker_count_unless_overridden() {
 fn small_clusters_get_transaction_state_defaults() {
     let keys = ["transaction.state.log.replication.factor", "transaction.state.log.min.isr"];
     for (brokers, expected) in [(1, [Some("1"), Some("1")]), (2, [Some("2"), Some("1")]), (3, [None, None])] {
-        let (_, workload) = built(|s| s["nodePools"][0]["replicas"] = json!(brokers));
+        let (_, workload) = build_objects(|s| s["nodePools"][0]["replicas"] = json!(brokers));
         let values = keys.map(|key| property(&workload, 0, key));
         assert_eq!(values.each_ref().map(Option::as_deref), expected, "{brokers} brokers");
     }
@@ -151,7 +151,7 @@ fn only_user_set_transaction_replication_causes_a_restart() {
 #[test]
 fn user_spread_constraints_replace_the_default() {
     let spread = |overrides: serde_json::Value| {
-        let (_, workload) = built(|s| s["nodePools"][0]["podOverrides"] = json!({"spec": overrides}));
+        let (_, workload) = build_objects(|s| s["nodePools"][0]["podOverrides"] = json!({"spec": overrides}));
         let pod = workload.nodes[0].stateful_set.spec.clone().unwrap().template.spec.unwrap();
         let keys = pod.topology_spread_constraints.unwrap_or_default().into_iter().map(|c| c.topology_key);
         keys.collect::<Vec<_>>()
@@ -180,7 +180,7 @@ fn added_controllers_do_not_bootstrap_a_new_quorum() {
         .map(|n| {
             let pod = n.stateful_set.spec.as_ref().unwrap().template.spec.as_ref().unwrap();
             pod.init_containers.as_ref()?.first()?;
-            n.config_map.data.as_ref()?.get(names::FIRST_CONTROLLERS).cloned()
+            n.config_map.data.as_ref()?.get(names::INITIAL_CONTROLLERS_ENV).cloned()
         })
         .collect();
 
@@ -202,7 +202,7 @@ fn added_controllers_do_not_bootstrap_a_new_quorum() {
 #[test]
 fn the_cluster_owns_pvcs_only_under_the_delete_policy() {
     let owners = |policy: &str| {
-        let (objects, _) = built(|s| s["nodePools"][0]["storage"]["deletionPolicy"] = json!(policy));
+        let (objects, _) = build_objects(|s| s["nodePools"][0]["storage"]["deletionPolicy"] = json!(policy));
         objects.claims[0].owner_references().len()
     };
     assert_eq!((owners("Retain"), owners("Delete")), (0, 1));
@@ -226,7 +226,7 @@ fn a_formatted_node_is_not_formatted_again_and_that_restarts_nothing() {
 
 #[test]
 fn advertises_the_override_or_the_assigned_node_port() {
-    let (_, workload) = built(|s| {
+    let (_, workload) = build_objects(|s| {
         s["listeners"][1]["advertised"] = json!([{"node": 0, "host": "127.0.0.1", "nodePort": 32093}]);
     });
     assert!(
@@ -234,12 +234,13 @@ fn advertises_the_override_or_the_assigned_node_port() {
         "the port that Kubernetes assigned"
     );
 
-    let (_, workload) = built(|s| {
+    let (_, workload) = build_objects(|s| {
         s["listeners"][1]["advertised"] = json!([{"node": 0, "host": "kafka.example", "port": 443}]);
     });
     assert!(advertised(&workload).contains("EXTERNAL://kafka.example:443"));
 
-    let (_, workload) = built(|s| s["listeners"][1]["advertised"] = json!([{"node": 5, "host": "other"}]));
+    let (_, workload) =
+        build_objects(|s| s["listeners"][1]["advertised"] = json!([{"node": 5, "host": "other"}]));
     assert!(advertised(&workload).contains("EXTERNAL://[${env:HOST_IP}]:31001"));
 }
 
@@ -259,7 +260,7 @@ fn advertised_on(kube_node: Option<&str>, before: Option<&str>) -> String {
     };
 
     let kube_nodes = crate::kube_nodes::KubeNodes::from([("m0", &[("ExternalIP", "203.0.113.2")][..])]);
-    let mut services = foundation(&cluster, &Observed::default()).services;
+    let mut services = prerequisites(&cluster, &Observed::default()).services;
     for service in &mut services {
         service.spec.as_mut().unwrap().ports.as_mut().unwrap()[0].node_port = Some(31_001);
     }
@@ -299,7 +300,7 @@ fn a_change_of_address_changes_no_pod() {
 
 #[test]
 fn new_controllers_bootstrap_from_the_controllers_they_replace() {
-    let (_, before) = built(|s| s["nodePools"][0]["name"] = json!("old"));
+    let (_, before) = build_objects(|s| s["nodePools"][0]["name"] = json!("old"));
     let after = validated(&cluster(dedicated_controllers), &Observed::default()).unwrap();
     let observed = Observed { stateful_sets: stateful_sets(&before), ..Observed::default() };
     let [with, without] =
@@ -312,7 +313,7 @@ fn new_controllers_bootstrap_from_the_controllers_they_replace() {
 
 #[test]
 fn services_get_the_configured_metadata_and_traffic_policy() {
-    let (objects, _) = built(|s| {
+    let (objects, _) = build_objects(|s| {
         s["listeners"][1] = json!({
             "name": "external", "port": 9094, "type": "loadbalancer", "externalTrafficPolicy": "Local",
             "metadata": {"labels": {"team": "shop"}, "annotations": {"class": "a", "dns": "all"}},
@@ -342,7 +343,7 @@ fn a_listener_without_an_address_is_bound_and_not_registered() {
 
 #[test]
 fn services_request_the_configured_node_ports() {
-    let (objects, _) = built(|s| {
+    let (objects, _) = build_objects(|s| {
         s["listeners"][1]["nodePort"] = json!(32092);
         s["listeners"][1]["advertised"] = json!([{"node": 0, "nodePort": 32093}]);
     });
@@ -354,7 +355,7 @@ fn services_request_the_configured_node_ports() {
 
 #[test]
 fn overrides_merge_by_name() {
-    let (_, workload) = built(|s| {
+    let (_, workload) = build_objects(|s| {
         s["nodePools"][0]["podOverrides"] = json!({
             "metadata": {"annotations": {"team": "shop"}},
             "spec": {
@@ -411,7 +412,7 @@ fn user_ids_are_omitted_if_the_platform_assigns_them() {
 #[test]
 fn the_format_container_inherits_the_broker_resources() {
     let resources_of = |resources: serde_json::Value, overrides: serde_json::Value| {
-        let (_, workload) = built(|s| {
+        let (_, workload) = build_objects(|s| {
             s["resources"] = resources;
             s["nodePools"][0]["podOverrides"] = overrides;
         });
@@ -467,7 +468,7 @@ fn keeps_the_digest_of_a_pod_from_an_early_release() {
     let mut template = old.spec.clone().unwrap().template;
     template.metadata.as_mut().unwrap().annotations = None;
     let digest = stateful_set::pod_digest(&template, None, &properties);
-    old.annotations_mut().remove(names::CONTENT);
+    old.annotations_mut().remove(names::CONTENT_DIGEST);
     assert_ne!(old.annotations()[names::TEMPLATE], digest);
     old.annotations_mut().insert(names::TEMPLATE.into(), digest.clone());
 
@@ -476,13 +477,16 @@ fn keeps_the_digest_of_a_pod_from_an_early_release() {
     assert_eq!(build(Some(&upgraded_set)).annotations(), upgraded_set.annotations());
 
     old.annotations_mut().insert(names::TEMPLATE.into(), "another".into());
-    assert_eq!(build(Some(&old)).annotations()[names::TEMPLATE], upgraded_set.annotations()[names::CONTENT]);
+    assert_eq!(
+        build(Some(&old)).annotations()[names::TEMPLATE],
+        upgraded_set.annotations()[names::CONTENT_DIGEST]
+    );
 }
 
 #[test]
 fn only_changes_to_the_running_pod_change_its_digest() {
     let digest = |change: &dyn Fn(&mut serde_json::Value)| {
-        built(change).1.nodes[0].stateful_set.annotations()[names::TEMPLATE].clone()
+        build_objects(change).1.nodes[0].stateful_set.annotations()[names::TEMPLATE].clone()
     };
 
     let same = digest(&|_| {});

@@ -3,7 +3,7 @@
 
 use crate::cluster::{
     build::Workload,
-    observe::{Observed, permitted},
+    observe::{Observed, ignore_forbidden},
     spec::{
         Invalid, ValidatedCluster,
         pods::{Kind, Reference, references},
@@ -59,7 +59,7 @@ async fn exists<K>(api: &Api<K>, name: &str) -> Result<bool, kube::Error>
 where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
 {
-    Ok(permitted(api.get_metadata_opt(name).await)?.is_none_or(|object| object.is_some()))
+    Ok(ignore_forbidden(api.get_metadata_opt(name).await)?.is_none_or(|object| object.is_some()))
 }
 
 /// A missing object blocks the spec if a new or changed node needs it. Otherwise it causes only a warning,
@@ -75,8 +75,8 @@ fn evaluate_missing(
 ) -> Result<Vec<String>, Invalid> {
     let set_of = |name: &str| observed.stateful_sets.iter().find(|s| s.name_any() == name);
     for (node, rendered) in cluster.nodes.iter().zip(&workload.nodes) {
-        let is_changing =
-            set_of(&node.name).is_none_or(|set| set.annotations().get(names::REQUEST) != Some(&node.request));
+        let is_changing = set_of(&node.name)
+            .is_none_or(|set| set.annotations().get(names::SPEC_DIGEST) != Some(&node.spec_digest));
         let template = rendered.stateful_set.spec.as_ref().map(|s| &s.template);
         let required = template.map(references).unwrap_or_default();
         if let Some(first) = required.intersection(missing).next().filter(|_| is_changing) {

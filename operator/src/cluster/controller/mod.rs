@@ -8,7 +8,7 @@ use super::{
     resolve,
     spec::{self, Invalid, ValidatedCluster},
     status::{
-        self, Findings, Rejection,
+        self, Rejection, StatusInputs,
         reporting::{self, Interruption, ReconcileError, backoff_key},
     },
     volumes,
@@ -38,7 +38,7 @@ use kube::{
     },
 };
 use ottla_api::{
-    Guarded, KafkaCluster,
+    GuardedCluster, KafkaCluster,
     cluster::{AdoptionPhase, Mode},
     names,
 };
@@ -55,13 +55,14 @@ pub fn run(
     namespace: Option<&str>,
     resync: impl Stream<Item = ()> + Send + 'static,
     stop: CancellationToken,
-) -> (Store<Guarded>, impl Future<Output = ()>) {
+) -> (Store<GuardedCluster>, impl Future<Output = ()>) {
     let client = context.writer.client().clone();
     let changed = context.metadata.changes(namespace);
     let changed = changed.map(|key| ObjectRef::new(&key.name).within(&key.namespace));
 
     let (store, writer) = reflector::store();
-    let clusters = watcher(api::<Guarded>(&client, namespace), watcher::Config::default().page_size(100));
+    let clusters =
+        watcher(api::<GuardedCluster>(&client, namespace), watcher::Config::default().page_size(100));
     let clusters = with_backoff(clusters.reflect(writer).applied_objects());
 
     let children = Controller::for_stream(clusters, store.clone())
@@ -124,12 +125,12 @@ fn clean_up_deleted_cluster<R, Q>(error: &controller::Error<R, Q>, context: &Con
 }
 
 /// Finds a child's cluster by label, because retained PVCs have no owner reference.
-fn parent<K: Resource>(child: K) -> Option<ObjectRef<Guarded>> {
+fn parent<K: Resource>(child: K) -> Option<ObjectRef<GuardedCluster>> {
     let cluster = child.labels().get(names::CLUSTER)?;
     Some(ObjectRef::new(cluster).within(&child.namespace()?))
 }
 
-async fn reconcile(object: Arc<Guarded>, context: Arc<Context>) -> Result<Action, ReconcileError> {
+async fn reconcile(object: Arc<GuardedCluster>, context: Arc<Context>) -> Result<Action, ReconcileError> {
     if object.meta().deletion_timestamp.is_some() {
         // Children are garbage-collected through their owner references.
         return Ok(Action::await_change());
@@ -160,7 +161,7 @@ async fn reconcile(object: Arc<Guarded>, context: Arc<Context>) -> Result<Action
     result
 }
 
-fn on_error(object: Arc<Guarded>, error: &ReconcileError, context: Arc<Context>) -> Action {
+fn on_error(object: Arc<GuardedCluster>, error: &ReconcileError, context: Arc<Context>) -> Action {
     let delay = context.backoff.failed(&backoff_key(&*object));
     tracing::warn!(
         cluster = backoff_key(&*object).to_string(), %error, retry_in = ?delay,
@@ -238,7 +239,7 @@ async fn reconcile_cluster(
     if let Err(error) = record_stores(cluster, &candidate, context).await {
         return Err(cause.unwrap_or(error));
     }
-    let desired = candidate.wanted;
+    let desired = candidate.desired;
 
     // Record the spec before applying it, or a later fallback to the previous one would undo it.
     if rejection.is_none() {
@@ -248,7 +249,7 @@ async fn reconcile_cluster(
     dynamic_config::record_intent(cluster, &desired, context).await.map_err(ReconcileError::from)?;
     let actions = act::execute(&desired, observed, cluster, context).await?;
 
-    let inputs = Findings { rejection, ..Findings::new(cluster, &desired, observed, &actions) };
+    let inputs = StatusInputs { rejection, ..StatusInputs::new(cluster, &desired, observed, &actions) };
     let requeue_after = status::publish(inputs, volumes, context).await.map_err(ReconcileError::from)?;
     match cause {
         None => Ok(requeue_after),
@@ -313,7 +314,7 @@ enum SpecSource {
 
 /// A validated spec whose object stores are resolved, but not recorded yet.
 struct Candidate {
-    wanted: ValidatedCluster,
+    desired: ValidatedCluster,
     /// The object store differs from the one in the status.
     is_new_store: bool,
     /// The backup settings differ from those in the status.
@@ -333,7 +334,7 @@ async fn prepare_spec(
     let desired = act::node_ids::validate(cluster, observed, context).await??;
 
     let mut candidate = resolve_stores(cluster, desired, observed, context).await?;
-    let desired = &mut candidate.wanted;
+    let desired = &mut candidate.desired;
     check::configuration::validate(desired)?;
 
     let new_properties = check::configuration::new_properties(desired, observed);
@@ -357,7 +358,7 @@ async fn resolve_stores(
     let is_new_store = resolve::object_store::resolve(&mut desired, cluster, observed, context).await??;
     let is_new_backup =
         Box::pin(resolve::backup::resolve(&mut desired, cluster, observed, context)).await??;
-    Ok(Candidate { wanted: desired, is_new_store, is_new_backup })
+    Ok(Candidate { desired, is_new_store, is_new_backup })
 }
 
 /// Checks new properties against the types that a running broker reports.
@@ -419,10 +420,10 @@ async fn record_stores(
     context: &Context,
 ) -> Result<(), Interruption> {
     if candidate.is_new_store {
-        act::object_store::record(&candidate.wanted, cluster, context).await?;
+        act::object_store::record(&candidate.desired, cluster, context).await?;
     }
     if candidate.is_new_backup {
-        Box::pin(act::backup::record(&candidate.wanted, cluster, context)).await?;
+        Box::pin(act::backup::record(&candidate.desired, cluster, context)).await?;
     }
     Ok(())
 }

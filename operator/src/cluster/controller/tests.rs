@@ -14,7 +14,7 @@ async fn a_restarted_operator_loads_its_certificate_and_retains_the_cas_before_i
     let observed = Observed::default();
     let first = store.context(Vec::new());
     let operator_identity =
-        act::apply::foundation(&desired, &observed, None, &first).await.unwrap().certificates.operator;
+        act::apply::prerequisites(&desired, &observed, None, &first).await.unwrap().certificates.operator;
     // Earlier releases set this owner reference.
     store.patch("demo-admin-ca", &json!({"metadata": {"ownerReferences": [desired.owner]}}));
 
@@ -29,7 +29,7 @@ async fn a_restarted_operator_loads_its_certificate_and_retains_the_cas_before_i
 }
 
 const NODE: &str = "demo-main-0-admin";
-const RECORD: &str = "configmaps/demo.last-valid-spec";
+const LAST_VALID_SPEC: &str = "configmaps/demo.last-valid-spec";
 const SERVICE: &str = "services/demo-internal-bootstrap";
 const STATUS: &str = "kafkaclusters/demo/status";
 
@@ -54,7 +54,7 @@ async fn choosing_a_spec_does_not_record_it() {
     let (_, rejected) = choose_spec(&cluster, None, &observed, &context).await.unwrap();
 
     assert!(rejected.is_none());
-    assert!(store.take(RECORD).is_none() && store.take(STATUS).is_none());
+    assert!(store.take(LAST_VALID_SPEC).is_none() && store.take(STATUS).is_none());
 }
 
 fn with_typo() -> KafkaCluster {
@@ -145,7 +145,7 @@ async fn the_last_valid_spec_is_not_reconciled_against_the_operators_policy() {
 async fn an_edited_last_valid_spec_is_ignored() {
     let store = due_for_renewal().await;
     let edited = fixtures::cluster(|spec| spec["nodePools"][0]["replicas"] = json!(3));
-    store.patch_other(RECORD, &json!({"data": spec::last_valid::data(&edited)}));
+    store.patch_other(LAST_VALID_SPEC, &json!({"data": spec::last_valid::data(&edited)}));
     after_restart(&store, with_typo()).await;
     assert!(store.take("services/demo-main-1").is_none());
     assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
@@ -179,7 +179,7 @@ async fn certificates_are_renewed_even_if_neither_spec_nor_status_parses() {
     let mut object = fixtures::cluster_json(|spec| spec["mode"] = json!("of-a-later-release"));
     object["status"] = json!({"nodes": "of-a-later-release"});
     store.patch_other(STATUS, &object);
-    let object: Guarded = serde_json::from_value(object).unwrap();
+    let object: GuardedCluster = serde_json::from_value(object).unwrap();
     assert!(object.0.is_err());
 
     reconcile(Arc::new(object), Arc::new(restarted(&store))).await.unwrap();

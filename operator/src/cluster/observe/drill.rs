@@ -65,7 +65,7 @@ pub async fn read(
 
 impl DrillReader {
     async fn last_result(&self, jobs: &[Job]) -> Result<Option<DrillResult>, kube::Error> {
-        let Some((name, (at, condition))) = last_ended(jobs, self.now) else { return Ok(None) };
+        let Some((name, (at, condition))) = last_finished_job(jobs, self.now) else { return Ok(None) };
         if condition.type_ == "Complete" {
             return Ok(Some(DrillResult { at, failure: None }));
         }
@@ -100,7 +100,7 @@ impl DrillReader {
 
     /// Why a Job has no running pod although it should have one by now.
     async fn blocker(&self, job: &Job) -> Result<Option<String>, kube::Error> {
-        if end_of(job).is_some() || !is_overdue(job, self.now) {
+        if terminal_condition(job).is_some() || !is_overdue(job, self.now) {
             return Ok(None);
         }
 
@@ -133,14 +133,14 @@ impl DrillReader {
 
 /// The name, finish time and terminal condition of the Job that finished last. A success with a future
 /// timestamp, caused by clock skew, sorts as the oldest.
-fn last_ended(jobs: &[Job], now: Timestamp) -> Option<(String, (Timestamp, &JobCondition))> {
-    let ended = jobs.iter().filter_map(|job| Some((job.name_any(), end_of(job)?)));
+fn last_finished_job(jobs: &[Job], now: Timestamp) -> Option<(String, (Timestamp, &JobCondition))> {
+    let ended = jobs.iter().filter_map(|job| Some((job.name_any(), terminal_condition(job)?)));
     ended.max_by_key(|(_, (at, condition))| {
         (condition.type_ == "Failed" || !clock::is_in_future(*at, now), *at)
     })
 }
 
-fn end_of(job: &Job) -> Option<(Timestamp, &JobCondition)> {
+fn terminal_condition(job: &Job) -> Option<(Timestamp, &JobCondition)> {
     let mut conditions = job.status.as_ref()?.conditions.iter().flatten();
     let terminal = conditions
         .find(|condition| matches!(&*condition.type_, "Complete" | "Failed") && condition.status == "True")?;

@@ -11,23 +11,23 @@ pub struct InheritedServices {
     /// The inherited Services that currently exist.
     pub services: Vec<Service>,
     /// The ConfigMap with a JSON copy of each inherited Service, keyed by name.
-    pub record: Option<ConfigMap>,
+    pub config_map: Option<ConfigMap>,
 }
 
 impl InheritedServices {
     /// The name of the ConfigMap.
-    pub fn record_name(cluster: &str) -> String {
+    pub fn config_map_name(cluster: &str) -> String {
         format!("{cluster}.inherited-services")
     }
 
     /// Moves the inherited Services and their ConfigMap out of `services` and `maps`.
     pub(super) fn extract(cluster: &str, services: &mut Vec<Service>, maps: &mut Vec<ConfigMap>) -> Self {
-        let name = Self::record_name(cluster);
+        let name = Self::config_map_name(cluster);
         let config_map = maps.iter().position(|map| map.name_any() == name).map(|index| maps.remove(index));
 
         let is_inherited = |service: &Service| service.annotations().contains_key(names::ADOPTED_BY);
         let (inherited, rendered_services) = std::mem::take(services).into_iter().partition(is_inherited);
         *services = rendered_services;
-        Self { services: inherited, record: config_map }
+        Self { services: inherited, config_map }
     }
 }

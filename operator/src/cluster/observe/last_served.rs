@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 /// current spec instead.
 pub const MAX_SNAPSHOT_BYTES: usize = 128 << 10;
 /// The annotations that identify the inputs from which a StatefulSet was rendered.
-const INPUT_ANNOTATIONS: [&str; 3] = [names::TEMPLATE, names::CONTENT, names::REQUEST];
+const INPUT_ANNOTATIONS: [&str; 3] = [names::TEMPLATE, names::CONTENT_DIGEST, names::SPEC_DIGEST];
 
 /// A snapshot of a node's StatefulSet and ConfigMap.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -52,17 +52,17 @@ impl LastServed {
     }
 
     /// Adds the pod template fields that are unknown to this release.
-    pub fn with_newer(self, unknown_fields: Option<Value>) -> Self {
+    pub fn with_unknown_fields(self, unknown_fields: Option<Value>) -> Self {
         Self { newer: unknown_fields, ..self }
     }
 
     /// Reads the snapshot from an object's annotations.
     pub fn from_annotations(annotations: &BTreeMap<String, String>) -> Option<Self> {
-        serde_json::from_str(annotations.get(names::FORMER)?).ok()
+        serde_json::from_str(annotations.get(names::LAST_READY_REVISION)?).ok()
     }
 
     /// Pod template fields that are unknown to this release.
-    pub fn newer(&self) -> Option<&Value> {
+    pub fn unknown_fields(&self) -> Option<&Value> {
         self.newer.as_ref()
     }
 
@@ -101,7 +101,7 @@ pub fn remove_format_step(template: &mut PodTemplateSpec) {
     }
 
     if let Some(annotations) = template.metadata.as_mut().and_then(|metadata| metadata.annotations.as_mut()) {
-        annotations.remove(names::FORMATS);
+        annotations.remove(names::DIRECTORIES_TO_FORMAT);
     }
     if let Some(spec) = &mut template.spec {
         let inits = spec.init_containers.take().unwrap_or_default();
@@ -126,7 +126,7 @@ fn sibling_metadata(metadata: &ObjectMeta) -> ObjectMeta {
 /// Extracts the annotations that store the snapshot.
 pub fn snapshot_annotations(annotations: &BTreeMap<String, String>) -> Option<BTreeMap<String, String>> {
     let entry = |key: &str| Some((key.to_owned(), annotations.get(key)?.clone()));
-    Some([entry(names::SERVED)?, entry(names::FORMER)?].into())
+    Some([entry(names::LAST_READY_TEMPLATE)?, entry(names::LAST_READY_REVISION)?].into())
 }
 
 /// The annotations with a node's latest snapshot. These are the StatefulSet's, unless it has no snapshot or
@@ -137,16 +137,18 @@ pub fn newest<'a>(
 ) -> Option<&'a BTreeMap<String, String>> {
     let current_template = set.and_then(|set| set.annotations().get(names::TEMPLATE));
     let all = [set.map(ResourceExt::annotations), map.map(ResourceExt::annotations)];
-    let mut all = all.into_iter().flatten().filter(|annotations| annotations.contains_key(names::FORMER));
+    let mut all =
+        all.into_iter().flatten().filter(|annotations| annotations.contains_key(names::LAST_READY_REVISION));
     let first = all.next()?;
     all.find(|annotations| {
-        first.get(names::SERVED) != current_template && annotations.get(names::SERVED) == current_template
+        first.get(names::LAST_READY_TEMPLATE) != current_template
+            && annotations.get(names::LAST_READY_TEMPLATE) == current_template
     })
     .or(Some(first))
 }
 
 /// The object with this name.
-pub fn named<'a, K: Resource>(objects: &'a [K], name: &str) -> Option<&'a K> {
+pub fn find_by_name<'a, K: Resource>(objects: &'a [K], name: &str) -> Option<&'a K> {
     objects.iter().find(|object| object.meta().name.as_deref() == Some(name))
 }
 
@@ -154,7 +156,7 @@ pub fn named<'a, K: Resource>(objects: &'a [K], name: &str) -> Option<&'a K> {
 pub fn lost_sets(owner: &str, maps: &[ConfigMap], sets: &[StatefulSet]) -> Vec<StatefulSet> {
     let owned_maps =
         maps.iter().filter(|map| map.owner_references().iter().any(|reference| reference.uid == owner));
-    let lost = owned_maps.filter(|map| named(sets, &map.name_any()).is_none());
+    let lost = owned_maps.filter(|map| find_by_name(sets, &map.name_any()).is_none());
     lost.filter_map(|map| Some(LastServed::from_annotations(map.annotations())?.stateful_set(&map.metadata)))
         .collect()
 }
@@ -163,12 +165,12 @@ pub fn lost_sets(owner: &str, maps: &[ConfigMap], sets: &[StatefulSet]) -> Vec<S
 pub fn lost_maps(owner: &str, sets: &[StatefulSet], maps: &[ConfigMap]) -> Vec<ConfigMap> {
     let owned_sets =
         sets.iter().filter(|set| set.owner_references().iter().any(|reference| reference.uid == owner));
-    let lost = owned_sets.filter(|set| named(maps, &set.name_any()).is_none());
+    let lost = owned_sets.filter(|set| find_by_name(maps, &set.name_any()).is_none());
     lost.filter_map(|set| {
         // If the node was never ready with its current template, the snapshot's configuration belongs to
         // another template, and the node would not start with it.
         let annotations = set.annotations();
-        let is_current = annotations.get(names::SERVED) == annotations.get(names::TEMPLATE);
+        let is_current = annotations.get(names::LAST_READY_TEMPLATE) == annotations.get(names::TEMPLATE);
         let snapshot = LastServed::from_annotations(annotations).filter(|_| is_current)?;
         Some(snapshot.config_map(&set.metadata))
     })

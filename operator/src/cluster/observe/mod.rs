@@ -121,13 +121,13 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
         claim.status.as_ref().and_then(|s| s.phase.as_deref()) != Some("Bound")
     };
     let storage_classes = match claims.is_empty() || claims.iter().any(unbound) {
-        true => permitted(storage_classes(client).await)?,
+        true => ignore_forbidden(storage_classes(client).await)?,
         false => None,
     };
 
     let topics_map_name = names::topic_record(name);
     let spec = names::last_valid_spec(name);
-    let last_valid_spec = last_served::named(&config_maps, &spec).cloned();
+    let last_valid_spec = last_served::find_by_name(&config_maps, &spec).cloned();
     let config_maps: Vec<_> =
         config_maps.into_iter().filter(|m| ![&topics_map_name, &spec].contains(&&m.name_any())).collect();
     let owner = cluster.metadata.uid.as_deref().unwrap_or_default();
@@ -179,7 +179,7 @@ where
 ///
 /// # Errors
 /// Any other error.
-pub fn permitted<T>(response: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
+pub fn ignore_forbidden<T>(response: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
     match response {
         Ok(response) => Ok(Some(response)),
         Err(kube::Error::Api(status)) if status.code == 403 => {

@@ -114,7 +114,7 @@ pub fn is_terminating(pod: &Pod) -> bool {
 /// Whether any broker is ready and selected by its Services.
 pub fn any_broker_ready(pods: &[Pod]) -> bool {
     let is_in_service =
-        |pod: &Pod| [names::BROKER, names::REACHED].iter().all(|key| pod.labels().contains_key(*key));
+        |pod: &Pod| [names::BROKER, names::IN_SERVICE].iter().all(|key| pod.labels().contains_key(*key));
     pods.iter().any(|pod| is_in_service(pod) && is_ready(pod))
 }
 

@@ -1,7 +1,7 @@
 //! Reads why a pod cannot be created or started, such as a quota, an admission policy or a volume that cannot
 //! be attached. Kubernetes reports these only in events.
 
-use super::{permitted, pod};
+use super::{ignore_forbidden, pod};
 use futures::future::try_join_all;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::{
@@ -44,7 +44,7 @@ pub async fn read(
 
 /// When the operator last triggered a retry.
 pub fn last_retry(set: &StatefulSet) -> Option<Timestamp> {
-    set.annotations().get(names::TRIED)?.parse().ok()
+    set.annotations().get(names::LAST_POD_RETRY)?.parse().ok()
 }
 
 /// A query for the events that explain why a pod is blocked.
@@ -98,7 +98,7 @@ pub(super) async fn last_failure(
     fields: &str,
     since: Option<Timestamp>,
 ) -> Result<Option<String>, kube::Error> {
-    let event_list = permitted(events.list(&ListParams::default().fields(fields)).await)?;
+    let event_list = ignore_forbidden(events.list(&ListParams::default().fields(fields)).await)?;
     let last = event_list.into_iter().flat_map(|all| all.items).max_by_key(last_seen);
     let is_recent_failure = |event: &Event| is_failure(event) && last_seen(event) >= since;
     Ok(last.filter(is_recent_failure).and_then(|event| event.note))

@@ -11,7 +11,7 @@
 use super::restart;
 use crate::cluster::{
     build::Workload,
-    observe::{Observed, last_served::named, pod},
+    observe::{Observed, last_served::find_by_name, pod},
     spec::{ValidatedCluster, identity},
 };
 use aws_lc_rs::digest::{SHA256, digest};
@@ -23,7 +23,7 @@ use ottla_api::{
 };
 use serde_json::{Value, json};
 
-const JOIN: &str = "--no-initial-controllers";
+const JOIN_OPTION: &str = "--no-initial-controllers";
 
 /// Changes to pods.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ pub struct EphemeralStartPlan {
 }
 
 /// The gated pods, without those that are about to be replaced for another template.
-pub fn waiting<'a>(
+pub fn find_gated_pods<'a>(
     observed: &'a Observed,
     workload: &Workload,
     restart: &restart::RestartPlan,
@@ -44,9 +44,9 @@ pub fn waiting<'a>(
         let id = names::pool_and_id(pod).map(|(_, id)| id);
         // A node that is being removed may still have to hand over partitions.
         let Some(node) = workload.nodes.iter().find(|node| Some(node.id) == id) else { return true };
-        let set = match restart.write.contains(&node.id) {
+        let set = match restart.nodes_to_apply.contains(&node.id) {
             true => Some(&node.stateful_set),
-            false => named(&observed.stateful_sets, &node.stateful_set.name_any()),
+            false => find_by_name(&observed.stateful_sets, &node.stateful_set.name_any()),
         };
         set.is_some_and(|set| {
             set.annotations().get(names::TEMPLATE) == pod.annotations().get(names::TEMPLATE)
@@ -82,7 +82,7 @@ pub fn plan(
     let can_join = has_majority(pods, voters);
     let ungate_patches = gated_pods.iter().filter_map(|pod| {
         let initial = initial.as_deref().filter(|list| list.contains(&directory_id(pod).to_string()));
-        (initial.is_some() || can_join).then(|| (pod.name_any(), release(pod, cluster_id, initial)))
+        (initial.is_some() || can_join).then(|| (pod.name_any(), ungate_patch(pod, cluster_id, initial)))
     });
     EphemeralStartPlan {
         starts_empty,
@@ -117,10 +117,11 @@ fn directory_id(pod: &Pod) -> Uuid {
 
 /// The patch that removes the scheduling gate. It includes the resource version, so that a delayed patch
 /// cannot overwrite a newer one.
-fn release(pod: &Pod, cluster_id: ClusterId, initial: Option<&str>) -> Value {
+fn ungate_patch(pod: &Pod, cluster_id: ClusterId, initial: Option<&str>) -> Value {
     let gates = pod.spec.iter().flat_map(|spec| spec.scheduling_gates.iter().flatten());
     let others: Vec<_> = gates.filter(|gate| gate.name != names::FORMAT_GATE).collect();
-    let option = initial.map_or_else(|| JOIN.to_owned(), |voters| format!("--initial-controllers={voters}"));
+    let option =
+        initial.map_or_else(|| JOIN_OPTION.to_owned(), |voters| format!("--initial-controllers={voters}"));
     json!({
         "metadata": {"resourceVersion": pod.resource_version(), "annotations": {
             names::CLUSTER_ID: cluster_id.to_string(),
@@ -134,8 +135,7 @@ fn release(pod: &Pod, cluster_id: ClusterId, initial: Option<&str>) -> Value {
 /// Removes the initial voters from the format option of a formatted pod. A host reboot reruns the format
 /// container, and if it wiped the `emptyDir`, the pod must not become a voter again.
 fn end_bootstrap(pod: &Pod) -> Option<(String, Value)> {
-    let is_due = identity::has_formatted(pod) && pod.annotations().get(names::FORMAT_OPTION)? != JOIN;
-    let metadata =
-        json!({"resourceVersion": pod.resource_version(), "annotations": {names::FORMAT_OPTION: JOIN}});
+    let is_due = identity::has_formatted(pod) && pod.annotations().get(names::FORMAT_OPTION)? != JOIN_OPTION;
+    let metadata = json!({"resourceVersion": pod.resource_version(), "annotations": {names::FORMAT_OPTION: JOIN_OPTION}});
     (is_due && !pod::is_terminating(pod)).then(|| (pod.name_any(), json!({"metadata": metadata})))
 }

@@ -19,7 +19,7 @@ pub struct Feature {
     /// The reason of the event that reports the upgrade.
     pub reason: &'static str,
     /// The highest level that the operator requests, even if the nodes support more.
-    newest: i16,
+    max_level: i16,
     /// The status field for the target level.
     field: fn(&mut FinalizationStatus) -> &mut Option<i32>,
 }
@@ -29,25 +29,25 @@ pub const FEATURES: [Feature; 4] = [
     Feature {
         name: TRANSACTION_VERSION,
         reason: "TransactionVersionRaised",
-        newest: 2,
+        max_level: 2,
         field: |status| &mut status.transaction_version,
     },
     Feature {
         name: GROUP_VERSION,
         reason: "GroupVersionRaised",
-        newest: 1,
+        max_level: 1,
         field: |status| &mut status.group_version,
     },
     Feature {
         name: SHARE_VERSION,
         reason: "ShareVersionRaised",
-        newest: 2,
+        max_level: 2,
         field: |status| &mut status.share_version,
     },
     Feature {
         name: STREAMS_VERSION,
         reason: "StreamsVersionRaised",
-        newest: 1,
+        max_level: 1,
         field: |status| &mut status.streams_version,
     },
 ];
@@ -65,14 +65,16 @@ pub struct TargetLevels {
 
 impl TargetLevels {
     /// The features to upgrade, with their target levels.
-    pub fn raised(self) -> impl Iterator<Item = (Feature, i16)> {
+    pub fn feature_upgrades(self) -> impl Iterator<Item = (Feature, i16)> {
         FEATURES.into_iter().zip(self.features).filter_map(|(feature, level)| Some((feature, level?)))
     }
 
     /// Whether the status has announced all these levels. It may also list features that were upgraded since.
     fn are_announced_in(self, mut status: FinalizationStatus) -> bool {
         status.metadata_version == self.metadata.to_string()
-            && self.raised().all(|(feature, level)| *(feature.field)(&mut status) >= Some(level.into()))
+            && self
+                .feature_upgrades()
+                .all(|(feature, level)| *(feature.field)(&mut status) >= Some(level.into()))
     }
 }
 
@@ -82,8 +84,8 @@ pub fn available_upgrade(image: &MetadataImage) -> Option<TargetLevels> {
     let current = image.features.metadata_version()?;
     let metadata = max_common_level(image, MetadataVersion::FEATURE).min(MetadataVersion::LATEST.level());
     let newer = MetadataVersion::from_level(metadata).filter(|level| *level > current);
-    let features = FEATURES.map(|Feature { name, newest, .. }| {
-        Some(max_common_level(image, name).min(newest)).filter(|level| *level > image.features.level(name))
+    let features = FEATURES.map(|Feature { name, max_level, .. }| {
+        Some(max_common_level(image, name).min(max_level)).filter(|level| *level > image.features.level(name))
     });
 
     let levels =
@@ -124,7 +126,7 @@ pub fn plan(
         since: Time(since),
         at: at.map(Time),
     };
-    for (feature, level) in levels.raised() {
+    for (feature, level) in levels.feature_upgrades() {
         *(feature.field)(&mut status) = Some(level.into());
     }
     (status, wait)
@@ -144,7 +146,7 @@ mod tests {
         with_feature(MetadataImage::default(), MetadataVersion::FEATURE, brokers, controllers, finalized)
     }
 
-    fn of_metadata(metadata: MetadataVersion) -> TargetLevels {
+    fn metadata_upgrade(metadata: MetadataVersion) -> TargetLevels {
         TargetLevels { metadata, is_metadata_newer: true, features: Default::default() }
     }
 
@@ -217,7 +219,9 @@ mod tests {
             let target_levels = levels(&[max_level, max_level], &[max_level], max_level - 1).unwrap();
             assert!(!target_levels.is_metadata_newer);
             assert_eq!(
-                Vec::from_iter(target_levels.raised().map(|(feature, level)| (feature.name, level))),
+                Vec::from_iter(
+                    target_levels.feature_upgrades().map(|(feature, level)| (feature.name, level))
+                ),
                 [(name, max_level)]
             );
             let status = json!(plan(target_levels, &Rollout::default(), None, Timestamp::UNIX_EPOCH).0);
@@ -245,8 +249,10 @@ mod tests {
         let now: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
         let later = now + jiff::SignedDuration::from_hours(23);
         let wait = |levels, previous| plan(levels, &Rollout::default(), Some(previous), later).1;
-        let before =
-            TargetLevels { features: [Some(2), Some(1), None, None], ..of_metadata(MetadataVersion::LATEST) };
+        let before = TargetLevels {
+            features: [Some(2), Some(1), None, None],
+            ..metadata_upgrade(MetadataVersion::LATEST)
+        };
         let all = TargetLevels { features: [Some(2), Some(1), Some(2), Some(1)], ..before };
         let [without, with] = [before, all].map(|levels| plan(levels, &Rollout::default(), None, now).0);
 
@@ -260,7 +266,7 @@ mod tests {
         let now: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
         let later = |hours| now + jiff::SignedDuration::from_hours(hours);
         let rollout = |after| serde_json::from_value::<Rollout>(json!({ "finalizeAfter": after })).unwrap();
-        let newest = of_metadata(MetadataVersion::LATEST);
+        let newest = metadata_upgrade(MetadataVersion::LATEST);
 
         let (status, wait) = plan(newest, &Rollout::default(), None, now);
         assert_eq!((status.since.0, wait), (now, Some(Duration::from_hours(24))));
@@ -270,7 +276,7 @@ mod tests {
         let (disabled_status, wait) = plan(newest, &rollout("never"), Some(&status), later(99));
         assert_eq!((disabled_status.since.0, disabled_status.at, wait), (now, None, None));
 
-        let older = of_metadata(MetadataVersion::from_level(29).unwrap());
+        let older = metadata_upgrade(MetadataVersion::from_level(29).unwrap());
         assert_eq!(plan(older, &Rollout::default(), Some(&status), later(9)).0.since.0, later(9));
     }
 }

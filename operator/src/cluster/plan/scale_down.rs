@@ -341,7 +341,7 @@ mod tests {
             BTreeSet::from([NodeId(2)])
         );
 
-        moves.record.cordoned.push(2);
+        moves.status.cordoned.push(2);
         assert_eq!(
             plan(&two_leaving_nodes(true), &kafka_state(&[0, 1], &[0]), &moves).step,
             None,

@@ -47,7 +47,7 @@ pub fn plan(
     reports: &Reports,
     now: Timestamp,
 ) -> SecurityStatus {
-    let permissive = || cluster.protections.keys().filter(|name| cluster.has_stage(name, Stage::Trial));
+    let permissive = || cluster.security_stages.keys().filter(|name| cluster.has_stage(name, Stage::Trial));
     let is_continued = |before: &&SecurityStatus| {
         permissive().all(|name| before.protections.get(name) == Some(&Stage::Trial))
     };
@@ -56,7 +56,7 @@ pub fn plan(
 
     let violations = Violations::of(cluster, reports);
     let mut status = SecurityStatus {
-        protections: cluster.protections.clone(),
+        protections: cluster.security_stages.clone(),
         overrides: cluster.security_overrides.clone(),
         pending_nodes: reports.pending.clone(),
         trial_since: since.filter(|_| permissive().next().is_some()).map(Time),
@@ -182,7 +182,10 @@ mod tests {
     use serde_json::json;
 
     /// The status of two nodes that have had TLS and authorization in permissive mode for `seconds`.
-    fn after(seconds: i64, change: impl FnOnce(&mut ValidatedCluster, &mut Reports)) -> SecurityStatus {
+    fn status_after(
+        seconds: i64,
+        change: impl FnOnce(&mut ValidatedCluster, &mut Reports),
+    ) -> SecurityStatus {
         let resource = cluster(|spec| {
             spec["nodePools"][0]["replicas"] = json!(2);
             spec["listeners"][0]["tls"] = json!(true);
@@ -205,16 +208,18 @@ mod tests {
 
     #[test]
     fn enforces_only_after_every_node_has_observed_the_whole_period() {
-        let ended = after(60, |_, _| {});
+        let ended = status_after(60, |_, _| {});
         assert_eq!((enforced(&ended), ended.pending_nodes), ([true; 2], vec![0, 1]));
 
         for blocked in [
-            after(59, |_, _| {}),
-            after(60, |_, reports| reports.all.truncate(1)),
-            after(60, |_, reports| reports.pending.push(1)),
-            after(60, |_, reports| reports.all[1].watched_ms = 59_000),
-            after(60, |cluster, _| cluster.security.target = Some(Target::Trial)),
-            after(60, |cluster, _| cluster.protections.extend([("external.tls".to_owned(), Stage::Trial)])),
+            status_after(59, |_, _| {}),
+            status_after(60, |_, reports| reports.all.truncate(1)),
+            status_after(60, |_, reports| reports.pending.push(1)),
+            status_after(60, |_, reports| reports.all[1].watched_ms = 59_000),
+            status_after(60, |cluster, _| cluster.security.target = Some(Target::Trial)),
+            status_after(60, |cluster, _| {
+                cluster.security_stages.extend([("external.tls".to_owned(), Stage::Trial)])
+            }),
         ] {
             assert_eq!(enforced(&blocked), [false; 2], "{blocked:?}");
         }
@@ -229,7 +234,7 @@ mod tests {
                 address: "::1".into(),
                 client_id: "shop".into(),
             };
-            after(600, |_, reports| reports.all[1].open_clients.push(LastSeen { what, ago_ms }))
+            status_after(600, |_, reports| reports.all[1].open_clients.push(LastSeen { what, ago_ms }))
         };
 
         assert_eq!((enforced(&seen(59_000)), enforced(&seen(60_000))), ([false, true], [true; 2]));
@@ -253,7 +258,7 @@ mod tests {
             ago_ms: 0,
         });
 
-        let status = after(600, |_, reports| {
+        let status = status_after(600, |_, reports| {
             reports.all.iter_mut().for_each(|report| report.denials = denials.to_vec())
         });
         assert_eq!(enforced(&status), [true, false]);

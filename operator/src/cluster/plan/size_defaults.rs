@@ -34,16 +34,16 @@ pub fn is_scaling_complete(
 ) -> bool {
     let moves = &cluster.reassignment;
     let nodes = &cluster.nodes;
-    let is_filling = moves.rebalance == Rebalance::Auto && !moves.record.filling.is_empty();
+    let is_filling = moves.rebalance == Rebalance::Auto && !moves.status.filling.is_empty();
     let is_voter = |id: i32| {
         kafka_state.quorum.as_ref().is_some_and(|quorum| quorum.voters.iter().any(|voter| voter.id == id))
     };
 
-    nodes.iter().map(|node| &node.id.0).eq(&moves.known)
+    nodes.iter().map(|node| &node.id.0).eq(&moves.previous_node_ids)
         && observed.stateful_sets.iter().all(|set| nodes.iter().any(|node| node.name == set.name_any()))
         && (nodes.len() == 1 || cluster.controllers().all(|node| is_voter(node.id.0)))
         && !is_filling
-        && moves.record.partitions.is_empty()
+        && moves.status.partitions.is_empty()
 }
 
 /// Changes `min.insync.replicas` between the operator's two defaults, 1 and 2, unless the spec sets it.
@@ -59,7 +59,7 @@ pub fn min_isr(
         _ => return Vec::new(),
     };
 
-    let is_chosen = |key: &str| is_chosen(cluster, key);
+    let is_chosen = |key: &str| is_set_in_spec(cluster, key);
     // With the higher minimum, the partition must still tolerate the loss of a broker.
     let has_spare =
         |partition: &PartitionImage| to == "1" || (partition.isr.len() >= 3 && !partition.is_reassigning());
@@ -95,10 +95,10 @@ pub fn min_isr(
 /// Whether three or more brokers have a cluster-wide `min.insync.replicas` of 1 that the spec does not set.
 pub fn has_low_min_isr(cluster: &ValidatedCluster, image: &MetadataImage) -> bool {
     let is_one = image.configs.default_broker().get(MIN_ISR).is_some_and(|value| &**value == "1");
-    is_one && cluster.replication_defaults.brokers == 3 && !is_chosen(cluster, MIN_ISR)
+    is_one && cluster.replication_defaults.brokers == 3 && !is_set_in_spec(cluster, MIN_ISR)
 }
 
-fn is_chosen(cluster: &ValidatedCluster, key: &str) -> bool {
+fn is_set_in_spec(cluster: &ValidatedCluster, key: &str) -> bool {
     cluster.config.contains_key(key) || cluster.nodes.iter().any(|node| node.config.contains_key(key))
 }
 

@@ -6,7 +6,7 @@ use crate::{
         observe::{Observed, backup::mismatched_ca, resource},
         spec::{
             Invalid, ValidatedCluster,
-            backup::{self, AppliedBackup, BackupChoice, Requested, WithStore},
+            backup::{self, AppliedBackup, BackupInputs, Requested, WithStore},
         },
     },
     context::Context,
@@ -51,14 +51,14 @@ pub async fn resolve(
     let image = context.metadata.image(&key);
     let restore_status = status.restore.unwrap_or_default();
     let cluster_id = cluster.cluster_id.to_string();
-    let plans = image.as_deref().map(unfinished_plans);
+    let plans = image.as_deref().map(unfinished_restore_plans);
     let is_downloading = |from_own_backup| {
         plans.as_ref().map_or(restore_status.downloading_topics > 0, |all| {
             all.iter().any(|plan| (plan.source == cluster_id) == from_own_backup)
         })
     };
 
-    let choice = BackupChoice {
+    let choice = BackupInputs {
         backup: read(
             "spec.backup",
             spec.backup.as_ref().map(|backup| (backup, &backup.store)),
@@ -76,13 +76,13 @@ pub async fn resolve(
         applied: applied.clone(),
         is_restored: restore_status.point.is_some()
             || image.as_ref().is_some_and(|image| image.configs.is_restored()),
-        reads_own: is_downloading(true),
-        reads_other: is_downloading(false),
+        reads_own_backup: is_downloading(true),
+        reads_other_backup: is_downloading(false),
     };
     Ok(backup::resolve(cluster, resource, choice).map(|()| cluster.backup != applied))
 }
 
-fn unfinished_plans(image: &MetadataImage) -> Vec<PlanId> {
+fn unfinished_restore_plans(image: &MetadataImage) -> Vec<PlanId> {
     let cluster_plan =
         state::get(image, state::CLUSTER, state::PLAN).filter(|_| state::restored_point(image).is_none());
     state::topics_with(image, state::PLAN).into_iter().map(|(_, plan)| plan).chain(cluster_plan).collect()
@@ -95,6 +95,6 @@ async fn read<T: Clone>(
     client: &Client,
 ) -> Result<Requested<T>, kube::Error> {
     let Some((spec, name)) = settings else { return Ok(Ok(None)) };
-    let store = object_store::requested(field, name, None, cluster, client).await?;
+    let store = object_store::read_requested(field, name, None, cluster, client).await?;
     Ok(store.map(|store| Some(WithStore { spec: spec.clone(), store })))
 }

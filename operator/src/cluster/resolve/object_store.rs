@@ -8,7 +8,7 @@ use crate::{
         spec::{
             Invalid, ValidatedCluster,
             object_store::{AppliedStore, PROXY_SECRET_KEYS},
-            tiering::{self, StoreChoice, StoreProblem},
+            tiering::{self, StoreInputs, StoreProblem},
         },
     },
     context::Context,
@@ -43,14 +43,16 @@ pub async fn resolve(
 ) -> Result<Result<bool, Invalid>, kube::Error> {
     let key = cluster.key();
     let client = context.writer.client();
-    let pvc_locations = tiering::locations_on_claims(cluster, observed);
+    let pvc_locations = tiering::locations_on_pvcs(cluster, observed);
     let has_applied_store = resource.status.as_ref().is_some_and(|status| status.applied_store.is_some());
     let requested = match &resource.spec.tiered_storage {
         None if !has_applied_store && pvc_locations.is_empty() => return Ok(Ok(false)),
         None => Ok(None),
-        Some(spec) => requested("spec.tieredStorage", &spec.store, spec.key_prefix.clone(), cluster, client)
-            .await?
-            .map(Some),
+        Some(spec) => {
+            read_requested("spec.tieredStorage", &spec.store, spec.key_prefix.clone(), cluster, client)
+                .await?
+                .map(Some)
+        }
     };
 
     // The status of `resource` comes from a watch, which may lag.
@@ -59,21 +61,21 @@ pub async fn resolve(
 
     let image = context.metadata.image(&key);
     let mut files = observed.config_maps.iter().flat_map(|map| map.data.iter().flatten());
-    let choice = StoreChoice {
+    let choice = StoreInputs {
         requested,
         applied: applied.clone(),
-        on_claims: pvc_locations,
+        pvc_locations,
         is_in_use: image.iter().any(|image| metadata::tiered_topics(image).next().is_some())
             || files.any(|(_, text)| text.contains("rsm.config.storage.backend.class")),
         metadata_partitions: image
             .and_then(|image| Some(image.topics.by_name(tiering::INTERNAL_TOPICS[0])?.partitions.len())),
-        obstacle: obstacle(&key, applied.is_some(), context),
+        change_blocker: find_change_blocker(&key, applied.is_some(), context),
     };
     Ok(tiering::resolve(cluster, resource, choice).map(|()| cluster.store != applied))
 }
 
 /// The reason why the store cannot be changed or removed, if the cluster may still have remote segments.
-fn obstacle(key: &ClusterKey, has_store: bool, context: &Context) -> Option<String> {
+fn find_change_blocker(key: &ClusterKey, has_store: bool, context: &Context) -> Option<String> {
     let Some(image) = context.metadata.image(key) else {
         return Some("no controller is available to list the tiered topics".to_owned());
     };
@@ -89,7 +91,7 @@ fn obstacle(key: &ClusterKey, has_store: bool, context: &Context) -> Option<Stri
 }
 
 /// Reads and checks the store that a `field` of the spec names.
-pub(super) async fn requested(
+pub(super) async fn read_requested(
     field: &'static str,
     name: &str,
     key_prefix: Option<String>,

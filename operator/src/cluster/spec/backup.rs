@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 /// How long retention is suspended after a restore.
-const HOLD_PROPERTY: &str = "ottla.restore.hold.retention.ms";
+const RETENTION_HOLD_PROPERTY: &str = "ottla.restore.hold.retention.ms";
 
 /// The backup and restore settings in effect on the brokers, as recorded in `status.appliedBackup`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ pub struct WithStore<T> {
 pub type Requested<T> = Result<Option<WithStore<T>>, StoreProblem>;
 
 /// The inputs of [`resolve`].
-pub struct BackupChoice {
+pub struct BackupInputs {
     /// `spec.backup`.
     pub backup: Requested<BackupSpec>,
     /// `spec.restore`.
@@ -58,9 +58,9 @@ pub struct BackupChoice {
     /// Whether the brokers have committed to a restore point.
     pub is_restored: bool,
     /// Whether a replica may still read from this cluster's own backup.
-    pub reads_own: bool,
+    pub reads_own_backup: bool,
     /// Whether a replica may still read from another cluster's backup.
-    pub reads_other: bool,
+    pub reads_other_backup: bool,
 }
 
 impl AppliedBackup {
@@ -99,7 +99,7 @@ impl AppliedBackup {
                 ("ottla.restore.allow.partial", flag(spec.allow_partial)),
                 ("ottla.restore.allow.outdated", flag(spec.allow_outdated)),
                 ("ottla.restore.allow.damaged", flag(spec.allow_damaged)),
-                (HOLD_PROPERTY, millis(&spec.retention_hold)),
+                (RETENTION_HOLD_PROPERTY, millis(&spec.retention_hold)),
             ]
         });
 
@@ -148,16 +148,9 @@ pub fn check(resource: &KafkaCluster, applied: &AppliedBackup, observed: &Observ
 pub fn resolve(
     cluster: &mut ValidatedCluster,
     resource: &KafkaCluster,
-    inputs: BackupChoice,
+    inputs: BackupInputs,
 ) -> Result<(), Invalid> {
-    let BackupChoice {
-        backup,
-        restore,
-        applied,
-        is_restored,
-        reads_own: reads_own_backup,
-        reads_other: reads_other_backup,
-    } = inputs;
+    let BackupInputs { backup, restore, applied, is_restored, reads_own_backup, reads_other_backup } = inputs;
     let needs_backup = reads_own_backup || (reads_other_backup && applied.restore.is_none());
     // Otherwise a manifest without the field would turn a pending restore into an empty cluster.
     let needs_restore = reads_other_backup || (!is_restored && resource.spec.restore.is_none());
@@ -188,17 +181,19 @@ pub fn resolve(
     }
 
     effective.stores().try_for_each(|(_, store)| tiering::check_service_accounts(cluster, store))?;
-    cluster.brokers().try_for_each(|node| tiering::check_config(cluster, resource, node, objection))?;
+    cluster
+        .brokers()
+        .try_for_each(|node| tiering::check_config(cluster, resource, node, property_conflict))?;
     if effective.restore.as_ref().is_some_and(|restore| restore.spec.retention_hold.is_some()) {
         cluster
             .brokers()
-            .try_for_each(|node| tiering::check_config(cluster, resource, node, hold_conflict))?;
+            .try_for_each(|node| tiering::check_config(cluster, resource, node, retention_hold_conflict))?;
     }
 
     let rendered =
         json!([effective.properties(), Vec::from_iter(effective.stores().map(|(_, store)| store))]);
     for node in cluster.nodes.iter_mut().filter(|node| node.is_broker()) {
-        node.request = digest(&json!([node.request, rendered]));
+        node.spec_digest = digest(&json!([node.spec_digest, rendered]));
     }
 
     cluster.backup = effective;
@@ -264,11 +259,11 @@ fn choose<T: Clone>(
     Ok(Some(applied.clone()))
 }
 
-fn hold_conflict(key: &str, _: Option<&str>) -> Option<&'static str> {
-    (key == HOLD_PROPERTY).then_some("conflicts with spec.restore.retentionHold: remove it")
+fn retention_hold_conflict(key: &str, _: Option<&str>) -> Option<&'static str> {
+    (key == RETENTION_HOLD_PROPERTY).then_some("conflicts with spec.restore.retentionHold: remove it")
 }
 
-fn objection(key: &str, value: Option<&str>) -> Option<&'static str> {
+fn property_conflict(key: &str, value: Option<&str>) -> Option<&'static str> {
     let rest = key.strip_prefix("ottla.backup.").or(key.strip_prefix("ottla.restore."))?;
     match rest.strip_prefix("store.").and_then(|key| tiering::check_tuning(key, value)) {
         Some(result) => result.err(),

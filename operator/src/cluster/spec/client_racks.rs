@@ -27,7 +27,7 @@ pub fn apply(
     };
     check(cluster, spec)?;
 
-    let mut subnets = if spec.from_nodes { of_nodes(kube_nodes, key) } else { BTreeMap::new() };
+    let mut subnets = if spec.from_nodes { kube_node_subnets(kube_nodes, key) } else { BTreeMap::new() };
     if spec.from_nodes && subnets.is_empty() {
         let cause = match kube_nodes {
             Some(_) => format!("no Kubernetes node has both spec.podCIDRs and the label {}", key.as_str()),
@@ -38,7 +38,7 @@ pub fn apply(
 
     let user_subnets = configured_subnets(spec)?;
     subnets.retain(|subnet, _| !user_subnets.contains_key(subnet));
-    let (value, omitted) = joined(user_subnets.iter().chain(&subnets));
+    let (value, omitted) = join_within_limit(user_subnets.iter().chain(&subnets));
     if omitted > 0 {
         cluster.warnings.push(format!(
             "{FIELD}: {omitted} subnet(s) exceed the size limit and are ignored; give larger ones in \
@@ -94,7 +94,7 @@ fn configured_subnets(spec: &ClientRacksSpec) -> Result<BTreeMap<IpNet, String>,
 }
 
 /// The pod CIDRs of the Kubernetes nodes. Adjacent ones of a rack are merged.
-fn of_nodes(kube_nodes: Option<&KubeNodes>, key: TopologyKey) -> BTreeMap<IpNet, String> {
+fn kube_node_subnets(kube_nodes: Option<&KubeNodes>, key: TopologyKey) -> BTreeMap<IpNet, String> {
     let mut by_rack: BTreeMap<&str, Vec<IpNet>> = BTreeMap::new();
     for (rack, subnets) in kube_nodes.into_iter().flat_map(|nodes| nodes.pod_subnets(key)) {
         by_rack.entry(rack).or_default().extend(subnets);
@@ -106,7 +106,7 @@ fn of_nodes(kube_nodes: Option<&KubeNodes>, key: TopologyKey) -> BTreeMap<IpNet,
 }
 
 /// The property's value, and the number of subnets that did not fit.
-fn joined<'a>(subnets: impl Iterator<Item = (&'a IpNet, &'a String)>) -> (String, usize) {
+fn join_within_limit<'a>(subnets: impl Iterator<Item = (&'a IpNet, &'a String)>) -> (String, usize) {
     let mut pairs = Vec::new();
     let mut bytes = 0;
     let mut omitted = 0;

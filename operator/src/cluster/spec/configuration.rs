@@ -152,7 +152,7 @@ mod tests {
         let before = validated_with(|_| {});
         let with_dynamic = validated_with(|s| s["config"]["log.retention.ms"] = json!(5));
         assert_eq!(file(&with_dynamic, 0), file(&before, 0));
-        assert_eq!(with_dynamic.nodes[0].request, before.nodes[0].request);
+        assert_eq!(with_dynamic.nodes[0].spec_digest, before.nodes[0].spec_digest);
         assert_eq!(
             super::dynamic_properties(&with_dynamic),
             BTreeMap::from([("log.retention.ms".to_owned(), "5".to_owned())])
@@ -160,7 +160,7 @@ mod tests {
 
         let with_static = validated_with(|s| s["config"]["num.partitions"] = json!(5));
         assert!(file(&with_static, 0).contains("num.partitions=5\n"));
-        assert_ne!(with_static.nodes[0].request, before.nodes[0].request);
+        assert_ne!(with_static.nodes[0].spec_digest, before.nodes[0].spec_digest);
     }
 
     #[test]
@@ -181,8 +181,8 @@ mod tests {
         let partitions =
             |node| static_properties(&cluster, &cluster.nodes[node])["num.partitions"].to_owned();
         assert_eq!([0, 1, 2].map(partitions), ["2", "3", "2"]);
-        assert_ne!(cluster.nodes[0].request, cluster.nodes[1].request, "only node 1 restarts");
-        assert_eq!(cluster.nodes[0].request, cluster.nodes[2].request);
+        assert_ne!(cluster.nodes[0].spec_digest, cluster.nodes[1].spec_digest, "only node 1 restarts");
+        assert_eq!(cluster.nodes[0].spec_digest, cluster.nodes[2].spec_digest);
 
         let dynamic = |node| node_dynamic_properties(&cluster.nodes[node]);
         let pairs = |pairs: &[(&str, &str)]| -> BTreeMap<_, _> {

@@ -198,7 +198,8 @@ mod tests {
         let after = observed_running(&cluster);
         let volume = serde_json::json!(after.pods[0])["spec"]["volumes"][0].clone();
         assert_eq!(volume, serde_json::json!({"name": "data-0", "emptyDir": {"sizeLimit": "2Gi"}}));
-        let request = |observed: &Observed| observed.stateful_sets[0].annotations()[names::REQUEST].clone();
+        let request =
+            |observed: &Observed| observed.stateful_sets[0].annotations()[names::SPEC_DIGEST].clone();
         assert!(after.claims.is_empty() && request(&before) != request(&after));
     }
 }

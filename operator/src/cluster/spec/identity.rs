@@ -26,7 +26,7 @@ pub struct Identity {
     /// The nodes, by ID.
     pub nodes: BTreeMap<NodeId, NodeIdentity>,
     /// The initial voters, sorted by ID. They may no longer be in `nodes`.
-    pub first_voters: Vec<InitialVoter>,
+    pub initial_voters: Vec<InitialVoter>,
 }
 
 /// The IDs of one node.
@@ -87,7 +87,7 @@ impl Removal {
 
     /// Parses the annotation. An unknown value is treated as a volume that still holds data.
     pub fn of(claim: &PersistentVolumeClaim) -> Self {
-        match claim.annotations().get(names::LEAVING).map(String::as_str) {
+        match claim.annotations().get(names::VOLUME_REMOVAL).map(String::as_str) {
             None => Self::No,
             Some("empty") => Self::Empty,
             Some("gone") => Self::Gone,
@@ -111,7 +111,7 @@ struct PvcRecord {
     cluster_id: ClusterId,
     directory: Directory,
     /// Whether the node is an initial voter.
-    first_voter: bool,
+    is_initial_voter: bool,
 }
 
 /// An error that prevents assigning IDs.
@@ -195,8 +195,8 @@ pub fn assign(
         }
     }
 
-    let initial_voters = first_voters(cluster, &nodes, &recorded, !sets.is_empty());
-    Ok(Identity { cluster_id, nodes, first_voters: initial_voters })
+    let initial_voters = find_initial_voters(cluster, &nodes, &recorded, !sets.is_empty());
+    Ok(Identity { cluster_id, nodes, initial_voters })
 }
 
 impl Directory {
@@ -213,7 +213,8 @@ impl Identity {
         for pod in pods.iter().filter(|p| has_formatted(p)) {
             let id = pod.labels().get(names::NODE).and_then(|v| v.parse().ok()).map(NodeId);
             let Some(node) = id.and_then(|id| self.nodes.get_mut(&id)) else { continue };
-            let formats = pod.annotations().get(names::FORMATS).map(String::as_str).unwrap_or_default();
+            let formats =
+                pod.annotations().get(names::DIRECTORIES_TO_FORMAT).map(String::as_str).unwrap_or_default();
             let is_listed = |d: &&mut Directory| formats.split(',').any(|id| id == d.id.to_string());
             node.directories.values_mut().filter(is_listed).for_each(|d| d.formatted = true);
         }
@@ -222,7 +223,7 @@ impl Identity {
 
 /// The controllers in the spec, as long as no pod can exist yet. After that, the nodes whose PVCs are marked
 /// as initial voters, regardless of their pools' current roles.
-fn first_voters(
+fn find_initial_voters(
     cluster: &KafkaCluster,
     nodes: &BTreeMap<NodeId, NodeIdentity>,
     recorded: &[PvcRecord],
@@ -241,7 +242,7 @@ fn first_voters(
         return nodes.iter().filter(|(_, node)| is_controller(&node.pool)).filter_map(voter).collect();
     }
 
-    let marked = recorded.iter().filter(|r| r.first_voter);
+    let marked = recorded.iter().filter(|r| r.is_initial_voter);
     let lowest = |r: &PvcRecord| recorded.iter().filter(|o| o.node == r.node).map(|o| o.volume).min();
     let has_metadata = |r: &&PvcRecord| metadata_volume(&r.pool).or_else(|| lowest(r)) == Some(r.volume);
     let voters = marked.filter(has_metadata);
@@ -306,7 +307,7 @@ fn read(cluster: &str, claim: &PersistentVolumeClaim) -> Result<PvcRecord, Ident
             formatted: is_true(names::FORMATTED),
             removal: Removal::of(claim),
         },
-        first_voter: is_true(names::FIRST_VOTER),
+        is_initial_voter: is_true(names::IS_INITIAL_VOTER),
     })
 }
 
@@ -333,7 +334,7 @@ mod tests {
     ) -> Vec<i32> {
         let all =
             validated(&cluster(|s| s["nodePools"][0]["replicas"] = json!(6)), &Default::default()).unwrap();
-        let objects = crate::cluster::build::foundation(&all, &Observed::default()).claims;
+        let objects = crate::cluster::build::prerequisites(&all, &Observed::default()).claims;
         let has = |ids: &[i32], id: Option<(String, NodeId)>| id.is_some_and(|(_, id)| ids.contains(&id.0));
         let claims: Vec<_> = objects.into_iter().filter(|claim| has(claims, pool_and_id(claim))).collect();
         let workload = crate::cluster::build::workload(&all, &Default::default(), &Default::default());

@@ -38,7 +38,7 @@ pub fn digests(cluster: &KafkaCluster) -> &[String] {
 
 /// The ConfigMap's data, not yet verified. Data saved for an earlier `KafkaCluster` of the same name is
 /// ignored.
-pub fn record<'a>(cluster: &KafkaCluster, observed: &'a Observed) -> Option<&'a Data> {
+pub fn read_saved_data<'a>(cluster: &KafkaCluster, observed: &'a Observed) -> Option<&'a Data> {
     let data = observed.last_valid_spec.as_ref()?.data.as_ref()?;
     (data.get(UID) == cluster.metadata.uid.as_ref()).then_some(data)
 }
@@ -48,13 +48,13 @@ pub fn of(cluster: &KafkaCluster, saved_data: &Data, digests: &[String]) -> Opti
     let spec = saved_data.get(SPEC).filter(|_| digests.contains(&digest(saved_data)))?;
     let mut last = KafkaCluster { spec: serde_json::from_str(spec).ok()?, ..cluster.clone() };
     last.metadata.generation = saved_data.get(GENERATION)?.parse().ok();
-    adopt_safeguards(&mut last.spec, &cluster.spec);
+    copy_safety_settings(&mut last.spec, &cluster.spec);
     Some(last)
 }
 
 /// Copies the safety settings from the rejected spec, so that an unrelated typo cannot keep a user from
 /// pausing a rollout or retaining PVCs.
-fn adopt_safeguards(last: &mut KafkaClusterSpec, rejected: &KafkaClusterSpec) {
+fn copy_safety_settings(last: &mut KafkaClusterSpec, rejected: &KafkaClusterSpec) {
     last.rollout.paused |= rejected.rollout.paused;
     if rejected.rollout.approval == Approval::Manual {
         last.rollout.approval = Approval::Manual;

@@ -64,7 +64,7 @@ pub struct ValidatedCluster {
     /// The nodes, sorted by ID.
     pub nodes: Vec<Node>,
     /// The initial voters, as a comma-separated list of `id@host:port:directory-id`.
-    pub first_voters: String,
+    pub initial_voters: String,
     /// `spec.listeners`.
     pub listeners: Vec<Listener>,
     /// The ACL authorization settings. If `None`, every client has full access.
@@ -72,7 +72,7 @@ pub struct ValidatedCluster {
     /// `spec.security`.
     pub security: Security,
     /// The desired enforcement stage of each security setting. See [`protections`].
-    pub protections: BTreeMap<String, Stage>,
+    pub security_stages: BTreeMap<String, Stage>,
     /// Broker properties that override security settings, each with its field and its effect.
     pub security_overrides: Vec<String>,
     /// `spec.config`, rendered.
@@ -143,10 +143,10 @@ pub struct Node {
     /// The latest manual restart request. It is part of the pod template, so a new value restarts the pod.
     pub restart: Option<String>,
     /// Whether it is an initial voter.
-    pub first_voter: bool,
+    pub is_initial_voter: bool,
     /// Digest of the user's settings for this node. It depends on neither the operator's release nor the
     /// number of nodes.
-    pub request: String,
+    pub spec_digest: String,
 }
 
 /// A volume of a node.
@@ -262,12 +262,12 @@ impl ValidatedCluster {
 
     /// Whether a security setting is at this enforcement stage.
     pub fn has_stage(&self, setting: &str, stage: Stage) -> bool {
-        self.protections.get(setting) == Some(&stage)
+        self.security_stages.get(setting) == Some(&stage)
     }
 
     /// Whether the spec enables any security setting.
     pub fn is_secured(&self) -> bool {
-        self.protections.values().any(|stage| *stage != Stage::Absent)
+        self.security_stages.values().any(|stage| *stage != Stage::Absent)
     }
 
     /// The cluster's namespace and name.

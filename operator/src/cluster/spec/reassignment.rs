@@ -19,9 +19,9 @@ pub struct Reassignment {
     /// The replication throttle, in bytes per second per broker.
     pub throttle: u64,
     /// The state recorded in the status.
-    pub record: ReassignmentStatus,
+    pub status: ReassignmentStatus,
     /// The node IDs as of the previous reconciliation. Empty before the first.
-    pub known: BTreeSet<i32>,
+    pub previous_node_ids: BTreeSet<i32>,
     /// `None` if balancing is off.
     pub balance: Option<BalanceSettings>,
     /// The last `status.balance`, which tracks the bytes moved today.
@@ -98,9 +98,9 @@ impl Reassignment {
 
     /// Reloads the recorded state from a newer status.
     pub fn load_status(&mut self, status: &KafkaClusterStatus) {
-        self.record = status.reassignment.clone();
+        self.status = status.reassignment.clone();
         self.balance_status = status.balance.clone();
-        self.known = status.node_ids.iter().copied().collect();
+        self.previous_node_ids = status.node_ids.iter().copied().collect();
     }
 
     /// Marks the brokers that need replicas: those added since the previous reconciliation or not registered
@@ -108,12 +108,12 @@ impl Reassignment {
     /// brokers is marked.
     pub fn mark_added_brokers(&mut self, brokers: &BTreeSet<i32>, image: &MetadataImage) {
         let is_new = |id: &i32| {
-            (!self.known.is_empty() && !self.known.contains(id))
+            (!self.previous_node_ids.is_empty() && !self.previous_node_ids.contains(id))
                 || (!image.topics.is_empty() && image.broker(*id).is_none())
         };
 
-        let added = brokers.iter().filter(|id| is_new(id) || self.record.cordoned.contains(id));
-        let filling: BTreeSet<i32> = self.record.filling.iter().chain(added).copied().collect();
-        self.record.filling = filling.into_iter().collect();
+        let added = brokers.iter().filter(|id| is_new(id) || self.status.cordoned.contains(id));
+        let filling: BTreeSet<i32> = self.status.filling.iter().chain(added).copied().collect();
+        self.status.filling = filling.into_iter().collect();
     }
 }

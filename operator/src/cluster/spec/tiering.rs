@@ -71,23 +71,23 @@ impl StoreProblem {
 }
 
 /// The inputs of [`resolve`].
-pub struct StoreChoice {
+pub struct StoreInputs {
     /// The store in the spec; `None` without `spec.tieredStorage`.
     pub requested: Result<Option<AppliedStore>, StoreProblem>,
     /// The store in `status.appliedStore`.
     pub applied: Option<AppliedStore>,
     /// The locations on the PVCs, which outlive the status.
-    pub on_claims: Vec<String>,
+    pub pvc_locations: Vec<String>,
     /// Whether a topic is tiered, or a node has the properties of a store.
     pub is_in_use: bool,
     /// The number of partitions of `__remote_log_metadata`, if that topic exists.
     pub metadata_partitions: Option<usize>,
     /// Why the cluster may have remote segments; `None` if it is known to have none.
-    pub obstacle: Option<String>,
+    pub change_blocker: Option<String>,
 }
 
 /// The locations that the PVCs of the cluster's nodes record. Those of removed nodes may be out of date.
-pub fn locations_on_claims(cluster: &ValidatedCluster, observed: &Observed) -> Vec<String> {
+pub fn locations_on_pvcs(cluster: &ValidatedCluster, observed: &Observed) -> Vec<String> {
     let location = |claim: &PersistentVolumeClaim| {
         let location = claim.annotations().get(names::STORE_LOCATION)?;
         let (_, id) = names::pool_and_id(claim)?;
@@ -103,7 +103,7 @@ pub fn locations_on_claims(cluster: &ValidatedCluster, observed: &Observed) -> V
 pub fn resolve(
     cluster: &mut ValidatedCluster,
     resource: &KafkaCluster,
-    inputs: StoreChoice,
+    inputs: StoreInputs,
 ) -> Result<(), Invalid> {
     let store = match (accepted_store(cluster, resource, &inputs), inputs.applied) {
         (Ok(store), _) => store,
@@ -118,12 +118,12 @@ pub fn resolve(
     let Some(store) = store else { return Ok(()) };
 
     check_service_accounts(cluster, &store)?;
-    cluster.nodes.iter().try_for_each(|node| check_config(cluster, resource, node, objection))?;
+    cluster.nodes.iter().try_for_each(|node| check_config(cluster, resource, node, property_conflict))?;
     inputs.metadata_partitions.into_iter().try_for_each(|count| check_partitions(cluster, count))?;
 
     for node in &mut cluster.nodes {
         // A changed store counts as a changed spec, so its rolling restart starts by itself.
-        node.request = digest(&json!([node.request, node.is_broker().then_some(&store)]));
+        node.spec_digest = digest(&json!([node.spec_digest, node.is_broker().then_some(&store)]));
     }
 
     apply_takeover_annotation(cluster, resource);
@@ -134,20 +134,22 @@ pub fn resolve(
 fn accepted_store(
     cluster: &ValidatedCluster,
     resource: &KafkaCluster,
-    inputs: &StoreChoice,
+    inputs: &StoreInputs,
 ) -> Result<Option<AppliedStore>, StoreProblem> {
     let requested = inputs.requested.clone()?;
     let location = |store: &AppliedStore| store.location(cluster.cluster_id);
     let to = requested.as_ref().map_or_else(|| "no store".to_owned(), location);
 
-    let mut recorded =
-        inputs.applied.as_ref().map_or_else(|| inputs.on_claims.clone(), |applied| vec![location(applied)]);
+    let mut recorded = inputs
+        .applied
+        .as_ref()
+        .map_or_else(|| inputs.pvc_locations.clone(), |applied| vec![location(applied)]);
     if recorded.is_empty() && requested.is_some() && inputs.is_in_use {
         recorded.push("an unrecorded one".to_owned());
     }
 
     let from = recorded.first().filter(|_| !recorded.contains(&to)).cloned();
-    let Some((from, blocker)) = from.zip(inputs.obstacle.clone()) else { return Ok(requested) };
+    let Some((from, blocker)) = from.zip(inputs.change_blocker.clone()) else { return Ok(requested) };
 
     let id = digest(&json!([from, to]));
     match resource.annotations().get(names::STORE_CHANGE) == Some(&id)
@@ -192,7 +194,7 @@ pub(super) fn check_config(
 ) -> Result<(), Invalid> {
     let common =
         cluster.config.iter().map(|(key, value)| (format!("spec.config[{key}]"), &**key, Some(&**value)));
-    let node_properties = enforcement::of_node(&resource.spec, node)
+    let node_properties = enforcement::node_settings(&resource.spec, node)
         .into_iter()
         .map(|setting| (setting.field, setting.key, setting.value));
 
@@ -205,7 +207,7 @@ pub(super) fn check_config(
 }
 
 /// Why a property would redirect or disable the store, or keep a broker from starting.
-fn objection(key: &str, value: Option<&str>) -> Option<&'static str> {
+fn property_conflict(key: &str, value: Option<&str>) -> Option<&'static str> {
     const PLUGINS: [&str; 4] = [
         "remote.log.storage.manager.class.name",
         "remote.log.storage.manager.impl.prefix",

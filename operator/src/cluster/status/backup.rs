@@ -3,12 +3,12 @@
 
 mod earlier_backups;
 
-use super::{Findings, drill, reporting};
+use super::{StatusInputs, drill, reporting};
 use crate::{
     cluster::{
         act,
         build::properties,
-        observe::{self, last_served::named, pod},
+        observe::{self, last_served::find_by_name, pod},
         spec::{
             Node,
             object_store::{AppliedStore, StorePurpose},
@@ -31,11 +31,11 @@ use ottla_api::{
 use ottla_backup::restore::CONSUMER_NOTICE;
 
 /// A condition, with its reason and message if it is false.
-type Verdict = (ConditionType, Option<(&'static str, String)>);
+type ConditionResult = (ConditionType, Option<(&'static str, String)>);
 
 /// Fills in `status`, and returns the conditions that are known now. The others keep their last value.
 pub async fn report(
-    inputs: &Findings<'_>,
+    inputs: &StatusInputs<'_>,
     status: &mut KafkaClusterStatus,
     context: &Context,
 ) -> Vec<Condition> {
@@ -49,7 +49,7 @@ pub async fn report(
     let restore = health.as_ref().map(|health| health.restore.clone()).or_else(|| previous?.restore.clone());
     let restore = restore.unwrap_or_default();
     let is_requested = cluster.backup.restore.is_some();
-    let mut results = Vec::from_iter(restored(&restore, is_requested, health.as_ref()));
+    let mut results = Vec::from_iter(restored_condition(&restore, is_requested, health.as_ref()));
 
     for (type_, reason, message) in
         restore_events(previous.and_then(|status| status.restore.as_ref()), &restore)
@@ -72,7 +72,9 @@ pub async fn report(
             let progress =
                 context.clusters.reading(&cluster.key(), |stats| stats.last_point.clone()).flatten();
             let point = progress.map(|receiver| receiver.borrow().clone());
-            results.extend(point.and_then(|point| report_last_point(point, backup, &mut status.warnings)));
+            results.extend(
+                point.and_then(|point| report_final_restore_point(point, backup, &mut status.warnings)),
+            );
         } else if backup.newest_point.is_none() && !is_rolled_out(inputs, &applied.store) {
             // The brokers' reports may be about the previous store.
             let pending = Some(("BackupPending", "not all brokers run with this store yet".to_owned()));
@@ -84,7 +86,7 @@ pub async fn report(
             });
             results.push((ConditionType::BackupCurrent, pending));
         } else if let Some(health) = health {
-            health.set_points(backup);
+            health.set_restore_points(backup);
             results.push((ConditionType::BackupCurrent, health.problem));
             // Update an existing condition even if downgraded brokers no longer report it, so that it can
             // clear.
@@ -112,11 +114,11 @@ pub async fn report(
     all
 }
 
-fn report_last_point(
+fn report_final_restore_point(
     point: LastPoint,
     backup: &mut ClusterBackupStatus,
     warnings: &mut Vec<String>,
-) -> Option<Verdict> {
+) -> Option<ConditionResult> {
     match point {
         LastPoint::Pending => {
             warnings.push("spec.mode: the brokers stop once they have taken a last restore point".to_owned());
@@ -137,13 +139,13 @@ fn report_last_point(
     }
 }
 
-fn is_rolled_out(inputs: &Findings<'_>, store: &AppliedStore) -> bool {
+fn is_rolled_out(inputs: &StatusInputs<'_>, store: &AppliedStore) -> bool {
     let observed = inputs.observed;
     let store_properties = store.properties_for(StorePurpose::Backup, store.base_prefix());
     let has_store = |node: &Node| {
-        let file = named(&observed.config_maps, &node.name)?.data.as_ref()?.get(names::CONFIG_FILE)?;
-        let set = named(&observed.stateful_sets, &node.name)?;
-        let pod = named(&observed.pods, &names::pod(&node.name))?;
+        let file = find_by_name(&observed.config_maps, &node.name)?.data.as_ref()?.get(names::CONFIG_FILE)?;
+        let set = find_by_name(&observed.stateful_sets, &node.name)?;
+        let pod = find_by_name(&observed.pods, &names::pod(&node.name))?;
         let is_current = pod.annotations().get(names::TEMPLATE) == set.annotations().get(names::TEMPLATE);
         let mut lines = store_properties.iter().map(|(key, value)| properties::line(key, value));
         Some(is_current && pod::is_ready(pod) && lines.all(|line| file.lines().any(|actual| actual == line)))
@@ -152,7 +154,11 @@ fn is_rolled_out(inputs: &Findings<'_>, store: &AppliedStore) -> bool {
     inputs.cluster.brokers().all(|node| has_store(node) == Some(true))
 }
 
-fn restored(restore: &RestoreStatus, is_requested: bool, health: Option<&BackupHealth>) -> Option<Verdict> {
+fn restored_condition(
+    restore: &RestoreStatus,
+    is_requested: bool,
+    health: Option<&BackupHealth>,
+) -> Option<ConditionResult> {
     let problem = match restore.point {
         None if is_requested => {
             Some(("RestorePending", "the brokers have not restored the backup yet".to_owned()))

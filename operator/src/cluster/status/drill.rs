@@ -1,7 +1,7 @@
 //! Reports restore drills, the scheduled test restores of the backup, in the `DrillSucceeded` condition and
 //! in `status.backup.lastDrill`.
 
-use super::Findings;
+use super::StatusInputs;
 use crate::{
     clock,
     cluster::{
@@ -21,14 +21,14 @@ pub const NOT_SCHEDULED: &str = "DrillNotScheduled";
 const NOT_STARTED: &str = "DrillNotStarted";
 
 /// The error has the condition's reason and message.
-pub type DrillVerdict = Result<(), (&'static str, String)>;
+pub type DrillCondition = Result<(), (&'static str, String)>;
 
 /// Updates `backup`. `None` keeps the condition as it is.
 pub async fn result(
-    inputs: &Findings<'_>,
+    inputs: &StatusInputs<'_>,
     backup: &mut ClusterBackupStatus,
     context: &Context,
-) -> Option<DrillVerdict> {
+) -> Option<DrillCondition> {
     let now = clock::now();
     let selector = build::drill::selector(inputs.cluster);
     let drills = observe::drill::read(inputs.resource, &selector, context.writer.client(), now).await.ok()?;
@@ -43,7 +43,7 @@ fn evaluate_drills(
     old_reason: Option<&str>,
     backup: &mut ClusterBackupStatus,
     now: Timestamp,
-) -> Option<DrillVerdict> {
+) -> Option<DrillCondition> {
     let recorded = backup.last_drill.as_ref().and_then(|time| time.parse::<Timestamp>().ok());
     // A future timestamp, caused by clock skew, would hide all later results.
     let is_misdated = recorded.is_some_and(|time| clock::is_in_future(time, now));
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
     use crate::cluster::observe::drill::DrillResult;
 
-    fn ended(second: i64, failure: Option<&str>) -> ObservedDrills {
+    fn finished_drill(second: i64, failure: Option<&str>) -> ObservedDrills {
         let at = Timestamp::from_second(second).unwrap();
         ObservedDrills {
             last: Some(DrillResult { at, failure: failure.map(str::to_owned) }),
@@ -96,9 +96,10 @@ mod tests {
 
     #[test]
     fn a_drill_that_did_not_start_is_reported_until_another_has_ended() {
-        let rejected = ObservedDrills { start_failure: Some("exceeded quota".to_owned()), ..ended(10, None) };
+        let rejected =
+            ObservedDrills { start_failure: Some("exceeded quota".to_owned()), ..finished_drill(10, None) };
         assert_eq!(
-            reasons([ended(10, None), rejected, ended(10, None), ended(20, None)]),
+            reasons([finished_drill(10, None), rejected, finished_drill(10, None), finished_drill(20, None)]),
             ["AsExpected", NOT_STARTED, NOT_STARTED, "AsExpected"]
         );
     }
@@ -106,7 +107,11 @@ mod tests {
     #[test]
     fn neither_a_success_in_the_future_nor_an_earlier_one_hides_a_failure() {
         assert_eq!(
-            reasons([ended(1_000_000, None), ended(20, Some("damaged")), ended(10, None)]),
+            reasons([
+                finished_drill(1_000_000, None),
+                finished_drill(20, Some("damaged")),
+                finished_drill(10, None)
+            ]),
             ["AsExpected", "DrillFailed", "DrillFailed"]
         );
     }

@@ -19,7 +19,7 @@ use ottla_api::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The inputs and results of one reconciliation. [`super::outcome`] derives the conditions from them.
-pub struct Findings<'a> {
+pub struct StatusInputs<'a> {
     /// The resource, with its most recently written status.
     pub resource: &'a KafkaCluster,
     /// The desired state.
@@ -27,7 +27,7 @@ pub struct Findings<'a> {
     /// The objects observed at the start of the reconciliation.
     pub observed: &'a Observed,
     /// The results of the actions taken.
-    pub done: &'a ActionOutcome,
+    pub actions: &'a ActionOutcome,
     /// The desired nodes and the nodes being removed, sorted by ID.
     pub nodes: Vec<NodeStatus>,
     /// The voter IDs. If the quorum did not report them in this reconciliation, the last known IDs.
@@ -64,7 +64,7 @@ impl Rejection {
     }
 }
 
-impl<'a> Findings<'a> {
+impl<'a> StatusInputs<'a> {
     /// Collects the inputs, except for the metadata health check.
     pub fn new(
         resource: &'a KafkaCluster,
@@ -78,16 +78,7 @@ impl<'a> Findings<'a> {
         let voters = if reported.is_empty() { previous_voters() } else { reported.into_iter().collect() };
 
         let nodes = nodes(cluster, observed, actions);
-        Self {
-            resource,
-            cluster,
-            observed,
-            done: actions,
-            nodes,
-            voters,
-            health_problem: None,
-            rejection: None,
-        }
+        Self { resource, cluster, observed, actions, nodes, voters, health_problem: None, rejection: None }
     }
 
     /// If too few voters are ready, returns the ready count and the required majority. The quorum may still
@@ -106,7 +97,7 @@ impl<'a> Findings<'a> {
 
     /// Builds the status, except for the conditions and the pending `metadata.version`.
     pub fn status(&self) -> KafkaClusterStatus {
-        let Self { cluster, observed, done: actions, .. } = self;
+        let Self { cluster, observed, actions, .. } = self;
         let mut warnings = cluster.warnings.clone();
         warnings.extend(rack_warning(cluster, &observed.pods));
         warnings.extend(quorum_warning(&self.voters, &observed.pods));
@@ -132,12 +123,12 @@ impl<'a> Findings<'a> {
                 .collect(),
             nodes: self.nodes.clone(),
             voters: self.voters.clone(),
-            reassignment: actions.moves.record.clone(),
+            reassignment: actions.moves.status.clone(),
             balance: actions.moves.balance.clone(),
             plan: actions.restart.remaining.clone(),
             rollout: actions.restart.rollout.clone(),
             finalization: None,
-            live: actions.dynamic_config.record.clone(),
+            live: actions.dynamic_config.managed_keys.clone(),
             security: Some(actions.security.status.clone()),
             last_valid_spec_digests: Vec::new(),
             tiered_storage: None,

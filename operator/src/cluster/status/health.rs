@@ -1,7 +1,7 @@
 //! Checks the metadata for problems in a cluster whose pods are all ready. Readiness covers only a pod's own
 //! process, whereas the controllers know whether the rest of the cluster can reach it.
 
-use super::{Findings, outcome};
+use super::{StatusInputs, outcome};
 use crate::{cluster::spec::ValidatedCluster, context::Context};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use ottla_api::{
@@ -25,18 +25,18 @@ pub enum HealthProblem {
 }
 
 /// Checks the metadata of an otherwise ready cluster, and tracks how long a problem has lasted.
-pub fn check(inputs: &Findings<'_>, context: &Context) -> Option<HealthProblem> {
+pub fn check(inputs: &StatusInputs<'_>, context: &Context) -> Option<HealthProblem> {
     let key = inputs.cluster.key();
     let is_ready = outcome(inputs).state == State::Ready;
     let worst =
         is_ready.then(|| worst_problem(inputs.cluster, context.metadata.image(&key).as_deref())).flatten();
     let Some(worst) = worst else {
-        context.clusters.update(&key, |state| state.troubles.clear(ConditionType::Ready));
+        context.clusters.update(&key, |state| state.problem_timers.clear(ConditionType::Ready));
         return None;
     };
 
     let is_persistent = context.clusters.update(&key, |state| {
-        state.troubles.should_report((ConditionType::Ready, worst.reason), Instant::now())
+        state.problem_timers.should_report((ConditionType::Ready, worst.reason), Instant::now())
     });
     Some(match is_persistent {
         true => HealthProblem::Persistent(worst),

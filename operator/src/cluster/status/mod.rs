@@ -15,7 +15,7 @@ mod tiering;
 mod transactions;
 pub mod unwatched;
 
-pub use findings::{Findings, Rejection};
+pub use findings::{Rejection, StatusInputs};
 pub use outcome::outcome;
 
 use super::{
@@ -52,7 +52,7 @@ const TOPIC_TRIGGER_DELAY: Duration = Duration::from_millis(500);
 /// # Errors
 /// When the status cannot be written.
 pub async fn publish(
-    mut inputs: Findings<'_>,
+    mut inputs: StatusInputs<'_>,
     volumes: volumes::VolumesOutcome,
     context: &Context,
 ) -> Result<Duration, WriteError> {
@@ -63,11 +63,11 @@ pub async fn publish(
     let mut status = inputs.status();
     let reported =
         inputs.rejection.as_ref().map_or_else(|| outcome.clone(), |rejection| rejection.outcome(&outcome));
-    let is_settled = reported.state == State::Ready && inputs.done.restart.remaining.is_none();
+    let is_settled = reported.state == State::Ready && inputs.actions.restart.remaining.is_none();
     let until_finalization = finalize_features(&inputs, &mut status, is_settled, context).await;
 
     let unreachable = listener_problem(&status, &inputs);
-    let config_problem = inputs.done.not_in_effect();
+    let config_problem = inputs.actions.not_in_effect();
     let mut extra_conditions = vec![
         reporting::report_condition(
             inputs.resource,
@@ -111,7 +111,7 @@ pub async fn publish(
         context.triggers.schedule(inputs.cluster.key(), TOPIC_TRIGGER_DELAY);
     }
 
-    let until_window = match &inputs.done.restart.blocker {
+    let until_window = match &inputs.actions.restart.blocker {
         Some(RolloutBlocker::OutsideWindow { wait, .. }) => Some(*wait),
         _ => None,
     };
@@ -120,14 +120,14 @@ pub async fn publish(
         .into_iter()
         .chain(until_window)
         .chain(until_finalization)
-        .chain(inputs.done.security.requeue_after);
+        .chain(inputs.actions.security.requeue_after);
     Ok(delays.chain(grace_left).fold(requeue_delay(&inputs, &outcome, resync(context)), Duration::min))
 }
 
 /// Publishes events for the changes that were made.
-async fn publish_events(inputs: &Findings<'_>, context: &Context) {
+async fn publish_events(inputs: &StatusInputs<'_>, context: &Context) {
     let object = inputs.resource.object_ref(&());
-    let actions = inputs.done;
+    let actions = inputs.actions;
     let ca_replaced =
         actions.ca_notices.iter().map(|message| (EventType::Warning, "AdminAuthorityReplaced", message));
     let addresses =
@@ -166,8 +166,8 @@ fn resync(context: &Context) -> Duration {
 }
 
 /// The delay until the next reconciliation, unless a watch triggers one earlier.
-fn requeue_delay(inputs: &Findings<'_>, outcome: &Outcome, resync: Duration) -> Duration {
-    let actions = inputs.done;
+fn requeue_delay(inputs: &StatusInputs<'_>, outcome: &Outcome, resync: Duration) -> Duration {
+    let actions = inputs.actions;
     match outcome.state {
         _ if matches!(inputs.health_problem, Some(HealthProblem::Transient { .. })) => ROLLOUT_POLL_INTERVAL,
         State::Stopped => resync,
@@ -175,7 +175,7 @@ fn requeue_delay(inputs: &Findings<'_>, outcome: &Outcome, resync: Duration) -> 
             ROLLOUT_POLL_INTERVAL
         }
         _ if !actions.address_updates.changes.is_empty()
-            || !actions.address_updates.uncertified.is_empty()
+            || !actions.address_updates.awaiting_certificate.is_empty()
             || inputs.observed.pods.iter().any(pod::is_terminating) =>
         {
             ROLLOUT_POLL_INTERVAL
@@ -201,7 +201,7 @@ fn requeue_delay(inputs: &Findings<'_>, outcome: &Outcome, resync: Duration) -> 
 /// Finalizes the feature levels when that is due, which rules out a rollback to an older release. Otherwise
 /// returns the remaining wait.
 async fn finalize_features(
-    inputs: &Findings<'_>,
+    inputs: &StatusInputs<'_>,
     status: &mut KafkaClusterStatus,
     is_settled: bool,
     context: &Context,
@@ -218,24 +218,30 @@ async fn finalize_features(
 }
 
 /// The reason and message if clients cannot reach every broker on every listener.
-fn listener_problem(status: &KafkaClusterStatus, inputs: &Findings<'_>) -> Option<(&'static str, String)> {
+fn listener_problem(
+    status: &KafkaClusterStatus,
+    inputs: &StatusInputs<'_>,
+) -> Option<(&'static str, String)> {
     let pending = status.listeners.iter().filter(|listener| !listener.pending.is_empty());
     let pending: Vec<_> = pending
         .map(|listener| format!("listener {}: {}", listener.name, listener.pending.join(", ")))
         .collect();
     if !pending.is_empty() {
-        return Some((inputs.done.addresses.routes.reason().unwrap_or("AddressPending"), pending.join("; ")));
+        return Some((
+            inputs.actions.addresses.routes.reason().unwrap_or("AddressPending"),
+            pending.join("; "),
+        ));
     }
 
     let failures = |(id, error): (&NodeId, &String)| {
         format!("failed to update the advertised listeners of node {id}: {error}; will retry")
     };
-    let failures: Vec<_> = inputs.done.address_updates.unreachable.iter().map(failures).collect();
+    let failures: Vec<_> = inputs.actions.address_updates.unreachable.iter().map(failures).collect();
     if !failures.is_empty() {
         return Some(("BrokerUnreached", failures.join("; ")));
     }
 
-    if let Some(id) = inputs.done.address_updates.expiring.first() {
+    if let Some(id) = inputs.actions.address_updates.expiring.first() {
         let message = format!(
             "node {id} presents a certificate that expires within two weeks, and has not loaded the \
              renewed one from its Secret; check the node's log for the error"
@@ -244,7 +250,8 @@ fn listener_problem(status: &KafkaClusterStatus, inputs: &Findings<'_>) -> Optio
     }
 
     let uncertified = |id: &NodeId| format!("node {id} has no certificate for its new address yet");
-    let uncertified: Vec<_> = inputs.done.address_updates.uncertified.iter().map(uncertified).collect();
+    let uncertified: Vec<_> =
+        inputs.actions.address_updates.awaiting_certificate.iter().map(uncertified).collect();
     (!uncertified.is_empty()).then(|| ("CertificatePending", uncertified.join("; ")))
 }
 

@@ -1,6 +1,6 @@
 //! Diagnoses why individual nodes are not ready, from their PVCs, pods and containers.
 
-use super::Findings;
+use super::StatusInputs;
 use crate::cluster::{
     observe::{Observed, StorageClasses, pod},
     spec::Node,
@@ -13,15 +13,15 @@ use ottla_api::{conditions::Outcome, names};
 pub const UNSCHEDULABLE: &str = "PodUnschedulable";
 
 /// Reports the first unbound PVC that will not become bound without intervention.
-pub fn volume_not_bound(inputs: &Findings<'_>) -> Option<Outcome> {
+pub fn volume_not_bound(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let Observed { claims, storage_classes, .. } = inputs.observed;
     started(inputs).find_map(|node| pvc_problem(node, claims, storage_classes.as_ref()))
 }
 
 /// Reports the first node that is not ready, and how many others are not. Nodes that are down for a rolling
 /// restart are skipped, because the others keep serving.
-pub fn pod_not_ready(inputs: &Findings<'_>) -> Option<Outcome> {
-    let restarting = &inputs.done.restart.restarting;
+pub fn pod_not_ready(inputs: &StatusInputs<'_>) -> Option<Outcome> {
+    let restarting = &inputs.actions.restart.restarting;
     let others = started(inputs).filter(|node| !restarting.contains(&node.id));
     let mut problems = others.filter_map(|node| pod_problem(node, inputs.observed));
 
@@ -35,8 +35,12 @@ pub fn pod_not_ready(inputs: &Findings<'_>) -> Option<Outcome> {
 }
 
 /// All nodes except the new brokers whose TLSRoute is not accepted yet.
-fn started<'a>(inputs: &'a Findings<'_>) -> impl Iterator<Item = &'a Node> {
-    inputs.cluster.nodes.iter().filter(|node| !inputs.done.addresses.routes.held.contains_key(&node.id))
+fn started<'a>(inputs: &'a StatusInputs<'_>) -> impl Iterator<Item = &'a Node> {
+    inputs
+        .cluster
+        .nodes
+        .iter()
+        .filter(|node| !inputs.actions.addresses.routes.blocked_brokers.contains_key(&node.id))
 }
 
 fn pvc_problem(

@@ -1,20 +1,20 @@
 //! Builds the `TopicsReplicated` condition, which appears once a multi-broker cluster has a topic with a
 //! single replica, and the warning about a low `min.insync.replicas`.
 
-use super::Findings;
+use super::StatusInputs;
 use crate::{clock, cluster::plan::size_defaults};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use ottla_api::conditions::{self, ConditionType};
 use ottla_quorum::MetadataImage;
 
 /// The maximum number of topics listed in the message.
-const NAMED: usize = 10;
+const MAX_LISTED_TOPICS: usize = 10;
 const LOW_MIN_ISR: &str = "spec.config: the cluster-wide min.insync.replicas is 1 although the cluster has \
     three or more brokers, so one broker failure can lose acknowledged records; give every topic three \
     replicas and set min.insync.replicas: 2, or set it to 1 if that is intended";
 
 /// `None` if no topic has ever had a single replica. Emits no event, because one replica may be intended.
-pub fn condition(inputs: &Findings<'_>, image: &MetadataImage) -> Option<Condition> {
+pub fn condition(inputs: &StatusInputs<'_>, image: &MetadataImage) -> Option<Condition> {
     let type_ = ConditionType::TopicsReplicated;
     let before = inputs.conditions();
     let problem = message(image).filter(|_| inputs.cluster.brokers().count() > 1);
@@ -36,7 +36,7 @@ pub fn condition(inputs: &Findings<'_>, image: &MetadataImage) -> Option<Conditi
 
 /// The warning for a cluster whose `min.insync.replicas` is still 1 after a scale-up. The user may have set
 /// that value deliberately, so the operator does not change it.
-pub fn min_isr_warning(inputs: &Findings<'_>, image: Option<&MetadataImage>) -> Option<String> {
+pub fn min_isr_warning(inputs: &StatusInputs<'_>, image: Option<&MetadataImage>) -> Option<String> {
     let before = inputs
         .resource
         .status
@@ -44,7 +44,7 @@ pub fn min_isr_warning(inputs: &Findings<'_>, image: Option<&MetadataImage>) -> 
         .flat_map(|status| &status.warnings)
         .any(|warning| warning == LOW_MIN_ISR);
     let is_low = image.map_or(before, |image| size_defaults::has_low_min_isr(inputs.cluster, image));
-    (is_low && !inputs.done.restart.awaits_scaling).then(|| LOW_MIN_ISR.to_owned())
+    (is_low && !inputs.actions.restart.awaits_scaling).then(|| LOW_MIN_ISR.to_owned())
 }
 
 fn message(image: &MetadataImage) -> Option<String> {
@@ -55,8 +55,8 @@ fn message(image: &MetadataImage) -> Option<String> {
     let mut names: Vec<&str> = single.map(|topic| &*topic.name).collect();
     names.sort_unstable();
 
-    let more = if names.len() > NAMED { " and others" } else { "" };
-    names.truncate(NAMED);
+    let more = if names.len() > MAX_LISTED_TOPICS { " and others" } else { "" };
+    names.truncate(MAX_LISTED_TOPICS);
     let names = Some(names.join(", ")).filter(|text| !text.is_empty())?;
     Some(format!(
         "topics with one replica are unavailable while their broker is down, and are lost with its volume: {names}{more}; raise spec.replicas of their KafkaTopics"

@@ -276,11 +276,13 @@ pub async fn report_condition(
     let previous = cluster.status.as_ref().map(|s| s.conditions.as_slice());
     let previous = previous.unwrap_or_default();
     if problem.is_none() {
-        context.clusters.update(&key, |state| state.troubles.clear(type_));
+        context.clusters.update(&key, |state| state.problem_timers.clear(type_));
     }
 
     let is_persistent = |reason| {
-        context.clusters.update(&key, |state| state.troubles.should_report((type_, reason), Instant::now()))
+        context
+            .clusters
+            .update(&key, |state| state.problem_timers.should_report((type_, reason), Instant::now()))
     };
     // A newly started operator keeps reporting a problem that is already in the status.
     let was_reported = |reason| conditions::is_false_with_reason(type_, reason, previous);

@@ -2,7 +2,7 @@ use super::{nodes::last_lines, *};
 use crate::{
     cluster::{
         act::ActionOutcome,
-        build::{address::Addresses, foundation, workload},
+        build::{address::Addresses, prerequisites, workload},
         observe::{Observed, StorageClasses},
         plan::{quorum, restart, scale_down},
         spec::ValidatedCluster,
@@ -24,7 +24,7 @@ pub fn status_and_outcome(
     actions: &ActionOutcome,
 ) -> (KafkaClusterStatus, Outcome) {
     let resource = crate::fixtures::cluster(|_| {});
-    let inputs = Findings::new(&resource, cluster, observed, actions);
+    let inputs = StatusInputs::new(&resource, cluster, observed, actions);
     (inputs.status(), outcome(&inputs))
 }
 
@@ -37,7 +37,7 @@ fn ports() -> Addresses {
 pub fn observed(cluster: &ValidatedCluster, phase: &str, status: Option<Value>, current: bool) -> Observed {
     let workload = workload(cluster, &Observed::default(), &ports());
     let sets: Vec<_> = workload.nodes.into_iter().map(|n| n.stateful_set).collect();
-    let mut claims = foundation(cluster, &Observed::default()).claims;
+    let mut claims = prerequisites(cluster, &Observed::default()).claims;
     claims[0].status = Some(serde_json::from_value(json!({"phase": phase})).unwrap());
 
     let template = if current { sets[0].annotations()[names::TEMPLATE].clone() } else { "before".to_owned() };
@@ -59,7 +59,7 @@ pub fn observed(cluster: &ValidatedCluster, phase: &str, status: Option<Value>, 
 }
 
 /// The results of a reconciliation that sent no requests to the brokers.
-pub fn done(cluster: &ValidatedCluster, observed: &Observed) -> ActionOutcome {
+pub fn action_outcome(cluster: &ValidatedCluster, observed: &Observed) -> ActionOutcome {
     let workload = workload(cluster, observed, &ports());
     ActionOutcome {
         security: Default::default(),
@@ -88,7 +88,7 @@ fn status_for(
 ) -> (KafkaClusterStatus, Outcome) {
     let cluster = validated(&cluster(change), &Observed::default()).unwrap();
     let observed = observed(&cluster, phase, status, current);
-    status_and_outcome(&cluster, &observed, &done(&cluster, &observed))
+    status_and_outcome(&cluster, &observed, &action_outcome(&cluster, &observed))
 }
 
 #[test]
@@ -98,7 +98,8 @@ fn names_the_unready_kubernetes_node_of_a_pod() {
     let mut observed = observed(&cluster, "Bound", Some(unready), true);
     observed.pods[0].spec =
         Some(serde_json::from_value(json!({"nodeName": "m1", "containers": []})).unwrap());
-    let outcome = |observed: &Observed| status_and_outcome(&cluster, observed, &done(&cluster, observed)).1;
+    let outcome =
+        |observed: &Observed| status_and_outcome(&cluster, observed, &action_outcome(&cluster, observed)).1;
     assert_eq!(outcome(&observed).reason, "PodStarting");
 
     observed.kube_nodes = Some(crate::kube_nodes::KubeNodes::not_ready(&["m1"]));
@@ -152,7 +153,7 @@ fn reports_a_missing_default_storage_class() {
     let mut observed = observed(&cluster, "Pending", None, true);
     observed.storage_classes = Some(StorageClasses::default());
 
-    let actions = done(&cluster, &observed);
+    let actions = action_outcome(&cluster, &observed);
     assert_eq!(status_and_outcome(&cluster, &observed, &actions).1.reason, "NoDefaultStorageClass");
 }
 
@@ -195,7 +196,7 @@ fn names_the_pvc_of_a_log_directory_that_the_broker_rejects() {
     let mut observed = observed(&cluster, "Bound", Some(status), true);
     observed.pods[0].spec = observed.stateful_sets[0].spec.as_ref().unwrap().template.spec.clone();
 
-    let (_, outcome) = status_and_outcome(&cluster, &observed, &done(&cluster, &observed));
+    let (_, outcome) = status_and_outcome(&cluster, &observed, &action_outcome(&cluster, &observed));
     assert_eq!((outcome.reason, outcome.state), ("PodFailing", State::Degraded));
     let expected = format!("Failed: {error}; /var/lib/ottla/0 is on PVC data-0-demo-main-0");
     assert!(outcome.message.ends_with(&expected), "{}", outcome.message);
@@ -207,7 +208,7 @@ fn a_foreign_pvc_degrades_the_cluster_but_leaves_it_ready() {
     let mut observed = observed(&cluster, "Bound", Some(ready()), true);
     observed.foreign_claims = vec!["data-0-other-main-0".to_owned()];
 
-    let (_, outcome) = status_and_outcome(&cluster, &observed, &done(&cluster, &observed));
+    let (_, outcome) = status_and_outcome(&cluster, &observed, &action_outcome(&cluster, &observed));
     assert_eq!((outcome.reason, outcome.state), ("ClaimConflict", State::ReadyDegraded));
     assert!(outcome.message.contains("PVC data-0-other-main-0"), "{}", outcome.message);
 }
@@ -221,7 +222,7 @@ fn a_paused_cluster_is_neither_ready_nor_degraded() {
     let cluster = validated(&cluster(paused), &Observed::default()).unwrap();
     let mut stopped = observed(&cluster, "Bound", None, true);
     stopped.stateful_sets[0].spec.as_mut().unwrap().replicas = Some(0);
-    let (_, outcome) = status_and_outcome(&cluster, &stopped, &done(&cluster, &stopped));
+    let (_, outcome) = status_and_outcome(&cluster, &stopped, &action_outcome(&cluster, &stopped));
     assert_eq!((outcome.reason, outcome.state), ("Paused", State::Stopped));
 }
 
@@ -242,7 +243,7 @@ fn reports_pod_failures_that_appear_only_in_events() {
     let outcome_for = |pod: Option<Value>| {
         let mut observed = observed(&cluster, "Bound", pod, true);
         observed.pod_failures.insert("demo-main-0-0".to_owned(), "exceeded quota".to_owned());
-        status_and_outcome(&cluster, &observed, &done(&cluster, &observed)).1
+        status_and_outcome(&cluster, &observed, &action_outcome(&cluster, &observed)).1
     };
 
     let rejected = outcome_for(None);
@@ -267,10 +268,10 @@ fn reports_a_lost_quorum_with_its_cause() {
     let failing = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "no room"}]});
     let outcome_for = |pod: Option<&Value>, voters: &[i32], reported: Option<Vec<i32>>| {
         let observed = observed(&cluster, "Bound", pod.cloned(), true);
-        let actions = ActionOutcome { voters: reported, ..done(&cluster, &observed) };
+        let actions = ActionOutcome { voters: reported, ..action_outcome(&cluster, &observed) };
         let mut resource = crate::fixtures::cluster(|_| {});
         resource.status = Some(KafkaClusterStatus { voters: voters.to_vec(), ..Default::default() });
-        outcome(&Findings::new(&resource, &cluster, &observed, &actions))
+        outcome(&StatusInputs::new(&resource, &cluster, &observed, &actions))
     };
 
     let lost = outcome_for(Some(&failing), &[0, 1, 2], None);
@@ -299,7 +300,7 @@ fn a_pod_with_an_old_template_serves_until_it_restarts() {
 fn status_after(change: impl FnOnce(&mut ActionOutcome)) -> (KafkaClusterStatus, Outcome) {
     let cluster = validated(&cluster(|s| s["rack"] = json!({})), &Observed::default()).unwrap();
     let observed = observed(&cluster, "Bound", Some(ready()), true);
-    let mut actions = done(&cluster, &observed);
+    let mut actions = action_outcome(&cluster, &observed);
     change(&mut actions);
     status_and_outcome(&cluster, &observed, &actions)
 }
@@ -393,7 +394,7 @@ fn reports_a_node_whose_restart_is_blocked() {
 
 #[test]
 fn rebalancing_is_reported_with_lower_priority_than_scale_down() {
-    let fill = |actions: &mut ActionOutcome| actions.moves.record.filling = vec![3, 4];
+    let fill = |actions: &mut ActionOutcome| actions.moves.status.filling = vec![3, 4];
     let (status, outcome) = status_after(fill);
     assert_eq!((outcome.reason, outcome.state), ("Rebalancing", State::ReadyProgressing));
     assert_eq!(outcome.message, "rebalancing partitions onto new brokers (3, 4)");
@@ -436,11 +437,11 @@ fn warns_about_a_pod_without_its_rack_label() {
     observed.pods[0].spec =
         Some(serde_json::from_value(json!({"nodeName": "machine", "containers": []})).unwrap());
 
-    let (status, _) = status_and_outcome(&cluster, &observed, &done(&cluster, &observed));
+    let (status, _) = status_and_outcome(&cluster, &observed, &action_outcome(&cluster, &observed));
     assert!(status.warnings[0].starts_with("spec.rack: pod demo-main-0-0"), "{:?}", status.warnings);
 
     observed.pods[0].labels_mut().insert("topology.kubernetes.io/zone".into(), "a".into());
-    let (status, _) = status_and_outcome(&cluster, &observed, &done(&cluster, &observed));
+    let (status, _) = status_and_outcome(&cluster, &observed, &action_outcome(&cluster, &observed));
     assert_eq!((status.warnings.len(), status.nodes[0].rack.as_deref()), (0, Some("a")));
 }
 
@@ -456,7 +457,7 @@ fn a_pending_listener_address_does_not_block_readiness() {
     let balanced = |s: &mut Value| s["listeners"][1]["type"] = json!("loadbalancer");
     let cluster = validated(&cluster(balanced), &Observed::default()).unwrap();
     let observed = observed(&cluster, "Bound", Some(ready()), true);
-    let mut actions = done(&cluster, &observed);
+    let mut actions = action_outcome(&cluster, &observed);
 
     let (mut status, outcome) = status_and_outcome(&cluster, &observed, &actions);
     assert_eq!(outcome.state, State::Ready);
@@ -464,7 +465,7 @@ fn a_pending_listener_address_does_not_block_readiness() {
 
     let resource = crate::fixtures::cluster(|_| {});
     let problem = |status: &KafkaClusterStatus, actions: &ActionOutcome| {
-        listener_problem(status, &Findings::new(&resource, &cluster, &observed, actions))
+        listener_problem(status, &StatusInputs::new(&resource, &cluster, &observed, actions))
     };
     let (reason, message) = problem(&status, &actions).unwrap();
     assert_eq!(reason, "AddressPending");

@@ -1,7 +1,7 @@
 //! Builds `status.tieredStorage`, and the conditions `StoreReachable` and `StoreFenced`. The latter is true
 //! if this cluster does not own its prefix in the bucket.
 
-use super::{Findings, reporting};
+use super::{StatusInputs, reporting};
 use crate::{
     clock,
     cluster::spec::{configuration, tiering::ENABLE},
@@ -17,7 +17,7 @@ use ottla_api::{
 use ottla_quorum::MetadataImage;
 
 /// `None` without tiered storage.
-pub fn status(inputs: &Findings<'_>, context: &Context) -> Option<TieredStorageStatus> {
+pub fn status(inputs: &StatusInputs<'_>, context: &Context) -> Option<TieredStorageStatus> {
     let location = inputs.cluster.store.as_ref()?.location(inputs.cluster.cluster_id);
     let previous = || inputs.resource.status.as_ref()?.tiered_storage.as_ref()?.usage;
     Some(TieredStorageStatus {
@@ -27,7 +27,7 @@ pub fn status(inputs: &Findings<'_>, context: &Context) -> Option<TieredStorageS
 }
 
 /// The conditions that brokers have reported on. The others keep their last value.
-pub async fn conditions(inputs: &Findings<'_>, context: &Context) -> Vec<Condition> {
+pub async fn conditions(inputs: &StatusInputs<'_>, context: &Context) -> Vec<Condition> {
     let Some(health) = health(inputs, context) else { return Vec::new() };
     let mut all = vec![
         reporting::report_condition(
@@ -62,7 +62,7 @@ pub async fn conditions(inputs: &Findings<'_>, context: &Context) -> Vec<Conditi
 }
 
 /// A topic can still become tiered during the rolling restart that removes the store.
-pub fn missing_store_warning(inputs: &Findings<'_>, image: Option<&MetadataImage>) -> Option<String> {
+pub fn missing_store_warning(inputs: &StatusInputs<'_>, image: Option<&MetadataImage>) -> Option<String> {
     let cluster = inputs.cluster;
     let topic = metadata::tiered_topics(image.filter(|_| cluster.store.is_none())?).next()?;
     cluster.brokers().all(|node| !configuration::all_properties(cluster, node).contains_key(ENABLE)).then(|| {
@@ -74,11 +74,11 @@ pub fn missing_store_warning(inputs: &Findings<'_>, image: Option<&MetadataImage
 
 /// A problem that a broker reports although the store works, such as a follower that does not free local disk
 /// space.
-pub fn broker_warning(inputs: &Findings<'_>, context: &Context) -> Option<String> {
+pub fn broker_warning(inputs: &StatusInputs<'_>, context: &Context) -> Option<String> {
     Some(format!("spec.tieredStorage: {}", health(inputs, context)?.warning?))
 }
 
-fn health(inputs: &Findings<'_>, context: &Context) -> Option<StoreHealth> {
+fn health(inputs: &StatusInputs<'_>, context: &Context) -> Option<StoreHealth> {
     inputs.cluster.store.as_ref()?;
     context.clusters.reading(&inputs.cluster.key(), |stats| stats.store_health.clone())?
 }

@@ -1,7 +1,7 @@
 //! The `TransactionsEnding` condition, which is false while a transaction is hanging. It is added to the
 //! status when the first one hangs.
 
-use super::{Findings, reporting};
+use super::{StatusInputs, reporting};
 use crate::context::Context;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use ottla_api::conditions::{self, ConditionType};
@@ -9,7 +9,7 @@ use ottla_client::admin::LateTransaction;
 use std::collections::BTreeSet;
 
 /// Returns `None` to leave the status unchanged, if there is no data yet or no transaction has ever hung.
-pub async fn condition(inputs: &Findings<'_>, context: &Context) -> Option<Condition> {
+pub async fn condition(inputs: &StatusInputs<'_>, context: &Context) -> Option<Condition> {
     let type_ = ConditionType::TransactionsEnding;
     let hanging = context.clusters.reading(&inputs.cluster.key(), |stats| stats.hanging.clone())??;
     if hanging.is_empty() {

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{Api, ResourceExt, api::ListParams};
 use ottla_api::{
-    Guarded, KafkaCluster, KafkaClusterStatus,
+    GuardedCluster, KafkaCluster, KafkaClusterStatus,
     conditions::{self, ConditionType},
 };
 use std::{sync::Arc, time::Duration};
@@ -51,7 +51,7 @@ pub async fn run(
 }
 
 async fn mark_unmanaged(context: &Context, watched: &[String]) -> Result<(), ReportError> {
-    let all = Api::<Guarded>::all(context.writer.client().clone());
+    let all = Api::<GuardedCluster>::all(context.writer.client().clone());
     let clusters = match all.list(&ListParams::default()).await {
         Err(kube::Error::Api(status)) if status.code == 403 => {
             // Installed without a ClusterRole.

@@ -7,7 +7,7 @@ use crate::cluster::{
     observe::Observed,
     spec::{
         Invalid, ValidatedCluster,
-        backup::{self, AppliedBackup, BackupChoice, Requested, WithStore},
+        backup::{self, AppliedBackup, BackupInputs, Requested, WithStore},
         object_store::AppliedStore,
         tiering::StoreProblem,
     },
@@ -41,7 +41,7 @@ fn requested<T: Clone>(spec: Option<&T>, name: fn(&T) -> &String) -> Requested<T
 
 fn resolved(
     change: impl FnOnce(&mut Value),
-    change_inputs: impl FnOnce(&mut BackupChoice),
+    change_inputs: impl FnOnce(&mut BackupInputs),
 ) -> Result<ValidatedCluster, Invalid> {
     let resource = fixtures::cluster(|spec| {
         spec["nodePools"][0]["replicas"] = json!(3);
@@ -51,13 +51,13 @@ fn resolved(
         change(spec);
     });
 
-    let mut inputs = BackupChoice {
+    let mut inputs = BackupInputs {
         backup: requested(resource.spec.backup.as_ref(), |spec| &spec.store),
         restore: requested(resource.spec.restore.as_ref(), |spec| &spec.store),
         applied: AppliedBackup::default(),
         is_restored: false,
-        reads_own: false,
-        reads_other: false,
+        reads_own_backup: false,
+        reads_other_backup: false,
     };
     change_inputs(&mut inputs);
 
@@ -72,11 +72,11 @@ fn initial() -> ValidatedCluster {
 
 /// Whether a change of the initial spec restarts the brokers, and its warnings.
 fn effect(change: impl FnOnce(&mut Value), is_restored: bool, is_downloading: bool) -> (bool, String) {
-    let state = |inputs: &mut BackupChoice| {
+    let state = |inputs: &mut BackupInputs| {
         inputs.applied = initial().backup;
         inputs.is_restored = is_restored;
-        inputs.reads_own = is_downloading;
-        inputs.reads_other = is_downloading;
+        inputs.reads_own_backup = is_downloading;
+        inputs.reads_other_backup = is_downloading;
     };
     let changed = resolved(change, state).unwrap();
 
@@ -85,7 +85,7 @@ fn effect(change: impl FnOnce(&mut Value), is_restored: bool, is_downloading: bo
             .nodes
             .remove(0)
             .stateful_set;
-        [names::TEMPLATE, names::REQUEST].map(|key| set.annotations()[key].clone())
+        [names::TEMPLATE, names::SPEC_DIGEST].map(|key| set.annotations()[key].clone())
     };
 
     let old = digests(&initial());
@@ -150,9 +150,9 @@ fn brokers_keep_a_store_that_they_download_from() {
 
 #[test]
 fn the_backup_store_can_change_while_restoring_from_another_store() {
-    let downloading = |inputs: &mut BackupChoice| {
+    let downloading = |inputs: &mut BackupInputs| {
         inputs.applied = initial().backup;
-        inputs.reads_other = true;
+        inputs.reads_other_backup = true;
     };
     let corrected = resolved(|spec| spec["backup"]["store"] = json!("other"), downloading).unwrap();
     assert_ne!(build::drill::selector(&corrected), build::drill::selector(&initial()));
@@ -170,13 +170,13 @@ fn a_rejected_change_of_a_shared_store_does_not_move_the_backup() {
         let (from, to, blocker, id) = Default::default();
         cluster.store_problem = Some(StoreProblem::ChangeRefused { from, to, blocker, id });
         let backup = requested(resource.spec.backup.as_ref(), |spec| &spec.store);
-        let inputs = BackupChoice {
+        let inputs = BackupInputs {
             backup,
             restore: Ok(None),
             applied: initial().backup,
             is_restored: true,
-            reads_own: false,
-            reads_other: false,
+            reads_own_backup: false,
+            reads_other_backup: false,
         };
 
         backup::resolve(&mut cluster, &resource, inputs).unwrap();
@@ -196,7 +196,7 @@ fn neither_a_deleted_store_nor_a_drill_restarts_brokers() {
 fn a_restore_accepts_only_its_own_formatted_pvcs() {
     let resource = fixtures::cluster(|spec| spec["restore"] = json!({"store": "old"}));
     let check = |cluster: &ValidatedCluster| {
-        let mut claims = build::foundation(cluster, &Observed::default()).claims;
+        let mut claims = build::prerequisites(cluster, &Observed::default()).claims;
         claims[0].annotations_mut().insert(names::FORMATTED.into(), "true".into());
         backup::check(&resource, &AppliedBackup::default(), &Observed { claims, ..Observed::default() })
             .map_err(|error| error.reason())

@@ -8,7 +8,7 @@ use crate::cluster::{
         Invalid, ValidatedCluster,
         object_store::AppliedStore,
         pods,
-        tiering::{self, StoreChoice, StoreProblem},
+        tiering::{self, StoreInputs, StoreProblem},
     },
 };
 use crate::fixtures;
@@ -27,24 +27,24 @@ fn s3(bucket: &str) -> AppliedStore {
     store(json!({"s3": {"bucket": bucket, "region": "eu-west-1"}, "credentials": {"secret": "keys"}}))
 }
 
-fn choice(requested: Option<AppliedStore>, applied: Option<AppliedStore>) -> StoreChoice {
-    StoreChoice {
+fn store_inputs(requested: Option<AppliedStore>, applied: Option<AppliedStore>) -> StoreInputs {
+    StoreInputs {
         requested: Ok(requested),
         applied,
-        on_claims: Vec::new(),
+        pvc_locations: Vec::new(),
         is_in_use: false,
         metadata_partitions: None,
-        obstacle: Some("it is used".into()),
+        change_blocker: Some("it is used".into()),
     }
 }
 
-fn resolve(resource: &KafkaCluster, inputs: StoreChoice) -> Result<ValidatedCluster, Invalid> {
+fn resolve(resource: &KafkaCluster, inputs: StoreInputs) -> Result<ValidatedCluster, Invalid> {
     let mut cluster = fixtures::validated(resource, &Observed::default())?;
     tiering::resolve(&mut cluster, resource, inputs).map(|()| cluster)
 }
 
 fn tiered(store: AppliedStore, change: impl FnOnce(&mut Value)) -> Result<ValidatedCluster, Invalid> {
-    resolve(&fixtures::cluster(change), choice(Some(store), None))
+    resolve(&fixtures::cluster(change), store_inputs(Some(store), None))
 }
 
 fn config(cluster: &ValidatedCluster, node: usize) -> RemoteStorageConfig {
@@ -210,7 +210,7 @@ fn store_properties_in_the_spec_conflict_only_with_a_store() {
     for key in [tiering::ENABLE, "rsm.config.key.prefix", "remote.log.storage.manager.impl.prefix"] {
         let set = |spec: &mut Value| spec["config"][key] = json!("false");
         assert!(tiered(s3("b"), set).unwrap_err().to_string().starts_with(&format!("spec.config[{key}]")));
-        resolve(&fixtures::cluster(set), choice(None, None)).unwrap();
+        resolve(&fixtures::cluster(set), store_inputs(None, None)).unwrap();
     }
     tiered(s3("b"), |spec| spec["config"]["rsm.config.storage.attempt.timeout.ms"] = json!(1)).unwrap();
 }
@@ -226,20 +226,20 @@ fn a_confirmation_allows_only_the_change_that_it_names() {
     let mut resource = fixtures::cluster(|_| {});
     let old = Some(s3("old"));
 
-    let rejected = resolve(&resource, choice(Some(s3("new")), old.clone())).unwrap();
+    let rejected = resolve(&resource, store_inputs(Some(s3("new")), old.clone())).unwrap();
     let Some(StoreProblem::ChangeRefused { id, .. }) = rejected.store_problem else { panic!("not refused") };
     assert_eq!(rejected.store, old);
     assert!(rejected.warnings.iter().any(|warning| warning.ends_with(&id)));
 
     resource.annotations_mut().insert(names::STORE_CHANGE.into(), id);
-    let applied = |requested| resolve(&resource, choice(requested, old.clone())).unwrap().store;
+    let applied = |requested| resolve(&resource, store_inputs(requested, old.clone())).unwrap().store;
     assert_eq!([Some(s3("new")), Some(s3("other")), None].map(applied), [Some(s3("new")), old.clone(), old]);
 }
 
 #[test]
 fn replacing_store_properties_needs_a_confirmation() {
     let mut resource = fixtures::cluster(|_| {});
-    let adoption = || StoreChoice { is_in_use: true, ..choice(Some(s3("b")), None) };
+    let adoption = || StoreInputs { is_in_use: true, ..store_inputs(Some(s3("b")), None) };
     let Err(Invalid::Store(StoreProblem::ChangeRefused { id, .. })) = resolve(&resource, adoption()) else {
         panic!("not refused")
     };
@@ -276,7 +276,7 @@ fn the_number_of_metadata_partitions_cannot_change() {
         (5, json!({key: 5}), true),
         (5, json!({key: 6}), false),
     ] {
-        let choice = StoreChoice { metadata_partitions: Some(count), ..choice(Some(s3("b")), None) };
+        let choice = StoreInputs { metadata_partitions: Some(count), ..store_inputs(Some(s3("b")), None) };
         assert_eq!(resolve(&fixtures::cluster(|spec| spec["config"] = config), choice).is_ok(), is_valid);
     }
 }

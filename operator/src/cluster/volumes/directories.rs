@@ -1,6 +1,6 @@
 //! Reports failed and full log directories, which brokers cannot write to although they are ready.
 
-use super::{PresentVolume, VolumeNotice, present};
+use super::{ExistingVolume, VolumeNotice, existing_volumes};
 use crate::{
     cluster::observe::{Observed, pod},
     context::Context,
@@ -20,29 +20,29 @@ pub(super) fn find_problems(
     context: &Context,
 ) -> Vec<VolumeNotice> {
     let key = ClusterKey::of(cluster);
-    let volumes = present(cluster, observed);
+    let volumes = existing_volumes(cluster, observed);
     let mut problems = match context.metadata.image(&key) {
-        Some(image) => failed(&volumes, &image),
+        Some(image) => find_failed_directories(&volumes, &image),
         None => previous_failures(cluster),
     };
 
     let full = context.clusters.full_volumes(&key);
     let is_full =
-        |volume: &&PresentVolume<'_>| volume.desired.is_some() && full.contains(&volume.claim_name());
+        |volume: &&ExistingVolume<'_>| volume.desired.is_some() && full.contains(&volume.claim_name());
     problems.extend(volumes.iter().filter(is_full).map(full_volume_problem));
     problems
 }
 
 /// Finds brokers that have fewer online directories in the metadata than they have volumes. Only a broker's
 /// log shows which one has failed, because the operator knows only the first directory's ID.
-fn failed(volumes: &[PresentVolume<'_>], image: &MetadataImage) -> Vec<VolumeNotice> {
-    let mut mounted: BTreeMap<NodeId, Vec<&PresentVolume<'_>>> = BTreeMap::new();
+fn find_failed_directories(volumes: &[ExistingVolume<'_>], image: &MetadataImage) -> Vec<VolumeNotice> {
+    let mut mounted: BTreeMap<NodeId, Vec<&ExistingVolume<'_>>> = BTreeMap::new();
     for volume in volumes.iter().filter(|volume| volume.is_mounted() && volume.pod.is_some_and(pod::is_ready))
     {
         mounted.entry(volume.node).or_default().push(volume);
     }
 
-    let to_problem = |(node, volumes): (NodeId, Vec<&PresentVolume<'_>>)| {
+    let to_problem = |(node, volumes): (NodeId, Vec<&ExistingVolume<'_>>)| {
         let online = image.active_broker(node.0)?.log_dirs.len();
         let offline_count = volumes.len().checked_sub(online).filter(|offline| *offline > 0 && online > 0)?;
         // A node exits if its first volume fails.
@@ -74,7 +74,7 @@ fn previous_failures(cluster: &KafkaCluster) -> Vec<VolumeNotice> {
         .collect()
 }
 
-fn full_volume_problem(volume: &PresentVolume<'_>) -> VolumeNotice {
+fn full_volume_problem(volume: &ExistingVolume<'_>) -> VolumeNotice {
     let message = format!(
         "PVC {} is full, so the broker rejects produce requests; raise its size, shorten the retention, or \
          delete topics",
@@ -101,7 +101,10 @@ mod tests {
             let log_dirs = (1..=directories).map(|id| Uuid::from_bytes([id; 16])).collect();
             let broker = RegisterBrokerRecord { broker_id: 0, log_dirs, fenced, ..Default::default() };
             image.apply(&broker.into()).unwrap();
-            failed(&present(&cluster, &observed), &image).into_iter().map(|problem| problem.message).next()
+            find_failed_directories(&existing_volumes(&cluster, &observed), &image)
+                .into_iter()
+                .map(|problem| problem.message)
+                .next()
         };
 
         assert_eq!(message(2, false), None);

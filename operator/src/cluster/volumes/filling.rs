@@ -2,7 +2,7 @@
 //! and more often as these fill up. A volume's size comes from its PVC rather than the spec, so the nodes of
 //! a pool may differ.
 
-use super::{expansion, requested};
+use super::{expansion, requested_size};
 use crate::{
     cluster::spec::{configuration, quantity},
     context::{Context, readings::Disk, report},
@@ -16,7 +16,7 @@ use kube::{
     runtime::{events::EventType, reflector::Store},
 };
 use ottla_api::{
-    Guarded, KafkaCluster,
+    GuardedCluster, KafkaCluster,
     cluster::{AutoGrow, NodePool, NodeStatus, Role},
     ids::NodeId,
     names,
@@ -48,7 +48,7 @@ pub enum AutoGrowAction {
 }
 
 /// Polls the disk usage of all brokers and expands volumes with `autoGrow`, until `stop` is canceled.
-pub async fn run(context: Arc<Context>, clusters: Vec<Store<Guarded>>, stop: CancellationToken) {
+pub async fn run(context: Arc<Context>, clusters: Vec<Store<GuardedCluster>>, stop: CancellationToken) {
     let mut next_poll_times: HashMap<String, Instant> = HashMap::new();
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -213,7 +213,7 @@ async fn expand(
             report::event(context, &object, EventType::Warning, "VolumeAtMaximum", note).await;
         }
         Some(AutoGrowAction::Grow(size)) => {
-            let from = requested(&claim).map(|q| q.0.clone()).unwrap_or_default();
+            let from = requested_size(&claim).map(|q| q.0.clone()).unwrap_or_default();
             let change = json!({
                 "metadata": {"annotations": {names::GROWN_FROM: directory.total.to_string()}},
                 "spec": {"resources": {"requests": {"storage": size.0}}},
@@ -248,7 +248,7 @@ pub fn plan_expansion(
     claim: &PersistentVolumeClaim,
     directory: &LogDirectory,
 ) -> Option<AutoGrowAction> {
-    let current = quantity::bytes(requested(claim)?)?;
+    let current = quantity::bytes(requested_size(claim)?)?;
     let max = quantity::bytes(&Quantity(grow.max.clone()))?;
     if current >= max {
         return Some(AutoGrowAction::AtMaximum);

@@ -154,7 +154,7 @@ mod tests {
 
         let mut owned: Vec<ObjectMeta> = Vec::new();
         owned.extend(
-            build::foundation(&cluster, &observed).services.into_iter().map(|service| service.metadata),
+            build::prerequisites(&cluster, &observed).services.into_iter().map(|service| service.metadata),
         );
         owned.extend(workload.nodes.iter().map(|node| node.stateful_set.metadata.clone()));
         owned.extend(workload.nodes.into_iter().map(|node| node.config_map.metadata));

@@ -37,7 +37,7 @@ const EXPANSION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A volume of an existing node.
 #[derive(Clone, Copy, Debug)]
-pub struct PresentVolume<'a> {
+pub struct ExistingVolume<'a> {
     /// The volume's PVC.
     pub claim: &'a PersistentVolumeClaim,
     /// The volume's ID within the pool.
@@ -127,13 +127,13 @@ pub async fn reconcile(
 
 /// The volumes of the nodes that have a StatefulSet. Skips PVCs that cannot be parsed, which
 /// [`super::spec::identity`] reports.
-pub fn present<'a>(cluster: &'a KafkaCluster, observed: &'a Observed) -> Vec<PresentVolume<'a>> {
+pub fn existing_volumes<'a>(cluster: &'a KafkaCluster, observed: &'a Observed) -> Vec<ExistingVolume<'a>> {
     let to_volume = |claim: &'a PersistentVolumeClaim| {
         let (id, pool, node) = names::parse_pvc_name(&cluster.name_any(), &names::standard_name(claim))?;
         let pool = cluster.spec.node_pools.iter().find(|p| p.name == pool)?;
         let name = names::node(&cluster.name_any(), &pool.name, node);
         observed.stateful_sets.iter().find(|s| s.name_any() == name)?;
-        Some(PresentVolume {
+        Some(ExistingVolume {
             claim,
             id,
             node,
@@ -147,7 +147,7 @@ pub fn present<'a>(cluster: &'a KafkaCluster, observed: &'a Observed) -> Vec<Pre
     observed.claims.iter().filter_map(to_volume).collect()
 }
 
-impl PresentVolume<'_> {
+impl ExistingVolume<'_> {
     /// The PVC's name.
     pub fn claim_name(&self) -> String {
         self.claim.name_any()
@@ -175,7 +175,7 @@ impl PresentVolume<'_> {
 }
 
 /// A PVC's requested size.
-pub fn requested(claim: &PersistentVolumeClaim) -> Option<&Quantity> {
+pub fn requested_size(claim: &PersistentVolumeClaim) -> Option<&Quantity> {
     claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage")
 }
 

@@ -91,7 +91,7 @@ impl PooledConnection {
     ///
     /// # Errors
     /// Fails like [`Self::send`], or if the Lease is not held.
-    pub async fn change<R: Request>(&self, request: &R) -> Result<R::Response, KafkaError> {
+    pub async fn send_mutation<R: Request>(&self, request: &R) -> Result<R::Response, KafkaError> {
         self.leadership.check().map_err(|_| KafkaError::NotLeader)?;
         self.metrics.count_kafka_change();
         let timed_out = |_| CallError::Deadline(self.address.clone());
@@ -99,7 +99,7 @@ impl PooledConnection {
     }
 
     /// Sends a mutating request over a dedicated connection, so that it delays no other request.
-    pub(super) async fn change_on_new_connection<R: Request>(
+    pub(super) async fn send_mutation_unpooled<R: Request>(
         &self,
         request: &R,
         deadline: Duration,
@@ -149,7 +149,7 @@ impl PooledConnection {
         let result = connection.send(request).await;
 
         let is_usable =
-            |error: &CallError| error.is_harmless() && !matches!(error, CallError::Unsupported(_));
+            |error: &CallError| error.is_connection_reusable() && !matches!(error, CallError::Unsupported(_));
         if result.as_ref().err().is_none_or(is_usable) {
             *slot = Some(connection);
         }
@@ -180,10 +180,10 @@ impl PooledConnection {
         Ok(connection)
     }
 
-    fn options(&self, deadline: Duration) -> ConnectionOptions {
+    fn options(&self, timeout: Duration) -> ConnectionOptions {
         ConnectionOptions {
             client_id: Str::from_static("ottla-operator"),
-            deadline,
+            timeout,
             max_response_bytes: MAX_RESPONSE_BYTES,
             security: self.security.clone(),
         }

@@ -8,12 +8,12 @@ mod tests;
 use super::{
     TAIL,
     api::{Actor, CLUSTERS, PODS, SECRETS, SERVICES, TOPICS, USERS},
-    controllers::claims_of,
-    harness::{Harness, Verdict},
+    controllers::mounted_pvcs,
+    harness::{CheckResult, Harness},
     kubelet::MISSING_IMAGE,
     manifests::{CLUSTER, NAMESPACE, key},
     on_large_stack,
-    world::{Shared, World},
+    world::{SharedWorld, World},
 };
 use crate::certificates::{self, CertificateInfo};
 use ottla_adoption::{
@@ -33,12 +33,12 @@ struct AdoptionRun {
     kind: SourceKind,
     layout: NodeLayout,
     harness: RefCell<Harness>,
-    world: Shared,
+    world: SharedWorld,
     /// The number of writes until the kubectl plugin crashes.
     writes_left: Cell<usize>,
     /// The operator crashes after the first occurrence of each of its writes.
     crashes_operator: Cell<bool>,
-    is_installed: Cell<bool>,
+    checks_invariants: Cell<bool>,
     kraft_version: Cell<i16>,
     /// The lines that the plugin has printed.
     output: RefCell<BTreeSet<String>>,
@@ -55,9 +55,9 @@ enum Command {
 /// `orders`.
 pub(super) fn adopted_from_strimzi(seed: u64, before_commit: impl FnOnce(&mut World)) -> Harness {
     let run = AdoptionRun::new(SourceKind::Strimzi, seed);
-    run.complete(Command::Adopt, usize::MAX);
+    run.run_to_completion(Command::Adopt, usize::MAX);
     before_commit(&mut run.world.lock());
-    run.complete(Command::Commit, usize::MAX);
+    run.run_to_completion(Command::Commit, usize::MAX);
     run.harness.into_inner()
 }
 
@@ -77,7 +77,7 @@ impl AdoptionRun {
             harness: harness.into(),
             writes_left: Cell::default(),
             crashes_operator: Cell::default(),
-            is_installed: Cell::default(),
+            checks_invariants: Cell::default(),
             kraft_version: Cell::default(),
             output: RefCell::default(),
         };
@@ -93,15 +93,16 @@ impl AdoptionRun {
         if kind == SourceKind::Strimzi {
             source::apply_strimzi_resources(run.world.lock().clusters.get_mut(source::CLUSTER_ID).unwrap());
         }
-        run.is_installed.set(true);
+        run.checks_invariants.set(true);
         run
     }
 
     fn tick(&self) {
-        self.world.lock().control_source(self.kind);
+        self.world.lock().reconcile_source(self.kind);
         let result = self.harness.borrow_mut().run_for(1);
-        let result = result
-            .and_then(|()| if self.is_installed.get() { self.check(&self.world.lock()) } else { Ok(()) });
+        let result = result.and_then(|()| {
+            if self.checks_invariants.get() { self.check(&self.world.lock()) } else { Ok(()) }
+        });
         result.unwrap_or_else(|violation| self.fail(&violation));
     }
 
@@ -111,12 +112,12 @@ impl AdoptionRun {
     }
 
     /// The invariants of an adoption, in addition to the usual ones.
-    fn check(&self, world: &World) -> Verdict {
+    fn check(&self, world: &World) -> CheckResult {
         let kafka = world.kafka().unwrap();
         let pods = world.store.list(PODS, NAMESPACE);
         let require = |holds: bool, violation: &str| if holds { Ok(()) } else { Err(violation.to_owned()) };
 
-        let pvcs: Vec<_> = pods.iter().flat_map(|pod| claims_of(pod)).collect();
+        let pvcs: Vec<_> = pods.iter().flat_map(|pod| mounted_pvcs(pod)).collect();
         require(BTreeSet::from_iter(&pvcs).len() == pvcs.len(), "two pods have the same PVC")?;
         require(kafka.nodes.values().filter(|node| node.is_ready).count() >= 2, "two nodes are down")?;
         require(
@@ -167,12 +168,12 @@ impl AdoptionRun {
     /// One run of the plugin, which crashes after `writes` writes.
     fn attempt(&self, command: Command, writes: usize) -> Result<(), AdoptionError> {
         self.writes_left.set(writes);
-        let plan = match AdoptionPlan::stored(self)?.pop() {
+        let plan = match AdoptionPlan::load_all(self)?.pop() {
             Some(plan) => plan,
             None if command != Command::Adopt => return Ok(()),
             None => {
                 let (plan, findings) = self.preflight()?;
-                assert!(findings.refusals.is_empty() && findings.downtime.is_empty(), "{findings:?}");
+                assert!(findings.blockers.is_empty() && findings.downtime.is_empty(), "{findings:?}");
                 plan
             }
         };
@@ -186,7 +187,7 @@ impl AdoptionRun {
     }
 
     /// Reruns the command after each crash, and returns the number of crashes.
-    fn complete(&self, command: Command, writes: usize) -> usize {
+    fn run_to_completion(&self, command: Command, writes: usize) -> usize {
         if self.crashes_operator.get() {
             self.world.lock().faults.crashed_after = Some(BTreeSet::new());
         }
@@ -254,16 +255,16 @@ fn adoption_rollback_and_commit_survive_a_crash_after_every_write() {
             run.crashes_operator.set(true);
             let before = run.objects();
 
-            assert!(run.complete(Command::Adopt, 1) > 25);
-            assert!(run.complete(Command::RollBack, 1) > 20);
+            assert!(run.run_to_completion(Command::Adopt, 1) > 25);
+            assert!(run.run_to_completion(Command::RollBack, 1) > 20);
             run.assert_restored(&before);
             if kind == SourceKind::Bitnami {
                 // The Bitnami chart has no CAs to import, so the next KafkaCluster generates its own.
-                run.world.lock().ledger.secrets.retain(|name, _| !name.ends_with("-ca"));
+                run.world.lock().invariants.secrets.retain(|name, _| !name.ends_with("-ca"));
             }
 
-            run.complete(Command::Adopt, usize::MAX);
-            assert!(run.complete(Command::Commit, 1) > 5);
+            run.run_to_completion(Command::Adopt, usize::MAX);
+            assert!(run.run_to_completion(Command::Commit, 1) > 5);
             assert!(
                 run.world.lock().kafka().unwrap().nodes.values().all(|node| node
                     .config
@@ -286,7 +287,7 @@ fn an_interrupted_adoption_can_be_rolled_back() {
             let before = run.objects();
 
             drop(run.attempt(Command::Adopt, writes));
-            run.complete(Command::RollBack, usize::MAX);
+            run.run_to_completion(Command::RollBack, usize::MAX);
             run.assert_restored(&before);
         });
     }
@@ -313,8 +314,8 @@ fn an_adopted_cluster_keeps_its_users_scales_and_renews_its_ca_with_the_same_key
         let run = AdoptionRun::new(SourceKind::Strimzi, 3);
         let ca = || CertificateInfo::read(&run.secret_value("old-cluster-ca-cert", "ca.crt")).unwrap();
         let before = ca();
-        run.complete(Command::Adopt, usize::MAX);
-        run.complete(Command::Commit, usize::MAX);
+        run.run_to_completion(Command::Adopt, usize::MAX);
+        run.run_to_completion(Command::Commit, usize::MAX);
         assert_eq!(run.secret_value("ada", "password"), source::PASSWORD);
 
         run.edit(|spec| spec["nodePools"][0]["replicas"] = json!(4));

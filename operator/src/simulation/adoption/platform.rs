@@ -5,7 +5,7 @@ use super::{AdoptionRun, source};
 use crate::{
     clock,
     simulation::{
-        api::{Actor, Key, Store, items, store::Written, text},
+        api::{Actor, Key, Store, items, store::WriteResult, text},
         kafka::Kafka,
         kubelet::Volume,
         manifests::NAMESPACE,
@@ -57,7 +57,7 @@ fn binding(record: &AccessControlEntryRecord) -> AclBinding {
 }
 
 impl AdoptionRun {
-    fn write(&self, object_key: &Key, write: impl FnOnce(&mut Store) -> Written) -> Result<()> {
+    fn write(&self, object_key: &Key, write: impl FnOnce(&mut Store) -> WriteResult) -> Result<()> {
         let mut world = self.world.lock();
         let before = world.store.changes.len();
         write(&mut world.store).map_err(|error| AdoptionError::Request(error.2))?;
@@ -76,7 +76,7 @@ impl AdoptionRun {
 
     fn count_write(&self) -> Result<()> {
         self.writes_left.set(self.writes_left.get().saturating_sub(1));
-        if self.writes_left.get() == 0 { Err(AdoptionError::Refused(CRASH.to_owned())) } else { Ok(()) }
+        if self.writes_left.get() == 0 { Err(AdoptionError::Precondition(CRASH.to_owned())) } else { Ok(()) }
     }
 
     fn select(&self, kind: &str, namespace: &str, selector: &str) -> Vec<Value> {
@@ -119,7 +119,7 @@ impl Platform for AdoptionRun {
         Ok(self.select(kind, NAMESPACE, selector))
     }
 
-    fn list_everywhere(&self, kind: &str, selector: &str) -> Result<Vec<Value>> {
+    fn list_all_namespaces(&self, kind: &str, selector: &str) -> Result<Vec<Value>> {
         Ok(self.select(kind, "", selector))
     }
 
@@ -230,7 +230,7 @@ impl Platform for AdoptionRun {
             if broker.pod.starts_with("old-") {
                 dynamic.values_mut().for_each(|value| *value = value.replace(", ", ","));
             }
-            Some(EffectiveConfig { all: dynamic.clone(), own: dynamic.clone(), dynamic })
+            Some(EffectiveConfig { all: dynamic.clone(), explicit: dynamic.clone(), dynamic })
         })
     }
 
@@ -245,7 +245,7 @@ impl Platform for AdoptionRun {
     ) -> Result<BTreeMap<String, EffectiveConfig>> {
         self.query_node(broker, |kafka, _| {
             let config = |name: &str| EffectiveConfig {
-                own: properties(&kafka.image.configs.topic(name)),
+                explicit: properties(&kafka.image.configs.topic(name)),
                 ..EffectiveConfig::default()
             };
             Some(topics.iter().map(|topic| (topic.clone(), config(topic))).collect())
@@ -307,7 +307,7 @@ impl Platform for AdoptionRun {
         (0..seconds).for_each(|_| self.tick());
     }
 
-    fn say(&self, line: &str) {
+    fn print_progress(&self, line: &str) {
         self.output.borrow_mut().insert(line.to_owned());
         self.world.lock().log(format!("plugin: {line}"));
     }

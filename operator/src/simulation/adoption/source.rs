@@ -5,7 +5,7 @@ use crate::{
     certificates::{CertificateAuthority, DAY, DesiredCertificate, authority::Signer, bytes},
     clock, ids,
     simulation::{
-        api::{Actor, CLAIMS, CONFIG_MAPS, PODS, SECRETS, SERVICES, SETS, items, text},
+        api::{Actor, CONFIG_MAPS, PODS, PVCS, SECRETS, SERVICES, STATEFUL_SETS, items, text},
         kafka::Kafka,
         kubelet::Volume,
         manifests::{NAMESPACE, key},
@@ -152,7 +152,7 @@ fn pod(kind: SourceKind, id: i32) -> Value {
 }
 
 /// A CA like Strimzi's: valid for a year, and with path length 0, so it cannot sign another CA.
-fn authority(name: &str) -> CertificateAuthority {
+fn strimzi_ca(name: &str) -> CertificateAuthority {
     let mut params = CertificateParams::default();
     let key = KeyPair::generate().unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -239,7 +239,7 @@ impl World {
 
     pub(super) fn install_source(&mut self, kind: SourceKind, layout: NodeLayout) {
         let mut kafka = Kafka::new(CLUSTER_ID);
-        let ca = authority("cluster-ca");
+        let ca = strimzi_ca("cluster-ca");
         let voters = [0, 1, 2].map(|id| format!("{id}@{}:9090:{}", host(id), ids::random())).join(",");
         let nodes = if layout == NodeLayout::Dedicated { MAX_NODES } else { 3 };
 
@@ -250,7 +250,7 @@ impl World {
                 .insert(name.clone(), Volume::Formatted { cluster: CLUSTER_ID.to_owned(), directory });
             let spec = json!({"volumeName": name, "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "5Gi"}}});
             self.add(
-                CLAIMS,
+                PVCS,
                 &format!("data-{name}"),
                 json!({"metadata": {"labels": labels(kind)}, "spec": spec}),
             );
@@ -284,12 +284,12 @@ impl World {
             if layout == NodeLayout::Dedicated {
                 let mut brokers = json!({"metadata": metadata, "spec": spec});
                 brokers["metadata"]["labels"]["app.kubernetes.io/component"] = json!("broker");
-                self.add(SETS, "old-broker", brokers);
+                self.add(STATEFUL_SETS, "old-broker", brokers);
             }
-            return self.add(SETS, "old-main", json!({"metadata": metadata, "spec": spec}));
+            return self.add(STATEFUL_SETS, "old-main", json!({"metadata": metadata, "spec": spec}));
         }
 
-        for (name, ca) in [("old-cluster-ca", ca), ("old-clients-ca", authority("clients-ca"))] {
+        for (name, ca) in [("old-cluster-ca", ca), ("old-clients-ca", strimzi_ca("clients-ca"))] {
             self.add_secret(name, &[("ca.key", &ca.current.key)]);
             self.add_secret(&format!("{name}-cert"), &[("ca.crt", &ca.current.certificate)]);
         }
@@ -316,7 +316,7 @@ impl World {
         );
     }
 
-    pub(super) fn control_source(&mut self, kind: SourceKind) {
+    pub(super) fn reconcile_source(&mut self, kind: SourceKind) {
         if let Some(kafka) = self.store.get(&key("strimzi-kafkas", "old")) {
             let is_paused = kafka["metadata"]["annotations"]["strimzi.io/pause-reconciliation"] == "true";
             let condition =
@@ -331,7 +331,7 @@ impl World {
         }
 
         for id in 0..MAX_NODES {
-            let set = [SETS, POD_SETS]
+            let set = [STATEFUL_SETS, POD_SETS]
                 .into_iter()
                 .find_map(|set_kind| self.store.get(&key(set_kind, workload(id))));
             let spec = set.map(|object| object["spec"].clone()).unwrap_or_default();
@@ -344,7 +344,7 @@ impl World {
                 (true, None) => self.add(PODS, &name, pod(kind, id)),
                 (false, Some(pod)) => drop(self.store.delete(&pod.key, Actor::Kubernetes)),
                 (false, None) if spec["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete" => {
-                    drop(self.store.delete(&key(CLAIMS, &format!("data-{name}")), Actor::Kubernetes));
+                    drop(self.store.delete(&key(PVCS, &format!("data-{name}")), Actor::Kubernetes));
                 }
                 _ => {}
             }

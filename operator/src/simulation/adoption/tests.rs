@@ -3,7 +3,7 @@
 
 use super::{AdoptionRun, Command, KINDS, adopted_from_strimzi, source};
 use crate::simulation::{
-    api::{Actor, CLUSTERS, Key, SECRETS, SERVICES, SETS, USERS},
+    api::{Actor, CLUSTERS, Key, SECRETS, SERVICES, STATEFUL_SETS, USERS},
     manifests::{CLUSTER, NAMESPACE, key},
     on_large_stack,
     world::World,
@@ -35,8 +35,8 @@ impl AdoptionRun {
     }
 
     fn adopt_and_commit(&self) {
-        self.complete(Command::Adopt, usize::MAX);
-        self.complete(Command::Commit, usize::MAX);
+        self.run_to_completion(Command::Adopt, usize::MAX);
+        self.run_to_completion(Command::Commit, usize::MAX);
     }
 }
 
@@ -76,9 +76,9 @@ fn commit_applies_revocations_made_during_the_migration() {
 fn commit_that_crashes_after_every_write_revokes_nothing_extra() {
     on_large_stack(|| {
         let run = AdoptionRun::new(SourceKind::Strimzi, 5);
-        run.complete(Command::Adopt, usize::MAX);
+        run.run_to_completion(Command::Adopt, usize::MAX);
         run.remove(source::STRIMZI_USERS, "bob");
-        run.complete(Command::Commit, 1);
+        run.run_to_completion(Command::Commit, 1);
 
         assert_eq!(access(&run.world.lock()), ["ACL of User:ada", "password of ada"]);
         assert!(!run.output.borrow().iter().any(|line| line.contains("User:ada")));
@@ -89,8 +89,8 @@ fn commit_that_crashes_after_every_write_revokes_nothing_extra() {
 fn a_plan_without_a_list_of_users_is_committed_with_a_warning() {
     on_large_stack(|| {
         let run = AdoptionRun::new(SourceKind::Strimzi, 6);
-        run.complete(Command::Adopt, usize::MAX);
-        let mut plan = json!(AdoptionPlan::stored(&run).unwrap().pop());
+        run.run_to_completion(Command::Adopt, usize::MAX);
+        let mut plan = json!(AdoptionPlan::load_all(&run).unwrap().pop());
         for field in ["strimzi_users", "remote_helm_records"] {
             plan.as_object_mut().unwrap().remove(field).unwrap();
         }
@@ -98,7 +98,7 @@ fn a_plan_without_a_list_of_users_is_committed_with_a_warning() {
         run.change(SECRETS, &format!("{CLUSTER}.adoption"), &json!({"data": data}));
 
         delete_bob_and_the_acls_of_ada(&mut run.world.lock());
-        run.complete(Command::Commit, usize::MAX);
+        run.run_to_completion(Command::Commit, usize::MAX);
         assert_eq!(access(&run.world.lock()), ["ACL of User:bob", "password of ada", "password of bob"]);
         assert_mentions(&run.output.borrow(), "warning: User:bob keeps");
     });
@@ -121,10 +121,10 @@ fn preflight_reports_cipher_suites_preallocation_users_and_dropped_settings() {
         run.change(source::STRIMZI_USERS, "bob", &missing_password());
 
         let findings = run.findings();
-        assert_mentions(&findings.refusals, "SHA384,TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384");
-        assert_mentions(&findings.refusals, "topic orders sets preallocate");
-        assert_mentions(&findings.refusals, "KafkaUser/ada: spec.authorization.acls[0].resource.name");
-        assert_mentions(&findings.refusals, "KafkaUser/bob: its password");
+        assert_mentions(&findings.blockers, "SHA384,TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384");
+        assert_mentions(&findings.blockers, "topic orders sets preallocate");
+        assert_mentions(&findings.blockers, "KafkaUser/ada: spec.authorization.acls[0].resource.name");
+        assert_mentions(&findings.blockers, "KafkaUser/bob: its password");
         for dropped in ["maintenanceTimeWindows", "clientsCa.validityDays", "clientsCa.renewalDays"] {
             assert_mentions(&findings.notes, dropped);
         }
@@ -144,7 +144,7 @@ fn rsa_suites_are_accepted_if_tls_12_is_disabled() {
             kafka.configure(&ConfigResource::broker(1), name, Some(value.into()));
         }
 
-        assert_eq!(run.findings().refusals, BTreeSet::new());
+        assert_eq!(run.findings().blockers, BTreeSet::new());
     });
 }
 
@@ -157,7 +157,7 @@ fn missing_password() -> Value {
 fn a_user_that_breaks_after_preflight_stops_the_commit_while_a_rollback_is_possible() {
     on_large_stack(|| {
         let run = AdoptionRun::new(SourceKind::Strimzi, 8);
-        run.complete(Command::Adopt, usize::MAX);
+        run.run_to_completion(Command::Adopt, usize::MAX);
         run.change(source::STRIMZI_USERS, "bob", &missing_password());
 
         let error = run.attempt(Command::Commit, usize::MAX).unwrap_err().to_string();
@@ -210,7 +210,7 @@ fn commit_removes_helm_ownership_and_release_secrets_in_any_namespace() {
         let annotation = |kind: &str, name: &str| {
             run.object(kind, name)["metadata"]["annotations"]["meta.helm.sh/release-namespace"].clone()
         };
-        assert_eq!(annotation(SETS, "old-main"), NAMESPACE);
+        assert_eq!(annotation(STATEFUL_SETS, "old-main"), NAMESPACE);
         run.adopt_and_commit();
 
         assert_eq!(records.map(|record| run.world.lock().store.get(&record).is_some()), [false, true]);
@@ -246,7 +246,7 @@ fn operator_repairs_adopted_objects_until_their_annotation_is_removed() {
             let before = (routes(), ca_cert());
 
             // The invariants of an adoption need the bootstrap Service at all times.
-            run.is_installed.set(false);
+            run.checks_invariants.set(false);
             run.remove(SERVICES, "old-bootstrap");
             run.remove(SERVICES, "old-headless");
             run.change(SERVICES, "old-main-0", &json!({"spec": old_spec}));
@@ -261,7 +261,7 @@ fn operator_repairs_adopted_objects_until_their_annotation_is_removed() {
             run.sleep(15);
             assert_eq!((routes(), ca_cert()), before);
 
-            run.is_installed.set(true);
+            run.checks_invariants.set(true);
             run.remove(SERVICES, "old-main-1");
             run.sleep(330);
             assert!(run.object(SERVICES, "old-main-1").is_null());
@@ -280,11 +280,11 @@ fn controller_super_user_is_not_set_on_brokers_and_is_removed_at_commit() {
         };
         assert_mentions(&run.findings().notes, "User:quorum is a super user only on dedicated controllers");
 
-        run.complete(Command::Adopt, usize::MAX);
+        run.run_to_completion(Command::Adopt, usize::MAX);
         assert_eq!(super_users([0, 1, 2]), ["User:n;User:quorum"; 3]);
         assert_eq!(super_users([3, 4, 5]), ["User:n"; 3]);
 
-        run.complete(Command::Commit, usize::MAX);
+        run.run_to_completion(Command::Commit, usize::MAX);
         assert_eq!(super_users([0, 1, 2]), ["User:n"; 3]);
         assert_eq!(super_users([3, 4, 5]), ["User:n"; 3]);
     });

@@ -14,14 +14,14 @@ pub const TOPICS: &str = "kafkatopics";
 pub const USERS: &str = "kafkausers";
 pub const TENANTS: &str = "kafkatenants";
 pub const STORES: &str = "kafkaobjectstores";
-pub const CLAIMS: &str = "persistentvolumeclaims";
+pub const PVCS: &str = "persistentvolumeclaims";
 pub const CONFIG_MAPS: &str = "configmaps";
 pub const NAMESPACES: &str = "namespaces";
 pub const PODS: &str = "pods";
 pub const ROUTES: &str = "tlsroutes";
 pub const SECRETS: &str = "secrets";
 pub const SERVICES: &str = "services";
-pub const SETS: &str = "statefulsets";
+pub const STATEFUL_SETS: &str = "statefulsets";
 
 /// A JSON string, or "" for anything else.
 pub fn text(value: &serde_json::Value) -> &str {

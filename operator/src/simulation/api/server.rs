@@ -3,9 +3,9 @@
 
 use super::{
     Actor, Change, Key, Object, Store,
-    store::{Rejection, Written, not_found},
+    store::{Rejection, WriteResult, not_found},
 };
-use crate::simulation::world::{Ms, Shared, World};
+use crate::simulation::world::{Ms, SharedWorld, World};
 use axum::body::Body;
 use futures::{StreamExt, channel::mpsc};
 use http::{Method, Request, Response, request::Parts};
@@ -14,22 +14,22 @@ use std::{borrow::Cow, collections::BTreeMap, convert::Infallible, sync::Arc, ti
 use tower::BoxError;
 
 /// A client of the simulated API server.
-pub fn client(world: &Shared) -> kube::Client {
+pub fn client(world: &SharedWorld) -> kube::Client {
     let world = world.clone();
     let service =
         tower::service_fn(move |request| crate::run::with_request_timeout(serve(world.clone(), request)));
     kube::Client::new(service, "ottla-system")
 }
 
-async fn serve(world: Shared, request: Request<kube::client::Body>) -> Result<Response<Body>, BoxError> {
+async fn serve(world: SharedWorld, request: Request<kube::client::Body>) -> Result<Response<Body>, BoxError> {
     let (parts, body) = request.into_parts();
     let body = serde_json::from_slice(&body.collect_bytes().await?).unwrap_or_default();
 
     let latency = world.lock().api_latency();
     tokio::time::sleep(Duration::from_millis(latency)).await;
-    world.while_operator_runs().await;
-    let response = world.lock().respond(&Call::parse(&parts), &body);
-    world.while_operator_runs().await;
+    world.hang_if_operator_crashed().await;
+    let response = world.lock().respond(&ApiRequest::parse(&parts), &body);
+    world.hang_if_operator_crashed().await;
 
     Ok(response.unwrap_or_else(|rejection| {
         Response::builder().status(rejection.0).body(status(&rejection).to_string().into()).unwrap()
@@ -43,7 +43,7 @@ fn status(Rejection(code, reason, message): &Rejection) -> Value {
 
 /// A parsed request. The key's name is empty for a collection.
 #[derive(Clone)]
-struct Call {
+struct ApiRequest {
     method: Method,
     key: Key,
     is_status: bool,
@@ -52,7 +52,7 @@ struct Call {
     query: BTreeMap<String, String>,
 }
 
-impl Call {
+impl ApiRequest {
     fn parse(parts: &Parts) -> Self {
         let path: Vec<_> = parts.uri.path().split('/').collect();
         let (namespace, rest) = match &path[if path[1] == "api" { 3 } else { 4 }..] {
@@ -108,10 +108,10 @@ impl Call {
 }
 
 struct Watch {
-    call: Call,
+    call: ApiRequest,
     /// The resource version up to which events were sent.
     version: usize,
-    ends: Ms,
+    deadline: Ms,
     events: mpsc::UnboundedSender<String>,
 }
 
@@ -156,7 +156,7 @@ impl Cache {
 
     pub fn send_events(&mut self, store: &Store, now: Ms) {
         self.stale.retain(|_, (_, until)| now < *until);
-        self.watches.retain(|watch| now < watch.ends && !watch.events.is_closed());
+        self.watches.retain(|watch| now < watch.deadline && !watch.events.is_closed());
         for watch in self.watches.iter_mut().filter(|watch| !self.stale.contains_key(&watch.call.key.kind)) {
             let changes = store.changes[watch.version..].iter();
             changes
@@ -166,7 +166,7 @@ impl Cache {
         }
     }
 
-    fn watch(&mut self, call: &Call, now: Ms) -> Body {
+    fn watch(&mut self, call: &ApiRequest, now: Ms) -> Body {
         let version = call.parameter("resourceVersion").parse().unwrap();
         if version < self.compacted {
             let gone = status(&Rejection(410, "Expired", "too old resource version".to_owned()));
@@ -175,7 +175,7 @@ impl Cache {
 
         let (events, receiver) = mpsc::unbounded();
         let deadline = now + call.parameter("timeoutSeconds").parse().unwrap_or(1800) * 1000;
-        self.watches.push(Watch { call: call.clone(), version, ends: deadline, events });
+        self.watches.push(Watch { call: call.clone(), version, deadline, events });
         Body::from_stream(receiver.map(Ok::<_, Infallible>))
     }
 }
@@ -186,7 +186,7 @@ impl World {
         self.random(1, if is_slow { 1500 } else { 8 })
     }
 
-    fn respond(&mut self, call: &Call, body: &Value) -> Result<Response<Body>, Rejection> {
+    fn respond(&mut self, call: &ApiRequest, body: &Value) -> Result<Response<Body>, Rejection> {
         let verb = if call.parameter("watch") == "true" { "WATCH" } else { call.method.as_str() };
         *self.requests.entry(format!("{verb} {}", call.key.kind)).or_default() += 1;
 
@@ -205,7 +205,7 @@ impl World {
         body.map(Response::new)
     }
 
-    fn read(&self, call: &Call) -> Result<String, Rejection> {
+    fn read(&self, call: &ApiRequest) -> Result<String, Rejection> {
         let key = &call.key;
         let stale = self.cache.stale.get(&key.kind).filter(|_| call.parameter("resourceVersion") == "0");
         let (version, mut objects) = match stale {
@@ -225,7 +225,7 @@ impl World {
         }
     }
 
-    fn write_unreliably(&mut self, call: &Call, body: &Value) -> Written {
+    fn write_unreliably(&mut self, call: &ApiRequest, body: &Value) -> WriteResult {
         if let Some(code) = self.faults.secret_writes_fail_with.filter(|_| call.key.kind == super::SECRETS) {
             return Err(Rejection(code, "Denied", "a policy does not allow this Secret".to_owned()));
         }
@@ -249,7 +249,7 @@ impl World {
         }
     }
 
-    fn write(&mut self, call: &Call, body: &Value) -> Written {
+    fn write(&mut self, call: &ApiRequest, body: &Value) -> WriteResult {
         assert!(call.parameter("dryRun").is_empty(), "dry runs are not modeled");
 
         let store = &mut self.store;
@@ -267,7 +267,7 @@ impl World {
             Method::PATCH => store.patch(key, actor, body),
             _ => {
                 let checked: Arc<Object> =
-                    store.update(key, actor, |object| require(object, &body["preconditions"]))?;
+                    store.update(key, actor, |object| set_preconditions(object, &body["preconditions"]))?;
                 store.delete(&checked.key, actor)
             }
         }
@@ -275,14 +275,14 @@ impl World {
 }
 
 impl Store {
-    fn patch_status(&mut self, key: &Key, body: &Value, is_apply: bool) -> Written {
+    fn patch_status(&mut self, key: &Key, body: &Value, is_apply: bool) -> WriteResult {
         if !is_apply {
             self.patched_status_fields.extend(body["status"].as_object().unwrap().keys().cloned());
         }
 
         let patched_fields = self.patched_status_fields.clone();
         self.update(key, Actor::Operator, |object| {
-            require(object, &body["metadata"]);
+            set_preconditions(object, &body["metadata"]);
             if let Some(status) = object["status"].as_object_mut().filter(|_| is_apply) {
                 status.retain(|field, _| patched_fields.contains(field));
             }
@@ -292,12 +292,12 @@ impl Store {
 }
 
 /// Copies preconditions into an object, where [`Store::update`] checks them.
-fn require(object: &mut Value, preconditions: &Value) {
+fn set_preconditions(object: &mut Value, preconditions: &Value) {
     for field in ["uid", "resourceVersion"].into_iter().filter(|name| preconditions[name].is_string()) {
         object["metadata"][field] = preconditions[field].clone();
     }
 }
 
-fn summary<'a>(object: &'a Object, call: &Call) -> &'a str {
+fn summary<'a>(object: &'a Object, call: &ApiRequest) -> &'a str {
     if call.is_status { super::text(&object.condition("Ready")["reason"]) } else { "" }
 }

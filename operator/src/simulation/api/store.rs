@@ -1,6 +1,6 @@
 //! The API server's objects: UIDs, resource versions, generations, finalizers and graceful deletion.
 
-use super::{CLAIMS, NAMESPACES, PODS, SERVICES, fields::Owners, items, text};
+use super::{NAMESPACES, PODS, PVCS, SERVICES, fields::Owners, items, text};
 use crate::clock;
 use k8s_openapi::api::core::v1::Secret;
 use serde::Deserialize;
@@ -106,7 +106,7 @@ pub struct Change {
 #[derive(Debug)]
 pub struct Rejection(pub u16, pub &'static str, pub String);
 
-pub type Written = Result<Arc<Object>, Rejection>;
+pub type WriteResult = Result<Arc<Object>, Rejection>;
 
 pub fn not_found(key: &Key) -> Rejection {
     Rejection(404, "NotFound", format!("{key} not found"))
@@ -150,7 +150,7 @@ impl Store {
         all.into_values().collect()
     }
 
-    pub fn create(&mut self, key: &Key, value: Value, by: Actor) -> Written {
+    pub fn create(&mut self, key: &Key, value: Value, by: Actor) -> WriteResult {
         if self.objects.contains_key(key) {
             return Err(Rejection(409, "AlreadyExists", format!("{key} already exists")));
         }
@@ -160,7 +160,7 @@ impl Store {
     }
 
     /// Changes an object. A UID or resource version that `change` sets is a precondition.
-    pub fn update(&mut self, key: &Key, by: Actor, change: impl FnOnce(&mut Value)) -> Written {
+    pub fn update(&mut self, key: &Key, by: Actor, change: impl FnOnce(&mut Value)) -> WriteResult {
         let before = self.get(key).ok_or_else(|| not_found(key))?;
         let mut value = before.value.clone();
         let mut owners = before.owners.clone();
@@ -171,12 +171,12 @@ impl Store {
         self.replace(before, value, owners, by)
     }
 
-    pub fn patch(&mut self, key: &Key, by: Actor, patch: &Value) -> Written {
+    pub fn patch(&mut self, key: &Key, by: Actor, patch: &Value) -> WriteResult {
         self.update(key, by, |value| json_patch::merge(value, patch))
     }
 
     /// A server-side apply by the operator.
-    pub fn apply(&mut self, key: &Key, config: &Value, is_forced: bool) -> Written {
+    pub fn apply(&mut self, key: &Key, config: &Value, is_forced: bool) -> WriteResult {
         let before = self.get(key);
         let (mut value, mut owners) =
             before.as_ref().map(|object| (object.value.clone(), object.owners.clone())).unwrap_or_default();
@@ -191,7 +191,7 @@ impl Store {
     }
 
     /// Deletes an object, or marks it if it has finalizers or is a scheduled pod.
-    pub fn delete(&mut self, key: &Key, by: Actor) -> Written {
+    pub fn delete(&mut self, key: &Key, by: Actor) -> WriteResult {
         let before = self.get(key).ok_or_else(|| not_found(key))?;
         if before.is_terminating() {
             return Ok(before);
@@ -215,7 +215,7 @@ impl Store {
         self.commit(&object.key, object.value.clone(), Owners::default(), true, by)
     }
 
-    fn insert(&mut self, key: &Key, mut value: Value, owners: Owners, by: Actor) -> Written {
+    fn insert(&mut self, key: &Key, mut value: Value, owners: Owners, by: Actor) -> WriteResult {
         let namespace = Key::new(NAMESPACES, "", &key.namespace);
         if !key.namespace.is_empty() && self.get(&namespace).ok_or(not_found(&namespace))?.is_terminating() {
             return Err(Rejection(403, "Forbidden", format!("{namespace} is being terminated")));
@@ -228,7 +228,7 @@ impl Store {
         if !key.namespace.is_empty() {
             value["metadata"]["namespace"] = json!(key.namespace);
         }
-        if key.kind == CLAIMS {
+        if key.kind == PVCS {
             value["metadata"]["finalizers"] = json!(["kubernetes.io/pvc-protection"]);
         }
         if self.allocates_cluster_ips && key.kind == SERVICES && value["spec"]["clusterIP"].is_null() {
@@ -240,7 +240,7 @@ impl Store {
         Ok(self.commit(key, value, owners, false, by))
     }
 
-    fn replace(&mut self, before: Arc<Object>, mut value: Value, owners: Owners, by: Actor) -> Written {
+    fn replace(&mut self, before: Arc<Object>, mut value: Value, owners: Owners, by: Actor) -> WriteResult {
         let key = &before.key;
         if ["uid", "resourceVersion"]
             .iter()

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::simulation::{
     api::{Actor, CLUSTERS, Key, USERS},
-    harness::Verdict,
+    harness::CheckResult,
     manifests::{CLUSTER, key},
     world::World,
 };
@@ -21,7 +21,7 @@ pub struct SyncTarget {
 
 impl CombinedRun {
     /// Syncs each object once, and waits for `pause` seconds after each.
-    pub fn sync(&mut self, order: u64, pause: u64) -> Verdict {
+    pub fn sync(&mut self, order: u64, pause: u64) -> CheckResult {
         if self.phase == Phase::Restoring && self.world.lock().check_condition("Restored").is_ok() {
             self.phase = Phase::Running;
         }
@@ -37,7 +37,7 @@ impl CombinedRun {
                 Some(manifest) => apply(&mut self.world.lock(), &key, manifest),
                 None => prune(&mut self.world.lock(), &key),
             }
-            self.player.harness.run_for(pause)?;
+            self.driver.harness.run_for(pause)?;
         }
         Ok(())
     }
@@ -71,14 +71,14 @@ fn apply(world: &mut World, key: &Key, manifest: Value) {
         if key.kind == USERS {
             // A new user may get a new password.
             world.check_changes();
-            world.ledger.secrets.remove(&key.name);
+            world.invariants.secrets.remove(&key.name);
         }
         world.store.create(key, manifest, Actor::User).unwrap();
         return;
     };
 
     if object["spec"]["mode"] == "paused" || manifest["spec"]["mode"] == "paused" {
-        world.ledger.has_hibernated = true;
+        world.invariants.has_hibernated = true;
         world.faults.node_lost_at = Some(world.now);
     }
     world.store.update(key, Actor::User, |stored| stored["spec"] = manifest["spec"].clone()).unwrap();
@@ -90,6 +90,6 @@ fn prune(world: &mut World, key: &Key) {
 
     // Neither a duplicate KafkaTopic nor a failed undelete owns a topic, so pruning them must not delete it.
     if TOPIC_OWNERS.iter().any(|owner| owner.key() == *key) && object["spec"]["restore"].is_null() {
-        world.ledger.deleted_topics.insert(key.name.clone());
+        world.invariants.deleted_topics.insert(key.name.clone());
     }
 }

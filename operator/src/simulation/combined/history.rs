@@ -104,8 +104,8 @@ impl CombinedHistory {
         let disasters = pick(&mut rng, &[0, 1, 1, 1, 1, 1, 1, 2]);
 
         let mut generator = Generator { rng, has_gateway, absent: [RedNew].into(), actions: Vec::new() };
-        generator.episode();
-        generator.up_to(3, Generator::episode);
+        generator.random_activity();
+        generator.up_to(3, Generator::random_activity);
         for _ in 0..disasters {
             generator.disaster();
         }
@@ -113,7 +113,7 @@ impl CombinedHistory {
     }
 
     /// Removes every action and feature that is not needed to reproduce the failure.
-    pub fn shortened(mut self, fails: impl Fn(&Self) -> bool) -> Self {
+    pub fn shrink(mut self, fails: impl Fn(&Self) -> bool) -> Self {
         let simplify = |history: &mut Self, change: &dyn Fn(&mut Self)| {
             let mut simpler = history.clone();
             change(&mut simpler);
@@ -155,10 +155,10 @@ impl Generator {
         self.actions.push(pick(&mut self.rng, actions));
     }
 
-    fn episode(&mut self) {
+    fn random_activity(&mut self) {
         match self.rng.below(24) {
             0..=4 => self.one_of(&[Ads, LedgerCopy, RedACopy, AdaCopy].map(Action::Paste)),
-            5 | 6 => self.wrong_prune(),
+            5 | 6 => self.accidental_prune(),
             7 => self.undelete(),
             8 => self.hibernation(),
             9 | 10 => self.scaling(),
@@ -169,7 +169,7 @@ impl Generator {
 
     fn disaster(&mut self) {
         self.actions.push(Action::Export);
-        self.up_to(2, Self::episode);
+        self.up_to(2, Self::random_activity);
         self.one_of(&[Action::Settle, Action::Settle, Action::Wait(1)]);
         self.maybe_fault();
         self.actions.push(Action::LoseNamespace);
@@ -186,7 +186,7 @@ impl Generator {
         self.one_of(&[Action::Restore, Action::Restore, Action::RestoreByCreate]);
         self.one_of(&[0, 5, 30].map(Action::Wait));
         self.apply();
-        self.up_to(2, Self::episode);
+        self.up_to(2, Self::random_activity);
     }
 
     /// A change to tenants, topics or users, which is also possible while the cluster is down.
@@ -229,7 +229,7 @@ impl Generator {
         Edit::Remove(resource)
     }
 
-    fn wrong_prune(&mut self) {
+    fn accidental_prune(&mut self) {
         let topics = pick(&mut self.rng, &[[Ledger, Orders], [RedA, RedB]]);
         self.actions.push(Action::PruneTopics(topics[0]));
         self.absent.extend(topics);

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::simulation::{
     api::TENANTS,
-    harness::Verdict,
+    harness::CheckResult,
     kafka::{Kafka, Operation},
     play::ensure,
 };
@@ -32,22 +32,22 @@ enum Permission {
 }
 
 #[derive(Clone, Default)]
-pub struct Intent {
+pub struct ExpectedState {
     upper: Facts,
     lower: Facts,
     /// The allowed `retention.ms` values of each topic: those that its owning KafkaTopic has declared.
     retentions: BTreeMap<Resource, BTreeSet<String>>,
     /// Users and tenants whose revocation may be recorded in neither the backup nor a surviving resource.
-    unrecorded: BTreeSet<Resource>,
+    unrecorded_revocations: BTreeSet<Resource>,
     /// Permissions that remain because their revocation was not recorded.
-    leftovers: BTreeSet<Permission>,
+    stale_permissions: BTreeSet<Permission>,
     /// The cluster's namespace was lost since the cluster last converged.
     is_recovering: bool,
     /// The hash of [`Ada`]'s password. That user is never deleted, and every export has its Secret.
-    lasting_password: Option<Bytes>,
+    stable_password: Option<Bytes>,
 }
 
-impl Intent {
+impl ExpectedState {
     /// Widens the bounds for a commit.
     pub fn commit(&mut self, repository: &Repository) {
         self.upper.extend(&repository.facts);
@@ -62,18 +62,19 @@ impl Intent {
         self.upper.clone_from(&repository.facts);
         self.lower.clone_from(&repository.facts);
         self.is_recovering = false;
-        self.lasting_password = password_hash(kafka, Ada).cloned();
+        self.stable_password = password_hash(kafka, Ada).cloned();
 
-        self.leftovers = Permission::unwanted(&repository.facts, kafka).collect();
+        self.stale_permissions = Permission::undeclared(&repository.facts, kafka).collect();
         // While its KafkaUser is rejected, `BlueReader`'s restored password is not managed by the operator.
-        let is_reader_unmanaged = !is_shared(&repository.facts) && self.may_stay(BlueReader, repository);
+        let is_reader_unmanaged =
+            !is_shared(&repository.facts) && self.may_keep_access(BlueReader, repository);
         let users = self
-            .leftovers
+            .stale_permissions
             .iter()
             .map(|permission| permission.user())
             .chain(is_reader_unmanaged.then_some(BlueReader));
         let tenants = users.clone().filter_map(Resource::tenant).filter(|tenant| !repository.has(*tenant));
-        self.unrecorded = users.chain(tenants).collect();
+        self.unrecorded_revocations = users.chain(tenants).collect();
 
         // A deleted topic keeps its values, because it can be restored.
         for topic in TOPIC_OWNERS {
@@ -83,10 +84,11 @@ impl Intent {
         }
     }
 
-    pub fn lose_team_namespace(&mut self, tenant: Resource) {
+    pub fn lose_tenant_namespace(&mut self, tenant: Resource) {
         self.lower.retain(|fact| fact.resource().tenant() != Some(tenant));
         if self.is_recovering {
-            self.unrecorded.extend(PRINCIPALS.into_iter().filter(|user| user.tenant() == Some(tenant)));
+            self.unrecorded_revocations
+                .extend(PRINCIPALS.into_iter().filter(|user| user.tenant() == Some(tenant)));
         }
     }
 
@@ -105,8 +107,8 @@ impl Intent {
 
         // The newest restore point may lack recent changes. The access of non-tenant users is tracked in
         // their status.
-        self.unrecorded.extend(self.upper.difference(&self.lower).map(|fact| fact.resource()));
-        self.unrecorded.extend([Ada, Bob]);
+        self.unrecorded_revocations.extend(self.upper.difference(&self.lower).map(|fact| fact.resource()));
+        self.unrecorded_revocations.extend([Ada, Bob]);
 
         // A cross-tenant read ACL depends on two tenants, which are deleted and recreated one at a time.
         self.lower.remove(&Fact::Shared);
@@ -114,16 +116,13 @@ impl Intent {
 
     /// GitOps recreates the cluster empty. Revocations applied to it are lost when the restore replaces it.
     pub fn start_empty_cluster(&mut self) {
-        self.unrecorded.extend(Resource::all());
+        self.unrecorded_revocations.extend(Resource::all());
     }
 
     /// Checks the invariants that must hold after every change to Kafka.
-    pub fn check(&self, kafka: &Kafka) -> Verdict {
+    pub fn check(&self, kafka: &Kafka) -> CheckResult {
         self.check_access(kafka)?;
-        ensure(
-            password_hash(kafka, Ada) == self.lasting_password.as_ref(),
-            "8: the password of ada changes",
-        )?;
+        ensure(password_hash(kafka, Ada) == self.stable_password.as_ref(), "8: the password of ada changes")?;
 
         for topic in
             TOPIC_OWNERS.into_iter().filter(|topic| kafka.image.topics.by_name(topic.name()).is_some())
@@ -135,13 +134,13 @@ impl Intent {
     }
 
     /// Checks the invariants that must hold once the last commit is in effect.
-    pub fn check_settled(&self, repository: &Repository, kafka: &Kafka) -> Verdict {
+    pub fn check_settled(&self, repository: &Repository, kafka: &Kafka) -> CheckResult {
         let facts = &repository.facts;
         let must_be_revoked = |permission: &Permission| {
             let is_unshared = permission.user() == BlueReader && is_effective(BlueReader, facts);
-            is_unshared || !self.may_stay(permission.user(), repository)
+            is_unshared || !self.may_keep_access(permission.user(), repository)
         };
-        if let Some(stale) = Permission::unwanted(facts, kafka).find(must_be_revoked) {
+        if let Some(stale) = Permission::undeclared(facts, kafka).find(must_be_revoked) {
             return Err(format!("8: withdrawn access stays: {stale}"));
         }
         if let Some(missing) = Permission::first_missing(facts, kafka) {
@@ -155,9 +154,9 @@ impl Intent {
         })
     }
 
-    fn check_access(&self, kafka: &Kafka) -> Verdict {
-        if let Some(gained) =
-            Permission::unwanted(&self.upper, kafka).find(|permission| !self.leftovers.contains(permission))
+    fn check_access(&self, kafka: &Kafka) -> CheckResult {
+        if let Some(gained) = Permission::undeclared(&self.upper, kafka)
+            .find(|permission| !self.stale_permissions.contains(permission))
         {
             return Err(format!("8: access widens: {gained}"));
         }
@@ -165,7 +164,7 @@ impl Intent {
             .map_or(Ok(()), |permission| Err(format!("8: access is lost: {permission}")))
     }
 
-    fn check_retention(&self, kafka: &Kafka, topic: Resource) -> Verdict {
+    fn check_retention(&self, kafka: &Kafka, topic: Resource) -> CheckResult {
         let actual = topic_config(kafka, topic, RETENTION);
         ensure(
             actual.as_ref().is_some_and(|retention| self.retentions[&topic].contains(retention)),
@@ -178,18 +177,18 @@ impl Intent {
 
     /// Whether a user may keep revoked access. Deleting its tenant removes that access even if the user's own
     /// revocation was not recorded.
-    fn may_stay(&self, user: Resource, repository: &Repository) -> bool {
+    fn may_keep_access(&self, user: Resource, repository: &Repository) -> bool {
         match user.tenant() {
             // A tenant's KafkaUser is authoritative for all ACLs of its principal.
             Some(_) if user != BlueReader && is_effective(user, &repository.facts) => false,
-            Some(tenant) if self.unrecorded.contains(&tenant) => true,
+            Some(tenant) if self.unrecorded_revocations.contains(&tenant) => true,
             Some(tenant) if !repository.has(tenant) => false,
-            _ => self.unrecorded.contains(&user),
+            _ => self.unrecorded_revocations.contains(&user),
         }
     }
 }
 
-fn check_owner(kafka: &Kafka, owner: Resource) -> Verdict {
+fn check_owner(kafka: &Kafka, owner: Resource) -> CheckResult {
     let actual = topic_config(kafka, owner, SIGNATURE);
     let configured_by = Resource::all().find(|resource| Some(signature(*resource)) == actual);
     ensure(
@@ -224,10 +223,10 @@ impl Permission {
         all
     }
 
-    fn unwanted(facts: &Facts, kafka: &Kafka) -> impl Iterator<Item = Self> {
+    fn undeclared(facts: &Facts, kafka: &Kafka) -> impl Iterator<Item = Self> {
         Self::all()
             .into_iter()
-            .filter(move |permission| !permission.follows_from(facts) && permission.is_held(kafka))
+            .filter(move |permission| !permission.follows_from(facts) && permission.is_granted(kafka))
     }
 
     fn first_missing(facts: &Facts, kafka: &Kafka) -> Option<Self> {
@@ -235,7 +234,7 @@ impl Permission {
         let is_expected = |permission: &Self| {
             permission.follows_from(facts) && (permission.user() != BlueReader || is_shared(facts))
         };
-        Self::all().into_iter().find(|permission| is_expected(permission) && !permission.is_held(kafka))
+        Self::all().into_iter().find(|permission| is_expected(permission) && !permission.is_granted(kafka))
     }
 
     fn user(self) -> Resource {
@@ -260,7 +259,7 @@ impl Permission {
         }
     }
 
-    fn is_held(self, kafka: &Kafka) -> bool {
+    fn is_granted(self, kafka: &Kafka) -> bool {
         match self {
             Self::Password { user } => password_hash(kafka, user).is_some(),
             Self::Topic { user, operation, topic } => {

@@ -14,7 +14,7 @@ mod scripts;
 mod search;
 mod settle;
 
-pub use intent::Intent;
+pub use intent::ExpectedState;
 
 use super::{TAIL, on_large_stack, print_log};
 use crate::fault_injection::{self, Bug};
@@ -48,7 +48,7 @@ fn run(history: &CombinedHistory, bug: Option<Bug>) -> Result<Vec<String>, Histo
         fault_injection::inject(bug);
         let _log = std::env::var_os(REPLAY).map(|_| print_log());
         let mut run = CombinedRun::new(history);
-        let result = run.play(&history.actions);
+        let result = run.run_actions(&history.actions);
 
         let trace = std::mem::take(&mut run.world.lock().trace);
         match result {

@@ -2,7 +2,7 @@
 
 use super::{
     history::{Action, CombinedHistory, Edit, Fault, Origin},
-    intent::Intent,
+    intent::ExpectedState,
     repository::{Fact, GATEWAY_DOMAIN, Repository, is_effective},
     resource::{
         PRINCIPALS,
@@ -13,12 +13,12 @@ use super::{
 use crate::simulation::{
     adoption::adopted_from_strimzi,
     api::{Actor, CLUSTERS, SECRETS, TOPICS, text},
-    harness::{Harness, Verdict},
+    harness::{CheckResult, Harness},
     history::Step,
     manifests::{CLUSTER, NAMESPACE, Spec, key},
-    play::{Player, Wanted, ensure},
-    recovery::Exported,
-    world::{Shared, World},
+    play::{DesiredResources, ScenarioDriver, ensure},
+    recovery::ExportFile,
+    world::{SharedWorld, World},
 };
 use ottla_kubectl::restore::{RestoreOptions, SecretPolicy};
 use serde_json::{Value, json};
@@ -35,15 +35,15 @@ pub enum Phase {
 }
 
 struct SavedExport {
-    file: Exported,
-    intent: Intent,
+    file: ExportFile,
+    expected: ExpectedState,
 }
 
 pub struct CombinedRun {
-    pub player: Player,
-    pub world: Shared,
+    pub driver: ScenarioDriver,
+    pub world: SharedWorld,
     pub repository: Repository,
-    pub intent: Intent,
+    pub expected: ExpectedState,
     pub phase: Phase,
     /// The CA keys at the start.
     pub ca_keys: BTreeMap<String, String>,
@@ -61,7 +61,7 @@ impl CombinedRun {
         }
         world.lock().store.allocates_cluster_ips = true;
         // These passwords are checked against Git (invariant 8), so exempt them from invariant 1.
-        world.lock().ledger.revoked_tenant_users.extend(PRINCIPALS.map(|user| user.name().to_owned()));
+        world.lock().invariants.revoked_tenant_users.extend(PRINCIPALS.map(|user| user.name().to_owned()));
 
         let mut repository = Repository::new(base_spec(history.origin, &world.lock()), history.has_gateway);
         if let Origin::Adopted { withdraws } = history.origin {
@@ -73,49 +73,49 @@ impl CombinedRun {
         }
 
         Self {
-            player: Player { harness, wanted: Wanted::default() },
+            driver: ScenarioDriver { harness, desired: DesiredResources::default() },
             world,
             has_mutual_tls: repository.has(RedJob),
             repository,
-            intent: Intent::default(),
+            expected: ExpectedState::default(),
             phase: Phase::Running,
             ca_keys: BTreeMap::new(),
             export: None,
         }
     }
 
-    pub fn play(&mut self, actions: &[Action]) -> Verdict {
+    pub fn run_actions(&mut self, actions: &[Action]) -> CheckResult {
         self.settle()?;
         self.ca_keys = self.world.lock().ca_keys();
 
         for action in actions {
             self.world.lock().log(format!("STEP {action:?}"));
-            self.take(*action)?;
+            self.run_action(*action)?;
         }
 
         self.world.lock().log("STEP the faults stop, and the cluster is restored and resumed".to_owned());
-        self.take(Action::Restore)?;
+        self.run_action(Action::Restore)?;
         self.repository.is_hibernated = false;
         self.settle()
     }
 
     /// Updates the expected state that the simulation checks after each change to Kafka.
-    pub fn publish_intent(&mut self) {
-        self.intent.commit(&self.repository);
-        self.world.lock().ledger.intent = Some(self.intent.clone());
+    pub fn publish_expected_state(&mut self) {
+        self.expected.commit(&self.repository);
+        self.world.lock().invariants.expected = Some(self.expected.clone());
     }
 
-    fn take(&mut self, action: Action) -> Verdict {
+    fn run_action(&mut self, action: Action) -> CheckResult {
         let is_lost = matches!(self.phase, Phase::Lost | Phase::Recreated);
         let can_settle = !is_lost && !self.repository.is_hibernated;
         match action {
             Action::Commit(edit) => self.commit(edit),
             Action::Apply { order, pause } => self.sync(order, pause)?,
-            Action::Wait(seconds) => self.player.harness.run_for(seconds)?,
-            Action::Inject(fault) => self.player.take(fault_step(fault))?,
-            Action::LoseTeamNamespace(tenant) => self.lose_team_namespace(tenant)?,
+            Action::Wait(seconds) => self.driver.harness.run_for(seconds)?,
+            Action::Inject(fault) => self.driver.run_step(fault_step(fault))?,
+            Action::LoseTeamNamespace(tenant) => self.lose_tenant_namespace(tenant)?,
             Action::Settle if can_settle => self.settle()?,
-            Action::Paste(copy) if can_settle => self.paste(copy)?,
+            Action::Paste(copy) if can_settle => self.add_duplicate(copy)?,
             Action::PruneTopics(topic) if can_settle => self.prune_topics(topic.tenant())?,
             Action::Undelete(topic) if can_settle => self.undelete(topic)?,
             Action::MistypeParent if can_settle && self.repository.has_gateway => self.mistype_parent()?,
@@ -147,10 +147,10 @@ impl CombinedRun {
             Edit::ToggleBalancing => repository.is_balancing ^= true,
             Edit::ToggleHibernation => repository.is_hibernated ^= true,
         }
-        self.publish_intent();
+        self.publish_expected_state();
     }
 
-    fn paste(&mut self, duplicate: Resource) -> Verdict {
+    fn add_duplicate(&mut self, duplicate: Resource) -> CheckResult {
         if !duplicate.original().is_some_and(|original| is_effective(original, &self.repository.facts)) {
             return Ok(());
         }
@@ -166,7 +166,7 @@ impl CombinedRun {
 
     /// Prunes a namespace's KafkaTopics. The topics must survive, so this bypasses [`Self::sync`], which
     /// would allow their deletion.
-    fn prune_topics(&mut self, tenant: Option<Resource>) -> Verdict {
+    fn prune_topics(&mut self, tenant: Option<Resource>) -> CheckResult {
         let owners = TOPIC_OWNERS.into_iter().filter(|topic| topic.tenant() == tenant);
         if owners.filter(|topic| is_effective(*topic, &self.repository.facts)).count() < 2 {
             return Ok(());
@@ -177,12 +177,12 @@ impl CombinedRun {
             Resource::all().filter(|resource| resource.kind() == TOPICS && resource.tenant() == tenant)
         {
             self.commit(Edit::Remove(topic));
-            self.player.remove(&topic.key());
+            self.driver.remove(&topic.key());
         }
         self.settle()
     }
 
-    fn undelete(&mut self, topic: Resource) -> Verdict {
+    fn undelete(&mut self, topic: Resource) -> CheckResult {
         if self.repository.has(topic) || topic.tenant().is_some_and(|tenant| !self.repository.has(tenant)) {
             return Ok(());
         }
@@ -192,7 +192,7 @@ impl CombinedRun {
         manifest["spec"]["restore"] = json!({});
         manifest["spec"].as_object_mut().unwrap().remove("readers");
         self.world.lock().store.create(&topic.key(), manifest, Actor::User).unwrap();
-        self.player.harness.run_until(200, |world| {
+        self.driver.harness.run_until(200, |world| {
             let object = world.store.get(&topic.key()).unwrap();
             let reason = text(&object.condition("Ready")["reason"]);
             let has_ended = ["Ready", "TopicExists", "RestoreFailed"].contains(&reason);
@@ -204,16 +204,16 @@ impl CombinedRun {
             self.commit(Edit::Add(topic));
             self.sync(0, 0)?;
         }
-        self.player.harness.run_for(2)
+        self.driver.harness.run_for(2)
     }
 
-    fn mistype_parent(&mut self) -> Verdict {
+    fn mistype_parent(&mut self) -> CheckResult {
         self.settle()?;
         self.repository.has_parent_typo = true;
         self.sync(0, 0)?;
 
         for _ in 0..15 {
-            self.player.harness.run_for(1)?;
+            self.driver.harness.run_for(1)?;
             let world = self.world.lock();
             for host in ["kafka", "b0"].map(|name| format!("{name}.{GATEWAY_DOMAIN}")) {
                 ensure(world.gateway.forwarded.contains(&host), format!("7: {host} loses its route"))?;
@@ -222,22 +222,22 @@ impl CombinedRun {
         Ok(())
     }
 
-    fn lose_team_namespace(&mut self, tenant: Resource) -> Verdict {
-        self.intent.lose_team_namespace(tenant);
-        self.publish_intent();
+    fn lose_tenant_namespace(&mut self, tenant: Resource) -> CheckResult {
+        self.expected.lose_tenant_namespace(tenant);
+        self.publish_expected_state();
 
-        self.player.delete_namespace(tenant.name())?;
-        self.player.harness.create_namespace(tenant.name());
+        self.driver.delete_namespace(tenant.name())?;
+        self.driver.harness.create_namespace(tenant.name());
         Ok(())
     }
 
-    fn save_export(&mut self) -> Verdict {
-        let file = self.player.export().map_err(|error| format!("5: the export is refused: {error}"))?;
-        self.export = Some(SavedExport { file, intent: self.intent.clone() });
+    fn save_export(&mut self) -> CheckResult {
+        let file = self.driver.export().map_err(|error| format!("5: the export is refused: {error}"))?;
+        self.export = Some(SavedExport { file, expected: self.expected.clone() });
         Ok(())
     }
 
-    fn lose_namespace(&mut self) -> Verdict {
+    fn lose_namespace(&mut self) -> CheckResult {
         if self.export.is_none() {
             self.settle()?;
             self.save_export()?;
@@ -249,28 +249,28 @@ impl CombinedRun {
         self.repository.base_spec.as_object_mut().unwrap().remove("restore");
         self.repository.is_hibernated = false;
 
-        self.intent.lose_cluster_namespace(&export.intent);
-        self.publish_intent();
+        self.expected.lose_cluster_namespace(&export.expected);
+        self.publish_expected_state();
         self.phase = Phase::Lost;
-        self.player.lose_namespace_now()
+        self.driver.lose_namespace_now()
     }
 
     fn resume_gitops(&mut self) {
-        self.intent.start_empty_cluster();
+        self.expected.start_empty_cluster();
         self.phase = Phase::Recreated;
     }
 
-    fn restore(&mut self, method: Action) -> Verdict {
+    fn restore(&mut self, method: Action) -> CheckResult {
         let file = self.export.take().unwrap().file;
         let to_violation = |error: String| format!("5: the restore is refused: {error}");
         if self.phase == Phase::Recreated {
-            self.player.discard_cluster()?;
+            self.driver.discard_cluster()?;
             let options = RestoreOptions { secrets: SecretPolicy::Replace, ..RestoreOptions::default() };
-            self.player.restore_with(&file, &options).map_err(to_violation)?;
+            self.driver.restore_with(&file, &options).map_err(to_violation)?;
         } else if method == Action::RestoreByCreate {
-            self.player.create_all(&file.items);
+            self.driver.create_all(&file.items);
         } else {
-            self.player.restore(&file).map_err(to_violation)?;
+            self.driver.restore(&file).map_err(to_violation)?;
         }
 
         self.repository.base_spec = cluster_spec(&file);
@@ -313,7 +313,7 @@ fn base_spec(origin: Origin, world: &World) -> Value {
     }
 }
 
-fn cluster_spec(file: &Exported) -> Value {
+fn cluster_spec(file: &ExportFile) -> Value {
     file.items.iter().find(|item| item["kind"] == "KafkaCluster").unwrap()["spec"].clone()
 }
 

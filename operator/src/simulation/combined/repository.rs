@@ -55,7 +55,7 @@ impl Fact {
 /// Whether a resource exists and is not a duplicate, and its tenant, if any, exists too.
 pub fn is_effective(resource: Resource, facts: &Facts) -> bool {
     facts.contains(&Fact::Has(resource))
-        && !resource.is_mistake()
+        && !resource.is_duplicate()
         && resource.tenant().is_none_or(|tenant| facts.contains(&Fact::Has(tenant)))
 }
 
@@ -67,7 +67,7 @@ impl Repository {
     /// Starts with both tenants and no duplicates.
     pub fn new(base_spec: Value, has_gateway: bool) -> Self {
         let resources =
-            Resource::all().filter(|resource| !resource.is_mistake() && *resource != RedNew).map(Fact::Has);
+            Resource::all().filter(|resource| !resource.is_duplicate() && *resource != RedNew).map(Fact::Has);
         let writers = [Ada, Bob, RedApp, RedJob, RedNew, AdsUser].map(Fact::Writes);
         let facts = resources.chain(writers).chain([Fact::Shared]).collect();
         Self { facts, base_spec, has_gateway, ..Self::default() }
@@ -85,7 +85,7 @@ impl Repository {
 
     pub fn retention(&self, topic: Resource) -> String {
         let edits = self.retention_edits.get(&topic).copied().unwrap_or_default();
-        let hours = if topic.is_mistake() { 1 } else { 100 + edits };
+        let hours = if topic.is_duplicate() { 1 } else { 100 + edits };
         (hours * HOUR_MS).to_string()
     }
 

@@ -99,7 +99,7 @@ impl Resource {
     }
 
     /// Whether this is a duplicate, or belongs to the duplicate tenant. It must never take effect.
-    pub fn is_mistake(self) -> bool {
+    pub fn is_duplicate(self) -> bool {
         self.original().is_some() || self.tenant() == Some(Ads)
     }
 

@@ -12,7 +12,7 @@ use ottla_testkit::seeds;
 /// Random histories per run.
 const HISTORIES: u64 = 30;
 /// Shrinking reruns a history dozens of times, so later failures print only their seed.
-const SHORTENED_FAILURES: usize = 3;
+const MAX_SHRUNK_FAILURES: usize = 3;
 /// The number of seeds in which an injected bug must be found, and the maximum number that are run.
 const BUG_SEEDS: u64 = 5000;
 const BUG_ATTEMPTS: usize = 40;
@@ -23,8 +23,8 @@ fn requested_histories() -> Vec<CombinedHistory> {
     seeds.into_iter().map(CombinedHistory::generate).collect()
 }
 
-fn short_report(history: &CombinedHistory, failure: &HistoryFailure) -> String {
-    let short = history.clone().shortened(|candidate| {
+fn shrink_and_report(history: &CombinedHistory, failure: &HistoryFailure) -> String {
+    let short = history.clone().shrink(|candidate| {
         run(candidate, None).is_err_and(|other| other.invariant() == failure.invariant())
     });
     run(&short, None).err().map_or_else(|| failure.report(history), |shortest| shortest.report(&short))
@@ -46,8 +46,8 @@ fn random_histories_keep_the_invariants() {
         };
 
         println!("OTTLA_COMBINED_SEED={} violates invariant {}", history.seed, failure.violation);
-        if failed.len() < SHORTENED_FAILURES {
-            println!("{}", short_report(&history, &failure));
+        if failed.len() < MAX_SHRUNK_FAILURES {
+            println!("{}", shrink_and_report(&history, &failure));
         }
         failed.push(history.seed);
     }
@@ -111,7 +111,7 @@ fn shrinking_keeps_only_the_actions_that_cause_the_failure() {
     let needed = [Action::Export, Action::ResumeGitOps];
     let fails = |history: &CombinedHistory| needed.iter().all(|action| history.actions.contains(action));
     let mut histories = (0..BUG_SEEDS).map(CombinedHistory::generate);
-    let short = histories.find(|history| history.has_gateway && fails(history)).unwrap().shortened(fails);
+    let short = histories.find(|history| history.has_gateway && fails(history)).unwrap().shrink(fails);
 
     assert_eq!(short.actions, needed);
     assert!(!short.has_gateway);

@@ -11,7 +11,7 @@ use crate::{
     simulation::{
         api::{Actor, CLUSTERS, SECRETS, USERS, items, text},
         convergence::check_ready,
-        harness::Verdict,
+        harness::CheckResult,
         invariants::has_access,
         kafka::Kafka,
         manifests::{CLUSTER, key},
@@ -31,29 +31,29 @@ const ROUND_SECONDS: u64 = 3;
 const SETTLED_ROUNDS: usize = 2;
 
 impl CombinedRun {
-    pub fn settle(&mut self) -> Verdict {
-        self.player.end_faults()?;
+    pub fn settle(&mut self) -> CheckResult {
+        self.driver.end_faults()?;
         self.repository.has_parent_typo = false;
         self.await_settled()?;
 
         let mut world = self.world.lock();
-        self.intent.settle(&self.repository, world.kafka().unwrap());
+        self.expected.settle(&self.repository, world.kafka().unwrap());
         for topic in TOPIC_OWNERS.into_iter().filter(|topic| is_effective(*topic, &self.repository.facts)) {
-            world.ledger.deleted_topics.remove(topic.name());
+            world.invariants.deleted_topics.remove(topic.name());
         }
         drop(world);
 
-        self.publish_intent();
+        self.publish_expected_state();
         Ok(())
     }
 
-    fn await_settled(&mut self) -> Verdict {
+    fn await_settled(&mut self) -> CheckResult {
         let mut problem = String::new();
         let mut settled_rounds = 0;
         for round in 0..TIMEOUT_SECONDS / ROUND_SECONDS {
             self.sync(round, 0)?;
-            self.follow_advice();
-            self.player.harness.run_for(ROUND_SECONDS)?;
+            self.apply_suggested_fixes();
+            self.driver.harness.run_for(ROUND_SECONDS)?;
 
             settled_rounds += 1;
             if let Err(reason) = self.check_settled(&self.world.lock()) {
@@ -68,7 +68,7 @@ impl CombinedRun {
     }
 
     /// Simulates an administrator who applies the fix that a restored resource's status suggests.
-    fn follow_advice(&self) {
+    fn apply_suggested_fixes(&self) {
         let mut world = self.world.lock();
         for resource in
             Resource::all().filter(|resource| resource.tenant().is_none() && self.repository.has(*resource))
@@ -86,11 +86,11 @@ impl CombinedRun {
         }
     }
 
-    fn check_settled(&self, world: &World) -> Verdict {
+    fn check_settled(&self, world: &World) -> CheckResult {
         let unsettled = |problem: String| format!("5: {problem}");
         let kafka = world.kafka().ok_or("5: no node has started")?;
         self.check_cluster(world, kafka).map_err(unsettled)?;
-        self.intent.check_settled(&self.repository, kafka)?;
+        self.expected.check_settled(&self.repository, kafka)?;
         self.check_resources(world, kafka).map_err(unsettled)?;
 
         let current_keys = world.ca_keys();
@@ -99,7 +99,7 @@ impl CombinedRun {
         ensure(kafka.is_backed_up(), format!("5: Kafka's metadata still changes: {}", world.last_write.1))
     }
 
-    fn check_cluster(&self, world: &World, kafka: &Kafka) -> Verdict {
+    fn check_cluster(&self, world: &World, kafka: &Kafka) -> CheckResult {
         check_ready(world, CLUSTERS, CLUSTER)?;
         ensure(self.phase == Phase::Running, "the restore has not ended")?;
         world.check_condition("BackupCurrent")?;
@@ -123,7 +123,7 @@ impl CombinedRun {
         )
     }
 
-    fn check_resources(&self, world: &World, kafka: &Kafka) -> Verdict {
+    fn check_resources(&self, world: &World, kafka: &Kafka) -> CheckResult {
         if let Some(target) = self.out_of_sync(world).first() {
             return Err(format!("{} is out of sync", target.key));
         }
@@ -139,7 +139,7 @@ impl CombinedRun {
         PRINCIPALS.into_iter().filter(unmanaged).try_for_each(|user| check_listed(world, user))
     }
 
-    fn check_status(&self, world: &World, resource: Resource) -> Verdict {
+    fn check_status(&self, world: &World, resource: Resource) -> CheckResult {
         let object = world.store.get(&resource.key()).unwrap();
         let ready = object.condition("Ready");
         let is_current = object["status"]["observedGeneration"] == object["metadata"]["generation"];
@@ -168,7 +168,7 @@ fn delete_password(world: &mut World, user: Resource) {
     }
 }
 
-fn check_password(world: &World, kafka: &Kafka, user: Resource) -> Verdict {
+fn check_password(world: &World, kafka: &Kafka, user: Resource) -> CheckResult {
     let Some(stored) = kafka.image.security.scram.get(&(Mechanism::Sha512.code(), user.name().into())) else {
         return Ok(());
     };
@@ -178,7 +178,7 @@ fn check_password(world: &World, kafka: &Kafka, user: Resource) -> Verdict {
 }
 
 /// A tenant lists the principals under its prefix that have no resource.
-fn check_listed(world: &World, user: Resource) -> Verdict {
+fn check_listed(world: &World, user: Resource) -> CheckResult {
     let Some(tenant) = user.tenant().and_then(|tenant| world.store.get(&tenant.key())) else { return Ok(()) };
     let is_listed =
         items(&tenant["status"]["unmanagedUsers"]).iter().any(|entry| text(entry).ends_with(user.name()));

@@ -49,7 +49,7 @@ impl Kafka {
                 json!(self.request_permit(serde_json::from_slice::<PermitRequest>(body).unwrap().node, now))
             }
             ("DELETE", path) => {
-                self.permits.give_back(path.rsplit_once('/').unwrap().1.parse().unwrap());
+                self.permits.release(path.rsplit_once('/').unwrap().1.parse().unwrap());
                 Value::Null
             }
             ("GET", admin::ACCESS) => {
@@ -119,7 +119,7 @@ impl Kafka {
                 leader: self.leader,
                 epoch: super::EPOCH,
                 is_active_here,
-                metadata_offset: self.end() - 1,
+                metadata_offset: self.log_end_offset() - 1,
             },
         }
     }

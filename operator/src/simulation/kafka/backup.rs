@@ -48,7 +48,7 @@ struct RestorePoint {
 impl World {
     /// Takes the next step of a cluster's restore. As with real brokers, the topics appear before the users.
     pub fn run_restore(&mut self) {
-        let Some((id, point)) = self.due_restore() else { return };
+        let Some((id, point)) = self.pending_restore() else { return };
 
         let kafka = self.clusters.get_mut(&id).unwrap();
         if !kafka.image.configs.is_restored() {
@@ -56,12 +56,12 @@ impl World {
         } else if self.rng.one_in(4) {
             kafka.end_restore(&point);
             self.log("the brokers have restored the backup".to_owned());
-            self.check_intent(&id);
+            self.check_expected_state(&id);
         }
     }
 
     /// The ID of a cluster that has all the brokers for its restore, and the point to restore.
-    fn due_restore(&self) -> Option<(String, RestorePoint)> {
+    fn pending_restore(&self) -> Option<(String, RestorePoint)> {
         let kafka = self.kafka().filter(|kafka| kafka.leader.is_some() && kafka.awaits_restore())?;
         let config = &kafka.nodes[&kafka.serving().next()?].config.restore;
         assert!(config.time.is_none(), "a restore to an earlier point is not modeled");
@@ -85,7 +85,7 @@ impl World {
                 NameRequest::respond(&Ok(self.earlier_backups(&peer.cluster)))
             }
             BackupRequest::TakePoint(_) => {
-                let result = kafka.take_point(peer.id);
+                let result = kafka.create_restore_point(peer.id);
                 self.operator_wrote("TakePoint".to_owned());
                 PointRequest::respond(&result)
             }
@@ -124,7 +124,7 @@ impl Kafka {
 
     /// Whether the newest point has the current metadata.
     pub fn is_backed_up(&self) -> bool {
-        self.backup.points.last().is_some_and(|point| point.offset == self.end())
+        self.backup.points.last().is_some_and(|point| point.offset == self.log_end_offset())
     }
 
     /// Whether the brokers serve no client yet, because they have a backup to restore.
@@ -138,7 +138,7 @@ impl Kafka {
         let id = coordinator.id;
         let interval = coordinator.config.backup.interval_ms;
         if self.backup.points.last().is_none_or(|point| now().0 >= point.time.0 + interval) {
-            drop(self.take_point(id));
+            drop(self.create_restore_point(id));
         }
     }
 
@@ -146,7 +146,7 @@ impl Kafka {
         self.nodes.get(&self.serving().next()?).filter(|node| node.is_ready && node.config.backup.is_enabled)
     }
 
-    fn take_point(&mut self, broker: i32) -> Result<TimestampMs, BackupError> {
+    fn create_restore_point(&mut self, broker: i32) -> Result<TimestampMs, BackupError> {
         if self.object_store.is_down {
             return Err(BackupError::unavailable("the store does not respond"));
         }
@@ -155,7 +155,7 @@ impl Kafka {
         }
 
         let time = now();
-        let offset = self.end();
+        let offset = self.log_end_offset();
         match self.backup.points.last_mut().filter(|point| point.offset == offset) {
             Some(point) => point.time = time,
             None => {
@@ -220,7 +220,7 @@ impl Kafka {
         Ok(TopicRestored {
             point: point.time,
             bytes: 0,
-            hold_until: hold_end(),
+            hold_until: retention_hold_expiry(),
             groups: Vec::new(),
             details: RestoreDetails::default(),
         })
@@ -229,14 +229,14 @@ impl Kafka {
     fn copy_topic(&mut self, point: &RestorePoint, topic: &TopicImage, name: &str, id: Uuid, rng: &mut Rng) {
         self.append(TopicRecord { name: name.into(), topic_id: id, ..Default::default() });
         for (index, partition) in &topic.partitions {
-            self.place(id, *index, partition.replicas.len() - partition.removing_replicas.len(), rng);
+            self.add_partition(id, *index, partition.replicas.len() - partition.removing_replicas.len(), rng);
         }
 
         let configs = point.image.configs.topic(&topic.name);
         for (key, value) in configs.iter().filter(|(key, _)| !key.ends_with(".throttled.replicas")) {
             self.configure(&ConfigResource::topic(name.into()), key, Some(value.clone()));
         }
-        self.append(StateEntry::set(name, state::HOLD_UNTIL, &hold_end()).record());
+        self.append(StateEntry::set(name, state::HOLD_UNTIL, &retention_hold_expiry()).record());
     }
 }
 
@@ -244,6 +244,6 @@ fn now() -> TimestampMs {
     TimestampMs(clock::now().as_millisecond())
 }
 
-fn hold_end() -> TimestampMs {
+fn retention_hold_expiry() -> TimestampMs {
     TimestampMs(now().0 + RETENTION_HOLD_MS)
 }

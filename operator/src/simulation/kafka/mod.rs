@@ -128,7 +128,7 @@ impl Kafka {
             }
             self.run_tiering(rng);
             self.maintain_partitions(now, rng);
-            self.observe_permits(now);
+            self.expire_permits(now);
             self.run_backup();
         }
 
@@ -204,7 +204,7 @@ impl Kafka {
 
     /// Registers a broker, or updates its addresses.
     fn register(&mut self, id: i32, fenced: bool) {
-        let epoch = self.end();
+        let epoch = self.log_end_offset();
         let node = self.nodes.get_mut(&id).unwrap();
         let endpoint = |(name, address): (&String, &Option<ottla_client::admin::Address>)| {
             let address = address.as_ref()?;
@@ -244,14 +244,14 @@ impl Kafka {
         self.voters = Some(voters);
     }
 
-    fn end(&self) -> i64 {
+    fn log_end_offset(&self) -> i64 {
         i64::try_from(self.log.len()).unwrap()
     }
 
     pub fn append(&mut self, record: impl Into<MetadataRecord>) {
         let record: MetadataRecord = record.into();
         self.image.apply(&record).unwrap();
-        let mut batch = BatchBuilder::new(self.end()).leader_epoch(EPOCH);
+        let mut batch = BatchBuilder::new(self.log_end_offset()).leader_epoch(EPOCH);
         let value = Some(record.encode(MetadataVersion::LATEST).unwrap());
         batch.push(Record { timestamp: 0, key: None, value, headers: Vec::new() });
         self.log.push(batch.build());
@@ -259,7 +259,7 @@ impl Kafka {
     }
 
     fn append_control(&mut self, record: ControlRecord) {
-        self.log.push(control_batch(&[record], self.end(), EPOCH, 0).unwrap());
+        self.log.push(control_batch(&[record], self.log_end_offset(), EPOCH, 0).unwrap());
         self.appended.notify_waiters();
     }
 }

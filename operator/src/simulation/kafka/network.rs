@@ -5,7 +5,7 @@ use super::{Kafka, admin_port, node::unix_time, requests};
 use crate::simulation::{
     api::{Key, SERVICES, items},
     kubelet::Sandbox,
-    world::{Shared, World},
+    world::{SharedWorld, World},
 };
 use ottla_api::names;
 use ottla_client::{admin::Identity, environment::Stream};
@@ -29,7 +29,7 @@ const HELLO: u8 = 0x16;
 /// The node at the other end of a connection.
 #[derive(Clone)]
 pub struct Peer {
-    pub world: Shared,
+    pub world: SharedWorld,
     pub cluster: String,
     pub id: i32,
 }
@@ -45,29 +45,29 @@ impl Peer {
     }
 }
 
-async fn transmit(world: &Shared) {
+async fn transmit(world: &SharedWorld) {
     let delay = {
         let mut world = world.lock();
         world.faults.partitioned_until.saturating_sub(world.now) + world.random(1, 4)
     };
     tokio::time::sleep(Duration::from_millis(delay)).await;
-    world.while_operator_runs().await;
+    world.hang_if_operator_crashed().await;
 }
 
-pub async fn connect(world: Shared, address: String) -> io::Result<Box<dyn Stream>> {
-    let (peer, is_admin) = reach(world, &address).await?;
+pub async fn connect(world: SharedWorld, address: String) -> io::Result<Box<dyn Stream>> {
+    let (peer, is_admin) = resolve(world, &address).await?;
     Ok(open(&peer.clone(), move |stream| async move { accept(&peer, is_admin, stream).await }))
 }
 
 /// Every request to an admin port has its own connection, and their handshakes would take most of the time.
 /// So a successful one is not repeated while both identities and the hour stay the same.
 pub async fn connect_admin(
-    world: Shared,
+    world: SharedWorld,
     address: String,
     name: ServerName<'static>,
     client: Identity,
 ) -> io::Result<(Box<dyn Stream>, Option<CertificateDer<'static>>)> {
-    let (peer, _) = reach(world, &address).await?;
+    let (peer, _) = resolve(world, &address).await?;
     let server = peer.with(|kafka| kafka.nodes[&peer.id].identity.clone()).ok_or(ErrorKind::NotFound)?.0;
 
     let attempt = Handshake { client, server, name, hour: unix_time().as_secs() / 3600 };
@@ -130,7 +130,7 @@ fn deliver(from: &mut Connection, to: &mut Connection) -> Option<()> {
 }
 
 /// The node at an address, and whether that is its admin port.
-async fn reach(world: Shared, address: &str) -> io::Result<(Peer, bool)> {
+async fn resolve(world: SharedWorld, address: &str) -> io::Result<(Peer, bool)> {
     transmit(&world).await;
     let (host, port) = address.rsplit_once(':').unwrap();
     let port = port.parse().unwrap();

@@ -13,7 +13,7 @@ pub struct ObjectStore {
     /// The secret access key that it accepts.
     pub key: String,
     /// Set if another cluster owns the bucket prefix: the number of its ownership record.
-    pub foreign_claim: Option<u64>,
+    pub foreign_owner: Option<u64>,
     /// Where the segments of the tiered topics are.
     pub uploaded_to: Option<String>,
 }
@@ -29,7 +29,7 @@ impl Node {
 impl Kafka {
     pub fn store_report(&self, node: &Node) -> TieringReport {
         let store = &self.object_store;
-        let state = match store.foreign_claim {
+        let state = match store.foreign_owner {
             _ if !node.config.remote_storage.is_enabled => StoreState::Off,
             _ if self.image.topics.by_name(INTERNAL_TOPICS[0]).is_none() => StoreState::Checking,
             _ if store.is_down || node.store_key.as_ref() != Some(&store.key) => StoreState::Unreachable,
@@ -39,7 +39,7 @@ impl Kafka {
 
         let message = format!("{state:?}");
         let remote_bytes = store.uploaded_to.is_some().into();
-        TieringReport { state, message, remote_bytes, takeover: store.foreign_claim, ..Default::default() }
+        TieringReport { state, message, remote_bytes, takeover: store.foreign_owner, ..Default::default() }
     }
 
     /// Whether the active controller accepts `remote.storage.enable=true`.
@@ -72,7 +72,7 @@ impl Kafka {
             .default_broker()
             .get("ottla.remote.takeover")
             .map(|value| value.parse().unwrap());
-        self.object_store.foreign_claim.take_if(|number| Some(*number) == takeover);
+        self.object_store.foreign_owner.take_if(|number| Some(*number) == takeover);
 
         for name in INTERNAL_TOPICS {
             if self.create_topic(name, 1, replicas, rng).is_ok() {

@@ -49,7 +49,7 @@ impl Kafka {
 
         let topic_id = ids::random();
         self.append(TopicRecord { name: name.into(), topic_id, ..Default::default() });
-        (0..partitions).for_each(|index| self.place(topic_id, index, replicas, rng));
+        (0..partitions).for_each(|index| self.add_partition(topic_id, index, replicas, rng));
         Ok(())
     }
 
@@ -66,7 +66,7 @@ impl Kafka {
     }
 
     /// Adds a partition. Fenced brokers are used only if there are too few others.
-    pub(super) fn place(&mut self, topic_id: Uuid, partition_id: i32, count: usize, rng: &mut Rng) {
+    pub(super) fn add_partition(&mut self, topic_id: Uuid, partition_id: i32, count: usize, rng: &mut Rng) {
         let is_active = |id: &i32| {
             self.image.active_broker(*id).is_some_and(|broker| !self.lost_epochs.contains(&broker.epoch))
         };

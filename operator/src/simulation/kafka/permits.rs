@@ -10,17 +10,17 @@ const LEASE: Ms = 30_000;
 
 #[derive(Default)]
 pub struct Permits {
-    silent_until: Ms,
+    deny_until: Ms,
     /// When each permit expires, and when the process that it is for started.
     granted: BTreeMap<i32, (Ms, Ms)>,
 }
 
 impl Permits {
     pub fn after_election(now: Ms, is_first: bool) -> Self {
-        Self { silent_until: if is_first { 0 } else { now + LEASE }, granted: BTreeMap::new() }
+        Self { deny_until: if is_first { 0 } else { now + LEASE }, granted: BTreeMap::new() }
     }
 
-    pub fn give_back(&mut self, node: i32) {
+    pub fn release(&mut self, node: i32) {
         self.granted.remove(&node);
     }
 }
@@ -36,8 +36,8 @@ impl Kafka {
         let unavailable: BTreeSet<_> =
             stopped.chain(self.permits.granted.keys().copied()).filter(|id| *id != node).collect();
         let mut blockers: Vec<_> = unavailable.iter().map(|node| Blocker::Away { node: *node }).collect();
-        if now < self.permits.silent_until && (brokers.len() > 1 || self.voter_count() > 1) {
-            blockers.push(Blocker::NewController { for_ms: self.permits.silent_until - now });
+        if now < self.permits.deny_until && (brokers.len() > 1 || self.voter_count() > 1) {
+            blockers.push(Blocker::NewController { for_ms: self.permits.deny_until - now });
         }
         let (availability_blockers, cost) = self.impact_of_stopping(node, &unavailable);
         blockers.extend(availability_blockers);
@@ -83,16 +83,16 @@ impl Kafka {
     }
 
     /// Removes permits that expired unused, or whose node has recovered.
-    pub(super) fn observe_permits(&mut self, now: Ms) {
+    pub(super) fn expire_permits(&mut self, now: Ms) {
         let mut granted = std::mem::take(&mut self.permits.granted);
         granted.retain(|id, (until, started)| match self.nodes.get(id) {
             Some(node) if node.started == *started => now < *until || node.stopping_since.is_some(),
-            _ => !self.is_back(*id),
+            _ => !self.has_recovered(*id),
         });
         self.permits.granted = granted;
     }
 
-    fn is_back(&self, id: i32) -> bool {
+    fn has_recovered(&self, id: i32) -> bool {
         let is_voter = self.voters.as_ref().is_some_and(|voters| voters.get(id).is_some());
         (self.image.broker(id).is_none() || self.serving().any(|broker| broker == id))
             && (!is_voter || self.live_voters().contains(&id))

@@ -74,7 +74,7 @@ pub async fn serve(peer: &Peer, mut stream: Box<dyn Stream>, is_tls: bool) -> io
             return Ok(());
         };
 
-        peer.world.while_operator_runs().await;
+        peer.world.hang_if_operator_crashed().await;
         stream.write_all(&response).await?;
         // TLS holds back what does not fit into the stream's buffer.
         stream.flush().await?;
@@ -83,7 +83,8 @@ pub async fn serve(peer: &Peer, mut stream: Box<dyn Stream>, is_tls: bool) -> io
 
 async fn await_records(peer: &Peer, request: &FetchRequest) {
     let partition = &request.topics[0].partitions[0];
-    let must_wait = |kafka: &Kafka| kafka.leader == Some(peer.id) && partition.fetch_offset == kafka.end();
+    let must_wait =
+        |kafka: &Kafka| kafka.leader == Some(peer.id) && partition.fetch_offset == kafka.log_end_offset();
     if let Some(appended) = peer.with(|kafka| must_wait(kafka).then(|| Arc::clone(&kafka.appended))) {
         let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
         tokio::time::timeout(wait, appended.notified()).await.ok();
@@ -122,7 +123,7 @@ impl World {
             _ => {
                 let before = kafka.image.clone();
                 let voters = kafka.voters.clone();
-                let write_response = kafka.change(key, frame, rng);
+                let write_response = kafka.handle_write(key, frame, rng);
                 let voters_changed = voters != kafka.voters;
                 self.check_kafka_change(&peer.cluster, &before, voters_changed);
                 self.operator_wrote(format!("{key:?}"));
@@ -152,7 +153,7 @@ fn log_directories(_: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
 }
 
 impl Kafka {
-    fn change(&mut self, key: ApiKey, frame: &Frame, rng: &mut Rng) -> Bytes {
+    fn handle_write(&mut self, key: ApiKey, frame: &Frame, rng: &mut Rng) -> Bytes {
         match key {
             ApiKey::CreateTopics => frame.respond(|request| self.create_topics(request, rng)),
             ApiKey::CreatePartitions => frame.respond(|request| self.create_partitions(request, rng)),
@@ -203,7 +204,7 @@ impl Kafka {
         let leader_id = self.leader.unwrap_or(-1);
         let current_leader = message!(fetch_response::LeaderIdAndEpoch { leader_id, leader_epoch: EPOCH });
         let mut partition =
-            message!(fetch_response::PartitionData { current_leader, high_watermark: self.end() });
+            message!(fetch_response::PartitionData { current_leader, high_watermark: self.log_end_offset() });
         if leader_id == id {
             let from = usize::try_from(request.topics[0].partitions[0].fetch_offset).unwrap();
             partition.records = Some(Records::from(Bytes::from(self.log[from..].concat())));
@@ -250,7 +251,7 @@ impl Kafka {
             .filter(|node| voters.get(node.id).is_none_or(|voter| voter.directory_id != node.directory));
         let mut partition = message!(describe_quorum_response::PartitionData {
             leader_id: self.leader.unwrap(),
-            high_watermark: self.end()
+            high_watermark: self.log_end_offset()
         });
         partition.current_voters = voters.iter().map(|voter| state(voter.id, voter.directory_id)).collect();
         partition.observers = observers.map(|node| state(node.id, node.directory)).collect();
@@ -329,7 +330,7 @@ impl Kafka {
                 return Err(ErrorCode::InvalidReplicationFactor);
             }
 
-            (current_count..count).for_each(|index| self.place(topic.id, index, replicas, rng));
+            (current_count..count).for_each(|index| self.add_partition(topic.id, index, replicas, rng));
             if count > current_count { Ok(()) } else { Err(ErrorCode::InvalidPartitions) }
         };
 

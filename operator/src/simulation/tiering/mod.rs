@@ -3,11 +3,11 @@
 
 use super::{
     api::{Actor, CLUSTERS, Object, SECRETS, STORES, text},
-    harness::Verdict,
+    harness::CheckResult,
     history::{History, Step},
     kafka::{Kafka, Node},
     manifests::{CLUSTER, key},
-    play::{Player, Wanted, ensure},
+    play::{DesiredResources, ScenarioDriver, ensure},
     world::World,
 };
 use crate::{certificates, cluster::spec::tiering::INTERNAL_TOPICS, metadata};
@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 pub const STORE: &str = "bucket";
 /// The tiered topic. No other step deletes it.
 pub const TOPIC: &str = "archive";
-const KEY_START: &str = "store-password-";
+const KEY_PREFIX: &str = "store-password-";
 
 #[derive(Clone, Copy, Debug)]
 pub enum StoreStep {
@@ -56,7 +56,7 @@ pub enum Mistake {
 }
 
 #[derive(Clone, Default)]
-pub struct WantedStore {
+pub struct DesiredStore {
     is_disabled: bool,
     mistake: Option<Mistake>,
     bucket: usize,
@@ -64,7 +64,7 @@ pub struct WantedStore {
     key: usize,
 }
 
-impl WantedStore {
+impl DesiredStore {
     fn has(&self, mistake: Mistake) -> bool {
         self.mistake == Some(mistake)
     }
@@ -86,7 +86,7 @@ impl WantedStore {
     }
 
     pub fn apply(&self, world: &mut World) {
-        let valid_key = format!("{KEY_START}{}", self.key);
+        let valid_key = format!("{KEY_PREFIX}{}", self.key);
         let secret_key = certificates::bytes(if self.has(Mistake::WrongKey) { "wrong" } else { &valid_key });
         world.clusters.values_mut().for_each(|kafka| kafka.object_store.key.clone_from(&valid_key));
         let secret = json!({"apiVersion": "v1", "kind": "Secret",
@@ -111,8 +111,8 @@ impl WantedStore {
     }
 }
 
-impl Player {
-    pub fn take_store_step(&mut self, step: StoreStep) -> Verdict {
+impl ScenarioDriver {
+    pub fn run_store_step(&mut self, step: StoreStep) -> CheckResult {
         if let StoreStep::Expect(type_, reason) = step {
             return self.harness.run_until(150, |world| {
                 let actual = condition(world, type_);
@@ -120,33 +120,33 @@ impl Player {
             });
         }
 
-        let desired = self.wanted.store.get_or_insert_default();
+        let desired = self.desired.store.get_or_insert_default();
         let mut world = self.harness.world.lock();
         let store = &mut world.clusters.values_mut().next().unwrap().object_store;
         match step {
-            StoreStep::Enable => self.wanted.topics.extend([(TOPIC, 1)]),
+            StoreStep::Enable => self.desired.topics.extend([(TOPIC, 1)]),
             StoreStep::Disable => desired.is_disabled = true,
             StoreStep::Make(mistake) => desired.mistake = Some(mistake),
             StoreStep::EditRegion => desired.region += 1,
             StoreStep::RotateKey => desired.key += 1,
             StoreStep::ToggleOutage => store.is_down ^= true,
-            StoreStep::ForeignClaim => store.foreign_claim = Some(42),
+            StoreStep::ForeignClaim => store.foreign_owner = Some(42),
             StoreStep::ConfirmMove => {
                 let [from, to] = [0, 1].map(|offset| format!("bucket-{}", desired.bucket + offset));
                 store.uploaded_to = store.uploaded_to.as_ref().map(|location| location.replace(&from, &to));
                 (desired.bucket, desired.mistake) = (desired.bucket + 1, None);
-                annotate_as_advised(&mut world, "Degraded", names::STORE_CHANGE);
+                set_suggested_annotation(&mut world, "Degraded", names::STORE_CHANGE);
             }
-            StoreStep::TakeOver => annotate_as_advised(&mut world, "StoreFenced", names::STORE_TAKEOVER),
+            StoreStep::TakeOver => set_suggested_annotation(&mut world, "StoreFenced", names::STORE_TAKEOVER),
             StoreStep::Expect(..) => {}
         }
 
-        world.ledger.has_disabled_tiering = desired.is_disabled;
+        world.invariants.has_disabled_tiering = desired.is_disabled;
         Ok(())
     }
 
     pub fn repair_store(&mut self) {
-        self.wanted.store.iter_mut().for_each(|store| store.mistake = None);
+        self.desired.store.iter_mut().for_each(|store| store.mistake = None);
         self.harness.world.lock().clusters.values_mut().for_each(|kafka| kafka.object_store.is_down = false);
     }
 }
@@ -159,7 +159,7 @@ fn condition(world: &World, type_: &str) -> Value {
         .unwrap_or_default()
 }
 
-fn annotate_as_advised(world: &mut World, type_: &str, annotation: &str) {
+fn set_suggested_annotation(world: &mut World, type_: &str, annotation: &str) {
     let condition = condition(world, type_);
     let (_, value) = text(&condition["message"]).split_once(&format!("{annotation}=")).unwrap();
     let patch = json!({"metadata": {"annotations": {annotation: value}}});
@@ -180,15 +180,15 @@ impl World {
 
     pub fn check_store_key_is_hidden(&mut self, object: &Object) {
         if self.kafka().is_some_and(|kafka| !kafka.object_store.key.is_empty())
-            && object.json().contains(KEY_START)
+            && object.json().contains(KEY_PREFIX)
         {
             self.violate(format!("6: {} contains the store's key", object.key));
         }
     }
 }
 
-impl Wanted {
-    pub fn check_store(&self, world: &World, kafka: &Kafka) -> Verdict {
+impl DesiredResources {
+    pub fn check_store(&self, world: &World, kafka: &Kafka) -> CheckResult {
         let statuses = ["StoreReachable", "StoreFenced"]
             .map(|type_| text(&condition(world, type_)["status"]).to_owned());
         let Some(desired) = self.store.as_ref().filter(|store| !store.is_disabled) else {

@@ -32,12 +32,12 @@ fn assert_passes(steps: &[Step]) {
 /// restarted.
 fn restarts(steps: &[Step]) -> bool {
     on_large_stack(|| {
-        let mut driver = Player::new(0, &history(&[]));
+        let mut driver = ScenarioDriver::new(0, &history(&[]));
         driver.converge().unwrap();
 
         let [before, after] = [&history(&[]).steps[..], steps].map(|steps| {
             for step in steps {
-                driver.take(*step).unwrap();
+                driver.run_step(*step).unwrap();
                 driver.apply();
             }
             driver.harness.world.lock().kafka().unwrap().nodes[&0].started

@@ -99,16 +99,16 @@ fn update_records(
         let prefix = owner.spec.prefix.as_str();
         let is_contested = overlap_count(prefix) > 1
             || records.names().any(|recorded| recorded != prefix && overlap(recorded, prefix));
-        records.confirm(prefix, name(owner), is_contested);
+        records.set_owner(prefix, name(owner), is_contested);
 
         // After a restore, some controllers remove revoked namespaces from the specs. They would disagree on
         // which specs are equal, and overwrite each other's successor records.
         let copies = tenants.iter().filter(|tenant| name(tenant) != name(owner) && tenant.spec == owner.spec);
-        let copies = copies.filter(|_| !withdrawals.may_withhold(prefix));
-        records.confirm_successor(prefix, &Vec::from_iter(copies.map(successor)));
+        let copies = copies.filter(|_| !withdrawals.has_revocations(prefix));
+        records.set_successor(prefix, &Vec::from_iter(copies.map(successor)));
     }
 
-    records.forget_unused(|prefix| {
+    records.remove_unused(|prefix| {
         owner_of(prefix, owners).is_none() && (overlap_count(prefix) > 0 || is_used(prefix, image))
     });
 }
@@ -172,7 +172,7 @@ fn same_prefix_message(
         format!("keep {old} for now, and first delete the other tenants that overlap it")
     } else if tenant.spec != owner.spec {
         format!("keep {old} for now, and first give this one the same spec")
-    } else if RestoredWithdrawals::read(image).may_withhold(prefix) {
+    } else if RestoredWithdrawals::read(image).has_revocations(prefix) {
         format!("annotate this one with {OWNER}={}, and then delete {old}", name(tenant))
     } else {
         format!("delete {old}, and this one takes over")

@@ -15,11 +15,11 @@ fn image() -> MetadataImage {
     world.image
 }
 
-fn claiming(name: &str, age: i64, prefix: &str) -> KafkaTenant {
+fn tenant_with_prefix(name: &str, age: i64, prefix: &str) -> KafkaTenant {
     tenant(name, age, &json!({"prefix": prefix}))
 }
 
-fn in_effect(tenant: &KafkaTenant) -> KafkaTenant {
+fn with_active_status(tenant: &KafkaTenant) -> KafkaTenant {
     let status = KafkaTenantStatus { usage: Some(TenantUsage::default()), ..KafkaTenantStatus::default() };
     KafkaTenant { status: Some(status), ..tenant.clone() }
 }
@@ -35,26 +35,26 @@ fn reconcile(tenants: &[&KafkaTenant], image: &mut MetadataImage) -> Vec<String>
 fn a_rejected_tenant_gets_the_prefix_only_with_the_annotation() {
     for prefix in ["red.", "red_", "red.eu."] {
         let image = &mut image();
-        let red = claiming("red", 1, "red.");
-        let mut ads = claiming("ads", 2, prefix);
-        assert_eq!(reconcile(&[&in_effect(&red), &ads], image), ["red"]);
+        let red = tenant_with_prefix("red", 1, "red.");
+        let mut ads = tenant_with_prefix("ads", 2, prefix);
+        assert_eq!(reconcile(&[&with_active_status(&red), &ads], image), ["red"]);
 
         assert!(reconcile(&[], image).is_empty());
         assert!(reconcile(&[&ads], image).is_empty());
-        assert_eq!(reconcile(&[&in_effect(&ads), &red], image), ["red"]);
+        assert_eq!(reconcile(&[&with_active_status(&ads), &red], image), ["red"]);
 
         ads.annotations_mut().insert(OWNER.into(), "red".into());
         assert!(reconcile(&[&ads], image).is_empty(), "the annotation was copied");
         ads.annotations_mut().insert(OWNER.into(), "ads".into());
         assert_eq!(reconcile(&[&ads, &red], image), ["red"]);
         assert_eq!(reconcile(&[&ads], image), ["ads"]);
-        assert_eq!(reconcile(&[&claiming("ads", 0, prefix), &red], image), ["ads"]);
+        assert_eq!(reconcile(&[&tenant_with_prefix("ads", 0, prefix), &red], image), ["ads"]);
     }
 }
 
 #[test]
 fn used_prefix_without_an_owner_record_is_ambiguous_and_keeps_its_partition_limit() {
-    let tenants = vec![claiming("ads", 2, "red."), claiming("red", 1, "red.")];
+    let tenants = vec![tenant_with_prefix("ads", 2, "red."), tenant_with_prefix("red", 1, "red.")];
     let grants = Grants::new(&secured_cluster(), tenants, &image());
 
     assert_eq!(grants.tenants().count(), 0);
@@ -66,15 +66,15 @@ fn used_prefix_without_an_owner_record_is_ambiguous_and_keeps_its_partition_limi
 
 #[test]
 fn a_rejected_tenant_blocks_no_third_tenant() {
-    let us = in_effect(&claiming("us", 1, "red.us."));
-    let tenants = [&claiming("all", 3, "red."), &claiming("eu", 2, "red.eu."), &us];
+    let us = with_active_status(&tenant_with_prefix("us", 1, "red.us."));
+    let tenants = [&tenant_with_prefix("all", 3, "red."), &tenant_with_prefix("eu", 2, "red.eu."), &us];
     assert_eq!(reconcile(&tenants, &mut image()), ["eu", "us"]);
 }
 
 #[test]
 fn renamed_tenant_keeps_its_prefix_and_the_owner_record_is_removed() {
     let image = &mut image();
-    let old = in_effect(&claiming("red", 1, "red."));
+    let old = with_active_status(&tenant_with_prefix("red", 1, "red."));
     let new = tenant("team-red", 0, &json!({"prefix": "red.", "namespaces": ["red"]}));
     assert_eq!(reconcile(&[&old, &new], image), ["red"]);
 
@@ -87,8 +87,8 @@ fn copy_does_not_take_over_if_the_owners_spec_has_changed_since() {
     let image = &mut image();
     let spec = json!({"prefix": "red.", "namespaces": ["red", "jobs"]});
     let copy = tenant("copy", 0, &spec);
-    reconcile(&[&in_effect(&tenant("red", 1, &spec)), &copy], image);
-    reconcile(&[&claiming("red", 1, "red."), &copy], image);
+    reconcile(&[&with_active_status(&tenant("red", 1, &spec)), &copy], image);
+    reconcile(&[&tenant_with_prefix("red", 1, "red."), &copy], image);
 
     assert!(reconcile(&[&copy], image).is_empty());
 }
@@ -98,11 +98,14 @@ fn deleting_the_owner_is_advised_only_if_the_renamed_tenant_takes_over() {
     let copy = |name: &str| tenant(name, 0, &json!({"prefix": "red.", "namespaces": ["red"]}));
     for (mut tenants, advice) in [
         (vec![copy("new")], "delete red, and this one takes over"),
-        (vec![claiming("new", 0, "red.")], "keep red for now, and first give this one the same spec"),
+        (
+            vec![tenant_with_prefix("new", 0, "red.")],
+            "keep red for now, and first give this one the same spec",
+        ),
         (vec![copy("new"), copy("other")], "keep red for now, and first delete the other tenants"),
-        (vec![claiming("new", 0, "red.eu.")], "create it again with another prefix"),
+        (vec![tenant_with_prefix("new", 0, "red.eu.")], "create it again with another prefix"),
     ] {
-        tenants.push(in_effect(&claiming("red", 1, "red.")));
+        tenants.push(with_active_status(&tenant_with_prefix("red", 1, "red.")));
         let grants = Grants::new(&secured_cluster(), tenants, &image());
 
         let (_, message) = &grants.overlapping[0];

@@ -31,7 +31,7 @@ use kube::{
         watcher::Event,
     },
 };
-use ottla_api::{Guarded, KafkaTopic};
+use ottla_api::{GuardedCluster, KafkaTopic};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::{
@@ -59,7 +59,7 @@ const SUSPENSION_PERIOD: Duration = Duration::from_secs(300);
 /// the initial sync.
 pub async fn run(
     context: Arc<Context>,
-    clusters: Vec<Store<Guarded>>,
+    clusters: Vec<Store<GuardedCluster>>,
     watches: Watches,
     leadership: Leadership,
     caches_synced: Arc<AtomicBool>,
@@ -83,7 +83,7 @@ pub async fn run(
 
 struct Controller {
     context: Arc<Context>,
-    clusters: Vec<Store<Guarded>>,
+    clusters: Vec<Store<GuardedCluster>>,
     clusters_synced: bool,
     topics: TopicStore,
     watches: Watches,
@@ -92,17 +92,17 @@ struct Controller {
     unsynced_scopes: BTreeSet<Option<String>>,
     /// Set while topic reconciliation is suspended because of low memory.
     suspended_since: Option<Instant>,
-    events: usize,
+    event_count: usize,
     states: HashMap<ClusterKey, TopicState>,
-    writes: Arc<Semaphore>,
+    write_permits: Arc<Semaphore>,
     reports: FuturesUnordered<BoxFuture<'static, ()>>,
-    is_warm: Arc<AtomicBool>,
+    caches_synced: Arc<AtomicBool>,
 }
 
 impl Controller {
     fn new(
         context: Arc<Context>,
-        clusters: Vec<Store<Guarded>>,
+        clusters: Vec<Store<GuardedCluster>>,
         watches: Watches,
         caches_synced: Arc<AtomicBool>,
     ) -> Self {
@@ -114,11 +114,11 @@ impl Controller {
             watches,
             unsynced_scopes: BTreeSet::new(),
             suspended_since: None,
-            events: 0,
+            event_count: 0,
             states: HashMap::new(),
-            writes: Arc::new(Semaphore::new(status::MAX_CONCURRENT_WRITES)),
+            write_permits: Arc::new(Semaphore::new(status::MAX_CONCURRENT_WRITES)),
             reports: FuturesUnordered::new(),
-            is_warm: caches_synced,
+            caches_synced,
         }
     }
 
@@ -129,10 +129,10 @@ impl Controller {
         self.watches.start();
     }
 
-    fn update_warm(&self) {
+    fn update_readiness(&self) {
         // An operator that has suspended topics still manages clusters, so it counts as ready.
         if self.clusters_synced && (self.unsynced_scopes.is_empty() || self.suspended_since.is_some()) {
-            self.is_warm.store(true, Ordering::Release);
+            self.caches_synced.store(true, Ordering::Release);
         }
     }
 
@@ -148,7 +148,7 @@ impl Controller {
             .filter(|image| cluster.as_ref().is_some_and(|cluster| !ownership::is_restoring(cluster, image)));
         let grants = cluster.as_ref().zip(image.as_deref()).and_then(|(cluster, image)| {
             let mut tenants = self.context.tenants.of(key)?;
-            withdrawals::withhold(&mut tenants, image);
+            withdrawals::remove_revoked_namespaces(&mut tenants, image);
             Some(Grants::new(cluster, tenants, image))
         });
 
@@ -160,7 +160,7 @@ impl Controller {
             topics: self.topics.of(key),
             deleted,
             has_unreadable: self.topics.has_unreadable(&key.namespace),
-            writes: Arc::clone(&self.writes),
+            write_permits: Arc::clone(&self.write_permits),
             now: self.context.triggers.now(),
         }
     }
@@ -181,8 +181,8 @@ impl Controller {
             }
         }
 
-        self.events += 1;
-        if self.events.is_multiple_of(MEMORY_CHECK_EVENTS) {
+        self.event_count += 1;
+        if self.event_count.is_multiple_of(MEMORY_CHECK_EVENTS) {
             self.check_memory(MemoryUsage::now());
         }
     }
@@ -257,13 +257,17 @@ impl BatchController for Controller {
     }
 
     fn finish(&mut self, finished: TopicReconcileResult) {
-        let TopicReconcileResult { key, state, seen, progress, requeue_after } = finished;
+        let TopicReconcileResult { key, state, topic_count, progress, requeue_after } = finished;
         for (topic, uid, status_digest) in progress.written {
             self.topics.set_status_digest(&key, &topic, &uid, status_digest);
         }
 
         let count = self.topics.count(&key);
-        self.context.metrics.topics.set_counts(&key, count, progress.pending + count.saturating_sub(seen));
+        self.context.metrics.topics.set_counts(
+            &key,
+            count,
+            progress.pending + count.saturating_sub(topic_count),
+        );
 
         if let Some(delay) = requeue_after {
             self.context.triggers.schedule(key.clone(), delay);
@@ -282,12 +286,12 @@ impl BatchController for Controller {
 
     async fn on_event(&mut self, (scope, event): Self::Event) {
         self.handle_watch_event(&scope, event);
-        self.update_warm();
+        self.update_readiness();
     }
 
     fn on_synced(&mut self) {
         self.clusters_synced = true;
-        self.update_warm();
+        self.update_readiness();
     }
 
     fn on_resync(&mut self) {
@@ -298,7 +302,7 @@ impl BatchController for Controller {
 
     fn on_tick(&mut self) {
         self.check_memory(MemoryUsage::now());
-        self.update_warm();
+        self.update_readiness();
     }
 }
 

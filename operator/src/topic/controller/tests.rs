@@ -25,7 +25,7 @@ async fn low_memory_suspends_topics_but_the_operator_stays_ready() {
     controller.check_memory(MemoryUsage { used: 90, limit: Some(100) });
     assert!(controller.topics.is_empty() && !controller.is_ready());
     controller.on_synced();
-    assert!(controller.is_warm.load(Ordering::Acquire), "readiness depends only on the cluster watch");
+    assert!(controller.caches_synced.load(Ordering::Acquire), "readiness depends only on the cluster watch");
 
     controller.suspended_since = Instant::now().checked_sub(SUSPENSION_PERIOD);
     controller.check_memory(MemoryUsage { used: 60, limit: Some(100) });

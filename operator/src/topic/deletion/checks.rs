@@ -5,7 +5,7 @@ use super::{
     record::DeletionRecord,
 };
 use crate::{
-    cluster::observe::permitted,
+    cluster::observe::ignore_forbidden,
     topic::{reconcile::TopicReconciler, resource::WatchedTopic, tenancy},
 };
 use k8s_openapi::{
@@ -15,7 +15,7 @@ use kube::{Api, ResourceExt, api::ListParams, core::PartialObjectMeta};
 use ottla_api::{KafkaCluster, KafkaTenant};
 use std::collections::{BTreeMap, BTreeSet};
 
-const PAGE: u32 = 500;
+const PAGE_SIZE: u32 = 500;
 
 /// The state of the CRD, the namespaces and the cluster.
 pub async fn deletion_context(
@@ -30,8 +30,8 @@ pub async fn deletion_context(
         Api::namespaced(client.clone(), &input.key.namespace);
 
     // The outer `None` means forbidden, as in an installation without a ClusterRole.
-    let crd = permitted(crds.get_opt("kafkatopics.ottla.dev").await)?.map(active_uid);
-    let namespace = permitted(namespaces.get_opt(&input.key.namespace).await)?.map(active_uid);
+    let crd = ignore_forbidden(crds.get_opt("kafkatopics.ottla.dev").await)?.map(active_uid);
+    let namespace = ignore_forbidden(namespaces.get_opt(&input.key.namespace).await)?.map(active_uid);
     let tenant = match tenant_namespace {
         Some(name) => {
             // Detects that the watch cache still has `KafkaTopic`s from before the namespace was deleted and
@@ -43,7 +43,7 @@ pub async fn deletion_context(
                     .iter()
                     .any(|topic| topic.tenant_namespace() == Some(name) && topic.created < created)
             };
-            permitted(namespaces.get_opt(name).await)?
+            ignore_forbidden(namespaces.get_opt(name).await)?
                 .map(|live_namespace| active_uid(live_namespace.filter(|object| !is_outdated(object))))
         }
         None => None,
@@ -74,7 +74,7 @@ fn active_uid<K>(object: Option<PartialObjectMeta<K>>) -> Option<String> {
 /// Whether no `KafkaTopic` refers to the `topics` that are to be deleted, and the watch has missed no
 /// deletion. A lagging watch can make a mass deletion look small, or miss that the namespace was first
 /// removed from its tenant.
-pub async fn are_gone(
+pub async fn verify_resources_deleted(
     reconciler: &TopicReconciler<'_>,
     tenant_namespace: Option<&str>,
     record: &DeletionRecord,
@@ -99,7 +99,7 @@ pub async fn are_gone(
         cached_names.filter(|name| !record.held.contains(*name)).collect();
     let tenant_namespaces = tenants.values().flat_map(|tenant| &tenant.spec.namespaces);
     for namespace in tenant_namespaces.chain([&cluster.namespace]).collect::<BTreeSet<_>>() {
-        let Some(names) = claimed_in(reconciler, namespace, tenant_namespace).await? else {
+        let Some(names) = list_topic_names(reconciler, namespace, tenant_namespace).await? else {
             return Ok(false);
         };
         if names.iter().any(|name| topics.contains(name.as_str())) {
@@ -115,7 +115,7 @@ pub async fn are_gone(
 
 /// The topic names of the `KafkaTopic`s in `namespace`. `None` if one does not parse, or if listing is
 /// forbidden in `source`, the namespace whose topics are to be deleted.
-async fn claimed_in(
+async fn list_topic_names(
     reconciler: &TopicReconciler<'_>,
     namespace: &str,
     source: Option<&str>,
@@ -123,7 +123,7 @@ async fn claimed_in(
     let cluster = &reconciler.input.key;
     let grants = reconciler.input.grants.as_ref();
     let api: Api<WatchedTopic> = Api::namespaced(reconciler.context.writer.client().clone(), namespace);
-    let mut page = ListParams::default().fields(&format!("spec.cluster={}", cluster.name)).limit(PAGE);
+    let mut page = ListParams::default().fields(&format!("spec.cluster={}", cluster.name)).limit(PAGE_SIZE);
 
     let mut names = Vec::new();
     loop {

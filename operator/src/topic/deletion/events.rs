@@ -13,11 +13,11 @@ use std::collections::BTreeSet;
 const LOG_TARGET: &str = "ottla_operator::topic::deletion_events";
 
 /// The maximum number of topics listed in an event.
-const NAMED: usize = 5;
+const MAX_LISTED_TOPICS: usize = 5;
 
 pub async fn report_retained(cluster: &KafkaCluster, topics: &BTreeSet<String>, context: &Context) {
-    let topic_list = topics.iter().take(NAMED).map(String::as_str).collect::<Vec<_>>().join(", ");
-    let more = if topics.len() > NAMED { " and others" } else { "" };
+    let topic_list = topics.iter().take(MAX_LISTED_TOPICS).map(String::as_str).collect::<Vec<_>>().join(", ");
+    let more = if topics.len() > MAX_LISTED_TOPICS { " and others" } else { "" };
     let note = format!(
         "kept {} topic(s) without a KafkaTopic, because the KafkaCluster or the CRD was re-created, or a tenant's namespace was deleted: {topic_list}{more}. Apply their KafkaTopics to manage them again",
         topics.len()
@@ -26,7 +26,7 @@ pub async fn report_retained(cluster: &KafkaCluster, topics: &BTreeSet<String>, 
     report::event(context, &cluster.object_ref(&()), EventType::Normal, "TopicsRetained", note).await;
 }
 
-pub async fn report_held(
+pub async fn report_confirmation_required(
     cluster: &KafkaCluster,
     topics: &BTreeSet<String>,
     confirmation: &str,
@@ -80,8 +80,8 @@ pub async fn report_deleted(cluster: &KafkaCluster, topics: &[&str], context: &C
     let note = match topics {
         [topic] => format!("deleted topic {topic}, because its KafkaTopic was deleted"),
         _ => {
-            let topic_list = topics.iter().take(NAMED).copied().collect::<Vec<_>>().join(", ");
-            let more = if topics.len() > NAMED { " and others" } else { "" };
+            let topic_list = topics.iter().take(MAX_LISTED_TOPICS).copied().collect::<Vec<_>>().join(", ");
+            let more = if topics.len() > MAX_LISTED_TOPICS { " and others" } else { "" };
             format!(
                 "deleted {} topics, because their KafkaTopics were deleted: {topic_list}{more}",
                 topics.len()

@@ -13,9 +13,9 @@ pub mod record;
 mod record_maps;
 
 use self::{
-    events::{report_deleted, report_deletion_rejected, report_held, report_retained},
+    events::{report_confirmation_required, report_deleted, report_deletion_rejected, report_retained},
     final_policies::FinalPolicies,
-    plan::{Confirmed, DeletionContext, DeletionPlan, GoneSince, SETTLE},
+    plan::{ConfirmedDeletion, DeletionContext, DeletionPlan, MissingSince, SETTLE_PERIOD},
     record::DeletionRecord,
     record_maps::RecordMaps,
 };
@@ -44,9 +44,9 @@ pub struct DeletionState {
     /// The last policy of the topics whose resource's deletion was observed.
     pub final_policies: FinalPolicies,
     /// Topics whose resources are gone.
-    gone: GoneSince,
+    missing_since: MissingSince,
     /// The topics whose deletion the user has confirmed, but that are not deleted yet.
-    confirmed: Confirmed,
+    confirmed: ConfirmedDeletion,
     /// Topics whose deletion the brokers rejected, with the time of the attempt.
     rejected_at: BTreeMap<String, Duration>,
     /// The record as last written.
@@ -118,14 +118,14 @@ struct RecordChanges {
     /// Topics that must no longer be deleted through this record.
     remove: Vec<String>,
     /// Whether any topic in the record has no `KafkaTopic` that manages it.
-    is_missing: bool,
+    has_orphans: bool,
 }
 
 impl RecordReconciler<'_> {
     /// The resource that controls the deletion of a recorded topic. A resource that has not taken effect does
     /// not qualify. The topic is then treated as an unobserved deletion, and held until a resource is
     /// applied.
-    fn manager(&self, name: &str, record: &DeletionRecord) -> Option<&Topic> {
+    fn managing_resource(&self, name: &str, record: &DeletionRecord) -> Option<&Topic> {
         let TopicSnapshot { claims, image, .. } = self.snapshot;
         let claim = claims.get(name)?;
         let id = record.topics.get(name)?;
@@ -135,7 +135,7 @@ impl RecordReconciler<'_> {
 
         let was_in_effect = !record.held.contains(name) && adoption::is_managed(claim.owner, *id);
         let is_in_effect = was_in_effect || self.snapshot.is_applied(name, claim.owner);
-        (is_in_effect && claim.has_manager(image)).then_some(claim.owner)
+        (is_in_effect && claim.is_managed_by_owner(image)).then_some(claim.owner)
     }
 
     fn changes(&self, record: &DeletionRecord, deleted: &FinalPolicies) -> RecordChanges {
@@ -144,7 +144,7 @@ impl RecordReconciler<'_> {
         let mut changes = RecordChanges::default();
 
         for name in record.topics.keys() {
-            let owner = self.manager(name, record);
+            let owner = self.managing_resource(name, record);
             let policy = owner.map(|owner| owner.deletion_policy).or_else(|| deleted.get(name).copied());
             let is_granted = |namespace| {
                 self.reconciler.input.grants.iter().any(|grants| grants.find(namespace, name).is_some())
@@ -153,7 +153,7 @@ impl RecordReconciler<'_> {
             if policy == Some(DeletionPolicy::Retain) || has_moved || !namespace.is_none_or(is_granted) {
                 changes.remove.push(name.clone());
             }
-            changes.is_missing |= owner.is_none();
+            changes.has_orphans |= owner.is_none();
         }
 
         for owner in self.owners.iter().filter(|owner| owner.deletion_policy == DeletionPolicy::Delete) {
@@ -181,9 +181,9 @@ impl RecordReconciler<'_> {
         };
 
         // Reset the timer of a recreated resource, in case it is deleted again.
-        state
-            .gone
-            .retain(|name, _| before.topics.contains_key(name) && self.manager(name, &before).is_none());
+        state.missing_since.retain(|name, _| {
+            before.topics.contains_key(name) && self.managing_resource(name, &before).is_none()
+        });
         state.final_policies.retain(|name, _| before.topics.contains_key(name));
 
         let changes = self.changes(&before, &state.final_policies);
@@ -199,13 +199,19 @@ impl RecordReconciler<'_> {
         let mut record = before.clone();
         changes.remove.iter().for_each(|name| _ = record.topics.remove(name));
         let deletion_context = self.deletion_context(&record, state).await?;
-        let managed_topics =
-            record.topics.keys().filter(|name| self.manager(name, &record).is_some()).cloned().collect();
+        let managed_topics = record
+            .topics
+            .keys()
+            .filter(|name| self.managing_resource(name, &record).is_some())
+            .cloned()
+            .collect();
         let mut decision =
-            plan::decide(&record, &managed_topics, &deletion_context, &mut state.gone, input.now);
-        decision.spare(|name| claims.contains_key(name));
-        state.confirmed =
-            Confirmed { value: deletion_context.confirmed.clone(), topics: decision.confirmed.clone() };
+            plan::decide(&record, &managed_topics, &deletion_context, &mut state.missing_since, input.now);
+        decision.block_referenced(|name| claims.contains_key(name));
+        state.confirmed = ConfirmedDeletion {
+            value: deletion_context.confirmed.clone(),
+            topics: decision.confirmed.clone(),
+        };
 
         match deletion_context.is_terminating() {
             true => record.clone_from(&before),
@@ -213,16 +219,16 @@ impl RecordReconciler<'_> {
         }
         self.maps.save(&before, &record).await?;
 
-        if !decision.forget.is_empty() {
-            report_retained(cluster, &decision.forget, context).await;
+        if !decision.untrack.is_empty() {
+            report_retained(cluster, &decision.untrack, context).await;
         }
         if let Some(value) = &decision.confirmation {
-            report_held(cluster, &decision.hold, value, &deletion_context, context).await;
+            report_confirmation_required(cluster, &decision.hold, value, &deletion_context, context).await;
         }
 
         let requeue_after = self.delete(&mut record, &decision, state).await?;
         state.record = Some(record);
-        Ok(requeue_after.or_else(|| decision.requeue.then_some(SETTLE)))
+        Ok(requeue_after.or_else(|| decision.requeue.then_some(SETTLE_PERIOD)))
     }
 
     async fn deletion_context(
@@ -236,7 +242,7 @@ impl RecordReconciler<'_> {
             deletion_context.already_confirmed.clone_from(&state.confirmed.topics);
         }
 
-        let missing = record.topics.keys().filter(|name| self.manager(name, record).is_none());
+        let missing = record.topics.keys().filter(|name| self.managing_resource(name, record).is_none());
         let missing = missing.filter(|_| !Bug::RestoreDeletesTopic.is_injected());
         deletion_context.unobserved =
             missing.filter(|name| !state.final_policies.contains_key(*name)).cloned().collect();
@@ -269,8 +275,8 @@ impl RecordReconciler<'_> {
         if input.has_unreadable || (input.grants.is_none() && has_pending_resource()) {
             return Ok(None);
         }
-        if !checks::are_gone(reconciler, self.maps.tenant_namespace, record, &names).await? {
-            return Ok(Some(SETTLE));
+        if !checks::verify_resources_deleted(reconciler, self.maps.tenant_namespace, record, &names).await? {
+            return Ok(Some(SETTLE_PERIOD));
         }
 
         let before = record.clone();
@@ -298,7 +304,7 @@ fn update(
     record.cluster.clone_from(&deletion_context.cluster);
     record.crd = deletion_context.crd.clone().or(record.crd.take());
     record.namespace = deletion_context.namespace.clone().or(record.namespace.take());
-    record.topics.retain(|name, _| !decision.forget.contains(name));
+    record.topics.retain(|name, _| !decision.untrack.contains(name));
     record.topics.extend(new);
     record.held = decision.hold.iter().filter(|name| record.topics.contains_key(*name)).cloned().collect();
 }
@@ -320,7 +326,7 @@ async fn delete_batch(
             Some(Ok(())) => {
                 record.topics.remove(*name);
                 record.held.remove(*name);
-                state.gone.remove(*name);
+                state.missing_since.remove(*name);
                 deleted.push(name.as_str());
             }
             Some(Err(error)) if error.is_permanent() => {

@@ -18,7 +18,7 @@ use std::{
 };
 
 /// Resources that disappear within this time of each other are treated as one deletion.
-pub const SETTLE: Duration = Duration::from_secs(3);
+pub const SETTLE_PERIOD: Duration = Duration::from_secs(3);
 /// A topic whose resource has been gone this long is deleted even if other resources keep disappearing. A
 /// mass deletion of thousands of resources finishes sooner.
 const MAX_SETTLE_WAIT: Duration = Duration::from_secs(900);
@@ -58,7 +58,7 @@ impl DeletionContext {
     }
 
     /// Whether `record` was written under this cluster and, if they can be read, this CRD and namespace.
-    fn is_origin_of(&self, record: &DeletionRecord) -> bool {
+    fn matches_uids_of(&self, record: &DeletionRecord) -> bool {
         (record.cluster == self.cluster || Bug::RestoreDeletesTopic.is_injected())
             && (self.crd.is_none() || record.crd == self.crd)
             && (self.namespace.is_none() || record.namespace == self.namespace)
@@ -75,7 +75,7 @@ pub struct DeletionPlan {
     pub confirmed: BTreeSet<String>,
     /// Topics to remove from the record but retain in Kafka, because they were recorded under another
     /// cluster, CRD or namespace.
-    pub forget: BTreeSet<String>,
+    pub untrack: BTreeSet<String>,
     /// Topics whose deletion is blocked until a user confirms it with [`Self::confirmation`].
     pub hold: BTreeSet<String>,
     /// The value of [`CONFIRM`] that confirms the deletion of the held topics.
@@ -86,7 +86,7 @@ pub struct DeletionPlan {
 
 impl DeletionPlan {
     /// Blocks the deletion, even if confirmed, of topics that have a `KafkaTopic` that is not applied yet.
-    pub fn spare(&mut self, has_resource: impl Fn(&str) -> bool) {
+    pub fn block_referenced(&mut self, has_resource: impl Fn(&str) -> bool) {
         self.hold.extend(self.delete.keys().filter(|name| has_resource(name)).cloned());
         self.delete.retain(|name, _| !has_resource(name));
         self.confirmed.retain(|name| !has_resource(name));
@@ -98,12 +98,12 @@ impl DeletionPlan {
 }
 
 /// When each topic's resource was first seen to be gone, as a time since any fixed point.
-pub type GoneSince = BTreeMap<String, Duration>;
+pub type MissingSince = BTreeMap<String, Duration>;
 
 /// Topics whose deletion was confirmed and is not finished. A large deletion takes several reconciliations,
 /// and the confirmation does not match the topics that remain after the first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Confirmed {
+pub struct ConfirmedDeletion {
     /// The value of [`CONFIRM`]. Changing or removing it withdraws the confirmation.
     pub value: Option<String>,
     /// The topics' names.
@@ -118,7 +118,7 @@ pub fn decide(
     record: &DeletionRecord,
     managed: &BTreeSet<String>,
     context: &DeletionContext,
-    missing_since: &mut GoneSince,
+    missing_since: &mut MissingSince,
     now: Duration,
 ) -> DeletionPlan {
     let missing = record.topics.iter().filter(|(name, _)| !managed.contains(*name));
@@ -131,8 +131,8 @@ pub fn decide(
     if context.is_terminating() {
         return DeletionPlan { hold: record.held.clone(), ..DeletionPlan::default() };
     }
-    if !context.is_origin_of(record) {
-        return DeletionPlan { forget: missing.into_keys().collect(), ..DeletionPlan::default() };
+    if !context.matches_uids_of(record) {
+        return DeletionPlan { untrack: missing.into_keys().collect(), ..DeletionPlan::default() };
     }
 
     let (confirmed, missing): (Topics, Topics) =
@@ -146,16 +146,23 @@ pub fn decide(
     // Hold them immediately. Some resources could return during the settle period, and the rest would then no
     // longer look like a mass deletion.
     let mut decision = if (are_all_missing && pending.len() > 1) || is_over_limit || context.is_forbidden {
-        release(held.into_iter().chain(pending).collect(), Topics::new(), context)
+        plan_with_confirmation(held.into_iter().chain(pending).collect(), Topics::new(), context)
     } else {
         let (unobserved, pending): (Topics, Topics) =
             pending.into_iter().partition(|(name, _)| context.unobserved.contains(name));
-        settle(held.into_iter().chain(unobserved).collect(), pending, context, missing_since, now)
+        plan_after_settling(
+            held.into_iter().chain(unobserved).collect(),
+            pending,
+            context,
+            missing_since,
+            now,
+        )
     };
 
     // The confirmation value changes with every deleted resource, so publish it only after the deletions
     // stop.
-    let is_recent = |name| missing_since.get(name).is_some_and(|since| now.saturating_sub(*since) < SETTLE);
+    let is_recent =
+        |name| missing_since.get(name).is_some_and(|since| now.saturating_sub(*since) < SETTLE_PERIOD);
     if !are_all_missing && (is_over_limit || context.is_forbidden) && decision.hold.iter().any(is_recent) {
         (decision.confirmation, decision.requeue) = (None, true);
     }
@@ -166,27 +173,27 @@ pub fn decide(
 }
 
 /// Deletes the `pending` topics once resources have stopped disappearing.
-fn settle(
+fn plan_after_settling(
     held: Topics,
     pending: Topics,
     context: &DeletionContext,
-    missing_since: &GoneSince,
+    missing_since: &MissingSince,
     now: Duration,
 ) -> DeletionPlan {
     let since =
         || missing_since.iter().filter(|(name, _)| pending.contains_key(*name)).map(|(_, since)| *since);
     let has_elapsed = |from: Option<Duration>, time| from.is_none_or(|from| now.saturating_sub(from) >= time);
-    if !has_elapsed(since().max(), SETTLE) && !has_elapsed(since().min(), MAX_SETTLE_WAIT) {
+    if !has_elapsed(since().max(), SETTLE_PERIOD) && !has_elapsed(since().min(), MAX_SETTLE_WAIT) {
         return DeletionPlan { hold: held.into_keys().collect(), requeue: true, ..DeletionPlan::default() };
     }
 
-    let is_settled = |name: &str| has_elapsed(missing_since.get(name).copied(), SETTLE);
+    let is_settled = |name: &str| has_elapsed(missing_since.get(name).copied(), SETTLE_PERIOD);
     let (settled, others): (Topics, Topics) = pending.into_iter().partition(|(name, _)| is_settled(name));
-    DeletionPlan { requeue: !others.is_empty(), ..release(held, settled, context) }
+    DeletionPlan { requeue: !others.is_empty(), ..plan_with_confirmation(held, settled, context) }
 }
 
 /// Deletes the `deletable` topics, and also the `held` ones if exactly that set is confirmed.
-fn release(held: Topics, mut deletable: Topics, context: &DeletionContext) -> DeletionPlan {
+fn plan_with_confirmation(held: Topics, mut deletable: Topics, context: &DeletionContext) -> DeletionPlan {
     let confirmation = (!held.is_empty()).then(|| confirmation(&held));
     if confirmation.is_some() && context.confirmed == confirmation {
         let confirmed = held.keys().cloned().collect();
@@ -224,7 +231,7 @@ mod tests {
         DeletionRecord { crd: Some(CRD_UID.into()), topics, ..DeletionRecord::default() }
     }
 
-    fn live(names: &[&str]) -> BTreeSet<String> {
+    fn name_set(names: &[&str]) -> BTreeSet<String> {
         names.iter().map(|n| (*n).to_owned()).collect()
     }
 
@@ -233,17 +240,21 @@ mod tests {
     }
 
     /// Decides at second 0 and again long after the resources have settled.
-    fn settled(record: &DeletionRecord, live: &BTreeSet<String>, context: &DeletionContext) -> DeletionPlan {
-        let mut gone = GoneSince::new();
+    fn settled_plan(
+        record: &DeletionRecord,
+        live: &BTreeSet<String>,
+        context: &DeletionContext,
+    ) -> DeletionPlan {
+        let mut gone = MissingSince::new();
         decide(record, live, context, &mut gone, Duration::ZERO);
-        decide(record, live, context, &mut gone, SETTLE * 2)
+        decide(record, live, context, &mut gone, SETTLE_PERIOD * 2)
     }
 
     #[test]
     fn deletes_the_topic_of_a_deleted_resource_after_the_settle_period() {
         let record = record(&["a", "b"]);
-        let live = live(&["b"]);
-        let mut gone = GoneSince::new();
+        let live = name_set(&["b"]);
+        let mut gone = MissingSince::new();
 
         let first = decide(&record, &live, &stable_context(), &mut gone, Duration::from_secs(100));
         assert!(first.requeue && first.delete.is_empty());
@@ -255,10 +266,10 @@ mod tests {
     #[test]
     fn a_resource_recreated_in_time_keeps_its_topic() {
         let record = record(&["a", "b"]);
-        let mut gone = GoneSince::new();
-        decide(&record, &live(&["b"]), &stable_context(), &mut gone, Duration::ZERO);
+        let mut gone = MissingSince::new();
+        decide(&record, &name_set(&["b"]), &stable_context(), &mut gone, Duration::ZERO);
         assert_eq!(
-            decide(&record, &live(&["a", "b"]), &stable_context(), &mut gone, SETTLE * 9),
+            decide(&record, &name_set(&["a", "b"]), &stable_context(), &mut gone, SETTLE_PERIOD * 9),
             DeletionPlan::default()
         );
         assert!(gone.is_empty());
@@ -266,78 +277,81 @@ mod tests {
 
     #[test]
     fn the_only_topic_can_be_deleted() {
-        assert_eq!(settled(&record(&["a"]), &live(&[]), &stable_context()).delete.len(), 1);
+        assert_eq!(settled_plan(&record(&["a"]), &name_set(&[]), &stable_context()).delete.len(), 1);
     }
 
     #[test]
     fn a_topic_that_is_not_recorded_is_never_deleted() {
-        assert_eq!(settled(&record(&[]), &live(&["x"]), &stable_context()), DeletionPlan::default());
+        assert_eq!(settled_plan(&record(&[]), &name_set(&["x"]), &stable_context()), DeletionPlan::default());
     }
 
     #[test]
     fn a_mass_deletion_is_held_until_exactly_that_set_is_confirmed() {
         let record = record(&["a", "b", "c"]);
-        let held = settled(&record, &live(&[]), &stable_context());
+        let held = settled_plan(&record, &name_set(&[]), &stable_context());
         assert!(held.delete.is_empty());
 
         let confirmed = DeletionContext { confirmed: held.confirmation, ..stable_context() };
-        assert_eq!(settled(&record, &live(&[]), &confirmed).delete.len(), 3);
+        assert_eq!(settled_plan(&record, &name_set(&[]), &confirmed).delete.len(), 3);
 
         let fewer = DeletionRecord { topics: record.topics.clone().into_iter().take(2).collect(), ..record };
-        assert!(settled(&fewer, &live(&[]), &confirmed).confirmation.is_some());
+        assert!(settled_plan(&fewer, &name_set(&[]), &confirmed).confirmation.is_some());
     }
 
     #[test]
     fn held_topics_stay_held_when_other_resources_change() {
         let mut record = record(&["a", "b", "c"]);
-        record.held = settled(&record, &live(&[]), &stable_context()).hold;
-        assert_eq!(record.held, live(&["a", "b", "c"]));
+        record.held = settled_plan(&record, &name_set(&[]), &stable_context()).hold;
+        assert_eq!(record.held, name_set(&["a", "b", "c"]));
 
-        let after_recreation = settled(&record, &live(&["a"]), &stable_context());
+        let after_recreation = settled_plan(&record, &name_set(&["a"]), &stable_context());
         assert_eq!(
             (after_recreation.delete.len(), after_recreation.hold),
-            (0, live(&["b", "c"])),
+            (0, name_set(&["b", "c"])),
             "one resource is recreated"
         );
 
         record.topics.insert("new".into(), Uuid::from_bytes([9; 16]));
-        let with_new = settled(&record, &live(&["new"]), &stable_context());
+        let with_new = settled_plan(&record, &name_set(&["new"]), &stable_context());
         assert_eq!(
             (with_new.delete.len(), with_new.hold),
-            (0, live(&["a", "b", "c"])),
+            (0, name_set(&["a", "b", "c"])),
             "another resource is created"
         );
 
-        let decision = settled(&record, &live(&[]), &stable_context());
+        let decision = settled_plan(&record, &name_set(&[]), &stable_context());
         assert_eq!(decision.delete.keys().collect::<Vec<_>>(), ["new"], "its own resource was deleted");
-        assert_eq!(decision.hold, live(&["a", "b", "c"]));
+        assert_eq!(decision.hold, name_set(&["a", "b", "c"]));
 
         let confirmed = DeletionContext { confirmed: decision.confirmation, ..stable_context() };
-        assert_eq!(settled(&record, &live(&["new"]), &confirmed).delete.len(), 3);
+        assert_eq!(settled_plan(&record, &name_set(&["new"]), &confirmed).delete.len(), 3);
     }
 
     #[test]
     fn a_second_mass_deletion_is_also_held() {
         let mut record = record(&["a", "b", "c", "d"]);
-        record.held = live(&["a", "b"]);
-        assert_eq!(settled(&record, &live(&[]), &stable_context()).hold, live(&["a", "b", "c", "d"]));
+        record.held = name_set(&["a", "b"]);
+        assert_eq!(
+            settled_plan(&record, &name_set(&[]), &stable_context()).hold,
+            name_set(&["a", "b", "c", "d"])
+        );
     }
 
     #[test]
     fn deletions_within_the_settle_period_count_as_one() {
         let record = record(&["a", "b"]);
-        let mut gone = GoneSince::new();
+        let mut gone = MissingSince::new();
 
-        assert!(decide(&record, &live(&["b"]), &stable_context(), &mut gone, Duration::ZERO).requeue);
-        let both = decide(&record, &live(&[]), &stable_context(), &mut gone, Duration::from_secs(2));
-        assert_eq!(both.hold, live(&["a", "b"]));
+        assert!(decide(&record, &name_set(&["b"]), &stable_context(), &mut gone, Duration::ZERO).requeue);
+        let both = decide(&record, &name_set(&[]), &stable_context(), &mut gone, Duration::from_secs(2));
+        assert_eq!(both.hold, name_set(&["a", "b"]));
     }
 
     #[test]
     fn continuous_deletions_do_not_delay_the_first_forever() {
         let names: Vec<String> = (0..1_000).map(|index| index.to_string()).collect();
         let record = record(&names.iter().map(String::as_str).collect::<Vec<_>>());
-        let mut gone = GoneSince::new();
+        let mut gone = MissingSince::new();
         let mut at = |vanished: usize| {
             let live = names.iter().skip(vanished).cloned().collect();
             decide(
@@ -361,7 +375,7 @@ mod tests {
         let terminating = DeletionContext { terminating: true, ..stable_context() };
 
         for context in [missing, terminating] {
-            assert_eq!(settled(&record, &live(&["b"]), &context), DeletionPlan::default());
+            assert_eq!(settled_plan(&record, &name_set(&["b"]), &context), DeletionPlan::default());
         }
     }
 
@@ -370,40 +384,48 @@ mod tests {
         let record = record(&["a", "b", "c", "d"]);
         let limit = |max| DeletionContext { max_unconfirmed: Some(max), ..stable_context() };
 
-        assert_eq!(settled(&record, &live(&["d"]), &stable_context()).delete.len(), 3, "no limit by default");
-        assert_eq!(settled(&record, &live(&["d"]), &limit(3)).delete.len(), 3);
-        assert_eq!(settled(&record, &live(&["d"]), &limit(2)).hold, live(&["a", "b", "c"]));
-        assert_eq!(settled(&record, &live(&["b", "c", "d"]), &limit(0)).hold, live(&["a"]));
-        assert_eq!(settled(&record, &live(&[]), &limit(9)).hold.len(), 4, "all at once is always held");
+        assert_eq!(
+            settled_plan(&record, &name_set(&["d"]), &stable_context()).delete.len(),
+            3,
+            "no limit by default"
+        );
+        assert_eq!(settled_plan(&record, &name_set(&["d"]), &limit(3)).delete.len(), 3);
+        assert_eq!(settled_plan(&record, &name_set(&["d"]), &limit(2)).hold, name_set(&["a", "b", "c"]));
+        assert_eq!(settled_plan(&record, &name_set(&["b", "c", "d"]), &limit(0)).hold, name_set(&["a"]));
+        assert_eq!(
+            settled_plan(&record, &name_set(&[]), &limit(9)).hold.len(),
+            4,
+            "all at once is always held"
+        );
     }
 
     #[test]
     fn a_deletion_over_the_limit_is_held_at_once_and_reported_when_it_has_settled() {
         let record = record(&["a", "b", "c"]);
-        let live = live(&["c"]);
+        let live = name_set(&["c"]);
         let context = DeletionContext { max_unconfirmed: Some(1), ..stable_context() };
 
-        let first = decide(&record, &live, &context, &mut GoneSince::new(), Duration::ZERO);
+        let first = decide(&record, &live, &context, &mut MissingSince::new(), Duration::ZERO);
         assert_eq!((first.hold.len(), first.confirmation, first.requeue), (2, None, true));
-        assert!(settled(&record, &live, &context).confirmation.is_some());
+        assert!(settled_plan(&record, &live, &context).confirmation.is_some());
     }
 
     #[test]
     fn deleting_a_tenants_namespace_retains_topics() {
         let record = DeletionRecord { namespace: Some("first".into()), ..record(&["a", "b"]) };
         let at = |uid: &str| DeletionContext { namespace: Some(uid.into()), ..stable_context() };
-        assert_eq!(settled(&record, &live(&["b"]), &at("first")).delete.len(), 1);
+        assert_eq!(settled_plan(&record, &name_set(&["b"]), &at("first")).delete.len(), 1);
 
         for context in [at("second"), DeletionContext { is_namespace_gone: true, ..stable_context() }] {
-            let expected = DeletionPlan { forget: live(&["a"]), ..DeletionPlan::default() };
-            assert_eq!(settled(&record, &live(&["b"]), &context), expected);
+            let expected = DeletionPlan { untrack: name_set(&["a"]), ..DeletionPlan::default() };
+            assert_eq!(settled_plan(&record, &name_set(&["b"]), &context), expected);
         }
     }
 
     #[test]
     fn recreating_the_crd_retains_topics() {
         let recreated = DeletionContext { crd: Some("definition-2".into()), ..stable_context() };
-        let decision = settled(&record(&["a", "b"]), &live(&["b"]), &recreated);
-        assert_eq!(decision, DeletionPlan { forget: live(&["a"]), ..DeletionPlan::default() });
+        let decision = settled_plan(&record(&["a", "b"]), &name_set(&["b"]), &recreated);
+        assert_eq!(decision, DeletionPlan { untrack: name_set(&["a"]), ..DeletionPlan::default() });
     }
 }

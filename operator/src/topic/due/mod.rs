@@ -197,7 +197,7 @@ impl<'a> TopicSnapshot<'a, '_> {
     fn is_owner(&self, due: &DueTopic<'_>) -> bool {
         self.claims
             .get(due.name)
-            .is_some_and(|claim| claim.owner.name == due.topic.name && claim.has_manager(self.image))
+            .is_some_and(|claim| claim.owner.name == due.topic.name && claim.is_managed_by_owner(self.image))
     }
 
     fn update_with_outcome(

@@ -2,7 +2,7 @@
 
 use super::{adoption, resource::Topic, restore};
 use crate::{
-    cluster::plan::reassignment::{settings::THROTTLED, target_replica_count},
+    cluster::plan::reassignment::{settings::THROTTLED_REPLICAS_KEYS, target_replica_count},
     context::ReplicationFactors,
     kafka::{ConfigChange, configs},
     metadata::{REMOTE_STORAGE, is_tiered},
@@ -50,7 +50,7 @@ impl<'a> Claimants<'a> {
     }
 
     /// Whether `owner` manages the topic. Otherwise no field of its spec may have any effect.
-    pub fn has_manager(&self, image: &MetadataImage) -> bool {
+    pub fn is_managed_by_owner(&self, image: &MetadataImage) -> bool {
         let is_taken = self.owner.restore.is_some()
             && ExistingTopic::of(self.owner.topic_name(), image)
                 .is_some_and(|existing| restore::is_name_taken(self.owner, &existing));
@@ -201,7 +201,7 @@ pub fn plan(topic: &Topic, existing: Option<&ExistingTopic>) -> TopicPlan {
     }
 
     // Replication throttles are managed by the tool or reconciler that runs the reassignment.
-    let is_managed = |key: &str| !THROTTLED.contains(&key);
+    let is_managed = |key: &str| !THROTTLED_REPLICAS_KEYS.contains(&key);
     let changes = configs::changes(config, &*existing.config, is_managed);
     if !changes.is_empty() {
         plan.steps.push(TopicStep::AlterConfig(changes));
@@ -230,7 +230,7 @@ pub fn replication_factors(claims: &Claims<'_>, image: &MetadataImage) -> Replic
 
     claims
         .iter()
-        .filter(|(_, claim)| claim.rejection.is_none() && claim.has_manager(image))
+        .filter(|(_, claim)| claim.rejection.is_none() && claim.is_managed_by_owner(image))
         .filter_map(factor)
         .collect()
 }

@@ -87,7 +87,7 @@ fn reports_a_replication_factor_change_in_progress() {
     assert_eq!(changing.message, "spec.replicas: 1 of 2 partitions do not have 2 replicas yet");
     assert_eq!(mismatch(&world, 4).unwrap().reason, "InvalidReplicationFactor");
 
-    world.requested = [("a".into(), 2)].into();
+    world.requested_factors = [("a".into(), 2)].into();
     world.apply(&world.plan());
     assert_eq!(mismatch(&world, 2).as_ref(), Some(&changing), "the new replica is catching up");
 

@@ -82,7 +82,7 @@ pub struct TopicInput {
     /// Whether the namespace has resources that cannot be parsed.
     pub has_unreadable: bool,
     /// Limits concurrent status writes.
-    pub writes: Arc<Semaphore>,
+    pub write_permits: Arc<Semaphore>,
     /// Monotonic time.
     pub now: Duration,
 }
@@ -166,7 +166,7 @@ pub async fn reconcile_topics(
     let default_partitions = tenancy::default_partitions(cluster);
     let claims = tenancy::claims(&input.topics, input.grants.as_ref(), image.as_deref(), default_partitions);
     if let Some(image) = &image {
-        share_requests(input, &claims, image, context);
+        publish_readers_and_replicas(input, &claims, image, context);
     }
     state.record_deletions(&input.deleted, &claims);
     if context.metadata.is_too_large(&input.key) {
@@ -192,7 +192,12 @@ pub async fn reconcile_topics(
 }
 
 /// Passes the owners' `spec.readers` and `spec.replicas` on to the reconcilers that apply them.
-fn share_requests(input: &TopicInput, claims: &Claims<'_>, image: &MetadataImage, context: &Context) {
+fn publish_readers_and_replicas(
+    input: &TopicInput,
+    claims: &Claims<'_>,
+    image: &MetadataImage,
+    context: &Context,
+) {
     if let Some(grants) = &input.grants {
         context.tenants.set_readers(&input.key, tenancy::readers(&input.topics, claims, grants, image));
     }
@@ -224,7 +229,7 @@ fn rejection<'a>(topic: &'a Topic, input: &TopicInput) -> Option<StatusUpdate<'a
             StatusUpdate::new(topic, outcome, ObservedTopic::Unknown, &Overrides::default(), clock::now())
         }
         None if topic.status_digest.is_for_generation(topic.generation) => None,
-        None => StatusUpdate::conditions_only(topic, grants::unknown(&input.key), clock::now()),
+        None => StatusUpdate::conditions_only(topic, grants::tenants_unknown(&input.key), clock::now()),
     }
 }
 
@@ -314,7 +319,7 @@ impl TopicReconciler<'_> {
     /// timeout.
     async fn latest_metadata(&self) -> Option<Arc<MetadataImage>> {
         let catch_up = async {
-            let end = self.admin.metadata_end().await.ok()?;
+            let end = self.admin.metadata_high_watermark().await.ok()?;
             Some(self.context.metadata.wait_for_offset(&self.input.key, end).await)
         };
         tokio::time::timeout(METADATA_TIMEOUT, catch_up).await.ok().flatten()

@@ -67,7 +67,7 @@ pub async fn write_statuses(
             updates
                 .by_ref()
                 .take(free_slots)
-                .map(|update| write(&input.key.namespace, update, &input.writes, context)),
+                .map(|update| write(&input.key.namespace, update, &input.write_permits, context)),
         );
 
         let Some((update, result)) = writes.next().await else { break };

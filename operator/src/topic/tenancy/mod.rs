@@ -73,8 +73,8 @@ pub fn claims<'a>(
             let image = image?;
             let usage = usages.entry(prefix).or_insert_with(|| grants::topic_usage(image, prefix));
             let mut reserved = *usage;
-            let result = reserve(growth(topic, image, default_partitions), &mut reserved, tenant);
-            if claim.has_manager(image) && !is_impossible(topic, image) {
+            let result = reserve(additional_usage(topic, image, default_partitions), &mut reserved, tenant);
+            if claim.is_managed_by_owner(image) && !will_be_rejected(topic, image) {
                 *usage = reserved;
             }
             let message = result.err()?;
@@ -107,7 +107,7 @@ pub fn readers(
         let may_be_owner = is_granted(topic, Some(grants))
             || topic.tenant_namespace().is_some_and(|namespace| grants.is_undecided_for(namespace, name));
 
-        let list = match claims.get(name).filter(|claim| claim.has_manager(image)) {
+        let list = match claims.get(name).filter(|claim| claim.is_managed_by_owner(image)) {
             Some(claim) if claim.owner.name == topic.name => &mut readers.granted,
             None if may_be_owner => &mut readers.frozen,
             _ => continue,
@@ -131,7 +131,7 @@ pub fn unknown_reader(topic: &Topic, grants: &Grants) -> Option<Outcome> {
 }
 
 /// Whether the spec is certain to be rejected. It then must not count toward the tenant's limits.
-fn is_impossible(topic: &Topic, image: &MetadataImage) -> bool {
+fn will_be_rejected(topic: &Topic, image: &MetadataImage) -> bool {
     let is_new = topic.restore.is_none() && image.topics.by_name(topic.topic_name()).is_none();
     let replicas = topic.replicas.and_then(|replicas| usize::try_from(replicas).ok()).unwrap_or_default();
     topic.config.is_err() || (is_new && replicas > image.cluster.brokers.len())
@@ -197,7 +197,7 @@ fn inherits(key: &str, value: i64) -> bool {
 }
 
 /// The usage that applying the resource would add to its tenant.
-fn growth(topic: &Topic, image: &MetadataImage, default_partitions: i64) -> TenantUsage {
+fn additional_usage(topic: &Topic, image: &MetadataImage, default_partitions: i64) -> TenantUsage {
     let desired = topic.partitions.map(i64::from);
     let (topics, partitions) = match image.topics.by_name(topic.topic_name()) {
         None => (1, desired.unwrap_or(default_partitions)),

@@ -1,7 +1,7 @@
 //! Tests which topics a tenant may create, change and restore.
 
 use super::*;
-use crate::fixtures::{self, Dice, parsed_topic, secured_cluster, tenant, tenant_resource};
+use crate::fixtures::{self, TestRng, parsed_topic, secured_cluster, tenant, tenant_resource};
 use ottla_wire::{
     Uuid,
     records::metadata::{PartitionRecord, TopicRecord},
@@ -95,8 +95,9 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
 
     let mut applied = 0;
     for seed in 0..2_000 {
-        let rng = &mut Dice::new(seed);
-        let name = |rng: &mut Dice| format!("{}{}", PREFIXES[rng.below(6)], ["", "x", "b.x"][rng.below(3)]);
+        let rng = &mut TestRng::new(seed);
+        let name =
+            |rng: &mut TestRng| format!("{}{}", PREFIXES[rng.below(6)], ["", "x", "b.x"][rng.below(3)]);
         let grant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[rng.below(6)]}));
         let tenants: Vec<_> = [("red", 2), ("blue", 1)].map(grant).into();
 

@@ -28,7 +28,7 @@ const DEFAULT_RENEWAL_DAYS: i32 = 30;
 /// A client certificate with its private key, key store and CA certificates.
 pub struct UserCertificate {
     /// The certificate and its key.
-    pub signed: CertificateWithKey,
+    pub leaf: CertificateWithKey,
     /// The certificate and its key as a PKCS#12 key store.
     pub store: Vec<u8>,
     /// The password of the key store.
@@ -75,7 +75,7 @@ impl UserCertificate {
             .map(|((a, b), c)| (a, b, c))
             .ok_or(IssueReason::Missing)?;
         let leaf = CertificateWithKey { certificate, key };
-        Ok(Self { signed: leaf, store, store_password, ca_bundle: ca.trusted() })
+        Ok(Self { leaf, store, store_password, ca_bundle: ca.trust_bundle() })
     }
 
     /// Issues a certificate with a new private key.
@@ -91,12 +91,12 @@ impl UserCertificate {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let leaf = desired.issue(ca, now, &key)?;
         let store = key_store(&leaf, &desired.subject, &store_password)?;
-        Ok(Self { signed: leaf, store, store_password, ca_bundle: ca.trusted() })
+        Ok(Self { leaf, store, store_password, ca_bundle: ca.trust_bundle() })
     }
 
     /// The expiry time.
     pub fn not_after(&self) -> Option<Timestamp> {
-        Some(CertificateInfo::read(&self.signed.certificate)?.not_after)
+        Some(CertificateInfo::read(&self.leaf.certificate)?.not_after)
     }
 }
 
@@ -145,7 +145,7 @@ mod tests {
             UserCertificate::read(Some(secret), &desired, issuer, at(day))
         };
         let reused = read(&stored, 69, &ca).ok().unwrap();
-        assert!(reused.signed == first.signed && reused.store == first.store);
+        assert!(reused.leaf == first.leaf && reused.store == first.store);
         assert_eq!(read(&stored, 70, &ca).err(), Some(IssueReason::Expiring));
         assert!(matches!(read(&stored, 1, &self::new_ca()).err(), Some(IssueReason::Invalid(_))));
         assert_eq!(UserCertificate::read(None, &desired, &ca, at(1)).err(), Some(IssueReason::Missing));

@@ -15,7 +15,7 @@ const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwx
 #[derive(Default)]
 pub struct Secrets {
     /// The Secret with the resource's name. The operator may not be its owner.
-    pub own: Option<Secret>,
+    pub user_secret: Option<Secret>,
     /// The Secret that `spec.authentication.password` refers to.
     pub provided: Option<Secret>,
 }
@@ -31,12 +31,12 @@ impl Secrets {
             Some((name, _)) => api.get_opt(name).await?,
             None => None,
         };
-        Ok(Self { own: api.get_opt(&user.name_any()).await?, provided })
+        Ok(Self { user_secret: api.get_opt(&user.name_any()).await?, provided })
     }
 
     /// The `resourceVersion` of each Secret.
     pub fn versions(&self) -> [Option<String>; 2] {
-        [&self.own, &self.provided].map(|secret| secret.as_ref().and_then(Secret::resource_version))
+        [&self.user_secret, &self.provided].map(|secret| secret.as_ref().and_then(Secret::resource_version))
     }
 }
 
@@ -45,7 +45,7 @@ impl Secrets {
 /// # Errors
 /// Returns the outcome to report if the Secret exists and is not managed by the operator.
 pub fn check_secret_ownership(user: &KafkaUser, secrets: &Secrets) -> Result<(), Outcome> {
-    if secrets.own.as_ref().is_none_or(|secret| is_managed_secret(secret, &user.spec.cluster)) {
+    if secrets.user_secret.as_ref().is_none_or(|secret| is_managed_secret(secret, &user.spec.cluster)) {
         return Ok(());
     }
 
@@ -97,8 +97,11 @@ pub fn find<'a>(
         };
     }
 
-    if let Some(password) =
-        secrets.own.as_ref().and_then(|secret| text(secret, PASSWORD)).filter(|password| is_usable(password))
+    if let Some(password) = secrets
+        .user_secret
+        .as_ref()
+        .and_then(|secret| text(secret, PASSWORD))
+        .filter(|password| is_usable(password))
     {
         return Ok(Some(password));
     }
@@ -178,10 +181,14 @@ mod tests {
     #[test]
     fn a_provided_password_takes_precedence_and_is_validated() {
         let user_secret = || secret_with("password", "old");
-        let secrets = Secrets { own: user_secret(), provided: secret_with("word", "chosen") };
+        let secrets = Secrets { user_secret: user_secret(), provided: secret_with("word", "chosen") };
         assert_eq!(find(&user_with_provided_password(), &secrets, true), Ok(Some("chosen")));
         assert_eq!(
-            reason(&user_with_provided_password(), &Secrets { own: user_secret(), provided: None }, false),
+            reason(
+                &user_with_provided_password(),
+                &Secrets { user_secret: user_secret(), provided: None },
+                false
+            ),
             "SecretNotFound"
         );
 
@@ -190,7 +197,7 @@ mod tests {
             ("word", "chosen\n", "InvalidPassword"),
             ("word", "", "InvalidPassword"),
         ] {
-            let secrets = Secrets { own: user_secret(), provided: secret_with(key, value) };
+            let secrets = Secrets { user_secret: user_secret(), provided: secret_with(key, value) };
             let outcome = find(&user_with_provided_password(), &secrets, false).unwrap_err();
             assert_eq!(outcome.reason, expected);
             assert!(!outcome.message.contains("chosen\n"), "no password in a message");
@@ -208,7 +215,11 @@ mod tests {
             let mut secret = secret_with("word", "private").unwrap();
             (secret.metadata.name, secret.metadata.labels) = (Some(name.to_owned()), labels);
             assert_eq!(
-                reason(&user_with_provided_password(), &Secrets { own: None, provided: Some(secret) }, false),
+                reason(
+                    &user_with_provided_password(),
+                    &Secrets { user_secret: None, provided: Some(secret) },
+                    false
+                ),
                 "InvalidPassword"
             );
         }
@@ -219,12 +230,12 @@ mod tests {
     #[test]
     fn never_replaces_an_existing_password_with_a_generated_one() {
         let user = user("ada", 0, &json!({"authentication": {"type": "scram-sha-512"}}));
-        let existing = Secrets { own: secret_with("password", "old"), provided: None };
+        let existing = Secrets { user_secret: secret_with("password", "old"), provided: None };
         assert_eq!(find(&user, &existing, true), Ok(Some("old")));
         assert_eq!(find(&user, &Secrets::default(), false), Ok(None), "a new user gets a generated password");
         assert_eq!(reason(&user, &Secrets::default(), true), "PasswordExists");
 
-        let emptied = Secrets { own: secret_with("password", ""), provided: None };
+        let emptied = Secrets { user_secret: secret_with("password", ""), provided: None };
         assert_eq!(find(&user, &emptied, false), Ok(None));
     }
 
@@ -232,7 +243,7 @@ mod tests {
     fn does_not_overwrite_an_unmanaged_secret() {
         let mut unmanaged = secret_with("password", "theirs");
         unmanaged.as_mut().unwrap().metadata.labels = None;
-        let secrets = Secrets { own: unmanaged, provided: None };
+        let secrets = Secrets { user_secret: unmanaged, provided: None };
 
         assert_eq!(
             check_secret_ownership(&user_with_provided_password(), &secrets).unwrap_err().reason,

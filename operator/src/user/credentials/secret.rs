@@ -82,7 +82,7 @@ pub fn data(username: &str, credential: &UserCredential<'_>, client_listeners: &
             (*type_, with_password(password, &jaas), login(mechanism, jaas))
         }
         UserCredential::Certificate(user_certificate) => {
-            (AuthenticationType::Tls, with_certificate(user_certificate), key_store(&user_certificate.signed))
+            (AuthenticationType::Tls, with_certificate(user_certificate), key_store(&user_certificate.leaf))
         }
     };
 
@@ -111,8 +111,8 @@ fn with_password(password: &str, jaas: &str) -> Data {
 fn with_certificate(user_certificate: &UserCertificate) -> Data {
     Data::from([
         ("ca.crt".to_owned(), bytes(&user_certificate.ca_bundle)),
-        (certificate::CERTIFICATE.to_owned(), bytes(&user_certificate.signed.certificate)),
-        (certificate::KEY.to_owned(), bytes(&user_certificate.signed.key)),
+        (certificate::CERTIFICATE.to_owned(), bytes(&user_certificate.leaf.certificate)),
+        (certificate::KEY.to_owned(), bytes(&user_certificate.leaf.key)),
         (certificate::STORE.to_owned(), ByteString(user_certificate.store.clone())),
         (certificate::STORE_PASSWORD.to_owned(), bytes(&user_certificate.store_password)),
     ])

@@ -9,7 +9,7 @@ use super::{
     finalizer, look, outdated,
     owners::{self, UserClaims},
     plan::{ExistingUsers, UserSettings},
-    removed::Removed,
+    removed::RemovedUsers,
     revocation,
     status::{self, report_outcome},
     tenants::TenantUsers,
@@ -113,13 +113,13 @@ pub struct UserCache {
     /// The users of other namespaces.
     tenants: TenantUsers,
     /// Resources that were deleted without their finalizer, and have no tombstone yet.
-    pub removed: Removed,
+    pub removed: RemovedUsers,
     /// Deleted users that are yet to be revoked; `None` until they are read.
     tombstones: Option<Vec<Arc<KafkaUser>>>,
     /// The `KafkaCluster` under which the tombstones were read.
     cluster_uid: Option<String>,
     /// The Secret with the CA bundle for clients, as it was last read.
-    trust: Option<Secret>,
+    trust_secret: Option<Secret>,
     /// The Secret of the clients CA, as it was last read.
     clients_ca: Option<Secret>,
 }
@@ -274,13 +274,13 @@ async fn reconcile_users(
     }
 
     let admin = context.kafka.any_broker(&input.key);
-    let client_listeners = client_listeners::read(cluster, &mut cache.trust, context).await?;
+    let client_listeners = client_listeners::read(cluster, &mut cache.trust_secret, context).await?;
     let signer = signer(input, &mut cache.clients_ca, context).await?;
     let revocation_list = certificates::revocation::read(cache.clients_ca.as_ref());
     let image = image.ok_or(UserReconcileError::MetadataUnavailable)?;
 
     let reconciler =
-        UserReconciler { input, admin, client_listeners, signer, revoked: revocation_list, image, context };
+        UserReconciler { input, admin, client_listeners, signer, revocation_list, image, context };
     let poll_delay = reconciler.client_listeners.is_changing.then_some(POLL_INTERVAL);
     Ok(reconciler.reconcile(cache).await?.into_iter().chain(poll_delay).min())
 }
@@ -320,7 +320,7 @@ pub struct UserReconciler<'a> {
     /// The clients CA. It is loaded only if a user needs a certificate.
     pub signer: Option<CertificateAuthority>,
     /// The revocation list, read from the same Secret as `signer`.
-    pub revoked: RevocationList,
+    pub revocation_list: RevocationList,
     /// The cluster's metadata.
     pub image: Arc<MetadataImage>,
     /// State shared by all controllers.
@@ -347,7 +347,7 @@ impl UserReconciler<'_> {
         if matches!(revocation_result, Ok(true)) {
             return Ok(Some(Duration::ZERO));
         }
-        unrevoked.extend(cache.tenants.unrevoked().cloned());
+        unrevoked.extend(cache.tenants.pending_revocations().cloned());
 
         let mut cached = cache.users.refresh(&self.input.users);
         let is_terminating = |user: &&Arc<KafkaUser>| user.metadata.deletion_timestamp.is_some();
@@ -360,7 +360,7 @@ impl UserReconciler<'_> {
         }
 
         let claims = self.record_owners(live, &mut cache.tenants, &existing_users).await?;
-        self.spare_owners(&terminating, &claims.owners, &mut cached);
+        self.protect_owner_entries(&terminating, &claims.owners, &mut cached);
         let (mut tasks, has_more) =
             self.plan_tasks(&terminating, &claims.owners, &mut cached, &existing_users);
         let waits = |task: &UserTask<'_>| {
@@ -370,7 +370,7 @@ impl UserReconciler<'_> {
 
         look::check_secrets(self, &mut tasks).await;
         revocation::record_replaced(self, &mut tasks).await;
-        cache.tenants.enroll(self, &mut tasks).await;
+        cache.tenants.record_users(self, &mut tasks).await;
         status::record_intents(self, &mut tasks).await;
 
         changes::apply_changes(&self.admin, &mut tasks, self.input.now).await;
@@ -405,9 +405,9 @@ impl UserReconciler<'_> {
         let mut records =
             tenants.user_owners.take().unwrap_or_else(|| OwnerRecords::read(OwnedKind::User, &self.image));
         let claims = owners::claims(users, &mut records, existing_users);
-        let mut referenced_names = std::mem::take(&mut tenants.claimed);
+        let mut referenced_names = std::mem::take(&mut tenants.referenced_names);
         referenced_names.extend(claims.rejected.iter().map(|(user, _)| user.username()));
-        records.forget_unused(|name| referenced_names.contains(name) || owners::exists(name, existing_users));
+        records.remove_unused(|name| referenced_names.contains(name) || owners::exists(name, existing_users));
 
         records.save(&self.admin).await?;
         Ok(claims)
@@ -415,7 +415,7 @@ impl UserReconciler<'_> {
 
     /// Stops a deleted duplicate `KafkaUser` from removing ACLs, quotas or passwords that the real owner
     /// needs. Its `status.made` can list them if it was applied to an empty cluster before a restore.
-    fn spare_owners(
+    fn protect_owner_entries(
         &self,
         terminating: &[&Arc<KafkaUser>],
         owners: &[&Arc<KafkaUser>],

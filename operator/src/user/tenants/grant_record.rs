@@ -36,7 +36,7 @@ impl GrantRecord {
 
     /// Returns the record updated to the current `grants`. A prefix whose owner is ambiguous is left
     /// unchanged.
-    pub fn follow(&self, grants: &Grants) -> Self {
+    pub fn updated_to(&self, grants: &Grants) -> Self {
         let mut granted: BTreeSet<_> =
             self.granted.iter().filter(|grant| grants.is_undecided(&grant.prefix)).cloned().collect();
         for tenant in grants.tenants() {
@@ -66,7 +66,7 @@ impl GrantRecord {
     }
 
     /// Whether a user name, without `CN=`, has a revoked prefix.
-    pub fn has_ended(&self, name: &str) -> bool {
+    pub fn has_revoked_prefix(&self, name: &str) -> bool {
         self.ended.iter().any(|prefix| name.starts_with(prefix) && !self.is_narrowed_to(prefix, name))
     }
 
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn prefix_is_revoked_when_none_of_its_namespaces_keeps_it() {
         let first = grants("red.eu.", &["a", "b"]);
-        let record = GrantRecord::default().follow(&first);
+        let record = GrantRecord::default().updated_to(&first);
 
         for (changed, withdrawn, is_revoked) in [
             (grants("red.eu.", &["a"]), 1, false),
@@ -102,22 +102,25 @@ mod tests {
             (grants("red.eu.", &[]), 2, true),
             (grants("red.eu.", &["c"]), 2, true),
         ] {
-            let next = record.follow(&changed);
+            let next = record.updated_to(&changed);
             assert_eq!(next.withdrawn.len(), withdrawn);
-            assert_eq!(next.has_ended("red.eu.app"), is_revoked);
-            assert_eq!(next.follow(&changed), next);
-            assert!(!next.follow(&first).has_ended("red.eu.app"), "the removal was undone in time");
+            assert_eq!(next.has_revoked_prefix("red.eu.app"), is_revoked);
+            assert_eq!(next.updated_to(&changed), next);
+            assert!(
+                !next.updated_to(&first).has_revoked_prefix("red.eu.app"),
+                "the removal was undone in time"
+            );
         }
     }
 
     #[test]
     fn narrowing_a_prefix_revokes_only_the_names_outside_it() {
-        let record = GrantRecord::default().follow(&grants("red.", &["a"]));
+        let record = GrantRecord::default().updated_to(&grants("red.", &["a"]));
 
-        let narrowed = record.follow(&grants("red.eu.", &["a"]));
-        assert!(narrowed.has_ended("red.us.app"));
-        assert!(!narrowed.has_ended("red.eu.app"));
+        let narrowed = record.updated_to(&grants("red.eu.", &["a"]));
+        assert!(narrowed.has_revoked_prefix("red.us.app"));
+        assert!(!narrowed.has_revoked_prefix("red.eu.app"));
 
-        assert!(record.follow(&grants("red.eu.", &["b"])).has_ended("red.eu.app"));
+        assert!(record.updated_to(&grants("red.eu.", &["b"])).has_revoked_prefix("red.eu.app"));
     }
 }

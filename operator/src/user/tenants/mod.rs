@@ -16,7 +16,7 @@ mod view;
 use self::{
     admission::{UserAdmission, UserVerdict},
     grant_record::GrantRecord,
-    plan::{ForbiddenAcls, RevocationPlan, TenantSurvey},
+    plan::{ForbiddenAcls, RevocationPlan, RevocationPlanner},
     record::{RecordLocation, RecordedUser, TenantRecord, TenantUserRecord},
     view::TenantView,
 };
@@ -45,9 +45,9 @@ use std::{
 };
 
 /// The maximum number of users revoked per reconciliation, and of ACLs deleted per request.
-const BATCH: usize = 250;
+const BATCH_SIZE: usize = 250;
 /// The maximum number of events per reconciliation.
-const EVENTS: usize = 10;
+const MAX_EVENTS: usize = 10;
 
 /// The state of a cluster's tenant users that is kept between reconciliations.
 #[derive(Default)]
@@ -59,13 +59,13 @@ pub struct TenantUsers {
     /// `None` while the tenants or the cluster's metadata are unknown.
     plan: Option<RevocationPlan>,
     /// The revocation tombstones in Kafka for grants that are active again.
-    obsolete_notes: Vec<ConfigResource>,
+    obsolete_tombstones: Vec<ConfigResource>,
     /// The owners of prefixes, to be saved before a user gets access.
     pub prefix_owners: Option<OwnerRecords>,
     /// The owners of users, with the decisions about the tenants' resources.
     pub user_owners: Option<OwnerRecords>,
     /// The user names of the tenants' resources, including rejected ones.
-    pub claimed: BTreeSet<String>,
+    pub referenced_names: BTreeSet<String>,
 }
 
 /// The admission verdicts by qualified name, or the reason why all tenant users must wait.
@@ -83,13 +83,13 @@ impl TenantUsers {
         let has_forbidden = self.plan.as_ref().is_some_and(|plan| !plan.forbidden.is_empty());
         has_withdrawals
             || has_forbidden
-            || self.unrevoked().next().is_some()
-            || !self.obsolete_notes.is_empty()
+            || self.pending_revocations().next().is_some()
+            || !self.obsolete_tombstones.is_empty()
     }
 
     /// The user names that no resource may use until they are revoked.
-    pub fn unrevoked(&self) -> impl Iterator<Item = &String> {
-        self.plan.iter().flat_map(|plan| plan.stale.union(&plan.token_owners))
+    pub fn pending_revocations(&self) -> impl Iterator<Item = &String> {
+        self.plan.iter().flat_map(|plan| plan.users_to_revoke.union(&plan.token_owners))
     }
 
     /// Returns the users to reconcile normally. Updates the status of the others, or finalizes them. A
@@ -108,7 +108,7 @@ impl TenantUsers {
         let cluster_uid = input.live_cluster().and_then(ResourceExt::uid);
         let record = self.record.take().filter(|_| cluster_uid.is_some() && cluster_uid == self.cluster_uid);
         let referenced_names = tenant_users.iter().map(|user| user.username()).collect();
-        *self = Self { record, cluster_uid, claimed: referenced_names, ..Self::default() };
+        *self = Self { record, cluster_uid, referenced_names, ..Self::default() };
 
         let verdicts = match self.evaluate_admission(input, clients_ca, context).await {
             Ok(verdicts) => verdicts,
@@ -126,7 +126,7 @@ impl TenantUsers {
                 .is_some_and(|record| record.users.has_certificate(&revocation::subject(&user)));
             let user_result = match verdicts.as_ref().map(|verdicts| verdicts.get(&name)) {
                 _ if user.metadata.deletion_timestamp.is_some() => {
-                    self.release(&user, cached, input, verdicts.as_ref().err(), context).await
+                    self.finalize_user(&user, cached, input, verdicts.as_ref().err(), context).await
                 }
                 Ok(Some(UserVerdict::Admitted)) => {
                     cached.restriction = None;
@@ -159,8 +159,11 @@ impl TenantUsers {
     ) -> Result<Verdicts, UserReconcileError> {
         let key = &input.key;
         let Some(cluster) = input.live_cluster() else { return Ok(Err(key.not_found_for_member())) };
-        let Some(tenants) = context.tenants.of(key) else { return Ok(Err(grants::unknown(key))) };
-        if self.record(key, context).await?.is_empty() && tenants.is_empty() && self.claimed.is_empty() {
+        let Some(tenants) = context.tenants.of(key) else { return Ok(Err(grants::tenants_unknown(key))) };
+        if self.record(key, context).await?.is_empty()
+            && tenants.is_empty()
+            && self.referenced_names.is_empty()
+        {
             context.tenants.set_user_counts(key, BTreeMap::new());
             context.tenants.set_unmanaged_users(key, BTreeMap::new());
             return Ok(Ok(BTreeMap::new()));
@@ -172,7 +175,7 @@ impl TenantUsers {
         };
 
         let view = TenantView::new(input, cluster, tenants, &image);
-        match self.follow_grants(&view, context).await {
+        match self.update_recorded_grants(&view, context).await {
             Ok(None) => {}
             Ok(Some(blocker)) => return Ok(Err(blocker)),
             // If the ConfigMap is too large to write, continue with the revocations that shrink it.
@@ -189,7 +192,7 @@ impl TenantUsers {
 
     /// Updates the record to the current grants. If that is not safe yet, returns the reason why all tenant
     /// users must wait.
-    async fn follow_grants(
+    async fn update_recorded_grants(
         &mut self,
         view: &TenantView<'_>,
         context: &Context,
@@ -213,7 +216,7 @@ impl TenantUsers {
             // Users without a `KafkaUser` cannot be re-created, so never revoke a grant based on a stale
             // watch cache.
             if !view.is_current(context).await? {
-                return Ok(Some(grants::unknown(key)));
+                return Ok(Some(grants::tenants_unknown(key)));
             }
         }
 
@@ -241,30 +244,30 @@ impl TenantUsers {
         let admission = UserAdmission {
             grants: &view.grants,
             cluster_uid: &view.cluster_uid,
-            reserved: view.protected.clone(),
+            reserved_names: view.reserved_names.clone(),
             record: &record.users,
-            present: &view.present,
+            existing_users: &view.existing_users,
             readers: readers.as_deref(),
-            revoked: revocation_list,
+            revocation_list,
         };
         let live_users: Vec<_> =
             view.users.iter().copied().filter(|user| user.metadata.deletion_timestamp.is_none()).collect();
         let mut owners = OwnerRecords::read(OwnedKind::User, view.image);
         let (verdicts, counts) = admission.evaluate(&live_users, &mut owners);
 
-        let planner = TenantSurvey {
+        let planner = RevocationPlanner {
             admission: &admission,
             verdicts: &verdicts,
             users: &view.users,
-            protected: &view.protected,
+            reserved_names: &view.reserved_names,
         };
         let plan = planner.plan(&record.grants, |namespace| context.tenants.is_watched(namespace));
         context.tenants.set_user_counts(view.key, counts);
-        context.tenants.set_unmanaged_users(view.key, planner.unmanaged(&plan));
+        context.tenants.set_unmanaged_users(view.key, planner.unmanaged_users(&plan));
 
         // The record can also contain inactive grants, such as those of a prefix whose owner is ambiguous.
-        let active_grants = GrantRecord::default().follow(&view.grants).granted;
-        self.obsolete_notes = withdrawals::obsolete_notes(&active_grants, view.image);
+        let active_grants = GrantRecord::default().updated_to(&view.grants).granted;
+        self.obsolete_tombstones = withdrawals::obsolete_tombstones(&active_grants, view.image);
         self.plan = Some(plan);
         self.user_owners = Some(owners);
         self.prefix_owners = Some(view.grants.owners);
@@ -273,7 +276,7 @@ impl TenantUsers {
 
     /// Removes a deleted resource's finalizer once its user is revoked, or immediately if its cluster,
     /// namespace or CRD is being deleted.
-    async fn release(
+    async fn finalize_user(
         &mut self,
         user: &KafkaUser,
         cached: &mut CachedUser,
@@ -308,7 +311,7 @@ impl TenantUsers {
             .is_some_and(|record| record.users.0.values().all(|entry| entry.resource != name));
         if is_unrecorded || input.live_cluster().is_none() {
             if self.may_keep_access(&name, cached) && !Bug::RestoredUserForgotten.is_injected() {
-                recovery::note_deleted(user, &cached.status, &input.key, context).await?;
+                recovery::record_deleted_user(user, &cached.status, &input.key, context).await?;
             }
             finalizer::delete_secret(user, context).await?;
             return finalizer::remove_finalizer(user, cached, context).await;
@@ -328,7 +331,7 @@ impl TenantUsers {
 
     /// Records the users that are about to get access or a certificate. If the write fails, their tasks fail
     /// too.
-    pub async fn enroll(&mut self, reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
+    pub async fn record_users(&mut self, reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
         let cluster = reconciler.input.cluster.as_ref().and_then(ResourceExt::uid).unwrap_or_default();
         let mut changed = BTreeMap::new();
         let mut missing_revocations = Vec::new();
@@ -384,10 +387,10 @@ impl TenantUsers {
         let Some((plan, record)) = self.plan.as_ref().zip(self.record.as_ref()) else { return Ok(false) };
         // Delete forbidden ACLs here, because a tenant could block its user's normal reconciliation.
         delete_forbidden(reconciler, &plan.forbidden).await?;
-        withdrawals::delete_notes(&self.obsolete_notes, &reconciler.admin).await?;
+        withdrawals::delete_tombstones(&self.obsolete_tombstones, &reconciler.admin).await?;
 
         // Grants and resources also disappear with the cluster's namespace or the CRD.
-        if (plan.stale.is_empty() && record.grants.withdrawn.is_empty())
+        if (plan.users_to_revoke.is_empty() && record.grants.withdrawn.is_empty())
             || finalizer::is_crd_or_namespace_terminating(&key.namespace, context).await?
             || finalizer::is_crd_deleted(finalizer::CRD, context).await?
             || finalizer::is_crd_deleted("kafkatenants.ottla.dev", context).await?
@@ -397,8 +400,8 @@ impl TenantUsers {
 
         withdrawals::record_withdrawals(&record.grants.withdrawn, &reconciler.image, &reconciler.admin)
             .await?;
-        if !plan.stale.is_empty() {
-            let batch = plan.stale.iter().take(BATCH).cloned().collect();
+        if !plan.users_to_revoke.is_empty() {
+            let batch = plan.users_to_revoke.iter().take(BATCH_SIZE).cloned().collect();
             return self.revoke_users(batch, reconciler, existing_users).await;
         }
         if !tokens::expire(reconciler, &plan.token_owners).await?.is_empty() {
@@ -425,12 +428,13 @@ impl TenantUsers {
         // Their expiry is unknown.
         let subjects: Vec<_> = batch
             .iter()
-            .filter(|name| !record.0.contains_key(*name) && could_be_issued(name))
+            .filter(|name| !record.0.contains_key(*name) && is_valid_user_subject(name))
             .map(|name| (name.clone(), i64::MAX))
             .collect();
         revocation::revoke_subjects(reconciler, subjects).await?;
 
-        let users: Vec<_> = batch.iter().map(|name| stand_in(key, name, record, existing_users)).collect();
+        let users: Vec<_> =
+            batch.iter().map(|name| placeholder_user(key, name, record, existing_users)).collect();
         let (revoked, failure) = tombstone::remove_from_kafka(reconciler, &users, existing_users).await;
         let mut names: BTreeSet<_> = revoked.into_iter().map(KafkaUser::username).collect();
         let certificates: Vec<_> =
@@ -472,13 +476,13 @@ impl TenantUsers {
 }
 
 /// Whether a `KafkaUser`'s certificate can have this subject.
-fn could_be_issued(username: &str) -> bool {
+fn is_valid_user_subject(username: &str) -> bool {
     let is_valid = |character: char| character.is_ascii_alphanumeric() || "._@-".contains(character);
     username.strip_prefix("CN=").is_some_and(|name| name.chars().all(is_valid))
 }
 
 /// Builds a placeholder for a deleted `KafkaUser`, whose status lists all entries to remove from Kafka.
-fn stand_in(
+fn placeholder_user(
     key: &ClusterKey,
     name: &str,
     record: &TenantUserRecord,
@@ -502,7 +506,7 @@ async fn delete_forbidden(
     for (user, principal) in forbidden.iter().zip(&principals) {
         acls.extend(user.entries.iter().map(|entry| (principal.as_str(), entry)));
     }
-    for batch in acls.chunks(BATCH) {
+    for batch in acls.chunks(BATCH_SIZE) {
         reconciler.admin.delete_acls(batch).await?.into_iter().try_for_each(|result| result)?;
     }
 
@@ -514,7 +518,7 @@ async fn delete_forbidden(
             Vec::from_iter(user.entries.iter().map(acl::text)).join("; ")
         );
         tracing::info!(cluster = reconciler.input.key.name, "{note}");
-        if index < EVENTS {
+        if index < MAX_EVENTS {
             report::event(reconciler.context, &user.resource, EventType::Warning, "AclRemoved", note).await;
         }
     }

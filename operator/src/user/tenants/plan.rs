@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct RevocationPlan {
     /// The users to revoke: recorded users without an admitted resource, and other users with a revoked
     /// prefix.
-    pub stale: BTreeSet<String>,
+    pub users_to_revoke: BTreeSet<String>,
     /// Users with a revoked prefix that only have delegation tokens.
     pub token_owners: BTreeSet<String>,
     /// The ACLs to delete from users that otherwise keep their access.
@@ -41,7 +41,7 @@ pub struct ForbiddenAcls {
 }
 
 /// The input of the plan.
-pub struct TenantSurvey<'a> {
+pub struct RevocationPlanner<'a> {
     /// The input of the verdicts.
     pub admission: &'a UserAdmission<'a>,
     /// The verdicts by qualified name. Terminating resources have none.
@@ -49,29 +49,33 @@ pub struct TenantSurvey<'a> {
     /// The tenants' resources, including terminating ones.
     pub users: &'a [&'a KafkaUser],
     /// Names, without `CN=`, that never belong to a tenant.
-    pub protected: &'a BTreeSet<String>,
+    pub reserved_names: &'a BTreeSet<String>,
 }
 
-impl TenantSurvey<'_> {
+impl RevocationPlanner<'_> {
     /// Decides what to revoke. `is_watched` says whether the operator sees a namespace's resources.
     pub fn plan(&self, grants: &GrantRecord, is_watched: impl Fn(&str) -> bool) -> RevocationPlan {
-        let UserAdmission { record, present: existing_users, .. } = self.admission;
-        let active_users: Vec<_> = self.accepted().filter(|user| self.admission.has_access(user)).collect();
-        let mut forbidden: Vec<_> = active_users.iter().filter_map(|user| self.forbidden(user)).collect();
+        let UserAdmission { record, existing_users, .. } = self.admission;
+        let active_users: Vec<_> =
+            self.accepted_users().filter(|user| self.admission.has_access(user)).collect();
+        let mut forbidden: Vec<_> =
+            active_users.iter().filter_map(|user| self.forbidden_acls_of(user)).collect();
         if grants.is_restored {
-            forbidden.extend(self.users.iter().filter_map(|user| self.unshared(user)));
+            forbidden.extend(self.users.iter().filter_map(|user| self.obsolete_read_acls(user)));
         }
 
         let mut revoked_prefix_users = self.users_in_kafka();
         revoked_prefix_users
-            .retain(|name| grants.has_ended(plain_name(name)) && !record.0.contains_key(name));
+            .retain(|name| grants.has_revoked_prefix(plain_name(name)) && !record.0.contains_key(name));
         let (mut users_to_revoke, token_owners): (BTreeSet<_>, BTreeSet<_>) =
             revoked_prefix_users.into_iter().partition(|name| existing_users.has_access(name));
 
         let active_users: BTreeSet<_> = active_users.into_iter().map(KafkaUser::username).collect();
         let existing: BTreeSet<_> = self.users.iter().map(|user| user.qualified_name()).collect();
         for (name, user) in record.0.iter().filter(|(name, _)| !active_users.contains(*name)) {
-            if user.deleted || existing.contains(&user.resource) || !self.may_return(name, user, &is_watched)
+            if user.deleted
+                || existing.contains(&user.resource)
+                || !self.may_still_exist(name, user, &is_watched)
             {
                 users_to_revoke.insert(name.clone());
             }
@@ -83,16 +87,16 @@ impl TenantSurvey<'_> {
                 existing_users.has_access(&user.username()) && !record.0.contains_key(&user.username())
             })
             .map(|user| user.qualified_name());
-        RevocationPlan { stale: users_to_revoke, token_owners, forbidden, unrecorded: unrecorded.collect() }
+        RevocationPlan { users_to_revoke, token_owners, forbidden, unrecorded: unrecorded.collect() }
     }
 
     /// The users that keep access without a resource, by the name of their tenant.
-    pub fn unmanaged(&self, plan: &RevocationPlan) -> BTreeMap<String, BTreeSet<String>> {
-        let managed: BTreeSet<_> = self.accepted().map(KafkaUser::username).collect();
+    pub fn unmanaged_users(&self, plan: &RevocationPlan) -> BTreeMap<String, BTreeSet<String>> {
+        let managed: BTreeSet<_> = self.accepted_users().map(KafkaUser::username).collect();
 
         let mut by_tenant = BTreeMap::<_, BTreeSet<_>>::new();
         for name in self.users_in_kafka() {
-            let is_unmanaged = !managed.contains(&name) && !plan.stale.contains(&name);
+            let is_unmanaged = !managed.contains(&name) && !plan.users_to_revoke.contains(&name);
             if is_unmanaged && let Some(tenant) = self.admission.grants.tenant_of_name(plain_name(&name)) {
                 by_tenant.entry(tenant.name_any()).or_default().insert(name);
             }
@@ -100,7 +104,7 @@ impl TenantSurvey<'_> {
         by_tenant
     }
 
-    fn accepted(&self) -> impl Iterator<Item = &KafkaUser> {
+    fn accepted_users(&self) -> impl Iterator<Item = &KafkaUser> {
         self.users.iter().copied().filter(|user| {
             !matches!(self.verdicts.get(&user.qualified_name()), None | Some(UserVerdict::Rejected(_)))
         })
@@ -110,14 +114,14 @@ impl TenantSurvey<'_> {
         if Bug::RestoredUserForgotten.is_injected() {
             return BTreeSet::new();
         }
-        let all = self.admission.present.usernames().into_iter();
-        all.filter(|name| !self.protected.contains(plain_name(name))).map(str::to_owned).collect()
+        let all = self.admission.existing_users.usernames().into_iter();
+        all.filter(|name| !self.reserved_names.contains(plain_name(name))).map(str::to_owned).collect()
     }
 
     /// Whether a missing resource may not have been deleted: it is not re-applied yet after a restore, or its
     /// namespace is not watched.
-    fn may_return(&self, name: &str, user: &RecordedUser, is_watched: &impl Fn(&str) -> bool) -> bool {
-        let UserAdmission { grants, present: existing_users, cluster_uid, .. } = self.admission;
+    fn may_still_exist(&self, name: &str, user: &RecordedUser, is_watched: &impl Fn(&str) -> bool) -> bool {
+        let UserAdmission { grants, existing_users, cluster_uid, .. } = self.admission;
         let namespace = user.resource.split('/').next().unwrap_or_default();
         let is_granted =
             grants.find(namespace, plain_name(name)).is_some() || grants.is_undecided(plain_name(name));
@@ -131,18 +135,18 @@ impl TenantSurvey<'_> {
 
     /// The read ACLs of a restored, unrecorded user on topics that are no longer shared with its tenant. Such
     /// a user is never admitted, but the ACLs must still be deleted.
-    fn unshared(&self, user: &KafkaUser) -> Option<ForbiddenAcls> {
+    fn obsolete_read_acls(&self, user: &KafkaUser) -> Option<ForbiddenAcls> {
         if self.admission.record.0.contains_key(&user.username()) {
             return None;
         }
 
-        let mut forbidden = self.forbidden(user)?;
+        let mut forbidden = self.forbidden_acls_of(user)?;
         let desired = UserSettings::of(user).acls;
         forbidden.entries.retain(|entry| is_read(entry) && desired.contains(entry));
         (!forbidden.entries.is_empty()).then_some(forbidden)
     }
 
-    fn forbidden(&self, user: &KafkaUser) -> Option<ForbiddenAcls> {
+    fn forbidden_acls_of(&self, user: &KafkaUser) -> Option<ForbiddenAcls> {
         let entries = self.admission.forbidden_acls(user);
         if entries.is_empty() {
             return None;

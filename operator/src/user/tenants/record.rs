@@ -87,7 +87,7 @@ impl RecordLocation {
     }
 
     /// The list of deleted users in a tenant's namespace, which has the same format.
-    pub fn of_team(cluster: &ClusterKey, namespace: &str) -> Self {
+    pub fn of_tenant_namespace(cluster: &ClusterKey, namespace: &str) -> Self {
         let name = format!("{}.{}.deleted-users", cluster.name, cluster.namespace);
         Self { cluster: cluster.name.clone(), namespace: namespace.to_owned(), name }
     }

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     clock,
-    cluster::observe::permitted,
+    cluster::observe::ignore_forbidden,
     context::Context,
     tenant::withdrawals::NamespaceGrant,
     triggers::ClusterKey,
@@ -28,20 +28,20 @@ use kube::ResourceExt;
 use ottla_api::{KafkaUser, KafkaUserStatus};
 use std::collections::BTreeSet;
 
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENT_REQUESTS: usize = 8;
 
 /// The input of a recovery.
 pub struct UserRecovery<'a> {
     /// The grants under which this data was last reconciled, if they are known.
-    pub predecessor: Option<&'a GrantRecord>,
+    pub previous_grants: Option<&'a GrantRecord>,
     /// The UID of the `KafkaCluster`.
     pub cluster_uid: &'a str,
     /// The tenants' resources, including terminating ones.
     pub users: &'a [&'a KafkaUser],
     /// Names, without `CN=`, that never belong to a tenant.
-    pub protected: &'a BTreeSet<String>,
+    pub reserved_names: &'a BTreeSet<String>,
     /// The users that exist in Kafka.
-    pub present: &'a ExistingUsers<'a>,
+    pub existing_users: &'a ExistingUsers<'a>,
 }
 
 impl UserRecovery<'_> {
@@ -58,7 +58,7 @@ impl UserRecovery<'_> {
     ) -> Result<(), kube::Error> {
         let reads: Vec<_> =
             grants.iter().map(|grant| read_deleted(cluster, &grant.namespace, context)).collect();
-        let mut deletion_lists = stream::iter(reads).buffered(AT_ONCE);
+        let mut deletion_lists = stream::iter(reads).buffered(MAX_CONCURRENT_REQUESTS);
         for grant in grants {
             let deleted = deletion_lists.next().await.transpose()?.unwrap_or_default();
             self.recover(record, grant, deleted);
@@ -69,7 +69,7 @@ impl UserRecovery<'_> {
     fn recover(&self, record: &mut TenantUserRecord, grant: &NamespaceGrant, mut deleted: TenantUserRecord) {
         // Skip deletions that the previous cluster already processed, because their names may be in use
         // again.
-        if let Some(previous_grants) = self.predecessor.filter(|record| record.granted.contains(grant)) {
+        if let Some(previous_grants) = self.previous_grants.filter(|record| record.granted.contains(grant)) {
             deleted.0.retain(|_, user| user.deleted_at.is_none_or(|at| at >= previous_grants.notes_read_at));
         }
 
@@ -80,7 +80,7 @@ impl UserRecovery<'_> {
                 continue;
             };
             let Some(name) = &status.username else { continue };
-            let recovered_entry = recorded(user, status);
+            let recovered_entry = entry_from_status(user, status);
 
             // A re-created resource that has been reconciled supersedes the deletion.
             if deleted.0.get(name).is_some_and(|entry| entry.uid != recovered_entry.uid) {
@@ -105,10 +105,10 @@ impl UserRecovery<'_> {
     ) {
         let old = record.0.get(name);
         let is_granted =
-            plain_name(name).starts_with(&grant.prefix) && !self.protected.contains(plain_name(name));
+            plain_name(name).starts_with(&grant.prefix) && !self.reserved_names.contains(plain_name(name));
         let needs_update = match old {
             Some(old) => old.cluster != self.cluster_uid && !old.deleted,
-            None => self.present.has_access(name),
+            None => self.existing_users.has_access(name),
         };
 
         if is_granted && needs_update {
@@ -124,18 +124,21 @@ impl UserRecovery<'_> {
 ///
 /// # Errors
 /// The API server does not respond, or rejects the write.
-pub async fn note_deleted(
+pub async fn record_deleted_user(
     user: &KafkaUser,
     status: &KafkaUserStatus,
     cluster: &ClusterKey,
     context: &Context,
 ) -> Result<(), UserReconcileError> {
-    let location = RecordLocation::of_team(cluster, &user.namespace().unwrap_or_default());
+    let location = RecordLocation::of_tenant_namespace(cluster, &user.namespace().unwrap_or_default());
     let mut deletion_list = TenantRecord::read(&location, context).await?;
 
     let name = status.username.clone().unwrap_or_else(|| user.username());
     let deleted_at = Some(clock::now().as_second());
-    deletion_list.users.0.insert(name, RecordedUser { deleted: true, deleted_at, ..recorded(user, status) });
+    deletion_list
+        .users
+        .0
+        .insert(name, RecordedUser { deleted: true, deleted_at, ..entry_from_status(user, status) });
     Ok(deletion_list.save(&location, context).await?)
 }
 
@@ -147,13 +150,14 @@ async fn read_deleted(
     if !context.tenants.is_watched(namespace) {
         return Ok(TenantUserRecord::default());
     }
-    let deletion_list =
-        permitted(TenantRecord::read(&RecordLocation::of_team(cluster, namespace), context).await)?;
+    let deletion_list = ignore_forbidden(
+        TenantRecord::read(&RecordLocation::of_tenant_namespace(cluster, namespace), context).await,
+    )?;
     Ok(deletion_list.unwrap_or_default().users)
 }
 
 /// The entry of a resource that an earlier `KafkaCluster` has reconciled.
-fn recorded(user: &KafkaUser, status: &KafkaUserStatus) -> RecordedUser {
+fn entry_from_status(user: &KafkaUser, status: &KafkaUserStatus) -> RecordedUser {
     let not_after = status.certificate_not_after.as_ref().and_then(|time| time.parse::<Timestamp>().ok());
     RecordedUser {
         resource: user.qualified_name(),
@@ -185,11 +189,11 @@ mod tests {
         let recreated: KafkaUser = serde_json::from_value(recreated).unwrap();
 
         let recovery = UserRecovery {
-            predecessor: None,
+            previous_grants: None,
             cluster_uid: "restored",
             users: &[&recreated],
-            protected: &["red.root".to_owned()].into(),
-            present: &ExistingUsers::new(&image),
+            reserved_names: &["red.root".to_owned()].into(),
+            existing_users: &ExistingUsers::new(&image),
         };
         let grant = NamespaceGrant { prefix: "red.".to_owned(), namespace: "red".to_owned() };
         let deletion_list =

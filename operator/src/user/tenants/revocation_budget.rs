@@ -27,7 +27,7 @@ impl RevocationBudget {
     }
 
     /// Whether the tenant with this prefix may have a certificate for `subject`.
-    pub fn has_room(&self, subject: &str, prefix: &str) -> bool {
+    pub fn can_reserve(&self, subject: &str, prefix: &str) -> bool {
         if self.subjects.contains(subject) {
             return true;
         }

@@ -29,14 +29,14 @@ pub struct TenantView<'a> {
     cluster: &'a KafkaCluster,
     pub cluster_uid: String,
     pub image: &'a MetadataImage,
-    pub present: ExistingUsers<'a>,
+    pub existing_users: ExistingUsers<'a>,
     pub grants: Grants,
     /// The versions of the `KafkaTenant`s in the watch cache.
     versions: TenantVersions,
     /// The tenants' resources, including terminating ones.
     pub users: Vec<&'a KafkaUser>,
     /// The super users and the users of the cluster's own namespace, without `CN=`.
-    pub protected: BTreeSet<String>,
+    pub reserved_names: BTreeSet<String>,
 }
 
 /// The generation of each `KafkaTenant`, by UID.
@@ -50,7 +50,7 @@ impl<'a> TenantView<'a> {
         image: &'a MetadataImage,
     ) -> Self {
         let versions = versions(&tenants);
-        withdrawals::withhold(&mut tenants, image);
+        withdrawals::remove_revoked_namespaces(&mut tenants, image);
         let grants = Grants::new(cluster, tenants, image);
 
         let (users, local_users): (Vec<&KafkaUser>, Vec<_>) =
@@ -65,11 +65,11 @@ impl<'a> TenantView<'a> {
             cluster,
             cluster_uid,
             image,
-            present: existing_users,
+            existing_users,
             grants,
             versions,
             users,
-            protected: reserved_names,
+            reserved_names,
         }
     }
 
@@ -87,14 +87,14 @@ impl<'a> TenantView<'a> {
             && self.source_id().is_some_and(|id| *id != recorded.cluster_id);
 
         let next = match is_unrelated_cluster {
-            true => GrantRecord::default().follow(&self.grants),
-            false => recorded.follow(&self.grants),
+            true => GrantRecord::default().updated_to(&self.grants),
+            false => recorded.updated_to(&self.grants),
         };
 
         // A record without a cluster ID is from an earlier release. An upgrade must not revoke anything.
         let cluster_id_changed = !recorded.cluster_id.is_empty() && recorded.cluster_id != cluster_id;
         let is_restored =
-            self.present.restored_point_ms().is_some() && (cluster_id_changed || recorded.is_restored);
+            self.existing_users.restored_point_ms().is_some() && (cluster_id_changed || recorded.is_restored);
 
         let is_same_cluster = recorded.cluster == self.cluster_uid && recorded.cluster_id == cluster_id;
         let notes_read_at = if is_same_cluster { recorded.notes_read_at } else { clock::now().as_second() };
@@ -110,16 +110,16 @@ impl<'a> TenantView<'a> {
         let has_same_data = recorded.cluster_id.as_str() == &*self.image.cluster_id;
         let is_in_backup = self.source_id() == Some(&recorded.cluster_id)
             && self
-                .present
+                .existing_users
                 .restored_point_ms()
                 .is_some_and(|point_ms| point_ms / 1000 > recorded.notes_read_at);
 
         UserRecovery {
-            predecessor: (has_same_data || is_in_backup).then_some(recorded),
+            previous_grants: (has_same_data || is_in_backup).then_some(recorded),
             cluster_uid: &self.cluster_uid,
             users: &self.users,
-            protected: &self.protected,
-            present: &self.present,
+            reserved_names: &self.reserved_names,
+            existing_users: &self.existing_users,
         }
     }
 

@@ -38,7 +38,7 @@ const GROUP_RESOURCE: i8 = 32;
 /// A new group drains a topic that was filled in the first round.
 pub(super) fn queue(target: &Target) -> anyhow::Result<Measurements> {
     let topics = [Str::from("queue")];
-    let batches = i32::try_from(target.time.as_secs() * BATCHES_PER_SECOND)?;
+    let batches = i32::try_from(target.duration.as_secs() * BATCHES_PER_SECOND)?;
     if target.round == 0 {
         fill(target, &topics, PARTITIONS, batches)?;
     }

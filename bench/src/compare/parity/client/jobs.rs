@@ -11,7 +11,7 @@ pub(crate) const BYSTANDER_TOPIC: &str = "bystander";
 pub(crate) const BYSTANDER_PARTITIONS: u32 = 3;
 
 /// The maximum batch size: Kafka's default, unless the records need more.
-pub(crate) fn largest_batch(case: &ParityCase) -> u32 {
+pub(crate) fn max_batch_bytes(case: &ParityCase) -> u32 {
     if case.producers.record_bytes < 1_000_000 { MIB } else { 6 * MIB }
 }
 
@@ -36,8 +36,8 @@ pub(crate) fn load_job(case: &ParityCase, connection: &ClientProperties) -> Clie
         stride: if producers.sticky { batch_records.into() } else { 1 },
         compacted: case.cluster.compacted,
         transactional: producers.guarantee == DeliveryGuarantee::Transactional,
-        producer_properties: merged(connection, producer_properties(case)),
-        consumer_properties: merged(connection, consumer_properties(case)),
+        producer_properties: merge_properties(connection, producer_properties(case)),
+        consumer_properties: merge_properties(connection, consumer_properties(case)),
     }
 }
 
@@ -51,8 +51,8 @@ pub(crate) fn bystander_job(connection: &ClientProperties) -> ClientJob {
         record_bytes: 200,
         random_bytes: 200,
         stride: 1,
-        producer_properties: merged(connection, vec![("enable.idempotence", true.to_string())]),
-        consumer_properties: merged(connection, common_consumer_properties()),
+        producer_properties: merge_properties(connection, vec![("enable.idempotence", true.to_string())]),
+        consumer_properties: merge_properties(connection, common_consumer_properties()),
         ..ClientJob::default()
     }
 }
@@ -74,11 +74,11 @@ fn producer_properties(case: &ParityCase) -> Vec<(&'static str, String)> {
     ];
     properties.extend(producers.metadata_max_age_ms.map(|age| ("metadata.max.age.ms", age.to_string())));
 
-    let buffer = (PRODUCER_BUFFER / producers.count).max(largest_batch(case));
+    let buffer = (PRODUCER_BUFFER / producers.count).max(max_batch_bytes(case));
     let sizes = match case.library {
-        ClientLibrary::Java => [("buffer.memory", buffer), ("max.request.size", largest_batch(case))],
+        ClientLibrary::Java => [("buffer.memory", buffer), ("max.request.size", max_batch_bytes(case))],
         ClientLibrary::Librdkafka => {
-            [("queue.buffering.max.kbytes", buffer / KIB), ("message.max.bytes", largest_batch(case))]
+            [("queue.buffering.max.kbytes", buffer / KIB), ("message.max.bytes", max_batch_bytes(case))]
         }
     };
     properties.extend(sizes.map(|(key, size)| (key, size.to_string())));
@@ -115,7 +115,10 @@ fn common_consumer_properties() -> Vec<(&'static str, String)> {
     properties.map(|(key, value)| (key, value.to_owned())).into()
 }
 
-fn merged(connection: &ClientProperties, extra_properties: Vec<(&str, String)>) -> ClientProperties {
+fn merge_properties(
+    connection: &ClientProperties,
+    extra_properties: Vec<(&str, String)>,
+) -> ClientProperties {
     connection
         .clone()
         .into_iter()

@@ -17,7 +17,7 @@ use rdkafka::producer::{BaseRecord, Producer as _, ProducerContext, ThreadedProd
 use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{ClientConfig, ClientContext};
 
-use super::protocol::{ClientEvent, ClientJob, ClientProperties, FlushOutcome, PlacedRecord, RUN};
+use super::protocol::{ClientEvent, ClientJob, ClientProperties, FlushOutcome, RUN, RecordLocation};
 use crate::client::{ClientErrorLogger, assign};
 use crate::record::{self, RecordId};
 
@@ -134,7 +134,7 @@ impl ProducerContext for DeliveryReporter {
                 let partition = message.partition();
                 let offset = message.offset().max(-1);
                 let record =
-                    PlacedRecord { producer: self.producer, number: number as u64, partition, offset };
+                    RecordLocation { producer: self.producer, number: number as u64, partition, offset };
                 emit(&ClientEvent::Acked { record, latency_ms: latency_ms(message) });
             }
             Err((error, _)) => emit_error("produce", error),
@@ -289,7 +289,7 @@ fn process(job: &ClientJob, message: &BorrowedMessage<'_>, group: u32) {
     if group == job.groups {
         // The slow group reads at most 1 MB or 200 records per second.
         thread::sleep(Duration::from_micros(job.record_bytes.max(5000) as u64));
-    } else if let Some(record) = identify(job, message) {
+    } else if let Some(record) = parse_record(job, message) {
         emit(&ClientEvent::Delivered { group: group as usize, record, latency_ms: latency_ms(message) });
     }
 }
@@ -302,7 +302,7 @@ fn read_topic(job: &ClientJob) -> anyhow::Result<()> {
     while !unfinished.is_empty() {
         match reader.poll(POLL_TIMEOUT) {
             Some(Ok(message)) => {
-                if let Some(record) = identify(job, &message) {
+                if let Some(record) = parse_record(job, &message) {
                     emit(&ClientEvent::Read { record });
                 }
             }
@@ -325,7 +325,7 @@ fn report_poll_error(error: &KafkaError) {
     }
 }
 
-fn identify(job: &ClientJob, message: &BorrowedMessage<'_>) -> Option<PlacedRecord> {
+fn parse_record(job: &ClientJob, message: &BorrowedMessage<'_>) -> Option<RecordLocation> {
     let partition = message.partition();
     let offset = message.offset();
     let value = message.payload().filter(|value| value.len() == job.record_bytes);
@@ -337,5 +337,5 @@ fn identify(job: &ClientJob, message: &BorrowedMessage<'_>) -> Option<PlacedReco
         emit_error("corruption", format_args!("partition {partition}, offset {offset}"));
         return None;
     };
-    Some(PlacedRecord { producer: id.producer, number: id.number, partition, offset })
+    Some(RecordLocation { producer: id.producer, number: id.number, partition, offset })
 }

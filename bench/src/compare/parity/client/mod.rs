@@ -21,11 +21,11 @@ use super::tally::ClientTally;
 use crate::compare::child_command;
 
 /// Builds the command line for each client library.
-pub(super) struct ClientPrograms {
+pub(super) struct ClientLauncher {
     class_path: String,
 }
 
-impl ClientPrograms {
+impl ClientLauncher {
     /// Compiles the Java client into `directory`.
     pub fn compile(jars: &Path, directory: &Path) -> anyhow::Result<Self> {
         let source = directory.join("ParityClient.java");
@@ -60,7 +60,7 @@ pub(super) struct ClientProcess {
 
 impl ClientProcess {
     pub fn start(
-        launcher: &ClientPrograms,
+        launcher: &ClientLauncher,
         library: ClientLibrary,
         job: ClientJob,
         logs: &Path,

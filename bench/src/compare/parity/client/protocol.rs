@@ -56,7 +56,7 @@ impl ClientJob {
 
 /// A record's ID, partition and offset. The offset is -1 if the broker did not report one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct PlacedRecord {
+pub(crate) struct RecordLocation {
     pub producer: u32,
     pub number: u64,
     pub partition: i32,
@@ -67,16 +67,16 @@ pub(crate) struct PlacedRecord {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ClientEvent {
     Acked {
-        record: PlacedRecord,
+        record: RecordLocation,
         latency_ms: u64,
     },
     Delivered {
         group: usize,
-        record: PlacedRecord,
+        record: RecordLocation,
         latency_ms: u64,
     },
     Read {
-        record: PlacedRecord,
+        record: RecordLocation,
     },
     /// The producer has started `count` records in total, and has ended its transaction if it had one.
     Flushed {
@@ -125,8 +125,8 @@ fn next<T: FromStr>(words: &mut Split<'_, char>) -> Option<T> {
     words.next()?.parse().ok()
 }
 
-fn next_record(words: &mut Split<'_, char>) -> Option<PlacedRecord> {
-    Some(PlacedRecord {
+fn next_record(words: &mut Split<'_, char>) -> Option<RecordLocation> {
+    Some(RecordLocation {
         producer: next(words)?,
         number: next(words)?,
         partition: next(words)?,
@@ -147,7 +147,7 @@ impl FromStr for FlushOutcome {
     }
 }
 
-impl fmt::Display for PlacedRecord {
+impl fmt::Display for RecordLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {} {}", self.producer, self.number, self.partition, self.offset)
     }

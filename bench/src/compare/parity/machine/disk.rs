@@ -8,7 +8,7 @@ use std::process::Command;
 
 use rustix::fs::{Advice, fadvise, major, minor, syncfs};
 
-use super::{execute, set};
+use super::{execute, write_kernel_setting};
 
 /// The image is sparse.
 const SIZE: u64 = 32 << 30;
@@ -48,8 +48,8 @@ impl LoopDisk {
     /// Keeps the page cache from absorbing all writes of a short run, so that disk speed limits writers as it
     /// would in a long run.
     pub fn limit_dirty_pages(&self) -> anyhow::Result<()> {
-        set(&self.writeback_setting("max_bytes"), DIRTY_BYTES)?;
-        set(&self.writeback_setting("strict_limit"), 1)
+        write_kernel_setting(&self.writeback_setting("max_bytes"), DIRTY_BYTES)?;
+        write_kernel_setting(&self.writeback_setting("strict_limit"), 1)
     }
 
     /// Freezes the file system for `seconds`, and returns once it is unfrozen.
@@ -86,8 +86,8 @@ impl LoopDisk {
 impl Drop for LoopDisk {
     fn drop(&mut self) {
         // Reset these settings, which would otherwise persist for the loop device's next user.
-        let _ = set(&self.writeback_setting("max_ratio"), 100);
-        let _ = set(&self.writeback_setting("strict_limit"), 0);
+        let _ = write_kernel_setting(&self.writeback_setting("max_ratio"), 100);
+        let _ = write_kernel_setting(&self.writeback_setting("strict_limit"), 0);
 
         // Delete the logs first, so that the unmount does not have to flush them.
         let _ = std::fs::remove_dir_all(self.log_directory());

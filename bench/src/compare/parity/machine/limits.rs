@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use super::set;
+use super::write_kernel_setting;
 use crate::compare::parity::case::DiskSpeed;
 
 const ROOT: &str = "/sys/fs/cgroup";
@@ -33,13 +33,13 @@ impl NodeLimits {
 
     pub fn limit_memory(&mut self, bytes: u64) -> anyhow::Result<()> {
         let file = if self.is_v2 { "memory.max" } else { "memory.limit_in_bytes" };
-        set(&self.group("memory")?.join(file), bytes)
+        write_kernel_setting(&self.group("memory")?.join(file), bytes)
     }
 
     pub fn limit_cpu(&mut self, millicores: u32) -> anyhow::Result<()> {
         // Microseconds in the default period of 100 ms.
         let file = if self.is_v2 { "cpu.max" } else { "cpu.cfs_quota_us" };
-        set(&self.group("cpu")?.join(file), u64::from(millicores) * 100)
+        write_kernel_setting(&self.group("cpu")?.join(file), u64::from(millicores) * 100)
     }
 
     pub fn limit_disk(&mut self, device: &str, speed: DiskSpeed) -> anyhow::Result<()> {
@@ -47,7 +47,7 @@ impl NodeLimits {
         let bps = u64::from(speed.mb_per_s) * 1_000_000;
         if self.is_v2 {
             let limits = format!("{device} rbps={bps} wbps={bps} riops={iops} wiops={iops}");
-            return set(&self.group("io")?.join("io.max"), limits);
+            return write_kernel_setting(&self.group("io")?.join("io.max"), limits);
         }
 
         // cgroup v1 charges writeback to the root cgroup, so throttle both the root and this process's
@@ -61,7 +61,7 @@ impl NodeLimits {
                 [("read_bps", bps), ("write_bps", bps), ("read_iops", iops), ("write_iops", iops)]
             {
                 let file = group.join(format!("blkio.throttle.{name}_device"));
-                set(&file, format!("{device} {limit}"))?;
+                write_kernel_setting(&file, format!("{device} {limit}"))?;
                 self.throttles.push((file, device.to_owned()));
             }
         }
@@ -70,7 +70,7 @@ impl NodeLimits {
 
     /// Applies the limits to a running process.
     pub fn add(&self, pid: u32) -> anyhow::Result<()> {
-        self.groups.iter().try_for_each(|group| set(&group.join("cgroup.procs"), pid))
+        self.groups.iter().try_for_each(|group| write_kernel_setting(&group.join("cgroup.procs"), pid))
     }
 
     /// A command prefix that starts a process inside the cgroups.
@@ -83,7 +83,7 @@ impl NodeLimits {
     fn group(&mut self, controller: &str) -> anyhow::Result<PathBuf> {
         let root = Path::new(ROOT);
         if self.is_v2 {
-            set(&root.join("cgroup.subtree_control"), format!("+{controller}"))?;
+            write_kernel_setting(&root.join("cgroup.subtree_control"), format!("+{controller}"))?;
         }
 
         let group = if self.is_v2 { root.join(&self.name) } else { root.join(controller).join(&self.name) };
@@ -96,7 +96,7 @@ impl NodeLimits {
 impl Drop for NodeLimits {
     fn drop(&mut self) {
         for (file, device) in &self.throttles {
-            let _ = set(file, format!("{device} 0"));
+            let _ = write_kernel_setting(file, format!("{device} 0"));
         }
 
         // Retry, because strace stays in the cgroup briefly after the node exits.

@@ -27,7 +27,7 @@ pub(super) fn execute(command: &mut Command) -> anyhow::Result<String> {
 }
 
 /// Writes a value to a sysfs or cgroup file.
-fn set(file: &Path, value: impl ToString) -> anyhow::Result<()> {
+fn write_kernel_setting(file: &Path, value: impl ToString) -> anyhow::Result<()> {
     let value = value.to_string();
     std::fs::write(file, &value).with_context(|| format!("cannot write {value:?} to {}", file.display()))
 }

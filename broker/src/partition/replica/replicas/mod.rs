@@ -229,14 +229,14 @@ impl Replicas {
             && follower.broker_epoch == fetch.broker_epoch;
 
         if is_idle {
-            follower.idle_in = Some(session.clone());
+            follower.idle_session = Some(session.clone());
         }
         is_idle
     }
 
     /// The leader has appended, so no follower is idle any more.
     pub fn on_append(&mut self) {
-        self.followers.values_mut().for_each(FollowerProgress::end_idleness);
+        self.followers.values_mut().for_each(FollowerProgress::mark_active);
     }
 
     /// Stops counting the requests of `session` as fetches of this partition.
@@ -244,7 +244,7 @@ impl Replicas {
         self.followers
             .values_mut()
             .filter(|follower| follower.is_idle_in(session))
-            .for_each(FollowerProgress::end_idleness);
+            .for_each(FollowerProgress::mark_active);
     }
 
     /// Whether a follower lacks records. If none does, time changes neither the ISR nor the high watermark.

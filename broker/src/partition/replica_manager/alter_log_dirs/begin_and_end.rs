@@ -114,7 +114,7 @@ impl ReplicaManager {
         info!(partition = %name, from = %partition.directory().path().display(), to = %target.path().display(), "started moving partition to another log directory");
 
         let is_confirmed = is_assigned_to(image, self.config.node_id, partition, target);
-        target.increment_hosted();
+        target.increment_partition_count();
         partition.pause_cleaning(true);
         let cleaned_up_to = partition.cleaned_up_to();
         let moving = Move::new(Arc::clone(partition), Arc::clone(target), copy, cleaned_up_to, is_confirmed);
@@ -141,7 +141,7 @@ impl ReplicaManager {
         let copy = moving.take_copy()?;
         info!(partition = %name, to = %moving.target.path().display(), "canceled log directory move");
 
-        moving.target.decrement_hosted();
+        moving.target.decrement_partition_count();
         moving.partition.pause_cleaning(false);
         // The target may already have been reported to the controller.
         self.moves.assignments_changed.notify_one();
@@ -149,7 +149,7 @@ impl ReplicaManager {
         if moving.target.is_offline() {
             return None;
         }
-        self.retire(copy, &moving.target, name, now).then(|| Arc::clone(&moving.target))
+        self.schedule_deletion(copy, &moving.target, name, now).then(|| Arc::clone(&moving.target))
     }
 
     /// Drops the moves whose target directory has failed, until the next restart.

@@ -114,7 +114,7 @@ impl ReplicaManager {
     fn move_conditions(&self, moving: &Move, state: &MoveState, monotonic_now: Millis) -> MoveConditions {
         let end = state.copy.as_ref().map_or(Offset::ZERO, Log::end_offset);
         MoveConditions {
-            truncated: is_enforced(Invariant::TruncateFutureLog) && moving.partition.is_copy_stale(),
+            truncated: is_enforced(Invariant::TruncateFutureLog) && moving.partition.is_future_log_stale(),
             behind: end < moving.partition.log_end_offset(),
             throttled: self.context().quotas.moves.is_exceeded(monotonic_now),
             confirmed: moving.is_confirmed.load(Ordering::Acquire)
@@ -146,7 +146,7 @@ impl ReplicaManager {
         now: TimestampMs,
     ) -> Result<MoveOutcome, StepError> {
         let Some(copy) = state.copy.as_mut() else { return Ok(MoveOutcome::Done) };
-        if let Some(offset) = moving.partition.copy_divergence(copy) {
+        if let Some(offset) = moving.partition.future_log_divergence(copy) {
             state.needs_checkpoint = true;
             state.progress.set_aligned(false);
             let original = moving.partition.read_log(|log| (log.config().clone(), log.remote_prefix()));
@@ -154,7 +154,7 @@ impl ReplicaManager {
 
             copy.update_config(config);
             match prefix.map_err(StepError::Source)?.filter(|remote| offset <= remote.offsets.end) {
-                Some(prefix) => copy.restart_after(&prefix, now).map_err(StepError::Target)?,
+                Some(prefix) => copy.reset_to_remote_prefix(&prefix, now).map_err(StepError::Target)?,
                 None => copy.truncate_or_reset_to(offset, now).map_err(StepError::Target)?,
             }
             moving.metrics.update(copy);

@@ -63,7 +63,7 @@ use progress::MoveProgress;
 
 pub use error::MoveError;
 pub use metrics::MoveMetrics;
-pub(super) use restart::{ResumableCopy, claim_current_log, claim_resumable_copy};
+pub(super) use restart::{ResumableCopy, take_current_log, take_resumable_copy};
 
 /// A future replica, as reported by DescribeLogDirs.
 #[derive(Debug)]
@@ -281,7 +281,7 @@ impl Moves {
     ) {
         info!(partition = %partition.name(), to = %target.path().display(), "resumed log directory move");
         let is_confirmed = is_assigned_to(image, node_id, partition, &target);
-        target.increment_hosted();
+        target.increment_partition_count();
         partition.pause_cleaning(true);
 
         // The original's cleaner offset from the start of the move is no longer known.

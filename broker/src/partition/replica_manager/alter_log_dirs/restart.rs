@@ -14,7 +14,7 @@ use crate::partition::{LogDirectory, TopicPartition};
 
 /// Takes the partition's log from the scan results and returns the index of its directory, preferring the one
 /// in the metadata. A copy without an original is promoted if all directories are readable.
-pub(in crate::partition::replica_manager) fn claim_current_log(
+pub(in crate::partition::replica_manager) fn take_current_log(
     scans: &mut [DirectoryScan],
     name: &TopicPartition,
     topic_id: Uuid,
@@ -23,12 +23,12 @@ pub(in crate::partition::replica_manager) fn claim_current_log(
 ) -> Option<usize> {
     let assigned_index = scans.iter().position(|scan| Some(scan.directory.id()) == assigned);
     if let Some(index) = assigned_index
-        && scans.get_mut(index).is_some_and(|scan| scan.claim(name, topic_id))
+        && scans.get_mut(index).is_some_and(|scan| scan.take_partition_dir(name, topic_id))
     {
         return Some(index);
     }
 
-    let other = scans.iter_mut().position(|scan| scan.claim(name, topic_id));
+    let other = scans.iter_mut().position(|scan| scan.take_partition_dir(name, topic_id));
     if other.is_some() || !all_readable {
         return other;
     }
@@ -36,10 +36,12 @@ pub(in crate::partition::replica_manager) fn claim_current_log(
     // Promote the copy in the assigned directory, or else any other. The original is gone, because both
     // directories failed during the move.
     let assigned_index = assigned_index?;
-    let copy =
-        (0..scans.len()).find(|index| scans.get(*index).is_some_and(|scan| scan.has_copy(name, topic_id)));
-    let assigned_copy =
-        scans.get(assigned_index).is_some_and(|scan| scan.has_copy(name, topic_id)).then_some(assigned_index);
+    let copy = (0..scans.len())
+        .find(|index| scans.get(*index).is_some_and(|scan| scan.has_future_dir(name, topic_id)));
+    let assigned_copy = scans
+        .get(assigned_index)
+        .is_some_and(|scan| scan.has_future_dir(name, topic_id))
+        .then_some(assigned_index);
     let index = assigned_copy.or(copy)?;
     scans.get_mut(index)?.promote(name, topic_id).then_some(index)
 }
@@ -54,7 +56,7 @@ pub(in crate::partition::replica_manager) struct ResumableCopy {
 
 /// Takes from the scan results the copy of a partition whose original is in the directory with index
 /// `current`. Prefers the copy in the assigned directory, and removes all others.
-pub(in crate::partition::replica_manager) fn claim_resumable_copy(
+pub(in crate::partition::replica_manager) fn take_resumable_copy(
     scans: &mut [DirectoryScan],
     name: &TopicPartition,
     topic_id: Uuid,
@@ -63,7 +65,7 @@ pub(in crate::partition::replica_manager) fn claim_resumable_copy(
 ) -> Option<ResumableCopy> {
     let mut copies = Vec::new();
     for (index, scan) in scans.iter_mut().enumerate() {
-        let Some(path) = scan.claim_copy(name, topic_id) else { continue };
+        let Some(path) = scan.take_future_dir(name, topic_id) else { continue };
         let directory = Arc::clone(&scan.directory);
         let rank = (index == current, Some(directory.id()) != assigned);
         copies.push((
@@ -89,7 +91,7 @@ pub(in crate::partition::replica_manager) fn claim_resumable_copy(
 impl DirectoryScan {
     /// Renames a copy to the partition's name. Returns whether that succeeded.
     fn promote(&mut self, name: &TopicPartition, topic_id: Uuid) -> bool {
-        let Some(from) = self.claim_copy(name, topic_id) else { return false };
+        let Some(from) = self.take_future_dir(name, topic_id) else { return false };
         let disk = self.directory.disk();
         let to = self.directory.path().join(name.to_string());
 
@@ -104,7 +106,7 @@ impl DirectoryScan {
                     "failed to rename the future replica to complete a log directory move; taking the log \
                      directory offline (see docs/operations/disks.md)"
                 );
-                self.directory.fence(&error.to_string());
+                self.directory.take_offline(&error.to_string());
                 false
             }
         }
@@ -125,7 +127,7 @@ impl ResumableCopy {
             return None;
         }
 
-        match partition_dir::open_at(&directory, path, topic_id, config, checkpointed.opening, now) {
+        match partition_dir::open_at(&directory, path, topic_id, config, checkpointed.open_options, now) {
             Ok(log) => Some((directory, Box::new(log))),
             Err(error @ LogError::NoSpace { .. }) => {
                 warn!(partition = %name, %error, "failed to resume log directory move: the disk is full. \
@@ -133,7 +135,7 @@ impl ResumableCopy {
                 None
             }
             Err(error) => {
-                directory.fence(&error.to_string());
+                directory.take_offline(&error.to_string());
                 None
             }
         }

@@ -43,7 +43,7 @@ impl ReplicaManager {
 
         let partition = &moving.partition;
         moving.target.sync_entries();
-        source.decrement_hosted();
+        source.decrement_partition_count();
         self.moves.all.lock().remove(partition.name());
         partition.pause_cleaning(false);
         self.remove_later(original, now);
@@ -70,8 +70,8 @@ fn exchange(
 ) -> Result<Option<Log>, StepError> {
     let Some(copy) = state.copy.take() else { return Ok(None) };
     let partition = &moving.partition;
-    let (unused, exchanged) = partition.exchange_log(copy, &moving.target, |copy, original| {
-        if partition.is_copy_stale() && is_enforced(Invariant::TruncateFutureLog) {
+    let (unused, exchanged) = partition.swap_log(copy, &moving.target, |copy, original| {
+        if partition.is_future_log_stale() && is_enforced(Invariant::TruncateFutureLog) {
             return Ok(false);
         }
 
@@ -145,7 +145,7 @@ fn rename(moving: &Move, copy: &mut Log, original: &mut Log) -> Result<(), StepE
             "failed to restore the replica's directory name after a failed log directory move; taking the \
              source log directory offline (see docs/operations/disks.md)"
         );
-        source.fence(&error.to_string());
+        source.take_offline(&error.to_string());
     }
     moved
 }

@@ -32,7 +32,7 @@ impl TieredWorld {
             30..=39 => self.end_transaction(&replica),
             40..=84 => (0..4).for_each(|_| self.world.fetch(id, true)),
             85..=119 => self.brokers[&id].run(&mut self.world.rng, 40),
-            120..=127 => self.probe(id, &replica)?,
+            120..=127 => self.read_remote_offset(id, &replica)?,
             128..=137 => partitions.retain(self.services.now()),
             138..=147 => self.world.sync(id),
             148..=159 => self.world.apply(id),
@@ -42,13 +42,13 @@ impl TieredWorld {
             184..=187 => self.world.fence_dead_brokers(),
             188..=192 => self.world.restart_broker(),
             193 => drop(partitions.checkpoint_all()),
-            194 => self.land_late_writes(),
-            _ => self.disturb(id, &replica),
+            194 => self.apply_delayed_writes(),
+            _ => self.inject_fault(id, &replica),
         }
         Ok(())
     }
 
-    fn disturb(&mut self, id: i32, replica: &Partition) {
+    fn inject_fault(&mut self, id: i32, replica: &Partition) {
         let world = &mut self.world;
         let partition_id = replica.name().partition;
         self.services.state.lock().is_store_down = world.rng.one_in(8);
@@ -63,7 +63,7 @@ impl TieredWorld {
                 let node = world.node(id);
                 node.disk = FaultyDisk::in_memory();
                 node.disk.create_dir_all(&node.dir).unwrap();
-                node.disk.settle();
+                node.disk.make_durable();
             }
             6..=7 if self.is_unclean && world.active(id) => {
                 let topic_id = TOPIC;
@@ -81,7 +81,7 @@ impl TieredWorld {
                 let before = self.offset_below(replica.high_watermark().plus(1));
                 let ledger = self.ledger(replica);
                 if replica.delete_records(Some(before)).is_ok() {
-                    ledger.deletable = ledger.deletable.max(before);
+                    ledger.deletable_below = ledger.deletable_below.max(before);
                 }
             }
             _ => {}
@@ -137,12 +137,14 @@ impl TieredWorld {
     }
 
     /// Reads a random remote offset as a consumer, or retries a read that was pending.
-    fn probe(&mut self, id: i32, replica: &Partition) -> Result<(), Failure> {
+    fn read_remote_offset(&mut self, id: i32, replica: &Partition) -> Result<(), Failure> {
         let key = (id, replica.name().partition);
-        let offset =
-            self.waiting.remove(&key).unwrap_or_else(|| self.offset_below(replica.local_start_offset()));
+        let offset = self
+            .pending_reads
+            .remove(&key)
+            .unwrap_or_else(|| self.offset_below(replica.local_start_offset()));
         if self.read(id, replica, offset)?.is_none() && replica.is_remote(offset) {
-            self.waiting.insert(key, offset);
+            self.pending_reads.insert(key, offset);
         }
         Ok(())
     }
@@ -171,7 +173,7 @@ impl TieredWorld {
                 return self.ledger(replica).check_read(replica, offset, &read).map(Some);
             }
             Err(PartitionError::OffsetOutOfRange(_))
-                if (self.ledger(replica).deletable..replica.log_end_offset()).contains(&offset) =>
+                if (self.ledger(replica).deletable_below..replica.log_end_offset()).contains(&offset) =>
             {
                 return Err(format!("broker {id} says that {offset} is out of range"));
             }
@@ -180,8 +182,8 @@ impl TieredWorld {
         Ok(None)
     }
 
-    pub(super) fn land_late_writes(&mut self) {
-        let late = std::mem::take(&mut self.services.state.lock().late);
+    pub(super) fn apply_delayed_writes(&mut self) {
+        let late = std::mem::take(&mut self.services.state.lock().delayed_writes);
         self.count("late writes", late.len() as u64);
         late.into_iter().rev().for_each(|write| self.services.apply(write));
     }

@@ -24,7 +24,7 @@ pub(super) struct Entry {
 pub(super) struct Ledger {
     entries: BTreeMap<BatchId, Entry>,
     /// Retention or DeleteRecords may have removed the records below this offset.
-    pub deletable: Offset,
+    pub deletable_below: Offset,
 }
 
 fn ending_at(partition: &Partition, end: Offset) -> Option<BatchId> {
@@ -44,19 +44,21 @@ impl Ledger {
 
     pub(super) fn expire(&mut self, before: i64) {
         let old = self.entries.iter().rfind(|(_, entry)| entry.batch.header.max_timestamp < before);
-        self.deletable = self.deletable.max(old.map_or(Offset::ZERO, |(id, _)| id.0));
+        self.deletable_below = self.deletable_below.max(old.map_or(Offset::ZERO, |(id, _)| id.0));
     }
 
     /// The batches that a replica's log must contain, derived from its last batch. Newest first.
-    pub(super) fn log_of(&self, replica: &Partition) -> impl Iterator<Item = &Entry> + Clone {
+    pub(super) fn expected_log(&self, replica: &Partition) -> impl Iterator<Item = &Entry> + Clone {
         let last = ending_at(replica, replica.log_end_offset()).and_then(|id| self.entries.get(&id));
         std::iter::successors(last, |entry| self.entries.get(&entry.previous?))
     }
 
     /// The producers with a transaction that has no marker.
     pub(super) fn open_transactions(&self, replica: &Partition) -> Vec<i64> {
-        let headers =
-            self.log_of(replica).map(|entry| &entry.batch.header).filter(|header| header.is_transactional());
+        let headers = self
+            .expected_log(replica)
+            .map(|entry| &entry.batch.header)
+            .filter(|header| header.is_transactional());
         let ended: Vec<_> =
             headers.clone().filter(|header| header.is_control()).map(|header| header.producer_id).collect();
         headers.map(|header| header.producer_id).filter(|id| !ended.contains(id)).collect()
@@ -70,11 +72,11 @@ impl Ledger {
         remote: &RemoteLog,
         objects: &BTreeMap<String, Bytes>,
     ) -> Result<(), Failure> {
-        if replica.log_start_offset() > self.deletable {
+        if replica.log_start_offset() > self.deletable_below {
             return Err(format!(
                 "the log starts at {}, above {}",
                 replica.log_start_offset(),
-                self.deletable
+                self.deletable_below
             ));
         }
 
@@ -88,9 +90,9 @@ impl Ledger {
             .map(|batch| batch.bytes)
             .collect();
 
-        let mut expected_batches = self.log_of(replica).map(|entry| &entry.batch);
+        let mut expected_batches = self.expected_log(replica).map(|entry| &entry.batch);
         let is_needed = |batch: &Batch| {
-            (self.deletable.0..replica.local_start_offset().0).contains(&batch.header.last_offset())
+            (self.deletable_below.0..replica.local_start_offset().0).contains(&batch.header.last_offset())
         };
         let lost = expected_batches.find(|batch| is_needed(batch) && !stored.contains(&batch.bytes));
         lost.map_or(Ok(()), |batch| {
@@ -106,14 +108,14 @@ impl Ledger {
         mut offset: Offset,
         read: &LogRead,
     ) -> Result<Offset, Failure> {
-        let log = self.log_of(replica);
+        let log = self.expected_log(replica);
         for batch in batches(&read.records.clone().read().unwrap()).map(Result::unwrap) {
             let header = batch.header;
             let at = std::mem::replace(&mut offset, Offset(batch.header.next_offset()));
             let expected =
                 log.clone().map(|entry| &entry.batch).find(|batch| batch.header.base_offset <= at.0);
             match expected {
-                None if at < self.deletable => continue,
+                None if at < self.deletable_below => continue,
                 Some(expected) if expected.bytes == batch.bytes => {}
                 _ => {
                     return Err(format!(

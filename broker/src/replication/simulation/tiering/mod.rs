@@ -43,7 +43,7 @@ struct TieredWorld {
     brokers: BTreeMap<i32, TieredBroker>,
     ledgers: BTreeMap<i32, Ledger>,
     /// The offsets that consumers wait for, by broker and partition.
-    waiting: BTreeMap<(i32, i32), Offset>,
+    pending_reads: BTreeMap<(i32, i32), Offset>,
     is_unclean: bool,
     retention_ms: i64,
     counts: BTreeMap<&'static str, u64>,
@@ -79,14 +79,23 @@ impl TieredWorld {
         (config.metadata_partitions, config.follower_skips_uploaded) = (1, rng.one_in(3));
         config.cache_bytes = [4 << 10, 1 << 20][rng.below(2)];
 
-        let (store, state, brokers, ledgers, waiting, counts) = Default::default();
+        let (store, state, brokers, ledgers, pending_reads, counts) = Default::default();
         let faults = Some([25, 100][rng.below(2)]);
         let services = Arc::new(Services { rng: rng.into(), clock: Arc::clone(&world.now), store, state });
-        services.state.lock().faults = faults;
+        services.state.lock().fail_one_in = faults;
 
-        let mut this =
-            Self { world, config, services, brokers, ledgers, waiting, is_unclean, retention_ms, counts };
-        this.follow_world();
+        let mut this = Self {
+            world,
+            config,
+            services,
+            brokers,
+            ledgers,
+            pending_reads,
+            is_unclean,
+            retention_ms,
+            counts,
+        };
+        this.sync_with_brokers();
         this
     }
 
@@ -108,9 +117,9 @@ impl TieredWorld {
     }
 
     /// Stops the tiered storage of killed brokers, and starts that of restarted ones.
-    fn follow_world(&mut self) {
-        self.brokers.retain(|id, _| self.world.up(*id).is_some());
-        for (id, up) in NODES.into_iter().filter_map(|id| Some((id, self.world.up(id)?))) {
+    fn sync_with_brokers(&mut self) {
+        self.brokers.retain(|id, _| self.world.running_broker(*id).is_some());
+        for (id, up) in NODES.into_iter().filter_map(|id| Some((id, self.world.running_broker(id)?))) {
             let start = || TieredBroker::start(&self.services, &self.config, Arc::clone(&up.partitions));
             self.brokers.entry(id).or_insert_with(start);
         }
@@ -136,7 +145,7 @@ impl TieredWorld {
     }
 
     /// Runs without faults until `is_done`.
-    fn settle(
+    fn run_until(
         &mut self,
         goal: &str,
         mut is_done: impl FnMut(&mut Self) -> Result<bool, Failure>,
@@ -149,7 +158,7 @@ impl TieredWorld {
             if self.world.controller_image.topics.by_name("t").is_some() {
                 self.world.restart_broker();
             }
-            self.follow_world();
+            self.sync_with_brokers();
             for (id, broker) in &self.brokers {
                 self.world.apply(*id);
                 (0..9).for_each(|_| self.world.fetch(*id, false));
@@ -179,7 +188,7 @@ impl TieredWorld {
 
     fn read_everything(&mut self, id: i32, replica: &Partition) -> Result<(), Failure> {
         let mut offset = Offset::ZERO;
-        self.settle(&format!("read to the end of {} on broker {id}", replica.name()), |this| {
+        self.run_until(&format!("read to the end of {} on broker {id}", replica.name()), |this| {
             offset = offset.max(replica.log_start_offset());
             while let Some(next) = this.read(id, replica, offset)?.filter(|next| *next > offset) {
                 offset = next;
@@ -191,11 +200,11 @@ impl TieredWorld {
         let start = replica.log_start_offset().0;
         let last = self
             .ledger(replica)
-            .log_of(replica)
+            .expected_log(replica)
             .map(|entry| entry.batch.records().unwrap().last().unwrap().unwrap());
         let stored: BTreeMap<_, _> = last.map(|record| (record.offset, record.value.unwrap())).collect();
 
-        let start = start.max(self.ledger(replica).deletable.0);
+        let start = start.max(self.ledger(replica).deletable_below.0);
         let mut acked = self.world.acked.range((index, start)..(index + 1, 0)).filter(|_| !self.is_unclean);
         let lost = acked.find(|((_, offset), value)| stored.get(offset) != Some(value));
         lost.map_or(Ok(()), |(at, _)| Err(format!("broker {id} lacks the acknowledged record {at:?}")))
@@ -218,7 +227,7 @@ impl TieredWorld {
 
     fn collect_garbage(&mut self, goal: &str, is_done: impl Fn(&Self) -> bool) -> Result<(), Failure> {
         let mut rounds = 0;
-        self.settle(goal, |this| {
+        self.run_until(goal, |this| {
             rounds += 1;
             this.world.now.fetch_add(if rounds % 10 == 0 { LATE_WRITES_MS } else { 0 }, Ordering::Relaxed);
             Ok(is_done(this) && this.has_no_orphan())
@@ -229,18 +238,18 @@ impl TieredWorld {
         for event in 0..EVENTS {
             let result = self.event();
             self.world.acknowledge();
-            self.follow_world();
+            self.sync_with_brokers();
             result
                 .and_then(|()| if event % 10 == 0 { self.check() } else { Ok(()) })
                 .map_err(|failure| format!("event {event}: {failure}"))?;
         }
 
-        self.services.state.lock().faults = None;
+        self.services.state.lock().fail_one_in = None;
         self.services.state.lock().is_store_down = false;
-        self.settle("in sync", |this| Ok(this.world.is_fully_replicated()))?;
+        self.run_until("in sync", |this| Ok(this.world.is_fully_replicated()))?;
         self.replicas().iter().try_for_each(|(id, replica)| self.read_everything(*id, replica))?;
 
-        self.land_late_writes();
+        self.apply_delayed_writes();
         self.collect_garbage("free of orphans", |this| this.world.is_fully_replicated())?;
         for stats in self
             .brokers
@@ -290,12 +299,15 @@ fn injected_tiered_storage_bugs_are_detected() {
 fn a_reset_to_the_leaders_log_start_offset_survives_a_crash() {
     let TieredWorld { mut world, .. } = TieredWorld::new(0);
     world.apply(2);
-    let partitions = Arc::clone(&world.up(2).unwrap().partitions);
+    let partitions = Arc::clone(&world.running_broker(2).unwrap().partitions);
     partitions.find("t", 0).unwrap().reset_to_leader_range(0, Offset(10), Offset(20), super::NOW).unwrap();
     assert!(partitions.checkpoint_truncations());
     world.kill(2, true);
     world.load(2);
-    assert_eq!(world.up(2).unwrap().partitions.find("t", 0).unwrap().log_start_offset(), Offset(10));
+    assert_eq!(
+        world.running_broker(2).unwrap().partitions.find("t", 0).unwrap().log_start_offset(),
+        Offset(10)
+    );
 }
 
 #[test]
@@ -321,5 +333,8 @@ fn segments_that_were_deleted_before_their_upload_leave_no_gap_after_a_crash() {
 
     tiered.world.kill(1, false);
     tiered.world.load(1);
-    assert_eq!(tiered.world.up(1).unwrap().partitions.find("t", 0).unwrap().log_start_offset(), start);
+    assert_eq!(
+        tiered.world.running_broker(1).unwrap().partitions.find("t", 0).unwrap().log_start_offset(),
+        start
+    );
 }

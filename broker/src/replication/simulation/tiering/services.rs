@@ -39,9 +39,9 @@ pub(super) struct Services {
 #[derive(Debug, Default)]
 pub(super) struct ServiceState {
     /// With `Some(n)`, one in `n` operations fails.
-    pub faults: Option<usize>,
+    pub fail_one_in: Option<usize>,
     pub is_store_down: bool,
-    pub late: Vec<Write>,
+    pub delayed_writes: Vec<Write>,
     pub topics: BTreeMap<StateLog, Vec<Batch>>,
     /// The committed metadata of each partition.
     pub remote: BTreeMap<i32, RemoteLog>,
@@ -69,8 +69,8 @@ impl Services {
         self.rng.lock().below(count) == 0
     }
 
-    async fn travel(&self) -> Result<(), StoreError> {
-        let faults = self.state.lock().faults;
+    async fn network_hop(&self) -> Result<(), StoreError> {
+        let faults = self.state.lock().fail_one_in;
         let mean_polls = if faults.is_some() && self.one_in(40) { 30 } else { 2 };
         while !self.one_in(mean_polls) {
             futures::pending!();
@@ -79,17 +79,17 @@ impl Services {
     }
 
     async fn request<'a, T>(&self, operation: impl FnOnce() -> StoreFuture<'a, T>) -> Result<T, StoreError> {
-        self.travel().await?;
+        self.network_hop().await?;
         if self.state.lock().is_store_down {
             return Err(unavailable());
         }
         let result = operation().await;
-        self.travel().await.and(result)
+        self.network_hop().await.and(result)
     }
 
-    fn maybe_later(&self, write: Write) {
+    fn maybe_apply_later(&self, write: Write) {
         if self.one_in(2) {
-            self.state.lock().late.push(write);
+            self.state.lock().delayed_writes.push(write);
         }
     }
 
@@ -109,13 +109,13 @@ impl Services {
         state.topics.entry(log).or_default().push(batch);
     }
 
-    async fn ask<T>(
+    async fn query_leader<T>(
         &self,
         leader: (i32, i32),
         name: TopicPartition,
         read: impl Fn(&Partition) -> T,
     ) -> Result<T, TaskError> {
-        self.travel().await?;
+        self.network_hop().await?;
         let partition = self
             .state
             .lock()
@@ -124,7 +124,7 @@ impl Services {
             .and_then(|partitions| partitions.get(&name))
             .ok_or_else(unavailable)?;
         let response = partition.check_leader(leader.1).map(|()| read(&partition))?;
-        self.travel().await?;
+        self.network_hop().await?;
         Ok(response)
     }
 }
@@ -137,7 +137,7 @@ impl Store for Services {
     fn put<'a>(&'a self, key: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
         Box::pin(async move {
             let result = self.request(|| self.store.put(key, data.clone())).await;
-            result.inspect_err(|_| self.maybe_later(Write::Object(key.into(), data)))
+            result.inspect_err(|_| self.maybe_apply_later(Write::Object(key.into(), data)))
         })
     }
 
@@ -158,7 +158,7 @@ impl Store for Services {
     fn get_range<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
         Box::pin(async move {
             let mut data = self.request(|| self.store.get_range(key, range)).await?.to_vec();
-            if key.ends_with(".log") && self.state.lock().faults.is_some() && self.one_in(5) {
+            if key.ends_with(".log") && self.state.lock().fail_one_in.is_some() && self.one_in(5) {
                 let at = self.rng.lock().below(data.len());
                 data[at] ^= 1;
             }
@@ -205,14 +205,14 @@ impl Environment for SimulatedProcess {
 
     fn fresh_image(&self) -> TaskFuture<'_, Arc<MetadataImage>> {
         let image = Arc::clone(&self.services.state.lock().image);
-        Box::pin(async move { Ok(self.services.travel().await.map(|()| image)?) })
+        Box::pin(async move { Ok(self.services.network_hop().await.map(|()| image)?) })
     }
 
     fn append(&self, log: StateLog, batch: Bytes) -> TaskFuture<'_, ()> {
         Box::pin(async move {
             // An attempt that timed out can arrive after its retry.
-            if let Err(error) = self.services.travel().await {
-                self.services.maybe_later(Write::Batch(log, batch.clone()));
+            if let Err(error) = self.services.network_hop().await {
+                self.services.maybe_apply_later(Write::Batch(log, batch.clone()));
                 if self.services.one_in(2) {
                     return Err(error.into());
                 }
@@ -225,8 +225,8 @@ impl Environment for SimulatedProcess {
     fn catch_up(&self, log: StateLog) -> TaskFuture<'_, ()> {
         let end = self.services.state.lock().end_of(log);
         Box::pin(async move {
-            self.services.travel().await?;
-            self.view.reached(log, (Uuid::ZERO, end)).await;
+            self.services.network_hop().await?;
+            self.view.wait_for_position(log, (Uuid::ZERO, end)).await;
             Ok(())
         })
     }
@@ -237,7 +237,7 @@ impl Environment for SimulatedProcess {
         name: TopicPartition,
         timestamp: i64,
     ) -> TaskFuture<'_, Offset> {
-        Box::pin(self.services.ask(leader, name, move |partition| match timestamp {
+        Box::pin(self.services.query_leader(leader, name, move |partition| match timestamp {
             -2 => partition.log_start_offset(),
             -4 => partition.local_start_offset(),
             _ => partition.highest_remote_offset().ok().flatten().map_or(Offset(-1), |offset| offset.plus(1)),
@@ -253,6 +253,6 @@ impl Environment for SimulatedProcess {
         let end = move |partition: &Partition| {
             partition.end_offset_for_epoch(epoch).filter(|end| end.0 == epoch).map(|end| end.1)
         };
-        Box::pin(self.services.ask(leader, name, end))
+        Box::pin(self.services.query_leader(leader, name, end))
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use ottla_backup::restore::{GroupOffset, RestoreTerms, restore_log};
+use ottla_backup::restore::{GroupOffset, RestoreOptions, restore_log};
 use ottla_backup::{BackupError, PartitionKey, PointChoice, PointId};
 use ottla_coordinators::placement::OFFSETS_TOPIC;
 use ottla_log::{Log, Offset};
@@ -17,32 +17,32 @@ use ottla_testkit::{FaultyDisk, Rng};
 use ottla_wire::Uuid;
 use ottla_wire::batch::{Batch, batches, crc32c};
 
-use super::super::Wire;
+use super::super::SimHandle;
 use super::super::ledger::{Ledger, are_transactions_exempt};
 use super::downloads::{check_faulty_downloads, read_all};
 use super::environment::DAY_MS;
 use super::losses::check_damaged_restore;
-use super::{Backups, INTERVAL_MS, READERS, RETENTION_MS};
+use super::{Backups, INTERVAL_MS, READER_GROUP, RETENTION_MS};
 use crate::partition::{Isolation, Partition};
 use crate::simulation::checker::{Checker, PartitionId, Violation, ensure};
-use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS, KEYED, TOPIC};
+use crate::simulation::topics::{COMPACTED_TOPIC, TOPIC, TXN_DATA_PARTITIONS, TXN_DATA_TOPIC};
 
 /// The offset and the leader epoch of each key's last record.
-pub(super) type KeyedView = BTreeMap<Option<Bytes>, (i64, i32)>;
+pub(super) type LatestRecordByKey = BTreeMap<Option<Bytes>, (i64, i32)>;
 
 /// The data committed before the coordinator started on a restore point. A complete restore point must
 /// contain all of it.
 #[derive(Default)]
 pub(super) struct Expectation {
-    ends: BTreeMap<PartitionId, i64>,
+    end_offsets: BTreeMap<PartitionId, i64>,
     transactions: Vec<i64>,
     /// The index of the first sample of the compacted topic that was taken for this restore point.
-    first_view: usize,
+    first_sample: usize,
     /// Whether fault injection had already stopped.
-    is_healed: bool,
+    faults_stopped: bool,
 }
 
-struct Restored {
+struct RestoredCluster {
     id: PointId,
     is_complete: bool,
     needs_lost_pack: bool,
@@ -51,13 +51,13 @@ struct Restored {
 }
 
 impl Expectation {
-    pub(super) fn now(sim: &Wire, backups: &Backups) -> Self {
+    pub(super) fn now(sim: &SimHandle, backups: &Backups) -> Self {
         let transactions = sim.0.ledger.borrow().committed();
         Self {
-            ends: backups.committed_ends.clone(),
+            end_offsets: backups.committed_ends.clone(),
             transactions,
-            first_view: backups.keyed.len(),
-            is_healed: !sim.0.is_faulty.get(),
+            first_sample: backups.compacted_samples.len(),
+            faults_stopped: !sim.0.faults_enabled.get(),
         }
     }
 }
@@ -77,12 +77,13 @@ impl Backups {
         let mut next = self.is_retained(id).then_some(id.sequence);
         while let Some(sequence) = next {
             let restored = self.restore(sequence)?;
-            let checked = restored.check(expectation, &self.keyed, ledger, checker);
+            let checked = restored.check(expectation, &self.compacted_samples, ledger, checker);
             checked.map_err(|reason| format!("point {}: {reason}", restored.id.sequence))?;
             self.checked.insert(restored.id, restored.checksum());
             checker.counters.restored_points += 1;
             checker.counters.complete_points += u64::from(restored.is_complete);
-            self.has_caught_up |= expectation.is_healed && restored.is_complete && !restored.needs_lost_pack;
+            self.has_caught_up |=
+                expectation.faults_stopped && restored.is_complete && !restored.needs_lost_pack;
 
             let previous = sequence - 1;
             let is_unchecked = previous > 0 && self.checked.keys().all(|point| point.sequence != previous);
@@ -109,7 +110,7 @@ impl Backups {
 
     /// Restores from a copy of the store that still has all packs. If packs were lost, also checks that a
     /// restore from the damaged store misses only their records.
-    fn restore(&self, sequence: u64) -> Result<Restored, Violation> {
+    fn restore(&self, sequence: u64) -> Result<RestoredCluster, Violation> {
         let intact = self.world.repository_with_lost_packs();
         let damaged = intact.is_some().then(|| self.world.repository());
         let repository = intact.unwrap_or_else(|| self.world.repository());
@@ -126,7 +127,7 @@ impl Backups {
                 return Err(BackupError::Unavailable(format!("its time selects {:?}", catalog.id())));
             }
 
-            let options = RestoreTerms { now: id.time, hold_ms: 0, allows_damaged: false };
+            let options = RestoreOptions { now: id.time, hold_ms: 0, allows_damaged: false };
             let plan = repository.plan_cluster(&catalog, options).await?;
             let mut logs = BTreeMap::new();
             let mut needs_lost_pack = false;
@@ -150,7 +151,13 @@ impl Backups {
             }
 
             let offsets = repository.group_offsets(&catalog).await?;
-            Ok(Restored { id, is_complete: catalog.problem().is_none(), needs_lost_pack, logs, offsets })
+            Ok(RestoredCluster {
+                id,
+                is_complete: catalog.problem().is_none(),
+                needs_lost_pack,
+                logs,
+                offsets,
+            })
         };
 
         restore
@@ -160,7 +167,7 @@ impl Backups {
     }
 }
 
-impl Restored {
+impl RestoredCluster {
     fn checksum(&self) -> u32 {
         crc32c(
             &self
@@ -176,7 +183,7 @@ impl Restored {
     fn check(
         &self,
         expectation: &Expectation,
-        compacted_samples: &[(i64, KeyedView)],
+        compacted_samples: &[(i64, LatestRecordByKey)],
         ledger: &Ledger,
         checker: &Checker,
     ) -> Result<(), Violation> {
@@ -191,12 +198,12 @@ impl Restored {
             let end = log.end_offset().0 - i64::try_from(log_batches.len() - original.len()).unwrap();
             checker.check_restored(id, log.start_offset().0..end, &original)?;
 
-            let expected = expectation.ends.get(id).copied().filter(|_| self.is_complete).unwrap_or(0);
+            let expected = expectation.end_offsets.get(id).copied().filter(|_| self.is_complete).unwrap_or(0);
             ensure(end >= expected, || format!("{id:?} ends at {end}, but {expected} was committed before"))?;
         }
 
         for commit in self.offsets.iter().filter(|commit| {
-            commit.group == READERS && !checker.is_partition_exempt(TOPIC, commit.partition.index)
+            commit.group == READER_GROUP && !checker.is_partition_exempt(TOPIC, commit.partition.index)
         }) {
             let end = self.logs[&(TOPIC.into(), commit.partition.index)].0.end_offset().0;
             ensure(commit.offset <= end, || format!("{commit:?} is beyond the data, which ends at {end}"))?;
@@ -206,26 +213,26 @@ impl Restored {
             return Ok(());
         }
 
-        self.check_keyed(&compacted_samples[expectation.first_view..])?;
+        self.check_compacted_topic(&compacted_samples[expectation.first_sample..])?;
         if are_transactions_exempt(checker) { Ok(()) } else { self.check_transactions(expectation, ledger) }
     }
 
     /// Checks the compacted topic against its leader. The backup may have extra keys, because a replica that
     /// is compacted and then truncated loses keys.
-    fn check_keyed(&self, views: &[(i64, KeyedView)]) -> Result<(), Violation> {
-        let Some((log, log_batches)) = self.logs.get(&(KEYED.into(), 0)) else { return Ok(()) };
+    fn check_compacted_topic(&self, views: &[(i64, LatestRecordByKey)]) -> Result<(), Violation> {
+        let Some((log, log_batches)) = self.logs.get(&(COMPACTED_TOPIC.into(), 0)) else { return Ok(()) };
         let end = log.end_offset().0;
-        let restored = view(log_batches);
+        let restored = latest_record_by_key(log_batches);
         let views: Vec<_> = views.iter().filter(|(at, _)| *at == end).map(|(_, view)| view).collect();
         let matches =
             views.iter().any(|view| view.iter().all(|(key, record)| restored.get(key) == Some(record)));
-        ensure(matches, || format!("{KEYED} has {restored:?} at {end}, its leader had {views:?}"))
+        ensure(matches, || format!("{COMPACTED_TOPIC} has {restored:?} at {end}, its leader had {views:?}"))
     }
 
     fn check_transactions(&self, expectation: &Expectation, ledger: &Ledger) -> Result<(), Violation> {
         let mut visible = BTreeMap::<_, Vec<i64>>::new();
-        for (index, (log, log_batches)) in
-            (0..ATOMIC_PARTITIONS).filter_map(|index| Some((index, self.logs.get(&(ATOMIC.into(), index))?)))
+        for (index, (log, log_batches)) in (0..TXN_DATA_PARTITIONS)
+            .filter_map(|index| Some((index, self.logs.get(&(TXN_DATA_TOPIC.into(), index))?)))
         {
             let aborted = log.aborted_transactions(log.start_offset(), log.end_offset()).unwrap();
             for (at, batch) in log_batches
@@ -239,7 +246,7 @@ impl Restored {
                     .iter()
                     .any(|later| later.header.is_control() && later.header.producer_id == producer);
                 ensure(has_marker, || {
-                    format!("the transaction at {offset} of {ATOMIC}-{index} has no marker")
+                    format!("the transaction at {offset} of {TXN_DATA_TOPIC}-{index} has no marker")
                 })?;
 
                 if !aborted.iter().any(|txn| {
@@ -260,8 +267,8 @@ impl Restored {
     }
 }
 
-fn view(log_batches: &[Batch]) -> KeyedView {
-    let mut view = KeyedView::new();
+fn latest_record_by_key(log_batches: &[Batch]) -> LatestRecordByKey {
+    let mut view = LatestRecordByKey::new();
     for batch in log_batches {
         let records = batch.records().unwrap().map(Result::unwrap);
         view.extend(records.map(|record| (record.key, (record.offset, batch.header.partition_leader_epoch))));
@@ -271,7 +278,7 @@ fn view(log_batches: &[Batch]) -> KeyedView {
 
 /// The leader's end offset and latest record per key, or `None` if the partition cannot be sampled for a
 /// backup. The map is empty if the disk has failed.
-pub(super) fn view_of_leader(partition: &Partition) -> Option<(i64, KeyedView)> {
+pub(super) fn sample_leader(partition: &Partition) -> Option<(i64, LatestRecordByKey)> {
     let sample = partition.backup_sample()?;
     let mut log_batches = Vec::<Batch>::new();
     loop {
@@ -281,8 +288,10 @@ pub(super) fn view_of_leader(partition: &Partition) -> Option<(i64, KeyedView)> 
             .ok()
             .and_then(|read| read.records.read().ok())
         {
-            None => return Some((sample.end.0, KeyedView::new())),
-            Some(records) if records.is_empty() => return Some((sample.end.0, view(&log_batches))),
+            None => return Some((sample.end.0, LatestRecordByKey::new())),
+            Some(records) if records.is_empty() => {
+                return Some((sample.end.0, latest_record_by_key(&log_batches)));
+            }
             Some(records) => log_batches.extend(batches(&records).map(Result::unwrap)),
         }
     }

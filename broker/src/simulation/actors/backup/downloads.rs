@@ -17,7 +17,7 @@ const NOW: TimestampMs = TimestampMs(0);
 const FAULTY_ATTEMPTS: usize = 3;
 
 /// The content and the aborted transactions of each segment in tiered storage, by its base offset.
-type Tier = BTreeMap<Offset, (Bytes, Vec<AbortedTxn>)>;
+type RemoteSegments = BTreeMap<Offset, (Bytes, Vec<AbortedTxn>)>;
 
 struct FaultyReplica<'a> {
     repository: &'a Repository,
@@ -26,7 +26,7 @@ struct FaultyReplica<'a> {
     segment_bytes: u32,
     /// For a tiered topic, the maximum bytes to stage on the local disk at a time.
     chunk_bytes: Option<u64>,
-    tier: Tier,
+    remote_segments: RemoteSegments,
 }
 
 pub(super) async fn check_faulty_downloads(
@@ -42,10 +42,10 @@ pub(super) async fn check_faulty_downloads(
         disk: FaultyDisk::in_memory(),
         segment_bytes: u32::try_from(200 + size / (1 + rng.below(8))).unwrap(),
         chunk_bytes: rng.one_in(2).then_some(intact.size() / 5),
-        tier: Tier::new(),
+        remote_segments: RemoteSegments::new(),
     };
     drop(replica.open()?);
-    replica.disk.settle();
+    replica.disk.make_durable();
 
     for _ in 0..FAULTY_ATTEMPTS {
         replica.disk.set_changes_left(Some(rng.below(200)));
@@ -108,7 +108,7 @@ impl FaultyReplica<'_> {
 
     /// Returns whether there may be more to copy.
     async fn copy_chunk(&mut self, log: &Log, max_bytes: u64) -> Result<bool, BackupError> {
-        let mut copied_from = self.tier.keys().next().copied().unwrap_or(self.plan.offsets.end);
+        let mut copied_from = self.remote_segments.keys().next().copied().unwrap_or(self.plan.offsets.end);
         if copied_from <= self.plan.offsets.start {
             return Ok(false);
         }
@@ -126,7 +126,7 @@ impl FaultyReplica<'_> {
             let content = export.read(0..export.size).map_err(BackupError::unavailable)?;
             let aborted = segment_bytes::aborted_transactions(&Bytes::from(indexes.transactions)).unwrap();
             copied_from = export.offsets.start;
-            self.tier.insert(copied_from, (content, aborted));
+            self.remote_segments.insert(copied_from, (content, aborted));
         }
         Ok(!staged.is_empty())
     }
@@ -137,9 +137,10 @@ impl FaultyReplica<'_> {
     }
 
     fn tiered_outcomes(&self) -> Vec<(Bytes, bool)> {
-        let all = self.tier.values().flat_map(|(content, _)| batches(content)).map(Result::unwrap);
+        let all = self.remote_segments.values().flat_map(|(content, _)| batches(content)).map(Result::unwrap);
         let retained = all.filter(|batch| batch.header.next_offset() > self.plan.offsets.start.0).collect();
-        let aborted: Vec<_> = self.tier.values().flat_map(|(_, aborted)| aborted).copied().collect();
+        let aborted: Vec<_> =
+            self.remote_segments.values().flat_map(|(_, aborted)| aborted).copied().collect();
         outcomes(retained, &aborted)
     }
 }

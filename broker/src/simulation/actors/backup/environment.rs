@@ -26,7 +26,7 @@ pub(super) const DAY_MS: i64 = 86_400_000;
 /// Keeps timestamps positive when a clock is skewed backward.
 const CLOCK_ORIGIN_MS: i64 = 10 * DAY_MS;
 
-type Sent = (i32, BackupRequest, oneshot::Sender<Result<DescribeClusterResponse, BackupError>>);
+type PendingRequest = (i32, BackupRequest, oneshot::Sender<Result<DescribeClusterResponse, BackupError>>);
 
 #[derive(Debug)]
 pub(super) struct BackupWorld {
@@ -38,14 +38,14 @@ pub(super) struct BackupWorld {
 #[derive(Debug, Default)]
 struct State {
     now: i64,
-    is_faulty: bool,
+    faults_enabled: bool,
     entries: Vec<StateEntry>,
     image_readers: Vec<oneshot::Sender<MetadataImage>>,
-    sent: Vec<Sent>,
+    pending_requests: Vec<PendingRequest>,
     coordinator_clock_error_ms: i64,
     broker_clock_error_ms: i64,
     /// The packs that the store has lost.
-    lost: BTreeMap<String, Bytes>,
+    lost_packs: BTreeMap<String, Bytes>,
 }
 
 impl BackupWorld {
@@ -54,15 +54,20 @@ impl BackupWorld {
     }
 
     /// Completes pending metadata reads, and returns the queued requests to brokers.
-    pub(super) fn exchange(&self, now: i64, faults_enabled: bool, latest_image: &MetadataImage) -> Vec<Sent> {
+    pub(super) fn exchange(
+        &self,
+        now: i64,
+        faults_enabled: bool,
+        latest_image: &MetadataImage,
+    ) -> Vec<PendingRequest> {
         let mut state = self.state.lock();
-        (state.now, state.is_faulty) = (now, faults_enabled);
+        (state.now, state.faults_enabled) = (now, faults_enabled);
         for reader in std::mem::take(&mut state.image_readers) {
             let mut image = latest_image.clone();
             state.entries.iter().for_each(|entry| image.apply(&entry.record()).unwrap());
             drop(reader.send(image));
         }
-        std::mem::take(&mut state.sent)
+        std::mem::take(&mut state.pending_requests)
     }
 
     pub(super) fn faulty_repository(self: &Arc<Self>) -> Repository {
@@ -75,7 +80,7 @@ impl BackupWorld {
 
     /// A copy of the backup that includes the lost packs, or `None` if no pack was lost.
     pub(super) fn repository_with_lost_packs(&self) -> Option<Repository> {
-        let mut objects = Some(self.state.lock().lost.clone()).filter(|lost| !lost.is_empty())?;
+        let mut objects = Some(self.state.lock().lost_packs.clone()).filter(|lost| !lost.is_empty())?;
         objects.extend(self.objects.objects.lock().clone());
 
         let store = MemoryStore::default();
@@ -87,7 +92,7 @@ impl BackupWorld {
     pub(super) fn lose_pack(&self, position: usize) {
         let mut objects = self.objects.objects.lock();
         let key = objects.keys().rev().filter(|key| key.contains("/packs/")).cycle().nth(position).cloned();
-        self.state.lock().lost.extend(key.and_then(|key| objects.remove_entry(&key)));
+        self.state.lock().lost_packs.extend(key.and_then(|key| objects.remove_entry(&key)));
     }
 
     /// Skews the coordinator's clock. With `is_shared`, the brokers get the same skew, so comparing clocks
@@ -107,12 +112,12 @@ impl BackupWorld {
     }
 
     /// While faults are enabled, drops the request and the response with probability `1 / one_in` each.
-    fn attempt<'a, T: Send + 'a>(
+    fn with_faults<'a, T: Send + 'a>(
         &'a self,
         one_in: usize,
         operation: StoreFuture<'a, T>,
     ) -> StoreFuture<'a, T> {
-        let maybe_fail = move || match self.state.lock().is_faulty && self.rng.lock().one_in(one_in) {
+        let maybe_fail = move || match self.state.lock().faults_enabled && self.rng.lock().one_in(one_in) {
             true => Err(StoreError { kind: StoreErrorKind::Unavailable, message: "timed out".to_owned() }),
             false => Ok(()),
         };
@@ -147,7 +152,11 @@ impl BackupCluster for BackupWorld {
 
     fn call(&self, broker: i32, request: BackupRequest) -> BackupFuture<'_, DescribeClusterResponse> {
         let (reply, response) = oneshot::channel();
-        self.state.lock().sent.push((broker, BackupRequest::carried_by(&request.wrap()).unwrap(), reply));
+        self.state.lock().pending_requests.push((
+            broker,
+            BackupRequest::carried_by(&request.wrap()).unwrap(),
+            reply,
+        ));
         response.map(Result::unwrap).boxed()
     }
 
@@ -160,31 +169,31 @@ impl BackupCluster for BackupWorld {
 
 impl Store for BackupWorld {
     fn put<'a>(&'a self, key: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
-        self.attempt(150, self.objects.put(key, data))
+        self.with_faults(150, self.objects.put(key, data))
     }
 
     fn create<'a>(&'a self, key: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
-        self.attempt(25, self.objects.create(key, data))
+        self.with_faults(25, self.objects.create(key, data))
     }
 
     fn upload<'a>(&'a self, key: &'a str, source: Arc<dyn UploadSource>) -> StoreFuture<'a, ()> {
-        self.attempt(150, self.objects.upload(key, source))
+        self.with_faults(150, self.objects.upload(key, source))
     }
 
     fn get<'a>(&'a self, key: &'a str, max_bytes: usize) -> StoreFuture<'a, Bytes> {
-        self.attempt(150, self.objects.get(key, max_bytes))
+        self.with_faults(150, self.objects.get(key, max_bytes))
     }
 
     fn get_range<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
-        self.attempt(50, self.objects.get_range(key, range))
+        self.with_faults(50, self.objects.get_range(key, range))
     }
 
     fn delete<'a>(&'a self, keys: &'a [String]) -> StoreFuture<'a, ()> {
-        self.attempt(25, self.objects.delete(keys))
+        self.with_faults(25, self.objects.delete(keys))
     }
 
     fn list<'a>(&'a self, directory: &'a str) -> StoreFuture<'a, Vec<String>> {
-        self.attempt(150, self.objects.list(directory))
+        self.with_faults(150, self.objects.list(directory))
     }
 
     /// Returns small pages while faults are enabled, to exercise pagination.
@@ -194,13 +203,13 @@ impl Store for BackupWorld {
         after: Option<&'a str>,
         limit: usize,
     ) -> StoreFuture<'a, ObjectPage> {
-        let limit = if self.state.lock().is_faulty { 5 } else { limit };
-        self.attempt(300, self.objects.list_page(directory, after, limit))
+        let limit = if self.state.lock().faults_enabled { 5 } else { limit };
+        self.with_faults(300, self.objects.list_page(directory, after, limit))
     }
 
     /// While faults are enabled, the budget is so small that a full upload of a log spans several restore
     /// points.
     fn upload_budget_bytes(&self) -> usize {
-        if self.state.lock().is_faulty { 2_000 } else { 1 << 20 }
+        if self.state.lock().faults_enabled { 2_000 } else { 1 << 20 }
     }
 }

@@ -31,30 +31,30 @@ use ottla_coordinators::group::shard::{CommitOffsets, CommitPartition};
 use ottla_wire::messages::DescribeClusterResponse;
 use ottla_wire::{ErrorCode, Str, Uuid};
 
-use self::checks::{Expectation, KeyedView};
+use self::checks::{Expectation, LatestRecordByKey};
 use self::environment::{BackupWorld, DAY_MS};
-use super::{To, Wire};
+use super::{Destination, SimHandle};
 use crate::backup::leader::{self, HostedLogs};
 use crate::simulation::broker::Broker;
 use crate::simulation::checker::{PartitionId, Violation};
 use crate::simulation::coordinator::poll_once;
-use crate::simulation::topics::{KEYED, PARTITIONS, TOPIC};
+use crate::simulation::topics::{COMPACTED_TOPIC, PARTITIONS, TOPIC};
 use crate::simulation::world::World;
 
 const INTERVAL_MS: i64 = 1_000;
 const RETENTION_MS: i64 = 12_000;
 /// A group that commits the high watermarks that it sees.
-const READERS: &str = "readers";
+const READER_GROUP: &str = "readers";
 
 pub(super) struct Backups {
     world: Arc<BackupWorld>,
     /// Published restore points that have not been checked yet.
-    taken: Vec<(PointId, Expectation)>,
+    unchecked: Vec<(PointId, Expectation)>,
     /// The checksum of the restored data of each checked restore point.
     checked: BTreeMap<PointId, u32>,
     committed_ends: BTreeMap<PartitionId, i64>,
     /// The compacted topic at each sample, with its high watermark.
-    keyed: Vec<(i64, KeyedView)>,
+    compacted_samples: Vec<(i64, LatestRecordByKey)>,
     failure: Option<BackupError>,
     /// Whether a complete restore point without lost packs was published after fault injection stopped.
     has_caught_up: bool,
@@ -62,15 +62,15 @@ pub(super) struct Backups {
 
 type Shared = Rc<RefCell<Backups>>;
 
-pub(super) fn start(sim: &Wire) -> Shared {
-    let world = Arc::new(BackupWorld::new(sim.below(1 << 30).unsigned_abs()));
+pub(super) fn start(sim: &SimHandle) -> Shared {
+    let world = Arc::new(BackupWorld::new(sim.random_below(1 << 30).unsigned_abs()));
     let (unchecked, checked, committed_ends, compacted_samples, failure, has_caught_up) = Default::default();
     let backups = Rc::new(RefCell::new(Backups {
         world,
-        taken: unchecked,
+        unchecked,
         checked,
         committed_ends,
-        keyed: compacted_samples,
+        compacted_samples,
         failure,
         has_caught_up,
     }));
@@ -78,26 +78,26 @@ pub(super) fn start(sim: &Wire) -> Shared {
     sim.spawn(coordinate(sim.clone(), Rc::clone(&backups), 700));
     sim.spawn(coordinate(sim.clone(), Rc::clone(&backups), 15_000));
     (0..PARTITIONS).for_each(|index| sim.spawn(commit_high_watermarks(sim.clone(), index)));
-    if sim.below(3) == 0 {
+    if sim.random_below(3) == 0 {
         sim.spawn(shift_clocks(sim.clone(), Arc::clone(&backups.borrow().world)));
     }
-    if sim.below(3) == 0 {
+    if sim.random_below(3) == 0 {
         sim.spawn(lose_packs(sim.clone(), Arc::clone(&backups.borrow().world)));
     }
 
     backups
 }
 
-async fn coordinate(sim: Wire, backups: Shared, pause_ms: usize) {
+async fn coordinate(sim: SimHandle, backups: Shared, pause_ms: usize) {
     let world = Arc::clone(&backups.borrow().world);
-    let pack_bytes = 500 + sim.below(4_000).unsigned_abs();
+    let pack_bytes = 500 + sim.random_below(4_000).unsigned_abs();
     let settings =
         BackupSettings { pack_bytes, merge_count: 3, ..BackupSettings::new(INTERVAL_MS, RETENTION_MS) };
     let mut coordinator = BackupCoordinator::new(world.faulty_repository(), settings);
     while !backups.borrow().has_caught_up {
-        sim.sleep(50 + sim.below(pause_ms)).await;
+        sim.sleep(50 + sim.random_below(pause_ms)).await;
         let expectation = Expectation::now(&sim, &backups.borrow());
-        let crash = sim.sleep(if sim.fails(12) { sim.below(300) } else { 600_000 });
+        let crash = sim.sleep(if sim.fault_one_in(12) { sim.random_below(300) } else { 600_000 });
         let Either::Left((point, _)) = select(pin!(coordinator.take_point(&*world)), pin!(crash)).await
         else {
             continue;
@@ -105,7 +105,7 @@ async fn coordinate(sim: Wire, backups: Shared, pause_ms: usize) {
         let point = point.inspect_err(|error| backups.borrow_mut().record_error(error));
         let Ok(point) = point else { continue };
         tracing::info!(at = sim.0.now.get(), taken.id = ?point.id, taken.problem = ?point.problem, "a point is published");
-        backups.borrow_mut().taken.push((point.id, expectation));
+        backups.borrow_mut().unchecked.push((point.id, expectation));
 
         if let Some(collection) = point.collection {
             sim.spawn(collect_garbage(sim.clone(), Rc::clone(&backups), collection));
@@ -121,33 +121,33 @@ async fn coordinate(sim: Wire, backups: Shared, pause_ms: usize) {
 
 /// Runs a garbage collection, interleaved with new restore points and other collections. It may crash after
 /// any step.
-async fn collect_garbage(sim: Wire, backups: Shared, mut collection: Collection) {
-    sim.sleep(sim.below(2_000)).await;
-    while !collection.is_finished() && !sim.fails(100) {
+async fn collect_garbage(sim: SimHandle, backups: Shared, mut collection: Collection) {
+    sim.sleep(sim.random_below(2_000)).await;
+    while !collection.is_finished() && !sim.fault_one_in(100) {
         collection.step().await.unwrap_or_else(|error| backups.borrow_mut().record_error(&error));
-        sim.sleep(sim.below(30)).await;
+        sim.sleep(sim.random_below(30)).await;
     }
 }
 
-async fn shift_clocks(sim: Wire, world: Arc<BackupWorld>) {
-    while sim.0.is_faulty.get() {
-        world.set_clock_error((sim.below(3) - 1) * DAY_MS, sim.below(2) == 0);
-        sim.sleep(500 + sim.below(8_000)).await;
+async fn shift_clocks(sim: SimHandle, world: Arc<BackupWorld>) {
+    while sim.0.faults_enabled.get() {
+        world.set_clock_error((sim.random_below(3) - 1) * DAY_MS, sim.random_below(2) == 0);
+        sim.sleep(500 + sim.random_below(8_000)).await;
     }
     world.set_clock_error(0, true);
 }
 
-async fn lose_packs(sim: Wire, world: Arc<BackupWorld>) {
-    while sim.0.is_faulty.get() {
-        world.lose_pack(usize::try_from(sim.below(100)).unwrap());
-        sim.sleep(500 + sim.below(8_000)).await;
+async fn lose_packs(sim: SimHandle, world: Arc<BackupWorld>) {
+    while sim.0.faults_enabled.get() {
+        world.lose_pack(usize::try_from(sim.random_below(100)).unwrap());
+        sim.sleep(500 + sim.random_below(8_000)).await;
     }
 }
 
-async fn commit_high_watermarks(sim: Wire, partition: i32) {
+async fn commit_high_watermarks(sim: SimHandle, partition: i32) {
     let mut committed = 0;
-    while sim.0.is_faulty.get() {
-        sim.sleep(10 + sim.below(40)).await;
+    while sim.0.faults_enabled.get() {
+        sim.sleep(10 + sim.random_below(40)).await;
         let read = move |broker: &mut Broker, _| {
             ready(
                 broker
@@ -157,13 +157,13 @@ async fn commit_high_watermarks(sim: Wire, partition: i32) {
                     .ok_or(ErrorCode::NotLeaderOrFollower),
             )
         };
-        let offset = sim.call(To::Leader(TOPIC.into(), partition), false, read).await.unwrap_or(0);
+        let offset = sim.call(Destination::Leader(TOPIC.into(), partition), false, read).await.unwrap_or(0);
 
         if offset > committed {
             let topic = TOPIC.into();
             let metadata = Str::default();
             let commit = CommitOffsets {
-                group: READERS.into(),
+                group: READER_GROUP.into(),
                 member_id: Str::default(),
                 instance_id: None,
                 generation: -1,
@@ -201,13 +201,18 @@ fn handle(
 ) -> LocalBoxFuture<'static, DescribeClusterResponse> {
     let partitions = Arc::clone(&broker.partitions);
     let image = Arc::clone(&broker.image);
-    if let (BackupRequest::Sample(SampleScope::Data), Some(compacted)) = (&request, partitions.find(KEYED, 0))
+    if let (BackupRequest::Sample(SampleScope::Data), Some(compacted)) =
+        (&request, partitions.find(COMPACTED_TOPIC, 0))
     {
-        backups.borrow_mut().keyed.extend(checks::view_of_leader(&compacted));
+        backups.borrow_mut().compacted_samples.extend(checks::sample_leader(&compacted));
     }
 
-    let logs =
-        HostedLogs { began: partitions.context().now(), partitions, image, pause: || ready(()).boxed() };
+    let logs = HostedLogs {
+        received_at: partitions.context().now(),
+        partitions,
+        image,
+        pause: || ready(()).boxed(),
+    };
     let transactions = Arc::clone(&broker.transactions.coordinator);
     let repository = backups.borrow().world.faulty_repository();
     let probe = backups.borrow().world.probe();
@@ -238,25 +243,27 @@ fn handle(
 impl World {
     /// Updates the backup coordinators' clock and metadata, delivers their requests, and checks new restore
     /// points.
-    pub(super) fn serve_backups(&mut self, sim: &Wire) -> Result<(), Violation> {
+    pub(super) fn serve_backups(&mut self, sim: &SimHandle) -> Result<(), Violation> {
         let Some(shared) = self.client.actors.backups.clone() else { return Ok(()) };
         let mut backups = shared.borrow_mut();
         backups.committed_ends = self.checker.committed_ends();
 
-        for (id, request, reply) in backups.world.exchange(self.now, self.faulty, &self.checker.latest_image)
+        for (id, request, reply) in
+            backups.world.exchange(self.now, self.faults_enabled, &self.checker.latest_image)
         {
             let task_sim = sim.clone();
             let shared = Rc::clone(&shared);
             sim.spawn(async move {
-                task_sim.sleep(task_sim.below(if task_sim.fails(25) { 600 } else { 40 })).await;
-                let response = task_sim
-                    .call(To::Broker(id), false, move |broker, _| handle(broker, &shared, request).map(Ok));
+                task_sim.sleep(task_sim.random_below(if task_sim.fault_one_in(25) { 600 } else { 40 })).await;
+                let response = task_sim.call(Destination::Broker(id), false, move |broker, _| {
+                    handle(broker, &shared, request).map(Ok)
+                });
                 drop(reply.send(response.await.map_err(BackupError::unavailable)));
             });
         }
 
         backups.failure.take().map_or(Ok(()), |failure| Err(format!("the backup fails: {failure}")))?;
-        for (id, expectation) in std::mem::take(&mut backups.taken) {
+        for (id, expectation) in std::mem::take(&mut backups.unchecked) {
             backups.check_up_to(id, &expectation, &sim.0.ledger.borrow(), &mut self.checker)?;
         }
         Ok(())

@@ -39,7 +39,7 @@ pub(crate) fn is_cluster_wide(key: &str) -> bool {
 
 pub(super) fn translate(nodes: &[SourceNode], findings: &mut Findings) -> ClusterConfig {
     let authorization = authorization(nodes, findings);
-    let all: Vec<_> = nodes.iter().map(|node| (node, kept(node, nodes, findings))).collect();
+    let all: Vec<_> = nodes.iter().map(|node| (node, portable_properties(node, nodes, findings))).collect();
 
     let mut common =
         all.iter().find(|entry| entry.0.is_broker()).map(|entry| entry.1.clone()).unwrap_or_default();
@@ -73,16 +73,16 @@ fn mapping(properties: KafkaProperties) -> ConfigMapping {
 
 /// The node's properties to carry over. A key that any broker sets is read from all of them: Strimzi applies
 /// changes dynamically, so only the pods that have restarted since have them in their files.
-fn kept(node: &SourceNode, nodes: &[SourceNode], findings: &mut Findings) -> KafkaProperties {
+fn portable_properties(node: &SourceNode, nodes: &[SourceNode], findings: &mut Findings) -> KafkaProperties {
     let broker_keys = nodes.iter().filter(|node| node.is_broker()).flat_map(SourceNode::keys);
     let pinned = ALWAYS_PINNED.into_iter().chain(broker_keys).filter(|key| !node.get(key).is_empty());
 
-    let keys = node.keys().chain(pinned).filter(|key| is_kept(node, key, findings));
+    let keys = node.keys().chain(pinned).filter(|key| is_portable(node, key, findings));
     keys.map(|key| (key.to_owned(), normalized(key, node.get(key)))).collect()
 }
 
 /// Whether to carry a property over. Records a finding if it is dropped or blocks the migration.
-fn is_kept(node: &SourceNode, key: &str, findings: &mut Findings) -> bool {
+fn is_portable(node: &SourceNode, key: &str, findings: &mut Findings) -> bool {
     let mut drop_with_note = |why: &str| {
         findings.notes.insert(format!("{key} is dropped: {why}"));
         false
@@ -103,7 +103,7 @@ fn is_kept(node: &SourceNode, key: &str, findings: &mut Findings) -> bool {
         PropertyClass::Secret => "its value is secret, and cannot be copied into a KafkaCluster",
     };
 
-    findings.refusals.insert(format!("{key} is set, but {reason}: remove it first"));
+    findings.blockers.insert(format!("{key} is set, but {reason}: remove it first"));
     false
 }
 
@@ -113,7 +113,7 @@ fn authorization(nodes: &[SourceNode], findings: &mut Findings) -> Option<Author
         return None;
     }
     if !nodes.iter().all(is_enabled) {
-        findings.refusals.insert("only some nodes have an authorizer: set it on all of them".to_owned());
+        findings.blockers.insert("only some nodes have an authorizer: set it on all of them".to_owned());
     }
 
     let super_user_lists = |of_brokers: bool| -> Vec<&str> {
@@ -121,7 +121,7 @@ fn authorization(nodes: &[SourceNode], findings: &mut Findings) -> Option<Author
     };
     let users = super_users::by_role(&super_user_lists(true), &super_user_lists(false));
     for name in &users.on_some_brokers {
-        findings.refusals.insert(format!(
+        findings.blockers.insert(format!(
             "User:{name} is a super user only on some brokers: give all of them the same {SUPER_USERS}"
         ));
     }

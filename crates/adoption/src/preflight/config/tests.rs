@@ -17,9 +17,9 @@ fn run(nodes: &[SourceNode]) -> (ClusterConfig, Findings) {
     (translate(nodes, &mut findings), findings)
 }
 
-fn treatment(key: &str, value: &str) -> &'static str {
+fn translation_outcome(key: &str, value: &str) -> &'static str {
     match run(&[node("broker", &[(key, value)])]) {
-        (_, findings) if !findings.refusals.is_empty() => "refused",
+        (_, findings) if !findings.blockers.is_empty() => "refused",
         (spec, _) if spec.config.0.contains_key(key) => "kept",
         (_, findings) if findings.notes.is_empty() => "omitted",
         _ => "dropped",
@@ -37,7 +37,7 @@ fn retention_and_security_settings_are_kept_or_rejected() {
         "ssl.principal.mapping.rules",
         "listener.name.plain-9092.max.connections",
     ] {
-        assert_eq!(treatment(key, "1"), "kept", "{key}");
+        assert_eq!(translation_outcome(key, "1"), "kept", "{key}");
     }
 
     for key in [
@@ -48,18 +48,18 @@ fn retention_and_security_settings_are_kept_or_rejected() {
         "listener.name.tls-9093.oauthbearer.sasl.server.callback.handler.class",
         "delegation.token.secret.key",
     ] {
-        assert_eq!(treatment(key, "org.example.Custom"), "refused", "{key}");
+        assert_eq!(translation_outcome(key, "org.example.Custom"), "refused", "{key}");
     }
 
-    assert_eq!(treatment("config.providers.strimzienv.class", "org.example.Env"), "omitted");
-    assert_eq!(treatment("listener.name.tls-9093.ssl.keystore.key", "${a:b}"), "omitted");
-    assert_eq!(treatment("inter.broker.protocol.version", "3.9"), "dropped");
+    assert_eq!(translation_outcome("config.providers.strimzienv.class", "org.example.Env"), "omitted");
+    assert_eq!(translation_outcome("listener.name.tls-9093.ssl.keystore.key", "${a:b}"), "omitted");
+    assert_eq!(translation_outcome("inter.broker.protocol.version", "3.9"), "dropped");
 }
 
 #[test]
 fn no_property_that_the_operator_owns_is_kept() {
     for (key, _) in ottla_api::properties::OPERATOR_OWNED_KEYS {
-        assert_ne!(treatment(key, "broker"), "kept", "{key}");
+        assert_ne!(translation_outcome(key, "broker"), "kept", "{key}");
     }
 }
 
@@ -74,7 +74,7 @@ fn dynamic_config_overrides_static_config_on_all_nodes() {
 
     let (spec, findings) = run(&nodes);
     assert_eq!(json!(spec.config), json!({KEY: "-1"}));
-    assert!(spec.node_config.is_empty() && findings.refusals.is_empty());
+    assert!(spec.node_config.is_empty() && findings.blockers.is_empty());
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn a_super_user_of_the_controllers_gets_no_access_to_the_brokers() {
 
     assert_eq!(spec.authorization.unwrap().super_users, ["inter_broker_user"]);
     assert_eq!(json!(spec.node_config), json!([{"node": 7, "config": {SUPER_USERS: both}}]));
-    assert!(spec.config.is_empty() && findings.refusals.is_empty());
+    assert!(spec.config.is_empty() && findings.blockers.is_empty());
     assert!(findings.notes.iter().any(|note| note.starts_with("User:ANONYMOUS is a super user only on")));
 }
 
@@ -97,7 +97,7 @@ fn rejects_brokers_with_different_super_users() {
         node("broker", &[AUTHORIZER]),
         node("broker,controller", &[AUTHORIZER, (SUPER_USERS, "User:a")]),
     ]);
-    assert!(findings.refusals.first().unwrap().starts_with("User:a is a super user only on some brokers"));
+    assert!(findings.blockers.first().unwrap().starts_with("User:a is a super user only on some brokers"));
 }
 
 #[test]
@@ -110,9 +110,9 @@ fn a_controller_that_denies_by_default_keeps_doing_so() {
 #[test]
 fn static_preallocation_is_dropped_and_dynamic_is_rejected() {
     const KEY: &str = "log.preallocate";
-    assert_eq!(treatment(KEY, "true"), "dropped");
+    assert_eq!(translation_outcome(KEY, "true"), "dropped");
 
     let mut broker = node("broker", &[(KEY, "true")]);
     broker.effective.dynamic.insert(KEY.to_owned(), "true".to_owned());
-    assert!(run(&[broker]).1.refusals.first().unwrap().starts_with("log.preallocate is set"));
+    assert!(run(&[broker]).1.blockers.first().unwrap().starts_with("log.preallocate is set"));
 }

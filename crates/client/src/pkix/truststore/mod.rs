@@ -73,7 +73,7 @@ impl Truststore {
             )?;
 
             if let Err(error) = self.find_path(&normalized_leaf, intermediates, now) {
-                self.explain(leaf, intermediates)?;
+                self.diagnose_chain(leaf, intermediates)?;
                 return Err(certificate_error(error, rules::name(&parsed)).into());
             }
             rules::check_usage(&parsed, role)?;
@@ -100,7 +100,7 @@ impl Truststore {
     }
 
     /// Follows the issuers' names to find a more useful reason than "unknown issuer" or "bad signature".
-    fn explain(&self, leaf: &[u8], intermediates: &[CertificateDer<'_>]) -> Result<(), PkixError> {
+    fn diagnose_chain(&self, leaf: &[u8], intermediates: &[CertificateDer<'_>]) -> Result<(), PkixError> {
         let mut current = rules::parse(leaf)?;
         let mut others: Vec<_> = intermediates.iter().filter_map(|der| rules::parse(der).ok()).collect();
 
@@ -139,12 +139,15 @@ fn certificate_error(error: webpki::Error, subject: String) -> CertificateError 
         webpki::Error::CertNotValidYet { time, not_before } => {
             CertificateError::NotValidYetContext { time, not_before }
         }
-        other => CertificateError::Other(OtherError(Arc::new(PkixError::Chain(subject, problem(&other))))),
+        other => CertificateError::Other(OtherError(Arc::new(PkixError::Chain(
+            subject,
+            describe_chain_error(&other),
+        )))),
     }
 }
 
 /// Returns a readable message, because `webpki` displays its errors as debug output.
-fn problem(error: &webpki::Error) -> String {
+fn describe_chain_error(error: &webpki::Error) -> String {
     use webpki::Error as E;
     let message = match error {
         E::InvalidCertValidity => "has a certificate that expired before its validity began: reissue it",

@@ -5,21 +5,21 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 
 use super::*;
 
-type Made = CertifiedIssuer<'static, KeyPair>;
+type TestCertificate = CertifiedIssuer<'static, KeyPair>;
 const CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
 
-fn make(name: &str, is_ca: IsCa, issuer: Option<&Made>) -> Made {
+fn issue(name: &str, is_ca: IsCa, issuer: Option<&TestCertificate>) -> TestCertificate {
     let mut params = CertificateParams::default();
     let key = KeyPair::generate().unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = is_ca;
     match issuer {
-        Some(issuer) => Made::signed_by(params, key, issuer).unwrap(),
-        None => Made::self_signed(params, key).unwrap(),
+        Some(issuer) => TestCertificate::signed_by(params, key, issuer).unwrap(),
+        None => TestCertificate::self_signed(params, key).unwrap(),
     }
 }
 
-fn verify(trusted: &Made, chain: &[&[u8]]) -> Result<(), String> {
+fn verify(trusted: &TestCertificate, chain: &[&[u8]]) -> Result<(), String> {
     let chain: Vec<_> = chain.iter().copied().map(CertificateDer::from).collect();
     let store = Truststore::new(vec![trusted.der().clone()]).unwrap();
     store
@@ -29,10 +29,10 @@ fn verify(trusted: &Made, chain: &[&[u8]]) -> Result<(), String> {
 
 #[test]
 fn a_non_ca_entry_is_trusted_directly_but_not_as_an_issuer() {
-    let ca = make("ca", CA, None);
+    let ca = issue("ca", CA, None);
     for (flag, issuer) in [(IsCa::ExplicitNoCa, None), (IsCa::NoCa, None), (IsCa::NoCa, Some(&ca))] {
-        let client = make("client", flag, issuer);
-        let forged = make("admin", IsCa::NoCa, Some(&client));
+        let client = issue("client", flag, issuer);
+        let forged = issue("admin", IsCa::NoCa, Some(&client));
         assert_eq!(verify(&client, &[client.der()]), Ok(()));
         for trusted in [&client, &ca] {
             assert!(verify(trusted, &[forged.der(), client.der()]).unwrap_err().contains("is not a CA"));
@@ -42,8 +42,8 @@ fn a_non_ca_entry_is_trusted_directly_but_not_as_an_issuer() {
 
 #[test]
 fn a_tampered_certificate_is_rejected_even_with_the_original_in_the_chain() {
-    let ca = make("ca", CA, None);
-    let client = make("admin", CA, Some(&ca));
+    let ca = issue("ca", CA, None);
+    let client = issue("admin", CA, Some(&ca));
     assert_eq!(verify(&ca, &[client.der()]), Ok(()));
 
     // 0x20 flips the case of a letter, which normalization ignores. The first byte is a tag that is not
@@ -57,9 +57,9 @@ fn a_tampered_certificate_is_rejected_even_with_the_original_in_the_chain() {
 
 #[test]
 fn a_normalized_certificate_from_a_peer_is_rejected() {
-    let ca = make("ca", CA, None);
-    let intermediate = make("middle", CA, Some(&ca));
-    let client = make("client", IsCa::NoCa, Some(&intermediate));
+    let ca = issue("ca", CA, None);
+    let intermediate = issue("middle", CA, Some(&ca));
+    let client = issue("client", IsCa::NoCa, Some(&intermediate));
     assert_eq!(verify(&ca, &[client.der(), intermediate.der()]), Ok(()));
     assert!(
         verify(&ca, &[&normalized::leaf(client.der(), Some("other")).unwrap(), intermediate.der()]).is_err()
@@ -69,7 +69,7 @@ fn a_normalized_certificate_from_a_peer_is_rejected() {
 
 #[test]
 fn a_rejection_has_a_readable_message() {
-    let ca = make("ca", CA, None);
+    let ca = issue("ca", CA, None);
     let rejection = |change: fn(&mut CertificateParams)| {
         let mut params = CertificateParams::default();
         change(&mut params);
@@ -82,7 +82,7 @@ fn a_rejection_has_a_readable_message() {
     });
 
     // Change the signature algorithm from ecdsa-with-SHA256 to an unassigned OID.
-    let mut unsupported = make("client", IsCa::NoCa, Some(&ca)).der().to_vec();
+    let mut unsupported = issue("client", IsCa::NoCa, Some(&ca)).der().to_vec();
     while let Some(at) = unsupported.windows(5).position(|window| window == [0xCE, 0x3D, 4, 3, 2]) {
         unsupported[at + 4] = 9;
     }
@@ -92,7 +92,7 @@ fn a_rejection_has_a_readable_message() {
         (rejection(|params| params.not_after = rcgen::date_time_ymd(1974, 1, 1)), "expired before"),
         (rejection(|params| params.not_after = rcgen::date_time_ymd(2001, 1, 1)), "certificate expired"),
         (verify(&ca, &[&unsupported]).unwrap_err(), "unsupported signature algorithm"),
-        (verify(&ca, &[make("stranger", CA, None).der()]).unwrap_err(), "not signed by a trusted CA"),
+        (verify(&ca, &[issue("stranger", CA, None).der()]).unwrap_err(), "not signed by a trusted CA"),
     ] {
         assert!(text.contains(expected) && !text.contains("Other") && text.len() < 300, "{text}");
     }

@@ -99,7 +99,9 @@ pub(crate) fn unsupported_setting_error(name: &str, value: &str, origin: &Origin
             "Ottla runs no Java plugins such as {value}. Remove the property only if Kafka's default \
              admits the same clients with the same principals"
         ),
-        Status::InUse if name == key.name || ssl::reads(name) || sasl::reads(name) => return None,
+        Status::InUse if name == key.name || ssl::handles_key(name) || sasl::handles_key(name) => {
+            return None;
+        }
         Status::InUse if name.contains(".gssapi.") => return None,
         Status::InUse => {
             format!("it is not read with this prefix. Check the listener's name, or set {}", key.name)
@@ -136,7 +138,7 @@ pub(crate) fn resolve_listener_names(settings: &mut Settings) {
     let spellings = |name: &str| {
         let name = dotted(name);
         let key = |prefix: &String| Some(format!("{prefix}{}", name.strip_prefix(&dotted(prefix))?));
-        let is_known = |key: &String| ssl::reads(key) || keys::broker(without_prefixes(key)).is_some();
+        let is_known = |key: &String| ssl::handles_key(key) || keys::broker(without_prefixes(key)).is_some();
         prefixes.iter().filter_map(key).filter(is_known).collect::<Vec<_>>()
     };
 

@@ -1,6 +1,6 @@
 use super::*;
 use crate::keys::Scope;
-use crate::tests::{TUTORIAL, from_file};
+use crate::tests::{KAFKA_SAMPLE_PROPERTIES, from_file};
 use crate::value::Type;
 use crate::{ListenerName, Secret, Store};
 
@@ -9,7 +9,7 @@ const LISTENERS: &str = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093,SSL://:9
     ssl.keystore.location=/keys\nssl.truststore.location=/trust\nsasl.enabled.mechanisms=SCRAM-SHA-256\n";
 
 fn load(lines: &str, environment: &[(&str, &str)]) -> Result<Config, String> {
-    let loaded = from_file(&format!("{TUTORIAL}{LISTENERS}{lines}"), environment);
+    let loaded = from_file(&format!("{KAFKA_SAMPLE_PROPERTIES}{LISTENERS}{lines}"), environment);
     loaded.map(|node| node.config).map_err(|errors| errors.to_string())
 }
 

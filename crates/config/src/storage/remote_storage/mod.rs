@@ -84,7 +84,7 @@ impl RemoteStorageConfig {
         Self {
             is_enabled: read.flag(ENABLE),
             plugin_class: read.optional_text(STORE_CLASS),
-            unsupported: unsupported(read),
+            unsupported: unsupported_plugin_error(read),
             store: store(read),
             metadata_partitions: PARTITIONS.value(read),
             metadata_replication_factor: REPLICATION_FACTOR.value(read),
@@ -152,7 +152,7 @@ pub(crate) fn is_plugin_key(settings: &Settings, name: &str) -> bool {
 }
 
 /// Whether a key under a plugin prefix has an effect.
-pub(crate) fn reads(settings: &Settings, name: &str) -> bool {
+pub(crate) fn handles_key(settings: &Settings, name: &str) -> bool {
     let read = Reader(settings);
     read.flag(ENABLE)
         && (without_prefix(name, &read.text(STORE_PREFIX)).is_some()
@@ -215,7 +215,7 @@ fn store(read: &Reader<'_>) -> BTreeMap<String, String> {
         .collect()
 }
 
-fn unsupported(read: &Reader<'_>) -> Option<String> {
+fn unsupported_plugin_error(read: &Reader<'_>) -> Option<String> {
     let classes =
         [(STORE_CLASS, AIVEN_PLUGIN), (METADATA_CLASS, default_of(METADATA_CLASS).unwrap_or_default())];
     classes.into_iter().find_map(|(key, supported)| {

@@ -5,7 +5,7 @@ use crate::{BrokerScope, Config, LoadedConfig, NoConfigs, Sources, validate_brok
 const ENV_PROVIDER: &str = "config.providers=env
 config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider";
 
-fn enabled(file: &str, environment: &[(&str, &str)]) -> LoadedConfig {
+fn load_with_tiering(file: &str, environment: &[(&str, &str)]) -> LoadedConfig {
     from_file(&format!("{ENABLE}=true\n{file}"), environment).unwrap()
 }
 
@@ -39,7 +39,8 @@ fn tiered_storage_is_disabled_by_default() {
 #[test]
 fn store_settings_come_from_the_file_the_environment_and_providers() {
     let file = format!("{ENV_PROVIDER}\nrsm.config.a=1\nrsm.config.c=${{env:C}}");
-    let LoadedConfig { config, warnings } = enabled(&file, &[("KAFKA_RSM_CONFIG_B_X", "2"), ("C", "3")]);
+    let LoadedConfig { config, warnings } =
+        load_with_tiering(&file, &[("KAFKA_RSM_CONFIG_B_X", "2"), ("C", "3")]);
     assert_eq!(store_of(&config), ["a=1", "b.x=2", "c=3"]);
     assert!(warnings.is_empty(), "{warnings:?}");
     assert_eq!(config.with_security(b"", &NoConfigs).unwrap().remote_storage, config.remote_storage);
@@ -65,7 +66,8 @@ fn the_metadata_topic_is_configured_under_its_prefix() {
     for prefix in ["rlmm.config.", "my."] {
         let lines = ["num.partitions=5", "replication.factor=4", "min.isr=3", "retention.ms=2"];
         let lines = lines.map(|line| format!("{prefix}remote.log.metadata.topic.{line}\n")).concat();
-        let LoadedConfig { config, warnings } = enabled(&format!("{lines}{METADATA_PREFIX}={prefix}"), &[]);
+        let LoadedConfig { config, warnings } =
+            load_with_tiering(&format!("{lines}{METADATA_PREFIX}={prefix}"), &[]);
         assert_eq!(metadata_topic(&config), (5, 4, 3, 2));
         assert!(warnings.is_empty(), "{warnings:?}");
     }
@@ -74,7 +76,7 @@ fn the_metadata_topic_is_configured_under_its_prefix() {
 #[test]
 fn invalid_metadata_setting_warns_at_startup_but_fails_strict_validation() {
     let line = "rlmm.config.remote.log.metadata.topic.num.partitions=0";
-    let LoadedConfig { config, warnings } = enabled(line, &[]);
+    let LoadedConfig { config, warnings } = load_with_tiering(line, &[]);
     assert_eq!(config.remote_storage.metadata_partitions, 50);
     assert!(warnings.concat().contains("num.partitions: must be an integer from 1"), "{warnings:?}");
     let check = |text| Config::load(&Sources { text: Some(text), ..Sources::default() });
@@ -85,12 +87,13 @@ fn invalid_metadata_setting_warns_at_startup_but_fails_strict_validation() {
 #[test]
 fn unused_plugin_settings_cause_a_warning() {
     assert!(from_file("rsm.config.a=1", &[]).unwrap().warnings.concat().contains("a has no effect"));
-    assert!(enabled("rlmm.config.a=1", &[]).warnings.concat().contains("a has no effect"));
+    assert!(load_with_tiering("rlmm.config.a=1", &[]).warnings.concat().contains("a has no effect"));
 }
 
 #[test]
 fn unsupported_plugins_are_reported_without_preventing_startup() {
-    let unsupported = |key, class| enabled(&format!("{key}={class}"), &[]).config.remote_storage.unsupported;
+    let unsupported =
+        |key, class| load_with_tiering(&format!("{key}={class}"), &[]).config.remote_storage.unsupported;
     assert_eq!(unsupported(STORE_CLASS, AIVEN_PLUGIN), None);
     for key in [STORE_CLASS, METADATA_CLASS] {
         assert!(unsupported(key, "a.Plugin").unwrap().starts_with(&format!("{key}=a.Plugin ")));
@@ -99,7 +102,7 @@ fn unsupported_plugins_are_reported_without_preventing_startup() {
 
 #[test]
 fn dynamic_changes_apply() {
-    let config = enabled("rsm.config.a=1", &[]).config;
+    let config = load_with_tiering("rsm.config.a=1", &[]).config;
     let dynamic = BTreeMap::from([
         ("remote.log.manager.copier.thread.pool.size", "11"),
         ("remote.log.manager.expiration.thread.pool.size", "12"),

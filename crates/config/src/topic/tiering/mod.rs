@@ -22,10 +22,10 @@ const SAME_AS_TOTAL: i64 = -2;
 const SAME_AS_LOCAL: i64 = -1;
 
 pub(super) fn resolve(read: &TopicReader<'_>) -> Option<TieringConfig> {
-    if !read.flag(ENABLE) || (has_own_policy(read) && has_compact_policy(read)) {
+    if !read.flag(ENABLE) || (overrides_cleanup_policy(read) && has_compact_policy(read)) {
         return None;
     }
-    let [time, size] = Limits::read(read);
+    let [time, size] = RetentionLimits::read(read);
     Some(TieringConfig {
         local_retention_ms: time.local,
         local_retention_bytes: size.local,
@@ -53,13 +53,14 @@ pub(super) fn conflicts(read: &TopicReader<'_>) -> Vec<ConfigError> {
         ));
     }
     if has_compact_policy(read) {
-        let key = if has_own_policy(read) { POLICY } else { "the broker default log.cleanup.policy" };
+        let key =
+            if overrides_cleanup_policy(read) { POLICY } else { "the broker default log.cleanup.policy" };
         messages.push(format!(
             "{key} contains compact, but a topic with {ENABLE}=true cannot be compacted: set {POLICY}=delete"
         ));
     }
 
-    for limits in Limits::read(read) {
+    for limits in RetentionLimits::read(read) {
         messages.extend(limits.conflicts(""));
         let unit = limits.unit;
         let [total, local] =
@@ -93,14 +94,14 @@ pub(crate) fn conflicting_defaults(settings: &Settings) -> Vec<ConfigError> {
         return Vec::new();
     }
     let read = TopicReader { layers: &BrokerLayers::static_only(settings), overrides: &NoConfigs };
-    Limits::read(&read)
+    RetentionLimits::read(&read)
         .iter()
         .flat_map(|limits| limits.conflicts("log."))
         .map(ConfigError::Conflict)
         .collect()
 }
 
-fn has_own_policy(read: &TopicReader<'_>) -> bool {
+fn overrides_cleanup_policy(read: &TopicReader<'_>) -> bool {
     read.overrides.lookup(POLICY).is_some()
 }
 
@@ -109,14 +110,14 @@ fn has_compact_policy(read: &TopicReader<'_>) -> bool {
 }
 
 /// Total retention, local retention and copy lag in one unit. Each is [`UNLIMITED`] or at least 0.
-struct Limits {
+struct RetentionLimits {
     unit: &'static str,
     total: i64,
     local: i64,
     lag: i64,
 }
 
-impl Limits {
+impl RetentionLimits {
     /// The limits by time and by size.
     fn read(read: &TopicReader<'_>) -> [Self; 2] {
         ["ms", "bytes"].map(|unit| {

@@ -14,11 +14,11 @@ fn map(pairs: Pairs<'_>) -> Configs<'_> {
     pairs.iter().copied().collect()
 }
 
-fn tiered(overrides: Pairs<'_>) -> Configs<'_> {
+fn tiered_configs(overrides: Pairs<'_>) -> Configs<'_> {
     [(ENABLE, "true")].iter().chain(overrides).copied().collect()
 }
 
-fn enabled() -> Config {
+fn node_with_tiering() -> Config {
     Config::from_overrides(&[(remote_storage::ENABLE, "true")]).unwrap()
 }
 
@@ -26,17 +26,20 @@ fn enabled() -> Config {
 fn log(cluster: Pairs<'_>, overrides: Pairs<'_>) -> LogConfig {
     let layers =
         BrokerLayers { broker: &NoConfigs, cluster: &map(cluster), static_settings: &Settings::default() };
-    TopicConfig::resolve(&layers, &tiered(overrides)).log
+    TopicConfig::resolve(&layers, &tiered_configs(overrides)).log
 }
 
 fn alter(cluster: Pairs<'_>, before: &Configs<'_>, after: &Configs<'_>) -> Result<(), String> {
-    let layers =
-        BrokerLayers { broker: &NoConfigs, cluster: &map(cluster), static_settings: &enabled().settings };
+    let layers = BrokerLayers {
+        broker: &NoConfigs,
+        cluster: &map(cluster),
+        static_settings: &node_with_tiering().settings,
+    };
     validate_topic_configs(&layers, before, after).map_err(|errors| errors.to_string())
 }
 
 fn create(overrides: Pairs<'_>) -> Result<(), String> {
-    alter(&[], &map(&[]), &tiered(overrides))
+    alter(&[], &map(&[]), &tiered_configs(overrides))
 }
 
 #[test]
@@ -106,7 +109,11 @@ fn the_limits_of_a_tiered_topic_must_be_consistent() {
         ] {
             let overrides: Vec<_> = keys.into_iter().zip(values).collect();
             assert_eq!(create(&overrides).is_ok(), is_valid, "{overrides:?}");
-            assert_eq!(alter(&[], &tiered(&[]), &tiered(&overrides)).is_ok(), is_valid, "{overrides:?}");
+            assert_eq!(
+                alter(&[], &tiered_configs(&[]), &tiered_configs(&overrides)).is_ok(),
+                is_valid,
+                "{overrides:?}"
+            );
             assert_eq!(alter(&[], &map(&[]), &map(&overrides)), Ok(()), "not tiered");
         }
     }
@@ -117,19 +124,24 @@ fn a_tiered_topic_cannot_be_compacted() {
     for (policy, is_valid) in [("delete", true), ("", true), ("compact", false), ("delete,compact", false)] {
         assert_eq!(create(&[(POLICY, policy)]).is_ok(), is_valid, "{policy}");
     }
-    assert!(alter(COMPACT_BY_DEFAULT, &map(&[]), &tiered(&[])).unwrap_err().contains("log.cleanup.policy"));
+    assert!(
+        alter(COMPACT_BY_DEFAULT, &map(&[]), &tiered_configs(&[]))
+            .unwrap_err()
+            .contains("log.cleanup.policy")
+    );
 }
 
 #[test]
 fn an_inherited_conflict_allows_other_changes_but_not_compaction() {
-    let set = |overrides| alter(COMPACT_BY_DEFAULT, &tiered(&[]), &tiered(overrides));
+    let set = |overrides| alter(COMPACT_BY_DEFAULT, &tiered_configs(&[]), &tiered_configs(overrides));
     assert_eq!(set(&[("retention.ms", "5")]), Ok(()));
     assert!(set(&[(POLICY, "compact")]).is_err());
 }
 
 #[test]
 fn disabling_requires_delete_on_disable() {
-    for before in [tiered(&[]), tiered(&[(DELETE_ON_DISABLE, "true")]), map(&[(ENABLE, "?")])] {
+    for before in [tiered_configs(&[]), tiered_configs(&[(DELETE_ON_DISABLE, "true")]), map(&[(ENABLE, "?")])]
+    {
         for mut after in [map(&[]), map(&[(ENABLE, "false")])] {
             assert!(alter(&[], &before, &after).unwrap_err().contains(DELETE_ON_DISABLE));
             after.insert(DELETE_ON_DISABLE, "true");
@@ -143,6 +155,6 @@ fn cluster_defaults_must_be_consistent_if_tiered_storage_is_enabled() {
     let defaults = map(&[("log.retention.ms", "5"), ("log.local.retention.ms", "6")]);
     let check =
         |config| validate_broker_configs(&config, &NoConfigs, &NoConfigs, &defaults, BrokerScope::Cluster);
-    assert!(check(enabled()).unwrap_err().to_string().starts_with("log.local.retention.ms (6)"));
+    assert!(check(node_with_tiering()).unwrap_err().to_string().starts_with("log.local.retention.ms (6)"));
     assert_eq!(check(Config::default_single_node()), Ok(()));
 }

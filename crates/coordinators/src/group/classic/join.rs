@@ -22,7 +22,7 @@ impl ClassicGroup {
     ) {
         let rejection = if !limits.allows_session(request.session_timeout_ms) {
             Some((request.member_id.clone(), ErrorCode::InvalidSessionTimeout))
-        } else if !self.has_room_for(&request.member_id, limits) {
+        } else if !self.has_capacity_for(&request.member_id, limits) {
             self.evict_member(&request.member_id, now, out);
             Some((Str::default(), ErrorCode::GroupMaxSizeReached))
         } else if !self.supports(&request) {
@@ -244,7 +244,7 @@ impl ClassicGroup {
 
     /// Whether the group has room for a member. During a join phase, only members that have rejoined are
     /// counted. So if the limit was lowered, the last members to rejoin are rejected.
-    fn has_room_for(&self, id: &Str, limits: &ClassicGroupLimits) -> bool {
+    fn has_capacity_for(&self, id: &Str, limits: &ClassicGroupLimits) -> bool {
         match self.state {
             ClassicGroupState::Empty => true,
             ClassicGroupState::PreparingRebalance => {

@@ -183,7 +183,7 @@ impl ClassicGroup {
     }
 
     /// Whether the group has neither members nor pending joins.
-    pub fn is_vacant(&self) -> bool {
+    pub fn is_unused(&self) -> bool {
         self.state == ClassicGroupState::Empty && self.pending_joins.is_empty()
     }
 

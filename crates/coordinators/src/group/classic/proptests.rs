@@ -37,7 +37,7 @@ struct Model {
     group: ClassicGroup,
     clock: i64,
     tokens: u64,
-    parked: BTreeSet<RequestToken>,
+    pending_requests: BTreeSet<RequestToken>,
     ids: Vec<(Str, Option<Str>)>,
     generation: i32,
 }
@@ -45,7 +45,7 @@ struct Model {
 impl Model {
     fn new() -> Self {
         let group = ClassicGroup::new("g".into(), Now { monotonic_ms: 0, wall_ms: 0 });
-        Self { group, clock: 0, tokens: 0, parked: BTreeSet::new(), ids: Vec::new(), generation: 0 }
+        Self { group, clock: 0, tokens: 0, pending_requests: BTreeSet::new(), ids: Vec::new(), generation: 0 }
     }
 
     fn now(&self) -> Now {
@@ -54,7 +54,7 @@ impl Model {
 
     fn token(&mut self) -> RequestToken {
         self.tokens += 1;
-        self.parked.insert(RequestToken(self.tokens));
+        self.pending_requests.insert(RequestToken(self.tokens));
         RequestToken(self.tokens)
     }
 
@@ -139,7 +139,7 @@ impl Model {
 
     fn record_effects(&mut self, out: GroupEffects) -> Result<(), TestCaseError> {
         for (token, response) in out.responses {
-            prop_assert!(self.parked.remove(&token), "{token:?} is not a pending request");
+            prop_assert!(self.pending_requests.remove(&token), "{token:?} is not a pending request");
             match response {
                 ClassicResponse::Join(Ok(joined)) => {
                     let member = self.group.roster().get(&joined.member_id);
@@ -216,7 +216,7 @@ proptest! {
             model.check()?;
         }
 
-        prop_assert!(model.parked.is_empty(), "{:?} never answered", model.parked);
+        prop_assert!(model.pending_requests.is_empty(), "{:?} never answered", model.pending_requests);
         prop_assert_eq!(model.group.state(), ClassicGroupState::Empty);
     }
 }

@@ -194,7 +194,7 @@ fn a_dynamic_member_of_a_new_client_joins_in_two_steps() {
         other => panic!("{other:?}"),
     };
     assert_eq!(fixture.group.state(), ClassicGroupState::Empty);
-    assert!(!fixture.group.is_vacant());
+    assert!(!fixture.group.is_unused());
 
     let token = fixture.join(&id);
     fixture.advance(2_999);
@@ -213,7 +213,7 @@ fn an_unused_member_id_expires() {
     fixture.join_with(join);
 
     fixture.advance(10_000);
-    assert!(fixture.group.is_vacant());
+    assert!(fixture.group.is_unused());
 
     let token = fixture.join("m1");
     assert_eq!(fixture.join_error(token), ErrorCode::UnknownMemberId);

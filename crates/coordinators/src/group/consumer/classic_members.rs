@@ -64,7 +64,8 @@ impl ConsumerGroup {
         if replaces_consumer {
             self.downgrade_without(&[], context);
         }
-        let selected = context.effects.successor.as_ref().and_then(|classic| classic.protocol_name.clone());
+        let selected =
+            context.effects.downgraded_group.as_ref().and_then(|classic| classic.protocol_name.clone());
         Ok(leaderless_join_response(id, generation, selected.unwrap_or(protocol)))
     }
 
@@ -161,11 +162,11 @@ impl ConsumerGroup {
         request: &JoinRequest,
         context: &GroupContext<'_>,
     ) -> Result<(), ErrorCode> {
-        if !context.limits.specific.upgrades && !context.limits.specific.downgrades {
+        if !context.settings.specific.allows_upgrade && !context.settings.specific.allows_downgrade {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
 
-        self.check_capacity(from, &context.limits).map_err(|error| error.0)?;
+        self.check_capacity(from, &context.settings).map_err(|error| error.0)?;
         let has_common_protocol =
             request.protocols.iter().any(|protocol| self.is_supported_by_all(&protocol.name, &[]));
         if !has_common_protocol || &*request.protocol_type != CONSUMER_PROTOCOL_TYPE {

@@ -14,9 +14,9 @@ pub struct ConsumerSettings {
     /// `group.max.size`.
     pub classic_max_size: usize,
     /// Whether `group.consumer.migration.policy` allows upgrading a non-empty classic group.
-    pub upgrades: bool,
+    pub allows_upgrade: bool,
     /// Whether the migration policy allows downgrading a non-empty consumer group.
-    pub downgrades: bool,
+    pub allows_downgrade: bool,
     /// `group.consumer.assignors`. The first is the default.
     pub assignors: [Option<Assignor>; 2],
 }
@@ -35,8 +35,8 @@ impl ConsumerSettings {
             offloads_assignor: consumer.offloads_assignor,
             regex_refresh_ms: consumer.regex_refresh_interval_ms,
             classic_max_size: usize::try_from(config.group.max_size).unwrap_or(1),
-            upgrades: consumer.upgrades,
-            downgrades: consumer.downgrades,
+            allows_upgrade: consumer.allows_upgrade,
+            allows_downgrade: consumer.allows_downgrade,
             assignors,
         }
     }

@@ -38,7 +38,7 @@ pub fn build_upgrade_entries(
             format!("Classic group {} cannot become a consumer group: {message}.", group.id()),
         )
     };
-    if !settings.specific.upgrades {
+    if !settings.specific.allows_upgrade {
         return Err(reject("group.consumer.migration.policy forbids it while the group has members"));
     } else if !group.is_consumer() {
         return Err(reject("its members do not use the consumer protocol type"));
@@ -84,7 +84,7 @@ pub fn build_upgrade_entries(
     // forces an epoch bump, in case the joining member does not cause one.
     let hash = metadata_hash(&topics, image);
     let metadata_hash = if group.state() == classic::ClassicGroupState::Stable { hash } else { !hash };
-    entries.push(Entry::Epoch(Some(GroupEpoch { epoch, metadata_hash, basis: () })));
+    entries.push(Entry::Epoch(Some(GroupEpoch { epoch, metadata_hash, inputs: () })));
     entries.push(Entry::TargetEpoch(Some(TargetEpoch { epoch, timestamp_ms: 0 })));
     Ok(entries)
 }
@@ -167,22 +167,25 @@ impl ConsumerGroup {
     /// Downgrades to a classic group if all members except `leaving` use the classic protocol. Returns
     /// whether the group was downgraded.
     pub(super) fn downgrade_without(&mut self, leaving: &[Str], context: &mut GroupContext<'_>) -> bool {
-        context.effects.successor = self.downgraded_snapshot(leaving, context);
-        if context.effects.successor.is_some() {
+        context.effects.downgraded_group = self.downgraded_snapshot(leaving, context);
+        if context.effects.downgraded_group.is_some() {
             tracing::info!(group = %self.id, "converted consumer group to a classic group");
             self.write_tombstones(context);
         }
-        context.effects.successor.is_some()
+        context.effects.downgraded_group.is_some()
     }
 
     fn downgraded_snapshot(&self, leaving: &[Str], context: &GroupContext<'_>) -> Option<GroupSnapshot> {
         let remaining = || self.members.iter().filter(|(id, _)| !leaving.contains(id));
-        if !context.limits.specific.downgrades || remaining().any(|(_, member)| member.classic.is_none()) {
+        if !context.settings.specific.allows_downgrade
+            || remaining().any(|(_, member)| member.classic.is_none())
+        {
             return None;
         }
 
-        let (first, member) =
-            remaining().next().filter(|_| remaining().count() <= context.limits.specific.classic_max_size)?;
+        let (first, member) = remaining()
+            .next()
+            .filter(|_| remaining().count() <= context.settings.specific.classic_max_size)?;
         let selected = &member
             .classic
             .as_ref()?

@@ -71,7 +71,7 @@ pub struct ConsumerEffects {
     /// Work to run outside the coordinator task.
     pub work: Vec<BackgroundWork>,
     /// The classic group that replaces this group after a downgrade.
-    pub successor: Option<GroupSnapshot>,
+    pub downgraded_group: Option<GroupSnapshot>,
 }
 
 impl Kind for Consumer {

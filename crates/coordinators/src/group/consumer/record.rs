@@ -55,7 +55,7 @@ pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
         }
         Entry::Specific(ConsumerEntry::Regex(regex, value)) => {
             let key = ExpressionKey { group_id, regular_expression: regex.clone() };
-            encode_pair(&key, value.as_deref().map(expression_value))
+            encode_pair(&key, value.as_deref().map(regex_value))
         }
     }
 }
@@ -88,11 +88,14 @@ pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str
         }
         CurrentKey::API_KEY => {
             let CurrentKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Current(owned(&member_id), decode_with(value, current)?.map(Arc::new)))
+            (
+                group_id,
+                Entry::Current(owned(&member_id), decode_with(value, current_assignment)?.map(Arc::new)),
+            )
         }
         ExpressionKey::API_KEY => {
             let ExpressionKey { group_id, regular_expression } = decode_key(key)?;
-            let resolved = decode_with(value, resolved)?.map(Arc::new);
+            let resolved = decode_with(value, resolved_regex)?.map(Arc::new);
             (group_id, Entry::Specific(ConsumerEntry::Regex(owned(&regular_expression), resolved)))
         }
         _ => return Ok(None),
@@ -105,7 +108,7 @@ fn epoch_value(group: &GroupEpoch<()>) -> EpochValue {
 }
 
 fn epoch(value: &EpochValue) -> GroupEpoch<()> {
-    GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, basis: () }
+    GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, inputs: () }
 }
 
 fn target_epoch_value(target: TargetEpoch) -> TargetEpochValue {
@@ -203,7 +206,7 @@ fn current_value(current: &CurrentAssignment) -> CurrentValue {
     }
 }
 
-fn current(value: &CurrentValue) -> CurrentAssignment {
+fn current_assignment(value: &CurrentValue) -> CurrentAssignment {
     // Kafka before 4.3 does not store per-partition assignment epochs.
     let assignment = |topics: &[AssignedTopic]| {
         let mut assignment = AssignmentEpochs::new();
@@ -231,7 +234,7 @@ fn current(value: &CurrentValue) -> CurrentAssignment {
     }
 }
 
-fn expression_value(regex: &ResolvedRegex) -> ExpressionValue {
+fn regex_value(regex: &ResolvedRegex) -> ExpressionValue {
     let topics = regex.topics.iter().cloned().collect();
     ExpressionValue {
         topics,
@@ -241,7 +244,7 @@ fn expression_value(regex: &ResolvedRegex) -> ExpressionValue {
     }
 }
 
-fn resolved(value: &ExpressionValue) -> ResolvedRegex {
+fn resolved_regex(value: &ExpressionValue) -> ResolvedRegex {
     let topics = value.topics.iter().map(owned).collect();
     ResolvedRegex { topics, metadata_offset: value.version, timestamp_ms: value.timestamp }
 }

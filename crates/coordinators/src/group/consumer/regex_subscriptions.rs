@@ -43,7 +43,7 @@ impl ConsumerGroup {
 
         let is_outdated = |(topics, resolved_at): &(TopicsImageRef, i64)| {
             let interval_ms = if topics.matches(context.image) {
-                context.limits.specific.regex_refresh_ms.into()
+                context.settings.specific.regex_refresh_ms.into()
             } else {
                 MIN_REFRESH_INTERVAL_MS
             };

@@ -34,7 +34,7 @@ impl ConsumerGroup {
         };
 
         let old = self.members.get(id).cloned().unwrap_or_default();
-        let assignor = self.assignor(&context.limits.specific);
+        let assignor = self.assignor(&context.settings.specific);
         self.write(Entry::Member(id.clone(), Some(Arc::clone(&new))), context);
         self.drop_unused_regexes(context);
 
@@ -44,7 +44,7 @@ impl ConsumerGroup {
         let is_resolved = new.regex.is_empty() || self.specific.resolved_regexes.contains_key(&new.regex);
         if topics_changed
             || (regex_changed && is_resolved)
-            || assignor != self.assignor(&context.limits.specific)
+            || assignor != self.assignor(&context.settings.specific)
         {
             self.bump_epoch(context);
         } else {
@@ -67,7 +67,7 @@ impl ConsumerGroup {
         }
 
         let spec = self.spec(context);
-        if context.limits.specific.offloads_assignor && self.size(context) > INLINE_SIZE {
+        if context.settings.specific.offloads_assignor && self.size(context) > INLINE_SIZE {
             let started_at = self.specific.background.assigning.begin(context.now);
             context.effects.work.push(BackgroundWork::Assign { started_at, epoch: self.epoch(), spec });
         } else {
@@ -100,7 +100,7 @@ impl ConsumerGroup {
         };
         let members = self.members.iter().map(member_spec).collect();
         AssignmentSpec {
-            assignor: self.assignor(&context.limits.specific),
+            assignor: self.assignor(&context.settings.specific),
             members,
             topics: Arc::clone(&context.image.topics),
         }

@@ -34,7 +34,7 @@ pub struct GroupEpoch<B> {
     /// The hash of the group's topics.
     pub metadata_hash: i64,
     /// Additional inputs, specific to the group type.
-    pub basis: B,
+    pub inputs: B,
 }
 
 /// The epoch and time of the last target assignment.
@@ -108,7 +108,7 @@ impl<K: Kind> Group<K> {
     pub(in crate::group) fn write(&mut self, entry: Entry<K>, context: &mut GroupContext<'_, K>) {
         let undo = self.apply(entry.clone(), context.now);
         self.changed_at = Some(context.now.monotonic_ms);
-        context.written.push((entry, undo));
+        context.applied_entries.push((entry, undo));
     }
 
     /// Writes a member's current assignment if it has changed.

@@ -175,7 +175,7 @@ impl<K: Kind> Group<K> {
     /// is shortened while the group is changing (design decision 24), but not beyond one heartbeat per
     /// millisecond for the whole group.
     pub(in crate::group) fn interval_ms(&self, is_waiting: bool, context: &GroupContext<'_, K>) -> i32 {
-        let configured = context.limits.heartbeat_interval_ms;
+        let configured = context.settings.heartbeat_interval_ms;
         let stable_at = self.changed_at.map(|at| at + REBALANCE_WINDOW_INTERVALS * i64::from(configured));
         let interval = if is_waiting {
             0

@@ -174,11 +174,11 @@ pub struct GroupContext<'a, K: Kind> {
     /// The metadata.
     pub image: &'a MetadataImage,
     /// The group's settings.
-    pub limits: GroupSettings<K>,
+    pub settings: GroupSettings<K>,
     /// The time of the event.
     pub now: Now,
     /// The entries that the group has applied, each paired with its undo entry.
-    pub written: Vec<(Entry<K>, Entry<K>)>,
+    pub applied_entries: Vec<(Entry<K>, Entry<K>)>,
     /// The type-specific outputs.
     pub effects: K::Effects,
 }

@@ -61,7 +61,7 @@ impl<K: Kind> Group<K> {
     }
 
     pub(in crate::group) fn restart_session(&mut self, id: &Str, context: &GroupContext<'_, K>) {
-        self.session_timeout_ms = context.limits.session_timeout_ms;
+        self.session_timeout_ms = context.settings.session_timeout_ms;
         self.update_session_timer(id, true, context.now);
     }
 

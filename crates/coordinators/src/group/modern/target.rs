@@ -26,16 +26,20 @@ impl<K: Kind> Group<K> {
 
     pub(in crate::group) fn bump_epoch(&mut self, context: &mut GroupContext<'_, K>) {
         self.bump_epoch_with(
-            self.epoch.as_ref().map(|epoch| epoch.basis.clone()).unwrap_or_default(),
+            self.epoch.as_ref().map(|epoch| epoch.inputs.clone()).unwrap_or_default(),
             context,
         );
     }
 
-    pub(in crate::group) fn bump_epoch_with(&mut self, inputs: K::EpochInputs, context: &mut GroupContext<'_, K>) {
+    pub(in crate::group) fn bump_epoch_with(
+        &mut self,
+        inputs: K::EpochInputs,
+        context: &mut GroupContext<'_, K>,
+    ) {
         K::remove_unused_entries(self, context);
 
         let metadata_hash = metadata_hash(K::topics(&self.specific), context.image);
-        let epoch = GroupEpoch { epoch: self.epoch().saturating_add(1), metadata_hash, basis: inputs };
+        let epoch = GroupEpoch { epoch: self.epoch().saturating_add(1), metadata_hash, inputs };
         self.write(Entry::Epoch(Some(epoch)), context);
         self.hashed_topics = context.image.into();
     }
@@ -46,7 +50,7 @@ impl<K: Kind> Group<K> {
         let waited_ms =
             context.now.wall_ms.abs_diff(self.target_epoch.map_or(0, |target| target.timestamp_ms));
         self.target_epoch() < self.epoch()
-            && waited_ms >= context.limits.assignment_interval_ms.unsigned_abs().into()
+            && waited_ms >= context.settings.assignment_interval_ms.unsigned_abs().into()
     }
 
     pub(in crate::group) fn set_target(

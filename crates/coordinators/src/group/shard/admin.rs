@@ -99,7 +99,7 @@ impl Shard {
             kind: K::NAME,
             state: group.state().name(),
         };
-        self.all_replicated(context).iter().map(|group| to_listing(group)).collect()
+        self.all_replicated_groups(context).iter().map(|group| to_listing(group)).collect()
     }
 
     /// Handles DescribeGroups for one group; `None` if there is no such classic group.
@@ -131,7 +131,7 @@ impl Shard {
     /// There is no such group, or it has members.
     pub fn delete(&mut self, id: &Str, context: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
         let is_empty = self.groups.get(id).map(|group| group.state() == ClassicGroupState::Empty);
-        let is_empty = is_empty.or_else(|| Some(self.offset_group(id)?.size() == 0));
+        let is_empty = is_empty.or_else(|| Some(self.consumer_or_streams_group(id)?.size() == 0));
         let is_empty = is_empty
             .or_else(|| self.shares.get(id).map(|group| group.members().is_empty() && !group.has_states()));
         if !is_empty.ok_or(ErrorCode::GroupIdNotFound)? {
@@ -155,7 +155,7 @@ impl Shard {
         context: &mut WriteContext<Self>,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         let classic = self.groups.get(id);
-        let modern = self.offset_group(id);
+        let modern = self.consumer_or_streams_group(id);
         if classic.is_none() && modern.is_none() {
             return Err(ErrorCode::GroupIdNotFound);
         }

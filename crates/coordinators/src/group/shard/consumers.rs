@@ -39,7 +39,7 @@ impl ShardGroupKind for Consumer {
     ) {
         effects.work.into_iter().for_each(|work| context.command((id.clone(), work)));
 
-        if let Some(snapshot) = effects.successor {
+        if let Some(snapshot) = effects.downgraded_group {
             let limits = shard.config.limits;
             let now = context.now;
             context.write(shard, GroupRecord::Group { group: id.clone(), snapshot: Some(snapshot) });
@@ -72,7 +72,7 @@ impl Shard {
         }
 
         let response = self.with_modern_group(id, context, |group: &mut ConsumerGroup, group_context| {
-            group.admit(&request, &group_context.limits).map(|()| group.heartbeat(request, group_context))
+            group.admit(&request, &group_context.settings).map(|()| group.heartbeat(request, group_context))
         });
         response.ok_or_else(|| self.group_not_found::<Consumer>(id))?
     }
@@ -92,7 +92,7 @@ impl Shard {
         request: &ConsumerHeartbeat,
         context: &mut WriteContext<Self>,
     ) -> Result<(), GroupError> {
-        let settings = self.consumers.limits.for_group(id, &context.image());
+        let settings = self.consumers.settings.for_group(id, &context.image());
         let classic = self.groups.get(id).filter(|group| group.state() != ClassicGroupState::Empty);
         let entries =
             classic.map(|group| build_upgrade_entries(group, &settings, &context.image())).transpose()?;

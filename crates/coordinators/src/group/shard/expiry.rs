@@ -35,9 +35,9 @@ impl Shard {
             let start = |topic: &Str, committed_at| {
                 group.retention_start(committed_at).filter(|_| !group.may_consume(topic))
             };
-            (group.id().clone(), group.is_vacant(), self.expired_offsets(group.id(), start, context.now))
+            (group.id().clone(), group.is_unused(), self.expired_offsets(group.id(), start, context.now))
         });
-        let modern = self.offset_groups().map(|group| {
+        let modern = self.consumer_and_streams_groups().map(|group| {
             let start = |topic: &Str, committed_at| Some(committed_at).filter(|_| !group.may_consume(topic));
             (group.id().clone(), group.size() == 0, self.expired_offsets(group.id(), start, context.now))
         });

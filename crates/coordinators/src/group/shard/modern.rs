@@ -15,7 +15,7 @@ use crate::group::timers::Timers;
 use crate::runtime::WriteContext;
 
 /// More entries than this may not fit into one batch.
-const MANY_ENTRIES: usize = 500;
+const BATCH_SPLIT_THRESHOLD: usize = 500;
 
 /// Gives generic code access to the shard's groups of one type.
 pub trait ShardGroupKind: Kind {
@@ -40,12 +40,12 @@ pub trait ShardGroupKind: Kind {
 pub struct Groups<K: Kind> {
     pub(super) by_id: BTreeMap<Str, Group<K>>,
     pub(super) deadlines: Timers<Str>,
-    pub(super) limits: BrokerGroupSettings<K>,
+    pub(super) settings: BrokerGroupSettings<K>,
 }
 
 impl<K: Kind> Groups<K> {
     pub(super) fn new(settings: BrokerGroupSettings<K>) -> Self {
-        Self { by_id: BTreeMap::new(), deadlines: Timers::default(), limits: settings }
+        Self { by_id: BTreeMap::new(), deadlines: Timers::default(), settings }
     }
 
     pub(super) fn get(&self, id: &Str) -> Option<&Group<K>> {
@@ -53,7 +53,7 @@ impl<K: Kind> Groups<K> {
     }
 
     pub(super) fn empty(&self, id: &Str) -> Group<K> {
-        Group::new(id.clone(), self.limits.defaults.session_timeout_ms)
+        Group::new(id.clone(), self.settings.defaults.session_timeout_ms)
     }
 
     /// Returns the group, creating it if needed. A new group is dropped again unless an entry is written.
@@ -121,44 +121,46 @@ impl Shard {
         id: &Str,
         context: &WriteContext<Self>,
     ) -> Result<Group<K>, GroupError> {
-        self.replicated(id, context).map(Cow::into_owned).ok_or_else(|| self.group_not_found::<K>(id))
+        self.replicated_group(id, context).map(Cow::into_owned).ok_or_else(|| self.group_not_found::<K>(id))
     }
 
     /// Returns a group with its unreplicated entries rolled back.
-    pub fn replicated<K: ShardGroupKind>(
+    pub fn replicated_group<K: ShardGroupKind>(
         &self,
         id: &Str,
         context: &WriteContext<Self>,
     ) -> Option<Cow<'_, Group<K>>> {
         let groups = K::groups(self);
         let mut group = groups.get(id).map_or_else(|| Cow::Owned(groups.empty(id)), Cow::Borrowed);
-        for (_, undo) in unreplicated::<K>(context).rev().filter(|(changed, _)| *changed == id) {
+        for (_, undo) in unreplicated_entries::<K>(context).rev().filter(|(changed, _)| *changed == id) {
             group.to_mut().apply(undo.clone(), context.now);
         }
         group.exists().then_some(group)
     }
 
     /// The replicated state of all groups of a kind.
-    pub(super) fn all_replicated<K: ShardGroupKind>(
+    pub(super) fn all_replicated_groups<K: ShardGroupKind>(
         &self,
         context: &WriteContext<Self>,
     ) -> Vec<Cow<'_, Group<K>>> {
-        let changed: BTreeSet<&Str> = unreplicated::<K>(context).map(|(id, _)| id).collect();
+        let changed: BTreeSet<&Str> = unreplicated_entries::<K>(context).map(|(id, _)| id).collect();
         let unchanged = self.groups_of().filter(|group| !changed.contains(group.id())).map(Cow::Borrowed);
-        unchanged.chain(changed.iter().filter_map(|id| self.replicated(id, context))).collect()
+        unchanged.chain(changed.iter().filter_map(|id| self.replicated_group(id, context))).collect()
     }
 
     /// Whether a group of any kind has this ID.
     pub fn has_group(&self, id: &Str) -> bool {
-        self.groups.contains_key(id) || self.offset_group(id).is_some() || self.shares.get(id).is_some()
+        self.groups.contains_key(id)
+            || self.consumer_or_streams_group(id).is_some()
+            || self.shares.get(id).is_some()
     }
 
     /// The consumer or streams group with this ID. Unlike share groups, these commit offsets.
-    pub(super) fn offset_group(&self, id: &Str) -> Option<&dyn AnyGroup> {
+    pub(super) fn consumer_or_streams_group(&self, id: &Str) -> Option<&dyn AnyGroup> {
         self.consumers.any(id).or_else(|| self.streams.any(id))
     }
 
-    pub(super) fn offset_groups(&self) -> impl Iterator<Item = &dyn AnyGroup> {
+    pub(super) fn consumer_and_streams_groups(&self) -> impl Iterator<Item = &dyn AnyGroup> {
         self.consumers.all().chain(self.streams.all())
     }
 
@@ -172,19 +174,19 @@ impl Shard {
         let groups = K::groups_mut(self);
         let image = context.image();
         let group = groups.by_id.get_mut(id)?;
-        let settings = groups.limits.for_group(id, &image);
+        let settings = groups.settings.for_group(id, &image);
 
         let mut group_context = GroupContext {
             image: &image,
-            limits: settings,
+            settings,
             now: context.now,
-            written: Vec::new(),
+            applied_entries: Vec::new(),
             effects: Default::default(),
         };
         let result = event(group, &mut group_context);
 
         groups.refresh(id);
-        write(id, group_context.written, context);
+        write(id, group_context.applied_entries, context);
         K::apply_effects(self, id, group_context.effects, context);
         Some(result)
     }
@@ -251,7 +253,7 @@ impl Shard {
 }
 
 /// The undo entries of this kind's unreplicated writes, oldest first.
-fn unreplicated<K: ShardGroupKind>(
+fn unreplicated_entries<K: ShardGroupKind>(
     context: &WriteContext<Shard>,
 ) -> impl DoubleEndedIterator<Item = (&Str, &Entry<K>)> {
     context.unreplicated().flatten().filter_map(|change| match change {
@@ -265,7 +267,7 @@ fn write<K: ShardGroupKind>(id: &Str, entries: Vec<(Entry<K>, Entry<K>)>, contex
     // two owners.
     let is_target =
         |(entry, _): &(_, _)| matches!(entry, &Entry::Target(_, Some(_)) | &Entry::TargetEpoch(Some(_)));
-    let is_large = entries.len() > MANY_ENTRIES && entries.iter().all(is_target);
+    let is_large = entries.len() > BATCH_SPLIT_THRESHOLD && entries.iter().all(is_target);
 
     for (entry, undo) in entries {
         let record = GroupRecord::Modern { group: id.clone(), entry: K::wrap(entry) };

@@ -65,7 +65,7 @@ impl Shard {
     ) {
         let member = (fetch.member_id.as_ref(), fetch.member_epoch);
         if let Some(Err(error)) =
-            self.offset_group(&fetch.group).map(|group| group.check_fetch(member.0, member.1))
+            self.consumer_or_streams_group(&fetch.group).map(|group| group.check_fetch(member.0, member.1))
         {
             return reply.send(Err(error));
         }
@@ -100,7 +100,7 @@ impl Shard {
         };
 
         let classic = self.groups.iter().map(|(id, group)| (id, group.roster().len()));
-        let consumer_and_streams = self.offset_groups().map(|group| (group.id(), group.size()));
+        let consumer_and_streams = self.consumer_and_streams_groups().map(|group| (group.id(), group.size()));
         let shares = self.shares.by_id.iter().map(|(id, group)| (id, group.members().len()));
         classic.chain(consumer_and_streams).chain(shares).map(progress).collect()
     }

@@ -48,7 +48,7 @@ impl Shard {
         self.check_member_after_restore::<Share>(id, request.epoch, context)?;
 
         let response = self.with_modern_group(id, context, |group: &mut ShareGroup, group_context| {
-            group.admit(&request, &group_context.limits).map(|()| group.heartbeat(request, group_context))
+            group.admit(&request, &group_context.settings).map(|()| group.heartbeat(request, group_context))
         });
         response.ok_or_else(|| self.group_not_found::<Share>(id))?
     }

@@ -57,8 +57,8 @@ impl ShareGroup {
         let before = self.current(&id);
         let is_full = request.topics.is_some();
         let has_resubscribed = self.subscribe(request, context);
-        let is_fully_assigned =
-            self.specific.complete_for.matches(context.image) && self.hashed_topics.matches(context.image);
+        let is_fully_assigned = self.specific.fully_assigned_topics.matches(context.image)
+            && self.hashed_topics.matches(context.image);
         let topics_changed = has_resubscribed || self.topic_metadata_changed(context.image);
         if topics_changed || (!is_fully_assigned && self.has_unassigned_partitions(context)) {
             self.bump_epoch(context);
@@ -101,7 +101,7 @@ impl ShareGroup {
             return false;
         }
 
-        let mut unassigned = self.assignable(self.specific.subscribed_names.keys(), context.image);
+        let mut unassigned = self.assignable_partitions(self.specific.subscribed_names.keys(), context.image);
         for target in self.members.keys().map(|id| self.target(id)) {
             unassigned.retain(|partition| !target.contains(partition));
         }
@@ -112,7 +112,8 @@ impl ShareGroup {
         if self.is_assignor_due(context) {
             let members: Vec<_> =
                 self.members.iter().map(|(id, member)| (&member.topics, self.target(id))).collect();
-            let targets = assign(&members, |names| self.assignable(names.iter().copied(), context.image));
+            let targets =
+                assign(&members, |names| self.assignable_partitions(names.iter().copied(), context.image));
             self.set_target(self.epoch(), self.members.keys().cloned().zip(targets).collect(), context);
         }
     }

@@ -53,11 +53,11 @@ pub struct ShareGroupState {
     /// failed.
     next_init_at: Option<i64>,
     /// The topic metadata for which all subscribed partitions are initialized and in the target assignment.
-    complete_for: modern::TopicsImageRef,
+    fully_assigned_topics: modern::TopicsImageRef,
     /// The latest start offsets that were sent with the latest state epoch; `None` after a load.
     last_init: Option<ShareInitialization>,
     /// The state epoch of each partition's latest initialization, until its result arrives.
-    awaited_epochs: BTreeMap<TopicPartition, i32>,
+    pending_init_epochs: BTreeMap<TopicPartition, i32>,
 }
 
 impl Kind for Share {
@@ -83,7 +83,7 @@ impl Kind for Share {
     }
 
     fn apply(state: &mut ShareGroupState, states: Self::Entry) -> Self::Entry {
-        state.complete_for = modern::TopicsImageRef::default();
+        state.fully_assigned_topics = modern::TopicsImageRef::default();
         std::mem::replace(&mut state.states, states)
     }
 
@@ -101,7 +101,7 @@ impl Kind for Share {
         old: Option<&ShareMember>,
         new: Option<&ShareMember>,
     ) {
-        state.complete_for = modern::TopicsImageRef::default();
+        state.fully_assigned_topics = modern::TopicsImageRef::default();
         state.subscribed_names.replace(
             old.iter().flat_map(|member| &member.topics),
             new.iter().flat_map(|member| &member.topics),

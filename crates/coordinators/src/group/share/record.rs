@@ -80,7 +80,10 @@ pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str
         }
         CurrentKey::API_KEY => {
             let CurrentKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Current(owned(&member_id), decode_with(value, current)?.map(Arc::new)))
+            (
+                group_id,
+                Entry::Current(owned(&member_id), decode_with(value, current_assignment)?.map(Arc::new)),
+            )
         }
         _ => return Ok(None),
     };
@@ -92,7 +95,7 @@ fn epoch_value(group: &GroupEpoch<()>) -> EpochValue {
 }
 
 fn epoch(value: &EpochValue) -> GroupEpoch<()> {
-    GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, basis: () }
+    GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, inputs: () }
 }
 
 fn target_epoch_value(target: TargetEpoch) -> TargetEpochValue {
@@ -141,7 +144,7 @@ fn current_value(current: &CurrentAssignment<TopicPartition>) -> CurrentValue {
     }
 }
 
-fn current(value: &CurrentValue) -> CurrentAssignment<TopicPartition> {
+fn current_assignment(value: &CurrentValue) -> CurrentAssignment<TopicPartition> {
     let topics = value.assigned_partitions.iter();
     CurrentAssignment {
         epoch: value.member_epoch,

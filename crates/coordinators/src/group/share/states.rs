@@ -58,7 +58,7 @@ impl ShareGroup {
             *epoch == request.state_epoch && request.start_offsets.contains_key(key)
         };
         let completed_partitions: Vec<_> =
-            self.specific.awaited_epochs.extract_if(.., is_completed).map(|(key, _)| key).collect();
+            self.specific.pending_init_epochs.extract_if(.., is_completed).map(|(key, _)| key).collect();
         if !completed_partitions.is_empty() {
             self.specific.next_init_at = (!succeeded).then_some(context.now.monotonic_ms + RETRY_BACKOFF_MS);
         }
@@ -155,7 +155,7 @@ impl ShareGroup {
     }
 
     /// The initialized partitions of these topics.
-    pub(super) fn assignable<'a>(
+    pub(super) fn assignable_partitions<'a>(
         &self,
         names: impl Iterator<Item = &'a Str>,
         image: &MetadataImage,
@@ -190,7 +190,7 @@ impl ShareGroup {
         }
 
         if start_offsets.is_empty() {
-            self.specific.complete_for = context.image.into();
+            self.specific.fully_assigned_topics = context.image.into();
             return None;
         }
         if self.specific.next_init_at.is_some_and(|until| context.now.monotonic_ms < until) {
@@ -240,7 +240,7 @@ impl ShareGroup {
         self.store(states, context);
 
         let state_epoch = self.epoch();
-        self.specific.awaited_epochs.extend(start_offsets.keys().map(|key| (*key, state_epoch)));
+        self.specific.pending_init_epochs.extend(start_offsets.keys().map(|key| (*key, state_epoch)));
 
         let earlier = self.specific.last_init.take().filter(|init| init.state_epoch == state_epoch);
         let mut merged_offsets = earlier.map(|init| init.start_offsets).unwrap_or_default();

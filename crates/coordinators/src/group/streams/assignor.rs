@@ -74,7 +74,7 @@ struct Placement<'a> {
     /// The members of each process.
     processes: BTreeMap<&'a Str, Vec<usize>>,
     /// The least loaded member of each process.
-    next: BTreeSet<Load>,
+    candidates: BTreeSet<Load>,
     owners: BTreeMap<&'a TaskId, Vec<&'a MemberSpec>>,
 }
 
@@ -85,8 +85,14 @@ impl<'a> Placement<'a> {
             processes.entry(&member.process).or_default().push(index);
         }
 
-        let next = processes.values().filter_map(|indexes| Some((0, 0, *indexes.first()?))).collect();
-        Self { members, targets: vec![Tasks::new(); members.len()], processes, next, owners: BTreeMap::new() }
+        let candidates = processes.values().filter_map(|indexes| Some((0, 0, *indexes.first()?))).collect();
+        Self {
+            members,
+            targets: vec![Tasks::new(); members.len()],
+            processes,
+            candidates,
+            owners: BTreeMap::new(),
+        }
     }
 
     fn place_active(&mut self, mut tasks: Vec<&'a TaskId>, affinities: &BTreeMap<&TaskId, Vec<Affinity>>) {
@@ -117,7 +123,7 @@ impl<'a> Placement<'a> {
         // Sort the remaining tasks by subtopology, so that each subtopology is spread over the members.
         tasks.sort_unstable();
         for id in tasks {
-            if let Some((.., index)) = self.next.first().copied() {
+            if let Some((.., index)) = self.candidates.first().copied() {
                 self.assign_task(index, id, TaskRole::Active);
             }
         }
@@ -136,7 +142,8 @@ impl<'a> Placement<'a> {
 
     fn add_standbys(&mut self, id: &'a TaskId, standbys: usize) {
         while self.needs_standby(id, standbys) {
-            let find = |by_rack| self.next.iter().find(|(.., index)| self.is_isolated(*index, id, by_rack));
+            let find =
+                |by_rack| self.candidates.iter().find(|(.., index)| self.is_isolated(*index, id, by_rack));
             let Some((.., index)) = find(true).or_else(|| find(false)).copied() else { return };
             self.assign_task(index, id, TaskRole::Standby);
         }
@@ -169,14 +176,14 @@ impl<'a> Placement<'a> {
     fn assign_task(&mut self, index: usize, id: &'a TaskId, role: TaskRole) {
         let Some(member) = self.members.get(index) else { return };
         if let Some(before) = self.least_loaded(&member.process) {
-            self.next.remove(&before);
+            self.candidates.remove(&before);
         }
 
         if let Some(target) = self.targets.get_mut(index) {
             target.insert(Task { id: id.clone(), role });
         }
         self.owners.entry(id).or_default().push(member);
-        self.next.extend(self.least_loaded(&member.process));
+        self.candidates.extend(self.least_loaded(&member.process));
     }
 }
 

@@ -74,7 +74,7 @@ pub struct StreamsHeartbeatResult {
     /// The fields that are common to all group types.
     pub common: HeartbeatResult<Task>,
     /// The group's settings; `None` for a member that leaves.
-    pub limits: Option<GroupSettings<Streams>>,
+    pub settings: Option<GroupSettings<Streams>>,
     /// The statuses to report to the member.
     pub statuses: Vec<StreamsStatus>,
     /// The epoch of the endpoints.
@@ -82,7 +82,7 @@ pub struct StreamsHeartbeatResult {
     /// The endpoints, or `None` if the member is up to date.
     pub endpoints: Option<Vec<EndpointPartitions>>,
     /// The internal topics to create on behalf of the member.
-    pub missing: Vec<TopicInfo>,
+    pub missing_topics: Vec<TopicInfo>,
 }
 
 impl StreamsHeartbeat {
@@ -133,7 +133,7 @@ impl StreamsGroup {
             ));
         }
 
-        let resolved_topology = match &self.specific.layout {
+        let resolved_topology = match &self.specific.resolved_topology {
             Some((topics, resolved_topology)) if topics.matches(image) => Arc::clone(resolved_topology),
             _ => Arc::new(ResolvedTopology::resolve(topology, image)?),
         };
@@ -161,7 +161,7 @@ impl StreamsGroup {
         if self.members.is_empty() {
             self.specific.shut_down_by = None;
             self.specific.delayed_until =
-                Some(context.now.monotonic_ms + i64::from(context.limits.specific.initial_delay_ms));
+                Some(context.now.monotonic_ms + i64::from(context.settings.specific.initial_delay_ms));
         }
 
         if request.requests_shutdown {
@@ -173,11 +173,11 @@ impl StreamsGroup {
             let (statuses, missing_topics) = Default::default();
             return StreamsHeartbeatResult {
                 common,
-                limits: None,
+                settings: None,
                 statuses,
                 endpoints_epoch: 0,
                 endpoints: None,
-                missing: missing_topics,
+                missing_topics,
             };
         }
 
@@ -194,11 +194,11 @@ impl StreamsGroup {
 
         let mut common = self.complete_heartbeat(&id, &before, needs_tasks, context);
         if common.epoch != before.epoch && common.assignment.is_some() {
-            self.specific.tasks_sent_with.insert(id.clone(), common.epoch);
+            self.specific.tasks_sent_at_epoch.insert(id.clone(), common.epoch);
         }
         if matches!(resolved_topology.problem, Some(TopicProblem::MissingSources(_))) {
             // The client gives up after two intervals.
-            common.interval_ms = context.limits.heartbeat_interval_ms;
+            common.interval_ms = context.settings.heartbeat_interval_ms;
         }
 
         if before.assigned != self.current(&id).assigned
@@ -210,12 +210,12 @@ impl StreamsGroup {
         let endpoints_epoch = self.specific.endpoints_epoch;
         StreamsHeartbeatResult {
             common,
-            limits: Some(context.limits.clone()),
-            statuses: self.statuses(&id, resolved_topology, &context.limits.specific),
+            settings: Some(context.settings.clone()),
+            statuses: self.statuses(&id, resolved_topology, &context.settings.specific),
             endpoints_epoch,
             endpoints: (request.endpoints_epoch != endpoints_epoch)
                 .then(|| self.partitions_by_endpoint(context.image)),
-            missing: resolved_topology.missing.clone(),
+            missing_topics: resolved_topology.missing_topics.clone(),
         }
     }
 
@@ -226,7 +226,7 @@ impl StreamsGroup {
         let current = self.current(&request.member_id);
         let has_received = self
             .specific
-            .tasks_sent_with
+            .tasks_sent_at_epoch
             .get(&request.member_id)
             .is_some_and(|epoch| *epoch <= request.epoch);
         let differs = |owned: &Tasks| {
@@ -266,7 +266,7 @@ impl StreamsGroup {
         if self.topology().is_none() {
             self.write(Entry::Specific(request.topology.take()), context);
         }
-        self.specific.layout = Some((context.image.into(), Arc::clone(resolved_topology)));
+        self.specific.resolved_topology = Some((context.image.into(), Arc::clone(resolved_topology)));
 
         if request.offsets.is_some() || request.end_offsets.is_some() {
             let progress = Arc::make_mut(self.specific.progress.entry(id).or_default());
@@ -276,9 +276,9 @@ impl StreamsGroup {
                 request.end_offsets.take().unwrap_or_else(|| std::mem::take(&mut progress.end_offsets));
         }
 
-        let inputs = self.epoch_inputs(resolved_topology, &context.limits.specific);
+        let inputs = self.epoch_inputs(resolved_topology, &context.settings.specific);
         if needs_rebalance
-            || self.epoch.as_ref().is_none_or(|epoch| epoch.basis != inputs)
+            || self.epoch.as_ref().is_none_or(|epoch| epoch.inputs != inputs)
             || self.topic_metadata_changed(context.image)
         {
             self.bump_epoch_with(inputs, context);
@@ -302,7 +302,7 @@ impl StreamsGroup {
             description_epochs: self
                 .epoch
                 .as_ref()
-                .map_or(EpochInputs::default().description_epochs, |epoch| epoch.basis.description_epochs),
+                .map_or(EpochInputs::default().description_epochs, |epoch| epoch.inputs.description_epochs),
         }
     }
 
@@ -312,7 +312,7 @@ impl StreamsGroup {
             return;
         }
 
-        let settings = &context.limits.specific;
+        let settings = &context.settings.specific;
         let topology = self.topology();
         let tasks = resolved_topology.tasks.iter().flat_map(|(id, size)| {
             let has_state = topology

@@ -64,13 +64,13 @@ pub struct StreamsState {
     topology: Option<Arc<Topology>>,
     // The remaining fields are not persisted.
     /// The cached resolved topology, and the topic metadata that it was resolved against.
-    layout: Option<(TopicsImageRef, Arc<ResolvedTopology>)>,
+    resolved_topology: Option<(TopicsImageRef, Arc<ResolvedTopology>)>,
     /// The owners of each task, in each role.
     owners: BTreeSet<(Task, Str)>,
     progress: BTreeMap<Str, Arc<ChangelogProgress>>,
     /// For each member, the epoch that was sent in the same response as its current tasks, if there is one.
     /// A member that uses this epoch or a later one has received them.
-    tasks_sent_with: BTreeMap<Str, i32>,
+    tasks_sent_at_epoch: BTreeMap<Str, i32>,
     /// Incremented when the mapping of interactive query endpoints to partitions changes.
     endpoints_epoch: i32,
     /// The end of the initial rebalance delay, on the monotonic clock.
@@ -138,7 +138,7 @@ impl Kind for Streams {
     }
 
     fn apply(state: &mut StreamsState, topology: Self::Entry) -> Self::Entry {
-        state.layout = None;
+        state.resolved_topology = None;
         std::mem::replace(&mut state.topology, topology)
     }
 
@@ -158,7 +158,7 @@ impl Kind for Streams {
     ) {
         if new.is_none() {
             state.progress.remove(id);
-            state.tasks_sent_with.remove(id);
+            state.tasks_sent_at_epoch.remove(id);
         }
 
         if old.and_then(|member| member.endpoint.as_ref()) != new.and_then(|member| member.endpoint.as_ref())
@@ -174,7 +174,7 @@ impl Kind for Streams {
         new: &CurrentAssignment,
     ) {
         if new.epoch < old.epoch || !old.assigned.keys().eq(new.assigned.keys()) {
-            state.tasks_sent_with.remove(id);
+            state.tasks_sent_at_epoch.remove(id);
         }
 
         for task in old.owned() {
@@ -195,7 +195,7 @@ impl Kind for Streams {
     }
 
     fn state(group: &StreamsGroup) -> Option<GroupState> {
-        let validated = group.epoch.as_ref().map(|epoch| epoch.basis.validated_topology);
+        let validated = group.epoch.as_ref().map(|epoch| epoch.inputs.validated_topology);
         let is_ready = group.topology().is_some_and(|topology| Some(topology.epoch()) == validated);
         (!is_ready).then_some(GroupState::NotReady)
     }
@@ -208,8 +208,8 @@ impl StreamsGroup {
     }
 
     /// The topology as resolved by the last heartbeat.
-    pub fn layout(&self) -> Option<&ResolvedTopology> {
-        self.specific.layout.as_ref().map(|(_, topology)| &**topology)
+    pub fn resolved_topology(&self) -> Option<&ResolvedTopology> {
+        self.specific.resolved_topology.as_ref().map(|(_, topology)| &**topology)
     }
 
     /// The restoration progress that a member last reported to this coordinator.

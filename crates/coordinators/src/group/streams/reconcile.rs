@@ -31,7 +31,7 @@ impl StreamsGroup {
         };
         let available_tasks: Tasks = target
             .iter()
-            .filter(|task| current.assigned.contains_key(task) || self.is_free(id, task))
+            .filter(|task| current.assigned.contains_key(task) || self.is_task_available(id, task))
             .cloned()
             .collect();
 
@@ -98,7 +98,7 @@ impl StreamsGroup {
 
     /// Whether the task can be assigned to this member. It cannot if that would make it active on two
     /// members, or if another member of the same process owns it in any role.
-    fn is_free(&self, id: &Str, task: &Task) -> bool {
+    fn is_task_available(&self, id: &Str, task: &Task) -> bool {
         let process = |member: &Str| self.members.get(member).map(|metadata| &metadata.process_id);
         let owners = self.specific.owners.range((task.in_role(TaskRole::Active), Str::default())..);
         let mut others = owners.take_while(|(owned, _)| owned.id == task.id).filter(|(_, owner)| owner != id);

@@ -79,7 +79,10 @@ pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str
         }
         CurrentKey::API_KEY => {
             let CurrentKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Current(owned(&member_id), decode_with(value, current)?.map(Arc::new)))
+            (
+                group_id,
+                Entry::Current(owned(&member_id), decode_with(value, current_assignment)?.map(Arc::new)),
+            )
         }
         _ => return Ok(None),
     };
@@ -90,7 +93,7 @@ fn topology(value: &TopologyValue) -> Arc<Topology> {
     Arc::new(Topology::new(value.epoch, value.subtopologies.clone()))
 }
 
-fn epoch_value(GroupEpoch { epoch, metadata_hash, basis: inputs }: &GroupEpoch<EpochInputs>) -> EpochValue {
+fn epoch_value(GroupEpoch { epoch, metadata_hash, inputs }: &GroupEpoch<EpochInputs>) -> EpochValue {
     let config = |(key, value): (&Str, &Str)| LastAssignmentConfig {
         key: key.clone(),
         value: value.clone(),
@@ -118,7 +121,7 @@ fn epoch(value: &EpochValue) -> GroupEpoch<EpochInputs> {
             value.failed_description_topology_epoch,
         ),
     };
-    GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, basis: inputs }
+    GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, inputs }
 }
 
 fn target_epoch_value(target: TargetEpoch) -> TargetEpochValue {
@@ -218,7 +221,7 @@ fn current_value(current: &CurrentAssignment) -> CurrentValue {
     }
 }
 
-fn current(value: &CurrentValue) -> CurrentAssignment {
+fn current_assignment(value: &CurrentValue) -> CurrentAssignment {
     let assignment = |by_role: [&Vec<AssignedIds>; 3]| {
         let mut assignment = AssignmentEpochs::new();
         for (role, ids) in TaskRole::ALL

@@ -35,9 +35,9 @@ pub struct ResolvedTopology {
     /// The number of tasks of each subtopology; empty while the group is not ready.
     pub tasks: BTreeMap<Str, i32>,
     /// The required partition count of each internal topic.
-    pub sizes: BTreeMap<Str, i32>,
+    pub partition_counts: BTreeMap<Str, i32>,
     /// The internal topics to create, with their partition counts.
-    pub missing: Vec<TopicInfo>,
+    pub missing_topics: Vec<TopicInfo>,
     /// The reason why the group is not ready.
     pub problem: Option<TopicProblem>,
 }
@@ -97,7 +97,7 @@ fn resolve_topics(topology: &Topology, image: &MetadataImage) -> Result<Resolved
     let mut partition_counts = PartitionCounts { image, resolved: BTreeMap::new() };
     let sources = subtopologies.iter().flat_map(|sub| &sub.source_topics);
     let missing_sources: BTreeSet<_> =
-        sources.filter(|name| partition_counts.existing(name).is_none()).collect();
+        sources.filter(|name| partition_counts.existing_count(name).is_none()).collect();
     if !missing_sources.is_empty() {
         let message = format!("Source topics {} are missing.", summary(missing_sources.into_iter()));
         return Err(ResolveError::NotReady(TopicProblem::MissingSources(message)));
@@ -106,27 +106,32 @@ fn resolve_topics(topology: &Topology, image: &MetadataImage) -> Result<Resolved
     partition_counts.resolve_repartition_topics(&subtopologies)?;
     partition_counts.align_copartitions(&subtopologies)?;
     let tasks = partition_counts.count_tasks(&subtopologies)?;
-    let missing = partition_counts.missing(&subtopologies)?;
-    if missing.is_empty() {
-        return Ok(ResolvedTopology { tasks, sizes: partition_counts.resolved, missing, problem: None });
+    let missing_topics = partition_counts.missing_internal_topics(&subtopologies)?;
+    if missing_topics.is_empty() {
+        return Ok(ResolvedTopology {
+            tasks,
+            partition_counts: partition_counts.resolved,
+            missing_topics,
+            problem: None,
+        });
     }
 
     let message =
-        format!("Internal topics are missing: {}", summary(missing.iter().map(|topic| &topic.name)));
+        format!("Internal topics are missing: {}", summary(missing_topics.iter().map(|topic| &topic.name)));
     Ok(ResolvedTopology {
-        missing,
+        missing_topics,
         problem: Some(TopicProblem::MissingInternal(message)),
         ..ResolvedTopology::default()
     })
 }
 
 impl PartitionCounts<'_> {
-    fn existing(&self, topic: &str) -> Option<i32> {
+    fn existing_count(&self, topic: &str) -> Option<i32> {
         i32::try_from(self.image.topics.by_name(topic)?.partitions.len()).ok()
     }
 
     fn get(&self, topic: &Str) -> Option<i32> {
-        self.existing(topic).or_else(|| self.resolved.get(topic).copied())
+        self.existing_count(topic).or_else(|| self.resolved.get(topic).copied())
     }
 
     /// Unless the application sets a count, a repartition topic has as many partitions as the largest input
@@ -162,7 +167,7 @@ impl PartitionCounts<'_> {
 
     /// Returns whether all sink topics of the subtopology now have a partition count.
     fn resolve_sinks(&mut self, subtopology: &Subtopology) -> bool {
-        let sources = subtopology.source_topics.iter().filter_map(|name| self.existing(name));
+        let sources = subtopology.source_topics.iter().filter_map(|name| self.existing_count(name));
         let repartition_counts =
             subtopology.repartition_source_topics.iter().filter_map(|topic| self.resolved.get(&topic.name));
         let mut sinks = subtopology.repartition_sink_topics.iter();
@@ -235,7 +240,10 @@ impl PartitionCounts<'_> {
         Ok(tasks)
     }
 
-    fn missing(&self, subtopologies: &[&Subtopology]) -> Result<Vec<TopicInfo>, ResolveError> {
+    fn missing_internal_topics(
+        &self,
+        subtopologies: &[&Subtopology],
+    ) -> Result<Vec<TopicInfo>, ResolveError> {
         let internal = subtopologies
             .iter()
             .flat_map(|sub| sub.repartition_source_topics.iter().chain(&sub.state_changelog_topics));
@@ -243,7 +251,7 @@ impl PartitionCounts<'_> {
         for topic in internal {
             let name = &topic.name;
             let partitions = self.resolved.get(&topic.name).copied().unwrap_or(0);
-            match self.existing(name) {
+            match self.existing_count(name) {
                 None => drop(missing.insert(name, TopicInfo { partitions, ..topic.clone() })),
                 Some(actual_count) if actual_count == partitions => {}
                 Some(actual_count) => {

@@ -7,7 +7,7 @@ use crate::group::shard::tests::consumers::with_config;
 use crate::share_state::Acknowledgement::{Accept, Reject, Release, Renew};
 use crate::share_state::*;
 
-fn limits() -> DeliverySettings {
+fn default_settings() -> DeliverySettings {
     DeliverySettings::for_group(
         &"g".into(),
         &Config::default_single_node(),
@@ -23,20 +23,20 @@ fn span<V>(first: i64, last: i64, value: V) -> Span<V> {
 struct Fixture {
     partition: SharePartition,
     log: Vec<Batch>,
-    limits: DeliverySettings,
+    settings: DeliverySettings,
     now: i64,
 }
 
 impl Fixture {
     fn new(batches: i64) -> Self {
         let log = (0..batches).map(|index| span(index * 10, index * 10 + 9, true)).collect();
-        Self { partition: SharePartition::new(0, &[]), log, limits: limits(), now: 0 }
+        Self { partition: SharePartition::new(0, &[]), log, settings: default_settings(), now: 0 }
     }
 
     /// A negative `records` requests a strict limit, which may split batches.
     fn fetch(&mut self, member: &str, records: i64) -> Vec<(i64, i64, i16)> {
-        self.partition.expire(&self.limits, self.now);
-        let Some(from) = self.partition.next_offset(&self.limits) else { return Vec::new() };
+        self.partition.expire(&self.settings, self.now);
+        let Some(from) = self.partition.next_offset(&self.settings) else { return Vec::new() };
 
         let request = AcquireRequest {
             member: member.into(),
@@ -45,13 +45,13 @@ impl Fixture {
             range_size: 500,
         };
         let batches: Vec<_> = self.log.iter().filter(|batch| batch.last >= from).copied().collect();
-        let acquired = self.partition.acquire(&request, from, &batches, &self.limits, self.now);
+        let acquired = self.partition.acquire(&request, from, &batches, &self.settings, self.now);
         acquired.iter().map(|range| (range.first, range.last, range.value)).collect()
     }
 
     fn acknowledge(&mut self, member: &str, spans: &[(i64, i64, Acknowledgement)]) -> Result<(), ErrorCode> {
         let spans: Vec<_> = spans.iter().map(|(first, last, value)| span(*first, *last, *value)).collect();
-        self.partition.acknowledge(&member.into(), &spans, &self.limits, self.now)
+        self.partition.acknowledge(&member.into(), &spans, &self.settings, self.now)
     }
 }
 
@@ -103,7 +103,7 @@ fn a_lock_expires_unless_it_is_renewed() {
     assert_eq!(fixture.fetch("b", 10), [(4, 9, 2)]);
     assert_eq!(fixture.partition.next_deadline(), Some(59_999));
 
-    fixture.limits.renews = false;
+    fixture.settings.allows_renewal = false;
     assert_eq!(fixture.acknowledge("a", &[(0, 3, Renew)]), Err(ErrorCode::InvalidRecordState));
 }
 
@@ -123,14 +123,14 @@ fn a_poison_record_does_not_drive_its_batch_to_the_delivery_limit() {
 #[test]
 fn one_unacknowledged_record_blocks_the_in_flight_window() {
     let mut fixture = Fixture::new(30);
-    fixture.limits.max_locks = 100;
+    fixture.settings.max_locks = 100;
     fixture.fetch("slow", -1);
     assert_eq!(fixture.fetch("a", 500), [(1, 99, 1)]);
 
     fixture.acknowledge("a", &[(1, 99, Accept)]).unwrap();
     assert_eq!(fixture.fetch("a", 500), []);
 
-    fixture.partition.release(&"slow".into(), &fixture.limits);
+    fixture.partition.release(&"slow".into(), &fixture.settings);
     assert_eq!(fixture.fetch("a", 500), [(0, 0, 2)]);
 }
 
@@ -155,7 +155,7 @@ fn markers_aborted_batches_and_gaps_are_archived_automatically() {
 #[test]
 fn a_rejected_record_blocks_the_start_offset_until_it_is_in_the_dlq() {
     let mut fixture = Fixture::new(1);
-    fixture.limits.dlq_topic = Some("dlq.t".into());
+    fixture.settings.dlq_topic = Some("dlq.t".into());
     fixture.fetch("a", 1);
     fixture.acknowledge("a", &[(0, 1, Reject), (2, 9, Accept)]).unwrap();
 
@@ -207,7 +207,7 @@ fn group_configs_are_clamped_to_the_brokers_bounds() {
             .fold(Default::default(), |image, (key, value)| with_config(image, "g", key, value));
         let effective_settings =
             DeliverySettings::for_group(&"g".into(), &Config::from_overrides(settings).unwrap(), &image);
-        (effective_settings.deliveries, effective_settings.lock_ms, effective_settings.max_locks)
+        (effective_settings.max_deliveries, effective_settings.lock_ms, effective_settings.max_locks)
     };
 
     let defaults = [
@@ -237,10 +237,15 @@ fn group_configs_are_clamped_to_the_brokers_bounds() {
 fn group_configs_set_the_isolation_level_and_lock_renewal() {
     let image = with_config(Default::default(), "g", "share.isolation.level", "read_committed");
     let image = with_config(image, "g", "share.renew.acknowledge.enable", "false");
-    let defaults = limits();
+    let defaults = default_settings();
     let overrides = DeliverySettings::for_group(&"g".into(), &Config::default_single_node(), &image);
     assert_eq!(
-        [defaults.reads_committed, defaults.renews, overrides.reads_committed, overrides.renews],
+        [
+            defaults.reads_committed,
+            defaults.allows_renewal,
+            overrides.reads_committed,
+            overrides.allows_renewal
+        ],
         [false, true, true, false]
     );
 }

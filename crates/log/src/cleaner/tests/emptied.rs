@@ -10,19 +10,19 @@ use ottla_wire::batch::{BatchBuilder, BatchHeader};
 use std::sync::Arc;
 
 /// A batch that fills more than half a segment. All such batches have the same key.
-fn large() -> BatchBuilder {
+fn large_batch() -> BatchBuilder {
     single_record_batch("key", &"x".repeat(600), 1)
 }
 
 fn write_segments(log: &LockedLog, count: usize) {
     for _ in 0..count {
-        log.append(large().build(), 1);
+        log.append(large_batch().build(), 1);
         roll(log);
     }
 }
 
 fn replicate_empty_segment(log: &LockedLog, base_offset: i64) {
-    let mut header = BatchHeader::parse(&large().build()).unwrap();
+    let mut header = BatchHeader::parse(&large_batch().build()).unwrap();
     (header.base_offset, header.partition_leader_epoch) = (base_offset, 0);
     header.clear_records();
     header.seal(&[]);
@@ -64,7 +64,7 @@ fn a_producers_last_batch_is_not_merged_away() {
     let dir = tempfile::tempdir().unwrap();
     let log = open_default_log(dir.path());
     write_segments(&log, 2);
-    log.append(large().producer(9, 0, 0).build(), 1);
+    log.append(large_batch().producer(9, 0, 0).build(), 1);
     write_segments(&log, 3);
 
     log.clean(Offset::ZERO, 2).unwrap();

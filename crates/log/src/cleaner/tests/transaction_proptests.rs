@@ -21,7 +21,7 @@ struct Producer {
     epoch: i16,
     sequence: i32,
     /// Offset and key of each record of its open transaction.
-    open: Vec<(i64, usize)>,
+    uncommitted_records: Vec<(i64, usize)>,
 }
 
 #[derive(Default)]
@@ -30,7 +30,7 @@ struct Model {
     /// The key of each record that is committed or has no transaction, by offset.
     committed: BTreeMap<i64, usize>,
     /// Producer ID, first offset and marker offset of each completed transaction.
-    ended: Vec<(i64, i64, i64)>,
+    completed_txns: Vec<(i64, i64, i64)>,
     checkpoint: Offset,
     now: i64,
 }
@@ -84,7 +84,9 @@ impl Model {
 
         let batch = batch.producer(index.try_into().unwrap(), producer.epoch, producer.sequence);
         producer.sequence += 1;
-        producer.open.push((log.append(batch.transactional(true).build(), self.now).base_offset.0, key));
+        producer
+            .uncommitted_records
+            .push((log.append(batch.transactional(true).build(), self.now).base_offset.0, key));
     }
 
     /// Ends a transaction, which may be empty. Even-numbered producers use transaction version 2.
@@ -96,8 +98,8 @@ impl Model {
         }
 
         let at = log.append(marker(id, producer.epoch, commit, self.now), self.now).base_offset.0;
-        let records = std::mem::take(&mut producer.open);
-        self.ended.extend(records.first().map(|(first, _)| (id, *first, at)));
+        let records = std::mem::take(&mut producer.uncommitted_records);
+        self.completed_txns.extend(records.first().map(|(first, _)| (id, *first, at)));
         self.committed.extend(records.into_iter().filter(|_| commit));
     }
 
@@ -108,7 +110,8 @@ impl Model {
 
     /// Checks that consumers see only committed records, including the latest record of each key.
     fn check(&self, log: &LockedLog, rng: &mut Rng) {
-        let first_open = self.producers.iter().filter_map(|producer| Some(producer.open.first()?.0)).min();
+        let first_open =
+            self.producers.iter().filter_map(|producer| Some(producer.uncommitted_records.first()?.0)).min();
         assert_eq!(log.log(|log| log.first_open_offset()), first_open.map(Offset));
 
         let stable = self.committed.range(..first_open.unwrap_or(i64::MAX));
@@ -137,7 +140,7 @@ impl Model {
                 let contains_start = |(id, first, marker): &&(i64, i64, i64)| {
                     *id == producer.producer_id && (*first..*marker).contains(&start)
                 };
-                let (.., marker) = self.ended.iter().find(contains_start).unwrap();
+                let (.., marker) = self.completed_txns.iter().find(contains_start).unwrap();
                 assert!(*marker >= log.end_offset().0, "{producer:?} has a hanging transaction");
             }
         });

@@ -24,9 +24,9 @@ impl Log {
         };
 
         // If the disk is failing, the full recovery reports that.
-        let valid = raw
-            .and_then(|raw| ResumePoint::decode(&raw))
-            .filter(|(point, checksum)| self.is_described_by(point, *checksum, options).unwrap_or(false));
+        let valid = raw.and_then(|raw| ResumePoint::decode(&raw)).filter(|(point, checksum)| {
+            self.matches_resume_point(point, *checksum, options).unwrap_or(false)
+        });
         let Some((point, _)) = valid else {
             tracing::debug!(path = %path.display(), "deleting a resume point that does not match the log");
             return self.discard_resume_point().map(|()| None);
@@ -36,7 +36,7 @@ impl Log {
         Ok(Some(point))
     }
 
-    fn is_described_by(
+    fn matches_resume_point(
         &self,
         point: &ResumePoint,
         checksum: u32,

@@ -20,7 +20,7 @@ impl Fixture {
     fn with_kib(kib: usize) -> Self {
         let disk = FaultyDisk::in_memory();
         disk.create_dir_all(Path::new("/logs")).unwrap();
-        disk.settle();
+        disk.make_durable();
         let mut fixture = Self { log: open(&disk, LogOpenOptions::default()), disk };
         fixture.append_kib(kib);
         fixture
@@ -43,7 +43,7 @@ impl Fixture {
     }
 
     /// Ticks up to twice, so that the log counts as idle. Returns whether a resume point was written.
-    fn idle(&mut self) -> bool {
+    fn tick_until_idle(&mut self) -> bool {
         self.tick() || self.tick()
     }
 
@@ -71,10 +71,10 @@ impl Fixture {
 
     fn assert_recovers_in_full(&mut self, options: LogOpenOptions) {
         assert!(self.restart(options) >= self.log.size());
-        assert!(!self.has_file());
+        assert!(!self.has_resume_point_file());
     }
 
-    fn has_file(&self) -> bool {
+    fn has_resume_point_file(&self) -> bool {
         self.disk.len(&self.log.dir.join(RESUME_POINT)).unwrap().is_some()
     }
 
@@ -97,16 +97,16 @@ fn recovery_reads_at_most_five_percent_of_an_idle_log() {
     let mut fixture = Fixture::with_kib(4096);
     fixture.assert_recovers_in_full(fixture.checkpoints());
 
-    assert!(fixture.idle());
+    assert!(fixture.tick_until_idle());
     fixture.assert_resumes();
 
     // The worst case: the log grows by slightly less than the threshold for a new resume point.
     fixture.append_kib(130);
-    assert!(!fixture.idle());
+    assert!(!fixture.tick_until_idle());
     fixture.assert_resumes();
 
     fixture.append_kib(5);
-    assert!(fixture.idle());
+    assert!(fixture.tick_until_idle());
     fixture.assert_resumes();
 }
 
@@ -114,7 +114,7 @@ fn recovery_reads_at_most_five_percent_of_an_idle_log() {
 fn a_resume_point_survives_a_power_loss_and_a_clean_restart() {
     for seed in 0..10 {
         let mut fixture = Fixture::with_kib(100);
-        assert!(fixture.idle());
+        assert!(fixture.tick_until_idle());
 
         fixture.disk.sync_dir(Path::new(DIR)).unwrap();
         fixture.disk.cut_power(seed).unwrap();
@@ -130,12 +130,12 @@ fn a_resume_point_survives_a_power_loss_and_a_clean_restart() {
 #[test]
 fn sync_count_depends_on_data_volume_not_on_time() {
     let mut fixture = Fixture::with_kib(100);
-    assert!(fixture.idle());
+    assert!(fixture.tick_until_idle());
 
     let before = fixture.disk.syncs();
     for _ in 0..60 {
         fixture.append_kib(1);
-        fixture.idle();
+        fixture.tick_until_idle();
     }
     for _ in 0..15 {
         fixture.append_kib(1024);
@@ -158,7 +158,7 @@ fn producers_and_transactions_equal_those_of_a_full_recovery() {
 
     // One transaction ends before the resume point, one after it, and one stays open.
     fixture.append(batch(1, -1).control(true), &[0; 6], AppendOrigin::Coordinator);
-    assert!(fixture.idle());
+    assert!(fixture.tick_until_idle());
 
     let written = fixture.disk.read(&fixture.log.dir.join(RESUME_POINT)).unwrap();
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/ottla-resume-point-v0");
@@ -190,7 +190,7 @@ fn a_changed_file_causes_a_full_recovery() {
         (first_segment(names::TIME_INDEX), 50),
         (first_segment(names::LOG), last_epoch),
     ] {
-        assert!(fixture.idle());
+        assert!(fixture.tick_until_idle());
         fixture.overwrite(&name, at, &[0x7f]);
         fixture.assert_recovers_in_full(fixture.checkpoints());
     }
@@ -199,18 +199,18 @@ fn a_changed_file_causes_a_full_recovery() {
 #[test]
 fn mismatched_checkpoints_cause_a_full_recovery() {
     let mut fixture = Fixture::with_kib(200);
-    assert!(fixture.idle());
+    assert!(fixture.tick_until_idle());
     fixture
         .assert_recovers_in_full(LogOpenOptions { recovery_point: Offset(199), ..LogOpenOptions::default() });
 
-    assert!(fixture.idle());
+    assert!(fixture.tick_until_idle());
     fixture.assert_recovers_in_full(LogOpenOptions {
         cleaned_up_to: Some(Offset(200)),
         ..fixture.checkpoints()
     });
 
     fixture.log.advance_start_offset(Offset(150)).unwrap();
-    assert!(fixture.idle());
+    assert!(fixture.tick_until_idle());
     fixture.assert_recovers_in_full(fixture.checkpoints());
     assert_eq!(fixture.log.epoch_at(Offset::ZERO), Some(LeaderEpoch(0)));
 }
@@ -218,7 +218,7 @@ fn mismatched_checkpoints_cause_a_full_recovery() {
 #[test]
 fn space_that_apache_kafka_preallocated_is_dropped() {
     let mut fixture = Fixture::with_kib(200);
-    assert!(fixture.idle());
+    assert!(fixture.tick_until_idle());
     let size = fixture.log.size();
     fixture.overwrite(&first_segment(names::LOG), size, &[0; 4096]);
     fixture.overwrite(&first_segment(names::INDEX), 239_999, &[0]);
@@ -230,7 +230,7 @@ fn space_that_apache_kafka_preallocated_is_dropped() {
 #[test]
 fn rolling_or_truncating_below_the_resume_point_deletes_it() {
     let mut fixture = Fixture::with_kib(100);
-    assert!(fixture.idle());
+    assert!(fixture.tick_until_idle());
 
     fixture.append_kib(20);
     fixture.log.truncate_to(Offset(100), NOW).unwrap();
@@ -238,14 +238,14 @@ fn rolling_or_truncating_below_the_resume_point_deletes_it() {
 
     fixture.log.rename(Path::new("/logs/moved-0")).unwrap();
     fixture.log.truncate_to(Offset(99), NOW).unwrap();
-    assert!(!fixture.has_file() && fixture.idle());
+    assert!(!fixture.has_resume_point_file() && fixture.tick_until_idle());
 
     fixture.log.roll(NOW).unwrap();
     fixture.append_kib(100);
-    assert!(!fixture.has_file() && fixture.idle());
+    assert!(!fixture.has_resume_point_file() && fixture.tick_until_idle());
 
     fixture.log.truncate_fully_and_start_at(Offset(500), NOW).unwrap();
-    assert!(!fixture.has_file());
+    assert!(!fixture.has_resume_point_file());
 }
 
 #[test]
@@ -259,14 +259,14 @@ fn an_index_that_was_damaged_before_the_resume_point_causes_a_full_recovery() {
     fixture.overwrite(&index, size - 4, &[0x7f]);
 
     fixture.log.complete_flush(&flush, flush.run(), NOW).unwrap();
-    assert!(fixture.has_file());
+    assert!(fixture.has_resume_point_file());
     fixture.assert_recovers_in_full(fixture.checkpoints());
 }
 
 #[test]
 fn recovery_removes_the_corrupt_batch_that_made_a_truncation_fail() {
     let mut fixture = Fixture::with_kib(103);
-    assert!(fixture.idle());
+    assert!(fixture.tick_until_idle());
     fixture.append_kib(5);
 
     // Below the resume point, but after the index entry from which the truncation searches.
@@ -286,7 +286,7 @@ fn a_truncation_replays_the_producers_from_the_resume_point() {
     };
     append(&mut fixture, 1, 0);
     fixture.append_kib(4096);
-    assert!(fixture.idle());
+    assert!(fixture.tick_until_idle());
     append(&mut fixture, 2, 0);
     let end = fixture.log.end;
     let producers = fixture.log.active_producers();

@@ -2,7 +2,7 @@
 
 use crate::config::LogConfig;
 use crate::log::harness::{LogHarness, Op};
-use crate::testing::{LogInvariant, Rng, breaking};
+use crate::testing::{LogInvariant, Rng, with_invariant_disabled};
 use proptest::prelude::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -78,7 +78,7 @@ fn power_cut_test_fails_if_recovery_does_not_truncate() {
 
     let detected = (0..100)
         .filter(|seed| {
-            breaking(LogInvariant::TruncateCorrupt, || {
+            with_invariant_disabled(LogInvariant::TruncateCorrupt, || {
                 catch_unwind(AssertUnwindSafe(|| power_cut(*seed))).is_err()
             })
         })

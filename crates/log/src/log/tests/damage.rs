@@ -39,8 +39,8 @@ fn open_clean(fixture: &Fixture) -> Log {
 }
 
 /// Writes batches of three records and closes the log cleanly. Returns the base offsets of its segments.
-fn stopped(fixture: &Fixture) -> Vec<Offset> {
-    let log = fixture.filled(60);
+fn write_and_close(fixture: &Fixture) -> Vec<Offset> {
+    let log = fixture.log_with_batches(60);
     let bases = segments(&log);
     log.close_clean(fixture.now).unwrap();
     bases
@@ -49,7 +49,7 @@ fn stopped(fixture: &Fixture) -> Vec<Offset> {
 #[test]
 fn a_consumer_gets_everything_before_a_wrong_base_offset_and_then_an_error() {
     let fixture = Fixture::with_small_segments();
-    let bases = stopped(&fixture);
+    let bases = write_and_close(&fixture);
     let path = fixture.file(bases[1], names::LOG);
     let file = fs::File::options().write(true).open(&path).unwrap();
 
@@ -81,7 +81,7 @@ fn a_consumer_gets_everything_before_a_wrong_base_offset_and_then_an_error() {
 #[test]
 fn a_read_without_a_lookup_rejects_a_first_batch_outside_its_segment() {
     let fixture = Fixture::with_small_segments();
-    let bases = stopped(&fixture);
+    let bases = write_and_close(&fixture);
     let file = fs::File::options().write(true).open(fixture.file(bases[1], names::LOG)).unwrap();
     file.write_all_at(&[1], 5).unwrap();
     let log = open_clean(&fixture);
@@ -92,7 +92,7 @@ fn a_read_without_a_lookup_rejects_a_first_batch_outside_its_segment() {
 #[test]
 fn reads_stop_at_a_wrong_base_offset_found_by_check_offsets() {
     let fixture = Fixture::new();
-    let log = fixture.filled(20);
+    let log = fixture.log_with_batches(20);
     let file = fs::File::options().write(true).open(fixture.file(Offset(0), names::LOG)).unwrap();
     file.write_all_at(&[1], log.view().position_of(Offset(30)).unwrap().1 + 5).unwrap();
     log.view().check_offsets(Offset(3), 1 << 20).unwrap();
@@ -104,7 +104,7 @@ fn reads_stop_at_a_wrong_base_offset_found_by_check_offsets() {
 fn a_deleted_or_emptied_segment_is_reported_and_the_rest_is_served() {
     for (is_deleted, compact) in [(true, false), (false, false), (true, true), (false, true)] {
         let mut fixture = Fixture::with_small_segments();
-        let bases = stopped(&fixture);
+        let bases = write_and_close(&fixture);
         fixture.config.compact = compact;
         assert!(open_clean(&fixture).take_lost_segments().is_empty());
 
@@ -123,7 +123,7 @@ fn a_deleted_or_emptied_segment_is_reported_and_the_rest_is_served() {
 #[test]
 fn a_gap_without_index_files_is_reported_unless_compaction_explains_it() {
     let fixture = Fixture::with_small_segments();
-    let bases = stopped(&fixture);
+    let bases = write_and_close(&fixture);
     let healthy = verify(&StdDisk, &fixture.path(), None).unwrap();
     assert_eq!((healthy.offsets, healthy.records, healthy.missing_offsets), (Offset(0)..Offset(180), 180, 0));
 
@@ -148,7 +148,7 @@ fn a_gap_without_index_files_is_reported_unless_compaction_explains_it() {
 #[test]
 fn a_crash_during_deletion_is_not_reported_as_a_lost_segment() {
     let fixture = Fixture::with_small_segments();
-    let bases = stopped(&fixture);
+    let bases = write_and_close(&fixture);
     fs::rename(fixture.file(bases[0], names::LOG), fixture.file(bases[0], "log.deleted")).unwrap();
     let mut log = fixture.open(LogOpenOptions { recovery_point: Offset(180), ..LogOpenOptions::default() });
     assert!(log.take_lost_segments().is_empty());
@@ -157,7 +157,7 @@ fn a_crash_during_deletion_is_not_reported_as_a_lost_segment() {
 #[test]
 fn verify_detects_a_bad_crc_and_a_truncated_batch() {
     let fixture = Fixture::with_small_segments();
-    let bases = stopped(&fixture);
+    let bases = write_and_close(&fixture);
     let open = |base| fs::File::options().write(true).open(fixture.file(base, names::LOG)).unwrap();
     open(bases[0]).write_all_at(b"oops", 100).unwrap();
     open(bases[2]).set_len(1_000).unwrap();

@@ -35,7 +35,7 @@ impl Setup {
         self.log.append_as_leader(batch(0, size), EPOCH, AppendOrigin::Client, NOW)
     }
 
-    fn reopened(self) -> Log {
+    fn reopen(self) -> Log {
         let dir = self.log.dir().to_path_buf();
         let config = self.log.config().clone();
         drop(self.log);
@@ -64,7 +64,7 @@ fn full_disk_rejects_the_batch_and_leaves_the_log_unchanged() {
 
     setup.disk.set_space_left(None);
     assert_eq!(setup.append(1000).unwrap().base_offset, Offset(1));
-    assert_eq!(setup.reopened().end_offset(), Offset(2));
+    assert_eq!(setup.reopen().end_offset(), Offset(2));
 }
 
 /// Only the first of two batches fits on the disk, so the log rolls back both.
@@ -102,7 +102,7 @@ fn a_full_disk_while_rolling_keeps_the_old_segment() {
 
     setup.disk.set_space_left(None);
     assert_eq!(setup.append(1500).unwrap().base_offset, Offset(1));
-    assert_eq!((setup.log.segment_count(), setup.reopened().end_offset()), (2, Offset(2)));
+    assert_eq!((setup.log.segment_count(), setup.reopen().end_offset()), (2, Offset(2)));
 }
 
 /// The producer state must be truncated too, or a resent batch would be treated as a duplicate.
@@ -129,7 +129,7 @@ fn truncation_works_on_a_full_disk() {
     setup.log.truncate_fully_and_start_at(Offset(9), NOW).unwrap();
     setup.disk.set_space_left(None);
     assert_eq!(setup.append(10).unwrap().base_offset, Offset(9));
-    assert_eq!(setup.reopened().end_offset(), Offset(10));
+    assert_eq!(setup.reopen().end_offset(), Offset(10));
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn recovery_works_on_a_full_disk() {
 
         setup.disk.set_space_left(Some(0));
         let disk = setup.disk.clone();
-        let mut log = setup.reopened();
+        let mut log = setup.reopen();
         assert_eq!((log.end_offset(), log.poisoned()), (Offset(batches), None));
 
         assert!(matches!(

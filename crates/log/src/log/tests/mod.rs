@@ -49,14 +49,14 @@ impl Fixture {
         Log::open(self.path(), self.config.clone(), Arc::new(StdDisk), options, self.now).unwrap()
     }
 
-    fn fresh(&self) -> Log {
+    fn open_without_checkpoints(&self) -> Log {
         self.open(LogOpenOptions::default())
     }
 
     /// Reopens the log as after `kill -9`, without checkpoints.
     fn reopen(&self, log: Log) -> Log {
         drop(log);
-        self.fresh()
+        self.open_without_checkpoints()
     }
 
     /// Reopens the log after a clean shutdown.
@@ -74,8 +74,8 @@ impl Fixture {
     }
 
     /// Creates a log with `batches` batches of three records each.
-    pub(super) fn filled(&self, batches: usize) -> Log {
-        let mut log = self.fresh();
+    pub(super) fn log_with_batches(&self, batches: usize) -> Log {
+        let mut log = self.open_without_checkpoints();
         for _ in 0..batches {
             self.append(&mut log, 3);
         }
@@ -146,7 +146,7 @@ fn all_bases(log: &Log) -> Vec<i64> {
 #[test]
 fn appended_batches_get_offsets_and_are_read_back_whole() {
     let fixture = Fixture::new();
-    let mut log = fixture.fresh();
+    let mut log = fixture.open_without_checkpoints();
     for i in 0..200 {
         let appended = fixture.append(&mut log, 3);
         assert_eq!((appended.base_offset.0, appended.last_offset.0), (i * 3, i * 3 + 2));
@@ -176,7 +176,7 @@ fn appended_batches_get_offsets_and_are_read_back_whole() {
 #[test]
 fn segments_roll_and_survive_reopening() {
     let fixture = Fixture::with_small_segments();
-    let log = fixture.filled(100);
+    let log = fixture.log_with_batches(100);
     assert!(log.segment_count() > 8);
     let size = log.size();
     let bases = all_bases(&log);
@@ -193,7 +193,7 @@ fn segments_roll_and_survive_reopening() {
 #[test]
 fn recovery_truncates_a_torn_batch_and_deletes_later_segments() {
     let fixture = Fixture::with_small_segments();
-    let log = fixture.filled(100);
+    let log = fixture.log_with_batches(100);
     let bases = segments(&log);
     drop(log);
 
@@ -203,7 +203,7 @@ fn recovery_truncates_a_torn_batch_and_deletes_later_segments() {
     raw[at] ^= 1;
     fs::write(&damaged, raw).unwrap();
 
-    let mut log = fixture.fresh();
+    let mut log = fixture.open_without_checkpoints();
     let end = log.end_offset();
     assert_eq!(end, bases[4].plus(-3));
     assert_eq!(all_bases(&log), expected_bases(end.0 / 3));
@@ -214,7 +214,7 @@ fn recovery_truncates_a_torn_batch_and_deletes_later_segments() {
 #[test]
 fn recovery_truncates_at_a_segment_that_lost_its_last_batch() {
     let fixture = Fixture::with_small_segments();
-    let log = fixture.filled(100);
+    let log = fixture.log_with_batches(100);
     let bases = segments(&log);
     let batch_size = batch(3, 100, 0).len();
     drop(log);
@@ -223,14 +223,14 @@ fn recovery_truncates_at_a_segment_that_lost_its_last_batch() {
     let file = fs::OpenOptions::new().write(true).open(&damaged).unwrap();
     file.set_len(file.metadata().unwrap().len() - batch_size as u64).unwrap();
 
-    let log = fixture.fresh();
+    let log = fixture.open_without_checkpoints();
     assert_eq!(log.end_offset(), bases[3].plus(-3), "no hole inside the log");
 }
 
 #[test]
 fn duplicates_return_the_original_offsets_even_after_a_restart() {
     let fixture = Fixture::new();
-    let mut log = fixture.fresh();
+    let mut log = fixture.open_without_checkpoints();
     let send = |log: &mut Log, sequence, count| {
         let mut builder = BatchBuilder::new(0).producer(9, 0, sequence);
         (0..count).for_each(|_| builder.push(Record { timestamp: fixture.now.0, ..Record::default() }));
@@ -258,7 +258,7 @@ fn duplicates_return_the_original_offsets_even_after_a_restart() {
 #[test]
 fn detects_duplicates_of_all_in_flight_batches_after_a_clean_shutdown() {
     let fixture = Fixture::with_small_segments();
-    let mut log = fixture.fresh();
+    let mut log = fixture.open_without_checkpoints();
     let send = |log: &mut Log, producer, sequence| {
         let mut builder = BatchBuilder::new(0).producer(producer, 0, sequence);
         builder.push(Record {
@@ -292,14 +292,14 @@ fn detects_duplicates_of_all_in_flight_batches_after_a_clean_shutdown() {
 #[test]
 fn followers_append_fetched_batches_unchanged() {
     let fixture = Fixture::new();
-    let mut leader = fixture.fresh();
+    let mut leader = fixture.open_without_checkpoints();
     for _ in 0..10 {
         fixture.append(&mut leader, 4);
     }
     let raw = read_from(&leader, Offset(0));
 
     let other = Fixture::new();
-    let mut follower = other.fresh();
+    let mut follower = other.open_without_checkpoints();
     let appended = follower.append_as_follower(raw.slice(..raw.len() - 1), other.now).unwrap().unwrap();
     assert_eq!((appended.base_offset.0, appended.last_offset.0, appended.record_count), (0, 35, 36));
     assert_eq!(follower.last_epoch(), Some(EPOCH));
@@ -320,7 +320,7 @@ fn followers_append_fetched_batches_unchanged() {
 #[test]
 fn truncation_removes_batches_epochs_and_producers() {
     let fixture = Fixture::with_small_segments();
-    let mut log = fixture.fresh();
+    let mut log = fixture.open_without_checkpoints();
     for i in 0..100 {
         log.append_as_leader(
             batch(3, 100, i),
@@ -355,7 +355,7 @@ fn truncation_removes_batches_epochs_and_producers() {
 #[test]
 fn retention_deletes_by_size_age_and_start_offset_up_to_the_high_watermark() {
     let fixture = Fixture::with_small_segments();
-    let mut log = fixture.fresh();
+    let mut log = fixture.open_without_checkpoints();
     for i in 0..100 {
         fixture.append_raw(&mut log, batch(3, 100, i * 1000));
     }
@@ -412,7 +412,7 @@ fn retention_deletes_by_size_age_and_start_offset_up_to_the_high_watermark() {
 #[test]
 fn offsets_are_found_by_time_in_compressed_batches_too() {
     let fixture = Fixture::with_small_segments();
-    let mut log = fixture.fresh();
+    let mut log = fixture.open_without_checkpoints();
     for i in 0..200i64 {
         let mut builder = BatchBuilder::new(0);
         for j in [2, 0, 1] {
@@ -431,7 +431,7 @@ fn offsets_are_found_by_time_in_compressed_batches_too() {
     let find = |log: &Log, at| {
         log.view().offset_for_timestamp(TimestampMs(at)).unwrap().map(|f| (f.timestamp.0, f.offset.0))
     };
-    for log in [log, fixture.fresh()] {
+    for log in [log, fixture.open_without_checkpoints()] {
         assert_eq!(find(&log, 0), Some((2, 0)));
         assert_eq!(find(&log, 500), Some((502, 150)));
         assert_eq!(find(&log, 503), Some((512, 153)));
@@ -445,7 +445,7 @@ fn offsets_are_found_by_time_in_compressed_batches_too() {
 #[test]
 fn max_timestamp_lookup_finds_records_without_a_timestamp() {
     let fixture = Fixture::with(|_| ());
-    let mut log = fixture.fresh();
+    let mut log = fixture.open_without_checkpoints();
     assert!(log.view().offset_of_max_timestamp().unwrap().is_none());
 
     let mut builder = BatchBuilder::new(0);
@@ -454,7 +454,7 @@ fn max_timestamp_lookup_finds_records_without_a_timestamp() {
     }
     fixture.append_raw(&mut log, builder.build());
 
-    for log in [log, fixture.fresh()] {
+    for log in [log, fixture.open_without_checkpoints()] {
         let max = log.view().offset_of_max_timestamp().unwrap().unwrap();
         assert_eq!((max.timestamp.0, max.offset.0), (-1, 0));
     }
@@ -490,7 +490,7 @@ fn size_triggered_flushes_are_staggered_across_logs() {
 #[test]
 fn flushes_are_triggered_by_count_age_and_rolled_segments() {
     let fixture = Fixture::with(|config| (config.flush_messages, config.flush_ms) = (10, 1000));
-    let mut log = fixture.fresh();
+    let mut log = fixture.open_without_checkpoints();
     assert!(!log.should_flush(TimestampMs(i64::MAX)), "nothing to flush");
 
     fixture.append(&mut log, 9);
@@ -521,7 +521,7 @@ fn flushes_are_triggered_by_count_age_and_rolled_segments() {
 #[test]
 fn segments_roll_by_time_and_offset_distance() {
     let fixture = Fixture::with(|config| config.segment_ms = 1000);
-    let mut log = fixture.fresh();
+    let mut log = fixture.open_without_checkpoints();
     for timestamp in [0, 1000, 1001, 1500] {
         fixture.append_raw(&mut log, batch(1, 10, timestamp));
     }
@@ -539,7 +539,7 @@ fn segments_roll_by_time_and_offset_distance() {
 #[test]
 fn rename_for_delete_uses_kafkas_suffix_and_keeps_the_log_readable() {
     let fixture = Fixture::new();
-    let mut log = fixture.fresh();
+    let mut log = fixture.open_without_checkpoints();
     fixture.append(&mut log, 3);
     let slice = log.read(Offset(0), 100, Offset::MAX, true).unwrap();
 
@@ -560,7 +560,7 @@ fn rename_for_delete_uses_kafkas_suffix_and_keeps_the_log_readable() {
 #[test]
 fn log_append_time_uses_the_broker_clock() {
     let fixture = Fixture::with(|config| config.timestamp_type = TimestampType::LogAppendTime);
-    let mut log = fixture.fresh();
+    let mut log = fixture.open_without_checkpoints();
     let appended = fixture.append(&mut log, 2);
     assert_eq!((appended.log_append_time, appended.max_timestamp), (fixture.now, fixture.now));
     assert_eq!(
@@ -572,7 +572,7 @@ fn log_append_time_uses_the_broker_clock() {
 #[test]
 fn tolerates_damaged_or_missing_indexes() {
     let fixture = Fixture::with(|config| config.segment_bytes = 8000);
-    let log = fixture.filled(100);
+    let log = fixture.log_with_batches(100);
     let bases = segments(&log);
     let expected = all_bases(&log);
     log.close_clean(fixture.now).unwrap();
@@ -592,7 +592,7 @@ fn tolerates_damaged_or_missing_indexes() {
 #[test]
 fn interrupted_compaction_is_completed_or_rolled_back() {
     let fixture = Fixture::with_small_segments();
-    let log = fixture.filled(60);
+    let log = fixture.log_with_batches(60);
     let bases = segments(&log);
     let raw = read_from(&log, Offset(0));
     let next = read_from(&log, bases[1]);
@@ -615,7 +615,7 @@ fn interrupted_compaction_is_completed_or_rolled_back() {
 fn a_second_crash_does_not_complete_an_unfinished_swap() {
     for step in 0..4 {
         let fixture = Fixture::with_small_segments();
-        let log = fixture.filled(60);
+        let log = fixture.log_with_batches(60);
         let dir = log.dir.to_path_buf();
         let config = log.config().clone();
         log.close_clean(fixture.now).unwrap();
@@ -639,7 +639,7 @@ fn region_of(slice: &LogSlice) -> (u64, usize) {
 #[test]
 fn reads_after_a_lookup_do_not_search_the_file() {
     let f = Fixture::with_small_segments();
-    let log = f.filled(300);
+    let log = f.log_with_batches(300);
     let first = *log.segments.keys().nth(1).unwrap();
     let second = *log.segments.keys().nth(2).unwrap();
     let two_batches = 2 * batch(3, 100, 0).len() + 5;
@@ -665,7 +665,7 @@ fn reads_after_a_lookup_do_not_search_the_file() {
 #[test]
 fn truncation_invalidates_cached_positions() {
     let f = Fixture::new();
-    let mut log = f.filled(300);
+    let mut log = f.log_with_batches(300);
     for offset in (0..800).map(Offset) {
         if let Some(lookup) = log.view().lookup(offset).unwrap() {
             lookup.run(1000).unwrap();
@@ -686,7 +686,7 @@ fn truncation_invalidates_cached_positions() {
 #[test]
 fn lookup_returns_the_size_of_the_following_read() {
     let f = Fixture::with_small_segments();
-    let log = f.filled(300);
+    let log = f.log_with_batches(300);
     let end = log.end_offset();
     let segments = log.segment_count();
     assert!(segments > 5);

@@ -29,7 +29,7 @@ fn backup() -> Vec<Bytes> {
     plain.chain([batch(at(18).producer(8, 0, 0).transactional(true), 1), abort.build()]).collect()
 }
 
-fn restoring(start: i64) -> LogOpenOptions {
+fn restore_options(start: i64) -> LogOpenOptions {
     LogOpenOptions { restored: Some((Offset(start), END)), ..LogOpenOptions::default() }
 }
 
@@ -44,10 +44,10 @@ fn produce(log: &mut Log, producer: i64, sequence: i32) -> Result<LogAppendInfo,
 }
 
 /// A log whose backup is not downloaded yet, with two flushed records after the backup's end offset.
-fn in_use(start: i64) -> (FaultyDisk, Log) {
+fn log_awaiting_restore(start: i64) -> (FaultyDisk, Log) {
     let disk = FaultyDisk::in_memory();
-    let mut log = open(&disk, restoring(start));
-    disk.settle();
+    let mut log = open(&disk, restore_options(start));
+    disk.make_durable();
     assert_eq!(produce(&mut log, NEW_PRODUCER, 0).unwrap().base_offset, END);
     log.flush(NOW).unwrap();
     (disk, log)
@@ -104,14 +104,14 @@ fn a_power_cut_at_any_step_leaves_no_gap_and_the_restore_resumes() {
     for seed in 0..4 {
         for changes in 0.. {
             println!("seed {seed}, power cut after {changes} changes");
-            let (disk, mut log) = in_use(0);
+            let (disk, mut log) = log_awaiting_restore(0);
             disk.set_changes_left(Some(changes));
             let is_done = restore(&mut log).is_ok();
             drop(log);
             disk.set_changes_left(None);
             disk.cut_power(1000 * seed + changes as u64).unwrap();
 
-            let mut log = open(&disk, restoring(0));
+            let mut log = open(&disk, restore_options(0));
             assert_no_gap(&log, 0);
             assert!(!is_done || !log.is_restoring(), "a finished restore is durable");
             partly_moved += usize::from(log.is_restoring() && log.local_start_offset() < END);
@@ -119,7 +119,7 @@ fn a_power_cut_at_any_step_leaves_no_gap_and_the_restore_resumes() {
             assert_complete(&log, 0);
             drop(log);
             disk.cut_power(seed).unwrap();
-            assert_complete(&open(&disk, restoring(0)), 0);
+            assert_complete(&open(&disk, restore_options(0)), 0);
             if is_done {
                 break;
             }
@@ -133,15 +133,15 @@ fn a_restore_that_was_killed_at_any_step_is_durable_once_it_has_finished() {
     for seed in 0..8 {
         for changes in 0.. {
             println!("seed {seed}, killed after {changes} changes");
-            let (disk, mut log) = in_use(0);
+            let (disk, mut log) = log_awaiting_restore(0);
             disk.set_changes_left(Some(changes));
             let is_done = restore(&mut log).is_ok();
             drop(log);
             disk.set_changes_left(None);
 
-            restore(&mut open(&disk, restoring(0))).unwrap();
+            restore(&mut open(&disk, restore_options(0))).unwrap();
             disk.cut_power(1000 * seed + changes as u64).unwrap();
-            assert_complete(&open(&disk, restoring(0)), 0);
+            assert_complete(&open(&disk, restore_options(0)), 0);
             if is_done {
                 break;
             }
@@ -155,10 +155,10 @@ fn a_restore_survives_a_series_of_kills_full_disks_and_power_cuts() {
         println!("seed {seed}");
         let mut rng = Rng::new(seed);
         let start = i64::try_from(rng.below(6)).unwrap();
-        let (disk, _) = in_use(start);
+        let (disk, _) = log_awaiting_restore(start);
 
         for _ in 0..4 {
-            let mut log = open(&disk, restoring(start));
+            let mut log = open(&disk, restore_options(start));
             assert_no_gap(&log, start);
             disk.set_changes_left(Some(rng.below(120)));
             disk.set_space_left(rng.one_in(4).then(|| rng.below(2500)));
@@ -172,17 +172,17 @@ fn a_restore_survives_a_series_of_kills_full_disks_and_power_cuts() {
             }
         }
 
-        restore(&mut open(&disk, restoring(start))).unwrap();
+        restore(&mut open(&disk, restore_options(start))).unwrap();
         disk.cut_power(seed).unwrap();
-        assert_complete(&open(&disk, restoring(start)), start);
+        assert_complete(&open(&disk, restore_options(start)), start);
     }
 }
 
 #[test]
 fn the_log_can_start_within_a_batch() {
-    let (disk, mut log) = in_use(5);
+    let (disk, mut log) = log_awaiting_restore(5);
     restore(&mut log).unwrap();
-    for log in [log, open(&disk, restoring(5))] {
+    for log in [log, open(&disk, restore_options(5))] {
         assert_complete(&log, 5);
         assert!(log.read(Offset(4), 1, Offset::MAX, true).is_err());
     }
@@ -190,7 +190,7 @@ fn the_log_can_start_within_a_batch() {
 
 #[test]
 fn one_push_can_be_larger_than_a_segment() {
-    let (_disk, mut log) = in_use(0);
+    let (_disk, mut log) = log_awaiting_restore(0);
     let mut prefix = log.begin_restore(NOW).unwrap().unwrap();
     prefix.push(&backup().concat().into()).unwrap();
     log.finish_restore(prefix.seal().unwrap(), NOW).unwrap();
@@ -200,12 +200,14 @@ fn one_push_can_be_larger_than_a_segment() {
 #[test]
 fn records_that_are_deleted_during_the_download_stay_deleted() {
     for start in [13, 20, 21] {
-        let (disk, mut log) = in_use(0);
+        let (disk, mut log) = log_awaiting_restore(0);
         let prefix = log.begin_restore(NOW).unwrap().unwrap();
         log.advance_start_offset(Offset(start)).unwrap();
         log.finish_restore(download(prefix).unwrap(), NOW).unwrap();
 
-        for log in [log, open(&disk, LogOpenOptions { log_start_offset: Offset(start), ..restoring(0) })] {
+        for log in
+            [log, open(&disk, LogOpenOptions { log_start_offset: Offset(start), ..restore_options(0) })]
+        {
             assert_complete(&log, start);
             assert!(log.read(Offset(start - 1), 1, Offset::MAX, true).is_err());
         }
@@ -215,8 +217,8 @@ fn records_that_are_deleted_during_the_download_stay_deleted() {
 #[test]
 fn recovery_does_not_rebuild_producer_state_from_restored_records() {
     // Once all replicas have their records, only the recovery point marks the end of the backup.
-    for options in [restoring(0), LogOpenOptions { recovery_point: END, ..LogOpenOptions::default() }] {
-        let (disk, mut log) = in_use(0);
+    for options in [restore_options(0), LogOpenOptions { recovery_point: END, ..LogOpenOptions::default() }] {
+        let (disk, mut log) = log_awaiting_restore(0);
         restore(&mut log).unwrap();
         drop(log);
         disk.cut_power(0).unwrap();
@@ -231,13 +233,13 @@ fn recovery_does_not_rebuild_producer_state_from_restored_records() {
 #[test]
 fn a_download_resumes_after_a_kill_or_a_power_cut() {
     for power_cut in [None, Some(0), Some(1), Some(2)] {
-        let (disk, log) = in_use(0);
+        let (disk, log) = log_awaiting_restore(0);
         let mut prefix = log.begin_restore(NOW).unwrap().unwrap();
         backup()[..10].iter().for_each(|batch| prefix.push(batch).unwrap());
         drop((prefix, log));
         power_cut.into_iter().for_each(|seed| disk.cut_power(seed).unwrap());
 
-        let mut log = open(&disk, restoring(0));
+        let mut log = open(&disk, restore_options(0));
         let prefix = log.interrupted_restore().unwrap().resume(NOW).unwrap().unwrap();
         assert!(prefix.remaining().start >= Offset(if power_cut.is_some() { 12 } else { 19 }));
         log.finish_restore(download(prefix).unwrap(), NOW).unwrap();
@@ -247,7 +249,7 @@ fn a_download_resumes_after_a_kill_or_a_power_cut() {
 
 #[test]
 fn compaction_gaps_in_a_backup_are_not_reported_as_missing_offsets() {
-    let (_disk, mut log) = in_use(0);
+    let (_disk, mut log) = log_awaiting_restore(0);
     let mut prefix = log.begin_restore(NOW).unwrap().unwrap();
     for base in (2..END.0).step_by(4) {
         prefix.push(&batch(BatchBuilder::new(base).leader_epoch(0), 2)).unwrap();
@@ -262,7 +264,7 @@ fn compaction_gaps_in_a_backup_are_not_reported_as_missing_offsets() {
 
 #[test]
 fn toggling_tiering_during_the_download_keeps_the_backup_range_readable() {
-    let (_disk, mut log) = in_use(0);
+    let (_disk, mut log) = log_awaiting_restore(0);
     let enabled = TieringConfig {
         local_retention_ms: 0,
         local_retention_bytes: -1,
@@ -280,40 +282,40 @@ fn toggling_tiering_during_the_download_keeps_the_backup_range_readable() {
 
 const HOUR_MS: i64 = 3_600_000;
 /// The time of the first write after the restore. The restored records are much older.
-const RESUMED: TimestampMs = TimestampMs(1_000 * HOUR_MS);
+const FIRST_WRITE_TIME: TimestampMs = TimestampMs(1_000 * HOUR_MS);
 
 /// A restored log with a retention of one hour and one new record. A retention hold keeps the restored
 /// records from expiring.
-fn held(start: i64) -> (FaultyDisk, Log) {
+fn log_with_retention_hold(start: i64) -> (FaultyDisk, Log) {
     let disk = FaultyDisk::in_memory();
-    let mut log = open(&disk, restoring(start));
+    let mut log = open(&disk, restore_options(start));
     restore(&mut log).unwrap();
     let held_below_epoch = Some(LeaderEpoch(5));
     log.update_config(LogConfig { retention_ms: HOUR_MS, held_below_epoch, ..log.config().clone() });
 
     let mut new = BatchBuilder::new(0);
-    new.push(Record { timestamp: RESUMED.0, ..Record::default() });
-    log.append_as_leader(new.build(), LeaderEpoch(5), AppendOrigin::Client, RESUMED).unwrap();
+    new.push(Record { timestamp: FIRST_WRITE_TIME.0, ..Record::default() });
+    log.append_as_leader(new.build(), LeaderEpoch(5), AppendOrigin::Client, FIRST_WRITE_TIME).unwrap();
     (disk, log)
 }
 
-fn start_after(log: &mut Log, elapsed_ms: i64) -> Offset {
-    log.retain(TimestampMs(RESUMED.0 + elapsed_ms), log.end_offset()).unwrap();
+fn start_offset_after_retention(log: &mut Log, elapsed_ms: i64) -> Offset {
+    log.retain(TimestampMs(FIRST_WRITE_TIME.0 + elapsed_ms), log.end_offset()).unwrap();
     log.start_offset()
 }
 
 #[test]
 fn with_low_disk_space_restored_records_expire_by_their_age_excluding_downtime() {
-    let (disk, mut log) = held(0);
-    assert_eq!(start_after(&mut log, 2 * HOUR_MS), Offset(0));
+    let (disk, mut log) = log_with_retention_hold(0);
+    assert_eq!(start_offset_after_retention(&mut log, 2 * HOUR_MS), Offset(0));
 
     disk.set_space_left(Some(10_000));
-    assert_eq!(start_after(&mut log, HOUR_MS / 2), Offset(0));
-    assert_eq!(start_after(&mut log, 2 * HOUR_MS), END.plus(1));
+    assert_eq!(start_offset_after_retention(&mut log, HOUR_MS / 2), Offset(0));
+    assert_eq!(start_offset_after_retention(&mut log, 2 * HOUR_MS), END.plus(1));
 }
 
 #[test]
 fn retention_applies_normally_without_restored_records() {
-    let (_disk, mut log) = held(END.0);
-    assert_eq!(start_after(&mut log, 2 * HOUR_MS), END.plus(1));
+    let (_disk, mut log) = log_with_retention_hold(END.0);
+    assert_eq!(start_offset_after_retention(&mut log, 2 * HOUR_MS), END.plus(1));
 }

@@ -28,7 +28,7 @@ fn open(disk: &FaultyDisk, recovery_point: i64) -> Log {
 }
 
 /// Three segments of ten records, each in its own epoch. A transaction is open from offset 0 on.
-fn filled(disk: &FaultyDisk) -> Log {
+fn three_segment_log(disk: &FaultyDisk) -> Log {
     let mut log = open(disk, 0);
     for offset in 0..30 {
         if offset % 10 == 0 {
@@ -40,12 +40,12 @@ fn filled(disk: &FaultyDisk) -> Log {
     }
 
     log.flush(NOW).unwrap();
-    disk.settle();
+    disk.make_durable();
     log
 }
 
-fn tiered_below(disk: &FaultyDisk, end: i64) -> Log {
-    let mut log = filled(disk);
+fn log_tiered_below(disk: &FaultyDisk, end: i64) -> Log {
+    let mut log = three_segment_log(disk);
     log.set_uploaded_end(log.generation(), Offset(end));
     log.retain(LATER, log.end_offset()).unwrap();
     log
@@ -63,7 +63,7 @@ fn file(base: i64, extension: &str) -> PathBuf {
 fn local_retention_deletes_only_uploaded_segments_and_keeps_the_log_start() {
     for (uploaded, local_start, segments) in [(0, 0, 3), (19, 10, 2), (20, 20, 2), (30, 30, 1)] {
         let disk = FaultyDisk::in_memory();
-        for log in [tiered_below(&disk, uploaded), open(&disk, 0)] {
+        for log in [log_tiered_below(&disk, uploaded), open(&disk, 0)] {
             assert_eq!((bounds(&log), log.segment_count()), ([0, local_start, 30], segments));
             assert_eq!(
                 (log.epoch_at(Offset(0)), log.first_open_offset()),
@@ -76,7 +76,7 @@ fn local_retention_deletes_only_uploaded_segments_and_keeps_the_log_start() {
 
 #[test]
 fn an_upload_reported_before_a_truncation_is_ignored() {
-    let mut log = filled(&FaultyDisk::in_memory());
+    let mut log = three_segment_log(&FaultyDisk::in_memory());
     let generation = log.generation();
     log.set_uploaded_end(generation, Offset(30));
     log.truncate_to(Offset(25), NOW).unwrap();
@@ -86,7 +86,7 @@ fn an_upload_reported_before_a_truncation_is_ignored() {
 
 #[test]
 fn a_truncation_into_remote_records_does_not_raise_the_log_start() {
-    let mut log = tiered_below(&FaultyDisk::in_memory(), 20);
+    let mut log = log_tiered_below(&FaultyDisk::in_memory(), 20);
     log.truncate_to(Offset(15), NOW).unwrap();
     assert_eq!(bounds(&log), [0, 0, 0]);
 }
@@ -95,7 +95,7 @@ fn a_truncation_into_remote_records_does_not_raise_the_log_start() {
 fn disabling_tiering_drops_remote_records_and_disabling_copy_applies_total_retention() {
     let read_only = Some(TieringConfig { is_copy_disabled: true, ..TIERING });
     for (tiering, start) in [(None, 10), (read_only, 0)] {
-        let mut log = tiered_below(&FaultyDisk::in_memory(), 10);
+        let mut log = log_tiered_below(&FaultyDisk::in_memory(), 10);
         log.update_config(LogConfig { tiering, ..log.config().clone() });
         assert_eq!(bounds(&log), [start, 10, 30]);
 
@@ -108,9 +108,9 @@ fn disabling_tiering_drops_remote_records_and_disabling_copy_applies_total_reten
 #[test]
 fn local_retention_checks_do_not_expire_remote_records_when_copy_is_disabled() {
     let disk = FaultyDisk::in_memory();
-    drop(tiered_below(&disk, 10));
+    drop(log_tiered_below(&disk, 10));
     let restarted = open(&disk, 30);
-    let mut also_local = filled(&FaultyDisk::in_memory());
+    let mut also_local = three_segment_log(&FaultyDisk::in_memory());
     also_local.set_uploaded_end(also_local.generation(), Offset(10));
 
     for mut log in [restarted, also_local] {
@@ -123,14 +123,14 @@ fn local_retention_checks_do_not_expire_remote_records_when_copy_is_disabled() {
 
 #[test]
 fn a_crash_while_resetting_to_a_remote_prefix_leaves_an_empty_log_or_the_complete_state() {
-    let prefix = tiered_below(&FaultyDisk::in_memory(), 20).remote_prefix().unwrap().unwrap();
+    let prefix = log_tiered_below(&FaultyDisk::in_memory(), 20).remote_prefix().unwrap().unwrap();
     for changes in 0.. {
         let disk = FaultyDisk::in_memory();
         let mut log = open(&disk, 0);
-        disk.settle();
+        disk.make_durable();
 
         disk.set_changes_left(Some(changes));
-        let is_done = log.restart_after(&prefix, NOW).is_ok();
+        let is_done = log.reset_to_remote_prefix(&prefix, NOW).is_ok();
         disk.set_changes_left(None);
         disk.cut_power(changes as u64).unwrap();
 
@@ -150,7 +150,7 @@ fn a_crash_while_resetting_to_a_remote_prefix_leaves_an_empty_log_or_the_complet
 #[test]
 fn an_export_rebuilds_a_missing_snapshot_and_matches_the_index_files() {
     let disk = FaultyDisk::in_memory();
-    drop(filled(&disk));
+    drop(three_segment_log(&disk));
     let files = [file(10, names::INDEX), file(10, names::TIME_INDEX), file(20, names::SNAPSHOT)];
     let expected = files.each_ref().map(|path| disk.read(path).unwrap());
     disk.remove_file(&files[2]).unwrap();
@@ -165,7 +165,7 @@ fn an_export_rebuilds_a_missing_snapshot_and_matches_the_index_files() {
 #[test]
 fn a_segment_with_any_damaged_byte_is_not_exported() {
     let disk = FaultyDisk::in_memory();
-    let mut export = filled(&disk).export(Offset(10), NOW).unwrap().unwrap();
+    let mut export = three_segment_log(&disk).export(Offset(10), NOW).unwrap().unwrap();
     let segment = disk.open(&file(10, names::LOG), OpenMode::Create).unwrap();
 
     for (position, byte) in (0..).zip(export.read(0..export.size).unwrap()) {
@@ -180,7 +180,7 @@ fn a_segment_with_any_damaged_byte_is_not_exported() {
 #[test]
 fn lost_leader_epochs_are_restored() {
     let disk = FaultyDisk::in_memory();
-    let epochs = tiered_below(&disk, 10).leader_epochs().to_vec();
+    let epochs = log_tiered_below(&disk, 10).leader_epochs().to_vec();
     disk.remove_file(&Path::new("/logs/t-0").join(checkpoint::LEADER_EPOCH)).unwrap();
     let mut log = open(&disk, 30);
     assert_eq!((bounds(&log), log.leader_epochs()), ([0, 10, 30], &epochs[1..]));
@@ -191,7 +191,7 @@ fn lost_leader_epochs_are_restored() {
 #[test]
 fn a_lost_segment_is_not_exported_as_a_gap() {
     let disk = FaultyDisk::in_memory();
-    drop(filled(&disk));
+    drop(three_segment_log(&disk));
     disk.remove_file(&file(10, names::LOG)).unwrap();
     let mut export = open(&disk, 30).export(Offset(0), NOW).unwrap().unwrap();
     assert!(export.verify().unwrap_err().to_string().ends_with("offsets 10 to 19 are missing"));
@@ -202,7 +202,7 @@ fn a_lost_segment_is_not_exported_as_a_gap() {
 #[test]
 fn an_export_rebuilds_a_lost_transaction_index() {
     let disk = FaultyDisk::in_memory();
-    let mut log = filled(&disk);
+    let mut log = three_segment_log(&disk);
     let mut abort = BatchBuilder::new(0).producer(9, 0, -1).transactional(true).control(true);
     abort.push(Record { key: Some(vec![0; 4].into()), value: Some(vec![0; 6].into()), ..Record::default() });
     log.append_as_leader(abort.build(), LeaderEpoch(2), AppendOrigin::Coordinator, NOW).unwrap();

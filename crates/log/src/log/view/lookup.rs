@@ -98,8 +98,8 @@ impl PositionLookup {
             _ if is_seek => first.end,
             _ => first.position,
         };
-        if let Some(damage) = self.segment.first_damage(first.position, first.base_offset, crcs_end) {
-            self.position_cache.record_damage(self.segment.base(), damage);
+        if let Some(damage) = self.segment.find_corrupt_batch(first.position, first.base_offset, crcs_end) {
+            self.position_cache.record_corrupt_batch(self.segment.base(), damage);
         }
 
         // Clients cannot detect a wrong base offset. Finding one requires reading the whole response, so this
@@ -112,8 +112,8 @@ impl PositionLookup {
     }
 
     fn check_offsets(&self, until: u64) {
-        if let Some(damage) = self.segment.first_misplaced(self.offset, self.end, until) {
-            self.position_cache.record_damage(self.segment.base(), damage);
+        if let Some(damage) = self.segment.find_out_of_order_batch(self.offset, self.end, until) {
+            self.position_cache.record_corrupt_batch(self.segment.base(), damage);
         }
     }
 

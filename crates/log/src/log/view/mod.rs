@@ -27,7 +27,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct LogView {
     config: Arc<LogConfig>,
-    finished: Arc<[Segment]>,
+    rolled_segments: Arc<[Segment]>,
     /// `None` only after a failed truncation.
     active: Option<Segment>,
     start: Offset,
@@ -38,7 +38,7 @@ pub struct LogView {
     recovery_checkpoint: Offset,
     cleaned_up_to: Option<Offset>,
     generation: u64,
-    cleanings: u64,
+    compaction_swaps: u64,
     epochs: Arc<Vec<EpochStart>>,
     unstable: UnstableOffsets,
     oldest_transaction_time: Option<TimestampMs>,
@@ -54,7 +54,7 @@ impl Log {
     pub fn view(&self) -> LogView {
         LogView {
             config: Arc::clone(&self.config),
-            finished: self.segments.finished(),
+            rolled_segments: self.segments.rolled_segments(),
             active: self.active().ok().map(Segment::snapshot),
             start: self.start,
             local_start: self.local_start,
@@ -64,7 +64,7 @@ impl Log {
             recovery_checkpoint: self.recovery_checkpoint(),
             cleaned_up_to: self.cleaned_up_to(),
             generation: self.generation,
-            cleanings: self.cleanings,
+            compaction_swaps: self.compaction_swaps,
             epochs: self.epochs.shared(),
             unstable: self.producers.unstable_offsets(),
             oldest_transaction_time: self.oldest_transaction_time(),
@@ -139,8 +139,8 @@ impl LogView {
 
     /// The number of cleaned segments that were swapped in since the log was opened.
     #[must_use]
-    pub fn cleanings(&self) -> u64 {
-        self.cleanings
+    pub fn compaction_swaps(&self) -> u64 {
+        self.compaction_swaps
     }
 
     /// See [`Log::is_restoring`].
@@ -164,7 +164,7 @@ impl LogView {
     /// Number of segments.
     #[must_use]
     pub fn segment_count(&self) -> usize {
-        self.finished.len() + usize::from(self.active.is_some())
+        self.rolled_segments.len() + usize::from(self.active.is_some())
     }
 
     /// The start offset of each leader epoch, oldest first.
@@ -201,10 +201,10 @@ impl LogView {
     /// The segment that holds `offset`, or else the first one, and all later ones.
     fn segments_from(&self, offset: Offset) -> impl Iterator<Item = &Segment> {
         let first = match &self.active {
-            Some(active) if active.base() <= offset => self.finished.len(),
-            _ => self.finished.partition_point(|segment| segment.base() <= offset).saturating_sub(1),
+            Some(active) if active.base() <= offset => self.rolled_segments.len(),
+            _ => self.rolled_segments.partition_point(|segment| segment.base() <= offset).saturating_sub(1),
         };
-        self.finished.iter().skip(first).chain(&self.active)
+        self.rolled_segments.iter().skip(first).chain(&self.active)
     }
 
     /// The next segment's base offset, or the log end offset.

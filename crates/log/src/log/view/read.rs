@@ -159,7 +159,7 @@ impl LogView {
 
     fn locate_in(&self, segment: &Segment, offset: Offset) -> Result<Option<BatchLocation>, LogError> {
         let base = segment.base();
-        if let Some(damage) = self.position_cache.damage_hiding(base, offset.max(base)) {
+        if let Some(damage) = self.position_cache.corrupt_batch_containing(base, offset.max(base)) {
             return Err(damage.into());
         }
 
@@ -196,13 +196,16 @@ impl LogView {
         limits: ReadLimits,
     ) -> Result<LogSlice, ReadError> {
         if first.last_offset >= limits.up_to {
-            let damage = self.position_cache.damage(segment.base(), first.position..first.end);
+            let damage = self.position_cache.first_corrupt_batch(segment.base(), first.position..first.end);
             return damage
                 .map_or_else(|| Ok(empty_slice(offset)), |damage| Err(LogError::from(damage).into()));
         }
 
         let (end, next_offset) = self.extent(segment, first, limits)?;
-        let (end, next_offset) = match self.position_cache.damage(segment.base(), first.position..end + 1) {
+        let (end, next_offset) = match self
+            .position_cache
+            .first_corrupt_batch(segment.base(), first.position..end + 1)
+        {
             Some(damage) if damage.position == first.position => return Err(LogError::from(damage).into()),
             Some(damage) => (damage.position, damage.offset),
             None => (end, next_offset),

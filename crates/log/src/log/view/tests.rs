@@ -65,7 +65,7 @@ fn a_view_is_read_while_a_roll_waits_for_its_sync() {
     std::thread::scope(|threads| {
         disk.while_syncs_wait(|| {
             threads.spawn(move || log.roll(NOW).unwrap());
-            while disk.syncs_kept_waiting() == 0 {
+            while disk.blocked_sync_count() == 0 {
                 std::thread::yield_now();
             }
 
@@ -132,7 +132,7 @@ fn a_view_never_returns_the_records_that_replaced_truncated_ones() {
 #[test]
 fn retention_invalidates_only_deleted_segments_and_readers_create_no_files() {
     let fixture = Fixture::with_small_segments();
-    fixture.filled(60).close_clean(NOW).unwrap();
+    fixture.log_with_batches(60).close_clean(NOW).unwrap();
     let mut log = fixture.open(LogOpenOptions { clean: true, ..LogOpenOptions::default() });
     let view = log.view();
     let second = segments(&log)[1];
@@ -149,7 +149,7 @@ fn retention_invalidates_only_deleted_segments_and_readers_create_no_files() {
 #[test]
 fn a_renamed_log_is_read_through_a_new_view() {
     let fixture = Fixture::with_small_segments();
-    let mut log = fixture.filled(60);
+    let mut log = fixture.log_with_batches(60);
     let view = log.view();
 
     log.rename(&fixture.path().with_file_name("other-0")).unwrap();

@@ -38,7 +38,7 @@ impl FaultyDisk {
     }
 
     /// Adds a real directory to the journal if it was created outside this disk.
-    fn adopt(&self, journal: &mut Journal, dir: Option<&Path>) {
+    fn track_external_dir(&self, journal: &mut Journal, dir: Option<&Path>) {
         if let Some(dir) = dir.filter(|dir| self.root.is_some() && dir.is_dir()) {
             journal.create_dirs(dir, true);
         }
@@ -46,11 +46,11 @@ impl FaultyDisk {
 
     /// Skips the real fsync to keep tests fast. The journal decides what survives.
     fn sync(&self, path: &Path, make_durable: impl FnOnce(&mut Journal)) -> io::Result<()> {
-        let syncs = Arc::clone(&self.state.lock().syncs);
+        let syncs = Arc::clone(&self.state.lock().sync_gate);
         let _gate = syncs.read();
 
         let mut state = self.lock_for_change(path)?;
-        state.synced += 1;
+        state.sync_count += 1;
         if state.sync_fails {
             return Err(io::Error::other("sync failed"));
         }
@@ -69,7 +69,7 @@ impl Disk for FaultyDisk {
         let journal = &mut if creates { self.lock_for_change(path) } else { self.lock_for(path) }?.journal;
         let real = self.real().map(|real| real.open(path, mode)).transpose()?;
 
-        self.adopt(journal, path.parent());
+        self.track_external_dir(journal, path.parent());
         let inode = match journal.lookup(path) {
             Err(_) if creates || real.is_some() => journal.create_file(path)?,
             found => found?,
@@ -84,7 +84,7 @@ impl Disk for FaultyDisk {
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         let journal = &mut self.lock_for(dir)?.journal;
         if let Some(real) = self.real() {
-            self.adopt(journal, dir.ancestors().find(|ancestor| ancestor.exists()));
+            self.track_external_dir(journal, dir.ancestors().find(|ancestor| ancestor.exists()));
             real.create_dir_all(dir)?;
         }
         journal.create_dirs(dir, false);
@@ -113,7 +113,7 @@ impl Disk for FaultyDisk {
         }
 
         real.rename(from, to)?;
-        self.adopt(&mut state.journal, to.parent());
+        self.track_external_dir(&mut state.journal, to.parent());
         // Files created outside this disk are not in the journal.
         drop(state.journal.rename(from, to));
         Ok(())
@@ -131,16 +131,16 @@ impl Disk for FaultyDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.lock_for_change(dir)?;
-        self.adopt(&mut state.journal, Some(dir));
+        self.track_external_dir(&mut state.journal, Some(dir));
         let dir = state.journal.lookup(dir)?.number;
-        state.synced += 1;
+        state.sync_count += 1;
         state.journal.sync_names(|changed| changed == dir);
         Ok(())
     }
 
     fn tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>> {
         let journal = &mut self.state.lock().journal;
-        self.adopt(journal, Some(dir));
+        self.track_external_dir(journal, Some(dir));
         Ok(Arc::new(FaultyTree {
             disk: self.clone(),
             path: dir.to_owned(),

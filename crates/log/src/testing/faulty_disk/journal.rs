@@ -196,7 +196,7 @@ impl Journal {
     }
 
     /// Makes the current state durable.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn make_durable(&mut self) {
         self.names.values().for_each(|inode| inode.content.lock().sync());
         self.durable_names = self.names.clone();
         self.name_changes.clear();

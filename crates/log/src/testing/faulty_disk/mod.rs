@@ -33,8 +33,8 @@ struct DiskState {
     journal: Journal,
     space_left: Option<usize>,
     sync_fails: bool,
-    syncs: Arc<RwLock<()>>,
-    synced: u64,
+    sync_gate: Arc<RwLock<()>>,
+    sync_count: u64,
     bytes_read: u64,
     sync_time: Duration,
     broken: Option<PathBuf>,
@@ -55,7 +55,7 @@ impl FaultyDisk {
     pub fn new(root: &Path) -> io::Result<Self> {
         let mut state = DiskState::default();
         load(root, &mut state.journal)?;
-        state.journal.settle();
+        state.journal.make_durable();
         Ok(Self { root: Some(root.to_path_buf()), state: Arc::new(Mutex::new(state)) })
     }
 
@@ -76,7 +76,7 @@ impl FaultyDisk {
 
     /// The total number of file, directory and tree syncs.
     pub fn syncs(&self) -> u64 {
-        self.state.lock().synced
+        self.state.lock().sync_count
     }
 
     /// The total number of bytes requested by file reads.
@@ -86,15 +86,15 @@ impl FaultyDisk {
 
     /// Runs `action` while all file and tree syncs are blocked.
     pub fn while_syncs_wait<R>(&self, action: impl FnOnce() -> R) -> R {
-        let syncs = Arc::clone(&self.state.lock().syncs);
+        let syncs = Arc::clone(&self.state.lock().sync_gate);
         let _waiting = syncs.write();
         action()
     }
 
     /// The number of syncs that [`FaultyDisk::while_syncs_wait`] is blocking.
-    pub fn syncs_kept_waiting(&self) -> usize {
+    pub fn blocked_sync_count(&self) -> usize {
         // The disk itself and `while_syncs_wait` have one reference each.
-        Arc::strong_count(&self.state.lock().syncs).saturating_sub(2)
+        Arc::strong_count(&self.state.lock().sync_gate).saturating_sub(2)
     }
 
     /// Makes all operations under `dir` fail, including reads, as on a failed disk.
@@ -108,8 +108,8 @@ impl FaultyDisk {
     }
 
     /// Makes the current state durable.
-    pub fn settle(&self) {
-        self.state.lock().journal.settle();
+    pub fn make_durable(&self) {
+        self.state.lock().journal.make_durable();
     }
 
     /// Simulates a power loss, with the outcome chosen by `seed`. Drop all users of this disk first.

@@ -10,7 +10,7 @@ fn dir() -> &'static Path {
 fn disk() -> FaultyDisk {
     let disk = FaultyDisk::in_memory();
     disk.create_dir_all(dir()).unwrap();
-    disk.settle();
+    disk.make_durable();
     disk
 }
 
@@ -91,7 +91,7 @@ fn renamed_directory_keeps_its_contents() {
     let disk = disk();
     disk.create_dir_all(&dir().join("a")).unwrap();
     write(&disk, "a/f", b"content").sync().unwrap();
-    disk.settle();
+    disk.make_durable();
 
     disk.rename(&dir().join("a"), &dir().join("b")).unwrap();
     assert_eq!(disk.list(dir()).unwrap(), ["b"]);
@@ -141,7 +141,7 @@ fn real_and_in_memory_disks_agree_after_a_power_loss() {
         let renamed = root.path().join("a/c");
         let outcomes = [FaultyDisk::in_memory(), FaultyDisk::new(root.path()).unwrap()].map(|disk| {
             disk.create_dir_all(&created).unwrap();
-            disk.settle();
+            disk.make_durable();
             disk.open(&created.join("f"), OpenMode::Create)
                 .unwrap()
                 .write_at(&[IoSlice::new(&[7; 9_000])], 0)

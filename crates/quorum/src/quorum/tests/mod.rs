@@ -44,7 +44,7 @@ pub(super) fn format(dir: &Path, kind: KRaftVersion, bootstrap: &Bootstrap) {
     bootstrap::write(&StdDisk, dir, bootstrap, NOW).expect("written");
     if kind == KRaftVersion::Dynamic {
         let voters = VoterSet::single(Voter::standalone(1, uuid(5), vec![endpoint(21033)]));
-        bootstrap::write_first_voters(&StdDisk, dir, &voters, NOW).expect("written");
+        bootstrap::write_initial_voters(&StdDisk, dir, &voters, NOW).expect("written");
     }
 }
 

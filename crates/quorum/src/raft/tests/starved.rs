@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use super::{FakeLog, raft_with_seed, sent_requests};
 use crate::raft::message::{FetchData, Response, ResponseBody};
 use crate::raft::*;
-use crate::stall::uncounted;
+use crate::stall::ignored_stall_ms;
 
 /// The longest time that a node runs between stalls.
-const AWAKE_MS: i64 = 60;
+const MAX_RUN_MS: i64 = 60;
 /// One-way network latency.
 const LATENCY_MS: i64 = 1;
 /// A stall that outlasts any test run.
@@ -22,23 +22,23 @@ struct Node {
     log: FakeLog,
     inbox: VecDeque<(i64, Event)>,
     /// When the current period of running or stalling ends.
-    until: i64,
-    is_awake: bool,
+    period_end: i64,
+    is_running: bool,
     /// Stalled time that is subtracted from the node's clock.
     stalled_ms: i64,
     /// Requests awaiting a reply: token, sender and correlation ID.
-    callers: Vec<(u64, i32, Correlation)>,
+    pending_requests: Vec<(u64, i32, Correlation)>,
 }
 
-struct World {
+struct Simulation {
     nodes: Vec<Node>,
     now: i64,
     random: Random,
-    longest_sleep: [i64; 3],
+    max_stall_ms: [i64; 3],
     next_token: u64,
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64, max_stall_ms: [i64; 3]) -> Self {
         let ids = [1, 2, 3];
         let election = Election { epoch: 4, ..Election::NONE };
@@ -51,14 +51,14 @@ impl World {
             ),
             log: FakeLog::new(&[(4, 0)], 10),
             inbox: VecDeque::new(),
-            until: 0,
-            is_awake: false,
+            period_end: 0,
+            is_running: false,
             stalled_ms: 0,
-            callers: Vec::new(),
+            pending_requests: Vec::new(),
         };
 
         let nodes = ids.into_iter().map(node).collect();
-        Self { nodes, now: 0, random: Random(seed), longest_sleep: max_stall_ms, next_token: 0 }
+        Self { nodes, now: 0, random: Random(seed), max_stall_ms, next_token: 0 }
     }
 
     /// The percentage of the next 200 s during which there is an active leader.
@@ -92,14 +92,14 @@ impl World {
 
     fn run(&mut self, index: usize) {
         let node = &mut self.nodes[index];
-        if self.now >= node.until {
-            node.is_awake = !node.is_awake;
-            let max_ms = if node.is_awake { AWAKE_MS } else { self.longest_sleep[index] };
+        if self.now >= node.period_end {
+            node.is_running = !node.is_running;
+            let max_ms = if node.is_running { MAX_RUN_MS } else { self.max_stall_ms[index] };
             let time = self.random.below(max_ms) + 1;
-            node.until = self.now + time;
-            node.stalled_ms += if node.is_awake { 0 } else { uncounted(time) };
+            node.period_end = self.now + time;
+            node.stalled_ms += if node.is_running { 0 } else { ignored_stall_ms(time) };
         }
-        if !node.is_awake {
+        if !node.is_running {
             return;
         }
 
@@ -134,7 +134,7 @@ impl World {
         };
 
         self.next_token += 1;
-        node.callers.push((self.next_token, from, correlation));
+        node.pending_requests.push((self.next_token, from, correlation));
         let event = Event::Request { token: Token(self.next_token), request };
         node.inbox.push_back((self.now + LATENCY_MS, event));
     }
@@ -169,8 +169,9 @@ impl World {
 
     fn send_reply(&mut self, at: usize, token: Token, reply: Reply) {
         let node = &mut self.nodes[at];
-        let position = node.callers.iter().position(|(known, ..)| *known == token.0).expect("pending");
-        let (_, to, correlation) = node.callers.swap_remove(position);
+        let position =
+            node.pending_requests.iter().position(|(known, ..)| *known == token.0).expect("pending");
+        let (_, to, correlation) = node.pending_requests.swap_remove(position);
 
         let high_watermark = node.raft.high_watermark().unwrap_or(-1);
         let empty = FetchData::Records { records: Bytes::new(), high_watermark: -1 };
@@ -199,7 +200,7 @@ impl World {
 /// The longest time to elect an active leader over 200 seeds, in ms, given each node's longest stall.
 fn slowest_election(max_stall_ms: [i64; 3]) -> i64 {
     let mut times: Vec<i64> =
-        (0..200).map(|seed| World::new(seed, max_stall_ms).run_until_elected()).collect();
+        (0..200).map(|seed| Simulation::new(seed, max_stall_ms).run_until_elected()).collect();
     times.sort_unstable();
     println!(
         "asleep for up to {max_stall_ms:?} ms: p50 {} ms, p99 {} ms, max {} ms",
@@ -229,7 +230,7 @@ fn nodes_that_stall_for_seconds_elect_a_leader() {
 #[test]
 fn leadership_is_stable_despite_stalls() {
     for seed in 0..10 {
-        let mut simulation = World::new(seed, [4_000; 3]);
+        let mut simulation = Simulation::new(seed, [4_000; 3]);
         simulation.run_until_elected();
         let uptime = simulation.leader_uptime_percent();
         assert!(uptime > 90, "seed {seed}: {uptime} percent");

@@ -18,7 +18,7 @@ use ottla_backup::time;
 use ottla_log::TimestampMs;
 use serde_json::json;
 
-use super::{PointOptions, size};
+use super::{RestorePointOptions, size};
 use crate::arguments::BrokerConnectionArgs;
 use crate::client::Client;
 use crate::output::{Output, joined, or};
@@ -26,7 +26,7 @@ use crate::output::{Output, joined, or};
 /// How long a broker may take to load the restore point and create the topic.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long to wait for a new restore point, which may first need a backlog of records to be uploaded.
-const POINT_TIMEOUT: Duration = Duration::from_secs(600);
+const RESTORE_POINT_TIMEOUT: Duration = Duration::from_secs(600);
 
 const NO_COORDINATOR: &str = "no broker takes restore points: set ottla.backup.enable=true on all brokers";
 
@@ -41,7 +41,7 @@ pub(super) struct RestoreTopic {
     #[arg(long, value_name = "TOPIC")]
     new_name: Option<String>,
     #[command(flatten)]
-    point: PointOptions,
+    point: RestorePointOptions,
     /// Use the backup of another cluster, such as the one that this cluster was restored from
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     cluster_id: Option<String>,
@@ -123,13 +123,13 @@ impl RestoreTopic {
             wait_for_download(&client, &name).await?;
         }
         if allow_damaged {
-            report_later_losses(&client, &name, &restored.details.lost, out).await?;
+            report_download_losses(&client, &name, &restored.details.lost, out).await?;
         }
         Ok(())
     }
 }
 
-async fn report_later_losses(
+async fn report_download_losses(
     client: &Client,
     topic: &String,
     reported: &[LostRange],
@@ -156,7 +156,7 @@ fn lost_json(ranges: &[LostRange]) -> serde_json::Value {
     ranges.iter().map(describe).collect()
 }
 
-pub(super) async fn take_point(client: &Client, out: Output) -> anyhow::Result<()> {
+pub(super) async fn create_restore_point(client: &Client, out: Output) -> anyhow::Result<()> {
     let mut coordinator = None;
     for node in client.cluster(false).await?.1 {
         if broker_status(client, node.id).await?.is_coordinator {
@@ -166,7 +166,7 @@ pub(super) async fn take_point(client: &Client, out: Output) -> anyhow::Result<(
     }
     let address = coordinator.context(NO_COORDINATOR)?;
 
-    let response = client.call(&address, &PointRequest.into_kafka(), POINT_TIMEOUT).await?;
+    let response = client.call(&address, &PointRequest.into_kafka(), RESTORE_POINT_TIMEOUT).await?;
     let point = PointRequest::result_of(&response)
         .map_err(|error| anyhow!("failed to take a complete restore point: {error}"))?;
     let point = time::format(point);

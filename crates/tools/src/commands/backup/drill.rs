@@ -28,7 +28,7 @@ use crate::properties::Properties;
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(3600);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(300);
 /// Limited, because each fetch can make the broker download a whole backup object.
-const FETCHED_PARTITIONS: usize = 100;
+const MAX_SAMPLED_PARTITIONS: usize = 100;
 /// These topics are not compared, because a restore rewrites them and their coordinators append to them.
 const COORDINATOR_TOPICS: [&str; 2] = ["__consumer_offsets", "__share_group_state"];
 
@@ -77,7 +77,7 @@ pub(super) async fn run(directory: &Path, source: &DrillSource<'_>) -> anyhow::R
     eprintln!("Starting a temporary broker from the backup");
     let broker = DrillBroker::start(directory, source)?;
     let address = broker.address;
-    broker.serve(read(address)).await
+    broker.run_until_done(read(address)).await
 }
 
 async fn read(address: SocketAddr) -> anyhow::Result<DrillReport> {
@@ -129,7 +129,7 @@ async fn list_offsets(client: &Client) -> anyhow::Result<PartitionOffsets> {
 /// size.
 async fn fetch_sample(client: &Client, offsets: &PartitionOffsets) -> anyhow::Result<usize> {
     let non_empty: Vec<_> = offsets.iter().filter(|(_, range)| range.start < range.end).collect();
-    let stride = non_empty.len().div_ceil(FETCHED_PARTITIONS).max(1);
+    let stride = non_empty.len().div_ceil(MAX_SAMPLED_PARTITIONS).max(1);
 
     for (partition, range) in non_empty.iter().step_by(stride) {
         for offset in [range.start, range.end - 1] {
@@ -195,7 +195,7 @@ mod tests {
 
     use super::*;
 
-    fn compared(name: &str, ends: &[i64]) -> Result<(), String> {
+    fn compare_with_backup(name: &str, ends: &[i64]) -> Result<(), String> {
         let offsets = PartitionOffsets::from([(TopicPartition::new(&"t".into(), 0), 0..5)]);
         let report = DrillReport { point: TimestampMs(0), offsets, groups: 0, fetched_partitions: 1 };
         let topic = RestoredTopic {
@@ -212,9 +212,9 @@ mod tests {
 
     #[test]
     fn a_broker_that_lacks_a_partition_or_offsets_fails_the_drill() {
-        assert_eq!(compared("t", &[5]), Ok(()));
-        assert_eq!(compared("__consumer_offsets", &[9]), Ok(()));
-        assert!(compared("t", &[6]).unwrap_err().contains("the backup has 0..6"));
-        assert!(compared("t", &[5, 0]).unwrap_err().contains("lacks t-1"));
+        assert_eq!(compare_with_backup("t", &[5]), Ok(()));
+        assert_eq!(compare_with_backup("__consumer_offsets", &[9]), Ok(()));
+        assert!(compare_with_backup("t", &[6]).unwrap_err().contains("the backup has 0..6"));
+        assert!(compare_with_backup("t", &[5, 0]).unwrap_err().contains("lacks t-1"));
     }
 }

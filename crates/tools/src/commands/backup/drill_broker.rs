@@ -17,7 +17,7 @@ use tokio::process::{Child, Command};
 
 use crate::properties::Properties;
 
-const PROGRAM: &str = "ottla-broker";
+const BROKER_BINARY: &str = "ottla-broker";
 const LOG_FILE: &str = "broker.log";
 const PRINTED_LOG_LINES: usize = 20;
 const FIXED_PROPERTIES: [(&str, &str); 6] = [
@@ -42,7 +42,7 @@ pub(super) struct DrillSource<'a> {
 pub(super) struct DrillBroker {
     pub address: SocketAddr,
     process: Child,
-    home: TempDir,
+    work_dir: TempDir,
 }
 
 impl DrillBroker {
@@ -60,13 +60,13 @@ impl DrillBroker {
         properties.set("log.dirs", work_dir.path().join("data").display());
 
         let process = spawn(work_dir.path(), &properties).with_context(|| {
-            format!("failed to start {PROGRAM}, which must be next to this program or in the PATH")
+            format!("failed to start {BROKER_BINARY}, which must be next to this program or in the PATH")
         })?;
-        Ok(Self { address, process, home: work_dir })
+        Ok(Self { address, process, work_dir })
     }
 
     /// Runs `work` unless the broker exits first, and then stops the broker.
-    pub(super) async fn serve<T>(
+    pub(super) async fn run_until_done<T>(
         mut self,
         work: impl Future<Output = anyhow::Result<T>>,
     ) -> anyhow::Result<T> {
@@ -78,7 +78,7 @@ impl DrillBroker {
         // It may have exited already.
         let _ = self.process.kill().await;
 
-        let log = std::fs::read_to_string(self.home.path().join(LOG_FILE)).unwrap_or_default();
+        let log = std::fs::read_to_string(self.work_dir.path().join(LOG_FILE)).unwrap_or_default();
         let value = result.map_err(|error| Self::with_log(error, &log))?;
         // ListGroups silently leaves out the groups of a coordinator that has failed to load.
         match log.lines().find(|line| line.contains("ERROR ottla_broker::coordinator::")) {
@@ -129,8 +129,8 @@ fn spawn(work_dir: &Path, properties: &Properties) -> io::Result<Child> {
         properties.0.iter().map(|(key, value)| format!("{key}={}\n", escaped(value))).collect();
     std::fs::write(&file, lines.concat())?;
 
-    let sibling = std::env::current_exe()?.with_file_name(PROGRAM);
-    let mut command = Command::new(if sibling.exists() { sibling } else { PathBuf::from(PROGRAM) });
+    let sibling = std::env::current_exe()?.with_file_name(BROKER_BINARY);
+    let mut command = Command::new(if sibling.exists() { sibling } else { PathBuf::from(BROKER_BINARY) });
     // In a broker's container, these variables would point to the real cluster's directories and quorum.
     for (name, _) in std::env::vars_os() {
         if ["KAFKA_", "OTTLA_", "CLUSTER_ID"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix))

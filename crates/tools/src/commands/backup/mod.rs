@@ -39,7 +39,7 @@ enum Action {
 }
 
 #[derive(Debug, Args)]
-struct PointOptions {
+struct RestorePointOptions {
     /// Use the last restore point up to this time, such as 2026-12-01T09:30:00Z, instead of the newest
     #[arg(long, value_parser = time::parse)]
     time: Option<TimestampMs>,
@@ -48,7 +48,7 @@ struct PointOptions {
     allow_partial: bool,
 }
 
-impl PointOptions {
+impl RestorePointOptions {
     fn choice(&self) -> PointChoice {
         PointChoice { time: self.time, allows_partial: self.allow_partial }
     }
@@ -62,7 +62,7 @@ impl Tool for Backup {
             Action::List(options) => store::list(&options, out).await,
             Action::Verify(verify) => verify.run(out).await,
             Action::Status(brokers) => cluster::status(&brokers.client()?, out).await,
-            Action::TakePoint(brokers) => cluster::take_point(&brokers.client()?, out).await,
+            Action::TakePoint(brokers) => cluster::create_restore_point(&brokers.client()?, out).await,
             Action::RestoreTopic(restore) => restore.run(out).await,
             Action::Hold(change) => change.run(out).await,
         }

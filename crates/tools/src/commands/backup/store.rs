@@ -8,21 +8,21 @@ use std::time::Instant;
 
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
-use ottla_backup::restore::{RestorePlan, RestoreTerms, VerifyOptions, verify};
+use ottla_backup::restore::{RestoreOptions, RestorePlan, VerifyOptions, verify};
 use ottla_backup::{BackupError, BackupLocation, ChosenPoint, PointChoice, Repository, TimeStep, time};
 use ottla_config::{BACKUP_STORE_PREFIX, Config, RESTORE_STORE_PREFIX, Sources};
 use serde_json::json;
 
 use super::drill;
 use super::drill_broker::DrillSource;
-use super::{PointOptions, size};
+use super::{RestorePointOptions, size};
 use crate::output::{Output, or, plural};
 use crate::properties::Properties;
 use crate::signals::Signals;
 
 const PROGRESS_SECONDS: u64 = 5;
 /// The maximum number of gaps or clock resets in text output. JSON output is not limited.
-const PRINTED_STEPS: usize = 20;
+const MAX_PRINTED_INTERVALS: usize = 20;
 
 #[derive(Debug, Args)]
 pub(super) struct StoreOptions {
@@ -42,7 +42,7 @@ pub(super) struct Verify {
     #[command(flatten)]
     store: StoreOptions,
     #[command(flatten)]
-    point: PointOptions,
+    point: RestorePointOptions,
     /// Read about this many bytes, from the end of each partition, instead of everything
     #[arg(long, value_name = "BYTES")]
     max_bytes: Option<u64>,
@@ -58,7 +58,7 @@ struct OpenedStore {
 }
 
 /// A restore point that passed verification.
-struct VerifiedPoint {
+struct VerifiedRestorePoint {
     plan: RestorePlan,
     bytes_read: u64,
     warnings: Vec<String>,
@@ -146,8 +146,8 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
     catalog.problem().iter().for_each(|problem| {
         line("Later partial point:", &format_args!("{}: {problem}", time::format(catalog.id().time)));
     });
-    describe_steps(&gaps).iter().for_each(|gap| line("Gap:", gap));
-    describe_steps(&resets).iter().for_each(|reset| line("Clock set back:", reset));
+    describe_intervals(&gaps).iter().for_each(|gap| line("Gap:", gap));
+    describe_intervals(&resets).iter().for_each(|reset| line("Clock set back:", reset));
     line("Topics:", &format_args!("{} ({})", catalog.topics().len(), size(catalog.bytes())));
     deleted.clone().for_each(|(name, at)| line("Deleted topic:", &format_args!("{name}, last seen at {at}")));
     plans.iter().for_each(|plan| line("Unfinished restore:", plan));
@@ -156,20 +156,20 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
         "clusterId": id, "restoredFrom": parent, "oldestPoint": oldest, "newestPoint": newest,
         "problem": catalog.problem(), "topics": catalog.topics().collect::<Vec<_>>(), "bytes": catalog.bytes(),
         "deletedTopics": deleted.map(|(name, at)| json!({"name": name, "lastPoint": at})).collect::<Vec<_>>(),
-        "unfinishedRestores": plans, "gaps": steps_json(&gaps), "clockResets": steps_json(&resets),
+        "unfinishedRestores": plans, "gaps": intervals_json(&gaps), "clockResets": intervals_json(&resets),
     }));
     Ok(())
 }
 
-fn describe_steps(intervals: &[TimeStep]) -> Vec<String> {
-    let omitted = intervals.len().saturating_sub(PRINTED_STEPS);
+fn describe_intervals(intervals: &[TimeStep]) -> Vec<String> {
+    let omitted = intervals.len().saturating_sub(MAX_PRINTED_INTERVALS);
     let summary = (omitted > 0).then(|| format!("{omitted} more before these; see -o json"));
     let describe =
         |step: &TimeStep| format!("from {} to {}", time::format(step.from), time::format(step.to.time));
     summary.into_iter().chain(intervals.iter().skip(omitted).map(describe)).collect()
 }
 
-fn steps_json(intervals: &[TimeStep]) -> serde_json::Value {
+fn intervals_json(intervals: &[TimeStep]) -> serde_json::Value {
     intervals
         .iter()
         .map(|step| json!({"from": time::format(step.from), "to": time::format(step.to.time)}))
@@ -218,14 +218,18 @@ impl Verify {
         Ok(())
     }
 
-    async fn check(&self, repository: &Repository, point: PointChoice) -> anyhow::Result<VerifiedPoint> {
+    async fn check(
+        &self,
+        repository: &Repository,
+        point: PointChoice,
+    ) -> anyhow::Result<VerifiedRestorePoint> {
         let ChosenPoint { catalog, warnings } = repository.choose(point).await?;
-        let restore_options = RestoreTerms { now: catalog.id().time, hold_ms: 0, allows_damaged: false };
+        let restore_options = RestoreOptions { now: catalog.id().time, hold_ms: 0, allows_damaged: false };
         let (plan, planning_error) = match repository.plan_cluster(&catalog, restore_options).await {
             // Planning stops at the first corrupt object. Plan again, skipping corruption, so that
             // verification reports every corrupt object.
             Err(error @ BackupError::Damaged(_)) => {
-                let restore_options = RestoreTerms { allows_damaged: true, ..restore_options };
+                let restore_options = RestoreOptions { allows_damaged: true, ..restore_options };
                 (repository.plan_cluster(&catalog, restore_options).await?, Some(error))
             }
             plan => (plan?, None),
@@ -243,11 +247,11 @@ impl Verify {
         let options = VerifyOptions { max_bytes: self.max_bytes.unwrap_or(u64::MAX), progress: &progress };
         let bytes_read = verify(repository, &plan, options).await?;
         planning_error.map_or(Ok(()), Err)?;
-        Ok(VerifiedPoint { plan, bytes_read, warnings })
+        Ok(VerifiedRestorePoint { plan, bytes_read, warnings })
     }
 }
 
-impl VerifiedPoint {
+impl VerifiedRestorePoint {
     fn print(self, id: &str, out: Output) {
         let Self { plan, bytes_read: read, warnings } = self;
         let point = time::format(plan.point.time);

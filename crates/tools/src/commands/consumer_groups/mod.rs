@@ -31,7 +31,7 @@ pub struct ConsumerGroups {
     #[arg(long = "type", value_name = "TYPE,...", num_args = 0..=1, default_missing_value = "")]
     kind: Option<String>,
     #[command(flatten)]
-    verbs: GroupOptions,
+    actions: GroupOptions,
 }
 
 impl Tool for ConsumerGroups {
@@ -44,7 +44,7 @@ impl Tool for ConsumerGroups {
             return Ok(());
         }
 
-        let options = &self.verbs;
+        let options = &self.actions;
         ensure_usage!(options.list || self.kind.is_none(), "--type requires --list");
         ensure_usage!(!options.delete_offsets || !options.topic.is_empty(), "--delete-offsets needs --topic");
         options.check(KIND)?;
@@ -67,8 +67,8 @@ impl Tool for ConsumerGroups {
 impl ConsumerGroups {
     async fn list(&self, client: &Client, out: Output) -> anyhow::Result<()> {
         let types = parse_choices("--type", self.kind.as_deref(), TYPES)?;
-        let states = &self.verbs.state;
-        let mut groups = self.verbs.list_groups(client, KIND).await?;
+        let states = &self.actions.state;
+        let mut groups = self.actions.list_groups(client, KIND).await?;
         groups.retain(|group| types.is_empty() || types.contains(&&*group_type(group)));
 
         let widths = [width(groups.iter().map(|group| &*group.group_id), 15) + 10, 20, 20];
@@ -91,7 +91,7 @@ impl ConsumerGroups {
     }
 
     async fn reset(&self, client: &Client, groups: &[Str], out: Output) -> anyhow::Result<()> {
-        let options = &self.verbs;
+        let options = &self.actions;
         let mut plans = Vec::new();
         for group in groups {
             let state = ignore_not_found(client.group(group).await)?.map(|group| group.state);

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::ensure;
 use ottla_log::Offset;
 use ottla_log::disk::StdDisk;
-use ottla_log::verify::{Verified, verify};
+use ottla_log::verify::{LogVerifyReport, verify};
 use serde_json::json;
 
 use super::parse_file_name;
@@ -13,7 +13,8 @@ use crate::output::Output;
 
 /// Checks all segments of a partition, and fails if any is corrupt.
 pub(super) fn directory(dir: &Path, out: Output) -> anyhow::Result<()> {
-    let Verified { offsets, records, missing_offsets, first_gap, damage } = verify(&StdDisk, dir, None)?;
+    let LogVerifyReport { offsets, records, missing_offsets, first_gap, damage } =
+        verify(&StdDisk, dir, None)?;
     for problem in &damage {
         out.result(&json!({"damage": problem}), format!("Damaged: {problem}"));
     }

@@ -38,7 +38,7 @@ pub struct StreamsGroups {
     #[arg(long)]
     delete_all_internal_topics: bool,
     #[command(flatten)]
-    verbs: GroupOptions,
+    actions: GroupOptions,
 }
 
 impl Tool for StreamsGroups {
@@ -47,7 +47,7 @@ impl Tool for StreamsGroups {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         self.check()?;
 
-        let options = &self.verbs;
+        let options = &self.actions;
         let client = &options.apply_timeout(self.brokers.client()?);
         if options.list {
             return options.show_list(client, KIND, out).await;
@@ -125,8 +125,8 @@ async fn delete_topics(
 
 impl StreamsGroups {
     fn check(&self) -> anyhow::Result<()> {
-        let options = &self.verbs;
-        let reset = &self.verbs.reset;
+        let options = &self.actions;
+        let reset = &self.actions.reset;
         ensure_usage!(options.describe || !self.topology, "--topology requires --describe");
         ensure_usage!(
             options.reset_offsets || !(reset.dry_run || reset.execute),
@@ -187,8 +187,8 @@ impl StreamsGroups {
     }
 
     async fn delete_offsets(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<()> {
-        if !self.verbs.reset.all_topics {
-            return delete::offsets(client, group, Vec::new(), &self.verbs.topic, out).await;
+        if !self.actions.reset.all_topics {
+            return delete::offsets(client, group, Vec::new(), &self.actions.topic, out).await;
         }
 
         let partitions = input_partitions(client, group, &fetch_committed(client, group).await?).await?;
@@ -219,12 +219,12 @@ impl StreamsGroups {
             }
         }
 
-        self.verbs.show_plans(KIND, &plans, out);
+        self.actions.show_plans(KIND, &plans, out);
         Ok(())
     }
 
     async fn reset_offsets(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<Offsets> {
-        let options = &self.verbs;
+        let options = &self.actions;
         let current = fetch_committed(client, group).await?;
         let all = if options.reset.all_topics {
             input_partitions(client, group, &current).await?

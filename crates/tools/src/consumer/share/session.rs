@@ -246,7 +246,7 @@ impl ShareSession {
             None => client.connect(&client.address_of(self.node)?).await?,
         };
 
-        connection.set_deadline(Duration::from_millis(client.timeout_ms().unsigned_abs().into()) + wait);
+        connection.set_timeout(Duration::from_millis(client.timeout_ms().unsigned_abs().into()) + wait);
         let response = connection.send(request).await?;
         (self.connection, self.epoch) = (Some(connection), self.epoch.checked_add(1).unwrap_or(1));
         Ok(response)

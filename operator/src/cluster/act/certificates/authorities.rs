@@ -13,7 +13,7 @@ use ottla_api::{
     names,
 };
 
-const REPLACED: &str = "nodes load the new certificates within about two minutes, without a restart; TLS \
+const CA_REPLACED_NOTICE: &str = "nodes load the new certificates within about two minutes, without a restart; TLS \
     clients need the new ca.crt, and mTLS users need new certificates";
 
 /// Describes either the cluster CA or the clients CA.
@@ -68,7 +68,7 @@ impl RenewalInputs<'_> {
 
     /// A damaged Secret may hold the only copy of a key that clients depend on, so it is never overwritten.
     fn reject_damaged(&self, name: &str) -> Result<(), IssueError> {
-        let Some(damage) = self.find(name).and_then(CertificateAuthority::damage) else { return Ok(()) };
+        let Some(damage) = self.find(name).and_then(CertificateAuthority::corruption) else { return Ok(()) };
         Err(IssueError::UnusableAuthority(format!(
             "the CA in Secret {name} is damaged: {damage}. The Secret is left unchanged. Correct it, or \
              restore it from a backup. Deleting it generates a new CA, which existing clients cannot use"
@@ -102,7 +102,7 @@ impl RenewalInputs<'_> {
         {
             renewal
                 .notices
-                .push(format!("the CA in Secret {secret} {why} and has been replaced: {REPLACED}"));
+                .push(format!("the CA in Secret {secret} {why} and has been replaced: {CA_REPLACED_NOTICE}"));
         }
 
         let authority =
@@ -152,11 +152,13 @@ impl RenewalInputs<'_> {
         let in_use: Vec<_> = bundles.iter().filter_map(|bundle| split_bundle(bundle).next()).collect();
         let (Some((pem, info)), secret) = (in_use.first(), role.secret) else { return stored };
 
-        if in_use.iter().all(|(ca, _)| !stored.trusted().contains(ca)) {
+        if in_use.iter().all(|(ca, _)| !stored.trust_bundle().contains(ca)) {
             let is_older = stored.current.info.not_before < info.not_before && self.now < info.not_after;
             let replacement =
                 if is_older { "an older copy; the CA that was in use stays trusted" } else { "another CA" };
-            renewal.notices.push(format!("Secret {secret} was replaced by {replacement}: {REPLACED}"));
+            renewal
+                .notices
+                .push(format!("Secret {secret} was replaced by {replacement}: {CA_REPLACED_NOTICE}"));
             stored.old.push_str(if is_older { pem } else { "" });
         } else if in_use.iter().all(|(ca, _)| *ca == stored.current.certificate) {
             let all = split_bundle(&stored.old).map(|(ca, _)| ca);
@@ -224,8 +226,8 @@ impl RenewalInputs<'_> {
             Some(other) => (&provided, other),
             None => return Ok(provided),
         };
-        let cluster_bundle = cluster_ca.trusted();
-        let clients_bundle = clients_ca.trusted() + &clients_ca.parents;
+        let cluster_bundle = cluster_ca.trust_bundle();
+        let clients_bundle = clients_ca.trust_bundle() + &clients_ca.parents;
         if split_bundle(&cluster_bundle).any(|(_, one)| {
             split_bundle(&clients_bundle).any(|(_, other)| other.public_key == one.public_key)
         }) {

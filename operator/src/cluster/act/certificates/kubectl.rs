@@ -78,7 +78,7 @@ async fn write_responses(
     let ca = secrets.iter().find(|secret| secret.name_any() == names::cluster_ca_secret(&key.name));
     let Some(ca) = ca.and_then(CertificateAuthority::read) else { return Ok(()) };
 
-    let mut data = BTreeMap::from([(names::CA_FILE.to_owned(), ca.trusted())]);
+    let mut data = BTreeMap::from([(names::CA_FILE.to_owned(), ca.trust_bundle())]);
     for request in requests {
         let certificate =
             issued_certificates.remove(request.id).map_or_else(|| sign(request, &ca, &key.name), Ok)?;
@@ -133,7 +133,7 @@ mod tests {
         let mut cluster = fixtures::cluster(|_| {});
         let observed = Observed::default();
         let context = store.context(Vec::new());
-        apply::foundation(&fixtures::validated(&cluster, &observed).unwrap(), &observed, None, &context)
+        apply::prerequisites(&fixtures::validated(&cluster, &observed).unwrap(), &observed, None, &context)
             .await
             .unwrap();
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();

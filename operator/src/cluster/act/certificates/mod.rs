@@ -92,15 +92,8 @@ pub async fn reconcile(
     let existing = &*existing;
     let user_provided = &*user_provided;
     let now = clock::now();
-    let inputs = RenewalInputs {
-        cluster,
-        addresses,
-        observed,
-        present: existing,
-        provided: user_provided,
-        nodes_up_to_date: false,
-        now,
-    };
+    let inputs =
+        RenewalInputs { cluster, addresses, observed, existing, user_provided, nodes_up_to_date: false, now };
     let mut renewal = renew_and_write(&inputs, context).await?;
     let revocations =
         revocation::distribute(&cluster.key(), (existing, &renewal.secrets), observed, context).await?;
@@ -148,7 +141,7 @@ async fn renew_and_write(inputs: &RenewalInputs<'_>, context: &Context) -> Resul
         error => WriteError::Certificate(error.to_string()),
     })?;
 
-    let RenewalInputs { cluster, present: existing, .. } = inputs;
+    let RenewalInputs { cluster, existing, .. } = inputs;
     let is_ca = |secret: &Secret| is_ca_secret(&cluster.name, secret);
     let (ca_secrets, others): (Vec<_>, Vec<_>) = renewal.secrets.iter().cloned().partition(is_ca);
     for secret in &ca_secrets {
@@ -179,7 +172,7 @@ async fn write_ca_secret(
     }
 
     let applied_secrets =
-        context.writer.apply(namespace, std::slice::from_ref(secret), inputs.present).await?;
+        context.writer.apply(namespace, std::slice::from_ref(secret), inputs.existing).await?;
 
     // Server-side apply keeps keys of other field managers. In a restored Secret that would keep a previous
     // CA trusted, or repeat a rotation step forever.

@@ -24,21 +24,22 @@ const CHAIN: &str = "ssl.keystore.certificate.chain";
 pub(super) enum SecretUsage {
     Certificate,
     ClientCas,
-    ProviderCas,
-    ProviderLogin,
+    OAuthTruststore,
+    OAuthClientCredentials,
 }
 
 impl SecretUsage {
     /// The Secrets that a listener references, each with its purpose.
     pub(super) fn for_listener(listener: &Listener) -> impl Iterator<Item = (Self, &String)> {
         let authentication = listener.authentication.as_ref();
-        let trust = if listener.requires_client_certificates() { Self::ClientCas } else { Self::ProviderCas };
+        let trust =
+            if listener.requires_client_certificates() { Self::ClientCas } else { Self::OAuthTruststore };
 
         let references = [
             (Self::Certificate, listener.certificate_secret.as_ref()),
             (trust, authentication.and_then(|auth| auth.trust_secret.as_ref())),
             (
-                Self::ProviderLogin,
+                Self::OAuthClientCredentials,
                 authentication.and_then(|auth| auth.oauth.as_ref()?.client_secret.as_ref()),
             ),
         ];
@@ -50,8 +51,8 @@ impl SecretUsage {
         match self {
             Self::Certificate => ("certificateSecret", "ssl.keystore."),
             Self::ClientCas => ("authentication.trustSecret", "ssl.truststore."),
-            Self::ProviderCas => ("authentication.trustSecret", "ottla.oauthbearer.truststore."),
-            Self::ProviderLogin => {
+            Self::OAuthTruststore => ("authentication.trustSecret", "ottla.oauthbearer.truststore."),
+            Self::OAuthClientCredentials => {
                 ("authentication.oauth.clientSecret", "ottla.oauthbearer.introspection.client.")
             }
         }
@@ -157,10 +158,10 @@ impl RenewalInputs<'_> {
                 vec![no_file, ("key", signed.key), ("certificate.chain", signed.certificate)]
             }
             SecretUsage::ClientCas => {
-                vec![no_file, ("certificates", clients_ca.trusted() + &user_provided::trusted(secret)?)]
+                vec![no_file, ("certificates", clients_ca.trust_bundle() + &user_provided::trusted(secret)?)]
             }
-            SecretUsage::ProviderCas => vec![("certificates", user_provided::trusted(secret)?)],
-            SecretUsage::ProviderLogin => {
+            SecretUsage::OAuthTruststore => vec![("certificates", user_provided::trusted(secret)?)],
+            SecretUsage::OAuthClientCredentials => {
                 let part = |key| user_provided::required_text(secret, key).map(str::to_owned);
                 vec![("id", part("username")?), ("secret", part("password")?)]
             }

@@ -36,9 +36,9 @@ pub struct RenewalInputs<'a> {
     /// Provides the pods' addresses.
     pub observed: &'a Observed,
     /// The cluster's existing Secrets.
-    pub present: &'a [Secret],
+    pub existing: &'a [Secret],
     /// The user-provided Secrets that the spec references, except missing ones.
-    pub provided: &'a [Secret],
+    pub user_provided: &'a [Secret],
     /// All nodes have reported that they have loaded the CAs and certificates in their Secrets.
     pub nodes_up_to_date: bool,
     /// The current time.
@@ -107,7 +107,7 @@ impl RenewalInputs<'_> {
         let anchors: BTreeSet<_> =
             files.iter().flat_map(|file| self.trust_anchors(file, &mut renewal)).collect();
         let trust = self.trust_secret_data(
-            cluster_ca.trusted() + &cluster_ca.parents + &String::from_iter(anchors),
+            cluster_ca.trust_bundle() + &cluster_ca.parents + &String::from_iter(anchors),
             generators,
         )?;
         renewal.secrets.extend(self.secret_if_changed(
@@ -122,7 +122,7 @@ impl RenewalInputs<'_> {
             let signed =
                 self.ensure_certificate(&secret, self.node_certificate_spec(node), &cluster_ca, generators)?;
             let (data, file_fingerprint) =
-                node_secret_data(&signed, &file, &cluster_ca, &clients_ca.trusted());
+                node_secret_data(&signed, &file, &cluster_ca, &clients_ca.trust_bundle());
             renewal.secrets.extend(self.secret_if_changed(
                 &secret,
                 names::node_labels(name, &node.pool, node.id),
@@ -220,11 +220,11 @@ impl RenewalInputs<'_> {
     }
 
     pub(super) fn provided_secret(&self, name: &str) -> Result<&Secret, UnusableSecret> {
-        self.provided.iter().find(|secret| secret.name_any() == name).ok_or(UnusableSecret::Missing)
+        self.user_provided.iter().find(|secret| secret.name_any() == name).ok_or(UnusableSecret::Missing)
     }
 
     pub(super) fn find(&self, name: &str) -> Option<&Secret> {
-        self.present.iter().find(|secret| secret.name_any() == name)
+        self.existing.iter().find(|secret| secret.name_any() == name)
     }
 
     /// Builds a Secret with this data, or returns `None` if the existing Secret already has it. Ignores keys
@@ -300,7 +300,7 @@ pub(super) fn tls_secret_data(signed: &CertificateWithKey, authority: &Certifica
     let parts = [
         (names::CERTIFICATE_FILE, bytes(&signed.certificate)),
         (names::KEY_FILE, bytes(&signed.key)),
-        (names::CA_FILE, bytes(&authority.trusted())),
+        (names::CA_FILE, bytes(&authority.trust_bundle())),
     ];
     parts.map(|(key, value)| (key.to_owned(), value)).into()
 }

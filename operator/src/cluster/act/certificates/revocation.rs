@@ -26,13 +26,13 @@ use std::collections::BTreeSet;
 
 /// The revocation list that was written to the nodes' Secrets.
 #[derive(Debug, Default)]
-pub struct Distributed {
+pub struct DistributedRevocations {
     list: RevocationList,
     /// The list in the CA's Secret had to be corrected, which a concurrent write may have prevented.
     is_corrected: bool,
 }
 
-fn is_of_node(secret: &&Secret) -> bool {
+fn is_node_secret(secret: &&Secret) -> bool {
     names::pool_and_id(*secret).is_some()
 }
 
@@ -47,7 +47,7 @@ fn merged(ca: Option<&Secret>, existing: &[Secret], now: Timestamp) -> Revocatio
     };
 
     let mut list = RevocationList { subjects: pruned(ca), ..RevocationList::default() };
-    for secret in existing.iter().filter(is_of_node) {
+    for secret in existing.iter().filter(is_node_secret) {
         revocation::extend(&mut list, pruned(Some(secret)));
     }
     list
@@ -63,9 +63,9 @@ pub async fn distribute(
     (existing, updated): (&[Secret], &[Secret]),
     observed: &Observed,
     context: &Context,
-) -> Result<Distributed, WriteError> {
+) -> Result<DistributedRevocations, WriteError> {
     if existing.iter().all(|secret| text(secret, REVOCATION_FILE).is_none()) {
-        return Ok(Distributed::default());
+        return Ok(DistributedRevocations::default());
     }
 
     let namespace = &cluster.namespace;
@@ -75,8 +75,8 @@ pub async fn distribute(
     let mut list = merged(ca, existing, clock::now());
     let correction = ca.and_then(|ca| revocation::patch(ca, &list));
 
-    let mut nodes: Vec<_> = existing.iter().chain(updated).filter(is_of_node).collect();
-    let leaving = leaving(cluster, &nodes, observed, context).await?;
+    let mut nodes: Vec<_> = existing.iter().chain(updated).filter(is_node_secret).collect();
+    let leaving = read_removed_node_secrets(cluster, &nodes, observed, context).await?;
     nodes.extend(&leaving);
     let bundles: BTreeSet<_> =
         nodes.iter().filter_map(|secret| text(secret, names::CLIENTS_CA_FILE)).collect();
@@ -102,11 +102,11 @@ pub async fn distribute(
     if let Some(patch) = &correction {
         writer.patch_if_exists::<Secret>(namespace, &ca_name, patch).await?;
     }
-    Ok(Distributed { list, is_corrected: correction.is_some() || ca.is_none() })
+    Ok(DistributedRevocations { list, is_corrected: correction.is_some() || ca.is_none() })
 }
 
 /// The Secrets of nodes that have left the spec. They serve clients until their partitions have moved.
-async fn leaving(
+async fn read_removed_node_secrets(
     cluster: &ClusterKey,
     known: &[&Secret],
     observed: &Observed,
@@ -119,7 +119,7 @@ async fn leaving(
     Ok(secrets)
 }
 
-impl Distributed {
+impl DistributedRevocations {
     /// Adds warnings about revocations that are not enforced. Returns whether to check again soon.
     pub(super) fn report(
         &self,

@@ -52,7 +52,8 @@ pub fn identity(secrets: &[Secret], cluster: &str, now: Timestamp) -> Option<Ide
 
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
     let signed = operator_certificate_spec().issue(&authority, now, &key).ok()?;
-    Identity::read(signed.certificate.as_bytes(), signed.key.as_bytes(), authority.trusted().as_bytes()).ok()
+    Identity::read(signed.certificate.as_bytes(), signed.key.as_bytes(), authority.trust_bundle().as_bytes())
+        .ok()
 }
 
 /// Renews the certificates that are due, with their names and the nodes' security settings unchanged, and
@@ -95,7 +96,7 @@ pub async fn renew(
 fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Option<Data> {
     let read_valid_ca = |name: String| {
         all.iter()
-            .find(|secret| secret.name_any() == name && CertificateAuthority::damage(secret).is_none())
+            .find(|secret| secret.name_any() == name && CertificateAuthority::corruption(secret).is_none())
             .and_then(CertificateAuthority::read)
     };
     let info = CertificateInfo::read(text(secret, names::CERTIFICATE_FILE)?)
@@ -126,7 +127,7 @@ fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Op
     };
 
     // A damaged clients CA must not let the nodes' certificates expire.
-    let clients_bundle = read_valid_ca(names::clients_ca_secret(cluster)).map(|ca| ca.trusted());
+    let clients_bundle = read_valid_ca(names::clients_ca_secret(cluster)).map(|ca| ca.trust_bundle());
     let clients_bundle =
         clients_bundle.or_else(|| text(secret, names::CLIENTS_CA_FILE).map(str::to_owned))?;
     Some(node_secret_data(&signed, &SecurityFile::read(file), &cluster_ca, &clients_bundle).0)

@@ -42,7 +42,7 @@ pub(super) async fn reconcile(
         warnings.extend(
             Box::pin(services::maintain(cluster, adoption, &observed.inherited, &context.writer)).await?,
         );
-        warnings.extend(warn_if_refused(Box::pin(update_trust(cluster, adoption, context)).await)?);
+        warnings.extend(warn_if_rejected(Box::pin(update_trust(cluster, adoption, context)).await)?);
     }
     warnings.extend(Box::pin(apply_aliases(cluster, observed, addresses, context)).await?);
     Ok(warnings)
@@ -50,7 +50,7 @@ pub(super) async fn reconcile(
 
 /// Turns a rejected write into a warning, so that a quota or node port conflict does not stop the
 /// reconciliation.
-fn warn_if_refused(result: Result<(), WriteError>) -> Result<Option<String>, WriteError> {
+fn warn_if_rejected(result: Result<(), WriteError>) -> Result<Option<String>, WriteError> {
     let Err(error) = result else { return Ok(None) };
     match error.rejection_message() {
         Some(why) => Ok(Some(format!("spec.adoption: cannot maintain what the old clients use: {why}"))),
@@ -58,7 +58,7 @@ fn warn_if_refused(result: Result<(), WriteError>) -> Result<Option<String>, Wri
     }
 }
 
-fn is_handed_over(object: &impl ResourceExt, cluster: &ValidatedCluster) -> bool {
+fn is_adopted_by(object: &impl ResourceExt, cluster: &ValidatedCluster) -> bool {
     object.annotations().get(names::ADOPTED_BY) == Some(&cluster.name)
 }
 
@@ -79,7 +79,7 @@ async fn apply_aliases(
             .inherited
             .services
             .iter()
-            .any(|service| service.name_any() == *name && is_handed_over(service, cluster))
+            .any(|service| service.name_any() == *name && is_adopted_by(service, cluster))
         {
             continue;
         }
@@ -87,7 +87,7 @@ async fn apply_aliases(
         let service = Api::<Service>::namespaced(client.clone(), namespace).get_metadata_opt(name).await;
         if !service
             .map_err(|error| failed::<Service>(name, error))?
-            .is_some_and(|service| is_handed_over(&service, cluster))
+            .is_some_and(|service| is_adopted_by(&service, cluster))
         {
             missing.insert(name);
         }
@@ -161,7 +161,7 @@ async fn update_trust(
         };
         return context.writer.apply_new(&cluster.namespace, &Secret { metadata, ..trust_secret }).await;
     };
-    if !is_handed_over(&strimzi_secret, cluster) {
+    if !is_adopted_by(&strimzi_secret, cluster) {
         return Ok(());
     }
 

@@ -4,7 +4,7 @@
 //! They get the cluster's labels, so that the operator watches them and Helm no longer manages them. They get
 //! no owner reference: like the PVCs, they must survive if the KafkaCluster is recreated.
 
-use super::{is_handed_over, warn_if_refused};
+use super::{is_adopted_by, warn_if_rejected};
 use crate::{
     cluster::{build, observe::InheritedServices, spec::ValidatedCluster},
     write::{WriteError, Writer, failed},
@@ -20,7 +20,8 @@ use std::collections::BTreeMap;
 
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// Prefixes of the annotations that do not belong on a new object.
-const NOT_COPIED: [&str; 3] = ["kubectl.kubernetes.io/", "meta.helm.sh/", "ottla.dev/adoption-write"];
+const SKIPPED_ANNOTATION_PREFIXES: [&str; 3] =
+    ["kubectl.kubernetes.io/", "meta.helm.sh/", "ottla.dev/adoption-write"];
 
 type ServicesByName = BTreeMap<String, Service>;
 
@@ -31,13 +32,13 @@ pub(super) async fn maintain(
     observed: &InheritedServices,
     writer: &Writer,
 ) -> Result<Vec<String>, WriteError> {
-    let mut copies = read_record(observed);
+    let mut copies = read_copies(observed);
     let live = read_live(cluster, adoption, observed, &copies, writer).await?;
 
     let mut warnings = Vec::new();
     let mut patches = Vec::new();
     for (name, service) in &live {
-        if is_handed_over(service, cluster) {
+        if is_adopted_by(service, cluster) {
             let copy = updated_copy(&cluster.name, service, copies.get(name));
             patches.extend(repair(service, &copy).map(|patch| (name, patch)));
             copies.insert(name.clone(), copy);
@@ -56,24 +57,24 @@ pub(super) async fn maintain(
     }
 
     // Save the copies first, because patching replaces the old labels by which a Service is recognized.
-    warnings.extend(warn_if_refused(write_record(cluster, observed, &copies, writer).await)?);
+    warnings.extend(warn_if_rejected(write_copies(cluster, observed, &copies, writer).await)?);
     for (name, patch) in patches {
         let result = writer.patch_if_exists::<Service>(&cluster.namespace, name, &patch).await;
-        warnings.extend(warn_if_refused(result)?);
+        warnings.extend(warn_if_rejected(result)?);
     }
     for (name, copy) in &copies {
         if !live.contains_key(name) {
             tracing::warn!(cluster = cluster.name, service = name, "re-creating a deleted inherited Service");
             let service = updated_copy(&cluster.name, copy, None);
-            warnings.extend(warn_if_refused(writer.apply_new(&cluster.namespace, &service).await)?);
+            warnings.extend(warn_if_rejected(writer.apply_new(&cluster.namespace, &service).await)?);
         }
     }
     Ok(warnings)
 }
 
 /// Reads the saved copies. An unparsable copy is skipped, and later recreated from its Service.
-fn read_record(observed: &InheritedServices) -> ServicesByName {
-    let texts = observed.record.iter().flat_map(|map| &map.data).flat_map(BTreeMap::values);
+fn read_copies(observed: &InheritedServices) -> ServicesByName {
+    let texts = observed.config_map.iter().flat_map(|map| &map.data).flat_map(BTreeMap::values);
     by_name(texts.filter_map(|text| serde_json::from_str(text).ok()))
 }
 
@@ -81,23 +82,23 @@ fn by_name(services: impl IntoIterator<Item = Service>) -> ServicesByName {
     services.into_iter().map(|service| (service.name_any(), service)).collect()
 }
 
-async fn write_record(
+async fn write_copies(
     cluster: &ValidatedCluster,
     observed: &InheritedServices,
     copies: &ServicesByName,
     writer: &Writer,
 ) -> Result<(), WriteError> {
-    if read_record(observed) == *copies {
+    if read_copies(observed) == *copies {
         return Ok(());
     }
 
-    let name = InheritedServices::record_name(&cluster.name);
+    let name = InheritedServices::config_map_name(&cluster.name);
     let config_map = ConfigMap {
         metadata: build::metadata(cluster, name, names::labels(&cluster.name)),
         data: Some(copies.iter().map(|(name, service)| (name.clone(), json!(service).to_string())).collect()),
         ..ConfigMap::default()
     };
-    writer.apply(&cluster.namespace, &[config_map], observed.record.as_slice()).await.map(drop)
+    writer.apply(&cluster.namespace, &[config_map], observed.config_map.as_slice()).await.map(drop)
 }
 
 /// The Services that are inherited or have the name of a copy.
@@ -126,7 +127,7 @@ async fn read_live(
         adoption.nodes.iter().filter_map(|node| all.get(&node.subdomain)).map(origin).collect();
     all.retain(|name, service| {
         copies.contains_key(name)
-            || (is_handed_over(&*service, cluster) && source_labels.contains(&origin(service)))
+            || (is_adopted_by(&*service, cluster) && source_labels.contains(&origin(service)))
     });
     live.extend(all);
     Ok(live)
@@ -157,7 +158,7 @@ fn updated_copy(cluster: &str, live: &Service, previous: Option<&Service>) -> Se
     labels.insert(names::CLUSTER.to_owned(), cluster.to_owned());
     labels.insert(MANAGED_BY.to_owned(), names::FIELD_MANAGER.to_owned());
     let mut annotations = live.annotations().clone();
-    annotations.retain(|key, _| !NOT_COPIED.iter().any(|prefix| key.starts_with(prefix)));
+    annotations.retain(|key, _| !SKIPPED_ANNOTATION_PREFIXES.iter().any(|prefix| key.starts_with(prefix)));
 
     let metadata = ObjectMeta {
         name: live.metadata.name.clone(),

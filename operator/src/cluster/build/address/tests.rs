@@ -24,7 +24,7 @@ fn fixture(listener: Value) -> Fixture {
     });
     let cluster = validated(&resource, &Observed::default()).unwrap();
 
-    let mut services = super::super::foundation(&cluster, &Observed::default()).services;
+    let mut services = super::super::prerequisites(&cluster, &Observed::default()).services;
     for (index, service) in (1..).zip(&mut services) {
         let spec = service.spec.as_mut().unwrap();
         spec.cluster_ip = Some(format!("10.96.0.{index}"));
@@ -154,7 +154,7 @@ fn unassigned_addresses_are_reported_as_pending_and_not_advertised() {
     }
 
     let mut headless =
-        super::super::foundation(&fixture(listener("internal")).cluster, &Observed::default()).services;
+        super::super::prerequisites(&fixture(listener("internal")).cluster, &Observed::default()).services;
     headless[0].spec.as_mut().unwrap().cluster_ip = Some("None".to_owned());
     assert_eq!(Addresses::of(&headless[..1], None).cluster_ip("demo-main-0"), None);
 }

@@ -69,7 +69,7 @@ impl Workload {
             let existing_set = deployed_set(&rendered.config_map.name_any(), observed)?;
 
             let is_current = |annotations: &&BTreeMap<String, String>| {
-                annotations.get(names::SERVED) == existing_set.annotations().get(names::TEMPLATE)
+                annotations.get(names::LAST_READY_TEMPLATE) == existing_set.annotations().get(names::TEMPLATE)
             };
             let revision_annotations = match repairs.get(&rendered.id)? {
                 RepairSource::Deployed => revision_annotations.filter(is_current),
@@ -82,7 +82,7 @@ impl Workload {
                 .or_else(|| LastServed::of(existing_set, &BTreeMap::new()))?;
             let mut set = revision.stateful_set(&rendered.config_map.metadata);
             update_format_container(&mut set.spec.as_mut()?.template, cluster, node);
-            let raw_json = revision.newer().map(|newer| unknown_fields::merged_json(&set, newer));
+            let raw_json = revision.unknown_fields().map(|newer| unknown_fields::merged_json(&set, newer));
             Some((set, raw_json))
         };
 
@@ -121,7 +121,7 @@ fn deployed_config(
             || (deployed_digest.is_some() && recorded_revision == deployed_digest)
     };
     let recorded_revision = last_served_annotations(node, observed)
-        .filter(|annotations| is_usable(annotations.get(names::SERVED)));
+        .filter(|annotations| is_usable(annotations.get(names::LAST_READY_TEMPLATE)));
     if let Some(revision) = recorded_revision.and_then(LastServed::from_annotations) {
         return Some(revision.config().clone());
     }
@@ -175,7 +175,7 @@ fn update_format_container(template: &mut PodTemplateSpec, cluster: &ValidatedCl
     };
 
     let annotations = template.metadata.get_or_insert_default().annotations.get_or_insert_default();
-    annotations.insert(names::FORMATS.to_owned(), ids);
+    annotations.insert(names::DIRECTORIES_TO_FORMAT.to_owned(), ids);
 
     let Some(spec) = &mut template.spec else { return };
     let broker = spec.containers.iter().find(|container| container.name == names::BROKER_CONTAINER);
@@ -203,14 +203,14 @@ pub fn next_last_served_annotations(
     observed: &Observed,
 ) -> Option<BTreeMap<String, String>> {
     let name = rendered.config_map.name_any();
-    let set = last_served::named(&observed.stateful_sets, &name);
-    let map = last_served::named(&observed.config_maps, &name);
+    let set = last_served::find_by_name(&observed.stateful_sets, &name);
+    let map = last_served::find_by_name(&observed.config_maps, &name);
     let deployed_digest = set.and_then(|set| set.annotations().get(names::TEMPLATE));
     let recorded = last_served::newest(set, map);
     let is_current = deployed_digest.is_some()
-        && recorded.and_then(|annotations| annotations.get(names::SERVED)) == deployed_digest;
+        && recorded.and_then(|annotations| annotations.get(names::LAST_READY_TEMPLATE)) == deployed_digest;
 
-    let pod = last_served::named(&observed.pods, &names::pod(&name)).filter(|pod| is_ready(pod));
+    let pod = last_served::find_by_name(&observed.pods, &names::pod(&name)).filter(|pod| is_ready(pod));
     let is_serving = deployed_digest.is_some()
         && pod.is_some_and(|pod| pod.annotations().get(names::TEMPLATE) == deployed_digest);
     if is_current || !is_serving {
@@ -222,10 +222,11 @@ pub fn next_last_served_annotations(
             true => (rendered.config_map.data.as_ref(), rendered.unknown_fields.clone()),
             false => (map.and_then(|map| map.data.as_ref()), None),
         };
-    let revision = LastServed::of(set?, config?)?.with_newer(extra_fields);
+    let revision = LastServed::of(set?, config?)?.with_unknown_fields(extra_fields);
 
     let text = serde_json::to_string(&revision).ok()?;
-    let entries = [(names::SERVED, deployed_digest?.clone()), (names::FORMER, text)];
+    let entries =
+        [(names::LAST_READY_TEMPLATE, deployed_digest?.clone()), (names::LAST_READY_REVISION, text)];
     let is_short = entries.iter().all(|(_, text)| text.len() <= last_served::MAX_SNAPSHOT_BYTES);
     is_short.then(|| entries.map(|(key, value)| (key.to_owned(), value)).into())
 }

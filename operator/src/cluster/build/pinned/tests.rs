@@ -2,7 +2,7 @@ use super::*;
 use crate::{
     cluster::build::{
         address::Addresses,
-        tests::{built, config_maps, dedicated_controllers, stateful_sets},
+        tests::{build_objects, config_maps, dedicated_controllers, stateful_sets},
         workload,
     },
     fixtures::{cluster, observed_running, validated},
@@ -80,7 +80,7 @@ fn formats_a_volume_with_the_deployed_image() {
     let template = set.spec.unwrap().template;
     let first = cluster.nodes[0].volumes[0].directory.id.to_string();
     assert_eq!(
-        template.metadata.unwrap().annotations.unwrap()[names::FORMATS],
+        template.metadata.unwrap().annotations.unwrap()[names::DIRECTORIES_TO_FORMAT],
         first,
         "it has no other volume yet"
     );
@@ -95,7 +95,7 @@ fn formats_a_volume_with_the_deployed_image() {
 
 #[test]
 fn a_node_awaiting_rollout_keeps_its_config_but_gets_new_addresses() {
-    let (_, before) = built(|_| {});
+    let (_, before) = build_objects(|_| {});
     let observed = Observed { config_maps: config_maps(&before), ..Observed::default() };
     let after =
         validated(&cluster(|s| s["config"]["num.partitions"] = json!(3)), &Observed::default()).unwrap();
@@ -121,9 +121,9 @@ fn a_node_awaiting_rollout_keeps_its_config_but_gets_new_addresses() {
 
 #[test]
 fn a_node_awaiting_rollout_gets_current_controllers_but_no_addresses_for_other_roles() {
-    let (_, before) = built(|_| {});
+    let (_, before) = build_objects(|_| {});
     let observed = Observed { config_maps: config_maps(&before), ..Observed::default() };
-    let (_, after) = built(|s| {
+    let (_, after) = build_objects(|s| {
         dedicated_controllers(s);
         s["nodePools"][0]["name"] = json!("quorum");
         s["nodePools"][1]["name"] = json!("main");

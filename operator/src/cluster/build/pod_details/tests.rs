@@ -1,6 +1,6 @@
 use crate::{
     cluster::{
-        build::{address::Addresses, foundation, workload},
+        build::{address::Addresses, prerequisites, workload},
         observe::Observed,
     },
     fixtures::{cluster, validated},
@@ -204,7 +204,7 @@ fn service_and_pvc_metadata_is_applied_without_changing_pods() {
         s["nodePools"][0]["storage"]["metadata"] = metadata.clone();
     };
     let desired = validated(&cluster(change), &Observed::default()).unwrap();
-    let objects = foundation(&desired, &Observed::default());
+    let objects = prerequisites(&desired, &Observed::default());
 
     let has_label =
         |labels: &std::collections::BTreeMap<String, String>| labels.get("team").is_some_and(|v| v == "shop");

@@ -115,7 +115,7 @@ fn variables_from_env_from_cannot_make_a_secured_listener_permissive() {
         let container = json!({"name": "broker", "envFrom": [{"configMapRef": {"name": "extra"}}]});
         spec["nodePools"][0]["podOverrides"] = json!({"spec": {"containers": [container]}});
     });
-    cluster.protections.insert(protections::AUTHORIZATION.to_owned(), Stage::Enforced);
+    cluster.security_stages.insert(protections::AUTHORIZATION.to_owned(), Stage::Enforced);
 
     let file = SecurityFile::of(&cluster, &cluster.nodes[0]).to_string();
     assert!(!file.contains("allow.everyone"), "a variable may set it: {file}");

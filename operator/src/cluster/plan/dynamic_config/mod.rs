@@ -54,7 +54,7 @@ impl DesiredConfig {
     }
 
     /// The property and logger names that the spec manages, for `status.live`.
-    pub fn record(&self) -> LiveStatus {
+    pub fn managed_keys(&self) -> LiveStatus {
         let keys: BTreeSet<_> =
             self.per_broker.values().chain([&self.cluster_wide]).flat_map(Values::keys).collect();
         LiveStatus {
@@ -77,7 +77,7 @@ impl CurrentConfig {
 }
 
 /// The union of two sets of managed keys.
-pub fn merge_records(left: &LiveStatus, right: &LiveStatus) -> LiveStatus {
+pub fn merge_managed_keys(left: &LiveStatus, right: &LiveStatus) -> LiveStatus {
     let union = |left: &[String], right: &[String]| {
         left.iter().chain(right).collect::<BTreeSet<_>>().into_iter().cloned().collect()
     };

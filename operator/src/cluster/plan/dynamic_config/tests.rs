@@ -6,7 +6,7 @@ fn values(pairs: &[(&str, &str)]) -> Values {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-fn record(config: &[&str], loggers: &[&str]) -> LiveStatus {
+fn live_status(config: &[&str], loggers: &[&str]) -> LiveStatus {
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
     LiveStatus { config: names(config), loggers: names(loggers) }
 }
@@ -21,7 +21,7 @@ fn brokers(defaults: &[(&str, &str)], overrides: &[(&str, &str)]) -> BTreeMap<No
     BTreeMap::from([(NodeId(0), current_config(&[])), (NodeId(1), current_config(overrides))])
 }
 
-fn wanted(defaults: &[(&str, &str)], per_broker: &[(&str, &str)]) -> DesiredConfig {
+fn desired_config(defaults: &[(&str, &str)], per_broker: &[(&str, &str)]) -> DesiredConfig {
     let per_broker = BTreeMap::from([(NodeId(0), Values::new()), (NodeId(1), values(per_broker))]);
     DesiredConfig { cluster_wide: values(defaults), per_broker, loggers: Values::new() }
 }
@@ -32,35 +32,35 @@ fn descriptions(changes: &Changes) -> Vec<String> {
 
 #[test]
 fn sets_changed_properties_and_resets_removed_ones() {
-    let managed_keys = record(&["log.retention.ms", "log.roll.ms", "num.io.threads"], &[]);
+    let managed_keys = live_status(&["log.retention.ms", "log.roll.ms", "num.io.threads"], &[]);
     for (name, desired, current, expected) in [
         (
             "nothing is set yet",
-            wanted(&[("log.retention.ms", "5")], &[("num.io.threads", "4")]),
+            desired_config(&[("log.retention.ms", "5")], &[("num.io.threads", "4")]),
             brokers(&[], &[]),
             vec!["all brokers: log.retention.ms=5", "broker 1: num.io.threads=4"],
         ),
         (
             "up to date, with an unmanaged property",
-            wanted(&[("log.retention.ms", "5")], &[("num.io.threads", "4")]),
+            desired_config(&[("log.retention.ms", "5")], &[("num.io.threads", "4")]),
             brokers(&[("log.retention.ms", "5"), ("log.segment.bytes", "7")], &[("num.io.threads", "4")]),
             vec![],
         ),
         (
             "changed by hand",
-            wanted(&[("log.retention.ms", "5")], &[]),
+            desired_config(&[("log.retention.ms", "5")], &[]),
             brokers(&[("log.retention.ms", "6")], &[]),
             vec!["all brokers: log.retention.ms=5"],
         ),
         (
             "a manual override hides the cluster-wide default",
-            wanted(&[("log.retention.ms", "5")], &[]),
+            desired_config(&[("log.retention.ms", "5")], &[]),
             brokers(&[("log.retention.ms", "5")], &[("log.retention.ms", "6")]),
             vec!["broker 1: log.retention.ms reset to its default"],
         ),
         (
             "removed from the spec",
-            wanted(&[], &[]),
+            desired_config(&[], &[]),
             brokers(&[("log.roll.ms", "5"), ("log.segment.bytes", "7")], &[("num.io.threads", "4")]),
             vec![
                 "all brokers: log.roll.ms reset to its default",
@@ -80,7 +80,7 @@ fn sets_and_resets_log_levels_on_each_node() {
     current.get_mut(&NodeId(1)).unwrap().loggers = values(&[("root", "INFO"), ("ottla_broker.net", "INFO")]);
     let desired =
         DesiredConfig { loggers: values(&[("ottla_broker.net", "DEBUG")]), ..DesiredConfig::default() };
-    let managed_keys = record(&[], &["ottla_broker.api", "ottla_broker.net", "root"]);
+    let managed_keys = live_status(&[], &["ottla_broker.api", "ottla_broker.net", "root"]);
 
     assert_eq!(
         descriptions(&plan(&desired, &managed_keys, &current)),
@@ -90,7 +90,7 @@ fn sets_and_resets_log_levels_on_each_node() {
     let resets = "ottla_broker.api reset to its default, root=INFO";
     let expected = [format!("loggers of node 0: {resets}"), format!("loggers of node 1: {resets}")];
     assert_eq!(descriptions(&logger_resets(&desired, &managed_keys, &current)), expected);
-    assert!(logger_resets(&desired, &desired.record(), &current).is_empty());
+    assert!(logger_resets(&desired, &desired.managed_keys(), &current).is_empty());
 }
 
 #[test]
@@ -115,10 +115,10 @@ fn reads_broker_configuration_from_the_metadata() {
 
 #[test]
 fn records_each_name_once() {
-    let desired = wanted(&[("b", "1"), ("a", "1")], &[("b", "2")]);
-    assert_eq!(desired.record(), record(&["a", "b"], &[]));
+    let desired = desired_config(&[("b", "1"), ("a", "1")], &[("b", "2")]);
+    assert_eq!(desired.managed_keys(), live_status(&["a", "b"], &[]));
     assert_eq!(
-        merge_records(&record(&["b", "c"], &["x"]), &desired.record()),
-        record(&["a", "b", "c"], &["x"])
+        merge_managed_keys(&live_status(&["b", "c"], &["x"]), &desired.managed_keys()),
+        live_status(&["a", "b", "c"], &["x"])
     );
 }

@@ -19,7 +19,7 @@ fn quorum(voters: &[(i32, i64)], observers: &[(i32, i64)]) -> Quorum {
     Quorum { leader: Some(0), voters: all(voters), observers: all(observers) }
 }
 
-fn wanted(ids: &[i32]) -> BTreeSet<i32> {
+fn desired_voters(ids: &[i32]) -> BTreeSet<i32> {
     ids.iter().copied().collect()
 }
 
@@ -40,16 +40,16 @@ fn remove(id: i32) -> QuorumPlan {
 #[test]
 fn does_nothing_if_the_voters_match() {
     assert_eq!(
-        plan(&wanted(&[0, 1, 2]), &quorum(&[(0, 0), (1, 0), (2, 99_999)], &[(5, 0)])),
+        plan(&desired_voters(&[0, 1, 2]), &quorum(&[(0, 0), (1, 0), (2, 99_999)], &[(5, 0)])),
         QuorumPlan::Settled
     );
     let electing = Quorum { leader: None, ..quorum(&[(0, 0)], &[]) };
-    assert_eq!(plan(&wanted(&[0]), &electing), QuorumPlan::Settled);
+    assert_eq!(plan(&desired_voters(&[0]), &electing), QuorumPlan::Settled);
 }
 
 #[test]
 fn scales_from_one_voter_to_three_one_at_a_time() {
-    let all = wanted(&[0, 1, 2]);
+    let all = desired_voters(&[0, 1, 2]);
     assert_eq!(plan(&all, &quorum(&[(0, 0)], &[(1, 100), (2, 100)])), add(1));
     assert_eq!(plan(&all, &quorum(&[(0, 0), (1, 100)], &[(2, 100)])), add(2));
     assert_eq!(plan(&all, &quorum(&[(0, 0), (1, 0), (2, 0)], &[])), QuorumPlan::Settled);
@@ -57,7 +57,7 @@ fn scales_from_one_voter_to_three_one_at_a_time() {
 
 #[test]
 fn skips_a_candidate_that_has_not_caught_up() {
-    let all = wanted(&[0, 1, 2]);
+    let all = desired_voters(&[0, 1, 2]);
     assert_eq!(plan(&all, &quorum(&[(0, 0)], &[(1, 60_000), (2, 0)])), add(2));
     let QuorumPlan::Blocked(reason) = plan(&all, &quorum(&[(0, 0)], &[(1, 60_000)])) else { panic!("waits") };
     assert!(reason.contains("controller 1"), "{reason}");
@@ -67,19 +67,19 @@ fn skips_a_candidate_that_has_not_caught_up() {
 fn adds_no_voter_if_that_would_lose_the_majority() {
     // Four voters need three that are up, but only node 0 and the new one are.
     let current_quorum = quorum(&[(0, 0), (1, 60_000), (2, 60_000)], &[(3, 0)]);
-    assert!(matches!(plan(&wanted(&[0, 1, 2, 3]), &current_quorum), QuorumPlan::Blocked(_)));
+    assert!(matches!(plan(&desired_voters(&[0, 1, 2, 3]), &current_quorum), QuorumPlan::Blocked(_)));
 }
 
 #[test]
 fn removes_the_leader_last() {
-    assert_eq!(plan(&wanted(&[1]), &quorum(&[(0, 0), (1, 0), (2, 0)], &[])), remove(2));
-    assert_eq!(plan(&wanted(&[1]), &quorum(&[(0, 0), (1, 0)], &[])), remove(0));
+    assert_eq!(plan(&desired_voters(&[1]), &quorum(&[(0, 0), (1, 0), (2, 0)], &[])), remove(2));
+    assert_eq!(plan(&desired_voters(&[1]), &quorum(&[(0, 0), (1, 0)], &[])), remove(0));
 }
 
 #[test]
 fn removes_an_unavailable_voter_first() {
     assert_eq!(
-        plan(&wanted(&[0, 1, 2]), &quorum(&[(0, 0), (1, 0), (2, 0), (3, 60_000), (4, 0)], &[])),
+        plan(&desired_voters(&[0, 1, 2]), &quorum(&[(0, 0), (1, 0), (2, 0), (3, 60_000), (4, 0)], &[])),
         remove(3)
     );
 }
@@ -88,23 +88,26 @@ fn removes_an_unavailable_voter_first() {
 fn removes_no_voter_if_that_would_lose_the_majority() {
     let current_quorum = quorum(&[(0, 0), (1, 60_000), (2, 0)], &[]);
     assert!(
-        matches!(plan(&wanted(&[0, 1]), &current_quorum), QuorumPlan::Blocked(_)),
+        matches!(plan(&desired_voters(&[0, 1]), &current_quorum), QuorumPlan::Blocked(_)),
         "1 of 2 is no majority"
     );
-    assert_eq!(plan(&wanted(&[0, 2]), &current_quorum), remove(1));
+    assert_eq!(plan(&desired_voters(&[0, 2]), &current_quorum), remove(1));
 }
 
 #[test]
 fn adds_new_voters_before_removing_old_ones() {
-    assert_eq!(plan(&wanted(&[0, 2]), &quorum(&[(0, 0), (1, 0)], &[(2, 0)])), add(2));
-    assert!(matches!(plan(&wanted(&[0, 2]), &quorum(&[(0, 0), (1, 0)], &[])), QuorumPlan::Blocked(_)));
+    assert_eq!(plan(&desired_voters(&[0, 2]), &quorum(&[(0, 0), (1, 0)], &[(2, 0)])), add(2));
+    assert!(matches!(
+        plan(&desired_voters(&[0, 2]), &quorum(&[(0, 0), (1, 0)], &[])),
+        QuorumPlan::Blocked(_)
+    ));
 }
 
 #[test]
 fn removes_the_old_voter_entry_of_a_node_with_a_new_disk_first() {
     let mut current_quorum = quorum(&[(0, 0), (1, 0), (2, 60_000)], &[]);
     current_quorum.observers.push(replica(2, 77, 100));
-    let all = wanted(&[0, 1, 2]);
+    let all = desired_voters(&[0, 1, 2]);
     assert_eq!(plan(&all, &current_quorum), remove(2));
 
     current_quorum.voters[2] = replica(2, 3, 5_000);
@@ -124,7 +127,7 @@ fn removes_the_old_voter_entry_of_a_node_with_a_new_disk_first() {
 fn static_voters_are_left_alone() {
     let mut current_quorum = quorum(&[(0, 0)], &[(1, 0)]);
     current_quorum.voters[0].directory = Uuid::ZERO;
-    assert!(matches!(plan(&wanted(&[0, 1]), &current_quorum), QuorumPlan::Blocked(_)));
+    assert!(matches!(plan(&desired_voters(&[0, 1]), &current_quorum), QuorumPlan::Blocked(_)));
 }
 
 #[test]

@@ -32,13 +32,13 @@ pub struct ReassignmentInputs<'a> {
     /// The reassignment settings and status of the `KafkaCluster`.
     pub resource: Reassignment,
     /// The brokers in the spec.
-    pub staying: BTreeSet<i32>,
+    pub desired_brokers: BTreeSet<i32>,
     /// The brokers that were removed from the spec.
     pub leaving: BTreeSet<i32>,
     /// The removed brokers that are no longer running.
     pub stopped: BTreeSet<i32>,
     /// The replication factors that `KafkaTopic`s request.
-    pub requested: ReplicationFactors,
+    pub requested_factors: ReplicationFactors,
     /// The desired replication factor of the offsets topic, given enough brokers.
     pub offsets: usize,
     /// The desired replication factor of the transaction state topic.
@@ -60,13 +60,13 @@ pub struct ReassignmentInputs<'a> {
 }
 
 impl<'a> ReassignmentInputs<'a> {
-    /// Collects the inputs. `requested` has the replication factors from the `KafkaTopic`s.
+    /// Collects the inputs. `requested_factors` has the replication factors from the `KafkaTopic`s.
     pub fn new(
         cluster: &ValidatedCluster,
         observed: &Observed,
         restart: &restart::RestartPlan,
         leaving: &[LeavingNode],
-        requested: ReplicationFactors,
+        requested_factors: ReplicationFactors,
         image: &'a MetadataImage,
     ) -> Self {
         let brokers = || leaving.iter().filter(|node| node.is_broker);
@@ -74,12 +74,12 @@ impl<'a> ReassignmentInputs<'a> {
         Self {
             image,
             resource: cluster.reassignment.clone(),
-            requested,
+            requested_factors,
             offsets: properties::offsets_replicas(cluster),
             transactions: properties::transactions_replicas(cluster),
             share_state: properties::share_state_replicas(cluster),
             tiering: properties::tiering_replicas(cluster),
-            staying: cluster.brokers().map(|node| node.id.0).collect(),
+            desired_brokers: cluster.brokers().map(|node| node.id.0).collect(),
             leaving: brokers().map(|node| node.id.0).collect(),
             stopped: stopped.map(|node| node.id.0).collect(),
             unreachable: BTreeMap::new(),
@@ -104,7 +104,7 @@ impl<'a> ReassignmentInputs<'a> {
                 |(topic, desired)| Some((topic.into(), self.internal_topic_factor(topic, desired, brokers)?)),
             );
 
-        let feasible = self.requested.iter().filter(|(topic, size)| self.is_feasible(topic, **size));
+        let feasible = self.requested_factors.iter().filter(|(topic, size)| self.is_feasible(topic, **size));
         feasible.map(|(topic, size)| (topic.clone(), *size)).chain(internal).collect()
     }
 
@@ -117,7 +117,8 @@ impl<'a> ReassignmentInputs<'a> {
             .by_name(topic)
             .into_iter()
             .flat_map(|topic_image| topic_image.partitions.values());
-        size <= self.staying.len() || partitions.all(|partition| target_replica_count(partition) >= size)
+        size <= self.desired_brokers.len()
+            || partitions.all(|partition| target_replica_count(partition) >= size)
     }
 
     /// An internal topic's factor decreases only if there are too few `brokers`, and increases only if
@@ -134,18 +135,18 @@ impl<'a> ReassignmentInputs<'a> {
     pub fn eligible_brokers(&self) -> BTreeSet<i32> {
         let is_eligible = |id: &&i32| {
             let broker = self.image.broker(**id);
-            self.resource.record.cordoned.contains(id)
+            self.resource.status.cordoned.contains(id)
                 || broker.is_none_or(|broker| broker.accepts_partitions())
         };
-        self.staying.iter().filter(is_eligible).copied().collect()
+        self.desired_brokers.iter().filter(is_eligible).copied().collect()
     }
 
     /// The reason why no reassignment may start now.
     pub fn wait_reason(&self) -> Option<String> {
-        let absent = || self.staying.iter().find(|id| self.image.active_broker(**id).is_none());
+        let absent = || self.desired_brokers.iter().find(|id| self.image.active_broker(**id).is_none());
         let unreachable = || {
             let (id, listener) =
-                self.unreachable.iter().find(|(id, _)| self.resource.record.filling.contains(id))?;
+                self.unreachable.iter().find(|(id, _)| self.resource.status.filling.contains(id))?;
             Some(format!("clients cannot reach broker {id} on listener {listener} yet"))
         };
 
@@ -197,7 +198,7 @@ mod tests {
 
         world.remove_broker(2);
         assert_eq!(replicas(&mut world), 3, "it cannot leave yet");
-        world.requested = [("orders".into(), 2)].into();
+        world.requested_factors = [("orders".into(), 2)].into();
         assert_eq!(replicas(&mut world), 2);
     }
 
@@ -225,9 +226,9 @@ mod tests {
 
         let unreachable = [(1, "edge".to_owned())].into();
         let plan = super::super::plan(&ReassignmentInputs { unreachable, ..world.inputs() });
-        assert_eq!((plan.begin.len(), plan.record.filling), (0, vec![1]));
+        assert_eq!((plan.moves_to_start.len(), plan.status.filling), (0, vec![1]));
         assert_eq!(plan.wait_reason.unwrap(), "clients cannot reach broker 1 on listener edge yet");
-        assert_eq!(world.plan().begin.len(), 1);
+        assert_eq!(world.plan().moves_to_start.len(), 1);
     }
 
     #[test]

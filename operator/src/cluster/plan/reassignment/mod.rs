@@ -39,11 +39,11 @@ use std::collections::BTreeSet;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReassignmentPlan {
     /// The status to write before any request is sent.
-    pub record: ReassignmentStatus,
+    pub status: ReassignmentStatus,
     /// Configuration changes to apply before replicas move.
     pub settings: Vec<ConfigUpdate>,
     /// Reassignments to start.
-    pub begin: Vec<Move>,
+    pub moves_to_start: Vec<Move>,
     /// Reassignments to cancel.
     pub cancel: Vec<(Str, i32)>,
     /// Partitions that need a preferred leader election.
@@ -61,16 +61,16 @@ pub struct ReassignmentPlan {
 impl ReassignmentPlan {
     /// A plan that does nothing and keeps the existing status.
     pub fn waiting(resource: &Reassignment, reason: impl Into<String>) -> Self {
-        let status = resource.record.clone();
-        let is_in_progress = !resource.record.is_empty();
+        let status = resource.status.clone();
+        let is_in_progress = !resource.status.is_empty();
         let balance = resource.balance.as_ref().and(resource.balance_status.clone());
-        Self { record: status, wait_reason: Some(reason.into()), is_in_progress, balance, ..Self::default() }
+        Self { status, wait_reason: Some(reason.into()), is_in_progress, balance, ..Self::default() }
     }
 
     /// Whether the plan sends any request to the brokers.
     pub fn has_requests(&self) -> bool {
         !(self.settings.is_empty()
-            && self.begin.is_empty()
+            && self.moves_to_start.is_empty()
             && self.cancel.is_empty()
             && self.elect.is_empty())
     }
@@ -78,24 +78,24 @@ impl ReassignmentPlan {
     /// Whether the operator has set a cordon or throttle on a broker. These must be removed before it is
     /// unregistered.
     pub fn has_settings_on(&self, broker: i32) -> bool {
-        self.record.cordoned.contains(&broker) || self.record.throttled_brokers.contains(&broker)
+        self.status.cordoned.contains(&broker) || self.status.throttled_brokers.contains(&broker)
     }
 
     /// Describes the reassignments for users, or returns `None` if there are none.
     pub fn describe(&self, rebalance: Rebalance) -> Option<String> {
-        if let Some(status) = self.balance.as_ref().filter(|_| self.record.balancing) {
+        if let Some(status) = self.balance.as_ref().filter(|_| self.status.balancing) {
             let error = self.wait_reason.as_ref().map(|why| format!("; waiting: {why}")).unwrap_or_default();
             return Some(format!("balancing the load; {}{error}", status.message));
         }
 
-        let new: Vec<_> = self.record.filling.iter().map(ToString::to_string).collect();
+        let new: Vec<_> = self.status.filling.iter().map(ToString::to_string).collect();
         if new.is_empty() || rebalance == Rebalance::Never {
-            let count = self.record.partitions.len();
+            let count = self.status.partitions.len();
             return (count > 0).then(|| format!("changing the replication factor of {count} partition(s)"));
         }
 
         let new = format!("rebalancing partitions onto new brokers ({})", new.join(", "));
-        Some(match (&self.wait_reason, self.record.partitions.len()) {
+        Some(match (&self.wait_reason, self.status.partitions.len()) {
             (Some(why), _) => format!("{new}; waiting: {why}"),
             (None, 0) => new,
             (None, count) => format!("{new}; {count} partition(s) moving"),
@@ -121,7 +121,7 @@ fn target_replicas(partition: &PartitionImage) -> Vec<i32> {
 /// Plans the reassignments of one reconciliation.
 pub fn plan(inputs: &ReassignmentInputs<'_>) -> ReassignmentPlan {
     let ReassignmentInputs { image, resource, .. } = inputs;
-    let status = &resource.record;
+    let status = &resource.status;
     let is_resized = resize::is_due(image, &inputs.replication_factors(&inputs.leaving));
     if status.is_empty() && inputs.leaving.is_empty() && !is_resized && resource.balance.is_none() {
         return ReassignmentPlan::default();
@@ -137,7 +137,7 @@ pub fn plan(inputs: &ReassignmentInputs<'_>) -> ReassignmentPlan {
     let leaving = if rejection.is_some() { BTreeSet::new() } else { inputs.leaving.clone() };
     let factors = inputs.replication_factors(&leaving);
     let mut filling: BTreeSet<i32> =
-        status.filling.iter().copied().filter(|id| inputs.staying.contains(id)).collect();
+        status.filling.iter().copied().filter(|id| inputs.desired_brokers.contains(id)).collect();
 
     let is_filling = |filling: &BTreeSet<i32>| !filling.is_empty() && resource.rebalance == Rebalance::Auto;
     let is_shrinking_or_resized = is_resized || !inputs.leaving.is_empty();
@@ -153,22 +153,22 @@ pub fn plan(inputs: &ReassignmentInputs<'_>) -> ReassignmentPlan {
     }
 
     let is_filling = is_filling(&filling);
-    let is_scaling = is_filling || is_shrinking_or_resized || !next.begin.is_empty();
+    let is_scaling = is_filling || is_shrinking_or_resized || !next.moves_to_start.is_empty();
     let balance = balance::plan(inputs, &ongoing, !elect.is_empty(), is_scaling);
-    next.begin.extend(balance.begin);
+    next.moves_to_start.extend(balance.moves_to_start);
 
-    let moves = [ongoing.active, next.begin.clone()].concat();
+    let moves = [ongoing.active, next.moves_to_start.clone()].concat();
     let moving_partitions = moves.iter().map(|planned| name(&planned.topic, planned.partition));
     let others = ongoing.obsolete.iter().chain(&elect).map(|(topic, index)| name(topic, *index));
     let mut plan = ReassignmentPlan {
-        record: ReassignmentStatus {
+        status: ReassignmentStatus {
             filling: filling.into_iter().collect(),
             partitions: moving_partitions.chain(others).collect::<BTreeSet<_>>().into_iter().collect(),
             metadata_offset: status.metadata_offset,
             balancing: balance.is_active,
             ..ReassignmentStatus::default()
         },
-        begin: next.begin,
+        moves_to_start: next.moves_to_start,
         cancel: ongoing.obsolete,
         elect,
         rejection,
@@ -178,11 +178,11 @@ pub fn plan(inputs: &ReassignmentInputs<'_>) -> ReassignmentPlan {
     };
 
     plan_settings(inputs, &leaving, &moves, &mut plan);
-    if plan.record.is_empty() {
-        plan.record.metadata_offset = 0;
+    if plan.status.is_empty() {
+        plan.status.metadata_offset = 0;
     }
 
-    let rest = ReassignmentStatus { filling: Vec::new(), ..plan.record.clone() };
+    let rest = ReassignmentStatus { filling: Vec::new(), ..plan.status.clone() };
     plan.is_in_progress = is_filling || !rest.is_empty();
     plan
 }
@@ -190,7 +190,7 @@ pub fn plan(inputs: &ReassignmentInputs<'_>) -> ReassignmentPlan {
 /// The reassignments to start in addition to the ongoing ones.
 #[derive(Default)]
 struct NextMoves {
-    begin: Vec<Move>,
+    moves_to_start: Vec<Move>,
     wait_reason: Option<String>,
     /// The new brokers have received their share.
     is_filled: bool,
@@ -220,7 +220,7 @@ fn plan_next_moves(
 
     let is_idle = moves_to_start.is_empty() && inputs.leaving.is_empty() && are_leaders_elected;
     if !is_idle || filling.is_empty() || inputs.resource.rebalance == Rebalance::Never {
-        return NextMoves { begin: moves_to_start, ..NextMoves::default() };
+        return NextMoves { moves_to_start, ..NextMoves::default() };
     }
     if let Some(other) = &ongoing.external {
         let wait_reason =
@@ -230,7 +230,7 @@ fn plan_next_moves(
 
     let moves_to_start = fill::moves(&mut layout, filling, &mut slots);
     let is_filled = moves_to_start.is_empty() && ongoing.active.is_empty();
-    NextMoves { begin: moves_to_start, wait_reason: None, is_filled }
+    NextMoves { moves_to_start, wait_reason: None, is_filled }
 }
 
 /// Plans the cordons and throttles for these moves.
@@ -241,7 +241,7 @@ fn plan_settings(
     plan: &mut ReassignmentPlan,
 ) {
     let ReassignmentInputs { image, resource, stopped, .. } = inputs;
-    let status = &resource.record;
+    let status = &resource.status;
     let cordoned = leaving.difference(stopped).copied().collect();
     let copying: BTreeSet<i32> = moves
         .iter()
@@ -251,11 +251,11 @@ fn plan_settings(
 
     let ids = |names: &[Str]| names.iter().filter_map(|name| name.parse().ok()).collect();
     let cordons = settings::cordons(image, &cordoned, &status.cordoned);
-    plan.record.cordoned = ids(&cordons.owned);
+    plan.status.cordoned = ids(&cordons.owned);
     let rates = settings::rates(image, &copying, resource.throttle, &status.throttled_brokers);
-    plan.record.throttled_brokers = ids(&rates.owned);
+    plan.status.throttled_brokers = ids(&rates.owned);
     let throttled = settings::throttled(image, moves.iter(), &status.throttled_topics);
-    plan.record.throttled_topics = throttled.owned.iter().map(ToString::to_string).collect();
+    plan.status.throttled_topics = throttled.owned.iter().map(ToString::to_string).collect();
     plan.settings = [cordons.changes, rates.changes, throttled.changes].concat();
 }
 

@@ -2,14 +2,14 @@
 //! crashes and manual reassignments. Invariants are checked after every step and at the end.
 
 use super::{layout::Move, slots::MAX_CONCURRENT_MOVES, world::World, *};
-use crate::fixtures::Dice;
+use crate::fixtures::TestRng;
 use ottla_quorum::image::ConfigResource;
 use std::collections::BTreeMap;
 
 const RACKS: [Option<&str>; 3] = [Some("a"), Some("b"), Some("c")];
 
 /// Creates topics with Kafka's round-robin placement, from a random start broker.
-fn create_topics(world: &mut World, rng: &mut Dice, brokers: usize) {
+fn create_topics(world: &mut World, rng: &mut TestRng, brokers: usize) {
     for topic in 0..=rng.below(12) {
         let start = rng.below(brokers);
         let shift = rng.below(brokers);
@@ -29,10 +29,10 @@ fn create_topics(world: &mut World, rng: &mut Dice, brokers: usize) {
 }
 
 /// Runs one reconciliation, during which the operator may crash.
-fn reconcile(world: &mut World, rng: &mut Dice) -> ReassignmentPlan {
+fn reconcile(world: &mut World, rng: &mut TestRng) -> ReassignmentPlan {
     let plan = world.plan();
     let others: Vec<_> =
-        world.moving().into_iter().filter(|(topic, index)| is_foreign(world, topic, *index)).collect();
+        world.moving().into_iter().filter(|(topic, index)| is_user_move(world, topic, *index)).collect();
     assert!(
         !plan.cancel.iter().any(|partition| others.contains(partition)),
         "canceled a user's reassignment"
@@ -44,18 +44,18 @@ fn reconcile(world: &mut World, rng: &mut Dice) -> ReassignmentPlan {
     }
 
     // The operator wrote the status, and crashed after sending only some of the requests.
-    world.resource.record = plan.record.clone();
+    world.resource.status = plan.status.clone();
     let settings = rng.below(plan.settings.len() + 1);
-    let begun = rng.below(plan.begin.len() + 1);
+    let begun = rng.below(plan.moves_to_start.len() + 1);
     plan.settings.iter().take(settings).for_each(|setting| world.apply_setting(setting));
     if settings == plan.settings.len() {
-        plan.begin.iter().take(begun).for_each(|planned| world.begin(planned));
+        plan.moves_to_start.iter().take(begun).for_each(|planned| world.start_move(planned));
     }
     plan
 }
 
-fn is_foreign(world: &World, topic: &str, index: i32) -> bool {
-    !world.resource.record.partitions.contains(&name(topic, index))
+fn is_user_move(world: &World, topic: &str, index: i32) -> bool {
+    !world.resource.status.partitions.contains(&name(topic, index))
 }
 
 /// Checks the invariants that must hold after every step.
@@ -63,7 +63,7 @@ fn check_invariants(world: &World, factors: &BTreeMap<(Str, i32), usize>) {
     assert!(world.moving().len() <= MAX_CONCURRENT_MOVES + 1);
     for (topic, index, partition) in world.partitions() {
         let original = factors[&(topic.clone(), index)];
-        let requested = world.requested.get(topic).copied().unwrap_or(original);
+        let requested = world.requested_factors.get(topic).copied().unwrap_or(original);
         let target = target_replica_count(partition);
         assert_eq!(
             partition.replicas.iter().collect::<BTreeSet<_>>().len(),
@@ -80,7 +80,7 @@ fn racks(world: &World, brokers: &[i32]) -> usize {
 }
 
 fn run(seed: u64) {
-    let mut rng = Dice::new(seed);
+    let mut rng = TestRng::new(seed);
     let has_racks = rng.one_in(2);
     let rack = |id: usize| if has_racks { RACKS[id % 3] } else { None };
     let brokers = 2 + rng.below(6);
@@ -104,7 +104,7 @@ fn run(seed: u64) {
         let moved = world.partition("t0", 0).replicas.clone();
         if moved.len() > 1 {
             let to = moved.iter().rev().copied().collect();
-            world.begin(&Move { topic: "t0".into(), partition: 0, from: moved, to });
+            world.start_move(&Move { topic: "t0".into(), partition: 0, from: moved, to });
         }
     }
 
@@ -112,13 +112,13 @@ fn run(seed: u64) {
     added.iter().for_each(|id| world.add_broker(*id, rack(usize::try_from(*id).unwrap())));
     let removed: BTreeSet<i32> =
         (0..rng.below(3)).map(|_| i32::try_from(rng.below(brokers)).unwrap()).collect();
-    let can_remove = world.staying.len() > removed.len();
+    let can_remove = world.desired_brokers.len() > removed.len();
     removed.iter().filter(|_| can_remove).for_each(|id| world.remove_broker(*id));
     let is_reverted = rng.one_in(4);
     let topics: Vec<Str> = world.image.topics.iter().map(|topic| topic.name.clone()).collect();
     let resized = topics.into_iter().filter(|_| rng.one_in(4)).collect::<Vec<_>>();
-    world.requested =
-        resized.into_iter().map(|name| (name, 1 + rng.below(world.staying.len().min(4)))).collect();
+    world.requested_factors =
+        resized.into_iter().map(|name| (name, 1 + rng.below(world.desired_brokers.len().min(4)))).collect();
 
     let mut idle_rounds = 0;
     for step in 0.. {
@@ -133,7 +133,7 @@ fn run(seed: u64) {
         }
         if is_reverted && step == 3 {
             let restored_brokers = std::mem::take(&mut world.leaving);
-            world.staying.extend(restored_brokers);
+            world.desired_brokers.extend(restored_brokers);
         }
 
         idle_rounds = if plan.has_requests() || !world.moving().is_empty() { 0 } else { idle_rounds + 1 };
@@ -158,9 +158,9 @@ fn run(seed: u64) {
 
 fn check_final_state(world: &World, seed: u64, added: &[i32], spread: Option<&BTreeMap<(Str, i32), usize>>) {
     let is_rejected = world.plan().rejection.is_some();
-    let remaining_brokers: Vec<i32> = world.staying.iter().copied().collect();
+    let remaining_brokers: Vec<i32> = world.desired_brokers.iter().copied().collect();
     for (topic, index, partition) in world.partitions() {
-        let size = world.requested.get(topic).copied().unwrap_or(partition.replicas.len());
+        let size = world.requested_factors.get(topic).copied().unwrap_or(partition.replicas.len());
         assert_eq!(partition.replicas.len(), size, "seed {seed}: {topic}-{index}");
         assert!(
             is_rejected || !partition.replicas.iter().any(|id| world.leaving.contains(id)),
@@ -251,7 +251,7 @@ fn leader_imbalance(world: &World, brokers: &[i32]) -> BTreeMap<Str, usize> {
 #[test]
 fn leaders_stay_balanced_per_topic_when_a_broker_is_added_and_removed() {
     for seed in 0..60 {
-        let mut rng = Dice::new(seed);
+        let mut rng = TestRng::new(seed);
         let mut world = World::new(&[(0, None), (1, None), (2, None)]);
         create_topics(&mut world, &mut rng, 3);
 

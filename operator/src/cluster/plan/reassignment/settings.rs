@@ -17,7 +17,7 @@ const CORDON: [&str; 1] = ["cordoned.log.dirs"];
 const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
 /// The topic properties that list throttled replicas. Reassignments manage them, so they do not count as part
 /// of a topic's configuration.
-pub const THROTTLED: [&str; 2] =
+pub const THROTTLED_REPLICAS_KEYS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
 /// Configuration changes, and the resources whose values the operator owns afterward.
@@ -31,7 +31,7 @@ pub struct OwnedSettings {
 
 /// Whether any reassignment is in progress, or any cordon or throttle is set.
 pub fn has_reassignment_state(image: &MetadataImage) -> bool {
-    let keys = || CORDON.iter().chain(&RATES).chain(&THROTTLED);
+    let keys = || CORDON.iter().chain(&RATES).chain(&THROTTLED_REPLICAS_KEYS);
     let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.values());
     image.configs.iter().any(|(_, values)| keys().any(|key| values.contains_key(*key)))
         || partitions().any(|partition| partition.is_reassigning())
@@ -69,7 +69,7 @@ pub fn throttled<'a>(
 
     let desired = replica_lists.into_iter().map(|(topic, lists)| (topic, lists.map(|list| list.join(","))));
     let owned = owned.iter().map(|name| ConfigResource::topic(Str::from(name.as_str())));
-    diff_owned(image, THROTTLED, &desired.collect(), owned)
+    diff_owned(image, THROTTLED_REPLICAS_KEYS, &desired.collect(), owned)
 }
 
 fn diff_owned<const N: usize>(

@@ -18,13 +18,14 @@ fn cordons_throttles_and_drains_a_removed_broker_and_then_cleans_up() {
     world.remove_broker(3);
 
     let plan = world.plan();
-    let moved: Vec<_> = plan.begin.iter().map(|planned| (planned.partition, planned.to.clone())).collect();
+    let moved: Vec<_> =
+        plan.moves_to_start.iter().map(|planned| (planned.partition, planned.to.clone())).collect();
     assert_eq!(
         moved,
         [(0, vec![2, 0]), (1, vec![1, 2])],
         "to the emptiest broker; the third partition stays"
     );
-    assert_eq!(plan.record.partitions, ["orders-0", "orders-1"]);
+    assert_eq!(plan.status.partitions, ["orders-0", "orders-1"]);
     let topic = ConfigResource::topic("orders".into());
     for expected in [
         set(ConfigResource::broker(3), CORDON, "*"),
@@ -37,7 +38,7 @@ fn cordons_throttles_and_drains_a_removed_broker_and_then_cleans_up() {
     }
 
     world.apply(&plan);
-    assert_eq!(world.plan().begin, [], "ongoing moves finish first");
+    assert_eq!(world.plan().moves_to_start, [], "ongoing moves finish first");
     world.converge();
     assert_eq!(world.counts(3).0, 0);
     assert_eq!(world.image.configs.topic("orders").len(), 0);
@@ -76,7 +77,7 @@ fn cancels_reassignments_when_a_scale_down_is_reverted() {
     world.apply(&world.plan());
     assert_eq!(world.moving().len(), 2);
 
-    (world.staying, world.leaving) = ((0..4).collect(), BTreeSet::new());
+    (world.desired_brokers, world.leaving) = ((0..4).collect(), BTreeSet::new());
     let plan = world.plan();
     assert_eq!(plan.cancel.len(), 2);
     world.apply(&plan);
@@ -100,12 +101,12 @@ fn leaves_manual_throttles_and_reassignments_alone() {
     world.set(ConfigResource::broker(0), RATE, Some("77"));
     world.set(orders.clone(), "follower.replication.throttled.replicas", Some("*"));
     let moved = Move { topic: "mine".into(), partition: 0, from: vec![0, 1], to: vec![0, 3] };
-    world.begin(&moved);
+    world.start_move(&moved);
     world.remove_broker(3);
 
     let plan = world.plan();
     assert!(
-        plan.cancel.is_empty() && plan.begin.iter().all(|planned| &*planned.topic == "orders"),
+        plan.cancel.is_empty() && plan.moves_to_start.iter().all(|planned| &*planned.topic == "orders"),
         "{plan:?}"
     );
     let is_user_setting =
@@ -127,12 +128,12 @@ fn filling_a_new_broker_waits_for_manual_reassignments_and_unready_nodes() {
     world.add_broker(3, None);
     world.blocker = Some("pod demo-main-1-0 is not ready".to_owned());
     let plan = world.plan();
-    assert!(!plan.has_requests() && plan.record.filling == [3]);
+    assert!(!plan.has_requests() && plan.status.filling == [3]);
     let expected = "rebalancing partitions onto new brokers (3); waiting: pod demo-main-1-0 is not ready";
     assert_eq!(plan.describe(Rebalance::Auto).as_deref(), Some(expected));
 
     world.blocker = None;
-    world.begin(&Move { topic: "orders".into(), partition: 0, from: vec![0, 1], to: vec![0, 2] });
+    world.start_move(&Move { topic: "orders".into(), partition: 0, from: vec![0, 1], to: vec![0, 2] });
     let plan = world.plan();
     assert_eq!(
         plan.wait_reason.as_deref(),
@@ -143,7 +144,7 @@ fn filling_a_new_broker_waits_for_manual_reassignments_and_unready_nodes() {
     world.finish_all();
     world.converge();
     assert_eq!(world.counts(3).0, 3);
-    assert_eq!(world.resource.record, ReassignmentStatus::default());
+    assert_eq!(world.resource.status, ReassignmentStatus::default());
 }
 
 #[test]
@@ -165,24 +166,25 @@ fn replication_factor_changes_maximize_the_rack_spread() {
     let mut world = World::new(&[(0, Some("a")), (1, Some("a")), (2, Some("b")), (3, Some("b"))]);
     world.topic("orders", &[&[0], &[2]]);
     world.topic("bills", &[&[0, 2, 1]]);
-    world.requested = [("orders".into(), 2), ("bills".into(), 2)].into();
+    world.requested_factors = [("orders".into(), 2), ("bills".into(), 2)].into();
 
     let plan = world.plan();
-    let moved =
-        |plan: &ReassignmentPlan| plan.begin.iter().map(|planned| planned.to.clone()).collect::<Vec<_>>();
+    let moved = |plan: &ReassignmentPlan| {
+        plan.moves_to_start.iter().map(|planned| planned.to.clone()).collect::<Vec<_>>()
+    };
     assert_eq!(moved(&plan), [vec![0, 2], vec![0, 3], vec![2, 1]], "{plan:?}");
-    assert_eq!(plan.record.partitions.len(), 3);
+    assert_eq!(plan.status.partitions.len(), 3);
 
     world.apply(&plan);
     assert!(!world.plan().has_requests());
-    world.requested = [("orders".into(), 1)].into();
+    world.requested_factors = [("orders".into(), 1)].into();
     assert_eq!(
         world.plan().cancel.len(),
         2,
         "orders is back to one replica, and bills has no requested factor"
     );
 
-    world.requested.clear();
+    world.requested_factors.clear();
     world.finish_all();
     world.converge();
     assert_eq!(
@@ -199,10 +201,13 @@ fn lowering_the_replication_factor_unblocks_a_scale_down() {
     world.remove_broker(2);
     assert!(world.plan().rejection.is_some());
 
-    world.requested = [("orders".into(), 2)].into();
+    world.requested_factors = [("orders".into(), 2)].into();
     let plan = world.plan();
     assert_eq!(plan.rejection, None);
-    assert!(plan.begin.iter().all(|planned| planned.to.len() == 2 && !planned.to.contains(&2)), "{plan:?}");
+    assert!(
+        plan.moves_to_start.iter().all(|planned| planned.to.len() == 2 && !planned.to.contains(&2)),
+        "{plan:?}"
+    );
 
     world.converge();
     assert_eq!(world.counts(2), (0, 0));
@@ -220,11 +225,11 @@ fn waits_until_the_metadata_shows_the_latest_reassignments() {
     let mut world = World::new(&NO_RACKS);
     world.topic("orders", &[&[2], &[1]]);
     world.remove_broker(2);
-    world.resource.record.metadata_offset = world.image.offset() + 2;
+    world.resource.status.metadata_offset = world.image.offset() + 2;
     let plan = world.plan();
-    assert!(!plan.has_requests() && plan.record == world.resource.record);
+    assert!(!plan.has_requests() && plan.status == world.resource.status);
 
-    world.resource.record.metadata_offset -= 1;
+    world.resource.status.metadata_offset -= 1;
     assert!(world.plan().has_requests());
 }
 
@@ -235,7 +240,7 @@ fn a_broker_is_new_if_it_joins_an_existing_cluster() {
     let filling = |resource: &ottla_api::KafkaCluster, image: &MetadataImage| {
         let mut reassignment = Reassignment::of(resource).unwrap();
         reassignment.mark_added_brokers(&brokers, image);
-        reassignment.record.filling
+        reassignment.status.filling
     };
 
     let mut world = World::new(&[(1, None)]);
@@ -258,7 +263,7 @@ fn an_infeasible_replication_factor_does_not_block_a_scale_down() {
     for requested in [3, 11] {
         let mut world = World::new(&NO_RACKS);
         world.topic("orders", &[&[0], &[2]]);
-        world.requested = [("orders".into(), requested)].into();
+        world.requested_factors = [("orders".into(), requested)].into();
         world.remove_broker(2);
         assert_eq!(world.plan().rejection, None);
 

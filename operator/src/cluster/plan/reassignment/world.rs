@@ -21,10 +21,10 @@ use std::{collections::BTreeSet, sync::Arc};
 pub struct World {
     pub image: MetadataImage,
     pub resource: Reassignment,
-    pub staying: BTreeSet<i32>,
+    pub desired_brokers: BTreeSet<i32>,
     pub leaving: BTreeSet<i32>,
     pub stopped: BTreeSet<i32>,
-    pub requested: ReplicationFactors,
+    pub requested_factors: ReplicationFactors,
     pub offsets: usize,
     pub transactions: usize,
     pub share_state: usize,
@@ -39,10 +39,10 @@ impl World {
         let mut world = Self {
             image: MetadataImage::default(),
             resource: Reassignment { throttle: 1000, ..Reassignment::default() },
-            staying: BTreeSet::new(),
+            desired_brokers: BTreeSet::new(),
             leaving: BTreeSet::new(),
             stopped: BTreeSet::new(),
-            requested: ReplicationFactors::new(),
+            requested_factors: ReplicationFactors::new(),
             offsets: 1,
             transactions: 1,
             share_state: 1,
@@ -67,17 +67,17 @@ impl World {
             log_dirs: vec![Uuid::from_bytes([7; 16])],
             ..RegisterBrokerRecord::default()
         });
-        self.staying.insert(id);
+        self.desired_brokers.insert(id);
     }
 
     /// Adds a new broker to an existing cluster.
     pub fn add_broker(&mut self, id: i32, rack: Option<&str>) {
         self.broker(id, rack);
-        self.resource.record.filling.push(id);
+        self.resource.status.filling.push(id);
     }
 
     pub fn remove_broker(&mut self, id: i32) {
-        self.staying.remove(&id);
+        self.desired_brokers.remove(&id);
         self.leaving.insert(id);
     }
 
@@ -111,14 +111,14 @@ impl World {
 
     pub fn inputs(&self) -> ReassignmentInputs<'_> {
         let mut resource = self.resource.clone();
-        resource.mark_added_brokers(&self.staying, &self.image);
+        resource.mark_added_brokers(&self.desired_brokers, &self.image);
         ReassignmentInputs {
             image: &self.image,
             resource,
-            staying: self.staying.clone(),
+            desired_brokers: self.desired_brokers.clone(),
             leaving: self.leaving.clone(),
             stopped: self.stopped.clone(),
-            requested: self.requested.clone(),
+            requested_factors: self.requested_factors.clone(),
             offsets: self.offsets,
             transactions: self.transactions,
             share_state: self.share_state,
@@ -137,11 +137,11 @@ impl World {
 
     /// Stores the plan's status and applies all its requests.
     pub fn apply(&mut self, plan: &ReassignmentPlan) {
-        self.resource.record = plan.record.clone();
+        self.resource.status = plan.status.clone();
         self.resource.balance_status = plan.balance.clone();
         plan.settings.iter().for_each(|setting| self.apply_setting(setting));
         plan.cancel.iter().for_each(|(topic, index)| self.cancel(topic, *index));
-        plan.begin.iter().for_each(|planned| self.begin(planned));
+        plan.moves_to_start.iter().for_each(|planned| self.start_move(planned));
         plan.elect.iter().for_each(|(topic, index)| self.elect(topic, *index));
     }
 
@@ -149,7 +149,7 @@ impl World {
         self.set(setting.resource.clone(), setting.key, setting.value.as_deref());
     }
 
-    pub fn begin(&mut self, planned: &Move) {
+    pub fn start_move(&mut self, planned: &Move) {
         let before = self.partition(&planned.topic, planned.partition).clone();
         assert!(!before.is_reassigning(), "{planned:?}");
 

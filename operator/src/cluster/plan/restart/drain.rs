@@ -90,10 +90,10 @@ pub fn plan_evictions(
 struct DrainState<'a> {
     /// Evicted nodes that cannot be scheduled anywhere else. They count as down, but the drain does not wait
     /// for them.
-    stranded: Vec<NodeView<'a>>,
+    unschedulable: Vec<NodeView<'a>>,
     others: Vec<NodeView<'a>>,
     /// Nodes whose PDBs are open. They may already have been evicted.
-    open: BTreeSet<NodeId>,
+    open_pdbs: BTreeSet<NodeId>,
     /// A Kubernetes node that is partly drained.
     partly_drained: Option<&'a str>,
 }
@@ -101,11 +101,11 @@ struct DrainState<'a> {
 impl<'a> DrainState<'a> {
     fn of(views: &[NodeView<'a>], to_evict: &[(&NodeView<'a>, &str)], observed: &'a Observed) -> Self {
         let open_pdbs = views.iter().filter(|v| may_be_evicted(v, observed)).map(|v| v.node.id).collect();
-        let (unschedulable, others): (Vec<_>, Vec<_>) = views.iter().cloned().partition(is_stranded);
+        let (unschedulable, others): (Vec<_>, Vec<_>) = views.iter().cloned().partition(is_unschedulable);
         let is_draining = |kube_node: &&str| to_evict.iter().any(|(_, host)| host == kube_node);
         let partly_drained =
             unschedulable.iter().filter_map(|v| volume_kube_node(v, observed)).find(is_draining);
-        Self { stranded: unschedulable, others, open: open_pdbs, partly_drained }
+        Self { unschedulable, others, open_pdbs, partly_drained }
     }
 
     fn can_evict(
@@ -115,7 +115,7 @@ impl<'a> DrainState<'a> {
         kafka_state: &KafkaState,
         now: Timestamp,
     ) -> Result<(), String> {
-        if let Some(other) = self.open.iter().find(|id| **id != view.node.id) {
+        if let Some(other) = self.open_pdbs.iter().find(|id| **id != view.node.id) {
             return Err(format!("node {other} may be evicted at any moment by a drain"));
         }
 
@@ -125,7 +125,7 @@ impl<'a> DrainState<'a> {
             return Err(format!("Kubernetes node {first_kube_node} is being drained first"));
         }
 
-        for other in &self.stranded {
+        for other in &self.unschedulable {
             Self::shares_nothing(view, other, kafka_state)?;
         }
         can_restart(view, &self.others, kafka_state, now)
@@ -183,7 +183,7 @@ fn may_be_evicted(view: &NodeView<'_>, observed: &Observed) -> bool {
     observed.budgets.iter().any(|budget| budget.name_any() == view.node.name && pdb::allows_eviction(budget))
 }
 
-fn is_stranded(view: &NodeView<'_>) -> bool {
+fn is_unschedulable(view: &NodeView<'_>) -> bool {
     view.pod
         .and_then(|pod| condition(pod, "PodScheduled"))
         .is_some_and(|scheduled| scheduled.status == "False")

@@ -121,12 +121,12 @@ mod tests {
     }
 
     /// Whether node 1 of three can be deleted.
-    fn verdict(has_crashed: bool, observers: &[QuorumReplica], isr: &[i32]) -> Result<(), String> {
-        verdict_with_voters(0, has_crashed, observers, isr)
+    fn check_deletion(has_crashed: bool, observers: &[QuorumReplica], isr: &[i32]) -> Result<(), String> {
+        check_deletion_with_voters(0, has_crashed, observers, isr)
     }
 
     /// The pods below `first_voter` do not have their controller role yet.
-    fn verdict_with_voters(
+    fn check_deletion_with_voters(
         first_voter: usize,
         has_crashed: bool,
         observers: &[QuorumReplica],
@@ -164,19 +164,19 @@ mod tests {
     fn the_vote_of_a_replaced_pod_does_not_count() {
         let successor = [replica(0, 9, 9000)];
         let predecessor = [replica(0, 9, 1000)];
-        assert!(verdict(false, &successor, &[0, 1, 2]).unwrap_err().contains("controller 0"));
-        assert!(verdict(true, &successor, &[0, 2]).unwrap_err().contains("majority"));
-        assert_eq!(verdict(false, &predecessor, &[0, 1, 2]), Ok(()));
+        assert!(check_deletion(false, &successor, &[0, 1, 2]).unwrap_err().contains("controller 0"));
+        assert!(check_deletion(true, &successor, &[0, 2]).unwrap_err().contains("majority"));
+        assert_eq!(check_deletion(false, &predecessor, &[0, 1, 2]), Ok(()));
     }
 
     #[test]
     fn brokers_that_become_controllers_do_not_wait_for_each_other() {
-        assert_eq!(verdict_with_voters(2, false, &[], &[0, 1, 2]), Ok(()));
+        assert_eq!(check_deletion_with_voters(2, false, &[], &[0, 1, 2]), Ok(()));
     }
 
     #[test]
     fn a_crashed_pod_stays_while_it_has_the_last_in_sync_replica() {
-        assert!(verdict(true, &[], &[1]).unwrap_err().contains("t-0"));
-        assert_eq!(verdict(true, &[], &[0, 2]), Ok(()));
+        assert!(check_deletion(true, &[], &[1]).unwrap_err().contains("t-0"));
+        assert_eq!(check_deletion(true, &[], &[0, 2]), Ok(()));
     }
 }

@@ -50,7 +50,7 @@ use view::{NodeView, TemplateChange, views};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestartPlan {
     /// The nodes whose ConfigMap and StatefulSet are written: new, unchanged or cleared to restart.
-    pub write: BTreeSet<NodeId>,
+    pub nodes_to_apply: BTreeSet<NodeId>,
     /// The image for new nodes, if it is not the rendered one.
     pub running_image: Option<RunningImage>,
     /// The nodes to repair without applying the pending change.
@@ -146,8 +146,11 @@ pub fn plan(
     for view in &mut views {
         view.role_blocker = view.set.and_then(|set| roles::removal_blocker(view.node, set, kafka_state));
         // Scaling does not imply approval of an upgrade.
-        let is_resized =
-            || is_scaled && !plan.awaits_scaling && build::differs_only_in_size(cluster, view.node, observed);
+        let is_resized = || {
+            is_scaled
+                && !plan.awaits_scaling
+                && build::differs_only_in_replication_defaults(cluster, view.node, observed)
+        };
         if view.change == TemplateChange::Implicit && (approved.is_some() || is_resized()) {
             view.change = TemplateChange::Requested;
         }
@@ -164,9 +167,9 @@ pub fn plan(
         let may_begin = view.may_change() && blocker.is_none();
         // A node that restarts anyway gets the newest spec. If it already runs that spec, this cancels the
         // restart.
-        let restarts = view.needs_new_pod() || !view.is_running() || view.is_lost || rolls_back;
+        let restarts = view.needs_new_pod() || !view.is_running() || view.is_set_deleted || rolls_back;
         if view.change == TemplateChange::None || (may_begin && restarts) {
-            plan.write.insert(view.node.id);
+            plan.nodes_to_apply.insert(view.node.id);
         } else if let Some(source) = view.repair_source(!may_begin, observed.at) {
             plan.repair.insert(view.node.id, source);
         }
@@ -260,7 +263,7 @@ fn advance_rollout(
     now: Timestamp,
 ) -> Option<(NodeId, Option<String>)> {
     let may_proceed = plan.blocker.is_none();
-    let batch = RestartBatch { views, may_proceed, kafka_state, at_a_time: max_concurrent, now };
+    let batch = RestartBatch { views, may_proceed, kafka_state, max_concurrent, now };
     let joining = batch.joining_ongoing();
     if let Some(first) = joining.first() {
         joining.iter().for_each(|view| advance_node(plan, view));
@@ -269,7 +272,7 @@ fn advance_rollout(
 
     let mut stopped = views.iter().filter(|v| v.needs_new_pod() && !v.is_running());
     if let Some(down) = stopped.find(|v| ephemeral::can_discard(v, views, kafka_state).is_ok()) {
-        plan.restarts.extend(pod_to_delete(down, &plan.write));
+        plan.restarts.extend(pod_to_delete(down, &plan.nodes_to_apply));
         return Some((down.node.id, None));
     }
 
@@ -294,16 +297,17 @@ fn advance_rollout(
 /// Writes the template first, and deletes the pod in a later reconciliation.
 fn advance_node(plan: &mut RestartPlan, view: &NodeView<'_>) {
     if view.needs_new_pod() {
-        plan.restarts.extend(pod_to_delete(view, &plan.write));
+        plan.restarts.extend(pod_to_delete(view, &plan.nodes_to_apply));
     } else {
-        plan.write.insert(view.node.id);
+        plan.nodes_to_apply.insert(view.node.id);
     }
 }
 
 /// The pod to delete, once the StatefulSet controller has observed the template, unless it is already
 /// terminating.
 fn pod_to_delete(view: &NodeView<'_>, nodes_to_apply: &BTreeSet<NodeId>) -> Option<Restart> {
-    if view.is_lost || (view.change != TemplateChange::None && nodes_to_apply.contains(&view.node.id)) {
+    if view.is_set_deleted || (view.change != TemplateChange::None && nodes_to_apply.contains(&view.node.id))
+    {
         return None;
     }
 
@@ -364,7 +368,7 @@ fn rollout_status(
     let status =
         |state, node: Option<NodeId>, reason| RolloutStatus { state, node: node.map(|id| id.0), reason };
     let updating_node =
-        views.iter().find(|v| v.change != TemplateChange::None && plan.write.contains(&v.node.id));
+        views.iter().find(|v| v.change != TemplateChange::None && plan.nodes_to_apply.contains(&v.node.id));
     let restarting =
         plan.restarts.first().map(|restart| restart.node).or_else(|| updating_node.map(|v| v.node.id));
     let waiting = |reason_of: fn(&NodeView<'_>) -> Option<String>| {

@@ -24,7 +24,7 @@ pub fn running_image(
     let overrides_image =
         |view: &NodeView<'_>| view.node.container().is_some_and(|container| container.image.is_some());
     let existing: Vec<_> = views.iter().filter(|view| view.set.is_some() && !overrides_image(view)).collect();
-    let image = image_of(existing.iter().find(|view| view.has_served())?)?;
+    let image = image_of(existing.iter().find(|view| view.was_ready_with_template())?)?;
 
     let is_requested = existing.iter().any(|view| view.change == TemplateChange::Requested);
     let is_upgrade_pending =

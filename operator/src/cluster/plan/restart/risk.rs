@@ -22,7 +22,8 @@ pub fn impact(cluster: &ValidatedCluster, kafka_state: &KafkaState, node: &Node)
         return Some("the cluster is unavailable during the restart: it has only one node".to_owned());
     }
 
-    let partitions = kafka_state.image.as_deref().and_then(|image| unprotected(cluster, image, node.id.0));
+    let partitions =
+        kafka_state.image.as_deref().and_then(|image| describe_min_isr_risk(cluster, image, node.id.0));
     let quorum = kafka_state.quorum.as_ref().filter(|quorum| is_needed(quorum, node.id.0));
     let quorum = quorum.map(|_| {
         "metadata changes would stall while this node is down: the controller quorum would have no majority"
@@ -53,13 +54,13 @@ pub fn blocking_impact(cluster: &ValidatedCluster, kafka_state: &KafkaState, nod
 }
 
 /// Describes the node's partitions that need every replica to meet `min.insync.replicas`.
-fn unprotected(cluster: &ValidatedCluster, image: &MetadataImage, node: i32) -> Option<String> {
+fn describe_min_isr_risk(cluster: &ValidatedCluster, image: &MetadataImage, node: i32) -> Option<String> {
     let default = image.configs.default_broker().get(MIN_ISR).and_then(|value| value.parse().ok());
     let default = default.unwrap_or_else(|| properties::min_insync_replicas(cluster));
     let partitions = image.topics.iter().flat_map(|topic| {
         let topic_min_isr =
             image.configs.topic(&topic.name).get(MIN_ISR).and_then(|value| value.parse().ok());
-        unprotected_in_topic(topic, node, topic_min_isr.unwrap_or(default))
+        partitions_at_min_isr(topic, node, topic_min_isr.unwrap_or(default))
     });
     let partitions: Vec<String> = partitions.collect();
 
@@ -72,7 +73,7 @@ fn unprotected(cluster: &ValidatedCluster, image: &MetadataImage, node: i32) -> 
     })
 }
 
-fn unprotected_in_topic(topic: &TopicImage, node: i32, min_isr: usize) -> Vec<String> {
+fn partitions_at_min_isr(topic: &TopicImage, node: i32, min_isr: usize) -> Vec<String> {
     let partitions = topic.partitions.iter();
     let needs_all = partitions.filter(|(_, partition)| {
         partition.replicas.contains(&node) && partition.replicas.len() <= min_isr.max(1)

@@ -76,7 +76,7 @@ pub struct RestartBatch<'a, 'b> {
     pub may_proceed: bool,
     pub kafka_state: &'b KafkaState,
     /// The maximum number of nodes that are down at once.
-    pub at_a_time: usize,
+    pub max_concurrent: usize,
     pub now: Timestamp,
 }
 
@@ -89,7 +89,7 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
         let has_begun = |v: &NodeView<'_>| {
             v.is_terminating(now) || (v.pod.is_some() && v.is_up_to_date() && !v.is_stuck(now))
         };
-        match !down.is_empty() && down.iter().all(|v| is_only_broker(v) && has_begun(v)) {
+        match !down.is_empty() && down.iter().all(|v| is_dedicated_broker(v) && has_begun(v)) {
             true => self.joining(down),
             false => Vec::new(),
         }
@@ -120,7 +120,7 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
             let is_safe = |p: &PartitionPlacement| {
                 !p.has_lagging_replica_besides(id) && !p.replicas.iter().any(is_down)
             };
-            if batch.len() < self.at_a_time && placement.on(id).all(is_safe) {
+            if batch.len() < self.max_concurrent && placement.on(id).all(is_safe) {
                 batch.push(view);
                 joining.push(view);
             }
@@ -132,16 +132,17 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
     /// bad change takes down only one node.
     fn may_join(&self, view: &NodeView<'_>) -> bool {
         let is_stable = |v: &NodeView<'_>| v.is_ready() && !v.is_settling(self.now);
-        let is_canary =
-            |v: &NodeView<'_>| is_stable(v) && v.is_up_to_date() && v.node.request == view.node.request;
-        is_only_broker(view)
+        let is_canary = |v: &NodeView<'_>| {
+            is_stable(v) && v.is_up_to_date() && v.node.spec_digest == view.node.spec_digest
+        };
+        is_dedicated_broker(view)
             && is_stable(view)
             && is_healthy(view, self.kafka_state)
             && self.views.iter().any(is_canary)
     }
 }
 
-fn is_only_broker(view: &NodeView<'_>) -> bool {
+fn is_dedicated_broker(view: &NodeView<'_>) -> bool {
     view.node.is_broker() && !view.node.is_controller()
 }
 

@@ -46,7 +46,7 @@ pub struct NodeView<'a> {
     /// The existing StatefulSet, or its snapshot if it was deleted.
     pub set: Option<&'a StatefulSet>,
     /// The StatefulSet was deleted although the node was not removed.
-    pub is_lost: bool,
+    pub is_set_deleted: bool,
     /// The digest of the template with which the node was last ready, if known.
     pub last_ready_template: Option<&'a String>,
     /// The existing ConfigMap.
@@ -93,7 +93,7 @@ impl<'a> NodeView<'a> {
         let config_map = observed.config_maps.iter().find(|m| m.name_any() == node.name);
         let change = set.map_or(TemplateChange::None, |set| classify_change(set, &rendered.stateful_set));
         let last_ready_template = pinned::last_served_annotations(rendered, observed)
-            .and_then(|annotations| annotations.get(names::SERVED));
+            .and_then(|annotations| annotations.get(names::LAST_READY_TEMPLATE));
 
         let rack = None;
         let is_outdated = false;
@@ -104,7 +104,7 @@ impl<'a> NodeView<'a> {
             node,
             rendered,
             set,
-            is_lost: is_set_deleted,
+            is_set_deleted,
             last_ready_template,
             config_map,
             pod,
@@ -168,18 +168,21 @@ impl<'a> NodeView<'a> {
 
     /// Whether the node is down to apply a change, with no sign of failure.
     pub fn is_restarting(&self, now: Timestamp) -> bool {
-        !self.is_ready() && !self.is_failing(now) && self.last_ready_template.is_some() && !self.has_served()
+        !self.is_ready()
+            && !self.is_failing(now)
+            && self.last_ready_template.is_some()
+            && !self.was_ready_with_template()
     }
 
     /// Whether the node is known to have been ready with its StatefulSet's current template.
-    pub fn has_served(&self) -> bool {
+    pub fn was_ready_with_template(&self) -> bool {
         self.last_ready_template == self.set.and_then(|set| set.annotations().get(names::TEMPLATE))
     }
 
     /// Whether the node is failing with a template with which it was never ready, and which the spec no
     /// longer has because the change was reverted.
     pub fn is_broken_by_change(&self, now: Timestamp) -> bool {
-        self.change == TemplateChange::Requested && self.is_failing(now) && !self.has_served()
+        self.change == TemplateChange::Requested && self.is_failing(now) && !self.was_ready_with_template()
     }
 
     /// The source from which to repair the node without applying the pending change. Returns `None` if it
@@ -194,8 +197,9 @@ impl<'a> NodeView<'a> {
         let formats = template
             .metadata
             .as_ref()
-            .and_then(|metadata| metadata.annotations.as_ref()?.get(names::FORMATS));
-        let is_due = self.is_lost || formats != pinned::directories_to_format(template, self.node).as_ref();
+            .and_then(|metadata| metadata.annotations.as_ref()?.get(names::DIRECTORIES_TO_FORMAT));
+        let is_due =
+            self.is_set_deleted || formats != pinned::directories_to_format(template, self.node).as_ref();
         is_due.then_some(RepairSource::Deployed)
     }
 
@@ -252,9 +256,11 @@ impl<'a> NodeView<'a> {
 
     /// Whether a directory must be formatted, but the pod was created without that step.
     fn lacks_formatting(&self) -> bool {
-        let ids_to_format = self.template_annotation(names::FORMATS);
+        let ids_to_format = self.template_annotation(names::DIRECTORIES_TO_FORMAT);
         ids_to_format.is_some()
-            && self.pod.is_some_and(|pod| pod.annotations().get(names::FORMATS) != ids_to_format)
+            && self
+                .pod
+                .is_some_and(|pod| pod.annotations().get(names::DIRECTORIES_TO_FORMAT) != ids_to_format)
     }
 
     /// Describes the node's pending restart for the status.
@@ -281,7 +287,7 @@ impl<'a> NodeView<'a> {
 
 fn classify_change(existing: &StatefulSet, rendered: &StatefulSet) -> TemplateChange {
     let same = |key| existing.annotations().get(key) == rendered.annotations().get(key);
-    match (same(names::TEMPLATE), same(names::REQUEST)) {
+    match (same(names::TEMPLATE), same(names::SPEC_DIGEST)) {
         (true, _) => TemplateChange::None,
         (false, true) => TemplateChange::Implicit,
         (false, false) => TemplateChange::Requested,

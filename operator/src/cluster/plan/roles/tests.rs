@@ -80,7 +80,7 @@ impl World {
         let plan = restart::plan(&self.cluster, &workload, &self.observed, &self.kafka_state);
 
         let mut restarted = Vec::new();
-        for node in workload.nodes.into_iter().filter(|n| plan.write.contains(&n.id)) {
+        for node in workload.nodes.into_iter().filter(|n| plan.nodes_to_apply.contains(&n.id)) {
             let set = node.stateful_set;
             let name = names::pod(&node.config_map.name_any());
             let known = self.observed.stateful_sets.iter().position(|s| s.name_any() == set.name_any());
@@ -190,6 +190,10 @@ fn a_node_that_must_keep_a_role_keeps_its_template_even_while_it_is_down() {
 
     let workload = workload(&world.cluster, &world.observed, &Addresses::default());
     let plan = restart::plan(&world.cluster, &workload, &world.observed, &world.kafka_state);
-    assert_eq!(plan.write, BTreeSet::from([NodeId(3)]), "node 3 does not change with the other voters");
+    assert_eq!(
+        plan.nodes_to_apply,
+        BTreeSet::from([NodeId(3)]),
+        "node 3 does not change with the other voters"
+    );
     assert!(plan.pending[&NodeId(0)].contains("removed from the voters"), "{plan:?}");
 }

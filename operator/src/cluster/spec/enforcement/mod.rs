@@ -62,7 +62,7 @@ pub fn check(
     });
     let mut overrides = BTreeSet::new();
     for Setting { field, key, value, is_config } in
-        common.chain(nodes.iter().flat_map(|node| of_node(spec, node)))
+        common.chain(nodes.iter().flat_map(|node| node_settings(spec, node)))
     {
         let key = normalized(key);
         let value = value.map(str::trim);
@@ -81,7 +81,7 @@ pub fn weakens_acls(reported: &str) -> bool {
     [ALLOWS_WITHOUT_ACL, IGNORES_ACLS, REPLACES_SUPER_USERS].iter().any(|effect| reported.ends_with(effect))
 }
 
-pub(super) fn of_node<'a>(spec: &KafkaClusterSpec, node: &'a Node) -> Vec<Setting<'a>> {
+pub(super) fn node_settings<'a>(spec: &KafkaClusterSpec, node: &'a Node) -> Vec<Setting<'a>> {
     let pool = format!("spec.nodePools[{}]", node.pool);
     let config = node.config.iter().map(|(key, entry)| Setting {
         field: entry.field.clone(),
@@ -131,7 +131,7 @@ pub(super) fn normalized(key: &str) -> String {
     key.split(['.', '-', '_']).filter(|part| !part.is_empty()).collect::<Vec<_>>().join(".")
 }
 
-fn is(value: Option<&str>, expected: &str) -> bool {
+fn has_value(value: Option<&str>, expected: &str) -> bool {
     value.is_some_and(|value| value.eq_ignore_ascii_case(expected))
 }
 
@@ -149,7 +149,7 @@ fn rejection_reason(spec: &KafkaClusterSpec, key: &str, value: Option<&str>) -> 
     let weakens_internal_listeners = key == names::PLAINTEXT_BETWEEN_NODES
         || internal.any(|prefix| matches!(key.strip_prefix(&prefix), Some(ANONYMOUS | PLAINTEXT)));
 
-    if is_secured && weakens_internal_listeners && !is(value, "false") {
+    if is_secured && weakens_internal_listeners && !has_value(value, "false") {
         return Some(
             "would let unauthenticated clients act as nodes of a secured cluster: remove it".to_owned(),
         );
@@ -160,7 +160,8 @@ fn rejection_reason(spec: &KafkaClusterSpec, key: &str, value: Option<&str>) -> 
     }
 
     let mut listeners = spec.listeners.iter().filter(|_| !is_permissive);
-    listeners.find_map(|listener| of_listener(listener, key.strip_prefix(&prefix(listener))?, value))
+    listeners
+        .find_map(|listener| listener_rejection_reason(listener, key.strip_prefix(&prefix(listener))?, value))
 }
 
 fn prefix(listener: &Listener) -> String {
@@ -168,13 +169,13 @@ fn prefix(listener: &Listener) -> String {
 }
 
 /// `key` is without the listener's prefix.
-fn of_listener(listener: &Listener, key: &str, value: Option<&str>) -> Option<String> {
+fn listener_rejection_reason(listener: &Listener, key: &str, value: Option<&str>) -> Option<String> {
     let (clients, setting) = match key {
-        PLAINTEXT if listener.tls && !is(value, "false") => ("plaintext", "tls"),
-        ANONYMOUS if listener.authentication.is_some() && !is(value, "false") => {
+        PLAINTEXT if listener.tls && !has_value(value, "false") => ("plaintext", "tls"),
+        ANONYMOUS if listener.authentication.is_some() && !has_value(value, "false") => {
             ("anonymous", "authentication")
         }
-        "ssl.client.auth" if listener.requires_client_certificates() && !is(value, "required") => {
+        "ssl.client.auth" if listener.requires_client_certificates() && !has_value(value, "required") => {
             ("anonymous", "authentication")
         }
         _ => return None,
@@ -190,8 +191,8 @@ fn of_listener(listener: &Listener, key: &str, value: Option<&str>) -> Option<St
 fn effect(spec: &KafkaClusterSpec, key: &str, value: Option<&str>, is_config: bool) -> Option<String> {
     let authorizes = spec.authorization.is_some();
     let effect = match key {
-        "allow.everyone.if.no.acl.found" if authorizes && !is(value, "false") => ALLOWS_WITHOUT_ACL,
-        "ottla.authorizer.trial.enable" if authorizes && !is(value, "false") => IGNORES_ACLS,
+        "allow.everyone.if.no.acl.found" if authorizes && !has_value(value, "false") => ALLOWS_WITHOUT_ACL,
+        "ottla.authorizer.trial.enable" if authorizes && !has_value(value, "false") => IGNORES_ACLS,
         SUPER_USERS if authorizes && is_config => REPLACES_SUPER_USERS,
         _ => {
             let mut listeners = spec.listeners.iter().filter(|_| is_config);

@@ -4,7 +4,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 
-const WEAKENING: [(&str, &str); 7] = [
+const INSECURE_PROPERTIES: [(&str, &str); 7] = [
     ("listener.name.by-password.ottla.anonymous.enable", "true"),
     ("listener.name.by-password.ottla.anonymous.enable", "${env:OPEN}"),
     ("listener.name.by-password.ottla.plaintext.enable", "TRUE"),
@@ -47,7 +47,7 @@ fn container(spec: &mut Value, field: &str, value: Value) {
 
 #[test]
 fn a_property_that_weakens_security_is_rejected_in_every_config() {
-    for (key, value) in WEAKENING {
+    for (key, value) in INSECURE_PROPERTIES {
         assert_rejected(&format!("spec.config[{key}]"), |spec| spec["config"][key] = json!(value));
         assert_rejected(&format!("spec.nodePools[main].config[{key}]"), |spec| {
             spec["nodePools"][0]["config"] = json!({key: value});
@@ -60,7 +60,7 @@ fn a_property_that_weakens_security_is_rejected_in_every_config() {
 
 #[test]
 fn insecure_variables_and_arguments_are_rejected() {
-    for (key, value) in WEAKENING {
+    for (key, value) in INSECURE_PROPERTIES {
         for (prefix, dash) in [("KAFKA_", "___"), ("KAFKA_CFG_", "_")] {
             let name = format!("{prefix}{}", key.to_uppercase().replace('.', "_").replace('-', dash));
             let env = json!([{"name": name, "valueFrom": {"secretKeyRef": {"name": "a", "key": "b"}}}]);

@@ -122,7 +122,7 @@ pub fn check_keys(field: &str, map: &BTreeMap<String, String>) -> Result<(), Inv
                  63 letters, digits, '-', '_' or '.'",
             ));
         }
-        if names::is_own_key(key) {
+        if names::is_reserved_key(key) {
             return Err(invalid_field(at(), "is set by the operator"));
         }
         Ok(())
@@ -273,7 +273,7 @@ pub fn references(template: &PodTemplateSpec) -> BTreeSet<Reference> {
     add(Kind::ServiceAccount, spec.service_account_name.as_ref(), None);
     spec.image_pull_secrets.iter().flatten().for_each(|s| add(Kind::Secret, Some(&s.name), None));
 
-    let is_user_volume = |volume: &&Volume| !names::is_own_volume(&volume.name);
+    let is_user_volume = |volume: &&Volume| !names::is_reserved_volume(&volume.name);
     for volume in spec.volumes.iter().flatten().filter(is_user_volume) {
         let config_map = volume.config_map.as_ref();
         let secret = volume.secret.as_ref();
@@ -285,7 +285,7 @@ pub fn references(template: &PodTemplateSpec) -> BTreeSet<Reference> {
 
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
     // These come from the node's ConfigMap, which the operator creates.
-    let operator_variables = [names::ADVERTISED_LISTENERS, names::FIRST_CONTROLLERS];
+    let operator_variables = [names::ADVERTISED_LISTENERS, names::INITIAL_CONTROLLERS_ENV];
     let variables = containers
         .flat_map(|c| c.env.iter().flatten())
         .filter(|v| !operator_variables.contains(&v.name.as_str()));

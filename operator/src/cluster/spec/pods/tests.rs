@@ -123,7 +123,7 @@ fn rejects_an_invalid_quantity() {
 #[test]
 fn the_spec_digest_covers_pod_settings_but_not_service_or_pvc_metadata() {
     let request = |change: &dyn Fn(&mut Value)| {
-        validated(&cluster(change), &Observed::default()).unwrap().nodes[0].request.clone()
+        validated(&cluster(change), &Observed::default()).unwrap().nodes[0].spec_digest.clone()
     };
 
     let same = request(&|_| {});

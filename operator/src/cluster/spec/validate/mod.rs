@@ -75,7 +75,7 @@ pub fn validate(
             .ok_or_else(|| invalid_field("metadata.uid", "is missing"))?,
         mode: cluster.spec.mode,
         cluster_id: ephemeral::cluster_id(&nodes, observed).unwrap_or(identity.cluster_id),
-        first_voters: first_voters(cluster, &identity),
+        initial_voters: initial_voter_list(cluster, &identity),
         reassignment: reassignment::Reassignment::of(cluster)?,
         replication_defaults: replication_defaults(cluster, &nodes, &config, observed),
         adoption: cluster.spec.adoption.clone(),
@@ -103,7 +103,7 @@ pub fn validate(
         security_overrides,
         authorization: cluster.spec.authorization.clone(),
         security: cluster.spec.security.clone().unwrap_or_default(),
-        protections: protections::desired_stages(cluster, inter_node_tls),
+        security_stages: protections::desired_stages(cluster, inter_node_tls),
         image,
     };
 
@@ -155,9 +155,9 @@ fn image_for_version(image: &str, version: Option<&str>) -> String {
     format!("{name}:{version}")
 }
 
-fn first_voters(cluster: &KafkaCluster, identity: &Identity) -> String {
+fn initial_voter_list(cluster: &KafkaCluster, identity: &Identity) -> String {
     let namespace = cluster.namespace().unwrap_or_default();
-    let voters = identity.first_voters.iter().map(|voter| {
+    let voters = identity.initial_voters.iter().map(|voter| {
         let name = names::node(&cluster.name_any(), &voter.pool, voter.id);
         format!("{}@{}:{}", voter.id, names::voter_address(&name, &namespace), voter.directory)
     });
@@ -278,8 +278,8 @@ fn resolve_nodes(
                 overrides,
                 unknown_fields,
                 restart: restart_annotation(cluster, &name, observed),
-                first_voter: identity.first_voters.iter().any(|v| v.id == id),
-                request: request::digest_of(cluster, pool, &config, &volumes),
+                is_initial_voter: identity.initial_voters.iter().any(|v| v.id == id),
+                spec_digest: request::digest_of(cluster, pool, &config, &volumes),
                 config,
                 volumes,
                 name,

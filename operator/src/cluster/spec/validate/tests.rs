@@ -138,7 +138,7 @@ fn a_directory_is_formatted_once_its_format_container_succeeds() {
     let directory_id =
         validated(&cluster(|_| {}), &Observed::default()).unwrap().nodes[0].volumes[0].directory.id;
     let pod = |exit: i32, formats: String| {
-        let annotations = json!({names::FORMATS: formats});
+        let annotations = json!({names::DIRECTORIES_TO_FORMAT: formats});
         serde_json::from_value(json!({
             "metadata": {"name": "demo-main-0-0", "labels": {names::NODE: "0"}, "annotations": annotations},
             "status": {"initContainerStatuses": [{
@@ -202,7 +202,7 @@ fn errors_name_the_invalid_field() {
 #[test]
 fn the_spec_digest_covers_only_settings_that_affect_the_pod() {
     let request = |change: &dyn Fn(&mut serde_json::Value)| {
-        validated(&cluster(change), &Observed::default()).unwrap().nodes[0].request.clone()
+        validated(&cluster(change), &Observed::default()).unwrap().nodes[0].spec_digest.clone()
     };
 
     let same = request(&|_| {});
@@ -213,7 +213,7 @@ fn the_spec_digest_covers_only_settings_that_affect_the_pod() {
 
     let mut restarted = cluster(|_| {});
     restarted.annotations_mut().insert(names::RESTART.into(), "2026-01-01".into());
-    assert_ne!(same, validated(&restarted, &Observed::default()).unwrap().nodes[0].request);
+    assert_ne!(same, validated(&restarted, &Observed::default()).unwrap().nodes[0].spec_digest);
     assert_eq!(same, request(&|s| s["nodePools"][0]["replicas"] = json!(3)), "node count is ignored");
     assert_ne!(same, request(&|s| s["rack"] = json!({})));
     assert_eq!(same, "4160979b50b8b990", "must match earlier releases, or all nodes restart");
@@ -263,13 +263,13 @@ fn a_node_that_lost_its_pvc_keeps_its_id_while_its_stateful_set_exists() {
 
     let resolved = validated(&two_pools(3, 2), &observed).unwrap();
     assert_eq!(pools(&resolved), [(0, "main"), (1, "main"), (2, "main"), (3, "other"), (4, "other")]);
-    assert!(!resolved.nodes[1].first_voter, "with a new volume, it must be added to the quorum again");
-    assert!(resolved.nodes[0].first_voter && resolved.nodes[2].first_voter);
+    assert!(!resolved.nodes[1].is_initial_voter, "with a new volume, it must be added to the quorum again");
+    assert!(resolved.nodes[0].is_initial_voter && resolved.nodes[2].is_initial_voter);
 }
 
 #[test]
 fn the_initial_voters_are_final_once_a_pod_has_run() {
-    let voters = |resolved: &ValidatedCluster| resolved.first_voters.split(',').count();
+    let voters = |resolved: &ValidatedCluster| resolved.initial_voters.split(',').count();
     let sized = |n: i32| cluster(move |s| s["nodePools"][0]["replicas"] = json!(n));
     let mut observed = Observed { claims: claims(&sized(3)), ..Observed::default() };
     assert_eq!(voters(&validated(&sized(5), &observed).unwrap()), 5, "no pod has run yet");
@@ -278,7 +278,7 @@ fn the_initial_voters_are_final_once_a_pod_has_run() {
     let five = validated(&sized(5), &observed).unwrap();
     assert_eq!(voters(&five), 3);
     assert_eq!(
-        five.nodes.iter().map(|n| n.first_voter).collect::<Vec<_>>(),
+        five.nodes.iter().map(|n| n.is_initial_voter).collect::<Vec<_>>(),
         [true, true, true, false, false]
     );
 
@@ -301,11 +301,11 @@ fn the_initial_voters_survive_a_role_change_or_removal_of_their_pool() {
         s["nodePools"].as_array_mut().unwrap().push(quorum);
     });
     let after = validated(&dedicated, &observed).unwrap();
-    assert_eq!(after.first_voters, before.first_voters);
-    assert!(after.nodes[0].first_voter && after.controllers().all(|n| !n.first_voter));
+    assert_eq!(after.initial_voters, before.initial_voters);
+    assert!(after.nodes[0].is_initial_voter && after.controllers().all(|n| !n.is_initial_voter));
 
     let gone = cluster(|s| s["nodePools"][0]["name"] = json!("another"));
-    assert_eq!(validated(&gone, &observed).unwrap().first_voters, before.first_voters);
+    assert_eq!(validated(&gone, &observed).unwrap().initial_voters, before.initial_voters);
 }
 
 #[test]

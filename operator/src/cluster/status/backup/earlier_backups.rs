@@ -1,7 +1,7 @@
 //! Warns if a cluster started empty although its object store has a backup of an earlier cluster with the
 //! same name. This happens when a GitOps tool recreates the `KafkaCluster` before the user has restored it.
 
-use super::Findings;
+use super::StatusInputs;
 use crate::context::{Context, report::event};
 use kube::{Resource, runtime::events::EventType};
 use ottla_api::export::STARTED_EMPTY;
@@ -12,7 +12,7 @@ const WARNING_DAYS: i64 = 7;
 const MAX_LISTED: usize = 5;
 
 /// The entry for `status.warnings`. `location` is where this cluster writes its backup.
-pub async fn warning(inputs: &Findings<'_>, location: &str, context: &Context) -> Option<String> {
+pub async fn warning(inputs: &StatusInputs<'_>, location: &str, context: &Context) -> Option<String> {
     if !is_new(inputs) {
         return None;
     }
@@ -37,7 +37,7 @@ pub async fn warning(inputs: &Findings<'_>, location: &str, context: &Context) -
 }
 
 /// Whether the cluster is young enough for the warning. Its age is that of its oldest PVC or of the resource.
-fn is_new(inputs: &Findings<'_>) -> bool {
+fn is_new(inputs: &StatusInputs<'_>) -> bool {
     let objects = inputs.observed.claims.iter().map(|pvc| &pvc.metadata).chain([&inputs.resource.metadata]);
     let created = objects.filter_map(|metadata| Some(metadata.creation_timestamp.as_ref()?.0)).min();
     inputs.resource.spec.adoption.is_none()

@@ -2,7 +2,7 @@
 //!
 //! `Ready` and `Progressing` stay as they are, because topics, users and `kubectl wait` depend on them.
 
-use super::{Findings, nodes};
+use super::{StatusInputs, nodes};
 use crate::{
     clock,
     context::{Context, OutageKey, report::event},
@@ -34,7 +34,7 @@ type CurrentOutages = BTreeMap<OutageKey, String>;
 
 /// The outages at this moment. `listeners` has the reason and message of a false `ListenersReady`.
 pub fn find(
-    inputs: &Findings<'_>,
+    inputs: &StatusInputs<'_>,
     image: Option<&MetadataImage>,
     listeners: Option<(&'static str, String)>,
 ) -> CurrentOutages {
@@ -57,7 +57,7 @@ pub fn find(
 
 /// Returns `Degraded` if an outage has outlasted its grace period, and the time until the next one does.
 pub async fn report(
-    inputs: &Findings<'_>,
+    inputs: &StatusInputs<'_>,
     outages: &CurrentOutages,
     outcome: &Outcome,
     context: &Context,
@@ -71,7 +71,7 @@ pub async fn report(
     // timers.
     let mut persistent_outages = BTreeMap::new();
     for ((key, message), grace_left) in outages.iter().zip(&grace_left) {
-        if grace_left.is_zero() || reported(previous, key.reason).is_some() {
+        if grace_left.is_zero() || reported_message(previous, key.reason).is_some() {
             persistent_outages.entry(key.reason).or_insert(message.as_str());
         }
     }
@@ -79,7 +79,7 @@ pub async fn report(
     let degraded = combine(outcome, persistent_outages);
     if let Some((reason, message)) = &degraded
         && *reason != outcome.reason
-        && reported(previous, reason).is_none()
+        && reported_message(previous, reason).is_none()
     {
         event(context, &inputs.resource.object_ref(&()), EventType::Warning, reason, message.clone()).await;
     }
@@ -105,11 +105,11 @@ fn combine(
 
     let mut messages = vec![first.to_owned()];
     messages.extend(persistent_outages.iter().map(|(reason, message)| format!("{reason}: {message}")));
-    Some((reason, messages.join(conditions::ALSO)))
+    Some((reason, messages.join(conditions::REASON_SEPARATOR)))
 }
 
 /// The message that `Degraded` has for this reason.
-fn reported<'a>(conditions: &'a [Condition], reason: &str) -> Option<&'a str> {
+fn reported_message<'a>(conditions: &'a [Condition], reason: &str) -> Option<&'a str> {
     let degraded = conditions::find(ConditionType::Degraded, conditions)?;
     conditions::problems(degraded)
         .into_iter()
@@ -117,7 +117,7 @@ fn reported<'a>(conditions: &'a [Condition], reason: &str) -> Option<&'a str> {
         .map(|(_, message)| message)
 }
 
-fn offline_partitions(inputs: &Findings<'_>, image: &MetadataImage) -> CurrentOutages {
+fn offline_partitions(inputs: &StatusInputs<'_>, image: &MetadataImage) -> CurrentOutages {
     let down = down_brokers(inputs);
     let mut count = 0_usize;
     let mut examples = BTreeMap::new();
@@ -141,11 +141,14 @@ fn offline_partitions(inputs: &Findings<'_>, image: &MetadataImage) -> CurrentOu
 
 /// The outage to report if no metadata is available. All partitions are offline if every broker is down.
 /// Otherwise the previously reported outage is kept.
-fn without_metadata(inputs: &Findings<'_>) -> Option<(OutageKey, String)> {
+fn without_metadata(inputs: &StatusInputs<'_>) -> Option<(OutageKey, String)> {
     let down = down_brokers(inputs);
     let brokers: Vec<_> = inputs.cluster.brokers().map(|node| node.id.0).collect();
-    let was_ready =
-        inputs.observed.stateful_sets.iter().any(|set| set.annotations().contains_key(names::SERVED));
+    let was_ready = inputs
+        .observed
+        .stateful_sets
+        .iter()
+        .any(|set| set.annotations().contains_key(names::LAST_READY_TEMPLATE));
     if was_ready && brokers.iter().all(|id| down.contains_key(id)) {
         return Some((
             offline_key(&brokers, &down)?,
@@ -153,7 +156,7 @@ fn without_metadata(inputs: &Findings<'_>) -> Option<(OutageKey, String)> {
         ));
     }
 
-    let message = reported(inputs.conditions(), OFFLINE)?;
+    let message = reported_message(inputs.conditions(), OFFLINE)?;
     Some((OutageKey { reason: OFFLINE, grace: SHORT_GRACE, broker: None }, message.to_owned()))
 }
 
@@ -165,10 +168,10 @@ fn candidates(partition: &PartitionImage) -> Vec<i32> {
 
 /// The nodes that are not ready, each with its grace period. It is `None` for a node in a rolling restart,
 /// which is never an outage.
-fn down_brokers(inputs: &Findings<'_>) -> BTreeMap<i32, Option<Duration>> {
+fn down_brokers(inputs: &StatusInputs<'_>) -> BTreeMap<i32, Option<Duration>> {
     let grace = |id: i32| match inputs.cluster.nodes.iter().find(|node| node.id.0 == id) {
         Some(node) if nodes::is_stuck(node, inputs.observed) => Some(STUCK_POD_GRACE),
-        Some(node) if inputs.done.restart.restarting.contains(&node.id) => None,
+        Some(node) if inputs.actions.restart.restarting.contains(&node.id) => None,
         _ => Some(LONG_GRACE),
     };
     inputs.nodes.iter().filter(|node| !node.ready).map(|node| (node.id, grace(node.id))).collect()
@@ -185,9 +188,9 @@ fn offline_key(brokers: &[i32], down: &BTreeMap<i32, Option<Duration>>) -> Optio
 
 /// Reports a missing pre-migration Service, which clients of an adopted cluster still use. The operator
 /// normally recreates it immediately.
-fn missing_service(inputs: &Findings<'_>) -> Option<(OutageKey, String)> {
+fn missing_service(inputs: &StatusInputs<'_>) -> Option<(OutageKey, String)> {
     let inherited = &inputs.observed.inherited;
-    let mut recorded = inherited.record.as_ref()?.data.as_ref()?.keys();
+    let mut recorded = inherited.config_map.as_ref()?.data.as_ref()?.keys();
     let name = recorded.find(|name| inherited.services.iter().all(|service| service.name_any() != **name))?;
 
     let message = format!("the inherited Service {name} was deleted or replaced; see status.warnings");
@@ -195,9 +198,9 @@ fn missing_service(inputs: &Findings<'_>) -> Option<(OutageKey, String)> {
 }
 
 /// The grace period for this `ListenersReady` reason, or `None` if it is not an outage.
-fn listener_grace(inputs: &Findings<'_>, reason: &str) -> Option<Duration> {
+fn listener_grace(inputs: &StatusInputs<'_>, reason: &str) -> Option<Duration> {
     // A Gateway may report a Service as unresolved while its broker restarts.
-    let is_restart = inputs.done.addresses.routes.problems.values().all(|problem| problem.is_accepted)
+    let is_restart = inputs.actions.addresses.routes.problems.values().all(|problem| problem.is_accepted)
         && inputs.nodes.iter().any(|node| !node.ready);
 
     match reason {

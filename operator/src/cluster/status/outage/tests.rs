@@ -11,25 +11,25 @@ use ottla_wire::{
 use serde_json::{Value, json};
 
 /// A cluster of one node.
-struct Situation {
+struct Fixture {
     resource: KafkaCluster,
     cluster: ValidatedCluster,
     observed: Observed,
-    done: ActionOutcome,
+    actions: ActionOutcome,
 }
 
-impl Situation {
+impl Fixture {
     fn with_pod(status: Value) -> Self {
         let resource = cluster(|_| {});
         let cluster = validated(&resource, &Observed::default()).unwrap();
         let observed = tests::observed(&cluster, "Bound", Some(status), true);
-        let actions = tests::done(&cluster, &observed);
-        Self { resource, cluster, observed, done: actions }
+        let actions = tests::action_outcome(&cluster, &observed);
+        Self { resource, cluster, observed, actions }
     }
 
     /// The grace period of each outage, in seconds.
-    fn graces(&self, image: Option<&MetadataImage>, listeners: Option<&'static str>) -> Vec<u64> {
-        let inputs = Findings::new(&self.resource, &self.cluster, &self.observed, &self.done);
+    fn grace_periods(&self, image: Option<&MetadataImage>, listeners: Option<&'static str>) -> Vec<u64> {
+        let inputs = StatusInputs::new(&self.resource, &self.cluster, &self.observed, &self.actions);
         let outages = find(&inputs, image, listeners.map(|reason| (reason, String::new())));
         outages.keys().map(|outage| outage.grace.as_secs()).collect()
     }
@@ -60,39 +60,41 @@ fn unschedulable() -> Value {
 #[test]
 fn the_grace_period_of_an_offline_partition_depends_on_its_brokers_pod() {
     for (pod, seconds) in [(tests::ready(), 30), (unschedulable(), 60), (json!({}), 300)] {
-        let fixture = Situation::with_pod(pod);
-        assert_eq!(fixture.graces(Some(&image(-1)), None), [seconds]);
-        assert!(fixture.graces(Some(&image(0)), None).is_empty());
+        let fixture = Fixture::with_pod(pod);
+        assert_eq!(fixture.grace_periods(Some(&image(-1)), None), [seconds]);
+        assert!(fixture.grace_periods(Some(&image(0)), None).is_empty());
     }
 }
 
 #[test]
 fn a_rolling_restart_is_no_outage_unless_its_pod_is_stuck() {
     for (pod, outages) in [(json!({}), 0), (unschedulable(), 1)] {
-        let mut fixture = Situation::with_pod(pod);
-        fixture.done.restart.restarting.insert(NodeId(0));
-        assert_eq!(fixture.graces(Some(&image(-1)), None).len(), outages);
+        let mut fixture = Fixture::with_pod(pod);
+        fixture.actions.restart.restarting.insert(NodeId(0));
+        assert_eq!(fixture.grace_periods(Some(&image(-1)), None).len(), outages);
     }
 }
 
 #[test]
 fn a_cluster_without_a_ready_broker_is_offline_unless_it_is_new_or_hibernated() {
-    let mut fixture = Situation::with_pod(unschedulable());
-    assert!(fixture.graces(None, None).is_empty());
+    let mut fixture = Fixture::with_pod(unschedulable());
+    assert!(fixture.grace_periods(None, None).is_empty());
 
-    fixture.observed.stateful_sets[0].annotations_mut().insert(names::SERVED.to_owned(), "a".to_owned());
-    assert_eq!(fixture.graces(None, None), [60]);
+    fixture.observed.stateful_sets[0]
+        .annotations_mut()
+        .insert(names::LAST_READY_TEMPLATE.to_owned(), "a".to_owned());
+    assert_eq!(fixture.grace_periods(None, None), [60]);
 
     fixture.cluster.mode = Mode::Paused;
-    assert!(fixture.graces(None, Some("AddressPending")).is_empty());
+    assert!(fixture.grace_periods(None, Some("AddressPending")).is_empty());
 }
 
 #[test]
 fn only_listener_problems_that_affect_clients_are_outages() {
-    let fixture = Situation::with_pod(tests::ready());
-    assert_eq!(fixture.graces(None, Some("AddressPending")), [300]);
-    assert_eq!(fixture.graces(None, Some("RouteRejected")), [30]);
-    assert!(fixture.graces(None, Some("CertificateEnding")).is_empty());
+    let fixture = Fixture::with_pod(tests::ready());
+    assert_eq!(fixture.grace_periods(None, Some("AddressPending")), [300]);
+    assert_eq!(fixture.grace_periods(None, Some("RouteRejected")), [30]);
+    assert!(fixture.grace_periods(None, Some("CertificateEnding")).is_empty());
 }
 
 #[test]
@@ -115,20 +117,20 @@ fn another_problem_keeps_its_reason_and_does_not_hide_an_outage() {
 
         assert_eq!(written[0].reason, expected);
         assert_eq!(written[0].message.matches("no leader").count(), 1);
-        assert_eq!(reported(&written, OFFLINE), Some("no leader"));
-        assert_eq!(reported(&written, "RouteRejected"), Some("no match"));
-        assert_eq!(reported(&written, "AddressPending"), None);
+        assert_eq!(reported_message(&written, OFFLINE), Some("no leader"));
+        assert_eq!(reported_message(&written, "RouteRejected"), Some("no match"));
+        assert_eq!(reported_message(&written, "AddressPending"), None);
     }
 }
 
 #[test]
 fn a_missing_inherited_service_is_an_outage() {
-    let mut fixture = Situation::with_pod(tests::ready());
+    let mut fixture = Fixture::with_pod(tests::ready());
     let config_map = json!({"metadata": {}, "data": {"old": "{}"}});
-    fixture.observed.inherited.record = Some(serde_json::from_value(config_map).unwrap());
-    assert_eq!(fixture.graces(None, None), [30]);
+    fixture.observed.inherited.config_map = Some(serde_json::from_value(config_map).unwrap());
+    assert_eq!(fixture.grace_periods(None, None), [30]);
 
     let service = json!({"metadata": {"name": "old"}});
     fixture.observed.inherited.services.push(serde_json::from_value(service).unwrap());
-    assert!(fixture.graces(None, None).is_empty());
+    assert!(fixture.grace_periods(None, None).is_empty());
 }

@@ -2,7 +2,7 @@
 //! decides which is reported.
 
 use super::{
-    Findings, ephemeral,
+    StatusInputs, ephemeral,
     health::HealthProblem,
     nodes::{UNSCHEDULABLE, pod_not_ready, volume_not_bound},
 };
@@ -24,10 +24,10 @@ use ottla_api::{
 };
 use std::collections::BTreeSet;
 
-type Finding = fn(&Findings<'_>) -> Option<Outcome>;
+type OutcomeCheck = fn(&StatusInputs<'_>) -> Option<Outcome>;
 
 /// In order of priority, from total outages to changes in a cluster that keeps serving.
-const ORDER: [Finding; 16] = [
+const ORDER: [OutcomeCheck; 16] = [
     paused,
     ephemeral::quorum_lost,
     quorum_lost,
@@ -47,7 +47,7 @@ const ORDER: [Finding; 16] = [
 ];
 
 /// The outcome of a reconciliation. If no other outcome applies, the cluster is ready.
-pub fn outcome(inputs: &Findings<'_>) -> Outcome {
+pub fn outcome(inputs: &StatusInputs<'_>) -> Outcome {
     let outcome = ORDER.iter().find_map(|check| check(inputs)).unwrap_or_else(|| ready(inputs));
     let hint = former_controllers(inputs).or_else(|| ephemeral::hint(inputs));
     match hint.filter(|_| outcome.state == State::Progressing) {
@@ -61,7 +61,7 @@ fn progressing(reason: &'static str, message: String) -> Outcome {
     Outcome { reason, message, state: State::ReadyProgressing }
 }
 
-fn paused(inputs: &Findings<'_>) -> Option<Outcome> {
+fn paused(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     if inputs.cluster.mode != Mode::Paused {
         return None;
     }
@@ -81,8 +81,8 @@ fn paused(inputs: &Findings<'_>) -> Option<Outcome> {
 
 /// Too many controllers have failed, and the quorum no longer responds. The first node's problem is reported
 /// as the cause. A cluster that is merely starting does not count.
-fn quorum_lost(inputs: &Findings<'_>) -> Option<Outcome> {
-    let (serving, majority) = inputs.minority().filter(|_| inputs.done.voters.is_none())?;
+fn quorum_lost(inputs: &StatusInputs<'_>) -> Option<Outcome> {
+    let (serving, majority) = inputs.minority().filter(|_| inputs.actions.voters.is_none())?;
     let cause = volume_not_bound(inputs).or_else(|| pod_not_ready(inputs))?;
     let is_failure = cause.state == State::Degraded || cause.reason == UNSCHEDULABLE;
 
@@ -95,8 +95,8 @@ fn quorum_lost(inputs: &Findings<'_>) -> Option<Outcome> {
     is_failure.then(|| Outcome::degraded("QuorumLost", message, false))
 }
 
-fn route_pending(inputs: &Findings<'_>) -> Option<Outcome> {
-    let (id, problem) = inputs.done.addresses.routes.held.iter().next()?;
+fn route_pending(inputs: &StatusInputs<'_>) -> Option<Outcome> {
+    let (id, problem) = inputs.actions.addresses.routes.blocked_brokers.iter().next()?;
     let message = format!("broker {id} starts once its route is accepted: {}", problem.message());
     Some(match problem.reason {
         "RoutePending" => progressing(problem.reason, message),
@@ -104,7 +104,7 @@ fn route_pending(inputs: &Findings<'_>) -> Option<Outcome> {
     })
 }
 
-fn foreign_pvc(inputs: &Findings<'_>) -> Option<Outcome> {
+fn foreign_pvc(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let claim = inputs.observed.foreign_claims.first()?;
     let label = names::CLUSTER;
     let message = format!(
@@ -114,8 +114,8 @@ fn foreign_pvc(inputs: &Findings<'_>) -> Option<Outcome> {
     Some(Outcome::degraded("ClaimConflict", message, true))
 }
 
-fn scale_down_blocked(inputs: &Findings<'_>) -> Option<Outcome> {
-    let actions = inputs.done;
+fn scale_down_blocked(inputs: &StatusInputs<'_>) -> Option<Outcome> {
+    let actions = inputs.actions;
     let (id, reason) =
         actions.scale_down.pending.iter().find(|(id, _)| actions.scale_down.blocked.contains(id))?;
     let pool = actions.leaving.iter().find(|n| n.id == *id).map(|n| n.pool.as_str()).unwrap_or_default();
@@ -127,8 +127,8 @@ fn scale_down_blocked(inputs: &Findings<'_>) -> Option<Outcome> {
     Some(Outcome::degraded("ScaleDownBlocked", message, true))
 }
 
-fn quorum_changing(inputs: &Findings<'_>) -> Option<Outcome> {
-    let message = match inputs.done.quorum.as_ref()? {
+fn quorum_changing(inputs: &StatusInputs<'_>) -> Option<Outcome> {
+    let message = match inputs.actions.quorum.as_ref()? {
         quorum::QuorumPlan::Settled => return None,
         quorum::QuorumPlan::Blocked(reason) => format!("waiting to change the controller quorum: {reason}"),
         quorum::QuorumPlan::Step(quorum::VoterChange::Add { id, .. }) => {
@@ -141,13 +141,13 @@ fn quorum_changing(inputs: &Findings<'_>) -> Option<Outcome> {
     Some(progressing("QuorumChanging", message))
 }
 
-fn scaling_down(inputs: &Findings<'_>) -> Option<Outcome> {
-    let (id, reason) = inputs.done.scale_down.pending.iter().next()?;
+fn scaling_down(inputs: &StatusInputs<'_>) -> Option<Outcome> {
+    let (id, reason) = inputs.actions.scale_down.pending.iter().next()?;
     Some(progressing("ScalingDown", format!("node {id} {reason}")))
 }
 
-fn restarting(inputs: &Findings<'_>) -> Option<Outcome> {
-    let restart = &inputs.done.restart;
+fn restarting(inputs: &StatusInputs<'_>) -> Option<Outcome> {
+    let restart = &inputs.actions.restart;
     let starting = restart.restarting.iter().filter(|id| !restart.pending.contains_key(id));
     let starting = starting.map(|id| format!("node {id} is starting with the new spec"));
     let message = || starting.chain(pending(inputs)).collect::<Vec<_>>().join("; ");
@@ -156,14 +156,14 @@ fn restarting(inputs: &Findings<'_>) -> Option<Outcome> {
     is_in_progress.then(|| progressing("Restarting", message()))
 }
 
-fn rebalancing(inputs: &Findings<'_>) -> Option<Outcome> {
-    let moves = inputs.done.moves.describe(inputs.cluster.reassignment.rebalance);
+fn rebalancing(inputs: &StatusInputs<'_>) -> Option<Outcome> {
+    let moves = inputs.actions.moves.describe(inputs.cluster.reassignment.rebalance);
     moves.map(|message| progressing("Rebalancing", message))
 }
 
 /// Between the last replica move and the restart that follows, the spec is not in effect yet.
-fn defaults_pending(inputs: &Findings<'_>) -> Option<Outcome> {
-    let restart = &inputs.done.restart;
+fn defaults_pending(inputs: &StatusInputs<'_>) -> Option<Outcome> {
+    let restart = &inputs.actions.restart;
     let message =
         "a rolling restart will follow, to apply the replication defaults for the new number of brokers";
     let is_next =
@@ -172,15 +172,15 @@ fn defaults_pending(inputs: &Findings<'_>) -> Option<Outcome> {
 }
 
 /// The reason why each pending node has not restarted yet.
-fn pending(inputs: &Findings<'_>) -> impl Iterator<Item = String> {
+fn pending(inputs: &StatusInputs<'_>) -> impl Iterator<Item = String> {
     let pending = |(id, reason): (&NodeId, &String)| format!("node {id} {reason}");
-    inputs.done.restart.pending.iter().map(pending)
+    inputs.actions.restart.pending.iter().map(pending)
 }
 
 /// A new cluster is not ready until its dynamic config has been applied once, so that no topic is created
 /// with the wrong defaults. After a later spec change, it is progressing until the config is applied.
-fn configuration_pending(inputs: &Findings<'_>) -> Option<Outcome> {
-    let (reason, message) = inputs.done.not_in_effect()?;
+fn configuration_pending(inputs: &StatusInputs<'_>) -> Option<Outcome> {
+    let (reason, message) = inputs.actions.not_in_effect()?;
     let before = inputs.conditions();
     let was_applied = conditions::is_true(ConditionType::ConfigurationApplied, before);
 
@@ -198,14 +198,14 @@ fn configuration_pending(inputs: &Findings<'_>) -> Option<Outcome> {
     }
 }
 
-fn unhealthy(inputs: &Findings<'_>) -> Option<Outcome> {
+fn unhealthy(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     match inputs.health_problem.as_ref()? {
         HealthProblem::Persistent(outcome) => Some(outcome.clone()),
         HealthProblem::Transient { last_reported } => last_reported.clone(),
     }
 }
 
-fn store_not_applied(inputs: &Findings<'_>) -> Option<Outcome> {
+fn store_not_applied(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let problem = inputs.cluster.store_problem.as_ref()?;
     Some(Outcome::degraded(
         problem.reason(),
@@ -214,8 +214,8 @@ fn store_not_applied(inputs: &Findings<'_>) -> Option<Outcome> {
     ))
 }
 
-fn ready(inputs: &Findings<'_>) -> Outcome {
-    let restart = &inputs.done.restart;
+fn ready(inputs: &StatusInputs<'_>) -> Outcome {
+    let restart = &inputs.actions.restart;
     let is_blocked = |rollout: &RolloutStatus| rollout.state == RolloutState::Held && rollout.node.is_some();
     let (rest, is_held) = match &restart.blocker {
         Some(blocker) => (vec![format!("the spec change is not applied yet: {blocker}")], true),
@@ -228,10 +228,10 @@ fn ready(inputs: &Findings<'_>) -> Outcome {
 
 /// A cluster that is recreated from retained PVCs with different nodes may wait forever for its old
 /// controllers. This hint names them while no voter is known.
-fn former_controllers(inputs: &Findings<'_>) -> Option<String> {
+fn former_controllers(inputs: &StatusInputs<'_>) -> Option<String> {
     let cluster = inputs.cluster;
     let is_initial_voter = |claim: &&PersistentVolumeClaim| {
-        claim.annotations().get(names::FIRST_VOTER).is_some_and(|value| value == "true")
+        claim.annotations().get(names::IS_INITIAL_VOTER).is_some_and(|value| value == "true")
     };
     let pvc_names = inputs.observed.claims.iter().filter(is_initial_voter).map(ResourceExt::name_any);
     let nodes = pvc_names.filter_map(|claim| names::parse_pvc_name(&cluster.name, &claim));

@@ -13,7 +13,7 @@ struct Fixture {
     resource: KafkaCluster,
     cluster: ValidatedCluster,
     observed: Observed,
-    done: ActionOutcome,
+    actions: ActionOutcome,
     health_problem: Option<HealthProblem>,
 }
 
@@ -23,13 +23,13 @@ impl Fixture {
         let resource = cluster(|_| {});
         let cluster = validated(&resource, &Observed::default()).unwrap();
         let observed = tests::observed(&cluster, "Bound", Some(tests::ready()), true);
-        let actions = tests::done(&cluster, &observed);
-        Self { resource, cluster, observed, done: actions, health_problem: None }
+        let actions = tests::action_outcome(&cluster, &observed);
+        Self { resource, cluster, observed, actions, health_problem: None }
     }
 
     fn outcome(&self) -> Outcome {
-        let inputs = Findings::new(&self.resource, &self.cluster, &self.observed, &self.done);
-        outcome(&Findings { health_problem: self.health_problem.clone(), ..inputs })
+        let inputs = StatusInputs::new(&self.resource, &self.cluster, &self.observed, &self.actions);
+        outcome(&StatusInputs { health_problem: self.health_problem.clone(), ..inputs })
     }
 
     fn set_phase(&mut self, phase: &str) {
@@ -53,30 +53,30 @@ fn reports_the_outcome_with_the_highest_priority() {
         "state": {"waiting": {"reason": "CrashLoopBackOff"}},
     }]}));
     fixture.observed.foreign_claims.push("data-0-other-main-0".to_owned());
-    fixture.done.scale_down.pending.insert(node, "leaves".to_owned());
-    fixture.done.scale_down.blocked.insert(node);
-    fixture.done.quorum = Some(quorum::QuorumPlan::Blocked("x".to_owned()));
-    fixture.done.restart.is_requested = true;
-    fixture.done.moves.record.filling = vec![0];
-    fixture.done.dynamic_config.not_in_effect = Some((PENDING, "x".to_owned()));
+    fixture.actions.scale_down.pending.insert(node, "leaves".to_owned());
+    fixture.actions.scale_down.blocked.insert(node);
+    fixture.actions.quorum = Some(quorum::QuorumPlan::Blocked("x".to_owned()));
+    fixture.actions.restart.is_requested = true;
+    fixture.actions.moves.status.filling = vec![0];
+    fixture.actions.dynamic_config.not_in_effect = Some((PENDING, "x".to_owned()));
     fixture.health_problem = Some(HealthProblem::Persistent(Outcome::degraded("BrokerFenced", "x", true)));
-    fixture.done.restart.blocker = Some(RolloutBlocker::Paused);
+    fixture.actions.restart.blocker = Some(RolloutBlocker::Paused);
 
     type Fix = fn(&mut Fixture);
     let order: [(&str, Fix); 14] = [
         ("Pausing", |fixture| fixture.cluster.mode = Mode::Running),
-        ("QuorumLost", |fixture| fixture.done.voters = Some(vec![0, 1, 2])),
+        ("QuorumLost", |fixture| fixture.actions.voters = Some(vec![0, 1, 2])),
         ("VolumeLost", |fixture| fixture.set_phase("Bound")),
         ("PodFailing", |fixture| fixture.set_pod(tests::ready())),
         ("ClaimConflict", |fixture| fixture.observed.foreign_claims.clear()),
-        ("ScaleDownBlocked", |fixture| fixture.done.scale_down.blocked.clear()),
-        ("QuorumChanging", |fixture| fixture.done.quorum = None),
-        ("ScalingDown", |fixture| fixture.done.scale_down.pending.clear()),
-        ("Restarting", |fixture| fixture.done.restart.is_requested = false),
-        ("Rebalancing", |fixture| fixture.done.moves.record.filling.clear()),
-        (PENDING, |fixture| fixture.done.dynamic_config.not_in_effect = None),
+        ("ScaleDownBlocked", |fixture| fixture.actions.scale_down.blocked.clear()),
+        ("QuorumChanging", |fixture| fixture.actions.quorum = None),
+        ("ScalingDown", |fixture| fixture.actions.scale_down.pending.clear()),
+        ("Restarting", |fixture| fixture.actions.restart.is_requested = false),
+        ("Rebalancing", |fixture| fixture.actions.moves.status.filling.clear()),
+        (PENDING, |fixture| fixture.actions.dynamic_config.not_in_effect = None),
         ("BrokerFenced", |fixture| fixture.health_problem = None),
-        ("RolloutHeld", |fixture| fixture.done.restart.blocker = None),
+        ("RolloutHeld", |fixture| fixture.actions.restart.blocker = None),
         ("Ready", |_| {}),
     ];
 
@@ -92,7 +92,7 @@ fn unapplied_dynamic_config_delays_readiness() {
     let ready = |generation| Outcome::ready("x").conditions(&[], generation, jiff::Timestamp::UNIX_EPOCH);
     let mut state = |reason, conditions| {
         fixture.resource.status = Some(KafkaClusterStatus { conditions, ..Default::default() });
-        fixture.done.dynamic_config.not_in_effect = Some((reason, "x".to_owned()));
+        fixture.actions.dynamic_config.not_in_effect = Some((reason, "x".to_owned()));
         fixture.outcome().state
     };
 
@@ -127,7 +127,7 @@ fn names_missing_controllers_of_retained_pvcs() {
     assert_eq!(fixture.outcome().state, State::Progressing);
     assert!(has_hint(&fixture));
 
-    fixture.done.voters = Some(vec![0]);
+    fixture.actions.voters = Some(vec![0]);
     assert!(!has_hint(&fixture), "its voters are known");
 }
 
@@ -150,12 +150,14 @@ fn a_majority_of_the_voters_on_one_kubernetes_node_is_a_warning() {
     fixture.resource = cluster(|spec| spec["nodePools"][0]["replicas"] = json!(3));
     fixture.cluster = validated(&fixture.resource, &Observed::default()).unwrap();
     fixture.observed = crate::fixtures::observed_running(&fixture.resource);
-    fixture.done.voters = Some(vec![0, 1, 2]);
+    fixture.actions.voters = Some(vec![0, 1, 2]);
     let mut warnings = |hosts: [&str; 3]| {
         for (pod, host) in fixture.observed.pods.iter_mut().zip(hosts) {
             pod.spec.as_mut().unwrap().node_name = Some(host.to_owned());
         }
-        Findings::new(&fixture.resource, &fixture.cluster, &fixture.observed, &fixture.done).status().warnings
+        StatusInputs::new(&fixture.resource, &fixture.cluster, &fixture.observed, &fixture.actions)
+            .status()
+            .warnings
     };
 
     assert!(warnings(["a", "b", "c"]).is_empty());

@@ -1,7 +1,7 @@
 //! Expands PVCs to the size in the spec. This works even if the rest of the spec is invalid or no node is
 //! running.
 
-use super::{PresentVolume, VolumeNotice, present, requested};
+use super::{ExistingVolume, VolumeNotice, existing_volumes, requested_size};
 use crate::{
     cluster::{observe::Observed, spec::quantity},
     context::{Context, report},
@@ -31,7 +31,7 @@ pub(super) async fn reconcile(
 ) -> Vec<VolumeNotice> {
     let namespace = cluster.namespace().unwrap_or_default();
     let mut problems = Vec::new();
-    for expansion in due_expansions(&present(cluster, observed)) {
+    for expansion in due_expansions(&existing_volumes(cluster, observed)) {
         let size = json!({"spec": {"resources": {"requests": {"storage": expansion.to}}}});
         match context.writer.patch::<PersistentVolumeClaim>(&namespace, &expansion.claim, &size).await {
             Ok(claim) => {
@@ -54,7 +54,7 @@ pub(super) async fn reconcile(
         }
     }
 
-    problems.extend(present(cluster, observed).iter().filter_map(pvc_problem));
+    problems.extend(existing_volumes(cluster, observed).iter().filter_map(pvc_problem));
     problems
 }
 
@@ -71,9 +71,9 @@ pub fn rejection_problem(claim: &str, to: &str, why: &str) -> VolumeNotice {
 /// The bound PVCs that request less than the spec. Unbound PVCs cannot be resized. A larger PVC was expanded
 /// externally and is left alone, unless the storage driver has rejected its size, in which case the request
 /// may be lowered again.
-pub fn due_expansions(volumes: &[PresentVolume<'_>]) -> Vec<PvcExpansion> {
-    let expansion_of = |volume: &PresentVolume<'_>| {
-        let current = requested(volume.claim)?;
+pub fn due_expansions(volumes: &[ExistingVolume<'_>]) -> Vec<PvcExpansion> {
+    let expansion_of = |volume: &ExistingVolume<'_>| {
+        let current = requested_size(volume.claim)?;
         let desired = &volume.desired?.size;
         let is_bound = volume.claim.status.as_ref()?.phase.as_deref() == Some("Bound");
         let size = quantity::bytes(current)?;
@@ -91,11 +91,12 @@ pub fn due_expansions(volumes: &[PresentVolume<'_>]) -> Vec<PvcExpansion> {
 /// Warns about sizes in the spec that are below the actual size. Names one PVC for each such field.
 pub fn warnings(cluster: &KafkaCluster, observed: &Observed) -> Vec<String> {
     let mut by_field = BTreeMap::new();
-    for volume in present(cluster, observed)
+    for volume in existing_volumes(cluster, observed)
         .iter()
         .filter(|volume| volume.desired.is_some_and(|spec| spec.auto_grow.is_none()))
     {
-        let size = requested(volume.claim).filter(|current| quantity::bytes(current) > desired_bytes(volume));
+        let size =
+            requested_size(volume.claim).filter(|current| quantity::bytes(current) > desired_bytes(volume));
         let Some(current) = size.filter(|_| capacity(volume) > desired_bytes(volume)) else { continue };
         let field = format!("spec.nodePools[{}].storage.volumes[{}].size", volume.pool.name, volume.id);
         let why =
@@ -107,17 +108,17 @@ pub fn warnings(cluster: &KafkaCluster, observed: &Observed) -> Vec<String> {
 }
 
 /// The size in the spec, in bytes.
-fn desired_bytes(volume: &PresentVolume<'_>) -> Option<u64> {
+fn desired_bytes(volume: &ExistingVolume<'_>) -> Option<u64> {
     quantity::bytes(&Quantity(volume.desired?.size.clone()))
 }
 
 /// The actual size, in bytes.
-fn capacity(volume: &PresentVolume<'_>) -> Option<u64> {
+fn capacity(volume: &ExistingVolume<'_>) -> Option<u64> {
     quantity::bytes(volume.claim.status.as_ref()?.capacity.as_ref()?.get("storage")?)
 }
 
 /// Reports an unfinished or rejected expansion, or a StorageClass that differs from the spec.
-fn pvc_problem(volume: &PresentVolume<'_>) -> Option<VolumeNotice> {
+fn pvc_problem(volume: &ExistingVolume<'_>) -> Option<VolumeNotice> {
     let name = volume.claim_name();
     let desired = volume.desired;
     let size = match is_infeasible(volume.claim) {
@@ -160,14 +161,14 @@ fn is_infeasible(claim: &PersistentVolumeClaim) -> bool {
 
 /// Whether the request may be lowered to the size in the spec. Kubernetes allows that after a rejected
 /// expansion, as long as the new size is above the actual capacity.
-fn can_lower_request(volume: &PresentVolume<'_>) -> bool {
+fn can_lower_request(volume: &ExistingVolume<'_>) -> bool {
     is_infeasible(volume.claim) && desired_bytes(volume) > capacity(volume)
 }
 
 /// Reports an expansion that is waiting for the storage driver, or for the kubelet to resize the file system.
 fn pending(claim: &PersistentVolumeClaim) -> Option<VolumeNotice> {
     let status = claim.status.as_ref()?;
-    let request = requested(claim)?;
+    let request = requested_size(claim)?;
     let actual = status.capacity.as_ref()?.get("storage")?;
     if quantity::bytes(actual)? >= quantity::bytes(request)? {
         return None;

@@ -21,13 +21,21 @@ fn expands_a_bound_pvc_to_the_size_in_the_spec_and_never_shrinks_it() {
     let claim = "data-0-demo-main-0".to_owned();
     let grown = PvcExpansion { claim, from, to: "6Gi".to_owned() };
 
-    assert_eq!(due_expansions(&present(&sized("6Gi"), &observed)), [grown]);
-    assert_eq!(due_expansions(&present(&sized("5Gi"), &observed)), []);
-    assert_eq!(due_expansions(&present(&sized("5120Mi"), &observed)), [], "the same size in another unit");
-    assert_eq!(due_expansions(&present(&sized("4Gi"), &observed)), [], "it was expanded externally");
+    assert_eq!(due_expansions(&existing_volumes(&sized("6Gi"), &observed)), [grown]);
+    assert_eq!(due_expansions(&existing_volumes(&sized("5Gi"), &observed)), []);
+    assert_eq!(
+        due_expansions(&existing_volumes(&sized("5120Mi"), &observed)),
+        [],
+        "the same size in another unit"
+    );
+    assert_eq!(due_expansions(&existing_volumes(&sized("4Gi"), &observed)), [], "it was expanded externally");
 
     let unbound = with_status(&sized("5Gi"), &json!({"phase": "Pending"}));
-    assert_eq!(due_expansions(&present(&sized("6Gi"), &unbound)), [], "an unbound PVC cannot be resized");
+    assert_eq!(
+        due_expansions(&existing_volumes(&sized("6Gi"), &unbound)),
+        [],
+        "an unbound PVC cannot be resized"
+    );
 }
 
 #[test]
@@ -36,7 +44,7 @@ fn an_invalid_spec_does_not_block_an_expansion() {
     let mut invalid = sized("6Gi");
     invalid.spec.config.0.insert("num.partitions".to_owned(), json!("none"));
     invalid.spec.image = Some("nowhere/nothing".to_owned());
-    assert_eq!(due_expansions(&present(&invalid, &observed)).len(), 1);
+    assert_eq!(due_expansions(&existing_volumes(&invalid, &observed)).len(), 1);
 }
 
 #[test]
@@ -55,7 +63,7 @@ fn reports_the_resize_status_of_a_pvc() {
     ] {
         let cluster = sized("5Gi");
         let observed = with_status(&sized("5Gi"), &status);
-        let problem = present(&cluster, &observed).iter().find_map(pvc_problem);
+        let problem = existing_volumes(&cluster, &observed).iter().find_map(pvc_problem);
         assert_eq!(problem.map(|n| n.reason), reason, "{status}");
     }
 }
@@ -66,7 +74,7 @@ fn a_rejected_size_can_be_lowered_again() {
     let observed = with_status(&sized("9Ti"), &rejected);
     let result_for = |size: &str| {
         let cluster = sized(size);
-        let volumes = present(&cluster, &observed);
+        let volumes = existing_volumes(&cluster, &observed);
         (
             due_expansions(&volumes).into_iter().map(|expansion| expansion.to).next(),
             volumes.iter().find_map(pvc_problem).map(|problem| problem.reason),
@@ -94,10 +102,10 @@ fn reports_a_storage_class_mismatch() {
     let fast = cluster(|s| s["nodePools"][0]["storage"]["volumes"][0]["class"] = json!("fast"));
     let observed = observed_running(&slow);
 
-    let problem = present(&fast, &observed).iter().find_map(pvc_problem).unwrap();
+    let problem = existing_volumes(&fast, &observed).iter().find_map(pvc_problem).unwrap();
     assert!(
         problem.message.contains("has StorageClass slow, not fast; a PVC cannot change its StorageClass"),
         "{problem:?}"
     );
-    assert_eq!(present(&slow, &observed).iter().find_map(pvc_problem), None);
+    assert_eq!(existing_volumes(&slow, &observed).iter().find_map(pvc_problem), None);
 }

@@ -4,7 +4,7 @@
 //! Its directory gets a new ID and no initial voters, so the node neither votes nor leads until it has caught
 //! up. [`crate::cluster::plan::quorum`] removes its old voter entry.
 
-use super::{PresentVolume, VolumeNotice, present};
+use super::{ExistingVolume, VolumeNotice, existing_volumes};
 use crate::{
     clock,
     cluster::observe::{Observed, pod},
@@ -82,8 +82,8 @@ pub(super) async fn reconcile(
     observed: &mut Observed,
     context: &Context,
 ) -> Vec<VolumeNotice> {
-    let mut problems = deleted_pvc_problems(&present(cluster, observed));
-    let lost_volumes = find_lost(&present(cluster, observed));
+    let mut problems = deleted_pvc_problems(&existing_volumes(cluster, observed));
+    let lost_volumes = find_lost(&existing_volumes(cluster, observed));
     if lost_volumes.is_empty() {
         return problems;
     }
@@ -105,8 +105,8 @@ pub(super) async fn reconcile(
 }
 
 /// Volumes that are gone or empty, and that no process uses any more.
-pub fn find_lost(volumes: &[PresentVolume<'_>]) -> Vec<LostVolume> {
-    let as_lost = |volume: &PresentVolume<'_>| {
+pub fn find_lost(volumes: &[ExistingVolume<'_>]) -> Vec<LostVolume> {
+    let as_lost = |volume: &ExistingVolume<'_>| {
         let annotation = |key: &str| volume.claim.annotations().get(key).cloned();
         let is_formatted = annotation(names::FORMATTED).as_deref() == Some("true");
         let loss = match phase(volume) {
@@ -137,13 +137,13 @@ pub fn find_lost(volumes: &[PresentVolume<'_>]) -> Vec<LostVolume> {
     candidates.filter_map(as_lost).collect()
 }
 
-fn phase<'a>(volume: &PresentVolume<'a>) -> Option<&'a str> {
+fn phase<'a>(volume: &ExistingVolume<'a>) -> Option<&'a str> {
     volume.claim.status.as_ref()?.phase.as_deref()
 }
 
 /// A rebuild deletes the PVC and then the pod. If it is interrupted in between, the pod keeps the PVC from
 /// being removed. A pod that is not scheduled does not.
-fn is_half_rebuilt(volume: &PresentVolume<'_>) -> bool {
+fn is_half_rebuilt(volume: &ExistingVolume<'_>) -> bool {
     let is_scheduled = |pod: &Pod| pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some());
     let blocks = |pod: &Pod| is_scheduled(pod) && !pod::is_ready(pod) && !pod::is_terminating(pod);
     phase(volume) == Some("Lost") && volume.is_mounted() && volume.pod.is_some_and(blocks)
@@ -270,7 +270,7 @@ pub fn reformat_patch(peers: &PeerState, id: Uuid) -> Value {
         names::DIRECTORY_ID: id.to_string(),
         names::FORMATTED: null,
         names::GROWN_FROM: null,
-        names::FIRST_VOTER: (peers.nodes == 1).to_string(),
+        names::IS_INITIAL_VOTER: (peers.nodes == 1).to_string(),
     }}})
 }
 
@@ -320,9 +320,9 @@ async fn rebuild(
 }
 
 /// Reports PVCs that were deleted while their node is running.
-fn deleted_pvc_problems(volumes: &[PresentVolume<'_>]) -> Vec<VolumeNotice> {
+fn deleted_pvc_problems(volumes: &[ExistingVolume<'_>]) -> Vec<VolumeNotice> {
     let deleted = volumes.iter().filter(|v| v.claim.metadata.deletion_timestamp.is_some() && v.is_mounted());
-    let to_problem = |volume: &PresentVolume<'_>| {
+    let to_problem = |volume: &ExistingVolume<'_>| {
         let pod = volume.pod.map(ResourceExt::name_any).unwrap_or_default();
         let pv = volume.claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or("VOLUME");
         let keep =

@@ -54,23 +54,23 @@ fn peer_state(isr: &[i32], up: &[i32]) -> PeerState {
 #[test]
 fn an_empty_volume_is_lost_only_if_it_was_formatted() {
     let (cluster, observed) = with_crashed_node(EMPTY, false);
-    let [lost_volume] = find_lost(&present(&cluster, &observed)).try_into().unwrap();
+    let [lost_volume] = find_lost(&existing_volumes(&cluster, &observed)).try_into().unwrap();
     assert_eq!((lost_volume.node.0, lost_volume.loss, lost_volume.is_approved), (2, LossKind::Empty, false));
 
     for (message, ready) in [("address in use", false), (EMPTY, true)] {
         let (cluster, observed) = with_crashed_node(message, ready);
-        assert_eq!(find_lost(&present(&cluster, &observed)), []);
+        assert_eq!(find_lost(&existing_volumes(&cluster, &observed)), []);
     }
 
     let (cluster, mut observed) = with_crashed_node(EMPTY, false);
     observed.claims[2].metadata.annotations.as_mut().unwrap().remove(names::FORMATTED);
-    assert_eq!(find_lost(&present(&cluster, &observed)), [], "it was never formatted");
+    assert_eq!(find_lost(&existing_volumes(&cluster, &observed)), [], "it was never formatted");
 }
 
 #[test]
 fn rebuilds_automatically_only_if_other_nodes_have_all_the_data() {
     let (cluster, observed) = with_crashed_node(EMPTY, false);
-    let [volume] = find_lost(&present(&cluster, &observed)).try_into().unwrap();
+    let [volume] = find_lost(&existing_volumes(&cluster, &observed)).try_into().unwrap();
     assert_eq!(check_rebuild(&volume, &peer_state(&[0, 1], &[0, 1])), Ok(()));
 
     let last_copy = RebuildBlocker::LastCopy as fn(String) -> RebuildBlocker;
@@ -122,10 +122,10 @@ fn an_approval_applies_to_one_directory_id() {
     let annotations = observed.claims[2].metadata.annotations.as_mut().unwrap();
     let id = annotations[names::DIRECTORY_ID].clone();
     annotations.insert(names::REBUILD.into(), id);
-    assert!(find_lost(&present(&cluster, &observed))[0].is_approved);
+    assert!(find_lost(&existing_volumes(&cluster, &observed))[0].is_approved);
 
     observed.claims[2].metadata.annotations.as_mut().unwrap().insert(names::REBUILD.into(), "another".into());
-    assert!(!find_lost(&present(&cluster, &observed))[0].is_approved);
+    assert!(!find_lost(&existing_volumes(&cluster, &observed))[0].is_approved);
 }
 
 #[test]
@@ -144,9 +144,9 @@ fn a_rebuilt_volume_has_a_new_directory_id_and_is_not_an_initial_voter() {
 
     let next = crate::fixtures::validated(&cluster, &observed).unwrap();
     let node = &next.nodes[2];
-    assert!(!node.first_voter && next.nodes[0].first_voter);
+    assert!(!node.is_initial_voter && next.nodes[0].is_initial_voter);
     assert!(!node.volumes[0].directory.formatted && node.volumes[0].directory.id.to_string() != old);
-    assert!(!next.first_voters.contains(&old));
+    assert!(!next.initial_voters.contains(&old));
     let option = crate::cluster::build::stateful_set::initial_controllers_option(&next, node);
     assert_eq!(option, "--no-initial-controllers");
 }
@@ -154,10 +154,10 @@ fn a_rebuilt_volume_has_a_new_directory_id_and_is_not_an_initial_voter() {
 #[test]
 fn reports_a_pvc_that_was_deleted_under_a_running_node() {
     let (cluster, mut observed) = with_crashed_node("", true);
-    assert_eq!(deleted_pvc_problems(&present(&cluster, &observed)), []);
+    assert_eq!(deleted_pvc_problems(&existing_volumes(&cluster, &observed)), []);
 
     observed.claims[2].metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
-    let [problem] = deleted_pvc_problems(&present(&cluster, &observed)).try_into().unwrap();
+    let [problem] = deleted_pvc_problems(&existing_volumes(&cluster, &observed)).try_into().unwrap();
     assert!(
         problem.message.contains("data-0-demo-main-2 was deleted and will be removed when pod demo-main-2-0"),
         "{problem:?}"
@@ -171,7 +171,7 @@ fn a_deleted_pvc_is_rebuilt_only_if_its_volume_is_lost_and_its_pod_blocks_the_re
         observed.claims[2].metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
         observed.claims[2].status.get_or_insert_default().phase = Some(phase.to_owned());
         observed.pods[2].spec.as_mut().unwrap().node_name = kube_node.map(str::to_owned);
-        let volumes = present(&cluster, &observed);
+        let volumes = existing_volumes(&cluster, &observed);
         (find_lost(&volumes).len(), deleted_pvc_problems(&volumes).len())
     };
 

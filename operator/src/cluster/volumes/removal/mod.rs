@@ -4,7 +4,7 @@
 //! Progress is recorded on the PVC ([`Removal`]), so each reconciliation resumes where the last one ended,
 //! and reverting the spec cancels the removal.
 
-use super::{PresentVolume, VolumeNotice, present};
+use super::{ExistingVolume, VolumeNotice, existing_volumes};
 use crate::{
     cluster::{
         observe::{Observed, pod},
@@ -29,7 +29,7 @@ use std::{
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A tenth of each target file system stays free, which is more than the broker's own reserve.
-const MARGIN: u64 = 10;
+const FREE_SPACE_DIVISOR: u64 = 10;
 
 /// The volume removal actions for one node in one reconciliation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,15 +78,15 @@ async fn describe_log_dirs(
 /// The names of the nodes whose volumes differ from the spec, each with whether it is a ready broker. Skips
 /// nodes without a pod.
 fn affected_nodes(cluster: &KafkaCluster, observed: &Observed) -> BTreeMap<String, bool> {
-    let all = present(cluster, observed);
-    let is_ready_broker = |v: &PresentVolume<'_>| v.is_broker() && v.pod.is_some_and(pod::is_ready);
+    let all = existing_volumes(cluster, observed);
+    let is_ready_broker = |v: &ExistingVolume<'_>| v.is_broker() && v.pod.is_some_and(pod::is_ready);
     all.iter()
-        .filter(|v| is_due(v) && v.pod.is_some())
+        .filter(|v| needs_update(v) && v.pod.is_some())
         .map(|v| (v.node_name(cluster), is_ready_broker(v)))
         .collect()
 }
 
-fn is_due(volume: &PresentVolume<'_>) -> bool {
+fn needs_update(volume: &ExistingVolume<'_>) -> bool {
     match volume.desired {
         Some(_) => volume.removal != Removal::No,
         None => volume.removal != Removal::Gone,
@@ -102,7 +102,7 @@ async fn reconcile_node(
 ) -> Vec<VolumeNotice> {
     let key = ClusterKey::of(cluster);
     let admin = context.kafka.admin(&key, &names::replication_address(name, &key.namespace));
-    let all = present(cluster, observed);
+    let all = existing_volumes(cluster, observed);
     let volumes: Vec<_> = all.into_iter().filter(|v| v.node_name(cluster) == name).collect();
     let Some(first) = volumes.first() else { return Vec::new() };
     let node = first.node;
@@ -136,7 +136,7 @@ async fn reconcile_node(
                 context.writer.delete::<PersistentVolumeClaim>(&key.namespace, claim, uid.clone()).await
             }
             _ => {
-                let state = json!({"metadata": {"annotations": {names::LEAVING: state.as_str()}}});
+                let state = json!({"metadata": {"annotations": {names::VOLUME_REMOVAL: state.as_str()}}});
                 let patched =
                     context.writer.patch::<PersistentVolumeClaim>(&key.namespace, claim, &state).await;
                 patched.map(|claim| super::replace(observed, claim))
@@ -178,13 +178,14 @@ async fn send_requests(
 }
 
 /// Plans the next steps for the `volumes` of one node. `directories` is `None` if their contents are unknown.
-pub fn plan(volumes: &[PresentVolume<'_>], directories: Option<&[LogDirectory]>) -> VolumeRemovalPlan {
+pub fn plan(volumes: &[ExistingVolume<'_>], directories: Option<&[LogDirectory]>) -> VolumeRemovalPlan {
     let mut plan = VolumeRemovalPlan::default();
-    let is_broker = volumes.iter().any(PresentVolume::is_broker);
+    let is_broker = volumes.iter().any(ExistingVolume::is_broker);
     let is_ready = volumes.iter().any(|v| v.pod.is_some_and(pod::is_ready));
     if is_broker && directories.is_none() {
         // The node may be restarting, so move nothing and leave the removal state unchanged.
-        let all: Vec<_> = volumes.iter().filter(|v| is_due(v)).map(PresentVolume::claim_name).collect();
+        let all: Vec<_> =
+            volumes.iter().filter(|v| needs_update(v)).map(ExistingVolume::claim_name).collect();
         let message = format!("PVC {}: removal is waiting for its broker to respond", all.join(", "));
         plan.notices.push(VolumeNotice::info("VolumeLeaving", message));
         return plan;
@@ -196,7 +197,7 @@ pub fn plan(volumes: &[PresentVolume<'_>], directories: Option<&[LogDirectory]>)
     let targets: Vec<&LogDirectory> = directories.iter().filter(is_target).collect();
     plan.cordon = is_broker.then(|| cordon_update(volumes, directories, &cordoned)).flatten();
 
-    for volume in volumes.iter().filter(|v| is_due(v)) {
+    for volume in volumes.iter().filter(|v| needs_update(v)) {
         match (volume.desired, volume.removal) {
             (Some(_), _) => {
                 plan.states.insert(volume.id, Removal::No);
@@ -218,10 +219,10 @@ pub fn plan(volumes: &[PresentVolume<'_>], directories: Option<&[LogDirectory]>)
 }
 
 /// The directories that should be cordoned: those being removed, and those that users have cordoned.
-fn desired_cordons(volumes: &[PresentVolume<'_>], directories: &[LogDirectory]) -> BTreeSet<String> {
+fn desired_cordons(volumes: &[ExistingVolume<'_>], directories: &[LogDirectory]) -> BTreeSet<String> {
     let mut cordoned: BTreeSet<String> =
         directories.iter().filter(|d| d.is_cordoned).map(|d| d.path.clone()).collect();
-    for volume in volumes.iter().filter(|v| is_due(v)) {
+    for volume in volumes.iter().filter(|v| needs_update(v)) {
         let path = names::log_directory(volume.id);
         match volume.desired {
             None if directories.iter().any(|d| d.path == path) => cordoned.insert(path),
@@ -233,20 +234,20 @@ fn desired_cordons(volumes: &[PresentVolume<'_>], directories: &[LogDirectory]) 
 
 /// The list of directories to cordon, if the broker's configuration needs an update.
 fn cordon_update(
-    volumes: &[PresentVolume<'_>],
+    volumes: &[ExistingVolume<'_>],
     directories: &[LogDirectory],
     cordoned: &BTreeSet<String>,
 ) -> Option<Vec<String>> {
     // The configuration still lists a directory that the node no longer has.
     let is_stale =
-        |v: &PresentVolume<'_>| v.desired.is_none() && v.removal == Removal::Empty && !v.is_mounted();
+        |v: &ExistingVolume<'_>| v.desired.is_none() && v.removal == Removal::Empty && !v.is_mounted();
     let is_current = directories.iter().all(|d| d.is_cordoned == cordoned.contains(&d.path));
     (!is_current || volumes.iter().any(is_stale)).then(|| cordoned.iter().cloned().collect())
 }
 
 /// Plans the moves off a volume, or marks it as empty.
 fn plan_drain(
-    volume: &PresentVolume<'_>,
+    volume: &ExistingVolume<'_>,
     directories: &[LogDirectory],
     targets: &[&LogDirectory],
     plan: &mut VolumeRemovalPlan,
@@ -310,8 +311,10 @@ fn assign_targets(
 ) -> (Vec<LogDirMove>, u64) {
     let key = |r: &LogDirReplica| (r.topic.clone(), r.partition);
     let moving: BTreeSet<_> = all.iter().flat_map(|d| &d.replicas).filter(|r| r.is_future).map(key).collect();
-    let mut free_bytes: Vec<(u64, &str)> =
-        targets.iter().map(|d| (d.usable.saturating_sub(d.total / MARGIN), d.path.as_str())).collect();
+    let mut free_bytes: Vec<(u64, &str)> = targets
+        .iter()
+        .map(|d| (d.usable.saturating_sub(d.total / FREE_SPACE_DIVISOR), d.path.as_str()))
+        .collect();
 
     let mut moves = Vec::new();
     let mut unplaced_bytes = 0;

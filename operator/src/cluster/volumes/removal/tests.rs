@@ -40,9 +40,9 @@ fn planned(desired: &[i32], removal_state: Option<&str>, directories: &[LogDirec
             .annotations
             .as_mut()
             .unwrap()
-            .insert(names::LEAVING.into(), removal_state.into());
+            .insert(names::VOLUME_REMOVAL.into(), removal_state.into());
     }
-    plan(&present(&volumes(desired), &observed), Some(directories))
+    plan(&existing_volumes(&volumes(desired), &observed), Some(directories))
 }
 
 #[test]
@@ -110,7 +110,12 @@ fn a_removed_volume_stays_mounted_until_it_is_empty() {
     assert_eq!(ids(&observed, &[0, 2]), [0, 1, 2]);
 
     let mut mark = |state: &str| {
-        observed.claims[1].metadata.annotations.as_mut().unwrap().insert(names::LEAVING.into(), state.into());
+        observed.claims[1]
+            .metadata
+            .annotations
+            .as_mut()
+            .unwrap()
+            .insert(names::VOLUME_REMOVAL.into(), state.into());
         (ids(&observed, &[0, 2]), ids(&observed, &[0, 1, 2]))
     };
     assert_eq!(mark("emptying").0, [0, 1, 2]);
@@ -121,12 +126,18 @@ fn a_removed_volume_stays_mounted_until_it_is_empty() {
 #[test]
 fn the_removal_completes_once_the_node_runs_without_the_volume() {
     let mut observed = observed_running(&volumes(&[0, 1, 2]));
-    observed.claims[1].metadata.annotations.as_mut().unwrap().insert(names::LEAVING.into(), "empty".into());
-    let mounted = plan(&present(&volumes(&[0, 2]), &observed), Some(&[]));
+    observed.claims[1]
+        .metadata
+        .annotations
+        .as_mut()
+        .unwrap()
+        .insert(names::VOLUME_REMOVAL.into(), "empty".into());
+    let mounted = plan(&existing_volumes(&volumes(&[0, 2]), &observed), Some(&[]));
     assert_eq!(mounted.states, BTreeMap::new());
 
     observed.pods = observed_running(&volumes(&[0, 2])).pods;
-    let result = plan(&present(&volumes(&[0, 2]), &observed), Some(&[directory(0, &[]), directory(2, &[])]));
+    let result =
+        plan(&existing_volumes(&volumes(&[0, 2]), &observed), Some(&[directory(0, &[]), directory(2, &[])]));
     assert_eq!(result.states, BTreeMap::from([(1, Removal::Gone)]));
     assert_eq!(result.cordon, Some(Vec::new()), "the broker's configuration no longer lists it");
 }
@@ -142,6 +153,6 @@ fn reverting_the_spec_uncordons_the_volume() {
 #[test]
 fn changes_nothing_while_the_broker_does_not_respond() {
     let observed = observed_running(&volumes(&[0, 1]));
-    let result = plan(&present(&volumes(&[0]), &observed), None);
+    let result = plan(&existing_volumes(&volumes(&[0]), &observed), None);
     assert_eq!((result.states.len(), result.moves.len(), result.notices.len()), (0, 0, 1));
 }

@@ -5,12 +5,12 @@ use super::*;
 const NAME: &str = "ledger";
 
 /// A compacted topic that was created without a resource.
-struct Existing {
+struct AdoptionFixture {
     fixture: Arc<Fixture>,
     address: String,
 }
 
-impl Existing {
+impl AdoptionFixture {
     async fn new() -> Self {
         let (fixture, address) = Fixture::new(0).await;
         lock(&fixture.world).topic(NAME, &[&[0]]);
@@ -54,7 +54,7 @@ fn original() -> Value {
 
 #[tokio::test]
 async fn overrides_that_protect_data_are_kept_and_listed() {
-    let topic = Existing::new().await;
+    let topic = AdoptionFixture::new().await;
     topic.set("compression.type", Some("zstd"));
     topic.set("min.insync.replicas", Some("2"));
 
@@ -73,7 +73,7 @@ async fn overrides_that_protect_data_are_kept_and_listed() {
 
 #[tokio::test]
 async fn manual_changes_after_adoption_are_reverted_with_an_event_each_time() {
-    let topic = Existing::new().await;
+    let topic = AdoptionFixture::new().await;
     topic.apply(json!({})).await;
 
     for count in 1..=2 {
@@ -88,7 +88,7 @@ async fn manual_changes_after_adoption_are_reverted_with_an_event_each_time() {
 
 #[tokio::test]
 async fn a_property_follows_the_spec_once_the_spec_has_set_it() {
-    let topic = Existing::new().await;
+    let topic = AdoptionFixture::new().await;
     topic.apply(json!({})).await;
     topic.apply(json!({"retention.ms": 7})).await;
     assert_eq!(topic.status()["adoptedConfig"], json!({"cleanup.policy": "compact"}));
@@ -99,7 +99,7 @@ async fn a_property_follows_the_spec_once_the_spec_has_set_it() {
 #[tokio::test]
 async fn removing_a_rejected_value_does_not_reset_the_override() {
     for rejected in [json!(INVALID), json!(["compact"])] {
-        let topic = Existing::new().await;
+        let topic = AdoptionFixture::new().await;
         topic.apply(json!({"cleanup.policy": rejected})).await;
         assert_eq!(topic.status()["conditions"][0]["reason"], "InvalidConfig");
         topic.apply(json!({})).await;
@@ -109,7 +109,7 @@ async fn removing_a_rejected_value_does_not_reset_the_override() {
 
 #[tokio::test]
 async fn adoption_repeats_if_the_status_was_not_written_or_is_lost() {
-    let topic = Existing::new().await;
+    let topic = AdoptionFixture::new().await;
     lock(&topic.fixture.responses).insert("/status", (403, Value::Null));
     topic.apply(json!({})).await;
     lock(&topic.fixture.responses).clear();
@@ -123,7 +123,7 @@ async fn adoption_repeats_if_the_status_was_not_written_or_is_lost() {
 
 #[tokio::test]
 async fn adoption_sees_an_override_that_the_cached_metadata_lacks() {
-    let topic = Existing::new().await;
+    let topic = AdoptionFixture::new().await;
     let stale = Arc::new(lock(&topic.fixture.world).image.clone());
     topic.set("retention.bytes", Some("-1"));
     topic.store(json!({}));
@@ -142,7 +142,7 @@ async fn adoption_sees_an_override_that_the_cached_metadata_lacks() {
 
 #[tokio::test]
 async fn adopted_overrides_survive_a_missing_cluster() {
-    let topic = Existing::new().await;
+    let topic = AdoptionFixture::new().await;
     topic.apply(json!({})).await;
     let input = TopicInput { cluster: None, ..topic.fixture.input(0) };
     reconcile_topics(
@@ -160,7 +160,7 @@ async fn adopted_overrides_survive_a_missing_cluster() {
 
 #[tokio::test]
 async fn a_topic_managed_by_an_earlier_release_is_not_adopted_again() {
-    let topic = Existing::new().await;
+    let topic = AdoptionFixture::new().await;
     let id = lock(&topic.fixture.world).image.topics.by_name(NAME).unwrap().id;
     let status = json!({"topicName": NAME, "topicId": id.to_string(), "partitions": 1});
     lock(&topic.fixture.statuses).insert(NAME.into(), status);
@@ -171,7 +171,7 @@ async fn a_topic_managed_by_an_earlier_release_is_not_adopted_again() {
 #[tokio::test]
 async fn recreated_resource_adopts_the_topic_despite_a_stale_status_of_its_predecessor() {
     for is_watched in [false, true] {
-        let topic = Existing::new().await;
+        let topic = AdoptionFixture::new().await;
         topic.apply(original()).await;
         let stale_status = topic.status();
         let topics = &topic.fixture.topics;

@@ -11,14 +11,14 @@ const NAMESPACE: &str = "/namespaces/shop";
 const CLUSTER: &str = "/kafkaclusters/demo";
 
 /// A cluster with the topics `t0`, `t1` and so on, each with a resource.
-struct Managed {
+struct DeletionFixture {
     fixture: Arc<Fixture>,
     address: String,
     state: TopicState,
     now: u64,
 }
 
-impl Managed {
+impl DeletionFixture {
     async fn new(count: usize) -> Self {
         let mut setup = Self::unreconciled(count).await;
         setup.settle().await;
@@ -106,7 +106,7 @@ async fn a_rejected_resource_deletes_its_topic_only_if_it_has_taken_effect_befor
     let rejected =
         [("partitions", json!(1)), ("replicas", json!(9)), ("config", json!({"cleanup.policy": INVALID}))];
     for ((field, value), was_ready) in rejected.iter().flat_map(|case| [(case, false), (case, true)]) {
-        let mut cluster = Managed::unreconciled(0).await;
+        let mut cluster = DeletionFixture::unreconciled(0).await;
         lock(&cluster.fixture.world).topic("t0", &[&[0], &[0]]);
         let mut valid = resource("t0");
         valid["spec"]["partitions"] = json!(2);
@@ -128,7 +128,7 @@ async fn a_rejected_resource_deletes_its_topic_only_if_it_has_taken_effect_befor
 #[tokio::test]
 async fn a_partial_restore_deletes_nothing() {
     for is_old_record in [false, true] {
-        let mut cluster = Managed::new(3).await;
+        let mut cluster = DeletionFixture::new(3).await;
         if is_old_record {
             cluster.upgrade();
         }
@@ -145,7 +145,7 @@ async fn a_partial_restore_deletes_nothing() {
 
 #[tokio::test]
 async fn an_old_record_restored_without_its_owner_deletes_nothing() {
-    let mut cluster = Managed::new(3).await;
+    let mut cluster = DeletionFixture::new(3).await;
     cluster.upgrade();
     lock(&cluster.fixture.maps).get_mut("demo-topics").unwrap()["metadata"]["ownerReferences"] = json!([]);
     cluster.restore();
@@ -155,7 +155,7 @@ async fn an_old_record_restored_without_its_owner_deletes_nothing() {
 
 #[tokio::test]
 async fn deletes_a_topic_after_a_complete_restore() {
-    let mut cluster = Managed::new(3).await;
+    let mut cluster = DeletionFixture::new(3).await;
     cluster.restore();
     cluster.settle().await;
     cluster.delete(2..3);
@@ -164,7 +164,7 @@ async fn deletes_a_topic_after_a_complete_restore() {
 
 #[tokio::test]
 async fn deletes_a_topic_recorded_by_an_earlier_release() {
-    let mut cluster = Managed::new(3).await;
+    let mut cluster = DeletionFixture::new(3).await;
     cluster.upgrade();
     cluster.delete(2..3);
     assert_eq!(cluster.settle().await, 2);
@@ -182,7 +182,7 @@ async fn nothing_is_deleted_while_the_namespace_cluster_or_crd_is_terminating() 
     ];
 
     for (path, response) in cases {
-        let mut cluster = Managed::new(3).await;
+        let mut cluster = DeletionFixture::new(3).await;
         lock(&cluster.fixture.responses).insert(path, response.clone());
         cluster.delete(2..3);
         assert_eq!(cluster.settle().await, 3, "{path}: {response:?}");
@@ -191,7 +191,7 @@ async fn nothing_is_deleted_while_the_namespace_cluster_or_crd_is_terminating() 
 
 #[tokio::test]
 async fn without_a_cluster_role_every_deletion_needs_confirmation() {
-    let mut cluster = Managed::unreconciled(3).await;
+    let mut cluster = DeletionFixture::unreconciled(3).await;
     lock(&cluster.fixture.responses).extend([CRD, NAMESPACE].map(|path| (path, (403, Value::Null))));
     cluster.settle().await;
     cluster.delete(2..3);
@@ -202,7 +202,7 @@ async fn without_a_cluster_role_every_deletion_needs_confirmation() {
 
 #[tokio::test]
 async fn a_deletion_over_the_limit_is_held_including_its_last_topics() {
-    let mut cluster = Managed::new(6).await;
+    let mut cluster = DeletionFixture::new(6).await;
     cluster.limit(2);
 
     cluster.delete(0..3);
@@ -218,7 +218,7 @@ async fn a_deletion_over_the_limit_is_held_including_its_last_topics() {
 
 #[tokio::test]
 async fn one_confirmation_covers_a_deletion_that_takes_several_reconciliations() {
-    let mut cluster = Managed::new(1_020).await;
+    let mut cluster = DeletionFixture::new(1_020).await;
     cluster.limit(10);
     cluster.delete(1..1_020);
     assert_eq!(cluster.settle().await, 1_020);
@@ -228,7 +228,7 @@ async fn one_confirmation_covers_a_deletion_that_takes_several_reconciliations()
 
 #[tokio::test]
 async fn recreating_resources_resets_their_pending_deletions() {
-    let mut cluster = Managed::new(3).await;
+    let mut cluster = DeletionFixture::new(3).await;
     cluster.delete(0..3);
     cluster.settle().await;
     cluster.apply(0..3);
@@ -247,7 +247,7 @@ async fn recreating_resources_resets_their_pending_deletions() {
 
 #[tokio::test]
 async fn a_lagging_watch_does_not_hide_a_mass_deletion() {
-    let mut cluster = Managed::new(3).await;
+    let mut cluster = DeletionFixture::new(3).await;
     cluster.delete(0..1);
     lock(&cluster.fixture.unwatched_deletions).extend(["t1", "t2"]);
     assert_eq!(cluster.settle().await, 3);
@@ -258,7 +258,7 @@ async fn a_lagging_watch_does_not_hide_a_mass_deletion() {
 
 #[tokio::test]
 async fn uses_the_deletion_policy_from_the_delete_event() {
-    let mut cluster = Managed::new(3).await;
+    let mut cluster = DeletionFixture::new(3).await;
     cluster.delete_with_retain(0);
     cluster.delete(1..2);
     assert_eq!(cluster.settle().await, 2);
@@ -269,7 +269,7 @@ async fn uses_the_deletion_policy_from_the_delete_event() {
 
 #[tokio::test]
 async fn an_unobserved_deletion_needs_confirmation() {
-    let mut cluster = Managed::new(3).await;
+    let mut cluster = DeletionFixture::new(3).await;
     cluster.delete_unobserved(0);
     assert_eq!(cluster.settle().await, 3);
     assert!(cluster.fixture.events("TopicDeletionHeld", 1).await[0].contains("did not see the deletion"));
@@ -281,7 +281,7 @@ async fn an_unobserved_deletion_needs_confirmation() {
 
 #[tokio::test]
 async fn earlier_delete_event_does_not_apply_to_a_recreated_resource() {
-    let mut cluster = Managed::new(3).await;
+    let mut cluster = DeletionFixture::new(3).await;
     cluster.delete(0..1);
     cluster.reconcile().await;
     cluster.apply(0..1);
@@ -292,7 +292,7 @@ async fn earlier_delete_event_does_not_apply_to_a_recreated_resource() {
 
 #[tokio::test]
 async fn retained_and_unobserved_deletions_do_not_hide_a_mass_deletion() {
-    let mut cluster = Managed::new(3).await;
+    let mut cluster = DeletionFixture::new(3).await;
     cluster.delete_with_retain(0);
     cluster.delete_unobserved(1);
     cluster.delete(2..3);
@@ -304,7 +304,7 @@ async fn rejected_resource_does_not_bypass_a_pending_confirmation() {
     let rejected =
         [("restore", json!({})), ("replicas", json!(9)), ("config", json!({"cleanup.policy": INVALID}))];
     for (field, value) in rejected {
-        let mut cluster = Managed::new(3).await;
+        let mut cluster = DeletionFixture::new(3).await;
         cluster.delete(0..3);
         cluster.settle().await;
 
@@ -320,7 +320,7 @@ async fn rejected_resource_does_not_bypass_a_pending_confirmation() {
 
 #[tokio::test]
 async fn a_failed_restore_neither_hides_a_mass_deletion_nor_blocks_its_confirmation() {
-    let mut cluster = Managed::new(3).await;
+    let mut cluster = DeletionFixture::new(3).await;
     cluster.delete(0..3);
     cluster.apply_rejected("restore", json!({}));
     assert_eq!(cluster.settle().await, 3);

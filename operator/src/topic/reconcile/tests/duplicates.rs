@@ -5,30 +5,30 @@ use ottla_api::names::OWNER;
 
 const TOPIC: &str = "ledger";
 
-/// A cluster with the topic `ledger`, whose retention is unlimited.
-struct Contested {
+/// A cluster with the topic `invariants`, whose retention is unlimited.
+struct ConflictFixture {
     fixture: Arc<Fixture>,
     address: String,
     state: TopicState,
     now: u64,
 }
 
-fn claiming(name: &str, retention: i64) -> Value {
+fn ledger_resource(name: &str, retention: i64) -> Value {
     let mut object = resource(name);
     object["spec"] = json!({"cluster": "demo", "topicName": TOPIC, "config": {"retention.ms": retention}});
     object
 }
 
 fn owner() -> Value {
-    claiming("ledger", -1)
+    ledger_resource("ledger", -1)
 }
 
 /// A conflicting resource whose name sorts before the owner's.
 fn duplicate() -> Value {
-    claiming("clicks", 1000)
+    ledger_resource("clicks", 1000)
 }
 
-impl Contested {
+impl ConflictFixture {
     async fn unmanaged() -> Self {
         let (fixture, address) = Fixture::new(0).await;
         lock(&fixture.world).topic(TOPIC, &[&[0]]);
@@ -69,7 +69,7 @@ impl Contested {
         }
     }
 
-    fn lose_namespace(&mut self) {
+    fn recreate_namespace(&mut self) {
         *lock(&self.fixture.topics) = TopicStore::default();
         lock(&self.fixture.maps).clear();
         lock(&self.fixture.statuses).clear();
@@ -96,8 +96,8 @@ impl Contested {
 
 #[tokio::test]
 async fn a_duplicate_that_is_re_created_long_before_the_owner_has_no_effect() {
-    let mut cluster = Contested::with_rejected_duplicate().await;
-    cluster.lose_namespace();
+    let mut cluster = ConflictFixture::with_rejected_duplicate().await;
+    cluster.recreate_namespace();
 
     cluster.apply(&[duplicate()]).await;
     assert_eq!(cluster.retention(), "-1");
@@ -109,8 +109,8 @@ async fn a_duplicate_that_is_re_created_long_before_the_owner_has_no_effect() {
 
 #[tokio::test]
 async fn without_a_recorded_owner_neither_resource_applies_until_one_is_deleted() {
-    let mut cluster = Contested::unmanaged().await;
-    cluster.apply(&[duplicate(), claiming("ledger", 5000)]).await;
+    let mut cluster = ConflictFixture::unmanaged().await;
+    cluster.apply(&[duplicate(), ledger_resource("ledger", 5000)]).await;
     assert_eq!(cluster.reason("ledger"), "Conflict");
     assert_eq!(cluster.reason("clicks"), "Conflict");
     assert_eq!(cluster.retention(), "-1");
@@ -121,7 +121,7 @@ async fn without_a_recorded_owner_neither_resource_applies_until_one_is_deleted(
 
 #[tokio::test]
 async fn duplicate_replaces_a_deleted_owner_only_with_the_annotation() {
-    let mut cluster = Contested::with_rejected_duplicate().await;
+    let mut cluster = ConflictFixture::with_rejected_duplicate().await;
     cluster.delete(&[owner()]).await;
     assert_eq!(cluster.retention(), "-1");
 
@@ -130,14 +130,14 @@ async fn duplicate_replaces_a_deleted_owner_only_with_the_annotation() {
     cluster.apply(&[successor]).await;
     assert_eq!(cluster.retention(), "1000");
 
-    cluster.lose_namespace();
+    cluster.recreate_namespace();
     cluster.apply(&[owner(), duplicate()]).await;
     assert_eq!(cluster.reason("clicks"), "Ready");
 }
 
 #[tokio::test]
 async fn ignores_the_deletion_policy_of_a_duplicate() {
-    let mut cluster = Contested::with_rejected_duplicate().await;
+    let mut cluster = ConflictFixture::with_rejected_duplicate().await;
     let mut retaining = owner();
     retaining["spec"]["deletionPolicy"] = json!("Retain");
 
@@ -145,8 +145,8 @@ async fn ignores_the_deletion_policy_of_a_duplicate() {
     assert_eq!(cluster.retention(), "-1");
 }
 
-fn unlimited(name: &str, policy: &str) -> Value {
-    let mut object = claiming(name, -1);
+fn with_deletion_policy(name: &str, policy: &str) -> Value {
+    let mut object = ledger_resource(name, -1);
     object["spec"]["deletionPolicy"] = json!(policy);
     object
 }
@@ -156,13 +156,13 @@ async fn a_renamed_resource_takes_over_unless_it_makes_the_topic_deletable() {
     for (old, new, reason) in
         [("Retain", "Retain", "Ready"), ("Delete", "Delete", "Ready"), ("Retain", "Delete", "Conflict")]
     {
-        let mut cluster = Contested::unmanaged().await;
-        cluster.apply(&[unlimited("old", old)]).await;
-        cluster.apply(&[unlimited("new", new)]).await;
+        let mut cluster = ConflictFixture::unmanaged().await;
+        cluster.apply(&[with_deletion_policy("old", old)]).await;
+        cluster.apply(&[with_deletion_policy("new", new)]).await;
         assert_eq!(cluster.reason("new"), "Conflict");
 
         cluster.state = TopicState::default();
-        cluster.delete(&[unlimited("old", old)]).await;
+        cluster.delete(&[with_deletion_policy("old", old)]).await;
         assert_eq!(cluster.reason("new"), reason);
         assert_eq!(cluster.retention(), "-1");
     }
@@ -171,10 +171,10 @@ async fn a_renamed_resource_takes_over_unless_it_makes_the_topic_deletable() {
 #[tokio::test]
 async fn an_identical_copy_that_was_re_created_or_edited_does_not_take_over() {
     for (field, value) in [("uid", json!("another")), ("generation", json!(2))] {
-        let mut cluster = Contested::unmanaged().await;
+        let mut cluster = ConflictFixture::unmanaged().await;
         cluster.apply(&[owner()]).await;
-        cluster.apply(&[claiming("clicks", -1)]).await;
-        cluster.lose_namespace();
+        cluster.apply(&[ledger_resource("clicks", -1)]).await;
+        cluster.recreate_namespace();
 
         let mut changed = duplicate();
         changed["metadata"][field] = value;

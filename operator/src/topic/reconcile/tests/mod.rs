@@ -267,7 +267,7 @@ impl Fixture {
             cluster: Some(lock(&self.cluster).clone()),
             topics: lock(&self.topics).of(&self.key),
             has_unreadable: false,
-            writes: Arc::new(Semaphore::new(8)),
+            write_permits: Arc::new(Semaphore::new(8)),
             now: Duration::from_secs(at),
         }
     }

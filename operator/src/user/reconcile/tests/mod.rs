@@ -411,7 +411,7 @@ impl Fixture {
             input: &input,
             admin: self.context.kafka.admin(&key_of_demo(), address),
             signer: Some(self.signer.clone()),
-            revoked: certificates::revocation::read(self.secret("demo-clients-ca").as_ref()),
+            revocation_list: certificates::revocation::read(self.secret("demo-clients-ca").as_ref()),
             client_listeners: ClientListeners {
                 listeners: vec![client_listener],
                 credentials: lock(&self.credentials).clone(),

@@ -42,17 +42,17 @@ pub struct UserAdmission<'a> {
     /// The cluster's tenants.
     pub grants: &'a Grants,
     /// The user names of the resources in the cluster's own namespace, without `CN=`.
-    pub reserved: BTreeSet<String>,
+    pub reserved_names: BTreeSet<String>,
     /// The stored list of tenant users that have access.
     pub record: &'a TenantUserRecord,
     /// The UID of the `KafkaCluster`.
     pub cluster_uid: &'a str,
     /// The users that exist in Kafka.
-    pub present: &'a ExistingUsers<'a>,
+    pub existing_users: &'a ExistingUsers<'a>,
     /// `spec.readers` of the cluster's topics.
     pub readers: Option<&'a Readers>,
     /// The revocation list. It is current if a user is waiting for its first certificate.
-    pub revoked: &'a RevocationList,
+    pub revocation_list: &'a RevocationList,
 }
 
 /// The user count and quota totals of one tenant.
@@ -94,14 +94,14 @@ impl UserAdmission<'_> {
         let mut allocations = BTreeMap::<_, Allocation>::new();
         for (user, tenant) in candidates.iter().filter(|(user, _)| self.has_access(user)) {
             let allocation = allocations.entry(tenant.name_any()).or_default();
-            allocation.add(1, &self.present.settings_of(&user.username()).quotas, &BTreeMap::new());
+            allocation.add(1, &self.existing_users.settings_of(&user.username()).quotas, &BTreeMap::new());
         }
 
-        let mut budget = RevocationBudget::new(self.revoked, self.record);
+        let mut budget = RevocationBudget::new(self.revocation_list, self.record);
         for (user, tenant) in candidates {
             let needs_entry = revocation::is_tls(user);
-            let verdict = if needs_entry && !budget.has_room(&user.username(), &tenant.spec.prefix) {
-                UserVerdict::Rejected(no_room_to_revoke(tenant))
+            let verdict = if needs_entry && !budget.can_reserve(&user.username(), &tenant.spec.prefix) {
+                UserVerdict::Rejected(revocation_quota_exceeded(tenant))
             } else {
                 self.verdict(user, tenant, allocations.entry(tenant.name_any()).or_default())
             };
@@ -121,9 +121,11 @@ impl UserAdmission<'_> {
     /// The allow ACLs that the user has in Kafka and may not have.
     pub fn forbidden_acls(&self, user: &KafkaUser) -> Vec<AclEntry> {
         let (Ok(tenant), Some(_)) = (self.tenant_of(user), self.readers) else { return Vec::new() };
-        let current_acls = self.present.settings_of(&user.username()).acls.into_iter();
+        let current_acls = self.existing_users.settings_of(&user.username()).acls.into_iter();
         current_acls
-            .filter(|entry| entry.permission != acl::DENY && self.forbidden(entry, user, tenant).is_some())
+            .filter(|entry| {
+                entry.permission != acl::DENY && self.acl_violation(entry, user, tenant).is_some()
+            })
             .collect()
     }
 
@@ -142,7 +144,7 @@ impl UserAdmission<'_> {
         for (name, resources) in by_name {
             let owner = self.owner(&name, &resources, records);
             if let Ok(owner) = &owner {
-                records.confirm(&name, owner, resources.len() > 1);
+                records.set_owner(&name, owner, resources.len() > 1);
             }
             for user in resources {
                 let conflict = owners::conflict(user, &owner);
@@ -159,7 +161,8 @@ impl UserAdmission<'_> {
             let namespace = owner.split_once('/').map(|(namespace, _)| namespace);
             namespace.is_none_or(|namespace| self.grants.find(namespace, plan::plain_name(name)).is_some())
         });
-        let chosen = owners::choose(name, resources, recorded, |user| self.has_access(user), self.present);
+        let chosen =
+            owners::choose(name, resources, recorded, |user| self.has_access(user), self.existing_users);
 
         // Rejecting the resource that has access would revoke the user.
         let current = resources.iter().find(|user| self.has_access(user));
@@ -175,7 +178,7 @@ impl UserAdmission<'_> {
         // Both forms count, because a listener may map a certificate's subject to the plain name.
         let owner = if self.grants.super_users.iter().any(|super_user| plan::plain_name(super_user) == name) {
             "a super user of the cluster"
-        } else if self.reserved.contains(&name) {
+        } else if self.reserved_names.contains(&name) {
             "a KafkaUser in the cluster's namespace"
         } else {
             return Ok(tenant);
@@ -188,8 +191,11 @@ impl UserAdmission<'_> {
     fn verdict(&self, user: &KafkaUser, tenant: &KafkaTenant, allocation: &mut Allocation) -> UserVerdict {
         let desired = UserSettings::of(user);
         let has_access = self.has_access(user);
-        let mut current =
-            if has_access { self.present.settings_of(&user.username()) } else { UserSettings::default() };
+        let mut current = if has_access {
+            self.existing_users.settings_of(&user.username())
+        } else {
+            UserSettings::default()
+        };
         let mut acls = desired.acls.iter().chain(&current.acls);
         if self.readers.is_none()
             && acls.any(|entry| is_read(entry) && !entry.name.starts_with(&tenant.spec.prefix))
@@ -197,10 +203,10 @@ impl UserAdmission<'_> {
             return UserVerdict::Pending;
         }
 
-        let violation = |entry: &AclEntry| Some((NOT_PERMITTED, self.forbidden(entry, user, tenant)?));
+        let violation = |entry: &AclEntry| Some((NOT_PERMITTED, self.acl_violation(entry, user, tenant)?));
         let problem = (self.grants.suspension.clone().map(|message| (NOT_ENFORCED, message)))
             .or_else(|| desired.acls.iter().find_map(violation))
-            .or_else(|| allocation.excess(!has_access, &desired, &current, tenant));
+            .or_else(|| allocation.exceeded_limit(!has_access, &desired, &current, tenant));
         let Some((reason, message)) = problem else {
             allocation.add(i64::from(!has_access), &desired.quotas, &current.quotas);
             return UserVerdict::Admitted;
@@ -221,11 +227,12 @@ impl UserAdmission<'_> {
         let Some(readers) = self.readers else { return false };
         let is_in =
             |list: &TenantsByTopic| list.get(&entry.name).is_some_and(|tenants| tenants.contains(tenant));
-        is_in(&readers.granted) || (is_in(&readers.frozen) && self.present.has_acl(&user.username(), entry))
+        is_in(&readers.granted)
+            || (is_in(&readers.frozen) && self.existing_users.has_acl(&user.username(), entry))
     }
 
     /// Why a user of this tenant may not have the ACL.
-    fn forbidden(&self, entry: &AclEntry, user: &KafkaUser, tenant: &KafkaTenant) -> Option<String> {
+    fn acl_violation(&self, entry: &AclEntry, user: &KafkaUser, tenant: &KafkaTenant) -> Option<String> {
         let prefix = &tenant.spec.prefix;
         let name = tenant.name_any();
         let problem = match entry.resource_type {
@@ -249,7 +256,7 @@ impl UserAdmission<'_> {
     }
 }
 
-fn no_room_to_revoke(tenant: &KafkaTenant) -> Outcome {
+fn revocation_quota_exceeded(tenant: &KafkaTenant) -> Outcome {
     let message = format!(
         "spec.authentication: KafkaTenant {} has used its share of the certificate revocation list; reuse \
          the name of a deleted user, use a password, or ask the cluster's owner to rotate the clients CA",
@@ -278,7 +285,7 @@ impl Allocation {
     /// The limit that a user would exceed by changing from `current` to `desired`. Only an increase can
     /// exceed a limit.
     #[expect(clippy::cast_precision_loss, reason = "Kafka stores quotas as doubles")]
-    fn excess(
+    fn exceeded_limit(
         &self,
         is_new: bool,
         desired: &UserSettings,

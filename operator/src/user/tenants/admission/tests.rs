@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    fixtures::{Dice, secured_cluster, tenant, tenant_resource},
+    fixtures::{TestRng, secured_cluster, tenant, tenant_resource},
     ownership::OwnedKind,
     user::tenants::record::RecordedUser,
 };
@@ -37,7 +37,7 @@ struct Fixture {
     readers: Option<Readers>,
     record: TenantUserRecord,
     image: MetadataImage,
-    revoked: RevocationList,
+    revocation_list: RevocationList,
 }
 
 impl Fixture {
@@ -49,12 +49,12 @@ impl Fixture {
     fn apply(&mut self, users: &[KafkaUser]) -> Vec<UserVerdict> {
         let admission = UserAdmission {
             grants: &Grants::new(&secured_cluster(), self.tenants.clone(), &MetadataImage::default()),
-            reserved: ["red.monitor".to_owned()].into(),
+            reserved_names: ["red.monitor".to_owned()].into(),
             record: &self.record,
             cluster_uid: "restored",
-            present: &ExistingUsers::new(&self.image),
+            existing_users: &ExistingUsers::new(&self.image),
             readers: self.readers.as_ref(),
-            revoked: &self.revoked,
+            revocation_list: &self.revocation_list,
         };
         let mut owners = OwnerRecords::read(OwnedKind::User, &self.image);
         let mut verdicts = admission.evaluate(&Vec::from_iter(users), &mut owners).0;
@@ -64,9 +64,9 @@ impl Fixture {
         (self.record, self.image) = Default::default();
         for (user, verdict) in users.iter().zip(&verdicts) {
             match verdict {
-                UserVerdict::Admitted => self.give(user, UserSettings::of(user)),
+                UserVerdict::Admitted => self.create_user(user, UserSettings::of(user)),
                 UserVerdict::Restricted(Restriction { acls, quotas, .. }) => {
-                    self.give(
+                    self.create_user(
                         user,
                         UserSettings {
                             acls: acls.clone(),
@@ -81,7 +81,7 @@ impl Fixture {
         verdicts
     }
 
-    fn give(&mut self, user: &KafkaUser, settings: UserSettings) {
+    fn create_user(&mut self, user: &KafkaUser, settings: UserSettings) {
         self.record.0.insert(
             user.username(),
             RecordedUser { resource: user.qualified_name(), ..RecordedUser::default() },
@@ -236,9 +236,9 @@ fn a_tenant_that_keeps_replacing_its_certificate_users_cannot_fill_the_revocatio
         let users: Vec<_> = (0..1_000).map(|index| tls_user("red", round * 1_000 + index)).collect();
         fixture.apply(&users);
         let deleted = std::mem::take(&mut fixture.record.0).into_keys();
-        fixture.revoked.subjects.extend(deleted.map(|subject| (subject, Revocation::default())));
+        fixture.revocation_list.subjects.extend(deleted.map(|subject| (subject, Revocation::default())));
     }
-    assert!((2_000..2_200).contains(&fixture.revoked.subjects.len()));
+    assert!((2_000..2_200).contains(&fixture.revocation_list.subjects.len()));
 
     let with_password = user("red", "red.app", 0, &json!({"authentication": {"type": "scram-sha-512"}}));
     let users = [tls_user("red", 9_999), tls_user("red", 0), with_password, tls_user("blue", 0)];
@@ -263,8 +263,8 @@ const OPERATIONS: [&str; 11] = [
     "IdempotentWrite",
 ];
 
-fn random_user(rng: &mut Dice, tenant: &KafkaTenant) -> KafkaUser {
-    let random_rule = |rng: &mut Dice| {
+fn random_user(rng: &mut TestRng, tenant: &KafkaTenant) -> KafkaUser {
+    let random_rule = |rng: &mut TestRng| {
         let type_ = TYPES[rng.below(8).saturating_sub(4)];
         let pattern = ["literal", "prefix"][rng.below(2)];
         let operation = if rng.one_in(2) { "Read" } else { OPERATIONS[rng.below(11)] };
@@ -283,7 +283,7 @@ fn random_user(rng: &mut Dice, tenant: &KafkaTenant) -> KafkaUser {
 }
 
 /// Matches an ACL's resource pattern as Kafka's authorizer does, independently of the code under test.
-fn reaches(acl: &AccessControlEntryRecord, name: &str) -> bool {
+fn matches_resource(acl: &AccessControlEntryRecord, name: &str) -> bool {
     match acl.pattern_type {
         4 => name.starts_with(&*acl.resource_name),
         _ => [name, "*"].contains(&&*acl.resource_name),
@@ -295,7 +295,7 @@ fn no_sequence_of_edits_allows_access_outside_the_prefix_except_to_shared_topics
     let mut own_prefix_matches = 0;
     let mut shared_matches = 0;
     for seed in 0..3_000 {
-        let rng = &mut Dice::new(seed);
+        let rng = &mut TestRng::new(seed);
         let grant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[rng.below(6)]}));
         let mut fixture =
             Fixture { tenants: [("red", 1), ("blue", 0)].map(grant).into(), ..Fixture::default() };
@@ -310,7 +310,7 @@ fn no_sequence_of_edits_allows_access_outside_the_prefix_except_to_shared_topics
             for acl in fixture.image.security.acls.values() {
                 let resource = &fixture.record.0[acl.principal.trim_start_matches("User:")].resource;
                 let owner = resource.split('/').next().unwrap();
-                for name in NAMES.iter().chain(&["other"]).filter(|name| reaches(acl, name)) {
+                for name in NAMES.iter().chain(&["other"]).filter(|name| matches_resource(acl, name)) {
                     let first = fixture.tenants.iter().find(|tenant| name.starts_with(&tenant.spec.prefix));
                     let is_read = acl.resource_type == 2 && [3, 8].contains(&acl.operation);
                     match acl.resource_type {

@@ -265,7 +265,7 @@ fn a_partition_moves_while_it_is_written_to() {
     let producers = fixture.partition().active_producers().unwrap();
     assert_eq!(usize::try_from(producers[0].last_sequence).unwrap(), fixture.expected.len() - 1);
     let hosted: Vec<_> =
-        fixture.partitions.directories().iter().map(|directory| directory.hosted()).collect();
+        fixture.partitions.directories().iter().map(|directory| directory.partition_count()).collect();
     assert_eq!(hosted, [0, 1, 0]);
 
     fixture
@@ -408,9 +408,9 @@ fn rejects_invalid_moves_with_kafkas_error_codes() {
     fixture.apply(PartitionChangeRecord { partition_id: 1, replicas, directories, ..Default::default() });
     assert_eq!(fixture.partitions.get(&second).unwrap().directory().id(), id(2), "the preferred directory");
 
-    fixture.partitions.directories()[1].fence("test");
+    fixture.partitions.directories()[1].take_offline("test");
     assert_eq!(fixture.move_to(1).unwrap_err().code(), ErrorCode::KafkaStorageError);
-    fixture.partitions.directories()[0].fence("test");
+    fixture.partitions.directories()[0].take_offline("test");
     assert_eq!(fixture.move_to(2).unwrap_err().code(), ErrorCode::KafkaStorageError);
 }
 
@@ -448,7 +448,7 @@ fn a_source_failure_reports_the_actual_directory() {
     (0..5).for_each(|_| _ = fixture.step());
     fixture.confirm_assignments();
 
-    fixture.partitions.directories()[0].fence("test");
+    fixture.partitions.directories()[0].take_offline("test");
     fixture.partitions.directories_failed();
     assert_eq!(fixture.step(), Some(MoveOutcome::Backoff(1_000)));
     assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))]);
@@ -754,7 +754,7 @@ fn concurrent_moves_match_the_configured_thread_count() {
         let (stopping, tracker) = Default::default();
         fixture.disk.while_syncs_wait(|| {
             let _inside = runtime.enter();
-            let movers = crate::partition::BackgroundTask::movers(
+            let movers = crate::partition::BackgroundTask::move_tasks(
                 &fixture.partitions,
                 ottla_common::clock::monotonic(),
             );

@@ -62,7 +62,7 @@ impl ShardHarness {
     }
 }
 
-const BOTH: [(i32, TaskRole); 2] = [(0, TaskRole::Active), (1, TaskRole::Active)];
+const BOTH_TASKS: [(i32, TaskRole); 2] = [(0, TaskRole::Active), (1, TaskRole::Active)];
 
 #[test]
 fn nothing_is_assigned_until_the_topics_match_the_topology() {
@@ -75,7 +75,7 @@ fn nothing_is_assigned_until_the_topics_match_the_topology() {
     harness.set_topics(&[("t", 2)]);
     let response = harness.streams_heartbeat(thread_heartbeat("a", 2, &[])).unwrap();
     assert_eq!(
-        Vec::from_iter(response.missing.iter().map(|topic| (&*topic.name, topic.partitions))),
+        Vec::from_iter(response.missing_topics.iter().map(|topic| (&*topic.name, topic.partitions))),
         [("changelog", 2)]
     );
 
@@ -84,7 +84,7 @@ fn nothing_is_assigned_until_the_topics_match_the_topology() {
     assert!(matches!(response.statuses[..], [StreamsStatus::Topics(TopicProblem::WrongPartitionCounts(_))]));
 
     harness.set_topics(&[("t", 2), ("changelog", 2)]);
-    assert_eq!(harness.assigned_tasks(thread_heartbeat("a", 4, &[])), Some(tasks(&BOTH)));
+    assert_eq!(harness.assigned_tasks(thread_heartbeat("a", 4, &[])), Some(tasks(&BOTH_TASKS)));
 }
 
 #[test]
@@ -94,9 +94,9 @@ fn a_task_moves_after_revocation_and_its_old_owner_keeps_a_standby() {
     assert_eq!(harness.assigned_tasks(thread_heartbeat("b", 0, &[])), Some(tasks(&[(0, TaskRole::Standby)])));
 
     let remaining = [(0, TaskRole::Active), (1, TaskRole::Standby)];
-    assert_eq!(harness.assigned_tasks(thread_heartbeat("a", 2, &BOTH)), Some(tasks(&remaining)));
+    assert_eq!(harness.assigned_tasks(thread_heartbeat("a", 2, &BOTH_TASKS)), Some(tasks(&remaining)));
     assert_eq!(
-        harness.assigned_tasks(thread_heartbeat("a", 2, &BOTH)),
+        harness.assigned_tasks(thread_heartbeat("a", 2, &BOTH_TASKS)),
         Some(tasks(&remaining)),
         "the response may have been lost"
     );
@@ -115,8 +115,8 @@ fn a_stale_epoch_can_commit_for_retained_tasks() {
     let mut harness = shard(&[]);
     harness.assigned_tasks(thread_heartbeat("a", 0, &[]));
     harness.assigned_tasks(thread_heartbeat("b", 0, &[]));
-    harness.assigned_tasks(thread_heartbeat("a", 2, &BOTH));
-    harness.assigned_tasks(thread_heartbeat("a", 2, &BOTH[..1]));
+    harness.assigned_tasks(thread_heartbeat("a", 2, &BOTH_TASKS));
+    harness.assigned_tasks(thread_heartbeat("a", 2, &BOTH_TASKS[..1]));
 
     let outcomes = [0, 1].map(|partition| {
         harness.run_now(|shard, context| shard.commit(commit("a", 2, partition, 1), context).map(drop))
@@ -155,7 +155,7 @@ fn the_first_assignment_waits_as_long_as_configured() {
         );
 
         harness.advance(1);
-        assert_eq!(harness.assigned_tasks(thread_heartbeat("a", 1, &[])), Some(tasks(&BOTH)));
+        assert_eq!(harness.assigned_tasks(thread_heartbeat("a", 1, &[])), Some(tasks(&BOTH_TASKS)));
     }
 }
 
@@ -185,7 +185,7 @@ fn responses_reflect_the_configured_tags_lag_and_interval() {
     let mut harness = shard(&[(&broker_keys[0], "zone"), (&broker_keys[1], "5"), (&broker_keys[2], "20000")]);
     let reported_settings = |harness: &mut ShardHarness| {
         let response = harness.streams_heartbeat(thread_heartbeat("a", 0, &[])).unwrap();
-        let streams_settings = response.limits.unwrap().specific;
+        let streams_settings = response.settings.unwrap().specific;
         (
             response.statuses,
             streams_settings.acceptable_recovery_lag,
@@ -271,12 +271,15 @@ fn a_task_that_was_added_within_an_epoch_is_sent_until_the_member_runs_it() {
     harness.assigned_tasks(thread_heartbeat("a", 0, &[]));
     assert_eq!(harness.assigned_tasks(thread_heartbeat("b", 0, &[])), Some(tasks(&[])));
 
-    harness.assigned_tasks(thread_heartbeat("a", 2, &BOTH));
-    harness.assigned_tasks(thread_heartbeat("a", 2, &BOTH[..1]));
+    harness.assigned_tasks(thread_heartbeat("a", 2, &BOTH_TASKS));
+    harness.assigned_tasks(thread_heartbeat("a", 2, &BOTH_TASKS[..1]));
     for _ in 0..2 {
-        assert_eq!(harness.assigned_tasks(thread_heartbeat("b", 3, &[])), Some(tasks(&BOTH[1..])));
+        assert_eq!(harness.assigned_tasks(thread_heartbeat("b", 3, &[])), Some(tasks(&BOTH_TASKS[1..])));
     }
 
-    assert_eq!(harness.failover().assigned_tasks(thread_heartbeat("b", 3, &[])), Some(tasks(&BOTH[1..])));
-    assert_eq!(harness.assigned_tasks(thread_heartbeat("b", 3, &BOTH[1..])), None);
+    assert_eq!(
+        harness.failover().assigned_tasks(thread_heartbeat("b", 3, &[])),
+        Some(tasks(&BOTH_TASKS[1..]))
+    );
+    assert_eq!(harness.assigned_tasks(thread_heartbeat("b", 3, &BOTH_TASKS[1..])), None);
 }

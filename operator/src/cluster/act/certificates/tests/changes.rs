@@ -44,7 +44,7 @@ impl World {
 #[test]
 fn a_new_ca_signs_once_nodes_trust_it_and_existing_clients_keep_working() {
     let mut world = World::new();
-    world.provided = vec![user_secret(IS_CA, "ca", 2040)];
+    world.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
     let first = world.text(TRUST, "ca.crt");
     for desired in [json!({"generation": 1}), json!({"secretName": "mine"}), json!({})] {
         let before = world.cluster_ca().current;
@@ -69,7 +69,7 @@ fn a_new_ca_signs_once_nodes_trust_it_and_existing_clients_keep_working() {
 #[test]
 fn rotation_waits_for_clients_if_the_ca_cannot_cross_sign() {
     let mut world = World::new();
-    world.provided = vec![user_secret(IsCa::Ca(BasicConstraints::Constrained(0)), "ca", 2040)];
+    world.user_provided = vec![user_secret(IsCa::Ca(BasicConstraints::Constrained(0)), "ca", 2040)];
     world.set_security(json!({"clusterCa": {"secretName": "mine"}}));
     world.reconcile_after_reload();
 
@@ -91,7 +91,7 @@ fn a_secret_that_cannot_sign_changes_nothing() {
         (Some(user_secret(IsCa::NoCa, "ca", 2040)), "lacks CA:TRUE"),
         (Some(user_secret(IS_CA, "ca", 2020)), "expired or not yet valid"),
     ] {
-        world.provided = Vec::from_iter(provided);
+        world.user_provided = Vec::from_iter(provided);
         let renewal = world.set_security(json!({"clusterCa": {"secretName": "mine"}}));
         let message = renewal.unusable.first().unwrap();
         assert!(
@@ -101,11 +101,11 @@ fn a_secret_that_cannot_sign_changes_nothing() {
         assert!(renewal.secrets.is_empty());
     }
 
-    world.provided = vec![user_secret(IS_CA, "ca", 2040)];
+    world.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
     let both =
         world.set_security(json!({"clusterCa": {"secretName": "mine"}, "clientsCa": {"secretName": "mine"}}));
     assert!(both.unusable.first().unwrap().contains("could impersonate a node"));
-    assert!(!written(&both).contains(&CLIENTS_CA.to_owned()));
+    assert!(!written_secrets(&both).contains(&CLIENTS_CA.to_owned()));
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn a_wrong_certificate_never_replaces_a_good_one() {
         spec["listeners"][0]["certificateSecret"] = json!("mine");
     });
     let good = || user_secret(IsCa::NoCa, "*.shop.svc", 2040);
-    world.provided = vec![good()];
+    world.user_provided = vec![good()];
     assert_eq!(world.reconcile().unusable, BTreeSet::new());
     assert!(world.text(NODE, names::SECURITY_FILE).contains("internal.ssl.keystore.key=-----BEGIN"));
     assert_eq!(world.text(TRUST, "ca.crt").matches("BEGIN").count(), 2);
@@ -128,7 +128,7 @@ fn a_wrong_certificate_never_replaces_a_good_one() {
         (user_secret(IsCa::NoCa, "*.shop.svc", 2020), "expired or not yet valid"),
         (user_secret(IsCa::NoCa, "*.svc", 2040), "is not valid for host demo-main-0.shop.svc"),
     ] {
-        world.provided = vec![wrong];
+        world.user_provided = vec![wrong];
         let renewal = world.reconcile();
         assert!(renewal.secrets.is_empty() && renewal.unusable.first().unwrap().contains(why), "{why}");
     }
@@ -141,11 +141,11 @@ fn a_missing_user_provided_ca_is_not_replaced_by_a_generated_one() {
         world.cluster = cluster_with(2, |spec| spec["security"] = json!({field: {"secretName": "mine"}}));
         world.delete_secret(secret);
 
-        let error = world.try_reconcile().map(|renewal| written(&renewal)).unwrap_err().to_string();
+        let error = world.try_reconcile().map(|renewal| written_secrets(&renewal)).unwrap_err().to_string();
         let expected = format!("spec.security.{field}.secretName: Secret mine does not exist");
         assert!(error.starts_with(&expected), "{error}");
 
-        world.provided = vec![user_secret(IS_CA, "ca", 2040)];
+        world.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
         world.reconcile();
         assert_eq!(world.text(secret, "origin"), "given");
     }
@@ -156,7 +156,7 @@ fn an_expired_user_provided_ca_is_not_replaced_by_a_generated_one() {
     for (field, secret) in [("clusterCa", CA), ("clientsCa", CLIENTS_CA)] {
         let mut world = World::new();
         world.secrets.clear();
-        world.provided = vec![user_secret(IS_CA, "ca", 2028)];
+        world.user_provided = vec![user_secret(IS_CA, "ca", 2028)];
         world.set_security(json!({field: {"secretName": "mine"}}));
         let before = world.text(secret, "ca.crt");
 
@@ -168,10 +168,13 @@ fn an_expired_user_provided_ca_is_not_replaced_by_a_generated_one() {
         } else {
             let renewal = result.unwrap();
             assert!(renewal.unusable.first().unwrap().contains("expired or not yet valid"));
-            assert!(written(&renewal).contains(&NODE.to_owned()), "node certificates are still renewed");
+            assert!(
+                written_secrets(&renewal).contains(&NODE.to_owned()),
+                "node certificates are still renewed"
+            );
         }
 
-        world.provided = vec![user_secret(IS_CA, "ca", 2040)];
+        world.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
         world.reconcile();
         assert_ne!(world.text(secret, "ca.crt"), before, "{field}");
         assert_eq!(world.text(secret, "origin"), "given");
@@ -204,7 +207,7 @@ fn clients_that_trust_only_the_root_trust_brokers_of_an_intermediate_ca() {
     world.secrets.clear();
 
     for name in ["first", "renewed"] {
-        world.provided = vec![signed_by(&root, IS_CA, name)];
+        world.user_provided = vec![signed_by(&root, IS_CA, name)];
         assert_eq!(
             world.set_security(json!({"clusterCa": {"secretName": "mine"}})).unusable,
             BTreeSet::new()
@@ -221,7 +224,7 @@ fn adds_a_missing_public_root_to_the_trust_bundle_or_warns() {
         spec["listeners"][0]["tls"] = json!(true);
         spec["listeners"][0]["certificateSecret"] = json!("mine");
     });
-    world.provided = vec![signed_by(&user_secret(IS_CA, "private", 2040), IsCa::NoCa, "*.shop.svc")];
+    world.user_provided = vec![signed_by(&user_secret(IS_CA, "private", 2040), IsCa::NoCa, "*.shop.svc")];
     assert!(world.reconcile().warnings.first().unwrap().contains("lacks the root CA"));
 
     // Only the issuer's name selects the root, so any key may sign.
@@ -233,8 +236,8 @@ fn adds_a_missing_public_root_to_the_trust_bundle_or_warns() {
     let issuer = rcgen::Issuer::from_ca_cert_pem(&root, KeyPair::generate().unwrap()).unwrap();
     let intermediate =
         CertificateParams::default().signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
-    let chain = format!("{}{}", text(&world.provided[0], "tls.crt").unwrap(), intermediate.pem());
-    world.provided[0].data.as_mut().unwrap().insert("tls.crt".to_owned(), bytes(&chain));
+    let chain = format!("{}{}", text(&world.user_provided[0], "tls.crt").unwrap(), intermediate.pem());
+    world.user_provided[0].data.as_mut().unwrap().insert("tls.crt".to_owned(), bytes(&chain));
     assert!(world.reconcile().warnings.is_empty() && world.text(TRUST, "ca.crt").contains(&root));
 }
 
@@ -248,10 +251,10 @@ fn trust_former_false_does_not_apply_to_a_later_automatic_renewal() {
     };
 
     let strict = json!({"secretName": "mine", "trustFormer": false});
-    world.provided = vec![user_secret(IS_CA, "ca", 2040)];
+    world.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
     assert!(!trusts_former(&mut world, &strict));
 
-    world.provided = vec![user_secret(IS_CA, "ca", 2041)];
+    world.user_provided = vec![user_secret(IS_CA, "ca", 2041)];
     assert!(trusts_former(&mut world, &strict), "users still have certificates of the previous CA");
     assert!(world.reconcile().warnings.first().unwrap().contains("has already taken effect"));
 
@@ -317,7 +320,7 @@ fn the_certificate_and_the_trusted_cas_of_a_listener_have_expiry_metrics() {
             listener["authentication"] = authentication.clone();
             listener["authentication"]["trustSecret"] = json!("trusted");
         });
-        world.provided = vec![user_secret(IsCa::NoCa, "*.shop.svc", 2040), trusted.clone()];
+        world.user_provided = vec![user_secret(IsCa::NoCa, "*.shop.svc", 2040), trusted.clone()];
         assert_eq!(world.reconcile().unusable, BTreeSet::new());
 
         let all = expiry::of("demo", &world.secrets);

@@ -17,7 +17,7 @@ use serde_json::Value;
 struct World {
     cluster: ValidatedCluster,
     secrets: Vec<Secret>,
-    provided: Vec<Secret>,
+    user_provided: Vec<Secret>,
     nodes_up_to_date: bool,
     now: Timestamp,
     generated_keys: usize,
@@ -42,7 +42,7 @@ impl World {
         let mut world = Self {
             cluster: cluster_of(2),
             secrets: Vec::new(),
-            provided: Vec::new(),
+            user_provided: Vec::new(),
             nodes_up_to_date: false,
             now,
             generated_keys: 0,
@@ -69,8 +69,8 @@ impl World {
             cluster: &self.cluster,
             addresses: &addresses,
             observed: &observed,
-            present: &self.secrets,
-            provided: &self.provided,
+            existing: &self.secrets,
+            user_provided: &self.user_provided,
             nodes_up_to_date: self.nodes_up_to_date,
             now: self.now,
         };
@@ -85,7 +85,7 @@ impl World {
 
     fn reconcile_after(&mut self, seconds: i64) -> Vec<String> {
         self.now = later(self.now, seconds);
-        written(&self.reconcile())
+        written_secrets(&self.reconcile())
     }
 
     fn secret(&mut self, name: &str) -> &mut Secret {
@@ -143,7 +143,7 @@ const TRUST: &str = "demo-cluster-ca-cert";
 const NODE: &str = "demo-main-0-admin";
 const OPERATOR_SECRET: &str = "demo-admin-operator";
 
-fn written(renewal: &Renewal) -> Vec<String> {
+fn written_secrets(renewal: &Renewal) -> Vec<String> {
     renewal.secrets.iter().map(ResourceExt::name_any).collect()
 }
 
@@ -195,19 +195,19 @@ fn renews_a_certificate_after_two_thirds_of_its_validity() {
 fn rewrites_only_the_deleted_or_damaged_secret() {
     let mut world = World::new();
     world.delete_secret(NODE);
-    assert_eq!(written(&world.reconcile()), [NODE]);
+    assert_eq!(written_secrets(&world.reconcile()), [NODE]);
 
     let damage = |secret: &mut Secret, key: &str| {
         secret.data.as_mut().unwrap().insert(key.to_owned(), bytes("nonsense"));
     };
     for key in [names::CERTIFICATE_FILE, names::KEY_FILE, names::CA_FILE] {
         damage(world.secret(NODE), key);
-        assert_eq!(written(&world.reconcile()), [NODE], "{key}");
+        assert_eq!(written_secrets(&world.reconcile()), [NODE], "{key}");
     }
 
     let other = world.text("demo-main-1-admin", names::KEY_FILE);
     world.secret(NODE).data.as_mut().unwrap().insert(names::KEY_FILE.to_owned(), bytes(&other));
-    assert_eq!(written(&world.reconcile()), [NODE], "another node's key");
+    assert_eq!(written_secrets(&world.reconcile()), [NODE], "another node's key");
     assert!(world.reconcile().secrets.is_empty());
 }
 
@@ -216,11 +216,11 @@ fn reissues_a_certificate_with_the_wrong_sans_or_key_usage() {
     let mut world = World::new();
     let other = world.secret("demo-main-1-admin").data.clone();
     world.secret(NODE).data = other;
-    assert_eq!(written(&world.reconcile()), [NODE]);
+    assert_eq!(written_secrets(&world.reconcile()), [NODE]);
 
     let operator_data = world.secret(OPERATOR_SECRET).data.clone();
     world.secret(NODE).data = operator_data;
-    assert_eq!(written(&world.reconcile()), [NODE]);
+    assert_eq!(written_secrets(&world.reconcile()), [NODE]);
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn replaces_a_lost_ca_reissues_all_certificates_and_reports_it() {
     world.delete_secret(CA);
 
     let renewal = world.reconcile();
-    assert_eq!(written(&renewal), [CA, TRUST, NODE, "demo-main-1-admin", OPERATOR_SECRET]);
+    assert_eq!(written_secrets(&renewal), [CA, TRUST, NODE, "demo-main-1-admin", OPERATOR_SECRET]);
     assert!(renewal.notices[0].contains("was lost"));
     assert_ne!(world.cluster_ca(), before);
     assert!(world.reconcile().secrets.is_empty());
@@ -280,8 +280,8 @@ fn automatic_ca_rotation_never_breaks_mutual_trust() {
         if !signers.contains(&authority.current.certificate) {
             signers.push(authority.current.certificate.clone());
         }
-        trusted = trusted.max(authority.trusted().matches("BEGIN").count());
-        assert_eq!(world.text(NODE, names::CA_FILE), authority.trusted());
+        trusted = trusted.max(authority.trust_bundle().matches("BEGIN").count());
+        assert_eq!(world.text(NODE, names::CA_FILE), authority.trust_bundle());
     }
 
     assert_eq!((signers.len(), trusted), (2, 2));
@@ -320,21 +320,21 @@ fn reissues_a_server_only_certificate() {
     data.insert(names::CERTIFICATE_FILE.to_owned(), bytes(&signed.certificate));
     data.insert(names::KEY_FILE.to_owned(), bytes(&signed.key));
 
-    assert_eq!(written(&world.reconcile()), [NODE]);
+    assert_eq!(written_secrets(&world.reconcile()), [NODE]);
 }
 
 #[test]
 fn more_nodes_get_certificates_and_the_others_keep_theirs() {
     let mut world = World::new();
     world.cluster = cluster_of(3);
-    assert_eq!(written(&world.reconcile()), ["demo-main-2-admin"]);
+    assert_eq!(written_secrets(&world.reconcile()), ["demo-main-2-admin"]);
 }
 
 #[test]
 fn the_trust_secret_has_all_trusted_cas_and_a_java_truststore() {
     let mut world = World::new();
     let store = world.secret(TRUST).data.clone().unwrap()["ca.p12"].clone();
-    assert_eq!(world.text(TRUST, "ca.crt"), world.cluster_ca().trusted());
+    assert_eq!(world.text(TRUST, "ca.crt"), world.cluster_ca().trust_bundle());
     assert_eq!(world.text(TRUST, "ca.password"), "secret");
     assert!(world.reconcile().secrets.is_empty(), "the truststore is not regenerated");
 
@@ -342,7 +342,7 @@ fn the_trust_secret_has_all_trusted_cas_and_a_java_truststore() {
     let trust_data = world.secret(TRUST).data.as_mut().unwrap();
     trust_data.insert("ca.password".to_owned(), bytes("chosen"));
     trust_data.remove("ca.p12");
-    assert_eq!(written(&world.reconcile()), [TRUST]);
+    assert_eq!(written_secrets(&world.reconcile()), [TRUST]);
     assert_eq!(world.text(TRUST, "ca.password"), "chosen");
     assert_ne!(world.secret(TRUST).data.clone().unwrap()["ca.p12"], store);
 }
@@ -367,7 +367,7 @@ fn node_secrets_have_the_files_that_the_listeners_need() {
     world.reconcile();
     assert_eq!(world.text(NODE, "tls.crt"), certificate);
     let clients = CertificateAuthority::read(world.secret(CLIENTS_CA)).unwrap();
-    assert_eq!(world.text(NODE, "clients-ca.crt"), clients.trusted());
+    assert_eq!(world.text(NODE, "clients-ca.crt"), clients.trust_bundle());
     assert!(world.reconcile().secrets.is_empty());
 }
 

@@ -8,14 +8,14 @@ use crate::{
 };
 
 /// The Secrets that the first reconciliation of `cluster` writes.
-async fn created(cluster: &ValidatedCluster) -> SecretStore {
+async fn initial_secrets(cluster: &ValidatedCluster) -> SecretStore {
     let store = SecretStore::default();
-    pass(&store, cluster, &Observed::default()).await.unwrap();
+    run_reconcile(&store, cluster, &Observed::default()).await.unwrap();
     store
 }
 
 /// Reconciles the certificates, and returns the bodies of the write requests.
-async fn pass(
+async fn run_reconcile(
     store: &SecretStore,
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -37,23 +37,23 @@ async fn ca_secrets_have_an_owner_only_if_every_pvc_has() {
     let delete = with_policy("Delete");
     let retain = with_policy("Retain");
     let no_pvcs = Observed::default();
-    let store = created(&delete).await;
+    let store = initial_secrets(&delete).await;
     assert_eq!(owners(&store), [1; 3]);
-    let writes = pass(&store, &retain, &no_pvcs).await.unwrap();
+    let writes = run_reconcile(&store, &retain, &no_pvcs).await.unwrap();
     assert_eq!((owners(&store), writes.len()), ([0; 3], 3));
     assert!(writes.iter().all(|write| write.get("data").is_none()), "no key or certificate changes");
-    assert!(pass(&store, &retain, &no_pvcs).await.unwrap().is_empty());
+    assert!(run_reconcile(&store, &retain, &no_pvcs).await.unwrap().is_empty());
 
     let leftover = Observed { claims: fixtures::claims(&cluster(|_| {})), ..Observed::default() };
-    assert!(pass(&store, &delete, &leftover).await.unwrap().is_empty(), "a retained PVC is left");
-    pass(&store, &delete, &no_pvcs).await.unwrap();
+    assert!(run_reconcile(&store, &delete, &leftover).await.unwrap().is_empty(), "a retained PVC is left");
+    run_reconcile(&store, &delete, &no_pvcs).await.unwrap();
     assert_eq!(owners(&store), [1; 3]);
 }
 
 #[tokio::test]
 async fn a_recreated_cluster_adopts_its_cas_and_other_owners_stay() {
     let mut cluster = with_policy("Retain");
-    let store = created(&cluster).await;
+    let store = initial_secrets(&cluster).await;
     let owner = |kind: &str| json!({"apiVersion": "v1", "kind": kind, "name": "demo", "uid": kind});
     let owners = [owner("KafkaCluster"), owner("SealedSecret")];
     store.patch(CA, &json!({"metadata": {"ownerReferences": owners, "annotations": null}}));
@@ -61,7 +61,7 @@ async fn a_recreated_cluster_adopts_its_cas_and_other_owners_stay() {
 
     [NODE, OPERATOR_SECRET].into_iter().for_each(|name| store.remove(name));
     cluster.owner.uid = "second".to_owned();
-    pass(&store, &cluster, &Observed::default()).await.unwrap();
+    run_reconcile(&store, &cluster, &Observed::default()).await.unwrap();
 
     assert_eq!([CA, CLIENTS_CA, TRUST].map(|name| store.get(name).data), before);
     let ca = store.get(CA);
@@ -76,10 +76,10 @@ async fn a_ca_secret_with_a_changed_label_is_never_overwritten() {
         .into_iter()
         .flat_map(|secret| names::labels("demo").into_keys().map(move |key| (secret, key)))
     {
-        let store = created(&cluster).await;
+        let store = initial_secrets(&cluster).await;
         store.patch(name, &json!({"metadata": {"labels": {&label: "restored"}}}));
 
-        let result = pass(&store, &cluster, &Observed::default()).await;
+        let result = run_reconcile(&store, &cluster, &Observed::default()).await;
         if [names::CLUSTER, "app.kubernetes.io/managed-by"].contains(&label.as_str()) {
             assert!(
                 result
@@ -100,13 +100,13 @@ async fn a_ca_secret_that_is_restored_during_a_reconciliation_is_not_overwritten
     let cluster = with_policy("Retain");
     let addresses = Addresses::default();
     let observed = Observed::default();
-    let store = created(&cluster).await;
+    let store = initial_secrets(&cluster).await;
     let inputs = RenewalInputs {
         cluster: &cluster,
         addresses: &addresses,
         observed: &observed,
-        present: &[],
-        provided: &[],
+        existing: &[],
+        user_provided: &[],
         nodes_up_to_date: false,
         now: clock::now(),
     };
@@ -119,18 +119,18 @@ async fn a_ca_secret_that_is_restored_during_a_reconciliation_is_not_overwritten
 #[tokio::test]
 async fn an_expired_previous_ca_is_removed_from_a_restored_secret() {
     let cluster = with_policy("Retain");
-    let store = created(&cluster).await;
+    let store = initial_secrets(&cluster).await;
     let mut expired = rcgen::CertificateParams::default();
     expired.not_after = rcgen::date_time_ymd(2020, 1, 1);
     let expired = expired.self_signed(&KeyPair::generate().unwrap()).unwrap().pem();
     store.patch(CA, &json!({"data": {"old.crt": bytes(&expired)}}));
-    pass(&store, &cluster, &Observed::default()).await.unwrap();
+    run_reconcile(&store, &cluster, &Observed::default()).await.unwrap();
     assert_eq!(text(&store.get(CA), "old.crt"), None);
 }
 
 #[tokio::test]
 async fn the_operator_has_a_valid_certificate_even_if_its_secret_is_lost_or_expired() {
-    let store = created(&with_policy("Retain")).await;
+    let store = initial_secrets(&with_policy("Retain")).await;
     let key = ClusterKey::of(&cluster(|_| {}));
     let mut secrets = stored::read(store.context(Vec::new()).writer.client(), &key).await.unwrap();
     let now = clock::now();

@@ -14,7 +14,7 @@ fn with_mtls(nodes: u32) -> ValidatedCluster {
 }
 
 /// Reconciles the certificates of a cluster with `nodes` nodes.
-async fn pass(store: &SecretStore, nodes: u32, observed: &Observed) {
+async fn run_reconcile(store: &SecretStore, nodes: u32, observed: &Observed) {
     let context = store.context(Vec::new());
     reconcile(&with_mtls(nodes), observed, &Addresses::default(), None, &context).await.unwrap();
 }
@@ -35,9 +35,9 @@ fn subjects(store: &SecretStore, secret: &str) -> Vec<String> {
 }
 
 /// Two nodes with their StatefulSets, and the pod of the first.
-async fn running() -> (SecretStore, Observed) {
+async fn running_cluster() -> (SecretStore, Observed) {
     let store = SecretStore::default();
-    pass(&store, 2, &Observed::default()).await;
+    run_reconcile(&store, 2, &Observed::default()).await;
 
     let object = |name| json!({"metadata": {"name": name, "uid": "uid"}});
     let observed = Observed {
@@ -50,11 +50,11 @@ async fn running() -> (SecretStore, Observed) {
 
 #[tokio::test]
 async fn distributes_the_list_to_all_nodes_without_changing_other_files() {
-    let (store, observed) = running().await;
+    let (store, observed) = running_cluster().await;
     let before = store.get(NODE).data.unwrap();
     assert!(!before.contains_key(REVOCATION_FILE));
     revoke(&store, "CN=ada", 30);
-    pass(&store, 1, &observed).await;
+    run_reconcile(&store, 1, &observed).await;
     let mut after = store.get(NODE).data.unwrap();
     let file = after.remove(REVOCATION_FILE).unwrap();
     assert_eq!(after, before);
@@ -68,10 +68,10 @@ async fn distributes_the_list_to_all_nodes_without_changing_other_files() {
     let issuer = fingerprint(pem.parse_x509().unwrap().issuer().as_raw());
     assert_eq!(list_in(&store, NODE).issuers, [issuer].into());
 
-    pass(&store, 3, &observed).await;
+    run_reconcile(&store, 3, &observed).await;
     assert_eq!(subjects(&store, "demo-main-2-admin"), ["CN=ada"], "before its pod exists");
     store.take_writes();
-    pass(&store, 3, &observed).await;
+    run_reconcile(&store, 3, &observed).await;
     assert_eq!(store.take_writes(), Vec::<Value>::new());
 }
 
@@ -81,25 +81,25 @@ fn operators_certificate(ca: &CertificateAuthority) -> String {
 
 #[tokio::test]
 async fn revocations_survive_an_older_ca_secret_and_expired_entries_are_dropped() {
-    let (store, observed) = running().await;
+    let (store, observed) = running_cluster().await;
     revoke(&store, "CN=ada", 30);
-    pass(&store, 2, &observed).await;
+    run_reconcile(&store, 2, &observed).await;
 
     for (subject, days) in [("CN=bob", 30), ("CN=expired", -2)] {
         revoke(&store, subject, days);
-        pass(&store, 2, &observed).await;
+        run_reconcile(&store, 2, &observed).await;
         assert_eq!([CLIENTS_CA, NODE].map(|secret| subjects(&store, secret)), [["CN=ada", "CN=bob"]; 2]);
     }
 
     // The cluster is deleted and applied again.
     [NODE, OTHER_NODE, OPERATOR_SECRET].iter().for_each(|name| store.remove(name));
-    pass(&store, 2, &Observed::default()).await;
+    run_reconcile(&store, 2, &Observed::default()).await;
     assert_eq!(subjects(&store, NODE), ["CN=ada", "CN=bob"]);
 }
 
 #[tokio::test]
 async fn nodes_get_the_list_without_a_valid_spec() {
-    let (store, observed) = running().await;
+    let (store, observed) = running_cluster().await;
     revoke(&store, "CN=ada", 30);
     stored::renew(&with_mtls(2).key(), &observed, &store.context(Vec::new())).await.unwrap();
     assert_eq!(subjects(&store, NODE), ["CN=ada"]);
@@ -107,7 +107,7 @@ async fn nodes_get_the_list_without_a_valid_spec() {
 
 #[tokio::test]
 async fn warns_about_a_broker_that_does_not_enforce_the_list() {
-    let (store, observed) = running().await;
+    let (store, observed) = running_cluster().await;
     let cluster = with_mtls(2);
     let report = async |loaded: Option<String>| {
         let secrets = [CLIENTS_CA, NODE, OTHER_NODE].map(|name| store.get(name));
@@ -124,7 +124,7 @@ async fn warns_about_a_broker_that_does_not_enforce_the_list() {
     assert_eq!(report(None).await, (String::new(), false), "nothing is revoked");
 
     revoke(&store, "CN=ada", 30);
-    pass(&store, 2, &observed).await;
+    run_reconcile(&store, 2, &observed).await;
     let (warning, is_pending) = report(None).await;
     assert!(
         warning.starts_with("node 1 still accepts")

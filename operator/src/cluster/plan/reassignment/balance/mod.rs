@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 pub struct BalancePlan {
     /// The moves that start now.
-    pub begin: Vec<Move>,
+    pub moves_to_start: Vec<Move>,
     /// For `status.balance`. `None` if balancing is off.
     pub status: Option<BalanceStatus>,
     /// Whether balancing has started and is not complete.
@@ -38,10 +38,10 @@ pub fn is_active(inputs: &ReassignmentInputs<'_>, is_scaling: bool) -> bool {
         Some(load.rate_in.saturating_mul(target_replica_count(partition) as u64) >= settings.throttle)
     };
 
-    settings.record.balancing
+    settings.status.balancing
         && settings.balance.as_ref().is_some_and(|balance| balance.mode == BalanceMode::Auto)
         && !(is_scaling || inputs.is_draining || inputs.blocker.is_some())
-        && !settings.record.partitions.iter().filter_map(exceeds_throttle).any(|too_fast| too_fast)
+        && !settings.status.partitions.iter().filter_map(exceeds_throttle).any(|too_fast| too_fast)
 }
 
 /// Plans the balancing. `is_electing` means that moved partitions still await a preferred leader election.
@@ -59,14 +59,14 @@ pub fn plan(
     let mut status = report::with_budget(inputs);
     let model = inputs.load.as_ref().and_then(|load| LoadModel::new(inputs, settings, load));
     let Some(model) = model else {
-        report::measuring(&mut status, settings);
+        report::set_measuring(&mut status, settings);
         return BalancePlan { status: Some(status), ..plan };
     };
 
     let search = || BalanceSearch::new(model.clone(), settings.tolerance(), inputs.resource.throttle);
     let mut proposal = search();
     let goals = Vec::from_iter(
-        [Goal::Traffic, Goal::Disk].into_iter().filter(|goal| was_active || proposal.is_due(*goal)),
+        [Goal::Traffic, Goal::Disk].into_iter().filter(|goal| was_active || proposal.needs_balancing(*goal)),
     );
     let mut steps: Vec<_> = goals.iter().flat_map(|goal| proposal.run(*goal)).collect();
     if steps.iter().any(|step| step.goal == Goal::Disk) {
@@ -76,23 +76,23 @@ pub fn plan(
 
     let in_progress = if was_active { ongoing.active.as_slice() } else { &[] };
     report::describe(&mut status, (&model, &proposal.model), &steps, in_progress);
-    let obstacle = obstacle(inputs, ongoing, is_scaling || is_electing);
+    let obstacle = find_blocker(inputs, ongoing, is_scaling || is_electing);
     if !is_running && !steps.is_empty() && settings.mode == BalanceMode::Auto && obstacle.is_none() {
-        plan.begin = batch(search(), &goals, settings, &mut status);
-        plan.is_active = !plan.begin.is_empty();
+        plan.moves_to_start = batch(search(), &goals, settings, &mut status);
+        plan.is_active = !plan.moves_to_start.is_empty();
     }
 
     let (state, message) = match settings.mode {
-        _ if plan.is_active => ("Moving", report::remaining(&status)),
-        _ if steps.is_empty() => report::settled(&proposal, settings, inputs.resource.throttle),
-        BalanceMode::Propose => ("Proposed", report::remaining(&status)),
+        _ if plan.is_active => ("Moving", report::remaining_message(&status)),
+        _ if steps.is_empty() => report::idle_state(&proposal, settings, inputs.resource.throttle),
+        BalanceMode::Propose => ("Proposed", report::remaining_message(&status)),
         BalanceMode::Auto => ("Waiting", obstacle.unwrap_or_else(|| report::over_budget(&status, settings))),
     };
     BalancePlan { status: Some(BalanceStatus { state: state.to_owned(), message, ..status }), ..plan }
 }
 
 /// Why no step may start now.
-fn obstacle(inputs: &ReassignmentInputs<'_>, ongoing: &OngoingMoves, is_scaling: bool) -> Option<String> {
+fn find_blocker(inputs: &ReassignmentInputs<'_>, ongoing: &OngoingMoves, is_scaling: bool) -> Option<String> {
     let draining = || inputs.is_draining.then(|| "a Kubernetes node is being drained".to_owned());
     let scaling = || {
         let is_moving = is_scaling || !ongoing.active.is_empty() || !ongoing.obsolete.is_empty();
@@ -134,9 +134,9 @@ fn batch(
 ) -> Vec<Move> {
     let budget = settings.max_moved_per_day.saturating_sub(status.moved_bytes.unsigned_abs());
     search.batch = Some(BatchLimits {
-        room: MoveSlots::remaining(0, std::iter::empty()),
+        slots: MoveSlots::remaining(0, std::iter::empty()),
         budget,
-        taken: BTreeSet::new(),
+        planned_partitions: BTreeSet::new(),
     });
 
     let before = search.model.clone();

@@ -24,7 +24,7 @@ impl Goal {
     }
 
     /// The smallest load difference that justifies a change, so that a nearly idle cluster is not rebalanced.
-    pub fn floor(self) -> f64 {
+    pub fn min_imbalance(self) -> f64 {
         f64::from(if self == Self::Traffic { 64 << 10 } else { 64 << 20 })
     }
 }
@@ -138,7 +138,7 @@ impl LoadModel {
                     load: loads.and_then(|loads| loads.get(index)).copied().unwrap_or_default(),
                     is_fixed,
                 });
-                model.count(model.partitions.len() - 1, true);
+                model.update_broker_loads(model.partitions.len() - 1, true);
             }
         }
 
@@ -146,7 +146,7 @@ impl LoadModel {
         Some(model)
     }
 
-    fn count(&mut self, partition_index: usize, is_added: bool) {
+    fn update_broker_loads(&mut self, partition_index: usize, is_added: bool) {
         let Some(partition) = self.partitions.get(partition_index) else { return };
         let change = if is_added { u64::saturating_add } else { u64::saturating_sub };
 
@@ -162,14 +162,14 @@ impl LoadModel {
     }
 
     pub fn apply(&mut self, step: BalanceStep) {
-        self.count(step.partition, false);
+        self.update_broker_loads(step.partition, false);
         if let Some(PartitionModel { replicas, .. }) = self.partitions.get_mut(step.partition) {
             match step.goal {
                 Goal::Traffic => leaders::set_preferred_leader(replicas, step.to),
                 Goal::Disk => replicas.iter_mut().filter(|id| **id == step.from).for_each(|id| *id = step.to),
             }
         }
-        self.count(step.partition, true);
+        self.update_broker_loads(step.partition, true);
     }
 
     /// Each broker's ID, load and weight. The weight is the disk capacity, or 1 for traffic.
@@ -212,7 +212,7 @@ impl LoadModel {
     }
 
     /// Whether a replica can move without making the spread over racks less even.
-    pub fn keeps_racks(&self, replicas: &[i32], from: i32, to: i32) -> bool {
+    pub fn preserves_rack_spread(&self, replicas: &[i32], from: i32, to: i32) -> bool {
         let in_rack_of = |broker| replicas.iter().filter(|id| self.have_same_rack(**id, broker)).count();
         self.have_same_rack(from, to) || in_rack_of(to) < in_rack_of(from)
     }

@@ -8,7 +8,7 @@ use super::{
 use crate::{cluster::spec::reassignment::BalanceSettings, context::load::BrokerSpace};
 use ottla_api::balance::{BalanceStatus, BrokerBalance, RequestedCopy};
 
-const LISTED_STEPS: usize = 20;
+const MAX_LISTED_STEPS: usize = 20;
 
 fn signed(number: impl TryInto<i64>) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
@@ -37,7 +37,7 @@ pub fn with_budget(inputs: &ReassignmentInputs<'_>) -> BalanceStatus {
     BalanceStatus { day: inputs.today.clone(), moved_bytes, ..BalanceStatus::default() }
 }
 
-pub fn measuring(status: &mut BalanceStatus, settings: &BalanceSettings) {
+pub fn set_measuring(status: &mut BalanceStatus, settings: &BalanceSettings) {
     "Measuring".clone_into(&mut status.state);
     status.message = format!(
         "the operator needs {} minute(s) of load reports from all brokers; brokers of an earlier release \
@@ -107,7 +107,7 @@ pub fn describe(
         capacity_bytes: signed(old.space.capacity),
     });
     status.brokers = brokers.collect();
-    status.steps = steps.iter().take(LISTED_STEPS).filter_map(|planned| step(before, planned)).collect();
+    status.steps = steps.iter().take(MAX_LISTED_STEPS).filter_map(|planned| step(before, planned)).collect();
 }
 
 fn step(model: &LoadModel, BalanceStep { goal, partition, from, to }: &BalanceStep) -> Option<String> {
@@ -119,7 +119,7 @@ fn step(model: &LoadModel, BalanceStep { goal, partition, from, to }: &BalanceSt
     })
 }
 
-pub fn remaining(status: &BalanceStatus) -> String {
+pub fn remaining_message(status: &BalanceStatus) -> String {
     let BalanceStatus { leader_changes, replica_moves, remaining_bytes, .. } = status;
     let bytes = mebibytes(*remaining_bytes);
     format!("{leader_changes} leader change(s) and {replica_moves} replica move(s) of {bytes} remain")
@@ -134,7 +134,11 @@ pub fn over_budget(status: &BalanceStatus, settings: &BalanceSettings) -> String
 }
 
 /// The state and message when there is no step.
-pub fn settled(search: &BalanceSearch, settings: &BalanceSettings, throttle: u64) -> (&'static str, String) {
+pub fn idle_state(
+    search: &BalanceSearch,
+    settings: &BalanceSettings,
+    throttle: u64,
+) -> (&'static str, String) {
     let unbalanced = [(Goal::Traffic, "traffic"), (Goal::Disk, "disk usage")].into_iter();
     let problems =
         Vec::from_iter(unbalanced.filter(|entry| !search.is_balanced(entry.0)).map(|(goal, subject)| {

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A step may move at most this fraction of the amount that would merely swap the loads of two brokers.
 const MARGIN: f64 = 0.9;
 /// Partitions smaller than this fraction of the source broker's average partition are not moved.
-const SMALLEST: f64 = 0.05;
+const MIN_PARTITION_FRACTION: f64 = 0.05;
 /// Limits the time that a proposal takes.
 const MAX_STEPS: usize = 5000;
 /// A leader replica with less traffic than this may move regardless of the traffic balance.
@@ -22,11 +22,11 @@ const IDLE_BYTES_PER_SECOND: u64 = 1024;
 /// The limits on a batch of steps that start together. They do not apply to the proposal in the status.
 #[derive(Debug)]
 pub struct BatchLimits {
-    pub room: MoveSlots,
+    pub slots: MoveSlots,
     /// The bytes that may still be moved today.
     pub budget: u64,
     /// The partitions that already have a step in this batch.
-    pub taken: BTreeSet<usize>,
+    pub planned_partitions: BTreeSet<usize>,
 }
 
 #[derive(Debug)]
@@ -46,14 +46,14 @@ pub struct BalanceSearch {
 
 /// How far loads may differ from their shares.
 #[derive(Clone, Copy)]
-struct Band {
+struct ToleranceBand {
     goal: Goal,
     width: f64,
 }
 
-impl Band {
+impl ToleranceBand {
     fn slack(self, level: LoadLevel) -> f64 {
-        (level.share * self.width).max(self.goal.floor())
+        (level.share * self.width).max(self.goal.min_imbalance())
     }
 
     fn excess(self, level: LoadLevel) -> f64 {
@@ -66,7 +66,7 @@ impl Band {
 
     /// Whether load should move from `source` to `target`. The minimum gap avoids useless moves among brokers
     /// that are all underloaded because of one dominant partition elsewhere.
-    fn calls_for_step(self, source: LoadLevel, target: LoadLevel) -> bool {
+    fn needs_step(self, source: LoadLevel, target: LoadLevel) -> bool {
         let gap = (source.ratio() - target.ratio()) * target.share;
         (self.excess(source) > 0.0 || self.deficit(target) > 0.0) && gap > self.slack(target) / 2.0
     }
@@ -80,19 +80,19 @@ impl BalanceSearch {
 
     /// Whether all brokers are within the tolerance.
     pub fn is_balanced(&self, goal: Goal) -> bool {
-        let band = Band { goal, width: self.tolerance };
+        let band = ToleranceBand { goal, width: self.tolerance };
         self.model.levels(goal).iter().all(|level| band.excess(*level) <= 0.0 && band.deficit(*level) <= 0.0)
     }
 
     /// Whether a step would help a broker that is beyond the tolerance.
-    pub fn is_due(&self, goal: Goal) -> bool {
-        self.next(Band { goal, width: self.tolerance }, &mut BTreeSet::new()).is_some()
+    pub fn needs_balancing(&self, goal: Goal) -> bool {
+        self.next(ToleranceBand { goal, width: self.tolerance }, &mut BTreeSet::new()).is_some()
     }
 
     /// The band at which balancing stops. It is narrower than the tolerance, so that noise does not trigger
     /// balancing again. It is much narrower for traffic, because leader changes move no data.
-    fn final_band(&self, goal: Goal) -> Band {
-        Band { goal, width: self.tolerance * if goal == Goal::Traffic { 0.5 } else { 0.95 } }
+    fn final_band(&self, goal: Goal) -> ToleranceBand {
+        ToleranceBand { goal, width: self.tolerance * if goal == Goal::Traffic { 0.5 } else { 0.95 } }
     }
 
     /// Applies steps to the model until none helps.
@@ -100,7 +100,7 @@ impl BalanceSearch {
         let mut steps = Vec::new();
         let mut stuck = BTreeSet::new();
         while steps.len() < MAX_STEPS
-            && self.batch.as_ref().is_none_or(|batch| batch.room.has_free())
+            && self.batch.as_ref().is_none_or(|batch| batch.slots.has_free())
             && let Some(step) = self.next(self.final_band(goal), &mut stuck)
         {
             self.apply_step(step);
@@ -117,8 +117,8 @@ impl BalanceSearch {
         }
 
         if let Some(batch) = &mut self.batch {
-            batch.taken.insert(step.partition);
-            batch.room.reserve_replicas(copy.map(|_| step.to).into_iter());
+            batch.planned_partitions.insert(step.partition);
+            batch.slots.reserve_replicas(copy.map(|_| step.to).into_iter());
             if let Some(load) = copy {
                 batch.budget = batch.budget.saturating_sub(load.size);
                 for id in partition.replicas.first().into_iter().chain([&step.to]) {
@@ -131,11 +131,11 @@ impl BalanceSearch {
     }
 
     /// `stuck` has the pairs of brokers between which nothing can move.
-    fn next(&self, band: Band, stuck: &mut BTreeSet<(i32, i32)>) -> Option<BalanceStep> {
+    fn next(&self, band: ToleranceBand, stuck: &mut BTreeSet<(i32, i32)>) -> Option<BalanceStep> {
         let levels = self.model.levels(band.goal);
         for source in &levels {
             let mut targets: Vec<_> =
-                levels.iter().rev().filter(|level| band.calls_for_step(*source, **level)).collect();
+                levels.iter().rev().filter(|level| band.needs_step(*source, **level)).collect();
             // Traffic between racks costs money.
             targets.sort_by_key(|level| {
                 (
@@ -149,7 +149,7 @@ impl BalanceSearch {
                 if stuck.contains(&(source.id, target.id)) {
                     continue;
                 }
-                if let Some(partition) = self.best(band, *source, *target) {
+                if let Some(partition) = self.best_partition(band, *source, *target) {
                     return Some(BalanceStep { goal: band.goal, partition, from: source.id, to: target.id });
                 }
                 stuck.insert((source.id, target.id));
@@ -160,13 +160,13 @@ impl BalanceSearch {
 
     /// The partition whose load best matches the imbalance between the two brokers. Prefers followers to
     /// leaders.
-    fn best(&self, band: Band, source: LoadLevel, target: LoadLevel) -> Option<usize> {
+    fn best_partition(&self, band: ToleranceBand, source: LoadLevel, target: LoadLevel) -> Option<usize> {
         let equalizing_load = (source.ratio() - target.ratio()) / (1.0 / source.share + 1.0 / target.share);
         let needs = [band.excess(source), band.deficit(target)];
         let ideal = needs.into_iter().filter(|need| *need > 0.0).fold(equalizing_load, f64::min);
         let hosted = &self.model.brokers.get(&source.id)?.partitions;
-        let useful_range =
-            (SMALLEST * source.load / hosted.len() as f64).max(1.0)..=2.0 * equalizing_load * MARGIN;
+        let useful_range = (MIN_PARTITION_FRACTION * source.load / hosted.len() as f64).max(1.0)
+            ..=2.0 * equalizing_load * MARGIN;
         let spare_traffic = self.spare_traffic(source.id, target.id);
 
         let mut best: Option<((bool, f64), usize)> = None;
@@ -176,7 +176,8 @@ impl BalanceSearch {
             let is_leader = partition.replicas.first() == Some(&source.id);
             let cost = (is_leader, (weight - ideal).abs());
             let is_movable = || {
-                !partition.is_fixed && self.batch.as_ref().is_none_or(|batch| !batch.taken.contains(index))
+                !partition.is_fixed
+                    && self.batch.as_ref().is_none_or(|batch| !batch.planned_partitions.contains(index))
             };
             let is_possible = || match band.goal {
                 Goal::Traffic => is_leader && partition.replicas.contains(&target.id),
@@ -218,7 +219,7 @@ impl BalanceSearch {
             Some(batch) => {
                 received + load.size <= space.headroom
                     && load.size <= batch.budget
-                    && batch.room.has_free_on(to)
+                    && batch.slots.has_free_on(to)
             }
             None => {
                 load.size <= space.headroom
@@ -228,6 +229,6 @@ impl BalanceSearch {
 
         fits && !partition.replicas.contains(&to)
             && partition.replicas.first().into_iter().chain([&to]).all(keeps_up)
-            && self.model.keeps_racks(&partition.replicas, from, to)
+            && self.model.preserves_rack_spread(&partition.replicas, from, to)
     }
 }

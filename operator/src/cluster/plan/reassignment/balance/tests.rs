@@ -44,7 +44,7 @@ fn status(world: &World) -> BalanceStatus {
 /// Disk usage and traffic by broker, computed from the metadata and independently of the planner.
 fn loads(world: &World) -> [BTreeMap<i32, f64>; 2] {
     let [mut disk, mut traffic] =
-        [(); 2].map(|()| world.staying.iter().map(|id| (*id, 0.0)).collect::<BTreeMap<_, _>>());
+        [(); 2].map(|()| world.desired_brokers.iter().map(|id| (*id, 0.0)).collect::<BTreeMap<_, _>>());
     for (topic, index, partition) in world.partitions() {
         let load = world.load.as_ref().unwrap().partitions[&**topic][&index];
         partition.replicas.iter().for_each(|id| *disk.get_mut(id).unwrap() += load.size as f64);
@@ -54,7 +54,7 @@ fn loads(world: &World) -> [BTreeMap<i32, f64>; 2] {
 }
 
 /// The least amount that must move to bring all loads within 20% of the mean.
-fn necessary(loads: &BTreeMap<i32, f64>) -> f64 {
+fn min_load_to_move(loads: &BTreeMap<i32, f64>) -> f64 {
     let mean = loads.values().sum::<f64>() / loads.len() as f64;
     let excess: f64 = loads.values().map(|load| (load - 1.2 * mean).max(0.0)).sum();
     excess.max(loads.values().map(|load| (0.8 * mean - load).max(0.0)).sum())
@@ -68,14 +68,14 @@ fn settle(world: &mut World, mut is_killed: impl FnMut() -> bool) -> u64 {
         let plan = world.plan();
         if is_killed() {
             world.apply(&ReassignmentPlan {
-                record: plan.record,
+                status: plan.status,
                 balance: plan.balance,
                 ..ReassignmentPlan::default()
             });
             continue;
         }
 
-        for planned_move in plan.begin.iter().filter(|planned| planned.added().next().is_some()) {
+        for planned_move in plan.moves_to_start.iter().filter(|planned| planned.added().next().is_some()) {
             copied +=
                 world.load.as_ref().unwrap().partitions[&*planned_move.topic][&planned_move.partition].size;
         }
@@ -91,7 +91,7 @@ fn settle(world: &mut World, mut is_killed: impl FnMut() -> bool) -> u64 {
 
 /// Topics of 20 partitions with one replica per rack. Sizes and rates have a long tail, and low broker IDs
 /// get more replicas.
-fn skewed(brokers: i32, topics: usize, random: &mut fastrand::Rng) -> World {
+fn skewed_cluster(brokers: i32, topics: usize, random: &mut fastrand::Rng) -> World {
     let mut world = world(brokers, true, json!({"mode": "auto", "maxMovedPerDay": "900Ti"}));
     for number in 0..topics {
         let size = (128 * MIB) << random.u32(0..7);
@@ -111,10 +111,10 @@ fn skewed(brokers: i32, topics: usize, random: &mut fastrand::Rng) -> World {
 }
 
 fn assert_converges(world: &mut World, seed: u64, is_killed: impl FnMut() -> bool) {
-    let needed = necessary(&loads(world)[0]);
+    let needed = min_load_to_move(&loads(world)[0]);
     let copied = settle(world, is_killed) as f64;
     assert_eq!(
-        loads(world).map(|by_broker| necessary(&by_broker)),
+        loads(world).map(|by_broker| min_load_to_move(&by_broker)),
         [0.0; 2],
         "seed {seed}: {:?}",
         status(world)
@@ -126,7 +126,7 @@ fn assert_converges(world: &mut World, seed: u64, is_killed: impl FnMut() -> boo
         assert_eq!((racks.len(), partition.replicas.len()), (3, 3), "seed {seed}: {topic}-{index}");
     }
     assert!(
-        world.resource.record.is_empty() && world.image.configs.iter().all(|(_, values)| values.is_empty())
+        world.resource.status.is_empty() && world.image.configs.iter().all(|(_, values)| values.is_empty())
     );
 
     let mut random = fastrand::Rng::with_seed(seed);
@@ -141,7 +141,7 @@ fn assert_converges(world: &mut World, seed: u64, is_killed: impl FnMut() -> boo
 
 #[test]
 fn thirty_brokers_with_ten_thousand_partitions_converge() {
-    let mut world = skewed(30, 500, &mut fastrand::Rng::with_seed(1));
+    let mut world = skewed_cluster(30, 500, &mut fastrand::Rng::with_seed(1));
     let timed = |_| {
         let start = tokio::time::Instant::now();
         let status = status(&world);
@@ -159,12 +159,12 @@ fn thirty_brokers_with_ten_thousand_partitions_converge() {
 fn balancing_converges_although_the_operator_is_killed() {
     for seed in 0..10 {
         let mut random = fastrand::Rng::with_seed(seed);
-        assert_converges(&mut skewed(12, 40, &mut random), seed, || random.u8(0..4) == 0);
+        assert_converges(&mut skewed_cluster(12, 40, &mut random), seed, || random.u8(0..4) == 0);
     }
 }
 
 /// Brokers 0 and 1 have all data, and broker 0 has all traffic.
-fn uneven(settings: Value) -> World {
+fn uneven_cluster(settings: Value) -> World {
     let mut world = world(3, false, settings);
     topic(&mut world, "orders", &[(&[0, 1][..], GIB, MIB); 12]);
     world
@@ -172,8 +172,8 @@ fn uneven(settings: Value) -> World {
 
 #[test]
 fn a_proposal_changes_nothing_and_shows_the_load_before_and_after() {
-    let plan = uneven(json!({})).plan();
-    assert!(!plan.has_requests() && !plan.is_in_progress && plan.record.is_empty());
+    let plan = uneven_cluster(json!({})).plan();
+    assert!(!plan.has_requests() && !plan.is_in_progress && plan.status.is_empty());
 
     let status = plan.balance.unwrap();
     assert_eq!(
@@ -188,20 +188,23 @@ fn a_proposal_changes_nothing_and_shows_the_load_before_and_after() {
 
 #[test]
 fn leaders_change_first_and_copies_are_throttled() {
-    let mut world = uneven(json!({"mode": "auto"}));
+    let mut world = uneven_cluster(json!({"mode": "auto"}));
     let first = world.plan();
-    assert!(first.settings.is_empty() && first.begin.iter().all(|planned| planned.to == [1, 0]), "{first:?}");
-    while world.plan().begin.iter().all(|planned| planned.added().next().is_none()) {
+    assert!(
+        first.settings.is_empty() && first.moves_to_start.iter().all(|planned| planned.to == [1, 0]),
+        "{first:?}"
+    );
+    while world.plan().moves_to_start.iter().all(|planned| planned.added().next().is_none()) {
         assert!(world.plan().has_requests());
         world.apply(&world.plan());
     }
 
     let copying = world.plan();
-    assert_eq!(copying.record.throttled_brokers, [0, 1, 2]);
+    assert_eq!(copying.status.throttled_brokers, [0, 1, 2]);
     world.apply(&copying);
 
     let running = world.plan();
-    assert!(running.begin.is_empty() && running.cancel.is_empty() && running.is_in_progress);
+    assert!(running.moves_to_start.is_empty() && running.cancel.is_empty() && running.is_in_progress);
     assert!(
         running.describe(world.resource.rebalance).unwrap().contains("7 replica move(s) of 7168 MiB remain")
     );
@@ -227,7 +230,7 @@ fn leaders_change_first_and_copies_are_throttled() {
 
 #[test]
 fn the_data_budget_resets_each_day() {
-    let mut world = uneven(json!({"mode": "auto", "maxMovedPerDay": "4Gi"}));
+    let mut world = uneven_cluster(json!({"mode": "auto", "maxMovedPerDay": "4Gi"}));
     let mut random = fastrand::Rng::with_seed(0);
     assert_eq!(settle(&mut world, || random.u8(0..4) > 0), 4 * GIB, "a request that fails costs nothing");
     let waiting = status(&world);
@@ -246,7 +249,7 @@ fn balancing_waits_for_all_other_operations() {
         (|world| world.set_isr("orders", 3, &[0]), "orders-3 is under-replicated"),
         (
             |world| {
-                world.begin(&super::Move {
+                world.start_move(&super::Move {
                     topic: "orders".into(),
                     partition: 1,
                     from: vec![],
@@ -255,16 +258,16 @@ fn balancing_waits_for_all_other_operations() {
             },
             "did not start",
         ),
-        (|world| world.requested = [("orders".into(), 3)].into(), "replication factor change"),
+        (|world| world.requested_factors = [("orders".into(), 3)].into(), "replication factor change"),
         (|world| load(world).space.retain(|id, _| *id != 2), "load reports from all brokers"),
     ];
 
     for (change, expected) in cases {
-        let mut world = uneven(json!({"mode": "auto"}));
+        let mut world = uneven_cluster(json!({"mode": "auto"}));
         change(&mut world);
         let plan = world.plan();
         assert!(
-            !plan.record.balancing && plan.begin.iter().all(|planned| planned.to.len() == 3),
+            !plan.status.balancing && plan.moves_to_start.iter().all(|planned| planned.to.len() == 3),
             "{expected}"
         );
         assert!(plan.balance.as_ref().unwrap().message.contains(expected), "{:?}", plan.balance);
@@ -279,7 +282,9 @@ fn reports_why_balancing_is_limited() {
         assert_eq!(status.state, "Limited");
         status.message
     };
-    assert!(limited(uneven(json!({"mode": "auto", "excludeTopics": ["ord.*"]}))).contains("excluded"));
+    assert!(
+        limited(uneven_cluster(json!({"mode": "auto", "excludeTopics": ["ord.*"]}))).contains("excluded")
+    );
 
     let mut full = world(2, false, json!({"mode": "auto"}));
     topic(&mut full, "archive", &[(&[0][..], GIB, 0); 12]);
@@ -339,7 +344,7 @@ fn four_replicas_in_two_racks_stay_two_and_two() {
 
 #[test]
 fn more_replicas_than_brokers_do_not_block_balancing() {
-    let mut world = uneven(json!({"mode": "auto"}));
-    world.requested = [("orders".into(), 33)].into();
-    assert!(world.plan().record.balancing);
+    let mut world = uneven_cluster(json!({"mode": "auto"}));
+    world.requested_factors = [("orders".into(), 33)].into();
+    assert!(world.plan().status.balancing);
 }

@@ -4,21 +4,21 @@ use super::*;
 
 #[test]
 fn a_blocked_rollout_does_not_even_change_a_crashed_node() {
-    let mut world = world(three, |s| {
+    let mut world = world(three_nodes, |s| {
         more_partitions(s);
         s["rollout"] = json!({"approval": "manual"});
     });
     world.crash(2);
 
     let blocked = world.plan();
-    assert!(blocked.write.is_empty() && blocked.restart().is_none() && !blocked.is_requested);
+    assert!(blocked.nodes_to_apply.is_empty() && blocked.restart().is_none() && !blocked.is_requested);
     let id = blocked.remaining.unwrap().id;
     let rollout = blocked.rollout.unwrap();
     assert_eq!(rollout.state, RolloutState::Held);
     assert!(rollout.reason.unwrap().ends_with(&format!("ottla.dev/approve={id}")));
 
     world.cluster.approved.insert("another".to_owned());
-    assert!(world.plan().write.is_empty());
+    assert!(world.plan().nodes_to_apply.is_empty());
     world.cluster.approved.insert(id);
     assert_eq!(written_ids(&world.plan()), [2]);
 }
@@ -26,9 +26,9 @@ fn a_blocked_rollout_does_not_even_change_a_crashed_node() {
 #[test]
 fn rolling_back_a_broken_node_needs_no_approval() {
     for rollout in [json!({"approval": "manual"}), json!({"paused": true})] {
-        let mut world = world(three, |s| s["rollout"] = rollout.clone());
+        let mut world = world(three_nodes, |s| s["rollout"] = rollout.clone());
         let broken = world.observed.stateful_sets[2].annotations_mut();
-        for key in [names::TEMPLATE, names::REQUEST] {
+        for key in [names::TEMPLATE, names::SPEC_DIGEST] {
             broken.insert(key.to_owned(), "what broke it".to_owned());
         }
         world.observed.pods[2] = pod(&world.observed.stateful_sets[2], true);
@@ -44,10 +44,10 @@ fn rolling_back_a_broken_node_needs_no_approval() {
 
 #[test]
 fn approval_starts_the_restarts_after_an_operator_upgrade() {
-    let mut world = world(three, |_| {});
-    world.made_by_another_release();
+    let mut world = world(three_nodes, |_| {});
+    world.simulate_operator_upgrade();
     let plan = world.plan();
-    assert!(plan.write.is_empty() && !plan.is_requested && plan.blocker.is_none());
+    assert!(plan.nodes_to_apply.is_empty() && !plan.is_requested && plan.blocker.is_none());
     assert_eq!(plan.rollout.unwrap().state, RolloutState::Held);
 
     world.cluster.approved.insert(plan.remaining.unwrap().id);
@@ -56,7 +56,7 @@ fn approval_starts_the_restarts_after_an_operator_upgrade() {
 
 #[test]
 fn an_annotated_pod_restarts_even_if_the_rollout_is_paused() {
-    let mut world = world(three, |s| {
+    let mut world = world(three_nodes, |s| {
         more_partitions(s);
         s["rollout"] = json!({"paused": true});
     });
@@ -65,7 +65,7 @@ fn an_annotated_pod_restarts_even_if_the_rollout_is_paused() {
     world.observed.pods[1].annotations_mut().insert(names::RESTART.into(), "now".into());
     let plan = world.plan();
     assert_eq!(plan.restart().unwrap().node, NodeId(1));
-    assert!(plan.write.is_empty(), "the template is unchanged");
+    assert!(plan.nodes_to_apply.is_empty(), "the template is unchanged");
 
     world.unready(2);
     world.observed.pods[1].annotations_mut().insert(names::RESTART.into(), "now".into());
@@ -74,9 +74,9 @@ fn an_annotated_pod_restarts_even_if_the_rollout_is_paused() {
 
 #[test]
 fn changing_the_restart_annotation_restarts_all_nodes_but_removing_it_does_not() {
-    let mut world = world(three, |_| {});
+    let mut world = world(three_nodes, |_| {});
     let annotate = |world: &mut World, value: Option<&str>| {
-        let mut resource = cluster(three);
+        let mut resource = cluster(three_nodes);
         resource.metadata.annotations = value.map(|v| [(names::RESTART.to_owned(), v.to_owned())].into());
         world.cluster = validated(&resource, &world.observed).unwrap();
         world.workload = workload(&world.cluster, &world.observed, &Addresses::default());

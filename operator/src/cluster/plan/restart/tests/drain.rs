@@ -10,7 +10,7 @@ pub(super) fn scheduled_on(kube_node: &str) -> Option<PodSpec> {
 }
 
 /// Makes the pod unschedulable.
-pub(super) fn strand(pod: &mut Pod) {
+pub(super) fn make_unschedulable(pod: &mut Pod) {
     pod.spec = None;
     let status = pod.status.as_mut().unwrap();
     let unscheduled = json!({"type": "PodScheduled", "status": "False"});
@@ -37,10 +37,10 @@ impl World {
     }
 
     /// Simulates a pod that was just evicted and is unschedulable. Kafka still reports it as in sync.
-    fn strand(&mut self, index: usize) {
+    fn evict_without_rescheduling(&mut self, index: usize) {
         let kube_node = self.observed.pods[index].spec.take().unwrap().node_name.unwrap();
         self.unready(index);
-        strand(&mut self.observed.pods[index]);
+        make_unschedulable(&mut self.observed.pods[index]);
         self.bind_volume(index, &kube_node);
     }
 
@@ -51,14 +51,14 @@ impl World {
 
 #[test]
 fn evicts_one_node_at_a_time() {
-    let mut world = world(three, |_| {}).with_drain(&["a", "b", "c"], &["a", "b"]);
+    let mut world = world(three_nodes, |_| {}).with_drain(&["a", "b", "c"], &["a", "b"]);
     // Node 0 is the active controller, so it is evicted last.
     assert_eq!(world.evictable(), [1]);
     assert!(
         world.plan().pending[&NodeId(0)].contains("will be evicted from Kubernetes node a after another pod")
     );
 
-    world.strand(1);
+    world.evict_without_rescheduling(1);
     assert_eq!(world.evictable(), [0; 0]);
     let message = &world.plan().pending[&NodeId(0)];
     assert!(message.contains("another controller (pod demo-main-1-0) is still unscheduled"), "{message}");
@@ -70,15 +70,15 @@ fn evicts_a_node_that_shares_nothing_with_an_unschedulable_one() {
     let mut world = world(dedicated_roles, |_| {}).with_drain(&["a", "b", "a", "b", "c"], &["b"]);
     assert_eq!(world.evictable(), [3], "controllers go first");
 
-    world.strand(3);
+    world.evict_without_rescheduling(3);
     assert_eq!(world.evictable(), [1]);
 }
 
 #[test]
 fn a_controller_that_the_quorum_needs_stays_even_if_no_broker_is_left() {
     let mut world = world(dedicated_roles, |_| {}).with_drain(&["a", "a", "b", "c", "d"], &["a", "b"]);
-    world.strand(0);
-    world.strand(1);
+    world.evict_without_rescheduling(0);
+    world.evict_without_rescheduling(1);
     assert_eq!(world.evictable(), [2]);
 
     world.kafka_state.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
@@ -90,13 +90,13 @@ fn finishes_one_drain_before_starting_another() {
     let mut world = world(dedicated_roles, |_| {}).with_drain(&["a", "b", "c", "a", "b"], &["a", "b"]);
     assert_eq!(world.evictable(), [3]);
 
-    world.strand(3);
+    world.evict_without_rescheduling(3);
     assert_eq!(world.evictable(), [0]);
     for id in [1, 4] {
         assert!(world.plan().pending[&NodeId(id)].contains("Kubernetes node a is being drained first"));
     }
 
-    world.strand(0);
+    world.evict_without_rescheduling(0);
     assert_eq!(world.evictable(), [0; 0]);
     for id in [1, 4] {
         assert!(world.plan().pending[&NodeId(id)].contains("is still unscheduled"));
@@ -105,13 +105,13 @@ fn finishes_one_drain_before_starting_another() {
 
 #[test]
 fn allows_no_eviction_without_a_drain() {
-    assert_eq!(world(three, |_| {}).with_drain(&["a", "b", "c"], &["d"]).evictable(), [0; 0]);
-    assert_eq!(world(three, |_| {}).evictable(), [0; 0]);
+    assert_eq!(world(three_nodes, |_| {}).with_drain(&["a", "b", "c"], &["d"]).evictable(), [0; 0]);
+    assert_eq!(world(three_nodes, |_| {}).evictable(), [0; 0]);
 }
 
 #[test]
 fn opens_no_other_pdb_while_one_is_open() {
-    let mut world = world(three, |_| {}).with_drain(&["a", "b", "c"], &["a", "b"]);
+    let mut world = world(three_nodes, |_| {}).with_drain(&["a", "b", "c"], &["a", "b"]);
     world.observed.budgets = pdb::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(0)]));
     assert_eq!(world.evictable(), [0], "its PDB is already open");
 
@@ -121,9 +121,9 @@ fn opens_no_other_pdb_while_one_is_open() {
 
 #[test]
 fn does_not_restart_a_pod_on_a_cordoned_kubernetes_node() {
-    let world = world(three, more_partitions).with_drain(&["a", "b", "c"], &["b"]);
+    let world = world(three_nodes, more_partitions).with_drain(&["a", "b", "c"], &["b"]);
     let plan = world.plan();
-    assert!(!plan.write.contains(&NodeId(1)) && plan.write.contains(&NodeId(2)));
+    assert!(!plan.nodes_to_apply.contains(&NodeId(1)) && plan.nodes_to_apply.contains(&NodeId(2)));
     assert!(
         plan.pending[&NodeId(1)]
             .contains("is not being restarted: Kubernetes node b is cordoned or being drained")
@@ -132,7 +132,7 @@ fn does_not_restart_a_pod_on_a_cordoned_kubernetes_node() {
 
 #[test]
 fn a_restart_has_priority_but_waits_for_open_pdbs_to_close() {
-    let mut world = world(three, more_partitions).with_drain(&["a", "b", "c"], &["c"]);
+    let mut world = world(three_nodes, more_partitions).with_drain(&["a", "b", "c"], &["c"]);
     let plan = world.plan();
     world.apply(&plan);
 

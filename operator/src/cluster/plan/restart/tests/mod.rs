@@ -29,7 +29,7 @@ struct World {
     kafka_state: KafkaState,
 }
 
-fn three(s: &mut Value) {
+fn three_nodes(s: &mut Value) {
     s["nodePools"][0]["replicas"] = json!(3);
 }
 
@@ -87,19 +87,18 @@ fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
 
 /// Records each ready node's template and config as its last known good revision.
 fn record_snapshots(cluster: &ValidatedCluster, observed: &mut Observed) {
-    let is_recorded =
-        |set: &StatefulSet| set.annotations().get(names::SERVED) == set.annotations().get(names::TEMPLATE);
+    let is_recorded = |set: &StatefulSet| {
+        set.annotations().get(names::LAST_READY_TEMPLATE) == set.annotations().get(names::TEMPLATE)
+    };
     if observed.stateful_sets.iter().all(is_recorded) {
         return;
     }
 
     for node in workload(cluster, observed, &Addresses::default()).nodes {
         let name = node.stateful_set.name_any();
-        let snapshot = node
-            .stateful_set
-            .annotations()
-            .iter()
-            .filter(|(key, _)| [names::SERVED, names::FORMER].contains(&key.as_str()));
+        let snapshot = node.stateful_set.annotations().iter().filter(|(key, _)| {
+            [names::LAST_READY_TEMPLATE, names::LAST_READY_REVISION].contains(&key.as_str())
+        });
         let snapshot: Vec<_> = snapshot.map(|(key, value)| (key.clone(), value.clone())).collect();
         let set = observed.stateful_sets.iter_mut().find(|set| set.name_any() == name);
         set.into_iter().for_each(|set| set.annotations_mut().extend(snapshot.clone()));
@@ -142,7 +141,7 @@ impl World {
 
     /// Applies the plan's writes, as already observed by the StatefulSet controller.
     fn apply(&mut self, plan: &RestartPlan) {
-        let chosen = self.workload.nodes.iter().filter(|n| plan.write.contains(&n.id));
+        let chosen = self.workload.nodes.iter().filter(|n| plan.nodes_to_apply.contains(&n.id));
         let chosen = chosen.map(|node| node.stateful_set.clone());
         let repaired = self.workload.repaired_sets(&self.cluster, &plan.repair, &self.observed);
         let repaired = repaired.into_iter().map(|(set, _)| set);
@@ -154,7 +153,8 @@ impl World {
             }
         }
 
-        self.observed.config_maps = self.workload.config_maps(&plan.write, &plan.repair, &self.observed);
+        self.observed.config_maps =
+            self.workload.config_maps(&plan.nodes_to_apply, &plan.repair, &self.observed);
         self.observed.lost_sets.clear();
         record_snapshots(&self.cluster, &mut self.observed);
     }
@@ -168,13 +168,13 @@ impl World {
         self.plan()
     }
 
-    fn made_by_another_release(&mut self) {
+    fn simulate_operator_upgrade(&mut self) {
         let sets = &mut self.observed.stateful_sets;
         let pods = &mut self.observed.pods;
         let sets = sets.iter_mut().map(ResourceExt::annotations_mut);
         for annotations in sets.chain(pods.iter_mut().map(ResourceExt::annotations_mut)) {
             annotations.insert(names::TEMPLATE.into(), "as before".into());
-            annotations.insert(names::CONTENT.into(), "as before".into());
+            annotations.insert(names::CONTENT_DIGEST.into(), "as before".into());
         }
     }
 
@@ -205,18 +205,20 @@ impl RestartPlan {
 }
 
 fn written_ids(plan: &RestartPlan) -> Vec<i32> {
-    plan.write.iter().map(|id| id.0).collect()
+    plan.nodes_to_apply.iter().map(|id| id.0).collect()
 }
 
 #[test]
 fn an_unchanged_cluster_is_left_alone() {
-    let plan = world(three, |_| {}).plan();
+    let plan = world(three_nodes, |_| {}).plan();
     assert_eq!((written_ids(&plan), plan.restart(), plan.pending.len()), (vec![0, 1, 2], None, 0));
 }
 
 #[test]
 fn restarts_one_node_at_a_time_and_the_active_controller_last() {
-    for (shape, order) in [(three as fn(&mut Value), vec![1, 2, 0]), (dedicated_roles, vec![3, 4, 2, 0, 1])] {
+    for (shape, order) in
+        [(three_nodes as fn(&mut Value), vec![1, 2, 0]), (dedicated_roles, vec![3, 4, 2, 0, 1])]
+    {
         let mut world = world(shape, more_partitions);
         let mut restarted = Vec::new();
         for _ in 0..order.len() {
@@ -235,7 +237,7 @@ fn restarts_one_node_at_a_time_and_the_active_controller_last() {
             let meanwhile = world.plan();
             assert_eq!(meanwhile.restart(), None);
             assert_eq!(meanwhile.restarting, BTreeSet::from([restart.node]), "this is not an outage");
-            assert!(meanwhile.write.len() <= restarted.len(), "{:?}", meanwhile.write);
+            assert!(meanwhile.nodes_to_apply.len() <= restarted.len(), "{:?}", meanwhile.nodes_to_apply);
             world.observed.pods[index] = pod(&set, true);
         }
 
@@ -246,7 +248,7 @@ fn restarts_one_node_at_a_time_and_the_active_controller_last() {
 
 #[test]
 fn reports_the_waiting_node_and_the_reason() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     let update = world.plan();
     world.apply(&update);
     world.unready(1);
@@ -262,7 +264,7 @@ fn reports_the_waiting_node_and_the_reason() {
 
 #[test]
 fn restarts_an_unready_node_first() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     world.unready(2);
     let update = world.plan();
     assert_eq!(written_ids(&update), [2]);
@@ -274,13 +276,13 @@ fn restarts_an_unready_node_first() {
 
 #[test]
 fn restarts_one_node_at_a_time_even_if_none_is_ready() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     (0..3).for_each(|index| world.unready(index));
     let kafka_state = std::mem::take(&mut world.kafka_state);
 
     for (index, id) in [0, 1, 2].into_iter().enumerate() {
         let update = world.plan();
-        assert_eq!(update.write.last(), Some(&NodeId(id)), "{update:?}");
+        assert_eq!(update.nodes_to_apply.last(), Some(&NodeId(id)), "{update:?}");
         world.apply(&update);
         assert_eq!(world.plan().restart().unwrap().node, NodeId(id));
         world.unready(index);
@@ -299,7 +301,7 @@ fn restarts_one_node_at_a_time_even_if_none_is_ready() {
 
 #[test]
 fn stops_waiting_for_nodes_that_can_only_become_ready_together() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     (0..3).for_each(|index| world.unready(index));
     world.kafka_state = KafkaState::default();
     let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
@@ -307,7 +309,7 @@ fn stops_waiting_for_nodes_that_can_only_become_ready_together() {
     for id in 0..3 {
         world.observed.at = created + SignedDuration::from_secs(61);
         let update = world.plan();
-        assert_eq!(update.write.last(), Some(&NodeId(id)), "{update:?}");
+        assert_eq!(update.nodes_to_apply.last(), Some(&NodeId(id)), "{update:?}");
         world.apply(&update);
         let index = usize::try_from(id).unwrap();
         world.unready(index);
@@ -320,7 +322,7 @@ fn stops_waiting_for_nodes_that_can_only_become_ready_together() {
 
 #[test]
 fn restarts_stuck_voters_without_an_active_controller() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     [1, 2].into_iter().for_each(|index| world.unready(index));
     let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
     for pod in &mut world.observed.pods {
@@ -330,7 +332,7 @@ fn restarts_stuck_voters_without_an_active_controller() {
     world.kafka_state.placement.as_mut().unwrap().0[0].isr = vec![0];
 
     world.observed.at = created + SignedDuration::from_secs(59);
-    assert!(world.plan().write.is_empty());
+    assert!(world.plan().nodes_to_apply.is_empty());
     world.observed.at = created + SignedDuration::from_secs(61);
     assert_eq!(written_ids(&world.plan()), [1]);
 }
@@ -365,15 +367,21 @@ fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
     for first in [4, 0] {
         expect_restarts(&mut world, &[first]);
         let meanwhile = world.plan();
-        assert!(meanwhile.restarts.is_empty() && !meanwhile.write.contains(&NodeId(2)), "{meanwhile:?}");
+        assert!(
+            meanwhile.restarts.is_empty() && !meanwhile.nodes_to_apply.contains(&NodeId(2)),
+            "{meanwhile:?}"
+        );
         make_ready(&mut world, first);
     }
 
     expect_restarts(&mut world, &[1, 2]);
     let third = world.plan();
-    assert!(third.restarts.is_empty() && !third.write.contains(&NodeId(3)), "{third:?}");
+    assert!(third.restarts.is_empty() && !third.nodes_to_apply.contains(&NodeId(3)), "{third:?}");
     make_ready(&mut world, 2);
-    assert!(world.plan().write.contains(&NodeId(3)), "it shares no partition with the restarting node");
+    assert!(
+        world.plan().nodes_to_apply.contains(&NodeId(3)),
+        "it shares no partition with the restarting node"
+    );
 }
 
 #[test]
@@ -420,7 +428,7 @@ fn unaffected_brokers_do_not_count_as_canaries() {
     world.apply(&update);
     assert_eq!(world.plan().restart().unwrap().node, NodeId(0));
     world.unready(0);
-    assert!(!world.plan().write.contains(&NodeId(1)));
+    assert!(!world.plan().nodes_to_apply.contains(&NodeId(1)));
 }
 
 #[test]
@@ -429,21 +437,21 @@ fn a_skipped_node_does_not_block_the_others() {
         more_partitions(s);
         s["rollout"] = json!({"unprotected": "wait"});
     };
-    let mut world = world(three, wait);
+    let mut world = world(three_nodes, wait);
     let mut metadata = Metadata::new(&[(0, None), (1, None), (2, None)]);
     metadata.topic("audit", &[&[1]]);
     world.kafka_state.image = Some(Arc::new(metadata.image));
 
     for id in [2, 0] {
         let update = world.plan();
-        assert!(update.is_requested && update.write.contains(&NodeId(id)), "{update:?}");
+        assert!(update.is_requested && update.nodes_to_apply.contains(&NodeId(id)), "{update:?}");
         world.apply(&update);
         let index = usize::try_from(id).unwrap();
         world.observed.pods[index] = pod(&world.observed.stateful_sets[index].clone(), true);
     }
 
     let rest = world.plan();
-    assert!(!rest.is_requested && !rest.write.contains(&NodeId(1)));
+    assert!(!rest.is_requested && !rest.nodes_to_apply.contains(&NodeId(1)));
     let expected = "is not being restarted: partition audit-0 would drop below min.insync.replicas without \
         this node, and spec.rollout.unprotected is set to wait";
     assert_eq!(rest.pending[&NodeId(1)], expected);
@@ -468,7 +476,7 @@ fn the_plan_lists_the_order_changes_and_risks() {
 
 #[test]
 fn the_plan_id_is_stable_during_a_rollout_and_depends_on_the_spec() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     let id = |world: &World| world.plan().remaining.unwrap().id;
     let first = id(&world);
 
@@ -476,17 +484,17 @@ fn the_plan_id_is_stable_during_a_rollout_and_depends_on_the_spec() {
     world.apply(&update);
     assert_eq!(id(&world), first);
     assert_ne!(
-        id(&crate::cluster::plan::restart::tests::world(three, |s| s["image"] = json!("another"))),
+        id(&crate::cluster::plan::restart::tests::world(three_nodes, |s| s["image"] = json!("another"))),
         first
     );
 }
 
 #[test]
 fn waits_until_the_previous_node_has_been_ready_for_a_while() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     for settling in [-1, 0, 3] {
         let plan = world.plan_after_ready(2, settling);
-        assert!(plan.write.is_empty() && plan.restart().is_none());
+        assert!(plan.nodes_to_apply.is_empty() && plan.restart().is_none());
         assert!(plan.pending[&NodeId(1)].contains("demo-main-2-0 has been ready for less than"), "{plan:?}");
     }
 
@@ -501,7 +509,7 @@ fn waits_until_the_previous_node_has_been_ready_for_a_while() {
 
 #[test]
 fn restores_preferred_leaders_before_the_next_restart() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     let mut metadata = Metadata::new(&[(0, None), (1, None), (2, None)]);
     metadata.topic("orders", &[&[2, 0, 1], &[0, 1, 2], &[1, 2, 0]]);
     metadata.set_leader("orders", 0, 1);
@@ -513,7 +521,7 @@ fn restores_preferred_leaders_before_the_next_restart() {
 
     let plan = world.plan_after_ready(2, 4);
     assert_eq!(plan.elections, [("orders".into(), 0)], "the preferred leader of orders-1 has not restarted");
-    assert!(plan.is_settling && plan.write.is_empty());
+    assert!(plan.is_settling && plan.nodes_to_apply.is_empty());
     assert!(plan.pending[&NodeId(1)].contains("partition orders-0 is moving back"), "{plan:?}");
     assert_eq!(world.plan_after_ready(2, 299).elections, plan.elections, "catching up may take long");
     let later = world.plan_after_ready(2, 300);
@@ -525,7 +533,7 @@ fn restores_preferred_leaders_before_the_next_restart() {
 
 #[test]
 fn waits_while_another_replica_is_out_of_sync() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     world.kafka_state.placement.as_mut().unwrap().0[0].isr = vec![0, 1];
     let first = world.plan();
     assert_eq!(written_ids(&first), [2], "its own restart may fix that");
@@ -540,18 +548,18 @@ fn waits_while_another_replica_is_out_of_sync() {
 #[test]
 fn waits_while_the_placement_or_quorum_is_unknown() {
     for clear in [|a: &mut KafkaState| a.placement = None, |a: &mut KafkaState| a.quorum = None] {
-        let mut world = world(three, more_partitions);
+        let mut world = world(three_nodes, more_partitions);
         clear(&mut world.kafka_state);
-        assert!(world.plan().write.is_empty());
+        assert!(world.plan().nodes_to_apply.is_empty());
     }
 }
 
 #[test]
 fn does_not_restart_a_voter_that_the_quorum_needs() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     world.kafka_state.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
     let plan = world.plan();
-    assert!(plan.write.is_empty() && plan.pending[&NodeId(1)].contains("controllers"), "{plan:?}");
+    assert!(plan.nodes_to_apply.is_empty() && plan.pending[&NodeId(1)].contains("controllers"), "{plan:?}");
 }
 
 #[test]
@@ -569,13 +577,13 @@ fn restarts_one_of_two_controllers_only_if_the_other_has_caught_up() {
 
 #[test]
 fn a_pending_restart_picks_up_the_newest_spec_or_is_canceled() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     let update = world.plan();
     world.apply(&update);
 
     let change_spec = |world: &mut World, change: fn(&mut Value)| {
         let resource = cluster(|s| {
-            three(s);
+            three_nodes(s);
             change(s);
         });
         world.cluster = validated(&resource, &world.observed).unwrap();
@@ -594,20 +602,20 @@ fn a_pending_restart_picks_up_the_newest_spec_or_is_canceled() {
 
 #[test]
 fn a_broker_that_is_killed_during_another_restart_keeps_its_template() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     let first = world.plan();
     world.apply(&first);
     world.unready(1);
 
     world.crash(2);
-    assert!(world.plan().write.contains(&NodeId(2)), "it does not come up by itself");
+    assert!(world.plan().nodes_to_apply.contains(&NodeId(2)), "it does not come up by itself");
     world.set_container_state(2, json!({"terminated": {"exitCode": 137}}));
-    assert!(!world.plan().write.contains(&NodeId(2)));
+    assert!(!world.plan().nodes_to_apply.contains(&NodeId(2)));
 }
 
 #[test]
 fn waits_indefinitely_for_a_readiness_gate() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     let update = world.plan();
     world.apply(&update);
     world.unready(1);
@@ -632,7 +640,7 @@ fn waits_indefinitely_for_a_readiness_gate() {
 
 #[test]
 fn crashed_nodes_get_a_spec_change_immediately() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     (0..3).for_each(|index| world.crash(index));
     world.kafka_state = KafkaState::default();
 
@@ -678,7 +686,7 @@ fn a_terminating_pod_is_not_deleted_again() {
 
 #[test]
 fn scaling_up_creates_new_nodes_without_restarting_existing_ones() {
-    let world = world(|_| {}, three);
+    let world = world(|_| {}, three_nodes);
     let plan = world.plan();
     assert_eq!(written_ids(&plan), [1, 2], "updating node 0 with the new nodes can wait");
     assert!(!plan.is_requested && plan.pending[&NodeId(0)].contains("number of nodes"), "{plan:?}");
@@ -686,7 +694,7 @@ fn scaling_up_creates_new_nodes_without_restarting_existing_ones() {
 
 #[test]
 fn adding_a_pool_restarts_no_node() {
-    let world = world(three, |s| {
+    let world = world(three_nodes, |s| {
         let mut other = s["nodePools"][0].clone();
         other["name"] = json!("other");
         other["roles"] = json!(["broker"]);
@@ -697,13 +705,13 @@ fn adding_a_pool_restarts_no_node() {
 
 #[test]
 fn an_operator_upgrade_alone_restarts_no_node() {
-    let mut world = world(three, |_| {});
-    world.made_by_another_release();
+    let mut world = world(three_nodes, |_| {});
+    world.simulate_operator_upgrade();
     let waiting = world.plan();
-    assert!(waiting.write.is_empty() && waiting.restart().is_none() && !waiting.is_requested);
+    assert!(waiting.nodes_to_apply.is_empty() && waiting.restart().is_none() && !waiting.is_requested);
     assert_eq!(waiting.pending.len(), 3);
 
-    world.observed.stateful_sets[1].annotations_mut().insert(names::REQUEST.into(), "another".into());
+    world.observed.stateful_sets[1].annotations_mut().insert(names::SPEC_DIGEST.into(), "another".into());
     assert_eq!(written_ids(&world.plan()), [1]);
 }
 
@@ -715,10 +723,10 @@ fn an_address_change_restarts_no_node() {
         ("preferredAddressTypes", json!(["ExternalIP"])),
         ("metadata", json!({"annotations": {"a": "b"}})),
     ] {
-        let world = world(three, |s| s["listeners"][1][field] = value.clone());
+        let world = world(three_nodes, |s| s["listeners"][1][field] = value.clone());
         let plan = plan(&world.cluster, &world.workload, &world.observed, &world.kafka_state);
         assert_eq!((plan.restart(), plan.is_requested), (None, false), "{field}");
-        assert!(plan.pending.is_empty() && plan.write.len() == 3, "{field}");
+        assert!(plan.pending.is_empty() && plan.nodes_to_apply.len() == 3, "{field}");
     }
 }
 
@@ -741,7 +749,7 @@ fn restarts_stuck_controllers_if_only_brokers_are_ready() {
     for (index, id) in [(2, 2), (3, 3), (4, 4)] {
         world.observed.pods.iter_mut().for_each(|pod| pod.metadata.creation_timestamp = Some(Time(created)));
         let update = world.plan();
-        assert_eq!(update.write.last(), Some(&NodeId(id)), "{update:?}");
+        assert_eq!(update.nodes_to_apply.last(), Some(&NodeId(id)), "{update:?}");
         world.apply(&update);
         world.unready(index);
     }

@@ -3,12 +3,12 @@
 //! end, every node must reach the latest spec with at most one restart.
 
 use super::{
-    drain::{scheduled_on, strand},
+    drain::{make_unschedulable, scheduled_on},
     *,
 };
 use crate::{
     cluster::{build::pdb, observe::pod::is_ready},
-    fixtures::Dice,
+    fixtures::TestRng,
     kube_nodes::KubeNodes,
 };
 use k8s_openapi::api::core::v1::Pod;
@@ -27,11 +27,11 @@ struct Simulation {
     /// The replicas of each partition.
     replicas: Vec<Vec<i32>>,
     /// Ready nodes whose replicas are lagging.
-    behind: BTreeSet<i32>,
+    lagging_nodes: BTreeSet<i32>,
 }
 
 impl Simulation {
-    fn new(rng: &mut Dice) -> Self {
+    fn new(rng: &mut TestRng) -> Self {
         let nodes = 1 + rng.below(5);
         let controllers = rng.below(4);
         let shape = |s: &mut Value| {
@@ -67,7 +67,7 @@ impl Simulation {
         });
         let replicas = replicas.collect();
 
-        let mut simulation = Self { world, specs: specs.into(), replicas, behind: BTreeSet::new() };
+        let mut simulation = Self { world, specs: specs.into(), replicas, lagging_nodes: BTreeSet::new() };
         for index in 0..simulation.world.cluster.nodes.len() {
             simulation.world.bind_volume(index, kube_node(index));
             simulation.world.observed.pods[index].spec = scheduled_on(kube_node(index));
@@ -86,7 +86,7 @@ impl Simulation {
 
     /// Whether the node at `index` is ready and in sync.
     fn is_healthy(&self, index: usize) -> bool {
-        is_ready(&self.world.observed.pods[index]) && !self.behind.contains(&self.id(index))
+        is_ready(&self.world.observed.pods[index]) && !self.lagging_nodes.contains(&self.id(index))
     }
 
     fn healthy_nodes(&self) -> BTreeSet<i32> {
@@ -103,7 +103,7 @@ impl Simulation {
     }
 
     /// Simulates one eviction request of `kubectl drain`. A PDB blocks it only for a ready pod.
-    fn evict(&mut self, rng: &mut Dice) {
+    fn evict(&mut self, rng: &mut TestRng) {
         let index = rng.below(self.world.cluster.nodes.len());
         let is_draining = self.is_draining(index);
         let observed = &mut self.world.observed;
@@ -123,7 +123,7 @@ impl Simulation {
         let mut new = pod(&self.world.observed.stateful_sets[index], false);
         new.metadata.creation_timestamp = Some(Time(self.world.observed.at));
         match self.is_draining(index) {
-            true => strand(&mut new),
+            true => make_unschedulable(&mut new),
             false => new.spec = scheduled_on(kube_node(index)),
         }
         self.world.observed.pods[index] = new;
@@ -151,7 +151,7 @@ impl Simulation {
     }
 
     /// Advances a random node: it is recreated, becomes ready, catches up or fails.
-    fn step_node(&mut self, rng: &mut Dice, has_faults: bool) {
+    fn step_node(&mut self, rng: &mut TestRng, has_faults: bool) {
         let index = rng.below(self.world.cluster.nodes.len());
         let id = self.id(index);
         let set = self.world.observed.stateful_sets[index].clone();
@@ -166,7 +166,7 @@ impl Simulation {
             current.status = pod(&set, true).status;
             let conditions = current.status.as_mut().unwrap().conditions.as_mut().unwrap();
             conditions[0].last_transition_time = Some(Time(self.world.observed.at));
-        } else if !self.behind.remove(&id) && has_faults {
+        } else if !self.lagging_nodes.remove(&id) && has_faults {
             match rng.below(4) {
                 0 => {
                     let before = current.clone();
@@ -174,14 +174,14 @@ impl Simulation {
                     let after = &mut self.world.observed.pods[index];
                     (after.metadata, after.spec) = (before.metadata, before.spec);
                 }
-                1 => drop(self.behind.insert(id)),
+                1 => drop(self.lagging_nodes.insert(id)),
                 _ => {}
             }
         }
     }
 
     /// Runs one reconciliation and returns the restarted nodes.
-    fn reconcile(&mut self, rng: &mut Dice, has_faults: bool) -> Vec<i32> {
+    fn reconcile(&mut self, rng: &mut TestRng, has_faults: bool) -> Vec<i32> {
         let mut fails = |sides| has_faults && rng.one_in(sides);
         self.world.observed.at += SignedDuration::from_secs(2);
         self.world.kafka_state = if fails(6) { KafkaState::default() } else { self.kafka_state() };
@@ -262,7 +262,7 @@ fn kube_node(index: usize) -> &'static str {
 }
 
 fn run(seed: u64) {
-    let mut rng = Dice::new(seed);
+    let mut rng = TestRng::new(seed);
     let mut simulation = Simulation::new(&mut rng);
 
     for _ in 0..FAULTY_ROUNDS {

@@ -2,7 +2,7 @@
 //! has been reverted.
 
 use super::*;
-use crate::{cluster::observe::last_served, fixtures::Dice};
+use crate::{cluster::observe::last_served, fixtures::TestRng};
 
 fn blocked_change(s: &mut Value) {
     more_partitions(s);
@@ -17,7 +17,7 @@ impl World {
     }
 
     /// Deletes a node's StatefulSet, and updates the observed state as the next reconciliation would.
-    fn lose_set(&mut self, node: usize) {
+    fn delete_stateful_set(&mut self, node: usize) {
         let name = self.cluster.nodes[node].name.clone();
         self.observed.stateful_sets.retain(|set| set.name_any() != name);
         let maps = &self.observed.config_maps;
@@ -28,7 +28,7 @@ impl World {
     /// The properties file that the current plan writes for the node.
     fn configuration(&self, node: usize) -> String {
         let plan = self.plan();
-        let maps = self.workload.config_maps(&plan.write, &plan.repair, &self.observed);
+        let maps = self.workload.config_maps(&plan.nodes_to_apply, &plan.repair, &self.observed);
         let name = &self.cluster.nodes[node].name;
         let map = maps.into_iter().find(|map| map.name_any() == *name).unwrap();
         map.data.unwrap()[names::CONFIG_FILE].clone()
@@ -37,10 +37,10 @@ impl World {
 
 #[test]
 fn recreates_a_deleted_stateful_set_unchanged_until_the_plan_is_approved() {
-    let mut world = world(three, blocked_change);
+    let mut world = world(three_nodes, blocked_change);
     let before = world.templates();
 
-    world.lose_set(1);
+    world.delete_stateful_set(1);
     let plan = world.plan();
     assert_eq!(
         (written_ids(&plan), &plan.repair),
@@ -50,14 +50,14 @@ fn recreates_a_deleted_stateful_set_unchanged_until_the_plan_is_approved() {
     world.apply(&plan);
     assert_eq!(world.templates(), before);
 
-    world.lose_set(1);
+    world.delete_stateful_set(1);
     world.cluster.approved.insert(world.plan().remaining.unwrap().id);
-    assert!(world.plan().write.contains(&NodeId(1)), "it is recreated anyway");
+    assert!(world.plan().nodes_to_apply.contains(&NodeId(1)), "it is recreated anyway");
 }
 
 #[test]
 fn recreates_a_deleted_config_map_unchanged() {
-    let mut world = world(three, blocked_change);
+    let mut world = world(three_nodes, blocked_change);
     world.observed.config_maps.remove(1);
     assert!(!world.configuration(1).contains("num.partitions=7"));
 
@@ -69,9 +69,9 @@ fn recreates_a_deleted_config_map_unchanged() {
 
 #[test]
 fn reverting_a_bad_change_restores_the_node_without_the_blocked_change() {
-    let mut world = world(three, blocked_change);
+    let mut world = world(three_nodes, blocked_change);
     let before = world.templates();
-    let wrong = super::world(three, |s| {
+    let wrong = super::world(three_nodes, |s| {
         blocked_change(s);
         s["image"] = json!("missing");
     });
@@ -80,7 +80,7 @@ fn reverting_a_bad_change_restores_the_node_without_the_blocked_change() {
         (set.metadata.annotations.clone(), set.spec.clone())
     };
 
-    let is_snapshot_key = |key: &&str| [names::SERVED, names::FORMER].contains(key);
+    let is_snapshot_key = |key: &&str| [names::LAST_READY_TEMPLATE, names::LAST_READY_REVISION].contains(key);
     let snapshot = world.observed.config_maps[2].annotations().clone();
     let snapshot = snapshot.into_iter().filter(|(key, _)| is_snapshot_key(&key.as_str()));
     world.observed.stateful_sets[2].annotations_mut().extend(snapshot);
@@ -104,9 +104,11 @@ fn reverting_a_bad_change_restores_the_node_without_the_blocked_change() {
 
 #[test]
 fn a_cluster_that_was_never_ready_is_fixed_without_approval() {
-    let mut world = world(three, blocked_change);
+    let mut world = world(three_nodes, blocked_change);
     for set in &mut world.observed.stateful_sets {
-        set.annotations_mut().retain(|key, _| ![names::SERVED, names::FORMER].contains(&key.as_str()));
+        set.annotations_mut().retain(|key, _| {
+            ![names::LAST_READY_TEMPLATE, names::LAST_READY_REVISION].contains(&key.as_str())
+        });
     }
     world.observed.config_maps.iter_mut().for_each(|map| map.metadata.annotations = None);
     (0..3).for_each(|index| world.crash(index));
@@ -116,7 +118,7 @@ fn a_cluster_that_was_never_ready_is_fixed_without_approval() {
 
 #[test]
 fn formats_a_replaced_disk_while_the_rollout_is_blocked() {
-    let mut world = world(three, blocked_change);
+    let mut world = world(three_nodes, blocked_change);
     let before = world.templates();
 
     world.cluster.nodes[1].volumes[0].directory.id = ottla_api::ids::Uuid::from_bytes([77; 16]);
@@ -137,8 +139,8 @@ fn formats_a_replaced_disk_while_the_rollout_is_blocked() {
 #[test]
 fn repairs_never_apply_the_blocked_change() {
     for seed in 0..10 {
-        let mut rng = Dice::new(seed);
-        let mut world = world(if rng.one_in(2) { three } else { dedicated_roles }, blocked_change);
+        let mut rng = TestRng::new(seed);
+        let mut world = world(if rng.one_in(2) { three_nodes } else { dedicated_roles }, blocked_change);
         let before = world.templates();
         let nodes = world.cluster.nodes.len();
 
@@ -146,14 +148,14 @@ fn repairs_never_apply_the_blocked_change() {
             let index = rng.below(nodes);
             match rng.below(5) {
                 _ if step >= 40 => {}
-                0 => world.lose_set(index),
+                0 => world.delete_stateful_set(index),
                 1 => drop(world.observed.config_maps.pop()),
-                2 => world.crash_if_there(index),
+                2 => world.crash_if_deployed(index),
                 _ => {}
             }
 
             let plan = world.plan();
-            assert!(plan.write.is_empty(), "seed {seed}: {plan:?}");
+            assert!(plan.nodes_to_apply.is_empty(), "seed {seed}: {plan:?}");
             assert!(plan.restarts.iter().all(|restart| !restart.is_ready), "seed {seed}: {plan:?}");
 
             world.apply(&plan);
@@ -173,7 +175,7 @@ fn repairs_never_apply_the_blocked_change() {
 }
 
 impl World {
-    fn crash_if_there(&mut self, index: usize) {
+    fn crash_if_deployed(&mut self, index: usize) {
         let name = &self.cluster.nodes[index].name;
         if let Some(set) = self.observed.stateful_sets.iter().find(|set| set.name_any() == *name) {
             self.observed.pods[index] = pod(&set.clone(), false);

@@ -14,7 +14,7 @@ fn resumed(shape: impl Fn(&mut Value)) -> World {
 
 impl World {
     /// Makes the pod at `index` ready, and returns the nodes that count as restarting instead of failed.
-    fn away_once_ready(&mut self, index: usize) -> Vec<i32> {
+    fn restarting_after_ready(&mut self, index: usize) -> Vec<i32> {
         self.observed.pods[index] = pod(&self.observed.stateful_sets[index], true);
         self.plan().restarting.iter().map(|id| id.0).collect()
     }
@@ -24,13 +24,13 @@ impl World {
 fn nodes_that_start_together_are_an_outage() {
     for max_unavailable in [1, 5] {
         let mut world = resumed(|spec| {
-            three(spec);
+            three_nodes(spec);
             spec["rollout"] = json!({"maxUnavailable": max_unavailable});
         });
 
         assert!(world.plan().restarting.is_empty(), "no pod is ready");
-        assert!(world.away_once_ready(0).is_empty(), "there is no quorum");
-        assert_eq!(world.away_once_ready(1), [2]);
+        assert!(world.restarting_after_ready(0).is_empty(), "there is no quorum");
+        assert_eq!(world.restarting_after_ready(1), [2]);
     }
 }
 
@@ -41,14 +41,14 @@ fn ready_controllers_without_a_broker_are_an_outage() {
         spec["rollout"] = json!({"maxUnavailable": 2});
     });
     for controller in 2..5 {
-        assert!(world.away_once_ready(controller).is_empty());
+        assert!(world.restarting_after_ready(controller).is_empty());
     }
-    assert_eq!(world.away_once_ready(0), [1]);
+    assert_eq!(world.restarting_after_ready(0), [1]);
 }
 
 #[test]
 fn a_long_running_pod_that_terminates_for_a_restart_is_not_an_outage() {
-    let mut world = world(three, more_partitions);
+    let mut world = world(three_nodes, more_partitions);
     world.apply(&world.plan());
     assert_eq!(world.plan_after_ready(1, 3600).restart().unwrap().node, NodeId(1));
 
@@ -62,17 +62,17 @@ fn a_long_running_pod_that_terminates_for_a_restart_is_not_an_outage() {
 
 #[test]
 fn nodes_restart_with_new_replication_defaults_after_scaling() {
-    let mut world = world(|_| {}, three);
+    let mut world = world(|_| {}, three_nodes);
     world.apply(&world.plan());
     world.observed.pods.extend(world.observed.stateful_sets[1..].iter().map(|set| pod(set, true)));
-    world.cluster.reassignment.known = [0, 1, 2].into();
+    world.cluster.reassignment.previous_node_ids = [0, 1, 2].into();
     assert!(!world.plan().is_requested, "an earlier release has scaled it, and an upgrade restarts no node");
 
     world.cluster.replication_defaults.pending = true;
-    world.cluster.reassignment.record.filling = vec![1, 2];
+    world.cluster.reassignment.status.filling = vec![1, 2];
     assert!(world.plan().awaits_scaling && !world.plan().is_requested, "replicas move first");
 
-    world.cluster.reassignment.record.filling.clear();
+    world.cluster.reassignment.status.filling.clear();
     world.apply(&world.plan());
     assert_eq!(world.plan().restart().unwrap().node, NodeId(0));
 }
@@ -82,7 +82,7 @@ fn scaled_after_an_upgrade(change: impl Fn(&mut Value)) -> World {
     let mut world = world(
         |_| {},
         |spec| {
-            three(spec);
+            three_nodes(spec);
             change(spec);
         },
     );
@@ -103,7 +103,7 @@ fn add_nodes(world: &mut World) -> Vec<String> {
     world.apply(&plan);
     world.observed.pods.extend(world.observed.stateful_sets[1..].iter().map(|set| pod(set, true)));
     world.workload = workload(&world.cluster, &world.observed, &no_addresses);
-    world.cluster.reassignment.known = [0, 1, 2].into();
+    world.cluster.reassignment.previous_node_ids = [0, 1, 2].into();
     world.cluster.replication_defaults.pending = true;
 
     let pods = world.observed.stateful_sets[1..].iter().map(|set| set.spec.clone().unwrap().template.spec);
@@ -116,12 +116,12 @@ fn scaling_does_not_begin_an_upgrade_that_awaits_approval() {
     assert_eq!(add_nodes(&mut world), ["ottla-broker:1"; 2]);
 
     let plan = world.plan();
-    assert!(!plan.awaits_scaling && !plan.is_requested && plan.write.is_empty(), "{plan:?}");
+    assert!(!plan.awaits_scaling && !plan.is_requested && plan.nodes_to_apply.is_empty(), "{plan:?}");
     let remaining = plan.remaining.unwrap();
     assert_eq!(remaining.nodes.len(), 3);
 
     world.cluster.approved.insert(remaining.id);
-    assert!(world.plan().is_requested && !world.plan().write.is_empty());
+    assert!(world.plan().is_requested && !world.plan().nodes_to_apply.is_empty());
 }
 
 #[test]

@@ -15,8 +15,8 @@ pub(super) trait Bounded: TryFrom<i64> + Default {
 
 macro_rules! bounded {
     ($($number:ty),*) => { $(impl Bounded for $number {
-        const MIN: Self = Self::MIN;
-        const MAX: Self = Self::MAX;
+        const MIN_VALUE: Self = Self::MIN;
+        const MAX_VALUE: Self = Self::MAX;
     })* };
 }
 

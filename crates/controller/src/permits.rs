@@ -160,7 +160,7 @@ impl Permits {
             return PermitDecision::Denied(blockers);
         }
 
-        PermitDecision::Granted { until_ms: self.grant(&cluster, node, now), cost: impact }
+        PermitDecision::Granted { until_ms: self.grant(&cluster, node, now), impact: impact }
     }
 
     /// Whether a node's shutdown must wait because it would reduce availability. If not, the node gets a

@@ -44,7 +44,7 @@ impl TestCluster {
         let impact = RestartImpact::default();
         assert_eq!(
             self.request(node),
-            PermitDecision::Granted { until_ms: self.controller.now + LEASE, cost: impact }
+            PermitDecision::Granted { until_ms: self.controller.now + LEASE, impact: impact }
         );
         self.request(node)
     }
@@ -211,7 +211,7 @@ fn a_single_node_cluster_gets_a_permit_immediately() {
     let impact = RestartImpact { partitions: vec![("t1".into(), 0)], loses_majority: true };
     assert_eq!(
         permits.request(&view, &voters, 1, 1, 5),
-        PermitDecision::Granted { until_ms: 5 + LEASE, cost: impact }
+        PermitDecision::Granted { until_ms: 5 + LEASE, impact: impact }
     );
 }
 
@@ -248,7 +248,7 @@ fn a_partition_that_needs_all_replicas_allows_a_stop_only_with_a_full_isr() {
     let impact = RestartImpact { partitions: vec![("t2".into(), 0)], loses_majority: false };
     assert_eq!(
         cluster.request(1),
-        PermitDecision::Granted { until_ms: cluster.controller.now + LEASE, cost: impact }
+        PermitDecision::Granted { until_ms: cluster.controller.now + LEASE, impact: impact }
     );
 
     cluster.permits.release(1);

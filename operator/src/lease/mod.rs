@@ -12,7 +12,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::{
-    api::coordination::v1::{Lease, LeaseSpec},
+    api::coordination::v1::Lease,
     apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta},
 };
 use kube::{Api, Client, ResourceExt, api::PostParams};
@@ -101,6 +101,17 @@ impl Election {
         spec.renew_time = Some(MicroTime(now));
         spec.lease_duration_seconds = i32::try_from(LEASE_DURATION.as_secs()).ok();
         lease
+    }
+
+    /// The Lease without a holder, or `None` if another instance took it over while this one was paused.
+    fn released_lease(&self, mut lease: Lease) -> Option<Lease> {
+        let holder = lease.spec.as_mut()?.holder_identity.as_mut()?;
+        if *holder != self.identity {
+            return None;
+        }
+
+        holder.clear();
+        Some(lease)
     }
 }
 
@@ -286,8 +297,10 @@ impl LeaderElector {
         }
 
         let release = async {
-            let Some(mut lease) = self.api.get_opt(&self.name).await? else { return Ok(()) };
-            lease.spec.get_or_insert_with(LeaseSpec::default).holder_identity = Some(String::new());
+            let stored = self.api.get_opt(&self.name).await?;
+            let Some(lease) = stored.and_then(|lease| self.election.released_lease(lease)) else {
+                return Ok(());
+            };
             self.api.replace(&self.name, &PostParams::default(), &lease).await.map(drop)
         };
         match tokio::time::timeout(Duration::from_secs(2), release).await {

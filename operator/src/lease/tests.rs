@@ -44,6 +44,14 @@ fn lease_duration_exceeds_the_renew_deadline_plus_a_write() {
 }
 
 #[test]
+fn releases_only_its_own_lease() {
+    let election = Election::new("me");
+
+    assert_eq!(election.released_lease(lease("me", "1")), Some(lease("", "1")));
+    assert_eq!(election.released_lease(lease("other", "2")), None);
+}
+
+#[test]
 fn a_transition_is_counted_once() {
     let election = Election::new("me");
     let acquired = election.desired_lease(Some(lease("other", "1")), "x", Timestamp::UNIX_EPOCH);

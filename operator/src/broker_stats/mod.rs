@@ -1,6 +1,5 @@
 //! Polls brokers for traffic, consumer lag, late transactions and the state of their object stores, and
-//! caches the results (a cluster's "reading") in [`Context::clusters`]. The only write to a cluster sets the
-//! name of its backup.
+//! caches these statistics in [`Context::clusters`]. The only write to a cluster sets the name of its backup.
 //!
 //! A broker of an earlier release lacks these endpoints, and is treated as having nothing to report.
 

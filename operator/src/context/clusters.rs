@@ -138,19 +138,19 @@ impl ClusterStates {
         })
     }
 
-    /// Sets the substitute for a cluster that does not parse: the same cluster with its last valid spec. Its
-    /// topics and users are then still reconciled.
+    /// Stores the last valid version of a cluster that does not parse, so that its topics and users are still
+    /// reconciled.
     pub fn set_substitute(&self, cluster: KafkaCluster) {
         let key = ClusterKey::of(&cluster);
         self.update(&key, |state| state.substitute = Some(Box::new(cluster)));
     }
 
-    /// Drops the substitute for a cluster.
+    /// Drops the last valid version of a cluster.
     pub fn clear_substitute(&self, key: &ClusterKey) {
         self.update(key, |state| state.substitute = None);
     }
 
-    /// The cluster if it parses, otherwise its substitute if it has one.
+    /// The cluster if it parses, otherwise its last valid version, if any.
     pub fn parsed_or_substitute(&self, cluster: &GuardedCluster) -> Option<KafkaCluster> {
         let invalid = match &cluster.0 {
             Ok(cluster) => return Some(cluster.clone()),

@@ -62,8 +62,8 @@ impl Admin {
 
     /// Starts or cancels reassignments. Cancelling a completed reassignment has no effect and succeeds.
     ///
-    /// The replication factor may change only if `may_resize` is set (KIP-860). This protects a concurrent
-    /// change by another client.
+    /// The replication factor may change only if `allow_rf_change` is set (KIP-860). This protects a
+    /// concurrent change by another client.
     ///
     /// # Errors
     /// Returns the first rejection, with the partition's name. Other reassignments may have started.

@@ -125,7 +125,7 @@ pub struct Leadership(watch::Receiver<Option<Instant>>);
 pub struct NotHeld;
 
 impl Leadership {
-    /// Permanent leadership, for tests and standalone tools.
+    /// Leadership that lasts a year without renewal, for tests and standalone tools.
     pub fn always() -> Self {
         let far_future = Instant::now() + Duration::from_secs(365 * 24 * 3600);
         Self(watch::channel(Some(far_future)).1)

@@ -67,7 +67,11 @@ impl Admin {
     ///
     /// # Errors
     /// Returns the first rejection, with the partition's name. Other reassignments may have started.
-    pub async fn reassign(&self, targets: &[ReassignmentTarget], may_resize: bool) -> Result<(), KafkaError> {
+    pub async fn reassign(
+        &self,
+        targets: &[ReassignmentTarget],
+        allow_rf_change: bool,
+    ) -> Result<(), KafkaError> {
         let mut topics: BTreeMap<&Str, Vec<ReassignablePartition>> = BTreeMap::new();
         for target in targets {
             topics.entry(&target.topic).or_default().push(ReassignablePartition {
@@ -84,7 +88,7 @@ impl Admin {
         });
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: TIMEOUT_MS,
-            allow_replication_factor_change: may_resize,
+            allow_replication_factor_change: allow_rf_change,
             topics: topics.collect(),
             ..AlterPartitionReassignmentsRequest::default()
         };

@@ -134,6 +134,7 @@ pub struct Lags {
     /// The total number of groups.
     pub count: usize,
     /// The groups with the highest lag.
+    #[serde(rename = "named")]
     pub named: Vec<Lag>,
     /// A broker's report is missing or incomplete, so groups may be missing and lag may be underestimated.
     pub is_partial: bool,

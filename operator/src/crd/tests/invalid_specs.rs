@@ -28,20 +28,25 @@ struct Row {
     kind: Option<String>,
     /// Whether the row is an update rather than a create.
     #[serde(default)]
+    #[serde(rename = "change")]
     change: bool,
     /// The values to set, by JSON pointer.
     set: BTreeMap<String, Value>,
     /// Set if a component other than the operator's validation detects the error.
     #[serde(default)]
+    #[serde(rename = "by")]
     by: Option<String>,
     /// Text expected in the API server's rejection.
     #[serde(default)]
+    #[serde(rename = "refused")]
     refused: Option<String>,
     /// Texts expected in the operator's validation error.
     #[serde(default)]
+    #[serde(rename = "told")]
     told: Vec<String>,
     /// Text expected in one of the operator's warnings.
     #[serde(default)]
+    #[serde(rename = "warned")]
     warned: Option<String>,
 }
 

@@ -106,7 +106,7 @@ async fn retries_until_it_reaches_the_active_controller() {
 #[tokio::test]
 async fn returns_request_timed_out_at_the_deadline() {
     let began = Instant::now();
-    let controller = ScriptedController::new(vec![Err(PeerError("nobody".to_owned()))]);
+    let controller = ScriptedController::new(vec![Err(PeerError("no controller is reachable".to_owned()))]);
     let (response, sent) = forward(&controller, 7, create("t", 500)).await;
     assert_eq!(codes(&response), [ErrorCode::RequestTimedOut.code()]);
     assert!(began.elapsed() >= Duration::from_millis(500) && sent > 1, "{sent} in {:?}", began.elapsed());
@@ -163,7 +163,7 @@ async fn stops_retrying_at_shutdown() {
     stopping.cancel();
     let began = Instant::now();
 
-    let attempt = || async { Err(ForwardError::Retriable("nobody".to_owned())) };
+    let attempt = || async { Err(ForwardError::Retriable("no controller is reachable".to_owned())) };
     let response = retry_until_handled(&request, began + FORWARD_TIMEOUT, &stopping, attempt).await;
     assert_eq!(response.error_code, ErrorCode::RequestTimedOut.code());
     assert!(began.elapsed() < FORWARD_TIMEOUT);

@@ -117,7 +117,7 @@ impl SimulatedCoordinator<Shard> {
         Some(runtime.machine.committed(group, topic, partition).map(|committed| committed.offset))
     }
 
-    /// The result of [`Self::committed`] after a replay of the coordinator's log.
+    /// The result of [`Self::committed_offset`] after a replay of the coordinator's log.
     pub(super) fn replayed(&self, group: &Str, topic: &Str, partition: i32) -> Option<Option<i64>> {
         Some(self.replay(group)?.committed(group, topic, partition).map(|committed| committed.offset))
     }

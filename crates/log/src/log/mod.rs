@@ -142,7 +142,7 @@ pub struct Log {
     start: Offset,
     /// Equals `start`, unless the offsets in between are only in tiered storage or in a backup.
     local_start: Offset,
-    /// The end of [`LogOpenOptions::restored`], or 0.
+    /// The end of [`LogOpenOptions::restored_range`], or 0.
     restored_end: Offset,
     /// Whether a new segment starts at the log end offset even if its first batch has a higher offset.
     rolls_without_gaps: bool,

@@ -26,7 +26,7 @@ pub struct CompactionJob {
     pub(crate) dir: PathBuf,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) config: LogConfig,
-    /// All segments below `upper`.
+    /// All segments below `first_uncleanable`.
     pub(crate) sources: Vec<SourceSegment>,
     pub(crate) aborted: AbortedTxnRanges,
     /// The last batch or marker of each active producer, which must be retained.
@@ -62,7 +62,7 @@ pub enum CleanError {
     /// The log was truncated or deleted, or retention removed segments, during the run.
     #[error("log changed while it was being cleaned")]
     Changed,
-    /// Files cannot be read or written, or are damaged.
+    /// Files cannot be read or written, or are corrupt.
     #[error(transparent)]
     Log(#[from] LogError),
 }

@@ -16,7 +16,7 @@ pub const EARLIEST_LOCAL: i64 = -4;
 pub const LATEST_TIERED: i64 = -5;
 pub const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// The length of a [`numbered`] batch.
+/// The length of a [`numbered_batch`].
 pub const BATCH_BYTES: f64 = 670.0;
 
 pub fn timestamp(offset: i64) -> i64 {

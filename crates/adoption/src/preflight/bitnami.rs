@@ -80,8 +80,8 @@ pub(super) fn read_snapshot(
     SourceSnapshot::read(platform, name, (sets, nodes), &sasl::credentials)
 }
 
-/// Adds the source objects to the plan: the patches to apply (`pauses`, `handovers`), the objects to
-/// write-protect during the migration (`guarded`), and the objects to delete at its end (`retired`).
+/// Adds the source objects to the plan: the patches to apply, the objects to write-protect during the
+/// migration, and the objects to delete when it is committed (finalized).
 pub(super) fn extend_plan(
     platform: &dyn Platform,
     snapshot: &SourceSnapshot,

@@ -106,8 +106,8 @@ fn read_node(platform: &dyn Platform, cluster: &str, manifest: &Value) -> Result
     Ok(SourceNode { certificate_names: validate_certificate(platform, &format!("pod {pod}"), &pem)?, ..node })
 }
 
-/// Adds the source objects to the plan: the patches to apply (`pauses`, `handovers`), the objects to
-/// write-protect during the migration (`guarded`), and the objects to delete at its end (`retired`).
+/// Adds the source objects to the plan: the patches to apply, the objects to write-protect during the
+/// migration, and the objects to delete when it is committed (finalized).
 pub(super) fn extend_plan(
     platform: &dyn Platform,
     snapshot: &SourceSnapshot,

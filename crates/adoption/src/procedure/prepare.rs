@@ -17,8 +17,8 @@ use crate::platform::Dependents;
 const ROLLING_BACK: &str = "ottla.dev/rolling-back";
 
 impl Procedure<'_> {
-    /// Pauses the source (`pauses`) and transfers its objects to the operator (`handovers`). The KafkaCluster
-    /// is created last, so that its existence implies that the other steps are done.
+    /// Pauses the source and transfers its objects to the operator. The KafkaCluster is created last, so that
+    /// its existence implies that the other steps are done.
     pub(super) fn prepare(&self) -> Result<()> {
         let plan = self.plan;
         if self.is_rolling_back()? {

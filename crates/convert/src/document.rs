@@ -27,12 +27,12 @@ pub struct Document {
 }
 
 impl Document {
-    pub fn new(input: &crate::Input, value: Value, notes: BTreeSet<Note>) -> Self {
+    pub fn new(input: &crate::Input, value: Value, findings: BTreeSet<Note>) -> Self {
         Self {
             file: input.name.clone(),
             from_directory: input.from_directory,
             value,
-            notes: RefCell::new(notes),
+            notes: RefCell::new(findings),
             consumed: RefCell::default(),
             visited: RefCell::default(),
             anchor_holders: BTreeSet::new(),

@@ -90,7 +90,7 @@ fn decode(bytes: &[u8]) -> Result<String, &'static str> {
 }
 
 /// Adds the document, or each item if it is a List or an array.
-fn flatten(input: &Input, mut value: Value, notes: BTreeSet<Note>, documents: &mut Vec<Document>) {
+fn flatten(input: &Input, mut value: Value, findings: BTreeSet<Note>, documents: &mut Vec<Document>) {
     let mut list_path = "";
     if text_at(&value, "/kind").ends_with("List")
         && let Some(items) = value.get_mut("items")
@@ -103,14 +103,14 @@ fn flatten(input: &Input, mut value: Value, notes: BTreeSet<Note>, documents: &m
         Value::Array(items) => {
             for (index, item) in items.into_iter().enumerate() {
                 let prefix = format!("{list_path}[{index}].");
-                let item_notes = notes.iter().filter_map(|(outcome, path, message)| {
+                let item_notes = findings.iter().filter_map(|(outcome, path, message)| {
                     let path = if path == list_path { path } else { path.strip_prefix(&prefix)? };
                     Some((*outcome, path.to_owned(), message.clone()))
                 });
                 flatten(input, item, item_notes.collect(), documents);
             }
         }
-        value => documents.push(Document::new(input, value, notes)),
+        value => documents.push(Document::new(input, value, findings)),
     }
 }
 

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn user_keeps_its_credentials_and_cluster_acl_drops_its_resource_name() {
+    fn cluster_acl_drops_its_resource_name() {
         let source = object(
             "authentication: {type: scram-sha-512}
 authorization: {acls: [{resource: {type: cluster, name: old}, operation: Alter}]}",

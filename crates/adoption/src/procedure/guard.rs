@@ -2,7 +2,7 @@
 //!
 //! It lets either the old pod or the new pod mount a PVC, never both, because `ReadWriteOnce` still allows
 //! two pods on one Kubernetes node. Until the adoption is committed, it also rejects changes to the old
-//! objects (`plan.guarded`), such as an unpause or a `helm upgrade`. Afterwards it keeps reapplied old
+//! objects, such as an unpause or a `helm upgrade`. Afterwards it keeps reapplied old
 //! manifests from reclaiming the PVCs and Services, and from deleting the Services and Secrets that clients
 //! use.
 

@@ -1,4 +1,4 @@
-//! Copies the restored records of tiered topics (their *history*) from the backup to tiered storage.
+//! Copies the restored records of tiered topics from the backup to tiered storage.
 //!
 //! Only leaders copy, in rounds. A round downloads one chunk for each of a few partitions, uploads the
 //! segments and deletes the local files. Rounds keep no state, so a new leader repeats at most one chunk.

@@ -1,6 +1,6 @@
-//! Uploads the restored records of a partition (its *history*) to tiered storage, newest first. In this order
-//! the remote segments never have a gap, the oldest one shows where to resume, and replicas recover the
-//! leader epochs in the same way as after losing their epoch checkpoint.
+//! Uploads the restored records of a partition to tiered storage, newest first. In this order the remote
+//! segments never have a gap, the oldest one shows where to resume, and replicas recover the leader epochs in
+//! the same way as after losing their epoch checkpoint.
 //!
 //! These uploads bypass the copier limit and the copy quota. Otherwise new segments would queue behind them
 //! and fill the disk.
@@ -78,7 +78,8 @@ impl TieredPartition {
         Ok(())
     }
 
-    /// Uploads the newest segment that tiered storage lacks. Returns false if it is no longer needed.
+    /// Uploads the newest segment that tiered storage lacks. Returns false if it is no longer needed, the
+    /// store is not ready, or this broker is no longer the leader.
     async fn import_segment(
         &self,
         epoch: LeaderEpoch,

@@ -58,7 +58,7 @@ pub struct BackupCoordinator {
     /// The offset ranges that restores have skipped. A restored topic can still reference the corrupt
     /// extents.
     lost_ranges: Vec<LostRange>,
-    /// The packs and positions of the extents in `lost` that the audit has found intact.
+    /// The packs and positions of the extents in `lost_ranges` that the audit has found intact.
     verified_extents: BTreeSet<(PackId, u64)>,
     /// The store has lost a point since the last catalog.
     lacks_point: bool,

@@ -107,11 +107,15 @@ pub struct AdoptionPlan {
     pub cluster: KafkaCluster,
     /// In the order of their adoption. A rollback uses the reverse order.
     pub(crate) nodes: Vec<PlannedNode>,
+    #[serde(rename = "controller")]
     pub(crate) controller: InterNodeListener,
+    #[serde(rename = "replication")]
     pub(crate) replication: InterNodeListener,
     /// Patches that stop the source's operator or workloads from interfering.
+    #[serde(rename = "pauses")]
     pub(crate) pauses: Vec<ReversibleChange>,
     /// Patches that transfer existing objects to the Ottla operator.
+    #[serde(rename = "handovers")]
     pub(crate) handovers: Vec<ReversibleChange>,
     pub(crate) bootstrap_services: Vec<ReversibleChange>,
     /// Whether NetworkPolicies restrict the traffic to the old pods.
@@ -121,8 +125,10 @@ pub struct AdoptionPlan {
     /// SASL/PLAIN passwords that exist only in the brokers' files, by user.
     pub(crate) plain_users: BTreeMap<String, String>,
     /// Kinds and names of the objects that an admission policy protects from changes until the commit.
+    #[serde(rename = "guarded")]
     pub(crate) guarded: Vec<(String, String)>,
     /// Kinds and names of the objects that the commit deletes, in order.
+    #[serde(rename = "retired")]
     pub(crate) retired: Vec<(String, String)>,
     /// Namespaces and names of Helm's Secrets in other namespaces. The commit deletes them too.
     #[serde(default)]
@@ -144,6 +150,7 @@ pub(crate) struct PlannedNode {
     /// The name of Ottla's StatefulSet and Service.
     pub(crate) name: String,
     /// PVC names.
+    #[serde(rename = "claims")]
     pub(crate) claims: Vec<String>,
     /// The StrimziPodSet or StatefulSet.
     pub(crate) workload: String,

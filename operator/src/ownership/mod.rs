@@ -1,8 +1,8 @@
 //! Decides which of several resources owns a topic, a prefix or a user (docs/decisions/0041).
 //!
 //! Creation times are lost when resources are re-created, so the oldest resource wins only if the name does
-//! not exist in Kafka yet. [`choose`] is a pure function, and [`OwnerRecords`] stores the chosen owners in
-//! Kafka.
+//! not exist in Kafka yet. `choose_owner` is a pure function, and [`OwnerRecords`] stores the chosen owners
+//! in Kafka.
 
 mod records;
 
@@ -56,9 +56,9 @@ pub struct Claimant<'a> {
     pub created: i64,
     /// Whether its status shows that it manages the name.
     pub is_in_effect: bool,
-    /// Whether it has the owner annotation. See [`is_designated`].
+    /// Whether its owner annotation contains its own name.
     pub is_designated: bool,
-    /// Whether it is recorded as the owner's renamed copy. See [`Successor`].
+    /// Whether it is recorded as the owner's renamed copy, which inherits ownership.
     pub is_successor: bool,
 }
 
@@ -142,7 +142,7 @@ pub fn is_restoring(cluster: &KafkaCluster, image: &MetadataImage) -> bool {
     has_begun || (!is_ready && image.topics.iter().all(|topic| topic.name.starts_with("__")))
 }
 
-/// The index of the matching claimant, if there is exactly one.
+/// The index of the matching candidate, if there is exactly one.
 fn single_match(claimants: &[Claimant<'_>], is_match: impl Fn(&Claimant<'_>) -> bool) -> Option<usize> {
     let mut matching = claimants.iter().enumerate().filter(|(_, claimant)| is_match(claimant));
     let (index, _) = matching.next()?;

@@ -73,12 +73,12 @@ impl OwnerRecords {
         self.stored_owners.get(name)?.first().map(String::as_str)
     }
 
-    /// Whether this successor is stored for a name.
+    /// Whether this rename target is stored for a name.
     pub fn has_successor(&self, name: &str, successor: &Successor) -> bool {
         self.stored_successors.get(name).is_some_and(|successors| successors.contains(&successor.0))
     }
 
-    /// Sets the successor to save for a name, if the name has an owner to save and exactly one candidate.
+    /// Sets the rename target to save for a name, if the name has an owner to save and exactly one candidate.
     pub fn set_successor(&mut self, name: &str, candidates: &[Successor]) {
         if let [successor] = candidates
             && self.desired_owners.contains_key(name)

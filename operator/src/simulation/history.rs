@@ -1,4 +1,4 @@
-//! A history is a test scenario: a sequence of user actions and faults, generated from a seed.
+//! Test scenarios (also called histories): sequences of user actions and faults, generated from a seed.
 
 use super::{
     api::{CLUSTERS, CONFIG_MAPS, PODS, SECRETS, SERVICES, STATEFUL_SETS, TOPICS, USERS},

@@ -1,4 +1,4 @@
-//! Runs the steps of a test scenario (`History`).
+//! Runs the steps of a test scenario.
 
 use super::{
     api::{Actor, CLUSTERS, CONFIG_MAPS, Key, NAMESPACES, Object, PODS, PVCS, SECRETS, TOPICS, USERS, text},

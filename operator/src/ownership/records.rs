@@ -74,8 +74,8 @@ impl OwnerRecords {
     }
 
     /// Whether this rename target is stored for a name.
-    pub fn has_successor(&self, name: &str, successor: &Successor) -> bool {
-        self.stored_successors.get(name).is_some_and(|successors| successors.contains(&successor.0))
+    pub fn has_successor(&self, name: &str, target: &Successor) -> bool {
+        self.stored_successors.get(name).is_some_and(|successors| successors.contains(&target.0))
     }
 
     /// Sets the rename target to save for a name, if the name has an owner to save and exactly one candidate.

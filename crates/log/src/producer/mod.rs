@@ -221,7 +221,7 @@ impl ProducerStates {
         }
     }
 
-    /// Offset of the last marker that ended a transaction, until `forget_replicated` drops it.
+    /// Offset of the last marker that ended a transaction, until `prune_replicated_txns` drops it.
     pub(crate) fn last_marker(&self) -> Option<Offset> {
         self.unreplicated.last_marker()
     }

@@ -1,7 +1,6 @@
 //! Maintains a cluster's deletion records, and deletes from Kafka the topics that [`plan`] selects. A
 //! deletion record is a list, stored in ConfigMaps, of the topics to delete when their `KafkaTopic` is
-//! deleted. A "held" topic awaits the user's confirmation, and `claims` maps each topic name to the
-//! `KafkaTopic` that owns it.
+//! deleted. A "held" topic awaits the user's confirmation.
 //!
 //! Each namespace with resources has its own record, so the safeguards apply to each tenant separately.
 

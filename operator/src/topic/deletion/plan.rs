@@ -39,7 +39,7 @@ pub struct DeletionContext {
     pub is_namespace_gone: bool,
     /// The cluster's namespace, the cluster or the CRD is terminating or gone.
     pub terminating: bool,
-    /// The cluster's annotation [`CONFIRM`].
+    /// The value of the cluster's confirmation annotation.
     pub confirmed: Option<String>,
     /// Topics that this same annotation confirmed in an earlier decision.
     pub already_confirmed: BTreeSet<String>,
@@ -78,7 +78,7 @@ pub struct DeletionPlan {
     pub untrack: BTreeSet<String>,
     /// Topics whose deletion is blocked until a user confirms it with [`Self::confirmation`].
     pub hold: BTreeSet<String>,
-    /// The value of [`CONFIRM`] that confirms the deletion of the held topics.
+    /// The annotation value that confirms the deletion of the held topics.
     pub confirmation: Option<String>,
     /// Whether resources may still be disappearing, so that the decision must be repeated.
     pub requeue: bool,
@@ -104,7 +104,7 @@ pub type MissingSince = BTreeMap<String, Duration>;
 /// and the confirmation does not match the topics that remain after the first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfirmedDeletion {
-    /// The value of [`CONFIRM`]. Changing or removing it withdraws the confirmation.
+    /// The value of the confirmation annotation. Changing or removing it withdraws the confirmation.
     pub value: Option<String>,
     /// The topics' names.
     pub topics: BTreeSet<String>,

@@ -5,7 +5,7 @@ use ottla_api::names::OWNER;
 
 const TOPIC: &str = "ledger";
 
-/// A cluster with the topic `invariants`, whose retention is unlimited.
+/// A cluster with the topic `ledger`, whose retention is unlimited.
 struct ConflictFixture {
     fixture: Arc<Fixture>,
     address: String,

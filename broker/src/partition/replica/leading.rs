@@ -80,7 +80,7 @@ impl Partition {
         self.role.lock().replicas().map(Replicas::possible_successors).unwrap_or_default()
     }
 
-    /// The [possible successors](Self::possible_successors) and the eligible leader replicas.
+    /// The [leader candidates](Self::leader_candidates) in the ISR and the eligible leader replicas.
     pub fn electable_replicas(&self) -> Vec<i32> {
         let mut replicas = self.possible_successors();
         let leadership = self.leadership_state.leadership();

@@ -234,7 +234,7 @@ impl Partition {
         self.failed_reads.load(Ordering::Relaxed)
     }
 
-    /// Logs and counts damage that was found outside of [`Partition::read`].
+    /// Logs and counts corruption that was found outside of [`Partition::read`].
     pub fn report_damage(&self, error: &dyn Display) {
         self.log_damage(error, self.failed_reads.fetch_add(1, Ordering::Relaxed) + 1);
     }

@@ -22,7 +22,7 @@ pub(crate) fn create_partitions(
     image: &MetadataImage,
     request: &CreatePartitionsRequest,
     config: &Config,
-    charge: Charge<'_>,
+    record_mutations: Charge<'_>,
 ) -> Decision<CreatePartitionsResponse> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for topic in &request.topics {
@@ -47,7 +47,7 @@ pub(crate) fn create_partitions(
         } else if request.timeout_ms <= 0 {
             Err(TopicError::timed_out())
         } else {
-            add_partitions(image, topic, &mut limits, &mut *charge)
+            add_partitions(image, topic, &mut limits, &mut *record_mutations)
         };
         match outcome {
             Ok(added) => {
@@ -83,7 +83,7 @@ fn add_partitions(
     image: &MetadataImage,
     requested: &CreatePartitionsTopic,
     limits: &mut PartitionLimits<'_>,
-    charge: Charge<'_>,
+    record_mutations: Charge<'_>,
 ) -> Result<Vec<MetadataRecord>, TopicError> {
     let topic = image.topics.by_name(&requested.name).ok_or_else(|| {
         TopicError::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
@@ -118,7 +118,7 @@ fn add_partitions(
     };
 
     limits.check(&requested.name, additional)?;
-    charge(additional)?;
+    record_mutations(additional)?;
 
     let first = topic.partitions.keys().next_back().map_or(0, |last| last.saturating_add(1));
     let leader_epoch = first_leader_epoch(topic);

@@ -18,7 +18,7 @@ pub(crate) fn delete_topics(
     image: &MetadataImage,
     request: &DeleteTopicsRequest,
     enabled: bool,
-    charge: Charge<'_>,
+    record_mutations: Charge<'_>,
 ) -> Decision<DeleteTopicsResponse> {
     if !enabled {
         let error = TopicError::new(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.");
@@ -42,7 +42,7 @@ pub(crate) fn delete_topics(
 
         let outcome = resolved
             .map_err(|(_, error)| error)
-            .and_then(|topic| charge(topic.partitions.len()).map(|()| topic.id));
+            .and_then(|topic| record_mutations(topic.partitions.len()).map(|()| topic.id));
         if let Ok(topic_id) = outcome {
             let record = RemoveTopicRecord { topic_id, ..Default::default() };
             records.push(MetadataRecord::RemoveTopic(record));

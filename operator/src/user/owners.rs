@@ -67,14 +67,14 @@ pub fn choose(
     name: &str,
     resources: &[&KafkaUser],
     recorded: Option<&str>,
-    is_in_effect: impl Fn(&KafkaUser) -> bool,
+    is_owner_in_status: impl Fn(&KafkaUser) -> bool,
     existing_users: &ExistingUsers<'_>,
 ) -> Result<String, NoOwner> {
     let names: Vec<_> = resources.iter().map(|user| user.qualified_name()).collect();
     let claimants = resources.iter().copied().zip(&names).map(|(user, resource)| Claimant {
         resource,
         created: user.creation_timestamp().map_or(0, |time| time.0.as_second()),
-        is_in_effect: is_in_effect(user),
+        is_in_effect: is_owner_in_status(user),
         is_designated: ownership::is_designated(user.annotations(), resource),
         // Deleting a `KafkaUser` must revoke its user, even if an identical copy exists.
         is_successor: false,

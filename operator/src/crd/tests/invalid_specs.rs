@@ -27,26 +27,21 @@ struct Row {
     #[serde(default)]
     kind: Option<String>,
     /// Whether the row is an update rather than a create.
-    #[serde(default)]
-    #[serde(rename = "change")]
+    #[serde(default, rename = "change")]
     change: bool,
     /// The values to set, by JSON pointer.
     set: BTreeMap<String, Value>,
     /// Set if a component other than the operator's validation detects the error.
-    #[serde(default)]
-    #[serde(rename = "by")]
+    #[serde(default, rename = "by")]
     by: Option<String>,
     /// Text expected in the API server's rejection.
-    #[serde(default)]
-    #[serde(rename = "refused")]
+    #[serde(default, rename = "refused")]
     refused: Option<String>,
     /// Texts expected in the operator's validation error.
-    #[serde(default)]
-    #[serde(rename = "told")]
+    #[serde(default, rename = "told")]
     told: Vec<String>,
     /// Text expected in one of the operator's warnings.
-    #[serde(default)]
-    #[serde(rename = "warned")]
+    #[serde(default, rename = "warned")]
     warned: Option<String>,
 }
 

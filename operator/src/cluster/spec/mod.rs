@@ -71,7 +71,7 @@ pub struct ValidatedCluster {
     pub authorization: Option<Authorization>,
     /// `spec.security`.
     pub security: Security,
-    /// The desired enforcement stage of each security setting. See [`protections`].
+    /// The desired enforcement mode of each security setting.
     pub security_stages: BTreeMap<String, Stage>,
     /// Broker properties that override security settings, each with its field and its effect.
     pub security_overrides: Vec<String>,
@@ -260,7 +260,7 @@ impl ValidatedCluster {
         pod.labels().get(label).filter(|_| pod.labels().contains_key(names::BROKER))
     }
 
-    /// Whether a security setting is at this enforcement stage.
+    /// Whether a security setting has this enforcement mode.
     pub fn has_stage(&self, setting: &str, stage: Stage) -> bool {
         self.security_stages.get(setting) == Some(&stage)
     }

@@ -20,7 +20,7 @@ pub fn name(listener: &str, kind: MissingSecurity) -> String {
     format!("{}.{suffix}", listener.to_lowercase())
 }
 
-/// The desired stage of each security setting.
+/// The desired enforcement mode of each security setting.
 pub fn desired_stages(cluster: &KafkaCluster, requires_inter_node_tls: bool) -> BTreeMap<String, Stage> {
     let spec = &cluster.spec;
     let target = spec.security.as_ref().and_then(|security| security.target);
@@ -49,7 +49,7 @@ pub fn desired_stages(cluster: &KafkaCluster, requires_inter_node_tls: bool) -> 
         .collect()
 }
 
-/// The stages that the previous reconciliation recorded in the status.
+/// The modes that the previous reconciliation recorded in the status.
 pub fn previous_stages(cluster: &KafkaCluster) -> BTreeMap<String, Stage> {
     let Some(status) = &cluster.status else { return BTreeMap::new() };
     status.security.as_ref().map_or_else(|| legacy_stages(status), |security| security.protections.clone())

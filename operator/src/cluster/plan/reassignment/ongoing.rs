@@ -7,7 +7,7 @@ use ottla_quorum::{MetadataImage, image::PartitionImage};
 use ottla_wire::Str;
 use std::collections::BTreeSet;
 
-/// All ongoing reassignments.
+/// The operator's ongoing reassignments, and the first external one.
 #[derive(Debug, Default)]
 pub struct OngoingMoves {
     /// The operator's reassignments that are still needed.

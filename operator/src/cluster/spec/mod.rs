@@ -261,8 +261,8 @@ impl ValidatedCluster {
     }
 
     /// Whether a security setting has this enforcement mode.
-    pub fn has_stage(&self, setting: &str, stage: Stage) -> bool {
-        self.security_stages.get(setting) == Some(&stage)
+    pub fn has_stage(&self, setting: &str, mode: Stage) -> bool {
+        self.security_stages.get(setting) == Some(&mode)
     }
 
     /// Whether the spec enables any security setting.

@@ -201,13 +201,13 @@ struct NextMoves {
 fn plan_next_moves(
     inputs: &ReassignmentInputs<'_>,
     leaving: &BTreeSet<i32>,
-    filling: &BTreeSet<i32>,
+    new_brokers: &BTreeSet<i32>,
     factors: &ReplicationFactors,
     ongoing: &OngoingMoves,
     are_leaders_elected: bool,
 ) -> NextMoves {
     let is_resized = resize::is_due(inputs.image, factors);
-    let is_due = !leaving.is_empty() || !filling.is_empty() || is_resized;
+    let is_due = !leaving.is_empty() || !new_brokers.is_empty() || is_resized;
     let wait_reason = inputs.wait_reason().filter(|_| is_due);
     if wait_reason.is_some() || !ongoing.obsolete.is_empty() {
         return NextMoves { wait_reason, ..NextMoves::default() };
@@ -219,7 +219,7 @@ fn plan_next_moves(
     moves_to_start.extend(drain::moves(&mut layout, leaving, &mut slots));
 
     let is_idle = moves_to_start.is_empty() && inputs.leaving.is_empty() && are_leaders_elected;
-    if !is_idle || filling.is_empty() || inputs.resource.rebalance == Rebalance::Never {
+    if !is_idle || new_brokers.is_empty() || inputs.resource.rebalance == Rebalance::Never {
         return NextMoves { moves_to_start, ..NextMoves::default() };
     }
     if let Some(other) = &ongoing.external {
@@ -228,7 +228,7 @@ fn plan_next_moves(
         return NextMoves { wait_reason, ..NextMoves::default() };
     }
 
-    let moves_to_start = fill::moves(&mut layout, filling, &mut slots);
+    let moves_to_start = fill::moves(&mut layout, new_brokers, &mut slots);
     let is_filled = moves_to_start.is_empty() && ongoing.active.is_empty();
     NextMoves { moves_to_start, wait_reason: None, is_filled }
 }

@@ -24,7 +24,7 @@ impl OngoingMoves {
         image: &MetadataImage,
         recorded: &[String],
         leaving: &BTreeSet<i32>,
-        filling: &BTreeSet<i32>,
+        new_brokers: &BTreeSet<i32>,
         factors: &ReplicationFactors,
         is_balancing: bool,
     ) -> Self {
@@ -38,7 +38,7 @@ impl OngoingMoves {
                 let name = name(&topic.name, *index);
                 if !recorded.contains(name.as_str()) {
                     moves.external.get_or_insert(name);
-                } else if is_obsolete(partition, leaving, filling, factor, is_balancing) {
+                } else if is_obsolete(partition, leaving, new_brokers, factor, is_balancing) {
                     moves.obsolete.push((topic.name.clone(), *index));
                 } else {
                     moves.active.push(as_move(&topic.name, *index, partition));
@@ -62,16 +62,19 @@ fn as_move(topic: &Str, partition: i32, image: &PartitionImage) -> Move {
 fn is_obsolete(
     partition: &PartitionImage,
     leaving: &BTreeSet<i32>,
-    filling: &BTreeSet<i32>,
+    new_brokers: &BTreeSet<i32>,
     factor: Option<usize>,
     is_balancing: bool,
 ) -> bool {
-    let has = |ids: &[i32], set: &BTreeSet<i32>| ids.iter().any(|id| set.contains(id));
+    let contains_any = |ids: &[i32], set: &BTreeSet<i32>| ids.iter().any(|id| set.contains(id));
     let adding = &partition.adding_replicas;
     let removing = &partition.removing_replicas;
     let is_resized = adding.len() != removing.len()
         && factor.is_none_or(|factor| factor == target_replica_count(partition));
-    let is_needed = !has(adding, leaving)
-        && (has(removing, leaving) || has(adding, filling) || is_resized || is_balancing);
+    let is_needed = !contains_any(adding, leaving)
+        && (contains_any(removing, leaving)
+            || contains_any(adding, new_brokers)
+            || is_resized
+            || is_balancing);
     !is_needed && partition.isr.iter().any(|id| !adding.contains(id))
 }

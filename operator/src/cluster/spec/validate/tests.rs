@@ -201,21 +201,21 @@ fn errors_name_the_invalid_field() {
 
 #[test]
 fn the_spec_digest_covers_only_settings_that_affect_the_pod() {
-    let request = |change: &dyn Fn(&mut serde_json::Value)| {
+    let spec_digest = |change: &dyn Fn(&mut serde_json::Value)| {
         validated(&cluster(change), &Observed::default()).unwrap().nodes[0].spec_digest.clone()
     };
 
-    let same = request(&|_| {});
-    assert_eq!(same, request(&|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("6Gi")));
-    assert_eq!(same, request(&|s| s["nodePools"][0]["storage"]["deletionPolicy"] = json!("Delete")));
-    assert_ne!(same, request(&|s| s["config"]["num.partitions"] = json!(3)));
-    assert_ne!(same, request(&|s| s["image"] = json!("other")));
+    let same = spec_digest(&|_| {});
+    assert_eq!(same, spec_digest(&|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("6Gi")));
+    assert_eq!(same, spec_digest(&|s| s["nodePools"][0]["storage"]["deletionPolicy"] = json!("Delete")));
+    assert_ne!(same, spec_digest(&|s| s["config"]["num.partitions"] = json!(3)));
+    assert_ne!(same, spec_digest(&|s| s["image"] = json!("other")));
 
     let mut restarted = cluster(|_| {});
     restarted.annotations_mut().insert(names::RESTART.into(), "2026-01-01".into());
     assert_ne!(same, validated(&restarted, &Observed::default()).unwrap().nodes[0].spec_digest);
-    assert_eq!(same, request(&|s| s["nodePools"][0]["replicas"] = json!(3)), "node count is ignored");
-    assert_ne!(same, request(&|s| s["rack"] = json!({})));
+    assert_eq!(same, spec_digest(&|s| s["nodePools"][0]["replicas"] = json!(3)), "node count is ignored");
+    assert_ne!(same, spec_digest(&|s| s["rack"] = json!({})));
     assert_eq!(same, "4160979b50b8b990", "must match earlier releases, or all nodes restart");
 }
 
@@ -311,11 +311,11 @@ fn the_initial_voters_survive_a_role_change_or_removal_of_their_pool() {
 #[test]
 fn approval_and_restart_annotations_stay_in_effect_during_the_rollout() {
     let mut cluster = cluster(|_| {});
-    let requests = |cluster: &KafkaCluster| {
+    let approvals_and_restart = |cluster: &KafkaCluster| {
         let resolved = validated(cluster, &Observed::default()).unwrap();
         (resolved.approved.into_iter().collect::<Vec<_>>(), resolved.restart)
     };
-    assert_eq!(requests(&cluster), (vec![], None));
+    assert_eq!(approvals_and_restart(&cluster), (vec![], None));
 
     let plan = |approved: bool, restart: Option<&str>| {
         let plan = json!({"id": "a1", "nodes": [], "approved": approved, "restart": restart});
@@ -324,7 +324,7 @@ fn approval_and_restart_annotations_stay_in_effect_during_the_rollout() {
     };
     cluster.status = plan(true, Some("monday"));
     assert_eq!(
-        requests(&cluster),
+        approvals_and_restart(&cluster),
         (vec!["a1".to_owned()], Some("monday".to_owned())),
         "a GitOps tool removed the annotations"
     );
@@ -332,7 +332,7 @@ fn approval_and_restart_annotations_stay_in_effect_during_the_rollout() {
     cluster.annotations_mut().insert(names::RESTART.into(), "tuesday".into());
     cluster.annotations_mut().insert(names::APPROVE.into(), "b2".into());
     cluster.status = plan(false, Some("monday"));
-    assert_eq!(requests(&cluster), (vec!["b2".to_owned()], Some("tuesday".to_owned())));
+    assert_eq!(approvals_and_restart(&cluster), (vec!["b2".to_owned()], Some("tuesday".to_owned())));
 }
 
 #[test]

@@ -76,8 +76,8 @@ pub fn plan(
 
     let in_progress = if was_active { ongoing.active.as_slice() } else { &[] };
     report::describe(&mut status, (&model, &proposal.model), &steps, in_progress);
-    let obstacle = find_blocker(inputs, ongoing, is_scaling || is_electing);
-    if !is_running && !steps.is_empty() && settings.mode == BalanceMode::Auto && obstacle.is_none() {
+    let blocker = find_blocker(inputs, ongoing, is_scaling || is_electing);
+    if !is_running && !steps.is_empty() && settings.mode == BalanceMode::Auto && blocker.is_none() {
         plan.moves_to_start = batch(search(), &goals, settings, &mut status);
         plan.is_active = !plan.moves_to_start.is_empty();
     }
@@ -86,16 +86,20 @@ pub fn plan(
         _ if plan.is_active => ("Moving", report::remaining_message(&status)),
         _ if steps.is_empty() => report::idle_state(&proposal, settings, inputs.resource.throttle),
         BalanceMode::Propose => ("Proposed", report::remaining_message(&status)),
-        BalanceMode::Auto => ("Waiting", obstacle.unwrap_or_else(|| report::over_budget(&status, settings))),
+        BalanceMode::Auto => ("Waiting", blocker.unwrap_or_else(|| report::over_budget(&status, settings))),
     };
     BalancePlan { status: Some(BalanceStatus { state: state.to_owned(), message, ..status }), ..plan }
 }
 
 /// Why no step may start now.
-fn find_blocker(inputs: &ReassignmentInputs<'_>, ongoing: &OngoingMoves, is_scaling: bool) -> Option<String> {
+fn find_blocker(
+    inputs: &ReassignmentInputs<'_>,
+    ongoing: &OngoingMoves,
+    is_scaling_or_electing: bool,
+) -> Option<String> {
     let draining = || inputs.is_draining.then(|| "a Kubernetes node is being drained".to_owned());
     let scaling = || {
-        let is_moving = is_scaling || !ongoing.active.is_empty() || !ongoing.obsolete.is_empty();
+        let is_moving = is_scaling_or_electing || !ongoing.active.is_empty() || !ongoing.obsolete.is_empty();
         is_moving.then(|| "scaling or a replication factor change must finish first".to_owned())
     };
     let unreachable = || {

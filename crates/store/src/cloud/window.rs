@@ -1,8 +1,7 @@
 //! Limits the bytes of large writes that are sent at the same time.
 //!
-//! On a slow link, requests for the entire upload buffer (`budget`) would share the bandwidth until all of
-//! them time out. So the window starts small. Fast requests grow it up to the budget, and slow ones shrink
-//! it.
+//! On a slow link, requests for the entire upload buffer would share the bandwidth until all of them time
+//! out. So the window starts small. Fast requests grow it up to the buffer size, and slow ones shrink it.
 
 use std::time::Duration;
 

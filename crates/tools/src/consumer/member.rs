@@ -211,7 +211,7 @@ impl Member {
         assignments.collect()
     }
 
-    /// Sends a heartbeat. The member must rejoin if [`is_outdated`] matches the error.
+    /// Sends a heartbeat. The member must rejoin if `requires_rejoin` matches the error.
     pub async fn heartbeat(&self, client: &Client) -> Result<()> {
         let group_id = self.group.clone();
         let member_id = self.id.clone();

@@ -33,7 +33,7 @@ pub fn convert_legacy_format(name: &str) -> Option<String> {
     let mut result = String::new();
     let mut rest = name;
     while !rest.is_empty() {
-        let (kind, after) = rest.split_once('=')?;
+        let (attribute_type, after) = rest.split_once('=')?;
         let mut value = String::new();
         let mut chars = after.chars();
         let separator = loop {
@@ -47,12 +47,13 @@ pub fn convert_legacy_format(name: &str) -> Option<String> {
             }
         };
 
-        if KEYWORDS.iter().any(|(_, keyword)| *keyword == kind) {
-            result += &format!("{kind}={}", if after.starts_with('#') { value } else { escaped(&value) });
+        if KEYWORDS.iter().any(|(_, keyword)| *keyword == attribute_type) {
+            result +=
+                &format!("{attribute_type}={}", if after.starts_with('#') { value } else { escaped(&value) });
         } else {
             let byte = |digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
             let bytes: Option<Vec<_>> = value.strip_prefix('#')?.as_bytes().chunks(2).map(byte).collect();
-            result += &attribute(kind, der::first(&bytes?)?);
+            result += &attribute(attribute_type, der::first(&bytes?)?);
         }
         result.extend(separator);
         rest = chars.as_str();
@@ -62,17 +63,19 @@ pub fn convert_legacy_format(name: &str) -> Option<String> {
 }
 
 pub(super) fn of_name(encoded: &[u8]) -> Option<String> {
-    let pair = |pair: DerElement<'_>| {
-        let [kind, value] = der::split(pair.content)?[..] else { return None };
-        Some(attribute(&format_oid(kind.content)?, value))
+    let format_attribute = |type_and_value: DerElement<'_>| {
+        let [oid, value] = der::split(type_and_value.content)?[..] else { return None };
+        Some(attribute(&format_oid(oid.content)?, value))
     };
-    let part = |part: DerElement<'_>| {
-        Some(der::split(part.content)?.into_iter().map(pair).collect::<Option<Vec<_>>>()?.join("+"))
+    let format_rdn = |rdn: DerElement<'_>| {
+        Some(
+            der::split(rdn.content)?.into_iter().map(format_attribute).collect::<Option<Vec<_>>>()?.join("+"),
+        )
     };
 
     // DER stores the least specific RDN first, so reverse the order.
-    let parts = der::split(der::first(encoded)?.content)?.into_iter().rev();
-    Some(parts.map(part).collect::<Option<Vec<_>>>()?.join(","))
+    let rdns = der::split(der::first(encoded)?.content)?.into_iter().rev();
+    Some(rdns.map(format_rdn).collect::<Option<Vec<_>>>()?.join(","))
 }
 
 /// An OID as text. `x509-parser` misprints large arcs.

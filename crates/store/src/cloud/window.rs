@@ -36,9 +36,9 @@ struct Transfer<'a> {
 }
 
 impl SendWindow {
-    pub(super) fn new(budget: usize, timeouts: Timeouts) -> Self {
-        let size = budget.min(INITIAL_WINDOW_BYTES);
-        Self { available: Semaphore::new(size), size: Mutex::new(size), budget, timeouts }
+    pub(super) fn new(buffer_bytes: usize, timeouts: Timeouts) -> Self {
+        let size = buffer_bytes.min(INITIAL_WINDOW_BYTES);
+        Self { available: Semaphore::new(size), size: Mutex::new(size), budget: buffer_bytes, timeouts }
     }
 
     /// Starts `request` once its body of `bytes` fits into the window.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 pub struct AccessReport {
     /// The [`fingerprint`] of the last security config file that was applied completely, if any.
+    #[serde(rename = "inForce")]
     pub in_force: Option<String>,
     /// The [`fingerprint`] of the revocation list in effect, or empty if there is no list. Absent if the node
     /// would not read one.
@@ -17,8 +18,10 @@ pub struct AccessReport {
     /// The errors that kept files from being applied.
     pub problems: Vec<String>,
     /// How long the node has been recording violations.
+    #[serde(rename = "watchedMs")]
     pub watched_ms: u64,
     /// Recent clients that a secured listener would have rejected.
+    #[serde(rename = "openClients")]
     pub open_clients: Vec<LastSeen<InsecureClient>>,
     /// Recent requests that the authorizer would have denied.
     pub denials: Vec<LastSeen<Denial>>,
@@ -29,6 +32,7 @@ pub struct AccessReport {
 #[serde(rename_all = "camelCase")]
 pub struct LastSeen<T> {
     /// The violation.
+    #[serde(rename = "what")]
     pub what: T,
     /// How long ago it was last seen.
     pub ago_ms: u64,

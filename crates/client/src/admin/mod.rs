@@ -96,6 +96,7 @@ pub struct StopImpact {
     /// [`MAX_LIST_LEN`].
     pub partitions: Vec<String>,
     /// The quorum will have no majority while the node is down.
+    #[serde(rename = "majority")]
     pub majority: bool,
 }
 

@@ -69,12 +69,12 @@ fn is_obsolete(
     let contains_any = |ids: &[i32], set: &BTreeSet<i32>| ids.iter().any(|id| set.contains(id));
     let adding = &partition.adding_replicas;
     let removing = &partition.removing_replicas;
-    let is_resized = adding.len() != removing.len()
+    let changes_factor = adding.len() != removing.len()
         && factor.is_none_or(|factor| factor == target_replica_count(partition));
     let is_needed = !contains_any(adding, leaving)
         && (contains_any(removing, leaving)
             || contains_any(adding, new_brokers)
-            || is_resized
+            || changes_factor
             || is_balancing);
     !is_needed && partition.isr.iter().any(|id| !adding.contains(id))
 }

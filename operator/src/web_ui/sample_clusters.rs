@@ -133,7 +133,7 @@ type Pool = (&'static str, &'static [Role], usize);
 
 const COMBINED: [Pool; 1] = [("main", &[Role::Broker, Role::Controller], 3)];
 
-/// A cluster with ready nodes, and with one listener whose security settings are all at `stage`.
+/// A cluster with ready nodes, and with one listener whose security settings all have `enforcement_mode`.
 fn running(context: &Context, key: &ClusterKey, pools: &[Pool], outcome: &Outcome, stage: &str) -> Value {
     let ClusterKey { namespace, name } = key;
     let mut nodes = Vec::new();

@@ -1,7 +1,8 @@
 //! Remembers the last apply of each object, to skip redundant writes. A starting cluster is reconciled many
 //! times, and each write costs an fsync in etcd.
 //!
-//! The whole object except its status is compared, so any manual change is detected and reverted.
+//! Everything but the status and server-maintained metadata is compared, so any manual change is detected and
+//! reverted.
 
 use crate::digest::digest;
 use kube::{Resource, ResourceExt};

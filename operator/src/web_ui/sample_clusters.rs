@@ -108,7 +108,7 @@ fn upgrading(context: &Context) -> Value {
     status["plan"] = json!({"id": "1", "nodes": [{"node": 0, "changes": changes}]});
     status["rollout"] = json!({"state": "Restarting", "node": 1});
 
-    context.clusters.update_reading(&key, |reading| reading.nodes.get_mut(&2).unwrap().image = Some(new));
+    context.clusters.update_reading(&key, |stats| stats.nodes.get_mut(&2).unwrap().image = Some(new));
     context.clusters.update(&key, |state| state.rolls.record_restart(2, "first", &changes, time(-60)));
     context.clusters.update(&key, |state| state.rolls.observe(|_| true, true, time(-48)));
     context.clusters.update(&key, |state| state.rolls.record_restart(1, "second", &changes, time(-8)));
@@ -134,7 +134,13 @@ type Pool = (&'static str, &'static [Role], usize);
 const COMBINED: [Pool; 1] = [("main", &[Role::Broker, Role::Controller], 3)];
 
 /// A cluster with ready nodes, and with one listener whose security settings all have `enforcement_mode`.
-fn running(context: &Context, key: &ClusterKey, pools: &[Pool], outcome: &Outcome, stage: &str) -> Value {
+fn running(
+    context: &Context,
+    key: &ClusterKey,
+    pools: &[Pool],
+    outcome: &Outcome,
+    enforcement_mode: &str,
+) -> Value {
     let ClusterKey { namespace, name } = key;
     let mut nodes = Vec::new();
     for (id, (pool, roles, _)) in (0..).zip(pools.iter().flat_map(|pool| std::iter::repeat_n(pool, pool.2))) {
@@ -142,7 +148,7 @@ fn running(context: &Context, key: &ClusterKey, pools: &[Pool], outcome: &Outcom
         let rack = format!("zone-{}", id % 3);
         nodes.push(json!({"id": id, "name": node, "pool": pool, "ready": true, "rack": rack}));
         let deployed = DeployedNode { image: Some(IMAGE.to_owned()), roles: roles.to_vec() };
-        context.clusters.update_reading(key, |reading| reading.nodes.insert(id, deployed));
+        context.clusters.update_reading(key, |stats| stats.nodes.insert(id, deployed));
     }
 
     let days = [("cluster-ca", 3400), ("clients-ca", 3400), ("operator", 71), ("node", 64)];
@@ -150,7 +156,7 @@ fn running(context: &Context, key: &ClusterKey, pools: &[Pool], outcome: &Outcom
         days.map(|(kind, days)| ((kind, format!("{name}-{kind}")), in_days(days))).into();
     context.metrics.certificates.set(namespace, name, expiries);
 
-    let is_secured = stage != "Absent";
+    let is_secured = enforcement_mode != "Absent";
     let mut cluster = resource(key, |_| {});
     cluster["status"] = json!({
         "conditions": outcome.conditions(&[], Some(1), time(0)),
@@ -159,7 +165,7 @@ fn running(context: &Context, key: &ClusterKey, pools: &[Pool], outcome: &Outcom
         "voters": [0, 1, 2],
         "security": {
             "protections": {
-                "internal.tls": stage, "internal.authentication": stage, "authorization": stage,
+                "internal.tls": enforcement_mode, "internal.authentication": enforcement_mode, "authorization": enforcement_mode,
                 "nodes": if is_secured { "Enforced" } else { "Absent" },
             },
             "authorities": [
@@ -217,21 +223,21 @@ fn add_traffic(
     let lag = Lag { name: group.to_owned(), members: 2, lag: 700, topic: Some(key.name.clone()) };
     let disk = Disk { volume: 0, total: 100 << 30, usable: 62 << 30, is_full: false };
 
-    context.clusters.update_reading(key, |reading| {
-        reading.rates = rates.collect();
-        reading.lags = Some((Instant::now(), Lags { count: 1, named: vec![lag], is_partial: false }));
-        reading.disks = brokers.map(|id| (id, vec![disk.clone()])).collect();
+    context.clusters.update_reading(key, |stats| {
+        stats.rates = rates.collect();
+        stats.lags = Some((Instant::now(), Lags { count: 1, named: vec![lag], is_partial: false }));
+        stats.disks = brokers.map(|id| (id, vec![disk.clone()])).collect();
     });
 }
 
 /// Topics with the replicas of each partition.
 fn metadata(topics: &[(&str, &[&[i32]])]) -> MetadataImage {
-    let mut world = World::new(&[]);
+    let mut fixture = World::new(&[]);
     let version =
         FeatureLevelRecord { name: "metadata.version".into(), feature_level: 27, ..Default::default() };
-    world.image.apply(&version.into()).unwrap();
-    topics.iter().for_each(|(name, partitions)| world.topic(name, partitions));
-    world.image
+    fixture.image.apply(&version.into()).unwrap();
+    topics.iter().for_each(|(name, partitions)| fixture.topic(name, partitions));
+    fixture.image
 }
 
 fn change(image: &mut MetadataImage, topic: &str, partition_id: i32, leader: i32, isr: &[i32]) {

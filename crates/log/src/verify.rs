@@ -23,7 +23,7 @@ pub struct LogVerifyReport {
     pub missing_offsets: i64,
     /// The first of those gaps.
     pub first_gap: Option<Range<Offset>>,
-    /// The first problem of each damaged segment, with its file and position.
+    /// The first problem of each corrupt segment, with its file and position.
     pub damage: Vec<String>,
 }
 

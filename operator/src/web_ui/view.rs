@@ -70,8 +70,10 @@ pub struct Certificate {
 struct Partitions {
     count: usize,
     /// The number of under-replicated partitions.
+    #[serde(rename = "lacking")]
     lacking: usize,
     /// The first under-replicated partitions.
+    #[serde(rename = "named")]
     named: Vec<PartitionView>,
     /// Partitions without a leader. One whose only replica is down is offline, but not under-replicated.
     offline: Listing<PartitionView>,
@@ -81,6 +83,7 @@ struct Partitions {
 #[derive(Serialize)]
 struct Listing<T> {
     count: usize,
+    #[serde(rename = "named")]
     named: Vec<T>,
 }
 

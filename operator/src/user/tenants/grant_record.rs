@@ -18,6 +18,7 @@ pub struct GrantRecord {
     /// Whether the record has been through a restore, so that it may lack users.
     pub is_restored: bool,
     /// When this cluster first read the deleted-user lists in the tenants' namespaces, in Unix seconds.
+    #[serde(rename = "notesReadAt")]
     pub notes_read_at: i64,
     /// The grants in effect.
     pub granted: BTreeSet<NamespaceGrant>,
@@ -25,6 +26,7 @@ pub struct GrantRecord {
     pub withdrawn: BTreeSet<NamespaceGrant>,
     /// Revoked prefixes, which have lost all their namespaces. Their users without a `KafkaUser` must be
     /// revoked too.
+    #[serde(rename = "ended")]
     pub ended: BTreeSet<String>,
 }
 

@@ -28,11 +28,11 @@ pub(crate) enum LogWork {
 /// Each log's fetch position after [`LogWork`], or `None` where the work failed.
 #[derive(Debug)]
 pub(crate) enum FetchPositions {
-    /// The result of `Find`: the starting positions of added partitions.
+    /// The result of `FindPositions`: the starting positions of added partitions.
     Found(Vec<(FollowedKey, Option<(FollowerAssignment, FollowerPosition)>)>),
     /// The result of `Apply`: the executed commands with their new positions, and the deferred commands.
     Reached { completed: Vec<(LogCommand, Option<FollowerPosition>)>, deferred: Vec<LogCommand> },
-    /// The result of `Slow`: the executed commands with their new positions.
+    /// The result of `ApplyDeferred`: the executed commands with their new positions.
     Finished(Vec<(LogCommand, Option<FollowerPosition>)>),
 }
 

@@ -23,7 +23,7 @@ impl<V> Span<V> {
     }
 }
 
-/// Sorted spans that do not overlap. Adjacent spans have different values.
+/// Sorted ranges that do not overlap. Adjacent ranges have different values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Spans<V>(Vec<Span<V>>);
 
@@ -32,7 +32,7 @@ impl<V: Clone + PartialEq> Spans<V> {
         &self.0
     }
 
-    /// Splits `first..=last` into spans, including the gaps that have no value.
+    /// Splits `first..=last` into ranges, including the gaps that have no value.
     pub fn pieces(&self, first: i64, last: i64) -> impl Iterator<Item = Span<Option<&V>>> {
         let mut spans = self.0.iter().skip(self.0.partition_point(|span| span.last < first)).peekable();
         let mut next = Some(first);
@@ -80,7 +80,7 @@ impl<V: Clone + PartialEq> Spans<V> {
         self.0.splice(from..to, merged);
     }
 
-    /// Sets the value for the span's offsets.
+    /// Sets the value for the range's offsets.
     pub fn set(&mut self, span: &Span<V>) {
         self.change(span.first, span.last, |_| Some(span.value.clone()));
     }

@@ -158,12 +158,12 @@ fn available_delivery_count(record: Option<&Delivery>) -> Option<i16> {
 
 /// Records that have failed repeatedly are delivered separately, in ever smaller groups, so that one poison
 /// record does not drive its whole batch to the delivery limit.
-fn throttled_size(deliveries: i16, batch_size: i64, settings: &DeliverySettings) -> Option<i64> {
+fn throttled_size(delivery_count: i16, batch_size: i64, settings: &DeliverySettings) -> Option<i64> {
     let halvings =
-        u32::try_from(deliveries.saturating_sub((settings.max_deliveries.saturating_add(1) / 2).max(2)))
+        u32::try_from(delivery_count.saturating_sub((settings.max_deliveries.saturating_add(1) / 2).max(2)))
             .ok()?
             + 1;
-    let is_last = deliveries >= settings.max_deliveries - 1;
+    let is_last = delivery_count >= settings.max_deliveries - 1;
     Some(if is_last { 1 } else { batch_size.checked_shr(halvings).unwrap_or(0).max(1) })
 }
 

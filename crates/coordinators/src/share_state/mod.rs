@@ -92,10 +92,10 @@ pub enum RecordState {
 
 impl DeliveryState {
     /// Converts from the fields of Kafka's messages. A record in an unknown state is delivered again.
-    pub fn new(state: i8, deliveries: i16) -> Self {
+    pub fn new(state: i8, delivery_count: i16) -> Self {
         let known = [RecordState::Acknowledged, RecordState::Archiving, RecordState::Archived];
         Self {
-            deliveries,
+            deliveries: delivery_count,
             state: known
                 .into_iter()
                 .find(|candidate| *candidate as i8 == state)
@@ -108,7 +108,7 @@ impl DeliveryState {
     }
 }
 
-/// Turns spans of delivery states into the `StateBatch`es of a message, and back. Each message has its own
+/// Turns ranges of delivery states into the `StateBatch`es of a message, and back. Each message has its own
 /// `StateBatch` type.
 #[macro_export]
 macro_rules! state_batches {

@@ -150,10 +150,10 @@ impl SharePartition {
     }
 
     /// Sets the delivery state of records, and marks it to be persisted.
-    pub(super) fn transition(&mut self, span: Span<DeliveryState>) {
+    pub(super) fn transition(&mut self, range: Span<DeliveryState>) {
         self.version += 1;
-        self.records.set(&span.with(Delivery { delivery_state: span.value, lock: None }));
-        self.dirty_states.set(&span.with((span.value, self.version)));
+        self.records.set(&range.with(Delivery { delivery_state: range.value, lock: None }));
+        self.dirty_states.set(&range.with((range.value, self.version)));
     }
 
     /// Advances the start offset past completed records.
@@ -188,15 +188,15 @@ impl SharePartition {
 }
 
 /// The delivery state of a record whose delivery has failed.
-pub(super) fn state_after_release(deliveries: i16, settings: &DeliverySettings) -> DeliveryState {
-    if deliveries >= settings.max_deliveries && is_enforced(Invariant::LimitDeliveries) {
-        state_after_reject(deliveries, settings)
+pub(super) fn state_after_release(delivery_count: i16, settings: &DeliverySettings) -> DeliveryState {
+    if delivery_count >= settings.max_deliveries && is_enforced(Invariant::LimitDeliveries) {
+        state_after_reject(delivery_count, settings)
     } else {
-        DeliveryState { deliveries, state: RecordState::Available }
+        DeliveryState { deliveries: delivery_count, state: RecordState::Available }
     }
 }
 
-pub(super) fn state_after_reject(deliveries: i16, settings: &DeliverySettings) -> DeliveryState {
+pub(super) fn state_after_reject(delivery_count: i16, settings: &DeliverySettings) -> DeliveryState {
     let state = if settings.dlq_topic.is_some() { RecordState::Archiving } else { RecordState::Archived };
-    DeliveryState { deliveries, state }
+    DeliveryState { deliveries: delivery_count, state }
 }

@@ -81,8 +81,8 @@ impl<V: Clone + PartialEq> Spans<V> {
     }
 
     /// Sets the value for the range's offsets.
-    pub fn set(&mut self, span: &Span<V>) {
-        self.change(span.first, span.last, |_| Some(span.value.clone()));
+    pub fn set(&mut self, range: &Span<V>) {
+        self.change(range.first, range.last, |_| Some(range.value.clone()));
     }
 
     /// Removes the offsets below `start`.

@@ -71,7 +71,7 @@ impl Scope<'_> {
     }
 }
 
-/// Whether the field is nullable in any version, which makes it an `Option`.
+/// Whether the field is an `Option`: it is nullable in some version, or has the type `records`.
 pub fn is_nullable(field: &Field) -> bool {
     !field.nullable_versions.is_empty() || field.kind == Type::Records
 }

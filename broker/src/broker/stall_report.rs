@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(handed_over(), [true, false]);
 
         set_stalled(&directories[0], false);
-        directories[0].set_handover(Handover::Withdrawn { report: 2, offset: None });
+        directories[0].set_handover(Handover::Withdrawn { report_version: 2, offset: None });
         set_stalled(&directories[0], true);
         assert_eq!(handed_over(), [false, false], "a second stall needs its own confirmation");
     }

@@ -108,7 +108,7 @@ fn append_nonblocking(
         }
     }
 
-    FetchPositions::Reached { reached: positions(outcomes, now), deferred }
+    FetchPositions::Reached { completed: positions(outcomes, now), deferred }
 }
 
 /// Executes all commands. Returns each log's new fetch position, or `None` if its command failed. Truncations

@@ -288,7 +288,7 @@ impl World {
         for (to, correlation, request) in up.controller.take_sent() {
             let is_snapshot = matches!(request, QuorumRequest::FetchSnapshot(_));
             self.checker.counters.snapshots += u64::from(is_snapshot);
-            let kind = CallKind::Quorum { known_as: to.id, correlation };
+            let kind = CallKind::Quorum { peer_id: to.id, correlation };
             self.send_request(node_index, node_of(&to.host), kind, RpcRequest::Quorum(Box::new(request)));
         }
     }

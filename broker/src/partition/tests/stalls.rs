@@ -97,7 +97,7 @@ fn delayed_ack_after(event: impl FnOnce(&mut Fixture, &Arc<Partition>)) -> Optio
     let partition = fixture.create(0);
     let both = Some(vec![NODE, 2]);
     fixture.change(PartitionChangeRecord { replicas: both.clone(), isr: both, ..Default::default() });
-    partition.directory().set_handover(Handover::Withdrawn { report: 2, offset: None });
+    partition.directory().set_handover(Handover::Withdrawn { report_version: 2, offset: None });
 
     let appended = append(&partition, 1).unwrap();
     let mut waiting = Box::pin(partition.wait_acknowledgeable(&appended));

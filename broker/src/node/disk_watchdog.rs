@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tracing::{error, info};
 
-use super::successor_check::SuccessorCheck;
+use super::new_leader_check::SuccessorCheck;
 use crate::broker::Broker;
 use crate::cluster_client::FreshMetadata;
 use crate::partition::{DiskState, Handover, HandoverProgress, LogDirectory, MetadataBarrier, STALL_TICK};

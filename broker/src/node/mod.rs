@@ -6,10 +6,10 @@ mod controller_node;
 mod coordinators;
 pub(crate) mod disk_watchdog;
 mod monitor;
+mod new_leader_check;
 mod shared_server;
 mod start;
 mod stop;
-mod successor_check;
 
 pub use controller_node::{ControllerNode, start_controller};
 pub use shared_server::StartError;

@@ -16,10 +16,10 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use super::background_jobs::SlowWork;
 use super::fetcher::{FetchSettings, Fetcher, FetcherStep, FollowerAssignment, LogAction, LogCommand};
 use super::follow::{FetchPositions, LogWork};
 use super::session::FollowedKey;
-use super::slow_work::SlowWork;
 use crate::partition::{FollowerPosition, LogDirectory, ReplicaManager, TopicPartition};
 
 /// Grace period for an in-flight fetch once a partition is added. Without new records, the leader would delay

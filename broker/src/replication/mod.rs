@@ -3,12 +3,13 @@
 //! - `fetcher` is the state machine for the partitions on one connection. It builds requests and interprets
 //!   responses. `session` implements incremental fetch sessions (KIP-227).
 //! - `follow` executes a fetcher's commands on the logs, and `fetch_loop` connects the two.
-//! - `slow_work` queues the rolls and truncations that run concurrently with that loop.
+//! - `background_jobs` queues the rolls and truncations that run concurrently with that loop.
 //! - `supervisor` keeps one or more loops per leader, according to the metadata.
 //! - `isr` sends this broker's ISR proposals to the controller.
 //! - `run` drives these state machines on tokio, over a [`Peer`](ottla_common::peer::Peer), which
 //!   `connections` creates.
 
+mod background_jobs;
 mod connections;
 mod fetch_loop;
 mod fetcher;
@@ -21,7 +22,6 @@ mod run;
 mod session;
 #[cfg(test)]
 mod simulation;
-mod slow_work;
 mod supervisor;
 #[cfg(test)]
 pub(crate) mod test_support;

@@ -15,8 +15,8 @@ pub mod platform;
 pub mod preflight;
 mod procedure;
 mod resources;
+mod revocation;
 mod strimzi_users;
-mod withdrawal;
 
 pub use error::AdoptionError;
 pub use plan::{AdoptionPlan, SourceCluster, SourceKind};

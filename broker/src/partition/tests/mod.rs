@@ -5,8 +5,8 @@ mod configuration;
 mod due;
 mod fetch_sessions;
 mod group_commit;
+mod leader_candidates;
 mod stalls;
-mod successors;
 mod transactions;
 mod truncation;
 

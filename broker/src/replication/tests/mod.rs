@@ -1,7 +1,7 @@
 //! Tests of a leader and a follower with real fetch loops, encoded requests and logs, but no sockets.
 
+mod background_jobs;
 mod configuration;
-mod slow_work;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;

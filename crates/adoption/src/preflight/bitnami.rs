@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::node::SourceNode;
-use super::survey::SourceSnapshot;
+use super::snapshot::SourceSnapshot;
 use super::{helm, sasl};
 use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;

@@ -7,7 +7,7 @@ use ottla_quorum::MetadataVersion;
 use serde_json::{Value, json};
 
 use super::node::USE_MIRRORMAKER;
-use super::survey::SourceSnapshot;
+use super::snapshot::SourceSnapshot;
 use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
 use crate::health;

@@ -8,7 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 
 use super::node::USE_MIRRORMAKER;
-use super::survey::SourceSnapshot;
+use super::snapshot::SourceSnapshot;
 use crate::error::Result;
 use crate::findings::Findings;
 use crate::json::Fields;

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::node::{SourceNode, USE_MIRRORMAKER};
 use super::services;
-use super::survey::SourceSnapshot;
+use super::snapshot::SourceSnapshot;
 use crate::findings::Findings;
 use crate::json::Fields;
 

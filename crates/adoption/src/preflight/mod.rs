@@ -15,8 +15,8 @@ mod node;
 mod pools;
 mod sasl;
 mod services;
+mod snapshot;
 mod strimzi;
-mod survey;
 
 use ottla_api::cluster::{Adoption, AdoptionPhase};
 use ottla_api::reassignment::{Reassignment, Rebalance};
@@ -32,8 +32,8 @@ use crate::members::TopicsAndUsers;
 use crate::plan::{AdoptionPlan, PlannedNode, SourceCluster, SourceKind};
 use crate::platform::Platform;
 pub(crate) use config::is_cluster_wide;
+use snapshot::SourceSnapshot;
 pub(crate) use strimzi::cipher_problem;
-use survey::SourceSnapshot;
 
 /// The clusters in the namespace that could be adopted.
 ///

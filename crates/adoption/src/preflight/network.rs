@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::node::SourceNode;
-use super::survey::{SourceSnapshot, matches};
+use super::snapshot::{SourceSnapshot, matches};
 use crate::findings::Findings;
 use crate::json::{Fields, merged};
 use crate::kinds::{NETWORK_POLICIES, PODS};

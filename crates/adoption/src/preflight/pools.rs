@@ -9,7 +9,7 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::node::{SourceNode, SourceVolume};
-use super::survey::{SourceSnapshot, matches};
+use super::snapshot::{SourceSnapshot, matches};
 use crate::findings::Findings;
 use crate::json::{Fields, merged, without_nulls};
 use crate::kinds::PVCS;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_config::jaas;
 
 use super::node::{SourceNode, USE_MIRRORMAKER};
-use super::survey::SourceSnapshot;
+use super::snapshot::SourceSnapshot;
 use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
 use crate::json::Fields;

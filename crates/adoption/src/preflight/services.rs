@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::node::SourceNode;
-use super::survey::{SourceSnapshot, selects};
+use super::snapshot::{SourceSnapshot, selects};
 use crate::findings::Findings;
 use crate::json::{Fields, merged};
 use crate::kinds::SERVICES;

@@ -9,7 +9,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 
 use super::node::{SourceNode, USE_MIRRORMAKER};
-use super::survey::SourceSnapshot;
+use super::snapshot::SourceSnapshot;
 use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
 use crate::json::{self, Fields};

@@ -16,7 +16,7 @@ use crate::members::{MANAGED, TopicsAndUsers, USER_OF, is_user_secret_of_strimzi
 use crate::plan::{ALLOW_EVERYONE, MANAGED_BY, SourceKind};
 use crate::platform::{Dependents, NodeEndpoint};
 use crate::resources;
-use crate::withdrawal::Revocation;
+use crate::revocation::Revocation;
 
 impl Procedure<'_> {
     /// Repeats the checks of preflight, because topics and users may have changed since.

@@ -1,9 +1,9 @@
 //! The three commands of an in-place migration: adopt the nodes, roll back, and commit. The state is in
 //! `spec.adoption`, and every step is idempotent, so a command resumes when it is run again.
 
+mod admission_policy;
 mod commit;
 mod drift;
-mod guard;
 mod members;
 mod nodes;
 mod prepare;
@@ -125,7 +125,7 @@ impl Procedure<'_> {
             let mut annotations = patch.entries("/metadata/annotations");
             if kind != PODS {
                 annotations.insert(
-                    guard::POLICY_BYPASS_ANNOTATION.to_owned(),
+                    admission_policy::POLICY_BYPASS_ANNOTATION.to_owned(),
                     object.at("/metadata/resourceVersion").clone(),
                 );
                 metadata.insert("annotations".to_owned(), annotations.into());

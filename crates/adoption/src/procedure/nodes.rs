@@ -7,7 +7,7 @@
 use ottla_api::cluster::AdoptedNodeState::{Adopted, Adopting, Preparing, Returning, Source};
 use serde_json::{Value, json};
 
-use super::guard::POLICY_BYPASS_ANNOTATION;
+use super::admission_policy::POLICY_BYPASS_ANNOTATION;
 use super::{Procedure, WaitReason};
 use crate::error::{AdoptionError, Result, fail_precondition};
 use crate::json::{Fields, inverse, merged};

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::Procedure;
-use super::guard::POLICY_BYPASS_ANNOTATION;
+use super::admission_policy::POLICY_BYPASS_ANNOTATION;
 use crate::error::{Result, fail_precondition};
 use crate::json::Fields;
 use crate::kinds::{

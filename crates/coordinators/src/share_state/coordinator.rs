@@ -11,8 +11,8 @@ use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_config::ShareCoordinator;
 use ottla_wire::{EncodeError, ErrorCode};
 
+use super::offset_ranges::Spans;
 use super::record::{self, StateRecord};
-use super::spans::Spans;
 use super::{DeliveryState, SharePartitionKey, ShareStateUpdate, Span, UNSET_START_OFFSET};
 use crate::placement::SHARE_STATE_TOPIC;
 use crate::record::{KeyValue, RecordError};

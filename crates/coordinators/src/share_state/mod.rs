@@ -12,9 +12,9 @@ mod acknowledge;
 mod acquire;
 mod coordinator;
 mod limits;
+mod offset_ranges;
 mod partition;
 mod record;
-mod spans;
 #[cfg(test)]
 mod tests;
 
@@ -26,8 +26,8 @@ pub use acknowledge::Acknowledgement;
 pub use acquire::{AcquireRequest, Batch};
 pub use coordinator::{ShareState, StoredShareState};
 pub use limits::DeliverySettings;
+pub use offset_ranges::Span;
 pub use partition::{SharePartition, ShareStateUpdate};
-pub use spans::Span;
 
 use crate::group::Str;
 

@@ -12,7 +12,7 @@
 
 use ottla_common::fault_injection::{Invariant, is_enforced};
 
-use super::spans::Spans;
+use super::offset_ranges::Spans;
 use super::{DeliverySettings, DeliveryState, RecordState, Span};
 use crate::group::Str;
 

@@ -15,10 +15,10 @@
 mod effects;
 mod join;
 mod member;
+mod members;
 #[cfg(test)]
 mod proptests;
 mod rebalance;
-mod roster;
 mod session;
 mod subscription;
 mod sync;
@@ -36,7 +36,7 @@ pub use effects::{
     Protocol, RequestToken, SyncRequest, SyncResponse,
 };
 pub use member::Member;
-pub use roster::Roster;
+pub use members::Roster;
 
 use super::{Str, timers::Timers};
 

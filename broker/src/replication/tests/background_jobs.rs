@@ -8,8 +8,8 @@ use ottla_wire::messages::FetchResponse;
 use ottla_wire::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse, PartitionData};
 
 use super::*;
+use crate::replication::background_jobs::MAX_RUNNING;
 use crate::replication::fetcher::{FetchSettings, FollowerAssignment};
-use crate::replication::slow_work::MAX_RUNNING;
 use crate::replication::{FetchAction, FetchLoop, LogWork};
 
 const PARTITIONS: i32 = 20;

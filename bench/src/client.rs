@@ -119,7 +119,7 @@ impl Target {
     /// # Errors
     ///
     /// Fails if librdkafka rejects a property.
-    pub fn reader(&self, client_name: &str) -> anyhow::Result<BaseConsumer<ClientErrorLogger>> {
+    pub fn standalone_consumer(&self, client_name: &str) -> anyhow::Result<BaseConsumer<ClientErrorLogger>> {
         let mut config = self.config();
         config.set("group.id", format!("{client_name}-unused")).set("enable.auto.commit", "false");
         config.set("enable.partition.eof", "true").set("check.crcs", "true");

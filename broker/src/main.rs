@@ -163,7 +163,7 @@ async fn start(config: Config, loggers: Arc<Loggers>) -> anyhow::Result<Node> {
         let http = config.http.clone();
         let is_broker = config.roles.broker;
         let started = match is_broker {
-            true => node::start_with(config, loggers).await.map(Node::Broker),
+            true => node::start_with_loggers(config, loggers).await.map(Node::Broker),
             false => node::start_controller(config, loggers).await.map(Node::Controller),
         };
 

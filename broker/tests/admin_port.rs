@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::admin::{
-    ADDRESSES, Address, Addresses, AdminClient, AdminError, Blocker, CaughtUp, Identity, LogRecoveryCounts,
-    NotActive, OPERATOR, PERMIT, Permit, STATE,
+    ADDRESSES, Address, Addresses, AdminClient, AdminError, Blocker, CatchUpStatus, Identity,
+    LogRecoveryCounts, NotActive, OPERATOR, PERMIT, STATE, ShutdownPermit,
 };
 use ottla_wire::messages::MetadataRequest;
 use rcgen::{
@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 use crate::common::{Client, TEST_TIMEOUT, TestNode, batch};
 
 pub struct TestCa(CertifiedIssuer<'static, KeyPair>);
@@ -170,7 +170,7 @@ async fn the_admin_port_listens_only_if_configured() {
 async fn reports_end_offsets_and_traffic_excluding_replication() {
     let ca = TestCa::new("ours");
     let mounted = MountedSecret::new(&ca.node("node"), &ca.pem());
-    let pair = Pair::start_with(&as_overrides(&mounted.settings()), &[]).await;
+    let pair = NodePair::start_with(&as_overrides(&mounted.settings()), &[]).await;
     let admin = client(pair.controller.admin_address().unwrap(), &ca.operator(), &ca.pem(), "node");
 
     let mut producer = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
@@ -315,7 +315,7 @@ async fn wait_for_certificate(node: &TestNode, client: &Identity, expected_cert:
     let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
     loop {
         let stream = TcpStream::connect(address(node)).await.unwrap();
-        let connector = TlsConnector::from(Arc::new(client.client().unwrap()));
+        let connector = TlsConnector::from(Arc::new(client.client_config().unwrap()));
         if let Ok(stream) = connector.connect(ServerName::try_from("node").unwrap(), stream).await
             && stream.get_ref().1.peer_certificates().unwrap()[0] == expected_cert
         {
@@ -340,7 +340,7 @@ async fn renewed_certificates_apply_to_new_connections_and_existing_ones_stay_op
 
     let old = identity(&old_ca.operator(), &both);
     wait_for_certificate(&node, &old, &first).await;
-    let mut connection = connect(address(&node), old.client().unwrap(), "node").await;
+    let mut connection = connect(address(&node), old.client_config().unwrap(), "node").await;
     assert!(http_get(&mut connection, STATE).await.unwrap().starts_with("HTTP/1.1 200"));
 
     // Invalid updates are ignored: an expired certificate, a mismatched key, an untrusted issuer, empty
@@ -403,23 +403,23 @@ async fn a_single_node_may_always_stop_and_is_caught_up() {
     node.client().await.create_topic("t", 2, &[]).await;
     let admin = client(address(&node), &ca.operator(), &ca.pem(), "node");
 
-    let Permit::Granted { for_ms, cost } = admin.request_permit(1, 1).await.unwrap() else {
+    let ShutdownPermit::Granted { for_ms, cost } = admin.request_permit(1, 1).await.unwrap() else {
         panic!("refused")
     };
-    assert!((1..=30_000).contains(&for_ms) && cost.majority, "{for_ms}");
+    assert!((1..=30_000).contains(&for_ms) && cost.loses_quorum, "{for_ms}");
     assert_eq!(cost.partitions, ["t-0", "t-1"]);
     admin.release_permit(1).await.unwrap();
-    assert_eq!(admin.request_permit(7, 1).await.unwrap(), Permit::NotNeeded, "no such node");
+    assert_eq!(admin.request_permit(7, 1).await.unwrap(), ShutdownPermit::NotNeeded, "no such node");
 
-    let expected = CaughtUp {
+    let expected = CatchUpStatus {
         caught_up: true,
         logs: Some(LogRecoveryCounts::default()),
         coordinators_loaded: true,
-        ..CaughtUp::default()
+        ..CatchUpStatus::default()
     };
-    let reported = admin.caught_up().await.unwrap();
+    let reported = admin.catch_up_status().await.unwrap();
     assert!(reported.open_for_ms.is_some());
-    assert_eq!(CaughtUp { open_for_ms: None, ..reported }, expected);
+    assert_eq!(CatchUpStatus { open_for_ms: None, ..reported }, expected);
     node.stop().await;
 }
 
@@ -432,7 +432,7 @@ async fn reports_the_logs_opened_at_startup() {
 
     let node = node.restart(&as_overrides(&mounted.settings())).await;
     let admin = client(address(&node), &ca.operator(), &ca.pem(), "node");
-    let reported = admin.caught_up().await.unwrap();
+    let reported = admin.catch_up_status().await.unwrap();
     assert_eq!(reported.logs, Some(LogRecoveryCounts { found: 5, opened: 5 }));
     assert!(reported.open_for_ms.is_some());
     node.stop().await;
@@ -443,7 +443,7 @@ async fn a_broker_redirects_permit_requests_to_the_active_controller() {
     let ca = TestCa::new("ours");
     let mounted = MountedSecret::new(&ca.node("node"), &ca.pem());
     let settings = mounted.settings();
-    let pair = Pair::start_with(&as_overrides(&settings), &as_overrides(&settings)).await;
+    let pair = NodePair::start_with(&as_overrides(&settings), &as_overrides(&settings)).await;
     let admin_client = |node: &ottla_broker::node::Node| {
         client(node.admin_address().unwrap(), &ca.operator(), &ca.pem(), "node")
     };
@@ -458,8 +458,8 @@ async fn a_broker_redirects_permit_requests_to_the_active_controller() {
     }
 
     // This is the cluster's first active controller, so no earlier permit can be outstanding.
-    assert!(matches!(controller.request_permit(2, 1).await.unwrap(), Permit::Granted { .. }));
-    let Permit::Refused { blockers, .. } = controller.request_permit(1, 1).await.unwrap() else {
+    assert!(matches!(controller.request_permit(2, 1).await.unwrap(), ShutdownPermit::Granted { .. }));
+    let ShutdownPermit::Refused { blockers, .. } = controller.request_permit(1, 1).await.unwrap() else {
         panic!("granted")
     };
     assert!(blockers.contains(&Blocker::Away { node: 2 }), "{blockers:?}");
@@ -485,7 +485,7 @@ async fn advertised_addresses_change_without_a_restart() {
     let ca = TestCa::new("ours");
     let mounted = MountedSecret::new(&ca.node("node"), &ca.pem());
     let settings = mounted.settings();
-    let pair = Pair::start_with(&[], &as_overrides(&settings)).await;
+    let pair = NodePair::start_with(&[], &as_overrides(&settings)).await;
     let admin = client(pair.broker.admin_address().unwrap(), &ca.operator(), &ca.pem(), "node");
     let bound_address = pair.broker.address("PLAINTEXT").unwrap();
     assert_eq!(admin.addresses().await.unwrap(), plaintext_addresses("127.0.0.1", bound_address.port()));
@@ -532,7 +532,7 @@ async fn rejects_invalid_requests() {
     let ca = TestCa::new("ours");
     let node = start(&MountedSecret::new(&ca.node("node"), &ca.pem())).await;
     let operator_identity = identity(&ca.operator(), &ca.pem());
-    let mut stream = connect(address(&node), operator_identity.client().unwrap(), "node").await;
+    let mut stream = connect(address(&node), operator_identity.client_config().unwrap(), "node").await;
 
     assert!(http_get(&mut stream, "/v1/nothing").await.unwrap().starts_with("HTTP/1.1 404"));
     assert!(http_get(&mut stream, PERMIT).await.unwrap().starts_with("HTTP/1.1 405"));
@@ -554,7 +554,7 @@ async fn rejects_invalid_requests() {
         let length = body.len();
         let request =
             format!("{method_and_path} HTTP/1.1\r\nHost: node\r\nContent-Length: {length}\r\n\r\n{body}");
-        let mut stream = connect(address(&node), operator_identity.client().unwrap(), "node").await;
+        let mut stream = connect(address(&node), operator_identity.client_config().unwrap(), "node").await;
         stream.write_all(request.as_bytes()).await.unwrap();
 
         let mut status_line = [0; 12];

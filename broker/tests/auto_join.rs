@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::common::TEST_TIMEOUT;
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_controller_joins_the_quorum_by_itself() {
@@ -14,7 +14,7 @@ async fn a_controller_joins_the_quorum_by_itself() {
         ("listeners", &listeners),
         ("controller.quorum.auto.join.enable", "true"),
     ];
-    let pair = Pair::start_with(&[], &second).await;
+    let pair = NodePair::start_with(&[], &second).await;
 
     let joined = async {
         while pair.controller.broker().controller.quorum_status().await.unwrap().voters.len() < 2 {

@@ -9,7 +9,7 @@ use ottla_wire::messages::create_topics_request::{CreatableReplicaAssignment, Cr
 use ottla_wire::messages::{CreateTopicsRequest, DescribeLogDirsRequest};
 use ottla_wire::{ErrorCode, Str};
 
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 use crate::common::{Client, batch, start_node_on};
 use crate::configs::topic::{alter_broker, until};
 use crate::log_dir_moves::{log_dirs, move_replica as move_to, move_target, path, until_moved};
@@ -125,7 +125,7 @@ async fn cordoned_directories_get_no_new_partitions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fully_cordoned_broker_gets_no_automatic_or_manual_assignments() {
-    let pair = Pair::start().await;
+    let pair = NodePair::start().await;
     let mut client = pair.client().await;
     alter_broker(&mut client, "2", KEY, Some("*")).await.unwrap();
     until("registered", || registered_cordon_count(&pair.controller, 2) == 1).await;

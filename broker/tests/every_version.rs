@@ -1,6 +1,6 @@
 //! Every advertised API responds in every advertised version.
 
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 use crate::common::{Client, TestNode, batch, fetch_request, produce_request};
 use ottla_wire::messages::*;
 use ottla_wire::messages::{
@@ -81,7 +81,7 @@ async fn data_and_metadata_apis_respond_in_every_version() {
 /// Older response versions have no field for the current leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn producing_to_a_follower_returns_the_current_leader() {
-    let pair = Pair::start().await;
+    let pair = NodePair::start().await;
     let mut client = pair.client().await;
     client.create_topic_on("t", &[1, 2]).await;
     pair.broker.broker().wait_for_metadata(|image| image.topics.by_name("t").is_some()).await;

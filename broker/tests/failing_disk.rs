@@ -38,7 +38,7 @@ impl Fixture {
     }
 
     fn break_disk(&self, name: &str) {
-        self.disk.set_broken(Some(Path::new(&self.path(name))));
+        self.disk.set_failed_dir(Some(Path::new(&self.path(name))));
     }
 
     /// The two partitions of `t`: one in `d0`, one in `d1`.
@@ -102,7 +102,7 @@ async fn a_failed_directory_goes_offline_and_the_others_keep_working() {
         assert_eq!(client.produce("new", partition, batch(&["x"], None)).await.error_code, 0);
     }
 
-    fixture.disk.set_broken(None);
+    fixture.disk.set_failed_dir(None);
     assert_eq!(produce_and_fetch_errors(&mut client, bad).await.0, STORAGE_ERROR, "offline until a restart");
     node.stop().await;
 
@@ -136,7 +136,7 @@ async fn a_directory_unreadable_at_startup_is_offline_and_its_partitions_are_not
     node.stop().await;
     assert!(!fixture.dir.path().join(format!("d0/t-{bad}")).exists());
 
-    fixture.disk.set_broken(None);
+    fixture.disk.set_failed_dir(None);
     let (node, mut client) = fixture.start().await.unwrap();
     assert_eq!(client.read_all("t", bad).await, [(0, "first".to_owned())]);
     assert_eq!(client.produce("t", bad, batch(&["again"], None)).await.error_code, 0);

@@ -11,7 +11,7 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{ApiKey, ErrorCode, Str};
 
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 use crate::common::{Client, TEST_TIMEOUT};
 
 fn topic(name: &str, partitions: i32) -> CreateTopicsRequest {
@@ -26,7 +26,7 @@ fn topic(name: &str, partitions: i32) -> CreateTopicsRequest {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_broker_forwards_controller_requests() {
-    let pair = Pair::start().await;
+    let pair = NodePair::start().await;
     let mut client = pair.client().await;
 
     for version in 2..=7 {
@@ -69,7 +69,7 @@ async fn any_broker_forwards_controller_requests() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_knows_the_api_versions_of_the_controller() {
-    let pair = Pair::start().await;
+    let pair = NodePair::start().await;
     let supported = pair.broker.broker().channel.api_versions().expect("known since registration");
     let has = |api: ApiKey| supported.contains_key(&api.code());
     assert!(has(ApiKey::CreateTopics) && has(ApiKey::BrokerHeartbeat) && !has(ApiKey::Produce));
@@ -91,7 +91,7 @@ async fn a_broker_knows_the_api_versions_of_the_controller() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn logger_changes_are_applied_locally_and_not_forwarded() {
-    let pair = Pair::start().await;
+    let pair = NodePair::start().await;
     let mut client = pair.client().await;
     assert_eq!(client.call(&topic("t", 1), 7).await.topics[0].error_code, 0);
 
@@ -135,7 +135,7 @@ async fn logger_changes_are_applied_locally_and_not_forwarded() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_broker_auto_creates_topics() {
-    let pair = Pair::start().await;
+    let pair = NodePair::start().await;
     let mut client = pair.client().await;
 
     let requested = MetadataRequestTopic { name: Some("new".into()), ..Default::default() };
@@ -152,7 +152,7 @@ async fn any_broker_auto_creates_topics() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_request_times_out_without_a_controller() {
-    let Pair { controller, broker, dir: _dir, .. } = Pair::start().await;
+    let NodePair { controller, broker, dir: _dir, .. } = NodePair::start().await;
     let mut client = Client::connect(broker.address("PLAINTEXT").unwrap()).await;
     controller.stop().await;
 

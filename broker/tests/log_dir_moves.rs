@@ -15,7 +15,7 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{ErrorCode, Str};
 
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 use crate::common::process::{BrokerProcess, free_port};
 use crate::common::{Client, TEST_TIMEOUT, batch, only_partition, produce_request, start_node_on};
 use crate::configs::replication::{BROKER, set_configs};
@@ -333,7 +333,7 @@ fn segment_bytes(dir: &Path) -> Vec<u8> {
     files.iter().flat_map(|file| std::fs::read(file).unwrap()).collect()
 }
 
-async fn until_caught_up(pair: &Pair, isr: usize) {
+async fn until_caught_up(pair: &NodePair, isr: usize) {
     let partition = |node: &Node| node.broker().partitions.find("t", 0).unwrap();
     until("the follower has everything", || {
         let image = pair.controller.broker().controller.image();
@@ -347,7 +347,7 @@ async fn until_caught_up(pair: &Pair, isr: usize) {
 async fn a_follower_moves_back_and_forth_and_stays_in_sync() {
     let dir = tempfile::tempdir().unwrap();
     let dirs = log_dirs(dir.path());
-    let pair = Pair::start_with(&[], &[("log.dirs", &dirs)]).await;
+    let pair = NodePair::start_with(&[], &[("log.dirs", &dirs)]).await;
     let mut leader = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
     let mut follower = pair.client().await;
     leader.create_topic_on("t", &[1, 2]).await;

@@ -4,11 +4,11 @@ use ottla_wire::ErrorCode;
 use ottla_wire::messages::MetadataRequest;
 
 use crate::common::Client;
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn version_0_omits_offline_replicas() {
-    let Pair { controller, broker, dir: _dir, .. } = Pair::start().await;
+    let NodePair { controller, broker, dir: _dir, .. } = NodePair::start().await;
     let mut client = Client::connect(controller.address("PLAINTEXT").unwrap()).await;
     client.create_topic_on("t", &[1, 2]).await;
     broker.stop().await;

@@ -8,7 +8,7 @@ use ottla_wire::Uuid;
 use ottla_wire::messages::AlterPartitionReassignmentsRequest;
 use ottla_wire::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 use crate::common::{TEST_TIMEOUT, TestNode, batch, values};
 use crate::configs::topic::until;
 use crate::groups::{commit, wait_for_coordinator};
@@ -161,7 +161,7 @@ async fn committed_offsets_and_end_offsets_are_exported() {
 #[tokio::test(flavor = "multi_thread")]
 async fn controllers_export_cluster_metrics_and_leaders_export_isr_changes() {
     let http = [("ottla.http.listener", "127.0.0.1:0")];
-    let pair = Pair::start_with(&http, &http).await;
+    let pair = NodePair::start_with(&http, &http).await;
     let mut client = pair.client().await;
     client.create_topic("t", 1, &[]).await;
     let image = || pair.broker.broker().image();

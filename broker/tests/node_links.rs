@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ottla_client::{
-    CallError, Connection, ConnectionOptions, ConnectionSecurity, Encryption, Login, Mechanism,
+    CallError, Connection, ConnectionOptions, ConnectionSecurity, ConnectionTls, Mechanism, SaslCredentials,
 };
 use ottla_wire::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use ottla_wire::messages::{CreateTopicsRequest, DescribeClusterRequest};
@@ -12,7 +12,7 @@ use ottla_wire::{Request, Str};
 use rustls::ClientConfig;
 
 use crate::admin_port::{CertAndKey, MountedSecret, TestCa, as_overrides, identity};
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 use crate::common::{TEST_TIMEOUT, TestNode, batch, only_partition, produce_request};
 
 const ACLS: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -25,7 +25,7 @@ async fn start(mounted: &MountedSecret, more: &[(&'static str, &str)]) -> TestNo
 
 /// A TLS client config that presents `cert` and trusts `ca`.
 fn tls_config(cert: &CertAndKey, ca: &TestCa) -> Arc<ClientConfig> {
-    Arc::new(identity(cert, &ca.pem()).client().unwrap())
+    Arc::new(identity(cert, &ca.pem()).client_config().unwrap())
 }
 
 async fn call_node<R: Request>(
@@ -33,10 +33,10 @@ async fn call_node<R: Request>(
     settings: Option<Arc<ClientConfig>>,
     request: &R,
 ) -> Result<R::Response, CallError> {
-    let encryption = settings.map(|settings| Encryption::new(move || Some(Arc::clone(&settings)), true));
+    let tls = settings.map(|settings| ConnectionTls::new(move || Some(Arc::clone(&settings)), true));
     let client_id = Str::from_static("test");
     let max_response_bytes = 1 << 20;
-    let security = ConnectionSecurity { encryption, login: None };
+    let security = ConnectionSecurity { tls, sasl: None };
     let options = ConnectionOptions { client_id, timeout: TEST_TIMEOUT, max_response_bytes, security };
 
     Connection::open(&node.address.to_string(), options).await?.send(request).await
@@ -129,16 +129,17 @@ async fn nodes_connect_to_each_other_with_tls_and_sasl() {
     // The certificate is for another host, so this works only without hostname verification.
     let settings = secured_settings(dir.path(), &ca.peer("elsewhere"), &ca);
     let any_name = [&as_overrides(&settings)[..], &[("ssl.endpoint.identification.algorithm", "")]].concat();
-    let pair = Pair::start_with(&any_name, &any_name).await;
+    let pair = NodePair::start_with(&any_name, &any_name).await;
 
     let tls = client_tls_config(&ca);
-    let encryption = Some(Encryption::new(move || Some(Arc::clone(&tls)), true));
+    let encryption = Some(ConnectionTls::new(move || Some(Arc::clone(&tls)), true));
     let user = "admin".to_owned();
     let password = "x".to_owned();
-    let login = Some(Arc::new(Login { mechanism: Mechanism::Plain, user, password, is_token: false }));
+    let sasl =
+        Some(Arc::new(SaslCredentials { mechanism: Mechanism::Plain, user, password, is_token: false }));
     let client_id = Str::from_static("test");
     let max_response_bytes = 1 << 20;
-    let security = ConnectionSecurity { encryption, login };
+    let security = ConnectionSecurity { tls: encryption, sasl };
     let options = ConnectionOptions { client_id, timeout: TEST_TIMEOUT, max_response_bytes, security };
 
     let address = pair.broker.address("PLAINTEXT").unwrap().to_string();
@@ -147,7 +148,7 @@ async fn nodes_connect_to_each_other_with_tls_and_sasl() {
     pair.stop().await;
 
     let settings = secured_settings(dir.path(), &ca.peer("127.0.0.1"), &ca);
-    let pair = Pair::start_with(&as_overrides(&settings), &as_overrides(&settings)).await;
+    let pair = NodePair::start_with(&as_overrides(&settings), &as_overrides(&settings)).await;
     let address = pair.broker.address("PLAINTEXT").unwrap().to_string();
     let mut client = Connection::open(&address, options.clone()).await.unwrap();
 

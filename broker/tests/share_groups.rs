@@ -293,7 +293,7 @@ async fn a_drained_partition_is_skipped_until_it_has_records_or_is_deleted() {
     let mut member = Member::join(&node, "member").await;
     let mut client = node.client().await;
     let is_skipped = || {
-        let session = node.node.broker().sharing.sessions.resume(&"g".into(), &"member".into(), -1);
+        let session = node.node.broker().share_partitions.sessions.resume(&"g".into(), &"member".into(), -1);
         session.unwrap().partitions.lock().has_idle()
     };
     assert_eq!(member.fetch(&[], true).await, [(0, 2, 1)]);

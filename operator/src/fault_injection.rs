@@ -28,7 +28,7 @@ pub(crate) enum Bug {
     /// them.
     RestoredUserForgotten,
     /// Any `KafkaTopic` for a topic unblocks that topic's deletion, even one that is never applied.
-    AnyClaimLiftsHold,
+    AnyKafkaTopicUnblocksDeletion,
 }
 
 #[cfg(test)]

@@ -78,9 +78,9 @@ pub fn validated(cluster: &KafkaCluster, observed: &Observed) -> Result<Validate
 }
 
 /// The PVCs that the first reconciliation of `cluster` creates.
-pub fn claims(cluster: &KafkaCluster) -> Vec<PersistentVolumeClaim> {
+pub fn initial_pvcs(cluster: &KafkaCluster) -> Vec<PersistentVolumeClaim> {
     let validated = validated(cluster, &Observed::default()).unwrap();
-    crate::cluster::build::prerequisites(&validated, &Observed::default()).claims
+    crate::cluster::build::prerequisites(&validated, &Observed::default()).pvcs
 }
 
 /// The cached form of a `KafkaTopic` of cluster `demo`.
@@ -158,7 +158,7 @@ pub fn context(client: Client) -> Context {
 pub fn observed_running(cluster: &KafkaCluster) -> Observed {
     let validated = validated(cluster, &Observed::default()).unwrap();
     let empty = (Observed::default(), crate::cluster::build::address::Addresses::default());
-    let mut observed = Observed { claims: claims(cluster), ..Observed::default() };
+    let mut observed = Observed { pvcs: initial_pvcs(cluster), ..Observed::default() };
 
     for node in crate::cluster::build::workload(&validated, &empty.0, &empty.1).nodes {
         let template = node.stateful_set.spec.clone().unwrap().template;

@@ -9,15 +9,18 @@ fn id(producer: u32, number: u64) -> RecordId {
 }
 
 /// Ten records from one producer, all acknowledged at their actual offsets and delivered to one group.
-struct Load {
+struct RecordedRun {
     ledger: Ledger,
     group: Deliveries,
     log: Vec<LogRecord>,
 }
 
-fn load() -> Load {
-    let mut load =
-        Load { ledger: Ledger::new(0), group: Deliveries::new("group".into(), RUN, &[100]), log: Vec::new() };
+fn valid_run() -> RecordedRun {
+    let mut load = RecordedRun {
+        ledger: Ledger::new(0),
+        group: Deliveries::new("group".into(), RUN, &[100]),
+        log: Vec::new(),
+    };
     for number in 0..10 {
         let offset = 100 + i64::try_from(number).unwrap();
         load.ledger.record_send(0);
@@ -28,7 +31,7 @@ fn load() -> Load {
     load
 }
 
-fn check(load: Load) -> Verdict {
+fn check(load: RecordedRun) -> Verdict {
     let mut checker = LogChecker::new(RUN, vec![load.ledger], vec![load.group]);
     load.log.into_iter().for_each(|record| checker.check_record(record));
     checker.verdict()
@@ -43,7 +46,7 @@ fn renumber(log: &mut [LogRecord]) {
 
 /// Removes the offsets from the acknowledgments, and makes the deliveries match the log. This isolates
 /// violations that shift later records.
-fn without_acked_offsets(mut load: Load) -> Load {
+fn without_acked_offsets(mut load: RecordedRun) -> RecordedRun {
     load.ledger = Ledger::new(0);
     for number in 0..10 {
         load.ledger.record_send(0);
@@ -59,7 +62,7 @@ fn without_acked_offsets(mut load: Load) -> Load {
 
 #[test]
 fn a_run_without_violations_passes() {
-    let verdict = check(load());
+    let verdict = check(valid_run());
     assert!(verdict.passed(), "{verdict:?}");
     assert_eq!((verdict.sent, verdict.acked, verdict.log.in_log), (10, 10, 10));
     let group = &verdict.groups[0];
@@ -69,7 +72,7 @@ fn a_run_without_violations_passes() {
 
 #[test]
 fn finds_a_lost_record() {
-    let mut load = load();
+    let mut load = valid_run();
     load.log.remove(4);
 
     let verdict = check(load);
@@ -81,14 +84,14 @@ fn finds_a_lost_record() {
 
 #[test]
 fn finds_a_lost_tail() {
-    let mut load = load();
+    let mut load = valid_run();
     load.log.truncate(7);
     assert_eq!(check(load).log.lost, 3);
 }
 
 #[test]
 fn finds_a_duplicated_record() {
-    let mut load = load();
+    let mut load = valid_run();
     let duplicate = load.log[4];
     load.log.insert(7, duplicate);
     renumber(&mut load.log);
@@ -101,7 +104,7 @@ fn finds_a_duplicated_record() {
 
 #[test]
 fn finds_a_swapped_pair() {
-    let mut load = load();
+    let mut load = valid_run();
     load.log.swap(4, 5);
     renumber(&mut load.log);
 
@@ -113,7 +116,7 @@ fn finds_a_swapped_pair() {
 
 #[test]
 fn an_acknowledgement_with_the_wrong_offset_is_misplaced() {
-    let mut load = load();
+    let mut load = valid_run();
     load.ledger.record_ack(4, 105);
 
     let verdict = check(load);
@@ -123,14 +126,14 @@ fn an_acknowledgement_with_the_wrong_offset_is_misplaced() {
 
 #[test]
 fn a_record_in_another_partition_is_misplaced() {
-    let mut load = without_acked_offsets(load());
+    let mut load = without_acked_offsets(valid_run());
     load.log.iter_mut().for_each(|record| record.partition = 1);
     assert_eq!(check(load).log.misplaced, 10);
 }
 
 #[test]
 fn damaged_and_never_sent_records_are_corrupt() {
-    let mut load = load();
+    let mut load = valid_run();
     load.log[4].is_intact = false;
     load.log.push(LogRecord { partition: 0, offset: 110, id: Some(id(0, 10)), is_intact: true });
     load.log.push(LogRecord { partition: 0, offset: 111, id: Some(id(1, 0)), is_intact: true });
@@ -142,7 +145,7 @@ fn damaged_and_never_sent_records_are_corrupt() {
 
 #[test]
 fn an_unacknowledged_record_may_appear_at_most_once() {
-    let mut load = without_acked_offsets(load());
+    let mut load = without_acked_offsets(valid_run());
     load.ledger.record_failure(3);
     load.ledger.record_send(0); // number 10 stays pending, and is not in the log
 
@@ -150,7 +153,7 @@ fn an_unacknowledged_record_may_appear_at_most_once() {
     assert!(verdict.passed(), "{verdict:?}");
     assert_eq!((verdict.failed, verdict.unresolved, verdict.log.unacknowledged_in_log), (1, 1, 1));
 
-    let mut twice = without_acked_offsets(self::load());
+    let mut twice = without_acked_offsets(self::valid_run());
     twice.ledger.record_failure(9);
     twice.log.push(LogRecord { offset: 110, ..twice.log[9] });
     assert_eq!(check(twice).log.duplicated, 1);
@@ -158,7 +161,7 @@ fn an_unacknowledged_record_may_appear_at_most_once() {
 
 #[test]
 fn foreign_records_are_not_violations() {
-    let mut load = load();
+    let mut load = valid_run();
     load.log.push(LogRecord { partition: 0, offset: 110, id: None, is_intact: false });
     let other = RecordId { run: RUN + 1, ..id(0, 3) };
     load.log.push(LogRecord { partition: 0, offset: 111, id: Some(other), is_intact: true });
@@ -171,7 +174,7 @@ fn foreign_records_are_not_violations() {
 
 #[test]
 fn a_redelivered_offset_is_counted_separately() {
-    let mut load = load();
+    let mut load = valid_run();
     load.group.record_delivery(0, 104, id(0, 4));
 
     let verdict = check(load);
@@ -181,7 +184,7 @@ fn a_redelivered_offset_is_counted_separately() {
 
 #[test]
 fn finds_missed_and_changed_deliveries() {
-    let mut load = load();
+    let mut load = valid_run();
     load.group = Deliveries::new("group".into(), RUN, &[100]);
     for number in 0..9 {
         load.group.record_delivery(
@@ -198,7 +201,7 @@ fn finds_missed_and_changed_deliveries() {
 
 #[test]
 fn an_out_of_range_offset_allocates_no_memory() {
-    let mut load = load();
+    let mut load = valid_run();
     load.group.record_delivery(0, i64::MAX, id(0, 4));
     load.group.record_delivery(7, 100, id(0, 4));
     assert_eq!(check(load).groups[0].vanished, 2);
@@ -214,7 +217,7 @@ fn a_run_without_acknowledgments_fails() {
 
 #[test]
 fn counts_all_violations_but_describes_only_the_first() {
-    let mut load = load();
+    let mut load = valid_run();
     load.log.clear();
     for _ in 0..90 {
         load.ledger.record_send(0);

@@ -188,7 +188,7 @@ impl LoadProducer<'_> {
 
     /// Derives the acknowledged count from the partitions' end offsets, which avoids a callback per record.
     fn run_unthrottled(&self) -> anyhow::Result<LoadOutcome> {
-        let reader = self.options.target.reader("pour")?;
+        let reader = self.options.target.standalone_consumer("pour")?;
         let first = self.end_offset_sum(&reader)?;
         let (values, mut random) = self.values();
 

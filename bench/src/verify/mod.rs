@@ -136,7 +136,7 @@ pub fn run(options: Options) -> anyhow::Result<Summary> {
         replication: options.replication_factor,
         configs: with_unlimited_retention(&options.topic_configs),
     })?;
-    let reader = options.target.reader("audit")?;
+    let reader = options.target.standalone_consumer("audit")?;
     let bases = watermarks(&reader, &topic, partitions, Instant::now() + seconds(options.patience))?;
     let bases: Vec<i64> = bases.into_iter().map(|(_, next)| next).collect();
 

@@ -17,13 +17,13 @@ use crate::broker::Broker;
 /// MiB.
 const MAX_SECTION_BYTES: usize = 480 << 10;
 
-pub(super) fn activity(broker: &Broker) -> ActivityReport {
+pub(super) fn activity_report(broker: &Broker) -> ActivityReport {
     let (records_in, bytes_in, bytes_out) = broker.metrics.topics.totals();
     ActivityReport { records_in, bytes_in, bytes_out, late_transactions: late_transactions(broker) }
 }
 
 /// Reads the groups first, so that no committed offset appears to be ahead of a local high watermark.
-pub(super) fn progress(broker: &Broker) -> OffsetsReport {
+pub(super) fn offsets_report(broker: &Broker) -> OffsetsReport {
     let (groups, has_all_groups) = group_progress(broker);
     let (groups, groups_fit) = limit_json_size(groups.into_iter().map(committed_offsets), MAX_SECTION_BYTES);
 
@@ -44,7 +44,7 @@ pub(super) fn progress(broker: &Broker) -> OffsetsReport {
     }
 }
 
-pub(super) fn load(broker: &Broker) -> LoadReport {
+pub(super) fn load_report(broker: &Broker) -> LoadReport {
     let mut replicas: BTreeMap<String, BTreeMap<i32, ReplicaLoad>> = BTreeMap::new();
     for partition in broker.partitions.all() {
         let name = partition.name();
@@ -59,7 +59,7 @@ pub(super) fn load(broker: &Broker) -> LoadReport {
     let by_device: BTreeMap<_, _> =
         healthy.iter().map(|dir| (dir.file_system().device(), dir.path())).collect();
     let space = |path: &&Path| {
-        let (total, usable) = crate::api::describe_log_dirs::space(path)?;
+        let (total, usable) = crate::api::describe_log_dirs::read_disk_space(path)?;
         Some(FileSystemSpace { total: total.unsigned_abs(), usable: usable.unsigned_abs() })
     };
     let file_systems: Vec<_> = by_device.values().filter_map(space).collect();

@@ -10,9 +10,9 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use ottla_client::admin::{
-    ACCESS, ACTIVITY, ADDRESSES, Addresses, Blocker, BrokerState, CAUGHT_UP, CaughtUp, LOAD,
-    LogRecoveryCounts, MAX_LIST_LEN, NodeState, NotActive, PERMIT, PROGRESS, Permit, PermitRequest,
-    QuorumState, STATE, StopImpact, TIERING, TieringReport,
+    ACCESS, ACTIVITY, ADDRESSES, Addresses, Blocker, BrokerState, CAUGHT_UP, CatchUpStatus, LOAD,
+    LogRecoveryCounts, MAX_LIST_LEN, NodeState, NotActive, PERMIT, PROGRESS, PermitRequest, QuorumState,
+    STATE, ShutdownPermit, StopImpact, TIERING, TieringReport,
 };
 use ottla_common::clock;
 use ottla_controller::ControllerError;
@@ -57,7 +57,7 @@ impl AdminService {
 
     /// Serves clients that present a valid certificate, until `stopping` is canceled.
     pub async fn serve(self, listener: TcpListener, stopping: CancellationToken) {
-        let certificate = self.0.node.access.links.certificate().cloned().unwrap_or_default();
+        let certificate = self.0.node.access.inter_node.certificate().cloned().unwrap_or_default();
         let app = Router::new()
             .route(PERMIT, post(request_permit))
             .route(&format!("{PERMIT}/{{node}}"), delete(release_permit))
@@ -70,12 +70,15 @@ impl AdminService {
             )
             .route(
                 ACTIVITY,
-                get(async |State(admin): State<Self>| admin.read_broker(activity::activity).await),
+                get(async |State(admin): State<Self>| admin.read_broker(activity::activity_report).await),
             )
-            .route(LOAD, get(async |State(admin): State<Self>| admin.read_broker(activity::load).await))
+            .route(
+                LOAD,
+                get(async |State(admin): State<Self>| admin.read_broker(activity::load_report).await),
+            )
             .route(
                 PROGRESS,
-                get(async |State(admin): State<Self>| admin.read_broker(activity::progress).await),
+                get(async |State(admin): State<Self>| admin.read_broker(activity::offsets_report).await),
             )
             .route(TIERING, get(async |State(admin): State<Self>| admin.read_broker(tiering).await))
             .layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES))
@@ -99,7 +102,7 @@ impl AdminService {
     fn state(&self) -> NodeState {
         let node = &self.0.node;
         let image = node.controller.image();
-        let leader = node.controller.leader().borrow().clone();
+        let leader = node.controller.watch_leadership().borrow().clone();
         let roles = node.config.roles;
         let roles = [("broker", roles.broker), ("controller", roles.controller)];
         let broker = image.broker(node.node_id).map(|broker| BrokerState {
@@ -126,12 +129,12 @@ impl AdminService {
     fn is_ready(&self) -> bool {
         match self.0.node.config.roles.broker {
             true => self.0.broker.get().is_some_and(|broker| broker.is_ready()),
-            false => self.0.node.controller.leader().borrow().id.is_some(),
+            false => self.0.node.controller.watch_leadership().borrow().id.is_some(),
         }
     }
 
-    fn caught_up(&self) -> CaughtUp {
-        let mut report = CaughtUp { caught_up: self.is_ready(), ..CaughtUp::default() };
+    fn caught_up(&self) -> CatchUpStatus {
+        let mut report = CatchUpStatus { caught_up: self.is_ready(), ..CatchUpStatus::default() };
         if !self.0.node.config.roles.broker {
             report.coordinators_loaded = true;
             return report;
@@ -255,7 +258,7 @@ impl AdminService {
     fn error_response(&self, error: &ControllerError) -> Response {
         match error {
             ControllerError::Quorum(QuorumError::NotLeader) => {
-                let active_controller = self.0.node.controller.leader().borrow().id;
+                let active_controller = self.0.node.controller.watch_leadership().borrow().id;
                 json(StatusCode::MISDIRECTED_REQUEST, &NotActive { active_controller })
             }
             _ => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()).into_response(),
@@ -265,14 +268,14 @@ impl AdminService {
 
 /// Converts the controller's verdict to the response type. `now` is on the controller's clock, in
 /// milliseconds.
-fn permit(verdict: PermitDecision, now: i64) -> Permit {
+fn permit(verdict: PermitDecision, now: i64) -> ShutdownPermit {
     let remaining_ms = |until_ms: i64| u64::try_from(until_ms.saturating_sub(now)).unwrap_or(0);
     match verdict {
         PermitDecision::Granted { until_ms, impact } => {
-            Permit::Granted { for_ms: remaining_ms(until_ms), cost: self::cost(&impact) }
+            ShutdownPermit::Granted { for_ms: remaining_ms(until_ms), cost: self::to_stop_impact(&impact) }
         }
-        PermitDecision::NotNeeded => Permit::NotNeeded,
-        PermitDecision::Denied(blockers) => Permit::Refused {
+        PermitDecision::NotNeeded => ShutdownPermit::NotNeeded,
+        PermitDecision::Denied(blockers) => ShutdownPermit::Refused {
             count: blockers.len(),
             blockers: blockers
                 .into_iter()
@@ -283,10 +286,10 @@ fn permit(verdict: PermitDecision, now: i64) -> Permit {
     }
 }
 
-fn cost(cost: &permits::RestartImpact) -> StopImpact {
+fn to_stop_impact(cost: &permits::RestartImpact) -> StopImpact {
     let partitions = cost.partitions.iter().take(MAX_LIST_LEN);
     let partitions = partitions.map(|(topic, index)| format!("{topic}-{index}")).collect();
-    StopImpact { partitions, majority: cost.loses_majority }
+    StopImpact { partitions, loses_quorum: cost.loses_majority }
 }
 
 fn blocker(blocker: permits::RestartBlocker, remaining_ms: impl Fn(i64) -> u64) -> Blocker {

@@ -27,8 +27,8 @@ use crate::broker::Broker;
 use crate::broker::NodeContext;
 
 use metrics::{
-    AccessCollector, BackupCollector, BrokerCollector, ClientMetricsCollector, ControllerCollector,
-    GroupCollector, ShareGroupLag, TieringCollector,
+    BackupCollector, BrokerCollector, ClientMetricsCollector, ControllerCollector, GroupCollector,
+    SecurityCollector, ShareGroupLag, TieringCollector,
 };
 
 pub use handlers::AdminService;
@@ -56,7 +56,7 @@ impl Admin {
         }
         registry.register_collector(Box::new(GroupCollector(Arc::downgrade(broker))));
         registry.register_collector(Box::new(ClientMetricsCollector(Arc::downgrade(broker))));
-        registry.register_collector(Box::new(AccessCollector(Arc::clone(&broker.node))));
+        registry.register_collector(Box::new(SecurityCollector(Arc::clone(&broker.node))));
         if broker.config.roles.controller {
             registry.register_collector(Box::new(ControllerCollector(Arc::clone(&broker.node))));
         }
@@ -67,9 +67,9 @@ impl Admin {
 
     /// Sets up readiness and metrics for a controller-only node. It is ready when it knows the quorum leader.
     pub fn for_controller(node: &Arc<NodeContext>) -> Self {
-        let leader = node.controller.leader();
+        let leader = node.controller.watch_leadership();
         let mut registry = node.metrics.registry();
-        registry.register_collector(Box::new(AccessCollector(Arc::clone(node))));
+        registry.register_collector(Box::new(SecurityCollector(Arc::clone(node))));
         registry.register_collector(Box::new(ControllerCollector(Arc::clone(node))));
 
         Self {

@@ -47,7 +47,7 @@ async fn add(
         broker,
         &request.transactional_id,
         move |transactions, id, write_context| {
-            transactions.add(id, producer, &[partition], TransactionProtocol::One, write_context)
+            transactions.add_partitions(id, producer, &[partition], TransactionProtocol::One, write_context)
         },
     )
     .await

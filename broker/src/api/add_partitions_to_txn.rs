@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_coordinators::transaction::{Producer, TransactionProtocol};
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::add_partitions_to_txn_request::{
@@ -68,7 +68,7 @@ async fn handle_transaction(
     request: AddPartitionsToTxnTransaction,
 ) -> AddPartitionsToTxnResult {
     let partitions_of = |topic: &AddPartitionsToTxnTopic| {
-        let name = owned(&topic.name);
+        let name = copy_str(&topic.name);
         topic.partitions.iter().map(|index| (name.clone(), *index)).collect::<Vec<_>>()
     };
     let partitions: Arc<[_]> = request.topics.iter().flat_map(partitions_of).collect();
@@ -140,7 +140,7 @@ async fn add_or_verify(
                     .collect());
             }
 
-            transactions.add(id, producer, &partitions, version, write_context)?;
+            transactions.add_partitions(id, producer, &partitions, version, write_context)?;
             Ok(vec![ErrorCode::None; partitions.len()])
         },
     )

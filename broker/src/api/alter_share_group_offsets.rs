@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_coordinators::group::share::Share;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
@@ -39,7 +39,7 @@ async fn alter(broker: &Broker, context: &RequestContext, request: Request) -> R
         return Err(ErrorCode::InvalidGroupId);
     }
 
-    let group = owned(&request.group_id);
+    let group = copy_str(&request.group_id);
     let image = broker.image();
     let mut start_offsets = BTreeMap::new();
     let can_read =

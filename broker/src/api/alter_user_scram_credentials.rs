@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ottla_controller::{Controller, Decision, TopicError};
+use ottla_controller::{Controller, ControllerResult, TopicError};
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_security::sasl::{MAX_SCRAM_ITERATIONS, MIN_SCRAM_ITERATIONS, ScramCredential, scram_mechanism};
 use ottla_security::{Operation, Resource};
@@ -34,14 +34,14 @@ pub(crate) async fn handle_on_controller(
         let decision = alter(controller.image(), request);
         Ok(controller.write(decision)?)
     };
-    node.controller.decide(request, error_response, job).await
+    node.controller.submit_request(request, error_response, job).await
 }
 
 /// Builds the records for the valid changes. Each user may appear only once in the request.
 fn alter(
     image: &MetadataImage,
     request: &AlterUserScramCredentialsRequest,
-) -> Decision<AlterUserScramCredentialsResponse> {
+) -> ControllerResult<AlterUserScramCredentialsResponse> {
     let deletions = request
         .deletions
         .iter()
@@ -62,7 +62,7 @@ fn alter(
         result(user, error.as_ref())
     });
     let response = AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() };
-    Decision { records, response }
+    ControllerResult { records, response }
 }
 
 /// Validates the metadata version, the user name and the mechanism's code, and returns the mechanism.
@@ -161,7 +161,7 @@ mod tests {
         }
     }
 
-    fn codes(decision: &Decision<AlterUserScramCredentialsResponse>) -> Vec<(String, i16)> {
+    fn codes(decision: &ControllerResult<AlterUserScramCredentialsResponse>) -> Vec<(String, i16)> {
         let results = decision.response.results.iter();
         results.map(|result| (result.user.to_string(), result.error_code)).collect()
     }

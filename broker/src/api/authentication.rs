@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_common::clock;
 use ottla_security::oauth::TokenError;
 use ottla_security::sasl::{AuthenticationError, Bearer, Credentials, Identity, ScramCredential, scram_code};
-use ottla_security::{Authentication, Policy, SaslAction, SaslHandshakeResult};
+use ottla_security::{Authentication, ListenerPolicy, SaslAction, SaslHandshakeResult};
 use ottla_wire::messages::{
     ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
@@ -93,7 +93,7 @@ fn authenticate(
         error_message: Some(Str::from(message)),
         ..Default::default()
     };
-    let Some(mut login) = Login::of(node, peer) else {
+    let Some(mut login) = SaslExchangeStep::of(node, peer) else {
         let message = "SaslAuthenticate request received after successful authentication";
         return respond_now(call.encode(&failed(ErrorCode::IllegalSaslState, message))?);
     };
@@ -120,8 +120,8 @@ pub(super) fn handle_raw_token(
     frame: Frame,
 ) -> Result<HandlerFuture, FatalRequestError> {
     let api = ApiKey::SaslAuthenticate;
-    let timing = RequestTiming { api, version: 0, arrived: frame.arrived, bytes: frame.bytes.len() };
-    let mut login = Login::of(node, peer).ok_or(FatalRequestError::NotAuthenticated(api))?;
+    let timing = RequestTiming { api, version: 0, received_at: frame.received_at, bytes: frame.bytes.len() };
+    let mut login = SaslExchangeStep::of(node, peer).ok_or(FatalRequestError::NotAuthenticated(api))?;
 
     Ok(Box::pin(async move {
         let Frame { bytes, permit: _memory, .. } = frame;
@@ -135,14 +135,14 @@ pub(super) fn handle_raw_token(
 }
 
 /// Owns a connection's SASL state while one message is processed.
-struct Login {
+struct SaslExchangeStep {
     node: Arc<NodeContext>,
     listener: ListenerName,
-    policy: Arc<Policy>,
+    policy: Arc<ListenerPolicy>,
     authentication: Authentication,
 }
 
-impl Login {
+impl SaslExchangeStep {
     /// Returns `None` if no SASL exchange is in progress.
     fn of(node: &Arc<NodeContext>, peer: &mut ConnectionContext) -> Option<Self> {
         let policy = peer.policy.load_full()?;
@@ -221,7 +221,7 @@ impl Credentials for CredentialLookup<'_> {
 
     fn delegation_token(&self, mechanism: Mechanism, id: &str) -> Option<(ScramCredential, Identity)> {
         let image = self.node.controller.image();
-        self.node.access.tokens.as_ref()?.login(&image.security, mechanism, id, clock::now().0)
+        self.node.access.tokens.as_ref()?.scram_credential(&image.security, mechanism, id, clock::now().0)
     }
 }
 

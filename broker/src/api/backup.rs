@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use ottla_backup::BackupError;
 use ottla_backup::protocol::{
-    AbortTransactionsRequest, BackupCall as _, BackupRequest, CommitOffsetsRequest, DamagedTopicRestore,
-    DownloadedRequest, EpochsRequest, HoldRequest, MetadataChange, NameRequest, PointRequest, ProbeRequest,
-    ReleaseRequest, RetentionHoldChange, SampleScope, ShareOffsetsRequest, StatusRequest, TopicRestore,
-    failure,
+    AbortTransactionsRequest, BackupCall as _, BackupRequest, CommitOffsetsRequest,
+    CreateRestorePointRequest, DamagedTopicRestore, DownloadedReplicasRequest, EpochsRequest, MetadataChange,
+    PauseTransactionsRequest, ProbeRequest, ResumeTransactionsRequest, RetentionHoldChange, SampleScope,
+    SetBackupNameRequest, ShareOffsetsRequest, StatusRequest, TopicRestore, failure,
 };
 use ottla_backup::restore::GroupOffset;
 use ottla_backup::upload::UploadRequest;
@@ -57,17 +57,22 @@ async fn route(
     let backup = &broker.backup;
     Ok(match authorize_and_decode(broker, context, request)? {
         BackupRequest::Sample(scope) => SampleScope::respond(&Ok(backup.logs().sample(scope))),
-        BackupRequest::Hold(HoldRequest { nonce, duration_ms }) => {
-            HoldRequest::respond(&Ok(leader::hold(&broker.transactions, nonce, duration_ms).await))
+        BackupRequest::Hold(PauseTransactionsRequest { nonce, duration_ms }) => {
+            PauseTransactionsRequest::respond(&Ok(leader::pause_transactions(
+                &broker.transactions,
+                nonce,
+                duration_ms,
+            )
+            .await))
         }
-        BackupRequest::Release(ReleaseRequest { nonce }) => {
-            ReleaseRequest::respond(&Ok(leader::release(&broker.transactions, nonce).await))
-        }
+        BackupRequest::Release(ResumeTransactionsRequest { nonce }) => ResumeTransactionsRequest::respond(
+            &Ok(leader::resume_transactions(&broker.transactions, nonce).await),
+        ),
         BackupRequest::Epochs(partitions) => EpochsRequest::respond(&Ok(backup.logs().epochs(&partitions.0))),
         BackupRequest::Upload(request) => UploadRequest::respond(&backup.upload(request).await),
-        BackupRequest::Downloaded(DownloadedRequest { metadata_offset }) => {
+        BackupRequest::Downloaded(DownloadedReplicasRequest { metadata_offset }) => {
             wait_for_metadata(broker, metadata_offset).await?;
-            DownloadedRequest::respond(&backup.downloaded().await)
+            DownloadedReplicasRequest::respond(&backup.downloaded_partitions().await)
         }
         BackupRequest::CommitOffsets(CommitOffsetsRequest { metadata_offset, topic, offsets }) => {
             wait_for_metadata(broker, metadata_offset).await?;
@@ -81,12 +86,14 @@ async fn route(
         }
         BackupRequest::Status(_) => StatusRequest::respond(&Ok(backup.status())),
         BackupRequest::Probe(_) => ProbeRequest::respond(&Ok(backup.probe())),
-        BackupRequest::TakePoint(_) => PointRequest::respond(&backup.take_point().await),
+        BackupRequest::TakePoint(_) => {
+            CreateRestorePointRequest::respond(&backup.create_restore_point().await)
+        }
         BackupRequest::RestoreDamagedTopic(request) => {
             DamagedTopicRestore::respond(&backup.restore_topic(request.0, true).await)
         }
         BackupRequest::ChangeRetentionHold(change) => {
-            RetentionHoldChange::respond(&backup.change_holds(change).await)
+            RetentionHoldChange::respond(&backup.change_retention_holds(change).await)
         }
         BackupRequest::ResetShareOffsets(request) => {
             ShareOffsetsRequest::respond(&Ok(reset_share_offsets(broker, request.0).await))
@@ -95,7 +102,9 @@ async fn route(
             wait_for_metadata(broker, metadata_offset).await?;
             AbortTransactionsRequest::respond(&abort_topic_transactions(broker, &topic).await)
         }
-        BackupRequest::Name(NameRequest(name)) => NameRequest::respond(&backup.record_name(&name).await),
+        BackupRequest::Name(SetBackupNameRequest(name)) => {
+            SetBackupNameRequest::respond(&backup.record_name(&name).await)
+        }
     })
 }
 
@@ -115,7 +124,7 @@ fn authorize_and_decode(
         )));
     }
 
-    BackupRequest::carried_by(request)
+    BackupRequest::from_kafka(request)
 }
 
 async fn wait_for_metadata(broker: &Broker, offset: i64) -> Result<(), BackupError> {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_security::{AuthMethod, Principal};
 use ottla_wire::messages::RequestHeader;
 use ottla_wire::{ApiKey, Decoder, Message, Request, Str};
@@ -51,13 +51,13 @@ impl Call {
             connection_state: Arc::default(),
         };
 
-        let timing = RequestTiming { api, version, arrived: self.timing.arrived, bytes };
+        let timing = RequestTiming { api, version, received_at: self.timing.received_at, bytes };
         Self { api, context, timing, permit: None, charges_send_time: false }
     }
 
     /// When the last byte of the request was read.
-    pub(crate) fn arrived(&self) -> Instant {
-        self.timing.arrived
+    pub(crate) fn received_at(&self) -> Instant {
+        self.timing.received_at
     }
 
     pub(crate) fn decode<R: Request>(&self, mut body: Decoder) -> Result<R, FatalRequestError> {
@@ -74,8 +74,8 @@ impl Call {
     }
 
     /// Frees the request's memory.
-    pub(crate) fn release(&mut self) {
-        self.context.client_id = self.context.client_id.as_ref().map(owned);
+    pub(crate) fn release_memory(&mut self) {
+        self.context.client_id = self.context.client_id.as_ref().map(copy_str);
         self.permit = None;
     }
 

@@ -58,7 +58,7 @@ fn describe_group(
     image: &MetadataImage,
 ) -> DescribedGroup {
     let member = |(id, member): (&Str, &Arc<ConsumerMember>)| {
-        let current = group.current(id);
+        let current = group.current_assignment(id);
         DescribedMember {
             member_id: id.clone(),
             instance_id: member.instance_id.clone(),
@@ -69,7 +69,7 @@ fn describe_group(
             subscribed_topic_names: member.topics.iter().cloned().collect(),
             subscribed_topic_regex: Some(member.regex.clone()),
             assignment: assignment(&current.owned().copied().collect(), image),
-            target_assignment: assignment(&group.target(id), image),
+            target_assignment: assignment(&group.target_assignment(id), image),
             member_type: if member.classic.is_some() { CLASSIC } else { CONSUMER },
             ..Default::default()
         }

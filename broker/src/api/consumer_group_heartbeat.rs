@@ -8,7 +8,7 @@ use ottla_coordinators::group::modern::{
     GroupError, HeartbeatResult, JOIN_EPOCH, LEAVE_EPOCH, Partitions, STATIC_LEAVE_EPOCH, TopicPartition,
     by_topic,
 };
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use ottla_wire::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
@@ -62,12 +62,12 @@ async fn process_heartbeat(
     let mut heartbeat = heartbeat(context, request)?;
     heartbeat.regex_error = regex_error(heartbeat.regex.clone()).await?;
     heartbeat.may_describe = Some(describe_authorizer(broker, context));
-    let id = owned(&request.group_id);
+    let id = copy_str(&request.group_id);
 
     let result = broker.groups.execute(&request.group_id, move |shard, write_context| {
         Ok(shard.consumer_heartbeat(&id, heartbeat, write_context))
     });
-    Ok(broker.groups.until_handover(&request.group_id, result).await??)
+    Ok(broker.groups.wait_for_response(&request.group_id, result).await??)
 }
 
 fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), GroupApiError> {
@@ -127,7 +127,7 @@ fn heartbeat(
     let member_id = if request.member_id.is_empty() && request.member_epoch == JOIN_EPOCH {
         random_uuid().map_err(|_| ErrorCode::UnknownServerError)?.to_string().into()
     } else {
-        owned(&request.member_id)
+        copy_str(&request.member_id)
     };
     let owned_partitions = request.topic_partitions.as_ref().map(|topics| {
         topics
@@ -139,14 +139,14 @@ fn heartbeat(
     Ok(ConsumerHeartbeat {
         member_id,
         epoch: request.member_epoch,
-        instance_id: request.instance_id.as_ref().map(owned),
-        rack_id: request.rack_id.as_ref().map(owned),
-        client_id: context.client_id.as_ref().map(owned).unwrap_or_default(),
+        instance_id: request.instance_id.as_ref().map(copy_str),
+        rack_id: request.rack_id.as_ref().map(copy_str),
+        client_id: context.client_id.as_ref().map(copy_str).unwrap_or_default(),
         client_host: context.client_host.clone(),
         rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|ms| *ms != UNCHANGED),
-        topics: request.subscribed_topic_names.as_ref().map(|names| names.iter().map(owned).collect()),
-        regex: request.subscribed_topic_regex.as_ref().map(owned),
-        assignor: request.server_assignor.as_ref().map(owned),
+        topics: request.subscribed_topic_names.as_ref().map(|names| names.iter().map(copy_str).collect()),
+        regex: request.subscribed_topic_regex.as_ref().map(copy_str),
+        assignor: request.server_assignor.as_ref().map(copy_str),
         owned: owned_partitions,
         ..ConsumerHeartbeat::default()
     })

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use ottla_common::random_uuid;
-use ottla_controller::{Controller, Decision, MAX_CHANGES, TopicError};
+use ottla_controller::{Controller, ControllerResult, MAX_CHANGES, TopicError};
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_security::{CLUSTER, Hosts, Operation, Principal, Resource, ResourceType};
 use ottla_wire::messages::create_acls_request::AclCreation;
@@ -35,7 +35,7 @@ pub(crate) async fn handle_on_controller(
         let decision = create(controller.image(), request, &mut new_id);
         Ok(controller.write(decision)?)
     };
-    node.controller.decide(request, error_response, job).await
+    node.controller.submit_request(request, error_response, job).await
 }
 
 /// Builds the records for the valid ACLs. An ACL that already exists succeeds without a new record.
@@ -43,7 +43,7 @@ fn create(
     image: &MetadataImage,
     request: &CreateAclsRequest,
     new_id: &mut impl FnMut() -> Result<Uuid, TopicError>,
-) -> Decision<CreateAclsResponse> {
+) -> ControllerResult<CreateAclsResponse> {
     let supports_cidr = image.metadata_version().is_some_and(|level| level.has_host_ranges());
     let mut existing: HashSet<_> = image.security.acls.values().map(key).collect();
     let mut records = Vec::new();
@@ -60,13 +60,13 @@ fn create(
 
     if records.len() > MAX_CHANGES {
         let message = format!("Cannot create more than {MAX_CHANGES} ACLs in one request.");
-        return Decision::without_records(error_response(
+        return ControllerResult::without_records(error_response(
             request,
             &TopicError::new(ErrorCode::PolicyViolation, message),
         ));
     }
 
-    Decision { records, response: CreateAclsResponse { results, ..Default::default() } }
+    ControllerResult { records, response: CreateAclsResponse { results, ..Default::default() } }
 }
 
 /// The fields that identify an ACL, for deduplication.

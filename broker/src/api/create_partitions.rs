@@ -28,7 +28,7 @@ pub(crate) async fn handle_on_controller(
         allowed
     });
 
-    let quota = context.mutations(&node.quotas, STRICT_QUOTA_VERSION);
+    let quota = context.mutation_quota(&node.quotas, STRICT_QUOTA_VERSION);
     let mut response = node.controller.create_partitions(request, quota.clone()).await;
     response.throttle_time_ms = context.mute.pause(quota.throttle_time(Instant::now()));
     response.results.extend(forbidden);

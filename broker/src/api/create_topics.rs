@@ -21,7 +21,7 @@ pub(crate) async fn handle_on_controller(
     mut request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let forbidden = remove_unauthorized(node, context, &mut request);
-    let quota = context.mutations(&node.quotas, STRICT_QUOTA_VERSION);
+    let quota = context.mutation_quota(&node.quotas, STRICT_QUOTA_VERSION);
     let mut response = node.controller.create_topics(request, quota.clone()).await;
     response.throttle_time_ms = context.mute.pause(quota.throttle_time(Instant::now()));
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_common::clock;
 use ottla_common::random_uuid;
-use ottla_controller::{Controller, Decision, MAX_CHANGES, TopicError};
+use ottla_controller::{Controller, ControllerResult, MAX_CHANGES, TopicError};
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_security::{AuthMethod, Operation, Principal, Resource, Tokens};
 use ottla_wire::messages::{
@@ -109,7 +109,7 @@ async fn create_token(
         ..Default::default()
     };
 
-    write(node, |_| Ok(Decision { records: vec![token.into()], response })).await
+    write(node, |_| Ok(ControllerResult { records: vec![token.into()], response })).await
 }
 
 /// Extends a token's lifetime. Only its owner and its renewers may do so.
@@ -159,13 +159,13 @@ async fn expire_after(
             return Err(ErrorCode::DelegationTokenOwnerMismatch);
         }
         if period_ms < 0 {
-            return Ok(Decision { records: vec![removal(token)], response: now });
+            return Ok(ControllerResult { records: vec![removal(token)], response: now });
         }
 
         Tokens::time_left(token, now).ok_or(ErrorCode::DelegationTokenExpired)?;
         let expiry = token.max_timestamp.min(now.saturating_add(period_ms));
         let changed = DelegationTokenRecord { expiration_timestamp: expiry, ..token.clone() };
-        Ok(Decision { records: vec![changed.into()], response: expiry })
+        Ok(ControllerResult { records: vec![changed.into()], response: expiry })
     };
     write(node, decide).await
 }
@@ -186,7 +186,7 @@ pub(super) async fn remove_expired(node: Arc<NodeContext>) {
         let decide = move |image: &MetadataImage| {
             let expired =
                 image.security.tokens.values().filter(|token| Tokens::time_left(token, now).is_none());
-            Ok(Decision { records: expired.take(MAX_CHANGES).map(removal).collect(), response: () })
+            Ok(ControllerResult { records: expired.take(MAX_CHANGES).map(removal).collect(), response: () })
         };
         if node.controller.is_active()
             && let Err(error) = write(&node, decide).await
@@ -200,7 +200,7 @@ pub(super) async fn remove_expired(node: Arc<NodeContext>) {
 /// Runs `decide` on the active controller, and writes the resulting records.
 async fn write<T: Send + 'static>(
     node: &NodeContext,
-    decide: impl FnOnce(&MetadataImage) -> Result<Decision<T>, ErrorCode> + Send + 'static,
+    decide: impl FnOnce(&MetadataImage) -> Result<ControllerResult<T>, ErrorCode> + Send + 'static,
 ) -> Result<T, ErrorCode> {
     let job = |controller: &mut Controller, (): &()| {
         if !controller.image().metadata_version().is_some_and(|level| level.has_delegation_tokens()) {
@@ -211,7 +211,7 @@ async fn write<T: Send + 'static>(
             Err(code) => Ok(Err(code)),
         }
     };
-    node.controller.decide((), |(), error| Err(error.code), job).await
+    node.controller.submit_request((), |(), error| Err(error.code), job).await
 }
 
 fn removal(token: &DelegationTokenRecord) -> MetadataRecord {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_controller::{Controller, Decision, MAX_CHANGES, TopicError};
+use ottla_controller::{Controller, ControllerResult, MAX_CHANGES, TopicError};
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_security::{AclFilter, Operation, Resource};
 use ottla_wire::messages::delete_acls_request::DeleteAclsFilter;
@@ -31,24 +31,24 @@ pub(crate) async fn handle_on_controller(
         let decision = delete(controller.image(), request);
         Ok(controller.write(decision)?)
     };
-    node.controller.decide(request, error_response, job).await
+    node.controller.submit_request(request, error_response, job).await
 }
 
-fn delete(image: &MetadataImage, request: &DeleteAclsRequest) -> Decision<DeleteAclsResponse> {
+fn delete(image: &MetadataImage, request: &DeleteAclsRequest) -> ControllerResult<DeleteAclsResponse> {
     let mut matched_ids = BTreeSet::new();
     let results =
         request.filters.iter().map(|filter| apply_filter(image, filter, &mut matched_ids)).collect();
     if matched_ids.len() > MAX_CHANGES {
         // Reject the whole request, because a partial deletion could go unnoticed.
         let message = format!("Cannot remove more than {MAX_CHANGES} acls in a single delete operation.");
-        return Decision::without_records(error_response(
+        return ControllerResult::without_records(error_response(
             request,
             &TopicError::new(ErrorCode::InvalidRequest, message),
         ));
     }
 
     let removal = |id| RemoveAccessControlEntryRecord { id, ..Default::default() };
-    Decision {
+    ControllerResult {
         records: matched_ids.into_iter().map(removal).map(MetadataRecord::from).collect(),
         response: DeleteAclsResponse { filter_results: results, ..Default::default() },
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::delete_groups_request::DeleteGroupsRequest;
 use ottla_wire::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
@@ -34,8 +34,8 @@ async fn delete(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -> 
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
 
-    let id = owned(group);
-    let share_group_id = owned(group);
+    let id = copy_str(group);
+    let share_group_id = copy_str(group);
     let states = broker.groups.execute(group, move |shard, write_context| {
         match shard.delete_share_offsets(&id, None, write_context) {
             Ok(states) if !states.is_empty() => Ok(Some(states)),
@@ -45,7 +45,7 @@ async fn delete(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -> 
     let Some(states) = states.await? else { return Ok(()) };
 
     broker
-        .sharing
+        .share_partitions
         .persister
         .delete(&share_group_id, &states)
         .await

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_coordinators::group::share::Share;
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as Row;
@@ -43,7 +43,7 @@ async fn delete(broker: &Broker, context: &RequestContext, request: Request) -> 
     let topics: Vec<_> =
         request.topics.into_iter().map(|topic| (find(&topic.topic_name), topic.topic_name)).collect();
     let ids = topics.iter().filter_map(|(topic_id, _)| topic_id.ok()).collect();
-    let outcomes = delete_states(broker, owned(&request.group_id), ids).await?;
+    let outcomes = delete_states(broker, copy_str(&request.group_id), ids).await?;
 
     let row = |(lookup, topic_name): (Result<Uuid, ErrorCode>, Str)| {
         let outcome =
@@ -75,7 +75,7 @@ async fn delete_states(
         })
         .await?;
 
-    for ((topic, _), outcome) in broker.sharing.persister.delete(&group, &states).await {
+    for ((topic, _), outcome) in broker.share_partitions.persister.delete(&group, &states).await {
         let code = outcomes.entry(topic).or_insert(ErrorCode::None);
         *code = outcome.err().unwrap_or(*code);
     }

@@ -29,7 +29,7 @@ pub(super) async fn handle(
         // Leave half of the request's timeout for the deletion. Some clients set no timeout.
         let half = u64::try_from(request.timeout_ms / 2).ok().filter(|ms| *ms > 0);
         let limit = half.map_or(LAST_POINT_TIMEOUT, |ms| Duration::from_millis(ms).min(LAST_POINT_TIMEOUT));
-        broker.backup.take_last_point("a topic deletion", limit).await;
+        broker.backup.create_final_restore_point("a topic deletion", limit).await;
     }
 
     forward::handle(broker, context, request).await
@@ -48,7 +48,7 @@ fn needs_final_restore_point(
     let by_id = request.topics.iter().filter_map(|topic| image.topics.by_id(&topic.topic_id));
 
     by_name.chain(by_id).any(|topic| {
-        broker.backup.wants_point_before_deleting(&topic.name)
+        broker.backup.needs_final_restore_point(&topic.name)
             && (broker.would_allow(context, Operation::Delete, Resource::Cluster)
                 || broker.would_allow(context, Operation::Delete, Resource::Topic(&topic.name)))
     })
@@ -61,7 +61,7 @@ pub(crate) async fn handle_on_controller(
     mut request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
     let forbidden = remove_unauthorized(node, context, &mut request);
-    let quota = context.mutations(&node.quotas, STRICT_QUOTA_VERSION);
+    let quota = context.mutation_quota(&node.quotas, STRICT_QUOTA_VERSION);
     let mut response = node.controller.delete_topics(request, quota.clone()).await;
     response.throttle_time_ms = context.mute.pause(quota.throttle_time(Instant::now()));
     response.responses.extend(forbidden);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_coordinators::group::shard::{self, DescribedMember};
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::describe_groups_request::DescribeGroupsRequest;
@@ -42,7 +42,7 @@ async fn describe(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -
         return group_error(group, ErrorCode::GroupAuthorizationFailed);
     }
 
-    let id = owned(group);
+    let id = copy_str(group);
     let described = broker.groups.submit(group, move |shard, write_context, reply| {
         let reason = || {
             if shard.has_group(&id) { "is not a classic group" } else { "not found" }

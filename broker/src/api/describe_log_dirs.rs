@@ -69,7 +69,7 @@ fn describe(
     requested: &RequestedPartitions,
 ) -> DescribeLogDirsResult {
     let log_dir = Str::from(directory.absolute_path().to_string_lossy().into_owned());
-    let space = if directory.is_offline() { None } else { space(directory.path()) };
+    let space = if directory.is_offline() { None } else { read_disk_space(directory.path()) };
     let Some((total_bytes, usable_bytes)) = space else {
         return DescribeLogDirsResult {
             error_code: ErrorCode::KafkaStorageError.code(),
@@ -125,7 +125,7 @@ fn future_row(future: &FutureReplica) -> DescribeLogDirsPartition {
 }
 
 /// The size of the file system, and how much of it can still be written, in bytes.
-pub(crate) fn space(path: &Path) -> Option<(i64, i64)> {
+pub(crate) fn read_disk_space(path: &Path) -> Option<(i64, i64)> {
     let stat = rustix::fs::statvfs(path)
         .inspect_err(|error| {
             warn!(directory = %path.display(), %error, "failed to query free disk space; \

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use ottla_coordinators::group::modern::{Partitions, by_topic};
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_coordinators::group::share::Share;
 use ottla_coordinators::share_state::UNSET_START_OFFSET;
 use ottla_security::{Operation, Resource};
@@ -49,7 +49,7 @@ async fn describe(
 ) -> Result<Vec<Topic>, ErrorCode> {
     check_group_access::<Share>(broker, context, Operation::Describe, &request.group_id)?;
 
-    let group = owned(&request.group_id);
+    let group = copy_str(&request.group_id);
     let image = broker.image();
     let can_describe = |name: &Str| broker.allows(context, Operation::Describe, Resource::Topic(name));
     let requested: Vec<(Str, Vec<i32>)> = match request.topics {
@@ -81,7 +81,7 @@ async fn describe(
         })
         .collect();
 
-    let summaries = broker.sharing.persister.summaries(&group, &existing).await;
+    let summaries = broker.share_partitions.persister.summaries(&group, &existing).await;
     let rows = summaries.into_iter().filter_map(|(key, summary)| {
         let name = image.topics.by_id(&key.0)?.name.clone();
         Some(async move { (key, row(broker, context, &name, key.1, summary).await) })
@@ -127,7 +127,7 @@ async fn row(
         return row;
     }
 
-    match broker.sharing.end_offset(topic, partition_index).await {
+    match broker.share_partitions.end_offset(topic, partition_index).await {
         Ok(end) => {
             Row { lag: end.saturating_sub(start_offset).saturating_sub(completed_count.into()).max(0), ..row }
         }

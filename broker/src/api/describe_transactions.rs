@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::describe_transactions_response::{TopicData, TransactionState};
 use ottla_wire::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
@@ -42,7 +42,7 @@ async fn describe(
         return Err(ErrorCode::InvalidRequest);
     }
 
-    let owned_id = owned(id);
+    let owned_id = copy_str(id);
     let transaction = broker.transactions.submit(id, move |transactions, write_context, reply| {
         reply.send(
             transactions

@@ -35,7 +35,7 @@ pub async fn handle(
             broker,
             &request.transactional_id,
             move |shard, id, new_id, write_context| {
-                shard.end(id, producer, completion, new_id, write_context)
+                shard.end_txn(id, producer, completion, new_id, write_context)
             },
         )
         .await

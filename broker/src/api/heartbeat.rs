@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_coordinators::group::classic::MemberRef;
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::heartbeat_request::HeartbeatRequest;
@@ -31,7 +31,7 @@ async fn process_heartbeat(
     context: &RequestContext,
     request: &HeartbeatRequest,
 ) -> Result<(), ErrorCode> {
-    let group = owned(&request.group_id);
+    let group = copy_str(&request.group_id);
     if !broker.allows(context, Operation::Read, Resource::Group(&group)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
@@ -39,15 +39,15 @@ async fn process_heartbeat(
         return Err(ErrorCode::InvalidGroupId);
     }
 
-    let member_id = owned(&request.member_id);
+    let member_id = copy_str(&request.member_id);
     let generation_id = request.generation_id;
-    let group_instance_id = request.group_instance_id.as_ref().map(owned);
+    let group_instance_id = request.group_instance_id.as_ref().map(copy_str);
     let result = broker.groups.submit(&request.group_id, move |shard, write_context, reply| {
         let member = MemberRef { member_id: &member_id, instance_id: group_instance_id.as_ref() };
         reply.send(shard.heartbeat(&group, member, generation_id, write_context));
     });
 
-    match broker.groups.unless_blocked(&request.group_id, result).await {
+    match broker.groups.wait_for_heartbeat_response(&request.group_id, result).await {
         // All session timers restart once the group is loaded, so this heartbeat is not needed.
         Err(ErrorCode::CoordinatorLoadInProgress) => Ok(()),
         result => result,

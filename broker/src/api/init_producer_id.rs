@@ -54,7 +54,7 @@ async fn init(
     }
 
     transactions::run_with_producer_id(broker, id, move |transactions, id, new_id, write_context| {
-        transactions.init(id, timeout_ms, current, new_id, write_context)
+        transactions.init_producer_id(id, timeout_ms, current, new_id, write_context)
     })
     .await
 }

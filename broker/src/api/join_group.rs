@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_common::random_uuid;
 use ottla_coordinators::group::classic::{JoinRequest, JoinResponse, JoinedMember, Protocol};
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use ottla_wire::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
@@ -28,7 +28,7 @@ pub async fn handle(
     request: JoinGroupRequest,
 ) -> JoinGroupResponse {
     let member_id = request.member_id.clone();
-    let group = owned(&request.group_id);
+    let group = copy_str(&request.group_id);
     if !broker.allows(context, Operation::Read, Resource::Group(&group)) {
         return error_response(context, Str::default(), ErrorCode::GroupAuthorizationFailed);
     }
@@ -54,17 +54,17 @@ pub async fn handle(
 }
 
 fn join(context: &RequestContext, request: &JoinGroupRequest, suffix: Uuid) -> JoinRequest {
-    let client_id = context.client_id.as_ref().map(owned).unwrap_or_default();
-    let instance_id = request.group_instance_id.as_ref().map(owned);
+    let client_id = context.client_id.as_ref().map(copy_str).unwrap_or_default();
+    let instance_id = request.group_instance_id.as_ref().map(copy_str);
     let prefix = instance_id.as_ref().unwrap_or(&client_id);
     let has_rebalance_timeout = context.api_version > 0;
 
     JoinRequest {
-        member_id: owned(&request.member_id),
+        member_id: copy_str(&request.member_id),
         fresh_member_id: format!("{prefix}-{}", hyphenated(suffix)).into(),
         instance_id,
-        client_host: owned(&context.client_host),
-        protocol_type: owned(&request.protocol_type),
+        client_host: copy_str(&context.client_host),
+        protocol_type: copy_str(&request.protocol_type),
         protocols: protocols(&request.protocols),
         session_timeout_ms: request.session_timeout_ms,
         rebalance_timeout_ms: if has_rebalance_timeout {
@@ -74,7 +74,7 @@ fn join(context: &RequestContext, request: &JoinGroupRequest, suffix: Uuid) -> J
         },
         requires_known_member_id: context.api_version >= KNOWN_MEMBER_ID,
         supports_skip_assignment: context.api_version >= SKIP_ASSIGNMENT,
-        reason: request.reason.as_ref().map(owned),
+        reason: request.reason.as_ref().map(copy_str),
         client_id,
     }
 }
@@ -98,7 +98,7 @@ fn protocols(offered: &[JoinGroupRequestProtocol]) -> Vec<Protocol> {
     for protocol in offered {
         if !protocols.iter().any(|known| known.name == protocol.name) {
             let metadata = Bytes::copy_from_slice(&protocol.metadata);
-            protocols.push(Protocol { name: owned(&protocol.name), metadata });
+            protocols.push(Protocol { name: copy_str(&protocol.name), metadata });
         }
     }
     protocols

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_coordinators::group::classic::LeavingMember;
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
@@ -43,7 +43,7 @@ async fn leave(
     request: &LeaveGroupRequest,
     members: &[MemberIdentity],
 ) -> Result<Vec<ErrorCode>, ErrorCode> {
-    let group = owned(&request.group_id);
+    let group = copy_str(&request.group_id);
     if !broker.allows(context, Operation::Read, Resource::Group(&group)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
@@ -52,8 +52,8 @@ async fn leave(
     }
 
     let leaving = members.iter().map(|member| LeavingMember {
-        member_id: owned(&member.member_id),
-        instance_id: member.group_instance_id.as_ref().map(owned),
+        member_id: copy_str(&member.member_id),
+        instance_id: member.group_instance_id.as_ref().map(copy_str),
     });
     let leaving: Vec<_> = leaving.collect();
     let groups = &broker.groups;

@@ -57,7 +57,7 @@ pub async fn handle(
         Err(error) => return error_response(&request, error),
     };
 
-    broker.departed.until_probed().await;
+    broker.recently_fenced.wait_for_probes().await;
     let mut image = broker.image();
     let mut creation_errors = Vec::new();
     if let RequestedTopics::Names(names) = &requested {
@@ -131,7 +131,8 @@ impl MetadataView<'_> {
     fn brokers(&self) -> Vec<MetadataResponseBroker> {
         let now = Instant::now();
         let all = self.image.cluster.brokers.values();
-        let listed = all.filter(|broker| !broker.fenced || self.broker.departed.is_listed(broker.id, now));
+        let listed =
+            all.filter(|broker| !broker.fenced || self.broker.recently_fenced.is_listed(broker.id, now));
         let row = |broker: &Arc<ottla_quorum::image::BrokerImage>| {
             let endpoint = broker.endpoint(self.context.listener.as_str())?;
             Some(MetadataResponseBroker {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use futures::future::join_all;
 use ottla_coordinators::group::consumer::Consumer;
 use ottla_coordinators::group::modern::{Group, GroupError};
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_coordinators::group::shard::ShardGroupKind;
 use ottla_coordinators::group::share::Share;
 use ottla_coordinators::group::streams::Streams;
@@ -143,7 +143,7 @@ async fn find<K: GatedGroupType>(
         return Err(ErrorCode::InvalidGroupId.into());
     }
 
-    let id = owned(group);
+    let id = copy_str(group);
     Ok(broker
         .groups
         .submit(group, move |shard, write_context, reply| {

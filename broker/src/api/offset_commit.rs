@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_coordinators::group::shard::{CommitOffsets, CommitPartition};
 use ottla_quorum::image::MetadataImage;
 use ottla_security::{Operation, Resource};
@@ -55,7 +55,7 @@ async fn write_offsets(
     }
 
     let committed = broker.groups.execute(&group, |shard, write_context| shard.commit(commit, write_context));
-    let result = broker.groups.until_handover(&group, committed).await;
+    let result = broker.groups.wait_for_response(&group, committed).await;
     if is_from_member && result == Err(ErrorCode::UnknownMemberId) && broker.image().configs.is_restored() {
         context.connection_state.record_lost_membership(&group);
     }
@@ -113,7 +113,7 @@ fn validate_partitions(
                         partition: partition.partition_index,
                         offset: partition.committed_offset,
                         leader_epoch: partition.committed_leader_epoch,
-                        metadata: partition.committed_metadata.as_ref().map(owned).unwrap_or_default(),
+                        metadata: partition.committed_metadata.as_ref().map(copy_str).unwrap_or_default(),
                     });
                     None
                 }
@@ -154,9 +154,9 @@ fn commit(
     partitions: Vec<CommitPartition>,
 ) -> CommitOffsets {
     CommitOffsets {
-        group: owned(&request.group_id),
-        member_id: owned(&request.member_id),
-        instance_id: request.group_instance_id.as_ref().map(owned),
+        group: copy_str(&request.group_id),
+        member_id: copy_str(&request.member_id),
+        instance_id: request.group_instance_id.as_ref().map(copy_str),
         generation: request.generation_id_or_member_epoch,
         retention_ms: (request.retention_time_ms != -1).then_some(request.retention_time_ms),
         supports_member_epochs: context.api_version >= GROUP_ID_NOT_FOUND,

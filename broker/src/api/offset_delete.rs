@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ottla_coordinators::group::offsets::TopicIndex;
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::offsets::NamedPartition;
+use ottla_coordinators::group::record::copy_str;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::offset_delete_request::{OffsetDeleteRequest, OffsetDeleteRequestTopic};
@@ -31,7 +31,7 @@ async fn delete(
     context: &RequestContext,
     request: &OffsetDeleteRequest,
 ) -> Result<Vec<OffsetDeleteResponseTopic>, ErrorCode> {
-    let group = owned(&request.group_id);
+    let group = copy_str(&request.group_id);
     if !broker.allows(context, Operation::Delete, Resource::Group(&group)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
@@ -61,13 +61,13 @@ fn validate_partitions(
     broker: &Broker,
     context: &RequestContext,
     request: &OffsetDeleteRequest,
-) -> (Vec<OffsetDeleteResponseTopic>, Vec<TopicIndex>) {
+) -> (Vec<OffsetDeleteResponseTopic>, Vec<NamedPartition>) {
     let image = broker.image();
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut accepted = Vec::new();
     for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
         let allowed = broker.allows(context, Operation::Read, Resource::Topic(&topic.name));
-        let name = owned(&topic.name);
+        let name = copy_str(&topic.name);
         let validate = |index: i32| {
             if !allowed {
                 ErrorCode::TopicAuthorizationFailed

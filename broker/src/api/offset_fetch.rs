@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_coordinators::group::shard::{FetchOffsets, FetchOffsetsTopic, FetchedOffset, FetchedTopic};
 use ottla_quorum::image::MetadataImage;
 use ottla_security::{Operation, Resource};
@@ -123,8 +123,8 @@ async fn fetch_from_coordinator(
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
 
-    let group = owned(&request.group_id);
-    let member_id = request.member_id.as_ref().map(owned);
+    let group = copy_str(&request.group_id);
+    let member_id = request.member_id.as_ref().map(copy_str);
     let member_epoch = request.member_epoch;
     let fetch = FetchOffsets { group: group.clone(), member_id, member_epoch, topics, require_stable };
 
@@ -132,7 +132,7 @@ async fn fetch_from_coordinator(
     let fetched = broker
         .groups
         .submit(&group, move |shard, write_context, reply| shard.fetch(&fetch, reply, write_context));
-    let fetched = broker.groups.until_handover(&group, fetched).await?;
+    let fetched = broker.groups.wait_for_response(&group, fetched).await?;
     if let Some(log) = log {
         // A stale offset from a deposed coordinator would make the application reprocess committed records.
         broker.leadership_check.confirm(log).await?;

@@ -46,7 +46,7 @@ impl Call {
         let key = header.request_api_key;
         let version = header.request_api_version;
         let api = ApiKey::try_from(key).map_err(|_| FatalRequestError::UnknownApi(key))?;
-        let timing = RequestTiming { api, version, arrived: frame.arrived, bytes: length };
+        let timing = RequestTiming { api, version, received_at: frame.received_at, bytes: length };
 
         if !supported_apis.contains(&api) {
             return Err(FatalRequestError::UnknownApi(key));
@@ -64,7 +64,7 @@ impl Call {
         let interrupts_sasl = api == ApiKey::ApiVersions
             && peer.authentication.as_ref().is_some_and(Authentication::is_in_progress);
         if !interrupts_sasl {
-            peer.admit(api, client_id, &node.access.violations, frame.arrived)?;
+            peer.enforce_policy(api, client_id, &node.access.violations, frame.received_at)?;
         }
 
         let context = RequestContext {

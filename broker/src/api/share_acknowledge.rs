@@ -40,12 +40,12 @@ async fn serve(
         return Err(ErrorCode::InvalidShareSessionEpoch);
     }
 
-    let session = broker.sharing.sessions.resume(group, member, epoch)?;
-    let settings = broker.sharing.delivery_settings(group);
+    let session = broker.share_partitions.sessions.resume(group, member, epoch)?;
+    let settings = broker.share_partitions.delivery_settings(group);
     let ack_results =
         acknowledge(TopicResolver::new(broker, context), &session, acks, (&settings, request.is_renew_ack));
     if epoch == CLOSING_EPOCH {
-        broker.sharing.close(&session);
+        broker.share_partitions.close(&session);
     }
 
     let acquisition_lock_timeout_ms = if context.api_version >= RENEWALS_FROM { settings.lock_ms } else { 0 };

@@ -59,7 +59,7 @@ fn member(id: &Str, member: &share::ShareMember, group: &ShareGroup, image: &Met
         let topic_name = image.topics.by_id(&topic_id)?.name.clone();
         Some(TopicPartitions { topic_id, topic_name, partitions, ..Default::default() })
     };
-    let current = group.current(id);
+    let current = group.current_assignment(id);
     let topic_partitions = by_topic(current.owned()).into_iter().filter_map(with_topic_name).collect();
 
     Member {

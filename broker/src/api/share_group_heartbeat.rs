@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_coordinators::group::modern::{
     HeartbeatResult, JOIN_EPOCH, LEAVE_EPOCH, Partitions, TopicPartition, by_topic,
 };
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_coordinators::group::share::{Share, ShareHeartbeat, ShareInitialization};
 use ottla_security::Operation;
 use ottla_wire::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
@@ -46,7 +46,7 @@ pub(super) async fn initialize_state(
     group: &Str,
     request: ShareInitialization,
 ) -> BTreeMap<TopicPartition, Result<(), ErrorCode>> {
-    let outcomes = broker.sharing.persister.initialize(group, &request).await;
+    let outcomes = broker.share_partitions.persister.initialize(group, &request).await;
     let id = group.clone();
     let failure = outcomes.values().find_map(|outcome| outcome.err());
     if let Some(error) = failure {
@@ -90,22 +90,22 @@ async fn process_heartbeat(
     ])?;
 
     let heartbeat = ShareHeartbeat {
-        member_id: owned(&request.member_id),
+        member_id: copy_str(&request.member_id),
         epoch: request.member_epoch,
-        rack_id: request.rack_id.as_ref().map(owned),
-        client_id: context.client_id.as_ref().map(owned).unwrap_or_default(),
+        rack_id: request.rack_id.as_ref().map(copy_str),
+        client_id: context.client_id.as_ref().map(copy_str).unwrap_or_default(),
         client_host: context.client_host.clone(),
-        topics: request.subscribed_topic_names.as_ref().map(|names| names.iter().map(owned).collect()),
+        topics: request.subscribed_topic_names.as_ref().map(|names| names.iter().map(copy_str).collect()),
     };
-    let id = owned(&request.group_id);
+    let id = copy_str(&request.group_id);
     let pending = broker.groups.execute(&request.group_id, move |shard, write_context| {
         Ok(shard.share_heartbeat(&id, heartbeat, write_context))
     });
-    let (result, initialization) = broker.groups.until_handover(&request.group_id, pending).await??;
+    let (result, initialization) = broker.groups.wait_for_response(&request.group_id, pending).await??;
 
     if let Some(init_request) = initialization {
         let broker = Arc::clone(broker);
-        let group = owned(&request.group_id);
+        let group = copy_str(&request.group_id);
         tokio::spawn(async move { drop(initialize_state(&broker, &group, init_request).await) });
     }
     Ok(result)

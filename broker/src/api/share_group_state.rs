@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_coordinators::share_state::SharePartitionKey;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
@@ -25,7 +25,7 @@ pub async fn handle<R: StateRequest>(
         return R::response(Vec::new());
     }
 
-    let group = owned(&group);
+    let group = copy_str(&group);
     let mut operations = BTreeMap::<_, BTreeMap<_, _>>::new();
     for (topic_id, rows) in topics {
         for requested in rows {

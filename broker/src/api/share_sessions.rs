@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use ottla_coordinators::group::modern::TopicPartition;
 use ottla_coordinators::group::share::Share;
-use ottla_coordinators::share_state::{Acknowledgement, DeliverySettings, SharePartitionKey, Span};
+use ottla_coordinators::share_state::{Acknowledgement, DeliverySettings, OffsetRange, SharePartitionKey};
 use ottla_quorum::MetadataImage;
 use ottla_security::{Operation, Resource};
 use ottla_wire::{ErrorCode, Str, Uuid};
@@ -23,7 +23,7 @@ const MAX_MEMBER_ID_LENGTH: usize = 36;
 
 /// The offset ranges that a member acknowledges. A range has either one acknowledgement type, or one per
 /// offset.
-pub(super) type AcknowledgedRanges = BTreeMap<TopicPartition, Vec<Span<Vec<i8>>>>;
+pub(super) type AcknowledgedRanges = BTreeMap<TopicPartition, Vec<OffsetRange<Vec<i8>>>>;
 
 /// Moves the acknowledgements out of a request. A macro, because the two requests have different generated
 /// types.
@@ -33,7 +33,8 @@ macro_rules! take_acknowledgements {
         for topic in &mut $request.topics {
             for row in &mut topic.partitions {
                 let ranges = row.acknowledgement_batches.drain(..);
-                let span = |first, last, value| ottla_coordinators::share_state::Span { first, last, value };
+                let span =
+                    |first, last, value| ottla_coordinators::share_state::OffsetRange { first, last, value };
                 let spans = ranges.map(|ack| span(ack.first_offset, ack.last_offset, ack.acknowledge_types));
                 acks.entry((topic.topic_id, row.partition_index)).or_default().extend(spans);
             }
@@ -105,7 +106,7 @@ pub(super) fn acknowledge(
     (settings, renews): (&DeliverySettings, bool),
 ) -> impl Future<Output = Vec<(TopicPartition, ErrorCode)>> + use<> {
     let mut apply = |partition: TopicPartition,
-                     ranges: Vec<Span<Vec<i8>>>|
+                     ranges: Vec<OffsetRange<Vec<i8>>>|
      -> Result<Option<Arc<HostedSharePartition>>, ErrorCode> {
         let spans = acknowledgements(&ranges, renews);
         if spans.is_none() && topics.name(partition.0) != Err(ErrorCode::UnknownTopicId) {
@@ -117,7 +118,8 @@ pub(super) fn acknowledge(
 
         let key =
             SharePartitionKey { group: session.group.clone(), topic_id: partition.0, partition: partition.1 };
-        let share_partition = topics.broker.sharing.find(&key).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let share_partition =
+            topics.broker.share_partitions.find(&key).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         share_partition.acknowledge(&session.member, &spans, settings).map(|()| Some(share_partition))
     };
 
@@ -126,7 +128,7 @@ pub(super) fn acknowledge(
 
     join_all(applied.into_iter().map(|(partition, applied)| async move {
         let stored = match applied {
-            Ok(Some(share_partition)) => share_partition.store().await,
+            Ok(Some(share_partition)) => share_partition.persist().await,
             other => other.map(drop),
         };
         (partition, stored.err().unwrap_or(ErrorCode::None))
@@ -134,8 +136,11 @@ pub(super) fn acknowledge(
 }
 
 /// `None` unless the ranges are sorted, and have known types for all their offsets.
-fn acknowledgements(ranges: &[Span<Vec<i8>>], renews: bool) -> Option<Vec<Span<Acknowledgement>>> {
-    let mut spans: Vec<Span<Acknowledgement>> = Vec::new();
+fn acknowledgements(
+    ranges: &[OffsetRange<Vec<i8>>],
+    renews: bool,
+) -> Option<Vec<OffsetRange<Acknowledgement>>> {
+    let mut spans: Vec<OffsetRange<Acknowledgement>> = Vec::new();
     for range in ranges {
         let types = i64::try_from(range.value.len()).ok()?;
         let follows = spans.last().map_or(-1, |span| span.last) < range.first;
@@ -149,7 +154,7 @@ fn acknowledgements(ranges: &[Span<Vec<i8>>], renews: bool) -> Option<Vec<Span<A
             let last = if types == 1 { range.last } else { first };
             match spans.last_mut().filter(|span| span.last == first - 1 && span.value == value) {
                 Some(previous) => previous.last = last,
-                None => spans.push(Span { first, last, value }),
+                None => spans.push(OffsetRange { first, last, value }),
             }
         }
     }

@@ -85,7 +85,7 @@ fn topology(topology: &Topology, group: &StreamsGroup, broker: &Broker) -> wire_
 }
 
 fn member(id: &Str, member: &StreamsMember, group: &StreamsGroup) -> wire_response::Member {
-    let current = group.current(id);
+    let current = group.current_assignment(id);
     let progress = group.progress(id);
     wire_response::Member {
         member_id: id.clone(),
@@ -105,7 +105,7 @@ fn member(id: &Str, member: &StreamsMember, group: &StreamsGroup) -> wire_respon
         task_offsets: offsets(&progress.offsets),
         task_end_offsets: offsets(&progress.end_offsets),
         assignment: assignment(&current.assigned.keys().cloned().collect()),
-        target_assignment: assignment(&group.target(id)),
+        target_assignment: assignment(&group.target_assignment(id)),
         ..Default::default()
     }
 }

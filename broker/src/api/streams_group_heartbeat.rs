@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_coordinators::group::modern::{GroupError, JOIN_EPOCH, STATIC_LEAVE_EPOCH};
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_coordinators::group::streams::{
     EndpointPartitions, Streams, StreamsHeartbeat, StreamsHeartbeatResult, StreamsStatus, Subtopology, Task,
     TaskOffsets, TaskRole, Tasks, TopicInfo, TopicProblem, Topology, by_subtopology,
@@ -50,7 +50,7 @@ async fn process_heartbeat(
     request: &Request,
 ) -> Result<StreamsHeartbeatResult, GroupApiError> {
     check_group_access::<Streams>(broker, context, Operation::Read, &request.group_id)?;
-    let id = owned(&request.group_id);
+    let id = copy_str(&request.group_id);
     let heartbeat = heartbeat(context, request);
 
     let subtopologies =
@@ -72,7 +72,7 @@ async fn process_heartbeat(
     let result = broker.groups.execute(&request.group_id, move |shard, write_context| {
         Ok(shard.streams_heartbeat(&id, heartbeat, write_context))
     });
-    Ok(broker.groups.until_handover(&request.group_id, result).await??)
+    Ok(broker.groups.wait_for_response(&request.group_id, result).await??)
 }
 
 fn validate(request: &Request) -> Result<(), GroupApiError> {
@@ -122,28 +122,28 @@ fn validate(request: &Request) -> Result<(), GroupApiError> {
 
 fn heartbeat(context: &RequestContext, request: &Request) -> StreamsHeartbeat {
     let offsets = |all: &Vec<wire_request::TaskOffset>| -> TaskOffsets {
-        all.iter().map(|task| ((owned(&task.subtopology_id), task.partition), task.offset)).collect()
+        all.iter().map(|task| ((copy_str(&task.subtopology_id), task.partition), task.offset)).collect()
     };
     let topology = |requested: &wire_request::Topology| {
         Topology::new(requested.epoch, requested.subtopologies.iter().map(subtopology).collect())
     };
 
     StreamsHeartbeat {
-        member_id: owned(&request.member_id),
+        member_id: copy_str(&request.member_id),
         epoch: request.member_epoch,
-        instance_id: request.instance_id.as_ref().map(owned),
-        rack_id: request.rack_id.as_ref().map(owned),
-        client_id: context.client_id.as_ref().map(owned).unwrap_or_default(),
+        instance_id: request.instance_id.as_ref().map(copy_str),
+        rack_id: request.rack_id.as_ref().map(copy_str),
+        client_id: context.client_id.as_ref().map(copy_str).unwrap_or_default(),
         client_host: context.client_host.clone(),
         rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|ms| *ms != UNCHANGED),
         topology: request.topology.as_ref().map(|requested| Arc::new(topology(requested))),
         owned: request.active_tasks.is_some().then(|| tasks(request)),
-        process_id: request.process_id.as_ref().map(owned),
-        endpoint: request.user_endpoint.as_ref().map(|endpoint| (owned(&endpoint.host), endpoint.port)),
+        process_id: request.process_id.as_ref().map(copy_str),
+        endpoint: request.user_endpoint.as_ref().map(|endpoint| (copy_str(&endpoint.host), endpoint.port)),
         tags: request
             .client_tags
             .as_ref()
-            .map(|all| all.iter().map(|tag| (owned(&tag.key), owned(&tag.value))).collect()),
+            .map(|all| all.iter().map(|tag| (copy_str(&tag.key), copy_str(&tag.value))).collect()),
         offsets: request.task_offsets.as_ref().map(offsets),
         end_offsets: request.task_end_offsets.as_ref().map(offsets),
         endpoints_epoch: request.endpoint_information_epoch,
@@ -167,12 +167,12 @@ fn tasks(request: &Request) -> Tasks {
 
 fn subtopology(requested: &wire_request::Subtopology) -> Subtopology {
     let config = |entry: &wire_request::KeyValue| TopicConfig {
-        key: owned(&entry.key),
-        value: owned(&entry.value),
+        key: copy_str(&entry.key),
+        value: copy_str(&entry.value),
         ..Default::default()
     };
     let topic = |info: &wire_request::TopicInfo| TopicInfo {
-        name: owned(&info.name),
+        name: copy_str(&info.name),
         partitions: info.partitions,
         replication_factor: info.replication_factor,
         topic_configs: info.topic_configs.iter().map(config).collect(),
@@ -186,10 +186,10 @@ fn subtopology(requested: &wire_request::Subtopology) -> Subtopology {
     };
 
     Subtopology {
-        subtopology_id: owned(&requested.subtopology_id),
-        source_topics: requested.source_topics.iter().map(owned).collect(),
+        subtopology_id: copy_str(&requested.subtopology_id),
+        source_topics: requested.source_topics.iter().map(copy_str).collect(),
         state_changelog_topics: requested.state_changelog_topics.iter().map(topic).collect(),
-        repartition_sink_topics: requested.repartition_sink_topics.iter().map(owned).collect(),
+        repartition_sink_topics: requested.repartition_sink_topics.iter().map(copy_str).collect(),
         repartition_source_topics: requested.repartition_source_topics.iter().map(topic).collect(),
         copartition_groups: requested.copartition_groups.iter().map(copartition_group).collect(),
         ..Default::default()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_common::clock;
 use ottla_controller::check_topic_name;
 use ottla_coordinators::group::modern::GroupError;
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_coordinators::group::streams::{Subtopology, TopicInfo};
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::CreateTopicsRequest;
@@ -69,14 +69,18 @@ pub(super) fn create(
     }
 
     let failed = |topic: &TopicInfo| {
-        Some(format!("Failed to create {}: {}", topic.name, broker.stream_topics.failure(&topic.name)?))
+        Some(format!(
+            "Failed to create {}: {}",
+            topic.name,
+            broker.streams_topic_attempts.failure(&topic.name)?
+        ))
     };
     let failure = topics.iter().find_map(failed);
 
     let now = clock::monotonic_ms();
-    broker.stream_topics.begin(&mut topics, |topic| &topic.name, now, now + backoff_ms);
+    broker.streams_topic_attempts.begin(&mut topics, |topic| &topic.name, now, now + backoff_ms);
     if !topics.is_empty() {
-        let client_id = context.client_id.as_ref().map(owned);
+        let client_id = context.client_id.as_ref().map(copy_str);
         let context =
             RequestContext { api_version: VERSION, mute: Mute::default(), client_id, ..context.clone() };
         tokio::spawn(send_create_topics(Arc::clone(broker), context, topics));
@@ -92,9 +96,12 @@ async fn send_create_topics(broker: Arc<Broker>, context: RequestContext, topics
         let has_failed =
             ![ErrorCode::None.code(), ErrorCode::TopicAlreadyExists.code()].contains(&topic.error_code);
         let reason = || {
-            topic.error_message.as_ref().map_or_else(|| format!("error {}", topic.error_code).into(), owned)
+            topic
+                .error_message
+                .as_ref()
+                .map_or_else(|| format!("error {}", topic.error_code).into(), copy_str)
         };
-        broker.stream_topics.end(
+        broker.streams_topic_attempts.end(
             &topic.name,
             has_failed.then(reason),
             clock::monotonic_ms() + PROPAGATION_DELAY_MS,

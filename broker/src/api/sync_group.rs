@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_coordinators::group::classic::SyncRequest;
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::sync_group_request::SyncGroupRequest;
@@ -27,7 +27,7 @@ pub async fn handle(
     {
         return error_response(ErrorCode::InconsistentGroupProtocol);
     }
-    let group = owned(&request.group_id);
+    let group = copy_str(&request.group_id);
     if !broker.allows(context, Operation::Read, Resource::Group(&group)) {
         return error_response(ErrorCode::GroupAuthorizationFailed);
     }
@@ -57,13 +57,13 @@ pub async fn handle(
 fn sync(request: &SyncGroupRequest) -> SyncRequest {
     let assignments = request.assignments.iter();
     SyncRequest {
-        member_id: owned(&request.member_id),
-        instance_id: request.group_instance_id.as_ref().map(owned),
+        member_id: copy_str(&request.member_id),
+        instance_id: request.group_instance_id.as_ref().map(copy_str),
         generation: request.generation_id,
-        protocol_type: request.protocol_type.as_ref().map(owned),
-        protocol_name: request.protocol_name.as_ref().map(owned),
+        protocol_type: request.protocol_type.as_ref().map(copy_str),
+        protocol_name: request.protocol_name.as_ref().map(copy_str),
         assignments: assignments
-            .map(|entry| (owned(&entry.member_id), Bytes::copy_from_slice(&entry.assignment)))
+            .map(|entry| (copy_str(&entry.member_id), Bytes::copy_from_slice(&entry.assignment)))
             .collect(),
     }
 }

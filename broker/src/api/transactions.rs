@@ -1,6 +1,6 @@
 //! Helpers shared by the transaction handlers: calls to the coordinator, and error codes for older clients.
 
-use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::record::copy_str;
 use ottla_coordinators::runtime::WriteContext;
 use ottla_coordinators::transaction::{TransactionRejection, Transactions};
 use ottla_security::{Operation, Resource};
@@ -90,7 +90,7 @@ async fn submit<T: Send + 'static>(
     + Send
     + 'static,
 ) -> Result<T, ErrorCode> {
-    let owned_id = owned(id);
+    let owned_id = copy_str(id);
     let result = broker.transactions.submit(id, move |transactions, context, reply| {
         transactions.when_complete(&owned_id.clone(), context, move |transactions, context| {
             let result = operation(transactions, &owned_id, context);

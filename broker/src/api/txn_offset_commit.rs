@@ -89,7 +89,7 @@ async fn write(
         write_context.in_transaction(writer);
         shard.commit(commit, write_context)
     });
-    broker.groups.until_handover(&request.group_id, outcomes).await
+    broker.groups.wait_for_response(&request.group_id, outcomes).await
 }
 
 /// Verifies with the transaction coordinator that the group's offsets partition is in the transaction, unless

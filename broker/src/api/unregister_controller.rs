@@ -1,6 +1,6 @@
 //! UnregisterController (94): removes a controller's registration from the metadata (KIP-1312).
 
-use ottla_controller::{Controller, ControllerError, Decision, TopicError};
+use ottla_controller::{Controller, ControllerError, ControllerResult, TopicError};
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
@@ -22,7 +22,9 @@ pub(crate) async fn handle_on_controller(
 
     let active = node.node_id;
     node.controller
-        .decide(request, error_response, move |controller, request| unregister(controller, request, active))
+        .submit_request(request, error_response, move |controller, request| {
+            unregister(controller, request, active)
+        })
         .await
 }
 
@@ -33,7 +35,9 @@ fn unregister(
 ) -> Result<UnregisterControllerResponse, ControllerError> {
     let id = request.controller_id;
     match unregistration_record(controller.image(), id == active, id) {
-        Ok(record) => Ok(controller.write(Decision { records: vec![record], response: Default::default() })?),
+        Ok(record) => {
+            Ok(controller.write(ControllerResult { records: vec![record], response: Default::default() })?)
+        }
         Err(error) => Ok(error_response(request, &error)),
     }
 }

@@ -139,7 +139,7 @@ async fn write(
     let topic_id = partition.topic_id();
     let is_current =
         move |leader_epoch| token.is_none_or(|token| fence.admits(token, topic_id, leader_epoch));
-    if topic == OFFSETS_TOPIC && is_enforced(Invariant::MarkThroughGroups) {
+    if topic == OFFSETS_TOPIC && is_enforced(Invariant::WriteMarkersViaGroupCoordinator) {
         let is_current = move || is_current(partition.leadership().epoch);
         return to_group_coordinator(logs.groups, index, marker, is_current).await;
     }

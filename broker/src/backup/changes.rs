@@ -4,7 +4,7 @@ use ottla_backup::BackupError;
 use ottla_backup::protocol::MetadataChange;
 use ottla_backup::restore::{RestoredTopic, decode_record};
 use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
-use ottla_controller::{Controller, ControllerHandle, Decision, MAX_CHANGES, TopicError};
+use ottla_controller::{Controller, ControllerHandle, ControllerResult, MAX_CHANGES, TopicError};
 use ottla_quorum::image::{TopicImage, resource_type};
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_wire::Uuid;
@@ -19,7 +19,7 @@ use crate::partition::{has_tiering_state, is_internal};
 /// This node is not the active controller, or the change would overwrite data.
 pub async fn commit(controller: &ControllerHandle, change: MetadataChange) -> Result<(), BackupError> {
     let unavailable = |_: &_, error: &TopicError| Err(BackupError::unavailable(&error.message));
-    controller.decide(change, unavailable, |controller, change| Ok(apply(controller, change))).await
+    controller.submit_request(change, unavailable, |controller, change| Ok(apply(controller, change))).await
 }
 
 fn apply(controller: &mut Controller, change: &MetadataChange) -> Result<(), BackupError> {
@@ -65,7 +65,7 @@ fn apply(controller: &mut Controller, change: &MetadataChange) -> Result<(), Bac
 }
 
 fn write(controller: &mut Controller, records: Vec<MetadataRecord>) -> Result<(), BackupError> {
-    controller.write(Decision { records, response: () }).map_err(BackupError::unavailable)
+    controller.write(ControllerResult { records, response: () }).map_err(BackupError::unavailable)
 }
 
 /// Refuses to restore over existing data.
@@ -160,7 +160,7 @@ fn create_topic(
         stored_plan_entry(plan),
         StateEntry::set(name, state::PLAN, plan),
         StateEntry::set(name, state::HOLD_UNTIL, &topic.hold_until),
-        StateEntry::set(&state::notes(id), state::HOLD_EPOCH, &topic.leader_epoch),
+        StateEntry::set(&state::notes_resource_name(id), state::HOLD_EPOCH, &topic.leader_epoch),
     ];
     records.extend(entries.into_iter().chain(offsets).map(|entry| entry.record()));
 

@@ -26,20 +26,20 @@ pub const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct ClusterNodes {
-    links: ClusterClients,
+    clients: ClusterClients,
     idle_connections: Mutex<BTreeMap<i32, <Connections as Connect>::Peer>>,
 }
 
 impl ClusterNodes {
-    pub(super) fn new(links: ClusterClients) -> Self {
-        Self { links, idle_connections: Mutex::default() }
+    pub(super) fn new(clients: ClusterClients) -> Self {
+        Self { clients, idle_connections: Mutex::default() }
     }
 
     async fn try_change(&self, change: MetadataChange) -> Result<(), BackupError> {
-        if self.links.controller.is_active() {
-            return changes::commit(&self.links.controller, change).await;
+        if self.clients.controller.is_active() {
+            return changes::commit(&self.clients.controller, change).await;
         }
-        let response = self.links.channel.clone().call_remote(|_| change.into_kafka()).await;
+        let response = self.clients.channel.clone().call_remote(|_| change.into_kafka()).await;
         MetadataChange::result_of(
             &response
                 .map_err(|error| BackupError::Unavailable(format!("cannot reach the controller: {error}")))?,
@@ -59,7 +59,7 @@ impl BackupCluster for ClusterNodes {
 
     fn fresh_image(&self) -> BackupFuture<'_, Arc<MetadataImage>> {
         let unavailable = || BackupError::unavailable("the controller quorum is not available");
-        Box::pin(async move { self.links.metadata_reader.read().await.ok_or_else(unavailable) })
+        Box::pin(async move { self.clients.metadata_reader.read().await.ok_or_else(unavailable) })
     }
 
     fn call(&self, broker: i32, request: BackupRequest) -> BackupFuture<'_, DescribeClusterResponse> {
@@ -69,9 +69,9 @@ impl BackupCluster for ClusterNodes {
                 .idle_connections
                 .lock()
                 .remove(&broker)
-                .unwrap_or_else(|| self.links.connections.peer(broker));
+                .unwrap_or_else(|| self.clients.connections.peer(broker));
 
-            let mut images = self.links.controller.image_changes();
+            let mut images = self.clients.controller.image_changes();
             let fenced = async {
                 images
                     .wait_for(|image| image.broker(broker).is_none_or(|registration| registration.fenced))
@@ -89,13 +89,13 @@ impl BackupCluster for ClusterNodes {
         })
     }
 
-    fn change(&self, change: MetadataChange) -> BackupFuture<'_, ()> {
+    fn commit_change(&self, change: MetadataChange) -> BackupFuture<'_, ()> {
         Box::pin(async move {
             let began = Instant::now();
             loop {
                 match self.try_change(change.clone()).await {
                     Err(BackupError::Unavailable(_)) if began.elapsed() < TIMEOUT => {
-                        self.links.channel.back_off(TIMEOUT / 50).await;
+                        self.clients.channel.back_off(TIMEOUT / 50).await;
                     }
                     result => return result,
                 }

@@ -39,12 +39,12 @@ impl BackupService {
     ///
     /// # Errors
     /// The checkpoints cannot be written.
-    pub async fn downloaded(&self) -> Result<Vec<PartitionKey>, BackupError> {
+    pub async fn downloaded_partitions(&self) -> Result<Vec<PartitionKey>, BackupError> {
         let image = self.image();
         let partitions = Arc::clone(&self.partitions);
         let mut complete = partitions.all();
         complete.retain(|partition| state::is_downloading(&image, &partition.name().topic));
-        complete.retain(|partition| !partition.has_remote_prefix() || self.has_tiered_history(partition));
+        complete.retain(|partition| !partition.has_remote_prefix() || self.is_import_complete(partition));
 
         let persist = async move {
             partitions.checkpoint_restored(&complete).map_err(BackupError::unavailable)?;
@@ -105,7 +105,7 @@ impl BackupService {
         let fill = |wants_internal, progress| {
             self.download_replicas(&source, &replicas, wants_internal, progress).boxed()
         };
-        let copy = self.copy_history(&source, &replicas, tiered).boxed();
+        let copy = self.import_to_tiered_storage(&source, &replicas, tiered).boxed();
         futures::future::join_all([attach.boxed(), fill(true, internal), fill(false, others), copy]).await;
     }
 
@@ -197,7 +197,7 @@ async fn download_all(
 
 impl RestoringReplica {
     fn remaining_bytes(&self) -> u64 {
-        if !self.partition.awaits_prefix() {
+        if !self.partition.needs_prefix_download() {
             return 0;
         }
 
@@ -211,7 +211,7 @@ impl RestoringReplica {
     fn begin(&self, reserved_bytes: &mut u64) -> Result<(), BackupError> {
         let mut prefix = self.prefix.lock();
         let is_running = prefix.is_some();
-        if !is_running && self.partition.awaits_prefix() {
+        if !is_running && self.partition.needs_prefix_download() {
             *prefix = self.partition.begin_restore(clock::now()).map_err(|error| self.failure(&error))?;
         }
         drop(prefix);
@@ -261,7 +261,7 @@ impl DownloadTarget for ReplicaWriter<'_> {
 
         let partition = &replica.partition;
         let writer = if is_internal(&partition.name().topic) { Writer::Coordinator } else { Writer::Client };
-        if !partition.awaits_prefix() {
+        if !partition.needs_prefix_download() {
             return Err(replica.abandon(&"its records were deleted, or its topic is tiered now"));
         } else if !partition.directory().file_system().try_consume(batches.len(), writer) {
             return Err(replica.abandon(&"the disk is full; expand it"));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use ottla_backup::protocol::{EpochHistory, HeldCoordinator, PartitionSample, SampleScope};
+use ottla_backup::protocol::{EpochHistory, PartitionSample, PausedCoordinator, SampleScope};
 use ottla_backup::upload::LeaderLogs;
 use ottla_backup::{BackupError, PartitionKey, state};
 use ottla_common::clock::Millis;
@@ -19,7 +19,7 @@ use crate::coordinator::Coordinator;
 use crate::partition::{Partition, PartitionError, ReplicaManager};
 
 /// The maximum time for which a request can pause the transaction coordinators.
-const MAX_HOLD_MS: i64 = 1000;
+const MAX_PAUSE_MS: i64 = 1000;
 /// After this time an upload starts no further read.
 const UPLOAD_TIME_LIMIT_MS: i64 = 30_000;
 /// How long an upload waits for the plan of a restore.
@@ -114,27 +114,27 @@ impl LeaderLogs for HostedLogs {
 
 /// Handles `BackupRequest::Hold`: pauses the transaction coordinators while offsets are sampled, and returns
 /// the transactions that are being committed.
-pub async fn hold(
+pub async fn pause_transactions(
     coordinator: &Coordinator<Transactions>,
     nonce: u64,
     duration_ms: i64,
-) -> Vec<HeldCoordinator> {
+) -> Vec<PausedCoordinator> {
     run_on_all_shards(coordinator, move |index, transactions, context| {
         let epoch = LeaderEpoch(context.image().partition(Transactions::TOPIC, index)?.leader_epoch);
-        context.pause(nonce, duration_ms.min(MAX_HOLD_MS));
+        context.pause(nonce, duration_ms.min(MAX_PAUSE_MS));
         let committing = transactions.committing(context).into_iter().flat_map(|transaction| {
             transaction
                 .partitions
                 .iter()
                 .map(|(topic, index)| (topic.to_string(), *index, transaction.producer.id))
         });
-        Some(HeldCoordinator { index, epoch, committing: committing.collect() })
+        Some(PausedCoordinator { index, epoch, committing: committing.collect() })
     })
     .await
 }
 
 /// Handles `BackupRequest::Release`: resumes the transaction coordinators.
-pub async fn release(coordinator: &Coordinator<Transactions>, nonce: u64) -> Vec<i32> {
+pub async fn resume_transactions(coordinator: &Coordinator<Transactions>, nonce: u64) -> Vec<i32> {
     run_on_all_shards(coordinator, move |index, _, context| context.resume(nonce).then_some(index)).await
 }
 

@@ -20,7 +20,7 @@ impl BackupService {
         lost: LostRange,
         corruption: BackupError,
     ) -> Result<(), BackupError> {
-        if !self.allows_damaged(plan, &lost.topic) {
+        if !self.allows_data_loss(plan, &lost.topic) {
             return Err(with_allow_damaged_hint(corruption));
         }
         let topic_id = self.image().topics.by_name(&lost.topic).map(|topic| topic.id).ok_or(corruption)?;
@@ -40,12 +40,16 @@ impl BackupService {
                 entries.push(entry);
             }
         }
-        if entries.is_empty() { Ok(()) } else { self.cluster.change(MetadataChange::State(entries)).await }
+        if entries.is_empty() {
+            Ok(())
+        } else {
+            self.cluster.commit_change(MetadataChange::State(entries)).await
+        }
     }
 
     /// The opt-in in the broker's static config covers only the cluster restore, because it may be left there
     /// for years. A later topic restore must opt in with its request.
-    fn allows_damaged(&self, plan: &PlanId, topic: &str) -> bool {
+    fn allows_data_loss(&self, plan: &PlanId, topic: &str) -> bool {
         let image = self.image();
         let has_plan =
             |resource: &str, key: &str| state::get::<PlanId>(&image, resource, key).as_ref() == Some(plan);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_backup::BackupError;
 use ottla_backup::audit::AuditReport;
 use ottla_backup::coordinator::BackupCoordinator;
-use ottla_backup::garbage::Collection;
+use ottla_backup::garbage::GarbageCollection;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
@@ -21,14 +21,14 @@ const AUDIT_TIME_SHARE: u32 = 10;
 
 impl BackupService {
     /// Runs each garbage collection to completion. If it keeps failing, the next collection replaces it.
-    pub(super) async fn collect_garbage(&self, mut collections: mpsc::Receiver<Collection>) {
+    pub(super) async fn collect_garbage(&self, mut collections: mpsc::Receiver<GarbageCollection>) {
         let mut log = FailureLog::new("failed to delete expired backup objects");
         let mut next = collections.recv().await;
         let mut is_retry = false;
         while let Some(collection) = &mut next {
             if let Err(error) = collection.step().await {
                 let pause = log.record(Some(&error)).clamp(SECOND, 300 * SECOND);
-                self.coordinator_status.lock().collection_problem = Some(error);
+                self.coordinator_status.lock().gc_problem = Some(error);
                 let newer = timeout(pause, collections.recv()).await;
                 is_retry = newer.is_err();
                 next = newer.unwrap_or(next);
@@ -39,7 +39,7 @@ impl BackupService {
             // work.
             if std::mem::take(&mut is_retry) || collection.is_finished() {
                 log.record(None);
-                self.coordinator_status.lock().collection_problem = None;
+                self.coordinator_status.lock().gc_problem = None;
             }
             if collection.is_finished() {
                 drop(next);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ottla_backup::coordinator::BackupCluster as _;
-use ottla_backup::protocol::{BackupCall as _, PointRequest};
+use ottla_backup::protocol::{BackupCall as _, CreateRestorePointRequest};
 use ottla_backup::{BackupError, state};
 use ottla_log::TimestampMs;
 use parking_lot::Mutex;
@@ -19,19 +19,19 @@ pub const LAST_POINT_TIMEOUT: Duration = Duration::from_secs(5);
 /// After a timeout, topic deletions skip the wait for this long. Otherwise a hung store would delay each one.
 const TIMEOUT_BACKOFF: Duration = Duration::from_secs(30);
 
-pub(super) type PointReply = oneshot::Sender<Result<TimestampMs, BackupError>>;
+pub(super) type RestorePointReply = oneshot::Sender<Result<TimestampMs, BackupError>>;
 
 #[derive(Default)]
-pub(super) struct PointRequests {
+pub(super) struct RestorePointRequests {
     /// The pending requests on the backup coordinator. The next restore point completes them all.
-    waiting: Mutex<Vec<PointReply>>,
+    waiting: Mutex<Vec<RestorePointReply>>,
     arrived: Notify,
     /// When a wait last reached the full [`LAST_POINT_TIMEOUT`].
     timed_out: Mutex<Option<Instant>>,
 }
 
-impl PointRequests {
-    pub(super) fn take(&self) -> Vec<PointReply> {
+impl RestorePointRequests {
+    pub(super) fn take(&self) -> Vec<RestorePointReply> {
         std::mem::take(&mut *self.waiting.lock())
     }
 
@@ -48,7 +48,7 @@ impl BackupService {
     ///
     /// # Errors
     /// This broker is not the backup coordinator, or the attempt produced no complete restore point.
-    pub async fn take_point(&self) -> Result<TimestampMs, BackupError> {
+    pub async fn create_restore_point(&self) -> Result<TimestampMs, BackupError> {
         let coordinator_changed =
             || BackupError::unavailable("the backup's coordinator has changed: try again");
         if !self.is_enabled() {
@@ -69,13 +69,13 @@ impl BackupService {
     }
 
     /// Whether the deletion of this topic should wait for a final restore point.
-    pub fn wants_point_before_deleting(&self, topic: &str) -> bool {
+    pub fn needs_final_restore_point(&self, topic: &str) -> bool {
         self.setup.backup.as_ref().is_some_and(|settings| !(settings.excludes)(topic))
             && self.point_requests.timed_out.lock().is_none_or(|at| at.elapsed() >= TIMEOUT_BACKOFF)
     }
 
     /// Waits up to `limit` for a final restore point, if backup is enabled. A failure is only logged.
-    pub async fn take_last_point(&self, before: &'static str, limit: Duration) {
+    pub async fn create_final_restore_point(&self, before: &'static str, limit: Duration) {
         if !self.is_enabled() {
             return;
         }
@@ -97,14 +97,14 @@ impl BackupService {
         let coordinator = state::coordinator(&self.image())
             .ok_or_else(|| BackupError::unavailable("no broker is active"))?;
         if coordinator == self.partitions.context().node_id {
-            return self.take_point().await;
+            return self.create_restore_point().await;
         }
 
-        let response = match self.cluster.call(coordinator, PointRequest.into()).await {
+        let response = match self.cluster.call(coordinator, CreateRestorePointRequest.into()).await {
             Ok(response) => response,
             // The coordinator may have closed an idle connection.
-            Err(_) => self.cluster.call(coordinator, PointRequest.into()).await?,
+            Err(_) => self.cluster.call(coordinator, CreateRestorePointRequest.into()).await?,
         };
-        PointRequest::result_of(&response)
+        CreateRestorePointRequest::result_of(&response)
     }
 }

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use ottla_backup::BackupError;
 use ottla_backup::coordinator::BackupCoordinator;
-use ottla_backup::garbage::Collection;
+use ottla_backup::garbage::GarbageCollection;
 use ottla_backup::protocol::ProblemKind;
 use ottla_common::clock::{self, Millis};
 use tokio::sync::mpsc::Sender;
 
 use super::maintenance::AuditSchedule;
-use super::on_demand::PointReply;
+use super::on_demand::RestorePointReply;
 use super::run::{FailureLog, SECOND};
 use super::service::BackupService;
 use super::status::CoordinatorStatus;
@@ -19,16 +19,16 @@ pub(super) struct RestorePointCreator<'a> {
     service: &'a BackupService,
     coordinator: BackupCoordinator,
     interval: Duration,
-    collections: Sender<Collection>,
+    collections: Sender<GarbageCollection>,
     audits: AuditSchedule,
     /// Requests that wait for a backlog to be uploaded.
-    waiting: Vec<PointReply>,
+    waiting: Vec<RestorePointReply>,
     log: FailureLog,
 }
 
 impl<'a> RestorePointCreator<'a> {
     /// Returns `None` if backup is disabled.
-    pub(super) fn start(service: &'a BackupService, collections: Sender<Collection>) -> Option<Self> {
+    pub(super) fn start(service: &'a BackupService, collections: Sender<GarbageCollection>) -> Option<Self> {
         let settings = service.setup.backup.clone()?;
         let repository = service.repository(&service.image().cluster_id).ok()?;
         let interval = Duration::from_millis(settings.interval_ms.unsigned_abs());
@@ -57,11 +57,14 @@ impl<'a> RestorePointCreator<'a> {
         self.audits.finish(&mut self.coordinator);
 
         let began = clock::monotonic();
-        let attempt = self.coordinator.take_point(&self.service.cluster).await;
+        let attempt = self.coordinator.create_restore_point(&self.service.cluster).await;
         let has_backlog = attempt.as_ref().is_ok_and(|point| point.has_backlog);
         let outcome = attempt.and_then(|point| {
             // If the previous garbage collection is still running, skip this one. A later run catches up.
-            point.collection.into_iter().for_each(|collection| drop(self.collections.try_send(collection)));
+            point
+                .garbage_collection
+                .into_iter()
+                .for_each(|collection| drop(self.collections.try_send(collection)));
             point.problem.map_or(Ok(point.id.time), |problem| Err(BackupError::Unavailable(problem)))
         });
 
@@ -83,7 +86,7 @@ impl<'a> RestorePointCreator<'a> {
 
     fn update_status(&self, began: Millis, problem: Option<&BackupError>) {
         let mut status = self.service.coordinator_status.lock();
-        status.window = self.coordinator.window();
+        status.restore_window = self.coordinator.restore_window();
         status.index_bytes = self.coordinator.index_bytes();
         status.other_problems = self.coordinator.problems();
         status

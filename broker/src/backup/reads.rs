@@ -103,7 +103,7 @@ impl RestoringReplica {
         let hint = self.positions.lock().iter().find(|position| position.offset == offset).copied();
         let read = match plan.read(&self.source.repository, offset, hint).await {
             Err(corruption @ BackupError::Damaged(_)) => {
-                self.read_past_damage(plan, offset, corruption).await
+                self.read_past_corruption(plan, offset, corruption).await
             }
             read => read,
         };
@@ -115,7 +115,7 @@ impl RestoringReplica {
         Ok(slice)
     }
 
-    async fn read_past_damage(
+    async fn read_past_corruption(
         &self,
         plan: &PartitionPlan,
         offset: Offset,
@@ -124,7 +124,7 @@ impl RestoringReplica {
         // Unless the user has allowed data loss, this fails before any further request to the store.
         self.accept_loss(plan.extent_offsets_at(offset), corruption.clone()).await?;
 
-        let (slice, lost) = plan.read_past_damage(&self.source.repository, offset).await?;
+        let (slice, lost) = plan.read_past_corruption(&self.source.repository, offset).await?;
         self.accept_loss(lost, corruption).await?;
         Ok(slice)
     }

@@ -10,7 +10,7 @@ use ottla_backup::restore::{
     CONSUMER_NOTICE, ClusterRestore, RestoreOptions, RestorePlan, TopicPlan, decode_record,
 };
 use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
-use ottla_backup::{BackupError, ChosenPoint, time};
+use ottla_backup::{BackupError, SelectedRestorePoint, time};
 use ottla_common::random_uuid;
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use tokio::time::timeout;
@@ -85,7 +85,7 @@ impl BackupService {
     /// Every broker validates the settings, so that each reports errors. Only the backup coordinator creates
     /// the plan.
     async fn begin_restore(&self, request: &ClusterRestore, brokers: usize) -> Result<(), BackupError> {
-        let (repository, ChosenPoint { catalog, warnings }) =
+        let (repository, SelectedRestorePoint { catalog, warnings }) =
             request.choose(self.location(None)?, &self.image().cluster_id).await?;
         warnings.iter().for_each(|warning| warn!("{warning}"));
 
@@ -97,7 +97,7 @@ impl BackupService {
         );
 
         let has_begun = |image: &_| state::get::<PlanId>(image, CLUSTER, state::PLAN).is_some();
-        let requested = self.announce(request, &source).await?;
+        let requested = self.publish_restore_config(request, &source).await?;
         let is_due =
             |image: &_| self.is_coordinator(image) && wait_reason(image, &requested, brokers).is_none();
         let image = loop {
@@ -122,7 +122,7 @@ impl BackupService {
 
             self.store_plan(&id, &plan).await?;
             self.record_losses(&plan.losses_with_topic_ids()).await?;
-            self.cluster.change(MetadataChange::BeginRestore(id, plan.first_producer_id)).await?;
+            self.cluster.commit_change(MetadataChange::BeginRestore(id, plan.first_producer_id)).await?;
             self.wait_for_image(&has_begun).await;
         }
         Ok(())
@@ -130,14 +130,18 @@ impl BackupService {
 
     /// Publishes this broker's configured source cluster and restore time in the metadata log, and returns
     /// them.
-    async fn announce(&self, request: &ClusterRestore, source: &str) -> Result<String, BackupError> {
+    async fn publish_restore_config(
+        &self,
+        request: &ClusterRestore,
+        source: &str,
+    ) -> Result<String, BackupError> {
         let time = request.point.time.map_or("the newest point".to_owned(), time::format);
         let id = self.partitions.context().node_id;
         let requested = format!("{source} at {time}");
         let epoch = self.image().broker(id).map_or(-1, |broker| broker.epoch);
         let entry =
             StateEntry::set(CLUSTER, &format!("{}{id}", state::REQUESTED), &format!("{epoch} {requested}"));
-        self.cluster.change(MetadataChange::State(vec![entry])).await.map(|()| requested)
+        self.cluster.commit_change(MetadataChange::State(vec![entry])).await.map(|()| requested)
     }
 
     async fn end_restore(&self, id: &PlanId, mut plan: RestorePlan) -> Result<(), BackupError> {
@@ -162,7 +166,7 @@ impl BackupService {
             StateEntry::set(CLUSTER, state::REVOKED, &revoked),
             StateEntry::set(CLUSTER, state::POINT, &plan.point.time),
         ];
-        self.cluster.change(MetadataChange::EndRestore(id.clone(), plan.records, entries)).await
+        self.cluster.commit_change(MetadataChange::EndRestore(id.clone(), plan.records, entries)).await
     }
 
     async fn create_topics(&self, id: &PlanId, plan: &mut RestorePlan) -> Result<(), BackupError> {
@@ -171,7 +175,7 @@ impl BackupService {
         }
 
         for topics in plan.topics.chunks(TOPICS_PER_REQUEST) {
-            self.cluster.change(MetadataChange::CreateTopics(id.clone(), topics.to_vec())).await?;
+            self.cluster.commit_change(MetadataChange::CreateTopics(id.clone(), topics.to_vec())).await?;
         }
 
         let point = time::format(plan.point.time);
@@ -187,7 +191,11 @@ impl BackupService {
     }
 
     fn restore_options(&self, allows_damaged: bool) -> RestoreOptions {
-        RestoreOptions { now: self.cluster.now(), hold_ms: self.setup.hold_retention_ms, allows_damaged }
+        RestoreOptions {
+            now: self.cluster.now(),
+            retention_hold_ms: self.setup.hold_retention_ms,
+            allows_damaged,
+        }
     }
 
     /// Handles `BackupRequest::RestoreTopic` and `BackupRequest::RestoreDamagedTopic`.
@@ -228,7 +236,7 @@ impl BackupService {
         if allows_damaged {
             // The key contains the plan ID, so it has no effect if this restore fails.
             let opt_in = StateEntry::set(CLUSTER, &id.allow_damaged_key(), &"");
-            self.cluster.change(MetadataChange::State(vec![opt_in])).await?;
+            self.cluster.commit_change(MetadataChange::State(vec![opt_in])).await?;
         }
         self.store_plan(&id, &plan).await?;
         let created = self.create_topics(&id, &mut plan).await;

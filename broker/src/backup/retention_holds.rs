@@ -21,12 +21,12 @@ const MAX_GRACE_MS: i64 = 3_600_000;
 /// Protects holds against clock jumps: an expiry that is already overdue when first seen is delayed by the
 /// overdue amount. With a steady clock, that delay is negligible.
 #[derive(Default)]
-pub(super) struct HoldTimer {
+pub(super) struct RetentionHoldTimer {
     /// The monotonic deadline for each expiry time that has passed on the wall clock.
     deadlines: BTreeMap<TimestampMs, Millis>,
 }
 
-impl HoldTimer {
+impl RetentionHoldTimer {
     /// Returns the expiry times whose grace period has elapsed.
     fn due(&mut self, expiries: impl IntoIterator<Item = TimestampMs>, now: Now) -> BTreeSet<TimestampMs> {
         let monotonic = Millis(now.monotonic_ms);
@@ -41,8 +41,8 @@ impl HoldTimer {
 }
 
 /// Whether [`BackupService::expire_holds`] has anything left to remove, now or later.
-pub(super) fn has_holds(image: &MetadataImage) -> bool {
-    !state::holds(image).is_empty() || !state::outdated_notes(image).is_empty()
+pub(super) fn has_retention_holds(image: &MetadataImage) -> bool {
+    !state::retention_holds(image).is_empty() || !state::outdated_notes(image).is_empty()
 }
 
 impl BackupService {
@@ -51,7 +51,10 @@ impl BackupService {
     /// # Errors
     /// The time has passed, the topic is unknown, there is no hold to extend, or the controller is not
     /// available.
-    pub async fn change_holds(&self, change: RetentionHoldChange) -> Result<Vec<String>, BackupError> {
+    pub async fn change_retention_holds(
+        &self,
+        change: RetentionHoldChange,
+    ) -> Result<Vec<String>, BackupError> {
         if let Some(until) = change.until.filter(|until| *until <= self.cluster.now()) {
             let until = time::format(until);
             return Err(BackupError::Refused(format!(
@@ -77,14 +80,18 @@ impl BackupService {
             None => StateEntry::remove(topic, HOLD_UNTIL),
         };
         let entries: Vec<_> = topics.iter().map(entry).collect();
-        self.cluster.change(MetadataChange::State(entries)).await?;
+        self.cluster.commit_change(MetadataChange::State(entries)).await?;
         Ok(topics)
     }
 
     /// Ends the holds whose time has passed.
-    pub(super) async fn expire_holds(&self, timer: &mut HoldTimer, now: Now) -> Result<(), BackupError> {
+    pub(super) async fn expire_holds(
+        &self,
+        timer: &mut RetentionHoldTimer,
+        now: Now,
+    ) -> Result<(), BackupError> {
         let image = self.image();
-        let due = timer.due(state::holds(&image).into_values(), now);
+        let due = timer.due(state::retention_holds(&image).into_values(), now);
         let expired = self.confirm_expiry(due).await?;
         if !expired.is_empty() {
             info!(topics = expired.len(), "retention resumes for restored topics");
@@ -92,7 +99,11 @@ impl BackupService {
 
         let mut entries: Vec<_> = expired.iter().map(|topic| StateEntry::remove(topic, HOLD_UNTIL)).collect();
         entries.extend(state::outdated_notes(&image));
-        if entries.is_empty() { Ok(()) } else { self.cluster.change(MetadataChange::State(entries)).await }
+        if entries.is_empty() {
+            Ok(())
+        } else {
+            self.cluster.commit_change(MetadataChange::State(entries)).await
+        }
     }
 
     /// Returns the topics whose hold expires at one of `expiries`, if the clocks of all responding brokers
@@ -107,7 +118,7 @@ impl BackupService {
         let earliest = probes.into_iter().filter_map(|(_, probe)| Some(probe.ok()?.now)).min();
         expiries.retain(|end| earliest.is_none_or(|now| *end <= now));
 
-        let mut holds = state::holds(&*self.cluster.fresh_image().await?);
+        let mut holds = state::retention_holds(&*self.cluster.fresh_image().await?);
         holds.retain(|_, end| expiries.contains(&*end));
         Ok(holds.into_keys().collect())
     }
@@ -119,13 +130,13 @@ mod tests {
 
     const END_MS: i64 = 86_400_000;
 
-    fn is_due(timer: &mut HoldTimer, monotonic_ms: i64, wall_ms: i64) -> bool {
+    fn is_due(timer: &mut RetentionHoldTimer, monotonic_ms: i64, wall_ms: i64) -> bool {
         !timer.due([TimestampMs(END_MS)], Now { monotonic_ms, wall_ms }).is_empty()
     }
 
     #[test]
     fn a_clock_jump_that_is_corrected_does_not_move_the_end_of_a_hold() {
-        let mut timer = HoldTimer::default();
+        let mut timer = RetentionHoldTimer::default();
         assert!(!is_due(&mut timer, 0, 30 * END_MS));
         assert!(!is_due(&mut timer, 6000, 30 * END_MS + 6000));
 
@@ -136,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_hold_that_has_passed_during_an_outage_ends_after_the_grace_period() {
-        let mut timer = HoldTimer::default();
+        let mut timer = RetentionHoldTimer::default();
         for (ms, expected) in [(0, false), (MAX_GRACE_MS - 1, false), (MAX_GRACE_MS, true)] {
             assert_eq!(is_due(&mut timer, ms, 30 * END_MS + ms), expected, "at {ms}");
         }

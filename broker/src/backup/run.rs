@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use ottla_backup::coordinator::{BackupCluster as _, call_each, for_all};
-use ottla_backup::garbage::Collection;
-use ottla_backup::protocol::{DownloadedRequest, MetadataChange};
+use ottla_backup::garbage::GarbageCollection;
+use ottla_backup::protocol::{DownloadedReplicasRequest, MetadataChange};
 use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
 use ottla_backup::{BackupError, PartitionKey};
 use ottla_common::clock::Now;
@@ -19,7 +19,7 @@ use tracing::{debug, info, warn};
 
 use super::changes::placement_checksum;
 use super::points::RestorePointCreator;
-use super::retention_holds::{HoldTimer, has_holds};
+use super::retention_holds::{RetentionHoldTimer, has_retention_holds};
 use super::service::BackupService;
 use super::status::CoordinatorStatus;
 
@@ -54,10 +54,10 @@ impl BackupService {
         }));
     }
 
-    async fn run_coordinator_loop(&self, collections: Sender<Collection>) {
+    async fn run_coordinator_loop(&self, collections: Sender<GarbageCollection>) {
         let mut points = RestorePointCreator::start(self, collections);
         let mut restore_failures = FailureLog::new("failed to finish a restore");
-        let mut holds = HoldTimer::default();
+        let mut holds = RetentionHoldTimer::default();
         loop {
             let image = self.wait_for_image(&|image| self.has_work(image)).await;
             let began = Instant::now();
@@ -79,7 +79,7 @@ impl BackupService {
     fn has_work(&self, image: &MetadataImage) -> bool {
         // Retention holds (suspended retention of restored topics) must expire even if the store config was
         // removed.
-        self.is_enabled() || state::values(image, CLUSTER).is_some() || has_holds(image)
+        self.is_enabled() || state::values(image, CLUSTER).is_some() || has_retention_holds(image)
     }
 
     /// Once this cluster has a complete backup of its own, marks the backup that it was restored from as
@@ -96,7 +96,7 @@ impl BackupService {
             return;
         }
 
-        while self.coordinator_status.lock().window.is_none() {
+        while self.coordinator_status.lock().restore_window.is_none() {
             sleep(SECOND / 10).await;
         }
         let mut log = FailureLog::new("failed to mark the backup in ottla.restore.store.* as outdated");
@@ -105,7 +105,11 @@ impl BackupService {
         }
     }
 
-    async fn finish_restores(&self, image: &MetadataImage, holds: &mut HoldTimer) -> Result<(), BackupError> {
+    async fn finish_restores(
+        &self,
+        image: &MetadataImage,
+        holds: &mut RetentionHoldTimer,
+    ) -> Result<(), BackupError> {
         let downloading = state::topics_with::<PlanId>(image, state::PLAN);
         if !downloading.is_empty() {
             let topics =
@@ -127,7 +131,7 @@ impl BackupService {
             self.delete_plan(&plan).await?;
             let entry = StateEntry::remove(CLUSTER, &format!("{}{plan}", state::STORED_PLAN));
             let opt_in = StateEntry::remove(CLUSTER, &plan.allow_damaged_key());
-            self.cluster.change(MetadataChange::State(vec![entry, opt_in])).await?;
+            self.cluster.commit_change(MetadataChange::State(vec![entry, opt_in])).await?;
             info!(source = plan.source, "restore finished: no replica needs the backup any more");
         }
         Ok(())
@@ -138,8 +142,10 @@ impl BackupService {
         image: &MetadataImage,
         topics: Vec<&TopicImage>,
     ) -> Result<(), BackupError> {
-        let requests =
-            for_all(&state::active_brokers(image), &DownloadedRequest { metadata_offset: image.offset() });
+        let requests = for_all(
+            &state::active_brokers(image),
+            &DownloadedReplicasRequest { metadata_offset: image.offset() },
+        );
         let mut complete = BTreeSet::new();
         for (broker, result) in call_each(&self.cluster, requests).await {
             complete.extend(result.unwrap_or_default().into_iter().map(|key| (broker, key)));
@@ -163,7 +169,7 @@ impl BackupService {
         if downloaded_topics.is_empty() {
             Ok(())
         } else {
-            self.cluster.change(MetadataChange::EndDownloads(downloaded_topics)).await
+            self.cluster.commit_change(MetadataChange::EndDownloads(downloaded_topics)).await
         }
     }
 }

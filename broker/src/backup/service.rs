@@ -21,7 +21,7 @@ use tokio_util::task::TaskTracker;
 use super::cluster::ClusterNodes;
 use super::downloads::DownloadProgress;
 use super::leader::HostedLogs;
-use super::on_demand::PointRequests;
+use super::on_demand::RestorePointRequests;
 use super::setup::BackupSetup;
 use super::status::CoordinatorStatus;
 use crate::cluster_client::ClusterClients;
@@ -37,7 +37,7 @@ pub struct BackupService {
     pub(super) images: watch::Sender<Arc<MetadataImage>>,
     /// The coordinator's part of the status.
     pub(super) coordinator_status: Mutex<CoordinatorStatus>,
-    pub(super) point_requests: PointRequests,
+    pub(super) point_requests: RestorePointRequests,
     /// The download progress per restore plan, for internal, other non-tiered, and tiered topics.
     pub(super) downloads: Mutex<BTreeMap<PlanId, [Arc<Mutex<DownloadProgress>>; 3]>>,
     pub(super) drill_plans: Mutex<BTreeMap<PlanId, Bytes>>,
@@ -64,7 +64,7 @@ impl BackupService {
             tiering,
             images,
             coordinator_status,
-            point_requests: PointRequests::default(),
+            point_requests: RestorePointRequests::default(),
             downloads,
             drill_plans: Mutex::default(),
             tasks,
@@ -128,7 +128,7 @@ impl BackupService {
         let mut status = self.coordinator_status.lock().report(source.as_deref(), Now::read());
         status.details.is_enabled = self.is_enabled();
         status.details.lost = state::lost_ranges(&image);
-        status.details.holds = state::holds(&image);
+        status.details.holds = state::retention_holds(&image);
 
         let downloads = self.downloads.lock();
         let revoked: String = state::get(&image, CLUSTER, state::REVOKED).unwrap_or_default();

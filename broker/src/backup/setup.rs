@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_backup::coordinator::BackupSettings;
 use ottla_backup::restore::ClusterRestore;
-use ottla_backup::{BackupError, BackupLocation, PointChoice, Spawner, time};
+use ottla_backup::{BackupError, BackupLocation, RestorePointSelector, Spawner, time};
 use ottla_config::{BACKUP_STORE_PREFIX, JavaRegex, RESTORE_STORE_PREFIX, StoreProperties};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tracing::warn;
@@ -57,7 +57,7 @@ impl BackupSetup {
             hold_retention_ms: config.restore.hold_retention_ms,
             has_tiering: config.remote_storage.is_enabled,
             allows_damaged: config.restore.allows_damaged,
-            is_drill: config.restore.is_drill,
+            is_drill: config.restore.is_test_restore,
             memory_bytes: usable_memory_bytes(),
         };
         let has_restore_store = !config.restore.store.0.is_empty();
@@ -123,7 +123,7 @@ fn with_default_upload_buffer(
 fn check_drill(config: &Config) -> Result<(), BackupError> {
     let is_temporary =
         config.restore.brokers == 1 && !config.backup.is_enabled && !config.remote_storage.is_enabled;
-    if config.restore.is_drill && !is_temporary {
+    if config.restore.is_test_restore && !is_temporary {
         let message = "ottla.restore.drill is only for a temporary broker with ottla.restore.brokers=1, and \
                        without a backup or tiered storage of its own: remove it";
         return Err(BackupError::Refused(message.to_owned()));
@@ -167,7 +167,7 @@ fn cluster_restore(config: &Config) -> Result<Option<(ClusterRestore, usize)>, B
     let time = restore.time.as_deref().map(time::parse).transpose();
     let time = time.map_err(|error| BackupError::Refused(format!("ottla.restore.time: {error}")))?;
 
-    let point = PointChoice { time, allows_partial: restore.allows_partial };
+    let point = RestorePointSelector { time, allows_partial: restore.allows_partial };
     let request = ClusterRestore {
         source: restore.cluster_id.clone(),
         point,

@@ -19,11 +19,11 @@ pub(super) struct CoordinatorStatus {
     /// When this broker started its last complete restore point.
     pub(super) last_complete: Option<Millis>,
     /// The times of the oldest and the newest restore point.
-    pub(super) window: Option<(TimestampMs, TimestampMs)>,
+    pub(super) restore_window: Option<(TimestampMs, TimestampMs)>,
     pub(super) index_bytes: u64,
     /// Why the last attempt produced no complete restore point.
     pub(super) problem: Option<BackupError>,
-    pub(super) collection_problem: Option<BackupError>,
+    pub(super) gc_problem: Option<BackupError>,
     pub(super) other_problems: BTreeMap<ProblemKind, String>,
 }
 
@@ -31,7 +31,7 @@ impl CoordinatorStatus {
     /// `source` is the cluster that this one was restored from.
     pub(super) fn report(&self, source: Option<&str>, now: Now) -> BackupStatus {
         let Some(since) = self.since else { return BackupStatus::default() };
-        let (oldest_point, newest_point) = self.window.unzip();
+        let (oldest_point, newest_point) = self.restore_window.unzip();
 
         let mut age_ms = Millis(now.monotonic_ms).since(self.last_complete.unwrap_or(since));
         if let Some(point_time) = newest_point.filter(|_| self.last_complete.is_none()) {
@@ -56,12 +56,12 @@ impl CoordinatorStatus {
 
     fn problems(&self, source: Option<&str>, age_ms: i64, now: TimestampMs) -> BTreeMap<ProblemKind, String> {
         let mut problems = self.other_problems.clone();
-        if let Some(error) = &self.collection_problem {
+        if let Some(error) = &self.gc_problem {
             problems
                 .insert(ProblemKind::CollectionFailing, format!("expired objects are not deleted: {error}"));
         }
 
-        let Some((_, newest)) = self.window else {
+        let Some((_, newest)) = self.restore_window else {
             let advice =
                 source.map(|id| format!(". Keep the backup of cluster {id} until then")).unwrap_or_default();
             let message =
@@ -92,7 +92,7 @@ mod tests {
         CoordinatorStatus {
             since: Some(Millis(0)),
             interval_ms: 5000,
-            window: time.map(|ms| (TimestampMs(0), TimestampMs(ms))),
+            restore_window: time.map(|ms| (TimestampMs(0), TimestampMs(ms))),
             ..CoordinatorStatus::default()
         }
     }

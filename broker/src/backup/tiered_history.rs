@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all, ready};
 use ottla_backup::BackupError;
-use ottla_backup::restore::{DownloadTarget, HistoryChunk, PartitionPlan, download};
+use ottla_backup::restore::{DownloadTarget, PartitionPlan, RestoreChunk, download};
 use ottla_common::clock;
 use ottla_log::{LeaderEpoch, Offset, RestoredPrefix};
 
@@ -28,7 +28,7 @@ const MAX_ROUND_PARTITIONS: usize = 16;
 const FREE_SPACE_DIVISOR: u64 = 4;
 
 /// A partition that this broker leads, and whose restored records are not all in tiered storage yet.
-struct HistoryCopy<'a> {
+struct PartitionImport<'a> {
     replica: &'a RestoringReplica,
     plan: &'a PartitionPlan,
     tiered: Arc<dyn ImportTarget>,
@@ -37,8 +37,8 @@ struct HistoryCopy<'a> {
 }
 
 struct StagedChunk<'a> {
-    copy: HistoryCopy<'a>,
-    chunk: HistoryChunk,
+    copy: PartitionImport<'a>,
+    chunk: RestoreChunk,
     prefix: RestoredPrefix,
 }
 
@@ -49,14 +49,14 @@ type CopyResults = Vec<Result<(), BackupError>>;
 
 impl BackupService {
     /// Whether tiered storage has all of a replica's restored records.
-    pub(super) fn has_tiered_history(&self, partition: &Arc<Partition>) -> bool {
+    pub(super) fn is_import_complete(&self, partition: &Arc<Partition>) -> bool {
         self.tiering
             .as_ref()
-            .and_then(|tier| tier.target(partition)?.missing_history())
+            .and_then(|tier| tier.target(partition)?.offsets_to_import())
             .is_some_and(|missing| missing.is_empty())
     }
 
-    pub(super) async fn copy_history(
+    pub(super) async fn import_to_tiered_storage(
         &self,
         source: &Arc<RestoreSource>,
         replicas: &Replicas,
@@ -96,7 +96,7 @@ async fn copy_one_chunk_each(
     progress: &Progress,
 ) -> Result<CopyResults, BackupError> {
     let mut queue: VecDeque<_> =
-        leaders.iter().filter_map(|replica| HistoryCopy::of(replica, tiering.as_deref()?)).collect();
+        leaders.iter().filter_map(|replica| PartitionImport::of(replica, tiering.as_deref()?)).collect();
     progress.lock().remaining_bytes =
         leaders.iter().map(|replica| missing_bytes(replica, tiering.as_deref())).sum();
 
@@ -114,18 +114,18 @@ async fn copy_one_chunk_each(
 
 /// All restored records count as missing until the remote segment metadata is loaded.
 fn missing_bytes(replica: &RestoringReplica, tiering: Option<&dyn ImportTier>) -> u64 {
-    let missing_in_tier = tiering.and_then(|tier| tier.target(&replica.partition)?.missing_history());
+    let missing_in_tier = tiering.and_then(|tier| tier.target(&replica.partition)?.offsets_to_import());
     let missing = missing_in_tier.unwrap_or_else(|| replica.partition.offsets_in_backup());
     replica.plan().filter(|_| !missing.is_empty()).map_or(0, |plan| plan.bytes_in(&missing))
 }
 
-impl<'a> HistoryCopy<'a> {
+impl<'a> PartitionImport<'a> {
     fn of(replica: &'a RestoringReplica, tiering: &dyn ImportTier) -> Option<Self> {
         let epoch = LeaderEpoch(replica.partition.leadership().epoch);
         replica.partition.check_leader(epoch.0).ok()?;
 
         let tiered = tiering.target(&replica.partition)?;
-        let missing = tiered.missing_history().filter(|range| !range.is_empty())?;
+        let missing = tiered.offsets_to_import().filter(|range| !range.is_empty())?;
         Some(Self { replica, plan: replica.plan()?, tiered, epoch, missing })
     }
 
@@ -137,7 +137,7 @@ impl<'a> HistoryCopy<'a> {
         (u64::try_from(free).unwrap_or(0) / FREE_SPACE_DIVISOR).min(MAX_ROUND_BYTES)
     }
 
-    fn stage(self, chunk: HistoryChunk, reserved_bytes: u64) -> Result<StagedChunk<'a>, BackupError> {
+    fn stage(self, chunk: RestoreChunk, reserved_bytes: u64) -> Result<StagedChunk<'a>, BackupError> {
         let replica = self.replica;
         replica.check_free_space(chunk.bytes, reserved_bytes).map_err(|error| replica.failure(&error))?;
 
@@ -149,7 +149,7 @@ impl<'a> HistoryCopy<'a> {
 
 impl<'a> CopyRound<'a> {
     /// Takes at least one partition from the queue.
-    fn begin(queue: &mut VecDeque<HistoryCopy<'a>>, failures: &mut CopyResults) -> Self {
+    fn begin(queue: &mut VecDeque<PartitionImport<'a>>, failures: &mut CopyResults) -> Self {
         let mut chunks = Vec::new();
         let mut reserved_bytes = 0_u64;
         while chunks.len() < MAX_ROUND_PARTITIONS

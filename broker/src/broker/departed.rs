@@ -25,10 +25,10 @@ const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// The recently fenced brokers, by ID.
 #[derive(Debug)]
-pub struct DepartedBrokers(Mutex<BTreeMap<i32, Departure>>);
+pub struct RecentlyFencedBrokers(Mutex<BTreeMap<i32, FencedBroker>>);
 
 #[derive(Clone, Copy, Debug)]
-struct Departure {
+struct FencedBroker {
     /// When this broker learned that the other was fenced.
     fenced_at: Instant,
     probe: Probe,
@@ -43,12 +43,12 @@ enum Probe {
     Unresponsive,
 }
 
-impl DepartedBrokers {
+impl RecentlyFencedBrokers {
     /// Treats all brokers that are fenced at startup as just fenced: there is no way to know whether they
     /// stopped a moment ago or are starting too.
     pub(crate) fn at_start(image: &MetadataImage, now: Instant) -> Self {
         let fenced = image.cluster.brokers.values().filter(|broker| !broker.is_active());
-        Self(Mutex::new(fenced.map(|broker| (broker.id, Departure::new(now))).collect()))
+        Self(Mutex::new(fenced.map(|broker| (broker.id, FencedBroker::new(now))).collect()))
     }
 
     /// Adds the brokers that are newly fenced in `new`. Removes those that are active again or were fenced
@@ -58,13 +58,13 @@ impl DepartedBrokers {
         self.add_fenced(old, new, now);
     }
 
-    /// Also called before partition changes are applied, so that [`Self::until_probed`] delays the requests
-    /// that those changes unblock.
+    /// Also called before partition changes are applied, so that [`Self::wait_for_probes`] delays the
+    /// requests that those changes unblock.
     pub(super) fn add_fenced(&self, old: &MetadataImage, new: &MetadataImage, now: Instant) {
         let mut departed = self.0.lock();
         for broker in old.cluster.brokers.values().filter(|broker| broker.is_active()) {
             if new.active_broker(broker.id).is_none() {
-                departed.insert(broker.id, Departure::new(now));
+                departed.insert(broker.id, FencedBroker::new(now));
             }
         }
     }
@@ -83,14 +83,14 @@ impl DepartedBrokers {
     /// that waited for a frozen broker, and the Metadata requests queued behind them. If those responses
     /// listed the frozen broker, a client could send its next Metadata request there and stop producing until
     /// the broker resumes.
-    pub async fn until_probed(&self) {
+    pub async fn wait_for_probes(&self) {
         while self.awaits_probe(Instant::now()) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
 
     fn awaits_probe(&self, now: Instant) -> bool {
-        let is_pending = |departure: &&Departure| matches!(departure.probe, Probe::Due | Probe::Running);
+        let is_pending = |departure: &&FencedBroker| matches!(departure.probe, Probe::Due | Probe::Running);
         self.0
             .lock()
             .values()
@@ -119,7 +119,7 @@ impl DepartedBrokers {
     }
 }
 
-impl Departure {
+impl FencedBroker {
     fn new(fenced_at: Instant) -> Self {
         Self { fenced_at, probe: Probe::Due }
     }
@@ -131,7 +131,7 @@ impl Departure {
 
 /// Probes the brokers that were just fenced.
 pub(crate) fn start_probes(broker: &Arc<Broker>) {
-    for (id, fenced_at) in broker.departed.take_unprobed() {
+    for (id, fenced_at) in broker.recently_fenced.take_unprobed() {
         let broker = Arc::clone(broker);
         tokio::spawn(async move {
             let image = broker.image();
@@ -139,9 +139,9 @@ pub(crate) fn start_probes(broker: &Arc<Broker>) {
                 && is_unresponsive(&broker, fenced).await
             {
                 info!(broker = id, "broker is unreachable; no longer advertising it to clients");
-                broker.departed.record_probe(id, fenced_at, Probe::Unresponsive);
+                broker.recently_fenced.record_probe(id, fenced_at, Probe::Unresponsive);
             } else {
-                broker.departed.record_probe(id, fenced_at, Probe::Responsive);
+                broker.recently_fenced.record_probe(id, fenced_at, Probe::Responsive);
             }
         });
     }
@@ -158,7 +158,7 @@ async fn is_unresponsive(broker: &Broker, fenced: &BrokerImage) -> bool {
         client_id: Str::from(format!("broker-{}-looking", broker.node_id)),
         timeout: PROBE_TIMEOUT,
         max_response_bytes: MAX_RESPONSE_BYTES,
-        security: broker.access.links.to_brokers(),
+        security: broker.access.inter_node.to_brokers(),
     };
     matches!(
         Connection::open(&address(&endpoint.host, endpoint.port), options).await,
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn a_fenced_broker_is_listed_until_the_period_ends_or_it_is_unfenced() {
         let start = Instant::now();
-        let departed = DepartedBrokers::at_start(&image(false), start);
+        let departed = RecentlyFencedBrokers::at_start(&image(false), start);
         assert!(!departed.is_listed(1, start), "the broker is active");
 
         departed.apply(&image(false), &image(true), start);
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn brokers_fenced_at_startup_are_listed_for_the_same_period() {
         let start = Instant::now();
-        let departed = DepartedBrokers::at_start(&image(true), start);
+        let departed = RecentlyFencedBrokers::at_start(&image(true), start);
         departed.apply(&image(true), &image(true), start);
         assert!(departed.is_listed(1, start) && !departed.is_listed(1, start + LISTING_PERIOD));
     }
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn metadata_waits_for_a_probe_but_not_for_long() {
         let start = Instant::now();
-        let departed = DepartedBrokers::at_start(&image(false), start);
+        let departed = RecentlyFencedBrokers::at_start(&image(false), start);
         assert!(!departed.awaits_probe(start));
 
         departed.apply(&image(false), &image(true), start);
@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn an_unresponsive_broker_is_unlisted_until_it_is_fenced_again() {
         let start = Instant::now();
-        let departed = DepartedBrokers::at_start(&image(false), start);
+        let departed = RecentlyFencedBrokers::at_start(&image(false), start);
         departed.apply(&image(false), &image(true), start);
         assert_eq!(departed.take_unprobed(), [(1, start)]);
         assert!(departed.take_unprobed().is_empty(), "probed only once");

@@ -97,13 +97,13 @@ impl Lifecycle {
 
     /// Requests unfencing and waits until the controller grants it.
     pub async fn unfence(&self) {
-        self.0.desired.send_modify(|desired| desired.serve = true);
+        self.0.desired.send_modify(|desired| desired.want_unfence = true);
         self.wait_for_state(|state| *state == BrokerState::Serving).await;
     }
 
     /// Reports log directories that have failed.
     pub fn report_failed_directories(&self, failed: impl IntoIterator<Item = Uuid>) {
-        self.0.desired.send_modify(|desired| desired.offline.extend(failed));
+        self.0.desired.send_modify(|desired| desired.offline_dirs.extend(failed));
     }
 
     /// Replaces the stall report with the `directories` that are stalled now. Returns the report's version.
@@ -120,8 +120,8 @@ impl Lifecycle {
     /// Replaces the set of cordoned log directories, which receive no new partitions.
     pub fn cordon(&self, directories: BTreeSet<Uuid>) {
         self.0.desired.send_if_modified(|desired| {
-            let changed = desired.cordoned.as_ref() != Some(&directories);
-            desired.cordoned = Some(directories);
+            let changed = desired.cordoned_dirs.as_ref() != Some(&directories);
+            desired.cordoned_dirs = Some(directories);
             changed
         });
     }
@@ -140,7 +140,7 @@ impl Lifecycle {
     /// controller is reachable. If the controller reports that partitions depend on this broker, it keeps
     /// serving for up to `max_delay`, or until `failed` is canceled.
     pub async fn controlled_shutdown(&self, max_delay: Duration, failed: &CancellationToken) {
-        self.0.desired.send_modify(|desired| desired.stop = true);
+        self.0.desired.send_modify(|desired| desired.want_shutdown = true);
         let approved =
             || self.wait_for_state(|state| matches!(state, BrokerState::MayStop | BrokerState::Refused(_)));
 
@@ -213,8 +213,8 @@ impl LifecycleTask {
                 return;
             }
 
-            if let Some(request) = self.member.amendment(&desired) {
-                self.amend(request).await;
+            if let Some(request) = self.member.registration_update(&desired) {
+                self.update_registration(request).await;
             }
             let image = self.channel.image();
             let registered = image.broker(self.member.id()).map(|broker| &**broker);
@@ -232,10 +232,10 @@ impl LifecycleTask {
     }
 
     /// Registers the broker's new endpoints. A failure is retried after the next heartbeat.
-    async fn amend(&mut self, request: BrokerRegistrationRequest) {
+    async fn update_registration(&mut self, request: BrokerRegistrationRequest) {
         let sent = request.clone();
         let response = self.channel.call(move |version| downgrade_registration(request, version)).await;
-        let state = self.member.on_amendment_response(response, sent);
+        let state = self.member.on_registration_update_response(response, sent);
         self.shared.epoch.store(self.member.epoch(), Ordering::Release);
         self.shared.state.send_if_modified(|current| std::mem::replace(current, state) != state);
     }
@@ -267,11 +267,12 @@ async fn heartbeat_timed_out(
     attempt: HeartbeatAttempt<'_>,
     mut desired: watch::Receiver<DesiredBrokerState>,
 ) {
-    if attempt.desired.stop {
+    if attempt.desired.want_shutdown {
         return tokio::time::sleep(member.heartbeat_timeout(attempt)).await;
     }
 
-    let Ok(stopping) = desired.wait_for(|desired| desired.stop).await.map(|desired| desired.clone()) else {
+    let Ok(stopping) = desired.wait_for(|desired| desired.want_shutdown).await.map(|desired| desired.clone())
+    else {
         // The sender is gone, so no shutdown can be requested.
         return std::future::pending().await;
     };

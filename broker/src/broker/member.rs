@@ -30,14 +30,14 @@ const LAST_BROKER_TIMEOUT_MS: i64 = 1_000;
 /// The state that the broker requests from the controller or reports to it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DesiredBrokerState {
-    pub(crate) serve: bool,
-    pub(crate) stop: bool,
+    pub(crate) want_unfence: bool,
+    pub(crate) want_shutdown: bool,
     /// Shut down even if partitions still depend on this broker.
     pub(crate) force_stop: bool,
-    pub(crate) offline: BTreeSet<Uuid>,
+    pub(crate) offline_dirs: BTreeSet<Uuid>,
     pub(crate) stall_report: StallReport,
     /// The cordoned log directories; `None` until they are known.
-    pub(crate) cordoned: Option<BTreeSet<Uuid>>,
+    pub(crate) cordoned_dirs: Option<BTreeSet<Uuid>>,
     /// The endpoints to advertise, or `None` to use the configured ones.
     pub(crate) endpoints: Option<Vec<Endpoint>>,
 }
@@ -74,7 +74,7 @@ pub(crate) struct BrokerMembership {
     /// The time when requests to the controller started failing, and the latest error.
     failing: Option<(Millis, String)>,
     /// The last error from registering new endpoints, kept to avoid logging it repeatedly.
-    amendment_error: Option<String>,
+    registration_update_error: Option<String>,
     /// The number of heartbeat responses since the shutdown was requested.
     shutdown_heartbeats: u32,
 }
@@ -84,8 +84,8 @@ impl BrokerMembership {
     pub(crate) fn new(registration: BrokerRegistrationRequest) -> Self {
         let state = BrokerState::Unregistered;
         let failing = None;
-        let amendment_error = None;
-        Self { registration, epoch: -1, state, failing, amendment_error, shutdown_heartbeats: 0 }
+        let registration_update_error = None;
+        Self { registration, epoch: -1, state, failing, registration_update_error, shutdown_heartbeats: 0 }
     }
 
     #[cfg(test)]
@@ -122,10 +122,10 @@ impl BrokerMembership {
             broker_id: self.registration.broker_id,
             broker_epoch: self.epoch,
             current_metadata_offset: metadata_offset,
-            want_fence: !desired.serve || force_stop,
-            want_shut_down: desired.stop,
-            offline_log_dirs: desired.offline.iter().copied().collect(),
-            cordoned_log_dirs: desired.cordoned.as_ref().map(|ids| ids.iter().copied().collect()),
+            want_fence: !desired.want_unfence || force_stop,
+            want_shut_down: desired.want_shutdown,
+            offline_log_dirs: desired.offline_dirs.iter().copied().collect(),
+            cordoned_log_dirs: desired.cordoned_dirs.as_ref().map(|ids| ids.iter().copied().collect()),
             unknown_tagged_fields: desired.stall_report.encode(),
         }
     }
@@ -161,7 +161,7 @@ impl BrokerMembership {
              quorum, the network, and that node.id is unique",
             now,
         );
-        if desired.stop {
+        if desired.want_shutdown {
             self.state = BrokerState::MayStop;
         }
         self.state
@@ -175,7 +175,7 @@ impl BrokerMembership {
     /// The timeout for a heartbeat response. A shutdown must finish in time even if the controller's host is
     /// down.
     pub(crate) fn heartbeat_timeout(&self, attempt: HeartbeatAttempt<'_>) -> Duration {
-        if !attempt.desired.stop {
+        if !attempt.desired.want_shutdown {
             return Duration::MAX;
         }
 
@@ -199,7 +199,8 @@ impl BrokerMembership {
         self.state = match result.map(|response| (error_of(&response), response)) {
             Ok((None, response)) => {
                 self.record_success(now);
-                self.shutdown_heartbeats = self.shutdown_heartbeats.saturating_add(u32::from(desired.stop));
+                self.shutdown_heartbeats =
+                    self.shutdown_heartbeats.saturating_add(u32::from(desired.want_shutdown));
                 state_from_response(&response)
             }
             // Another incarnation is registered, or the broker was unregistered. No partition depends on this
@@ -213,7 +214,7 @@ impl BrokerMembership {
                      restart this broker if it does not register again",
                     attempt.sent_at,
                 );
-                if desired.stop { BrokerState::MayStop } else { BrokerState::Removed }
+                if desired.want_shutdown { BrokerState::MayStop } else { BrokerState::Removed }
             }
             Ok((Some(error), _)) => {
                 let error = PeerError(error.to_string());
@@ -260,7 +261,10 @@ impl BrokerMembership {
     /// The request that registers changed endpoints. `None` if they are already registered, or if no
     /// controller is reachable. The incarnation ID is unchanged, so both our controller and Apache Kafka's
     /// keep the epoch.
-    pub(crate) fn amendment(&self, desired: &DesiredBrokerState) -> Option<BrokerRegistrationRequest> {
+    pub(crate) fn registration_update(
+        &self,
+        desired: &DesiredBrokerState,
+    ) -> Option<BrokerRegistrationRequest> {
         let listeners = BrokerRegistration::listeners(desired.endpoints.as_ref()?);
         let is_connected =
             matches!(self.state, BrokerState::Fenced | BrokerState::Serving) && self.failing.is_none();
@@ -269,12 +273,12 @@ impl BrokerMembership {
         }
 
         // Log directories that have failed in the meantime must not be registered again.
-        let log_dirs = self.registration.log_dirs.iter().filter(|id| !desired.offline.contains(id));
+        let log_dirs = self.registration.log_dirs.iter().filter(|id| !desired.offline_dirs.contains(id));
         let log_dirs = log_dirs.copied().collect();
         Some(BrokerRegistrationRequest { listeners, log_dirs, ..self.registration.clone() })
     }
 
-    pub(crate) fn on_amendment_response(
+    pub(crate) fn on_registration_update_response(
         &mut self,
         result: Result<BrokerRegistrationResponse, PeerError>,
         request: BrokerRegistrationRequest,
@@ -288,15 +292,15 @@ impl BrokerMembership {
         match result {
             Ok(epoch) => {
                 info!(epoch, "registered the broker's new advertised listeners");
-                (self.registration.listeners, self.amendment_error) = (request.listeners, None);
+                (self.registration.listeners, self.registration_update_error) = (request.listeners, None);
                 if epoch != self.epoch {
                     // The controller treated the request as a new incarnation and fenced the broker.
                     (self.epoch, self.state) = (epoch, BrokerState::Fenced);
                 }
             }
-            Err(PeerError(reason)) if self.amendment_error.as_ref() != Some(&reason) => {
+            Err(PeerError(reason)) if self.registration_update_error.as_ref() != Some(&reason) => {
                 warn!(reason, "failed to register the broker's new advertised listeners; retrying");
-                self.amendment_error = Some(reason);
+                self.registration_update_error = Some(reason);
             }
             Err(_) => {}
         }
@@ -305,7 +309,7 @@ impl BrokerMembership {
 
     /// The time until the next heartbeat: `interval`, or less while the broker waits for the controller.
     pub(crate) fn next_heartbeat_delay(&self, desired: &DesiredBrokerState, interval: Duration) -> Duration {
-        let is_waiting = desired.stop || (desired.serve && self.state == BrokerState::Fenced);
+        let is_waiting = desired.want_shutdown || (desired.want_unfence && self.state == BrokerState::Fenced);
         match is_waiting {
             true if self.shutdown_heartbeats >= DELAYED_SHUTDOWN_THRESHOLD => {
                 DELAYED_SHUTDOWN_INTERVAL.min(interval)
@@ -323,7 +327,8 @@ impl BrokerMembership {
         now: Millis,
     ) -> BrokerState {
         let since = self.record_failure(error, message, attempt.sent_at);
-        let timed_out = attempt.desired.stop && now.since(since) >= attempt.no_controller_timeout_ms();
+        let timed_out =
+            attempt.desired.want_shutdown && now.since(since) >= attempt.no_controller_timeout_ms();
         if timed_out { BrokerState::MayStop } else { self.state }
     }
 
@@ -381,11 +386,11 @@ mod tests {
         let desired = DesiredBrokerState::default();
         assert_eq!(member(BrokerState::Fenced).next_heartbeat_delay(&desired, interval), interval);
 
-        let serve = DesiredBrokerState { serve: true, ..desired };
+        let serve = DesiredBrokerState { want_unfence: true, ..desired };
         assert_eq!(member(BrokerState::Fenced).next_heartbeat_delay(&serve, interval), WAITING_INTERVAL);
         assert_eq!(member(BrokerState::Serving).next_heartbeat_delay(&serve, interval), interval);
 
-        let stop = DesiredBrokerState { stop: true, ..serve };
+        let stop = DesiredBrokerState { want_shutdown: true, ..serve };
         assert_eq!(member(BrokerState::Serving).next_heartbeat_delay(&stop, interval), WAITING_INTERVAL);
     }
 
@@ -453,7 +458,11 @@ mod tests {
 
     fn advertising(host: &str) -> DesiredBrokerState {
         let endpoint = Endpoint { name: "A".into(), host: host.into(), port: 9092, security_protocol: 0 };
-        DesiredBrokerState { serve: true, endpoints: Some(vec![endpoint]), ..DesiredBrokerState::default() }
+        DesiredBrokerState {
+            want_unfence: true,
+            endpoints: Some(vec![endpoint]),
+            ..DesiredBrokerState::default()
+        }
     }
 
     fn registration_response(error: ErrorCode, broker_epoch: i64) -> BrokerRegistrationResponse {
@@ -467,34 +476,42 @@ mod tests {
         let registration = BrokerRegistrationRequest { broker_id: 4, log_dirs, ..Default::default() };
         let mut member =
             BrokerMembership { epoch: 5, state: BrokerState::Serving, ..BrokerMembership::new(registration) };
-        assert_eq!(member.amendment(&DesiredBrokerState::default()), None, "the endpoints are unchanged");
+        assert_eq!(
+            member.registration_update(&DesiredBrokerState::default()),
+            None,
+            "the endpoints are unchanged"
+        );
 
-        let desired = DesiredBrokerState { offline: BTreeSet::from([directories[0]]), ..advertising("new") };
-        let request = member.amendment(&desired).expect("an amendment");
+        let desired =
+            DesiredBrokerState { offline_dirs: BTreeSet::from([directories[0]]), ..advertising("new") };
+        let request = member.registration_update(&desired).expect("an amendment");
         assert_eq!((request.broker_id, &*request.listeners[0].host), (4, "new"));
         assert_eq!(request.log_dirs, directories[1..], "the failed directory is omitted");
 
         for failure in
             [Err(PeerError("gone".into())), Ok(registration_response(ErrorCode::InvalidRegistration, -1))]
         {
-            assert_eq!(member.on_amendment_response(failure, request.clone()), BrokerState::Serving);
-            assert_eq!(member.amendment(&desired).as_ref(), Some(&request), "retried");
+            assert_eq!(
+                member.on_registration_update_response(failure, request.clone()),
+                BrokerState::Serving
+            );
+            assert_eq!(member.registration_update(&desired).as_ref(), Some(&request), "retried");
         }
 
         assert_eq!(
-            member.on_amendment_response(Ok(registration_response(ErrorCode::None, 5)), request),
+            member.on_registration_update_response(Ok(registration_response(ErrorCode::None, 5)), request),
             BrokerState::Serving
         );
-        assert_eq!((member.amendment(&desired), member.epoch()), (None, 5));
+        assert_eq!((member.registration_update(&desired), member.epoch()), (None, 5));
         assert_eq!(member.registration().log_dirs, directories, "needed to detect earlier incarnations");
-        assert!(member.amendment(&advertising("newer")).is_some());
+        assert!(member.registration_update(&advertising("newer")).is_some());
     }
 
     #[test]
     fn sends_no_amendment_without_a_working_registration() {
         let desired = advertising("new");
         for state in [BrokerState::Unregistered, BrokerState::Removed, BrokerState::MayStop] {
-            assert_eq!(member(state).amendment(&desired), None, "{state:?}");
+            assert_eq!(member(state).registration_update(&desired), None, "{state:?}");
         }
 
         let mut member = member(BrokerState::Serving);
@@ -503,15 +520,15 @@ mod tests {
             heartbeat_attempt(&desired, 0),
             Millis(0),
         );
-        assert_eq!(member.amendment(&desired), None, "heartbeats are failing");
+        assert_eq!(member.registration_update(&desired), None, "heartbeats are failing");
     }
 
     #[test]
     fn an_amendment_that_returns_a_new_epoch_fences_the_broker() {
         let mut member = BrokerMembership { epoch: 5, ..member(BrokerState::Serving) };
-        let request = member.amendment(&advertising("new")).expect("an amendment");
+        let request = member.registration_update(&advertising("new")).expect("an amendment");
         assert_eq!(
-            member.on_amendment_response(Ok(registration_response(ErrorCode::None, 9)), request),
+            member.on_registration_update_response(Ok(registration_response(ErrorCode::None, 9)), request),
             BrokerState::Fenced
         );
         assert_eq!(member.epoch(), 9);
@@ -519,7 +536,8 @@ mod tests {
 
     #[test]
     fn shutdown_proceeds_after_a_timeout_without_a_controller() {
-        let desired = DesiredBrokerState { serve: true, stop: true, ..DesiredBrokerState::default() };
+        let desired =
+            DesiredBrokerState { want_unfence: true, want_shutdown: true, ..DesiredBrokerState::default() };
         for (has_active_peers, timeout_ms) in [(true, 5_000), (false, 1_000)] {
             let mut member = member(BrokerState::Serving);
             let mut fail_heartbeat = |sent, until| {
@@ -538,7 +556,7 @@ mod tests {
             assert_eq!(fail_heartbeat(999 + timeout_ms, 1_000 + timeout_ms), (1, BrokerState::MayStop));
         }
 
-        let serving = DesiredBrokerState { serve: true, ..DesiredBrokerState::default() };
+        let serving = DesiredBrokerState { want_unfence: true, ..DesiredBrokerState::default() };
         assert_eq!(
             member(BrokerState::Serving).heartbeat_timeout(heartbeat_attempt(&serving, 0)),
             Duration::MAX

@@ -40,7 +40,7 @@ use crate::tiering::TieredStorage;
 use crate::transaction_rpc::{LeadershipCheck, MarkerFence, MarkerSender, Verifier};
 
 pub use attempts::TopicCreationAttempts;
-pub use departed::DepartedBrokers;
+pub use departed::RecentlyFencedBrokers;
 pub use lifecycle::Lifecycle;
 pub use node_context::NodeContext;
 pub use producer_ids::ProducerIds;
@@ -56,7 +56,7 @@ pub struct Broker {
     /// Registration, heartbeats and controlled shutdown.
     pub lifecycle: Lifecycle,
     /// Recently fenced brokers.
-    pub departed: DepartedBrokers,
+    pub recently_fenced: RecentlyFencedBrokers,
     /// Fetches from the leaders on other brokers.
     pub replication: Replication<Connections>,
     /// Verifies a transaction with its coordinator before its first batch is appended.
@@ -91,9 +91,9 @@ pub struct Broker {
     /// The transactions that this broker coordinates.
     pub transactions: Coordinator<Transactions>,
     /// The share partitions that this broker leads, and its share coordinator.
-    pub sharing: Arc<SharePartitionManager>,
+    pub share_partitions: Arc<SharePartitionManager>,
     /// Recent attempts to create internal topics for streams groups.
-    pub stream_topics: TopicCreationAttempts,
+    pub streams_topic_attempts: TopicCreationAttempts,
     /// IDs for idempotent producers.
     pub producer_ids: ProducerIds,
     pub(crate) applied_metadata: AppliedMetadata,
@@ -171,7 +171,7 @@ impl Broker {
 
     /// The states of share partitions that this broker coordinates.
     pub fn share_states(&self) -> &Coordinator<ShareState> {
-        &self.sharing.persister.coordinator
+        &self.share_partitions.persister.coordinator
     }
 
     /// Whether the broker is ready: unfenced, logs recovered, coordinators loaded.
@@ -222,7 +222,7 @@ impl Broker {
     /// Applies the metadata that a full or stalled disk delayed. Does file I/O, like [`Self::apply`].
     pub(crate) fn apply_delayed(&self) {
         let image = self.image();
-        self.partitions.create_missing(&image, clock::now());
+        self.partitions.create_missing_replicas(&image, clock::now());
         self.partitions.forget_applied_updates();
         self.replication.apply(&MetadataImage::empty(image.cluster_id.clone()), &image);
         self.groups.apply(&image, &self.partitions);
@@ -234,7 +234,7 @@ impl Broker {
     pub(crate) fn apply(&self, new: Arc<MetadataImage>) {
         let old = self.image();
         log_invalid_configs(&old, &new, &self.config);
-        self.departed.add_fenced(&old, &new, Instant::now());
+        self.recently_fenced.add_fenced(&old, &new, Instant::now());
         self.partitions.apply(&old, &new, clock::now());
         self.replication.apply(&old, &new);
 
@@ -250,7 +250,7 @@ impl Broker {
             self.verifier.configure(&config.producers);
             self.client_racks.store(Arc::new(config.fetch.client_racks));
             self.cleaner.configure(config.cleaner);
-            self.lifecycle.cordon(self.partitions.cordoned());
+            self.lifecycle.cordon(self.partitions.cordoned_dirs());
         }
 
         if !Arc::ptr_eq(&old.security, &new.security) {
@@ -261,12 +261,12 @@ impl Broker {
         self.transactions.apply(&new, &self.partitions);
         self.share_states().apply(&new, &self.partitions);
         if new.features.level(SHARE_VERSION) == 0 {
-            self.sharing.close_all();
+            self.share_partitions.close_all();
         }
 
         let deleted: Arc<[_]> = deleted_topics(&old, &new).into();
         for (name, _) in deleted.iter().filter(|(name, _)| new.topics.by_name(name).is_none()) {
-            self.metrics.topics.forget(name);
+            self.metrics.topics.remove_topic(name);
         }
         if !deleted.is_empty() {
             self.share_states().broadcast(ShareState::forget_deleted_topics);
@@ -274,7 +274,7 @@ impl Broker {
         }
 
         let offset = new.offset();
-        self.departed.apply(&old, &new, Instant::now());
+        self.recently_fenced.apply(&old, &new, Instant::now());
         // The controller approves a shutdown only once all other brokers know the new leaders, so report the
         // offset immediately.
         let is_awaited =

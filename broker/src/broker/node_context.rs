@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_controller::ControllerHandle;
-use ottla_security::{Access, Operation, Purpose, Resource, ResourceType};
+use ottla_security::{Operation, Purpose, Resource, ResourceType, SecurityState};
 use ottla_wire::Str;
 
 use crate::config::Config;
@@ -30,7 +30,7 @@ pub struct NodeContext {
     /// The node's metrics.
     pub metrics: Arc<Metrics>,
     /// Authentication and authorization state.
-    pub access: Access,
+    pub access: SecurityState,
 }
 
 impl NodeContext {

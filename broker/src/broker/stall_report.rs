@@ -21,7 +21,7 @@ pub(crate) struct StallReport {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StallResponse {
     /// The version of the report in that heartbeat.
-    pub(crate) report: u64,
+    pub(crate) report_version: u64,
     /// The metadata offset that includes the resulting leader changes. `None` does not mean that there are
     /// none: controllers of release c7c59da move leadership without confirming it.
     pub(crate) confirmed_offset: Option<i64>,
@@ -55,7 +55,7 @@ impl StallReport {
         if confirmed_offset.is_some() {
             self.directories.iter().for_each(|directory| directory.confirm_handover());
         }
-        Some(StallResponse { report: self.version, confirmed_offset })
+        Some(StallResponse { report_version: self.version, confirmed_offset })
     }
 
     fn ids(&self) -> Vec<Uuid> {
@@ -84,7 +84,7 @@ mod tests {
 
     fn set_stalled(directory: &LogDirectory, is_stalled: bool) {
         let timeout = if is_stalled { Duration::ZERO } else { Duration::MAX };
-        directory.stalls().tick(timeout, || None);
+        directory.stall_detector().tick(timeout, || None);
     }
 
     fn confirmation(report: &StallReport, offset: i64) -> BrokerHeartbeatResponse {
@@ -104,7 +104,7 @@ mod tests {
         set_stalled(&directories[1], true);
 
         let unconfirmed = report.on_response(&BrokerHeartbeatResponse::default());
-        assert_eq!(unconfirmed, Some(StallResponse { report: 1, confirmed_offset: None }));
+        assert_eq!(unconfirmed, Some(StallResponse { report_version: 1, confirmed_offset: None }));
         assert_eq!(handed_over(), [false, false]);
         assert!(directories[0].is_handover_pending());
 
@@ -130,7 +130,7 @@ mod tests {
             assert!(report.update(&directories));
         }
         let response = report.on_response(&confirmation(&report, 7));
-        assert_eq!(response, Some(StallResponse { report: 2, confirmed_offset: Some(7) }));
+        assert_eq!(response, Some(StallResponse { report_version: 2, confirmed_offset: Some(7) }));
 
         let error_code = ErrorCode::NotController.code();
         assert_eq!(report.on_response(&BrokerHeartbeatResponse { error_code, ..Default::default() }), None);

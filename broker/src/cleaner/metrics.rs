@@ -51,7 +51,7 @@ impl LastScan {
     }
 
     pub(super) fn record(&mut self, cleanable: &CleanableRange) {
-        self.dirty_percent = self.dirty_percent.max(percent(cleanable.ratio()));
+        self.dirty_percent = self.dirty_percent.max(percent(cleanable.dirty_ratio()));
         self.overdue_seconds = self.overdue_seconds.max(cleanable.overdue_ms / 1000);
     }
 }

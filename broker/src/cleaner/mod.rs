@@ -44,7 +44,7 @@ pub struct LogCleaner {
     threads: Mutex<Vec<JoinHandle<()>>>,
     last_runs: Mutex<Vec<LastRun>>,
     /// Threads beyond a lowered `log.cleaner.threads`, which may still be blocked on their disk.
-    retired: Mutex<Vec<JoinHandle<()>>>,
+    exiting_threads: Mutex<Vec<JoinHandle<()>>>,
     /// Thread `index` serves disk `index % disks.len()`.
     disks: Vec<Disk>,
     memory: memory::SharedMemory,
@@ -80,7 +80,7 @@ impl LogCleaner {
             stopping: AtomicBool::new(false),
             threads: Mutex::default(),
             last_runs: Mutex::default(),
-            retired: Mutex::default(),
+            exiting_threads: Mutex::default(),
             disks,
             memory: memory::SharedMemory::default(),
         })
@@ -125,7 +125,7 @@ impl LogCleaner {
             let from = thread_count.min(threads.len());
             threads.drain(from..).collect()
         };
-        self.retire(surplus);
+        self.remove_threads(surplus);
 
         if let Err(error) = self.start() {
             warn!(%error, "failed to start a log cleaner thread; \
@@ -142,21 +142,21 @@ impl LogCleaner {
         self.changed.notify_all();
 
         let threads = std::mem::take(&mut *self.threads.lock());
-        let retired = std::mem::take(&mut *self.retired.lock());
+        let retired = std::mem::take(&mut *self.exiting_threads.lock());
         join(threads);
         join(retired);
     }
 
     /// Joins only the threads that have exited, because blocking here would delay metadata updates.
-    fn retire(&self, surplus: Vec<JoinHandle<()>>) {
-        let mut retired = self.retired.lock();
+    fn remove_threads(&self, surplus: Vec<JoinHandle<()>>) {
+        let mut retired = self.exiting_threads.lock();
         retired.extend(surplus);
         join(retired.extract_if(.., |thread| thread.is_finished()).collect());
     }
 
     /// Whether the calling thread must end even if its index is in use again.
-    fn is_retired(&self) -> bool {
-        self.retired.lock().iter().any(|handle| handle.thread().id() == std::thread::current().id())
+    fn is_thread_removed(&self) -> bool {
+        self.exiting_threads.lock().iter().any(|handle| handle.thread().id() == std::thread::current().id())
     }
 
     fn disk_count(&self) -> usize {

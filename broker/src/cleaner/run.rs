@@ -23,7 +23,8 @@ impl LogCleaner {
     /// Repeatedly cleans the dirtiest log, and backs off when there is none.
     pub(super) fn run_thread(&self, index: usize) {
         let disk = self.disks.get(index % self.disk_count());
-        while let Some((buffers, backoff)) = self.thread_settings(index).filter(|_| !self.is_retired()) {
+        while let Some((buffers, backoff)) = self.thread_settings(index).filter(|_| !self.is_thread_removed())
+        {
             if !disk.is_some_and(|disk| self.clean_next(disk, index, &buffers)) {
                 self.sleep(index, backoff);
             }
@@ -100,7 +101,7 @@ impl LogCleaner {
         now: TimestampMs,
     ) -> Result<CleaningStats, CleanError> {
         let partition = &*claimed.partition;
-        let cleaning = partition.begin_cleaning(&claimed.cleanable)?.ok_or(CleanError::Changed)?;
+        let cleaning = partition.begin_cleaning(&claimed.cleanable)?.ok_or(CleanError::LogChanged)?;
         let mut throttler = SharedThrottler { cleaner: self, index, partition };
         let cleaned = cleaning.run(buffers, &mut throttler, &partition, now);
         partition.end_cleaning();
@@ -137,7 +138,7 @@ impl LogCleaner {
     fn handle_error(&self, partition: &Partition, error: &CleanError) -> bool {
         let name = partition.name();
         match error {
-            CleanError::Interrupted | CleanError::Changed => {
+            CleanError::Interrupted | CleanError::LogChanged => {
                 debug!(partition = %name, %error, "log compaction was interrupted");
             }
             CleanError::Log(error @ LogError::NoSpace { .. }) => {

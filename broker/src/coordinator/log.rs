@@ -121,6 +121,6 @@ impl StateLog for PartitionLog {
             }
             None => format!("at offset {offset}"),
         };
-        self.partition.report_damage(&format_args!("{location}: {error}"));
+        self.partition.report_corruption(&format_args!("{location}: {error}"));
     }
 }

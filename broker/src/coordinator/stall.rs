@@ -12,17 +12,21 @@ impl<M: StateMachine> Coordinator<M> {
     /// Waits for the response to a request for the group `key`, however slow the disk is.
     ///
     /// The error in the response, or NOT_COORDINATOR once leadership is handed over to another broker.
-    pub async fn until_handover<T>(&self, key: &str, response: ReplyFuture<T>) -> Result<T, ErrorCode> {
+    pub async fn wait_for_response<T>(&self, key: &str, response: ReplyFuture<T>) -> Result<T, ErrorCode> {
         self.wait_unless(key, response, |_| false).await
     }
 
-    /// Like [`Self::until_handover`], but for heartbeats, where a late response makes the client abandon its
-    /// session.
+    /// Like [`Self::wait_for_response`], but for heartbeats, where a late response makes the client abandon
+    /// its session.
     ///
     /// # Errors
     /// Also COORDINATOR_LOAD_IN_PROGRESS if the coordinator is blocked in a write. The heartbeat then stays
     /// queued, and renews the session when the coordinator continues.
-    pub async fn unless_blocked<T>(&self, key: &str, response: ReplyFuture<T>) -> Result<T, ErrorCode> {
+    pub async fn wait_for_heartbeat_response<T>(
+        &self,
+        key: &str,
+        response: ReplyFuture<T>,
+    ) -> Result<T, ErrorCode> {
         self.wait_unless(key, response, Partition::is_write_blocked).await
     }
 

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::log::PartitionLog;
 use crate::blocking;
-use crate::timer::left_until;
+use crate::timer::duration_until;
 
 /// The maximum number of requests whose records are written together.
 const MAX_REQUESTS_PER_WRITE: usize = 256;
@@ -103,7 +103,7 @@ impl<M: StateMachine> Task<M> {
             let awaited = runtime.awaited_offset();
             let deadline = Millis(runtime.next_deadline());
             if deadline < timer_deadline || timer.is_elapsed() {
-                timer.as_mut().reset(Instant::now() + left_until(deadline).min(MAX_SLEEP));
+                timer.as_mut().reset(Instant::now() + duration_until(deadline).min(MAX_SLEEP));
                 timer_deadline = deadline;
             }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tracing::warn;
 
-use super::log_limit::LogLimit;
+use super::log_limit::LogRateLimiter;
 use super::spool::{RequestSpool, SpoolDirectories, SpoolSpace};
 
 /// Frames up to this size are small. A larger frame may read this many bytes before it reserves memory.
@@ -48,7 +48,7 @@ pub struct MemoryBudget(Arc<Pools>);
 
 #[derive(Debug)]
 struct Pools {
-    ordinary: Pool,
+    ordinary_frames: Pool,
     large: Pool,
     small_produce: Pool,
     small_other: Pool,
@@ -60,13 +60,13 @@ struct Pools {
     responses: AtomicUsize,
     responses_limit: usize,
     responses_over_limit: Notify,
-    requests_warning: LogLimit,
-    responses_warning: LogLimit,
+    requests_warning: LogRateLimiter,
+    responses_warning: LogRateLimiter,
 }
 
 #[derive(Debug)]
 struct Pool {
-    units: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     total: u32,
 }
 
@@ -95,10 +95,10 @@ impl MemoryBudget {
         let units = (bytes / BYTES_PER_PERMIT).clamp(ORDINARY_POOL_DIVISOR as usize, Semaphore::MAX_PERMITS);
         let total = u32::try_from(units).unwrap_or(u32::MAX);
         let ordinary = total / ORDINARY_POOL_DIVISOR;
-        let small = (total / SMALL_POOL_DIVISOR).max(units_of(MAX_SMALL_FRAME));
+        let small = (total / SMALL_POOL_DIVISOR).max(permits_for(MAX_SMALL_FRAME));
 
         Self(Arc::new(Pools {
-            ordinary: Pool::new(ordinary),
+            ordinary_frames: Pool::new(ordinary),
             large: Pool::new(total - ordinary),
             small_produce: Pool::new(small),
             small_other: Pool::new(small),
@@ -110,8 +110,8 @@ impl MemoryBudget {
             responses: AtomicUsize::new(0),
             responses_limit: bytes / RESPONSES_DIVISOR,
             responses_over_limit: Notify::new(),
-            requests_warning: LogLimit::default(),
-            responses_warning: LogLimit::default(),
+            requests_warning: LogRateLimiter::default(),
+            responses_warning: LogRateLimiter::default(),
         }))
     }
 
@@ -119,15 +119,15 @@ impl MemoryBudget {
     /// future gives up its place in the queue.
     pub fn reserve(&self, bytes: usize) -> impl Future<Output = MemoryPermit> + Send + 'static + use<> {
         let pools = Arc::clone(&self.0);
-        let units = units_of(bytes);
+        let units = permits_for(bytes);
         async move {
             if pools.is_ordinary(bytes) {
                 return MemoryPermit { _permits: [pools.acquire_from_either(units).await, None] };
             }
 
             let large = pools.acquire(&pools.large, units.min(pools.large.total)).await;
-            let excess = units.saturating_sub(pools.large.total).min(pools.ordinary.total);
-            let rest = if excess > 0 { pools.acquire(&pools.ordinary, excess).await } else { None };
+            let excess = units.saturating_sub(pools.large.total).min(pools.ordinary_frames.total);
+            let rest = if excess > 0 { pools.acquire(&pools.ordinary_frames, excess).await } else { None };
             MemoryPermit { _permits: [large, rest] }
         }
     }
@@ -146,7 +146,7 @@ impl MemoryBudget {
             matches!(kind, SmallKind::Produce).then(|| WaiterGuard::begin(&self.0.small_producers_waiting));
         self.0.warn_of_waiting(bytes);
 
-        let acquire = |pool: &Pool| Arc::clone(&pool.units).acquire_many_owned(units_of(bytes));
+        let acquire = |pool: &Pool| Arc::clone(&pool.permits).acquire_many_owned(permits_for(bytes));
         let permit = tokio::select! {
             biased;
             permit = acquire(self.0.small(kind)) => permit,
@@ -188,12 +188,15 @@ impl MemoryBudget {
 
     /// The memory for requests in bytes, without the pools for small ones.
     pub fn size(&self) -> usize {
-        (self.0.ordinary.total as usize + self.0.large.total as usize) * BYTES_PER_PERMIT
+        (self.0.ordinary_frames.total as usize + self.0.large.total as usize) * BYTES_PER_PERMIT
     }
 
     /// Bytes that requests hold now, including small ones.
     pub fn used(&self) -> usize {
-        self.0.ordinary.used() + self.0.large.used() + self.0.small_produce.used() + self.0.small_other.used()
+        self.0.ordinary_frames.used()
+            + self.0.large.used()
+            + self.0.small_produce.used()
+            + self.0.small_other.used()
     }
 
     /// The number of response bytes to copy and encrypt at once. A client that stops reading pins one such
@@ -257,20 +260,20 @@ impl Drop for UnsentBytes {
 
 impl Pool {
     fn new(total: u32) -> Self {
-        Self { units: Arc::new(Semaphore::new(total as usize)), total }
+        Self { permits: Arc::new(Semaphore::new(total as usize)), total }
     }
 
     fn try_reserve(&self, bytes: usize) -> Option<MemoryPermit> {
-        let permit = Arc::clone(&self.units).try_acquire_many_owned(units_of(bytes)).ok()?;
+        let permit = Arc::clone(&self.permits).try_acquire_many_owned(permits_for(bytes)).ok()?;
         Some(MemoryPermit { _permits: [Some(permit), None] })
     }
 
     fn used(&self) -> usize {
-        (self.total as usize).saturating_sub(self.units.available_permits()) * BYTES_PER_PERMIT
+        (self.total as usize).saturating_sub(self.permits.available_permits()) * BYTES_PER_PERMIT
     }
 }
 
-fn units_of(bytes: usize) -> u32 {
+fn permits_for(bytes: usize) -> u32 {
     u32::try_from(bytes.div_ceil(BYTES_PER_PERMIT)).unwrap_or(u32::MAX)
 }
 
@@ -293,31 +296,31 @@ impl Pools {
     }
 
     fn is_ordinary(&self, bytes: usize) -> bool {
-        bytes.div_ceil(BYTES_PER_PERMIT) <= (self.ordinary.total / ORDINARY_FRAME_DIVISOR) as usize
+        bytes.div_ceil(BYTES_PER_PERMIT) <= (self.ordinary_frames.total / ORDINARY_FRAME_DIVISOR) as usize
     }
 
     async fn acquire_from_either(&self, units: u32) -> Option<OwnedSemaphorePermit> {
-        let try_acquire = |pool: &Pool| Arc::clone(&pool.units).try_acquire_many_owned(units).ok();
-        if let Some(permit) = try_acquire(&self.ordinary).or_else(|| try_acquire(&self.large)) {
+        let try_acquire = |pool: &Pool| Arc::clone(&pool.permits).try_acquire_many_owned(units).ok();
+        if let Some(permit) = try_acquire(&self.ordinary_frames).or_else(|| try_acquire(&self.large)) {
             return Some(permit);
         }
 
         tokio::select! {
             biased;
-            permit = self.acquire(&self.ordinary, units) => permit,
+            permit = self.acquire(&self.ordinary_frames, units) => permit,
             permit = self.acquire(&self.large, units) => permit,
         }
     }
 
     async fn acquire(&self, pool: &Pool, units: u32) -> Option<OwnedSemaphorePermit> {
-        if let Ok(permit) = Arc::clone(&pool.units).try_acquire_many_owned(units) {
+        if let Ok(permit) = Arc::clone(&pool.permits).try_acquire_many_owned(units) {
             return Some(permit);
         }
 
         let _waiting = WaiterGuard::begin(&self.waiting);
         self.contended.notify_waiters();
         self.warn_of_waiting(units as usize * BYTES_PER_PERMIT);
-        Arc::clone(&pool.units).acquire_many_owned(units).await.ok()
+        Arc::clone(&pool.permits).acquire_many_owned(units).await.ok()
     }
 }
 

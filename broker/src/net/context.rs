@@ -8,7 +8,7 @@ use ottla_client::admin::MissingSecurity;
 use ottla_common::clock;
 use ottla_security::tls::Reloadable;
 use ottla_security::{
-    AuthMethod, Authentication, Enforcement, Policy, Principal, RevocationWatch, ViolationLog,
+    AuthMethod, Authentication, Enforcement, ListenerPolicy, Principal, RevocationWatch, ViolationLog,
 };
 use ottla_wire::{ApiKey, Str};
 
@@ -25,7 +25,7 @@ pub struct ConnectionContext {
     /// The listener that accepted the connection.
     pub listener: ListenerName,
     /// The listener's current security policy.
-    pub policy: Reloadable<Policy>,
+    pub policy: Reloadable<ListenerPolicy>,
     /// The client's principal. On a SASL listener, it is anonymous until the client has authenticated.
     pub principal: Principal,
     /// The kind of credentials that the client authenticated with.
@@ -50,7 +50,11 @@ pub struct ConnectionContext {
 
 impl ConnectionContext {
     /// Creates the context of a new, unauthenticated connection.
-    pub(super) fn new(listener: ListenerName, policy: Reloadable<Policy>, source: SocketAddr) -> Self {
+    pub(super) fn new(
+        listener: ListenerName,
+        policy: Reloadable<ListenerPolicy>,
+        source: SocketAddr,
+    ) -> Self {
         let address = source.ip().to_canonical();
         Self {
             listener,
@@ -86,7 +90,7 @@ impl ConnectionContext {
     ///
     /// # Errors
     /// The request is rejected, and the connection must be closed.
-    pub fn admit(
+    pub fn enforce_policy(
         &mut self,
         api: ApiKey,
         client_id: &str,

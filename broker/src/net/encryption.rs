@@ -32,7 +32,7 @@ pub(super) async fn accept(
 ) -> io::Result<Option<Stream>> {
     let Some(policy) = client.policy.load_full() else { return Ok(None) };
     client.authentication = policy.sasl.clone().map(Authentication::new);
-    let Some(handshake) = &policy.handshake else { return Ok(Some(Stream::new(socket))) };
+    let Some(handshake) = &policy.tls else { return Ok(Some(Stream::new(socket))) };
 
     let tls_mode = policy.enforcement(MissingSecurity::Tls);
     let timeout = if tls_mode == Enforcement::Permissive { max_idle } else { HANDSHAKE_TIMEOUT };
@@ -67,7 +67,7 @@ async fn perform_handshake(
     client.is_encrypted = true;
 
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    client.revocation = certificate.and_then(|certificate| handshake.watch(certificate));
+    client.revocation = certificate.and_then(|certificate| handshake.watch_revocation(certificate));
     // A resumed session has the certificate of its first handshake, and skips the verifier.
     if client.revocation.as_ref().is_some_and(RevocationWatch::is_revoked) {
         return Err(io::Error::other("the client's certificate is revoked"));

@@ -11,9 +11,9 @@ use crate::config::Network;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionLimits {
     /// `max.connections`, or by default as many as the memory allows.
-    pub all: usize,
+    pub max_connections: usize,
     /// `max.connections.per.ip`.
-    pub per_address: usize,
+    pub max_per_ip: usize,
     /// `max.connections.per.ip.overrides`.
     pub overrides: HashMap<IpAddr, usize>,
 }
@@ -42,8 +42,8 @@ impl ConnectionLimits {
     pub fn resolve(network: &Network) -> (ConnectionLimits, Vec<UnknownHost>) {
         let count = |number: i32| usize::try_from(number).unwrap_or(0);
         let mut limits = ConnectionLimits {
-            all: network.max_connections.map_or_else(default_max_connections, count),
-            per_address: count(network.max_connections_per_ip),
+            max_connections: network.max_connections.map_or_else(default_max_connections, count),
+            max_per_ip: count(network.max_connections_per_ip),
             overrides: HashMap::new(),
         };
 
@@ -80,7 +80,9 @@ mod tests {
 
     #[test]
     fn memory_limits_the_connections_unless_a_maximum_is_configured() {
-        let all = |overrides| ConnectionLimits::of(&Config::from_overrides(overrides).unwrap().network).all;
+        let all = |overrides| {
+            ConnectionLimits::of(&Config::from_overrides(overrides).unwrap().network).max_connections
+        };
         assert_eq!(all(&[]), default_max_connections());
         assert_eq!(all(&[("max.connections", "2000000000")]), 2_000_000_000);
         assert_eq!(all(&[("max.connections", "2147483647")]), 2_147_483_647);

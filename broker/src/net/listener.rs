@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::socket::setsockopt;
 use nix::{libc, setsockopt_impl, sockopt_impl};
-use ottla_security::Policy;
+use ottla_security::ListenerPolicy;
 use ottla_security::tls::Reloadable;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -146,7 +146,7 @@ impl Listener {
     pub async fn serve<S: Service>(
         self,
         service: Arc<S>,
-        policy: Reloadable<Policy>,
+        policy: Reloadable<ListenerPolicy>,
         connections: TaskTracker,
     ) {
         let stopping = service.resources().stopping.clone();
@@ -309,7 +309,7 @@ mod tests {
             let options = SocketOptions::of(&crate::config::Config::from_overrides(overrides).unwrap());
             (options.send_buffer_bytes, options.receive_buffer_bytes)
         };
-        let receive = crate::net::memory_limit::is_small().then_some(102_400);
+        let receive = crate::net::memory_limit::is_memory_low().then_some(102_400);
         assert_eq!(buffers(&[]), (None, receive));
         assert_eq!(buffers(&[("socket.send.buffer.bytes", "102400")]), (Some(102_400), receive));
     }

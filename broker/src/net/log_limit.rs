@@ -9,9 +9,9 @@ const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Allows one message per minute.
 #[derive(Debug, Default)]
-pub(super) struct LogLimit(Mutex<Option<Instant>>);
+pub(super) struct LogRateLimiter(Mutex<Option<Instant>>);
 
-impl LogLimit {
+impl LogRateLimiter {
     pub(super) fn allows(&self) -> bool {
         let Some(mut last) = self.0.try_lock() else { return false };
         let is_due = last.is_none_or(|at| at.elapsed() >= INTERVAL);

@@ -30,7 +30,7 @@ pub(super) fn default_max_connections() -> usize {
 
 /// Whether the memory limit is too low for autotuned receive buffers. They count toward the limit, and each
 /// can grow to megabytes while the broker does not read.
-pub(super) fn is_small() -> bool {
+pub(super) fn is_memory_low() -> bool {
     memory_limit(read_file).is_some_and(|limit| limit < 2 << 30)
 }
 

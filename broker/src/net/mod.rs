@@ -70,7 +70,7 @@ impl SocketOptions {
         // Kafka's default of 100 KiB would limit a connection to about that much per round trip.
         let has_fixed_send_buffer = config.settings.is_set("socket.send.buffer.bytes");
         let has_fixed_receive_buffer =
-            config.settings.is_set("socket.receive.buffer.bytes") || memory_limit::is_small();
+            config.settings.is_set("socket.receive.buffer.bytes") || memory_limit::is_memory_low();
 
         Self {
             max_request_bytes: size(Some(network.max_request_bytes)).unwrap_or(0),

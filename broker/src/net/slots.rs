@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::ConnectionLimits;
-use super::log_limit::LogLimit;
+use super::log_limit::LogRateLimiter;
 
 /// Slots for connections. As in Kafka:
 /// - A listener waits for a free slot before it accepts, so surplus clients wait in the backlog.
@@ -25,7 +25,7 @@ pub struct ConnectionSlots {
     state: Mutex<SlotTable>,
     started: Instant,
     freed: Notify,
-    warning: LogLimit,
+    warning: LogRateLimiter,
 }
 
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl ConnectionSlots {
             state: Mutex::new(state),
             started: Instant::now(),
             freed: Notify::new(),
-            warning: LogLimit::default(),
+            warning: LogRateLimiter::default(),
         })
     }
 
@@ -94,7 +94,7 @@ impl ConnectionSlots {
 
     fn warn_of_waiting(&self) {
         if self.warning.allows() {
-            let limit = self.state.lock().limits.all;
+            let limit = self.state.lock().limits.max_connections;
             warn!(
                 limit,
                 "delaying new connections until others close. Look for a client that leaks connections, or \
@@ -128,7 +128,7 @@ impl ConnectionSlots {
             return None;
         }
 
-        let limit = state.limits.overrides.get(&address).copied().unwrap_or(state.limits.per_address);
+        let limit = state.limits.overrides.get(&address).copied().unwrap_or(state.limits.max_per_ip);
         let count = state.by_address.get(&address).copied().unwrap_or(0);
         if count >= limit {
             return Some(None);
@@ -152,18 +152,18 @@ impl ConnectionSlots {
 
 impl SlotTable {
     fn has_free_slot(&self, protected: bool) -> bool {
-        protected || self.open.len() < self.limits.all
+        protected || self.open.len() < self.limits.max_connections
     }
 
     /// Closes the least recently used connections while there are more than allowed.
     fn evict(&mut self) {
-        if self.open.len() <= self.limits.all {
+        if self.open.len() <= self.limits.max_connections {
             return;
         }
 
         let closing =
             self.open.values().filter(|connection| connection.shared.evicted.is_cancelled()).count();
-        let surplus = self.open.len().saturating_sub(closing).saturating_sub(self.limits.all);
+        let surplus = self.open.len().saturating_sub(closing).saturating_sub(self.limits.max_connections);
         if surplus == 0 {
             return;
         }
@@ -217,8 +217,8 @@ mod tests {
     const LOCAL: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
     const OTHER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
 
-    fn limits(all: usize, per_address: usize) -> ConnectionLimits {
-        ConnectionLimits { all, per_address, overrides: HashMap::from([(OTHER, 2)]) }
+    fn limits(max_connections: usize, max_per_ip: usize) -> ConnectionLimits {
+        ConnectionLimits { max_connections, max_per_ip, overrides: HashMap::from([(OTHER, 2)]) }
     }
 
     /// `None` if it would have to wait.

@@ -49,7 +49,7 @@ pub fn start_controller(
 
 async fn start_node(config: Config, loggers: Arc<Loggers>) -> Result<ControllerNode, StartError> {
     let mut shared = SharedServer::new(config, Arc::new(StdDisk), loggers).await?;
-    if let Err(error) = shared.storage.locked_dirs.complete(&*shared.disk) {
+    if let Err(error) = shared.storage.locked_dirs.write_missing_meta_properties(&*shared.disk) {
         shared.abort().await;
         return Err(error.into());
     }

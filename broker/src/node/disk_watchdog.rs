@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tracing::{error, info};
 
-use super::new_leader_check::SuccessorCheck;
+use super::new_leader_check::NewLeaderCheck;
 use crate::broker::Broker;
 use crate::cluster_client::FreshMetadata;
 use crate::partition::{DiskState, Handover, HandoverProgress, LogDirectory, MetadataBarrier, STALL_TICK};
@@ -35,7 +35,8 @@ impl BarrierReader {
                 None => metadata.last_offset().await,
             };
             if let Some(offset) = offset {
-                *self.latest.lock() = Some(MetadataBarrier { report_version: response.report, offset });
+                *self.latest.lock() =
+                    Some(MetadataBarrier { report_version: response.report_version, offset });
             }
         }
     }
@@ -46,13 +47,13 @@ pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle, replicas: 
     let directories = broker.partitions.directories();
     let mut handovers = vec![Handover::Settled; directories.len()];
     let barriers = BarrierReader::default();
-    let successor_check = SuccessorCheck::new(replicas);
+    let successor_check = NewLeaderCheck::new(replicas);
 
     let watch = async {
         loop {
             tokio::time::sleep(STALL_TICK).await;
             directories.iter().for_each(|directory| tick(&broker, directory));
-            if directories.iter().any(|dir| dir.stalls().state() >= DiskState::Slow) {
+            if directories.iter().any(|dir| dir.stall_detector().state() >= DiskState::Slow) {
                 // If the blocked worker was the last to poll the sockets, no other does until it is woken.
                 workers.spawn(async {});
             }

@@ -13,4 +13,4 @@ mod stop;
 
 pub use controller_node::{ControllerNode, start_controller};
 pub use shared_server::StartError;
-pub use start::{Node, StartFuture, start, start_on, start_with};
+pub use start::{Node, StartFuture, start, start_with_disk, start_with_loggers};

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use tracing::error;
 
 use crate::broker::{Broker, departed};
-use crate::partition::Assigner;
+use crate::partition::DirAssignmentReporter;
 use crate::timer;
 
 /// Applies each new metadata image. If several arrive at once, only the latest is applied.
@@ -30,8 +30,8 @@ pub(super) async fn follow_metadata(broker: Arc<Broker>) {
 
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = broker.partitions.space_returned() => apply_delayed(&broker).await,
-            () = broker.partitions.deferred_unblocked() => apply_delayed(&broker).await,
+            () = broker.partitions.wait_for_free_space() => apply_delayed(&broker).await,
+            () = broker.partitions.wait_for_deferred_update() => apply_delayed(&broker).await,
             () = broker.resources.stopping.cancelled() => return,
         }
     }
@@ -41,7 +41,7 @@ pub(super) async fn follow_metadata(broker: Arc<Broker>) {
 pub(super) async fn report_directory_assignments(broker: Arc<Broker>) {
     let mut applied = broker.applied_metadata.offsets();
     let mut channel = broker.channel.clone();
-    let mut assigner = Assigner::default();
+    let mut assigner = DirAssignmentReporter::default();
     let epoch = broker.lifecycle.epoch();
 
     let follow = async {
@@ -55,7 +55,7 @@ pub(super) async fn report_directory_assignments(broker: Arc<Broker>) {
             }
 
             if let Some(deadline) = assigner.next_deadline() {
-                channel.back_off(timer::left_until(deadline)).await;
+                channel.back_off(timer::duration_until(deadline)).await;
             } else {
                 tokio::select! {
                     changed = applied.changed() => if changed.is_err() { return },

@@ -24,11 +24,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Checks whether another replica has become the leader of a partition in a stalled log directory.
-pub(super) struct SuccessorCheck {
-    replicas: Arc<InterBrokerSender<SuccessorQuery, Connections>>,
+pub(super) struct NewLeaderCheck {
+    replicas: Arc<InterBrokerSender<NewLeaderQuery, Connections>>,
 }
 
-impl SuccessorCheck {
+impl NewLeaderCheck {
     pub(super) fn new(connections: Connections) -> Self {
         Self { replicas: InterBrokerSender::new(connections) }
     }
@@ -58,26 +58,26 @@ impl SuccessorCheck {
         let mut responses = FuturesUnordered::new();
         for &replica in &leadership.replicas {
             if replica != leadership.leader {
-                let query = SuccessorQuery { partition: partition.name().clone(), epoch: leadership.epoch };
+                let query = NewLeaderQuery { partition: partition.name().clone(), epoch: leadership.epoch };
                 responses.push(self.replicas.send(replica, query));
             }
         }
 
         while let Some(is_new_leader) = responses.next().await {
             if is_new_leader == Some(true) {
-                return partition.confirm_successor(leadership.epoch);
+                return partition.confirm_new_leader(leadership.epoch);
             }
         }
     }
 }
 
 /// Queries whether a replica leads `partition` in a leader epoch after `epoch`.
-struct SuccessorQuery {
+struct NewLeaderQuery {
     partition: TopicPartition,
     epoch: i32,
 }
 
-impl BatchedRequest for SuccessorQuery {
+impl BatchedRequest for NewLeaderQuery {
     type Request = OffsetForLeaderEpochRequest;
     type Key = TopicPartition;
     type Output = bool;

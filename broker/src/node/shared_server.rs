@@ -10,7 +10,7 @@ use ottla_controller::{ControllerError, ControllerHandle, ControllerIdentity, Co
 use ottla_log::LogError;
 use ottla_log::disk::{BoundedDisk, Disk};
 use ottla_quorum::{DiskReserve, QuorumError};
-use ottla_security::{Access, AccessError};
+use ottla_security::{AccessError, SecurityState};
 use ottla_wire::ErrorCode;
 use tokio::sync::Notify;
 use tracing::{error, warn};
@@ -121,7 +121,7 @@ impl SharedServer {
     ) -> Result<Self, StartError> {
         let disk: Arc<dyn Disk> = Arc::new(BoundedDisk::new(disk, storage::descriptors::log_files()));
         check_hosts(&config).await?;
-        let access = Access::load(&config)?;
+        let access = SecurityState::load(&config)?;
         let storage = open_storage(&config, &disk)?;
 
         let control = ControlRuntimes::new()?;
@@ -130,7 +130,7 @@ impl SharedServer {
         let config = Arc::new(config);
         let identity = storage.identity.clone();
         let settings =
-            ControllerSettings { config: Arc::clone(&config), identity, links: access.links.clone() };
+            ControllerSettings { config: Arc::clone(&config), identity, links: access.inter_node.clone() };
         let admin = bind_admin(&config, &control).await.map_err(StartError::Admin)?;
 
         let controller = ControllerHandle::start(

@@ -33,7 +33,7 @@ use crate::api::controllers::ControllerServer;
 use crate::backup::{BackupService, BackupSetup, UPLOAD_TIMEOUT};
 use crate::broker::NodeContext;
 use crate::broker::{
-    AppliedMetadata, Broker, DepartedBrokers, Lifecycle, ProducerIds, TopicCreationAttempts, lifecycle,
+    AppliedMetadata, Broker, Lifecycle, ProducerIds, RecentlyFencedBrokers, TopicCreationAttempts, lifecycle,
     log_invalid_configs,
 };
 use crate::cleaner::LogCleaner;
@@ -91,7 +91,7 @@ pub struct Node {
 /// # Errors
 /// Returns the first startup error. Nothing is left running.
 pub fn start(config: Config) -> StartFuture {
-    start_on(config, Arc::new(StdDisk))
+    start_with_disk(config, Arc::new(StdDisk))
 }
 
 /// The startup future. It is boxed, like that of [`Node::stop`], because otherwise every crate that awaits it
@@ -102,7 +102,7 @@ pub type StartFuture = BoxFuture<'static, Result<Node, StartError>>;
 ///
 /// # Errors
 /// As [`start`].
-pub fn start_on(config: Config, disk: Arc<dyn Disk>) -> StartFuture {
+pub fn start_with_disk(config: Config, disk: Arc<dyn Disk>) -> StartFuture {
     Box::pin(start_node(config, disk, Arc::default()))
 }
 
@@ -110,7 +110,7 @@ pub fn start_on(config: Config, disk: Arc<dyn Disk>) -> StartFuture {
 ///
 /// # Errors
 /// As [`start`].
-pub fn start_with(config: Config, loggers: Arc<Loggers>) -> StartFuture {
+pub fn start_with_loggers(config: Config, loggers: Arc<Loggers>) -> StartFuture {
     Box::pin(start_node(config, Arc::new(StdDisk), loggers))
 }
 
@@ -176,7 +176,7 @@ async fn start_broker(
     }
 
     // Write to the directories only now, so that they stay untouched if their metadata is rejected.
-    locked_dirs.complete(&*disk)?;
+    locked_dirs.write_missing_meta_properties(&*disk)?;
     let registration = registration(&context.access.config(), &identity, &directories, &listeners)?;
     let request = registration.request(identity.cluster_id.clone());
 
@@ -376,14 +376,14 @@ fn assemble(
     groups.apply(&image, &partitions);
     let transactions = coordinators::transactions(config, markers.clone());
     transactions.apply(&image, &partitions);
-    let sharing = share_partition_manager(&context, channel.clone(), &partitions, &image);
+    let share_partitions = share_partition_manager(&context, channel.clone(), &partitions, &image);
 
     let replication =
         replication(config, &context.controller, &partitions, tasks).with_broker_epoch(lifecycle.epoch());
     replication.apply(&MetadataImage::empty(identity.cluster_id.clone()), &image);
 
     lifecycle.set_metadata_offset(image.offset(), false);
-    lifecycle.cordon(partitions.cordoned());
+    lifecycle.cordon(partitions.cordoned_dirs());
 
     let slots = usize::try_from(config.fetch.session_slots).unwrap_or(0);
     let client_id = Str::from(format!("broker-{}-forwarding", config.node_id));
@@ -426,7 +426,7 @@ fn assemble(
         markers,
         marker_fence: Arc::default(),
         leadership_check,
-        departed: DepartedBrokers::at_start(&image, Instant::now()),
+        recently_fenced: RecentlyFencedBrokers::at_start(&image, Instant::now()),
         partitions,
         cleaner,
         tiering,
@@ -437,8 +437,8 @@ fn assemble(
         client_metrics: ClientMetrics::default(),
         groups,
         transactions,
-        sharing,
-        stream_topics: TopicCreationAttempts::default(),
+        share_partitions,
+        streams_topic_attempts: TopicCreationAttempts::default(),
         applied_metadata: AppliedMetadata::new(image),
         ready: AtomicBool::new(false),
     });

@@ -29,7 +29,8 @@ impl Node {
         if self.broker.ready.swap(false, Ordering::AcqRel) {
             // Create the backup's final restore point first, because that requires a leader for every
             // partition.
-            let final_restore_point = self.broker.backup.take_last_point("the shutdown", LAST_POINT_TIMEOUT);
+            let final_restore_point =
+                self.broker.backup.create_final_restore_point("the shutdown", LAST_POINT_TIMEOUT);
             self.failed.run_until_cancelled(final_restore_point).await;
         }
 
@@ -49,7 +50,7 @@ impl Node {
         }
 
         self.broker.resources.stopping.cancel();
-        self.broker.sharing.close_all();
+        self.broker.share_partitions.close_all();
         self.broker.groups.stop();
         self.broker.transactions.stop();
         self.broker.share_states().stop();

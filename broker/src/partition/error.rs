@@ -77,7 +77,7 @@ impl From<ReadError> for PartitionError {
         match error {
             ReadError::OffsetOutOfRange { offset, .. } => Self::OffsetOutOfRange(offset),
             ReadError::NeedsDisk => Self::NeedsDisk,
-            ReadError::Outdated => Self::Outdated,
+            ReadError::StaleView => Self::Outdated,
             other => Self::Storage(other.to_string()),
         }
     }

@@ -30,7 +30,7 @@ pub trait ImportTier: Send + Sync {
 pub trait ImportTarget: Send + Sync {
     /// The offset range that must still be copied from the backup to tiered storage. `None` while that is
     /// unknown.
-    fn missing_history(&self) -> Option<Range<Offset>>;
+    fn offsets_to_import(&self) -> Option<Range<Offset>>;
 
     /// Uploads the chunk's segments that tiered storage still needs, newest first. Then deletes their local
     /// files.
@@ -40,7 +40,7 @@ pub trait ImportTarget: Send + Sync {
     fn import(&self, epoch: LeaderEpoch, chunk: ImportChunk) -> BoxFuture<'_, Result<(), ImportError>>;
 }
 
-/// Downloaded records that end where [`ImportTarget::missing_history`] ends.
+/// Downloaded records that end where [`ImportTarget::offsets_to_import`] ends.
 pub struct ImportChunk {
     /// The records, staged on the replica's disk.
     pub records: RestoredPrefix,

@@ -34,7 +34,7 @@ pub use replica::{
     Partition, PartitionReader, ReadableReplica, RemoteFetch, RemoteSlice, RemoteTier, Replicas,
     RequiredAcks, Subscription, Throttled, Verification, Waiter, WakeupCount,
 };
-pub(crate) use replica_manager::{Assigner, BackgroundTask, topic_config};
+pub(crate) use replica_manager::{BackgroundTask, DirAssignmentReporter, topic_config};
 pub use replica_manager::{FutureReplica, MoveError, MoveMetrics, Placement, ReplicaManager};
 
 #[cfg(test)]

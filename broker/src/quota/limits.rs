@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use ottla_quorum::image::SecurityImage;
 use ottla_wire::Str;
 
-use super::{ChargedEntity, QuotaKind};
+use super::{QuotaEntityKey, QuotaKind};
 
 /// The user or client ID that a quota is configured for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -46,7 +46,7 @@ impl ClientQuotaLimits {
     }
 
     /// The limit that applies to a client, and the entity that its usage is charged to.
-    pub(super) fn find(&self, kind: QuotaKind, user: &Str, client: &str) -> Option<(ChargedEntity, f64)> {
+    pub(super) fn find(&self, kind: QuotaKind, user: &Str, client: &str) -> Option<(QuotaEntityKey, f64)> {
         let limits = self.0.get(&kind)?;
 
         let client = Str::from(client);
@@ -68,7 +68,7 @@ impl ClientQuotaLimits {
             let key = (user.clone(), client.clone());
             limits.get(&key).map(|limit| (key, *limit))
         })?;
-        let entity = ChargedEntity { user: key.0.map(|_| user.clone()), client: key.1.map(|_| client) };
+        let entity = QuotaEntityKey { user: key.0.map(|_| user.clone()), client: key.1.map(|_| client) };
         Some((entity, limit))
     }
 }

@@ -64,7 +64,7 @@ impl QuotaKind {
 /// The entity that usage is charged to: a user and client ID pair, all clients of a user, or all users of a
 /// client ID.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct ChargedEntity {
+struct QuotaEntityKey {
     user: Option<Str>,
     client: Option<Str>,
 }
@@ -74,7 +74,7 @@ struct ChargedEntity {
 pub struct Quotas {
     window: Window,
     limits: ArcSwap<ClientQuotaLimits>,
-    rates: Mutex<QuotaEntities<(QuotaKind, ChargedEntity), Rate>>,
+    rates: Mutex<QuotaEntities<(QuotaKind, QuotaEntityKey), Rate>>,
     buckets: Arc<Buckets>,
     addresses: Mutex<IpQuotas>,
 }
@@ -137,7 +137,7 @@ impl Quotas {
 
     /// The quota for a request that changes topics. It is `strict` if the request version supports
     /// THROTTLING_QUOTA_EXCEEDED.
-    pub fn mutations(&self, user: &Str, client: &str, strict: bool) -> MutationQuota {
+    pub fn mutation_quota(&self, user: &Str, client: &str, strict: bool) -> MutationQuota {
         match self.limits.load().find(QuotaKind::Mutations, user, client) {
             Some((entity, rate)) => MutationQuota::new(&self.buckets, entity, rate, strict),
             None => MutationQuota::unlimited(),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ottla_controller::{MutationLimit, QuotaExceeded};
 use parking_lot::Mutex;
 
-use super::ChargedEntity;
+use super::QuotaEntityKey;
 use super::entities::QuotaEntities;
 use super::rate::Window;
 use super::token_bucket::TokenBucket;
@@ -16,7 +16,7 @@ use super::token_bucket::TokenBucket;
 #[derive(Debug)]
 pub(super) struct Buckets {
     window: Window,
-    buckets: Mutex<QuotaEntities<ChargedEntity, TokenBucket>>,
+    buckets: Mutex<QuotaEntities<QuotaEntityKey, TokenBucket>>,
 }
 
 /// The mutation quota that applies to one request.
@@ -26,7 +26,7 @@ pub struct MutationQuota(Option<Arc<BoundedQuota>>);
 #[derive(Debug)]
 struct BoundedQuota {
     buckets: Arc<Buckets>,
-    entity: ChargedEntity,
+    entity: QuotaEntityKey,
     rate: f64,
     strict: bool,
     /// The throttle time, and when it was computed.
@@ -45,7 +45,7 @@ impl MutationQuota {
         Self::default()
     }
 
-    pub(super) fn new(buckets: &Arc<Buckets>, entity: ChargedEntity, rate: f64, strict: bool) -> Self {
+    pub(super) fn new(buckets: &Arc<Buckets>, entity: QuotaEntityKey, rate: f64, strict: bool) -> Self {
         let buckets = Arc::clone(buckets);
         Self(Some(Arc::new(BoundedQuota { buckets, entity, rate, strict, throttle: Mutex::default() })))
     }
@@ -61,13 +61,13 @@ impl MutationQuota {
 
 impl MutationLimit for MutationQuota {
     /// If the quota is not strict, all changes pass and the client is only throttled.
-    fn charge(&self, mutations: usize, now: Instant) -> Result<(), QuotaExceeded> {
-        self.0.as_ref().map_or(Ok(()), |quota| quota.charge(mutations, now))
+    fn record_mutations(&self, mutations: usize, now: Instant) -> Result<(), QuotaExceeded> {
+        self.0.as_ref().map_or(Ok(()), |quota| quota.record_mutations(mutations, now))
     }
 }
 
 impl BoundedQuota {
-    fn charge(&self, mutations: usize, now: Instant) -> Result<(), QuotaExceeded> {
+    fn record_mutations(&self, mutations: usize, now: Instant) -> Result<(), QuotaExceeded> {
         let window = self.buckets.window;
         let mut buckets = self.buckets.buckets.lock();
         let bucket = buckets.get_or_create(self.entity.clone(), |bucket| bucket.is_full(window, now));
@@ -93,7 +93,7 @@ mod tests {
 
     fn quota(strict: bool) -> MutationQuota {
         let window = Window { sample: Duration::from_secs(1), samples: 10 };
-        let entity = ChargedEntity { user: None, client: Some("c".into()) };
+        let entity = QuotaEntityKey { user: None, client: Some("c".into()) };
         MutationQuota::new(&Arc::new(Buckets::new(window)), entity, 1.0, strict)
     }
 
@@ -101,21 +101,27 @@ mod tests {
     fn a_strict_quota_rejects_mutations_while_overdrawn() {
         let quota = quota(true);
         let now = Instant::now();
-        assert_eq!(quota.charge(15, now), Ok(()), "the first overdraft is allowed");
+        assert_eq!(quota.record_mutations(15, now), Ok(()), "the first overdraft is allowed");
         assert_eq!(quota.throttle_time(now), Duration::ZERO);
 
-        assert_eq!(quota.charge(1, now), Err(QuotaExceeded));
+        assert_eq!(quota.record_mutations(1, now), Err(QuotaExceeded));
         assert_eq!(quota.throttle_time(now), Duration::from_secs(5));
         assert_eq!(quota.throttle_time(now + Duration::from_secs(2)), Duration::from_secs(3));
-        assert_eq!(quota.charge(1, now + Duration::from_secs(5)), Ok(()));
+        assert_eq!(quota.record_mutations(1, now + Duration::from_secs(5)), Ok(()));
     }
 
     #[test]
     fn a_permissive_quota_only_throttles() {
         let quota = quota(false);
         let now = Instant::now();
-        assert_eq!((quota.charge(15, now), quota.throttle_time(now)), (Ok(()), Duration::from_secs(5)));
-        assert_eq!((quota.charge(1, now), quota.throttle_time(now)), (Ok(()), Duration::from_secs(6)));
-        assert_eq!(MutationQuota::unlimited().charge(1 << 20, now), Ok(()));
+        assert_eq!(
+            (quota.record_mutations(15, now), quota.throttle_time(now)),
+            (Ok(()), Duration::from_secs(5))
+        );
+        assert_eq!(
+            (quota.record_mutations(1, now), quota.throttle_time(now)),
+            (Ok(()), Duration::from_secs(6))
+        );
+        assert_eq!(MutationQuota::unlimited().record_mutations(1 << 20, now), Ok(()));
     }
 }

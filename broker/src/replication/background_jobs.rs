@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ottla_common::clock::Millis;
 
 use super::fetcher::{LogAction, LogCommand};
-use super::session::FollowedKey;
+use super::session::TopicIdPartition;
 
 /// The maximum number of concurrent jobs per fetcher.
 pub(super) const MAX_RUNNING: usize = 16;
@@ -19,19 +19,19 @@ const GRACE_MS: i64 = 20;
 
 /// Queues a fetcher's background jobs, and limits their threads and memory.
 #[derive(Debug, Default)]
-pub(super) struct SlowWork {
+pub(super) struct BackgroundJobQueue {
     queued: VecDeque<Vec<LogCommand>>,
     running: usize,
     /// The partitions with a queued or running command.
-    partitions: BTreeSet<FollowedKey>,
+    partitions: BTreeSet<TopicIdPartition>,
     /// The partitions whose unfinished command was added most recently, at `added_at`.
-    latest: BTreeSet<FollowedKey>,
+    latest: BTreeSet<TopicIdPartition>,
     added_at: Millis,
     bytes: usize,
     max_bytes: usize,
 }
 
-impl SlowWork {
+impl BackgroundJobQueue {
     /// Creates a queue that is full once its records exceed two maximum-size fetch responses.
     pub(super) fn new(response_max_bytes: i32) -> Self {
         Self { max_bytes: usize::try_from(response_max_bytes).unwrap_or(0) * 2, ..Self::default() }
@@ -82,7 +82,7 @@ impl SlowWork {
         }
     }
 
-    pub(super) fn contains(&self, key: &FollowedKey) -> bool {
+    pub(super) fn contains(&self, key: &TopicIdPartition) -> bool {
         self.partitions.contains(key)
     }
 

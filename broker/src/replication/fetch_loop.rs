@@ -16,10 +16,10 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::background_jobs::SlowWork;
+use super::background_jobs::BackgroundJobQueue;
 use super::fetcher::{FetchSettings, Fetcher, FetcherStep, FollowerAssignment, LogAction, LogCommand};
 use super::follow::{FetchPositions, LogWork};
-use super::session::FollowedKey;
+use super::session::TopicIdPartition;
 use crate::partition::{FollowerPosition, LogDirectory, ReplicaManager, TopicPartition};
 
 /// Grace period for an in-flight fetch once a partition is added. Without new records, the leader would delay
@@ -31,7 +31,7 @@ const STALL_BACKOFF_MS: i64 = 100;
 /// Assignment changes from the supervisor to a running fetcher.
 #[derive(Debug, Default)]
 pub(crate) struct FetcherInbox {
-    changes: Mutex<Vec<(FollowedKey, Option<FollowerAssignment>)>>,
+    changes: Mutex<Vec<(TopicIdPartition, Option<FollowerAssignment>)>>,
     changed: Notify,
     /// The driver ends the loop when this is cancelled.
     pub(crate) stop: CancellationToken,
@@ -39,7 +39,7 @@ pub(crate) struct FetcherInbox {
 
 impl FetcherInbox {
     /// Queues adding or updating a partition, or removing it if `assignment` is `None`.
-    pub(super) fn push(&self, key: FollowedKey, assignment: Option<FollowerAssignment>) {
+    pub(super) fn push(&self, key: TopicIdPartition, assignment: Option<FollowerAssignment>) {
         self.changes.lock().push((key, assignment));
         self.changed.notify_one();
     }
@@ -90,9 +90,9 @@ pub(crate) struct FetchLoop {
     pub(crate) partitions: Arc<ReplicaManager>,
     pub(crate) directory: Option<Arc<LogDirectory>>,
     fetcher: Fetcher,
-    slow_work: SlowWork,
+    background_jobs: BackgroundJobQueue,
     /// Assignment changes that wait for their partitions' background work, which changes the log end offsets.
-    postponed: Vec<(FollowedKey, Option<FollowerAssignment>)>,
+    postponed: Vec<(TopicIdPartition, Option<FollowerAssignment>)>,
     stage: Stage,
     deadline: Option<Millis>,
     connected: bool,
@@ -108,7 +108,7 @@ impl FetchLoop {
             inbox: Arc::default(),
             partitions,
             directory: None,
-            slow_work: SlowWork::new(settings.max_bytes),
+            background_jobs: BackgroundJobQueue::new(settings.max_bytes),
             postponed: Vec::new(),
             fetcher: Fetcher::new(settings),
             stage: Stage::ReadInbox,
@@ -134,8 +134,8 @@ impl FetchLoop {
             return FetchAction::Wait;
         }
 
-        if let Some(commands) = self.slow_work.start() {
-            return FetchAction::Background(LogWork::Slow(commands));
+        if let Some(commands) = self.background_jobs.start() {
+            return FetchAction::Background(LogWork::ApplyDeferred(commands));
         }
 
         match take(&mut self.stage) {
@@ -192,17 +192,17 @@ impl FetchLoop {
             FetchPositions::Found(lookups) => {
                 for (key, lookup) in lookups {
                     match lookup {
-                        Some((assignment, position)) => self.fetcher.follow(key, assignment, position),
-                        None => self.fetcher.forget(&key),
+                        Some((assignment, position)) => self.fetcher.add_partition(key, assignment, position),
+                        None => self.fetcher.remove_partition(&key),
                     }
                 }
             }
-            FetchPositions::Reached { completed, deferred } => {
+            FetchPositions::Applied { completed, deferred } => {
                 self.resume(completed, now);
-                self.slow_work.add(deferred, now);
+                self.background_jobs.add(deferred, now);
             }
-            FetchPositions::Finished(results) => {
-                self.slow_work.finish(results.iter().map(|(command, _)| command));
+            FetchPositions::DeferredApplied(results) => {
+                self.background_jobs.finish(results.iter().map(|(command, _)| command));
                 self.resume(results, now);
                 self.recheck_inbox();
             }
@@ -223,7 +223,8 @@ impl FetchLoop {
 
     fn read_inbox(&mut self) -> Option<FetchAction> {
         let all = take(&mut self.postponed).into_iter().chain(take(&mut *self.inbox.changes.lock()));
-        let (postponed, changes): (Vec<_>, Vec<_>) = all.partition(|(key, _)| self.slow_work.contains(key));
+        let (postponed, changes): (Vec<_>, Vec<_>) =
+            all.partition(|(key, _)| self.background_jobs.contains(key));
         self.postponed = postponed;
 
         if changes.is_empty() {
@@ -231,12 +232,12 @@ impl FetchLoop {
         }
 
         self.stage = Stage::Request;
-        Some(FetchAction::Work(LogWork::Find(changes)))
+        Some(FetchAction::Work(LogWork::FindPositions(changes)))
     }
 
     fn next_request(&mut self, broker_epoch: i64, now: Millis) -> FetchAction {
-        self.deadline = self.slow_work.grace_deadline(now);
-        if self.deadline.is_some() || self.slow_work.is_full() {
+        self.deadline = self.background_jobs.grace_deadline(now);
+        if self.deadline.is_some() || self.background_jobs.is_full() {
             return FetchAction::Wait;
         }
 
@@ -249,7 +250,7 @@ impl FetchLoop {
 
         match self.fetcher.step(now) {
             FetcherStep::Fetch(mut request) => {
-                request.max_wait_ms = request.max_wait_ms.min(self.slow_work.max_wait_ms(now));
+                request.max_wait_ms = request.max_wait_ms.min(self.background_jobs.max_wait_ms(now));
                 FetchAction::Fetch(request)
             }
             FetcherStep::Bounds { latest, earliest } => FetchAction::Bounds([latest, earliest]),

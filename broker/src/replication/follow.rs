@@ -6,7 +6,7 @@ use ottla_log::TimestampMs;
 use tracing::{debug, error, warn};
 
 use super::fetcher::{FollowerAssignment, LogAction, LogCommand};
-use super::session::FollowedKey;
+use super::session::TopicIdPartition;
 use crate::partition::{
     AppendMode, FollowError, FollowerPosition, Partition, ReplicaManager, TopicPartition, flush_together,
 };
@@ -18,22 +18,22 @@ const MAX_INLINE_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) enum LogWork {
     /// Look up the fetch positions of added partitions. Those with `None` are removed.
-    Find(Vec<(FollowedKey, Option<FollowerAssignment>)>),
+    FindPositions(Vec<(TopicIdPartition, Option<FollowerAssignment>)>),
     /// Execute commands, but defer any that could delay the others.
     Apply(Vec<LogCommand>),
     /// Execute deferred commands, which may block.
-    Slow(Vec<LogCommand>),
+    ApplyDeferred(Vec<LogCommand>),
 }
 
 /// Each log's fetch position after [`LogWork`], or `None` where the work failed.
 #[derive(Debug)]
 pub(crate) enum FetchPositions {
     /// The result of `FindPositions`: the starting positions of added partitions.
-    Found(Vec<(FollowedKey, Option<(FollowerAssignment, FollowerPosition)>)>),
+    Found(Vec<(TopicIdPartition, Option<(FollowerAssignment, FollowerPosition)>)>),
     /// The result of `Apply`: the executed commands with their new positions, and the deferred commands.
-    Reached { completed: Vec<(LogCommand, Option<FollowerPosition>)>, deferred: Vec<LogCommand> },
+    Applied { completed: Vec<(LogCommand, Option<FollowerPosition>)>, deferred: Vec<LogCommand> },
     /// The result of `ApplyDeferred`: the executed commands with their new positions.
-    Finished(Vec<(LogCommand, Option<FollowerPosition>)>),
+    DeferredApplied(Vec<(LogCommand, Option<FollowerPosition>)>),
 }
 
 impl LogWork {
@@ -61,15 +61,21 @@ impl LogWork {
         };
 
         match self {
-            Self::Find(changes) => FetchPositions::Found(changes.into_iter().map(look_up).collect()),
+            Self::FindPositions(changes) => FetchPositions::Found(changes.into_iter().map(look_up).collect()),
             Self::Apply(commands) => append_nonblocking(partitions, commands, now),
-            Self::Slow(commands) => FetchPositions::Finished(execute_commands(partitions, commands, now)),
+            Self::ApplyDeferred(commands) => {
+                FetchPositions::DeferredApplied(execute_commands(partitions, commands, now))
+            }
         }
     }
 }
 
 /// The hosted partition, if its topic ID matches.
-fn find(partitions: &ReplicaManager, key: &FollowedKey, name: &TopicPartition) -> Option<Arc<Partition>> {
+fn find(
+    partitions: &ReplicaManager,
+    key: &TopicIdPartition,
+    name: &TopicPartition,
+) -> Option<Arc<Partition>> {
     partitions.get(name).filter(|partition| partition.topic_id() == key.topic_id)
 }
 
@@ -108,7 +114,7 @@ fn append_nonblocking(
         }
     }
 
-    FetchPositions::Reached { completed: positions(outcomes, now), deferred }
+    FetchPositions::Applied { completed: positions(outcomes, now), deferred }
 }
 
 /// Executes all commands. Returns each log's new fetch position, or `None` if its command failed. Truncations

@@ -8,7 +8,7 @@ use crate::partition::FollowerPosition;
 
 /// Identifies a partition in a fetch request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct FollowedKey {
+pub struct TopicIdPartition {
     /// The topic's id.
     pub topic_id: Uuid,
     /// The partition index.
@@ -28,9 +28,9 @@ pub(super) struct FetchParams {
 pub(super) struct FollowerSession {
     id: i32,
     epoch: i32,
-    sent: BTreeMap<FollowedKey, FetchParams>,
+    sent: BTreeMap<TopicIdPartition, FetchParams>,
     /// Partitions whose response was discarded. An incremental fetch would not repeat it.
-    discarded: BTreeSet<FollowedKey>,
+    discarded: BTreeSet<TopicIdPartition>,
 }
 
 /// The session-related fields of one fetch request.
@@ -38,8 +38,8 @@ pub(super) struct FollowerSession {
 pub(super) struct SessionRequest {
     pub(super) id: i32,
     pub(super) epoch: i32,
-    pub(super) partitions: Vec<(FollowedKey, FetchParams)>,
-    pub(super) forgotten: Vec<FollowedKey>,
+    pub(super) partitions: Vec<(TopicIdPartition, FetchParams)>,
+    pub(super) forgotten: Vec<TopicIdPartition>,
 }
 
 impl FollowerSession {
@@ -47,7 +47,7 @@ impl FollowerSession {
     /// with `None` for those that are not to be fetched.
     pub(super) fn next_request(
         &mut self,
-        changes: impl IntoIterator<Item = (FollowedKey, Option<FetchParams>)>,
+        changes: impl IntoIterator<Item = (TopicIdPartition, Option<FetchParams>)>,
     ) -> SessionRequest {
         let mut partitions = Vec::new();
         let mut forgotten = Vec::new();
@@ -72,12 +72,12 @@ impl FollowerSession {
 
     /// Records that the partition's response was discarded. If the next request includes the partition, it
     /// starts a new session, so that the leader sends that data again.
-    pub(super) fn mark_discarded(&mut self, key: FollowedKey) {
+    pub(super) fn mark_discarded(&mut self, key: TopicIdPartition) {
         self.discarded.insert(key);
     }
 
     /// The parameters last sent for the partition.
-    pub(super) fn last_sent(&self, key: &FollowedKey) -> Option<FetchParams> {
+    pub(super) fn last_sent(&self, key: &TopicIdPartition) -> Option<FetchParams> {
         self.sent.get(key).copied()
     }
 
@@ -115,8 +115,8 @@ mod tests {
 
     use super::*;
 
-    fn key(partition: i32) -> FollowedKey {
-        FollowedKey { topic_id: Uuid::from_bytes([1; 16]), partition }
+    fn key(partition: i32) -> TopicIdPartition {
+        TopicIdPartition { topic_id: Uuid::from_bytes([1; 16]), partition }
     }
 
     fn params(offset: i64) -> FetchParams {
@@ -126,7 +126,7 @@ mod tests {
     }
 
     /// The changes for partitions 0 to 2, given the index and offset of each partition to fetch.
-    fn fetch_changes(all: &[(i32, i64)]) -> [(FollowedKey, Option<FetchParams>); 3] {
+    fn fetch_changes(all: &[(i32, i64)]) -> [(TopicIdPartition, Option<FetchParams>); 3] {
         [0, 1, 2]
             .map(|index| (key(index), all.iter().find(|entry| entry.0 == index).map(|entry| params(entry.1))))
     }

@@ -9,7 +9,7 @@ use ottla_wire::Uuid;
 
 use super::fetch_loop::{FetchLoop, FetcherInbox};
 use super::fetcher::{FetchSettings, FollowerAssignment};
-use super::session::FollowedKey;
+use super::session::TopicIdPartition;
 use crate::config::Config;
 use crate::partition::{LogDirectory, ReplicaManager, TopicPartition};
 
@@ -23,7 +23,7 @@ pub(crate) struct FetcherSupervisor {
     settings: FetchSettings,
     fetchers_per_leader: usize,
     partitions: Arc<ReplicaManager>,
-    followed: HashMap<FollowedKey, (FetcherId, FollowerAssignment)>,
+    followed: HashMap<TopicIdPartition, (FetcherId, FollowerAssignment)>,
     running: BTreeMap<FetcherId, RunningFetcher>,
 }
 
@@ -65,13 +65,13 @@ impl FetcherSupervisor {
         let mut started = Vec::new();
         for topic in new.topics.deleted_since(&old.topics) {
             for index in topic.partitions.keys() {
-                self.forget(FollowedKey { topic_id: topic.id, partition: *index });
+                self.forget(TopicIdPartition { topic_id: topic.id, partition: *index });
             }
         }
 
         for topic in new.topics.changed_since(&old.topics) {
             for (index, partition) in &topic.partitions {
-                let key = FollowedKey { topic_id: topic.id, partition: *index };
+                let key = TopicIdPartition { topic_id: topic.id, partition: *index };
                 match self.desired_assignment(topic, *index, partition) {
                     Some((id, assignment)) => started.extend(self.follow(key, id, assignment)),
                     None => self.forget(key),
@@ -100,7 +100,7 @@ impl FetcherSupervisor {
         let (leader, assignment) =
             FollowerAssignment::for_broker(self.settings.node_id, &topic.name, index, partition)?;
         let hosted = self.partitions.get(&assignment.name).filter(|hosted| hosted.topic_id() == topic.id)?;
-        if hosted.directory().is_offline() || self.partitions.is_deferred(&assignment.name) {
+        if hosted.directory().is_offline() || self.partitions.has_deferred_update(&assignment.name) {
             return None;
         }
 
@@ -123,7 +123,7 @@ impl FetcherSupervisor {
     /// Assigns the partition to a fetcher, and returns that fetcher if it had to be created.
     fn follow(
         &mut self,
-        key: FollowedKey,
+        key: TopicIdPartition,
         id: FetcherId,
         assignment: FollowerAssignment,
     ) -> Option<FetchLoop> {
@@ -152,7 +152,7 @@ impl FetcherSupervisor {
         started
     }
 
-    fn forget(&mut self, key: FollowedKey) {
+    fn forget(&mut self, key: TopicIdPartition) {
         let Some((id, _)) = self.followed.remove(&key) else { return };
         let Some(running) = self.running.get_mut(&id) else { return };
 

@@ -164,7 +164,7 @@ pub(crate) fn run_without_truncations(
     partitions: &ReplicaManager,
     now: TimestampMs,
 ) -> FetchPositions {
-    let LogWork::Slow(commands) = work else { return work.run(partitions, now) };
+    let LogWork::ApplyDeferred(commands) = work else { return work.run(partitions, now) };
     let is_truncation = |command: &LogCommand| matches!(command.action, LogAction::Truncate { .. });
     let (truncations, others): (Vec<_>, Vec<_>) = commands.into_iter().partition(is_truncation);
 
@@ -175,12 +175,12 @@ pub(crate) fn run_without_truncations(
         position.iter_mut().for_each(|position| position.last_epoch = LeaderEpoch::NONE);
         results.push((command, position));
     }
-    FetchPositions::Finished(results)
+    FetchPositions::DeferredApplied(results)
 }
 
 /// Counts the deferred commands whose action matches `predicate`.
-pub(crate) fn count(work: &LogWork, predicate: impl Fn(&LogAction) -> bool) -> usize {
-    let LogWork::Slow(commands) = work else { return 0 };
+pub(crate) fn count_deferred(work: &LogWork, predicate: impl Fn(&LogAction) -> bool) -> usize {
+    let LogWork::ApplyDeferred(commands) = work else { return 0 };
     commands.iter().filter(|command| predicate(&command.action)).count()
 }
 
@@ -196,7 +196,7 @@ fn in_memory(records: Records) -> Bytes {
 }
 
 /// The raw batches from the one that contains `start` up to `end`.
-pub(crate) fn content(partition: &Partition, start: Offset, end: Offset) -> Vec<Bytes> {
+pub(crate) fn read_raw_batches(partition: &Partition, start: Offset, end: Offset) -> Vec<Bytes> {
     let mut raw_batches = Vec::new();
     let mut at = start;
     while at < end {
@@ -217,7 +217,7 @@ pub(crate) fn content(partition: &Partition, start: Offset, end: Offset) -> Vec<
 }
 
 /// Offsets, epoch and checksum of each batch.
-pub(crate) fn outline(batches: &[Bytes]) -> String {
+pub(crate) fn describe_batches(batches: &[Bytes]) -> String {
     let header = |bytes: &Bytes| BatchHeader::parse(bytes).unwrap();
     let headers = batches.iter().map(header);
     let describe = |batch: BatchHeader| {
@@ -235,7 +235,7 @@ pub(crate) fn outline(batches: &[Bytes]) -> String {
 /// The last value of each batch, by its offset.
 pub(super) fn values(partition: &Partition) -> BTreeMap<i64, Bytes> {
     let mut values = BTreeMap::new();
-    for bytes in content(partition, partition.log_start_offset(), partition.log_end_offset()) {
+    for bytes in read_raw_batches(partition, partition.log_start_offset(), partition.log_end_offset()) {
         for batch in batches(&bytes) {
             let batch = batch.unwrap();
             let last = batch.records().unwrap().last().unwrap().unwrap();

@@ -68,8 +68,8 @@ impl RequestContext {
     }
 
     /// The client's controller mutation quota. It is strict from API version `strict_from`.
-    pub fn mutations(&self, quotas: &Quotas, strict_from: i16) -> MutationQuota {
-        quotas.mutations(&self.principal.name, self.client(), self.api_version >= strict_from)
+    pub fn mutation_quota(&self, quotas: &Quotas, strict_from: i16) -> MutationQuota {
+        quotas.mutation_quota(&self.principal.name, self.client(), self.api_version >= strict_from)
     }
 
     /// Records the thread time spent on the request. Returns the resulting throttle time in ms.

@@ -8,7 +8,7 @@ use std::io;
 
 use bytes::Bytes;
 use ottla_common::clock;
-use ottla_coordinators::share_state::{DeliverySettings, Span};
+use ottla_coordinators::share_state::{DeliverySettings, OffsetRange};
 use ottla_log::compression::decompress_bounded;
 use ottla_log::{AppendOrigin, LeaderEpoch};
 use ottla_quorum::MetadataImage;
@@ -40,7 +40,7 @@ impl HostedSharePartition {
     /// may be archived.
     pub(super) async fn send_dead_letters(
         &self,
-        span: Span<i16>,
+        span: OffsetRange<i16>,
         settings: &DeliverySettings,
     ) -> Result<(), ErrorCode> {
         let Some(topic) = &settings.dlq_topic else { return Ok(()) };
@@ -56,7 +56,7 @@ impl HostedSharePartition {
 
         let group = &self.key.group;
         let partition = self.partition.name();
-        let Span { first, last, .. } = span;
+        let OffsetRange { first, last, .. } = span;
         if is_retriable {
             warn!(%group, %partition, first, last, %topic, reason, "failed to write to the dead-letter queue topic; retrying");
             return Err(ErrorCode::LeaderNotAvailable);
@@ -69,7 +69,7 @@ impl HostedSharePartition {
     async fn send_all(
         &self,
         topic: &Str,
-        span: Span<i16>,
+        span: OffsetRange<i16>,
         settings: &DeliverySettings,
     ) -> Result<(), ErrorCode> {
         let mut first = span.first;
@@ -109,7 +109,7 @@ impl HostedSharePartition {
         deliveries: i16,
         settings: &DeliverySettings,
     ) -> Vec<(Str, Option<Bytes>)> {
-        let message = match deliveries >= settings.max_deliveries {
+        let message = match deliveries >= settings.delivery_count_limit {
             true => "Offset delivery count exceeded the threshold.",
             false => "Offset rejected by client.",
         };

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 
 use ottla_common::clock;
 use ottla_coordinators::share_state::{
-    Acknowledgement, DeliverySettings, SharePartition, SharePartitionKey, ShareStateUpdate, Span,
+    Acknowledgement, DeliverySettings, OffsetRange, SharePartition, SharePartitionKey, ShareStateUpdate,
     UNSET_START_OFFSET, state_batches,
 };
 use ottla_log::TimestampMs;
@@ -109,14 +109,14 @@ impl HostedSharePartition {
         self.partition.count_bytes_out(bytes);
     }
 
-    /// Applies a member's acknowledgements. The response must wait for [`HostedSharePartition::store`].
+    /// Applies a member's acknowledgements. The response must wait for [`HostedSharePartition::persist`].
     ///
     /// # Errors
     /// The member has not acquired the records.
     pub fn acknowledge(
         &self,
         member: &Str,
-        spans: &[Span<Acknowledgement>],
+        spans: &[OffsetRange<Acknowledgement>],
         settings: &DeliverySettings,
     ) -> Result<(), ErrorCode> {
         let result =
@@ -128,8 +128,8 @@ impl HostedSharePartition {
     ///
     /// # Errors
     /// The changes may not have been persisted, and are discarded from memory.
-    pub async fn store(self: &Arc<Self>) -> Result<(), ErrorCode> {
-        let stored = self.store_changes().await;
+    pub async fn persist(self: &Arc<Self>) -> Result<(), ErrorCode> {
+        let stored = self.persist_changes().await;
         self.flush_in_background();
         stored
     }
@@ -183,7 +183,7 @@ impl HostedSharePartition {
     /// Schedules a check that the share coordinator still has the state that was loaded.
     pub(super) fn verify(self: &Arc<Self>) {
         self.inner.lock().needs_verification = true;
-        if self.with_state(|records, _| records.touch()).is_ok() {
+        if self.with_state(|records, _| records.force_update()).is_ok() {
             self.flush_in_background();
         }
     }
@@ -200,8 +200,8 @@ impl HostedSharePartition {
         let Phase::Ready(records, _) = &mut inner.phase else { return None };
 
         let before = records.next_offset(settings).unwrap_or(i64::MAX);
-        records.expire(settings, now);
-        records.follow_log_start(log_start);
+        records.expire_locks(settings, now);
+        records.advance_to_log_start(log_start);
         let result = change(records, now);
 
         if records.next_offset(settings).is_some_and(|next| next < before) {
@@ -228,7 +228,7 @@ impl HostedSharePartition {
     }
 
     async fn flush_once(&self) -> Result<(), ErrorCode> {
-        self.store_changes().await?;
+        self.persist_changes().await?;
         for span in self.with_state(|records, _| records.pending_dlq_records())? {
             let settings = self.manager.delivery_settings(&self.key.group);
             self.send_dead_letters(span, &settings).await?;
@@ -237,11 +237,11 @@ impl HostedSharePartition {
         Ok(())
     }
 
-    async fn store_changes(&self) -> Result<(), ErrorCode> {
+    async fn persist_changes(&self) -> Result<(), ErrorCode> {
         let (target_version, _) = self.with_state(|records, _| records.versions())?;
         let _guard = self.write_lock.lock().await;
         let due = self.with_state(|records, epoch| {
-            (records.versions().1 < target_version).then(|| (records.update(), epoch))
+            (records.versions().1 < target_version).then(|| (records.pending_update(), epoch))
         })?;
         let Some((update, state_epoch)) = due else { return Ok(()) };
 
@@ -285,7 +285,7 @@ impl HostedSharePartition {
             // appended in between.
             self.manager
                 .persister
-                .write(&self.key, (self.leader_epoch, stored.state_epoch), &records.update())
+                .write(&self.key, (self.leader_epoch, stored.state_epoch), &records.pending_update())
                 .await?;
         }
 
@@ -297,7 +297,7 @@ impl HostedSharePartition {
     async fn first_offset(&self) -> Result<i64, ErrorCode> {
         let partition = Arc::clone(&self.partition);
         let end = self.partition.high_watermark().0;
-        match self.manager.delivery_settings(&self.key.group).reset {
+        match self.manager.delivery_settings(&self.key.group).offset_reset {
             OffsetReset::Earliest => Ok(partition.log_start_offset().0),
             // A new leader's high watermark may be behind for a moment.
             _ if !partition.is_high_watermark_current() => Err(ErrorCode::CoordinatorNotAvailable),

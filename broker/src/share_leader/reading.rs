@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_coordinators::share_state::{AcquireRequest, Batch, DeliverySettings, Span};
+use ottla_coordinators::share_state::{AcquireRequest, Batch, DeliverySettings, OffsetRange};
 use ottla_log::Offset;
 use ottla_wire::batch::{BatchHeader, HEADER_LEN};
 use ottla_wire::{ErrorCode, FileRegion, Records};
@@ -28,7 +28,7 @@ pub struct ShareFetchResult {
     /// Whole batches. They may have records that the member has not acquired.
     pub records: Records,
     /// The offsets that it has acquired, with their delivery counts.
-    pub acquired: Vec<Span<i16>>,
+    pub acquired: Vec<OffsetRange<i16>>,
 }
 
 /// Batches read from the log, with the byte range of each in `records`.
@@ -165,7 +165,7 @@ fn scan(read: LogRead, from: i64, mut remaining: i64) -> io::Result<ScannedBatch
             });
         let has_records = header.record_count > 0 && !header.is_control() && !is_aborted;
 
-        scanned.batches.push(Span { first, last, value: has_records });
+        scanned.batches.push(OffsetRange { first, last, value: has_records });
         scanned.byte_ranges.push(position..position + size);
         remaining -= if has_records { last + 1 - first.max(from) } else { 0 };
         (position, ahead) =
@@ -176,7 +176,7 @@ fn scan(read: LogRead, from: i64, mut remaining: i64) -> io::Result<ScannedBatch
 
 impl ScannedBatches {
     /// The batches from the first acquired offset to the last.
-    fn trim_to(self, acquired: Vec<Span<i16>>) -> ShareFetchResult {
+    fn trim_to(self, acquired: Vec<OffsetRange<i16>>) -> ShareFetchResult {
         let range_of =
             |offset| self.byte_ranges.get(self.batches.partition_point(|batch| batch.last < offset));
         let first = acquired.first().and_then(|span| range_of(span.first));

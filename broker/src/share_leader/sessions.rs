@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::SharePartitionManager;
 use super::session_partitions::ShareSessionPartitions;
 use crate::request::ConnectionState;
-use crate::timer::left_until;
+use crate::timer::duration_until;
 
 /// The epoch that opens a session.
 pub const OPENING_EPOCH: i32 = 0;
@@ -132,7 +132,7 @@ impl SharePartitionManager {
             let latest =
                 clock::monotonic_ms() + i64::from(self.config.group.share.lock_ms.1.0.min(settings.lock_ms));
             let next = all.into_iter().filter_map(|hosted| hosted.expire(&settings)).fold(latest, i64::min);
-            tokio::time::sleep(left_until(Millis(next)).max(MIN_EXPIRY_INTERVAL)).await;
+            tokio::time::sleep(duration_until(Millis(next)).max(MIN_EXPIRY_INTERVAL)).await;
         }
     }
 

@@ -18,7 +18,7 @@ use super::members::Generations;
 use super::topics::{COMPACTED_TOPIC, TXN_DATA_TOPIC};
 use super::{Counters, Settings};
 use crate::partition::{Partition, TopicPartition};
-use crate::replication::test_support::content;
+use crate::replication::test_support::read_raw_batches;
 
 /// The description of a violated invariant.
 pub(super) type Violation = String;
@@ -66,7 +66,7 @@ pub(super) struct PartitionHistory {
 }
 
 /// A shutdown that the controller has permitted.
-pub(super) struct PlannedStop {
+pub(super) struct PlannedShutdown {
     pub(super) node: i32,
     /// No fault overlaps with the shutdown.
     pub(super) is_fault_free: bool,
@@ -91,7 +91,7 @@ pub(super) struct Checker {
     /// Each group's highest acknowledged offset commit for partition 0 of the main test topic.
     pub(super) groups: BTreeMap<Str, i64>,
     pub(super) generations: Generations,
-    pub(super) planned_stop: Option<PlannedStop>,
+    pub(super) planned_shutdown: Option<PlannedShutdown>,
     /// The brokers that lost data, each with its broker epoch at the time. Until such a broker registers
     /// again, a leader that adds it to the ISR does not know about the loss.
     lost: BTreeMap<i32, i64>,
@@ -184,7 +184,7 @@ impl Checker {
                 }
 
                 let min = state.replicas.len().min(2);
-                if let Some(stop) = self.planned_stop.as_ref().filter(|stop| stop.is_fault_free) {
+                if let Some(stop) = self.planned_shutdown.as_ref().filter(|stop| stop.is_fault_free) {
                     ensure(state.isr.len() >= min, || {
                         format!("{id:?} is below its min ISR while only {} is down", stop.node)
                     })?;
@@ -302,7 +302,7 @@ impl Checker {
     }
 
     /// The highest high watermark of each partition.
-    pub(super) fn committed_ends(&self) -> BTreeMap<PartitionId, i64> {
+    pub(super) fn max_high_watermarks(&self) -> BTreeMap<PartitionId, i64> {
         self.histories.iter().map(|(id, history)| (id.clone(), history.end)).collect()
     }
 
@@ -402,7 +402,7 @@ fn batches(partition: &Partition, from: i64, to: i64) -> Vec<(i64, Batch)> {
         let content = digest(bytes);
         (header.base_offset, Batch { next: header.next_offset(), epoch, content })
     };
-    content(partition, Offset(from), Offset(to)).iter().map(batch).collect()
+    read_raw_batches(partition, Offset(from), Offset(to)).iter().map(batch).collect()
 }
 
 impl PartitionHistory {

@@ -20,12 +20,12 @@ use ottla_wire::batch::{BatchBuilder, Record};
 use ottla_wire::{Str, Uuid};
 
 use super::actors::Actors;
-use super::checker::{PartitionId, PlannedStop, Violation, ensure};
+use super::checker::{PartitionId, PlannedShutdown, Violation, ensure};
 use super::coordinator::{poll_once, single_result};
 use super::members::Members;
 use super::node::{Node, endpoint};
 use super::topics::{GROWING_TOPIC, PARTITIONS, TOPIC, TopicSpec, required_topics};
-use super::world::{World, below};
+use super::world::{SimulatedCluster, random_below};
 use super::{ExtraTopic, Scenario};
 use crate::partition::{ProduceError, RequiredAcks};
 
@@ -39,7 +39,7 @@ pub(super) struct Client {
     commits: Vec<PendingCommit>,
     admin: Vec<PendingAdminRequest>,
     value_counter: u64,
-    roll: Roll,
+    roll: RollingRestartState,
     /// The partitions that have acknowledged a write since the faults ended.
     pub(super) acked_partitions: BTreeSet<i32>,
     pub(super) offsets: BTreeMap<Str, i64>,
@@ -85,7 +85,7 @@ pub(super) enum AdminOutcome {
 
 /// The state of a rolling restart.
 #[derive(Default, Clone, Copy, PartialEq, Eq)]
-enum Roll {
+enum RollingRestartState {
     #[default]
     Idle,
     AwaitingPermit,
@@ -93,10 +93,10 @@ enum Roll {
     Restarting(i32),
 }
 
-impl World {
+impl SimulatedCluster {
     /// Performs one random client action.
     pub(super) fn run_client(&mut self) -> Result<(), Violation> {
-        self.client.next_at = self.now + 10 + below(&mut self.rng, 150);
+        self.client.next_at = self.now + 10 + random_below(&mut self.rng, 150);
         if self.faults_enabled {
             self.repair_disks();
         }
@@ -119,7 +119,7 @@ impl World {
             self.produce_keyed()?;
         }
         if self.settings.extra_topic == ExtraTopic::Growing && self.faults_enabled && self.rng.one_in(4) {
-            self.grow()?;
+            self.toggle_replication_factor()?;
         }
 
         if !self.faults_enabled {
@@ -143,7 +143,7 @@ impl World {
     }
 
     pub(super) fn active_controller(&self) -> Option<usize> {
-        self.nodes.iter().position(|node| node.up.as_ref().is_some_and(|up| up.controller.is_active()))
+        self.nodes.iter().position(|node| node.process.as_ref().is_some_and(|up| up.controller.is_active()))
     }
 
     fn create(&mut self, topic: TopicSpec) -> Result<(), Violation> {
@@ -152,7 +152,7 @@ impl World {
         let Some(node_index) = self.active_controller().filter(|_| active_brokers >= 3) else {
             return Ok(());
         };
-        let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
+        let Some(up) = &self.nodes[node_index].process else { return Ok(()) };
 
         let size = (topic.partitions, topic.replicas);
         let handle = up.controller.handle().clone();
@@ -185,8 +185,9 @@ impl World {
 
     pub(super) fn random_running_node(&mut self) -> Option<usize> {
         let now = self.now;
-        let running =
-            |node: &Node| node.paused_until <= now && node.up.as_ref().is_some_and(|up| up.broker.is_some());
+        let running = |node: &Node| {
+            node.paused_until <= now && node.process.as_ref().is_some_and(|up| up.broker.is_some())
+        };
         let all: Vec<usize> = (0..self.nodes.len())
             .filter(|node_index| self.nodes.get(*node_index).is_some_and(running))
             .collect();
@@ -227,7 +228,7 @@ impl World {
         node.set_clock(self.now);
         let id = node.id;
         let incarnation = node.incarnation;
-        let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
+        let broker = node.process.as_ref().and_then(|up| up.broker.as_ref());
         let Some(partition) = broker.and_then(|broker| broker.partitions.find(topic, index)) else {
             return Ok(());
         };
@@ -282,12 +283,12 @@ impl World {
 
         let node = &self.nodes[node_index];
         node.set_clock(self.now);
-        let Some(broker) = node.up.as_ref().and_then(|up| up.broker.as_ref()) else { return Ok(()) };
+        let Some(broker) = node.process.as_ref().and_then(|up| up.broker.as_ref()) else { return Ok(()) };
         let Some(partition) = broker.partitions.find(TOPIC, index) else { return Ok(()) };
 
         let start = partition.log_start_offset().0;
         let deletable = usize::try_from(partition.high_watermark().0 - start).unwrap_or(0);
-        let before = start + below(&mut self.rng, deletable + 1);
+        let before = start + random_below(&mut self.rng, deletable + 1);
         let deleted = partition.delete_records(Some(Offset(before)));
         self.trace.record(self.now, &[13, leader.into(), before], || {
             format!("{TOPIC}-{index} is deleted up to {before} on {leader}: {deleted:?}")
@@ -306,7 +307,7 @@ impl World {
         let node = &mut self.nodes[node_index];
         node.set_clock(self.now);
         let path = node.disks[self.rng.below(node.disks.len())].path.clone();
-        let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
+        let Some(broker) = node.process.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
         let all = broker.partitions.all();
         if all.is_empty() {
             return Ok(());
@@ -328,7 +329,7 @@ impl World {
         node.set_clock(self.now);
         let id = node.id;
         let incarnation = node.incarnation;
-        let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
+        let Some(broker) = node.process.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
 
         let next = self.client.offsets.entry(group.clone()).or_insert(0);
         *next += 1;
@@ -362,13 +363,13 @@ impl World {
 
     /// Checks after a rejected commit that the coordinator's state matches its log.
     fn check_rejected_commit(&mut self, node_index: usize, group: &Str) -> Result<(), Violation> {
-        let Some(broker) = self.nodes[node_index].up.as_ref().and_then(|up| up.broker.as_ref()) else {
+        let Some(broker) = self.nodes[node_index].process.as_ref().and_then(|up| up.broker.as_ref()) else {
             return Ok(());
         };
-        let Some(replayed) = broker.groups.replayed(group, &TOPIC.into(), 0) else { return Ok(()) };
+        let Some(replayed) = broker.groups.replayed_offset(group, &TOPIC.into(), 0) else { return Ok(()) };
 
         self.checker.counters.refused_commits += 1;
-        let known = broker.groups.committed(group, &TOPIC.into(), 0).flatten();
+        let known = broker.groups.committed_offset(group, &TOPIC.into(), 0).flatten();
         ensure(known == replayed, || {
             format!("{group} has {known:?} in its coordinator, {replayed:?} in the log")
         })
@@ -379,7 +380,7 @@ impl World {
         let id = self.nodes[node_index].id;
         let incarnation = self.nodes[node_index].incarnation;
         let now = self.now;
-        let is_up = self.nodes[node_index].up.is_some();
+        let is_up = self.nodes[node_index].process.is_some();
 
         let mut next = 0;
         while let Some(pending) = self.client.pending.get_mut(next) {
@@ -448,8 +449,8 @@ impl World {
             }
             if admin.incarnation != incarnation || !is_up {
                 self.client.admin.swap_remove(next);
-                if self.client.roll == Roll::AwaitingPermit {
-                    self.client.roll = Roll::Idle;
+                if self.client.roll == RollingRestartState::AwaitingPermit {
+                    self.client.roll = RollingRestartState::Idle;
                 }
                 continue;
             }
@@ -479,11 +480,11 @@ impl World {
     /// Makes a node with a new disk a voter again: removes its old replica key, then adds the new one.
     fn repair_voters(&mut self) -> Result<(), Violation> {
         let Some(node_index) = self.active_controller() else { return Ok(()) };
-        let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
+        let Some(up) = &self.nodes[node_index].process else { return Ok(()) };
 
         let voters = up.controller.quorum().status().voters;
         let count = self.settings.voters;
-        let mut controllers = self.nodes.iter().filter(|node| node.id <= count && node.up.is_some());
+        let mut controllers = self.nodes.iter().filter(|node| node.id <= count && node.process.is_some());
         let change = |node: &Node| next_voter_change(&voters, node.key(), endpoint(node.id));
         let Some(request) = controllers.find_map(change) else { return Ok(()) };
 
@@ -499,16 +500,17 @@ impl World {
     }
 
     fn request_stop_permit(&mut self) -> Result<(), Violation> {
-        if self.client.roll != Roll::Idle || self.settings.scenario == Scenario::StalledQuorum {
+        if self.client.roll != RollingRestartState::Idle || self.settings.scenario == Scenario::StalledQuorum
+        {
             return Ok(());
         }
 
         let Some(node_index) = self.active_controller() else { return Ok(()) };
         let id = self.nodes[self.rng.below(self.nodes.len())].id;
-        let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
+        let Some(up) = &self.nodes[node_index].process else { return Ok(()) };
         let handle = up.controller.handle().clone();
 
-        self.client.roll = Roll::AwaitingPermit;
+        self.client.roll = RollingRestartState::AwaitingPermit;
         let request = request_permit(handle, id);
         let future = async move { AdminOutcome::Permit(id, request.await.map(Box::new)) };
         self.send_admin_request(node_index, Box::pin(future))
@@ -519,7 +521,7 @@ impl World {
         node: i32,
         response: Option<&(PermitDecision, MetadataImage)>,
     ) -> Result<(), Violation> {
-        self.client.roll = Roll::Idle;
+        self.client.roll = RollingRestartState::Idle;
         let verdict = response.map(|(decision, _)| decision);
         self.trace.record(self.now, &[9, node.into()], || format!("may {node} stop: {verdict:?}"));
         let Some((PermitDecision::Granted { impact, .. }, image)) = response else { return Ok(()) };
@@ -531,18 +533,21 @@ impl World {
 
         let no_recent_fault =
             self.now - self.last_fault > 20_000 && !self.network.has_cuts() && self.starts_fault_free;
-        let all_serving =
-            self.nodes.iter().all(|node| node.up.as_ref().is_some_and(super::node::NodeProcess::is_serving));
+        let all_serving = self
+            .nodes
+            .iter()
+            .all(|node| node.process.as_ref().is_some_and(super::node::NodeProcess::is_serving));
         let is_fault_free =
             no_recent_fault && all_serving && impact.partitions.is_empty() && !impact.loses_majority;
-        let Some(node_index) = self.nodes.iter().position(|other| other.id == node && other.up.is_some())
+        let Some(node_index) =
+            self.nodes.iter().position(|other| other.id == node && other.process.is_some())
         else {
             return Ok(());
         };
 
         self.begin_shutdown(node_index);
-        self.client.roll = Roll::Stopping(node);
-        self.checker.planned_stop = Some(PlannedStop { node, is_fault_free });
+        self.client.roll = RollingRestartState::Stopping(node);
+        self.checker.planned_shutdown = Some(PlannedShutdown { node, is_fault_free });
         Ok(())
     }
 
@@ -550,12 +555,12 @@ impl World {
     fn advance_roll(&mut self) {
         let by_id = |id: i32| self.nodes.iter().find(|node| node.id == id);
         match self.client.roll {
-            Roll::Stopping(id) if by_id(id).is_some_and(|node| node.up.is_none()) => {
-                self.client.roll = Roll::Restarting(id);
+            RollingRestartState::Stopping(id) if by_id(id).is_some_and(|node| node.process.is_none()) => {
+                self.client.roll = RollingRestartState::Restarting(id);
             }
-            Roll::Restarting(id) => {
+            RollingRestartState::Restarting(id) => {
                 let is_ready = by_id(id)
-                    .and_then(|node| node.up.as_ref())
+                    .and_then(|node| node.process.as_ref())
                     .is_some_and(super::node::NodeProcess::is_serving);
                 let topics = self.checker.latest_image.topics.iter();
                 let mut partitions = topics.flat_map(|topic| topic.partitions.values());
@@ -563,8 +568,8 @@ impl World {
                     partitions.all(|state| !state.replicas.contains(&id) || state.isr.contains(&id));
                 if is_ready && is_in_sync {
                     self.checker.counters.planned_stops += 1;
-                    self.checker.planned_stop = None;
-                    self.client.roll = Roll::Idle;
+                    self.checker.planned_shutdown = None;
+                    self.client.roll = RollingRestartState::Idle;
                 }
             }
             _ => {}
@@ -574,7 +579,8 @@ impl World {
     /// Checks that the current coordinator, if it has loaded the group, knows an acknowledged commit.
     pub(super) fn check_commit(&self, group: &Str, offset: i64) -> Result<(), Violation> {
         let Some(state) = self.checker.latest_image.partition(OFFSETS_TOPIC, 0) else { return Ok(()) };
-        let newest = self.nodes.iter().find(|node| node.id == state.leader).and_then(|node| node.up.as_ref());
+        let newest =
+            self.nodes.iter().find(|node| node.id == state.leader).and_then(|node| node.process.as_ref());
         let Some(broker) = newest.and_then(|up| up.broker.as_ref()) else { return Ok(()) };
         if self.checker.is_exempt(OFFSETS_TOPIC)
             || broker.groups.leader_epoch(group) != Some(state.leader_epoch)
@@ -582,7 +588,7 @@ impl World {
             return Ok(());
         }
 
-        let known = broker.groups.committed(group, &TOPIC.into(), 0);
+        let known = broker.groups.committed_offset(group, &TOPIC.into(), 0);
         ensure(known.is_none_or(|known| known.is_some_and(|known| known >= offset)), || {
             format!(
                 "{group} is told that {offset} is safe, node {} coordinates it and has {known:?}",
@@ -594,7 +600,7 @@ impl World {
     /// Checks that a newly loaded coordinator knows every acknowledged commit.
     pub(super) fn check_groups(&mut self, node_index: usize) -> Result<(), Violation> {
         let id = self.nodes[node_index].id;
-        let Some(broker) = self.nodes[node_index].up.as_mut().and_then(|up| up.broker.as_mut()) else {
+        let Some(broker) = self.nodes[node_index].process.as_mut().and_then(|up| up.broker.as_mut()) else {
             return Ok(());
         };
         if broker.loaded_group_partitions.is_empty() {
@@ -608,7 +614,7 @@ impl World {
         }
 
         for (group, offset) in &self.checker.groups {
-            let known = broker.groups.committed(group, &TOPIC.into(), 0);
+            let known = broker.groups.committed_offset(group, &TOPIC.into(), 0);
             ensure(known.is_none_or(|known| known.is_some_and(|known| known >= *offset)), || {
                 format!("node {id} coordinates {group} and has {known:?}, {offset} was acknowledged")
             })?;

@@ -112,13 +112,13 @@ impl<M: StateMachine> Drop for SimulatedCoordinator<M> {
 
 impl SimulatedCoordinator<Shard> {
     /// The offset that a group has committed, if this broker coordinates the group.
-    pub(super) fn committed(&self, group: &Str, topic: &Str, partition: i32) -> Option<Option<i64>> {
+    pub(super) fn committed_offset(&self, group: &Str, topic: &Str, partition: i32) -> Option<Option<i64>> {
         let (_, runtime) = self.ready_task(group)?;
         Some(runtime.machine.committed(group, topic, partition).map(|committed| committed.offset))
     }
 
     /// The result of [`Self::committed_offset`] after a replay of the coordinator's log.
-    pub(super) fn replayed(&self, group: &Str, topic: &Str, partition: i32) -> Option<Option<i64>> {
+    pub(super) fn replayed_offset(&self, group: &Str, topic: &Str, partition: i32) -> Option<Option<i64>> {
         Some(self.replay(group)?.committed(group, topic, partition).map(|committed| committed.offset))
     }
 

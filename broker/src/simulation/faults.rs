@@ -9,22 +9,22 @@ use super::checker::{PartitionId, Violation};
 use super::node::LogDisk;
 use super::packet::{Caller, Packet, RpcResponse};
 use super::topics::{COMPACTED_TOPIC, GROWING_TOPIC, required_topics};
-use super::world::{World, below};
+use super::world::{SimulatedCluster, random_below};
 use super::{ExtraTopic, Scenario};
 
-impl World {
+impl SimulatedCluster {
     pub(super) fn inject_fault(&mut self) -> Result<(), Violation> {
         if self.settings.scenario == Scenario::StalledQuorum {
             return self.stall_quorum();
         }
 
-        self.next_fault = self.now + 50 + below(&mut self.rng, 2_500);
+        self.next_fault = self.now + 50 + random_below(&mut self.rng, 2_500);
         if self.settings.scenario == Scenario::MovingCoordinator {
             return Ok(());
         }
         if self.rng.one_in(4) {
             // Inject the next fault almost immediately.
-            self.next_fault = self.now + below(&mut self.rng, 20);
+            self.next_fault = self.now + random_below(&mut self.rng, 20);
         }
 
         self.record_disruption();
@@ -41,15 +41,15 @@ impl World {
 
         match kind {
             0..=3 => {
-                let downtime_ms = 10 + below(&mut self.rng, 300);
+                let downtime_ms = 10 + random_below(&mut self.rng, 300);
                 self.kill(node_index, false, downtime_ms);
             }
             4..=6 => {
-                let downtime_ms = 500 + below(&mut self.rng, 6_000);
+                let downtime_ms = 500 + random_below(&mut self.rng, 6_000);
                 self.kill(node_index, false, downtime_ms);
             }
             7..=9 => {
-                let downtime_ms = 50 + below(&mut self.rng, 3_000);
+                let downtime_ms = 50 + random_below(&mut self.rng, 3_000);
                 self.cut_power(node_index, downtime_ms);
             }
             10 => self.cut_all_power(),
@@ -61,9 +61,11 @@ impl World {
             20 => self.begin_shutdown(node_index),
             21 | 22 => {
                 self.checker.counters.pauses += 1;
-                self.nodes[node_index].paused_until = self.now + 200 + below(&mut self.rng, 10_000);
+                self.nodes[node_index].paused_until = self.now + 200 + random_below(&mut self.rng, 10_000);
             }
-            _ => self.nodes[node_index].clock.wall_offset += below(&mut self.rng, 7_200_000) - 3_600_000,
+            _ => {
+                self.nodes[node_index].clock.wall_offset += random_below(&mut self.rng, 7_200_000) - 3_600_000
+            }
         }
         Ok(())
     }
@@ -92,7 +94,7 @@ impl World {
     /// Records an unplanned disruption.
     pub(super) fn record_disruption(&mut self) {
         self.last_fault = self.now;
-        if let Some(stop) = &mut self.checker.planned_stop {
+        if let Some(stop) = &mut self.checker.planned_shutdown {
             stop.is_fault_free = false;
         }
     }
@@ -102,11 +104,11 @@ impl World {
         let node = &mut self.nodes[node_index];
         let id = node.id;
         let now = self.now;
-        let Some(up) = node.up.take() else { return };
+        let Some(up) = node.process.take() else { return };
 
         let epoch = up.membership.epoch();
         drop(up);
-        (node.up_at, node.is_silent, node.paused_until) = (now + downtime_ms, is_silent, 0);
+        (node.restart_at, node.is_silent, node.paused_until) = (now + downtime_ms, is_silent, 0);
         self.checker.counters.kills += 1;
         self.trace.record(now, &[11, id.into()], || format!("node {id} is gone"));
         self.record_disruption();
@@ -122,19 +124,19 @@ impl World {
                 continue;
             }
 
-            let Some(up) = &node.up else { continue };
+            let Some(up) = &node.process else { continue };
             let waiting = up.calls.iter().filter(|(_, call)| call.to == id).map(|(call, _)| *call);
             for call in waiting.collect::<Vec<_>>() {
-                let arrival = now + 1 + below(&mut self.rng, 10);
-                self.network.post(
+                let arrival = now + 1 + random_below(&mut self.rng, 10);
+                self.network.schedule_delivery(
                     arrival,
                     to,
                     Packet::Response(Caller { node: to, incarnation, call }, RpcResponse::Disconnected),
                 );
             }
             if epoch >= 0 {
-                let arrival = now + 20 + below(&mut self.rng, 150);
-                self.network.post(arrival, to, Packet::BrokerDown(id, epoch));
+                let arrival = now + 20 + random_below(&mut self.rng, 150);
+                self.network.schedule_delivery(arrival, to, Packet::BrokerDown(id, epoch));
             }
         }
     }
@@ -159,7 +161,7 @@ impl World {
             return;
         }
         for node_index in 0..self.nodes.len() {
-            let downtime_ms = 50 + below(&mut self.rng, 3_000);
+            let downtime_ms = 50 + random_below(&mut self.rng, 3_000);
             self.cut_power(node_index, downtime_ms);
         }
     }
@@ -182,10 +184,10 @@ impl World {
     fn fill_disk(&mut self, node_index: usize) {
         self.checker.counters.full_disks += 1;
         let left = self.rng.below(3_000);
-        let until = self.now + 500 + below(&mut self.rng, 4_000);
+        let until = self.now + 500 + random_below(&mut self.rng, 4_000);
 
         let node = &mut self.nodes[node_index];
-        node.full_until = until;
+        node.disk_full_until = until;
         let disk_index = self.rng.below(node.disks.len());
         node.disks[disk_index].disk.set_space_left(Some(left));
         if self.rng.one_in(3) {
@@ -195,7 +197,7 @@ impl World {
 
     /// Fails a disk other than the metadata disk. It is repaired or replaced later.
     fn break_disk(&mut self, node_index: usize) {
-        let until = self.now + 500 + below(&mut self.rng, 10_000);
+        let until = self.now + 500 + random_below(&mut self.rng, 10_000);
         let disks = &mut self.nodes[node_index].disks;
         let disk_index = self.rng.below(disks.len());
         if disk_index > 0 && !disks[disk_index].is_broken() {
@@ -208,8 +210,8 @@ impl World {
     pub(super) fn repair_disks(&mut self) {
         for node_index in 0..self.nodes.len() {
             let node = &mut self.nodes[node_index];
-            if node.full_until > 0 && node.full_until <= self.now {
-                node.full_until = 0;
+            if node.disk_full_until > 0 && node.disk_full_until <= self.now {
+                node.disk_full_until = 0;
                 node.disks.iter().for_each(|disk| disk.disk.set_space_left(None));
             }
 
@@ -241,7 +243,7 @@ impl World {
     }
 
     fn may_lose_metadata(&self) -> bool {
-        let leader = self.nodes.iter().filter_map(|node| node.up.as_ref());
+        let leader = self.nodes.iter().filter_map(|node| node.process.as_ref());
         let Some(leader) = leader.map(|up| up.controller.quorum()).find(|quorum| quorum.is_active()) else {
             return false;
         };
@@ -269,13 +271,13 @@ impl World {
         }
 
         self.checker.counters.new_disks += 1;
-        let downtime_ms = 100 + below(&mut self.rng, 1_000);
+        let downtime_ms = 100 + random_below(&mut self.rng, 1_000);
         self.kill(node_index, false, downtime_ms);
         self.checker.record_data_loss(id, |partition| affected.contains(partition));
 
         let settings = self.settings;
         replaced.iter().for_each(|disk_index| self.nodes[node_index].replace_disk(&settings, *disk_index));
-        self.nodes[node_index].up_at = self.now + downtime_ms;
+        self.nodes[node_index].restart_at = self.now + downtime_ms;
     }
 
     /// Ends all faults.
@@ -287,7 +289,7 @@ impl World {
 
         for node_index in 0..self.nodes.len() {
             let node = &self.nodes[node_index];
-            let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
+            let broker = node.process.as_ref().and_then(|up| up.broker.as_ref());
             let is_offline = broker
                 .is_some_and(|broker| broker.partitions.directories().iter().any(|dir| dir.is_offline()));
             if is_offline || node.disks.iter().any(LogDisk::is_broken) {
@@ -300,8 +302,8 @@ impl World {
                 disk.disk.set_space_left(None);
                 disk.repair();
             }
-            (node.full_until, node.paused_until) = (0, 0);
-            node.up_at = node.up_at.min(self.now + 10);
+            (node.disk_full_until, node.paused_until) = (0, 0);
+            node.restart_at = node.restart_at.min(self.now + 10);
         }
         self.trace.record(self.now, &[12], || "the faults are over".to_owned());
     }
@@ -310,8 +312,8 @@ impl World {
     pub(super) fn cluster_unconverged(&self) -> Option<String> {
         let mut controllers = Vec::new();
         for node in &self.nodes {
-            let Some(up) = node.up.as_ref().filter(|up| up.is_serving()) else {
-                let state = node.up.as_ref().map(|up| up.membership.state());
+            let Some(up) = node.process.as_ref().filter(|up| up.is_serving()) else {
+                let state = node.process.as_ref().map(|up| up.membership.state());
                 return Some(format!("node {} does not serve: {state:?}", node.id));
             };
             if up.controller.is_active() {
@@ -324,7 +326,7 @@ impl World {
 
         let end = active.controller.quorum().next_offset();
         for node in &self.nodes {
-            let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
+            let broker = node.process.as_ref().and_then(|up| up.broker.as_ref());
             if broker.is_some_and(|broker| !broker.engine.disks.are_settled()) {
                 return Some(format!("a handover is still pending on node {}", node.id));
             }
@@ -333,7 +335,7 @@ impl World {
                 return Some(format!("{moves} replicas still move on node {}", node.id));
             }
             let metadata_offset =
-                node.up.as_ref().map_or(-1, |up| up.controller.quorum().committed_image().offset());
+                node.process.as_ref().map_or(-1, |up| up.controller.quorum().committed_image().offset());
             if metadata_offset + 1 != end {
                 return Some(format!("node {} has metadata up to {metadata_offset} of {end}", node.id));
             }
@@ -373,7 +375,7 @@ impl World {
 
                 let mut ends = Vec::new();
                 for node in self.nodes.iter().filter(|node| state.replicas.contains(&node.id)) {
-                    let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
+                    let broker = node.process.as_ref().and_then(|up| up.broker.as_ref());
                     let Some(partition) =
                         broker.and_then(|broker| broker.partitions.find(&topic.name, *index))
                     else {

@@ -8,12 +8,12 @@ use ottla_coordinators::placement::TRANSACTIONS_TOPIC;
 
 use super::checker::{Violation, ensure};
 use super::client::AdminOutcome;
-use super::world::{World, below};
+use super::world::{SimulatedCluster, random_below};
 
 /// Longer than the broker session timeout, but too short for the active controller to resign.
 const STALL_MS: i64 = 2_400;
 
-impl World {
+impl SimulatedCluster {
     /// Pauses the transaction coordinator, and moves its partition to another broker and back meanwhile.
     pub(super) fn move_coordinator_away_and_back(&mut self, node_index: usize) -> Result<(), Violation> {
         let id = self.nodes[node_index].id;
@@ -29,13 +29,13 @@ impl World {
 
         self.checker.counters.handovers += 1;
         self.record_disruption();
-        let back_at = self.now + 200 + below(&mut self.rng, 500);
+        let back_at = self.now + 200 + random_below(&mut self.rng, 500);
         self.nodes[node_index].paused_until = self.nodes[node_index].paused_until.max(back_at + 400);
 
         // Delay the broker's metadata update, so that it skips the intermediate leader and applies only the
         // newest image.
         self.nodes[node_index].set_clock(self.now);
-        if let Some(broker) = self.nodes[node_index].up.as_mut().and_then(|up| up.broker.as_mut()) {
+        if let Some(broker) = self.nodes[node_index].process.as_mut().and_then(|up| up.broker.as_mut()) {
             broker.apply_at = Some(clock::monotonic_ms() + back_at - self.now + 600);
         }
 
@@ -57,7 +57,7 @@ impl World {
         else {
             return Ok(());
         };
-        let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
+        let Some(up) = &self.nodes[node_index].process else { return Ok(()) };
         self.trace
             .record(self.now, &[19, leader.into()], || format!("{leader} is to coordinate transactions"));
         let elected = elect_leader(up.controller.handle().clone(), TRANSACTIONS_TOPIC, leader);
@@ -69,7 +69,7 @@ impl World {
 
     /// Pauses the standby controllers, so that the active one cannot commit the write that follows.
     pub(super) fn stall_quorum(&mut self) -> Result<(), Violation> {
-        self.next_fault = self.now + STALL_MS + 3_000 + below(&mut self.rng, 2_000);
+        self.next_fault = self.now + STALL_MS + 3_000 + random_below(&mut self.rng, 2_000);
         let Some(active) = self.active_controller() else { return Ok(()) };
         for standby in (0..3).filter(|node_index| *node_index != active) {
             self.checker.counters.pauses += 1;

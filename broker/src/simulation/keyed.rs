@@ -10,13 +10,13 @@ use ottla_wire::batch::{Batch, BatchBuilder, Record, RecordIter};
 
 use super::checker::{Violation, ensure};
 use super::topics::COMPACTED_TOPIC;
-use super::world::World;
+use super::world::SimulatedCluster;
 use crate::partition::{Partition, RequiredAcks};
-use crate::replication::test_support::content;
+use crate::replication::test_support::read_raw_batches;
 
 const KEYS: usize = 5;
 
-impl World {
+impl SimulatedCluster {
     /// Writes values or tombstones for random keys to the current leader.
     pub(super) fn produce_keyed(&mut self) -> Result<(), Violation> {
         let leader = self.checker.latest_image.partition(COMPACTED_TOPIC, 0).map_or(-1, |state| state.leader);
@@ -27,7 +27,7 @@ impl World {
         }
 
         node.set_clock(self.now);
-        let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
+        let broker = node.process.as_ref().and_then(|up| up.broker.as_ref());
         let Some(partition) = broker.and_then(|broker| broker.partitions.find(COMPACTED_TOPIC, 0)) else {
             return Ok(());
         };
@@ -52,7 +52,7 @@ pub(super) fn check_cleaned(node: i32, partition: &Partition) -> Result<(), Viol
     let Some(cleaned) = partition.cleaned_up_to() else { return Ok(()) };
 
     let mut seen = BTreeSet::new();
-    for raw in content(partition, partition.log_start_offset(), cleaned) {
+    for raw in read_raw_batches(partition, partition.log_start_offset(), cleaned) {
         let batch = Batch::parse(&raw).unwrap();
         for record in RecordIter::new(&batch.header, batch.body()).map(Result::unwrap) {
             let is_new = Offset(record.offset) >= cleaned || seen.insert(record.key.clone());

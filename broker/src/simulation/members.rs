@@ -19,7 +19,7 @@ use super::checker::{Violation, ensure};
 use super::coordinator::{SimulatedCoordinator, poll_once, single_result};
 use super::node::Node;
 use super::topics::TOPIC;
-use super::world::{World, below};
+use super::world::{SimulatedCluster, random_below};
 
 const GROUPS: usize = 2;
 /// The maximum number of members per group.
@@ -122,7 +122,7 @@ fn encode_assignment(leader: &Str, generation: i32, member: &Str) -> Bytes {
     Bytes::from(format!("{leader}/{generation}/{member}"))
 }
 
-impl World {
+impl SimulatedCluster {
     /// Runs every member whose next action is due.
     pub(super) fn run_members(&mut self) -> Result<(), Violation> {
         if self.client.members.slots.is_empty() {
@@ -139,7 +139,7 @@ impl World {
 
     fn run_member(&mut self, slot_index: usize) -> Result<(), Violation> {
         let chance = self.rng.below(100);
-        let next_at = self.now + 200 + below(&mut self.rng, 1_500);
+        let next_at = self.now + 200 + random_below(&mut self.rng, 1_500);
         let faulty = self.faults_enabled;
         let slot = &mut self.client.members.slots[slot_index];
         slot.next_at = next_at;
@@ -222,7 +222,7 @@ impl World {
     pub(super) fn poll_member_requests(&mut self, node_index: usize) -> Result<(), Violation> {
         let id = self.nodes[node_index].id;
         let incarnation = self.nodes[node_index].incarnation;
-        let is_up = self.nodes[node_index].up.is_some();
+        let is_up = self.nodes[node_index].process.is_some();
 
         let mut next = 0;
         while let Some(pending) = self.client.members.pending.get_mut(next) {
@@ -258,7 +258,7 @@ impl World {
         let slot = &mut self.client.members.slots[pending.slot];
         let is_current = slot.is_occupied && slot.current_request == pending.number;
         if is_current {
-            slot.next_at = slot.next_at.min(now + 50 + below(&mut self.rng, 400));
+            slot.next_at = slot.next_at.min(now + 50 + random_below(&mut self.rng, 400));
         }
 
         let group = slot.group.clone();
@@ -309,7 +309,7 @@ fn running_broker(node: &mut Node, now: i64) -> Option<&mut super::broker::Broke
     if node.paused_until > now {
         return None;
     }
-    node.up.as_mut()?.broker.as_mut()
+    node.process.as_mut()?.broker.as_mut()
 }
 
 impl MemberSlot {

@@ -33,7 +33,7 @@ use ottla_log::testing::{LogInvariant as LogRule, with_invariant_disabled as bre
 use ottla_quorum::testing::{RaftInvariant as QuorumRule, with_disabled as breaking_quorum};
 use ottla_testkit::seeds::{SeedGuard, env_number, fresh, from_environment};
 
-use world::World;
+use world::SimulatedCluster;
 
 const SEED: &str = "OTTLA_SIMULATION_SEED";
 /// The minimum number of events before the faults end.
@@ -202,9 +202,9 @@ impl Counters {
 
 fn run(seed: u64, scenario: Scenario) -> Result<Counters, String> {
     let prints_trace = env_number(SEED).is_some();
-    let run = || World::new(seed, scenario, prints_trace)?.run().map(|(counters, _)| counters);
+    let run = || SimulatedCluster::new(seed, scenario, prints_trace)?.run().map(|(counters, _)| counters);
     match scenario {
-        Scenario::IgnoreAddingReplicas => with_disabled(Invariant::CountAdding, run),
+        Scenario::IgnoreAddingReplicas => with_disabled(Invariant::CountAddingReplicas, run),
         Scenario::StaleCleanerCheckpoint => breaking_log(LogRule::ResetCleanerOffset, run),
         Scenario::IgnoreLeaderEpoch => with_disabled(Invariant::CheckLeaderEpoch, run),
         _ => run(),
@@ -278,8 +278,9 @@ fn share_groups_and_streams_groups_keep_their_invariants() {
 
 #[test]
 fn detects_injected_share_group_and_streams_group_bugs() {
-    use Invariant::{AcknowledgeOwn, AwaitRevocation, AwaitTask, FenceShareLeader, LimitDeliveries};
-    for invariant in [AwaitTask, AwaitRevocation, AcknowledgeOwn, LimitDeliveries, FenceShareLeader] {
+    use Invariant::{AcknowledgeAcquiredOnly, AwaitRevocation, AwaitTask, FenceShareLeader, LimitDeliveries};
+    for invariant in [AwaitTask, AwaitRevocation, AcknowledgeAcquiredOnly, LimitDeliveries, FenceShareLeader]
+    {
         assert_detected(&format!("{invariant:?}"), |seed| {
             let baseline = || run(seed, Scenario::ShareAndStreams);
             with_disabled(invariant, baseline)
@@ -293,7 +294,7 @@ fn the_same_seed_produces_the_same_trace() {
     for (seed, scenario) in
         (0..9).zip([Scenario::Baseline, Scenario::Transactions, Scenario::ShareAndStreams].repeat(3))
     {
-        let digest = || World::new(seed, scenario, false)?.run().map(|(_, digest)| digest);
+        let digest = || SimulatedCluster::new(seed, scenario, false)?.run().map(|(_, digest)| digest);
         let _seed_guard = SeedGuard(SEED, seed);
         assert_eq!(digest(), digest());
     }
@@ -359,9 +360,9 @@ fn detects_injected_transaction_bugs() {
     for invariant in [
         Invariant::ResumeMarkers,
         Invariant::RetryMarkers,
-        Invariant::MarkThroughGroups,
-        Invariant::AbortOverdue,
-        Invariant::SkipDeleted,
+        Invariant::WriteMarkersViaGroupCoordinator,
+        Invariant::AbortTimedOutTxns,
+        Invariant::SkipDeletedPartitions,
     ] {
         assert_detected_by_actors(invariant, |_, baseline| with_disabled(invariant, baseline));
     }
@@ -386,7 +387,7 @@ fn a_stale_coordinator_epoch_is_found_within_200_seeds() {
 fn a_fetch_session_that_misses_a_wakeup_or_a_change_is_found() {
     assert_detected_within_200_seeds(Invariant::WakeFetchSessions, Scenario::Baseline, &["was not woken"]);
     assert_detected_within_200_seeds(
-        Invariant::MarkFetchSessions,
+        Invariant::MarkFetchSessionsDirty,
         Scenario::Baseline,
         &["a fetch session skips"],
     );
@@ -411,10 +412,10 @@ fn detects_injected_backup_bugs_within_200_seeds() {
     let find = |invariant, symptoms: &[&str]| {
         assert_detected_within_200_seeds(invariant, Scenario::Backup, symptoms)
     };
-    find(Invariant::HoldCoordinators, &["shows in", "has the offset"]);
-    find(Invariant::SampleOffsetsFirst, &["is beyond the data"]);
+    find(Invariant::PauseTxnCoordinators, &["shows in", "has the offset"]);
+    find(Invariant::CaptureCommittedOffsetsFirst, &["is beyond the data"]);
     find(
-        Invariant::SampleSettled,
+        Invariant::AwaitHighWatermarkInEpoch,
         &["was committed before", "is beyond the data", "shows in", "has the offset"],
     );
     find(Invariant::CompareBackupEpochs, &["its leader had", "no complete point"]);
@@ -458,14 +459,18 @@ fn detects_log_recovery_that_loses_transaction_state() {
 
 #[test]
 fn detects_injected_consumer_group_bugs() {
-    for invariant in [Invariant::AwaitRelease, Invariant::AwaitRevocation, Invariant::CommitOwn] {
+    for invariant in
+        [Invariant::AwaitRelease, Invariant::AwaitRevocation, Invariant::CommitOwnedPartitionsOnly]
+    {
         assert_detected_by_actors(invariant, |_, baseline| with_disabled(invariant, baseline));
     }
 }
 
 #[test]
 fn detects_injected_log_directory_move_bugs() {
-    for invariant in [Invariant::TruncateFutureLog, Invariant::CatchUp, Invariant::NotifyController] {
+    for invariant in
+        [Invariant::TruncateFutureLog, Invariant::AwaitFutureLogCatchUp, Invariant::NotifyController]
+    {
         assert_detected(&format!("{invariant:?}"), |seed| {
             with_disabled(invariant, || run(seed, Scenario::Baseline))
         });

@@ -14,7 +14,7 @@ use ottla_log::{LogError, TimestampMs};
 use ottla_quorum::bootstrap::{self, Bootstrap};
 use ottla_quorum::voters::VoterEndpoint;
 use ottla_quorum::{ReplicaKey, Voter, VoterSet, features};
-use ottla_security::NodeLinks;
+use ottla_security::InterNodeSettings;
 use ottla_testkit::{FaultyDisk, NodeClock};
 use ottla_wire::{Str, Uuid};
 use tokio::sync::Notify;
@@ -36,12 +36,12 @@ pub(super) struct Node {
     pub(super) disks: Vec<LogDisk>,
     /// The number of times that the node has started.
     pub(super) incarnation: u64,
-    pub(super) up: Option<NodeProcess>,
-    pub(super) up_at: i64,
+    pub(super) process: Option<NodeProcess>,
+    pub(super) restart_at: i64,
     /// While the node is down, requests to it time out instead of failing immediately.
     pub(super) is_silent: bool,
     pub(super) paused_until: i64,
-    pub(super) full_until: i64,
+    pub(super) disk_full_until: i64,
     /// The node's next deadline, in simulation ms.
     pub(super) due: i64,
 }
@@ -109,11 +109,11 @@ impl Node {
             clock: NodeClock::default(),
             disks: (0..settings.directories).map(|disk_index| LogDisk::new(id, disk_index)).collect(),
             incarnation: 0,
-            up: None,
-            up_at: 0,
+            process: None,
+            restart_at: 0,
             is_silent: false,
             paused_until: 0,
-            full_until: 0,
+            disk_full_until: 0,
             due: 0,
         };
         (0..settings.directories).for_each(|disk_index| node.format(settings, disk_index, true));
@@ -131,7 +131,7 @@ impl Node {
 
     /// Whether a disk is full or has failed, so that I/O errors are expected.
     pub(super) fn has_disk_fault(&self) -> bool {
-        self.full_until > 0 || self.disks.iter().any(LogDisk::is_broken)
+        self.disk_full_until > 0 || self.disks.iter().any(LogDisk::is_broken)
     }
 
     /// The indexes of the disks that have a directory for the partition.
@@ -205,13 +205,13 @@ impl Node {
         };
 
         let controller_settings =
-            ControllerSettings { config: Arc::clone(&config), identity, links: NodeLinks::default() };
+            ControllerSettings { config: Arc::clone(&config), identity, links: InterNodeSettings::default() };
         let disk = Arc::new(self.disks[0].disk.clone());
         let controller =
             SimulatedController::open(controller_settings, disk).map_err(|error| error.to_string())?;
 
         let checked_offsets = (-1, controller.quorum().next_offset());
-        self.up = Some(NodeProcess {
+        self.process = Some(NodeProcess {
             config,
             controller,
             membership: BrokerMembership::new(registration.request(CLUSTER.into())),
@@ -331,13 +331,13 @@ impl LogDisk {
     /// Makes all I/O fail.
     pub(super) fn fail(&mut self, until: i64) {
         self.broken_until = until;
-        self.disk.set_broken(Some(self.disk.root()));
+        self.disk.set_failed_dir(Some(self.disk.root()));
     }
 
     /// Ends the failure. The data is intact.
     pub(super) fn repair(&mut self) {
         self.broken_until = 0;
-        self.disk.set_broken(None);
+        self.disk.set_failed_dir(None);
     }
 
     /// Whether the disk has a directory with this name. False while the disk is broken.

@@ -1,6 +1,6 @@
 //! The messages that simulated nodes exchange.
 
-use ottla_quorum::{Correlation, QuorumRequest, QuorumResponse};
+use ottla_quorum::{CorrelationId, QuorumRequest, QuorumResponse};
 use ottla_wire::messages::{
     AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
@@ -51,7 +51,7 @@ pub(super) enum Packet {
 
 /// Determines how a node handles the response to a call.
 pub(super) enum CallKind {
-    Quorum { peer_id: i32, correlation: Correlation },
+    Quorum { peer_id: i32, correlation: CorrelationId },
     Register,
     Heartbeat(DesiredBrokerState),
     Broker(Requester),

@@ -10,9 +10,9 @@ use super::Scenario;
 use super::checker::Violation;
 use super::client::AdminOutcome;
 use super::topics::{GROWING_TOPIC, PARTITIONS, TOPIC};
-use super::world::World;
+use super::world::SimulatedCluster;
 
-impl World {
+impl SimulatedCluster {
     /// Reassigns a random partition, or cancels its reassignment. Skipped in runs that test undisturbed
     /// rolling restarts.
     pub(super) fn reassign(&mut self) -> Result<(), Violation> {
@@ -29,7 +29,7 @@ impl World {
     }
 
     /// Adds replicas to the growing topic if it has only one, and otherwise shrinks it back to one.
-    pub(super) fn grow(&mut self) -> Result<(), Violation> {
+    pub(super) fn toggle_replication_factor(&mut self) -> Result<(), Violation> {
         let Some(state) =
             self.checker.latest_image.partition(GROWING_TOPIC, 0).filter(|state| !state.is_reassigning())
         else {
@@ -39,7 +39,7 @@ impl World {
         let current = state.replicas.clone();
         let is_alone = state.replicas.len() == 1;
         // Prefer a moment when a node is down, because a new replica on it keeps the reassignment pending.
-        let may_stall = is_alone && self.nodes.iter().any(|node| node.up.is_none());
+        let may_stall = is_alone && self.nodes.iter().any(|node| node.process.is_none());
         if !may_stall && !self.rng.one_in(4) {
             return Ok(());
         }
@@ -77,7 +77,7 @@ impl World {
         };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
 
-        let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
+        let Some(up) = &self.nodes[node_index].process else { return Ok(()) };
         let handle = up.controller.handle().clone();
         let future = async move {
             drop(handle.incremental_alter_configs(request).await);
@@ -102,7 +102,7 @@ impl World {
             ReassignableTopic { name: name.into(), partitions: vec![partition], ..Default::default() };
         let request = AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() };
 
-        let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
+        let Some(up) = &self.nodes[node_index].process else { return Ok(()) };
         let handle = up.controller.handle().clone();
         self.record_disruption();
         let future = async move {

@@ -16,7 +16,7 @@ use ottla_wire::Uuid;
 use ottla_wire::messages::BrokerHeartbeatResponse;
 
 use super::checker::{Violation, ensure};
-use super::world::{World, below};
+use super::world::{SimulatedCluster, random_below};
 use crate::broker::member::DesiredBrokerState;
 use crate::partition::{
     Handover, HandoverProgress, LogDirectory, MetadataBarrier, Partition, ReplicaManager, STALL_TICK,
@@ -121,7 +121,7 @@ impl SlowDisks {
 
         if let Some(acknowledgment) = sent.stall_report.on_response(&response) {
             let offset = acknowledgment.confirmed_offset.unwrap_or(committed);
-            self.barrier = Some(MetadataBarrier { report_version: acknowledgment.report, offset });
+            self.barrier = Some(MetadataBarrier { report_version: acknowledgment.report_version, offset });
         }
     }
 
@@ -153,11 +153,11 @@ impl SlowDisks {
     }
 }
 
-impl World {
+impl SimulatedCluster {
     pub(super) fn slow_down_disk(&mut self, node_index: usize) -> Result<(), Violation> {
         let node = &mut self.nodes[node_index];
         node.set_clock(self.now);
-        let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
+        let Some(broker) = node.process.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
         if broker.engine.disks.fault.is_some() || node.paused_until > self.now {
             return Ok(());
         }
@@ -165,12 +165,12 @@ impl World {
         let directories = broker.partitions.directories();
         let directory = Arc::clone(&directories[self.rng.below(directories.len())]);
         let kind = match self.rng.below(3) {
-            0 => FaultKind::Slow(10 + below(&mut self.rng, 1_500)),
+            0 => FaultKind::Slow(10 + random_below(&mut self.rng, 1_500)),
             1 => FaultKind::Stalled,
             _ => FaultKind::Frozen,
         };
         let now = clock::monotonic();
-        let duration_ms = 300 + below(&mut self.rng, 14_000);
+        let duration_ms = 300 + random_below(&mut self.rng, 14_000);
         self.trace.record(self.now, &[40, node.id.into(), duration_ms], || {
             format!("{} is {kind:?} for {duration_ms} ms", directory.path().display())
         });
@@ -186,7 +186,7 @@ impl World {
     pub(super) fn watch_disks(&mut self, node_index: usize) -> Result<(), Violation> {
         self.record_handovers(node_index);
 
-        let Some(up) = &mut self.nodes[node_index].up else { return Ok(()) };
+        let Some(up) = &mut self.nodes[node_index].process else { return Ok(()) };
         let Some(broker) = up.broker.as_mut().filter(|broker| !broker.engine.disks.are_settled()) else {
             return Ok(());
         };
@@ -209,7 +209,7 @@ impl World {
         let id = self.nodes[node_index].id;
         let image = &self.checker.latest_image;
         let counters = &mut self.checker.counters;
-        let Some(broker) = self.nodes[node_index].up.as_mut().and_then(|up| up.broker.as_mut()) else {
+        let Some(broker) = self.nodes[node_index].process.as_mut().and_then(|up| up.broker.as_mut()) else {
             return;
         };
         let disks = &mut broker.engine.disks;
@@ -238,7 +238,7 @@ impl World {
 /// the directory and the guard that borrows from it.
 fn begin_write(directory: Arc<LogDirectory>) -> LocalBoxFuture<'static, ()> {
     let mut write = Box::pin(async move {
-        let _pending = directory.stalls().begin_write();
+        let _pending = directory.stall_detector().begin_write();
         std::future::pending::<()>().await;
     });
     write.as_mut().now_or_never();

@@ -5,7 +5,7 @@ use std::task::{Context, Poll, Waker};
 
 use ottla_common::clock::{self, Millis};
 use ottla_common::peer::PeerError;
-use ottla_quorum::{Failure, Inbound, MetadataImage, QuorumRequest, QuorumResponse, ReplicaKey};
+use ottla_quorum::{Inbound, MetadataImage, QuorumRequest, QuorumResponse, ReplicaKey, RequestFailure};
 use ottla_testkit::{Network, NetworkConditions, NodeClock, Rng, Trace};
 
 use super::broker::{Broker, CompletedMove};
@@ -34,10 +34,15 @@ const RESTART_UNREGISTERED_MS: i64 = 10_000;
 /// Detects livelocks: far more events than any normal run has.
 const MAX_EVENTS: u64 = 400_000;
 /// The network conditions while faults are injected.
-const LOSSY_NETWORK: NetworkConditions =
-    NetworkConditions { lost: 200, duplicated: 60, slow: 60, slow_ms: 800, delay_ms: 8 };
+const LOSSY_NETWORK: NetworkConditions = NetworkConditions {
+    drop_one_in: 200,
+    duplicate_one_in: 60,
+    delay_one_in: 60,
+    max_extra_delay_ms: 800,
+    max_latency_ms: 8,
+};
 
-pub(super) struct World {
+pub(super) struct SimulatedCluster {
     pub(super) rng: Rng,
     pub(super) now: i64,
     pub(super) settings: Settings,
@@ -57,11 +62,11 @@ pub(super) struct World {
 /// A response with its recipient and, for a Vote request, the epoch and the candidate.
 type OutgoingResponse = (Caller, Option<(i32, ReplicaKey)>, RpcResponse);
 
-pub(super) fn below(rng: &mut Rng, bound: usize) -> i64 {
+pub(super) fn random_below(rng: &mut Rng, bound: usize) -> i64 {
     i64::try_from(rng.below(bound)).unwrap()
 }
 
-impl World {
+impl SimulatedCluster {
     pub(super) fn new(seed: u64, scenario: Scenario, prints_trace: bool) -> Result<Self, Violation> {
         let mut rng = Rng::new(seed);
         let starts_fault_free = rng.one_in(4) && scenario == Scenario::Baseline;
@@ -119,8 +124,8 @@ impl World {
         };
 
         for node_index in 0..world.nodes.len() {
-            let drift = if world.rng.one_in(3) { below(&mut world.rng, 41) - 20 } else { 0 };
-            let wall_offset = below(&mut world.rng, 20_000) - 10_000;
+            let drift = if world.rng.one_in(3) { random_below(&mut world.rng, 41) - 20 } else { 0 };
+            let wall_offset = random_below(&mut world.rng, 20_000) - 10_000;
             world.nodes[node_index].clock = NodeClock { drift, wall_offset };
             world.start(node_index)?;
         }
@@ -176,7 +181,7 @@ impl World {
 
     /// Processes the next event.
     fn step(&mut self) -> Result<(), Violation> {
-        let mut next = self.network.next_at().min(self.client.next_at);
+        let mut next = self.network.next_arrival().min(self.client.next_at);
         if self.faults_enabled {
             next = next.min(self.next_fault);
         }
@@ -200,15 +205,15 @@ impl World {
             node.set_clock(self.now);
             // The cleaner may clean another log while this one's disk is broken.
             let compacted =
-                node.up.as_ref().and_then(|up| up.broker.as_ref()?.partitions.find(COMPACTED_TOPIC, 0));
+                node.process.as_ref().and_then(|up| up.broker.as_ref()?.partitions.find(COMPACTED_TOPIC, 0));
             let compacted = compacted.filter(|partition| node.is_healthy(&partition.directory()));
-            let Some(up) = &mut node.up else { return self.start(node_index) };
+            let Some(up) = &mut node.process else { return self.start(node_index) };
             if let Some(broker) = &mut up.broker {
                 if broker.clean() {
                     self.checker.counters.cleanings += 1;
                     compacted.map_or(Ok(()), |cleaned| check_cleaned(node.id, &cleaned))?;
                 }
-                let moved = broker.engine.run_background_tasks(2 + below(&mut self.rng, 30));
+                let moved = broker.engine.run_background_tasks(2 + random_below(&mut self.rng, 30));
                 self.check_moved(node_index, moved)?;
             }
             return self.run_node(node_index);
@@ -232,7 +237,7 @@ impl World {
 
         if let Err(error) = node.start(&settings, now) {
             ensure(node.has_disk_fault(), || format!("node {id} does not start: {error}"))?;
-            node.up_at = now + 500;
+            node.restart_at = now + 500;
             return Ok(());
         }
 
@@ -244,7 +249,7 @@ impl World {
     pub(super) fn run_node(&mut self, node_index: usize) -> Result<(), Violation> {
         self.nodes[node_index].set_clock(self.now);
         self.expire_calls(node_index);
-        let Some(up) = &mut self.nodes[node_index].up else { return Ok(()) };
+        let Some(up) = &mut self.nodes[node_index].process else { return Ok(()) };
 
         let mut replies = poll_inbound(&mut up.inbound);
         let stepped = up.controller.step();
@@ -276,7 +281,7 @@ impl World {
         self.check_node(node_index)?;
 
         let node = &mut self.nodes[node_index];
-        if let Some(up) = &node.up {
+        if let Some(up) = &node.process {
             let call_deadline = up.calls.values().map(|call| call.deadline).min().unwrap_or(i64::MAX);
             node.due = node.clock.simulation_time(up.next_deadline()).max(self.now + 1).min(call_deadline);
         }
@@ -284,7 +289,7 @@ impl World {
     }
 
     fn send_quorum_requests(&mut self, node_index: usize) {
-        let Some(up) = &mut self.nodes[node_index].up else { return };
+        let Some(up) = &mut self.nodes[node_index].process else { return };
         for (to, correlation, request) in up.controller.take_sent() {
             let is_snapshot = matches!(request, QuorumRequest::FetchSnapshot(_));
             self.checker.counters.snapshots += u64::from(is_snapshot);
@@ -300,7 +305,7 @@ impl World {
         let id = node.id;
         let has_disk_fault = node.has_disk_fault();
         let directories = node.log_directories();
-        let Some(up) = &mut node.up else { return Ok(()) };
+        let Some(up) = &mut node.process else { return Ok(()) };
 
         let image = up.controller.handle().image();
         if up.membership.reset_if_displaced(image.broker(id).map(|broker| &**broker)) {
@@ -311,7 +316,7 @@ impl World {
             broker.epoch = epoch;
         }
 
-        if up.broker.is_none() && epoch >= 0 && image.offset() >= epoch && !up.desired.stop {
+        if up.broker.is_none() && epoch >= 0 && image.offset() >= epoch && !up.desired.want_shutdown {
             match Broker::load(&up.config, directories, image, epoch, self.settings.scenario) {
                 Ok(broker) => {
                     self.checker.counters.resumed_moves += broker.partitions.future_replicas().len() as u64;
@@ -323,7 +328,7 @@ impl World {
                     return Ok(());
                 }
             }
-            up.desired.serve = true;
+            up.desired.want_unfence = true;
             up.heartbeat_at = mono;
             return self.check_log_locations(node_index);
         }
@@ -343,14 +348,14 @@ impl World {
         if up.heartbeat_in_flight || up.heartbeat_at > mono {
             return Ok(());
         }
-        let leader = up.controller.handle().leader().borrow().id;
+        let leader = up.controller.handle().watch_leadership().borrow().id;
         let Some(leader) = leader.filter(|_| !is_removed) else {
             up.heartbeat_at = mono + if is_removed { RESTART_UNREGISTERED_MS } else { 100 };
             return Ok(());
         };
 
         up.heartbeat_in_flight = true;
-        up.desired.force_stop = up.desired.stop && up.force_stop_at <= self.now;
+        up.desired.force_stop = up.desired.want_shutdown && up.force_stop_at <= self.now;
         let (kind, rpc) = if epoch < 0 {
             (CallKind::Register, RpcRequest::Register(Box::new(up.membership.registration())))
         } else {
@@ -365,15 +370,17 @@ impl World {
     /// Starts a controlled shutdown of the node's broker.
     pub(super) fn begin_shutdown(&mut self, node_index: usize) {
         let max_delay_ms = if self.settings.delays_shutdown { SHUTDOWN_TIMEOUT_MS } else { 0 };
-        let Some(up) = self.nodes[node_index].up.as_mut().filter(|up| !up.desired.stop) else { return };
-        (up.desired.stop, up.heartbeat_at, up.force_stop_at) = (true, 0, self.now + max_delay_ms);
+        let Some(up) = self.nodes[node_index].process.as_mut().filter(|up| !up.desired.want_shutdown) else {
+            return;
+        };
+        (up.desired.want_shutdown, up.heartbeat_at, up.force_stop_at) = (true, 0, self.now + max_delay_ms);
     }
 
     /// Completes a controlled shutdown.
     fn finish_shutdown(&mut self, node_index: usize) -> Result<(), Violation> {
         let now = self.now;
         let id = self.nodes[node_index].id;
-        let Some(up) = &mut self.nodes[node_index].up else { return Ok(()) };
+        let Some(up) = &mut self.nodes[node_index].process else { return Ok(()) };
         let since = *up.may_stop_since.get_or_insert(now);
         up.heartbeat_at = clock::monotonic_ms() + 50;
         let has_seen_shutdown =
@@ -388,12 +395,12 @@ impl World {
         let resigned = up.controller.resign();
         self.send_quorum_requests(node_index);
 
-        let downtime_ms = 100 + below(&mut self.rng, 3_000);
+        let downtime_ms = 100 + random_below(&mut self.rng, 3_000);
         let node = &mut self.nodes[node_index];
         let has_disk_fault = node.has_disk_fault();
-        let Some(up) = node.up.take() else { return Ok(()) };
+        let Some(up) = node.process.take() else { return Ok(()) };
         let closed = resigned.and_then(|()| up.controller.close());
-        (node.up_at, node.due) = (now + downtime_ms, i64::MAX);
+        (node.restart_at, node.due) = (now + downtime_ms, i64::MAX);
 
         self.checker.counters.stops += 1;
         self.trace.record(now, &[3, id.into()], || format!("node {id} has stopped"));
@@ -408,15 +415,18 @@ impl World {
     ) -> Result<(), Violation> {
         let is_late = self.rng.one_in(4) || self.settings.scenario == Scenario::IgnoreLeaderEpoch;
         let max_delay_ms = if self.faults_enabled && is_late { 3_000 } else { 15 };
-        let delays =
-            (below(&mut self.rng, 30), 1 + below(&mut self.rng, 15), below(&mut self.rng, max_delay_ms));
+        let delays = (
+            random_below(&mut self.rng, 30),
+            1 + random_below(&mut self.rng, 15),
+            random_below(&mut self.rng, max_delay_ms),
+        );
 
         let node = &mut self.nodes[node_index];
         let id = node.id;
         let has_disk_fault = node.has_disk_fault();
-        let Some(up) = &mut node.up else { return Ok(()) };
+        let Some(up) = &mut node.process else { return Ok(()) };
         let newest = up.controller.handle().image();
-        let leader = up.controller.handle().leader().borrow().id;
+        let leader = up.controller.handle().watch_leadership().borrow().id;
         let Some(broker) = &mut up.broker else { return Ok(()) };
 
         let before = broker.image.offset();
@@ -427,7 +437,7 @@ impl World {
             ensure(has_disk_fault, || format!("node {id} fences a directory"))?;
             broker.partitions.directories_failed();
             let is_fatal = failed.iter().any(|directory| directory.path() == up.config.metadata_log_dir);
-            up.desired.offline.extend(failed.iter().map(|directory| directory.id()));
+            up.desired.offline_dirs.extend(failed.iter().map(|directory| directory.id()));
             up.heartbeat_at = 0;
             if is_fatal {
                 self.kill(node_index, false, 500);
@@ -449,7 +459,7 @@ impl World {
             match to.or(leader) {
                 Some(to) => self.send_request(node_index, to, CallKind::Broker(requester), rpc),
                 None => {
-                    let broker = self.nodes[node_index].up.as_mut().and_then(|up| up.broker.as_mut());
+                    let broker = self.nodes[node_index].process.as_mut().and_then(|up| up.broker.as_mut());
                     broker.unwrap().engine.on_response(requester, None);
                 }
             }
@@ -475,14 +485,14 @@ impl World {
         let node = &mut self.nodes[node_index];
         let from = node.id;
         let incarnation = node.incarnation;
-        let Some(up) = &mut node.up else { return };
+        let Some(up) = &mut node.process else { return };
         up.next_call += 1;
         let caller = Caller { node: from, incarnation, call: up.next_call };
         up.calls.insert(up.next_call, Call { kind, to, deadline: self.now + rpc.timeout_ms() });
 
         let packet = Packet::Request(caller, rpc);
         if from == to {
-            self.network.post(self.now + 1, to, packet);
+            self.network.schedule_delivery(self.now + 1, to, packet);
         } else {
             let link = (from, to);
             self.network.send_maybe_twice(&mut self.rng, &self.conditions, self.now, link, packet);
@@ -494,7 +504,7 @@ impl World {
         let to = caller.node;
         let packet = Packet::Response(caller, reply);
         if from == to {
-            self.network.post(self.now + 1, to, packet);
+            self.network.schedule_delivery(self.now + 1, to, packet);
         } else {
             self.network.send(&mut self.rng, &self.conditions, self.now, (from, to), packet);
         }
@@ -503,8 +513,8 @@ impl World {
     fn deliver(&mut self, to: i32, packet: Packet) -> Result<(), Violation> {
         let node_index = usize::try_from(to - 1).unwrap();
         let node = &self.nodes[node_index];
-        if node.up.is_some() && node.paused_until > self.now {
-            self.network.post(node.paused_until, to, packet);
+        if node.process.is_some() && node.paused_until > self.now {
+            self.network.schedule_delivery(node.paused_until, to, packet);
             return Ok(());
         }
 
@@ -514,7 +524,7 @@ impl World {
                 let numbers = [4, to.into(), caller.node.into()];
                 self.trace
                     .record(self.now, &numbers, || format!("{} asks {to}: {}", caller.node, rpc.name()));
-                if node.up.is_none() {
+                if node.process.is_none() {
                     if !node.is_silent {
                         self.send_response(node_index, caller, RpcResponse::Disconnected);
                     }
@@ -525,11 +535,11 @@ impl World {
             Packet::Response(caller, reply) => {
                 self.trace.record(self.now, &[5, to.into()], || format!("{to} is answered"));
                 if caller.incarnation == node.incarnation {
-                    self.handle_response(node_index, caller.call, reply, Failure::Disconnected);
+                    self.handle_response(node_index, caller.call, reply, RequestFailure::Disconnected);
                 }
             }
             Packet::BrokerDown(id, epoch) => {
-                let Some(up) = &mut self.nodes[node_index].up else { return Ok(()) };
+                let Some(up) = &mut self.nodes[node_index].process else { return Ok(()) };
                 let handle = up.controller.handle().clone();
                 let since = clock::monotonic_ms();
                 let future = async move {
@@ -544,7 +554,7 @@ impl World {
     }
 
     fn handle_request(&mut self, node_index: usize, caller: Caller, rpc: RpcRequest) {
-        let Some(up) = &mut self.nodes[node_index].up else { return };
+        let Some(up) = &mut self.nodes[node_index].process else { return };
         let handle = up.controller.handle().clone();
         let vote = requested_vote(&rpc);
         let future: Pin<Box<dyn Future<Output = RpcResponse> + Send>> = match rpc {
@@ -588,8 +598,8 @@ impl World {
         up.inbound.push(InboundRequest { caller, vote, future });
     }
 
-    fn handle_response(&mut self, node_index: usize, call: u64, reply: RpcResponse, failure: Failure) {
-        let Some(up) = &mut self.nodes[node_index].up else { return };
+    fn handle_response(&mut self, node_index: usize, call: u64, reply: RpcResponse, failure: RequestFailure) {
+        let Some(up) = &mut self.nodes[node_index].process else { return };
         let Some(Call { kind, .. }) = up.calls.remove(&call) else { return };
         let mono = Millis(clock::monotonic_ms());
         let disconnected = || PeerError("gone".into());
@@ -647,10 +657,10 @@ impl World {
 
     /// Fails the node's calls that have timed out.
     fn expire_calls(&mut self, node_index: usize) {
-        let Some(up) = &self.nodes[node_index].up else { return };
+        let Some(up) = &self.nodes[node_index].process else { return };
         let expired = up.calls.iter().filter(|(_, call)| call.deadline <= self.now).map(|(call, _)| *call);
         for call in expired.collect::<Vec<_>>() {
-            self.handle_response(node_index, call, RpcResponse::Disconnected, Failure::TimedOut);
+            self.handle_response(node_index, call, RpcResponse::Disconnected, RequestFailure::TimedOut);
         }
     }
 
@@ -658,7 +668,7 @@ impl World {
     /// reports.
     fn check_log_locations(&self, node_index: usize) -> Result<(), Violation> {
         let node = &self.nodes[node_index];
-        let Some(broker) = node.up.as_ref().and_then(|up| up.broker.as_ref()) else { return Ok(()) };
+        let Some(broker) = node.process.as_ref().and_then(|up| up.broker.as_ref()) else { return Ok(()) };
         for partition in broker.partitions.all() {
             let name = partition.name();
             let directory = partition.directory();
@@ -677,7 +687,7 @@ impl World {
 
     fn check_node(&mut self, node_index: usize) -> Result<(), Violation> {
         let node = &mut self.nodes[node_index];
-        let Some(up) = &mut node.up else { return Ok(()) };
+        let Some(up) = &mut node.process else { return Ok(()) };
         let quorum = up.controller.quorum();
         let checker = &mut self.checker;
         let end = quorum.next_offset();
@@ -689,7 +699,7 @@ impl World {
         }
 
         let node = &self.nodes[node_index];
-        if let Some(broker) = node.up.as_ref().and_then(|up| up.broker.as_ref()) {
+        if let Some(broker) = node.process.as_ref().and_then(|up| up.broker.as_ref()) {
             let all = broker.partitions.all().into_iter();
             for partition in all.filter(|partition| node.is_healthy(&partition.directory())) {
                 checker.check_partition(node.id, &partition)?;
@@ -701,7 +711,7 @@ impl World {
 
 impl Node {
     pub(super) fn next_at(&self) -> i64 {
-        if self.up.is_some() { self.due.max(self.paused_until) } else { self.up_at }
+        if self.process.is_some() { self.due.max(self.paused_until) } else { self.restart_at }
     }
 }
 

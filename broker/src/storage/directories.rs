@@ -156,8 +156,8 @@ pub struct Directories {
 impl Directories {
     /// Locks the directories and reads their `meta.properties`. If all are empty and `format_if_empty` is
     /// set, formats them. Otherwise nothing is written: a new directory alongside formatted ones is left for
-    /// [`Directories::complete`]. An unreadable directory is skipped, unless it is the metadata log
-    /// directory.
+    /// [`Directories::write_missing_meta_properties`]. An unreadable directory is skipped, unless it is the
+    /// metadata log directory.
     ///
     /// # Errors
     /// The directories are unformatted, in use, or belong to another node or cluster. Also fails if the
@@ -226,7 +226,7 @@ impl Directories {
     ///
     /// # Errors
     /// A file cannot be written.
-    pub fn complete(&mut self, disk: &dyn Disk) -> Result<(), StorageError> {
+    pub fn write_missing_meta_properties(&mut self, disk: &dyn Disk) -> Result<(), StorageError> {
         for directory in self.all.iter_mut().filter(|directory| directory.is_new) {
             let mut meta = MetaProperties::read(disk, &directory.path)?.unwrap_or_else(|| {
                 tracing::warn!(

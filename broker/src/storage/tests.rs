@@ -330,7 +330,7 @@ fn a_new_directory_gets_its_id_only_after_validation() {
     let mut opened = Directories::open(&config, &StdDisk, NOW).unwrap();
     assert_eq!(MetaProperties::read(&StdDisk, &a).unwrap(), None);
 
-    opened.complete(&StdDisk).unwrap();
+    opened.write_missing_meta_properties(&StdDisk).unwrap();
     assert_eq!(meta(&a).directory_id, Some(opened.all[0].id.to_string()));
     assert_eq!((meta(&a).cluster_id.as_deref(), meta(&a).node_id), (Some(CLUSTER), Some(3)));
     drop(opened);

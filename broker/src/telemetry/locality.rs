@@ -14,7 +14,7 @@ pub struct LocalityMetrics(Family<[(&'static str, &'static str); 1], Counter>);
 
 impl LocalityMetrics {
     /// Counts one response. `consumer_rack` is empty if it is not known.
-    pub fn fetched(&self, broker_rack: Option<&str>, consumer_rack: &str, bytes: usize) {
+    pub fn record_fetch(&self, broker_rack: Option<&str>, consumer_rack: &str, bytes: usize) {
         let locality = match broker_rack.filter(|rack| !rack.is_empty() && !consumer_rack.is_empty()) {
             Some(rack) if rack == consumer_rack => SAME_ZONE,
             Some(_) => CROSS_ZONE,

@@ -18,7 +18,7 @@ use prometheus_client::registry::Registry;
 /// Quantiles cover the current window and the previous one.
 const WINDOW: Duration = Duration::from_secs(60);
 /// Buckets per power of two, so that a value is known to within an eighth.
-const STEPS: u32 = 8;
+const BUCKETS_PER_DOUBLING: u32 = 8;
 pub(super) const QUANTILES: [(f64, &str); 5] =
     [(0.5, "0.50"), (0.75, "0.75"), (0.95, "0.95"), (0.99, "0.99"), (0.999, "0.999")];
 
@@ -30,7 +30,7 @@ pub struct RequestTiming {
     /// The API version.
     pub version: i16,
     /// When its last byte was read.
-    pub arrived: Instant,
+    pub received_at: Instant,
     /// The request size.
     pub bytes: usize,
 }
@@ -73,7 +73,7 @@ impl RequestMetrics {
         self.requests.get_or_create(&VersionLabel { request, version: i32::from(timing.version) }).inc();
 
         let now = Instant::now();
-        let took = now.saturating_duration_since(timing.arrived);
+        let took = now.saturating_duration_since(timing.received_at);
         let mut histograms = self.histograms.lock();
         let new = || Histograms { bytes: Histogram::new(now), micros: Histogram::new(now) };
         let api = histograms.entry(request).or_insert_with(new);
@@ -144,23 +144,23 @@ impl Histogram {
 }
 
 fn bucket(value: u64) -> u32 {
-    if value < u64::from(STEPS) {
+    if value < u64::from(BUCKETS_PER_DOUBLING) {
         return u32::try_from(value).unwrap_or(0);
     }
 
     let power = value.ilog2();
-    let step = (value >> (power - STEPS.ilog2())) & u64::from(STEPS - 1);
-    (power - STEPS.ilog2() + 1) * STEPS + u32::try_from(step).unwrap_or(0)
+    let step = (value >> (power - BUCKETS_PER_DOUBLING.ilog2())) & u64::from(BUCKETS_PER_DOUBLING - 1);
+    (power - BUCKETS_PER_DOUBLING.ilog2() + 1) * BUCKETS_PER_DOUBLING + u32::try_from(step).unwrap_or(0)
 }
 
 /// The largest value of a bucket.
 fn upper_bound(bucket: u32) -> u64 {
-    if bucket < STEPS {
+    if bucket < BUCKETS_PER_DOUBLING {
         return u64::from(bucket);
     }
 
-    let shift = bucket / STEPS - 1;
-    let step = u64::from(bucket % STEPS) + u64::from(STEPS) + 1;
+    let shift = bucket / BUCKETS_PER_DOUBLING - 1;
+    let step = u64::from(bucket % BUCKETS_PER_DOUBLING) + u64::from(BUCKETS_PER_DOUBLING) + 1;
     step.checked_shl(shift).unwrap_or(u64::MAX).saturating_sub(1)
 }
 

@@ -112,7 +112,7 @@ impl TopicMetrics {
     }
 
     /// Drops the counts of a deleted topic.
-    pub fn forget(&self, topic: &str) {
+    pub fn remove_topic(&self, topic: &str) {
         let label = TopicLabel { topic: Some(topic.to_owned()) };
         for family in self.families() {
             family.2.remove(&label);

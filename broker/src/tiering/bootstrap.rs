@@ -37,7 +37,8 @@ impl TieredPartition {
         }
 
         self.counters.add(TieringCounter::BootstrapRequests, 1);
-        self.counters.check(TieringCounter::BootstrapErrors, self.restart(leader, start, target).await)
+        self.counters
+            .count_if_error(TieringCounter::BootstrapErrors, self.restart(leader, start, target).await)
     }
 
     async fn restart(&self, leader: (i32, i32), start: Offset, target: Offset) -> Result<(), TaskError> {

@@ -21,7 +21,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::state::{Position, StateView};
-use super::{Environment, StateLog, TaskError, TaskFuture};
+use super::{Environment, StatePartition, TaskError, TaskFuture};
 use crate::cluster_client::inter_broker_sender::response_error;
 use crate::cluster_client::{ClusterClients, ReadMetadata as _};
 use crate::partition::{BlockingWork, TopicPartition};
@@ -37,7 +37,7 @@ const MAX_IN_FLIGHT: usize = 16;
 const LATEST: i64 = -1;
 
 pub(super) struct ClusterEnvironment {
-    pub(super) links: ClusterClients,
+    pub(super) clients: ClusterClients,
     pub(super) state: Arc<StateView>,
     node_id: i32,
     runtime: Handle,
@@ -46,7 +46,10 @@ pub(super) struct ClusterEnvironment {
 }
 
 /// The ID of an internal topic, and the ID and the epoch of the partition's leader.
-pub(super) fn locate(image: &MetadataImage, log: StateLog) -> Result<(Uuid, (i32, i32)), TaskError> {
+pub(super) fn find_topic_and_leader(
+    image: &MetadataImage,
+    log: StatePartition,
+) -> Result<(Uuid, (i32, i32)), TaskError> {
     let name = log.name();
     let state = image.partition(&name.topic, name.partition).filter(|state| state.leader >= 0);
     let topic_and_state = image.topics.by_name(&name.topic).zip(state);
@@ -67,15 +70,15 @@ pub(super) fn row_result<T>(name: &TopicPartition, node: i32, row: Option<(i16, 
 }
 
 impl ClusterEnvironment {
-    pub(super) fn new(node_id: i32, links: ClusterClients, runtime: Handle) -> Self {
+    pub(super) fn new(node_id: i32, clients: ClusterClients, runtime: Handle) -> Self {
         let (state, idle_connections) = Default::default();
-        Self { links, state, node_id, runtime, idle_connections, in_flight: Semaphore::new(MAX_IN_FLIGHT) }
+        Self { clients, state, node_id, runtime, idle_connections, in_flight: Semaphore::new(MAX_IN_FLIGHT) }
     }
 
     async fn call<R: Request + Send>(&self, node: i32, request: R) -> Result<R::Response, TaskError> {
         let _permit = self.in_flight.acquire().await;
         let mut peer =
-            self.idle_connections.lock().remove(&node).unwrap_or_else(|| self.links.connections.peer(node));
+            self.idle_connections.lock().remove(&node).unwrap_or_else(|| self.clients.connections.peer(node));
         let response = peer.call(|_| request).await;
         self.idle_connections.lock().insert(node, peer);
         response.map_err(|error| TaskError::Unavailable(format!("cannot reach broker {node}: {error}")))
@@ -108,8 +111,8 @@ impl ClusterEnvironment {
     }
 
     /// Returns a position within the batch, which is consumed as a whole.
-    async fn produce(&self, log: StateLog, batch: Bytes) -> Result<Position, TaskError> {
-        let (topic_id, (leader, _)) = locate(&self.links.controller.image(), log)?;
+    async fn produce(&self, log: StatePartition, batch: Bytes) -> Result<Position, TaskError> {
+        let (topic_id, (leader, _)) = find_topic_and_leader(&self.clients.controller.image(), log)?;
         let name = log.name();
         let partition_data = vec![PartitionProduceData {
             index: name.partition,
@@ -134,13 +137,17 @@ impl ClusterEnvironment {
     }
 
     /// The log end offset, because a new leader's high watermark can lag behind what is committed.
-    async fn committed_end(&self, log: StateLog) -> Result<Position, TaskError> {
-        let (topic_id, leader) = locate(&*self.fresh_image().await?, log)?;
+    async fn committed_end(&self, log: StatePartition) -> Result<Position, TaskError> {
+        let (topic_id, leader) = find_topic_and_leader(&*self.fresh_image().await?, log)?;
         Ok((topic_id, self.offset(leader, log.name(), LATEST).await?))
     }
 
     /// Gets a position from `attempt`, and waits until this broker has consumed up to there.
-    async fn read_back<F>(&self, log: StateLog, attempt: impl Fn() -> F) -> Result<(), TaskError>
+    async fn retry_and_consume<F>(
+        &self,
+        log: StatePartition,
+        attempt: impl Fn() -> F,
+    ) -> Result<(), TaskError>
     where
         F: Future<Output = Result<Position, TaskError>>,
     {
@@ -178,15 +185,15 @@ impl Environment for ClusterEnvironment {
 
     fn fresh_image(&self) -> TaskFuture<'_, Arc<MetadataImage>> {
         let unavailable = || TaskError::Unavailable("the controller quorum is not available".into());
-        Box::pin(async move { self.links.metadata_reader.read().await.ok_or_else(unavailable) })
+        Box::pin(async move { self.clients.metadata_reader.read().await.ok_or_else(unavailable) })
     }
 
-    fn append(&self, log: StateLog, batch: Bytes) -> TaskFuture<'_, ()> {
-        Box::pin(self.read_back(log, move || self.produce(log, batch.clone())))
+    fn append(&self, log: StatePartition, batch: Bytes) -> TaskFuture<'_, ()> {
+        Box::pin(self.retry_and_consume(log, move || self.produce(log, batch.clone())))
     }
 
-    fn catch_up(&self, log: StateLog) -> TaskFuture<'_, ()> {
-        Box::pin(self.read_back(log, move || self.committed_end(log)))
+    fn catch_up(&self, log: StatePartition) -> TaskFuture<'_, ()> {
+        Box::pin(self.retry_and_consume(log, move || self.committed_end(log)))
     }
 
     fn list_offset(

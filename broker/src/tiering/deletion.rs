@@ -10,7 +10,7 @@ use ottla_tiering::plan::{self, LeaderView};
 use ottla_tiering::{RemoteSegment, SegmentState};
 use tracing::info;
 
-use super::{NextStep, StateLog, TaskError, TieredPartition, TieredStorage, TieringCounter};
+use super::{NextStep, StatePartition, TaskError, TieredPartition, TieredStorage, TieringCounter};
 use crate::partition::PartitionError;
 
 /// The maximum number of segments per deletion. Their objects fit into one S3 request.
@@ -23,10 +23,10 @@ impl TieredPartition {
         let partition = Arc::clone(&self.partition);
         let epoch = view.leader_epoch;
 
-        let start = view.retained_start();
+        let start = view.log_start_after_retention();
         let to_delete: Vec<_> = match view.config.tiering {
             Some(_) if start > view.lineage.start => {
-                storage.blocking(move || Ok(partition.expire_below(epoch, start)?)).await?;
+                storage.blocking(move || Ok(partition.advance_log_start_offset(epoch, start)?)).await?;
                 return Ok(NextStep::Now);
             }
             Some(_) => view.deletions().take(MAX_DELETE_BATCH).cloned().collect(),
@@ -42,7 +42,7 @@ impl TieredPartition {
         }
 
         self.counters.add(TieringCounter::DeleteRequests, to_delete.len() as u64);
-        self.counters.check(TieringCounter::DeleteErrors, storage.delete(&to_delete).await)?;
+        self.counters.count_if_error(TieringCounter::DeleteErrors, storage.delete(&to_delete).await)?;
         Ok(NextStep::Now)
     }
 
@@ -72,7 +72,11 @@ impl TieredStorage {
     ///
     /// # Errors
     /// The store, the controller or the internal topic is not available.
-    pub async fn delete_orphans(&self, log: StateLog, cached_image: &MetadataImage) -> Result<(), TaskError> {
+    pub async fn delete_orphans(
+        &self,
+        log: StatePartition,
+        cached_image: &MetadataImage,
+    ) -> Result<(), TaskError> {
         let mut orphans = self.state.partitions(log);
         orphans.retain(|id| cached_image.topics.by_id(&id.topic_id).is_none());
         if orphans.is_empty() || !self.ownership.allows_writes(self.monotonic()) {
@@ -86,7 +90,7 @@ impl TieredStorage {
             image.topics.by_id(&id.topic_id).is_none() || !is_enforced(Invariant::ConfirmTopicDeletion)
         });
 
-        let now = self.checked_now();
+        let now = self.capped_now();
         for partition in orphans {
             let remote = self.state.remote_log(log, partition).unwrap_or_default();
             let to_delete: Vec<_> = plan::deletable(&remote, now).cloned().collect();
@@ -98,7 +102,7 @@ impl TieredStorage {
     }
 
     /// The bytes in the store that no partition counts any longer, because they are about to be deleted.
-    pub(super) fn undeleted_bytes(&self, log: StateLog, image: &MetadataImage) -> u64 {
+    pub(super) fn undeleted_bytes(&self, log: StatePartition, image: &MetadataImage) -> u64 {
         let mut bytes = 0;
         for partition in self.state.partitions(log) {
             let is_gone = image.topics.by_id(&partition.topic_id).is_none();

@@ -11,7 +11,7 @@ use ottla_tiering::TieringError;
 use ottla_tiering::metadata::MetadataError;
 use ottla_wire::Uuid;
 
-use super::StateLog;
+use super::StatePartition;
 use crate::partition::{BlockingWork, FollowError, PartitionError, TopicPartition};
 
 /// An operation that ends within a time limit.
@@ -34,7 +34,7 @@ pub enum TaskError {
         "{0}. This segment is not uploaded: move the leadership to another replica (see \
          docs/operations/tiered-storage.md#a-segment-is-not-uploaded)"
     )]
-    Damaged(LogError),
+    CorruptSegment(LogError),
     /// A segment does not fit Kafka's metadata format.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
@@ -91,10 +91,10 @@ pub trait Environment: Send + Sync {
     fn fresh_image(&self) -> TaskFuture<'_, Arc<MetadataImage>>;
 
     /// Appends a batch at least once, and waits until this broker has consumed it.
-    fn append(&self, log: StateLog, batch: Bytes) -> TaskFuture<'_, ()>;
+    fn append(&self, log: StatePartition, batch: Bytes) -> TaskFuture<'_, ()>;
 
     /// Waits until this broker has consumed everything that was committed before this call.
-    fn catch_up(&self, log: StateLog) -> TaskFuture<'_, ()>;
+    fn catch_up(&self, log: StatePartition) -> TaskFuture<'_, ()>;
 
     /// Sends ListOffsets to a leader, which is given by its ID and its epoch.
     fn list_offset(&self, leader: (i32, i32), name: TopicPartition, timestamp: i64)

@@ -4,7 +4,7 @@
 use ottla_common::clock::Millis;
 use ottla_tiering::TieringError;
 
-use super::{NextStep, StateLog, TaskError, TieredStorage};
+use super::{NextStep, StatePartition, TaskError, TieredStorage};
 
 /// A follower is reported once it is blocked for this many task intervals. Recovering from a restart or from
 /// re-enabled tiering takes less time.
@@ -58,8 +58,8 @@ impl ReplicaHealth {
 
 impl TieredStorage {
     /// Records the result of deleting old ownership markers, or the segments of deleted topics.
-    pub(super) fn record_cleanup(&self, log: StateLog, result: &Result<(), TaskError>) {
-        self.cleanups.lock().entry(log).or_default().record(result, |_| true);
+    pub(super) fn record_cleanup(&self, log: StatePartition, result: &Result<(), TaskError>) {
+        self.cleanup_failures.lock().entry(log).or_default().record(result, |_| true);
     }
 
     /// The error of an upload or a deletion that has not succeeded since.
@@ -68,7 +68,7 @@ impl TieredStorage {
             let health = tiered.health.lock();
             health.upload.0.as_ref().or(health.deletion.0.as_ref()).cloned()
         });
-        replica_error.or_else(|| self.cleanups.lock().values().find_map(|cleanup| cleanup.0.clone()))
+        replica_error.or_else(|| self.cleanup_failures.lock().values().find_map(|cleanup| cleanup.0.clone()))
     }
 
     /// Names a follower that has been unable to delete its segments for some time.

@@ -44,10 +44,11 @@ impl TieredStorage {
 }
 
 impl ImportTarget for TieredPartition {
-    fn missing_history(&self) -> Option<Range<Offset>> {
+    fn offsets_to_import(&self) -> Option<Range<Offset>> {
         let restored = self.partition.offsets_in_backup();
         let remote = self.remote_log().filter(|log| !self.may_be_deleted(log))?;
-        (self.partition.is_tiered() == Some(true)).then(|| restored.start..remote.covered_from(restored.end))
+        (self.partition.is_tiered() == Some(true))
+            .then(|| restored.start..remote.contiguous_start(restored.end))
     }
 
     fn import(&self, epoch: LeaderEpoch, chunk: ImportChunk) -> BoxFuture<'_, Result<(), ImportError>> {
@@ -58,13 +59,13 @@ impl ImportTarget for TieredPartition {
 impl TieredPartition {
     async fn import_chunk(&self, epoch: LeaderEpoch, chunk: ImportChunk) -> Result<(), TaskError> {
         let partition = &self.partition;
-        let mut segments = chunk.records.into_staged().map_err(TaskError::Damaged)?;
+        let mut segments = chunk.records.into_staged().map_err(TaskError::CorruptSegment)?;
         if segments.is_empty() && chunk.is_oldest {
             // No record is left before this offset, and a remote segment cannot be empty.
-            partition.expire_below(epoch, chunk.end)?;
+            partition.advance_log_start_offset(epoch, chunk.end)?;
         }
 
-        while let Some((export, indexes)) = segments.export_next().map_err(TaskError::Damaged)? {
+        while let Some((export, indexes)) = segments.export_next().map_err(TaskError::CorruptSegment)? {
             if !self.import_segment(epoch, export, indexes).await? {
                 break;
             }
@@ -88,7 +89,7 @@ impl TieredPartition {
     ) -> Result<bool, TaskError> {
         export.generation = self.partition.lineage()?.generation;
         let is_next = self
-            .missing_history()
+            .offsets_to_import()
             .is_some_and(|missing| !missing.is_empty() && missing.end == export.offsets.end);
         if !is_next
             || self.partition.check_leader(epoch.0).is_err()
@@ -99,7 +100,7 @@ impl TieredPartition {
 
         let size = export.size;
         self.counters.add(TieringCounter::CopyRequests, 1);
-        self.counters.check(TieringCounter::CopyErrors, self.copy(epoch, export, indexes).await)?;
+        self.counters.count_if_error(TieringCounter::CopyErrors, self.copy(epoch, export, indexes).await)?;
         self.counters.add(TieringCounter::CopyBytes, size);
         Ok(true)
     }

@@ -8,7 +8,7 @@ use futures::future::{join_all, try_join_all};
 use ottla_store::StoreErrorKind;
 use ottla_tiering::{PartitionId, RemoteSegment, SegmentState, TieringError};
 
-use super::{StateLog, TaskError, TieredStorage};
+use super::{StatePartition, TaskError, TieredStorage};
 
 /// The number of segments to probe under a prefix that has no claims (ownership marker objects).
 const SAMPLES: usize = 10;
@@ -16,7 +16,7 @@ const SAMPLES: usize = 10;
 impl TieredStorage {
     /// A prefix without claims must have some of the cluster's segments, if there are any.
     pub(super) async fn check_unclaimed_location(&self) -> Result<(), TaskError> {
-        let logs = (0..self.config().metadata_partitions).map(StateLog::Metadata);
+        let logs = (0..self.config().metadata_partitions).map(StatePartition::Metadata);
         try_join_all(logs.clone().map(|log| self.load(log))).await?;
 
         let partitions = logs.flat_map(|log| self.state.partitions(log));
@@ -45,20 +45,20 @@ impl TieredStorage {
             }
         }
 
-        let logs: BTreeSet<_> = local_partitions.iter().map(|id| self.log_of(*id)).collect();
+        let logs: BTreeSet<_> = local_partitions.iter().map(|id| self.metadata_partition_of(*id)).collect();
         // One offline metadata partition must not stop the uploads of all others.
         join_all(logs.into_iter().map(|log| self.load(log))).await;
 
         let newest = local_partitions
             .into_iter()
             .filter_map(|id| self.last_segment(id))
-            .max_by_key(|segment| segment.changed);
+            .max_by_key(|segment| segment.state_changed_at);
         let Some(newest) = newest else { return Ok(()) };
         self.check_segment_exists(&newest).await
     }
 
     fn last_segment(&self, id: PartitionId) -> Option<Arc<RemoteSegment>> {
-        self.state.remote_log(self.log_of(id), id)?.finished().next_back().cloned()
+        self.state.remote_log(self.metadata_partition_of(id), id)?.finished().next_back().cloned()
     }
 
     async fn check_segment_exists(&self, segment: &RemoteSegment) -> Result<(), TaskError> {
@@ -69,7 +69,7 @@ impl TieredStorage {
             result => return Ok(result?),
         };
 
-        let log = self.log_of(segment.partition);
+        let log = self.metadata_partition_of(segment.partition);
         self.environment.catch_up(log).await?;
         let remote = self.state.remote_log(log, segment.partition).unwrap_or_default();
         Err(match remote.get(segment.id) {

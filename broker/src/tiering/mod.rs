@@ -35,5 +35,5 @@ pub use environment::{Environment, TaskError, TaskFuture};
 pub use partition_task::{NextStep, TieredPartition};
 pub use run::{TieringRuntime, TieringStartError};
 pub use service::TieredStorage;
-pub use state::{StateLog, StateView};
+pub use state::{StatePartition, StateView};
 pub use stats::{LeaderStats, TieringCounter, TopicStats};

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::{StateLog, TaskError, TieredStorage};
+use super::{StatePartition, TaskError, TieredStorage};
 use crate::partition::RemoteTier as _;
 
 /// The age at which the newest claim is renewed, in ms.
@@ -37,7 +37,7 @@ const MAX_CLAIM_BYTES: usize = 4096;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Claim {
+struct OwnershipClaim {
     cluster_id: String,
     nonce: String,
 }
@@ -252,7 +252,7 @@ impl TieredStorage {
         }
         // Uploads continue even without the permission to delete.
         let deleted = ownership.delete_old(&claims).await;
-        self.record_cleanup(StateLog::Claims, &deleted);
+        self.record_cleanup(StatePartition::Claims, &deleted);
 
         let head = claims.last().map(|head| seen.filter(|(seen, _)| seen == head).unwrap_or((*head, now)));
         ownership.status.lock().head = head;
@@ -272,12 +272,13 @@ impl TieredStorage {
         }
 
         let key = self.ownership.key(sequence);
-        let claim: Claim = serde_json::from_slice(&self.ownership.store.get(&key, MAX_CLAIM_BYTES).await?)
-            .unwrap_or_default();
+        let claim: OwnershipClaim =
+            serde_json::from_slice(&self.ownership.store.get(&key, MAX_CLAIM_BYTES).await?)
+                .unwrap_or_default();
 
-        let is_ours = || claim.nonce.parse().is_ok_and(|nonce| self.state.has_claim(nonce));
+        let is_ours = || claim.nonce.parse().is_ok_and(|nonce| self.state.has_ownership_nonce(nonce));
         if !is_ours() {
-            self.environment.catch_up(StateLog::Claims).await?;
+            self.environment.catch_up(StatePartition::Claims).await?;
         }
 
         if is_ours() {
@@ -295,12 +296,12 @@ impl TieredStorage {
             .prepared_nonce
             .filter(|(prepared_sequence, _)| *prepared_sequence == sequence);
         let nonce = prepared.map_or_else(|| self.environment.new_id(), |(_, nonce)| Ok(nonce))?;
-        if !self.state.has_claim(nonce) {
-            self.publish(StateLog::Claims, vec![nonce.to_string().into()]).await?;
+        if !self.state.has_ownership_nonce(nonce) {
+            self.publish(StatePartition::Claims, vec![nonce.to_string().into()]).await?;
             ownership.status.lock().prepared_nonce = Some((sequence, nonce));
         }
 
-        let claim = Claim { cluster_id: cluster_id.to_owned(), nonce: nonce.to_string() };
+        let claim = OwnershipClaim { cluster_id: cluster_id.to_owned(), nonce: nonce.to_string() };
         let claim = Bytes::from(serde_json::json!(claim).to_string());
         let is_created = ownership.create(sequence, claim.clone()).await?;
 

@@ -77,7 +77,7 @@ impl TieredPartition {
     /// # Errors
     /// The store, the disk or another node failed. The driver tries again after a pause.
     pub async fn step(self: &Arc<Self>) -> Result<NextStep, TaskError> {
-        let view = match self.observe().await {
+        let view = match self.refresh_view().await {
             Err(_) if self.partition.directory().is_offline() => return Ok(NextStep::Never),
             Err(TaskError::Partition(PartitionError::NotLeader)) => return Ok(NextStep::Never),
             Err(TaskError::Partition(PartitionError::RemoteNotReady)) => return Ok(NextStep::Later),
@@ -93,7 +93,7 @@ impl TieredPartition {
             return Ok(NextStep::Later);
         };
 
-        if view.is_deposed() || !self.storage.ownership.allows_writes(self.storage.monotonic()) {
+        if view.is_stale_leader() || !self.storage.ownership.allows_writes(self.storage.monotonic()) {
             return Ok(NextStep::Later);
         }
         self.run_leader_step(view).await
@@ -119,7 +119,7 @@ impl TieredPartition {
 
     /// Passes the uploaded end offset to the log, and updates the metrics. Returns a view if this broker
     /// leads.
-    pub(super) async fn observe(self: &Arc<Self>) -> Result<Option<LeaderView>, TaskError> {
+    pub(super) async fn refresh_view(self: &Arc<Self>) -> Result<Option<LeaderView>, TaskError> {
         let this = Arc::clone(self);
         let view = self.storage.blocking(move || Ok(this.synchronize()?)).await?;
         *self.stats.lock() =
@@ -204,7 +204,7 @@ impl RemoteTier for TieredPartition {
         self: Arc<Self>,
         at: TimestampMs,
     ) -> BoxFuture<'static, Result<Option<TimestampOffset>, PartitionError>> {
-        Box::pin(self.search(at))
+        Box::pin(self.search_by_timestamp(at))
     }
 
     fn max_timestamp(&self) -> Option<TimestampMs> {
@@ -212,7 +212,7 @@ impl RemoteTier for TieredPartition {
     }
 
     fn remote_log(&self) -> Option<Arc<RemoteLog>> {
-        self.storage.state.remote_log(self.storage.log_of(self.id), self.id)
+        self.storage.state.remote_log(self.storage.metadata_partition_of(self.id), self.id)
     }
 
     fn request_bootstrap(&self) {

@@ -376,7 +376,7 @@ impl TieredPartition {
                 return Ok(transactions);
             };
             let partition = Arc::clone(&self.partition);
-            match self.storage.blocking(move || Ok(partition.local_aborted(next, end)?)).await? {
+            match self.storage.blocking(move || Ok(partition.local_aborted_txns(next, end)?)).await? {
                 Some(local) => return Ok([transactions, local].concat()),
                 None => from = next,
             }
@@ -384,7 +384,7 @@ impl TieredPartition {
     }
 
     /// Looks up an offset by timestamp. Dropping the future cancels the lookup.
-    pub(super) async fn search(
+    pub(super) async fn search_by_timestamp(
         self: Arc<Self>,
         at: TimestampMs,
     ) -> Result<Option<TimestampOffset>, PartitionError> {

@@ -15,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
 use super::cleanup_watch::CleanupWatch;
-use super::cluster::{ClusterEnvironment, locate};
-use super::{NextStep, StateLog, TaskError, TieredPartition, TieredStorage};
+use super::cluster::{ClusterEnvironment, find_topic_and_leader};
+use super::{NextStep, StatePartition, TaskError, TieredPartition, TieredStorage};
 use crate::blocking;
 use crate::cluster_client::ClusterClients;
 use crate::config::RemoteStorageConfig;
@@ -146,7 +146,7 @@ impl Driver {
             storage.attach_new().into_iter().for_each(|tiered| drop(self.spawn(self.clone().drive(tiered))));
 
             let leader_logs = (0..storage.config().metadata_partitions)
-                .map(StateLog::Metadata)
+                .map(StatePartition::Metadata)
                 .filter(|log| self.leads(*log));
             leader_logs.for_each(|log| storage.state.subscribe(log));
             for (log, _) in storage.state.positions() {
@@ -178,8 +178,8 @@ impl Driver {
         }
     }
 
-    fn leads(&self, log: StateLog) -> bool {
-        locate(&self.cluster.links.controller.image(), log)
+    fn leads(&self, log: StatePartition) -> bool {
+        find_topic_and_leader(&self.cluster.clients.controller.image(), log)
             .is_ok_and(|(_, (leader, _))| leader == self.storage.node_id())
     }
 
@@ -190,7 +190,7 @@ impl Driver {
     /// Periodically checks that no other cluster writes to this cluster's bucket prefix.
     async fn run_ownership_checks(self) {
         let pause = self.interval().clamp(SECOND, MAX_BACKOFF);
-        let cluster_id = self.cluster.links.controller.image().cluster_id.clone();
+        let cluster_id = self.cluster.clients.controller.image().cluster_id.clone();
         let mut retry = Retry::with_max_backoff(pause);
 
         loop {
@@ -205,7 +205,7 @@ impl Driver {
     }
 
     /// Loads a partition of an internal topic, and cleans up after deleted topics.
-    async fn maintain(self, log: StateLog) {
+    async fn maintain(self, log: StatePartition) {
         let mut retry = Retry::with_max_backoff(MAX_BACKOFF);
         let name = log.name();
         let mut watch = CleanupWatch::default();
@@ -213,11 +213,11 @@ impl Driver {
         loop {
             let mut result = self.storage.load(log).await;
             if result.is_ok() && (self.leads(log) || self.is_cleanup_overdue(log, &mut watch)) {
-                result = self.storage.delete_orphans(log, &self.cluster.links.controller.image()).await;
+                result = self.storage.delete_orphans(log, &self.cluster.clients.controller.image()).await;
             }
 
             // Cleanup for the topic of bucket ownership claims is done and recorded by the ownership check.
-            if log != StateLog::Claims {
+            if log != StatePartition::Claims {
                 self.storage.record_cleanup(log, &result);
             }
             if retry.check(&name, result).await.is_some() {
@@ -226,13 +226,13 @@ impl Driver {
         }
     }
 
-    fn is_cleanup_overdue(&self, log: StateLog, watch: &mut CleanupWatch) -> bool {
-        let bytes = self.storage.undeleted_bytes(log, &self.cluster.links.controller.image());
+    fn is_cleanup_overdue(&self, log: StatePartition, watch: &mut CleanupWatch) -> bool {
+        let bytes = self.storage.undeleted_bytes(log, &self.cluster.clients.controller.image());
         watch.is_overdue(bytes, self.interval(), self.storage.monotonic())
     }
 
     async fn consume(self, leader: i32) {
-        let mut peer = self.cluster.links.connections.peer(leader);
+        let mut peer = self.cluster.clients.connections.peer(leader);
         let mut retry = Retry::with_max_backoff(SECOND);
         loop {
             let mut assignments = self.cluster.assignments();
@@ -258,7 +258,7 @@ impl Driver {
                 match timeout(self.interval().max(SECOND), &mut step).await {
                     Ok(result) => break result,
                     // The lag metrics keep rising while an upload hangs.
-                    Err(_) => drop(tiered.observe().await),
+                    Err(_) => drop(tiered.refresh_view().await),
                 }
             };
 

@@ -22,7 +22,7 @@ use super::limit::ConcurrencyLimit;
 use super::ownership::Ownership;
 use super::reads::PendingReads;
 use super::state::{Position, StateView};
-use super::{Environment, StateLog, TaskError, TieredPartition, TopicStats};
+use super::{Environment, StatePartition, TaskError, TieredPartition, TopicStats};
 use crate::config::RemoteStorageConfig;
 use crate::partition::{Partition, RemoteTier as _, ReplicaManager};
 use crate::quota::ReplicationQuota;
@@ -42,7 +42,7 @@ pub struct TieredStorage {
     pub(super) copy_quota: ReplicationQuota,
     pub(super) fetch_quota: ReplicationQuota,
     /// The failures of deletions that are not tied to a replica, such as those of deleted topics.
-    pub(super) cleanups: Mutex<BTreeMap<StateLog, StoreFailure>>,
+    pub(super) cleanup_failures: Mutex<BTreeMap<StatePartition, StoreFailure>>,
     hosted: Mutex<BTreeMap<PartitionId, Weak<TieredPartition>>>,
 }
 
@@ -63,7 +63,7 @@ impl TieredStorage {
         let spawner = Arc::clone(&environment);
         let response_bytes = config.cache_bytes / 4;
         let spawn = Box::new(move |task| spawner.spawn(task));
-        state.subscribe(StateLog::Claims);
+        state.subscribe(StatePartition::Claims);
 
         let storage = Self {
             ownership: Ownership::new(Arc::clone(&store), &prefix),
@@ -74,7 +74,7 @@ impl TieredStorage {
             copy_quota: ReplicationQuota::with_window(config.copy_quota_window, config.copy_quota_windows),
             fetch_quota: ReplicationQuota::with_window(config.fetch_quota_window, config.fetch_quota_windows),
             config: ArcSwap::from_pointee(config.clone()),
-            cleanups: Mutex::default(),
+            cleanup_failures: Mutex::default(),
             hosted: Mutex::default(),
             environment,
             partitions,
@@ -112,7 +112,7 @@ impl TieredStorage {
 
         let tiered = Arc::new(TieredPartition::new(Arc::clone(self), partition, id, counters));
         tiered.partition.attach_tier(Arc::downgrade(&tiered) as _).then(|| {
-            self.state.subscribe(self.log_of(id));
+            self.state.subscribe(self.metadata_partition_of(id));
             hosted.insert(id, Arc::downgrade(&tiered));
             tiered
         })
@@ -161,7 +161,7 @@ impl TieredStorage {
             report.remote_bytes += stats.remote.1;
         }
         // The operator removes a store only once nothing is left to delete.
-        for log in (0..self.config().metadata_partitions).map(StateLog::Metadata) {
+        for log in (0..self.config().metadata_partitions).map(StatePartition::Metadata) {
             let name = log.name();
             if image
                 .partition(&name.topic, name.partition)
@@ -182,7 +182,7 @@ impl TieredStorage {
     ///
     /// # Errors
     /// A batch is damaged. Those before it are applied.
-    pub fn consume(&self, log: StateLog, from: Position, records: &Bytes) -> Result<(), TaskError> {
+    pub fn consume(&self, log: StatePartition, from: Position, records: &Bytes) -> Result<(), TaskError> {
         let mut changed = BTreeSet::new();
         let applied = self.state.apply(log, from, records, &mut changed);
         if self.state.is_loaded(log) {
@@ -196,7 +196,7 @@ impl TieredStorage {
     ///
     /// # Errors
     /// Its leader or the controller is not available.
-    pub async fn load(&self, log: StateLog) -> Result<(), TaskError> {
+    pub async fn load(&self, log: StatePartition) -> Result<(), TaskError> {
         if self.state.is_loaded(log) {
             return Ok(());
         }
@@ -205,15 +205,15 @@ impl TieredStorage {
         self.environment.catch_up(log).await?;
         self.state.set_loaded(log);
 
-        for tiered in self.hosted().iter().filter(|tiered| self.log_of(tiered.id) == log) {
+        for tiered in self.hosted().iter().filter(|tiered| self.metadata_partition_of(tiered.id) == log) {
             tiered.wake();
             tiered.partition.wake_consumers();
         }
         Ok(())
     }
 
-    pub(super) fn log_of(&self, partition: PartitionId) -> StateLog {
-        StateLog::Metadata(metadata::partition_for(partition, self.config.load().metadata_partitions))
+    pub(super) fn metadata_partition_of(&self, partition: PartitionId) -> StatePartition {
+        StatePartition::Metadata(metadata::partition_for(partition, self.config.load().metadata_partitions))
     }
 
     pub(super) fn node_id(&self) -> i32 {
@@ -226,12 +226,12 @@ impl TieredStorage {
 
     /// The wall clock, capped if it is far ahead of the object store's. A future timestamp would delay
     /// cleanup.
-    pub(super) fn checked_now(&self) -> TimestampMs {
+    pub(super) fn capped_now(&self) -> TimestampMs {
         self.ownership.deletion_time(self.environment.now())
     }
 
     /// Appends records in one batch, and waits until they are in this broker's view.
-    pub(super) async fn publish(&self, log: StateLog, values: Vec<Bytes>) -> Result<(), TaskError> {
+    pub(super) async fn publish(&self, log: StatePartition, values: Vec<Bytes>) -> Result<(), TaskError> {
         let mut batch = BatchBuilder::new(0);
         let timestamp = self.environment.now().0;
         values
@@ -248,10 +248,10 @@ impl TieredStorage {
     ) -> Result<(), TaskError> {
         let Some(first) = segments.first() else { return Ok(()) };
         let node_id = self.node_id();
-        let now = self.checked_now();
+        let now = self.capped_now();
         let values: Result<_, _> =
             segments.iter().map(|segment| metadata::encode_change(segment, state, node_id, now)).collect();
-        self.publish(self.log_of(first.partition), values?).await
+        self.publish(self.metadata_partition_of(first.partition), values?).await
     }
 
     /// Runs blocking disk I/O.

@@ -25,14 +25,14 @@ const MAX_BATCH: usize = 16 << 20;
 
 /// A partition of an internal topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum StateLog {
+pub enum StatePartition {
     /// This partition of `__remote_log_metadata`.
     Metadata(i32),
     /// The only partition of `__ottla_store_claims`.
     Claims,
 }
 
-impl StateLog {
+impl StatePartition {
     pub(super) fn name(self) -> TopicPartition {
         match self {
             Self::Metadata(index) => TopicPartition::new(metadata::TOPIC, index),
@@ -47,7 +47,7 @@ pub(super) type Position = (Uuid, Offset);
 /// The state of all partitions that this broker subscribes to.
 #[derive(Default)]
 pub struct StateView {
-    logs: Mutex<BTreeMap<StateLog, ConsumedLog>>,
+    logs: Mutex<BTreeMap<StatePartition, ConsumedLog>>,
     advanced: watch::Sender<()>,
 }
 
@@ -64,17 +64,17 @@ struct ConsumedLog {
 }
 
 impl StateView {
-    pub(super) fn subscribe(&self, log: StateLog) {
+    pub(super) fn subscribe(&self, log: StatePartition) {
         self.logs.lock().entry(log).or_default();
     }
 
     /// The subscriptions, and how far each is consumed.
-    pub fn positions(&self) -> Vec<(StateLog, Position)> {
+    pub fn positions(&self) -> Vec<(StatePartition, Position)> {
         self.logs.lock().iter().map(|(log, consumed)| (*log, consumed.position)).collect()
     }
 
     /// Clears the state and seeks to `position`, if the current position is still `from`.
-    pub(super) fn reset(&self, log: StateLog, from: Position, position: Position) {
+    pub(super) fn reset(&self, log: StatePartition, from: Position, position: Position) {
         if let Some(consumed) = self.logs.lock().get_mut(&log).filter(|consumed| consumed.position == from) {
             *consumed = ConsumedLog { position, ..ConsumedLog::default() };
         }
@@ -82,23 +82,23 @@ impl StateView {
     }
 
     /// Waits until everything below this position is consumed.
-    pub async fn wait_for_position(&self, log: StateLog, (topic_id, offset): Position) {
+    pub async fn wait_for_position(&self, log: StatePartition, (topic_id, offset): Position) {
         let mut advanced = self.advanced.subscribe();
         let has_reached =
             |consumed: &ConsumedLog| consumed.position.0 == topic_id && consumed.position.1 >= offset;
         while !self.logs.lock().get(&log).is_some_and(has_reached) && advanced.changed().await.is_ok() {}
     }
 
-    pub(super) fn set_loaded(&self, log: StateLog) {
+    pub(super) fn set_loaded(&self, log: StatePartition) {
         self.logs.lock().entry(log).or_default().is_loaded = true;
     }
 
-    pub(super) fn is_loaded(&self, log: StateLog) -> bool {
+    pub(super) fn is_loaded(&self, log: StatePartition) -> bool {
         self.logs.lock().get(&log).is_some_and(|consumed| consumed.is_loaded)
     }
 
     /// A partition's remote segments, once `log` is loaded.
-    pub(super) fn remote_log(&self, log: StateLog, partition: PartitionId) -> Option<Arc<RemoteLog>> {
+    pub(super) fn remote_log(&self, log: StatePartition, partition: PartitionId) -> Option<Arc<RemoteLog>> {
         let logs = self.logs.lock();
         let consumed = logs.get(&log).filter(|consumed| consumed.is_loaded)?;
         let mut remote = consumed.remote.get(&partition).cloned().unwrap_or_default();
@@ -109,21 +109,21 @@ impl StateView {
     }
 
     /// The partitions that have remote segments.
-    pub(super) fn partitions(&self, log: StateLog) -> Vec<PartitionId> {
+    pub(super) fn partitions(&self, log: StatePartition) -> Vec<PartitionId> {
         self.logs.lock().get(&log).iter().flat_map(|consumed| consumed.remote.keys().copied()).collect()
     }
 
-    pub(super) fn has_claim(&self, nonce: Uuid) -> bool {
+    pub(super) fn has_ownership_nonce(&self, nonce: Uuid) -> bool {
         self.logs
             .lock()
-            .get(&StateLog::Claims)
+            .get(&StatePartition::Claims)
             .is_some_and(|consumed| consumed.claims.iter().rev().any(|claim| *claim == nonce))
     }
 
     /// Applies the batches that were fetched at `from`. Adds the affected partitions to `changed`.
     pub(super) fn apply(
         &self,
-        log: StateLog,
+        log: StatePartition,
         mut from: Position,
         records: &Bytes,
         changed: &mut BTreeSet<PartitionId>,
@@ -148,8 +148,8 @@ impl StateView {
 }
 
 impl ConsumedLog {
-    fn apply(&mut self, log: StateLog, value: Bytes) -> Option<PartitionId> {
-        if log == StateLog::Claims {
+    fn apply(&mut self, log: StatePartition, value: Bytes) -> Option<PartitionId> {
+        if log == StatePartition::Claims {
             self.claims.drain(..self.claims.len().saturating_sub(MAX_CLAIMS));
             self.claims.push_back(str::from_utf8(&value).ok()?.parse().ok()?);
             return None;

@@ -9,9 +9,9 @@ use ottla_wire::messages::fetch_response::PartitionData;
 use ottla_wire::messages::{CreateTopicsRequest, FetchRequest};
 use ottla_wire::{ErrorCode, Records};
 
-use super::cluster::{ClusterEnvironment, locate, row_result};
+use super::cluster::{ClusterEnvironment, find_topic_and_leader, row_result};
 use super::state::Position;
-use super::{StateLog, TaskError, TieredStorage};
+use super::{StatePartition, TaskError, TieredStorage};
 use crate::cluster_client::inter_broker_sender::response_error;
 use crate::config::RemoteStorageConfig;
 
@@ -22,7 +22,7 @@ const EARLIEST: i64 = -2;
 
 /// A subscribed partition, with its position and its leader's ID and epoch.
 pub(super) struct Assignment {
-    log: StateLog,
+    log: StatePartition,
     position: Position,
     pub(super) leader: (i32, i32),
 }
@@ -30,7 +30,7 @@ pub(super) struct Assignment {
 impl ClusterEnvironment {
     /// Creates the topics that are missing. Returns whether both are in this broker's metadata.
     pub(super) async fn ensure_topics(&self, config: &RemoteStorageConfig) -> Result<bool, TaskError> {
-        let image = self.links.controller.image();
+        let image = self.clients.controller.image();
         if let Some(count) = image.topics.by_name(metadata::TOPIC).map(|topic| topic.partitions.len())
             && i32::try_from(count) != Ok(config.metadata_partitions)
         {
@@ -49,7 +49,7 @@ impl ClusterEnvironment {
         }
 
         let request = CreateTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() };
-        let response = self.links.channel.clone().call(move |_| request).await;
+        let response = self.clients.channel.clone().call(move |_| request).await;
         let rows = response.map_err(|error| TaskError::Unavailable(error.to_string()))?.topics;
         match rows.iter().find(|row| ![0, ErrorCode::TopicAlreadyExists.code()].contains(&row.error_code)) {
             None => Ok(false),
@@ -67,10 +67,10 @@ impl ClusterEnvironment {
     /// offset 0.
     pub(super) fn assignments(&self) -> Vec<Assignment> {
         let positions = self.state.positions();
-        let image = self.links.controller.image();
+        let image = self.clients.controller.image();
 
-        let assign = |(log, mut position): (StateLog, Position)| {
-            let (topic_id, leader) = locate(&image, log).ok()?;
+        let assign = |(log, mut position): (StatePartition, Position)| {
+            let (topic_id, leader) = find_topic_and_leader(&image, log).ok()?;
             if position.0 != topic_id {
                 self.state.reset(log, position, (topic_id, Offset::ZERO));
                 position = (topic_id, Offset::ZERO);

@@ -33,7 +33,7 @@ impl TopicCounters {
     }
 
     /// Counts an error if `result` is one.
-    pub(super) fn check<T, E>(&self, errors: TieringCounter, result: Result<T, E>) -> Result<T, E> {
+    pub(super) fn count_if_error<T, E>(&self, errors: TieringCounter, result: Result<T, E>) -> Result<T, E> {
         self.add(errors, result.is_err().into());
         result
     }

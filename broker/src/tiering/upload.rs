@@ -30,13 +30,16 @@ impl TieredPartition {
         let size = view.backlog().first().map_or(0, |segment| segment.size);
         storage.copy_quota.record(usize::try_from(size).unwrap_or(usize::MAX), now);
         let exported = self.export(view.leader_epoch, base).await;
-        let Some((export, indexes)) = self.counters.check(TieringCounter::CopyErrors, exported)? else {
+        let Some((export, indexes)) = self.counters.count_if_error(TieringCounter::CopyErrors, exported)?
+        else {
             return Ok(NextStep::Soon);
         };
 
         self.counters.add(TieringCounter::CopyRequests, 1);
-        self.counters
-            .check(TieringCounter::CopyErrors, self.copy(view.leader_epoch, export, indexes).await)?;
+        self.counters.count_if_error(
+            TieringCounter::CopyErrors,
+            self.copy(view.leader_epoch, export, indexes).await,
+        )?;
         self.counters.add(TieringCounter::CopyBytes, size);
         Ok(NextStep::Now)
     }
@@ -58,7 +61,7 @@ impl TieredPartition {
             };
             let Some(mut export) = export else { return Ok(None) };
             export.allows_gap |= allows_gaps;
-            export.verify().map(|indexes| Some((export, indexes))).map_err(TaskError::Damaged)
+            export.verify().map(|indexes| Some((export, indexes))).map_err(TaskError::CorruptSegment)
         };
         self.storage.blocking(export).await
     }
@@ -73,7 +76,7 @@ impl TieredPartition {
         let name = self.partition.name();
         let generation = export.generation;
         let uploader = (storage.node_id(), storage.environment.new_id()?);
-        let now = storage.checked_now();
+        let now = storage.capped_now();
         let has_aborts = !indexes.transactions.is_empty();
         let segment = Arc::new(RemoteSegment::started(
             (name.topic.clone(), self.id),
@@ -84,10 +87,12 @@ impl TieredPartition {
         ));
 
         let as_slice = slice::from_ref(&segment);
-        storage.publish(storage.log_of(self.id), vec![metadata::encode_start(&segment)?]).await?;
+        storage
+            .publish(storage.metadata_partition_of(self.id), vec![metadata::encode_start(&segment)?])
+            .await?;
         let uploaded = storage.segments.upload(&segment, export, indexes).await;
         if uploaded.is_ok() {
-            storage.environment.catch_up(storage.log_of(self.id)).await?;
+            storage.environment.catch_up(storage.metadata_partition_of(self.id)).await?;
         }
 
         if uploaded.is_err() || !self.may_finish(&segment, epoch, generation) {
@@ -109,7 +114,7 @@ impl TieredPartition {
         let (Ok(lineage), Some(remote)) = (self.partition.lineage(), self.remote_log()) else { return false };
         let backup_end = self.partition.offsets_in_backup().end;
         let adds_offsets = if segment.offsets.end <= backup_end {
-            remote.covered_from(backup_end) == segment.offsets.end
+            remote.contiguous_start(backup_end) == segment.offsets.end
         } else {
             remote.uploaded_end(&lineage) < segment.offsets.end
         };

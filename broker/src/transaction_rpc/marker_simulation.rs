@@ -49,7 +49,7 @@ struct ModelPartition {
     open_transactions: HashMap<i64, i32>,
 }
 
-struct MarkerWorld {
+struct ClusterModel {
     rng: Rng,
     ignored: IgnoredField,
     partitions: [ModelPartition; PARTITIONS],
@@ -57,7 +57,7 @@ struct MarkerWorld {
     violations: Vec<String>,
 }
 
-impl MarkerWorld {
+impl ClusterModel {
     fn millis_below(&mut self, bound: usize) -> Duration {
         Duration::from_millis(u64::try_from(self.rng.below(bound)).unwrap())
     }
@@ -109,11 +109,11 @@ impl MarkerWorld {
 }
 
 #[derive(Clone)]
-struct SharedWorld(Arc<Mutex<MarkerWorld>>);
+struct SharedModel(Arc<Mutex<ClusterModel>>);
 
-struct FaultyLink(usize, SharedWorld);
+struct FaultyLink(usize, SharedModel);
 
-impl Connect for SharedWorld {
+impl Connect for SharedModel {
     type Peer = FaultyLink;
 
     fn peer(&self, node: i32) -> FaultyLink {
@@ -153,7 +153,7 @@ impl Peer for FaultyLink {
     }
 }
 
-async fn move_leaders(world: SharedWorld, metadata: watch::Sender<Arc<MetadataImage>>) {
+async fn move_leaders(world: SharedModel, metadata: watch::Sender<Arc<MetadataImage>>) {
     loop {
         let pause = world.0.lock().millis_below(10_000);
         sleep(pause).await;
@@ -172,7 +172,7 @@ async fn move_leaders(world: SharedWorld, metadata: watch::Sender<Arc<MetadataIm
     }
 }
 
-async fn run_transactions(world: &SharedWorld, markers: &MarkerSender<SharedWorld>, producer_id: i64) {
+async fn run_transactions(world: &SharedModel, markers: &MarkerSender<SharedModel>, producer_id: i64) {
     for number in 0..TRANSACTIONS {
         let (partitions, duration) = {
             let mut world = world.0.lock();
@@ -205,9 +205,9 @@ async fn run_transactions(world: &SharedWorld, markers: &MarkerSender<SharedWorl
 
 fn violations(seed: u64, ignored: IgnoredField) -> Vec<String> {
     let (partitions, fences, violations) = Default::default();
-    let world = MarkerWorld { rng: Rng::new(seed), ignored, partitions, fences, violations };
+    let world = ClusterModel { rng: Rng::new(seed), ignored, partitions, fences, violations };
     let (metadata, images) = watch::channel(world.image());
-    let world = SharedWorld(Arc::new(Mutex::new(world)));
+    let world = SharedModel(Arc::new(Mutex::new(world)));
     let markers = MarkerSender::new(world.clone(), images, 1);
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();

@@ -39,7 +39,7 @@ pub struct Fenced;
 
 /// Sends markers for the coordinators of this broker. Clones share their queues.
 pub struct MarkerSender<C: Connect = Connections> {
-    requests: Arc<InterBrokerSender<Delivery, C>>,
+    requests: Arc<InterBrokerSender<MarkerItem, C>>,
     images: Images,
     sender: u64,
     generations: Arc<MarkerGenerations>,
@@ -61,7 +61,7 @@ impl<C: Connect> fmt::Debug for MarkerSender<C> {
 
 /// A marker for the partitions that one broker leads.
 #[derive(Debug)]
-struct Delivery {
+struct MarkerItem {
     marker: Marker,
     partitions: Vec<(Str, i32)>,
     /// The fencing token of each partition. Empty if the marker bumps the producer epoch, which already
@@ -140,7 +140,7 @@ impl<C: Connect> MarkerSender<C> {
         let can_abandon = |image: &MetadataImage| can_abandon(image, node, marker, &partitions);
         let codes = tokio::select! {
             biased;
-            codes = self.requests.send(node, Delivery { marker, partitions: partitions.clone(), tokens }) => codes,
+            codes = self.requests.send(node, MarkerItem { marker, partitions: partitions.clone(), tokens }) => codes,
             () = wait_for_image(&self.images, can_abandon) => None,
         };
 
@@ -179,7 +179,7 @@ fn route(image: &MetadataImage, partitions: Vec<(Str, i32)>) -> (ByLeader, Vec<P
     let mut leaderless = Vec::new();
     for (topic, index) in partitions {
         match image.partition(&topic, index).map(|partition| partition.leader) {
-            None if is_enforced(Invariant::SkipDeleted) => {}
+            None if is_enforced(Invariant::SkipDeletedPartitions) => {}
             None | Some(..0) => leaderless.push(((topic, index), ErrorCode::LeaderNotAvailable)),
             Some(node) => by_leader.entry(node).or_default().push((topic, index)),
         }
@@ -205,7 +205,7 @@ fn partitions_to_retry(
     Ok(pending)
 }
 
-impl Delivery {
+impl MarkerItem {
     fn topic(&self, name: Str, partition_indexes: Vec<i32>) -> WritableTxnMarkerTopic {
         let token = |index: &i32| self.tokens.get(&(name.clone(), *index)).copied();
         let tokens: Option<Vec<_>> = partition_indexes.iter().map(token).collect();
@@ -214,7 +214,7 @@ impl Delivery {
     }
 }
 
-impl BatchedRequest for Delivery {
+impl BatchedRequest for MarkerItem {
     type Request = WriteTxnMarkersRequest;
     type Key = i64;
     type Output = Vec<ErrorCode>;

@@ -36,7 +36,7 @@ async fn an_open_transaction_is_aborted_and_its_producer_is_fenced() {
     assert_fenced(&mut client, old_producer).await;
     produce_transactional(&mut client, restarted, "t", "new").await.unwrap();
     end_transaction(&mut client, restarted, true).await.unwrap();
-    until_downloaded(&mut client).await;
+    wait_until_restored(&mut client).await;
     assert_eq!(consume(&mut client, "t", 0).await, "0:committed 4:new");
     assert_eq!(client.list_offset("other", 0, LATEST).await, 0);
     node.stop().await;
@@ -59,7 +59,7 @@ async fn producers(client: &mut Client) -> [i64; 3] {
 async fn assert_producers_continue(node: TestNode, settings: &[(&str, &str)], ids: [i64; 3]) {
     let mut client = node.client().await;
     assert_eq!(send(&mut client, ids[0], 10).await, 0, "at once");
-    until_downloaded(&mut client).await;
+    wait_until_restored(&mut client).await;
     assert_eq!(send(&mut client, ids[1], 10).await, 0, "after the download");
 
     let (node, mut client) = start_in(node.stop().await, settings).await;
@@ -89,7 +89,7 @@ async fn idempotent_producers_continue_after_a_topic_restore() {
     let restore_point = next_restore_point(&mut client).await;
     delete_topic(&mut client, "t").await;
     next_restore_point(&mut client).await;
-    restore_topic(&mut client, copy_to("t", Some(restore_point))).await.unwrap();
+    restore_topic(&mut client, topic_restore_request("t", Some(restore_point))).await.unwrap();
     assert_producers_continue(node, &store.backup(&[]), ids).await;
 }
 
@@ -119,7 +119,7 @@ async fn a_consumer_beyond_the_restore_point_detects_the_truncation() {
     let (node, mut client) = start(&store.restore(&[("ottla.restore.time", &restore_point)])).await;
     append(&mut client, "t", &["x", "y"]).await;
     assert_eq!([end_of_epoch(&mut client, first).await, end_of_epoch(&mut client, later).await], [2, 2]);
-    until_downloaded(&mut client).await;
+    wait_until_restored(&mut client).await;
     assert_eq!([end_of_epoch(&mut client, first).await, end_of_epoch(&mut client, later).await], [2, 2]);
     node.stop().await;
 }

@@ -93,7 +93,7 @@ async fn a_restore_waits_for_its_brokers() {
     assert_eq!(BTreeSet::from(leaders), BTreeSet::from([1, 2]));
     let leader = if leaders[0] == 1 { &first } else { &second };
     let mut client = Client::connect(leader.address("PLAINTEXT").unwrap()).await;
-    until_downloaded(&mut client).await;
+    wait_until_restored(&mut client).await;
     assert_eq!(consume(&mut client, "t", 0).await, "0:a");
     second.stop().await;
     first.stop().await;
@@ -190,7 +190,7 @@ async fn the_remote_records_of_a_tiered_topic_are_backed_up() {
     drop(tier);
 
     let (node, mut client) = start(&store.restore(&[])).await;
-    until_downloaded(&mut client).await;
+    wait_until_restored(&mut client).await;
     assert_eq!(consume(&mut client, "t", 0).await, format!("0:{a} 1:{b} 2:{c}"));
     assert!(!has_topic(&node, ottla_tiering::metadata::TOPIC));
     node.stop().await;

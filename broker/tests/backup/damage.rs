@@ -24,7 +24,7 @@ async fn source_with_three_packs(store: &Store) -> (TestNode, Client, PathBuf) {
 }
 
 async fn assert_only_second_record_lost(client: &mut Client, topic: &str) {
-    until_downloaded(client).await;
+    wait_until_restored(client).await;
     assert_eq!(client.read_all(topic, 0).await, [(0, "first".to_owned()), (2, "third".to_owned())]);
 }
 
@@ -79,7 +79,7 @@ async fn allow_damaged_restores_a_topic_despite_a_missing_pack() {
     std::fs::remove_file(pack).unwrap();
     let (node, mut client) = start_in(node.stop().await, &store.backup(&[])).await;
 
-    let request = DamagedTopicRestore(copy_to("copy", None)).into_kafka();
+    let request = DamagedTopicRestore(topic_restore_request("copy", None)).into_kafka();
     let copy = DamagedTopicRestore::result_of(&client.call(&request, 0).await).unwrap();
     assert_eq!(copy.details.lost[0].to_string(), "copy-0 (offsets 1 to 1)");
     assert_only_second_record_lost(&mut client, "copy").await;
@@ -100,7 +100,9 @@ async fn the_backed_up_cluster_uploads_a_missing_pack_again() {
     let (pack, _) = store.find_pack(&cluster_id(&node), "missing");
     std::fs::remove_file(pack).unwrap();
 
-    poll(async || restore_topic(&mut client, copy_to("copy", None)).await, Result::is_ok).await.unwrap();
+    poll(async || restore_topic(&mut client, topic_restore_request("copy", None)).await, Result::is_ok)
+        .await
+        .unwrap();
     assert_eq!(consume(&mut client, "copy", 0).await, "0:missing");
     node.stop().await;
 }

@@ -60,7 +60,7 @@ async fn a_corrupt_pack_is_never_served_and_the_download_finishes_after_its_repa
     let restore_plan_path =
         files_in(&store.0.path().join(format!("backups/{cluster_id}/restores")), "").remove(0);
     flip();
-    until_downloaded(&mut client).await;
+    wait_until_restored(&mut client).await;
     until("the restore plan is deleted", || !restore_plan_path.exists()).await;
     let (node, mut client) = start_in(node.stop().await, &[]).await;
     assert_eq!(consume(&mut client, "t", 0).await, "0:damaged 1:intact 4:committed 8:new");
@@ -92,7 +92,7 @@ async fn a_restart_does_not_download_a_pack_again() {
     corrupt(&store, &cluster_id, "early");
 
     let (node, mut client) = start_in(dir, &store.restore(&[])).await;
-    until_downloaded(&mut client).await;
+    wait_until_restored(&mut client).await;
     assert_eq!(consume(&mut client, "t", 0).await, "0:early 1:later");
     node.stop().await;
 }

@@ -1,10 +1,10 @@
 //! Unscheduled restore points (consistent states in the backup): on demand, before a shutdown, and before a
 //! topic deletion.
 
-use ottla_backup::protocol::{BackupCall as _, PointRequest};
+use ottla_backup::protocol::{BackupCall as _, CreateRestorePointRequest};
 
 use super::*;
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_graceful_shutdown_creates_a_final_restore_point() {
@@ -22,7 +22,7 @@ async fn a_graceful_shutdown_creates_a_final_restore_point() {
 async fn a_topic_deletion_through_any_broker_creates_a_final_restore_point() {
     let store = Store::new();
     let settings = store.backup(&[HOURLY_BACKUPS]);
-    let pair = Pair::start_with(&settings, &settings).await;
+    let pair = NodePair::start_with(&settings, &settings).await;
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
     client.create_topic_on("t", &[1]).await;
     create_restore_point(&mut client).await;
@@ -32,7 +32,7 @@ async fn a_topic_deletion_through_any_broker_creates_a_final_restore_point() {
     append(&mut client, "t", &["a"]).await;
     delete_topic(&mut pair.client().await, "t").await;
 
-    let copy = restore_topic(&mut client, copy_to("copy", None)).await.unwrap();
+    let copy = restore_topic(&mut client, topic_restore_request("copy", None)).await.unwrap();
     assert_eq!(copy.bytes, batch(&["a"], None).len() as u64);
     assert!(copy.details.warnings.is_empty(), "{copy:?}");
     pair.stop().await;
@@ -45,7 +45,10 @@ async fn a_failing_store_blocks_neither_a_deletion_nor_a_stop() {
     let (node, mut client) =
         store.start_source(&[("ottla.backup.store.storage.root", &absent)], &["a"]).await;
 
-    assert_fails(PointRequest::result_of(&client.call(&PointRequest.into_kafka(), 0).await), "absent");
+    assert_fails(
+        CreateRestorePointRequest::result_of(&client.call(&CreateRestorePointRequest.into_kafka(), 0).await),
+        "absent",
+    );
     delete_topic(&mut client, "t").await;
     tokio::time::timeout(TEST_TIMEOUT, node.stop()).await.unwrap();
 }

@@ -28,7 +28,7 @@ use tempfile::{TempDir, tempdir};
 
 use self::requests::*;
 use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, now_ms, start_node_on};
-use crate::configs::topic::{FAST_RETENTION_CHECKS, Pairs, files_in, until};
+use crate::configs::topic::{ConfigPairs, FAST_RETENTION_CHECKS, files_in, until};
 
 const ONE_COORDINATOR: (&str, &str) = ("transaction.state.log.num.partitions", "1");
 /// A backup interval so long that only the first restore point is automatic. Tests request the others.
@@ -53,7 +53,7 @@ impl Store {
     }
 
     /// The properties of a cluster that backs up to this store.
-    fn backup<'a>(&'a self, overrides: &[(&'a str, &'a str)]) -> Pairs<'a> {
+    fn backup<'a>(&'a self, overrides: &[(&'a str, &'a str)]) -> ConfigPairs<'a> {
         let defaults = [
             ("ottla.backup.enable", "true"),
             ("ottla.backup.interval.ms", "100"),
@@ -65,7 +65,7 @@ impl Store {
     }
 
     /// The properties of a cluster that restores from this store, and writes no backup.
-    fn restore<'a>(&'a self, overrides: &[(&'a str, &'a str)]) -> Pairs<'a> {
+    fn restore<'a>(&'a self, overrides: &[(&'a str, &'a str)]) -> ConfigPairs<'a> {
         let defaults = [
             ("ottla.restore.brokers", "1"),
             ("ottla.restore.store.storage.backend.class", "directory"),
@@ -76,7 +76,7 @@ impl Store {
     }
 
     /// The properties of a cluster that has its tiered storage in this store.
-    fn tiering(&self) -> Pairs<'_> {
+    fn tiering(&self) -> ConfigPairs<'_> {
         vec![
             ("remote.log.storage.system.enable", "true"),
             ("remote.log.manager.task.interval.ms", "50"),

@@ -8,7 +8,7 @@ use ottla_backup::protocol::TopicRestore;
 use ottla_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use super::*;
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 use crate::configs::topic::HOUR;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -17,7 +17,10 @@ async fn existing_data_is_never_overwritten() {
     let (node, mut client) = store.start_source(&[], &["a"]).await;
     next_restore_point(&mut client).await;
     for name in ["t", "__consumer_offsets"] {
-        assert_fails(restore_topic(&mut client, copy_to(name, None)).await, "already exists or is internal");
+        assert_fails(
+            restore_topic(&mut client, topic_restore_request(name, None)).await,
+            "already exists or is internal",
+        );
     }
     node.stop().await;
 
@@ -42,12 +45,15 @@ async fn a_wrong_time_or_name_is_rejected_and_can_be_corrected() {
     for wrong in [restore_point.0 - HOUR, restore_point.0 + HOUR].map(TimestampMs) {
         let text = time::format(wrong);
         let cause = format!("{text} is outside the backup");
-        assert_fails(restore_topic(&mut client, copy_to("copy", Some(wrong))).await, &cause);
+        assert_fails(restore_topic(&mut client, topic_restore_request("copy", Some(wrong))).await, &cause);
         assert_start_fails(&dir, &store.restore(&[("ottla.restore.time", &text)]), &cause).await;
     }
-    let unknown = TopicRestore { topic: "typo".into(), ..copy_to("copy", None) };
+    let unknown = TopicRestore { topic: "typo".into(), ..topic_restore_request("copy", None) };
     assert_fails(restore_topic(&mut client, unknown).await, "has no topic \"typo\"");
-    assert_fails(restore_topic(&mut client, copy_to("a b", None)).await, "cannot create the topic a b");
+    assert_fails(
+        restore_topic(&mut client, topic_restore_request("a b", None)).await,
+        "cannot create the topic a b",
+    );
     assert!(!has_topic(&node, "copy"));
     node.stop().await;
 
@@ -68,7 +74,7 @@ async fn the_error_identifies_a_missing_pack() {
     std::fs::remove_file(&pack).unwrap();
 
     let cause = format!("{} is missing", file_name(&pack));
-    assert_fails(restore_topic(&mut client, copy_to("copy", None)).await, &cause);
+    assert_fails(restore_topic(&mut client, topic_restore_request("copy", None)).await, &cause);
     assert!(!has_topic(&node, "copy"));
 
     node.stop().await;
@@ -96,9 +102,12 @@ async fn a_topic_restore_needs_cluster_action() {
     let login = SaslAuthenticateRequest { auth_bytes: "\0ada\0lovelace".into(), ..Default::default() };
     assert_eq!(ada.call(&login, 2).await.error_code, 0);
 
-    assert_fails(restore_topic(&mut ada, copy_to("copy", None)).await, "needs the permission ClusterAction");
+    assert_fails(
+        restore_topic(&mut ada, topic_restore_request("copy", None)).await,
+        "needs the permission ClusterAction",
+    );
     allow(&mut admin, CLUSTER_ACTION, CLUSTER).await;
-    restore_topic(&mut ada, copy_to("copy", None)).await.unwrap();
+    restore_topic(&mut ada, topic_restore_request("copy", None)).await.unwrap();
     node.stop().await;
 }
 
@@ -126,7 +135,7 @@ async fn a_backup_with_a_descendant_requires_allow_outdated() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partial_restore_point_requires_allow_partial() {
     let store = Store::new();
-    let pair = Pair::start_with(&store.backup(&[]), &store.backup(&[])).await;
+    let pair = NodePair::start_with(&store.backup(&[]), &store.backup(&[])).await;
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
     client.create_topic_on("t", &[1]).await;
     client.create_topic_on("offline", &[2]).await;
@@ -139,9 +148,9 @@ async fn a_partial_restore_point_requires_allow_partial() {
     let properties = [("storage.backend.class", "directory"), ("storage.root", store.root())];
     let properties = properties.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     let repository = BackupLocation::open("", &properties).unwrap().0.find(None).await.unwrap();
-    let before = repository.newest().await.unwrap().bytes();
+    let before = repository.newest_catalog().await.unwrap().bytes();
     append(&mut client, "t", &["b"]).await;
-    poll(async || repository.newest().await.unwrap().bytes(), |bytes| *bytes > before).await;
+    poll(async || repository.newest_catalog().await.unwrap().bytes(), |bytes| *bytes > before).await;
     pair.controller.stop().await;
 
     assert_eq!(restore_and_consume(&store.restore(&[])).await, "0:a");

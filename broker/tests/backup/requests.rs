@@ -2,9 +2,9 @@
 //! restore point is a consistent state that a cluster can be restored to.
 
 use ottla_backup::protocol::{
-    BackupCall as _, BackupStatus, PointRequest, StatusRequest, TopicRestore, TopicRestored,
+    BackupCall as _, BackupStatus, CreateRestorePointRequest, StatusRequest, TopicRestore, TopicRestored,
 };
-use ottla_backup::{BackupError, PointChoice};
+use ottla_backup::{BackupError, RestorePointSelector};
 use ottla_wire::batch::{BatchBuilder, Record, batches};
 use ottla_wire::messages::create_acls_request::AclCreation;
 use ottla_wire::messages::fetch_response::PartitionData;
@@ -40,17 +40,19 @@ pub async fn next_restore_point(client: &mut Client) -> TimestampMs {
 
 /// Requests on-demand restore points until one is complete.
 pub async fn create_restore_point(client: &mut Client) -> TimestampMs {
-    let request = async || PointRequest::result_of(&client.call(&PointRequest.into_kafka(), 0).await);
+    let request = async || {
+        CreateRestorePointRequest::result_of(&client.call(&CreateRestorePointRequest.into_kafka(), 0).await)
+    };
     poll(request, Result::is_ok).await.unwrap()
 }
 
-pub async fn until_downloaded(client: &mut Client) {
+pub async fn wait_until_restored(client: &mut Client) {
     poll(async || status(client).await, |status| status.downloading.is_empty()).await;
 }
 
 /// Builds a request to restore `t` as `new_name`, without group offsets.
-pub fn copy_to(new_name: &str, time: Option<TimestampMs>) -> TopicRestore {
-    let point = PointChoice { time, allows_partial: false };
+pub fn topic_restore_request(new_name: &str, time: Option<TimestampMs>) -> TopicRestore {
+    let point = RestorePointSelector { time, allows_partial: false };
     TopicRestore { source: None, topic: "t".into(), new_name: new_name.into(), point, group_offsets: false }
 }
 

@@ -7,7 +7,7 @@ use ottla_wire::messages::alter_partition_reassignments_request::{ReassignablePa
 
 use super::downloads::offset_of_max_timestamp;
 use super::*;
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 use crate::configs::topic::{alter_topic, record};
 
 const TIERED: [(&str, &str); 3] =
@@ -55,7 +55,7 @@ async fn new_records_are_tiered_while_restored_records_are_still_in_the_backup()
     assert_eq!(client.list_offset("t", 0, EARLIEST).await, 0);
 
     std::fs::write(&pack, intact).unwrap();
-    until_downloaded(&mut client).await;
+    wait_until_restored(&mut client).await;
     let (node, mut client) = start_in(node.stop().await, &new_tier.tiering()).await;
     assert_eq!(consume(&mut client, "t", 0).await, format!("{old_records} {new}"));
     node.stop().await;
@@ -77,7 +77,7 @@ async fn the_status_reports_a_tiered_storage_prefix_that_the_old_cluster_owns() 
 
     settings.push(("rsm.config.key.prefix", "new/"));
     let (node, mut client) = start_in(node.stop().await, &settings).await;
-    until_downloaded(&mut client).await;
+    wait_until_restored(&mut client).await;
     assert_eq!(consume(&mut client, "t", 0).await, old_records);
     node.stop().await;
 }
@@ -86,15 +86,15 @@ async fn the_status_reports_a_tiered_storage_prefix_that_the_old_cluster_owns() 
 async fn replicas_get_the_restored_leader_epochs_without_storing_the_records() {
     let [store, tier] = [Store::new(), Store::new()];
     let settings = store.backup(&tier.tiering());
-    let pair = Pair::start_with(&settings, &settings).await;
+    let pair = NodePair::start_with(&settings, &settings).await;
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
     client.create_topic_on("t", &[1, 2]).await;
     alter_topic(&mut client, "t", "remote.storage.enable", Some("true")).await.unwrap();
     append(&mut client, "t", &["a", "b"]).await;
     next_restore_point(&mut client).await;
 
-    restore_topic(&mut client, copy_to("copy", None)).await.unwrap();
-    until_downloaded(&mut client).await;
+    restore_topic(&mut client, topic_restore_request("copy", None)).await.unwrap();
+    wait_until_restored(&mut client).await;
     for node in [&pair.controller, &pair.broker] {
         assert_eq!(local_start(node, "copy"), 2);
         let replica = node.broker().partitions.find("copy", 0).unwrap();
@@ -107,7 +107,7 @@ async fn replicas_get_the_restored_leader_epochs_without_storing_the_records() {
 async fn a_new_leader_finishes_the_copy() {
     let [store, tier] = [Store::new(), Store::new()];
     let settings = store.backup(&tier.tiering());
-    let pair = Pair::start_with(&settings, &settings).await;
+    let pair = NodePair::start_with(&settings, &settings).await;
     let image = || pair.controller.broker().image();
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
     client.create_topic_on("t", &[1, 2]).await;
@@ -121,7 +121,7 @@ async fn a_new_leader_finishes_the_copy() {
     let (pack, _) = store.find_pack(&image().cluster_id, "second");
     let intact = std::fs::read(&pack).unwrap();
     std::fs::write(&pack, vec![0; intact.len()]).unwrap();
-    restore_topic(&mut client, copy_to("copy", None)).await.unwrap();
+    restore_topic(&mut client, topic_restore_request("copy", None)).await.unwrap();
     let leader = || image().partition("copy", 0).map(|partition| partition.leader);
     until("the topic exists", || leader().is_some()).await;
     let (old, new, new_id) = match leader() {
@@ -142,7 +142,7 @@ async fn a_new_leader_finishes_the_copy() {
 
     std::fs::write(&pack, intact).unwrap();
     let mut client = Client::connect(new.address("PLAINTEXT").unwrap()).await;
-    until_downloaded(&mut client).await;
+    wait_until_restored(&mut client).await;
     assert_eq!(local_start(new, "copy"), 2);
     assert_eq!(consume(&mut client, "copy", 0).await, "0:first 1:second");
     pair.stop().await;
@@ -159,7 +159,7 @@ async fn the_largest_timestamp_is_found_when_all_restored_records_are_remote() {
     destroy(node).await;
 
     let (node, mut client) = start(&store.restore(&new_tier.tiering())).await;
-    until_downloaded(&mut client).await;
+    wait_until_restored(&mut client).await;
     let (node, mut client) = start_in(node.stop().await, &new_tier.tiering()).await;
     assert_eq!(offset_of_max_timestamp(&mut client).await, 2);
     node.stop().await;

@@ -77,7 +77,7 @@ async fn retention_is_suspended_after_a_restore() {
     destroy(node).await;
 
     let (node, mut client) = start(&store.restore(&FAST_RETENTION_CHECKS)).await;
-    until_downloaded(&mut client).await;
+    wait_until_restored(&mut client).await;
     // Two deletions in a row show that retention has visited every topic.
     for topic in ["first", "second"] {
         create_expired(&mut client, topic).await;
@@ -123,7 +123,7 @@ async fn a_retention_hold_is_reported_and_can_be_changed_and_ended() {
     assert!(holds["empty"] < later);
     assert_eq!(consume(&mut client, "t", 0).await, "0:x");
 
-    until_downloaded(&mut client).await;
+    wait_until_restored(&mut client).await;
     change_retention_hold(&mut client, None).await.unwrap();
     until_expired(&mut client, "t").await;
     assert_fails(change_retention_hold(&mut client, Some(later)).await, "raise retention.ms");
@@ -135,7 +135,7 @@ async fn a_retention_hold_expires_after_the_store_config_is_removed() {
     let store = Store::new();
     let source = Some(destroy(store.start_source(&[], &["a"]).await.0).await);
     let (node, mut client) = start(&store.restore(&[("ottla.restore.brokers", "0")])).await;
-    restore_topic(&mut client, TopicRestore { source, ..copy_to("t", None) }).await.unwrap();
+    restore_topic(&mut client, TopicRestore { source, ..topic_restore_request("t", None) }).await.unwrap();
     until("the restore has finished", || state::stored_plans(&node.node.broker().image()).is_empty()).await;
 
     let (node, mut client) = start_in(node.stop().await, &[]).await;

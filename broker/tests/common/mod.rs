@@ -92,7 +92,7 @@ pub async fn start_node_on(
     settings.extend_from_slice(overrides);
 
     let config = Config::from_overrides(&settings).unwrap();
-    node::start_on(config, disk).await.map_err(|error| error.to_string())
+    node::start_with_disk(config, disk).await.map_err(|error| error.to_string())
 }
 
 async fn start_node_in(dir: &Path, overrides: &[(&str, &str)]) -> Node {

@@ -14,7 +14,7 @@ use super::Client;
 const CLUSTER: &str = "4L6g3nShT-eMCtK--X86sw";
 
 /// Two brokers. The first is also the only controller.
-pub struct Pair {
+pub struct NodePair {
     pub controller: Node,
     pub broker: Node,
     pub dir: tempfile::TempDir,
@@ -22,7 +22,7 @@ pub struct Pair {
     pub configs: Box<[Config; 2]>,
 }
 
-impl Pair {
+impl NodePair {
     pub async fn start() -> Self {
         Self::start_with(&[], &[]).await
     }

@@ -4,7 +4,7 @@ use ottla_wire::messages::create_acls_request::AclCreation;
 use ottla_wire::messages::delete_acls_request::DeleteAclsFilter;
 use ottla_wire::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, MetadataRequest};
 
-use super::sasl::{LISTENERS, authenticated};
+use super::sasl::{LISTENERS, connect_authenticated};
 use crate::common::{TestNode, batch};
 
 const SETTINGS: [(&str, &str); 3] = [
@@ -42,7 +42,7 @@ async fn acls_are_enforced() {
     let node = TestNode::start_with(&[&LISTENERS[..], &SETTINGS].concat()).await;
     let mut admin = node.client().await;
     admin.create_topic("orders", 1, &[]).await;
-    let mut ada = authenticated(&node, "ada", "lovelace").await;
+    let mut ada = connect_authenticated(&node, "ada", "lovelace").await;
     assert_eq!(ada.produce("orders", 0, batch(&["a"], None)).await.error_code, 29);
     assert!(ada.call(&MetadataRequest { topics: None, ..Default::default() }, 9).await.topics.is_empty());
 
@@ -56,7 +56,7 @@ async fn acls_are_enforced() {
     assert_eq!(codes, [0, 0, 42]);
     assert_eq!(ada.produce("orders", 0, batch(&["a"], None)).await.error_code, 0);
     assert_eq!(ada.fetch("orders", 0, 0).await.error_code, 29, "Write does not imply Read");
-    let mut bob = authenticated(&node, "bob", "x").await;
+    let mut bob = connect_authenticated(&node, "bob", "x").await;
     assert_eq!(bob.produce("orders", 0, batch(&["b"], None)).await.error_code, 29);
 
     let any = DescribeAclsRequest {
@@ -75,7 +75,7 @@ async fn acls_are_enforced() {
 
     let node = node.restart(&[&LISTENERS[..], &SETTINGS].concat()).await;
     let mut admin = node.client().await;
-    let mut ada = authenticated(&node, "ada", "lovelace").await;
+    let mut ada = connect_authenticated(&node, "ada", "lovelace").await;
     assert_eq!(ada.produce("orders", 0, batch(&["c"], None)).await.error_code, 0, "ACLs survive a restart");
 
     let removed = admin.call(&DeleteAclsRequest { filters: vec![MATCH_ALL], ..Default::default() }, 3).await;

@@ -7,7 +7,7 @@ use ottla_wire::ErrorCode;
 use ottla_wire::batch::{BatchBuilder, Record};
 
 use crate::common::now_ms;
-use crate::configs::topic::{HOUR, Pairs, TestTopic, alter_broker, alter_topic, config_cases, until};
+use crate::configs::topic::{ConfigPairs, HOUR, TestTopic, alter_broker, alter_topic, config_cases, until};
 
 const SHORT_BACKOFF: (&str, &str) = ("log.cleaner.backoff.ms", "20");
 const CHECKPOINT: &str = "cleaner-offset-checkpoint";
@@ -57,7 +57,7 @@ impl TestTopic {
     }
 
     async fn until_cleaned(&self, end: i64) {
-        until(&format!("cleaned up to {end}"), || self.checkpointed(CHECKPOINT, end)).await;
+        until(&format!("cleaned up to {end}"), || self.has_checkpoint(CHECKPOINT, end)).await;
     }
 
     async fn assert_stays_uncleaned(&self) {
@@ -69,7 +69,7 @@ impl TestTopic {
 /// Writes ten records with the same key for each case. A case consists of the broker config, the topic
 /// config, and whether the records should be compacted.
 async fn assert_cleaning(
-    cases: impl IntoIterator<Item = (Pairs<'_>, Pairs<'_>, bool)>,
+    cases: impl IntoIterator<Item = (ConfigPairs<'_>, ConfigPairs<'_>, bool)>,
     extra_config: &[(&str, &str)],
     timestamp: i64,
 ) {
@@ -89,8 +89,8 @@ async fn assert_cleaning(
 }
 
 fn invert_cases<'a>(
-    cases: [(Pairs<'a>, Pairs<'a>, bool); 4],
-) -> impl Iterator<Item = (Pairs<'a>, Pairs<'a>, bool)> {
+    cases: [(ConfigPairs<'a>, ConfigPairs<'a>, bool); 4],
+) -> impl Iterator<Item = (ConfigPairs<'a>, ConfigPairs<'a>, bool)> {
     cases.into_iter().map(|(broker, topic, is_set)| (broker, topic, !is_set))
 }
 
@@ -189,7 +189,7 @@ async fn the_dedupe_buffer_size_limits_the_offset_map() {
         topic.produce_all(batches).await;
 
         let cleaned_offset =
-            |topic: &TestTopic| (18..=39).filter(|end| topic.checkpointed(CHECKPOINT, *end)).max();
+            |topic: &TestTopic| (18..=39).filter(|end| topic.has_checkpoint(CHECKPOINT, *end)).max();
         until("half is clean", || cleaned_offset(&topic).is_some()).await;
         tokio::time::sleep(CLEANER_WAIT).await;
         let end = cleaned_offset(&topic).unwrap();
@@ -227,7 +227,7 @@ async fn cleaner_io_is_throttled() {
     let mut topic = compacted_topic(&broker, &[]).await;
     topic.overwrite(10, now_ms()).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert!(!topic.checkpointed(CHECKPOINT, 10), "cleaned");
+    assert!(!topic.has_checkpoint(CHECKPOINT, 10), "cleaned");
 
     alter_broker(&mut topic.client, "", "log.cleaner.io.max.bytes.per.second", Some("1000000"))
         .await

@@ -98,7 +98,7 @@ async fn producer_id_expiration_is_dynamic() {
     alter_broker(&mut topic.client, "", "producer.id.expiration.ms", Some("50")).await.unwrap();
 
     topic.produce_all([batch(&["x"], Some((1, 0, 0)))]).await;
-    until("high watermark", || topic.checkpointed("replication-offset-checkpoint", 1)).await;
+    until("high watermark", || topic.has_checkpoint("replication-offset-checkpoint", 1)).await;
     let gap = topic.produce(batch(&["x"], Some((1, 0, 7)))).await;
     assert_eq!(gap, ErrorCode::None, "an expired producer may have a sequence gap");
     topic.node.stop().await;

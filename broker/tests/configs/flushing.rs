@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::common::now_ms;
 use crate::configs::topic::{
-    FAST_RETENTION_CHECKS, HOUR, Pairs, TestTopic, config_cases, record, until, wait_for_initial_tasks,
+    ConfigPairs, FAST_RETENTION_CHECKS, HOUR, TestTopic, config_cases, record, until, wait_for_initial_tasks,
 };
 
 /// Observes flushes through the recovery point, which is the end of the flushed data.
@@ -30,11 +30,11 @@ async fn a_log_is_flushed_as_often_as_configured() {
         let mut topic = TestTopic::new(&broker, &topic).await;
         topic.produce_all([record(now_ms(), 1)]).await;
 
-        let flushed = || topic.checkpointed("recovery-point-offset-checkpoint", 1);
+        let flushed = || topic.has_checkpoint("recovery-point-offset-checkpoint", 1);
         if is_set {
             until("flushed", flushed).await;
         } else {
-            until("high watermark", || topic.checkpointed("replication-offset-checkpoint", 1)).await;
+            until("high watermark", || topic.has_checkpoint("replication-offset-checkpoint", 1)).await;
             assert!(!flushed(), "{broker:?}");
         }
         topic.node.stop().await;
@@ -49,7 +49,7 @@ async fn checkpoints_are_written_as_often_as_configured() {
         ("replica.high.watermark.checkpoint.interval.ms", "replication-offset-checkpoint"),
     ] {
         for often in [true, false] {
-            let mut broker: Pairs<'_> = vec![
+            let mut broker: ConfigPairs<'_> = vec![
                 ("log.flush.offset.checkpoint.interval.ms", "20"),
                 ("log.flush.start.offset.checkpoint.interval.ms", "20"),
                 ("replica.high.watermark.checkpoint.interval.ms", "20"),
@@ -64,21 +64,21 @@ async fn checkpoints_are_written_as_often_as_configured() {
             let mut topic = TestTopic::new(&broker, &[]).await;
             wait_for_initial_tasks().await;
             topic.produce_all([record(now_ms() - HOUR, 1)]).await;
-            topic.until_earliest(1).await;
+            topic.wait_for_log_start(1).await;
 
             let other = match file {
                 "replication-offset-checkpoint" => "recovery-point-offset-checkpoint",
                 _ => "replication-offset-checkpoint",
             };
-            until("the other checkpoint", || topic.checkpointed(other, 1)).await;
+            until("the other checkpoint", || topic.has_checkpoint(other, 1)).await;
             if often {
-                until(file, || topic.checkpointed(file, 1)).await;
+                until(file, || topic.has_checkpoint(file, 1)).await;
             } else {
                 if file == "replication-offset-checkpoint" {
                     // Longer than the default.
                     tokio::time::sleep(Duration::from_secs(6)).await;
                 }
-                assert!(!topic.checkpointed(file, 1), "{file}");
+                assert!(!topic.has_checkpoint(file, 1), "{file}");
             }
             topic.node.stop().await;
         }

@@ -6,7 +6,7 @@ use ottla_wire::batch::{BatchBuilder, Compression, Record, batches};
 use ottla_wire::{ErrorCode, Records};
 
 use crate::common::{batch, now_ms};
-use crate::configs::topic::{HOUR, Pairs, TestTopic, config_cases, record, until};
+use crate::configs::topic::{ConfigPairs, HOUR, TestTopic, config_cases, record, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_batch_size_is_limited() {
@@ -92,7 +92,7 @@ async fn batches_are_compressed_at_the_configured_level() {
         [("gzip", "compression.gzip.level", "1", "9"), ("zstd", "compression.zstd.level", "1", "19")]
     {
         let size = async |level: &'static str, at_broker: bool| {
-            let mut settings: [Pairs<'_>; 2] = [vec![("compression.type", codec)], vec![]];
+            let mut settings: [ConfigPairs<'_>; 2] = [vec![("compression.type", codec)], vec![]];
             settings[usize::from(!at_broker)].push((key, level));
             stored(&settings[0], &settings[1], 20_000).await.1
         };
@@ -118,7 +118,7 @@ async fn idle_producer_ids_expire_as_configured() {
         ];
         let mut topic = TestTopic::new(&broker, &[]).await;
         topic.produce_all([batch(&["x"], Some((1, 0, 0)))]).await;
-        until("high watermark", || topic.checkpointed("replication-offset-checkpoint", 1)).await;
+        until("high watermark", || topic.has_checkpoint("replication-offset-checkpoint", 1)).await;
 
         // A sequence gap is an error only while the broker has the producer's state.
         let gap = topic.produce(batch(&["x"], Some((1, 0, 7)))).await;

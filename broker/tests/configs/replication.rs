@@ -7,9 +7,9 @@ use ottla_wire::messages::{
     AlterPartitionReassignmentsRequest, FetchRequest, IncrementalAlterConfigsRequest,
 };
 
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 use crate::common::{Client, batch, fetch_request};
-use crate::configs::topic::{Pairs, until};
+use crate::configs::topic::{ConfigPairs, until};
 
 const TOPIC: i8 = 2;
 pub const BROKER: i8 = 4;
@@ -34,15 +34,15 @@ pub async fn set_configs(client: &mut Client, resource_type: i8, name: &str, con
     assert_eq!(altered.responses[0].error_code, 0, "{:?}", altered.responses[0].error_message);
 }
 
-fn in_sync(pair: &Pair, topic: &str) -> bool {
+fn in_sync(pair: &NodePair, topic: &str) -> bool {
     let image = pair.controller.broker().image();
     image.topics.by_name(topic).is_some_and(|topic| topic.partitions[&0].isr.len() == 2)
 }
 
 /// Creates the topics `throttled` and `free` on node 1, each with three large batches, and starts
 /// reassignments that add a replica on node 2.
-async fn start_reassignments(configuration: &[(&str, &str)], throttled: (&str, &str)) -> Pair {
-    let pair = Pair::start_with(configuration, configuration).await;
+async fn start_reassignments(configuration: &[(&str, &str)], throttled: (&str, &str)) -> NodePair {
+    let pair = NodePair::start_with(configuration, configuration).await;
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
     let topics = ["throttled", "free"];
     for topic in topics {
@@ -126,11 +126,11 @@ async fn the_replication_rate_is_measured_over_the_configured_window() {
 async fn the_rack_aware_selector_redirects_consumers_to_their_rack() {
     let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
     for rack_aware in [true, false] {
-        let mut first: Pairs<'_> = vec![("broker.rack", "a")];
+        let mut first: ConfigPairs<'_> = vec![("broker.rack", "a")];
         if rack_aware {
             first.push(("replica.selector.class", selector));
         }
-        let pair = Pair::start_with(&first, &[("broker.rack", "b")]).await;
+        let pair = NodePair::start_with(&first, &[("broker.rack", "b")]).await;
         let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
         client.create_topic_on("t", &[1, 2]).await;
         assert_eq!(client.produce("t", 0, batch(&["x"], None)).await.error_code, 0);
@@ -161,7 +161,7 @@ async fn a_consumer_without_a_rack_gets_the_rack_of_its_subnet() {
         ("replica.selector.class", ottla_config::RACK_AWARE),
         ("ottla.client.rack.subnets", "127.0.0.0/8=b"),
     ];
-    let pair = Pair::start_with(&first, &[("broker.rack", "b")]).await;
+    let pair = NodePair::start_with(&first, &[("broker.rack", "b")]).await;
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
     client.create_topic_on("t", &[1, 2]).await;
     assert_eq!(client.produce("t", 0, batch(&["x"], None)).await.error_code, 0);

@@ -33,14 +33,14 @@ async fn records_are_deleted_after_the_retention_time() {
 /// control topic `gone`, which shows that the retention check has run.
 async fn assert_first_record_deleted(topic: &mut TestTopic, expected: bool) {
     if expected {
-        topic.until_earliest(1).await;
+        topic.wait_for_log_start(1).await;
         return;
     }
 
     while topic.client.list_offset("gone", 0, -2).await == 0 {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    assert_eq!(topic.earliest().await, 0);
+    assert_eq!(topic.log_start_offset().await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,7 +64,7 @@ async fn retention_honors_the_initial_delay_and_the_check_interval() {
     let mut topic = TestTopic::new(&FAST_RETENTION_CHECKS, &[("retention.ms", "1000")]).await;
     for end in 1..3 {
         topic.produce_all([record(now_ms() - HOUR, 1)]).await;
-        topic.until_earliest(end).await;
+        topic.wait_for_log_start(end).await;
     }
     topic.node.stop().await;
 
@@ -75,10 +75,10 @@ async fn retention_honors_the_initial_delay_and_the_check_interval() {
         wait_for_initial_tasks().await;
 
         topic.produce_all([record(now_ms() - HOUR, 1)]).await;
-        until("high watermark 1", || topic.checkpointed("replication-offset-checkpoint", 1)).await;
+        until("high watermark 1", || topic.has_checkpoint("replication-offset-checkpoint", 1)).await;
         topic.produce_all([record(now_ms() - HOUR, 1)]).await;
-        until("high watermark 2", || topic.checkpointed("replication-offset-checkpoint", 2)).await;
-        assert_eq!(topic.earliest().await, 0, "{long_delay}");
+        until("high watermark 2", || topic.has_checkpoint("replication-offset-checkpoint", 2)).await;
+        assert_eq!(topic.log_start_offset().await, 0, "{long_delay}");
         topic.node.stop().await;
     }
 }
@@ -92,7 +92,7 @@ async fn deleted_segment_files_are_removed_after_the_delete_delay() {
         let mut topic = TestTopic::new(&broker, &topic).await;
 
         topic.produce_all([record(now_ms() - HOUR, 1)]).await;
-        topic.until_earliest(1).await;
+        topic.wait_for_log_start(1).await;
         if is_set {
             until("the files are gone", || topic.files(".deleted").is_empty()).await;
         } else {

@@ -42,7 +42,7 @@ async fn authenticate_plain(client: &mut Client, user: &str, password: &str) -> 
 }
 
 /// Opens a connection and authenticates with PLAIN.
-pub async fn authenticated(node: &TestNode, user: &str, password: &str) -> Client {
+pub async fn connect_authenticated(node: &TestNode, user: &str, password: &str) -> Client {
     let mut client = connect(node).await;
     client.call(&ApiVersionsRequest::default(), 0).await;
     assert_eq!(handshake(&mut client, "PLAIN").await, 0);
@@ -53,7 +53,7 @@ pub async fn authenticated(node: &TestNode, user: &str, password: &str) -> Clien
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_choose_among_the_configured_mechanisms() {
     let node = node(&[PLAIN]).await;
-    let mut client = authenticated(&node, "ada", "lovelace").await;
+    let mut client = connect_authenticated(&node, "ada", "lovelace").await;
     assert_eq!(client.call(&MetadataRequest::default(), 9).await.brokers.len(), 1);
     assert_eq!(handshake(&mut client, "PLAIN").await, 34, "already authenticated");
     client.call(&MetadataRequest::default(), 9).await;

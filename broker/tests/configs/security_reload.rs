@@ -5,7 +5,7 @@ use ottla_wire::messages::{ApiVersionsRequest, CreateAclsRequest, MetadataReques
 use tempfile::NamedTempFile;
 
 use super::access::allow_acl;
-use super::sasl::{self, PLAIN, authenticated};
+use super::sasl::{self, PLAIN, connect_authenticated};
 use super::tls::{TlsStores, is_served};
 use crate::common::{Client, TestNode, batch};
 
@@ -51,10 +51,10 @@ async fn tls_is_enabled_and_disabled_without_a_restart() {
 
     reload_with(&node, &file, &format!("{secured}\nlistener.name.ssl.ottla.anonymous.enable=true"));
     assert!(gets_response(&mut existing_client).await);
-    // `open_clients` lists the clients that connected without TLS or authentication.
-    let insecure_clients = node.node.broker().access.report().open_clients;
+    // `insecure_clients` lists the clients that connected without TLS or authentication.
+    let insecure_clients = node.node.broker().access.report().insecure_clients;
     assert_eq!(
-        insecure_clients.iter().map(|client| client.what.lacks).collect::<Vec<_>>(),
+        insecure_clients.iter().map(|client| client.violation.lacks).collect::<Vec<_>>(),
         [MissingSecurity::Tls, MissingSecurity::Authentication]
     );
     assert_eq!(accepted().await, [true; 3]);
@@ -63,9 +63,9 @@ async fn tls_is_enabled_and_disabled_without_a_restart() {
         [(secured, 0), ("", 1), ("ssl.client.auth=maybe", 1), ("ssl.keystore.location=/nowhere", 1)]
     {
         let report = reload_with(&node, &file, text);
-        // `in_force` is the fingerprint of the config file that is in effect.
+        // `applied_config_hash` is the fingerprint of the config file that is in effect.
         assert_eq!(
-            (report.in_force, report.problems.len()),
+            (report.applied_config_hash, report.problems.len()),
             (Some(fingerprint(secured.as_bytes())), problems)
         );
         assert_eq!(accepted().await, [false, false, true], "{text}");
@@ -81,9 +81,9 @@ async fn tls_is_enabled_and_disabled_without_a_restart() {
 async fn sasl_is_optional_while_anonymous_clients_are_enabled() {
     let file = file("listener.name.sasl_plaintext.ottla.anonymous.enable=true");
     let node = sasl::node(&[PLAIN, (PATH, file.path().to_str().unwrap())]).await;
-    let mut ada = authenticated(&node, "ada", "lovelace").await;
+    let mut ada = connect_authenticated(&node, "ada", "lovelace").await;
     ada.create_topic("orders", 1, &[]).await;
-    assert_eq!(node.node.broker().access.report().open_clients, []);
+    assert_eq!(node.node.broker().access.report().insecure_clients, []);
 
     let mut anonymous = sasl::connect(&node).await;
     let mut before_handshake = sasl::connect(&node).await;
@@ -91,7 +91,7 @@ async fn sasl_is_optional_while_anonymous_clients_are_enabled() {
     before_handshake.call(&ApiVersionsRequest::default(), 0).await;
     let above_sasl_size_limit = batch(&[&"x".repeat(600_000)], None);
     assert_eq!(anonymous.produce("orders", 0, above_sasl_size_limit).await.error_code, 0);
-    assert_eq!(node.node.broker().access.report().open_clients.len(), 1);
+    assert_eq!(node.node.broker().access.report().insecure_clients.len(), 1);
 
     sasl::handshake(&mut authenticating, "PLAIN").await;
     assert!(!gets_response(&mut authenticating).await, "a client that starts SASL must complete it");
@@ -113,7 +113,7 @@ async fn permissive_mode_allows_and_records_denied_operations() {
     let creations = vec![allow_acl("User:ada", 5, "orders")];
     node.client().await.call(&CreateAclsRequest { creations, ..Default::default() }, 3).await;
 
-    let mut ada = authenticated(&node, "ada", "lovelace").await;
+    let mut ada = connect_authenticated(&node, "ada", "lovelace").await;
     ada.create_topic("orders", 1, &[]).await;
     let mut produce = async || ada.produce("orders", 0, batch(&["a"], None)).await.error_code;
     assert_eq!(produce().await, 0);
@@ -121,7 +121,7 @@ async fn permissive_mode_allows_and_records_denied_operations() {
     let denials = reload_with(&node, &file, enforced).denials;
     let denials: Vec<_> = denials
         .iter()
-        .map(|denial| [&denial.what.principal, &denial.what.operation, &denial.what.resource])
+        .map(|denial| [&denial.violation.principal, &denial.violation.operation, &denial.violation.resource])
         .collect();
     assert_eq!(denials, [["User:ada", "Write", "orders"]], "no cluster-level denial is recorded");
     assert_eq!(produce().await, 29);

@@ -7,7 +7,7 @@ use ottla_wire::messages::{
     CreateDelegationTokenRequest, DescribeDelegationTokenRequest, ExpireDelegationTokenRequest,
 };
 
-use super::sasl::{PLAIN, authenticated, node};
+use super::sasl::{PLAIN, connect_authenticated, node};
 use crate::common::{TEST_TIMEOUT, now_ms};
 
 const KEY: (&str, &str) = ("delegation.token.secret.key", "of all nodes");
@@ -16,17 +16,21 @@ const KEY: (&str, &str) = ("delegation.token.secret.key", "of all nodes");
 async fn a_token_authenticates_as_its_owner_until_it_expires() {
     let create = CreateDelegationTokenRequest::default();
     let disabled = node(&[PLAIN]).await;
-    assert_eq!(authenticated(&disabled, "bob", "x").await.call(&create, 3).await.error_code, 61);
+    assert_eq!(connect_authenticated(&disabled, "bob", "x").await.call(&create, 3).await.error_code, 61);
     disabled.stop().await;
 
     let node = node(&[PLAIN, KEY]).await;
-    let mut bob = authenticated(&node, "bob", "x").await;
+    let mut bob = connect_authenticated(&node, "bob", "x").await;
     let token = bob.call(&create, 3).await;
     let principal_at = |now| {
         let broker = node.node.broker();
         let tokens = broker.access.tokens.as_ref().unwrap();
-        let (_, identity) =
-            tokens.login(&broker.image().security, Mechanism::ScramSha256, &token.token_id, now)?;
+        let (_, identity) = tokens.scram_credential(
+            &broker.image().security,
+            Mechanism::ScramSha256,
+            &token.token_id,
+            now,
+        )?;
         Some(identity.principal.to_string())
     };
     assert_eq!(
@@ -59,7 +63,7 @@ async fn tokens_last_as_long_as_configured() {
     ])
     .await;
 
-    let mut bob = authenticated(&node, "bob", "x").await;
+    let mut bob = connect_authenticated(&node, "bob", "x").await;
     let token = bob.call(&CreateDelegationTokenRequest::default(), 3).await;
     assert_eq!(
         [token.expiry_timestamp_ms, token.max_timestamp_ms]

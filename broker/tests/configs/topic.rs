@@ -11,7 +11,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use crate::common::{Client, TEST_TIMEOUT, TestNode};
 
-pub type Pairs<'a> = Vec<(&'a str, &'a str)>;
+pub type ConfigPairs<'a> = Vec<(&'a str, &'a str)>;
 
 pub const HOUR: i64 = 3_600_000;
 
@@ -26,7 +26,7 @@ pub fn config_cases<'a>(
     broker: &'a str,
     topic: &'a str,
     value: &'a str,
-) -> [(Pairs<'a>, Pairs<'a>, bool); 4] {
+) -> [(ConfigPairs<'a>, ConfigPairs<'a>, bool); 4] {
     let dynamic_key = format!("{DYNAMIC_PREFIX}{broker}").leak();
     [
         (vec![], vec![], false),
@@ -76,19 +76,19 @@ impl TestTopic {
     }
 
     /// Whether a checkpoint file has this offset for the partition.
-    pub fn checkpointed(&self, file: &str, offset: i64) -> bool {
+    pub fn has_checkpoint(&self, file: &str, offset: i64) -> bool {
         let text = std::fs::read_to_string(self.data_dir().join(file)).unwrap_or_default();
         text.lines().any(|line| line == format!("t 0 {offset}"))
     }
 
-    pub async fn earliest(&mut self) -> i64 {
+    pub async fn log_start_offset(&mut self) -> i64 {
         self.client.list_offset("t", 0, -2).await
     }
 
     /// Waits until the log start offset is `offset`.
-    pub async fn until_earliest(&mut self, offset: i64) {
+    pub async fn wait_for_log_start(&mut self, offset: i64) {
         let began = std::time::Instant::now();
-        while self.earliest().await != offset {
+        while self.log_start_offset().await != offset {
             assert!(began.elapsed() < TEST_TIMEOUT, "the log does not start at {offset}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

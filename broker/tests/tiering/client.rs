@@ -23,11 +23,11 @@ pub fn timestamp(offset: i64) -> i64 {
     1_000_000 + 10 * offset
 }
 
-pub fn expected(offsets: Range<i64>) -> Vec<(i64, String)> {
+pub fn expected_records(offsets: Range<i64>) -> Vec<(i64, String)> {
     offsets.map(|offset| (offset, value(offset))).collect()
 }
 
-pub fn numbered(mut batch: BatchBuilder, offset: i64) -> Bytes {
+pub fn numbered_batch(mut batch: BatchBuilder, offset: i64) -> Bytes {
     batch.push(Record {
         timestamp: timestamp(offset),
         value: Some(value(offset).into()),
@@ -55,7 +55,7 @@ pub fn fetch_many<'a>(positions: impl IntoIterator<Item = (&'a str, i32, i64)>) 
 impl Client {
     pub(super) async fn append(&mut self, topic: &str, partition: i32, offsets: Range<i64>) {
         for offset in offsets {
-            let request = produce_request(topic, partition, numbered(BatchBuilder::new(0), offset), -1);
+            let request = produce_request(topic, partition, numbered_batch(BatchBuilder::new(0), offset), -1);
             let row = only_partition(self.call(&ProduceRequest { timeout_ms: 20_000, ..request }, 9).await);
             assert_eq!((row.error_code, row.base_offset), (0, offset));
         }
@@ -83,7 +83,7 @@ impl Client {
         until_eq(&what, Ok(offset), async || self.offset(topic, partition, at).await).await;
     }
 
-    pub(super) async fn fetch_rows(&mut self, request: &FetchRequest) -> Vec<PartitionData> {
+    pub(super) async fn fetch_partitions(&mut self, request: &FetchRequest) -> Vec<PartitionData> {
         let response = self.call(request, 12).await;
         assert_eq!(response.error_code, 0);
         response.responses.into_iter().flat_map(|topic| topic.partitions).collect()
@@ -93,7 +93,7 @@ impl Client {
     pub(super) async fn next_records(&mut self, request: &FetchRequest) -> PartitionData {
         let began = Instant::now();
         loop {
-            let row = self.fetch_rows(request).await.remove(0);
+            let row = self.fetch_partitions(request).await.remove(0);
             if row.records.as_ref().is_some_and(|records| !records.is_empty()) {
                 return row;
             }
@@ -114,7 +114,7 @@ impl Client {
             next = last + 1;
         }
 
-        assert_eq!(fetched_values, expected(offsets));
+        assert_eq!(fetched_values, expected_records(offsets));
     }
 
     pub(super) async fn delete_topic(&mut self, name: &str) {

@@ -18,7 +18,7 @@ async fn create_aged(client: &mut Client, topic: &str, configs: &[(&str, &str)])
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_is_tiered_only_where_enabled() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let (node, mut client) = start(&store.settings(&[("remote.log.storage.system.enable", "false")])).await;
     for topic in ["plain", "t"] {
         client.create_topic(topic, 1, &[SMALL_SEGMENTS]).await;
@@ -37,7 +37,7 @@ async fn a_topic_is_tiered_only_where_enabled() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn local_retention_deletes_uploaded_segments() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let (node, mut client) = start(&store.settings(&[])).await;
     let cases = [("local.retention.ms", "3600000", 1), ("local.retention.bytes", "1000", 2)];
     create_aged(&mut client, "inherits", &[]).await;
@@ -64,7 +64,7 @@ async fn local_retention_deletes_uploaded_segments() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn uploads_wait_for_the_copy_lag() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let (node, mut client) = start(&store.settings(&[("log.remote.copy.lag.ms", "86400000")])).await;
     let cases = [("remote.copy.lag.ms", "3600000", 0), ("remote.copy.lag.bytes", "1000", 1)];
     create_aged(&mut client, "inherits", &[]).await;
@@ -86,7 +86,7 @@ async fn uploads_wait_for_the_copy_lag() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_with_an_offset_gap_is_uploaded_only_if_allowed() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let (node, mut client) = start(&store.settings(&[])).await;
     client.create_topic("t", 1, &[SMALL_SEGMENTS]).await;
     client.append("t", 0, 0..4).await;
@@ -100,13 +100,13 @@ async fn a_log_with_an_offset_gap_is_uploaded_only_if_allowed() {
     assert_eq!(store.objects("t").len(), 0);
     set_configs(&mut client, BROKER, "", &[("ottla.remote.allow.gaps", "true")]).await;
     client.until_offset("t", 0, EARLIEST_LOCAL, 3).await;
-    assert_eq!(values(&client.next_records(&fetch_many([("t", 0, 1)])).await), expected(2..3));
+    assert_eq!(values(&client.next_records(&fetch_many([("t", 0, 1)])).await), expected_records(2..3));
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn disabling_keeps_or_deletes_remote_data() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let (node, mut client) = start_filled(&store.settings(&[]), 3).await;
     set_configs(
         &mut client,
@@ -134,8 +134,8 @@ async fn disabling_keeps_or_deletes_remote_data() {
 /// A segment roll triggers an upload immediately, but only the periodic task cleans up a deleted topic.
 #[tokio::test(flavor = "multi_thread")]
 async fn remote_tasks_run_at_the_configured_interval() {
-    let hourly_store = Directory::new();
-    let frequent_store = Directory::new();
+    let hourly_store = DirectoryBackend::new();
+    let frequent_store = DirectoryBackend::new();
     let mut nodes = Vec::new();
     for (store, interval) in [(&hourly_store, "3600000"), (&frequent_store, "50")] {
         let settings = store.settings(&[("remote.log.manager.task.interval.ms", interval)]);
@@ -153,7 +153,7 @@ async fn remote_tasks_run_at_the_configured_interval() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unsupported_plugins_are_reported() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let keys = ["remote.log.storage.manager.class.name", "remote.log.metadata.manager.class.name"];
     for key in keys {
         let dir = tempfile::tempdir().unwrap();
@@ -174,8 +174,8 @@ async fn unsupported_plugins_are_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn prefixed_plugin_settings_apply_and_are_hidden_in_describe_configs() {
-    let unused = Directory::new();
-    let store = Directory::new();
+    let unused = DirectoryBackend::new();
+    let store = DirectoryBackend::new();
     let settings = unused.settings(&[
         ("remote.log.storage.manager.impl.prefix", "objects."),
         ("objects.storage.backend.class", "directory"),

@@ -31,7 +31,7 @@ async fn poll(client: &mut Client, positions: &mut [(i32, i64)]) -> usize {
     request.topics.iter_mut().for_each(|topic| topic.partitions[0].partition_max_bytes = 250_000);
 
     let mut bytes = 0;
-    for (row, (partition, next)) in client.fetch_rows(&request).await.iter().zip(positions) {
+    for (row, (partition, next)) in client.fetch_partitions(&request).await.iter().zip(positions) {
         assert_eq!((row.partition_index, row.error_code), (*partition, 0));
         for (offset, value) in values(row) {
             assert_eq!(offset, *next);
@@ -84,7 +84,7 @@ async fn parallel_reads_take_at_most_a_second_of_the_fetch_quota() {
     fill(&mut client, 6).await;
 
     store.hold(Operation::Read);
-    client.fetch_rows(&fetch_many((0..6).map(|partition| ("t", partition, 0)))).await;
+    client.fetch_partitions(&fetch_many((0..6).map(|partition| ("t", partition, 0)))).await;
     client.fetch("t", 5, 0).await;
     assert_eq!(storage(&node.node).pending_reads(), 2);
 
@@ -102,7 +102,7 @@ async fn limit_consumers(node: &TestNode, value: f64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_download_of_a_throttled_fetch_is_reused_by_the_next_fetch() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let (node, mut client) =
         start_filled(&store.settings(&[("remote.fetch.max.wait.ms", "600000")]), 2).await;
     limit_consumers(&node, 60.0).await;
@@ -134,7 +134,7 @@ async fn a_download_is_kept_until_its_consumer_disconnects() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fixed_partition_order_does_not_starve_the_last_partition() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let cache = CACHE_BYTES.to_string();
     let (node, mut client) = start(&store.settings(&[("ottla.remote.cache.bytes", &cache)])).await;
     fill(&mut client, 12).await;

@@ -1,9 +1,9 @@
 //! Tiered storage health reporting: rejected object store requests, missing credentials, clock skew, and a
 //! follower that cannot delete its local segments.
 
-use super::replicas::{create_tiered, local_start};
+use super::replicas::{create_tiered_topic, local_log_start_offset};
 use super::*;
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 
 /// Waits until the status report and the reachability metric show `state`. Returns the report's message.
 async fn until_state(node: &Node, state: StoreState) -> String {
@@ -107,7 +107,7 @@ async fn segments_expire_only_if_the_object_store_clock_agrees() {
     client.append("t", 0, 3..4).await;
     client.until_offset("t", 0, EARLIEST_LOCAL, 4).await;
     let_tasks_run().await;
-    assert_eq!(store.requests(Operation::Delete, ""), 0);
+    assert_eq!(store.request_count(Operation::Delete, ""), 0);
     client.assert_reads(0..4).await;
 
     store.set_year(2000);
@@ -117,14 +117,14 @@ async fn segments_expire_only_if_the_object_store_clock_agrees() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_cannot_delete_local_segments_is_reported() {
-    let store = Directory::new();
-    let unmounted = Directory::new();
+    let store = DirectoryBackend::new();
+    let unmounted = DirectoryBackend::new();
     unmounted.unmount();
-    let pair = Pair::start_with(&store.settings(&[]), &unmounted.settings(&[])).await;
+    let pair = NodePair::start_with(&store.settings(&[]), &unmounted.settings(&[])).await;
     let nodes = [&pair.controller, &pair.broker];
-    let mut client = create_tiered(&nodes, &TIERED).await;
+    let mut client = create_tiered_topic(&nodes, &TIERED).await;
     client.append("t", 0, 0..3).await;
-    until_eq("the local starts", [2, 0], async || nodes.map(local_start)).await;
+    until_eq("the local starts", [2, 0], async || nodes.map(local_log_start_offset)).await;
 
     let metric = r#"ottla_remote_follower_blocked_bytes{topic="t"}"#;
     for (node, bytes) in nodes.into_iter().zip([0.0, 2.0 * BATCH_BYTES]) {

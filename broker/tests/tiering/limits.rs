@@ -19,7 +19,7 @@ async fn the_block_cache_stays_within_its_limit() {
         peak
     };
 
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let (node, mut client) = start(&store.settings(&[])).await;
     client
         .create_topic("t", 1, &[ENABLED, ("segment.bytes", "4000000"), ("local.retention.bytes", "1")])
@@ -41,7 +41,8 @@ async fn remote_reads_time_out() {
     let (node, mut client) = start_filled(&store.settings(&[("remote.fetch.max.wait.ms", "800")]), 2).await;
     store.hold(Operation::Read);
     let began = Instant::now();
-    let rows = client.fetch_rows(&FetchRequest { max_wait_ms: 600_000, ..fetch_request("t", 0, 0) }).await;
+    let rows =
+        client.fetch_partitions(&FetchRequest { max_wait_ms: 600_000, ..fetch_request("t", 0, 0) }).await;
     assert_eq!((rows[0].error_code, values(&rows[0]), rows[0].high_watermark), (0, vec![], 2));
     assert!(began.elapsed() >= Duration::from_millis(800), "{:?}", began.elapsed());
 
@@ -58,9 +59,10 @@ async fn remote_reads_time_out() {
 async fn store_concurrency_is_limited() {
     let store = S3Mock::start().await;
     let assert_in_flight = async |operation, limit| {
-        until_eq(&format!("{operation:?} concurrency"), limit, async || store.requests(operation, "")).await;
+        until_eq(&format!("{operation:?} concurrency"), limit, async || store.request_count(operation, ""))
+            .await;
         let_tasks_run().await;
-        assert_eq!(store.requests(operation, ""), limit, "{operation:?}");
+        assert_eq!(store.request_count(operation, ""), limit, "{operation:?}");
         store.release();
     };
     let settings = store.settings(&[
@@ -82,10 +84,10 @@ async fn store_concurrency_is_limited() {
     }
 
     store.hold(Operation::Read);
-    client.fetch_rows(&fetch_many((0..6).map(|partition| ("t", partition, 0)))).await;
+    client.fetch_partitions(&fetch_many((0..6).map(|partition| ("t", partition, 0)))).await;
     assert_eq!(scrape_node(&node.node).await["ottla_remote_pending_reads"], 4.0);
     assert_in_flight(Operation::Read, 3).await;
-    assert_eq!(values(&client.next_records(&fetch_request("t", 5, 0)).await), expected(0..1));
+    assert_eq!(values(&client.next_records(&fetch_request("t", 5, 0)).await), expected_records(0..1));
 
     store.hold(Operation::Delete);
     set_configs(&mut client, TOPIC, "t", &[("retention.bytes", "1")]).await;

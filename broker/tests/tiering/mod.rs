@@ -22,10 +22,10 @@ use ottla_wire::ErrorCode;
 use tokio::time::sleep;
 
 use self::client::*;
-use self::stores::{Directory, Operation, S3Mock};
+use self::stores::{DirectoryBackend, Operation, S3Mock};
 use crate::common::{Client, TEST_TIMEOUT, TestNode, values};
 use crate::configs::replication::{BROKER, set_configs};
-use crate::configs::topic::{Pairs, alter_broker, alter_topic, files_in, until};
+use crate::configs::topic::{ConfigPairs, alter_broker, alter_topic, files_in, until};
 use crate::metrics::scrape_node;
 
 const TOPIC: i8 = 2;

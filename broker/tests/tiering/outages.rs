@@ -6,9 +6,9 @@ use ottla_log::testing::FaultyDisk;
 use ottla_wire::batch::BatchBuilder;
 use ottla_wire::messages::ElectLeadersRequest;
 
-use super::replicas::{create_tiered, local_start, reassign};
+use super::replicas::{create_tiered_topic, local_log_start_offset, reassign};
 use super::*;
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 use crate::common::start_node_on;
 
 async fn until_lag(node: &Node, segments: f64) {
@@ -19,12 +19,12 @@ async fn until_lag(node: &Node, segments: f64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outage_raises_the_lag_of_the_leader_and_deletes_nothing() {
-    let store = Directory::new();
-    let pair = Pair::start_with(&store.settings(&[]), &store.settings(&[])).await;
+    let store = DirectoryBackend::new();
+    let pair = NodePair::start_with(&store.settings(&[]), &store.settings(&[])).await;
     let nodes = [&pair.controller, &pair.broker];
-    let mut client = create_tiered(&nodes, &TIERED).await;
+    let mut client = create_tiered_topic(&nodes, &TIERED).await;
     client.append("t", 0, 0..2).await;
-    until_eq("the local starts", [1, 1], async || nodes.map(local_start)).await;
+    until_eq("the local starts", [1, 1], async || nodes.map(local_log_start_offset)).await;
 
     store.unmount();
     client.append("t", 0, 2..5).await;
@@ -41,10 +41,10 @@ async fn an_outage_raises_the_lag_of_the_leader_and_deletes_nothing() {
     assert_eq!(client.call(&election, 2).await.error_code, 0);
     until_lag(nodes[0], 0.0).await;
     until_lag(nodes[1], 3.0).await;
-    assert_eq!(nodes.map(local_start), [1, 1]);
+    assert_eq!(nodes.map(local_log_start_offset), [1, 1]);
 
     store.mount();
-    until_eq("the local starts", [4, 4], async || nodes.map(local_start)).await;
+    until_eq("the local starts", [4, 4], async || nodes.map(local_log_start_offset)).await;
     until_lag(nodes[1], 0.0).await;
     pair.client().await.assert_reads(0..5).await;
     pair.stop().await;
@@ -52,7 +52,7 @@ async fn an_outage_raises_the_lag_of_the_leader_and_deletes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn uploads_resume_and_free_space_on_a_disk_at_its_reserve() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(dir.path()).unwrap();
     let data = dir.path().join("data");
@@ -74,7 +74,7 @@ async fn uploads_resume_and_free_space_on_a_disk_at_its_reserve() {
     disk.set_space_left(Some(3_500_000));
     until("the disk is at its reserve", || node.broker().partitions.directories()[0].file_system().is_low())
         .await;
-    let rejected = client.produce("t", 0, numbered(BatchBuilder::new(0), 4)).await;
+    let rejected = client.produce("t", 0, numbered_batch(BatchBuilder::new(0), 4)).await;
     assert_eq!(rejected.error_code, ErrorCode::KafkaStorageError.code());
     let files = async || [".log", ".deleted"].map(|suffix| files_in(&data.join("t-0"), suffix).len());
     assert_eq!(files().await, [4, 0]);
@@ -87,7 +87,7 @@ async fn uploads_resume_and_free_space_on_a_disk_at_its_reserve() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_and_missing_objects_are_errors_until_they_are_restored() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let (node, mut client) = start_filled(&store.settings(&[("remote.fetch.max.wait.ms", "50")]), 3).await;
 
     let logs = store.objects("t").into_iter().filter(|object| object.extension().unwrap() == "log");
@@ -107,7 +107,8 @@ async fn damaged_and_missing_objects_are_errors_until_they_are_restored() {
 
     for (offset, (content, path)) in (0..).zip(logs) {
         std::fs::write(path, content).unwrap();
-        until_eq("the response", (0, expected(offset..offset + 1)), async || fetch(offset).await).await;
+        until_eq("the response", (0, expected_records(offset..offset + 1)), async || fetch(offset).await)
+            .await;
     }
     node.stop().await;
 }

@@ -11,7 +11,7 @@ async fn until_fenced(node: &TestNode) {
     until_eq(metric, 1.0, async || scrape_node(&node.node).await[metric]).await;
 }
 
-async fn start_second(store: &Directory) -> (TestNode, Client) {
+async fn start_second(store: &DirectoryBackend) -> (TestNode, Client) {
     let (node, mut client) = start(&store.settings(&[])).await;
     client.create_topic("second", 1, &TIERED).await;
     client.append("second", 0, 0..2).await;
@@ -21,7 +21,7 @@ async fn start_second(store: &Directory) -> (TestNode, Client) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_cluster_on_the_prefix_uploads_and_deletes_nothing() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let (first, mut owner) = start_filled(&store.settings(&[]), 2).await;
     let (second, mut client) = start_second(&store).await;
 
@@ -37,7 +37,7 @@ async fn a_second_cluster_on_the_prefix_uploads_and_deletes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_takeover_requires_the_number_of_the_latest_ownership_claim() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let dir = start_filled(&store.settings(&[]), 2).await.0.stop().await;
     let claims = files_in(&Path::new(&store.root).join("ottla-claims"), "");
     let latest_claim_number: u64 =
@@ -66,8 +66,8 @@ async fn a_takeover_requires_the_number_of_the_latest_ownership_claim() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_changed_store_location_stops_uploads_until_takeover_is_set() {
-    let store = Directory::new();
-    let other = Directory::new();
+    let store = DirectoryBackend::new();
+    let other = DirectoryBackend::new();
     let dir = start_filled(&store.settings(&[]), 2).await.0.stop().await;
 
     let node = TestNode::start_in(dir, &other.settings(&[])).await;
@@ -83,7 +83,7 @@ async fn a_changed_store_location_stops_uploads_until_takeover_is_set() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_without_the_latest_segment_stops_uploads_until_it_is_restored() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let dir = start_filled(&store.settings(&[]), 3).await.0.stop().await;
     let remove_object = |path| {
         let content = std::fs::read(&path).unwrap();

@@ -16,7 +16,7 @@ const LONG_WAIT: (&str, &str) = ("remote.fetch.max.wait.ms", "600000");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn list_offsets_covers_both_tiers() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let (node, mut client) = start(&store.settings(&[])).await;
     let sizes = [ENABLED, ("internal.segment.bytes", "1500"), ("local.retention.bytes", "3000")];
     client.create_topic("t", 1, &sizes).await;
@@ -55,8 +55,8 @@ async fn a_download_outlives_the_fetch_that_timed_out() {
     store.release();
     until("the download ends", || storage(&node.node).pending_reads() == 0).await;
     store.hold(Operation::Read);
-    assert_eq!(values(&client.fetch("t", 0, 0).await), expected(0..1));
-    assert_eq!([".rsm-manifest", ".log"].map(|suffix| store.requests(Operation::Read, suffix)), [1, 1]);
+    assert_eq!(values(&client.fetch("t", 0, 0).await), expected_records(0..1));
+    assert_eq!([".rsm-manifest", ".log"].map(|suffix| store.request_count(Operation::Read, suffix)), [1, 1]);
     node.stop().await;
 }
 
@@ -79,11 +79,11 @@ async fn fifty_remote_partitions_and_a_local_one_progress_within_max_bytes() {
     while !unread.is_empty() {
         let request =
             FetchRequest { max_bytes: 5000, ..fetch_many(unread.iter().map(|index| ("t", *index, 0))) };
-        let rows = client.fetch_rows(&request).await;
+        let rows = client.fetch_partitions(&request).await;
         let bytes: usize = rows.iter().flat_map(|row| &row.records).map(Records::len).sum();
         assert!((1..=5000).contains(&bytes), "{bytes} bytes");
         for row in rows.iter().filter(|row| row.error_code != 0 || !values(row).is_empty()) {
-            assert_eq!((row.error_code, values(row)), (0, expected(0..1)));
+            assert_eq!((row.error_code, values(row)), (0, expected_records(0..1)));
             unread.retain(|index| *index != row.partition_index);
         }
 
@@ -103,17 +103,17 @@ async fn a_slow_consumer_of_a_busy_local_partition_also_advances_on_a_remote_one
     client.create_topic("busy", 1, &[]).await;
     let mut poll = async |offset| {
         client.append("busy", 0, offset..offset + 1).await;
-        let rows = client.fetch_rows(&fetch_many([("busy", 0, offset), ("t", 0, 0)])).await;
+        let rows = client.fetch_partitions(&fetch_many([("busy", 0, offset), ("t", 0, 0)])).await;
         rows.iter().map(values).collect::<Vec<_>>()
     };
 
     store.hold(Operation::Read);
-    assert_eq!(poll(0).await, [expected(0..1), vec![]]);
+    assert_eq!(poll(0).await, [expected_records(0..1), vec![]]);
 
     store.release();
     until("the download ends", || storage(&node.node).pending_reads() == 0).await;
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(poll(1).await, [expected(1..2), expected(0..1)]);
+    assert_eq!(poll(1).await, [expected_records(1..2), expected_records(0..1)]);
     node.stop().await;
 }
 
@@ -124,7 +124,7 @@ async fn slow_timestamp_lookups_delay_no_other_request() {
     client.create_topic("plain", 1, &[]).await;
     client.assert_reads(1..2).await;
 
-    let before = store.requests(Operation::Read, ".rsm-manifest");
+    let before = store.request_count(Operation::Read, ".rsm-manifest");
     store.hold(Operation::Read);
     let mut waiting = Vec::new();
     for _ in 0..40 {
@@ -132,7 +132,8 @@ async fn slow_timestamp_lookups_delay_no_other_request() {
         other.send(&ListOffsetsRequest { timeout_ms: 600_000, ..list_request("t", 0, 0) }, 11).await;
         waiting.push(other);
     }
-    until("a lookup reaches the store", || store.requests(Operation::Read, ".rsm-manifest") > before).await;
+    until("a lookup reaches the store", || store.request_count(Operation::Read, ".rsm-manifest") > before)
+        .await;
 
     client.append("plain", 0, 0..2).await;
     assert_eq!(client.offset("plain", 0, timestamp(1)).await, Ok(1));
@@ -152,7 +153,7 @@ async fn slow_timestamp_lookups_delay_no_other_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_share_group_reads_remote_records() {
     const GROUP: i8 = 32;
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let (node, mut client) =
         start_filled(&store.settings(&[("group.share.assignment.interval.ms", "0")]), 4).await;
     set_configs(&mut client, GROUP, "g", &[("share.auto.offset.reset", "earliest")]).await;
@@ -167,7 +168,7 @@ async fn a_share_group_reads_remote_records() {
             .collect();
         assert_eq!((row.error_code, acquired), (0, vec![(offset, offset, 1)]));
         let data = PartitionData { records: row.records, ..Default::default() };
-        assert_eq!(values(&data), expected(offset..offset + 1));
+        assert_eq!(values(&data), expected_records(offset..offset + 1));
     }
     node.stop().await;
 }
@@ -175,7 +176,7 @@ async fn a_share_group_reads_remote_records() {
 /// Producer 7 writes offset 0, which becomes remote. Its abort marker at offset 4 stays local.
 async fn abort_transaction_across_tiers(client: &mut Client) {
     client.create_topic("t", 1, &TIERED).await;
-    let batch = numbered(BatchBuilder::new(0).producer(7, 0, 0).transactional(true), 0);
+    let batch = numbered_batch(BatchBuilder::new(0).producer(7, 0, 0).transactional(true), 0);
     let request =
         ProduceRequest { transactional_id: Some("tx".into()), ..produce_request("t", 0, batch, -1) };
     assert_eq!(only_partition(client.call(&request, 11).await).error_code, 0);
@@ -198,13 +199,17 @@ async fn assert_aborted_in_both_tiers(client: &mut Client) {
             .flatten()
             .map(|txn| (txn.producer_id, txn.first_offset))
             .collect();
-        assert_eq!((aborted, values(&row)), (vec![(7, 0)], expected(0..1)), "local start {local_start}");
+        assert_eq!(
+            (aborted, values(&row)),
+            (vec![(7, 0)], expected_records(0..1)),
+            "local start {local_start}"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_much_later_abort_marker_hides_remote_records() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let (node, mut client) = start(&store.settings(&[NO_TRANSACTION_VERIFICATION])).await;
     abort_transaction_across_tiers(&mut client).await;
     assert_aborted_in_both_tiers(&mut client).await;
@@ -213,7 +218,7 @@ async fn a_much_later_abort_marker_hides_remote_records() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_dir_move_keeps_an_aborted_transaction_that_spans_both_tiers() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let dir = tempfile::tempdir().unwrap();
     let (node, mut client) =
         log_dir_moves::start(dir.path(), &store.settings(&[NO_TRANSACTION_VERIFICATION])).await;

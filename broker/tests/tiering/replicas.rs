@@ -5,10 +5,10 @@ use ottla_wire::messages::AlterPartitionReassignmentsRequest;
 use ottla_wire::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 
 use super::*;
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 
 /// Reassigns partition 0, and waits until all its replicas are in sync.
-pub(super) async fn reassign(pair: &Pair, topic: &str, replicas: &[i32]) {
+pub(super) async fn reassign(pair: &NodePair, topic: &str, replicas: &[i32]) {
     let image = || pair.controller.broker().image();
     until("the topic exists", || image().partition(topic, 0).is_some()).await;
 
@@ -25,12 +25,12 @@ pub(super) async fn reassign(pair: &Pair, topic: &str, replicas: &[i32]) {
     until("the reassignment ends", is_done).await;
 }
 
-pub(super) fn local_start(node: &Node) -> i64 {
+pub(super) fn local_log_start_offset(node: &Node) -> i64 {
     node.broker().partitions.find("t", 0).unwrap().local_start_offset().0
 }
 
 /// Creates `t` on these nodes, and waits until all have applied its configs. Returns a client of the leader.
-pub(super) async fn create_tiered(nodes: &[&Node], configs: &[(&str, &str)]) -> Client {
+pub(super) async fn create_tiered_topic(nodes: &[&Node], configs: &[(&str, &str)]) -> Client {
     let ids: Vec<_> = nodes.iter().map(|node| node.broker().partitions.context().node_id).collect();
     let mut client = connect(nodes[0]).await;
     client.create_topic_on("t", &ids).await;
@@ -45,11 +45,13 @@ pub(super) async fn create_tiered(nodes: &[&Node], configs: &[(&str, &str)]) -> 
 }
 
 /// Adds node 2 to a partition whose offsets 0 to 4 are uploaded, and whose offsets 3 to 5 are on disk.
-async fn add_replica(settings: &[(&str, &str)]) -> Pair {
-    let pair = Pair::start_with(settings, settings).await;
-    let mut client =
-        create_tiered(&[&pair.controller], &[SMALL_SEGMENTS, ENABLED, ("local.retention.bytes", "2000")])
-            .await;
+async fn add_replica(settings: &[(&str, &str)]) -> NodePair {
+    let pair = NodePair::start_with(settings, settings).await;
+    let mut client = create_tiered_topic(
+        &[&pair.controller],
+        &[SMALL_SEGMENTS, ENABLED, ("local.retention.bytes", "2000")],
+    )
+    .await;
     client.append("t", 0, 0..6).await;
     client.until_offset("t", 0, LATEST_TIERED, 4).await;
     client.until_offset("t", 0, EARLIEST_LOCAL, 3).await;
@@ -60,9 +62,9 @@ async fn add_replica(settings: &[(&str, &str)]) -> Pair {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_replica_copies_only_the_local_log_and_can_lead() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let pair = add_replica(&store.settings(&[])).await;
-    assert_eq!(local_start(&pair.broker), 3);
+    assert_eq!(local_log_start_offset(&pair.broker), 3);
 
     reassign(&pair, "t", &[2]).await;
     let mut client = pair.client().await;
@@ -76,15 +78,15 @@ async fn a_new_replica_copies_only_the_local_log_and_can_lead() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_follower_skips_uploaded_segments() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let pair = add_replica(&store.settings(&[("follower.fetch.last.tiered.offset.enable", "true")])).await;
-    assert_eq!([&pair.controller, &pair.broker].map(local_start), [3, 5]);
+    assert_eq!([&pair.controller, &pair.broker].map(local_log_start_offset), [3, 5]);
     pair.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_keeps_the_log_start_below_the_local_start() {
-    let store = Directory::new();
+    let store = DirectoryBackend::new();
     let (node, mut client) = start_filled(&store.settings(&[]), 4).await;
     set_configs(&mut client, TOPIC, "t", &[("retention.bytes", "2000")]).await;
     until("the first segment expires", || store.objects("t").len() == 6).await;
@@ -109,13 +111,13 @@ async fn a_restart_keeps_the_log_start_below_the_local_start() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_deleted_without_a_leader_loses_its_objects_but_a_recreated_one_does_not() {
-    let store = Directory::new();
-    let pair = Pair::start_with(&store.settings(&[]), &store.settings(&[])).await;
+    let store = DirectoryBackend::new();
+    let pair = NodePair::start_with(&store.settings(&[]), &store.settings(&[])).await;
     for topic in [metadata::TOPIC, metadata::CLAIMS_TOPIC] {
         reassign(&pair, topic, &[1]).await;
     }
     let fill = async |node: &Node| {
-        let mut client = create_tiered(&[node], &TIERED).await;
+        let mut client = create_tiered_topic(&[node], &TIERED).await;
         client.append("t", 0, 0..3).await;
         client.until_offset("t", 0, EARLIEST_LOCAL, 2).await;
     };

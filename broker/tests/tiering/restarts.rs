@@ -2,10 +2,10 @@
 
 use ottla_tiering::metadata;
 
-use super::replicas::{create_tiered, reassign};
+use super::replicas::{create_tiered_topic, reassign};
 use super::*;
 use crate::common::fetch_request;
-use crate::common::pair::Pair;
+use crate::common::pair::NodePair;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_upload_is_cleaned_up_and_excluded_from_the_remote_size() {
@@ -15,7 +15,7 @@ async fn an_interrupted_upload_is_cleaned_up_and_excluded_from_the_remote_size()
         let (node, mut client) = start(&store.settings(&[])).await;
         client.create_topic("t", 1, &TIERED).await;
         client.append("t", 0, 0..2).await;
-        until("the upload hangs", || store.requests(Operation::Upload, suffix) == 1).await;
+        until("the upload hangs", || store.request_count(Operation::Upload, suffix) == 1).await;
         let dir = node.stop().await;
         assert_eq!(store.segment_objects(), uploaded_objects, "a stopping broker does not clean up");
         store.release();
@@ -34,10 +34,10 @@ async fn an_interrupted_upload_is_cleaned_up_and_excluded_from_the_remote_size()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn remote_fetches_wait_until_the_metadata_has_loaded() {
-    let store = Directory::new();
-    let pair = Pair::start_with(&store.settings(&[]), &store.settings(&[])).await;
+    let store = DirectoryBackend::new();
+    let pair = NodePair::start_with(&store.settings(&[]), &store.settings(&[])).await;
     reassign(&pair, metadata::TOPIC, &[2]).await;
-    let mut client = create_tiered(&[&pair.controller], &TIERED).await;
+    let mut client = create_tiered_topic(&[&pair.controller], &TIERED).await;
     client.append("t", 0, 0..3).await;
     client.until_offset("t", 0, EARLIEST_LOCAL, 2).await;
     let [first, second] = *pair.configs;
@@ -50,7 +50,7 @@ async fn remote_fetches_wait_until_the_metadata_has_loaded() {
     let mut request = fetch_request("t", 0, 0);
     (request.min_bytes, request.max_wait_ms) = (1, 400);
     let began = Instant::now();
-    assert_eq!(client.fetch_rows(&request).await[0].error_code, ErrorCode::ReplicaNotAvailable.code());
+    assert_eq!(client.fetch_partitions(&request).await[0].error_code, ErrorCode::ReplicaNotAvailable.code());
     assert!(began.elapsed() >= Duration::from_millis(390), "an immediate error causes a retry storm");
     client.assert_reads(2..3).await;
 

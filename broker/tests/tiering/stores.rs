@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use super::{Pairs, files_in};
+use super::{ConfigPairs, files_in};
 
 const SETTINGS: [(&str, &str); 9] = [
     ("remote.log.storage.system.enable", "true"),
@@ -28,12 +28,12 @@ const SETTINGS: [(&str, &str); 9] = [
 ];
 
 /// The directory backend.
-pub struct Directory {
+pub struct DirectoryBackend {
     parent: TempDir,
     pub root: String,
 }
 
-impl Directory {
+impl DirectoryBackend {
     pub fn new() -> Self {
         let parent = tempfile::tempdir().unwrap();
         let root = parent.path().join("store").display().to_string();
@@ -41,7 +41,7 @@ impl Directory {
         Self { parent, root }
     }
 
-    pub fn settings<'a>(&'a self, overrides: &[(&'a str, &'a str)]) -> Pairs<'a> {
+    pub fn settings<'a>(&'a self, overrides: &[(&'a str, &'a str)]) -> ConfigPairs<'a> {
         let backend =
             [("rsm.config.storage.backend.class", "directory"), ("rsm.config.storage.root", &self.root)];
         [&SETTINGS[..], &backend, overrides].concat()
@@ -100,7 +100,7 @@ impl S3Mock {
         mock
     }
 
-    pub fn settings<'a>(&'a self, overrides: &[(&'a str, &'a str)]) -> Pairs<'a> {
+    pub fn settings<'a>(&'a self, overrides: &[(&'a str, &'a str)]) -> ConfigPairs<'a> {
         let backend = [
             ("rsm.config.storage.backend.class", "s3"),
             ("rsm.config.storage.s3.endpoint.url", &self.endpoint),
@@ -142,7 +142,7 @@ impl S3Mock {
     }
 
     /// How many requests have arrived for keys with this suffix.
-    pub fn requests(&self, operation: Operation, suffix: &str) -> usize {
+    pub fn request_count(&self, operation: Operation, suffix: &str) -> usize {
         self.requests.lock().iter().filter(|(kind, key)| *kind == operation && key.ends_with(suffix)).count()
     }
 

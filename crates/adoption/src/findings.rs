@@ -8,7 +8,7 @@ pub struct Findings {
     /// Problems that block the migration, each with its fix.
     pub blockers: BTreeSet<String>,
     /// Reasons why restarting a node would cause downtime.
-    pub downtime: BTreeSet<String>,
+    pub downtime_reasons: BTreeSet<String>,
     /// Settings that the migration drops or changes.
-    pub notes: BTreeSet<String>,
+    pub warnings: BTreeSet<String>,
 }

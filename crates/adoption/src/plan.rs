@@ -23,7 +23,7 @@ pub(crate) const HELM_NAMESPACE: &str = "meta.helm.sh/release-namespace";
 pub(crate) const SUPER_USERS: &str = "super.users";
 pub(crate) const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 pub(crate) const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
-pub(crate) const PAUSE: &str = "strimzi.io/pause-reconciliation";
+pub(crate) const PAUSE_ANNOTATION: &str = "strimzi.io/pause-reconciliation";
 pub(crate) const CONTROLLER_PORT: u16 = 9090;
 pub(crate) const REPLICATION_PORT: u16 = 9091;
 const _: () = assert!(CONTROLLER_PORT as i32 == names::CONTROLLER_PORT);
@@ -108,15 +108,15 @@ pub struct AdoptionPlan {
     /// In the order of their adoption. A rollback uses the reverse order.
     pub(crate) nodes: Vec<PlannedNode>,
     #[serde(rename = "controller")]
-    pub(crate) controller: InterNodeListener,
+    pub(crate) controller_listener: InterNodeListener,
     #[serde(rename = "replication")]
-    pub(crate) replication: InterNodeListener,
+    pub(crate) replication_listener: InterNodeListener,
     /// Patches that stop the source's operator or workloads from interfering.
     #[serde(rename = "pauses")]
-    pub(crate) pauses: Vec<ReversibleChange>,
+    pub(crate) temporary_patches: Vec<ReversibleChange>,
     /// Patches that transfer existing objects to the Ottla operator.
     #[serde(rename = "handovers")]
-    pub(crate) handovers: Vec<ReversibleChange>,
+    pub(crate) ownership_patches: Vec<ReversibleChange>,
     pub(crate) bootstrap_services: Vec<ReversibleChange>,
     /// Whether NetworkPolicies restrict the traffic to the old pods.
     pub(crate) has_network_policy: bool,
@@ -126,10 +126,10 @@ pub struct AdoptionPlan {
     pub(crate) plain_users: BTreeMap<String, String>,
     /// Kinds and names of the objects that an admission policy protects from changes until the commit.
     #[serde(rename = "guarded")]
-    pub(crate) guarded: Vec<(String, String)>,
+    pub(crate) write_protected_objects: Vec<(String, String)>,
     /// Kinds and names of the objects that the commit deletes, in order.
     #[serde(rename = "retired")]
-    pub(crate) retired: Vec<(String, String)>,
+    pub(crate) objects_to_delete: Vec<(String, String)>,
     /// Namespaces and names of Helm's Secrets in other namespaces. The commit deletes them too.
     #[serde(default)]
     pub(crate) remote_helm_records: Vec<(String, String)>,
@@ -151,7 +151,7 @@ pub(crate) struct PlannedNode {
     pub(crate) name: String,
     /// PVC names.
     #[serde(rename = "claims")]
-    pub(crate) claims: Vec<String>,
+    pub(crate) pvc_names: Vec<String>,
     /// The StrimziPodSet or StatefulSet.
     pub(crate) workload: String,
     /// The pod's entry in a StrimziPodSet.
@@ -214,10 +214,10 @@ impl AdoptionPlan {
     }
 
     /// For each node in order: its ID, old pod, new pod and PVCs.
-    pub fn steps(&self) -> impl Iterator<Item = [String; 4]> {
+    pub fn node_summaries(&self) -> impl Iterator<Item = [String; 4]> {
         self.nodes
             .iter()
-            .map(|node| [node.id.to_string(), node.old_pod.clone(), node.new_pod(), node.claims.join(",")])
+            .map(|node| [node.id.to_string(), node.old_pod.clone(), node.new_pod(), node.pvc_names.join(",")])
     }
 
     pub(crate) fn namespace(&self) -> &str {
@@ -245,7 +245,7 @@ pub(crate) fn pod_selector(cluster: &str, node: Option<i32>) -> Value {
 
 /// The patch that keeps Argo CD, Flux and `helm upgrade` from pruning an object. It does not prevent an
 /// uninstall.
-pub(crate) fn never_prune() -> Value {
+pub(crate) fn never_prune_patch() -> Value {
     json!({"metadata": {"annotations": {
         "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
         "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",

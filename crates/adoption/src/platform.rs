@@ -26,7 +26,7 @@ pub trait Platform {
     /// Applies a merge patch.
     fn patch(&self, kind: &str, name: &str, patch: &Value) -> Result<()>;
     /// Starts to delete an object, if it exists.
-    fn delete(&self, kind: &str, name: &str, dependents: Dependents) -> Result<()>;
+    fn delete(&self, kind: &str, name: &str, dependents: CascadePolicy) -> Result<()>;
     /// Whether the user has a permission.
     fn is_allowed(&self, verb: &str, kind: &str) -> Result<bool>;
     /// Like `is_allowed`, in another namespace.
@@ -59,7 +59,7 @@ pub trait Platform {
     /// Deletes exactly this ACL, if it exists.
     fn delete_acl(&self, broker: &NodeEndpoint, acl: &AclBinding) -> Result<()>;
     /// Whether a new connection with these credentials is authenticated.
-    fn accepts_login(&self, broker: &NodeEndpoint) -> Result<bool>;
+    fn can_authenticate(&self, broker: &NodeEndpoint) -> Result<bool>;
     /// The finalized feature levels.
     fn features(&self, node: &NodeEndpoint) -> Result<BTreeMap<String, i16>>;
     /// Whether these credentials are authorized to raise feature levels. It changes nothing.
@@ -77,7 +77,7 @@ pub trait Platform {
 
 /// What happens to the objects that a deleted object owns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dependents {
+pub enum CascadePolicy {
     /// They are deleted too.
     Delete,
     /// They lose their owner reference.

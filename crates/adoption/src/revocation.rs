@@ -22,7 +22,7 @@ pub(crate) struct Revocation {
     /// The ACLs to delete.
     pub acls: Vec<AclBinding>,
     /// The users whose SCRAM-SHA-512 credential is to be deleted.
-    pub passwords: Vec<String>,
+    pub scram_users: Vec<String>,
     /// The principals that keep undeclared access, because it is a deny ACL or is not known to be managed by
     /// Strimzi.
     pub retained_principals: BTreeSet<String>,
@@ -60,11 +60,11 @@ impl Revocation {
         for name in passwords {
             // Deleting a user's Secret is how a password is rotated in Strimzi.
             let is_declared = users.get(&name).into_iter().flatten().any(|user| has_password(user));
-            if is_declared && !resources.lacking_password.contains(&name) {
+            if is_declared && !resources.users_without_password.contains(&name) {
                 continue;
             }
             if strimzi_users.with_acls.contains(&name) || strimzi_users.without_acls.contains(&name) {
-                revocation.passwords.push(name);
+                revocation.scram_users.push(name);
             } else {
                 revocation.retained_principals.insert(format!("User:{name}"));
             }
@@ -163,7 +163,7 @@ mod tests {
             Revocation::new(&old, &only_ada(), acls, vec!["ada".to_owned(), "bob".to_owned()]),
             Revocation {
                 acls: removed,
-                passwords: vec!["bob".to_owned()],
+                scram_users: vec!["bob".to_owned()],
                 retained_principals: BTreeSet::new()
             }
         );
@@ -203,7 +203,10 @@ mod tests {
     fn revokes_a_password_whose_secret_was_deleted() {
         let mut old = StrimziUsers::default();
         old.add(&[reconciled_user("ada", &json!({}))]);
-        let resources = TopicsAndUsers { lacking_password: ["ada".to_owned()].into(), ..only_ada() };
-        assert_eq!(Revocation::new(&old, &resources, Vec::new(), vec!["ada".to_owned()]).passwords, ["ada"]);
+        let resources = TopicsAndUsers { users_without_password: ["ada".to_owned()].into(), ..only_ada() };
+        assert_eq!(
+            Revocation::new(&old, &resources, Vec::new(), vec!["ada".to_owned()]).scram_users,
+            ["ada"]
+        );
     }
 }

@@ -37,7 +37,7 @@ pub const DIRECTORIES_TO_FORMAT: &str = "ottla.dev/formats";
 /// Annotation of a PVC: progress of the volume's removal from the node.
 pub const VOLUME_REMOVAL: &str = "ottla.dev/leaving";
 /// Annotation of a PVC: file system size in bytes at the time of the last automatic expansion.
-pub const GROWN_FROM: &str = "ottla.dev/grown-from-bytes";
+pub const SIZE_BEFORE_EXPANSION: &str = "ottla.dev/grown-from-bytes";
 /// Annotation of a PVC, set by users: ID of the directory that may be rebuilt empty even though other
 /// replicas of its data are missing.
 pub const REBUILD: &str = "ottla.dev/rebuild";
@@ -49,11 +49,12 @@ pub const IS_INITIAL_VOTER: &str = "ottla.dev/first-voter";
 /// Annotation of a PVC: the volume's ID in the pool.
 pub const VOLUME: &str = "ottla.dev/volume-id";
 /// Annotation of a StatefulSet and its pod: digest of the rendered pod template.
-pub const TEMPLATE: &str = "ottla.dev/template";
+pub const TEMPLATE_DIGEST: &str = "ottla.dev/template";
 /// Annotation of a StatefulSet: digest of the parts of its spec and of the node's configuration that affect a
 /// running node.
 pub const CONTENT_DIGEST: &str = "ottla.dev/content";
-/// Annotation of a node's StatefulSet and ConfigMap: the value of [`TEMPLATE`] when the node was last ready.
+/// Annotation of a node's StatefulSet and ConfigMap: the value of [`TEMPLATE_DIGEST`] when the node was last
+/// ready.
 pub const LAST_READY_TEMPLATE: &str = "ottla.dev/served";
 /// Annotation of a node's StatefulSet and ConfigMap: snapshot of the revision with which it was last ready.
 pub const LAST_READY_REVISION: &str = "ottla.dev/former";
@@ -235,7 +236,7 @@ pub fn parse_pvc_name(cluster: &str, pvc_name: &str) -> Option<(i32, String, Nod
 }
 
 /// The name to pass to `parse_pvc_name`. For an adopted PVC, it differs from the actual name.
-pub fn standard_name(pvc: &impl kube::ResourceExt) -> String {
+pub fn canonical_pvc_name(pvc: &impl kube::ResourceExt) -> String {
     pvc.annotations().get(ADOPTED_AS).cloned().unwrap_or_else(|| pvc.name_any())
 }
 

@@ -260,10 +260,10 @@ pub struct Variable {
 pub struct VariableSource {
     /// A key of a ConfigMap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub config_map_key_ref: Option<KeyOf>,
+    pub config_map_key_ref: Option<KeySelector>,
     /// A key of a Secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub secret_key_ref: Option<KeyOf>,
+    pub secret_key_ref: Option<KeySelector>,
     /// A pod field, as a Kubernetes `ObjectFieldSelector`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "super::open_object_schema")]
@@ -276,7 +276,7 @@ pub struct VariableSource {
 
 /// A key of a ConfigMap or Secret in the same namespace.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct KeyOf {
+pub struct KeySelector {
     /// ConfigMap or Secret name.
     #[schemars(regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"), length(max = 253))]
     pub name: String,

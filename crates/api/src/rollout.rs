@@ -30,7 +30,7 @@ pub struct Rollout {
     /// `min.insync.replicas` replicas, or the quorum has one or two voters. `proceed` restarts the node
     /// anyway. `wait` skips it, except in a single-node cluster. Default: `proceed`.
     #[serde(default)]
-    pub unprotected: Unprotected,
+    pub unprotected: DowntimePolicy,
 
     /// Maximum number of brokers that restart at the same time. Brokers restart together only if they share
     /// no partition, and only after one broker has restarted successfully. Controllers always restart one at
@@ -78,7 +78,7 @@ pub enum Approval {
 /// Policy for restarts that always make a partition or the quorum unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Unprotected {
+pub enum DowntimePolicy {
     /// The node restarts once the rest of the cluster is healthy. Clients wait during the restart.
     #[default]
     Proceed,

@@ -62,7 +62,7 @@ impl Extent {
     }
 
     /// An empty extent that continues this one.
-    pub(crate) fn successor(&self) -> Self {
+    pub(crate) fn next_empty(&self) -> Self {
         Self { last_epoch: self.last_epoch, open: self.open.clone(), ..Self::at(self.offsets.end) }
     }
 
@@ -108,7 +108,7 @@ impl Extent {
     }
 
     /// Accounts for the batches of the next extent.
-    pub(crate) fn absorb(&mut self, next: &Self) {
+    pub(crate) fn merge(&mut self, next: &Self) {
         (self.offsets.end, self.last_epoch) = (next.offsets.end, next.last_epoch);
         self.bytes += next.bytes;
         self.max_timestamp = self.max_timestamp.max(next.max_timestamp);

@@ -23,7 +23,7 @@ const PAGES_PER_CURSOR: u32 = 16;
 /// One garbage collection. It may run while later points are created.
 ///
 /// It lists nothing within the retention window, and holds only the IDs of the packs that are needed.
-pub struct Collection {
+pub struct GarbageCollection {
     repository: Repository,
     scope: CollectionScope,
     phase: Phase,
@@ -60,7 +60,7 @@ enum Phase {
     Finished,
 }
 
-impl Collection {
+impl GarbageCollection {
     pub(crate) fn new(repository: Repository, scope: CollectionScope) -> Self {
         Self {
             repository,
@@ -142,7 +142,7 @@ impl Collection {
         // Read the points after the plans: a restored topic's plan is deleted only once a point references
         // its packs.
         let last = repository.last_sequence(self.scope.newest).await?;
-        let mut points = repository.successors(self.scope.newest..last);
+        let mut points = repository.read_next_points(self.scope.newest..last);
         while let Some(point) = points.next().await {
             self.live_packs.extend(point?.packs().filter(|pack| pack.sequence <= self.oldest.sequence));
         }

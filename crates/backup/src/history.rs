@@ -22,7 +22,7 @@ const MAX_FALLBACK_MS: i64 = 60_000;
 
 /// Which point to restore.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PointChoice {
+pub struct RestorePointSelector {
     /// The last point up to this time. The default is the newest.
     pub time: Option<TimestampMs>,
     /// Whether a point may be used in which some partitions are behind.
@@ -31,7 +31,7 @@ pub struct PointChoice {
 
 /// The point that a restore uses.
 #[derive(Debug)]
-pub struct ChosenPoint {
+pub struct SelectedRestorePoint {
     /// Its state.
     pub catalog: Catalog,
     /// Warnings about how the point differs from the requested one.
@@ -43,7 +43,7 @@ impl Repository {
     ///
     /// # Errors
     /// The store failed, or an object is damaged.
-    pub async fn newest(&self) -> Result<Catalog, BackupError> {
+    pub async fn newest_catalog(&self) -> Result<Catalog, BackupError> {
         self.replay(ChainPosition { sequences: 0..u64::MAX, time: ANY_TIME }).await
     }
 
@@ -55,7 +55,7 @@ impl Repository {
             None => Catalog::default(),
         };
         let last = self.last_sequence(base.unwrap_or_default().sequence).await?;
-        let mut points = self.successors(catalog.id().sequence..last);
+        let mut points = self.read_next_points(catalog.id().sequence..last);
         while let Some(point) = points.next().await {
             match point {
                 Err(BackupError::Damaged(_)) => break,
@@ -122,9 +122,9 @@ impl Repository {
     ///
     /// # Errors
     /// The time is outside the window or in a gap, or an object is damaged.
-    pub async fn choose(&self, choice: PointChoice) -> Result<ChosenPoint, BackupError> {
+    pub async fn choose(&self, choice: RestorePointSelector) -> Result<SelectedRestorePoint, BackupError> {
         let Some(target) = choice.time else {
-            return self.usable_point(self.newest().await?, choice).await;
+            return self.usable_point(self.newest_catalog().await?, choice).await;
         };
 
         let candidate = self.closest_before(target).await?;
@@ -140,14 +140,14 @@ impl Repository {
     pub(crate) async fn choose_with_topic(
         &self,
         name: &str,
-        choice: PointChoice,
+        choice: RestorePointSelector,
         now: TimestampMs,
-    ) -> Result<ChosenPoint, BackupError> {
+    ) -> Result<SelectedRestorePoint, BackupError> {
         if choice.time.is_some() {
             return self.choose(choice).await;
         }
 
-        let mut candidate = self.newest().await?;
+        let mut candidate = self.newest_catalog().await?;
         let mut next_time = now;
         let deleted = candidate
             .deleted
@@ -178,7 +178,10 @@ impl Repository {
     }
 
     /// Streams the point after each of the `sequences`, in order.
-    pub(crate) fn successors(&self, sequences: Range<u64>) -> BoxStream<'_, Result<Point, BackupError>> {
+    pub(crate) fn read_next_points(
+        &self,
+        sequences: Range<u64>,
+    ) -> BoxStream<'_, Result<Point, BackupError>> {
         let read =
             move |previous: u64| async move { self.read::<Point>(&self.point_key(previous + 1)).await };
         stream::iter(sequences).map(read).buffered(CONCURRENT_READS).boxed()
@@ -188,8 +191,8 @@ impl Repository {
     async fn usable_point(
         &self,
         candidate: Catalog,
-        choice: PointChoice,
-    ) -> Result<ChosenPoint, BackupError> {
+        choice: RestorePointSelector,
+    ) -> Result<SelectedRestorePoint, BackupError> {
         let target = choice.time.unwrap_or(candidate.id().time);
         let usable = if choice.allows_partial { Some(candidate.id()) } else { candidate.last_complete };
         let Some(usable) = usable.filter(|point| point.sequence > 0) else {
@@ -206,10 +209,10 @@ impl Repository {
             .chain(pause_warning(&candidate, target))
             .collect();
         if usable == candidate.id() {
-            return Ok(ChosenPoint { catalog: candidate, warnings });
+            return Ok(SelectedRestorePoint { catalog: candidate, warnings });
         }
         drop(candidate);
-        Ok(ChosenPoint { catalog: self.retained_state(usable).await?, warnings })
+        Ok(SelectedRestorePoint { catalog: self.retained_state(usable).await?, warnings })
     }
 
     async fn retained_state(&self, point: PointId) -> Result<Catalog, BackupError> {
@@ -247,7 +250,7 @@ impl Repository {
     }
 
     async fn outside_window(&self, target: TimestampMs) -> Result<BackupError, BackupError> {
-        let newest = self.newest().await?;
+        let newest = self.newest_catalog().await?;
         let id = &self.cluster_id;
         Ok(BackupError::Refused(match self.window_start(&newest).await?.zip(newest.last_complete) {
             Some((first, last)) => {
@@ -284,7 +287,7 @@ impl Repository {
         };
 
         let mut points =
-            self.successors(catalog.id().sequence..last.min(position.sequences.end.saturating_sub(1)));
+            self.read_next_points(catalog.id().sequence..last.min(position.sequences.end.saturating_sub(1)));
         // At an exact time the next point is not needed, so damage to it does not matter.
         while (catalog.id().time != position.time || catalog.id().sequence < position.sequences.start)
             && let Some(point) = points.next().await

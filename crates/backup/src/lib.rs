@@ -36,6 +36,6 @@ pub use catalog::{Catalog, DeletedTopic, PartitionBackup, PartitionKey, Point, P
 pub use codec::{decode, encode};
 pub use error::{BackupError, RESTORE_FAILURE_PREFIX};
 pub use extent::{Extent, PackId};
-pub use history::{ChosenPoint, PointChoice};
+pub use history::{RestorePointSelector, SelectedRestorePoint};
 pub use repository::{BackupLocation, Repository, Spawner};
 pub use timeline::TimeStep;

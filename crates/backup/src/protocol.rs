@@ -88,15 +88,15 @@ requests! {
     /// Returns the offsets of the partitions that the broker leads.
     Sample(SampleScope) -> Vec<PartitionSample>;
     /// Returns the transaction coordinators that were paused.
-    Hold(HoldRequest) -> Vec<HeldCoordinator>;
+    Hold(PauseTransactionsRequest) -> Vec<PausedCoordinator>;
     /// Returns the `__transaction_state` partitions whose pause had not timed out.
-    Release(ReleaseRequest) -> Vec<i32>;
+    Release(ResumeTransactionsRequest) -> Vec<i32>;
     /// Returns `None` for a log that the broker does not lead in that epoch.
     Epochs(EpochsRequest) -> Vec<Option<EpochHistory>>;
     /// Uploads packs.
     Upload(UploadRequest) -> Vec<TaskOutcome>;
     /// Returns the fully downloaded replicas.
-    Downloaded(DownloadedRequest) -> Vec<PartitionKey>;
+    Downloaded(DownloadedReplicasRequest) -> Vec<PartitionKey>;
     /// Returns the groups that accepted their offsets.
     CommitOffsets(CommitOffsetsRequest) -> Vec<String>;
     /// For the active controller.
@@ -108,7 +108,7 @@ requests! {
     /// From the coordinator, for each point.
     Probe(ProbeRequest) -> BrokerProbe;
     /// For the coordinator. Returns the time of the complete point.
-    TakePoint(PointRequest) -> TimestampMs;
+    TakePoint(CreateRestorePointRequest) -> TimestampMs;
     /// From a tool or the operator.
     RestoreDamagedTopic(DamagedTopicRestore) -> TopicRestored, with details;
     /// From a tool or the operator. Returns the topics whose retention hold was changed.
@@ -118,12 +118,12 @@ requests! {
     /// Returns the aborted transactional IDs for each partition of `__transaction_state` that has responded.
     AbortTransactions(AbortTransactionsRequest) -> BTreeMap<i32, Vec<String>>;
     /// From the operator. Returns the backups that this cluster may have been meant to restore.
-    Name(NameRequest) -> Vec<EarlierBackup>;
+    Name(SetBackupNameRequest) -> Vec<EarlierBackup>;
 }
 
 /// Pauses the broker's transaction coordinators.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct HoldRequest {
+pub struct PauseTransactionsRequest {
     /// Identifies the pause.
     pub nonce: u64,
     /// The coordinators resume by themselves after this time.
@@ -132,7 +132,7 @@ pub struct HoldRequest {
 
 /// Resumes the transaction coordinators.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct ReleaseRequest {
+pub struct ResumeTransactionsRequest {
     /// The nonce of the request that paused them.
     pub nonce: u64,
 }
@@ -143,7 +143,7 @@ pub struct EpochsRequest(pub Vec<(PartitionKey, LeaderEpoch)>);
 
 /// Asks which of the broker's restored replicas have all their records.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct DownloadedRequest {
+pub struct DownloadedReplicasRequest {
     /// The broker must have applied the metadata up to this offset.
     pub metadata_offset: i64,
 }
@@ -169,7 +169,7 @@ pub struct ProbeRequest;
 
 /// Creates a restore point with everything that was committed before this request.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct PointRequest;
+pub struct CreateRestorePointRequest;
 
 /// Restores a topic without the records of missing or corrupt packs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -199,7 +199,7 @@ pub struct AbortTransactionsRequest {
 
 /// Stores the cluster's name with its backup.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct NameRequest(pub String);
+pub struct SetBackupNameRequest(pub String);
 
 /// Another cluster's backup in the same location.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -252,7 +252,7 @@ pub struct PartitionSample {
 
 /// A paused transaction coordinator, which processes no further record until it is resumed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HeldCoordinator {
+pub struct PausedCoordinator {
     /// Its partition of `__transaction_state`.
     pub index: i32,
     /// That partition's leader epoch.
@@ -392,7 +392,7 @@ impl BackupRequest {
     ///
     /// # Errors
     /// It cannot be decoded.
-    pub fn carried_by(request: &DescribeClusterRequest) -> Result<Self, BackupError> {
+    pub fn from_kafka(request: &DescribeClusterRequest) -> Result<Self, BackupError> {
         decode_message(field(&request.unknown_tagged_fields, BACKUP_MESSAGE).unwrap_or_default())
     }
 }

@@ -87,7 +87,7 @@ impl LostRange {
             start = existing.offsets.start;
         }
         Some(StateEntry::set(
-            &notes(topic_id),
+            &notes_resource_name(topic_id),
             &format!("{LOST}{}.{start}", self.partition),
             &self.offsets.end,
         ))
@@ -166,7 +166,7 @@ impl FromStr for PlanId {
 }
 
 /// The name of the resource with a topic's notes.
-pub fn notes(topic_id: Uuid) -> String {
+pub fn notes_resource_name(topic_id: Uuid) -> String {
     format!("{NOTES}{topic_id}")
 }
 
@@ -184,7 +184,7 @@ pub fn outdated_notes(image: &MetadataImage) -> Vec<StateEntry> {
 
     let mut entries = Vec::new();
     for id in topics_with_notes(image) {
-        let resource = notes(id);
+        let resource = notes_resource_name(id);
         let topic = image.topics.by_id(&id);
         for (key, _) in with_prefix(image, &resource, "") {
             if topic.is_none_or(|topic| key == HOLD_EPOCH && held_below_epoch(image, &topic.name).is_none()) {
@@ -239,12 +239,13 @@ pub fn is_downloading(image: &MetadataImage, topic: &str) -> bool {
 /// holds cover all records.
 pub fn held_below_epoch(image: &MetadataImage, topic: &str) -> Option<LeaderEpoch> {
     let is_held = values(image, topic)?.contains_key(HOLD_UNTIL) || is_downloading(image, topic);
-    let epoch = image.topics.by_name(topic).and_then(|topic| get(image, &notes(topic.id), HOLD_EPOCH));
+    let epoch =
+        image.topics.by_name(topic).and_then(|topic| get(image, &notes_resource_name(topic.id), HOLD_EPOCH));
     is_held.then_some(LeaderEpoch(epoch.unwrap_or(i32::MAX)))
 }
 
 /// When the retention hold of each restored topic ends.
-pub fn holds(image: &MetadataImage) -> BTreeMap<String, TimestampMs> {
+pub fn retention_holds(image: &MetadataImage) -> BTreeMap<String, TimestampMs> {
     let all = topics_with::<i64>(image, HOLD_UNTIL).into_iter();
     all.map(|(topic, until)| (topic.to_string(), TimestampMs(until))).collect()
 }
@@ -267,7 +268,7 @@ fn lost_in(image: &MetadataImage, topic: &str, topic_id: Uuid) -> Vec<LostRange>
         let offsets = Offset(start.parse().ok()?)..Offset(end.parse().ok()?);
         Some(LostRange { topic: topic.to_owned(), partition: partition.parse().ok()?, offsets })
     };
-    with_prefix(image, &notes(topic_id), LOST).into_iter().filter_map(parse).collect()
+    with_prefix(image, &notes_resource_name(topic_id), LOST).into_iter().filter_map(parse).collect()
 }
 
 /// The time of the point that the cluster was restored to.

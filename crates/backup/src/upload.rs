@@ -260,7 +260,7 @@ impl PackWriter<'_> {
                 self.buffer.truncate(position);
                 return filled;
             }
-            let next = extent.successor();
+            let next = extent.next_empty();
             outcome.extents.push(self.place(std::mem::replace(&mut extent, next), position));
             if self.is_past_deadline(class) {
                 break;
@@ -288,7 +288,7 @@ impl PackWriter<'_> {
 
             outcome.needs_base = match task.work {
                 UploadWork::Base(..) => *outcome.cleanings.get_or_insert(cleanings) != cleanings,
-                _ => extent.is_compacted && is_enforced(Invariant::BackUpUncleaned),
+                _ => extent.is_compacted && is_enforced(Invariant::BackUpUncompactedOnly),
             };
             if outcome.needs_base
                 || extent.offsets.end >= range.end
@@ -365,7 +365,7 @@ impl PackWriter<'_> {
         };
         for (part, content) in parts.iter().zip(contents) {
             self.buffer.extend_from_slice(&content);
-            merged.absorb(part);
+            merged.merge(part);
         }
         Ok(Some(self.place(merged, position)))
     }

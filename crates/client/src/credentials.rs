@@ -15,7 +15,7 @@ pub enum Mechanism {
 
 /// The SASL credentials for connecting to a node.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Login {
+pub struct SaslCredentials {
     /// The mechanism to authenticate with.
     pub mechanism: Mechanism,
     /// The username.
@@ -27,7 +27,7 @@ pub struct Login {
 }
 
 /// Omits the password.
-impl fmt::Debug for Login {
+impl fmt::Debug for SaslCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Login")
             .field("mechanism", &self.mechanism)
@@ -47,7 +47,7 @@ impl Mechanism {
     }
 }
 
-impl Login {
+impl SaslCredentials {
     /// The client's single message in the PLAIN mechanism.
     pub(crate) fn plain_message(&self) -> Vec<u8> {
         format!("\0{}\0{}", self.user, self.password).into_bytes()

@@ -20,14 +20,14 @@ type ConfigProvider = dyn Fn() -> Option<Arc<ClientConfig>> + Send + Sync;
 
 /// The TLS settings for connecting to a node.
 #[derive(Clone)]
-pub struct Encryption {
+pub struct ConnectionTls {
     settings: Arc<ConfigProvider>,
     is_required: Arc<AtomicBool>,
     is_strict: bool,
-    pub(crate) replaces_login: bool,
+    pub(crate) skips_sasl: bool,
 }
 
-impl Encryption {
+impl ConnectionTls {
     /// `settings` is called for each new connection. Unless TLS is required, the connection falls back to
     /// plaintext if the node does not support TLS or rejects our certificate.
     pub fn new(
@@ -38,7 +38,7 @@ impl Encryption {
             settings: Arc::new(settings),
             is_required: Arc::new(is_required.into()),
             is_strict: false,
-            replaces_login: false,
+            skips_sasl: false,
         }
     }
 
@@ -50,8 +50,8 @@ impl Encryption {
 
     /// Sets whether the certificate authenticates the caller, so that only plaintext connections use SASL.
     #[must_use]
-    pub fn replacing_login(self, replaces_login: bool) -> Self {
-        Self { replaces_login, ..self }
+    pub fn skipping_sasl(self, skips_sasl: bool) -> Self {
+        Self { skips_sasl, ..self }
     }
 
     /// Whether plaintext may be tried after TLS has failed with `error`.
@@ -120,7 +120,7 @@ pub fn describe_io_error(error: &io::Error) -> String {
     format!("invalid peer certificate: {reason}")
 }
 
-impl fmt::Debug for Encryption {
+impl fmt::Debug for ConnectionTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Encryption").field("is_needed", &self.is_required).finish_non_exhaustive()
     }

@@ -36,8 +36,8 @@ use ottla_wire::messages::ApiVersionsRequest;
 use ottla_wire::{ApiKey, DecodeError, EncodeError, ErrorCode, Request, Str, encode_request};
 use tokio::time::{Instant, timeout};
 
-pub use credentials::{Login, Mechanism};
-pub use encryption::{Encryption, describe_io_error};
+pub use credentials::{Mechanism, SaslCredentials};
+pub use encryption::{ConnectionTls, describe_io_error};
 use environment::Stream;
 pub use hash::ScramHash;
 pub use pipeline::InFlightRequest;
@@ -60,9 +60,9 @@ pub struct ConnectionOptions {
 #[derive(Clone, Debug, Default)]
 pub struct ConnectionSecurity {
     /// The TLS settings, or `None` for plaintext.
-    pub encryption: Option<Encryption>,
+    pub tls: Option<ConnectionTls>,
     /// The SASL credentials, or `None` to skip SASL.
-    pub login: Option<Arc<Login>>,
+    pub sasl: Option<Arc<SaslCredentials>>,
 }
 
 /// An error from connecting or from a request.
@@ -97,7 +97,7 @@ pub enum CallError {
     Decode(#[from] DecodeError),
     /// SASL authentication failed.
     #[error("authentication failed: {0}")]
-    Denied(String),
+    AuthenticationFailed(String),
     /// The response belongs to another request, or lacks required data.
     #[error("the request failed: {0}")]
     Protocol(&'static str),
@@ -158,14 +158,14 @@ impl Connection {
     /// The node cannot be reached in time, does not speak the Kafka protocol, or rejects the credentials.
     pub async fn open(address: &str, options: ConnectionOptions) -> Result<Self, CallError> {
         let socket = connect(address, &options).await?;
-        let Some(encryption) = options.security.encryption.clone().filter(Encryption::should_attempt) else {
+        let Some(encryption) = options.security.tls.clone().filter(ConnectionTls::should_attempt) else {
             return Self::initialize(socket, address, options).await;
         };
 
         let encrypted = async {
             let stream = with_timeout(address, &options, encryption.handshake(address, socket)).await?;
             let mut options = options.clone();
-            options.security.login.take_if(|_| encryption.replaces_login);
+            options.security.sasl.take_if(|_| encryption.skips_sasl);
             Ok(Self { is_encrypted: true, ..Self::initialize(stream, address, options).await? })
         };
 
@@ -207,7 +207,7 @@ impl Connection {
         let ranges = response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
         connection.versions = Arc::new(ranges.collect());
 
-        connection.log_in().await?;
+        connection.authenticate().await?;
         Ok(connection)
     }
 

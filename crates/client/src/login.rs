@@ -12,15 +12,15 @@ use super::{CallError, Connection};
 
 impl Connection {
     /// Authenticates with SASL, if credentials are configured.
-    pub(super) async fn log_in(&mut self) -> Result<(), CallError> {
-        let Some(login) = self.options.security.login.clone() else { return Ok(()) };
+    pub(super) async fn authenticate(&mut self) -> Result<(), CallError> {
+        let Some(login) = self.options.security.sasl.clone() else { return Ok(()) };
 
         let request = SaslHandshakeRequest { mechanism: Str::from(login.mechanism.name()) };
         let handshake =
             self.send_with_version(&request, self.common_version::<SaslHandshakeRequest>()?).await?;
         if handshake.error_code != 0 {
             let offered = handshake.mechanisms.join(", ");
-            return Err(CallError::Denied(format!(
+            return Err(CallError::AuthenticationFailed(format!(
                 "the listener offers the SASL mechanisms {offered}, not {}: use one of those, or enable \
                  it on the listener",
                 login.mechanism.name()
@@ -67,11 +67,11 @@ impl Connection {
         let reason = response
             .error_message
             .map_or_else(|| "invalid username or password".to_owned(), |text| text.to_string());
-        Err(CallError::Denied(reason))
+        Err(CallError::AuthenticationFailed(reason))
     }
 
     /// Whether the SASL session is about to expire.
-    pub fn is_login_due(&self) -> bool {
+    pub fn is_reauthentication_due(&self) -> bool {
         self.reauthenticate_at.is_some_and(|at| at <= Instant::now())
     }
 
@@ -80,6 +80,6 @@ impl Connection {
     /// # Errors
     /// See [`Connection::open`].
     pub async fn reauthenticate_if_due(&mut self) -> Result<(), CallError> {
-        if self.is_login_due() { self.log_in().await } else { Ok(()) }
+        if self.is_reauthentication_due() { self.authenticate().await } else { Ok(()) }
     }
 }

@@ -7,7 +7,7 @@ use aws_lc_rs::rand;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
-use super::credentials::{Login, Mechanism};
+use super::credentials::{Mechanism, SaslCredentials};
 use super::hash::ScramHash;
 
 const NONCE_BYTES: usize = 24;
@@ -17,7 +17,7 @@ const MAX_ITERATIONS: u32 = 1 << 20;
 /// The state of one SCRAM exchange.
 #[derive(Debug)]
 pub(crate) struct ScramClient<'a> {
-    login: &'a Login,
+    login: &'a SaslCredentials,
     /// The `client-first-message-bare`: the first message without its GS2 header.
     bare: String,
     nonce: String,
@@ -25,13 +25,13 @@ pub(crate) struct ScramClient<'a> {
 
 impl<'a> ScramClient<'a> {
     /// Starts an exchange with a random nonce. Returns `None` if the random number generator fails.
-    pub(crate) fn begin(login: &'a Login) -> Option<Self> {
+    pub(crate) fn begin(login: &'a SaslCredentials) -> Option<Self> {
         let mut random = [0; NONCE_BYTES];
         rand::fill(&mut random).ok()?;
         Some(Self::with_nonce(login, BASE64.encode(random)))
     }
 
-    fn with_nonce(login: &'a Login, nonce: String) -> Self {
+    fn with_nonce(login: &'a SaslCredentials, nonce: String) -> Self {
         let user = login.user.replace('=', "=3D").replace(',', "=2C");
         let extension = if login.is_token { ",tokenauth=true" } else { "" };
         Self { login, bare: format!("n={user},r={nonce}{extension}"), nonce }
@@ -88,7 +88,7 @@ mod tests {
     fn matches_the_rfc_7677_example() {
         let user = "user".to_owned();
         let password = "pencil".to_owned();
-        let login = Login { mechanism: Mechanism::ScramSha256, user, password, is_token: false };
+        let login = SaslCredentials { mechanism: Mechanism::ScramSha256, user, password, is_token: false };
         let scram = ScramClient::with_nonce(&login, "rOprNGfwEbeRWgbNEkqO".to_owned());
         assert_eq!(scram.client_first(), b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
 
@@ -105,7 +105,7 @@ mod tests {
     fn rejects_invalid_challenges() {
         let user = "a=b,c".to_owned();
         let password = "x".to_owned();
-        let login = Login { mechanism: Mechanism::ScramSha512, user, password, is_token: false };
+        let login = SaslCredentials { mechanism: Mechanism::ScramSha512, user, password, is_token: false };
         let scram = ScramClient::with_nonce(&login, "mine".to_owned());
         assert_eq!(scram.client_first(), b"n,,n=a=3Db=2Cc,r=mine");
         assert!(scram.client_final(b"r=mine+its,s=AAAA,i=4096").is_some());

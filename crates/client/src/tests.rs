@@ -180,8 +180,8 @@ async fn falls_back_to_plaintext_unless_tls_is_required() {
             timeout: Duration::from_secs(10),
             max_response_bytes: 1 << 20,
             security: ConnectionSecurity {
-                encryption: Some(Encryption::new(move || settings.clone(), is_required)),
-                login: None,
+                tls: Some(ConnectionTls::new(move || settings.clone(), is_required)),
+                sasl: None,
             },
         };
 
@@ -196,7 +196,7 @@ fn a_strict_client_does_not_fall_back_after_a_certificate_error() {
     let untrusted = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
     let untrusted = io::Error::new(io::ErrorKind::InvalidData, untrusted);
 
-    let lenient = Encryption::new(|| None, false);
+    let lenient = ConnectionTls::new(|| None, false);
     assert!(lenient.may_fall_back(&untrusted));
 
     let strict = lenient.strict();

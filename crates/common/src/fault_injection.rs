@@ -9,11 +9,11 @@ pub enum Invariant {
     /// During a move between log directories, the future log is truncated along with the current log.
     TruncateFutureLog,
     /// A future log replaces the current log only when it has caught up.
-    CatchUp,
+    AwaitFutureLogCatchUp,
     /// The controller learns a replica's new directory before the logs are swapped.
     NotifyController,
     /// Like the controller, a leader includes adding replicas when it computes the effective min ISR.
-    CountAdding,
+    CountAddingReplicas,
     /// An append is acknowledged only if this broker has been the leader without interruption since the
     /// append.
     CheckLeaderEpoch,
@@ -26,25 +26,25 @@ pub enum Invariant {
     /// A failed marker write is retried.
     RetryMarkers,
     /// A marker for the offsets topic is written by the group coordinator.
-    MarkThroughGroups,
+    WriteMarkersViaGroupCoordinator,
     /// A marker of transaction version 1 cannot arrive after its own retry.
     FenceLateMarkers,
     /// A leader that has missed a leader epoch assumes that another broker led in it.
     DetectSkippedEpochs,
     /// A transaction that times out is aborted.
-    AbortOverdue,
+    AbortTimedOutTxns,
     /// A deleted partition needs no marker.
-    SkipDeleted,
+    SkipDeletedPartitions,
     /// A partition is assigned to a member only after its previous owner has released it.
     AwaitRelease,
     /// A member owns a partition until it acknowledges the revocation.
     AwaitRevocation,
     /// A member with a stale epoch can commit only for partitions that it has owned throughout.
-    CommitOwn,
+    CommitOwnedPartitionsOnly,
     /// A streams group member receives a task only when no other member's assignment conflicts with it.
     AwaitTask,
     /// A share group member can acknowledge only the records that it has acquired.
-    AcknowledgeOwn,
+    AcknowledgeAcquiredOnly,
     /// A record that has reached the delivery limit is not released again.
     LimitDeliveries,
     /// A share coordinator rejects state from a former leader.
@@ -52,20 +52,20 @@ pub enum Invariant {
     /// An append wakes the long poll of each fetch session that has the partition.
     WakeFetchSessions,
     /// A fetch session reads a partition again after any change of its offsets.
-    MarkFetchSessions,
+    MarkFetchSessionsDirty,
     /// Local retention deletes only uploaded segments.
     AwaitUpload,
     /// Remote segments of an unknown topic are deleted only after a fresh read of the metadata.
     ConfirmTopicDeletion,
     /// Transaction coordinators pause while a backup captures the partitions' end offsets.
-    HoldCoordinators,
+    PauseTxnCoordinators,
     /// A backup captures the committed offsets before the end offsets of the partitions that they refer to.
-    SampleOffsetsFirst,
+    CaptureCommittedOffsetsFirst,
     /// A backup captures a partition's end offset only once the high watermark has reached the start of the
     /// leader's epoch.
-    SampleSettled,
+    AwaitHighWatermarkInEpoch,
     /// A backup appends only records that the log cleaner has not compacted.
-    BackUpUncleaned,
+    BackUpUncompactedOnly,
     /// After a leader change, a backup compares leader epochs to detect that its records diverge from the
     /// log.
     CompareBackupEpochs,

@@ -137,7 +137,7 @@ pub enum BrokerScope {
 }
 
 /// The keys that a change sets to a new value, with that value.
-pub(super) fn changed<'a>(
+pub(super) fn changed_entries<'a>(
     before: &'a dyn Lookup,
     after: &'a dyn Lookup,
 ) -> impl Iterator<Item = (&'a str, &'a str)> {
@@ -159,7 +159,7 @@ pub(super) fn reject_new_errors(
 /// # Errors
 /// The property is unknown, or the value is invalid.
 pub fn validate_topic_config(key: &str, value: &str) -> Result<(), ConfigError> {
-    check(keys::topic(key).ok_or_else(|| unknown(Scope::Topic, key))?, value)
+    check(keys::topic(key).ok_or_else(|| unknown_key_error(Scope::Topic, key))?, value)
 }
 
 /// Applies the APPEND operation (KIP-339), skipping elements that are already in the list.
@@ -199,7 +199,7 @@ pub fn list_subtract(
 
 /// The current elements, or the property's default if it is not set.
 fn current_list(scope: Scope, name: &str, current: Option<&str>) -> Result<Vec<String>, ConfigError> {
-    let key = keys::find(scope, name).ok_or_else(|| unknown(scope, name))?;
+    let key = keys::find(scope, name).ok_or_else(|| unknown_key_error(scope, name))?;
     if key.value_type != Type::List {
         return Err(ConfigError::Conflict(format!(
             "{name} is not a list: APPEND and SUBTRACT apply only to list properties"
@@ -209,8 +209,12 @@ fn current_list(scope: Scope, name: &str, current: Option<&str>) -> Result<Vec<S
     Ok(list(current.or(key.default_text()).unwrap_or_default()))
 }
 
-pub(super) fn unknown(scope: Scope, key: &str) -> ConfigError {
-    ConfigError::Unknown { key: key.into(), origin: Origin::Request, suggestion: keys::nearest(scope, key) }
+pub(super) fn unknown_key_error(scope: Scope, key: &str) -> ConfigError {
+    ConfigError::Unknown {
+        key: key.into(),
+        origin: Origin::Request,
+        suggestion: keys::most_similar(scope, key),
+    }
 }
 
 pub(super) fn check(key: &Key, value: &str) -> Result<(), ConfigError> {

@@ -143,7 +143,7 @@ impl Key {
 
 /// A property that Kafka has removed.
 #[derive(Debug, Clone, Copy)]
-pub struct Removed {
+pub struct RemovedKey {
     /// A name, or a prefix ending in a dot.
     pub name: &'static str,
     /// Whether a node always ignores it with a warning. The others are ignored only in a file that sets
@@ -165,9 +165,9 @@ static KEYS: LazyLock<BTreeMap<Scope, BTreeMap<&'static str, Key>>> = LazyLock::
     keys
 });
 
-static REMOVED: LazyLock<Vec<Removed>> = LazyLock::new(|| {
+static REMOVED: LazyLock<Vec<RemovedKey>> = LazyLock::new(|| {
     rows(include_str!("removed.tsv"))
-        .map(|row| Removed {
+        .map(|row| RemovedKey {
             name: column(&row, 0),
             ignored: column(&row, 1) == "warn",
             advice: column(&row, 2),
@@ -202,7 +202,7 @@ pub fn all(scope: Scope) -> impl Iterator<Item = &'static Key> {
 }
 
 /// Looks up a property that Kafka has removed.
-pub fn removed(name: &str) -> Option<&'static Removed> {
+pub fn removed(name: &str) -> Option<&'static RemovedKey> {
     REMOVED.iter().find(|removed| {
         if removed.name.ends_with('.') { name.starts_with(removed.name) } else { name == removed.name }
     })
@@ -210,7 +210,7 @@ pub fn removed(name: &str) -> Option<&'static Removed> {
 
 /// The most similar known property, if one is close enough for a "did you mean" hint. For a topic property in
 /// a broker's settings, returns the broker property that provides its default.
-pub fn nearest(scope: Scope, name: &str) -> Option<&'static str> {
+pub fn most_similar(scope: Scope, name: &str) -> Option<&'static str> {
     if let Some(synonym) = topic(name).filter(|_| scope == Scope::Broker).and_then(|key| key.synonyms.first())
     {
         return Some(synonym);
@@ -219,7 +219,7 @@ pub fn nearest(scope: Scope, name: &str) -> Option<&'static str> {
     let limit = 1 + name.len() / 8;
     all(scope)
         .filter(|key| key.name.len().abs_diff(name.len()) <= limit)
-        .map(|key| (distance(key.name.as_bytes(), name.as_bytes()), key.name))
+        .map(|key| (edit_distance(key.name.as_bytes(), name.as_bytes()), key.name))
         .filter(|(distance, _)| *distance <= limit)
         .min()
         .map(|(_, name)| name)
@@ -248,7 +248,7 @@ pub(super) fn scope(text: &str) -> Scope {
 }
 
 /// Whether Kafka accepts `name` without defining it: per-listener overrides and plugin settings.
-pub fn passes_through(name: &str) -> bool {
+pub fn is_passthrough_key(name: &str) -> bool {
     const PREFIXES: [&str; 6] = [
         listener::LISTENER_PREFIX,
         "config.providers.",
@@ -307,7 +307,7 @@ fn default_value(text: &'static str) -> DefaultValue {
 }
 
 /// Levenshtein distance.
-pub(super) fn distance(a: &[u8], b: &[u8]) -> usize {
+pub(super) fn edit_distance(a: &[u8], b: &[u8]) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.iter().enumerate() {
         let mut previous = i;

@@ -45,14 +45,14 @@ pub use group::{
     Bounds, ConsumerGroups, GroupCoordinatorConfig, Membership, StreamsGroups, group_synonyms,
     validate_group_configs,
 };
-pub use keys::passes_through;
+pub use keys::is_passthrough_key;
 pub use listener::{Listener, ListenerName, Mechanism, ProtocolMap, SecurityProtocol};
 pub use security::authorizer::AuthorizerConfig;
-pub use security::inter_node::{InterNodeSecurity, NodeLogin};
+pub use security::inter_node::{InterNodeSecurity, NodeSaslCredentials};
 use security::key_checks;
 pub use security::oauth::{OAuth, TokenCheck};
 pub use security::sasl::{DelegationTokens, ListenerSasl, Sasl};
-pub use security::ssl::{ClientAuth, ListenerTls, Secret, Store};
+pub use security::ssl::{ClientAuth, KeystoreSource, ListenerTls, Secret};
 pub use settings::{Setting, Settings};
 pub use sources::Sources;
 use sources::environment;
@@ -96,9 +96,9 @@ pub struct Config {
     /// `ottla.security.config.path`: see [`Config::with_security`].
     pub security_file: Option<PathBuf>,
     /// TLS and SASL for connections to brokers.
-    pub to_brokers: InterNodeSecurity,
+    pub inter_broker_security: InterNodeSecurity,
     /// TLS and SASL for connections to controllers.
-    pub to_controllers: InterNodeSecurity,
+    pub controller_security: InterNodeSecurity,
     /// Metadata quorum.
     pub quorum: Quorum,
     /// `log.dirs`, or `log.dir`: at least one.
@@ -478,13 +478,13 @@ impl Config {
     /// All invalid properties or, if there are none, the conflicts between properties.
     pub fn load(sources: &Sources) -> Result<LoadedConfig, ConfigErrors> {
         let mut warnings = Vec::new();
-        let mut settings = Settings::gather(sources, &mut warnings)?;
+        let mut settings = Settings::from_sources(sources, &mut warnings)?;
         let errors = validation::validate_settings(&mut settings, sources.is_validate_only(), &mut warnings);
         if !errors.is_empty() {
             return Err(ConfigErrors(errors));
         }
 
-        settings.mirror("node.id", "broker.id");
+        settings.sync_synonyms("node.id", "broker.id");
         let defaults = node::apply_single_node_defaults(&mut settings);
         let mut config = build::config(&settings, &sources.host_name)?;
 

@@ -52,7 +52,7 @@ impl Settings {
     }
 
     /// For two synonyms: if only one is set, copies its value to the other.
-    pub(super) fn mirror(&mut self, one: &str, other: &str) {
+    pub(super) fn sync_synonyms(&mut self, one: &str, other: &str) {
         for (from, to) in [(one, other), (other, one)] {
             if let Some(setting) = self.by_key.get(from).cloned().filter(|_| !self.is_set(to)) {
                 self.by_key.insert(to.to_owned(), setting);

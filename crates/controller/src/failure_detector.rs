@@ -55,7 +55,7 @@ pub async fn probe_brokers_on_failover(
 }
 
 async fn failover_probe_loop(controller: ControllerHandle, node_id: i32) {
-    let mut leader = controller.leader();
+    let mut leader = controller.watch_leadership();
     loop {
         let active = leader.borrow_and_update().is_active_here;
         if active {

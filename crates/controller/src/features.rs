@@ -12,7 +12,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use crate::partitions::elr;
 use crate::state::Controller;
-use crate::{ControllerError, Decision, TopicError};
+use crate::{ControllerError, ControllerResult, TopicError};
 
 /// The quorum state needed to validate a feature update.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub(crate) fn update_features(
     version: i16,
     config: &Config,
     quorum_info: &QuorumInfo,
-) -> Decision<UpdateFeaturesResponse> {
+) -> ControllerResult<UpdateFeaturesResponse> {
     let mut records = Vec::new();
     let elr = |update: &&FeatureUpdateKey| &*update.feature == features::ELIGIBLE_LEADER_REPLICAS;
     if request.feature_updates.iter().find(elr).is_some_and(|update| update.max_version_level > 0) {
@@ -56,7 +56,7 @@ pub(crate) fn update_features(
             "The update failed for all features since the following feature had an error: {}",
             error.message
         );
-        return Decision::without_records(error_response(&TopicError::new(error.code, message)));
+        return ControllerResult::without_records(error_response(&TopicError::new(error.code, message)));
     }
 
     if request.validate_only {
@@ -70,7 +70,7 @@ pub(crate) fn update_features(
         ..Default::default()
     };
     let results = if version < 2 { request.feature_updates.iter().map(result).collect() } else { Vec::new() };
-    Decision {
+    ControllerResult {
         records,
         response: UpdateFeaturesResponse { results, error_message: None, ..Default::default() },
     }

@@ -4,10 +4,10 @@
 //! active controller, on whichever node that runs.
 //!
 //! One thread (`task`) owns the [`ottla_quorum::Quorum`] and takes requests from a queue. Each decision is a
-//! pure function from the metadata image, the request, the time and new IDs to a [`Decision`], which holds
-//! records and a response. The decisions are in `topics`, `configs`, `brokers`, `partitions` and `features`.
-//! `brokers::sessions` has the broker state that is not persisted, and `upkeep` has the periodic work.
-//! `state` combines them without threads or clocks.
+//! pure function from the metadata image, the request, the time and new IDs to a [`ControllerResult`], which
+//! holds records and a response. The decisions are in `topics`, `configs`, `brokers`, `partitions` and
+//! `features`. `brokers::sessions` has the broker state that is not persisted, and `upkeep` has the periodic
+//! work. `state` combines them without threads or clocks.
 //!
 //! The thread appends the records of all queued requests and syncs once. When the quorum has committed them,
 //! it publishes the new image and then responds. The rest of the node reads the last published image.
@@ -86,14 +86,14 @@ pub mod error_responses {
 /// The result of handling a request: the records to write atomically, and the response to send once they are
 /// committed.
 #[derive(Debug)]
-pub struct Decision<R> {
+pub struct ControllerResult<R> {
     /// Empty if the request changes nothing.
     pub records: Vec<MetadataRecord>,
     /// The response to the request.
     pub response: R,
 }
 
-impl<R> Decision<R> {
+impl<R> ControllerResult<R> {
     /// A decision that writes no records.
     pub fn without_records(response: R) -> Self {
         Self { records: Vec::new(), response }

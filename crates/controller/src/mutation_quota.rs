@@ -13,14 +13,14 @@ pub trait MutationLimit: Send + 'static {
     ///
     /// # Errors
     /// The quota is used up. Nothing was charged.
-    fn charge(&self, mutations: usize, now: Instant) -> Result<(), QuotaExceeded>;
+    fn record_mutations(&self, mutations: usize, now: Instant) -> Result<(), QuotaExceeded>;
 }
 
 /// No quota, for requests that a broker sends on its own behalf.
 pub(crate) struct Unlimited;
 
 impl MutationLimit for Unlimited {
-    fn charge(&self, _: usize, _: Instant) -> Result<(), QuotaExceeded> {
+    fn record_mutations(&self, _: usize, _: Instant) -> Result<(), QuotaExceeded> {
         Ok(())
     }
 }

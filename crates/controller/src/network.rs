@@ -5,7 +5,7 @@ use std::io;
 use std::sync::mpsc::Sender;
 
 use ottla_client::{CallError, Connection, ConnectionOptions, address};
-use ottla_quorum::{Correlation, Destination, Failure, Inbound, QuorumRequest, QuorumResponse};
+use ottla_quorum::{CorrelationId, Destination, Inbound, QuorumRequest, QuorumResponse, RequestFailure};
 use ottla_security::connect_to_node;
 use ottla_wire::ErrorCode;
 use tokio::runtime::Handle;
@@ -17,7 +17,7 @@ use crate::task::{Message, NetworkChannel};
 /// A queued request.
 struct PendingRequest {
     to: Destination,
-    correlation: Correlation,
+    correlation: CorrelationId,
     request: QuorumRequest,
 }
 
@@ -38,7 +38,7 @@ impl Network {
 }
 
 impl NetworkChannel for Network {
-    fn send(&mut self, to: Destination, correlation: Correlation, request: QuorumRequest) {
+    fn send(&mut self, to: Destination, correlation: CorrelationId, request: QuorumRequest) {
         let runtime = &self.runtime;
         let options = &self.options;
         let messages = &self.messages;
@@ -147,10 +147,12 @@ async fn exchange(connection: &mut Connection, request: &QuorumRequest) -> Resul
     })
 }
 
-fn classify_failure(error: &CallError) -> Failure {
+fn classify_failure(error: &CallError) -> RequestFailure {
     match error {
-        CallError::Unsupported(_) => Failure::UnsupportedVersion,
-        CallError::Io { source, .. } if source.kind() != io::ErrorKind::TimedOut => Failure::Disconnected,
-        _ => Failure::TimedOut,
+        CallError::Unsupported(_) => RequestFailure::UnsupportedVersion,
+        CallError::Io { source, .. } if source.kind() != io::ErrorKind::TimedOut => {
+            RequestFailure::Disconnected
+        }
+        _ => RequestFailure::TimedOut,
     }
 }

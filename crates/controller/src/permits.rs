@@ -92,7 +92,7 @@ pub enum PermitDecision {
 
 /// The permits that a controller has granted.
 #[derive(Debug)]
-pub(crate) struct Permits {
+pub(crate) struct RestartPermits {
     lease_ms: i64,
     blocked_until_ms: i64,
     granted: BTreeMap<i32, Permit>,
@@ -116,7 +116,7 @@ struct Incarnation {
     controller: Option<Uuid>,
 }
 
-impl Permits {
+impl RestartPermits {
     /// Grants nothing for one lease period, until the previous controller's permits have expired.
     pub(crate) fn new(lease_ms: i64, active_since_ms: i64) -> Self {
         let blocked_until_ms = active_since_ms.saturating_add(lease_ms);
@@ -160,7 +160,7 @@ impl Permits {
             return PermitDecision::Denied(blockers);
         }
 
-        PermitDecision::Granted { until_ms: self.grant(&cluster, node, now), impact: impact }
+        PermitDecision::Granted { until_ms: self.grant(&cluster, node, now), impact }
     }
 
     /// Whether a node's shutdown must wait because it would reduce availability. If not, the node gets a

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_config::{Config, Listener, NoConfigs, Quorum, topic_value};
 use ottla_quorum::voters::{Voter, VoterEndpoint};
 use ottla_quorum::{QuorumConfig, Timeouts, VoterSet};
-use ottla_security::NodeLinks;
+use ottla_security::InterNodeSettings;
 use ottla_wire::{Str, Uuid};
 
 /// The IDs from this node's `meta.properties`, and its incarnation ID.
@@ -28,7 +28,7 @@ pub struct ControllerSettings {
     /// The node's IDs.
     pub identity: ControllerIdentity,
     /// The settings for connections to other nodes.
-    pub links: NodeLinks,
+    pub links: InterNodeSettings,
 }
 
 impl ControllerSettings {

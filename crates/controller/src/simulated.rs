@@ -7,7 +7,7 @@ use std::sync::mpsc::Receiver;
 
 use ottla_log::disk::Disk;
 use ottla_quorum::{
-    Correlation, Destination, Inbound, MetadataImage, Quorum, QuorumConfig, QuorumError, QuorumRequest,
+    CorrelationId, Destination, Inbound, MetadataImage, Quorum, QuorumConfig, QuorumError, QuorumRequest,
 };
 use ottla_wire::messages::CreateTopicsRequest;
 use ottla_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -18,16 +18,16 @@ use crate::permits::PermitDecision;
 use crate::state::Controller;
 use crate::task::{ControllerTask, Message, NetworkChannel, now};
 use crate::topics::{self, CreateTopicsContext};
-use crate::{ControllerHandle, ControllerSettings, Decision};
+use crate::{ControllerHandle, ControllerResult, ControllerSettings};
 
 /// An outbound quorum request.
-pub type OutboundQuorumRequest = (Destination, Correlation, QuorumRequest);
+pub type OutboundQuorumRequest = (Destination, CorrelationId, QuorumRequest);
 
 #[derive(Default)]
 struct SentRequests(Vec<OutboundQuorumRequest>);
 
 impl NetworkChannel for SentRequests {
-    fn send(&mut self, to: Destination, correlation: Correlation, request: QuorumRequest) {
+    fn send(&mut self, to: Destination, correlation: CorrelationId, request: QuorumRequest) {
         self.0.push((to, correlation, request));
     }
 
@@ -133,7 +133,7 @@ pub async fn elect_leader(handle: ControllerHandle, name: &'static str, leader: 
 
     let elected = handle.submit(move |task| {
         task.decide_and_write(|view, _, _| {
-            Ok(Decision { records: Vec::from_iter(change(view.image)), response: () })
+            Ok(ControllerResult { records: Vec::from_iter(change(view.image)), response: () })
         })
     });
     drop(elected.await);
@@ -165,8 +165,8 @@ pub fn create_topic(
         let created = handle.submit(move |task| {
             let mut context = CreateTopicsContext {
                 config: &task.settings.config,
-                fresh_id: &mut || Ok(id),
-                charge: &mut |_| Ok(()),
+                generate_id: &mut || Ok(id),
+                record_mutations: &mut |_| Ok(()),
             };
             let decision = topics::create_topics(task.quorum.image(), &request, &mut context);
             Ok(task.write(decision)?)

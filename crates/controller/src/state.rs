@@ -8,8 +8,8 @@
 use std::collections::VecDeque;
 
 use ottla_quorum::{
-    Failure, Inbound, MetadataImage, MetadataRecord, MetadataVersion, Now, Outbound, Quorum, QuorumError,
-    VersionedRecord, stall,
+    Inbound, MetadataImage, MetadataRecord, MetadataVersion, Now, Outbound, Quorum, QuorumError,
+    RequestFailure, VersionedRecord, stall,
 };
 use ottla_wire::messages::create_topics_request::CreatableTopic;
 use ottla_wire::{Str, Uuid};
@@ -17,12 +17,12 @@ use ottla_wire::{Str, Uuid};
 use crate::brokers::sessions::BrokerSessions;
 use crate::metadata::leader_preference::BrokerUptimes;
 use crate::metadata::view::MetadataView;
-use crate::permits::{self, PermitDecision, Permits, VoterState};
+use crate::permits::{self, PermitDecision, RestartPermits, VoterState};
 use crate::quorum::controller_registration;
 use crate::quorum::leader_connection::LeaderConnection;
 use crate::settings::ControllerSettings;
 use crate::upkeep::PeriodicTaskSchedule;
-use crate::{ControllerError, Decision, topics};
+use crate::{ControllerError, ControllerResult, topics};
 
 /// The epoch of a quorum's first leader, if its first candidate won.
 const FIRST_EPOCH: i32 = 1;
@@ -50,7 +50,7 @@ pub struct Controller {
     pub(super) settings: ControllerSettings,
     /// The broker state that is not persisted in the metadata log.
     pub(super) brokers: BrokerSessions,
-    pub(super) permits: Permits,
+    pub(super) permits: RestartPermits,
     pub(super) leader_connection: LeaderConnection,
     schedule: PeriodicTaskSchedule,
     /// The last epoch in which this node became the active controller.
@@ -68,7 +68,7 @@ impl Controller {
     pub(super) fn new(quorum: Quorum, settings: ControllerSettings, now: Now) -> Result<Self, QuorumError> {
         let session = &settings.config.quorum.session_timeout;
         let brokers = BrokerSessions::new(i64::try_from(session.as_millis()).unwrap_or(i64::MAX));
-        let permits = Permits::new(permits::LEASE_MS, now.monotonic);
+        let permits = RestartPermits::new(permits::LEASE_MS, now.monotonic);
         let schedule = PeriodicTaskSchedule::new(&settings.config.elections, now.monotonic);
         let pending_commits = VecDeque::new();
         let mut controller = Self {
@@ -122,21 +122,21 @@ impl Controller {
     }
 
     /// Appends a decision's records, in the versions that `metadata.version` allows.
-    pub fn write<R>(&mut self, decision: Decision<R>) -> Result<R, QuorumError> {
+    pub fn write<R>(&mut self, decision: ControllerResult<R>) -> Result<R, QuorumError> {
         self.quorum.append(&self.to_versioned(decision.records), self.now.wall)?;
         Ok(decision.response)
     }
 
     /// Like [`Controller::write`], but for any number of records and not atomic: a crash may leave only a
     /// prefix.
-    pub(super) fn write_all<R>(&mut self, decision: Decision<R>) -> Result<R, QuorumError> {
+    pub(super) fn write_all<R>(&mut self, decision: ControllerResult<R>) -> Result<R, QuorumError> {
         self.quorum.append_all(&self.to_versioned(decision.records), self.now.wall)?;
         Ok(decision.response)
     }
 
-    /// Writes the configured voters to the log, see [`Quorum::upgrade_voters`].
+    /// Writes the configured voters to the log, see [`Quorum::upgrade_kraft_version`].
     pub(super) fn upgrade_voters(&mut self) -> Result<(), QuorumError> {
-        self.quorum.upgrade_voters(self.quorum_time(self.now))
+        self.quorum.upgrade_kraft_version(self.quorum_time(self.now))
     }
 
     fn to_versioned(&self, records: Vec<MetadataRecord>) -> Vec<VersionedRecord> {
@@ -148,7 +148,11 @@ impl Controller {
     /// are rolled back.
     pub(super) fn decide_and_write<R>(
         &mut self,
-        decide: impl FnOnce(&MetadataView<'_>, &mut BrokerSessions, i64) -> Result<Decision<R>, ControllerError>,
+        decide: impl FnOnce(
+            &MetadataView<'_>,
+            &mut BrokerSessions,
+            i64,
+        ) -> Result<ControllerResult<R>, ControllerError>,
     ) -> Result<R, ControllerError> {
         let before = self.brokers.clone();
         let result = self.decide(decide).and_then(|decision| Ok(self.write_all(decision)?));
@@ -161,8 +165,12 @@ impl Controller {
     /// Calls `decide` with the current metadata, the broker sessions and the next log offset. Writes nothing.
     pub(super) fn decide<R>(
         &mut self,
-        decide: impl FnOnce(&MetadataView<'_>, &mut BrokerSessions, i64) -> Result<Decision<R>, ControllerError>,
-    ) -> Result<Decision<R>, ControllerError> {
+        decide: impl FnOnce(
+            &MetadataView<'_>,
+            &mut BrokerSessions,
+            i64,
+        ) -> Result<ControllerResult<R>, ControllerError>,
+    ) -> Result<ControllerResult<R>, ControllerError> {
         let next_offset = self.quorum.next_offset();
         let view = MetadataView::new(self.quorum.image(), &self.settings.config).with_uptimes(self.uptimes());
         decide(&view, &mut self.brokers, next_offset)
@@ -175,7 +183,7 @@ impl Controller {
     }
 
     fn uptimes(&self) -> BrokerUptimes {
-        BrokerUptimes::new(self.quorum.returned_brokers(), self.now.wall)
+        BrokerUptimes::new(self.quorum.restarted_leaders(), self.now.wall)
     }
 
     /// Decides whether `node` may stop now, with at most `max_concurrent` nodes down at once.
@@ -235,7 +243,7 @@ impl Controller {
             Inbound::Response { from, .. } => {
                 self.leader_connection.on_response(from, self.quorum.leader_id() == Some(from));
             }
-            Inbound::Failed { from, failure: Failure::Disconnected, .. } => {
+            Inbound::Failed { from, failure: RequestFailure::Disconnected, .. } => {
                 self.leader_connection.on_disconnect(from);
             }
             Inbound::Failed { from, .. } => self.leader_connection.on_timeout(from),
@@ -320,9 +328,9 @@ impl Controller {
         self.brokers.activate(self.quorum.image(), now);
         let is_first = self.active_epoch == FIRST_EPOCH;
         self.permits = if is_first {
-            Permits::for_first_controller(permits::LEASE_MS)
+            RestartPermits::for_first_controller(permits::LEASE_MS)
         } else {
-            Permits::new(permits::LEASE_MS, now)
+            RestartPermits::new(permits::LEASE_MS, now)
         };
         self.schedule = PeriodicTaskSchedule::new(&self.settings.config.elections, now);
         tracing::info!(epoch = self.active_epoch, "this node is the active controller");
@@ -348,7 +356,7 @@ impl Controller {
 
         self.quorum.fetching_nodes().for_each(|id| self.brokers.record_fetch(id));
         self.brokers.update_high_watermark(self.quorum.high_watermark(), now);
-        self.schedule.limit_skew(self.quorum.image(), &self.uptimes(), now);
+        self.schedule.limit_leader_skew(self.quorum.image(), &self.uptimes(), now);
 
         for task in self.schedule.due_tasks(&mut self.brokers, now) {
             let uptimes = self.uptimes();
@@ -357,7 +365,7 @@ impl Controller {
             let records = task.records(&view);
             let count = records.len();
 
-            let write_result = self.write_all(Decision { records, response: () });
+            let write_result = self.write_all(ControllerResult { records, response: () });
             if self.tolerate_rejection(write_result)? {
                 let view =
                     MetadataView::new(self.quorum.image(), &self.settings.config).with_uptimes(uptimes);

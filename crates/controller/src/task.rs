@@ -10,8 +10,8 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use ottla_common::clock;
 use ottla_quorum::image::SecurityImage;
 use ottla_quorum::{
-    Correlation, Destination, Inbound, MetadataImage, Now, Outbound, QuorumError, QuorumRequest,
-    QuorumResponse, Token,
+    CorrelationId, Destination, Inbound, MetadataImage, Now, Outbound, QuorumError, QuorumRequest,
+    QuorumResponse, RequestToken,
 };
 use ottla_wire::Str;
 use tokio::sync::{oneshot, watch};
@@ -93,7 +93,7 @@ impl Publisher {
 /// The connections to the other quorum nodes. The result of a request arrives as [`Message::Response`].
 pub(super) trait NetworkChannel {
     /// Sends a request. The quorum has at most one in flight per node.
-    fn send(&mut self, to: Destination, correlation: Correlation, request: QuorumRequest);
+    fn send(&mut self, to: Destination, correlation: CorrelationId, request: QuorumRequest);
 
     /// Records that a request has completed or failed.
     fn request_completed(&mut self);
@@ -107,7 +107,7 @@ pub(super) struct ControllerTask<N> {
     pub(super) controller: Controller,
     publisher: Publisher,
     pub(super) network: N,
-    callers: HashMap<Token, oneshot::Sender<QuorumResponse>>,
+    callers: HashMap<RequestToken, oneshot::Sender<QuorumResponse>>,
     next_token: u64,
     /// When to check retention again, in monotonic ms.
     next_retention_check_ms: i64,
@@ -213,7 +213,7 @@ impl<N: NetworkChannel> ControllerTask<N> {
         // Forget callers that are no longer waiting for a response.
         self.callers.retain(|_, caller| !caller.is_closed());
 
-        let token = Token(self.next_token);
+        let token = RequestToken(self.next_token);
         self.next_token += 1;
         self.callers.insert(token, caller);
         self.timed(|task| task.controller.receive(Inbound::Request { token, request }, now()))
@@ -296,7 +296,7 @@ impl<N: NetworkChannel> ControllerTask<N> {
             return;
         }
         self.next_retention_check_ms = monotonic + HOUSEKEEPING_MS;
-        match quorum.clean(wall) {
+        match quorum.apply_retention(wall) {
             Ok(0) => {}
             Ok(removed) => tracing::info!(removed, "old metadata snapshots removed"),
             Err(error) => tracing::warn!(%error,

@@ -34,7 +34,7 @@ pub(crate) struct PeriodicTaskSchedule {
     unclean_interval_ms: i64,
     rebalance_at: i64,
     unclean_at: i64,
-    /// The brokers as of the last [`Self::limit_skew`].
+    /// The brokers as of the last [`Self::limit_leader_skew`].
     cluster: Option<Arc<ClusterImage>>,
 }
 
@@ -64,7 +64,7 @@ impl PeriodicTaskSchedule {
     /// Limits leader skew. If a broker fails just after another has recovered, elections skip the recovered
     /// broker, and a single broker may end up leading all partitions. In that case, schedules a preferred
     /// leader rebalance for when clients have reconnected to the recovered broker.
-    pub(crate) fn limit_skew(&mut self, image: &MetadataImage, uptimes: &BrokerUptimes, now: i64) {
+    pub(crate) fn limit_leader_skew(&mut self, image: &MetadataImage, uptimes: &BrokerUptimes, now: i64) {
         if self.cluster.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &image.cluster)) {
             return;
         }
@@ -122,7 +122,7 @@ impl PeriodicTaskSchedule {
                          it leads no partitions until it sends heartbeats again"
                     );
                 }
-                brokers.end(id);
+                brokers.end_session(id);
             }
             PeriodicTask::Rebalance if hit_limit => self.rebalance_at = now,
             PeriodicTask::Rebalance => {

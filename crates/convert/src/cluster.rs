@@ -12,11 +12,11 @@ use crate::validation::validate_broker_config;
 use crate::value::Properties;
 
 pub const MAX_REPLICAS: i64 = 1000;
-pub const ZOOKEEPER: &str = "ZooKeeper is replaced by KRaft controllers. A ZooKeeper cluster cannot be \
+pub const ZOOKEEPER_MESSAGE: &str = "ZooKeeper is replaced by KRaft controllers. A ZooKeeper cluster cannot be \
     adopted: copy its data as docs/operations/mirrormaker.md describes";
-pub const METRICS: &str = "Prometheus metrics, including consumer lag, are built in, and there is no \
+pub const METRICS_MESSAGE: &str = "Prometheus metrics, including consumer lag, are built in, and there is no \
     JMX. See docs/operations/monitoring.md";
-pub const RELEASE: &str = "nodes run the operator's Ottla release";
+pub const RELEASE_MESSAGE: &str = "nodes run the operator's Ottla release";
 pub const LOAD_BALANCER_CLASS: &str = "the default load balancer is used, and may be public. Select or \
     restrict it with annotations in the listener's metadata";
 const RESERVED_PORTS: [i32; 4] = [CONTROLLER_PORT, REPLICATION_PORT, HTTP_PORT, ADMIN_PORT];
@@ -29,7 +29,7 @@ pub struct Cluster {
     pub namespace: String,
     pub pools: Vec<Pool>,
     /// The length limit for the names of Strimzi pools.
-    pub max_pool_name: usize,
+    pub max_pool_name_len: usize,
     pub listeners: Vec<Listener>,
     pub config: Properties,
     /// All other fields of the spec.
@@ -82,7 +82,8 @@ impl Listener {
             if is_internal
                 && self.spec.pointer("/metadata/annotations").and_then(|shared| shared.get(key)).is_none()
             {
-                source.changed(&format!("{key} applies to all Services of the listener {}", self.name));
+                source
+                    .report_changed(&format!("{key} applies to all Services of the listener {}", self.name));
                 put(&mut self.spec, "metadata.annotations", json!({key: value}));
             }
         }
@@ -141,16 +142,17 @@ impl Cluster {
 
     pub fn add_pool(&mut self, source: &Field<'_>, pool: Pool) {
         if self.pools.len() == MAX_POOLS {
-            return source.invalid("a cluster can have at most 16 pools: merge some of them");
+            return source.report_invalid("a cluster can have at most 16 pools: merge some of them");
         }
         if self.pools.iter().any(|other| other.name == pool.name) {
-            source.invalid("the pool is defined more than once: convert each environment separately");
+            source.report_invalid("the pool is defined more than once: convert each environment separately");
         }
 
         let first = self.node_count();
         if pool.source_ids.iter().zip(first..).any(|(old, new)| *old != new) {
-            source
-                .changed(&format!("node IDs now count up from {first}. Per-broker settings use the new IDs"));
+            source.report_changed(&format!(
+                "node IDs now count up from {first}. Per-broker settings use the new IDs"
+            ));
         }
         self.pools.push(pool);
     }
@@ -159,7 +161,7 @@ impl Cluster {
     pub fn new_listener(&self, source: &Field<'_>, source_name: &str, kind: &str, port: i64) -> Listener {
         let name = names::listener(source, source_name);
         if self.listeners.iter().any(|other| other.name == name) {
-            source.invalid(&format!("another listener is also named {name}: rename one"));
+            source.report_invalid(&format!("another listener is also named {name}: rename one"));
         }
 
         let is_free = |port: &i64| {
@@ -169,10 +171,12 @@ impl Cluster {
         };
         let free_port = std::iter::once(port).chain(19092..).find(is_free).unwrap_or(port);
         if free_port != port {
-            source.changed(&format!("port {port} is reserved or taken, so the listener uses {free_port}"));
+            source.report_changed(&format!(
+                "port {port} is reserved or taken, so the listener uses {free_port}"
+            ));
         }
 
-        source.changed(&format!(
+        source.report_changed(&format!(
             "clients bootstrap from the Service {}, port {free_port}",
             bootstrap(&self.name, &name)
         ));
@@ -192,18 +196,19 @@ impl Cluster {
         if brokers == 0 || replicas <= brokers {
             return replicas;
         }
-        source.changed(&format!("lowered from {replicas} to {brokers}, the number of brokers"));
+        source.report_changed(&format!("lowered from {replicas} to {brokers}, the number of brokers"));
         brokers
     }
 
     /// Validates the cluster and builds the KafkaCluster. Findings are reported on `source` and `config`.
     pub fn finish(&mut self, source: &Field<'_>, config: &Field<'_>) -> Value {
         if !(1..=MAX_LISTENERS).contains(&self.listeners.len()) {
-            source
-                .invalid("a cluster needs 1 to 8 listeners that can be converted: add or remove a listener");
+            source.report_invalid(
+                "a cluster needs 1 to 8 listeners that can be converted: add or remove a listener",
+            );
         }
         if !self.is_secured() {
-            source.changed(
+            source.report_changed(
                 "no listener authenticates clients, so the ports between nodes do not require mTLS \
                  either, and rely on a NetworkPolicy. See docs/operations/enable-security.md",
             );
@@ -233,7 +238,7 @@ impl Cluster {
         for pool in self.pools.iter_mut().filter(|pool| pool.is_ephemeral()) {
             let Some(storage) = pool.spec.get_mut("storage") else { continue };
             let size = storage.get("size").and_then(Value::as_str).unwrap_or("8Gi");
-            source.changed(&format!(
+            source.report_changed(&format!(
                 "the ephemeral pool {} gets PVCs of {size}, because other pools are persistent",
                 pool.name
             ));
@@ -250,7 +255,7 @@ impl Cluster {
         {
             if operator_default > 1 && !self.config.contains_key(key) {
                 self.config.insert(key.to_owned(), 1.into());
-                source.changed(&format!(
+                source.report_changed(&format!(
                     "added {key}: 1, the source's default. Remove it to get Ottla's safer {operator_default}"
                 ));
             }
@@ -258,18 +263,20 @@ impl Cluster {
 
         for key in ["offsets.topic.replication.factor", "transaction.state.log.replication.factor"] {
             if brokers < 3 && !self.config.contains_key(key) {
-                source.changed(&format!("{key} defaults to {brokers}, the number of brokers, instead of 3"));
+                source.report_changed(&format!(
+                    "{key} defaults to {brokers}, the number of brokers, instead of 3"
+                ));
             }
         }
     }
 }
 
 /// Reports the `loadBalancerSourceRanges` of a Service.
-pub fn source_ranges(field: &Field<'_>) {
+pub fn report_source_ranges(field: &Field<'_>) {
     if field.texts().iter().any(|range| range == "0.0.0.0/0") {
-        field.dropped("all addresses are allowed by default");
+        field.report_dropped("all addresses are allowed by default");
     } else {
-        field.unsupported(
+        field.report_unsupported(
             "the load balancers would accept all addresses. On the converted listener, set allowFrom with \
              ipBlock and externalTrafficPolicy: Local (docs/operations/network.md)",
         );

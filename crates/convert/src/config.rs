@@ -111,7 +111,7 @@ fn allows_everyone(property: &Property<'_>, cluster: &Cluster) -> Option<bool> {
 
     let is_true = property.value.trim().eq_ignore_ascii_case("true");
     if !is_true && boolean(&property.value) != Some(false) {
-        property.source.changed("became false. To allow access to resources without ACLs, write true");
+        property.source.report_changed("became false. To allow access to resources without ACLs, write true");
     }
     Some(is_true)
 }
@@ -157,7 +157,7 @@ fn listener_override(property: &Property<'_>, rest: &str, cluster: &Cluster) -> 
     let value = validate_value(property, keys::broker(key), keys::Scope::Broker)?;
     let renamed = format!("listener.name.{}.{key}", listener.name);
     if renamed != property.key {
-        property.source.changed(&format!("renamed to {renamed}"));
+        property.source.report_changed(&format!("renamed to {renamed}"));
     }
     Some((renamed, value))
 }
@@ -172,7 +172,7 @@ pub fn topic(field: &Field<'_>, cluster: Option<&Cluster>) -> Properties {
             value = cluster.limit_replicas(&property.source, replicas).into();
         }
         if property.key == "remote.storage.enable" && value == true {
-            property.source.changed("requires spec.tieredStorage (docs/operations/tiered-storage.md)");
+            property.source.report_changed("requires spec.tieredStorage (docs/operations/tiered-storage.md)");
         }
         Some((property.key, value))
     };
@@ -213,13 +213,15 @@ fn validate_value(property: &Property<'_>, key: Option<&Key>, scope: keys::Scope
 /// Adapts a cipher list to the operator's certificates. Any other value stays as it is.
 fn with_usable_suites(property: &Property<'_>, value: String) -> String {
     if tls::loses_tls12(&property.key, &value) {
-        property.source.changed("TLS 1.2 clients cannot connect: add an ECDHE suite with GCM or ChaCha20");
+        property
+            .source
+            .report_changed("TLS 1.2 clients cannot connect: add an ECDHE suite with GCM or ChaCha20");
     }
 
     let Some(extended) = tls::with_ecdsa_suites(&property.key, &value) else { return value };
     property
         .source
-        .changed("added the ECDSA counterparts of the RSA suites, for the operator's certificates");
+        .report_changed("added the ECDSA counterparts of the RSA suites, for the operator's certificates");
     extended
 }
 
@@ -236,7 +238,7 @@ fn report_unknown(property: &Property<'_>, scope: keys::Scope) -> Option<Value> 
         return property
             .reject(Outcome::Dropped, "replaced by message.timestamp.before.max.ms and after.max.ms");
     }
-    property.discard(&match (keys::removed(&property.key), keys::nearest(scope, &property.key)) {
+    property.discard(&match (keys::removed(&property.key), keys::most_similar(scope, &property.key)) {
         (Some(removed), _) => format!("no longer a Kafka property: {}", removed.advice),
         (None, Some(nearest)) => format!("unknown property. Did you mean {nearest}?"),
         (None, None) => "unknown property. Correct or remove it".to_owned(),

@@ -10,14 +10,14 @@ use crate::output::text_at;
 use crate::report::Outcome;
 
 /// A pending finding: its outcome, field path and message.
-pub type Note = (Outcome, String, String);
+pub type PendingFinding = (Outcome, String, String);
 
 /// One resource or values file.
 pub struct Document {
     pub file: String,
     pub from_directory: bool,
     pub value: Value,
-    pub notes: RefCell<BTreeSet<Note>>,
+    pub findings: RefCell<BTreeSet<PendingFinding>>,
     /// Paths that were read or reported, each including its descendants.
     pub consumed: RefCell<BTreeSet<String>>,
     /// Paths of the mappings and lists whose children were accessed.
@@ -27,12 +27,12 @@ pub struct Document {
 }
 
 impl Document {
-    pub fn new(input: &crate::Input, value: Value, findings: BTreeSet<Note>) -> Self {
+    pub fn new(input: &crate::Input, value: Value, findings: BTreeSet<PendingFinding>) -> Self {
         Self {
             file: input.name.clone(),
             from_directory: input.from_directory,
             value,
-            notes: RefCell::new(findings),
+            findings: RefCell::new(findings),
             consumed: RefCell::default(),
             visited: RefCell::default(),
             anchor_holders: BTreeSet::new(),

@@ -58,7 +58,7 @@ impl<'a> Field<'a> {
         if has_type {
             self.document.visited.borrow_mut().insert(self.path.clone());
         } else if self.is_set() {
-            self.invalid(problem);
+            self.report_invalid(problem);
         }
     }
 
@@ -77,7 +77,7 @@ impl<'a> Field<'a> {
 
     pub fn required(self) -> Self {
         if !self.is_set() {
-            self.invalid("is required");
+            self.report_invalid("is required");
         }
         self
     }
@@ -90,7 +90,7 @@ impl<'a> Field<'a> {
     pub fn copy(&self) -> Value {
         self.consume();
         if self.is_set() && self.value.is_string() {
-            self.invalid("must be a mapping or a list. If it is a template, write out its result");
+            self.report_invalid("must be a mapping or a list. If it is a template, write out its result");
         }
         self.value.clone()
     }
@@ -99,7 +99,7 @@ impl<'a> Field<'a> {
     pub fn text(&self) -> Option<String> {
         let text = self.parsed("must be a single value", |text| Some(text.to_owned()))?;
         if text.contains("{{") || text.contains("${") {
-            self.invalid("contains a template or variable: replace it with its value");
+            self.report_invalid("contains a template or variable: replace it with its value");
             return None;
         }
         Some(text)
@@ -158,47 +158,47 @@ impl<'a> Field<'a> {
 
         let parsed = scalar(self.value).and_then(|text| parse(&text));
         if parsed.is_none() {
-            self.invalid(problem);
+            self.report_invalid(problem);
         }
         parsed
     }
 
     /// Reports a difference, also for an unset field whose default differs. Does not consume the field.
-    pub fn changed(&self, message: &str) {
-        self.add_note(Outcome::Changed, message);
+    pub fn report_changed(&self, message: &str) {
+        self.add_finding(Outcome::Changed, message);
     }
 
     /// Reports the field as dropped, if it is present.
-    pub fn dropped(&self, message: &str) {
+    pub fn report_dropped(&self, message: &str) {
         if self.is_set() || self.exists() && !self.document.kind().is_empty() {
             self.report(Outcome::Dropped, message);
         }
     }
 
     /// Reports each of these descendants as dropped.
-    pub fn drop_all(&self, paths: &[&str], message: &str) {
-        paths.iter().for_each(|path| self.at(path).dropped(message));
+    pub fn report_all_dropped(&self, paths: &[&str], message: &str) {
+        paths.iter().for_each(|path| self.at(path).report_dropped(message));
     }
 
     /// If the field is set, reports an error that `--allow-drop` can waive.
-    pub fn unsupported(&self, message: &str) {
+    pub fn report_unsupported(&self, message: &str) {
         self.consume();
         if self.is_set() {
-            self.add_note(Outcome::Unsupported, message);
+            self.add_finding(Outcome::Unsupported, message);
         }
     }
 
-    pub fn invalid(&self, message: &str) {
+    pub fn report_invalid(&self, message: &str) {
         self.report(Outcome::Invalid, message);
     }
 
     pub fn report(&self, outcome: Outcome, message: &str) {
         self.consume();
-        self.add_note(outcome, message);
+        self.add_finding(outcome, message);
     }
 
-    fn add_note(&self, outcome: Outcome, message: &str) {
-        self.document.notes.borrow_mut().insert((outcome, self.path.clone(), message.to_owned()));
+    fn add_finding(&self, outcome: Outcome, message: &str) {
+        self.document.findings.borrow_mut().insert((outcome, self.path.clone(), message.to_owned()));
     }
 }
 

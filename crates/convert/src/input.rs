@@ -6,7 +6,7 @@ use std::fmt;
 use serde::de::{self, DeserializeSeed, Visitor};
 use serde_json::{Map, Value};
 
-use crate::document::{Document, Note};
+use crate::document::{Document, PendingFinding};
 use crate::field::child_path;
 use crate::output::text_at;
 use crate::report::Outcome;
@@ -34,7 +34,7 @@ pub(crate) fn parse(input: &Input) -> Result<Vec<Document>, ConvertError> {
     let text = decode(&input.bytes).map_err(|reason| unreadable(reason.to_owned()))?;
     let hint =
         if text.contains("{{") { ". If it is a template, convert the output of helm template" } else { "" };
-    let mut state = ParseState { budget: 64 * text.len() + (8 << 20), notes: BTreeSet::new() };
+    let mut state = ParseState { remaining_bytes: 64 * text.len() + (8 << 20), findings: BTreeSet::new() };
 
     let mut holders = anchors::holder_keys(&text).into_iter();
     let mut documents = Vec::new();
@@ -43,7 +43,7 @@ pub(crate) fn parse(input: &Input) -> Result<Vec<Document>, ConvertError> {
         let value = value.map_err(|error| unreadable(format!("invalid YAML: {error}{hint}")))?;
 
         let mut items = Vec::new();
-        flatten(input, value, std::mem::take(&mut state.notes), &mut items);
+        flatten(input, value, std::mem::take(&mut state.findings), &mut items);
         mark_anchor_holders(&holders.next().unwrap_or_default(), &mut items);
         documents.extend(items);
     }
@@ -90,7 +90,12 @@ fn decode(bytes: &[u8]) -> Result<String, &'static str> {
 }
 
 /// Adds the document, or each item if it is a List or an array.
-fn flatten(input: &Input, mut value: Value, findings: BTreeSet<Note>, documents: &mut Vec<Document>) {
+fn flatten(
+    input: &Input,
+    mut value: Value,
+    findings: BTreeSet<PendingFinding>,
+    documents: &mut Vec<Document>,
+) {
     let mut list_path = "";
     if text_at(&value, "/kind").ends_with("List")
         && let Some(items) = value.get_mut("items")
@@ -116,14 +121,16 @@ fn flatten(input: &Input, mut value: Value, findings: BTreeSet<Note>, documents:
 
 struct ParseState {
     /// Bytes that the file may still expand to. Aliases can multiply its size.
-    budget: usize,
-    notes: BTreeSet<Note>,
+    remaining_bytes: usize,
+    findings: BTreeSet<PendingFinding>,
 }
 
 impl ParseState {
-    fn spend<E: de::Error>(&mut self, bytes: usize) -> Result<(), E> {
-        self.budget =
-            self.budget.checked_sub(bytes).ok_or_else(|| E::custom("it expands to too much data"))?;
+    fn consume_bytes<E: de::Error>(&mut self, bytes: usize) -> Result<(), E> {
+        self.remaining_bytes = self
+            .remaining_bytes
+            .checked_sub(bytes)
+            .ok_or_else(|| E::custom("it expands to too much data"))?;
         Ok(())
     }
 
@@ -134,7 +141,7 @@ impl ParseState {
             Outcome::Dropped
         };
         let message = "duplicate key: only its last value counts. Merge or remove the earlier one";
-        self.notes.insert((outcome, path, message.to_owned()));
+        self.findings.insert((outcome, path, message.to_owned()));
     }
 }
 
@@ -148,7 +155,7 @@ impl<'de> DeserializeSeed<'de> for ValueSeed<'_> {
     type Value = Value;
 
     fn deserialize<D: de::Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        self.state.spend(size_of::<Value>() + self.path.len())?;
+        self.state.consume_bytes(size_of::<Value>() + self.path.len())?;
         deserializer.deserialize_any(self)
     }
 }
@@ -190,7 +197,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
     }
 
     fn visit_str<E: de::Error>(self, value: &str) -> Result<Value, E> {
-        self.state.spend(value.len())?;
+        self.state.consume_bytes(value.len())?;
         Ok(value.into())
     }
 

@@ -12,7 +12,7 @@ const SENSITIVE_LEFTOVER: &str = "this security or retention setting is unknown 
 impl Document {
     /// Reports the whole document as not converted.
     pub fn skip(&self, reason: &str) {
-        self.notes.take();
+        self.findings.take();
         self.root().report(Outcome::Dropped, reason);
     }
 
@@ -35,7 +35,7 @@ impl Document {
             path,
             message,
         };
-        self.notes.take().into_iter().map(finding).collect()
+        self.findings.take().into_iter().map(finding).collect()
     }
 
     fn report_leftovers(&self, field: &Field<'_>, message: Option<&str>) {

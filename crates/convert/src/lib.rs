@@ -131,9 +131,9 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Conver
 
     if let Some(values) = bitnami::merge(values_files)? {
         if !releases.is_empty() {
-            values
-                .root()
-                .invalid("cannot be combined with a HelmRelease or Application: pass only one of them");
+            values.root().report_invalid(
+                "cannot be combined with a HelmRelease or Application: pass only one of them",
+            );
         }
         releases.push(bitnami::Release { values, name: None, namespace: None, version: None });
     }

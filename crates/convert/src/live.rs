@@ -81,7 +81,7 @@ pub fn dropped_settings(kafka: &Value, pools: &[Value]) -> Vec<Finding> {
     let cluster = document("Kafka", kafka);
     let spec = cluster.root().at("spec");
     strimzi::kafka::report_dropped(&spec);
-    spec.at("kafka.logging").dropped(strimzi::kafka::LOGGING);
+    spec.at("kafka.logging").report_dropped(strimzi::kafka::LOGGING);
     mark_adopted(&spec, &ADOPTED_CLUSTER_FIELDS);
     mark_adopted(&spec.at("kafka"), &ADOPTED_NODE_FIELDS);
     let mut findings = cluster.finish_with(Some(NOT_ADOPTED));
@@ -98,7 +98,7 @@ fn mark_adopted(parent: &Field<'_>, paths: &[&str]) {
     for field in paths.iter().map(|path| parent.at(path)) {
         field.consume();
         let below = format!("{}.", field.path);
-        let mut notes = field.document.notes.borrow_mut();
+        let mut notes = field.document.findings.borrow_mut();
         notes.retain(|(_, path, _)| *path != field.path && !path.starts_with(&below));
     }
 }
@@ -119,11 +119,11 @@ fn finish_translation<T: DeserializeOwned>(
     spec: Option<Value>,
     cluster: &str,
 ) -> Translation<T> {
-    let is_valid = document.notes.borrow().iter().all(|(outcome, ..)| !outcome.is_error());
+    let is_valid = document.findings.borrow().iter().all(|(outcome, ..)| !outcome.is_error());
     let spec = spec.filter(|_| is_valid).and_then(|mut spec| {
         put(&mut spec, "cluster", cluster);
         let parsed = serde_json::from_value::<T>(spec);
-        parsed.inspect_err(|error| document.root().at("spec").invalid(&error.to_string())).ok()
+        parsed.inspect_err(|error| document.root().at("spec").report_invalid(&error.to_string())).ok()
     });
 
     let findings = document.finish_with(Some("has no equivalent in Ottla: remove it"));

@@ -38,7 +38,8 @@ pub fn resource(name: &str) -> String {
 /// Whether a KafkaTopic can manage this topic. Reports `source` otherwise.
 pub fn check_topic(source: &Field<'_>, name: &str) -> bool {
     if !is_kafka_name(name, "._-") {
-        source.invalid("a topic name must have 1 to 249 letters, digits, dots, underscores or hyphens");
+        source
+            .report_invalid("a topic name must have 1 to 249 letters, digits, dots, underscores or hyphens");
     } else if name.starts_with("__") {
         let reason = "a KafkaTopic cannot manage a name that starts with __: create it with kafka-topics";
         source.report(crate::Outcome::Unsupported, reason);
@@ -50,7 +51,7 @@ pub fn check_topic(source: &Field<'_>, name: &str) -> bool {
 
 pub fn check_user(source: &Field<'_>, name: &str) {
     if !is_kafka_name(name, "._@-") {
-        source.invalid("a user name must consist of letters, digits and the characters ._@-");
+        source.report_invalid("a user name must consist of letters, digits and the characters ._@-");
     }
 }
 
@@ -72,7 +73,7 @@ fn is_resource_name(name: &str) -> bool {
 
 fn report_if_renamed(source: &Field<'_>, name: &str, new_name: String) -> String {
     if new_name != name {
-        source.changed(&format!(
+        source.report_changed(&format!(
             "renamed to {new_name}, because the name is too long, reserved or not a DNS label"
         ));
     }
@@ -103,7 +104,7 @@ pub fn host(source: &Field<'_>, host: &str) -> String {
     }
     let host = host.trim_end_matches('.');
     if !is_resource_name(&host.to_ascii_lowercase()) {
-        source.invalid("must be a host name or an IP address");
+        source.report_invalid("must be a host name or an IP address");
     }
     host.to_owned()
 }

@@ -9,9 +9,10 @@ use crate::output::{put, text_at};
 use crate::sensitive::is_sensitive;
 use crate::value::scalar;
 
-pub const JVM: &str = "Ottla does not run on a JVM";
-pub const PROBES: &str = "Ottla has its own probes, which spec.pods can tune";
-pub const EXTRAS: &str = "written for the source's image. If you still need it, see docs/operations/pods.md";
+pub const JVM_MESSAGE: &str = "Ottla does not run on a JVM";
+pub const PROBES_MESSAGE: &str = "Ottla has its own probes, which spec.pods can tune";
+pub const POD_EXTRAS_MESSAGE: &str =
+    "written for the source's image. If you still need it, see docs/operations/pods.md";
 const TEMPLATE: &str = "contains a Helm template: replace it with its result";
 /// Labels and annotations that mark an object as managed by a tool. If they were copied, that tool would
 /// treat the new objects as its own.
@@ -37,7 +38,7 @@ pub fn labels(field: &Field<'_>) -> Map<String, Value> {
             .contains(&key.strip_prefix("strimzi.io/"));
 
         if is_owned && !is_converted {
-            field.key(key).dropped("belongs to the tool that manages the object");
+            field.key(key).report_dropped("belongs to the tool that manages the object");
         }
         if !is_owned && is_template(key, &field.key(key)) {
             field.key(key).report(Outcome::Unsupported, TEMPLATE);
@@ -51,7 +52,7 @@ pub fn labels(field: &Field<'_>) -> Map<String, Value> {
 /// The labels of a selector. None can be dropped, because the selector would match more.
 pub fn selector_labels(field: &Field<'_>) -> Map<String, Value> {
     for (_, entry) in field.entries().iter().filter(|(key, value)| is_template(key, value)) {
-        entry.invalid(TEMPLATE);
+        entry.report_invalid(TEMPLATE);
     }
     literals(field)
 }
@@ -107,7 +108,7 @@ pub fn pod_spec(source: &Field<'_>, pool: &mut Value) {
     let grace = source.at("terminationGracePeriodSeconds");
     match grace.number(0..=i64::MAX) {
         Some(seconds @ 10..=86400) => put(pool, "pods.terminationGracePeriodSeconds", seconds),
-        _ => grace.dropped("outside the range of 10 to 86400 seconds, so the default applies"),
+        _ => grace.report_dropped("outside the range of 10 to 86400 seconds, so the default applies"),
     }
 
     for key in ["schedulerName", "runtimeClassName", "dnsPolicy"] {
@@ -129,7 +130,9 @@ fn toleration(source: &Field<'_>) -> Value {
 }
 
 fn spread_constraint(source: &Field<'_>) -> Value {
-    source.at("labelSelector").dropped("the operator spreads brokers and dedicated controllers separately");
+    source
+        .at("labelSelector")
+        .report_dropped("the operator spreads brokers and dedicated controllers separately");
     let policy = source.at("whenUnsatisfiable").one_of(&["DoNotSchedule", "ScheduleAnyway"]);
     json!({
         "maxSkew": source.at("maxSkew").number(1..=1000).unwrap_or(1),
@@ -151,9 +154,11 @@ pub fn affinity(source: &Field<'_>, cluster: &str, relabel: Relabel<'_>) -> Valu
         let mut rules = field.copy();
         rewrite_selectors(&mut rules, cluster, relabel);
         if rules != *field.value {
-            field.changed("selectors for Kafka pods now use Ottla's labels. Check any others");
+            field.report_changed("selectors for Kafka pods now use Ottla's labels. Check any others");
         } else if field.is_set() {
-            field.changed("copied, but the new pods have other labels: check that the selectors still match");
+            field.report_changed(
+                "copied, but the new pods have other labels: check that the selectors still match",
+            );
         }
         put(&mut affinity, key, rules);
     }
@@ -221,13 +226,15 @@ fn security_context(source: &Field<'_>) -> Value {
     const REPLACED: &str = "Ottla's pods have their own user and meet the restricted Pod Security Standard";
     let mut context = Value::Null;
     if source.at("enabled").flag() == Some(false) {
-        source.dropped(REPLACED);
+        source.report_dropped(REPLACED);
         return context;
     }
 
     for (key, field) in source.entries() {
         match key {
-            "seccompProfile" if text_at(field.value, "/type") != "Localhost" => field.dropped(REPLACED),
+            "seccompProfile" if text_at(field.value, "/type") != "Localhost" => {
+                field.report_dropped(REPLACED)
+            }
             "seccompProfile" | "seLinuxOptions" | "appArmorProfile" | "sysctls" | "supplementalGroups" => {
                 put(&mut context, key, field.copy());
             }
@@ -239,7 +246,7 @@ fn security_context(source: &Field<'_>) -> Value {
             | "privileged"
             | "capabilities"
             | "allowPrivilegeEscalation"
-            | "readOnlyRootFilesystem" => field.dropped(REPLACED),
+            | "readOnlyRootFilesystem" => field.report_dropped(REPLACED),
             _ => {}
         }
     }
@@ -253,11 +260,11 @@ pub fn report_env_var(source: &Field<'_>, name: &str) {
     if (is_sensitive(name) || crate::sensitive::contains_sensitive(value))
         && (value.is_null() || !crate::sensitive::is_off(value))
     {
-        source.unsupported(&format!(
+        source.report_unsupported(&format!(
             "Ottla does not read {name}. Set its equivalent in the converted listeners, users or config"
         ));
     } else {
-        source.dropped(&format!(
+        source.report_dropped(&format!(
             "{name} was meant for the source's image. If you still need it, set spec.pods.env"
         ));
     }

@@ -15,6 +15,6 @@ pub fn validate_broker_config(source: &Field<'_>, config: &Properties) {
         Sources { text: Some(lines.collect()), host_name: "localhost".to_owned(), ..Sources::default() };
 
     for error in Config::load(&sources).err().into_iter().flat_map(|errors| errors.0) {
-        source.invalid(&error.to_string());
+        source.report_invalid(&error.to_string());
     }
 }

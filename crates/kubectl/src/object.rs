@@ -17,7 +17,7 @@ pub fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
     object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
-pub fn has(object: &Value, pointer: &str) -> bool {
+pub fn has_field(object: &Value, pointer: &str) -> bool {
     object.pointer(pointer).is_some_and(|value| !value.is_null())
 }
 
@@ -35,7 +35,7 @@ pub fn kind_and_name(object: &Value) -> String {
 }
 
 pub fn is_terminating(object: &Value) -> bool {
-    has(object, "/metadata/deletionTimestamp")
+    has_field(object, "/metadata/deletionTimestamp")
 }
 
 pub fn label<'a>(object: &'a Value, key: &str) -> Option<&'a str> {

@@ -124,7 +124,7 @@ impl WaitOptions {
             };
             let restarted = old_pods.iter().filter(is_replaced).count();
 
-            if let Some((_, rollout)) = current.held_rollout().filter(|(plan, _)| is_acknowledged(plan)) {
+            if let Some((_, rollout)) = current.blocked_rollout().filter(|(plan, _)| is_acknowledged(plan)) {
                 bail!("the restart plan is blocked: {}", rollout.reason.as_deref().unwrap_or_default());
             }
 

@@ -5,7 +5,7 @@ use ottla_api::cluster::RestoreStatus;
 use ottla_api::conditions::{self, ConditionType};
 use ottla_api::rollout::PlanStatus;
 
-use super::cluster::{Cluster, members::ClusterMembers};
+use super::cluster::{Cluster, members::DependentResources};
 use super::kubectl::Kubectl;
 use super::terminal::{print_line, table};
 use super::topics::Topic;
@@ -17,7 +17,7 @@ const MAX_LINES: usize = 5;
 const MAX_TENANTS: usize = 10;
 
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
-    let members = ClusterMembers::read(kubectl, cluster)?;
+    let members = DependentResources::read(kubectl, cluster)?;
     let findings = why::all_findings(kubectl, cluster, &members);
     let hibernation = hibernation(cluster);
 

@@ -92,10 +92,10 @@ pub struct LogConfig {
     /// `remote.log.delete.on.disable`: without `tiering`, the remote segments are deleted.
     pub delete_remote_on_disable: bool,
     /// Whether the topic's replicas may still be downloading records from a backup during a restore.
-    pub is_downloading: bool,
+    pub is_downloading_backup: bool,
     /// Set while retention is suspended after a restore from backup. Records from earlier epochs are the
     /// restored records, which retention must not delete yet.
-    pub held_below_epoch: Option<LeaderEpoch>,
+    pub retention_hold_epoch: Option<LeaderEpoch>,
     /// `file.delete.delay.ms`: time between a segment's rename to `.deleted` and its removal.
     pub file_delete_delay_ms: i64,
     /// `flush.messages`: records after which a flush is due.
@@ -137,8 +137,8 @@ impl Default for LogConfig {
             retention_bytes: -1,
             tiering: None,
             delete_remote_on_disable: false,
-            is_downloading: false,
-            held_below_epoch: None,
+            is_downloading_backup: false,
+            retention_hold_epoch: None,
             file_delete_delay_ms: 60_000,
             flush_messages: i64::MAX,
             flush_ms: i64::MAX,

@@ -201,7 +201,7 @@ impl LeaderEpochCache {
     }
 
     /// A shared reference to the entries, for a log view.
-    pub(crate) fn shared(&self) -> Arc<Vec<EpochStart>> {
+    pub(crate) fn shared_entries(&self) -> Arc<Vec<EpochStart>> {
         Arc::clone(&self.entries)
     }
 }

@@ -252,7 +252,7 @@ pub enum ReadError {
     NeedsDisk,
     /// A segment was truncated, replaced or deleted after the view was taken.
     #[error("the log changed during the read; retry it")]
-    Outdated,
+    StaleView,
     /// The log itself failed.
     #[error(transparent)]
     Log(#[from] LogError),
@@ -264,7 +264,7 @@ impl ReadError {
     pub fn error_code(&self) -> ErrorCode {
         match self {
             Self::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-            Self::NeedsDisk | Self::Outdated | Self::Log(_) => ErrorCode::KafkaStorageError,
+            Self::NeedsDisk | Self::StaleView | Self::Log(_) => ErrorCode::KafkaStorageError,
         }
     }
 

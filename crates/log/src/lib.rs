@@ -39,7 +39,7 @@ pub use epochs::EpochStart;
 pub use error::{AppendError, LogError, ReadError, RecordError};
 pub use log::{
     ActiveProducer, FileAccess, InterruptedRestore, LocalSegment, Log, LogAppendInfo, LogOpenOptions,
-    LogSlice, LogView, PendingFlush, PositionLookup, Purge, ReadLimits, RemotePrefix, RestoredPrefix,
+    LogSlice, LogView, PendingFlush, PendingPurge, PositionLookup, ReadLimits, RemotePrefix, RestoredPrefix,
     SealedPrefix, SegmentExport, SegmentIndexes, StagedSegments, UnsyncedDirEntries, ValidatedBatch,
 };
 pub use producer::TxnVerification;

@@ -9,7 +9,7 @@ use ottla_wire::batch::Batch;
 
 /// Downsamples an offset index, leaving at least `spacing` log bytes between its entries.
 #[must_use]
-pub fn thin_offset_index(index: &[u8], spacing: i32) -> Vec<u8> {
+pub fn downsample_offset_index(index: &[u8], spacing: i32) -> Vec<u8> {
     let mut thin = Vec::new();
     let mut next = spacing;
     for entry in entries::<OffsetEntry>(index) {

@@ -24,7 +24,7 @@ pub struct LogVerifyReport {
     /// The first of those gaps.
     pub first_gap: Option<Range<Offset>>,
     /// The first problem of each corrupt segment, with its file and position.
-    pub damage: Vec<String>,
+    pub corruptions: Vec<String>,
 }
 
 /// Checks the CRCs and offsets of all segments in `dir`, or of the segment with the base offset `only`.
@@ -47,7 +47,7 @@ pub fn verify(disk: &dyn Disk, dir: &Path, only: Option<Offset>) -> Result<LogVe
     for base in logs.union(&indexes).copied().filter(|base| only.is_none_or(|only| only == *base)) {
         let end = logs.range(base.plus(1)..).next().copied().unwrap_or(Offset::MAX);
         match report.add_segment(disk, dir, base..end) {
-            Err(error @ LogError::Corrupt { .. }) => report.damage.push(error.to_string()),
+            Err(error @ LogError::Corrupt { .. }) => report.corruptions.push(error.to_string()),
             other => other?,
         }
     }

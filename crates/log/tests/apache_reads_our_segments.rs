@@ -35,8 +35,8 @@ fn config() -> LogConfig {
     }
 }
 
-fn open(dir: &Path, config: LogConfig, clean: bool) -> Log {
-    let options = LogOpenOptions { clean, ..LogOpenOptions::default() };
+fn open(dir: &Path, config: LogConfig, had_clean_shutdown: bool) -> Log {
+    let options = LogOpenOptions { had_clean_shutdown, ..LogOpenOptions::default() };
     Log::open(dir.to_path_buf(), config, Arc::new(StdDisk), options, NOW).unwrap()
 }
 
@@ -252,7 +252,7 @@ fn apache_reads_compacted_segments() {
     for now in [NOW.0, NOW.0 + 500, NOW.0 + 1000] {
         let job = {
             let log = log.0.borrow();
-            let cleanable = log.cleanable(log.end_offset(), TimestampMs(now)).unwrap();
+            let cleanable = log.cleanable_range(log.end_offset(), TimestampMs(now)).unwrap();
             log.prepare_compaction(&cleanable).unwrap()
         };
         job.run(&CleanerBuffers::default(), &mut Unthrottled, &log, TimestampMs(now)).unwrap();

@@ -60,8 +60,8 @@ fn fixture(name: &str) -> (TempDir, PathBuf) {
     (dir, to)
 }
 
-fn open(dir: &Path, clean: bool) -> Log {
-    let options = LogOpenOptions { clean, ..LogOpenOptions::default() };
+fn open(dir: &Path, had_clean_shutdown: bool) -> Log {
+    let options = LogOpenOptions { had_clean_shutdown, ..LogOpenOptions::default() };
     Log::open(dir.to_path_buf(), config(), Arc::new(StdDisk), options, NOW).unwrap()
 }
 
@@ -298,9 +298,13 @@ fn gaps_left_by_apaches_cleaner_do_not_truncate_the_log() {
 fn logs_written_by_apache_are_not_reported_as_corrupt() {
     for name in ["clean", "killed", "cleaned"] {
         let (_dir, path) = fixture(name);
-        assert_eq!(ottla_log::verify::verify(&StdDisk, &path, None).unwrap().damage, [""; 0], "{name}");
+        assert_eq!(ottla_log::verify::verify(&StdDisk, &path, None).unwrap().corruptions, [""; 0], "{name}");
 
-        let options = LogOpenOptions { clean: name == "clean", keep_gaps: true, ..LogOpenOptions::default() };
+        let options = LogOpenOptions {
+            had_clean_shutdown: name == "clean",
+            keep_gaps: true,
+            ..LogOpenOptions::default()
+        };
         let mut log = Log::open(path, config(), Arc::new(StdDisk), options, NOW).unwrap();
         assert!(log.take_lost_segments().is_empty(), "{name}");
         for offset in (0..log.end_offset().0).map(Offset) {

@@ -63,7 +63,7 @@ fn clean(
 ) -> Option<CleaningStats> {
     let job = {
         let log = log.0.lock();
-        let cleanable = log.cleanable(log.end_offset(), NOW).unwrap();
+        let cleanable = log.cleanable_range(log.end_offset(), NOW).unwrap();
         if !(cleanable.is_due() || force && cleanable.dirty_bytes > 0) {
             return None;
         }

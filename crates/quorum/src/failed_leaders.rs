@@ -12,7 +12,7 @@ use crate::record::MetadataRecord;
 
 /// The time at which each failed partition leader became active again after a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReturnedBrokers {
+pub struct RestartedLeaders {
     returned_at: Arc<BTreeMap<i32, i64>>,
     failed: Arc<BTreeSet<i32>>,
     /// The brokers in `failed` that have registered again.
@@ -33,10 +33,10 @@ enum PriorState {
     Irrelevant,
 }
 
-impl ReturnedBrokers {
+impl RestartedLeaders {
     /// When the broker came back, in ms since the Unix epoch. `None` unless it failed as a leader and
     /// restarted.
-    pub fn since(&self, id: i32) -> Option<i64> {
+    pub fn active_since(&self, id: i32) -> Option<i64> {
         self.returned_at.get(&id).copied()
     }
 

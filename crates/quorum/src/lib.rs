@@ -42,7 +42,7 @@ pub use quorum::{
     ReplicaStatus,
 };
 pub use raft::Timeouts;
-pub use raft::message::{Correlation, Destination, Failure, Token};
+pub use raft::message::{CorrelationId, Destination, RequestFailure, RequestToken};
 pub use record::{MetadataRecord, RecordError, VersionedRecord};
 pub use voters::{ReplicaKey, Voter, VoterSet};
 

@@ -68,11 +68,11 @@ pub enum LoadError {
 #[derive(Debug)]
 pub struct LoadedLog {
     /// The image of the latest snapshot, which is known to be committed.
-    pub base: Replay,
+    pub snapshot_replay: Replay,
     /// The image at the end of the log.
     pub replay: Replay,
     /// The voter sets in the log.
-    pub history: VoterHistory,
+    pub voter_history: VoterHistory,
     /// Whether the log is obsolete, because its epoch is older than the latest snapshot's.
     pub is_superseded: bool,
     /// The snapshots on disk.
@@ -105,8 +105,8 @@ pub fn load(disk: &dyn Disk, dir: &Path, cluster_id: &Str) -> Result<LoadedLog, 
 
     let version = replay.image().features.kraft_version;
     let mut loaded = LoadedLog {
-        base: replay.clone(),
-        history: VoterHistory::new(replay.voters().cloned(), version),
+        snapshot_replay: replay.clone(),
+        voter_history: VoterHistory::new(replay.voters().cloned(), version),
         replay,
         is_superseded: false,
         log_end: 0,
@@ -124,7 +124,7 @@ impl LoadedLog {
         let mut base_offsets: Vec<i64> = names.iter().filter_map(|name| segment_base(name)).collect();
         base_offsets.sort_unstable();
 
-        let next_offset = self.replay.last().offset + 1;
+        let next_offset = self.replay.last_position().offset + 1;
         let first = base_offsets.iter().rposition(|base| *base <= next_offset).unwrap_or(0);
         for (index, base) in base_offsets.into_iter().skip(first).enumerate() {
             // The previous segment has lost its tail, so neither segment was synced. Log recovery also
@@ -154,7 +154,7 @@ impl LoadedLog {
                 return Ok(false);
             }
 
-            let expected = self.replay.last().offset + 1;
+            let expected = self.replay.last_position().offset + 1;
             if header.base_offset > expected {
                 let begins = header.base_offset;
                 return Err(LoadError::Gap { path: path.to_owned(), begins, expected });
@@ -162,12 +162,12 @@ impl LoadedLog {
 
             self.log_end = header.next_offset();
             if header.last_offset() >= expected {
-                if header.partition_leader_epoch < self.base.last().epoch {
+                if header.partition_leader_epoch < self.snapshot_replay.last_position().epoch {
                     self.is_superseded = true;
                     return Ok(false);
                 }
 
-                self.history
+                self.voter_history
                     .apply_batch(&batch)
                     .map_err(|cause| LoadError::Replay { path: path.to_owned(), cause })?;
                 self.replay

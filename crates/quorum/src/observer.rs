@@ -191,7 +191,7 @@ impl Observer {
 
     /// The next offset to fetch, and the epoch of the preceding record.
     fn fetch_position(&self) -> (i64, i32) {
-        let last = self.committed.last();
+        let last = self.committed.last_position();
         let committed = (last.offset + 1, last.epoch.max(0));
         self.pending
             .back()
@@ -224,7 +224,7 @@ impl Observer {
             self.committed.apply_batch(&batch)?;
         }
 
-        let is_caught_up = self.committed.last().offset + 1 == high_watermark;
+        let is_caught_up = self.committed.last_position().offset + 1 == high_watermark;
         Ok(if is_caught_up { FetchOutcome::CaughtUp } else { FetchOutcome::Behind })
     }
 
@@ -238,7 +238,7 @@ impl Observer {
     }
 
     fn begin_snapshot(&mut self, id: SnapshotId) -> Result<FetchOutcome, ObserverError> {
-        if id.end_offset <= self.committed.last().offset {
+        if id.end_offset <= self.committed.last_position().offset {
             return Err(ObserverError::Diverged);
         }
 

@@ -32,7 +32,7 @@ pub enum QuorumStateError {
         "{path} is damaged: {reason}. If a majority of the controllers is healthy, rebuild this node \
          (see docs/operations/servers.md#replace-a-lost-disk)"
     )]
-    Damaged {
+    Corrupt {
         /// The file.
         path: PathBuf,
         /// The parse error.
@@ -42,30 +42,30 @@ pub enum QuorumStateError {
 
 /// A node's persistent election state for an epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Election {
+pub struct ElectionState {
     /// The epoch.
     pub epoch: i32,
     /// The leader, if known.
     pub leader: Option<i32>,
     /// The node ID that this node voted for, with its directory ID in a dynamic quorum.
-    pub voted: Option<(i32, Uuid)>,
+    pub voted_for: Option<(i32, Uuid)>,
 }
 
-impl Election {
+impl ElectionState {
     /// Before any election.
-    pub const NONE: Self = Self { epoch: 0, leader: None, voted: None };
+    pub const NONE: Self = Self { epoch: 0, leader: None, voted_for: None };
 }
 
 /// Reads the file in the metadata log's directory; `None` if there is none.
 ///
 /// # Errors
 /// The file cannot be read or parsed. An empty file is treated as corrupt, because a vote may have been lost.
-pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Election>, QuorumStateError> {
+pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<ElectionState>, QuorumStateError> {
     let path = dir.join(FILE);
     match file::read_if_exists(disk, &path) {
         Ok(None) => Ok(None),
         Ok(Some(bytes)) => {
-            parse(&bytes).map(Some).map_err(|reason| QuorumStateError::Damaged { path, reason })
+            parse(&bytes).map(Some).map_err(|reason| QuorumStateError::Corrupt { path, reason })
         }
         Err(cause) => Err(QuorumStateError::Read { path, cause }),
     }
@@ -78,7 +78,7 @@ pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Election>, QuorumState
 pub fn write(
     disk: &dyn Disk,
     dir: &Path,
-    election: &Election,
+    election: &ElectionState,
     version: KRaftVersion,
     voters: &[i32],
 ) -> io::Result<()> {
@@ -86,7 +86,7 @@ pub fn write(
     file::write_atomically(disk, &dir.join(FILE), ".tmp", text.as_bytes())
 }
 
-fn parse(text: &[u8]) -> Result<Election, String> {
+fn parse(text: &[u8]) -> Result<ElectionState, String> {
     let json: Value = serde_json::from_slice(text).map_err(|error| error.to_string())?;
     let version = json.get("data_version").and_then(Value::as_i64).ok_or("no data_version")?;
     if !(0..=1).contains(&version) {
@@ -103,17 +103,17 @@ fn parse(text: &[u8]) -> Result<Election, String> {
     };
 
     let non_negative = |id: i32| (id >= 0).then_some(id);
-    Ok(Election {
+    Ok(ElectionState {
         epoch: id("leaderEpoch")?,
         leader: non_negative(id("leaderId")?),
-        voted: non_negative(id("votedId")?).map(|id| (id, directory)),
+        voted_for: non_negative(id("votedId")?).map(|id| (id, directory)),
     })
 }
 
-fn render(election: &Election, version: KRaftVersion, voters: &[i32]) -> String {
+fn render(election: &ElectionState, version: KRaftVersion, voters: &[i32]) -> String {
     let leader = election.leader.unwrap_or(-1);
     let epoch = election.epoch;
-    let (voted, directory) = election.voted.unwrap_or((-1, Uuid::ZERO));
+    let (voted, directory) = election.voted_for.unwrap_or((-1, Uuid::ZERO));
 
     match version {
         KRaftVersion::Static => {
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn reads_and_writes_kafkas_format() {
-        let election = Election { epoch: 2, leader: Some(1), voted: None };
+        let election = ElectionState { epoch: 2, leader: Some(1), voted_for: None };
         assert_eq!(parse(STATIC.as_bytes()), Ok(election));
         assert_eq!(parse(DYNAMIC.as_bytes()), Ok(election));
         assert_eq!(render(&election, KRaftVersion::Static, &[1]), STATIC);
@@ -157,7 +157,7 @@ mod tests {
         assert_eq!(read(&StdDisk, dir.path()).expect("no file"), None);
 
         let directory = Uuid::from_bytes([9; 16]);
-        let election = Election { epoch: 7, leader: None, voted: Some((3, directory)) };
+        let election = ElectionState { epoch: 7, leader: None, voted_for: Some((3, directory)) };
         write(&StdDisk, dir.path(), &election, KRaftVersion::Dynamic, &[3]).expect("written");
         assert_eq!(read(&StdDisk, dir.path()).expect("readable"), Some(election));
     }
@@ -172,7 +172,7 @@ mod tests {
             "{\"leaderId\":1,\"leaderEpoch\":1,\"votedId\":1,\"data_version\":9}",
         ] {
             std::fs::write(dir.path().join(FILE), text).expect("written");
-            assert!(matches!(read(&StdDisk, dir.path()), Err(QuorumStateError::Damaged { .. })), "{text:?}");
+            assert!(matches!(read(&StdDisk, dir.path()), Err(QuorumStateError::Corrupt { .. })), "{text:?}");
         }
     }
 }

@@ -6,7 +6,7 @@
 use ottla_wire::batch::{Batch, BatchError, Compression};
 
 use crate::control::ControlRecord;
-use crate::failed_leaders::ReturnedBrokers;
+use crate::failed_leaders::RestartedLeaders;
 use crate::features::KRaftVersion;
 use crate::image::{ApplyError, MetadataImage, Provenance};
 use crate::record::{MetadataRecord, RecordError, VersionedRecord};
@@ -91,7 +91,7 @@ pub struct Replay {
     image: MetadataImage,
     transaction: Option<Transaction>,
     voters: Option<VoterSet>,
-    returned_brokers: ReturnedBrokers,
+    restarted_leaders: RestartedLeaders,
     last: Provenance,
 }
 
@@ -103,7 +103,7 @@ impl Replay {
             image,
             transaction: None,
             voters,
-            returned_brokers: ReturnedBrokers::default(),
+            restarted_leaders: RestartedLeaders::default(),
         }
     }
 
@@ -118,8 +118,8 @@ impl Replay {
     }
 
     /// The brokers that failed while leading partitions and have since restarted.
-    pub fn returned_brokers(&self) -> &ReturnedBrokers {
-        &self.returned_brokers
+    pub fn restarted_leaders(&self) -> &RestartedLeaders {
+        &self.restarted_leaders
     }
 
     /// Sets the voter set that was just appended, which implies `kraft.version` 1.
@@ -141,7 +141,7 @@ impl Replay {
     }
 
     /// The position of the last replayed record, even if it is in an open transaction.
-    pub fn last(&self) -> Provenance {
+    pub fn last_position(&self) -> Provenance {
         self.last
     }
 
@@ -207,7 +207,7 @@ impl Replay {
             record => {
                 let image =
                     self.transaction.as_mut().map_or(&mut self.image, |transaction| &mut transaction.image);
-                let applied = self.returned_brokers.apply(record, image);
+                let applied = self.restarted_leaders.apply(record, image);
                 applied.map_err(|cause| ReplayError::Apply { offset, cause })?;
             }
         }
@@ -217,7 +217,7 @@ impl Replay {
     /// Marks the end of a batch. The image's provenance also advances, unless a transaction is open.
     pub fn advance(&mut self, to: Provenance) {
         self.last = to;
-        self.returned_brokers.end_batch(to.timestamp);
+        self.restarted_leaders.end_batch(to.timestamp);
         if self.transaction.is_none() {
             self.image.provenance = to;
         }

@@ -133,7 +133,7 @@ fn votes_and_bootstrap_records_are_read() {
         let election = quorum_state::read(&StdDisk, &fixture(kind).join("__cluster_metadata-0"))
             .expect("readable")
             .expect("exists");
-        assert_eq!((election.epoch, election.leader, election.voted), (2, Some(1), None));
+        assert_eq!((election.epoch, election.leader, election.voted_for), (2, Some(1), None));
 
         let records = bootstrap::read(&StdDisk, &fixture(kind)).expect("readable").expect("exists");
         assert_eq!(records.metadata_version().map(|level| level.to_string()).as_deref(), Some("4.3-IV0"));

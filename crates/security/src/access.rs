@@ -21,7 +21,7 @@ use super::policy::ListenerFiles;
 use super::reload::{Reload as _, Reloadable, Reloader, SettingsFiles};
 use super::revocation::{RevocationError, RevocationSource};
 use super::tls::TlsError;
-use super::{Authorizer, NodeLinks, Policy, Tokens, ViolationLog};
+use super::{Authorizer, InterNodeSettings, ListenerPolicy, Tokens, ViolationLog};
 
 /// The dynamic configs of one broker.
 type DynamicConfigs = Arc<BTreeMap<Str, Str>>;
@@ -44,15 +44,15 @@ pub enum AccessError {
 }
 
 /// A node's reloadable security state: listener policies, inter-node credentials and the authorizer.
-pub struct Access {
+pub struct SecurityState {
     /// Security settings for inter-node connections.
-    pub links: NodeLinks,
+    pub inter_node: InterNodeSettings,
     /// Records the clients and requests that only permissive mode has allowed.
     pub violations: Arc<ViolationLog>,
     /// Delegation token support. `None` if tokens are disabled.
     pub tokens: Option<Arc<Tokens>>,
     config: ArcSwap<Config>,
-    policies: BTreeMap<ListenerName, Reloadable<Policy>>,
+    policies: BTreeMap<ListenerName, Reloadable<ListenerPolicy>>,
     authorizer: ArcSwapOption<Authorizer>,
     /// Locked while files are read.
     sources: Mutex<Sources>,
@@ -67,7 +67,7 @@ struct Sources {
     other_files: WatchedFiles,
 }
 
-impl Access {
+impl SecurityState {
     /// Loads the files that the configuration refers to. Blocks on I/O.
     ///
     /// # Errors
@@ -80,13 +80,14 @@ impl Access {
 
         let revocations = RevocationSource::load(config.security_file.as_deref())?;
         let mut other_files = WatchedFiles::new();
-        let links = NodeLinks::load(config, &current, &mut other_files).map_err(AccessError::Links)?;
+        let inter_node =
+            InterNodeSettings::load(config, &current, &mut other_files).map_err(AccessError::Links)?;
 
         let mut policies = BTreeMap::new();
         for name in config.listeners.iter().map(|listener| &listener.name) {
             let is_inter_node =
                 *name == config.inter_broker_listener_name || config.controller_listener_names.contains(name);
-            let node_tls = links.certificate().filter(|_| is_inter_node).cloned();
+            let node_tls = inter_node.certificate().filter(|_| is_inter_node).cloned();
             let (mut files, policy) = Reloader::new(ListenerFiles {
                 listener: name.clone(),
                 config: Arc::clone(&current),
@@ -99,7 +100,7 @@ impl Access {
         }
 
         let access = Self {
-            links,
+            inter_node,
             violations: Arc::new(ViolationLog::new(clock::monotonic())),
             tokens: config.sasl.tokens.clone().map(Tokens::new).map(Arc::new),
             config: ArcSwap::new(base),
@@ -115,8 +116,8 @@ impl Access {
     /// Whether there are any files to reload.
     pub fn has_files(&self) -> bool {
         let config = self.config.load();
-        let has_tls = !config.tls.is_empty() || config.to_controllers.tls.is_some();
-        has_tls || config.security_file.is_some() || self.links.certificate().is_some()
+        let has_tls = !config.tls.is_empty() || config.controller_security.tls.is_some();
+        has_tls || config.security_file.is_some() || self.inter_node.certificate().is_some()
     }
 
     /// Applies this broker's dynamic configs. Blocks on I/O.
@@ -136,7 +137,7 @@ impl Access {
         if let Some(config) =
             sources.config.load_full().filter(|latest| !Arc::ptr_eq(latest, &self.config.load()))
         {
-            self.links.allow_plain_text(config.allows_plaintext_from_nodes);
+            self.inter_node.allow_plain_text(config.allows_plaintext_from_nodes);
             let authorizer = config
                 .authorizer
                 .as_ref()
@@ -147,7 +148,7 @@ impl Access {
 
         let mut last_reload = self.last_reload.lock();
         if problems.is_empty() {
-            last_reload.in_force =
+            last_reload.applied_config_hash =
                 sources.file.contents().and_then(|(text, _)| text.as_deref()).map(fingerprint);
         }
         last_reload.revocations = sources.revocations.fingerprint();
@@ -173,7 +174,7 @@ impl Access {
             let previous = self.policy(name).load_full();
             let result = files.read().and_then(|contents| {
                 let policy = files.settings(&contents, previous.as_deref(), UnixTime::now())?;
-                let leaves = policy.leaf().zip(previous.as_deref().and_then(Policy::leaf));
+                let leaves = policy.leaf().zip(previous.as_deref().and_then(ListenerPolicy::leaf));
                 leaves.map_or(Ok(()), |(new, old)| new.check_can_replace(old, tls))
             });
             result.map_err(|error| AccessError::Listener(name.clone(), error))?;
@@ -187,7 +188,7 @@ impl Access {
     }
 
     /// A listener's authentication policy. An unknown listener has no policy, and accepts no clients.
-    pub fn policy(&self, listener: &ListenerName) -> Reloadable<Policy> {
+    pub fn policy(&self, listener: &ListenerName) -> Reloadable<ListenerPolicy> {
         self.policies.get(listener).cloned().unwrap_or_default()
     }
 
@@ -199,12 +200,17 @@ impl Access {
 
     /// Reports the settings in effect and the violations seen in permissive mode.
     pub fn report(&self) -> AccessReport {
-        let AccessReport { in_force, revocations, problems, .. } = self.last_reload.lock().clone();
-        AccessReport { in_force, revocations, problems, ..self.violations.report(clock::monotonic()) }
+        let AccessReport { applied_config_hash, revocations, problems, .. } = self.last_reload.lock().clone();
+        AccessReport {
+            applied_config_hash,
+            revocations,
+            problems,
+            ..self.violations.report(clock::monotonic())
+        }
     }
 }
 
-impl std::fmt::Debug for Access {
+impl std::fmt::Debug for SecurityState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Access").field("policies", &self.policies).finish_non_exhaustive()
     }

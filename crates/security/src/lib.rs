@@ -1,7 +1,8 @@
 //! Authentication and authorization: TLS, SASL, OAuth, delegation tokens and ACLs.
 //!
 //! Every request carries a [`Principal`]. Each handler calls the [`Authorizer`] for every resource that it
-//! accesses. [`Access`] holds each listener's current [`Policy`] and reloads it when its files change.
+//! accesses. [`SecurityState`] holds each listener's current [`ListenerPolicy`] and reloads it when its files
+//! change.
 #![expect(clippy::disallowed_methods, reason = "reads key files and calls identity providers")]
 
 mod access;
@@ -25,17 +26,17 @@ pub mod sasl;
 pub mod tls;
 mod tokens;
 
-pub use access::{Access, AccessError};
+pub use access::{AccessError, SecurityState};
 pub use authentication::{Authentication, SaslAction, SaslHandshakeResult};
 pub use authorizer::Authorizer;
 pub use connecting::connect_to_node;
 pub use decision::{Client, Purpose};
 pub use filter::AclFilter;
 pub use hosts::Hosts;
-pub use links::NodeLinks;
+pub use links::InterNodeSettings;
 pub use operation::{CLUSTER, Operation, Resource, ResourceType};
 pub use permissive::ViolationLog;
-pub use policy::{Enforcement, Handshake, Policy};
+pub use policy::{Enforcement, Handshake, ListenerPolicy};
 pub use principal::{AuthMethod, Principal};
 pub use revocation::{RevocationError, RevocationWatch};
 pub use tokens::Tokens;

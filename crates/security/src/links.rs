@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ottla_client::{ConnectionSecurity, Encryption, Login, Mechanism as Proof};
-use ottla_config::{Config, InterNodeSecurity, Mechanism, NodeLogin};
+use ottla_client::{ConnectionSecurity, ConnectionTls, Mechanism as Proof, SaslCredentials};
+use ottla_config::{Config, InterNodeSecurity, Mechanism, NodeSaslCredentials};
 
 use super::reload::{Reload, Reloadable, Reloader};
 use super::tls::{ClientTlsStores, NodeTls, TlsError};
@@ -11,9 +11,9 @@ use super::tls::{ClientTlsStores, NodeTls, TlsError};
 /// Security settings for inbound and outbound inter-node connections. Two nodes use TLS if both have a node
 /// certificate (`docs/decisions/0019`). Otherwise Kafka's standard properties apply.
 #[derive(Clone, Debug, Default)]
-pub struct NodeLinks {
+pub struct InterNodeSettings {
     certificate: Option<Reloadable<NodeTls>>,
-    node_encryption: Option<Encryption>,
+    node_encryption: Option<ConnectionTls>,
     to_brokers: ConnectionSecurity,
     to_controllers: ConnectionSecurity,
 }
@@ -21,7 +21,7 @@ pub struct NodeLinks {
 /// The files that a node reloads at run time.
 pub(super) type WatchedFiles = Vec<Box<dyn Reload>>;
 
-impl NodeLinks {
+impl InterNodeSettings {
     /// Builds the settings from the startup `config` and the reloadable `current` config. Adds their files to
     /// `watched`. Blocks on I/O.
     ///
@@ -46,7 +46,7 @@ impl NodeLinks {
             links.certificate = Some(Arc::clone(&tls));
             let settings = move || Some(Arc::clone(&tls.load().as_ref()?.client));
             links.node_encryption =
-                Some(Encryption::new(settings, true).replacing_login(config.node_tls_skips_sasl));
+                Some(ConnectionTls::new(settings, true).skipping_sasl(config.node_tls_skips_sasl));
         }
 
         let mut security =
@@ -57,18 +57,18 @@ impl NodeLinks {
                         Reloader::new(ClientTlsStores { config: Arc::clone(current), select });
                     files.load()?;
                     watched.push(Box::new(files));
-                    encryption = Some(Encryption::new(move || tls.load_full(), true));
+                    encryption = Some(ConnectionTls::new(move || tls.load_full(), true));
                 }
 
                 let latest = current.load_full();
                 Ok(ConnectionSecurity {
-                    encryption,
-                    login: select(latest.as_deref().unwrap_or(config)).login.as_ref().map(login),
+                    tls: encryption,
+                    sasl: select(latest.as_deref().unwrap_or(config)).sasl.as_ref().map(login),
                 })
             };
 
-        let to_brokers = security(|config| &config.to_brokers)?;
-        let to_controllers = security(|config| &config.to_controllers)?;
+        let to_brokers = security(|config| &config.inter_broker_security)?;
+        let to_controllers = security(|config| &config.controller_security)?;
         Ok(Self { to_brokers, to_controllers, ..links })
     }
 
@@ -93,7 +93,7 @@ impl NodeLinks {
     }
 }
 
-fn login(login: &NodeLogin) -> Arc<Login> {
+fn login(login: &NodeSaslCredentials) -> Arc<SaslCredentials> {
     let mechanism = match login.mechanism {
         // Config validation rejects OAUTHBEARER for inter-node connections.
         Mechanism::Plain | Mechanism::OAuthBearer => Proof::Plain,
@@ -101,7 +101,7 @@ fn login(login: &NodeLogin) -> Arc<Login> {
         Mechanism::ScramSha512 => Proof::ScramSha512,
     };
 
-    Arc::new(Login {
+    Arc::new(SaslCredentials {
         mechanism,
         user: login.user.clone(),
         password: login.password.0.clone(),

@@ -81,11 +81,11 @@ impl ViolationLog {
     }
 
     pub(super) fn report(&self, now: Millis) -> AccessReport {
-        // `watched_ms` is the observation period. `open_clients` are the plaintext or unauthenticated
-        // clients.
+        // `audit_duration_ms` is the observation period. `insecure_clients` are the plaintext or
+        // unauthenticated clients.
         AccessReport {
-            watched_ms: now.since(self.started).unsigned_abs(),
-            open_clients: self.clients.lock().values().flat_map(|recent| recent.latest(now)).collect(),
+            audit_duration_ms: now.since(self.started).unsigned_abs(),
+            insecure_clients: self.clients.lock().values().flat_map(|recent| recent.latest(now)).collect(),
             denials: self.denials.lock().latest(now),
             ..AccessReport::default()
         }
@@ -126,7 +126,7 @@ impl<T: Ord + Clone> Recent<T> {
         all.sort_unstable_by_key(|(ago_ms, _)| *ago_ms);
         all.into_iter()
             .take(MAX_LIST_LEN)
-            .map(|(ago_ms, item)| LastSeen { what: item.clone(), ago_ms })
+            .map(|(ago_ms, item)| LastSeen { violation: item.clone(), ago_ms })
             .collect()
     }
 }
@@ -157,14 +157,14 @@ mod tests {
             );
         }
 
-        let insecure_clients = violations.report(Millis(10_000)).open_clients;
+        let insecure_clients = violations.report(Millis(10_000)).insecure_clients;
         assert!(
             insecure_clients.len() <= MAX_CLIENTS + 1
-                && insecure_clients.iter().all(|client| client.what.client_id.len() <= MAX_NAME_CHARS)
+                && insecure_clients.iter().all(|client| client.violation.client_id.len() <= MAX_NAME_CHARS)
         );
         assert_eq!(insecure_clients[0].ago_ms, 0);
         assert_eq!(
-            insecure_clients.last().map(|client| (&*client.what.client_id, client.ago_ms)),
+            insecure_clients.last().map(|client| (&*client.violation.client_id, client.ago_ms)),
             Some(("nightly?", 10_000))
         );
     }

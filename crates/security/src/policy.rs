@@ -12,7 +12,7 @@ use super::Principal;
 use super::oauth::OAuthValidator;
 use super::reload::{Reloadable, SettingsFiles};
 use super::revocation::{RevocationWatch, Revocations};
-use super::tls::{Leaf, NodeTls, Stores, TlsError};
+use super::tls::{LeafCertificate, NodeTls, Stores, TlsError};
 
 /// How a listener treats a connection without TLS or without authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,9 +32,9 @@ impl Enforcement {
 }
 
 /// A listener's security requirements for its clients.
-pub struct Policy {
+pub struct ListenerPolicy {
     /// The TLS settings, or `None` without TLS.
-    pub handshake: Option<Handshake>,
+    pub tls: Option<Handshake>,
     /// The SASL settings, or `None` without SASL.
     pub sasl: Option<Arc<ListenerSasl>>,
     /// Validates OAUTHBEARER tokens.
@@ -49,7 +49,12 @@ pub struct Policy {
 pub struct Handshake(Peers);
 
 enum Peers {
-    Clients { settings: Arc<ServerConfig>, rules: MappingRules, leaf: Leaf, revocations: Revocations },
+    Clients {
+        settings: Arc<ServerConfig>,
+        rules: MappingRules,
+        leaf: LeafCertificate,
+        revocations: Revocations,
+    },
     Nodes(Reloadable<NodeTls>),
 }
 
@@ -63,7 +68,7 @@ impl Handshake {
     }
 
     /// Watches for the revocation of a client certificate. Node certificates are never revoked.
-    pub fn watch(&self, certificate: &CertificateDer<'_>) -> Option<RevocationWatch> {
+    pub fn watch_revocation(&self, certificate: &CertificateDer<'_>) -> Option<RevocationWatch> {
         match &self.0 {
             Peers::Clients { revocations, .. } => RevocationWatch::new(certificate, revocations),
             Peers::Nodes(_) => None,
@@ -83,7 +88,7 @@ impl Handshake {
     }
 }
 
-impl Policy {
+impl ListenerPolicy {
     /// How the listener treats a connection that does not meet the given requirement.
     #[inline]
     pub fn enforcement(&self, missing_security: MissingSecurity) -> Enforcement {
@@ -95,11 +100,11 @@ impl Policy {
 
     /// When the listener's certificate expires, in seconds since the Unix epoch.
     pub fn certificate_expiry(&self) -> Option<i64> {
-        self.leaf().map(Leaf::not_after)
+        self.leaf().map(LeafCertificate::not_after)
     }
 
-    pub(super) fn leaf(&self) -> Option<&Leaf> {
-        match &self.handshake.as_ref()?.0 {
+    pub(super) fn leaf(&self) -> Option<&LeafCertificate> {
+        match &self.tls.as_ref()?.0 {
             Peers::Clients { leaf, .. } => Some(leaf),
             Peers::Nodes(_) => None,
         }
@@ -113,8 +118,7 @@ impl Policy {
     ) -> Result<(), TlsError> {
         let rules = MappingRules::parse(&tls.mapping_rules).map_err(TlsError::Rules)?;
         let (settings, leaf) = stores.server(tls, revoked, now)?;
-        self.handshake =
-            Some(Handshake(Peers::Clients { settings: Arc::new(settings), rules, leaf, revocations }));
+        self.tls = Some(Handshake(Peers::Clients { settings: Arc::new(settings), rules, leaf, revocations }));
 
         // A required client certificate rules out plaintext.
         self.encryption =
@@ -142,7 +146,7 @@ impl Policy {
     }
 }
 
-impl std::fmt::Debug for Policy {
+impl std::fmt::Debug for ListenerPolicy {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Policy").field(&self.encryption).field(&self.authentication).finish()
     }
@@ -171,7 +175,7 @@ pub(super) struct ListenerContents {
 
 impl SettingsFiles for ListenerFiles {
     type Contents = ListenerContents;
-    type Settings = Policy;
+    type Settings = ListenerPolicy;
     type Error = TlsError;
 
     fn title(&self) -> String {
@@ -198,11 +202,11 @@ impl SettingsFiles for ListenerFiles {
     fn settings(
         &self,
         contents: &ListenerContents,
-        previous: Option<&Policy>,
+        previous: Option<&ListenerPolicy>,
         now: UnixTime,
-    ) -> Result<Policy, TlsError> {
-        let mut policy = Policy {
-            handshake: self.node_tls.clone().map(|node_tls| Handshake(Peers::Nodes(node_tls))),
+    ) -> Result<ListenerPolicy, TlsError> {
+        let mut policy = ListenerPolicy {
+            tls: self.node_tls.clone().map(|node_tls| Handshake(Peers::Nodes(node_tls))),
             sasl: None,
             validator: None,
             tls_skips_sasl: contents.node_tls_skips_sasl && contents.tls.is_none(),
@@ -219,7 +223,7 @@ impl SettingsFiles for ListenerFiles {
 
         // Never replace a valid certificate with one that is expired or not yet valid.
         let previous_is_valid =
-            previous.and_then(Policy::leaf).is_some_and(|leaf| leaf.check_validity(now).is_ok());
+            previous.and_then(ListenerPolicy::leaf).is_some_and(|leaf| leaf.check_validity(now).is_ok());
         if let Some(leaf) = policy.leaf().filter(|_| previous_is_valid) {
             leaf.check_validity(now)?;
         }

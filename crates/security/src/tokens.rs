@@ -53,7 +53,7 @@ impl Tokens {
     }
 
     /// The SCRAM credential of an unexpired token, and the identity that it authenticates.
-    pub fn login(
+    pub fn scram_credential(
         &self,
         security: &SecurityImage,
         mechanism: Mechanism,

@@ -59,7 +59,7 @@ impl Limit {
     }
 }
 
-pub(crate) async fn within<T>(
+pub(crate) async fn run_with_timeout<T>(
     limit: Duration,
     work: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {

@@ -8,20 +8,26 @@ use crate::Rng;
 #[derive(Clone, Copy, Debug)]
 pub struct NetworkConditions {
     /// The rate of dropped packets.
-    pub lost: usize,
+    pub drop_one_in: usize,
     /// The rate of duplicated packets.
-    pub duplicated: usize,
+    pub duplicate_one_in: usize,
     /// The rate of packets with an extra delay.
-    pub slow: usize,
+    pub delay_one_in: usize,
     /// The maximum extra delay.
-    pub slow_ms: usize,
+    pub max_extra_delay_ms: usize,
     /// The maximum normal latency. Must be at least 1.
-    pub delay_ms: usize,
+    pub max_latency_ms: usize,
 }
 
 impl NetworkConditions {
     /// A network without faults.
-    pub const RELIABLE: Self = Self { lost: 0, duplicated: 0, slow: 0, slow_ms: 0, delay_ms: 10 };
+    pub const RELIABLE: Self = Self {
+        drop_one_in: 0,
+        duplicate_one_in: 0,
+        delay_one_in: 0,
+        max_extra_delay_ms: 0,
+        max_latency_ms: 10,
+    };
 }
 
 /// The packets in flight between nodes. They can be reordered.
@@ -50,14 +56,15 @@ impl<P> Network<P> {
         (from, to): (i32, i32),
         packet: P,
     ) {
-        if happens(rng, conditions.lost) || self.is_cut(from, to) {
+        if happens(rng, conditions.drop_one_in) || self.is_cut(from, to) {
             self.lost += 1;
             return;
         }
 
-        let slow = if happens(rng, conditions.slow) { below(rng, conditions.slow_ms) } else { 0 };
-        let at = now + 1 + below(rng, conditions.delay_ms) + slow;
-        self.post(at, to, packet);
+        let slow =
+            if happens(rng, conditions.delay_one_in) { below(rng, conditions.max_extra_delay_ms) } else { 0 };
+        let at = now + 1 + below(rng, conditions.max_latency_ms) + slow;
+        self.schedule_delivery(at, to, packet);
     }
 
     /// Like [`Network::send`], but may duplicate the packet.
@@ -71,7 +78,7 @@ impl<P> Network<P> {
     ) where
         P: Clone,
     {
-        if happens(rng, conditions.duplicated) {
+        if happens(rng, conditions.duplicate_one_in) {
             self.duplicated += 1;
             self.send(rng, conditions, now, link, packet.clone());
         }
@@ -79,14 +86,14 @@ impl<P> Network<P> {
     }
 
     /// Schedules a packet to arrive at time `at`, bypassing all faults.
-    pub fn post(&mut self, at: i64, to: i32, packet: P) {
+    pub fn schedule_delivery(&mut self, at: i64, to: i32, packet: P) {
         self.sent += 1;
         self.packets.insert((at, self.sent), (to, packet));
     }
 
     /// The arrival time of the next packet, or `i64::MAX` if there is none.
     #[must_use]
-    pub fn next_at(&self) -> i64 {
+    pub fn next_arrival(&self) -> i64 {
         self.packets.first_key_value().map_or(i64::MAX, |((at, _), _)| *at)
     }
 

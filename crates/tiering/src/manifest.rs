@@ -204,7 +204,7 @@ fn describe(segment: &RemoteSegment) -> serde_json::Value {
         "endOffset": segment.offsets.end.plus(-1).0,
         "maxTimestampMs": segment.max_timestamp.0,
         "brokerId": segment.broker_id,
-        "eventTimestampMs": segment.changed.0,
+        "eventTimestampMs": segment.state_changed_at.0,
         "segmentLeaderEpochs": epochs,
     })
 }

@@ -101,7 +101,7 @@ pub fn encode_start(segment: &RemoteSegment) -> Result<Bytes, MetadataError> {
         end_offset: segment.offsets.end.plus(-1).0,
         broker_id: segment.broker_id,
         max_timestamp_ms: segment.max_timestamp.0,
-        event_timestamp_ms: segment.changed.0,
+        event_timestamp_ms: segment.state_changed_at.0,
         segment_leader_epochs: segment.epochs.iter().map(epoch).collect(),
         segment_size_in_bytes: segment.size.try_into().map_err(|_| MetadataError::Invalid("size"))?,
         custom_metadata: None,
@@ -190,7 +190,7 @@ fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Result<RemoteSegment, 
         custom_metadata: record.custom_metadata.as_deref().map(Bytes::copy_from_slice),
         broker_id: record.broker_id,
         state: SegmentState::CopyStarted,
-        changed: record.event_timestamp_ms.into(),
+        state_changed_at: record.event_timestamp_ms.into(),
         was_finished: false,
     })
 }

@@ -53,7 +53,7 @@ pub enum NextUpload {
 impl LeaderView {
     /// Whether a later leader has uploaded records.
     #[must_use]
-    pub fn is_deposed(&self) -> bool {
+    pub fn is_stale_leader(&self) -> bool {
         self.remote
             .all()
             .any(|segment| segment.epochs.last().is_some_and(|last| last.epoch > self.leader_epoch))
@@ -87,9 +87,9 @@ impl LeaderView {
 
     /// The log start offset after `retention.ms` and `retention.bytes`.
     #[must_use]
-    pub fn retained_start(&self) -> Offset {
+    pub fn log_start_after_retention(&self) -> Offset {
         // The offsets before the first segment have not expired, but are still in a backup.
-        if self.config.is_downloading {
+        if self.config.is_downloading_backup {
             return self.lineage.start;
         }
 
@@ -130,10 +130,10 @@ impl LeaderView {
         deletable(&self.remote, self.now).filter(move |segment| match segment.state {
             _ if segment.offsets.end <= lineage.start => true,
             // It may be a running upload of restored records.
-            SegmentState::CopyStarted if self.config.is_downloading => false,
+            SegmentState::CopyStarted if self.config.is_downloading_backup => false,
             SegmentState::CopyStarted if lineage.contains(segment) => {
                 segment.offsets.end <= uploaded
-                    && self.now.0.saturating_sub(segment.changed.0) >= ABANDONED_AFTER_MS
+                    && self.now.0.saturating_sub(segment.state_changed_at.0) >= ABANDONED_AFTER_MS
             }
             SegmentState::CopyStarted | SegmentState::CopyFinished => {
                 lineage.usable_end(segment).is_none() && self.is_too_old(segment)
@@ -146,7 +146,7 @@ impl LeaderView {
         let age = self.now.0.saturating_sub(segment.max_timestamp.0);
         // Retention can be suspended for records that were restored from a backup.
         let is_held =
-            segment.epochs.first().is_some_and(|first| Some(first.epoch) < self.config.held_below_epoch);
+            segment.epochs.first().is_some_and(|first| Some(first.epoch) < self.config.retention_hold_epoch);
         self.config.delete && !is_held && (0..age).contains(&self.config.retention_ms)
     }
 
@@ -171,6 +171,6 @@ pub fn deletable(remote: &RemoteLog, now: TimestampMs) -> impl Iterator<Item = &
     remote.all().filter(move |segment| {
         segment.state != SegmentState::DeleteStarted
             || segment.was_finished
-            || now.0.saturating_sub(segment.changed.0) >= LATE_WRITES_MS
+            || now.0.saturating_sub(segment.state_changed_at.0) >= LATE_WRITES_MS
     })
 }

@@ -55,7 +55,7 @@ impl RemoteLog {
 
         if change.state != SegmentState::DeleteFinished {
             let segment = Arc::make_mut(segment);
-            (segment.state, segment.changed) = (change.state, change.at);
+            (segment.state, segment.state_changed_at) = (change.state, change.at);
             segment.was_finished |= change.state == SegmentState::CopyFinished;
             segment.custom_metadata = change.custom_metadata.or(segment.custom_metadata.take());
         } else if segment.state == SegmentState::DeleteStarted {
@@ -124,7 +124,7 @@ impl RemoteLog {
     /// The offset from which finished segments reach `end` without a gap. It ignores the leader epochs, so it
     /// suits only restored records, which are the same in every history.
     #[must_use]
-    pub fn covered_from(&self, end: Offset) -> Offset {
+    pub fn contiguous_start(&self, end: Offset) -> Offset {
         self.finished().rev().fold(end, |from, segment| {
             if segment.offsets.end >= from { from.min(segment.offsets.start) } else { from }
         })
@@ -142,7 +142,7 @@ impl RemoteLog {
         let mut current = segment;
         let mut epochs_continue = true;
         loop {
-            let next = self.successor(lineage, current)?;
+            let next = self.next_segment(lineage, current)?;
             epochs_continue &= next.epoch_at(next.offsets.start)? == last_epoch(current)?;
             if lineage.usable_end(next).is_some() {
                 break;
@@ -158,7 +158,7 @@ impl RemoteLog {
     }
 
     /// A finished segment that starts where `segment` ends, if possible one of this log.
-    fn successor(&self, lineage: &Lineage, segment: &RemoteSegment) -> Option<&RemoteSegment> {
+    fn next_segment(&self, lineage: &Lineage, segment: &RemoteSegment) -> Option<&RemoteSegment> {
         let start = segment.offsets.end;
         let later = self.segments.range((start, Uuid::ZERO)..).map(|(_, segment)| &**segment);
         let adjacent = later.take_while(|segment| segment.offsets.start == start);

@@ -54,7 +54,7 @@ pub struct RemoteSegment {
     /// Its state.
     pub state: SegmentState,
     /// When it entered that state.
-    pub changed: TimestampMs,
+    pub state_changed_at: TimestampMs,
     /// Whether the upload ever finished. If not, it may still be writing objects.
     pub was_finished: bool,
 }
@@ -81,7 +81,7 @@ impl RemoteSegment {
             custom_metadata: None,
             broker_id,
             state: SegmentState::CopyStarted,
-            changed: now,
+            state_changed_at: now,
             was_finished: false,
         }
     }

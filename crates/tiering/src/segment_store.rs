@@ -222,7 +222,7 @@ impl SegmentStore {
         let download = async move {
             let raw = store.get_range(&key, compressed.clone().unwrap_or(range)).await?;
             if part == Part::OffsetIndex {
-                return Ok(segment_bytes::thin_offset_index(&raw, INDEX_SPACING).into());
+                return Ok(segment_bytes::downsample_offset_index(&raw, INDEX_SPACING).into());
             }
 
             let codec = if compressed.is_some() { Compression::Zstd } else { Compression::None };

@@ -44,7 +44,7 @@ impl BackupNaming {
         if is_needed && self.next_request_at.take_if(|at| *at <= Instant::now()).is_some() {
             let broker = context.kafka.any_broker(key);
             let name = format!("{}.{}", key.namespace, key.name);
-            self.in_flight = Some(tokio::spawn(async move { broker.name_backup(name).await }));
+            self.in_flight = Some(tokio::spawn(async move { broker.set_backup_name(name).await }));
         }
 
         let Some(task) = &mut self.in_flight else { return };
@@ -68,8 +68,7 @@ impl BackupNaming {
 }
 
 fn publish(backups: EarlierBackups, key: &ClusterKey, context: &Context) {
-    let old =
-        context.clusters.update_reading(key, |reading| reading.earlier_backups.replace(backups.clone()));
+    let old = context.clusters.update_stats(key, |reading| reading.earlier_backups.replace(backups.clone()));
     if old != Some(backups) {
         context.metadata.trigger_reconcile(key);
     }

@@ -4,7 +4,7 @@
 //! A transaction is hanging if three consecutive checks find it open, unknown to every coordinator, and still
 //! open. The third check excludes a transaction that completed between the first two.
 
-use crate::kafka::transactions::EnlistedPartition;
+use crate::kafka::transactions::TransactionPartition;
 use ottla_client::admin::LateTransaction;
 use ottla_quorum::MetadataImage;
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ impl HangingDetector {
 }
 
 /// The late transactions for which no coordinator lists the producer and partition.
-pub fn orphans(late: &Transactions, enlisted: &[EnlistedPartition]) -> Transactions {
+pub fn orphans(late: &Transactions, enlisted: &[TransactionPartition]) -> Transactions {
     let is_known = |transaction: &LateTransaction| {
         enlisted.contains(&(transaction.producer_id, transaction.topic.clone(), transaction.partition))
     };

@@ -25,7 +25,7 @@ pub fn combine(reports: Vec<OffsetsReport>, is_complete: bool) -> Lags {
     let count = top_groups.len();
     top_groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
     top_groups.truncate(MAX_LISTED_GROUPS);
-    Lags { count, named: top_groups, is_partial }
+    Lags { count, top_groups, is_partial }
 }
 
 fn lag(group: CommittedOffsets, end_offsets: &BTreeMap<String, BTreeMap<i32, i64>>) -> Lag {
@@ -66,7 +66,7 @@ mod tests {
 
         let complete_lags = lags(true);
         let top_groups: Vec<_> = complete_lags
-            .named
+            .top_groups
             .iter()
             .map(|group| (&*group.name, group.lag, group.topic.as_deref()))
             .collect();

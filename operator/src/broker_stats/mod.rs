@@ -95,7 +95,7 @@ async fn activity_loop(context: &Context) {
         });
         states = join_all(polls).await.into_iter().collect();
 
-        context.clusters.retain_readings(|key| states.contains_key(key));
+        context.clusters.retain_stats(|key| states.contains_key(key));
         context.sweep_deleted_clusters();
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -110,9 +110,9 @@ async fn lag_loop(context: &Context) {
             let is_complete = reports.len() == cluster.brokers.len();
             let lags =
                 (!reports.is_empty()).then(|| lag::combine(reports.into_values().collect(), is_complete));
-            context.clusters.update_reading(&cluster.key, |reading| {
-                reading.lags = lags.map(|lags| (Instant::now(), lags))
-            });
+            context
+                .clusters
+                .update_stats(&cluster.key, |reading| reading.lags = lags.map(|lags| (Instant::now(), lags)));
         }
         tokio::time::sleep(LAG_POLL_INTERVAL).await;
     }
@@ -127,7 +127,7 @@ fn clusters(context: &Context) -> Vec<PolledCluster> {
     // the final restore point of a hibernated cluster.
     let all = context.metrics.clusters.all();
     all.iter()
-        .filter_map(|cluster| context.clusters.parsed_or_substitute(cluster))
+        .filter_map(|cluster| context.clusters.parsed_or_last_valid(cluster))
         .map(|cluster| polled_cluster(&cluster))
         .collect()
 }
@@ -177,11 +177,11 @@ async fn poll_activity(cluster: &PolledCluster, state: &mut PollState, context: 
     let orphans = orphans(cluster, &late, context).await;
     let hanging = state.hanging_detector.detect(&late, orphans, is_complete);
 
-    let has_changed = context.clusters.update_reading(&cluster.key, |reading| {
+    let has_changed = context.clusters.update_stats(&cluster.key, |reading| {
         reading.rates.extend(rates);
         reading.rates.drain(..reading.rates.len().saturating_sub(MAX_RATE_SAMPLES));
-        let has_changed = hanging.is_some() && hanging != reading.hanging;
-        reading.hanging = hanging.or(reading.hanging.take());
+        let has_changed = hanging.is_some() && hanging != reading.hanging_transactions;
+        reading.hanging_transactions = hanging.or(reading.hanging_transactions.take());
         has_changed
     });
     if has_changed {
@@ -191,7 +191,7 @@ async fn poll_activity(cluster: &PolledCluster, state: &mut PollState, context: 
 
 async fn poll_store(cluster: &PolledCluster, state: &mut PollState, context: &Context) {
     if !cluster.is_tiered {
-        return context.clusters.update_reading(&cluster.key, |reading| {
+        return context.clusters.update_stats(&cluster.key, |reading| {
             (reading.store_health, reading.store_usage) = (None, None)
         });
     }
@@ -205,13 +205,13 @@ async fn poll_store(cluster: &PolledCluster, state: &mut PollState, context: &Co
 
     let is_unreachable = health.as_ref().is_some_and(|health| health.unreachable.is_some());
     let age = state.store_reported_at.map_or(Duration::MAX, |at| at.elapsed());
-    let old = context.clusters.update_reading(&cluster.key, |reading| {
+    let old = context.clusters.update_stats(&cluster.key, |reading| {
         reading.store_usage = health.as_ref().and_then(|health| health.usage);
         reading.store_health.clone()
     });
 
     if let Some(new) = health.filter(|new| old.is_none_or(|old| tiering::is_due(&old, new, age))) {
-        context.clusters.update_reading(&cluster.key, |reading| reading.store_health = Some(new));
+        context.clusters.update_stats(&cluster.key, |reading| reading.store_health = Some(new));
         state.store_reported_at = Some(Instant::now());
         context.metadata.trigger_reconcile(&cluster.key);
     } else if is_unreachable
@@ -226,7 +226,7 @@ async fn poll_store(cluster: &PolledCluster, state: &mut PollState, context: &Co
 async fn poll_backup(cluster: &PolledCluster, state: &mut PollState, context: &Context) {
     let key = &cluster.key;
     let Some(interval) = cluster.backup_interval.filter(|_| !cluster.brokers.is_empty()) else {
-        return context.clusters.update_reading(key, |reading| reading.backup = None);
+        return context.clusters.update_stats(key, |reading| reading.backup = None);
     };
 
     let requests = cluster.brokers.values().map(async |name| {
@@ -235,7 +235,7 @@ async fn poll_backup(cluster: &PolledCluster, state: &mut PollState, context: &C
     });
     let reports: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
 
-    let old = context.clusters.reading(key, |reading| reading.backup.clone()).flatten();
+    let old = context.clusters.stats(key, |reading| reading.backup.clone()).flatten();
     let mut new = backup::health(&reports, old.as_ref(), interval, clock::now());
     if reports.is_empty() {
         // No broker responded. The newest restore point keeps aging, and the other values stay unchanged.
@@ -250,7 +250,7 @@ async fn poll_backup(cluster: &PolledCluster, state: &mut PollState, context: &C
 
     let age = state.backup_reported_at.map_or(Duration::MAX, |at| at.elapsed());
     let is_due = old.is_none_or(|old| backup::is_due(&old, &new, age));
-    context.clusters.update_reading(key, |reading| reading.backup = Some(new));
+    context.clusters.update_stats(key, |reading| reading.backup = Some(new));
     if is_due {
         state.backup_reported_at = Some(Instant::now());
         context.metadata.trigger_reconcile(key);
@@ -260,7 +260,7 @@ async fn poll_backup(cluster: &PolledCluster, state: &mut PollState, context: &C
 async fn poll_load(cluster: &PolledCluster, meter: &mut load::LoadMeter, context: &Context) {
     let Some(window) = cluster.load_window else {
         *meter = load::LoadMeter::default();
-        return context.clusters.update_reading(&cluster.key, |reading| reading.load = None);
+        return context.clusters.update_stats(&cluster.key, |reading| reading.load = None);
     };
     if !meter.is_due(window, Instant::now()) {
         return;
@@ -272,8 +272,8 @@ async fn poll_load(cluster: &PolledCluster, meter: &mut load::LoadMeter, context
     }
 
     let load = meter.averages(window, Instant::now());
-    if context.clusters.reading(&cluster.key, |reading| reading.load.as_deref() != load).unwrap_or(true) {
-        context.clusters.update_reading(&cluster.key, |reading| reading.load = load.cloned().map(Arc::new));
+    if context.clusters.stats(&cluster.key, |reading| reading.load.as_deref() != load).unwrap_or(true) {
+        context.clusters.update_stats(&cluster.key, |reading| reading.load = load.cloned().map(Arc::new));
         context.metadata.trigger_reconcile(&cluster.key);
     }
 }
@@ -324,7 +324,10 @@ async fn orphans(
         let address = names::replication_address(cluster.brokers.get(&id)?, &cluster.key.namespace);
         let broker = context.kafka.admin(&cluster.key, &address);
         enlisted.extend(
-            tokio::time::timeout(REQUEST_TIMEOUT, broker.enlisted_partitions(&producers)).await.ok()?.ok()?,
+            tokio::time::timeout(REQUEST_TIMEOUT, broker.transaction_partitions(&producers))
+                .await
+                .ok()?
+                .ok()?,
         );
     }
 

@@ -6,7 +6,7 @@
 //! applications have restarted. The previous CA stays trusted until it expires or the spec distrusts it.
 
 pub use super::signer::Signer;
-use super::{BACKDATED, CertificateInfo, DAY, IssueError, bytes, later, split_bundle, text};
+use super::{BACKDATE_SECONDS, CertificateInfo, DAY, IssueError, add_seconds, bytes, split_bundle, text};
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use ottla_api::{cluster::CaSpec, names};
@@ -38,11 +38,11 @@ pub struct CertificateAuthority {
     /// The CA that will sign next. It is already trusted.
     pub next: Option<Signer>,
     /// Previous CAs that are still trusted, as PEM. Empty if there are none.
-    pub old: String,
+    pub previous_cas: String,
     /// Cross-certificates that chain the current CA to the previous ones, as PEM, newest first.
-    pub cross: String,
+    pub cross_chain: String,
     /// The issuers of user-provided CAs, as PEM. Clients may need them, but nodes do not trust them.
-    pub parents: String,
+    pub issuer_chain: String,
     /// The source of the newest CA: `USER_PROVIDED`, `ADOPTED`, or the spec's `generation`.
     pub origin: String,
     /// When the user requested the next CA. `None` for an automatic renewal.
@@ -60,7 +60,7 @@ pub struct DesiredCa {
     /// The user-provided CA from the Secret that the spec names, if it can sign.
     pub user_provided: Option<CertificateAuthority>,
     /// Whether this is the clients CA. Only nodes verify its certificates, so clients need not trust it.
-    pub is_for_users: bool,
+    pub is_clients_ca: bool,
     /// Whether all nodes have reported that they trust and present the certificates in their Secrets.
     pub nodes_up_to_date: bool,
 }
@@ -158,8 +158,8 @@ pub fn next_ca_step(authority: Option<&CertificateAuthority>, desired: &DesiredC
         None if authority.origin != USER_PROVIDED && now >= authority.current.info.renewal_time() => {
             CaStep::AddNext
         }
-        _ if has_expired(&authority.old) || has_expired(&authority.cross) => CaStep::RemoveOld,
-        _ if desired.distrusts_previous(authority) && !authority.old.is_empty() => CaStep::RemoveOld,
+        _ if has_expired(&authority.previous_cas) || has_expired(&authority.cross_chain) => CaStep::RemoveOld,
+        _ if desired.distrusts_previous(authority) && !authority.previous_cas.is_empty() => CaStep::RemoveOld,
         _ => CaStep::Keep,
     }
 }
@@ -199,31 +199,35 @@ pub fn apply_ca_step(
         (CaStep::AddNext, Some(authority)) => {
             let new = new()?;
             let requested_at = desired.replaces(&authority).then_some(now);
-            let parents = unexpired(&(authority.parents.clone() + &new.parents), now);
+            let issuer_chain = unexpired(&(authority.issuer_chain.clone() + &new.issuer_chain), now);
             // A rotation requested in the spec is not an automatic renewal.
             let has_revoked = authority.has_revoked && new.origin == authority.origin;
             CertificateAuthority {
                 next: Some(new.current),
                 origin: new.origin,
                 has_revoked,
-                parents,
+                issuer_chain,
                 requested_at,
                 ..authority
             }
         }
         (CaStep::Promote, Some(authority)) => authority.promoted(now),
         (CaStep::RemoveOld, Some(authority)) => {
-            let old = if desired.distrusts_previous(&authority) {
+            let previous_cas = if desired.distrusts_previous(&authority) {
                 String::new()
             } else {
-                unexpired(&authority.old, now)
+                unexpired(&authority.previous_cas, now)
             };
-            let cross = split_bundle(&authority.cross).take_while(|(_, info)| now < info.not_after);
-            CertificateAuthority { old, cross: cross.map(|(pem, _)| pem).collect(), ..authority }
+            let cross = split_bundle(&authority.cross_chain).take_while(|(_, info)| now < info.not_after);
+            CertificateAuthority {
+                previous_cas,
+                cross_chain: cross.map(|(pem, _)| pem).collect(),
+                ..authority
+            }
         }
     };
 
-    let is_done = after.old.is_empty() && after.requested_at.is_none();
+    let is_done = after.previous_cas.is_empty() && after.requested_at.is_none();
     Ok(CertificateAuthority {
         has_revoked: desired.spec.trust_former == Some(false) && (after.has_revoked || is_done),
         ..after
@@ -242,12 +246,21 @@ fn unexpired(pem: &str, now: Timestamp) -> String {
 impl CertificateAuthority {
     /// A CA without a predecessor or successor.
     pub fn new(current: Signer) -> Self {
-        let (next, old, cross, parents, origin, requested_at) = Default::default();
-        Self { current, next, old, cross, parents, origin, requested_at, has_revoked: false }
+        let (next, previous_cas, cross_chain, issuer_chain, origin, requested_at) = Default::default();
+        Self {
+            current,
+            next,
+            previous_cas,
+            cross_chain,
+            issuer_chain,
+            origin,
+            requested_at,
+            has_revoked: false,
+        }
     }
 
-    pub(super) fn user_provided(current: Signer, parents: String) -> Self {
-        Self { parents, origin: USER_PROVIDED.to_owned(), ..Self::new(current) }
+    pub(super) fn user_provided(current: Signer, issuer_chain: String) -> Self {
+        Self { issuer_chain, origin: USER_PROVIDED.to_owned(), ..Self::new(current) }
     }
 
     /// Whether the newest CA comes from a Secret that the spec names.
@@ -258,14 +271,14 @@ impl CertificateAuthority {
     /// Reads a CA from its Secret. `None` if there is no matching certificate and key.
     pub fn read(secret: &Secret) -> Option<Self> {
         let current = Signer::read(text(secret, names::CA_FILE)?, text(secret, KEY)?)?;
-        let [next, key, old, cross, parents, origin, requested_at, revoked] =
+        let [next, key, previous_cas, cross_chain, issuer_chain, origin, requested_at, revoked] =
             OPTIONAL_KEYS.map(|key| text(secret, key).unwrap_or_default().to_owned());
         Some(Self {
             current,
             next: Signer::read(&next, &key),
-            old,
-            cross,
-            parents,
+            previous_cas,
+            cross_chain,
+            issuer_chain,
             origin,
             requested_at: requested_at.parse().ok(),
             has_revoked: !revoked.is_empty(),
@@ -300,8 +313,16 @@ impl CertificateAuthority {
         let requested_at = self.requested_at.map(|time| time.to_string()).unwrap_or_default();
         let revoked = if self.has_revoked { "true" } else { "" };
 
-        let optional =
-            [next, key, &self.old, &self.cross, &self.parents, &self.origin, &requested_at, revoked];
+        let optional = [
+            next,
+            key,
+            &self.previous_cas,
+            &self.cross_chain,
+            &self.issuer_chain,
+            &self.origin,
+            &requested_at,
+            revoked,
+        ];
         let optional = OPTIONAL_KEYS.into_iter().zip(optional).filter(|(_, value)| !value.is_empty());
         let required = [(names::CA_FILE, &*self.current.certificate), (KEY, &self.current.key)];
         required.into_iter().chain(optional).map(|(key, value)| (key.to_owned(), bytes(value))).collect()
@@ -310,19 +331,20 @@ impl CertificateAuthority {
     /// The trust bundle, as PEM: the current, next and previous CAs.
     pub fn trust_bundle(&self) -> String {
         let next = self.next.as_ref().map_or("", |next| next.certificate.as_str());
-        format!("{}{next}{}", self.current.certificate, self.old)
+        format!("{}{next}{}", self.current.certificate, self.previous_cas)
     }
 
     /// The chain that a broker sends after its own certificate, as PEM: the cross-certificates, then the
     /// intermediate CAs up to the roots. OpenSSL follows only the first path, so the path to the previous CAs
     /// comes first.
     pub fn chain(&self) -> String {
-        let ca_certificates = format!("{}{}{}", self.current.certificate, self.old, self.parents);
+        let ca_certificates =
+            format!("{}{}{}", self.current.certificate, self.previous_cas, self.issuer_chain);
         let ca_certificates: Vec<_> =
             split_bundle(&ca_certificates).filter(|(_, info)| !info.is_root).collect();
 
-        let mut chain = self.cross.clone();
-        let previous = split_bundle(&self.cross).last().map(|(_, info)| info.issuer);
+        let mut chain = self.cross_chain.clone();
+        let previous = split_bundle(&self.cross_chain).last().map(|(_, info)| info.issuer);
         for mut name in previous.into_iter().chain([self.current.info.subject.clone()]) {
             while let Some((pem, info)) =
                 ca_certificates.iter().find(|(pem, info)| info.subject == name && !chain.contains(pem))
@@ -338,12 +360,12 @@ impl CertificateAuthority {
     pub fn next_signs_at(&self, desired: &DesiredCa) -> Option<Timestamp> {
         let next = self.next.as_ref()?;
         let Some(requested_at) = self.requested_at else {
-            return Some(later(next.info.not_before, BACKDATED + LEAD_TIME));
+            return Some(add_seconds(next.info.not_before, BACKDATE_SECONDS + LEAD_TIME));
         };
 
-        let is_trusted = desired.is_for_users || self.cross_certificates(next, requested_at).is_some();
+        let is_trusted = desired.is_clients_ca || self.cross_certificates(next, requested_at).is_some();
         let lead = desired.spec.lead_seconds.unwrap_or(if is_trusted { 0 } else { LEAD_TIME });
-        Some(later(requested_at, lead).min(later(self.current.info.not_after, -DAY)))
+        Some(add_seconds(requested_at, lead).min(add_seconds(self.current.info.not_after, -DAY)))
     }
 
     /// The cross-certificates to send once `next` signs. `None` if the current CA cannot cross-sign it.
@@ -351,23 +373,28 @@ impl CertificateAuthority {
         let current_info = &self.current.info;
         let next_info = &next.info;
         if (&current_info.subject, &current_info.public_key) == (&next_info.subject, &next_info.public_key) {
-            return Some(self.cross.clone());
+            return Some(self.cross_chain.clone());
         }
 
-        let parents_allow = split_bundle(&self.parents)
+        let parents_allow = split_bundle(&self.issuer_chain)
             .filter(|_| !current_info.is_root)
             .all(|(_, parent)| !parent.has_path_len_constraint);
         let cross = self
             .current
             .cross_sign(next, now)
             .filter(|_| parents_allow && !current_info.has_path_len_constraint)?;
-        Some(split_bundle(&(cross + &self.cross)).take(MAX_CROSS_CERTIFICATES).map(|(pem, _)| pem).collect())
+        Some(
+            split_bundle(&(cross + &self.cross_chain))
+                .take(MAX_CROSS_CERTIFICATES)
+                .map(|(pem, _)| pem)
+                .collect(),
+        )
     }
 
     fn promoted(mut self, now: Timestamp) -> Self {
         let Some(next) = self.next.take() else { return self };
-        let cross = self.cross_certificates(&next, now).unwrap_or_default();
-        let old = unexpired(&(self.current.certificate + &self.old), now);
-        Self { current: next, old, cross, requested_at: None, ..self }
+        let cross_chain = self.cross_certificates(&next, now).unwrap_or_default();
+        let previous_cas = unexpired(&(self.current.certificate + &self.previous_cas), now);
+        Self { current: next, previous_cas, cross_chain, requested_at: None, ..self }
     }
 }

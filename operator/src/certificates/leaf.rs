@@ -1,6 +1,8 @@
 //! Leaf certificates for nodes, the operator and users.
 
-use super::{BACKDATED, CertificateInfo, IssueError, authority::CertificateAuthority, date, later};
+use super::{
+    BACKDATE_SECONDS, CertificateInfo, IssueError, add_seconds, authority::CertificateAuthority, date,
+};
 use crate::memo;
 use jiff::Timestamp;
 use ottla_client::admin::{CertificatePurpose, Identity, UnixTime};
@@ -21,7 +23,7 @@ pub struct DesiredCertificate {
     /// The validity period in seconds, capped at the CA's expiry.
     pub validity: i64,
     /// How many seconds before expiry to renew. Default: after two thirds of the validity period.
-    pub renewal: Option<i64>,
+    pub renew_before: Option<i64>,
 }
 
 /// A certificate and its key, both PEM, the key as PKCS#8.
@@ -75,8 +77,8 @@ impl DesiredCertificate {
             return Some(IssueReason::Invalid("the certificate cannot be parsed".to_owned()));
         };
 
-        let renewal_time = match self.renewal {
-            Some(renewal) => later(info.not_after, -renewal),
+        let renewal_time = match self.renew_before {
+            Some(renewal) => add_seconds(info.not_after, -renewal),
             None => info.renewal_time(),
         };
         // Renewal is pointless if the certificate already expires with its CA.
@@ -146,8 +148,8 @@ impl DesiredCertificate {
                 vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
             }
         };
-        params.not_before = date(later(now, -BACKDATED));
-        params.not_after = date(later(now, self.validity).min(authority.current.info.not_after));
+        params.not_before = date(add_seconds(now, -BACKDATE_SECONDS));
+        params.not_after = date(add_seconds(now, self.validity).min(authority.current.info.not_after));
 
         Ok(authority.current.sign(&params, None, key)?)
     }

@@ -26,7 +26,7 @@ use x509_parser::extensions::GeneralName;
 /// A day, in seconds.
 pub const DAY: i64 = 86_400;
 /// Certificates are backdated by this many seconds to allow for clock skew.
-pub const BACKDATED: i64 = 300;
+pub const BACKDATE_SECONDS: i64 = 300;
 
 /// A failure to issue a certificate.
 #[derive(Debug, thiserror::Error)]
@@ -108,14 +108,14 @@ impl CertificateInfo {
     pub fn is_renewal_overdue(&self, now: Timestamp) -> bool {
         let from = self.not_before.as_second();
         let to = self.not_after.as_second();
-        now >= later(self.not_after, to.saturating_sub(from) / -6)
+        now >= add_seconds(self.not_after, to.saturating_sub(from) / -6)
     }
 
     /// The default renewal time: after two thirds of the validity period.
     pub fn renewal_time(&self) -> Timestamp {
         let from = self.not_before.as_second();
         let to = self.not_after.as_second();
-        later(self.not_before, to.saturating_sub(from) / 3 * 2)
+        add_seconds(self.not_before, to.saturating_sub(from) / 3 * 2)
     }
 }
 
@@ -161,7 +161,7 @@ fn name(name: &GeneralName<'_>) -> Option<String> {
 }
 
 /// Adds `seconds` to a timestamp.
-pub fn later(from: Timestamp, seconds: i64) -> Timestamp {
+pub fn add_seconds(from: Timestamp, seconds: i64) -> Timestamp {
     Timestamp::from_second(from.as_second().saturating_add(seconds)).unwrap_or(Timestamp::MAX)
 }
 

@@ -64,8 +64,9 @@ pub fn extend(
 /// renewed with the same key.
 pub fn prune(list: &mut RevocationList, authority: Option<&CertificateAuthority>, now: Timestamp) {
     list.subjects.retain(|_, entry| now.as_second() <= entry.expires.saturating_add(DAY));
-    let is_only_trusted_ca =
-        |ca: &&CertificateAuthority| !ca.is_user_provided() && ca.next.is_none() && ca.old.is_empty();
+    let is_only_trusted_ca = |ca: &&CertificateAuthority| {
+        !ca.is_user_provided() && ca.next.is_none() && ca.previous_cas.is_empty()
+    };
     if let Some(authority) = authority.filter(is_only_trusted_ca).filter(|_| size(list) > MAX_BYTES / 4) {
         let since = authority.current.info.not_before.as_second();
         list.subjects.retain(|_, entry| entry.issued_before == 0 || entry.issued_before > since);
@@ -93,15 +94,15 @@ pub fn patch(ca: &Secret, list: &RevocationList) -> Option<Value> {
 mod tests {
     use super::*;
     use crate::certificates::{
+        add_seconds,
         authority::{DesiredCa, apply_ca_step},
-        later,
     };
 
     const NOW: i64 = 1_790_000_000;
     const ENTRY: Revocation = Revocation { issued_before: NOW, expires: NOW + 365 * DAY };
 
     fn at(days: i64) -> Timestamp {
-        later(Timestamp::UNIX_EPOCH, NOW + days * DAY)
+        add_seconds(Timestamp::UNIX_EPOCH, NOW + days * DAY)
     }
 
     fn users(count: usize) -> impl Iterator<Item = (String, Revocation)> {
@@ -139,7 +140,11 @@ mod tests {
             (5000, 0, 1)
         );
         assert_eq!(
-            remaining(5000, &CertificateAuthority { old: first.trust_bundle(), ..second.clone() }, 2),
+            remaining(
+                5000,
+                &CertificateAuthority { previous_cas: first.trust_bundle(), ..second.clone() },
+                2
+            ),
             5000
         );
         assert_eq!(

@@ -1,6 +1,8 @@
 //! Signing with a CA certificate and its private key.
 
-use super::{BACKDATED, CertificateInfo, IssueError, authority::CA_VALIDITY, date, later, pem, raw_names};
+use super::{
+    BACKDATE_SECONDS, CertificateInfo, IssueError, add_seconds, authority::CA_VALIDITY, date, pem, raw_names,
+};
 use jiff::Timestamp;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyPair, KeyUsagePurpose,
@@ -48,7 +50,7 @@ impl Signer {
         name.push(DnType::OrganizationName, cluster);
         name.push(DnType::CommonName, format!("{name_prefix} {suffix}"));
 
-        let certificate = ca_params(name, now, later(now, CA_VALIDITY)).self_signed(key)?.pem();
+        let certificate = ca_params(name, now, add_seconds(now, CA_VALIDITY)).self_signed(key)?.pem();
         let info = CertificateInfo::read(&certificate).ok_or(rcgen::Error::CouldNotParseCertificate)?;
         Ok(Self { certificate, key: key.serialize_pem(), info })
     }
@@ -79,7 +81,7 @@ impl Signer {
 
     /// The same name and key with a new lifetime, so that all certificates and truststores stay valid.
     pub(super) fn renewed(&self, now: Timestamp) -> Option<Self> {
-        Self::read(&self.sign_ca(self, now, later(now, CA_VALIDITY))?, &self.key)
+        Self::read(&self.sign_ca(self, now, add_seconds(now, CA_VALIDITY))?, &self.key)
     }
 
     fn sign_ca(&self, next: &Self, now: Timestamp, not_after: Timestamp) -> Option<String> {
@@ -99,7 +101,7 @@ fn ca_params(name: DistinguishedName, now: Timestamp, not_after: Timestamp) -> C
     params.distinguished_name = name;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    params.not_before = date(later(now, -BACKDATED));
+    params.not_before = date(add_seconds(now, -BACKDATE_SECONDS));
     params.not_after = date(not_after);
     params
 }

@@ -22,7 +22,7 @@ fn user() -> DesiredCertificate {
         purpose: CertificatePurpose::Client,
         validity: 365 * DAY,
         organization: None,
-        renewal: Some(30 * DAY),
+        renew_before: Some(30 * DAY),
     }
 }
 
@@ -43,7 +43,7 @@ fn each_ca_step_is_due_at_the_right_time() {
     let not_after = previous.info.not_after.as_second();
     let current = signer(not_after - LEAD_TIME, not_after + 2 * LEAD_TIME);
     let with_previous =
-        CertificateAuthority { old: previous.certificate, ..CertificateAuthority::new(current) };
+        CertificateAuthority { previous_cas: previous.certificate, ..CertificateAuthority::new(current) };
 
     for (authority, now, expected) in [
         (None, 0, CaStep::Generate(GenerateReason::Lost)),
@@ -60,8 +60,8 @@ fn each_ca_step_is_due_at_the_right_time() {
     }
 
     let with_next = CertificateAuthority { current: signer(0, 4 * LEAD_TIME), ..with_next };
-    assert_eq!(step(Some(&with_next), at(3 * LEAD_TIME + BACKDATED - 1)), CaStep::Keep);
-    assert_eq!(step(Some(&with_next), at(3 * LEAD_TIME + BACKDATED)), CaStep::Promote);
+    assert_eq!(step(Some(&with_next), at(3 * LEAD_TIME + BACKDATE_SECONDS - 1)), CaStep::Keep);
+    assert_eq!(step(Some(&with_next), at(3 * LEAD_TIME + BACKDATE_SECONDS)), CaStep::Promote);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn user_certificate_is_reissued_near_expiry_or_when_the_signing_ca_changes() {
     let leaf = template.issue(&authority, start, &fresh_key().unwrap()).unwrap();
     let existing = Some((leaf.certificate.as_str(), leaf.key.as_str()));
     let issue_reason = |authority: &CertificateAuthority, days: i64| {
-        template.issue_reason(existing, authority, later(start, days * DAY))
+        template.issue_reason(existing, authority, add_seconds(start, days * DAY))
     };
     assert_eq!(issue_reason(&authority, 334), None);
     assert_eq!(issue_reason(&authority, 335), Some(IssueReason::Expiring));
@@ -95,12 +95,12 @@ fn user_certificate_is_reissued_near_expiry_or_when_the_signing_ca_changes() {
 fn certificate_does_not_outlive_its_ca() {
     let authority = generate_ca(at(1_790_000_000));
     let not_after = authority.current.info.not_after;
-    let leaf = user().issue(&authority, later(not_after, -10 * DAY), &fresh_key().unwrap()).unwrap();
+    let leaf = user().issue(&authority, add_seconds(not_after, -10 * DAY), &fresh_key().unwrap()).unwrap();
 
     assert_eq!(CertificateInfo::read(&leaf.certificate).unwrap().not_after, not_after);
     let existing = Some((&*leaf.certificate, &*leaf.key));
     assert_eq!(
-        user().issue_reason(existing, &authority, later(not_after, -DAY)),
+        user().issue_reason(existing, &authority, add_seconds(not_after, -DAY)),
         None,
         "renewal would not extend it"
     );
@@ -117,7 +117,8 @@ fn certificate_contains_dns_names_and_ip_addresses() {
     let info = CertificateInfo::read(&leaf.certificate).unwrap();
     assert_eq!(info.names, names.into());
     assert!(
-        !info.is_renewal_overdue(later(now, 304 * DAY)) && info.is_renewal_overdue(later(now, 305 * DAY)),
+        !info.is_renewal_overdue(add_seconds(now, 304 * DAY))
+            && info.is_renewal_overdue(add_seconds(now, 305 * DAY)),
         "valid for 365 days"
     );
 }
@@ -164,7 +165,7 @@ fn cas_from_openssl_sign_and_are_cross_signed_whatever_their_names_and_key_files
         let now = CertificateInfo::read(&run("cat ca")).unwrap().not_before;
         let secret = Secret { data: Some(data.into()), ..Secret::default() };
 
-        let ca = user_provided::authority(&secret, BTreeSet::new(), now).unwrap();
+        let ca = user_provided::read_ca(&secret, BTreeSet::new(), now).unwrap();
         let previous = generate_ca(now).current;
         for (name, pem) in [
             ("leaf", user().sign(&ca, now, &fresh_key().unwrap()).unwrap()),

@@ -48,7 +48,7 @@ pub fn required_text<'a>(secret: &'a Secret, key: &'static str) -> Result<&'a st
 ///
 /// # Errors
 /// Fails if it contains no certificate.
-pub fn trusted(secret: &Secret) -> Result<String, UnusableSecret> {
+pub fn read_trusted_cas(secret: &Secret) -> Result<String, UnusableSecret> {
     let bundle: String = split_bundle(required_text(secret, CA_FILE)?).map(|(pem, _)| pem).collect();
     if bundle.is_empty() { Err(UnusableSecret::MissingPem(CA_FILE)) } else { Ok(bundle) }
 }
@@ -74,7 +74,7 @@ pub fn certificate(
 ///
 /// # Errors
 /// Fails if nodes would reject a certificate that the CA signs for `names`.
-pub fn authority(
+pub fn read_ca(
     secret: &Secret,
     names: BTreeSet<String>,
     now: Timestamp,
@@ -97,7 +97,7 @@ pub fn authority(
         purpose: CertificatePurpose::Both,
         validity: DAY,
         organization: None,
-        renewal: None,
+        renew_before: None,
     };
     let sample = desired
         .issue(&authority, now, &key)

@@ -54,7 +54,7 @@ pub(super) async fn reconcile(
     let desired_addresses = addresses::compute_desired(&cluster, observed, &applied.addresses);
     addresses::update_advertised(&cluster, &desired_addresses, applied.certificates.operator.as_ref()).await;
 
-    let outcome = match applied.certificates.unusable.first() {
+    let outcome = match applied.certificates.secret_errors.first() {
         Some(problem) => Outcome::degraded("SecretUnusable", problem.clone(), false),
         None => outcome(&cluster, observed),
     };
@@ -126,7 +126,7 @@ async fn start_nodes(
 fn mounts_pvc_of(pod: &Pod, node: &Node) -> bool {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let mut claims = volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref());
-    claims.any(|claim| node.volumes.iter().any(|volume| volume.claim == claim.claim_name))
+    claims.any(|claim| node.volumes.iter().any(|volume| volume.pvc_name == claim.claim_name))
 }
 
 fn outcome(cluster: &ValidatedCluster, observed: &Observed) -> Outcome {

@@ -1,7 +1,7 @@
 //! The operator's in-memory state of each cluster.
 
 use super::{
-    outages::Outages, problem_timers::ProblemTimers, readings::ClusterReading, rolls::Rolls,
+    outages::Outages, problem_timers::ProblemTimers, readings::ClusterStats, rolls::Rolls,
     tenants::TenantAccess,
 };
 use crate::triggers::ClusterKey;
@@ -27,11 +27,11 @@ pub struct ClusterState {
     pub rolls: Rolls,
     pub(super) tenant_access: TenantAccess,
     /// The cached results of the broker polls.
-    reading: Option<ClusterReading>,
+    stats: Option<ClusterStats>,
     requested_replication: Option<ReplicationFactors>,
     full_volumes: BTreeSet<String>,
     /// The cluster with its last valid spec, used while the current spec does not parse.
-    substitute: Option<Box<KafkaCluster>>,
+    last_valid: Option<Box<KafkaCluster>>,
 }
 
 impl ClusterState {
@@ -42,20 +42,20 @@ impl ClusterState {
             outages,
             rolls,
             tenant_access,
-            reading,
+            stats,
             requested_replication,
             full_volumes,
-            substitute,
+            last_valid,
         } = self;
 
         problem_timers.is_empty()
             && outages.is_empty()
             && rolls.is_empty()
             && *tenant_access == TenantAccess::default()
-            && reading.is_none()
+            && stats.is_none()
             && requested_replication.is_none()
             && full_volumes.is_empty()
-            && substitute.is_none()
+            && last_valid.is_none()
     }
 }
 
@@ -93,21 +93,21 @@ impl ClusterStates {
     }
 
     /// Reads the cached results of a cluster's broker polls.
-    pub fn reading<T>(&self, key: &ClusterKey, read: impl FnOnce(&ClusterReading) -> T) -> Option<T> {
-        self.read(key, |state| state.reading.as_ref().map(read))?
+    pub fn stats<T>(&self, key: &ClusterKey, read: impl FnOnce(&ClusterStats) -> T) -> Option<T> {
+        self.read(key, |state| state.stats.as_ref().map(read))?
     }
 
     /// Updates the cached results of a cluster's broker polls.
-    pub fn update_reading<T>(&self, key: &ClusterKey, change: impl FnOnce(&mut ClusterReading) -> T) -> T {
-        self.update(key, |state| change(state.reading.get_or_insert_with(ClusterReading::default)))
+    pub fn update_stats<T>(&self, key: &ClusterKey, change: impl FnOnce(&mut ClusterStats) -> T) -> T {
+        self.update(key, |state| change(state.stats.get_or_insert_with(ClusterStats::default)))
     }
 
     /// Drops the poll results of every cluster that `keep` rejects, including results stored after the
     /// cluster was deleted.
-    pub fn retain_readings(&self, keep: impl Fn(&ClusterKey) -> bool) {
+    pub fn retain_stats(&self, keep: impl Fn(&ClusterKey) -> bool) {
         self.0.lock().retain(|key, state| {
             if !keep(key) {
-                state.reading = None;
+                state.stats = None;
             }
             !state.is_empty()
         });
@@ -140,18 +140,18 @@ impl ClusterStates {
 
     /// Stores the last valid version of a cluster that does not parse, so that its topics and users are still
     /// reconciled.
-    pub fn set_substitute(&self, cluster: KafkaCluster) {
+    pub fn set_last_valid(&self, cluster: KafkaCluster) {
         let key = ClusterKey::of(&cluster);
-        self.update(&key, |state| state.substitute = Some(Box::new(cluster)));
+        self.update(&key, |state| state.last_valid = Some(Box::new(cluster)));
     }
 
     /// Drops the last valid version of a cluster.
-    pub fn clear_substitute(&self, key: &ClusterKey) {
-        self.update(key, |state| state.substitute = None);
+    pub fn clear_last_valid(&self, key: &ClusterKey) {
+        self.update(key, |state| state.last_valid = None);
     }
 
     /// The cluster if it parses, otherwise its last valid version, if any.
-    pub fn parsed_or_substitute(&self, cluster: &GuardedCluster) -> Option<KafkaCluster> {
+    pub fn parsed_or_last_valid(&self, cluster: &GuardedCluster) -> Option<KafkaCluster> {
         let invalid = match &cluster.0 {
             Ok(cluster) => return Some(cluster.clone()),
             Err(invalid) => invalid,
@@ -160,7 +160,7 @@ impl ClusterStates {
         self.read(&ClusterKey::of(cluster), |state| {
             // A cluster that was re-created under the same name must not inherit the substitute.
             let last_valid =
-                state.substitute.as_deref().filter(|cluster| cluster.metadata.uid == invalid.metadata.uid)?;
+                state.last_valid.as_deref().filter(|cluster| cluster.metadata.uid == invalid.metadata.uid)?;
             Some(KafkaCluster { metadata: invalid.metadata.clone(), ..last_valid.clone() })
         })?
     }
@@ -181,11 +181,11 @@ mod tests {
         states.set_volume_full(&deleted, "data-0", true);
         states.remove(&deleted);
 
-        states.clear_substitute(&deleted);
+        states.clear_last_valid(&deleted);
         assert!(states.0.lock().is_empty());
 
-        states.update_reading(&deleted, |reading| reading.load = None);
-        states.retain_readings(|_| false);
+        states.update_stats(&deleted, |reading| reading.load = None);
+        states.retain_stats(|_| false);
         assert!(states.0.lock().is_empty());
     }
 
@@ -194,12 +194,12 @@ mod tests {
         let states = ClusterStates::default();
         let demo = key("demo");
         states.set_volume_full(&demo, "data-0", true);
-        states.update_reading(&demo, |reading| reading.load = None);
+        states.update_stats(&demo, |reading| reading.load = None);
 
-        states.retain_readings(|_| false);
+        states.retain_stats(|_| false);
         states.remove(&key("other"));
 
-        assert!(states.reading(&demo, ClusterReading::clone).is_none());
+        assert!(states.stats(&demo, ClusterStats::clone).is_none());
         assert_eq!(states.full_volumes(&demo).len(), 1);
     }
 }

@@ -14,9 +14,9 @@ use tokio::{sync::watch, time::Instant};
 
 /// The latest statistics from the brokers of one cluster.
 #[derive(Clone, Debug, Default)]
-pub struct ClusterReading {
+pub struct ClusterStats {
     /// The hanging transactions, or `None` if unknown.
-    pub hanging: Option<BTreeSet<LateTransaction>>,
+    pub hanging_transactions: Option<BTreeSet<LateTransaction>>,
     /// Traffic samples, oldest first.
     pub rates: VecDeque<Rates>,
     /// Consumer lag, with the time of the poll.
@@ -35,7 +35,7 @@ pub struct ClusterReading {
     pub earlier_backups: Option<EarlierBackups>,
     /// The final restore point before hibernation. `None` unless this operator has begun to hibernate the
     /// cluster.
-    pub last_point: Option<watch::Receiver<LastPoint>>,
+    pub final_restore_point: Option<watch::Receiver<FinalRestorePoint>>,
     /// `None` unless balancing is on and a whole window has been measured.
     pub load: Option<Arc<ClusterLoad>>,
 }
@@ -52,7 +52,7 @@ pub struct EarlierBackups {
 
 /// The state of the final restore point before a hibernation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LastPoint {
+pub enum FinalRestorePoint {
     /// The brokers are creating the restore point.
     Pending,
     /// The time of the restore point.
@@ -135,7 +135,7 @@ pub struct Lags {
     pub count: usize,
     /// The groups with the highest lag.
     #[serde(rename = "named")]
-    pub named: Vec<Lag>,
+    pub top_groups: Vec<Lag>,
     /// A broker's report is missing or incomplete, so groups may be missing and lag may be underestimated.
     pub is_partial: bool,
 }

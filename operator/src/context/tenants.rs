@@ -67,7 +67,7 @@ impl TenantState {
 
     /// A cluster's tenants. `None` before the initial list, and while any tenant in the cluster's namespace
     /// does not parse.
-    pub fn of(&self, cluster: &ClusterKey) -> Option<Vec<KafkaTenant>> {
+    pub fn for_cluster(&self, cluster: &ClusterKey) -> Option<Vec<KafkaTenant>> {
         let stores = self.stores.lock();
         let store = stores.get(&None).or_else(|| stores.get(&Some(cluster.namespace.clone())))?;
         let all = store.state();

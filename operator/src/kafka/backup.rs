@@ -4,15 +4,15 @@ use super::admin::Admin;
 use ottla_backup::{
     BackupError,
     protocol::{
-        BackupCall as _, BackupStatus, DamagedTopicRestore, EarlierBackup, NameRequest, PointRequest,
-        StatusRequest, TopicRestore, TopicRestored,
+        BackupCall as _, BackupStatus, CreateRestorePointRequest, DamagedTopicRestore, EarlierBackup,
+        SetBackupNameRequest, StatusRequest, TopicRestore, TopicRestored,
     },
 };
 use std::time::Duration;
 
 const TOPIC_RESTORE_TIMEOUT: Duration = Duration::from_mins(10);
 const RESTORE_POINT_TIMEOUT: Duration = Duration::from_mins(10);
-const NAME_TIMEOUT: Duration = Duration::from_mins(2);
+const SET_NAME_TIMEOUT: Duration = Duration::from_mins(2);
 
 impl Admin {
     /// The backup status of the connected broker. It is empty for a broker of an earlier release.
@@ -27,17 +27,22 @@ impl Admin {
     /// # Errors
     /// The broker is not the backup coordinator, or the restore point is incomplete.
     pub async fn create_restore_point(&self) -> Result<String, BackupError> {
-        let response = self.0.send_mutation_unpooled(&PointRequest.into_kafka(), RESTORE_POINT_TIMEOUT).await;
-        PointRequest::result_of(&response.map_err(BackupError::unavailable)?).map(ottla_backup::time::format)
+        let response = self
+            .0
+            .send_mutation_unpooled(&CreateRestorePointRequest.into_kafka(), RESTORE_POINT_TIMEOUT)
+            .await;
+        CreateRestorePointRequest::result_of(&response.map_err(BackupError::unavailable)?)
+            .map(ottla_backup::time::format)
     }
 
     /// Sets the backup's name, and returns the earlier backups that have the same name or no name.
     ///
     /// # Errors
     /// An object store request failed, or the broker runs an earlier release.
-    pub async fn name_backup(&self, name: String) -> Result<Vec<EarlierBackup>, BackupError> {
-        let response = self.0.send_mutation_unpooled(&NameRequest(name).into_kafka(), NAME_TIMEOUT).await;
-        NameRequest::result_of(&response.map_err(BackupError::unavailable)?)
+    pub async fn set_backup_name(&self, name: String) -> Result<Vec<EarlierBackup>, BackupError> {
+        let response =
+            self.0.send_mutation_unpooled(&SetBackupNameRequest(name).into_kafka(), SET_NAME_TIMEOUT).await;
+        SetBackupNameRequest::result_of(&response.map_err(BackupError::unavailable)?)
     }
 
     /// Starts or continues the restore of a topic, and returns why the last attempt failed. The request may

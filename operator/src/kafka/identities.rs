@@ -2,7 +2,7 @@
 
 use crate::triggers::ClusterKey;
 use ottla_client::{
-    ClientConfig, ConnectionSecurity, Encryption,
+    ClientConfig, ConnectionSecurity, ConnectionTls,
     admin::{Identity, IdentityError},
 };
 use parking_lot::Mutex;
@@ -15,7 +15,7 @@ pub struct Identities(Arc<Mutex<HashMap<ClusterKey, ClusterEntry>>>);
 struct ClusterEntry {
     identity: Option<(Identity, Arc<ClientConfig>)>,
     /// Shared by all connections to the cluster.
-    encryption: Encryption,
+    encryption: ConnectionTls,
     cluster_id: Option<String>,
 }
 
@@ -35,7 +35,7 @@ impl Identities {
         let entry = entries.entry(cluster.clone()).or_insert_with(|| self.new_entry(cluster));
         entry.encryption.set_required(requires_tls);
         if entry.identity.as_ref().is_none_or(|(current, _)| current != identity) {
-            entry.identity = Some((identity.clone(), Arc::new(identity.client()?)));
+            entry.identity = Some((identity.clone(), Arc::new(identity.client_config()?)));
         }
         Ok(())
     }
@@ -66,7 +66,7 @@ impl Identities {
     pub fn security(&self, cluster: &ClusterKey) -> ConnectionSecurity {
         let mut entries = self.0.lock();
         let entry = entries.entry(cluster.clone()).or_insert_with(|| self.new_entry(cluster));
-        ConnectionSecurity { encryption: Some(entry.encryption.clone()), login: None }
+        ConnectionSecurity { tls: Some(entry.encryption.clone()), sasl: None }
     }
 
     fn new_entry(&self, cluster: &ClusterKey) -> ClusterEntry {
@@ -75,7 +75,7 @@ impl Identities {
         let settings = move || Some(Arc::clone(&identities.0.lock().get(&cluster)?.identity.as_ref()?.1));
         ClusterEntry {
             identity: None,
-            encryption: Encryption::new(settings, false).strict(),
+            encryption: ConnectionTls::new(settings, false).strict(),
             cluster_id: None,
         }
     }

@@ -4,7 +4,7 @@ use super::{admin::Admin, error::KafkaError};
 use ottla_wire::messages::{DescribeTransactionsRequest, ListTransactionsRequest};
 
 /// A producer ID, and a topic and partition in its transaction.
-pub type EnlistedPartition = (i64, String, i32);
+pub type TransactionPartition = (i64, String, i32);
 
 impl Admin {
     /// The partitions to which the connected coordinator has yet to write a marker for one of these
@@ -12,7 +12,10 @@ impl Admin {
     ///
     /// # Errors
     /// The request failed, or the coordinator is still loading.
-    pub async fn enlisted_partitions(&self, producers: &[i64]) -> Result<Vec<EnlistedPartition>, KafkaError> {
+    pub async fn transaction_partitions(
+        &self,
+        producers: &[i64],
+    ) -> Result<Vec<TransactionPartition>, KafkaError> {
         // An empty filter would match all transactions.
         if producers.is_empty() {
             return Ok(Vec::new());

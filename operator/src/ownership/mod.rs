@@ -6,7 +6,7 @@
 
 mod records;
 
-pub use records::{OwnerRecords, Successor};
+pub use records::{OwnerRecords, RenameTarget};
 
 use crate::fault_injection::Bug;
 use ottla_api::{KafkaCluster, conditions, names::OWNER};
@@ -49,17 +49,17 @@ impl OwnedKind {
 
 /// A resource whose spec uses a given topic name, prefix or user name.
 #[derive(Clone, Copy, Debug)]
-pub struct Claimant<'a> {
+pub struct OwnerCandidate<'a> {
     /// The resource's name, or `NAMESPACE/NAME` outside of the cluster's namespace.
     pub resource: &'a str,
     /// Its creation time, in Unix seconds.
     pub created: i64,
     /// Whether its status shows that it manages the name.
-    pub is_in_effect: bool,
+    pub is_owner_in_status: bool,
     /// Whether its owner annotation contains its own name.
-    pub is_designated: bool,
+    pub has_owner_annotation: bool,
     /// Whether it is recorded as the owner's renamed copy, which inherits ownership.
-    pub is_successor: bool,
+    pub is_rename_target: bool,
 }
 
 /// The reason why no resource owns a name.
@@ -68,7 +68,7 @@ pub enum NoOwner {
     /// The recorded owner, named here, does not exist. A GitOps tool may re-create it at any time.
     Reserved(String),
     /// The owner is ambiguous. Contains the first few competing resources.
-    Undecided(Vec<String>),
+    Ambiguous(Vec<String>),
 }
 
 impl NoOwner {
@@ -79,7 +79,7 @@ impl NoOwner {
                 "is reserved for the resource {owner}, which is missing, so this one has no effect. Apply \
                  {owner} again"
             ),
-            Self::Undecided(claimants) => format!(
+            Self::Ambiguous(claimants) => format!(
                 "is claimed by several resources ({}) and has no recorded owner, so none of them has any \
                  effect. Delete the wrong ones",
                 claimants.join(", ")
@@ -96,7 +96,7 @@ impl NoOwner {
 
 /// Whether a resource is annotated as the owner. The value must be the resource's own name, so that the
 /// annotation has no effect on a copy of the manifest.
-pub fn is_designated(annotations: &BTreeMap<String, String>, resource: &str) -> bool {
+pub fn has_owner_annotation(annotations: &BTreeMap<String, String>, resource: &str) -> bool {
     annotations.get(OWNER).is_some_and(|owner| owner == resource)
 }
 
@@ -105,7 +105,11 @@ pub fn is_designated(annotations: &BTreeMap<String, String>, resource: &str) -> 
 ///
 /// # Errors
 /// The owner is missing or ambiguous.
-pub fn choose(claimants: &[Claimant<'_>], recorded: Option<&str>, exists: bool) -> Result<usize, NoOwner> {
+pub fn choose_owner(
+    claimants: &[OwnerCandidate<'_>],
+    recorded: Option<&str>,
+    exists: bool,
+) -> Result<usize, NoOwner> {
     let oldest = claimants
         .iter()
         .enumerate()
@@ -119,16 +123,16 @@ pub fn choose(claimants: &[Claimant<'_>], recorded: Option<&str>, exists: bool) 
         return Ok(index);
     }
 
-    let designated = single_match(claimants, |claimant| claimant.is_designated);
+    let designated = single_match(claimants, |claimant| claimant.has_owner_annotation);
     if let Some(owner) = recorded.filter(|_| exists) {
-        let next = designated.or_else(|| single_match(claimants, |claimant| claimant.is_successor));
+        let next = designated.or_else(|| single_match(claimants, |claimant| claimant.is_rename_target));
         return next.ok_or_else(|| NoOwner::Reserved(owner.to_owned()));
     }
 
-    single_match(claimants, |claimant| claimant.is_in_effect)
+    single_match(claimants, |claimant| claimant.is_owner_in_status)
         .or(designated)
         .or_else(|| oldest.filter(|_| claimants.len() == 1 || !exists))
-        .ok_or_else(|| undecided(claimants))
+        .ok_or_else(|| ambiguous_owner(claimants))
 }
 
 /// Whether the cluster's metadata is still being restored. Owner records are restored after the topics.
@@ -143,16 +147,19 @@ pub fn is_restoring(cluster: &KafkaCluster, image: &MetadataImage) -> bool {
 }
 
 /// The index of the matching candidate, if there is exactly one.
-fn single_match(claimants: &[Claimant<'_>], is_match: impl Fn(&Claimant<'_>) -> bool) -> Option<usize> {
+fn single_match(
+    claimants: &[OwnerCandidate<'_>],
+    is_match: impl Fn(&OwnerCandidate<'_>) -> bool,
+) -> Option<usize> {
     let mut matching = claimants.iter().enumerate().filter(|(_, claimant)| is_match(claimant));
     let (index, _) = matching.next()?;
     matching.next().is_none().then_some(index)
 }
 
-fn undecided(claimants: &[Claimant<'_>]) -> NoOwner {
+fn ambiguous_owner(claimants: &[OwnerCandidate<'_>]) -> NoOwner {
     let mut names: Vec<_> = claimants.iter().map(|claimant| claimant.resource).collect();
     names.sort_unstable();
-    NoOwner::Undecided(names.into_iter().take(MAX_LISTED).map(str::to_owned).collect())
+    NoOwner::Ambiguous(names.into_iter().take(MAX_LISTED).map(str::to_owned).collect())
 }
 
 #[cfg(test)]

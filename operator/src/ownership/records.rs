@@ -13,7 +13,7 @@ use ottla_quorum::{
 use std::collections::{BTreeMap, BTreeSet};
 
 const OWNER_PREFIX: &str = "__ottla_owner:";
-const SUCCESSOR_PREFIX: &str = "__ottla_successor:";
+const RENAME_TARGET_PREFIX: &str = "__ottla_successor:";
 /// A group property that no broker setting restricts, and its default.
 const PROPERTY: &str = "share.auto.offset.reset";
 const VALUE: &str = "latest";
@@ -22,9 +22,9 @@ const RECORDS_PER_REQUEST: usize = 200;
 /// A resource that coexisted with the owner and had the same spec, as happens during a rename. It becomes the
 /// owner when the owner is deleted, unless it has been edited or re-created since.
 #[derive(Clone, Debug)]
-pub struct Successor(String);
+pub struct RenameTarget(String);
 
-impl Successor {
+impl RenameTarget {
     /// Identifies one generation of a resource.
     pub fn new(resource: &str, uid: &str, generation: Option<i64>) -> Self {
         Self(format!("{resource}@{uid}@{}", generation.unwrap_or_default()))
@@ -41,8 +41,8 @@ pub struct OwnerRecords {
     desired_owners: BTreeMap<String, String>,
     /// The names whose records are to be deleted.
     obsolete_names: BTreeSet<String>,
-    stored_successors: BTreeMap<String, Vec<String>>,
-    desired_successors: BTreeMap<String, String>,
+    stored_rename_targets: BTreeMap<String, Vec<String>>,
+    desired_rename_targets: BTreeMap<String, String>,
 }
 
 impl OwnerRecords {
@@ -53,8 +53,8 @@ impl OwnerRecords {
             stored_owners: read_groups(OWNER_PREFIX, kind, image),
             desired_owners: BTreeMap::new(),
             obsolete_names: BTreeSet::new(),
-            stored_successors: read_groups(SUCCESSOR_PREFIX, kind, image),
-            desired_successors: BTreeMap::new(),
+            stored_rename_targets: read_groups(RENAME_TARGET_PREFIX, kind, image),
+            desired_rename_targets: BTreeMap::new(),
         }
     }
 
@@ -74,23 +74,23 @@ impl OwnerRecords {
     }
 
     /// Whether this rename target is stored for a name.
-    pub fn has_successor(&self, name: &str, target: &Successor) -> bool {
-        self.stored_successors.get(name).is_some_and(|successors| successors.contains(&target.0))
+    pub fn has_rename_target(&self, name: &str, target: &RenameTarget) -> bool {
+        self.stored_rename_targets.get(name).is_some_and(|successors| successors.contains(&target.0))
     }
 
     /// Sets the rename target to save for a name, if the name has an owner to save and exactly one candidate.
-    pub fn set_successor(&mut self, name: &str, candidates: &[Successor]) {
+    pub fn set_rename_target(&mut self, name: &str, candidates: &[RenameTarget]) {
         if let [successor] = candidates
             && self.desired_owners.contains_key(name)
         {
-            self.desired_successors.insert(name.to_owned(), successor.0.clone());
+            self.desired_rename_targets.insert(name.to_owned(), successor.0.clone());
         }
     }
 
     /// Sets the owner to save for a name. No record is needed if no other resource ever competed for the
     /// name, except during a rename.
     pub fn set_owner(&mut self, name: &str, owner: &str, is_contested: bool) {
-        let mut successors = self.stored_successors.get(name).into_iter().flatten();
+        let mut successors = self.stored_rename_targets.get(name).into_iter().flatten();
         let is_renamed = successors.any(|successor| successor.split('@').next() == Some(owner));
 
         if is_renamed && !is_contested {
@@ -136,7 +136,7 @@ impl OwnerRecords {
     pub(super) fn changes(&self) -> Vec<(ConfigResource, Vec<ConfigChange>)> {
         let tables = [
             (OWNER_PREFIX, &self.stored_owners, &self.desired_owners),
-            (SUCCESSOR_PREFIX, &self.stored_successors, &self.desired_successors),
+            (RENAME_TARGET_PREFIX, &self.stored_rename_targets, &self.desired_rename_targets),
         ];
 
         let names: BTreeSet<_> = self.desired_owners.keys().chain(&self.obsolete_names).collect();

@@ -3,35 +3,49 @@ use crate::fixtures;
 use ottla_backup::state::StateEntry;
 use serde_json::json;
 
-const OLD: Claimant<'static> =
-    Claimant { resource: "old", created: 1, is_in_effect: false, is_designated: false, is_successor: false };
-const NEW: Claimant<'static> = Claimant { resource: "new", created: 2, ..OLD };
+const OLD: OwnerCandidate<'static> = OwnerCandidate {
+    resource: "old",
+    created: 1,
+    is_owner_in_status: false,
+    has_owner_annotation: false,
+    is_rename_target: false,
+};
+const NEW: OwnerCandidate<'static> = OwnerCandidate { resource: "new", created: 2, ..OLD };
 
 #[test]
 fn oldest_resource_wins_only_if_the_name_is_unused_in_kafka() {
-    assert_eq!(choose(&[NEW, OLD], None, false), Ok(1));
-    assert_eq!(choose(&[OLD, NEW], None, true), Err(NoOwner::Undecided(vec!["new".into(), "old".into()])));
-    assert_eq!(choose(&[NEW], None, true), Ok(0));
+    assert_eq!(choose_owner(&[NEW, OLD], None, false), Ok(1));
+    assert_eq!(
+        choose_owner(&[OLD, NEW], None, true),
+        Err(NoOwner::Ambiguous(vec!["new".into(), "old".into()]))
+    );
+    assert_eq!(choose_owner(&[NEW], None, true), Ok(0));
 }
 
 #[test]
 fn precedence_is_stored_owner_then_status_then_annotation() {
-    let designated = Claimant { is_designated: true, ..NEW };
-    let in_effect = Claimant { is_in_effect: true, ..OLD };
+    let designated = OwnerCandidate { has_owner_annotation: true, ..NEW };
+    let in_effect = OwnerCandidate { is_owner_in_status: true, ..OLD };
 
-    assert_eq!(choose(&[in_effect, NEW], Some("new"), true), Ok(1));
-    assert_eq!(choose(&[in_effect, designated], None, true), Ok(0));
-    assert_eq!(choose(&[OLD, designated], None, true), Ok(1));
-    assert!(choose(&[Claimant { is_designated: true, ..OLD }, designated], None, true).is_err());
+    assert_eq!(choose_owner(&[in_effect, NEW], Some("new"), true), Ok(1));
+    assert_eq!(choose_owner(&[in_effect, designated], None, true), Ok(0));
+    assert_eq!(choose_owner(&[OLD, designated], None, true), Ok(1));
+    assert!(
+        choose_owner(&[OwnerCandidate { has_owner_annotation: true, ..OLD }, designated], None, true)
+            .is_err()
+    );
 }
 
 #[test]
 fn only_an_annotated_resource_replaces_a_missing_owner() {
-    let in_effect = Claimant { is_in_effect: true, ..OLD };
+    let in_effect = OwnerCandidate { is_owner_in_status: true, ..OLD };
 
-    assert_eq!(choose(&[in_effect], Some("gone"), true), Err(NoOwner::Reserved("gone".into())));
-    assert_eq!(choose(&[OLD, Claimant { is_designated: true, ..NEW }], Some("gone"), true), Ok(1));
-    assert_eq!(choose(&[OLD], Some("gone"), false), Ok(0));
+    assert_eq!(choose_owner(&[in_effect], Some("gone"), true), Err(NoOwner::Reserved("gone".into())));
+    assert_eq!(
+        choose_owner(&[OLD, OwnerCandidate { has_owner_annotation: true, ..NEW }], Some("gone"), true),
+        Ok(1)
+    );
+    assert_eq!(choose_owner(&[OLD], Some("gone"), false), Ok(0));
 }
 
 #[test]

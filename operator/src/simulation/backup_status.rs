@@ -7,13 +7,13 @@ use super::{
     history::{History, Step},
     manifests::{CLUSTER, key},
     play::{ScenarioDriver, ensure},
-    script,
+    run_script,
     tenants::{TEAMS, simulate, tenant_resource, user},
 };
 use serde_json::json;
 
 fn backup_status(driver: &ScenarioDriver, field: &str) -> String {
-    let cluster = driver.harness.world.lock().store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+    let cluster = driver.harness.world.lock().kube.get(&key(CLUSTERS, CLUSTER)).unwrap();
     text(&cluster["status"]["backup"][field]).to_owned()
 }
 
@@ -23,7 +23,7 @@ fn hibernate(driver: &mut ScenarioDriver, expected: &str) -> CheckResult {
     driver.apply();
     driver.harness.run_for(400)?;
 
-    let cluster = driver.harness.world.lock().store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+    let cluster = driver.harness.world.lock().kube.get(&key(CLUSTERS, CLUSTER)).unwrap();
     let ready = cluster.condition("Ready");
     ensure(ready["reason"] == "Paused", format!("Ready is {ready}"))?;
     let current = cluster.condition("BackupCurrent");
@@ -44,7 +44,7 @@ fn await_export_state(driver: &mut ScenarioDriver, expected: &str) -> CheckResul
 
 #[test]
 fn hibernation_creates_a_final_restore_point_or_reports_failure() {
-    script(0, &History { replicas: 3, is_secured: false, steps: Vec::new() }, |driver| {
+    run_script(0, &History { replicas: 3, is_secured: false, steps: Vec::new() }, |driver| {
         driver.enable_backup()?;
         set_store_down(driver, true);
         hibernate(driver, "LastPointFailed")?;
@@ -62,7 +62,7 @@ fn hibernation_creates_a_final_restore_point_or_reports_failure() {
 
 #[test]
 fn a_cluster_with_an_unparsable_spec_still_hibernates_with_a_failing_store() {
-    script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
+    run_script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
         driver.enable_backup()?;
         set_store_down(driver, true);
         driver.run_step(Step::ToggleHibernation)?;
@@ -94,7 +94,7 @@ fn a_new_user_of_a_tenant_or_a_deleted_tenant_outdates_the_export() {
 
 #[test]
 fn polling_for_earlier_backups_stops_when_the_warning_expires() {
-    script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
+    run_script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
         let requests =
             |driver: &ScenarioDriver| driver.harness.world.lock().kafka().unwrap().backup_name_requests();
         driver.enable_backup()?;

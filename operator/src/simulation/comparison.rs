@@ -50,7 +50,7 @@ impl Recorder {
     fn record(&mut self, step: &str, world: &World) -> Value {
         let mut deleted = Vec::new();
         let mut applied = Vec::new();
-        for change in world.store.changes[self.version..].iter().filter(|change| change.by == Actor::User) {
+        for change in world.kube.changes[self.version..].iter().filter(|change| change.by == Actor::User) {
             let changed = &change.after;
             if change.is_removed || changed.is_terminating() {
                 deleted.push(changed.key.to_string());
@@ -62,12 +62,12 @@ impl Recorder {
         }
 
         let is_child = |object: &Object| object["metadata"]["labels"][names::CLUSTER].is_string();
-        let list = |kind: &str| world.store.list(kind, NAMESPACE);
+        let list = |kind: &str| world.kube.list(kind, NAMESPACE);
         let children = CHILDREN.into_iter().flat_map(list).filter(|object| is_child(object));
         let all = RESOURCES.into_iter().flat_map(list).chain(children);
         let after: BTreeSet<_> = all.map(|object| self.describe(&object)).collect();
         let before = std::mem::replace(&mut self.objects, after.clone());
-        self.version = world.store.changes.len();
+        self.version = world.kube.changes.len();
 
         json!({"step": step, "delete": deleted, "apply": applied,
             "gone": &before - &after, "new": &after - &before})

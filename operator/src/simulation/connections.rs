@@ -86,11 +86,11 @@ fn restart_operator(driver: &mut ScenarioDriver, source: Source) {
     match source {
         Source::Spec => {
             let patch = json!({"status": {"clusterId": null}});
-            driver.harness.world.lock().store.patch(&key(CLUSTERS, CLUSTER), Actor::User, &patch).unwrap();
+            driver.harness.world.lock().kube.patch(&key(CLUSTERS, CLUSTER), Actor::User, &patch).unwrap();
         }
         Source::Status => {
             let last_valid_spec = key(CONFIG_MAPS, &names::last_valid_spec(CLUSTER));
-            driver.harness.world.lock().store.delete(&last_valid_spec, Actor::User).unwrap();
+            driver.harness.world.lock().kube.delete(&last_valid_spec, Actor::User).unwrap();
             driver.run_step(Step::ToggleTypo).unwrap();
             driver.apply();
         }

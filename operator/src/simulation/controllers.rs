@@ -12,30 +12,27 @@ use std::collections::BTreeSet;
 impl World {
     /// Runs the controllers for the namespaces in which something changed.
     pub fn run_controllers(&mut self) {
-        let changes = self.store.changes[self.reconciled_version..]
+        let changes = self.kube.changes[self.reconciled_version..]
             .iter()
             .filter(|change| change.after.key.kind != "leases");
         let has_orphans =
             changes.clone().any(|change| change.is_removed || has_absent_owner(self, &change.after));
         let namespaces: BTreeSet<_> = changes.map(|change| change.after.key.namespace.clone()).collect();
-        self.reconciled_version = self.store.changes.len();
+        self.reconciled_version = self.kube.changes.len();
 
         if has_orphans {
             let orphans: Vec<_> =
-                self.store.all().filter(|object| has_absent_owner(self, object)).cloned().collect();
-            orphans.iter().for_each(|orphan| drop(self.store.delete(&orphan.key, Kubernetes)));
+                self.kube.all().filter(|object| has_absent_owner(self, object)).cloned().collect();
+            orphans.iter().for_each(|orphan| drop(self.kube.delete(&orphan.key, Kubernetes)));
         }
 
         for namespace in namespaces {
-            self.store.list(PVCS, &namespace).iter().for_each(|pvc| self.reconcile_pvc(pvc));
-            self.store
-                .list(STATEFUL_SETS, &namespace)
-                .iter()
-                .for_each(|set| self.reconcile_stateful_set(set));
-            self.store.list(PODS, &namespace).iter().for_each(|pod| self.schedule(pod));
+            self.kube.list(PVCS, &namespace).iter().for_each(|pvc| self.reconcile_pvc(pvc));
+            self.kube.list(STATEFUL_SETS, &namespace).iter().for_each(|set| self.reconcile_stateful_set(set));
+            self.kube.list(PODS, &namespace).iter().for_each(|pod| self.schedule(pod));
         }
 
-        for namespace in self.store.list(NAMESPACES, "").iter().filter(|namespace| namespace.is_terminating())
+        for namespace in self.kube.list(NAMESPACES, "").iter().filter(|namespace| namespace.is_terminating())
         {
             self.empty_namespace(namespace);
         }
@@ -43,24 +40,24 @@ impl World {
 
     /// Deletes the objects of one random kind per tick.
     fn empty_namespace(&mut self, namespace: &Object) {
-        let objects = self.store.all().filter(|object| object.key.namespace == namespace.key.name);
+        let objects = self.kube.all().filter(|object| object.key.namespace == namespace.key.name);
         let kinds: Vec<_> = objects.map(|object| object.key.kind.clone()).collect();
         let Some(kind) = kinds.get(self.rng.below(kinds.len())) else {
-            return drop(self.store.patch(
+            return drop(self.kube.patch(
                 &namespace.key,
                 Kubernetes,
                 &json!({"metadata": {"finalizers": null}}),
             ));
         };
 
-        for object in self.store.list(kind, &namespace.key.name) {
-            drop(self.store.delete(&object.key, Kubernetes));
+        for object in self.kube.list(kind, &namespace.key.name) {
+            drop(self.kube.delete(&object.key, Kubernetes));
         }
     }
 
     fn reconcile_pvc(&mut self, pvc: &Object) {
         let patch = if pvc.is_terminating() {
-            let pods = self.store.list(PODS, &pvc.key.namespace);
+            let pods = self.kube.list(PODS, &pvc.key.namespace);
             let mounts = |pod: &Object| {
                 pod["spec"]["nodeName"].is_string() && mounted_pvcs(pod).any(|name| name == pvc.key.name)
             };
@@ -78,7 +75,7 @@ impl World {
             return;
         };
 
-        self.store.patch(&pvc.key, Kubernetes, &patch).unwrap();
+        self.kube.patch(&pvc.key, Kubernetes, &patch).unwrap();
     }
 
     fn reconcile_stateful_set(&mut self, set: &Object) {
@@ -91,20 +88,20 @@ impl World {
         if set["status"]["observedGeneration"] != *generation {
             let status =
                 json!({"status": {"observedGeneration": generation, "replicas": set["spec"]["replicas"]}});
-            self.store.patch(&set.key, Kubernetes, &status).unwrap();
+            self.kube.patch(&set.key, Kubernetes, &status).unwrap();
         }
 
         let key = set.key.sibling(PODS, &format!("{}-0", set.key.name));
-        match (self.store.get(&key), set["spec"]["replicas"] == 0) {
+        match (self.kube.get(&key), set["spec"]["replicas"] == 0) {
             (None, false) => {
                 let mut pod = set["spec"]["template"].clone();
                 (pod["apiVersion"], pod["kind"]) = (json!("v1"), json!("Pod"));
                 pod["metadata"]["ownerReferences"] = json!([{"apiVersion": "apps/v1", "kind": "StatefulSet",
                     "name": set.key.name, "uid": set.uid()}]);
                 pod["status"] = json!({"phase": "Pending"});
-                drop(self.store.create(&key, pod, Kubernetes));
+                drop(self.kube.create(&key, pod, Kubernetes));
             }
-            (Some(_), true) => drop(self.store.delete(&key, Kubernetes)),
+            (Some(_), true) => drop(self.kube.delete(&key, Kubernetes)),
             _ => {}
         }
     }
@@ -122,7 +119,7 @@ fn has_absent_owner(world: &World, object: &Object) -> bool {
     let is_absent = |owner: &serde_json::Value| {
         let key =
             object.key.sibling(&format!("{}s", text(&owner["kind"]).to_lowercase()), text(&owner["name"]));
-        world.store.get(&key).is_none_or(|stored| owner["uid"] != stored.uid())
+        world.kube.get(&key).is_none_or(|stored| owner["uid"] != stored.uid())
     };
     !owners.is_empty() && owners.iter().all(is_absent)
 }

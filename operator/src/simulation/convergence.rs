@@ -47,9 +47,9 @@ impl ScenarioDriver {
     pub fn reject_next_spec(&mut self) -> CheckResult {
         self.apply();
         self.harness.run_until(CONVERGENCE_TIMEOUT, |world| {
-            let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+            let cluster = world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap();
             let generation = cluster["metadata"]["generation"].to_string();
-            let last_valid = world.store.get(&key(CONFIG_MAPS, &names::last_valid_spec(CLUSTER)));
+            let last_valid = world.kube.get(&key(CONFIG_MAPS, &names::last_valid_spec(CLUSTER)));
             // A restored ConfigMap can have the same generation, so compare the UID too.
             ensure(
                 last_valid.is_some_and(|last_valid| {
@@ -80,7 +80,7 @@ impl ScenarioDriver {
 
 pub fn check_ready(world: &World, kind: &str, name: &str) -> CheckResult {
     let object = world
-        .store
+        .kube
         .get(&key(kind, name))
         .filter(|object| !object.is_terminating())
         .ok_or(format!("{name} is missing"))?;
@@ -93,7 +93,7 @@ pub fn check_ready(world: &World, kind: &str, name: &str) -> CheckResult {
 }
 
 fn check_rejected(world: &World) -> CheckResult {
-    let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).ok_or("the cluster is missing")?;
+    let cluster = world.kube.get(&key(CLUSTERS, CLUSTER)).ok_or("the cluster is missing")?;
     let degraded = cluster.condition("Degraded");
     let is_reported = degraded["status"] == "True" && degraded["reason"] == "InvalidSpec";
     ensure(cluster.is_ready() && is_reported, format!("the last valid spec is not ready: {degraded}"))
@@ -108,7 +108,7 @@ impl DesiredResources {
 
         let sizes = [
             kafka.nodes.len(),
-            kafka.serving().count(),
+            kafka.serving_brokers().count(),
             kafka.image.cluster.brokers.len(),
             kafka.live_voters().len(),
             kafka.voter_count(),
@@ -176,7 +176,7 @@ impl DesiredResources {
 fn check_user(world: &World, kafka: &Kafka, name: &str) -> CheckResult {
     check_ready(world, USERS, name)?;
 
-    let secret = world.store.get(&key(SECRETS, name)).ok_or(format!("user {name} has no Secret"))?.secret();
+    let secret = world.kube.get(&key(SECRETS, name)).ok_or(format!("user {name} has no Secret"))?.secret();
     let stored = kafka.image.security.scram.get(&(Mechanism::Sha512.code(), name.into()));
     let password = certificates::text(&secret, "password");
     let can_log_in = password.is_none_or(|password| {

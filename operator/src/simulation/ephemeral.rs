@@ -6,7 +6,7 @@ use super::{
     history::{History, Step},
     manifests::{CLUSTER, TOPIC_NAMES, key},
     play::{ScenarioDriver, ensure},
-    script,
+    run_script,
 };
 use Step::{DeleteOfNode, EditStatic, Scale, Settle, ToggleMissingImage, Wait};
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ fn simulate(
     run: impl FnOnce(&mut ScenarioDriver) -> CheckResult + Send,
 ) {
     let seed = ottla_testkit::seeds::env_number("OTTLA_OPERATOR_SEED").unwrap_or(0);
-    script(seed, &History { replicas, is_secured: true, steps: Vec::new() }, |driver| {
+    run_script(seed, &History { replicas, is_secured: true, steps: Vec::new() }, |driver| {
         (driver.desired.spec.is_ephemeral, driver.desired.spec.controllers) = (true, controllers);
         driver.converge()?;
         run(driver)
@@ -40,7 +40,7 @@ impl ScenarioDriver {
         let actual =
             (world.clusters.len(), world.trace.iter().any(|line| line.contains("EphemeralDataLost")));
         ensure(actual == (count, is_loss_reported), format!("clusters and reported loss are {actual:?}"))?;
-        let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+        let cluster = world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap();
         ensure(
             *text(&cluster["status"]["clusterId"]) == *world.kafka().unwrap().image.cluster_id,
             "the status has another cluster ID",
@@ -49,7 +49,7 @@ impl ScenarioDriver {
 
     fn await_reason(&mut self, reason: &str, message_part: &str) -> CheckResult {
         self.harness.run_until(300, |world| {
-            let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+            let cluster = world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap();
             let ready = cluster.condition("Ready");
             ensure(
                 ready["reason"] == reason && text(&ready["message"]).contains(message_part),

@@ -78,7 +78,7 @@ impl Harness {
 
         let harness = Self { world, environment, operator: None, downtime: 0 };
         let create = |kind, name: &str, object| {
-            harness.world.lock().store.create(&Key::new(kind, "", name), object, Actor::User).unwrap();
+            harness.world.lock().kube.create(&Key::new(kind, "", name), object, Actor::User).unwrap();
         };
         for index in 0..KUBE_NODES {
             let addresses = json!([{"type": "InternalIP", "address": format!("192.0.2.{}", index + 1)}]);
@@ -100,7 +100,7 @@ impl Harness {
 
     pub fn create_namespace(&self, name: &str) {
         let namespace = json!({"metadata": {"finalizers": ["kubernetes"]}});
-        self.world.lock().store.create(&Key::new(NAMESPACES, "", name), namespace, Actor::User).unwrap();
+        self.world.lock().kube.create(&Key::new(NAMESPACES, "", name), namespace, Actor::User).unwrap();
     }
 
     pub fn run_for(&mut self, seconds: u64) -> CheckResult {

@@ -25,7 +25,7 @@ fn a_hundred_idle_clusters_with_5000_users_cause_fewer_than_two_requests_per_sec
         (clusters..TENANTS).for_each(|index| create_placeholder(&harness, &format!("placeholder-{index}")));
 
         let is_idle = |world: &super::world::World| {
-            let mut all = [CLUSTERS, USERS].into_iter().flat_map(|kind| world.store.list(kind, ""));
+            let mut all = [CLUSTERS, USERS].into_iter().flat_map(|kind| world.kube.list(kind, ""));
             ensure(
                 world.now > world.last_write.0 + 30_000
                     && all.all(|object| object.is_ready() || object.is_terminating()),
@@ -52,7 +52,7 @@ fn a_hundred_idle_clusters_with_5000_users_cause_fewer_than_two_requests_per_sec
 
 /// A cluster that a finalizer keeps terminating.
 fn create_placeholder(harness: &Harness, name: &str) {
-    let store = &mut harness.world.lock().store;
+    let store = &mut harness.world.lock().kube;
     let key = Key::new(CLUSTERS, "ottla-system", name);
     let mut cluster = Spec { replicas: 1, ..Spec::default() }.manifest();
     cluster["metadata"] = json!({"finalizers": ["example.com/keep"]});
@@ -62,7 +62,7 @@ fn create_placeholder(harness: &Harness, name: &str) {
 
 fn create_tenant(harness: &Harness, namespace: &str) {
     harness.create_namespace(namespace);
-    let store = &mut harness.world.lock().store;
+    let store = &mut harness.world.lock().kube;
     let cluster = Spec { replicas: 1, is_secured: true, ..Spec::default() }.manifest();
     store.create(&Key::new(CLUSTERS, namespace, CLUSTER), cluster, Actor::User).unwrap();
     for name in (0..USERS_PER_CLUSTER).map(|index| format!("user-{index}")) {

@@ -41,13 +41,13 @@ pub struct InvariantState {
     /// Expected access, topic ownership and retention (invariants 8 to 10). Set only in combined scenarios.
     pub expected: Option<ExpectedState>,
     /// Directory IDs of the initial voters that were formatted.
-    pub formatted: BTreeSet<Uuid>,
+    pub formatted_directories: BTreeSet<Uuid>,
     /// CA keys and passwords, by Secret.
     pub secrets: BTreeMap<String, String>,
     /// The certificates that each user has had since it was last deleted.
     pub certificates: BTreeMap<String, BTreeSet<String>>,
     /// The certificates that users had when they were deleted.
-    pub revoked: BTreeSet<String>,
+    pub revoked_certificates: BTreeSet<String>,
     /// The ID of the new cluster that started after all volumes were lost.
     replacement_cluster_id: Option<String>,
     checked_version: usize,
@@ -67,25 +67,25 @@ impl World {
 
     /// Called when the first volume is formatted with this cluster ID.
     pub fn check_new_cluster(&mut self, id: &str) {
-        if !self.invariants.has_lost_namespace && self.store.all().any(|object| object.key.kind == PVCS) {
+        if !self.invariants.has_lost_namespace && self.kube.all().any(|object| object.key.kind == PVCS) {
             return;
         }
         if self.pods_with_data() > 0 {
-            self.violate("1: an empty cluster starts, although a pod still has data".to_owned());
+            self.record_violation("1: an empty cluster starts, although a pod still has data".to_owned());
         }
         self.invariants.replacement_cluster_id = Some(id.to_owned());
     }
 
     fn pods_with_data(&self) -> usize {
-        let pods = self.store.list(PODS, NAMESPACE);
+        let pods = self.kube.list(PODS, NAMESPACE);
         pods.iter()
             .filter(|pod| self.volumes.get(pod.uid()).is_some_and(|volume| *volume != Volume::Empty))
             .count()
     }
 
     pub fn check_changes(&mut self) {
-        let changes = self.store.changes[self.invariants.checked_version..].to_vec();
-        self.invariants.checked_version = self.store.changes.len();
+        let changes = self.kube.changes[self.invariants.checked_version..].to_vec();
+        self.invariants.checked_version = self.kube.changes.len();
 
         for change in changes.iter().filter(|change| change.after.key.namespace == NAMESPACE) {
             let after = &change.after;
@@ -104,7 +104,10 @@ impl World {
                     && !self.is_namespace_deleted()
                     && !self.invariants.lost_volumes.contains(volume) =>
                 {
-                    self.violate(format!("1: {} is deleted, although its policy is Retain", after.key));
+                    self.record_violation(format!(
+                        "1: {} is deleted, although its policy is Retain",
+                        after.key
+                    ));
                 }
                 PODS | STATEFUL_SETS if deletes && change.by == Actor::Operator => self.check_stop(change),
                 // The StatefulSet of a cluster that is being adopted, which has its own invariants.
@@ -119,7 +122,7 @@ impl World {
 
     fn is_namespace_deleted(&self) -> bool {
         let namespace = super::api::Key::new(super::api::NAMESPACES, "", NAMESPACE);
-        self.store.get(&namespace).is_none_or(|object| object.is_terminating())
+        self.kube.get(&namespace).is_none_or(|object| object.is_terminating())
     }
 
     fn check_secret(&mut self, object: &Object) {
@@ -148,14 +151,14 @@ impl World {
             .is_some_and(|previous| previous != value)
             && !may_change
         {
-            self.violate(format!("1: the key or password in Secret {name} is replaced"));
+            self.record_violation(format!("1: the key or password in Secret {name} is replaced"));
         }
     }
 
     fn check_ready(&mut self) {
         let is_available = self.kafka().is_some_and(is_available);
         if !is_available && self.invariants.available_at.is_none_or(|at| self.now > at + MAX_STALENESS) {
-            self.violate("4: Ready becomes True while no broker serves".to_owned());
+            self.record_violation("4: Ready becomes True while no broker serves".to_owned());
         }
     }
 
@@ -175,7 +178,9 @@ impl World {
 
         // While the whole cluster starts, there is no majority that replacing a new pod could break.
         let is_starting = kafka.nodes.values().all(|node| self.now < node.started + MAX_STALENESS);
-        if is_starting && 2 * kafka.live_voters().len() <= kafka.voter_count() && kafka.serving().count() == 0
+        if is_starting
+            && 2 * kafka.live_voters().len() <= kafka.voter_count()
+            && kafka.serving_brokers().count() == 0
         {
             return;
         }
@@ -186,9 +191,9 @@ impl World {
                 .values()
                 .find(|sandbox| sandbox.node.as_ref().is_some_and(|node| node.1 == *other));
             let has_set = |owner: &serde_json::Value| {
-                self.store.get(&key(STATEFUL_SETS, text(&owner["name"]))).is_some()
+                self.kube.get(&key(STATEFUL_SETS, text(&owner["name"]))).is_some()
             };
-            let pod = sandbox.and_then(|sandbox| self.store.get(&sandbox.pod.key));
+            let pod = sandbox.and_then(|sandbox| self.kube.get(&sandbox.pod.key));
             pod.is_some_and(|pod| {
                 !pod.is_terminating() && items(&pod["metadata"]["ownerReferences"]).iter().all(has_set)
             })
@@ -197,20 +202,20 @@ impl World {
         let remaining: Vec<_> =
             kafka.nodes.keys().copied().filter(|other| *other != id && keeps_running(other)).collect();
         if let Some(outage) = outage_if_stopped(kafka, id, &remaining) {
-            self.violate(format!("2: the operator stops node {id}, although {outage}"));
+            self.record_violation(format!("2: the operator stops node {id}, although {outage}"));
         }
     }
 
     /// Checks a metadata change that the operator has requested.
     pub fn check_kafka_change(&mut self, cluster: &str, before: &MetadataImage, voters_changed: bool) {
-        if self.is_empty_successor(cluster) {
+        if self.is_empty_replacement(cluster) {
             return;
         }
         self.check_expected_state(cluster);
 
         let tiered = |image: &MetadataImage| metadata::tiered_topics(image).count();
         if tiered(&self.clusters[cluster].image) < tiered(before) && !self.invariants.has_disabled_tiering {
-            self.violate("1: the remote records of a topic are deleted".to_owned());
+            self.record_violation("1: the remote records of a topic are deleted".to_owned());
         }
 
         let kafka = &self.clusters[cluster];
@@ -242,12 +247,12 @@ impl World {
             && kafka.live_voters().len() <= kafka.voter_count() / 2;
         let quorum = has_no_majority.then(|| "2: the new voters have no majority".to_owned());
         if let Some(message) = topics.chain(users).chain(quorum).collect::<Vec<_>>().pop() {
-            self.violate(message);
+            self.record_violation(message);
         }
     }
 
     /// Whether a cluster has replaced a lost one and is not restored, so that it has nothing to protect.
-    fn is_empty_successor(&self, cluster: &str) -> bool {
+    fn is_empty_replacement(&self, cluster: &str) -> bool {
         self.invariants.has_lost_namespace
             && self.invariants.replacement_cluster_id.as_deref() == Some(cluster)
             && ottla_backup::state::restored_point(&self.clusters[cluster].image).is_none()
@@ -257,7 +262,7 @@ impl World {
         let result =
             self.invariants.expected.as_ref().map(|expected| expected.check(&self.clusters[cluster]));
         if let Some(Err(violation)) = result {
-            self.violate(violation);
+            self.record_violation(violation);
         }
     }
 
@@ -272,7 +277,7 @@ impl World {
         }
 
         let mut problems = Vec::new();
-        if let (Some(cluster), Some(kafka)) = (self.store.get(&key(CLUSTERS, CLUSTER)), self.kafka()) {
+        if let (Some(cluster), Some(kafka)) = (self.kube.get(&key(CLUSTERS, CLUSTER)), self.kafka()) {
             problems.extend(
                 (cluster.is_ready() && !is_available)
                     .then(|| "4: Ready is True while no broker serves".to_owned()),
@@ -285,7 +290,7 @@ impl World {
             problems.extend(unenforced(&cluster, kafka));
 
             let is_gone =
-                |name: &&String| self.store.get(&key(USERS, name)).is_none_or(|user| user.is_terminating());
+                |name: &&String| self.kube.get(&key(USERS, name)).is_none_or(|user| user.is_terminating());
             let users_with_access = self
                 .invariants
                 .deleted_users
@@ -293,8 +298,10 @@ impl World {
                 .filter(is_gone)
                 .filter(|name| is_available && has_access(kafka, name));
             problems.extend(users_with_access.map(|name| format!("3: the deleted user {name} keeps access")));
-            let accepts = |id: &i32| self.invariants.revoked.iter().any(|pem| kafka.nodes[id].accepts(pem));
-            let accepting = kafka.serving().filter(accepts);
+            let accepts = |id: &i32| {
+                self.invariants.revoked_certificates.iter().any(|pem| kafka.nodes[id].accepts(pem))
+            };
+            let accepting = kafka.serving_brokers().filter(accepts);
             problems
                 .extend(accepting.map(|id| format!("3: node {id} accepts a certificate of a deleted user")));
         }
@@ -303,7 +310,7 @@ impl World {
         for problem in problems {
             let since = *self.invariants.problems.entry(problem.clone()).or_insert(self.now);
             if self.now > since.max(self.faults.active_until) + GRACE_PERIOD {
-                self.violate(problem);
+                self.record_violation(problem);
             }
         }
     }
@@ -315,20 +322,19 @@ impl World {
             .nodes
             .values()
             .map(|node| (format!("node {}", node.id), node.identity.as_ref().map(|identity| identity.1)));
-        let users = self.store.list(USERS, NAMESPACE).into_iter().filter(|_| is_available(kafka)).filter_map(
-            |user| {
-                let secret = self.store.get(&key(SECRETS, &user.key.name))?.secret();
+        let users =
+            self.kube.list(USERS, NAMESPACE).into_iter().filter(|_| is_available(kafka)).filter_map(|user| {
+                let secret = self.kube.get(&key(SECRETS, &user.key.name))?.secret();
                 let cert_info = CertificateInfo::read(certificates::text(&secret, "user.crt")?)?;
                 Some((user.key.to_string(), Some(cert_info.not_after)))
-            },
-        );
+            });
 
         let expired: Vec<_> = nodes
             .chain(users)
             .filter(|(_, not_after)| not_after.is_none_or(|expiry| expiry <= clock::now()))
             .collect();
         if let Some((owner, _)) = expired.first() {
-            self.violate(format!("3: the certificate of {owner} has expired"));
+            self.record_violation(format!("3: the certificate of {owner} has expired"));
         }
     }
 }
@@ -362,7 +368,7 @@ fn outage_if_stopped(kafka: &Kafka, id: i32, remaining: &[i32]) -> Option<String
 
 /// A partition that rejects `acks=all`: its leader does not serve, or too few in-sync replicas do.
 fn unusable_partition(kafka: &Kafka) -> Option<String> {
-    let serving: Vec<_> = kafka.serving().collect();
+    let serving: Vec<_> = kafka.serving_brokers().collect();
     let (topic, index, _) = kafka.partitions().find(|(topic, _, partition)| {
         let in_sync = partition.isr.iter().filter(|id| serving.contains(id)).count();
         !serving.contains(&partition.leader) || in_sync < kafka.min_isr(&topic.name, partition)
@@ -371,7 +377,7 @@ fn unusable_partition(kafka: &Kafka) -> Option<String> {
 }
 
 pub fn is_available(kafka: &Kafka) -> bool {
-    kafka.leader.is_some() && kafka.serving().next().is_some()
+    kafka.leader.is_some() && kafka.serving_brokers().next().is_some()
 }
 
 /// Whether a user has a password, or an ACL that allows something.

@@ -44,7 +44,7 @@ impl World {
     pub fn schedule(&mut self, pod: &Arc<Object>) {
         let is_usable = |pvc: Arc<Object>| !pvc.is_terminating() && pvc["status"]["phase"] == "Bound";
         let has_pvcs =
-            mounted_pvcs(pod).all(|name| self.store.get(&pod.key.sibling(PVCS, name)).is_some_and(is_usable));
+            mounted_pvcs(pod).all(|name| self.kube.get(&pod.key.sibling(PVCS, name)).is_some_and(is_usable));
         let is_gated = !items(&pod["spec"]["schedulingGates"]).is_empty();
         if pod["spec"]["nodeName"].is_string() || !has_pvcs || is_gated {
             return;
@@ -52,13 +52,13 @@ impl World {
 
         let kube_node =
             text(&pod["metadata"]["labels"][names::NODE]).parse::<usize>().unwrap_or(0) % KUBE_NODES;
-        let number = self.store.changes.len();
+        let number = self.kube.changes.len();
         let patch = json!({"spec": {"nodeName": format!("machine-{kube_node}")}, "status": {
             "hostIP": format!("192.0.2.{}", kube_node + 1), "startTime": timestamp(0),
             "podIP": format!("10.{}.{}.{}", number >> 16, (number >> 8) & 255, number & 255),
             "conditions": [{"type": "PodScheduled", "status": "True"}],
         }});
-        let pod = self.store.patch(&pod.key, Kubernetes, &patch).unwrap();
+        let pod = self.kube.patch(&pod.key, Kubernetes, &patch).unwrap();
 
         let starts_at = self.now + self.random(500, 4000);
         let uid = pod.uid().to_owned();
@@ -96,7 +96,7 @@ impl World {
 
     /// Returns whether the pod still exists.
     fn run_pod(&mut self, sandbox: &mut Sandbox) -> bool {
-        let pod = self.store.get(&sandbox.pod.key).unwrap();
+        let pod = self.kube.get(&sandbox.pod.key).unwrap();
         if !Arc::ptr_eq(&pod, &sandbox.pod) {
             (sandbox.pod, sandbox.syncs_at) = (Arc::clone(&pod), self.now);
             sandbox.stops_at = sandbox.stops_at.or(pod.is_terminating().then_some(self.now + 2000));
@@ -111,7 +111,7 @@ impl World {
         match sandbox.node.clone() {
             Some((cluster, id)) => self.run_process(sandbox, &cluster, id),
             None if sandbox.stops_at.is_some() => {
-                self.store.remove(sandbox.pod.clone(), Kubernetes);
+                self.kube.remove(sandbox.pod.clone(), Kubernetes);
                 return false;
             }
             None if self.now >= sandbox.starts_at => {
@@ -149,14 +149,14 @@ impl World {
     fn mounted(&self, pod: &Object, kind: &str) -> Option<Arc<Object>> {
         let (source, field) = if kind == SECRETS { ("secret", "secretName") } else { ("configMap", "name") };
         let name = items(&pod["spec"]["volumes"]).iter().find_map(|volume| volume[source][field].as_str())?;
-        self.store.get(&pod.key.sibling(kind, name))
+        self.kube.get(&pod.key.sibling(kind, name))
     }
 
     /// An optional volume is empty while its Secret is missing.
     fn store_key(&self, pod: &Object) -> Option<String> {
         let volume =
             items(&pod["spec"]["volumes"]).iter().find(|volume| volume["secret"]["optional"] == true)?;
-        let secret = self.store.get(&pod.key.sibling(SECRETS, text(&volume["secret"]["secretName"])))?;
+        let secret = self.kube.get(&pod.key.sibling(SECRETS, text(&volume["secret"]["secretName"])))?;
         certificates::text(&secret.secret(), "secret-access-key").map(str::to_owned)
     }
 
@@ -171,7 +171,7 @@ impl World {
 
         let crash = |message| ("CrashLoopBackOff", message);
         let config = load_config(&pod, &map).map_err(crash)?;
-        let pvc = mounted_pvcs(&pod).next().map(|name| self.store.get(&pod.key.sibling(PVCS, name)).unwrap());
+        let pvc = mounted_pvcs(&pod).next().map(|name| self.kube.get(&pod.key.sibling(PVCS, name)).unwrap());
         // An `emptyDir` is named after its pod's UID.
         let volume = pvc.as_ref().map_or(pod.uid(), |pvc| text(&pvc["spec"]["volumeName"]));
         self.volumes.entry(volume.to_owned()).or_insert(Volume::Empty);
@@ -217,12 +217,12 @@ impl World {
         let Some(list) = flag.strip_prefix("--initial-controllers=") else { return ids::random() };
         let directory = kafka.bootstrap(list, id);
 
-        if self.invariants.formatted.contains(&directory) {
-            self.violate(format!(
+        if self.invariants.formatted_directories.contains(&directory) {
+            self.record_violation(format!(
                 "1: voter {id} is formatted again with the directory ID that it voted with"
             ));
         }
-        self.invariants.formatted.insert(directory);
+        self.invariants.formatted_directories.insert(directory);
         directory
     }
 
@@ -251,7 +251,7 @@ impl World {
         }});
 
         let key: Key = sandbox.pod.key.clone();
-        sandbox.pod = self.store.patch(&key, Kubernetes, &patch).unwrap();
+        sandbox.pod = self.kube.patch(&key, Kubernetes, &patch).unwrap();
     }
 }
 

@@ -1,8 +1,8 @@
 //! Runs the production operator against models of Kubernetes and Kafka, in virtual time and from a seed.
 //!
-//! A [`history`] is a test scenario of edits and faults. [`play`] runs it, and the [`harness`] advances the
-//! operator and the [`world`] in turn. [`invariants`] and [`convergence`] check the result. The histories of
-//! [`combined`] mix tenants, restores and the other features.
+//! A [`history`] is a test scenario of edits and faults. [`run_with_trace`] runs it, and the [`harness`]
+//! advances the operator and the [`world`] in turn. [`invariants`] and [`convergence`] check the result. The
+//! histories of [`combined`] mix tenants, restores and the other features.
 //!
 //! A seed replays exactly, apart from key material. For that, the operator uses only biased `select!`s, takes
 //! its random numbers from [`crate::ids`], and never acts in the order of a hash map.
@@ -48,7 +48,7 @@ const SEEDS: &str = "OTTLA_OPERATOR";
 /// Random histories per run. They take less than two minutes of one core in a release build.
 const HISTORIES: u64 = 60;
 /// Lines of the trace that a failure prints.
-const TAIL: usize = 60;
+const TRACE_TAIL_LINES: usize = 60;
 
 thread_local! {
     /// The memory limit of the operator's container, in bytes.
@@ -57,15 +57,15 @@ thread_local! {
 
 /// Runs a history. The error contains the violated invariant, the history and the end of the trace.
 fn run(seed: u64, history: &History, bug: Option<Bug>) -> Result<(), String> {
-    let (result, trace) = play(seed, history, bug);
+    let (result, trace) = run_with_trace(seed, history, bug);
     result.map_err(|violation| {
-        let tail = trace[trace.len().saturating_sub(TAIL)..].join("\n");
+        let tail = trace[trace.len().saturating_sub(TRACE_TAIL_LINES)..].join("\n");
         format!("{SEEDS}_SEED={seed} violates invariant {violation}\n{history:?}\n{tail}")
     })
 }
 
 /// Runs a history, and returns the result and the trace.
-fn play(seed: u64, history: &History, bug: Option<Bug>) -> (CheckResult, Vec<String>) {
+fn run_with_trace(seed: u64, history: &History, bug: Option<Bug>) -> (CheckResult, Vec<String>) {
     on_large_stack(|| {
         fault_injection::inject(bug);
         let _seed_guard = seeds::SeedGuard("OTTLA_OPERATOR_SEED", seed);
@@ -84,12 +84,15 @@ fn print_log() -> tracing::subscriber::DefaultGuard {
 }
 
 /// Runs a script on a new cluster. A failure prints the end of the trace.
-fn script(seed: u64, history: &History, run: impl FnOnce(&mut ScenarioDriver) -> CheckResult + Send) {
+fn run_script(seed: u64, history: &History, run: impl FnOnce(&mut ScenarioDriver) -> CheckResult + Send) {
     on_large_stack(|| {
         let mut driver = ScenarioDriver::new(seed, history);
         if let Err(failure) = run(&mut driver) {
             let trace = &driver.harness.world.lock().trace;
-            panic!("seed {seed}: {failure}\n{}", trace[trace.len().saturating_sub(TAIL)..].join("\n"));
+            panic!(
+                "seed {seed}: {failure}\n{}",
+                trace[trace.len().saturating_sub(TRACE_TAIL_LINES)..].join("\n")
+            );
         }
     });
 }
@@ -229,14 +232,14 @@ fn the_operator_stops_writing_while_a_users_secret_is_rejected() {
             other["spec"]["authentication"]["password"] =
                 json!({"valueFrom": {"secretKeyRef": {"name": "missing", "key": "password"}}});
             world.lock().faults.secret_writes_fail_with = Some(code);
-            world.lock().store.create(&dave, manifests::user("dave"), Actor::User).unwrap();
-            world.lock().store.create(&erin, other, Actor::User).unwrap();
+            world.lock().kube.create(&dave, manifests::user("dave"), Actor::User).unwrap();
+            world.lock().kube.create(&erin, other, Actor::User).unwrap();
 
             driver.harness.run_for(30).unwrap();
             let last_write = world.lock().last_write.clone();
             driver.harness.run_for(60).unwrap();
             assert_eq!(world.lock().last_write, last_write, "{code}");
-            let reason = |user| world.lock().store.get(user).unwrap().condition("Ready")["reason"].clone();
+            let reason = |user| world.lock().kube.get(user).unwrap().condition("Ready")["reason"].clone();
             assert_eq!([reason(&dave), reason(&erin)], ["ApplyRefused", "SecretNotFound"]);
 
             world.lock().faults.secret_writes_fail_with = None;
@@ -317,7 +320,7 @@ fn user_deleted_during_hibernation_reports_why_it_is_blocked() {
                 .harness
                 .world
                 .lock()
-                .store
+                .kube
                 .get(&key(USERS, "ada"))
                 .map(|user| user.condition("Ready").to_string())
         };
@@ -374,7 +377,7 @@ fn validated_config_change_is_applied_after_the_validating_broker_loses_its_serv
 #[test]
 fn a_seed_replays_exactly() {
     for seed in seeds::from_environment("OTTLA_OPERATOR_REPLAY", 0, 4) {
-        let [first, second] = [(); 2].map(|()| play(seed, &History::generate(seed), None).1);
+        let [first, second] = [(); 2].map(|()| run_with_trace(seed, &History::generate(seed), None).1);
         let same = first.iter().zip(&second).take_while(|(a, b)| a == b).count();
         let [first, second] =
             [&first, &second].map(|trace| &trace[same.saturating_sub(5)..trace.len().min(same + 5)]);

@@ -6,7 +6,7 @@ use super::{
     history::{History, Step},
     manifests::{CLUSTER, key},
     play::{ScenarioDriver, ensure},
-    script,
+    run_script,
 };
 use ottla_testkit::Rng;
 use serde_json::json;
@@ -16,7 +16,7 @@ impl ScenarioDriver {
     pub fn expect_degraded_for(&mut self, seconds: u64, reason: &str) -> CheckResult {
         for _ in 0..seconds {
             self.harness.run_for(1)?;
-            let cluster = self.harness.world.lock().store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+            let cluster = self.harness.world.lock().kube.get(&key(CLUSTERS, CLUSTER)).unwrap();
             let degraded = cluster.condition("Degraded");
             ensure(degraded["reason"] == reason, degraded.to_string())?;
         }
@@ -26,7 +26,7 @@ impl ScenarioDriver {
 
 /// Calls `run` with the ID of the node that hosts the partition.
 fn simulate(replicas: usize, run: impl FnOnce(&mut ScenarioDriver, usize) -> CheckResult + Send) {
-    script(0, &History { replicas, is_secured: false, steps: Vec::new() }, |driver| {
+    run_script(0, &History { replicas, is_secured: false, steps: Vec::new() }, |driver| {
         driver.converge()?;
         let node = {
             let mut world = driver.harness.world.lock();
@@ -43,11 +43,11 @@ fn simulate(replicas: usize, run: impl FnOnce(&mut ScenarioDriver, usize) -> Che
 /// Kills the node, and leaves its pod in `ContainerCreating`.
 fn block_start(driver: &mut ScenarioDriver, node: usize) -> CheckResult {
     let pod = key(PODS, &format!("{CLUSTER}-main-{node}-0"));
-    let mut volumes = driver.harness.world.lock().store.get(&pod).unwrap()["spec"]["volumes"].clone();
+    let mut volumes = driver.harness.world.lock().kube.get(&pod).unwrap()["spec"]["volumes"].clone();
     volumes.as_array_mut().unwrap().retain(|volume| volume["configMap"].is_null());
 
     let patch = json!({"spec": {"volumes": volumes}});
-    driver.harness.world.lock().store.patch(&pod, Actor::Kubernetes, &patch).unwrap();
+    driver.harness.world.lock().kube.patch(&pod, Actor::Kubernetes, &patch).unwrap();
     driver.run_step(Step::KillProcess(node))
 }
 
@@ -78,7 +78,7 @@ fn a_rolling_restart_reports_no_offline_partitions() {
 
             for _ in 0..400 {
                 driver.harness.run_for(1)?;
-                let cluster = driver.harness.world.lock().store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+                let cluster = driver.harness.world.lock().kube.get(&key(CLUSTERS, CLUSTER)).unwrap();
                 let degraded = cluster.condition("Degraded").to_string();
                 ensure(!degraded.contains("PartitionsOffline"), &degraded)?;
             }

@@ -88,13 +88,13 @@ impl ScenarioDriver {
         for (key, mut manifest) in
             [(key(CLUSTERS, CLUSTER), spec.manifest())].into_iter().chain(topics).chain(users)
         {
-            self.desired.store.iter().for_each(|store| store.amend(&key.name, &mut manifest["spec"]));
+            self.desired.store.iter().for_each(|store| store.add_tiering(&key.name, &mut manifest["spec"]));
             if world
-                .store
+                .kube
                 .update(&key, Actor::User, |stored| stored["spec"] = manifest["spec"].clone())
                 .is_err()
             {
-                world.store.create(&key, manifest, Actor::User).unwrap();
+                world.kube.create(&key, manifest, Actor::User).unwrap();
             }
         }
     }
@@ -150,7 +150,7 @@ impl ScenarioDriver {
     fn reapply(&mut self) -> CheckResult {
         let seconds = {
             let mut world = self.harness.world.lock();
-            world.store.delete(&key(CLUSTERS, CLUSTER), Actor::User).unwrap();
+            world.kube.delete(&key(CLUSTERS, CLUSTER), Actor::User).unwrap();
             world.faults.node_lost_at = Some(world.now);
             world.random(0, 20)
         };
@@ -174,21 +174,21 @@ impl ScenarioDriver {
         let namespace = Key::new(NAMESPACES, "", NAMESPACE);
         let world = self.harness.world.clone();
         let kinds = [PVCS, SECRETS, CONFIG_MAPS, CLUSTERS, TOPICS, USERS];
-        let backup = kinds.map(|kind| world.lock().store.list(kind, NAMESPACE)).concat();
+        let backup = kinds.map(|kind| world.lock().kube.list(kind, NAMESPACE)).concat();
         if backup.iter().any(|object| object.is_terminating() || object["status"]["phase"] == "Lost") {
             return Ok(());
         }
 
-        world.lock().store.delete(&namespace, Actor::User).unwrap();
+        world.lock().kube.delete(&namespace, Actor::User).unwrap();
         self.harness.run_until(400, |world| {
-            ensure(world.store.get(&namespace).is_none(), "the namespace is terminating")
+            ensure(world.kube.get(&namespace).is_none(), "the namespace is terminating")
         })?;
 
         self.harness.create_namespace(NAMESPACE);
         self.desired.topics.remove(omitted);
         for object in backup.iter().filter(|object| object.key != key(TOPICS, omitted)) {
             // Like Velero, this skips an object that exists already.
-            drop(world.lock().store.create(&object.key, restored(object), Actor::User));
+            drop(world.lock().kube.create(&object.key, restored(object), Actor::User));
             let seconds = if object.key.kind.starts_with("kafka") { world.lock().random(0, 10) } else { 0 };
             self.harness.run_for(seconds)?;
         }
@@ -229,10 +229,10 @@ impl DesiredResources {
                 (spec.ca_generation, world.invariants.has_rotated_ca) = (spec.ca_generation + 1, true);
             }
             Step::Approve => {
-                let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+                let cluster = world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap();
                 let patch =
                     json!({"metadata": {"annotations": {names::APPROVE: cluster["status"]["plan"]["id"]}}});
-                world.store.patch(&cluster.key, Actor::User, &patch).unwrap();
+                world.kube.patch(&cluster.key, Actor::User, &patch).unwrap();
             }
             Step::ApplyTopic(index) => {
                 let existing_topic =
@@ -244,17 +244,17 @@ impl DesiredResources {
             }
             Step::DeleteTopic(index) if self.topics.remove(TOPIC_NAMES[index]).is_some() => {
                 world.invariants.deleted_topics.insert(TOPIC_NAMES[index].to_owned());
-                world.store.delete(&key(TOPICS, TOPIC_NAMES[index]), Actor::User).unwrap();
+                world.kube.delete(&key(TOPICS, TOPIC_NAMES[index]), Actor::User).unwrap();
             }
             Step::ReleaseTopic(index) if self.topics.remove(TOPIC_NAMES[index]).is_some() => {
                 let topic = key(TOPICS, TOPIC_NAMES[index]);
                 let patch = json!({"spec": {"deletionPolicy": "Retain"}});
-                world.store.patch(&topic, Actor::User, &patch).unwrap();
-                world.store.delete(&topic, Actor::User).unwrap();
+                world.kube.patch(&topic, Actor::User, &patch).unwrap();
+                world.kube.delete(&topic, Actor::User).unwrap();
             }
             Step::ReplaceUser(index) => {
                 let patch = json!({"metadata": {"finalizers": null}});
-                drop(world.store.patch(&key(USERS, USER_NAMES[index]), Actor::User, &patch));
+                drop(world.kube.patch(&key(USERS, USER_NAMES[index]), Actor::User, &patch));
             }
             Step::ApplyUser(index) if spec.is_secured => self.users.extend([USER_NAMES[index]]),
             Step::DeleteUser(index) if self.users.remove(USER_NAMES[index]) => {
@@ -268,8 +268,10 @@ impl DesiredResources {
 impl World {
     fn delete_user(&mut self, name: &str) {
         self.invariants.deleted_users.insert(name.to_owned());
-        self.invariants.revoked.extend(self.invariants.certificates.remove(name).unwrap_or_default());
-        drop(self.store.delete(&key(USERS, name), Actor::User));
+        self.invariants
+            .revoked_certificates
+            .extend(self.invariants.certificates.remove(name).unwrap_or_default());
+        drop(self.kube.delete(&key(USERS, name), Actor::User));
     }
 
     fn inject(&mut self, step: Step) {
@@ -284,15 +286,17 @@ impl World {
                     SECRETS => "-admin",
                     _ => "",
                 };
-                drop(self.store.delete(&key(kind, &format!("{CLUSTER}-main-{node}{suffix}")), Actor::User));
+                drop(self.kube.delete(&key(kind, &format!("{CLUSTER}-main-{node}{suffix}")), Actor::User));
                 self.faults.node_lost_at = Some(now);
             }
             Step::LoseVolume { node, is_wiped } => self.lose_volume(node, is_wiped),
             Step::DropWatches => {
-                self.cache.compact(&self.store);
-                self.cache.drop_watches();
+                self.watch_cache.compact(&self.kube);
+                self.watch_cache.drop_watches();
             }
-            Step::StaleCache { kind, seconds } => self.cache.freeze(kind, &self.store, now + seconds * 1000),
+            Step::StaleCache { kind, seconds } => {
+                self.watch_cache.freeze(kind, &self.kube, now + seconds * 1000)
+            }
             Step::RejectWrites { seconds } => self.faults.api_fails_until = now + seconds * 1000,
             Step::Partition { seconds } => self.faults.partitioned_until = now + seconds * 1000,
             _ => {}
@@ -318,10 +322,10 @@ impl World {
                 && kafka.partitions().all(|(_, _, partition)| partition.isr.len() >= 3)
         });
         let is_ready = self
-            .store
+            .kube
             .get(&key(CLUSTERS, CLUSTER))
             .is_some_and(|cluster| cluster.condition("Ready")["reason"] == "Ready");
-        let pvc = self.store.get(&key(PVCS, &format!("data-0-{CLUSTER}-main-{node}")));
+        let pvc = self.kube.get(&key(PVCS, &format!("data-0-{CLUSTER}-main-{node}")));
         let Some(pvc) = pvc.filter(|_| is_redundant && is_ready) else { return };
 
         let volume = text(&pvc["spec"]["volumeName"]).to_owned();
@@ -337,7 +341,7 @@ impl World {
         self.volumes.insert(volume.clone(), Volume::Empty);
         self.invariants.lost_volumes.insert(volume);
         if !is_wiped {
-            self.store.patch(&pvc.key, Actor::Kubernetes, &json!({"status": {"phase": "Lost"}})).unwrap();
+            self.kube.patch(&pvc.key, Actor::Kubernetes, &json!({"status": {"phase": "Lost"}})).unwrap();
         }
     }
 }

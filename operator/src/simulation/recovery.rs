@@ -1,7 +1,9 @@
 //! The steps of a disaster recovery. The export and the restore are those of the kubectl plugin.
 
 use super::{
-    api::{Actor, CLUSTERS, CONFIG_MAPS, Key, PODS, PVCS, SECRETS, STORES, TENANTS, TOPICS, USERS, text},
+    api::{
+        Actor, CLUSTERS, CONFIG_MAPS, Key, OBJECT_STORES, PODS, PVCS, SECRETS, TENANTS, TOPICS, USERS, text,
+    },
     harness::CheckResult,
     invariants::is_available,
     manifests::{self, BACKUP_STORE, CLUSTER, NAMESPACE, key},
@@ -20,7 +22,7 @@ use ottla_kubectl::{
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-const EXPORTED_KINDS: [&str; 6] = [TOPICS, USERS, TENANTS, STORES, SECRETS, CONFIG_MAPS];
+const EXPORTED_KINDS: [&str; 6] = [TOPICS, USERS, TENANTS, OBJECT_STORES, SECRETS, CONFIG_MAPS];
 
 /// The output of `kubectl ottla backup export`.
 #[derive(Clone)]
@@ -40,12 +42,12 @@ impl ScenarioDriver {
     /// Runs `kubectl ottla backup export`.
     pub fn export(&self) -> Result<ExportFile, String> {
         let mut world = self.harness.world.lock();
-        let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).ok_or("the cluster is missing")?;
+        let cluster = world.kube.get(&key(CLUSTERS, CLUSTER)).ok_or("the cluster is missing")?;
         let objects = world.objects_of(&EXPORTED_KINDS);
         let plan = export::plan(&cluster, &objects, clock::now()).map_err(|error| error.to_string())?;
 
         let patch = json!({"metadata": {"annotations": {names::SECRETS_EXPORTED: plan.digest}}});
-        world.store.patch(&cluster.key, Actor::User, &patch).unwrap();
+        world.kube.patch(&cluster.key, Actor::User, &patch).unwrap();
         Ok(ExportFile { items: plan.items, warnings: plan.warnings })
     }
 
@@ -80,14 +82,14 @@ impl ScenarioDriver {
 
         let mut world = self.harness.world.lock();
         world.invariants.has_lost_namespace = true;
-        for pvc in world.store.list(PVCS, NAMESPACE) {
+        for pvc in world.kube.list(PVCS, NAMESPACE) {
             world.invariants.lost_volumes.insert(text(&pvc["spec"]["volumeName"]).to_owned());
-            world.store.delete(&pvc.key, Actor::User).unwrap();
+            world.kube.delete(&pvc.key, Actor::User).unwrap();
         }
         drop(world);
 
         self.harness.run_until(200, |world| {
-            let mut objects = world.store.all().filter(|object| object.key.namespace == NAMESPACE);
+            let mut objects = world.kube.all().filter(|object| object.key.namespace == NAMESPACE);
             let remaining = objects.find(|object| object.is_terminating() || object.key.kind == PODS);
             remaining.map_or(Ok(()), |object| Err(format!("{} is still there", object.key)))
         })
@@ -108,9 +110,9 @@ impl ScenarioDriver {
 
         for step in plan.steps {
             let written = match step {
-                RestoreStep::Create(object) => world.store.create(&key_of(&object), object, Actor::User),
+                RestoreStep::Create(object) => world.kube.create(&key_of(&object), object, Actor::User),
                 RestoreStep::Replace(object) => {
-                    world.store.update(&key_of(&object), Actor::User, |stored| *stored = object)
+                    world.kube.update(&key_of(&object), Actor::User, |stored| *stored = object)
                 }
             };
             world.accept_restored(&written.unwrap().key);
@@ -125,7 +127,7 @@ impl ScenarioDriver {
     pub fn create_all(&mut self, items: &[Value]) {
         for item in items {
             let mut world = self.harness.world.lock();
-            if let Ok(created) = world.store.create(&key_of(item), item.clone(), Actor::User) {
+            if let Ok(created) = world.kube.create(&key_of(item), item.clone(), Actor::User) {
                 world.accept_restored(&created.key);
             }
         }
@@ -140,7 +142,7 @@ impl ScenarioDriver {
     }
 
     fn use_restored_spec(&mut self) {
-        let cluster = self.harness.world.lock().store.get(&key(CLUSTERS, CLUSTER));
+        let cluster = self.harness.world.lock().kube.get(&key(CLUSTERS, CLUSTER));
         self.desired.spec.restore = cluster.and_then(|cluster| cluster["spec"].get("restore").cloned());
         self.desired.spec.is_hibernated = false;
     }
@@ -151,17 +153,17 @@ impl World {
     pub fn create_backup_store(&mut self) {
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "data": {
             "access-key-id": certificates::bytes("id"), "secret-access-key": certificates::bytes("key")}});
-        drop(self.store.create(&key(SECRETS, BACKUP_STORE), secret, Actor::User));
+        drop(self.kube.create(&key(SECRETS, BACKUP_STORE), secret, Actor::User));
 
         let spec = json!({"s3": {"bucket": "backups", "endpoint": "http://store"},
             "credentials": {"secret": BACKUP_STORE}});
         let store = manifests::resource("KafkaObjectStore", &spec);
-        drop(self.store.create(&key(STORES, BACKUP_STORE), store, Actor::User));
+        drop(self.kube.create(&key(OBJECT_STORES, BACKUP_STORE), store, Actor::User));
     }
 
     /// Fails unless this condition of the `KafkaCluster` is true.
     pub fn check_condition(&self, type_: &str) -> CheckResult {
-        let cluster = self.store.get(&key(CLUSTERS, CLUSTER)).ok_or("the cluster is missing")?;
+        let cluster = self.kube.get(&key(CLUSTERS, CLUSTER)).ok_or("the cluster is missing")?;
         let condition = cluster.condition(type_);
         ensure(condition["status"] == "True", format!("{type_} is {condition}"))
     }
@@ -169,7 +171,7 @@ impl World {
     /// The private keys of the cluster's CAs, by Secret.
     pub fn ca_keys(&self) -> BTreeMap<String, String> {
         let read = |name: String| {
-            let ca = CertificateAuthority::read(&self.store.get(&key(SECRETS, &name))?.secret())?;
+            let ca = CertificateAuthority::read(&self.kube.get(&key(SECRETS, &name))?.secret())?;
             Some((name, ca.current.key))
         };
         let secrets = [names::cluster_ca_secret(CLUSTER), names::clients_ca_secret(CLUSTER)];
@@ -186,7 +188,7 @@ impl World {
     /// The objects in the cluster's namespace, as `kubectl get` prints them.
     fn objects_of(&self, kinds: &[&str]) -> Vec<Value> {
         let mut objects = Vec::new();
-        for stored in kinds.iter().flat_map(|kind| self.store.list(kind, NAMESPACE)) {
+        for stored in kinds.iter().flat_map(|kind| self.kube.list(kind, NAMESPACE)) {
             let mut object = Value::clone(&stored);
             // The modeled API server also accepts objects without their type.
             let core = [(SECRETS, "Secret"), (CONFIG_MAPS, "ConfigMap"), (PVCS, "PersistentVolumeClaim")];
@@ -210,7 +212,7 @@ mod tests {
     use super::*;
     use crate::simulation::{
         history::{History, Step},
-        script,
+        run_script,
         tenants::secret_text,
     };
     use ottla_kubectl::restore::SecretPolicy;
@@ -226,7 +228,7 @@ mod tests {
     fn restore_after_empty_recreation(
         first_try: impl FnOnce(&mut ScenarioDriver, &ExportFile) -> CheckResult + Send,
     ) {
-        script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |driver| {
+        run_script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |driver| {
             driver.enable_backup()?;
             let exported = driver.export()?;
             ensure(exported.warnings.is_empty(), exported.warnings.join("; "))?;
@@ -236,7 +238,7 @@ mod tests {
             driver.converge()?;
             driver.harness.run_until(400, |world| {
                 let warnings =
-                    world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["status"]["warnings"].to_string();
+                    world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap()["status"]["warnings"].to_string();
                 ensure(warnings.contains("started empty"), format!("the warnings are {warnings}"))
             })?;
             ensure(driver.restore(&exported).is_err(), "the restore ignores a running cluster")?;
@@ -253,7 +255,7 @@ mod tests {
             driver.converge()?;
             ensure(credentials(driver) == original, "clients need new credentials")?;
 
-            let secrets = driver.harness.world.lock().store.list(SECRETS, NAMESPACE);
+            let secrets = driver.harness.world.lock().kube.list(SECRETS, NAMESPACE);
             let cas = secrets.iter().filter_map(|object| CertificateAuthority::read(&object.secret()));
             let stored_keys: Vec<_> = cas.map(|ca| ca.current.key).collect();
             ensure(
@@ -278,16 +280,16 @@ mod tests {
             driver.harness.run_for(40)?;
 
             let world = driver.harness.world.lock();
-            let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+            let cluster = world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap();
             let degraded = cluster.condition("Degraded");
             ensure(degraded["reason"] == "RestoreRefused", format!("Degraded is {degraded}"))?;
-            ensure(world.store.list(PODS, NAMESPACE).is_empty(), "a node starts with the wrong CAs")
+            ensure(world.kube.list(PODS, NAMESPACE).is_empty(), "a node starts with the wrong CAs")
         });
     }
 
     #[test]
     fn hibernation_creates_a_final_restore_point() {
-        script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
+        run_script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
             driver.desired.spec.backup_interval = Some("30m");
             driver.enable_backup()?;
             let exported = driver.export()?;

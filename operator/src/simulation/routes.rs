@@ -6,7 +6,7 @@ use super::{
     history::{History, Step},
     manifests::{CLUSTER, NAMESPACE, key},
     play::{ScenarioDriver, ensure},
-    script,
+    run_script,
     world::World,
 };
 use serde_json::{Value, json};
@@ -27,11 +27,11 @@ pub struct Gateway {
     /// A domain that the Gateway does not serve. It accepts a route that has any other name.
     unserved_domain: Option<&'static str>,
     /// A second Gateway, which DNS points to as soon as it exists.
-    successor: Option<&'static str>,
+    replacement: Option<&'static str>,
     /// A Gateway that does not exist, but is given the status of another parent of the route, as in Traefik.
     falsely_reported: Option<&'static str>,
     /// The host names that are forwarded by the Gateway that DNS points to.
-    pub forwarded: BTreeSet<String>,
+    pub forwarded_hosts: BTreeSet<String>,
     /// Whether clients use the listener, so that every replica must be reachable.
     has_clients: bool,
 }
@@ -50,7 +50,7 @@ impl Gateway {
                 "observedGeneration": route["metadata"]["generation"], "lastTransitionTime": timestamp(0)})
         });
 
-        let exists = |name: &str| name == GATEWAY || self.successor == Some(name);
+        let exists = |name: &str| name == GATEWAY || self.replacement == Some(name);
         let all = items(&route["spec"]["parentRefs"]);
         let is_attached = all.iter().any(|parent| exists(text(&parent["name"])));
         let is_reported = |name: &str| exists(name) || (is_attached && self.falsely_reported == Some(name));
@@ -72,8 +72,8 @@ fn has_parent_statuses(route: &Object, statuses: &[Value]) -> bool {
 
 impl World {
     pub fn run_gateway(&mut self) {
-        let routes = self.store.list(ROUTES, NAMESPACE);
-        let dns_target = self.gateway.successor.unwrap_or(GATEWAY);
+        let routes = self.kube.list(ROUTES, NAMESPACE);
+        let dns_target = self.gateway.replacement.unwrap_or(GATEWAY);
 
         let mut forwarded = BTreeSet::new();
         for route in routes.iter().filter(|route| !self.gateway.delayed.contains(&route.key.name)) {
@@ -89,24 +89,26 @@ impl World {
 
             // Like Traefik, the controller leaves a stale status on a route that has none of its Gateways.
             if !statuses.is_empty() && !has_parent_statuses(route, &statuses) {
-                self.store
+                self.kube
                     .patch(&route.key, Actor::Kubernetes, &json!({"status": {"parents": statuses}}))
                     .unwrap();
             }
         }
 
-        self.gateway.forwarded = forwarded;
+        self.gateway.forwarded_hosts = forwarded;
         if let Some(id) = self.unreachable_broker().filter(|_| self.gateway.has_clients) {
-            self.violate(format!("7: broker {id} can get replicas, although clients cannot reach it"));
+            self.record_violation(format!(
+                "7: broker {id} can get replicas, although clients cannot reach it"
+            ));
         }
     }
 
     /// A serving broker whose advertised host the Gateway does not forward.
     fn unreachable_broker(&self) -> Option<i32> {
         let kafka = self.kafka()?;
-        kafka.serving().find(|id| {
+        kafka.serving_brokers().find(|id| {
             let endpoint = kafka.image.broker(*id).and_then(|broker| broker.endpoint(LISTENER));
-            endpoint.is_none_or(|endpoint| !self.gateway.forwarded.contains(&*endpoint.host))
+            endpoint.is_none_or(|endpoint| !self.gateway.forwarded_hosts.contains(&*endpoint.host))
         })
     }
 }
@@ -115,7 +117,7 @@ fn simulate(
     set_up: impl FnOnce(&mut Gateway) + Send,
     run: impl FnOnce(&mut ScenarioDriver) -> CheckResult + Send,
 ) {
-    script(0, &History { replicas: 3, is_secured: true, steps: Vec::new() }, |driver| {
+    run_script(0, &History { replicas: 3, is_secured: true, steps: Vec::new() }, |driver| {
         driver.desired.spec.gateway_domain = Some("example.org");
         set_up(&mut driver.harness.world.lock().gateway);
         driver.converge()?;
@@ -127,7 +129,7 @@ impl ScenarioDriver {
     pub fn await_condition(&mut self, type_: &str, reason: &str, message_part: &str) -> CheckResult {
         self.apply();
         self.harness.run_until(400, |world| {
-            let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+            let cluster = world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap();
             let condition = cluster.condition(type_);
             ensure(
                 condition["reason"] == reason && text(&condition["message"]).contains(message_part),
@@ -147,19 +149,19 @@ impl ScenarioDriver {
 
     fn expect_bootstrap(&self, address: &str) -> CheckResult {
         let world = self.harness.world.lock();
-        let listeners = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["status"]["listeners"].to_string();
+        let listeners = world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap()["status"]["listeners"].to_string();
         ensure(listeners.contains(address), listeners)
     }
 
     fn await_route_count(&mut self, count: usize) -> CheckResult {
         self.harness.run_until(400, |world| {
-            let actual = world.store.list(ROUTES, NAMESPACE).len();
+            let actual = world.kube.list(ROUTES, NAMESPACE).len();
             ensure(actual == count, format!("there are {actual} routes"))
         })
     }
 
     fn expect_hosts(&self, expected: &[&str]) -> CheckResult {
-        let forwarded = &self.harness.world.lock().gateway.forwarded;
+        let forwarded = &self.harness.world.lock().gateway.forwarded_hosts;
         ensure(forwarded.iter().eq(expected), format!("the routes have {forwarded:?}"))
     }
 }
@@ -178,7 +180,7 @@ fn broker_starts_after_its_route_is_accepted_and_keeps_the_route_until_removed()
             driver.run_step(Step::Crash { after_writes: 0, down_seconds: 2 })?;
             driver.harness.run_for(120)?;
             ensure(
-                driver.harness.world.lock().store.get(&key(STATEFUL_SETS, "demo-main-3")).is_none(),
+                driver.harness.world.lock().kube.get(&key(STATEFUL_SETS, "demo-main-3")).is_none(),
                 "it has started",
             )?;
 
@@ -202,7 +204,7 @@ fn a_scale_up_that_waits_for_a_route_can_be_reverted() {
 
             driver.run_step(Step::Scale(3))?;
             driver.run_scenario(&[])?;
-            ensure(driver.harness.world.lock().store.list(ROUTES, NAMESPACE).len() == 4, "the route stays")
+            ensure(driver.harness.world.lock().kube.list(ROUTES, NAMESPACE).len() == 4, "the route stays")
         },
     );
 }
@@ -303,7 +305,7 @@ fn a_broker_that_waits_for_its_route_blocks_no_rolling_restart() {
 
             let uids = |world: &World| -> BTreeSet<_> {
                 world
-                    .store
+                    .kube
                     .list(PODS, NAMESPACE)
                     .iter()
                     .map(|pod| pod["metadata"]["uid"].to_string())
@@ -361,7 +363,7 @@ fn old_host_names_stay_on_the_old_gateway_until_the_new_one_exists() {
             driver.expect_hosts(&HOSTS)?;
             driver.expect_bootstrap("kafka.example.org:")?;
 
-            driver.harness.world.lock().gateway.successor = Some("next");
+            driver.harness.world.lock().gateway.replacement = Some("next");
             driver.await_route_count(4)?;
             driver.expect_hosts(&["b0.example.net", "b1.example.net", "b2.example.net", "kafka.example.net"])
         },
@@ -380,7 +382,7 @@ fn a_gateway_is_detached_only_once_the_remaining_ones_have_accepted_every_route(
             driver.await_condition("ListenersReady", "RoutePending", "previous parentRefs")?;
 
             driver.harness.world.lock().gateway.delayed.insert("demo-edge-bootstrap".to_owned());
-            driver.harness.world.lock().gateway.successor = Some("next");
+            driver.harness.world.lock().gateway.replacement = Some("next");
             driver.harness.run_for(60)?;
             driver.await_route_count(8)?;
 

@@ -7,7 +7,7 @@ use super::{
     invariants::has_access,
     manifests::{self, CLUSTER, NAMESPACE, TOPIC_NAMES, key},
     play::{ScenarioDriver, ensure},
-    script,
+    run_script,
     world::World,
 };
 use crate::certificates;
@@ -22,7 +22,7 @@ pub const TEAM_TOPICS: [&str; 3] = ["a", "b", "c"];
 
 /// Runs a script once both teams have their topics and users.
 pub fn simulate(seed: u64, run: impl FnOnce(&mut ScenarioDriver) -> CheckResult + Send) {
-    script(seed, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |driver| {
+    run_script(seed, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |driver| {
         driver.converge()?;
         for team in TEAMS {
             driver.apply_tenant(team, &json!({}));
@@ -59,14 +59,14 @@ impl ScenarioDriver {
         if key.namespace != NAMESPACE {
             spec["clusterNamespace"] = json!(NAMESPACE);
         }
-        let store = &mut self.harness.world.lock().store;
+        let store = &mut self.harness.world.lock().kube;
         if store.update(key, Actor::User, |stored| stored["spec"] = spec.clone()).is_err() {
             store.create(key, manifests::resource(kind, &spec), Actor::User).unwrap();
         }
     }
 
     pub fn remove(&self, key: &Key) {
-        drop(self.harness.world.lock().store.delete(key, Actor::User));
+        drop(self.harness.world.lock().kube.delete(key, Actor::User));
     }
 
     pub fn apply_tenant(&self, team: &str, limits: &Value) {
@@ -75,7 +75,7 @@ impl ScenarioDriver {
     }
 
     pub fn apply_tenant_resources(&self, team: &str) {
-        if self.harness.world.lock().store.get(&Key::new(NAMESPACES, "", team)).is_none() {
+        if self.harness.world.lock().kube.get(&Key::new(NAMESPACES, "", team)).is_none() {
             self.harness.create_namespace(team);
         }
 
@@ -90,7 +90,7 @@ impl ScenarioDriver {
 
     pub fn await_reason_of(&mut self, key: &Key, reason: &str) -> CheckResult {
         self.harness.run_until(200, |world| {
-            let object = world.store.get(key).ok_or(format!("{key} is missing"))?;
+            let object = world.kube.get(key).ok_or(format!("{key} is missing"))?;
             let is_current = object["status"]["observedGeneration"] == object["metadata"]["generation"];
             let ready = object.condition("Ready");
             ensure(is_current && ready["reason"] == reason, format!("{key} is not {reason}: {ready}"))
@@ -143,8 +143,7 @@ impl ScenarioDriver {
     pub fn delete_namespace(&mut self, team: &str) -> CheckResult {
         let namespace = Key::new(NAMESPACES, "", team);
         self.remove(&namespace);
-        self.harness
-            .run_until(200, |world| ensure(world.store.get(&namespace).is_none(), "it is terminating"))
+        self.harness.run_until(200, |world| ensure(world.kube.get(&namespace).is_none(), "it is terminating"))
     }
 
     pub fn await_topics(&mut self, team: &str, count: usize) -> CheckResult {
@@ -155,7 +154,7 @@ impl ScenarioDriver {
 }
 
 pub fn secret_text(world: &World, key: &Key, entry: &str) -> Option<String> {
-    certificates::text(&world.store.get(key)?.secret(), entry).map(str::to_owned)
+    certificates::text(&world.kube.get(key)?.secret(), entry).map(str::to_owned)
 }
 
 #[test]
@@ -226,7 +225,7 @@ fn a_user_that_is_removed_without_its_finalizer_while_the_operator_is_down_is_re
 
         for user in APPS.map(|name| tenant_resource(USERS, "red", name)) {
             let patch = json!({"metadata": {"finalizers": null}});
-            driver.harness.world.lock().store.patch(&user, Actor::User, &patch).unwrap();
+            driver.harness.world.lock().kube.patch(&user, Actor::User, &patch).unwrap();
             driver.remove(&user);
         }
 
@@ -236,7 +235,7 @@ fn a_user_that_is_removed_without_its_finalizer_while_the_operator_is_down_is_re
 
 #[test]
 fn without_the_tenant_crd_a_user_that_is_removed_without_its_finalizer_is_revoked() {
-    script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |driver| {
+    run_script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |driver| {
         driver.converge()?;
         driver.remove(&Key::new("customresourcedefinitions", "", "kafkatenants.ottla.dev"));
 
@@ -245,7 +244,7 @@ fn without_the_tenant_crd_a_user_that_is_removed_without_its_finalizer_is_revoke
         let mut world = driver.harness.world.lock();
         ensure(has_access(world.kafka().unwrap(), "ada"), "the user has no access")?;
         world.invariants.deleted_users.insert("ada".to_owned());
-        world.store.patch(&user, Actor::User, &patch).unwrap();
+        world.kube.patch(&user, Actor::User, &patch).unwrap();
         drop(world);
 
         driver.remove(&user);
@@ -271,13 +270,13 @@ fn unauthorized_resources_change_nothing_even_when_they_are_deleted() {
             driver.await_reason_of(key, "NotPermitted")?;
             let patch =
                 json!({"metadata": {"finalizers": (key.kind == USERS).then_some(["ottla.dev/user"])}});
-            driver.harness.world.lock().store.patch(key, Actor::User, &patch).unwrap();
+            driver.harness.world.lock().kube.patch(key, Actor::User, &patch).unwrap();
             driver.remove(key);
         }
 
         driver.await_topics("blue", 3)?;
         ensure(
-            unauthorized_users.iter().all(|key| driver.harness.world.lock().store.get(key).is_none()),
+            unauthorized_users.iter().all(|key| driver.harness.world.lock().kube.get(key).is_none()),
             "a user is stuck",
         )?;
         driver.await_ready("blue")?;
@@ -325,7 +324,7 @@ fn lowered_limits_reach_the_controller_and_delete_nothing() {
         };
         ensure(limits(driver).as_deref() == Some("red.:1"), "the limit is not set")?;
         let usage =
-            driver.harness.world.lock().store.get(&key(TENANTS, "red")).unwrap()["status"]["usage"].clone();
+            driver.harness.world.lock().kube.get(&key(TENANTS, "red")).unwrap()["status"]["usage"].clone();
         ensure(usage == json!({"topics": 3, "partitions": 3, "users": 2}), usage.to_string())?;
         driver.await_idle()?;
 
@@ -367,7 +366,7 @@ fn random_round(driver: &mut ScenarioDriver, rng: &mut Rng) -> CheckResult {
     driver.harness.run_for(60)?;
     driver.harness.world.lock().faults.crash_after_writes = None;
     driver.harness.run_until(200, |world| {
-        let users = world.store.list(USERS, team);
+        let users = world.kube.list(USERS, team);
         ensure(users.iter().all(|user| !user.is_terminating()), "a user is stuck")
     })?;
 
@@ -405,7 +404,7 @@ fn a_reader_loses_its_acl_although_its_secret_keeps_it_from_being_reconciled() {
             .harness
             .world
             .lock()
-            .store
+            .kube
             .patch(&tenant_resource(SECRETS, "red", "app"), Actor::User, &unlabeled)
             .unwrap();
         driver.await_reason_of(&reader, "NameTaken")?;
@@ -424,7 +423,7 @@ fn certificate_is_revoked_if_its_user_is_recreated_while_the_operator_is_down() 
 
         let user = tenant_resource(USERS, "red", APPS[1]);
         let patch = json!({"metadata": {"finalizers": null}});
-        driver.harness.world.lock().store.patch(&user, Actor::User, &patch).unwrap();
+        driver.harness.world.lock().kube.patch(&user, Actor::User, &patch).unwrap();
         driver.remove(&user);
         driver.apply_tenant_resources("red");
 
@@ -447,13 +446,13 @@ fn restored_users_without_resources_keep_access_until_the_tenant_is_deleted() {
         // As after a restore: the ConfigMap that tracks tenant users has another KafkaCluster's UID, and the
         // teams have not applied their users yet.
         let mut world = driver.harness.world.lock();
-        let uid = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["metadata"]["uid"].to_string();
+        let uid = world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap()["metadata"]["uid"].to_string();
         let config_map = key(CONFIG_MAPS, &ottla_api::names::tenant_user_record(CLUSTER));
-        let users = text(&world.store.get(&config_map).unwrap()["data"]["users"]).replace(&uid, "\"lost\"");
-        world.store.patch(&config_map, Actor::User, &json!({"data": {"users": users}})).unwrap();
+        let users = text(&world.kube.get(&config_map).unwrap()["data"]["users"]).replace(&uid, "\"lost\"");
+        world.kube.patch(&config_map, Actor::User, &json!({"data": {"users": users}})).unwrap();
         for user in TEAMS.into_iter().flat_map(|team| APPS.map(|name| tenant_resource(USERS, team, name))) {
-            world.store.patch(&user, Actor::User, &json!({"metadata": {"finalizers": null}})).unwrap();
-            drop(world.store.delete(&user, Actor::User));
+            world.kube.patch(&user, Actor::User, &json!({"metadata": {"finalizers": null}})).unwrap();
+            drop(world.kube.delete(&user, Actor::User));
         }
         drop(world);
 

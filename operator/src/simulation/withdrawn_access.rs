@@ -31,7 +31,7 @@ fn put_writer(driver: &mut ScenarioDriver, resource: &Key, type_: &str, topics: 
 fn delete(driver: &mut ScenarioDriver, resource: &Key) -> CheckResult {
     driver.harness.world.lock().invariants.revoked_tenant_users.insert(resource.name.clone());
     driver.remove(resource);
-    driver.harness.run_until(200, |world| ensure(world.store.get(resource).is_none(), "it is terminating"))
+    driver.harness.run_until(200, |world| ensure(world.kube.get(resource).is_none(), "it is terminating"))
 }
 
 fn export(driver: &mut ScenarioDriver) -> Result<Vec<Value>, String> {
@@ -52,7 +52,7 @@ fn stop_operator(driver: &mut ScenarioDriver) -> CheckResult {
 
 fn confirm_restored_access(driver: &ScenarioDriver, resource: &Key) {
     let patch = json!({"metadata": {"annotations": {EXPORTED_AT: null}}});
-    driver.harness.world.lock().store.patch(resource, Actor::User, &patch).unwrap();
+    driver.harness.world.lock().kube.patch(resource, Actor::User, &patch).unwrap();
 }
 
 fn certificate(driver: &ScenarioDriver, name: &str) -> String {
@@ -73,7 +73,7 @@ fn await_access(driver: &mut ScenarioDriver, name: &str, expected: bool) -> Chec
 
 fn await_unmanaged(driver: &mut ScenarioDriver, expected: &Value) -> CheckResult {
     driver.harness.run_until(200, |world| {
-        let listed = world.store.get(&key(TENANTS, "red")).unwrap()["status"]["unmanagedUsers"].clone();
+        let listed = world.kube.get(&key(TENANTS, "red")).unwrap()["status"]["unmanagedUsers"].clone();
         ensure(listed == *expected, format!("the unmanaged users are {listed}"))
     })
 }
@@ -402,7 +402,7 @@ fn user_deletion_is_reapplied_on_each_restore_but_does_not_affect_a_recreated_us
 
         driver.lose_namespace()?;
         stop_operator(driver)?;
-        driver.harness.world.lock().store.patch(&job, Actor::User, &json!({"status": null})).unwrap();
+        driver.harness.world.lock().kube.patch(&job, Actor::User, &json!({"status": null})).unwrap();
         restore(driver, &items)?;
         driver.harness.run_for(150)?;
 

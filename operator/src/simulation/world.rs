@@ -39,8 +39,8 @@ pub struct Faults {
 pub struct World {
     pub now: Ms,
     pub rng: Rng,
-    pub store: Store,
-    pub cache: Cache,
+    pub kube: Store,
+    pub watch_cache: Cache,
     /// The resource version that the built-in controllers have processed.
     pub reconciled_version: usize,
     /// Scheduled pods, by UID.
@@ -66,8 +66,8 @@ impl World {
         Self {
             now: 0,
             rng: Rng::new(seed),
-            store: Store::default(),
-            cache: Cache::default(),
+            kube: Store::default(),
+            watch_cache: Cache::default(),
             reconciled_version: 0,
             sandboxes: BTreeMap::new(),
             volumes: BTreeMap::new(),
@@ -96,7 +96,7 @@ impl World {
 
         self.check_changes();
         self.check_state();
-        self.cache.send_events(&self.store, self.now);
+        self.watch_cache.send_events(&self.kube, self.now);
     }
 
     /// A number in `from..to`.
@@ -117,7 +117,7 @@ impl World {
         self.trace.push(line);
     }
 
-    pub fn violate(&mut self, message: String) {
+    pub fn record_violation(&mut self, message: String) {
         if self.violation.is_none() {
             self.log(format!("VIOLATION: {message}"));
             self.violation = Some(message);

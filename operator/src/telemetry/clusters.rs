@@ -6,7 +6,7 @@ use kube::{
     ResourceExt,
     runtime::reflector::{ObjectRef, Store},
 };
-use ottla_api::{GuardedCluster, KafkaClusterStatus, cluster::Stage, rollout::RolloutState};
+use ottla_api::{GuardedCluster, KafkaClusterStatus, cluster::EnforcementMode, rollout::RolloutState};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric},
@@ -145,9 +145,12 @@ fn unauthenticated_listeners(
     cluster: &ClusterLabels,
     status: Option<&KafkaClusterStatus>,
 ) -> Vec<(ListenerLabels, i64)> {
-    let sample = |(name, stage): (&String, &Stage)| {
+    let sample = |(name, stage): (&String, &EnforcementMode)| {
         let listener = name.strip_suffix(".authentication")?.to_owned();
-        Some((ListenerLabels { of: cluster.clone(), listener }, i64::from(*stage != Stage::Enforced)))
+        Some((
+            ListenerLabels { of: cluster.clone(), listener },
+            i64::from(*stage != EnforcementMode::Enforced),
+        ))
     };
     status
         .iter()

@@ -97,7 +97,7 @@ pub struct MetadataMetrics {
     offset: Family<ClusterLabels, Gauge>,
     confirmed: Family<ClusterLabels, Gauge<f64, AtomicU64>>,
     partitions: Family<ClusterLabels, Gauge>,
-    out_of_sync: Family<ClusterLabels, Gauge>,
+    under_replicated: Family<ClusterLabels, Gauge>,
 }
 
 impl MetadataMetrics {
@@ -122,7 +122,7 @@ impl MetadataMetrics {
         registry.register(
             "metadata_partitions_out_of_sync",
             "Under-replicated partitions in the cluster",
-            all.out_of_sync.clone(),
+            all.under_replicated.clone(),
         );
         all
     }
@@ -140,7 +140,7 @@ impl MetadataMetrics {
         self.offset.get_or_create(labels).set(offset);
         if let Some((partitions, out_of_sync)) = counts {
             self.partitions.get_or_create(labels).set(gauge_value(partitions));
-            self.out_of_sync.get_or_create(labels).set(gauge_value(out_of_sync));
+            self.under_replicated.get_or_create(labels).set(gauge_value(out_of_sync));
         }
     }
 
@@ -149,7 +149,7 @@ impl MetadataMetrics {
         self.confirmed.remove(labels);
         self.offset.remove(labels);
         self.partitions.remove(labels);
-        self.out_of_sync.remove(labels);
+        self.under_replicated.remove(labels);
     }
 }
 

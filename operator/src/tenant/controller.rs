@@ -134,7 +134,7 @@ impl TenantController {
 
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
-        let cluster = cluster.and_then(|guarded| context.clusters.parsed_or_substitute(&guarded));
+        let cluster = cluster.and_then(|guarded| context.clusters.parsed_or_last_valid(&guarded));
 
         let start = Instant::now();
         let backoff_key = BackoffKey::new("KafkaTenant", &key);

@@ -3,14 +3,16 @@
 //!
 //! The prefixes of active tenants never overlap, so a name has at most one tenant.
 
-use super::prefixes::{self, PrefixVerdict};
+use super::prefixes::{self, PrefixOwnership};
 use crate::{
     cluster::spec::{enforcement, protections},
     ownership::{OwnedKind, OwnerRecords},
     triggers::ClusterKey,
 };
 use kube::ResourceExt;
-use ottla_api::{KafkaCluster, KafkaTenant, cluster::Stage, conditions::Outcome, tenant::TenantUsage};
+use ottla_api::{
+    KafkaCluster, KafkaTenant, cluster::EnforcementMode, conditions::Outcome, tenant::TenantUsage,
+};
 use ottla_quorum::MetadataImage;
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -31,7 +33,7 @@ pub struct Grants {
     /// Tenants that are inactive because of a prefix conflict, each with its condition message.
     pub overlapping: Vec<(KafkaTenant, String)>,
     /// The prefixes whose owner is ambiguous: several tenants use them, and none is recorded as the owner.
-    undecided: Vec<String>,
+    ambiguous_prefixes: Vec<String>,
     /// The owners of conflicting prefixes. They must be saved before a tenant's resources are applied.
     pub owners: OwnerRecords,
     /// Set to the reason if the cluster does not enforce ACLs. Tenants' resources are then not applied.
@@ -47,7 +49,7 @@ impl Grants {
             cluster: ClusterKey::of(cluster),
             by_prefix: BTreeMap::new(),
             overlapping: Vec::new(),
-            undecided: Vec::new(),
+            ambiguous_prefixes: Vec::new(),
             owners: OwnerRecords::read(OwnedKind::Prefix, image),
             suspension: suspension_reason(cluster),
             super_users: cluster
@@ -64,10 +66,10 @@ impl Grants {
         for (tenant, verdict) in tenants.into_iter().zip(verdicts) {
             let prefix = tenant.spec.prefix.clone();
             match verdict {
-                PrefixVerdict::Owner => drop(grants.by_prefix.insert(prefix, tenant)),
-                PrefixVerdict::Rejected(message) => grants.overlapping.push((tenant, message)),
-                PrefixVerdict::Undecided(message) => {
-                    grants.undecided.push(prefix);
+                PrefixOwnership::Owner => drop(grants.by_prefix.insert(prefix, tenant)),
+                PrefixOwnership::Rejected(message) => grants.overlapping.push((tenant, message)),
+                PrefixOwnership::Ambiguous(message) => {
+                    grants.ambiguous_prefixes.push(prefix);
                     grants.overlapping.push((tenant, message));
                 }
             }
@@ -94,14 +96,15 @@ impl Grants {
 
     /// Whether several tenants claim the prefix of `name`, and none is known to own it. Nothing under such a
     /// prefix may be changed or revoked.
-    pub fn is_undecided(&self, name: &str) -> bool {
-        self.undecided.iter().any(|prefix| name.starts_with(prefix)) && self.tenant_of_name(name).is_none()
+    pub fn is_owner_ambiguous(&self, name: &str) -> bool {
+        self.ambiguous_prefixes.iter().any(|prefix| name.starts_with(prefix))
+            && self.tenant_of_name(name).is_none()
     }
 
     /// Whether the owner of the prefix of `name` is ambiguous, and one of the competing tenants includes
     /// `namespace`.
-    pub fn is_undecided_for(&self, namespace: &str, name: &str) -> bool {
-        self.is_undecided(name)
+    pub fn is_owner_ambiguous_for(&self, namespace: &str, name: &str) -> bool {
+        self.is_owner_ambiguous(name)
             && self
                 .overlapping
                 .iter()
@@ -117,7 +120,7 @@ impl Grants {
         let ClusterKey { namespace: cluster_namespace, name: cluster } = &self.cluster;
 
         let message = match prefixes.is_empty() {
-            _ if self.is_undecided_for(namespace, name) => format!(
+            _ if self.is_owner_ambiguous_for(namespace, name) => format!(
                 "{field}: several KafkaTenants in namespace {cluster_namespace} claim the prefix of {name}, so nothing \
                  under it is changed; ask the cluster's owner to resolve the conflict"
             ),
@@ -162,7 +165,7 @@ fn suspension_reason(cluster: &KafkaCluster) -> Option<String> {
 
     let problem = match (&cluster.spec.authorization, stage) {
         (None, _) => "it has no spec.authorization",
-        (_, Some(Stage::Enforced)) => weakening_override?,
+        (_, Some(EnforcementMode::Enforced)) => weakening_override?,
         _ => "status.security.protections.authorization is not Enforced yet",
     };
     Some(format!(

@@ -38,7 +38,7 @@ pub async fn reconcile(
     watched_namespaces: &[String],
     context: &Context,
 ) -> Result<(), TenantError> {
-    let Some(tenants) = context.tenants.of(key) else { return Ok(()) };
+    let Some(tenants) = context.tenants.for_cluster(key) else { return Ok(()) };
     let Some(cluster) = cluster else {
         context.tenants.forget(key);
         for tenant in &tenants {

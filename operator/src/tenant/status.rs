@@ -17,7 +17,8 @@ const MAX_UNMANAGED_USERS: usize = 100;
 pub fn partition_limits(grants: &Grants, current: &str) -> Option<String> {
     let limit =
         |tenant: &KafkaTenant| Some(format!("{}:{}", tenant.spec.prefix, tenant.limits().partitions?));
-    let retained_entries = current.split(',').filter(|entry| grants.is_undecided(entry)).map(str::to_owned);
+    let retained_entries =
+        current.split(',').filter(|entry| grants.is_owner_ambiguous(entry)).map(str::to_owned);
     Some(Vec::from_iter(grants.tenants().filter_map(limit).chain(retained_entries)).join(","))
         .filter(|limits| !limits.is_empty())
 }

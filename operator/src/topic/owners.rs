@@ -3,16 +3,16 @@
 
 use super::{
     adoption,
-    plan::{CONFLICT, CREATING, Claimants, Claims, ExistingTopic, SpecRejection},
+    plan::{CONFLICT, CREATING, ExistingTopic, ResourcesByTopic, SpecRejection, TopicResources},
     resource::Topic,
     restore,
 };
-use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords, Successor};
+use crate::ownership::{self, NoOwner, OwnedKind, OwnerCandidate, OwnerRecords, RenameTarget};
 use ottla_api::{DeletionPolicy, names::unqualify};
 use ottla_quorum::MetadataImage;
 
 /// Sets the owner of each topic. If there is no clear owner, rejects all of the topic's resources.
-pub fn assign(claims: &mut Claims<'_>, image: &MetadataImage) {
+pub fn assign(claims: &mut ResourcesByTopic<'_>, image: &MetadataImage) {
     let records = OwnerRecords::read(OwnedKind::Topic, image);
     for (name, claim) in claims {
         if claim.others.is_empty() && records.owner(name).is_none() {
@@ -30,7 +30,7 @@ pub fn assign(claims: &mut Claims<'_>, image: &MetadataImage) {
 }
 
 /// The owner records that must be saved in Kafka before any of these resources is applied.
-pub fn records(claims: &Claims<'_>, image: &MetadataImage) -> OwnerRecords {
+pub fn records(claims: &ResourcesByTopic<'_>, image: &MetadataImage) -> OwnerRecords {
     let exists = |name: &str| image.topics.by_name(name).is_some();
     let mut records = OwnerRecords::read(OwnedKind::Topic, image);
     for (name, claim) in claims.iter().filter(|(_, claim)| claim.is_managed_by_owner(image)) {
@@ -39,7 +39,7 @@ pub fn records(claims: &Claims<'_>, image: &MetadataImage) -> OwnerRecords {
         records.set_owner(name, &claim.owner.name, is_contested);
 
         let copies = claim.others.iter().copied().filter(|other| can_take_over(claim.owner, other));
-        records.set_successor(name, &Vec::from_iter(copies.map(successor)));
+        records.set_rename_target(name, &Vec::from_iter(copies.map(to_rename_target)));
     }
 
     records.remove_unused(exists);
@@ -56,12 +56,12 @@ fn can_take_over(owner: &Topic, other: &Topic) -> bool {
         && [owner.deletion_policy, DeletionPolicy::Retain].contains(&other.deletion_policy)
 }
 
-fn successor(topic: &Topic) -> Successor {
-    Successor::new(&topic.name, &topic.uid, topic.generation)
+fn to_rename_target(topic: &Topic) -> RenameTarget {
+    RenameTarget::new(&topic.name, &topic.uid, topic.generation)
 }
 
 fn choose<'a>(
-    claim: &Claimants<'a>,
+    claim: &TopicResources<'a>,
     records: &OwnerRecords,
     existing_topic: Option<&ExistingTopic>,
 ) -> Result<&'a Topic, NoOwner> {
@@ -77,30 +77,30 @@ fn choose<'a>(
         recorded = recorded.filter(|owner| unqualify(owner).0.is_none());
     }
 
-    let claimants: Vec<_> = topics.iter().map(|topic| claimant(topic, records, existing_topic)).collect();
-    let index = ownership::choose(&claimants, recorded, existing_topic.is_some())?;
+    let claimants: Vec<_> = topics.iter().map(|topic| to_candidate(topic, records, existing_topic)).collect();
+    let index = ownership::choose_owner(&claimants, recorded, existing_topic.is_some())?;
     Ok(topics.swap_remove(index))
 }
 
-fn claimant<'a>(
+fn to_candidate<'a>(
     topic: &'a Topic,
     records: &OwnerRecords,
     existing_topic: Option<&ExistingTopic>,
-) -> Claimant<'a> {
+) -> OwnerCandidate<'a> {
     let is_creating =
         [CREATING, restore::RESTORING].iter().any(|reason| topic.status_digest.has_reason(reason));
-    Claimant {
+    OwnerCandidate {
         resource: &topic.name,
         created: topic.created,
-        is_in_effect: is_creating
+        is_owner_in_status: is_creating
             || existing_topic.is_some_and(|existing| adoption::is_managed(topic, existing.id)),
-        is_designated: topic.is_designated,
-        is_successor: records.has_successor(topic.topic_name(), &successor(topic)),
+        has_owner_annotation: topic.has_owner_annotation,
+        is_rename_target: records.has_rename_target(topic.topic_name(), &to_rename_target(topic)),
     }
 }
 
 /// All resources of the topic get the same message.
-fn conflict_rejection(claim: &Claimants<'_>, problem: &NoOwner) -> SpecRejection {
+fn conflict_rejection(claim: &TopicResources<'_>, problem: &NoOwner) -> SpecRejection {
     let value = match claim.others.is_empty() {
         true => &*claim.owner.name,
         false => "its own name (NAMESPACE/NAME in a tenant's namespace)",

@@ -33,7 +33,7 @@ pub struct Topic {
     /// Creation time in Unix seconds.
     pub created: i64,
     /// Whether the annotation `ottla.dev/owner` names this resource.
-    pub is_designated: bool,
+    pub has_owner_annotation: bool,
     /// `spec.topicName`.
     pub topic_name: Option<Box<str>>,
     /// `spec.partitions`.
@@ -84,7 +84,7 @@ impl Topic {
         let name = qualify(tenant, &text(&metadata.name));
 
         Self {
-            is_designated: metadata
+            has_owner_annotation: metadata
                 .annotations
                 .as_ref()
                 .is_some_and(|annotations| annotations.owner.as_ref() == Some(&name)),

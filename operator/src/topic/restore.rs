@@ -5,7 +5,7 @@ use crate::{context::report, kafka::Admin};
 use kube::runtime::events::EventType;
 use ottla_api::{conditions::Outcome, topic::TopicRestoreSpec};
 use ottla_backup::{
-    PointChoice,
+    RestorePointSelector,
     protocol::{TopicRestore, TopicRestored},
     restore::CONSUMER_NOTICE,
     time,
@@ -41,7 +41,7 @@ pub fn advance(admin: &Admin, topic: &Topic, spec: &TopicRestoreSpec) -> Outcome
                 source: spec.cluster_id.clone(),
                 topic: spec.topic.as_deref().unwrap_or(name).to_owned(),
                 new_name: name.to_owned(),
-                point: PointChoice { time, allows_partial: spec.allow_partial },
+                point: RestorePointSelector { time, allows_partial: spec.allow_partial },
                 group_offsets: spec.group_offsets,
             },
             spec.allow_damaged,
@@ -56,7 +56,7 @@ pub fn advance(admin: &Admin, topic: &Topic, spec: &TopicRestoreSpec) -> Outcome
 /// Publishes events about the restores that have ended.
 pub async fn publish(reconciler: &TopicReconciler<'_>) {
     for (name, restored) in reconciler.admin.take_restored() {
-        let Some(claim) = reconciler.claims.get(name.as_str()) else { continue };
+        let Some(claim) = reconciler.by_topic.get(name.as_str()) else { continue };
         let object = claim.owner.reference(&reconciler.input.key.namespace);
         for (type_, reason, note) in events(&restored) {
             report::event(reconciler.context, &object, type_, reason, note).await;

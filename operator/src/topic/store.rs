@@ -112,7 +112,7 @@ impl TopicStore {
         let is_unchanged = topics.get(&*topic.0.name).is_some_and(|ByName(cached)| {
             cached.uid == topic.0.uid
                 && cached.generation == topic.0.generation
-                && cached.is_designated == topic.0.is_designated
+                && cached.has_owner_annotation == topic.0.has_owner_annotation
         });
 
         topics.replace(topic);
@@ -141,7 +141,7 @@ impl TopicStore {
                 self.evict(&location.0, &location.1);
                 self.unreadable.remove(&location);
 
-                if !topic.is_rejected() || Bug::AnyClaimLiftsHold.is_injected() {
+                if !topic.is_rejected() || Bug::AnyKafkaTopicUnblocksDeletion.is_injected() {
                     let name = qualify(topic.tenant_namespace(), topic.topic_name());
                     self.deletions.insert(&key, &name, topic.deletion_policy);
                 }

@@ -144,7 +144,7 @@ impl Controller {
 
         UserInput {
             key: key.clone(),
-            cluster: cluster.and_then(|guarded| self.context.clusters.parsed_or_substitute(&guarded)),
+            cluster: cluster.and_then(|guarded| self.context.clusters.parsed_or_last_valid(&guarded)),
             users,
             now: self.triggers.now(),
         }

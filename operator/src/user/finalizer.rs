@@ -84,7 +84,7 @@ pub async fn finalize_without_cluster(
         return release_without_cleanup(&input.users, cached, context).await;
     }
 
-    let owners = tombstone::owners(&input.key, context).await?;
+    let owners = tombstone::owner_pvcs(&input.key, context).await?;
     for user in deleted() {
         if let Some(cached) = cached
             .get_mut(&user.qualified_name())

@@ -14,7 +14,7 @@ use super::{
     work::{SecretCheck, UserTask},
 };
 use crate::{
-    certificates::{BACKDATED, CertificateAuthority, DAY, IssueReason, later},
+    certificates::{BACKDATE_SECONDS, CertificateAuthority, DAY, IssueReason, add_seconds},
     clock, ids,
     kafka::SaltedPassword,
     write::WriteError,
@@ -71,9 +71,10 @@ fn with_revocation(ca_digest: u64, reconciler: &UserReconciler<'_>, task: &UserT
 
 /// When the user's certificate is next due for renewal. One that expires with its CA is not renewed.
 fn renewal_time(task: &UserTask<'_>, now: Timestamp) -> Option<Timestamp> {
-    let renewal = certificate::desired_certificate("", task.user.spec.authentication.as_ref()?).renewal?;
+    let renewal =
+        certificate::desired_certificate("", task.user.spec.authentication.as_ref()?).renew_before?;
     let not_after = task.not_after?;
-    Some(Some(later(not_after, -renewal)).filter(|at| *at > now).unwrap_or(not_after))
+    Some(Some(add_seconds(not_after, -renewal)).filter(|at| *at > now).unwrap_or(not_after))
 }
 
 /// Checks the Secrets that are due, and plans the passwords to set in Kafka and the Secrets to write.
@@ -112,7 +113,7 @@ async fn check_user_secrets(reconciler: &UserReconciler<'_>, task: &mut UserTask
         at: reconciler.input.now,
         ca_digest: with_revocation(digest(reconciler.signer.as_ref()), reconciler, task),
         // Recheck daily, in case the watch is stuck.
-        expires: later(now, DAY),
+        expires: add_seconds(now, DAY),
         problem: None,
     };
     let is_same = |before: &SecretCheck| {
@@ -230,8 +231,10 @@ async fn ensure_certificate(
     let desired = certificate::desired_certificate(&task.user.common_name(), authentication);
     let now = clock::now();
     let current = revocation::current_certificate(task.user, secrets.user_secret.as_ref());
-    let valid_from =
-        later(Timestamp::UNIX_EPOCH, reconciler.revocation_list.valid_from(&task.username).unwrap_or(0));
+    let valid_from = add_seconds(
+        Timestamp::UNIX_EPOCH,
+        reconciler.revocation_list.valid_from(&task.username).unwrap_or(0),
+    );
     let issue_reason = match UserCertificate::read(secrets.user_secret.as_ref(), &desired, ca, now) {
         Ok(_) if current.as_ref().is_some_and(|info| info.not_before < valid_from) => {
             IssueReason::Invalid("the certificate is revoked".to_owned())
@@ -248,7 +251,7 @@ async fn ensure_certificate(
 
     // Backdating must not move the certificate before the revocation of its name.
     let ca = ca.clone();
-    let now = now.max(later(valid_from, BACKDATED));
+    let now = now.max(add_seconds(valid_from, BACKDATE_SECONDS));
     let issued = move || UserCertificate::issue(&desired, &ca, now, password::generate());
     let issued = crate::blocking::run(issued).await.map_err(|_| waiting())?;
     issued.map_err(|error| Outcome::degraded("CertificateFailed", error.to_string(), false))

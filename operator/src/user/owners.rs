@@ -5,7 +5,7 @@ use super::{
     plan::{ExistingUsers, UserSettings},
     work::has_credentials,
 };
-use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords};
+use crate::ownership::{self, NoOwner, OwnedKind, OwnerCandidate, OwnerRecords};
 use kube::ResourceExt;
 use ottla_api::{
     KafkaUser,
@@ -18,7 +18,7 @@ pub const CONFLICT: &str = "Conflict";
 
 /// Resources, split by whether they own their user.
 #[derive(Default)]
-pub struct UserClaims<'a> {
+pub struct UserOwnership<'a> {
     /// At most one for each user.
     pub owners: Vec<&'a Arc<KafkaUser>>,
     /// The others, each with its condition.
@@ -27,11 +27,11 @@ pub struct UserClaims<'a> {
 
 /// Resolves conflicts among the resources in the cluster's namespace. Tenant admission has already resolved
 /// conflicts among tenants' resources.
-pub fn claims<'a>(
+pub fn resolve_ownership<'a>(
     users: Vec<&'a Arc<KafkaUser>>,
     records: &mut OwnerRecords,
     existing_users: &ExistingUsers<'_>,
-) -> UserClaims<'a> {
+) -> UserOwnership<'a> {
     let (tenant_users, local_users): (Vec<_>, Vec<_>) =
         users.into_iter().partition(|user| user.belongs_to_tenant());
     let mut by_name = BTreeMap::<_, Vec<&'a Arc<KafkaUser>>>::new();
@@ -39,7 +39,7 @@ pub fn claims<'a>(
         by_name.entry(user.username()).or_default().push(user);
     }
 
-    let mut claims = UserClaims::default();
+    let mut claims = UserOwnership::default();
     for (name, group) in by_name {
         let resources: Vec<&KafkaUser> = group.iter().copied().map(Arc::as_ref).collect();
         // The cluster's namespace takes precedence over a tenant's resource.
@@ -71,18 +71,19 @@ pub fn choose(
     existing_users: &ExistingUsers<'_>,
 ) -> Result<String, NoOwner> {
     let names: Vec<_> = resources.iter().map(|user| user.qualified_name()).collect();
-    let claimants = resources.iter().copied().zip(&names).map(|(user, resource)| Claimant {
+    let claimants = resources.iter().copied().zip(&names).map(|(user, resource)| OwnerCandidate {
         resource,
         created: user.creation_timestamp().map_or(0, |time| time.0.as_second()),
-        is_in_effect: is_owner_in_status(user),
-        is_designated: ownership::is_designated(user.annotations(), resource),
+        is_owner_in_status: is_owner_in_status(user),
+        has_owner_annotation: ownership::has_owner_annotation(user.annotations(), resource),
         // Deleting a `KafkaUser` must revoke its user, even if an identical copy exists.
-        is_successor: false,
+        is_rename_target: false,
     });
     let claimants: Vec<_> = claimants.collect();
 
     // A rejected duplicate must not create the user again after its owner was deleted.
-    let index = ownership::choose(&claimants, recorded, recorded.is_some() || exists(name, existing_users))?;
+    let index =
+        ownership::choose_owner(&claimants, recorded, recorded.is_some() || exists(name, existing_users))?;
     Ok(names.get(index).cloned().unwrap_or_default())
 }
 
@@ -125,7 +126,7 @@ mod tests {
     fn owners(users: &[KafkaUser], image: &MetadataImage) -> Vec<String> {
         let users: Vec<_> = users.iter().cloned().map(Arc::new).collect();
         let mut records = OwnerRecords::read(OwnedKind::User, image);
-        let claims = claims(users.iter().collect(), &mut records, &ExistingUsers::new(image));
+        let claims = resolve_ownership(users.iter().collect(), &mut records, &ExistingUsers::new(image));
         assert_eq!(claims.owners.len() + claims.rejected.len(), users.len());
         claims.owners.iter().map(|user| user.name_any()).collect()
     }

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     certificates::{
-        self, BACKDATED, CertificateAuthority, CertificateInfo,
+        self, BACKDATE_SECONDS, CertificateAuthority, CertificateInfo,
         authority::CA_VALIDITY,
         revocation::{self, HOW_TO_SHORTEN},
     },
@@ -165,7 +165,7 @@ async fn check(
     let now = clock::now().as_second();
     let current = current.map(|info| info.not_before.as_second());
     // The operator that issued the certificate may have had a faster clock.
-    let newest = current.unwrap_or(0).clamp(now - BACKDATED, now);
+    let newest = current.unwrap_or(0).clamp(now - BACKDATE_SECONDS, now);
     let entry = Revocation { issued_before: newest + 1, expires: expires.as_second().min(now + CA_VALIDITY) };
     Ok(CertificateCheck::Issued(entry, current))
 }

@@ -31,7 +31,7 @@ const MAX_TOMBSTONES_PER_RECONCILE: usize = 250;
 ///
 /// # Errors
 /// The API server does not respond.
-pub async fn owners(cluster: &ClusterKey, context: &Context) -> Result<Vec<OwnerReference>, kube::Error> {
+pub async fn owner_pvcs(cluster: &ClusterKey, context: &Context) -> Result<Vec<OwnerReference>, kube::Error> {
     let api = Api::<PersistentVolumeClaim>::namespaced(context.writer.client().clone(), &cluster.namespace);
     let pvcs = api.list(&ListParams::default().labels(&names::cluster_selector(&cluster.name))).await?;
     let retained_pvcs = pvcs.iter().filter(|pvc| pvc.metadata.deletion_timestamp.is_none());

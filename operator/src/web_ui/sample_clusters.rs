@@ -1,7 +1,7 @@
 //! An operator with one cluster in each state that the web UI distinguishes, for the Rust and browser tests.
 
 use crate::{
-    cluster::plan::reassignment::world::World,
+    cluster::plan::reassignment::world::FakeCluster,
     context::{
         Context,
         readings::{DeployedNode, Disk, Lag, Lags, Rates},
@@ -27,7 +27,7 @@ use tokio::time::Instant;
 pub const NOW: i64 = 1_780_000_000_000;
 
 /// A client address, user names, an ACL resource and a bucket that the samples contain.
-pub const PRIVATE: [&str; 7] =
+pub const SENSITIVE_VALUES: [&str; 7] =
     ["ledger-bucket", "10.1.2.3", "ada-lovelace", "payroll", "CN=root", "billing-app", "CN=typo"];
 
 const IMAGE: &str = "registry.example:5000/ottla-broker:0.1.0";
@@ -50,7 +50,8 @@ pub fn context() -> Context {
 fn healthy(context: &Context) -> Value {
     let key = key("shop", "orders");
     let pools = [("controllers", &[Role::Controller][..], 3), ("brokers", &[Role::Broker][..], 3)];
-    let mut cluster = running(context, &key, &pools, &Outcome::ready("all nodes are ready"), "Enforced");
+    let mut cluster =
+        running_cluster(context, &key, &pools, &Outcome::ready("all nodes are ready"), "Enforced");
     let mut image = metadata(&[("orders", &[&[3, 4, 5][..]; 24]), ("invoices", &[&[4, 5, 3][..]; 12])]);
     add_tiering(&mut cluster["status"], &mut image, "invoices", "kafka");
     context.metadata.set_image_from(&key, image, names::voter_address("orders-controllers-1", "shop"));
@@ -63,7 +64,7 @@ fn degraded(context: &Context) -> Value {
     let key = key("shop", "payments");
     let message = "pod payments-main-2-0: CrashLoopBackOff: <img src=x onerror=alert(1)> super.users CN=root";
     let mut cluster =
-        running(context, &key, &COMBINED, &Outcome::degraded("PodFailing", message, true), "Trial");
+        running_cluster(context, &key, &COMBINED, &Outcome::degraded("PodFailing", message, true), "Trial");
 
     let status = &mut cluster["status"];
     let reason = Some(("SingleReplica", "topics with one replica: audit, scratch".to_owned()));
@@ -79,8 +80,8 @@ fn degraded(context: &Context) -> Value {
 
     let mut image =
         metadata(&[("payments", &[&[0, 1, 2][..]; 60]), ("scratch", &[&[2]]), ("audit", &[&[0]])]);
-    (0..60).for_each(|index| change(&mut image, "payments", index, 0, &[0, 1]));
-    change(&mut image, "scratch", 0, -1, &[2]);
+    (0..60).for_each(|index| set_leader_and_isr(&mut image, "payments", index, 0, &[0, 1]));
+    set_leader_and_isr(&mut image, "scratch", 0, -1, &[2]);
     add_tiering(status, &mut image, "payments", "ledger-bucket");
     context.metadata.set_image_from(&key, image, names::voter_address("payments-main-0", "shop"));
 
@@ -99,7 +100,7 @@ fn upgrading(context: &Context) -> Value {
     let key = key("analytics", "clicks");
     let message = "node 1 is restarting".to_owned();
     let outcome = Outcome { reason: "Restarting", message, state: State::ReadyProgressing };
-    let mut cluster = running(context, &key, &COMBINED, &outcome, "Absent");
+    let mut cluster = running_cluster(context, &key, &COMBINED, &outcome, "Absent");
 
     let status = &mut cluster["status"];
     let new = IMAGE.replace("0.1.0", "0.2.0");
@@ -108,7 +109,7 @@ fn upgrading(context: &Context) -> Value {
     status["plan"] = json!({"id": "1", "nodes": [{"node": 0, "changes": changes}]});
     status["rollout"] = json!({"state": "Restarting", "node": 1});
 
-    context.clusters.update_reading(&key, |stats| stats.nodes.get_mut(&2).unwrap().image = Some(new));
+    context.clusters.update_stats(&key, |stats| stats.nodes.get_mut(&2).unwrap().image = Some(new));
     context.clusters.update(&key, |state| state.rolls.record_restart(2, "first", &changes, time(-60)));
     context.clusters.update(&key, |state| state.rolls.observe(|_| true, true, time(-48)));
     context.clusters.update(&key, |state| state.rolls.record_restart(1, "second", &changes, time(-8)));
@@ -122,7 +123,7 @@ fn upgrading(context: &Context) -> Value {
 fn hibernated(context: &Context) -> Value {
     let message = "the cluster is hibernated by spec.mode".to_owned();
     let outcome = Outcome { reason: "Paused", message, state: State::Stopped };
-    let mut cluster = running(context, &key("staging", "replay"), &COMBINED, &outcome, "Enforced");
+    let mut cluster = running_cluster(context, &key("staging", "replay"), &COMBINED, &outcome, "Enforced");
     cluster["spec"]["mode"] = json!("hibernated");
     (0..3).for_each(|id| cluster["status"]["nodes"][id]["ready"] = json!(false));
     cluster
@@ -134,7 +135,7 @@ type Pool = (&'static str, &'static [Role], usize);
 const COMBINED: [Pool; 1] = [("main", &[Role::Broker, Role::Controller], 3)];
 
 /// A cluster with ready nodes, and with one listener whose security settings all have `enforcement_mode`.
-fn running(
+fn running_cluster(
     context: &Context,
     key: &ClusterKey,
     pools: &[Pool],
@@ -148,7 +149,7 @@ fn running(
         let rack = format!("zone-{}", id % 3);
         nodes.push(json!({"id": id, "name": node, "pool": pool, "ready": true, "rack": rack}));
         let deployed = DeployedNode { image: Some(IMAGE.to_owned()), roles: roles.to_vec() };
-        context.clusters.update_reading(key, |stats| stats.nodes.insert(id, deployed));
+        context.clusters.update_stats(key, |stats| stats.nodes.insert(id, deployed));
     }
 
     let days = [("cluster-ca", 3400), ("clients-ca", 3400), ("operator", 71), ("node", 64)];
@@ -223,16 +224,16 @@ fn add_traffic(
     let lag = Lag { name: group.to_owned(), members: 2, lag: 700, topic: Some(key.name.clone()) };
     let disk = Disk { volume: 0, total: 100 << 30, usable: 62 << 30, is_full: false };
 
-    context.clusters.update_reading(key, |stats| {
+    context.clusters.update_stats(key, |stats| {
         stats.rates = rates.collect();
-        stats.lags = Some((Instant::now(), Lags { count: 1, named: vec![lag], is_partial: false }));
+        stats.lags = Some((Instant::now(), Lags { count: 1, top_groups: vec![lag], is_partial: false }));
         stats.disks = brokers.map(|id| (id, vec![disk.clone()])).collect();
     });
 }
 
 /// Topics with the replicas of each partition.
 fn metadata(topics: &[(&str, &[&[i32]])]) -> MetadataImage {
-    let mut fixture = World::new(&[]);
+    let mut fixture = FakeCluster::new(&[]);
     let version =
         FeatureLevelRecord { name: "metadata.version".into(), feature_level: 27, ..Default::default() };
     fixture.image.apply(&version.into()).unwrap();
@@ -240,7 +241,7 @@ fn metadata(topics: &[(&str, &[&[i32]])]) -> MetadataImage {
     fixture.image
 }
 
-fn change(image: &mut MetadataImage, topic: &str, partition_id: i32, leader: i32, isr: &[i32]) {
+fn set_leader_and_isr(image: &mut MetadataImage, topic: &str, partition_id: i32, leader: i32, isr: &[i32]) {
     let topic_id = image.topics.by_name(topic).unwrap().id;
     let isr = Some(isr.to_vec());
     let record = PartitionChangeRecord { topic_id, partition_id, leader, isr, ..Default::default() };

@@ -1,7 +1,7 @@
 //! The routes, as local and remote clients see them.
 
 use super::{
-    sample_clusters::{NOW, PRIVATE},
+    sample_clusters::{NOW, SENSITIVE_VALUES},
     *,
 };
 use axum::body::{Body, to_bytes};
@@ -61,7 +61,7 @@ async fn other_pods_see_no_client_addresses_user_names_or_acls() {
     for peer in REMOTE {
         for body in all_data(&samples(), peer, false).await {
             assert!(body.contains("PodFailing") && body.contains("unreadable"), "{body}");
-            assert!(!PRIVATE.iter().any(|text| body.contains(text)), "{peer}: {body}");
+            assert!(!SENSITIVE_VALUES.iter().any(|text| body.contains(text)), "{peer}: {body}");
         }
     }
 }
@@ -70,7 +70,7 @@ async fn other_pods_see_no_client_addresses_user_names_or_acls() {
 async fn a_forwarded_port_shows_everything() {
     for (peer, local_only) in LOCAL.into_iter().flat_map(|peer| [(peer, false), (peer, true)]) {
         for body in all_data(&samples(), peer, local_only).await {
-            assert!(PRIVATE.iter().all(|text| body.contains(text)), "{peer}: {body}");
+            assert!(SENSITIVE_VALUES.iter().all(|text| body.contains(text)), "{peer}: {body}");
         }
     }
 }
@@ -126,7 +126,7 @@ async fn a_cluster_has_its_active_controller_offline_partitions_and_single_repli
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_not_observed_has_the_roles_of_its_pool() {
     let context = samples();
-    context.clusters.retain_readings(|_| false);
+    context.clusters.retain_stats(|_| false);
     let cluster = fetch_json(&context, DEGRADED, LOCAL[0]).await;
     assert_eq!(cluster["nodes"]["0"], json!({"image": null, "roles": ["broker", "controller"]}));
 }

@@ -4,7 +4,7 @@ use crate::{
     clock,
     context::{
         Context,
-        readings::{ClusterReading, DeployedNode, Disk, Lags, Rates},
+        readings::{ClusterStats, DeployedNode, Disk, Lags, Rates},
         rolls::Roll,
     },
     metadata,
@@ -71,10 +71,10 @@ struct Partitions {
     count: usize,
     /// The number of under-replicated partitions.
     #[serde(rename = "lacking")]
-    lacking: usize,
+    under_replicated_count: usize,
     /// The first under-replicated partitions.
     #[serde(rename = "named")]
-    named: Vec<PartitionView>,
+    under_replicated: Vec<PartitionView>,
     /// Partitions without a leader. One whose only replica is down is offline, but not under-replicated.
     offline: Listing<PartitionView>,
 }
@@ -84,7 +84,7 @@ struct Partitions {
 struct Listing<T> {
     count: usize,
     #[serde(rename = "named")]
-    named: Vec<T>,
+    first_items: Vec<T>,
 }
 
 #[derive(Serialize)]
@@ -109,7 +109,7 @@ impl ClusterView {
         let resource = cluster.0.as_ref().ok();
         let image = context.metadata.image(&key);
         let mut status = resource.and_then(|parsed| parsed.status.clone());
-        let stats = context.clusters.reading(&key, ClusterReading::clone).unwrap_or_default();
+        let stats = context.clusters.stats(&key, ClusterStats::clone).unwrap_or_default();
         if let Some((backup, health)) =
             status.as_mut().and_then(|status| status.backup.as_mut()).zip(stats.backup)
         {
@@ -153,11 +153,11 @@ impl ClusterView {
         self.disks.clear();
         self.rolls.clear();
         if let Some(partitions) = &mut self.partitions {
-            partitions.named.clear();
-            partitions.offline.named.clear();
+            partitions.under_replicated.clear();
+            partitions.offline.first_items.clear();
         }
         if let Some(topics) = &mut self.single_replica_topics {
-            topics.named.clear();
+            topics.first_items.clear();
         }
     }
 }
@@ -192,11 +192,14 @@ fn partitions(image: &MetadataImage) -> Partitions {
     let offline = || all().filter(|(_, _, partition)| partition.leader < 0);
     Partitions {
         count: image.topics.iter().map(|topic| topic.partitions.len()).sum(),
-        lacking: metadata::under_replicated_partitions(image).count(),
-        named: metadata::under_replicated_partitions(image).take(MAX_LISTED_ITEMS).map(partition).collect(),
+        under_replicated_count: metadata::under_replicated_partitions(image).count(),
+        under_replicated: metadata::under_replicated_partitions(image)
+            .take(MAX_LISTED_ITEMS)
+            .map(partition)
+            .collect(),
         offline: Listing {
             count: offline().count(),
-            named: offline().take(MAX_LISTED_ITEMS).map(partition).collect(),
+            first_items: offline().take(MAX_LISTED_ITEMS).map(partition).collect(),
         },
     }
 }
@@ -219,7 +222,7 @@ fn single_replica_topics(image: &MetadataImage) -> Listing<String> {
     names.sort_unstable();
     Listing {
         count: names.len(),
-        named: names.into_iter().take(MAX_LISTED_ITEMS).map(str::to_owned).collect(),
+        first_items: names.into_iter().take(MAX_LISTED_ITEMS).map(str::to_owned).collect(),
     }
 }
 
@@ -235,5 +238,5 @@ fn tiered_topics(image: &MetadataImage) -> Listing<TieredTopic> {
     };
 
     let all = || metadata::tiered_topics(image);
-    Listing { count: all().count(), named: all().take(MAX_LISTED_ITEMS).map(topic).collect() }
+    Listing { count: all().count(), first_items: all().take(MAX_LISTED_ITEMS).map(topic).collect() }
 }

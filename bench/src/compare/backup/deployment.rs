@@ -47,8 +47,8 @@ pub(super) struct BackedUpBroker {
 
 /// Backup activity from the last restore point before a load to the first restore point after it.
 pub(super) struct BackupActivity {
-    pub points: usize,
-    pub points_under_load: usize,
+    pub restore_points: usize,
+    pub restore_points_under_load: usize,
     pub puts: u64,
     pub uploaded_per_byte: f64,
 }
@@ -123,38 +123,49 @@ impl BackedUpBroker {
         &mut self,
         load: impl FnOnce(&mut Broker) -> anyhow::Result<(T, f64)>,
     ) -> anyhow::Result<(T, BackupActivity)> {
-        let newest = self.newest_point()?;
-        self.wait_for_point_after(newest)?;
+        let newest = self.newest_restore_point()?;
+        self.wait_for_restore_point_after(newest)?;
         let before = self.bucket.list("points")?.len();
         self.bucket.minio.proxy.take_traffic();
 
         let (result, bytes) = load(&mut self.broker)?;
-        let points_under_load = self.bucket.list("points")?.len() - before;
+        let restore_points_under_load = self.bucket.list("points")?.len() - before;
         self.wait_until_backed_up()?;
 
         let traffic = self.bucket.minio.proxy.take_traffic();
-        let points = self.bucket.list("points")?.len() - before;
+        let restore_points = self.bucket.list("points")?.len() - before;
         let puts = traffic.puts;
         let uploaded = traffic.uploaded as f64;
 
         ensure!(bytes > 0.0 && uploaded >= bytes, "produced {bytes:.0} bytes, but uploaded {uploaded}");
-        ensure!(points > 0 && puts > points as u64, "counted {points} points and {puts} PUTs");
-        Ok((result, BackupActivity { points, points_under_load, puts, uploaded_per_byte: uploaded / bytes }))
+        ensure!(
+            restore_points > 0 && puts > restore_points as u64,
+            "counted {restore_points} points and {puts} PUTs"
+        );
+        Ok((
+            result,
+            BackupActivity {
+                restore_points,
+                restore_points_under_load,
+                puts,
+                uploaded_per_byte: uploaded / bytes,
+            },
+        ))
     }
 
     pub fn wait_until_backed_up(&mut self) -> anyhow::Result<()> {
-        self.wait_for_point_after(UNIX_EPOCH.elapsed()?.as_secs())
+        self.wait_for_restore_point_after(UNIX_EPOCH.elapsed()?.as_secs())
     }
 
-    fn wait_for_point_after(&mut self, time: u64) -> anyhow::Result<()> {
+    fn wait_for_restore_point_after(&mut self, time: u64) -> anyhow::Result<()> {
         wait_for("a complete restore point", || {
             std::thread::sleep(METRICS_POLL_INTERVAL);
-            Ok(self.newest_point()? > time)
+            Ok(self.newest_restore_point()? > time)
         })
     }
 
     /// The Unix time of the newest complete restore point in seconds, or 0.
-    fn newest_point(&mut self) -> anyhow::Result<u64> {
+    fn newest_restore_point(&mut self) -> anyhow::Result<u64> {
         self.broker.cluster.pids()?;
         let address = self.broker.node()?.http_address();
         let mut socket = TcpStream::connect(address)?;

@@ -31,7 +31,7 @@ pub(super) fn latency(options: &Options, report: &mut Report) -> anyhow::Result<
         report.pair("latency: p50 ms", sides.map(|phase| phase.outcome.latency.p50_ms));
         report.pair("latency: broker CPU s", sides.map(|phase| phase.cpu));
         report.pair("latency: cores of the store and other processes", sides.map(|phase| phase.other_cores));
-        report.value("latency: points under load", work.points_under_load as f64);
+        report.value("latency: points under load", work.restore_points_under_load as f64);
         report.value("latency: bytes uploaded per byte produced", work.uploaded_per_byte);
         warn_if_behind(options, "latency", &work, report);
     }
@@ -47,7 +47,7 @@ pub(super) fn transactions(options: &Options, report: &mut Report) -> anyhow::Re
             let (without_backup, _) = commit(options, &mut baseline)?;
             let (with_backup, work) = backed_up.run(|broker| commit(options, broker))?;
             report.pair("transactions: per second, with backup / without", [with_backup, without_backup]);
-            report.value("transactions: points under load", work.points_under_load as f64);
+            report.value("transactions: points under load", work.restore_points_under_load as f64);
             report.value("transactions: bytes uploaded per byte produced", work.uploaded_per_byte);
             warn_if_behind(options, "transactions", &work, report);
         }
@@ -99,7 +99,7 @@ fn commit(options: &Options, broker: &mut Broker) -> anyhow::Result<(f64, f64)> 
 }
 
 fn warn_if_behind(options: &Options, measure: &str, work: &BackupActivity, report: &mut Report) {
-    let completed = work.points_under_load;
+    let completed = work.restore_points_under_load;
     let expected = usize::from(options.seconds / INTERVAL_SECONDS);
     if completed < expected {
         report.warn(format!(

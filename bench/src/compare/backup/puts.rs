@@ -34,7 +34,7 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
         let rates = sides.each_ref().map(|side| side.0);
         let work = sides.each_ref().map(|side| &side.1);
         report.pair("puts: PUTs, many partitions / 100", work.map(|side| side.puts as f64));
-        report.pair("puts: points", work.map(|side| side.points as f64));
+        report.pair("puts: points", work.map(|side| side.restore_points as f64));
         report.pair("puts: bytes uploaded per byte produced", work.map(|side| side.uploaded_per_byte));
         report.pair("puts: MB/s produced", rates);
 

@@ -146,7 +146,7 @@ impl Load {
             Self::Consumers => consumers::rebalances(target),
             Self::Restart => Ok(Measurements::new()),
             Self::Share => share::queue(target),
-            Self::Transactions => transactions::all(target),
+            Self::Transactions => transactions::run_workloads(target),
         }
     }
 

@@ -22,7 +22,7 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 const IDS: usize = 100_000;
 
 /// Runs the workloads with commits every 10 and 100 ms, on 1 and 16 partitions.
-pub(super) fn all(target: &Target) -> anyhow::Result<Measurements> {
+pub(super) fn run_workloads(target: &Target) -> anyhow::Result<Measurements> {
     target.find_coordinator(1)?;
 
     let mut measurements = Measurements::new();

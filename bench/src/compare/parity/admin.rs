@@ -58,7 +58,7 @@ impl NodeAdmin {
         Ok(response)
     }
 
-    pub fn view(&mut self) -> anyhow::Result<ClusterView> {
+    pub fn fetch_metadata(&mut self) -> anyhow::Result<ClusterView> {
         let metadata = self.call(&MetadataRequest { topics: None, ..Default::default() }, 9)?;
 
         let mut view = ClusterView { brokers: metadata.brokers.len(), ..ClusterView::default() };

@@ -185,8 +185,9 @@ impl ParityDeployment {
 
         for mut admin in self.admins() {
             let key = (LOAD_TOPIC.to_owned(), 0);
-            deadline
-                .retry(|| admin.view()?.partitions.remove(&key).context("a node does not know the topic"))?;
+            deadline.retry(|| {
+                admin.fetch_metadata()?.partitions.remove(&key).context("a node does not know the topic")
+            })?;
         }
         Ok(())
     }
@@ -251,7 +252,7 @@ fn resuming_tls(identity: &Identity) -> anyhow::Result<Arc<rustls::ClientConfig>
 }
 
 fn check_healthy(admin: &mut NodeAdmin, nodes: usize) -> anyhow::Result<()> {
-    let view = admin.view()?;
+    let view = admin.fetch_metadata()?;
     ensure!(view.brokers == nodes, "{} of {nodes} brokers are available", view.brokers);
 
     let degraded = view

@@ -47,7 +47,7 @@ impl BrokerRun<'_> {
         admin.reassign(LOAD_TOPIC, target.clone())?;
 
         self.deadline.retry(|| {
-            let view = admin.view()?;
+            let view = admin.fetch_metadata()?;
             let current = view.partitions.iter().filter(|((topic, _), _)| topic == LOAD_TOPIC);
             let moving = current
                 .zip(&target)
@@ -61,8 +61,14 @@ impl BrokerRun<'_> {
     fn pause_leaders(&mut self, seconds: u8) -> anyhow::Result<()> {
         for round in 0..PAUSES {
             let key = (LOAD_TOPIC.to_owned(), round % self.case.cluster.partitions.cast_signed());
-            let leader =
-                self.deployment.admin(1)?.view()?.partitions.get(&key).context("no partition")?.leader;
+            let leader = self
+                .deployment
+                .admin(1)?
+                .fetch_metadata()?
+                .partitions
+                .get(&key)
+                .context("no partition")?
+                .leader;
 
             self.signal(leader, Signal::STOP)?;
             self.deadline.sleep(seconds)?;

@@ -27,7 +27,7 @@ impl IsrWatch {
         let shared = Arc::downgrade(&history);
         std::thread::spawn(move || {
             while let Some(history) = shared.upgrade() {
-                if let Ok(view) = admin.view() {
+                if let Ok(view) = admin.fetch_metadata() {
                     history.lock().observe(view);
                 }
                 std::thread::sleep(INTERVAL);

@@ -25,7 +25,7 @@ pub(super) fn markdown(results: &[CaseResult]) -> String {
         cells(|metric| median(&results.iter().filter_map(|result| result.ratio(metric)).collect::<Vec<_>>()));
     let _ = writeln!(text, "| | median | | {medians} | | |\n");
 
-    text.extend(results.iter().map(notes));
+    text.extend(results.iter().map(regression_notes));
     text
 }
 
@@ -36,7 +36,7 @@ fn cells(value: impl Fn(ParityMetric) -> Option<f64>) -> String {
 }
 
 /// Lists the regressions of every attempt, even if a retry passed, because a rare error is still a bug.
-fn notes(result: &CaseResult) -> String {
+fn regression_notes(result: &CaseResult) -> String {
     let mut text = String::new();
     for (number, attempt) in (1..).zip(&result.attempts) {
         let apache = attempt.apache.failure.iter().map(|failure| format!("Apache Kafka: {failure}"));

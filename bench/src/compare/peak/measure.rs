@@ -43,7 +43,7 @@ pub(super) fn run(system: SystemUnderTest<'_>, load: Load, options: &Options) ->
     let load_run = match system {
         SystemUnderTest::Ottla => measurement.measure_ottla(),
         SystemUnderTest::Floor => measurement.measure_floor(),
-        SystemUnderTest::Running(running) => measurement.measure_external(running),
+        SystemUnderTest::External(running) => measurement.measure_external(running),
     }?;
 
     let seconds = load_run.outcome.bytes as f64 / MB / load_run.outcome.rate;

@@ -71,7 +71,7 @@ pub struct Options {
 enum SystemUnderTest<'a> {
     Ottla,
     Floor,
-    Running(&'a ExternalBroker),
+    External(&'a ExternalBroker),
 }
 
 /// Runs `--pairs` rounds, writes the results after each measurement, and prints the final table.
@@ -82,7 +82,7 @@ enum SystemUnderTest<'a> {
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let mut contenders = vec![SystemUnderTest::Ottla];
     contenders.extend(options.tls.then_some(SystemUnderTest::Floor));
-    contenders.extend(options.running.iter().map(SystemUnderTest::Running));
+    contenders.extend(options.running.iter().map(SystemUnderTest::External));
     let names: Vec<_> = contenders.iter().map(|contender| contender.name().to_owned()).collect();
     ensure!(BTreeSet::from_iter(&names).len() == names.len(), "names must differ: {}", names.join(", "));
 
@@ -114,7 +114,7 @@ impl SystemUnderTest<'_> {
         match self {
             Self::Ottla => "Ottla",
             Self::Floor => "floor",
-            Self::Running(running) => &running.name,
+            Self::External(running) => &running.name,
         }
     }
 }

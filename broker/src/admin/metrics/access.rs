@@ -14,9 +14,9 @@ use crate::broker::NodeContext;
 
 /// Collects metrics from the current security state.
 #[derive(Debug)]
-pub struct AccessCollector(pub Arc<NodeContext>);
+pub struct SecurityCollector(pub Arc<NodeContext>);
 
-impl Collector for AccessCollector {
+impl Collector for SecurityCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let access = &self.0.access;
         let help = "Operations allowed in permissive mode that the ACLs would have denied";

@@ -71,7 +71,7 @@ fn metadata(node: &NodeContext) -> Vec<GaugeSample> {
 }
 
 fn quorum(node: &NodeContext) -> Vec<GaugeSample> {
-    let leader = node.controller.leader();
+    let leader = node.controller.watch_leadership();
     let leader = leader.borrow();
     vec![
         (

@@ -10,7 +10,7 @@ mod late_transactions;
 mod share_groups;
 mod tiering;
 
-pub use access::AccessCollector;
+pub use access::SecurityCollector;
 pub use backup::BackupCollector;
 pub use broker::BrokerCollector;
 pub use clients::ClientMetricsCollector;

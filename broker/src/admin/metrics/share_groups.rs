@@ -58,7 +58,7 @@ async fn lags(broker: &Broker) -> Vec<(SharePartitionLabel, i64)> {
     let end_offsets = partitions.into_iter().map(async |(topic, index)| {
         Some((
             (topic, index),
-            timeout(SCRAPE_TIMEOUT, broker.sharing.end_offset(topic, index)).await.ok()?.ok()?,
+            timeout(SCRAPE_TIMEOUT, broker.share_partitions.end_offset(topic, index)).await.ok()?.ok()?,
         ))
     });
     let end_offsets: HashMap<_, _> = join_all(end_offsets).await.into_iter().flatten().collect();

@@ -119,6 +119,6 @@ async fn heartbeat(
 /// The request's arrival time on [`clock::monotonic_ms`]. The broker is known to be alive at that time,
 /// however long the request was queued.
 fn arrived_ms(call: &Call) -> i64 {
-    let waited = i64::try_from(call.arrived().elapsed().as_millis()).unwrap_or(i64::MAX);
+    let waited = i64::try_from(call.received_at().elapsed().as_millis()).unwrap_or(i64::MAX);
     clock::monotonic_ms().saturating_sub(waited)
 }

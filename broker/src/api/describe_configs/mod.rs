@@ -21,7 +21,7 @@ use crate::broker::NodeContext;
 use crate::config::keys::{self, Key, Scope, UpdateMode, Visibility};
 use crate::config::{
     BrokerLayers, ConfigSource, Lookup, Synonym, group_synonyms, is_dynamic, is_dynamic_security_key,
-    passes_through, topic_synonyms, topic_value,
+    is_passthrough_key, topic_synonyms, topic_value,
 };
 use crate::telemetry::loggers::Loggers;
 
@@ -353,7 +353,7 @@ fn plugin_entries(
 
     names
         .into_iter()
-        .filter(|name| passes_through(name) && requested.includes(name))
+        .filter(|name| is_passthrough_key(name) && requested.includes(name))
         .filter_map(entry)
         .collect()
 }

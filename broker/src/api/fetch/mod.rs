@@ -55,7 +55,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
     let linger = limits.replica.and_then(|_| FollowerLinger::new(&requested, tokio::time::Instant::now()));
     let sessions = &broker.fetch_sessions;
     let partitions = broker.partitions.context();
-    let session = match sessions.begin(epoch, limits.by_id, requested, &forgotten, Instant::now()) {
+    let session = match sessions.begin(epoch, limits.uses_topic_ids, requested, &forgotten, Instant::now()) {
         Ok(session) => session,
         Err(error) => return FetchResponse { error_code: error.code(), ..Default::default() },
     };
@@ -149,7 +149,7 @@ fn record_metrics(broker: &Broker, fetch: &PendingFetch, result: &FetchResult) {
 fn record_consumer_metrics(broker: &Broker, fetch: &PendingFetch, result: &FetchResult) {
     let rack = broker.config.rack.as_deref();
     let limits = &fetch.limits;
-    broker.metrics.locality.fetched(rack, &limits.rack, result.bytes);
+    broker.metrics.locality.record_fetch(rack, &limits.rack, result.bytes);
 
     // Consumers in this broker's rack would keep reading here after a leader change, so their reads do not
     // count as leader traffic.

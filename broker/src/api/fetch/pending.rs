@@ -107,7 +107,7 @@ impl PendingFetch {
 
     /// Whether to respond with `result` before the deadline.
     pub(crate) fn is_complete(&self, result: &FetchResult) -> bool {
-        result.is_enough(&self.limits)
+        result.should_respond(&self.limits)
             || (self.wakeups_before_read.is_none() && self.targets.is_empty())
             || self
                 .limits
@@ -170,7 +170,7 @@ impl PendingFetch {
             }
             _ => Vec::new(),
         };
-        sessions.finish(self.session, self.limits.by_id, fetch_params, result.responses, now)
+        sessions.finish(self.session, self.limits.uses_topic_ids, fetch_params, result.responses, now)
     }
 }
 

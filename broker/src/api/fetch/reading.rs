@@ -44,7 +44,7 @@ pub(crate) struct FetchLimits {
     has_negative_max_bytes: bool,
     pub(super) isolation: Isolation,
     /// Whether topics are named by ID.
-    pub(super) by_id: bool,
+    pub(super) uses_topic_ids: bool,
     /// Whether the request continues a fetch session, which rotates its partitions.
     pub(super) is_incremental: bool,
     /// The follower that sent the request, if one did.
@@ -93,7 +93,7 @@ impl FetchLimits {
             replica,
             rack: request.rack_id.clone(),
             follows_redirects: true,
-            by_id: api_version >= super::TOPIC_IDS_VERSION,
+            uses_topic_ids: api_version >= super::TOPIC_IDS_VERSION,
             is_incremental: request.session_epoch > 0,
         }
     }
@@ -161,7 +161,7 @@ impl FetchResult {
     }
 
     /// Whether to respond now, because there are enough bytes or something urgent, such as an error.
-    pub(crate) fn is_enough(&self, limits: &FetchLimits) -> bool {
+    pub(crate) fn should_respond(&self, limits: &FetchLimits) -> bool {
         self.urgent || self.bytes >= limits.min_bytes
     }
 

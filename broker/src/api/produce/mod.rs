@@ -58,8 +58,8 @@ pub(super) fn start(
             if pending.is_waiting() {
                 // Another broker may lead by now. Wait, so that the client's queued requests are not appended
                 // to a log that may be truncated.
-                pending.release();
-                call.release();
+                pending.release_memory();
+                call.release_memory();
                 Box::pin(broker.resources.stopping.run_until_cancelled(pending.wait())).await;
             }
             return pending.finish_without_response();
@@ -72,8 +72,8 @@ pub(super) fn start(
             return call.encode(&response).map(HandlerOutcome::Now);
         }
 
-        pending.release();
-        call.release();
+        pending.release_memory();
+        call.release_memory();
         let memory = pending.memory();
         let response = Box::pin(async move {
             pending.wait().await;

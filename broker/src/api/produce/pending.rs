@@ -50,7 +50,7 @@ impl PendingProduce {
     }
 
     /// Frees the request's memory.
-    pub(super) fn release(&mut self) {
+    pub(super) fn release_memory(&mut self) {
         for topic in &mut self.topics {
             topic.name = Str::from(&*topic.name);
         }
@@ -182,7 +182,7 @@ mod tests {
         let timing = RequestTiming {
             api: ApiKey::Produce,
             version: 9,
-            arrived: std::time::Instant::now(),
+            received_at: std::time::Instant::now(),
             bytes: frame.len(),
         };
         let context = RequestContext { client_id: Some(text(0..6)), ..RequestContext::example(9) };
@@ -192,8 +192,8 @@ mod tests {
             PendingProduce { acks: None, deadline: Instant::now(), throttle_time_ms: 0, topics: vec![topic] };
         assert!(!frame.is_unique());
 
-        call.release();
-        pending.release();
+        call.release_memory();
+        pending.release_memory();
         assert!(frame.is_unique());
         assert_eq!((call.context.client(), &*pending.topics[0].name), ("client", "topic"));
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_coordinators::group::modern::TopicPartition;
-use ottla_coordinators::group::record::owned;
-use ottla_coordinators::share_state::Span;
+use ottla_coordinators::group::record::copy_str;
+use ottla_coordinators::share_state::OffsetRange;
 use ottla_wire::messages::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
 };
@@ -50,7 +50,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
                 let capacity = broker
                     .resources
                     .stopping
-                    .run_until_cancelled(broker.sharing.sessions.wait_for_capacity());
+                    .run_until_cancelled(broker.share_partitions.sessions.wait_for_capacity());
                 drop(tokio::time::timeout(wait, capacity).await);
             }
             Response { error_code: error.code(), ..Default::default() }
@@ -68,7 +68,7 @@ async fn serve(
     let (group, member) = identify(broker, context, request.group_id.as_ref(), request.member_id.as_ref())?;
     let session = open_or_resume_session(broker, context, (group, member), &request, &acks)?;
     let requested = Vec::from_iter(acks.keys().copied());
-    let settings = broker.sharing.delivery_settings(group);
+    let settings = broker.share_partitions.delivery_settings(group);
 
     if acks.values().all(Vec::is_empty) {
         acks.clear();
@@ -76,7 +76,7 @@ async fn serve(
     let ack_results =
         acknowledge(TopicResolver::new(broker, context), &session, acks, (&settings, request.is_renew_ack));
     if epoch == CLOSING_EPOCH {
-        broker.sharing.close(&session);
+        broker.share_partitions.close(&session);
     } else {
         update_session(broker, &session, &requested, &request)?;
     }
@@ -108,10 +108,12 @@ fn open_or_resume_session(
     match request.share_session_epoch {
         _ if (request.is_renew_ack && fetches) || !is_known_mode => Err(ErrorCode::InvalidRequest),
         OPENING_EPOCH if acks.values().any(|ranges| !ranges.is_empty()) => Err(ErrorCode::InvalidRequest),
-        OPENING_EPOCH => {
-            broker.sharing.open(owned(group), owned(member), Arc::clone(&context.connection_state))
-        }
-        epoch => broker.sharing.sessions.resume(group, member, epoch),
+        OPENING_EPOCH => broker.share_partitions.open(
+            copy_str(group),
+            copy_str(member),
+            Arc::clone(&context.connection_state),
+        ),
+        epoch => broker.share_partitions.sessions.resume(group, member, epoch),
     }
 }
 
@@ -133,7 +135,7 @@ fn update_session(
     let unknown =
         session.partitions.lock().update(&session.member, requested, &Vec::from_iter(forgotten), exists);
     if unknown > MAX_UNKNOWN_PARTITIONS {
-        broker.sharing.close(session);
+        broker.share_partitions.close(session);
         return Err(ErrorCode::ShareSessionNotFound);
     }
     Ok(())
@@ -156,7 +158,7 @@ fn throttle(broker: &Broker, context: &RequestContext, rows: &PartitionResults) 
 fn response(broker: &Broker, context: &RequestContext, rows: PartitionResults) -> Response {
     let image = broker.committed_image();
     let mut hints = LeaderHints::new(&image, &context.listener);
-    let range = |Span { first, last, value }| AcquiredRecords {
+    let range = |OffsetRange { first, last, value }| AcquiredRecords {
         first_offset: first,
         last_offset: last,
         delivery_count: value,

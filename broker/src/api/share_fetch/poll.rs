@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_common::clock::Millis;
-use ottla_coordinators::share_state::{AcquireRequest, DeliverySettings, SharePartitionKey, Span};
+use ottla_coordinators::share_state::{AcquireRequest, DeliverySettings, OffsetRange, SharePartitionKey};
 use ottla_wire::ErrorCode;
 use tokio::time::Instant;
 
@@ -14,7 +14,7 @@ use crate::broker::Broker;
 use crate::partition::Waiter;
 use crate::quota::QuotaKind;
 use crate::share_leader::{ActivePartitions, HostedSharePartition, ShareSession};
-use crate::timer::left_until;
+use crate::timer::duration_until;
 
 /// The acquire modes (KIP-1206).
 pub(super) const BATCH_OPTIMIZED: i8 = 0;
@@ -93,8 +93,9 @@ impl<'a> SharePoll<'a> {
             }
 
             if let Some(waiter) = waiter.replace(Arc::new(Waiter::new(1))) {
-                let until = next_lock_expiry
-                    .map_or(self.deadline, |at| self.deadline.min(Instant::now() + left_until(Millis(at))));
+                let until = next_lock_expiry.map_or(self.deadline, |at| {
+                    self.deadline.min(Instant::now() + duration_until(Millis(at)))
+                });
                 tokio::select! {
                     () = waiter.woken() => {}
                     () = stopping.cancelled() => {}
@@ -117,7 +118,7 @@ impl<'a> SharePoll<'a> {
                 partition: partition.1,
             };
             cached.map_or_else(
-                || Ok(self.broker.sharing.get_or_load(key(), topics.leader_partition(partition)?)),
+                || Ok(self.broker.share_partitions.get_or_load(key(), topics.leader_partition(partition)?)),
                 Ok,
             )
         });
@@ -162,7 +163,7 @@ impl<'a> SharePoll<'a> {
             match partition.fetch(&request, self.settings, (self.max_bytes - bytes, bytes == 0)).await {
                 Ok(fetched) if fetched.acquired.is_empty() => {}
                 Ok(fetched) => {
-                    request.records -= fetched.acquired.iter().map(Span::size).sum::<i64>();
+                    request.records -= fetched.acquired.iter().map(OffsetRange::size).sum::<i64>();
                     bytes += fetched.records.len();
                     self.broker.metrics.topics.record_share_fetch(partition.topic(), fetched.records.len());
                     partition.count_bytes_out(fetched.records.len());

@@ -66,7 +66,7 @@ impl<M: StateMachine> Coordinator<M> {
         for (index, state) in topic.partitions.iter().filter(|(_, state)| state.leader == self.node_id) {
             if !hosted.contains_key(index)
                 && let Some(partition) = partitions.find(M::TOPIC, *index)
-                && !partitions.is_deferred(partition.name())
+                && !partitions.has_deferred_update(partition.name())
             {
                 hosted.insert(*index, self.start_task(*index, topic.id, state.leader_epoch, partition));
             }

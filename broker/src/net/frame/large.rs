@@ -19,11 +19,11 @@ use crate::net::stream::Stream;
 
 /// The number of bytes that one frame reads before it yields to other connections.
 const YIELD_AFTER_BYTES: usize = 256 * 1024;
-/// While other requests wait for memory, a frame that holds memory must receive [`PROGRESS`] bytes in each
-/// window.
+/// While other requests wait for memory, a frame that holds memory must receive [`MIN_BYTES_PER_WINDOW`]
+/// bytes in each window.
 const WINDOW: Duration = Duration::from_secs(5);
 /// 64 KiB a second.
-const PROGRESS: usize = 5 * 64 * 1024;
+const MIN_BYTES_PER_WINDOW: usize = 5 * 64 * 1024;
 /// The minimum time that a frame gets after this node resumes reading the connection.
 const RESUME_GRACE: Duration = Duration::from_secs(1);
 /// A spooled frame must receive [`MAX_SMALL_FRAME`] bytes in this time, so that dead clients free the disk
@@ -156,7 +156,7 @@ impl BufferedFrame {
         Self { memory, length, permit, window, rate }
     }
 
-    fn arrived(&self) -> &[u8] {
+    fn received_bytes(&self) -> &[u8] {
         let arrived = match &self.memory {
             Memory::Heap(bytes) => bytes.get(LENGTH_PREFIX_BYTES..),
             Memory::Pages(pages, filled) => pages.get(..*filled),
@@ -173,7 +173,7 @@ impl BufferedFrame {
         self.window.deadline = self.window.deadline.max(Instant::now() + RESUME_GRACE);
 
         let mut since_yield = 0;
-        while self.arrived().len() < self.length {
+        while self.received_bytes().len() < self.length {
             match self.try_read(stream) {
                 Ok(0) => return Err(FrameError::Truncated),
                 Ok(read) => {
@@ -185,7 +185,7 @@ impl BufferedFrame {
                     }
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
-                    let arrived = self.arrived().len();
+                    let arrived = self.received_bytes().len();
                     let length = self.length;
                     tokio::select! {
                         ready = stream.readable(length - arrived) => ready?,
@@ -204,7 +204,7 @@ impl BufferedFrame {
     }
 
     fn try_read(&mut self, stream: &mut Stream) -> io::Result<usize> {
-        let missing = self.length - self.arrived().len();
+        let missing = self.length - self.received_bytes().len();
         match &mut self.memory {
             Memory::Heap(bytes) => stream.try_read(&mut bytes.limit(missing)),
             Memory::Pages(pages, filled) => {
@@ -218,7 +218,7 @@ impl BufferedFrame {
     /// Moves the frame to a file, which frees its memory. Blocks.
     fn spool(self, space: SpoolSpace) -> Stage {
         static WARNING: Once = Once::new();
-        match SpoolFile::create(space, self.arrived()) {
+        match SpoolFile::create(space, self.received_bytes()) {
             Ok(file) => Stage::Spooled(file, Vec::new()),
             Err(error) => {
                 WARNING.call_once(|| {
@@ -238,7 +238,7 @@ impl BufferedFrame {
             Memory::Heap(bytes) => bytes.freeze().split_off(LENGTH_PREFIX_BYTES),
             Memory::Pages(pages, _) => Bytes::from_owner(pages),
         };
-        Frame { bytes, arrived: std::time::Instant::now(), permit: Some(self.permit) }
+        Frame { bytes, received_at: std::time::Instant::now(), permit: Some(self.permit) }
     }
 }
 
@@ -261,7 +261,7 @@ async fn wait_for_eviction(
 }
 
 struct ProgressWindow {
-    /// By then [`PROGRESS`] bytes must have arrived.
+    /// By then [`MIN_BYTES_PER_WINDOW`] bytes must have arrived.
     deadline: Instant,
     progress: usize,
 }
@@ -275,7 +275,7 @@ impl ProgressWindow {
     async fn stalled(&mut self, budget: &MemoryBudget) {
         loop {
             tokio::time::sleep_until(self.deadline).await;
-            if self.progress < PROGRESS {
+            if self.progress < MIN_BYTES_PER_WINDOW {
                 return budget.contended().await;
             }
             *self = Self::new();

@@ -15,7 +15,7 @@ use super::budget::{MAX_SMALL_FRAME, MemoryBudget, MemoryPermit, SmallKind};
 use super::stream::Stream;
 
 /// The minimum size of a read, in bytes.
-const SMALL: usize = 4 * 1024;
+const MIN_READ_BYTES: usize = 4 * 1024;
 const LENGTH_PREFIX_BYTES: usize = 4;
 /// The length and the API key.
 const HEADER_BYTES: usize = LENGTH_PREFIX_BYTES + 2;
@@ -65,7 +65,7 @@ pub struct Frame {
     /// Header and body.
     pub bytes: Bytes,
     /// When the last byte was read.
-    pub arrived: std::time::Instant,
+    pub received_at: std::time::Instant,
     /// Released when the request has been handled.
     pub permit: Option<MemoryPermit>,
 }
@@ -75,8 +75,8 @@ pub struct Frame {
 /// Memory grows with the bytes received, not with the declared length. For a frame above [`MAX_SMALL_FRAME`]
 /// bytes, the reader reads the beginning, and then waits until there is memory for the whole frame.
 ///
-/// Smaller frames wait in the pool of their [`SmallKind`]. Frames of up to [`SMALL`] bytes, like heartbeats,
-/// never wait: a connection handles one at a time, and the number of connections is limited.
+/// Smaller frames wait in the pool of their [`SmallKind`]. Frames of up to [`MIN_READ_BYTES`] bytes, like
+/// heartbeats, never wait: a connection handles one at a time, and the number of connections is limited.
 pub(super) struct FrameReader {
     buffer: BytesMut,
     large: Option<LargeFrame>,
@@ -112,7 +112,8 @@ impl FrameReader {
                 Some(length) if length > MAX_SMALL_FRAME => {
                     // A frame that will have to wait leaves its bytes in the socket.
                     let will_wait = self.reservation.is_some() || self.budget.has_large_waiters();
-                    let until = if will_wait { SMALL } else { LENGTH_PREFIX_BYTES + MAX_SMALL_FRAME };
+                    let until =
+                        if will_wait { MIN_READ_BYTES } else { LENGTH_PREFIX_BYTES + MAX_SMALL_FRAME };
                     if self.buffer.len() >= until {
                         self.start_large_frame(length).await?;
                         continue;
@@ -125,10 +126,12 @@ impl FrameReader {
                     };
                     self.read(stream, until, capacity).await?
                 }
-                Some(length) if length > SMALL && self.buffer.len() < HEADER_BYTES => {
+                Some(length) if length > MIN_READ_BYTES && self.buffer.len() < HEADER_BYTES => {
                     self.read(stream, HEADER_BYTES, HEADER_BYTES).await?
                 }
-                Some(length) if length > SMALL => return self.read_small(stream, length).await.map(Some),
+                Some(length) if length > MIN_READ_BYTES => {
+                    return self.read_small(stream, length).await.map(Some);
+                }
                 Some(length) => {
                     self.read(stream, LENGTH_PREFIX_BYTES + length, LENGTH_PREFIX_BYTES + length).await?
                 }
@@ -223,7 +226,7 @@ impl FrameReader {
 
     fn try_read(&mut self, stream: &mut Stream, until: usize, capacity: usize) -> io::Result<usize> {
         let buffered = self.buffer.len();
-        let read_limit = until.saturating_sub(buffered).max(SMALL);
+        let read_limit = until.saturating_sub(buffered).max(MIN_READ_BYTES);
         self.buffer.reserve(capacity.saturating_sub(buffered).max(read_limit));
         stream.try_read(&mut (&mut self.buffer).limit(read_limit))
     }
@@ -235,6 +238,6 @@ impl FrameReader {
             // The frame takes the buffer's memory with it, so an idle connection holds none.
             self.buffer = BytesMut::new();
         }
-        Frame { bytes, arrived: std::time::Instant::now(), permit: None }
+        Frame { bytes, received_at: std::time::Instant::now(), permit: None }
     }
 }

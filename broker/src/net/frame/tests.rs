@@ -39,12 +39,12 @@ fn request(api: ApiKey, length: usize) -> Vec<u8> {
     bytes
 }
 
-async fn waits(frame: impl Future<Output = Frame>) -> bool {
+async fn is_pending(frame: impl Future<Output = Frame>) -> bool {
     timeout(Duration::from_millis(100), frame).await.is_err()
 }
 
 /// A budget in which frames of `kind` have room for only one more of [`SIZE`] bytes.
-fn nearly_full(kind: SmallKind) -> (MemoryBudget, Vec<MemoryPermit>) {
+fn nearly_full_budget(kind: SmallKind) -> (MemoryBudget, Vec<MemoryPermit>) {
     let budget = MemoryBudget::new(8 * BUDGET);
     let mut permits: Vec<_> = std::iter::from_fn(|| budget.try_reserve_small(kind, SIZE)).collect();
     permits.pop();
@@ -53,12 +53,12 @@ fn nearly_full(kind: SmallKind) -> (MemoryBudget, Vec<MemoryPermit>) {
 
 #[tokio::test]
 async fn a_small_fetch_request_waits_in_its_socket_and_delays_no_producer_or_heartbeat() {
-    let (budget, _permits) = nearly_full(SmallKind::Other);
+    let (budget, _permits) = nearly_full_budget(SmallKind::Other);
     let fetch = request(ApiKey::Fetch, SIZE);
     let first = Peer::sending(&budget, &fetch).await.frame().await;
     let mut second = Peer::sending(&budget, &fetch).await;
     let mut waiting = Box::pin(second.frame());
-    assert!(waits(&mut waiting).await);
+    assert!(is_pending(&mut waiting).await);
     assert!(!budget.is_contended(), "rejecting the producers of a paused disk would not help");
 
     for (api, length) in [
@@ -71,18 +71,18 @@ async fn a_small_fetch_request_waits_in_its_socket_and_delays_no_producer_or_hea
     }
 
     drop((waiting, first));
-    assert_eq!(second.reader.buffer.capacity(), SMALL);
+    assert_eq!(second.reader.buffer.capacity(), MIN_READ_BYTES);
     assert_eq!(second.frame().await.bytes, fetch[LENGTH_PREFIX_BYTES..]);
 }
 
 #[tokio::test]
 async fn a_small_produce_request_waits_in_its_socket_and_delays_no_other_api() {
-    let (budget, permits) = nearly_full(SmallKind::Produce);
+    let (budget, permits) = nearly_full_budget(SmallKind::Produce);
     let produce = request(ApiKey::Produce, SIZE);
     let first = Peer::sending(&budget, &produce).await.frame().await;
     let mut second = Peer::sending(&budget, &produce).await;
     let mut waiting = Box::pin(second.frame());
-    assert!(waits(&mut waiting).await);
+    assert!(is_pending(&mut waiting).await);
     assert!(budget.is_contended(), "requests that wait for a stalled disk must see the contention");
     assert!(budget.contended().now_or_never().is_none(), "evicting a large frame would not help");
 
@@ -91,7 +91,7 @@ async fn a_small_produce_request_waits_in_its_socket_and_delays_no_other_api() {
     }
 
     drop((waiting, first, permits));
-    assert_eq!((second.reader.buffer.capacity(), budget.used()), (SMALL, 0));
+    assert_eq!((second.reader.buffer.capacity(), budget.used()), (MIN_READ_BYTES, 0));
     assert_eq!(second.frame().await.bytes, produce[LENGTH_PREFIX_BYTES..]);
 }
 
@@ -105,7 +105,7 @@ async fn slow_senders_long_polls_and_large_requests_delay_no_small_produce_reque
     for sent in [LENGTH_PREFIX_BYTES, HEADER_BYTES, SIZE] {
         let mut slow = Peer::sending(&budget, &produce[..sent]).await;
         let mut waiting = Box::pin(slow.frame());
-        assert!(waits(&mut waiting).await);
+        assert!(is_pending(&mut waiting).await);
         Peer::sending(&budget, &produce).await.frame().await;
         drop(waiting);
 
@@ -124,8 +124,8 @@ async fn a_large_request_behind_others_waits_in_its_socket() {
     assert!(ahead.as_mut().now_or_never().is_none());
 
     let mut peer = Peer::sending(&budget, &produce).await;
-    assert!(waits(peer.frame()).await);
-    assert_eq!(peer.reader.buffer.capacity(), SMALL);
+    assert!(is_pending(peer.frame()).await);
+    assert_eq!(peer.reader.buffer.capacity(), MIN_READ_BYTES);
 
     drop((ahead, all));
     assert_eq!(peer.frame().await.bytes, produce[LENGTH_PREFIX_BYTES..]);

@@ -164,8 +164,8 @@ impl DirectoryScan {
         let Checkpoints { recovery_point, log_start, high_watermark, cleaner } = &self.checkpoints;
         CheckpointedState {
             open_options: LogOpenOptions {
-                restored: None,
-                clean: self.had_clean_shutdown,
+                restored_range: None,
+                had_clean_shutdown: self.had_clean_shutdown,
                 recovery_point: recovery_point.get(name).unwrap_or_default(),
                 log_start_offset: log_start.get(name).unwrap_or_default(),
                 cleaned_up_to: cleaner.get(name),

@@ -62,7 +62,7 @@ impl Handover {
             .map(|barrier| barrier.offset);
         match offset.into_iter().chain(latest).min() {
             Some(offset) if offset <= progress.applied_offset => Self::Settled,
-            offset => Self::Withdrawn { report_version: report_version, offset },
+            offset => Self::Withdrawn { report_version, offset },
         }
     }
 }

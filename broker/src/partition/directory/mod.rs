@@ -116,7 +116,7 @@ impl LogDirectory {
     ) -> Self {
         let (cordoned, partition_count, commits, write_back, write_queue, stalls) = Default::default();
         let disk: Arc<dyn Disk> = watched_disk::WatchedDisk::new(disk, &stalls);
-        let tree = disk.tree(&path).ok();
+        let tree = disk.open_tree(&path).ok();
         let offline = offline.into();
 
         Self {
@@ -224,7 +224,7 @@ impl LogDirectory {
     }
 
     /// Tracks whether its disk completes writes.
-    pub fn stalls(&self) -> &StallDetector {
+    pub fn stall_detector(&self) -> &StallDetector {
         &self.stalls
     }
 

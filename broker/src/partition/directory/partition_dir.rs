@@ -55,7 +55,7 @@ pub(in crate::partition) fn create(
         name,
         topic_id,
         config,
-        LogOpenOptions { restored: restored_range, ..LogOpenOptions::default() },
+        LogOpenOptions { restored_range, ..LogOpenOptions::default() },
         now,
     );
     if created.is_err()

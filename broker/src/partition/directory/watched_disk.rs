@@ -73,8 +73,8 @@ impl Disk for WatchedDisk<dyn Disk> {
         self.long_write(|| self.inner.sync_dir(dir))
     }
 
-    fn tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>> {
-        Ok(WatchedDisk::new(self.inner.tree(dir)?, &self.stalls))
+    fn open_tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>> {
+        Ok(WatchedDisk::new(self.inner.open_tree(dir)?, &self.stalls))
     }
 
     fn space(&self, dir: &Path) -> io::Result<DiskSpace> {

@@ -163,7 +163,7 @@ impl Partition {
             && let Ok(LogAppendInfo { duplicate: false, .. }) = outcome
         {
             self.guards.lock().on_append(&header);
-            log.forget_replicated(self.high_watermark());
+            log.prune_replicated_txns(self.high_watermark());
         }
 
         if let Some(header) = &client_header {

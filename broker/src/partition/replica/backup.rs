@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use ottla_backup::PartitionKey;
 use ottla_backup::protocol::PartitionSample;
-use ottla_backup::restore::HistoryChunk;
+use ottla_backup::restore::RestoreChunk;
 use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_log::{
     FileAccess, LeaderEpoch, LogSlice, LogView, Offset, ReadError, ReadLimits, RestoredPrefix, SealedPrefix,
@@ -34,7 +34,7 @@ impl Partition {
     fn sample(&self, log: &LogView) -> Option<PartitionSample> {
         let leadership = self.leadership();
         let is_high_watermark_current =
-            self.is_high_watermark_current() || !is_enforced(Invariant::SampleSettled);
+            self.is_high_watermark_current() || !is_enforced(Invariant::AwaitHighWatermarkInEpoch);
         (leadership.is_leader && is_high_watermark_current).then(|| PartitionSample {
             key: self.backup_key(),
             epoch: LeaderEpoch(leadership.epoch),
@@ -57,14 +57,14 @@ impl Partition {
         let limits = ReadLimits {
             max_bytes: READ_BYTES,
             up_to: offsets.end,
-            min_one: true,
-            files: FileAccess::Allowed,
+            min_one_batch: true,
+            file_access: FileAccess::Allowed,
         };
         let (read, compaction_count) = self.retry_outdated(|| {
             self.check_offsets(offsets.start, READ_BYTES);
             let log = self.log.view()?;
-            match log.read_retained(offsets.start, limits) {
-                Err(ReadError::Outdated) => Err(PartitionError::Outdated),
+            match log.read_ignoring_log_start(offsets.start, limits) {
+                Err(ReadError::StaleView) => Err(PartitionError::Outdated),
                 read => Ok((read, log.compaction_swaps())),
             }
         })?;
@@ -73,7 +73,7 @@ impl Partition {
             Err(ReadError::OffsetOutOfRange { .. }) => {
                 self.read(offsets.start, READ_BYTES, Isolation::ReadUncommitted, true)?.records
             }
-            Ok(LogSlice { missing: Some(gap), .. }) if !allows_gaps() => {
+            Ok(LogSlice { gap_warning: Some(gap), .. }) if !allows_gaps() => {
                 let fix = "move the leadership to another replica, or set ottla.remote.allow.gaps=true";
                 return Err(PartitionError::Corrupt(format!("{gap}: {fix}")));
             }
@@ -103,7 +103,7 @@ impl Partition {
     }
 
     /// Whether the prefix must still be downloaded to the local disk.
-    pub fn awaits_prefix(&self) -> bool {
+    pub fn needs_prefix_download(&self) -> bool {
         self.is_restoring() && self.is_tiered() == Some(false)
     }
 
@@ -134,7 +134,7 @@ impl Partition {
     /// The partition is closed, or the disk failed.
     pub fn begin_staging(
         &self,
-        chunk: &HistoryChunk,
+        chunk: &RestoreChunk,
         now: TimestampMs,
     ) -> Result<RestoredPrefix, PartitionError> {
         Ok(self.log.read()?.begin_staging(&chunk.offsets, &chunk.open_transactions, now)?)

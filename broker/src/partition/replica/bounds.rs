@@ -21,7 +21,7 @@ pub(super) struct Bounds {
     high_watermark: AtomicI64,
     low_watermark: AtomicI64,
     /// First offset of the earliest open transaction, or `i64::MAX` if there is none.
-    first_open: AtomicI64,
+    first_open_txn_offset: AtomicI64,
     /// Upper bound on the offsets of markers that ended a transaction. It never decreases.
     last_marker: AtomicI64,
 }
@@ -53,7 +53,7 @@ impl Bounds {
             acked_end: AtomicI64::new(start.0),
             high_watermark: AtomicI64::new(checkpointed.clamp(start, end).0),
             low_watermark: AtomicI64::new(UNKNOWN),
-            first_open: AtomicI64::new(i64::MAX),
+            first_open_txn_offset: AtomicI64::new(i64::MAX),
             last_marker: AtomicI64::new(UNKNOWN),
         }
     }
@@ -80,14 +80,14 @@ impl Bounds {
         if let Some(marker) = last_marker {
             self.last_marker.fetch_max(marker.0, Ordering::AcqRel);
         }
-        self.first_open.store(first_open.unwrap_or(Offset::MAX).0, Ordering::Release);
+        self.first_open_txn_offset.store(first_open.unwrap_or(Offset::MAX).0, Ordering::Release);
     }
 
     /// The effect on the last stable offset of raising the high watermark from `before`.
     pub(super) fn lso_change_since(&self, before: Offset) -> LsoChange {
         if self.last_marker.load(Ordering::Acquire) >= before.0 {
             LsoChange::MayJump
-        } else if self.first_open.load(Ordering::Acquire) <= before.0 {
+        } else if self.first_open_txn_offset.load(Ordering::Acquire) <= before.0 {
             LsoChange::Blocked
         } else {
             LsoChange::Follows

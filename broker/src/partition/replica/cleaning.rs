@@ -10,13 +10,13 @@ use parking_lot::Mutex;
 use super::Partition;
 
 /// How long a stalled backup can delay the cleaner.
-const BACKUP_LIMIT_MS: i64 = 600_000;
+const CLEANING_LIMIT_TTL_MS: i64 = 600_000;
 
 /// Controls whether the log may be cleaned. The log tracks the cleaner offset, because truncation lowers it.
 #[derive(Debug, Default)]
 pub(super) struct CleaningGate {
     /// The cleaner found corruption in the log.
-    is_damaged: AtomicBool,
+    is_uncleanable: AtomicBool,
     state: Mutex<CleaningState>,
 }
 
@@ -57,12 +57,12 @@ impl Partition {
 
     /// Whether the cleaner found corruption in the log.
     pub fn is_uncleanable(&self) -> bool {
-        self.cleaning.is_damaged.load(Ordering::Acquire)
+        self.cleaning.is_uncleanable.load(Ordering::Acquire)
     }
 
     /// Excludes the partition from cleaning until the node restarts.
     pub fn set_uncleanable(&self) {
-        self.cleaning.is_damaged.store(true, Ordering::Release);
+        self.cleaning.is_uncleanable.store(true, Ordering::Release);
     }
 
     /// The cleanable range, or `None` if the log is not subject to compaction.
@@ -77,7 +77,10 @@ impl Partition {
             let compact = log.config().compact && !log.is_restoring();
             compact
                 .then(|| {
-                    log.cleanable(self.bounds.read_limits(&log.view()).last_stable_offset.min(limit), now)
+                    log.cleanable_range(
+                        self.bounds.read_limits(&log.view()).last_stable_offset.min(limit),
+                        now,
+                    )
                 })
                 .transpose()
         });
@@ -92,7 +95,7 @@ impl Partition {
             || position.is_none()
             || state.limit.is_some_and(|current| current.0 != limit)
         {
-            state.limit = Some((limit, self.context.now().plus(BACKUP_LIMIT_MS)));
+            state.limit = Some((limit, self.context.now().plus(CLEANING_LIMIT_TTL_MS)));
         }
     }
 

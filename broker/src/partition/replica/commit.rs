@@ -100,8 +100,7 @@ impl Partition {
     /// cannot have elected another leader because of a disk stall or shutdown.
     pub fn is_acknowledgeable(&self, appended: &LogAppendInfo) -> bool {
         // Check the handover first, because it completes only after the new leadership is applied.
-        let is_in_doubt =
-            self.log.directory().is_handover_pending() && !self.possible_successors().is_empty();
+        let is_in_doubt = self.log.directory().is_handover_pending() && !self.leader_candidates().is_empty();
         !is_in_doubt && self.still_leads(appended.leader_epoch)
     }
 

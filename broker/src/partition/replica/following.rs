@@ -155,7 +155,7 @@ impl Partition {
         }
 
         self.follow_high_watermark(leader.high_watermark, log);
-        log.forget_replicated(self.high_watermark());
+        log.prune_replicated_txns(self.high_watermark());
 
         let start = leader.log_start.min(self.high_watermark());
         if start > log.start_offset() {
@@ -308,7 +308,7 @@ impl Partition {
                 return Ok(());
             }
 
-            self.marker_gaps.lock().trust(leader_epoch);
+            self.marker_gaps.lock().mark_fetched_in_epoch(leader_epoch);
             log.reset_to_remote_prefix(prefix, now)
         })
     }

@@ -15,7 +15,7 @@ pub(super) struct MarkerGapDetector(Option<(i32, Offset)>);
 
 impl MarkerGapDetector {
     /// Treats the whole log as fetched from this leader. Refetching would give the same remote segments.
-    pub(super) fn trust(&mut self, leader_epoch: i32) {
+    pub(super) fn mark_fetched_in_epoch(&mut self, leader_epoch: i32) {
         self.0 = Some((leader_epoch, Offset::ZERO));
     }
 
@@ -26,7 +26,7 @@ impl MarkerGapDetector {
         let since = known.map_or(end, |(_, since)| since.min(end));
         self.0 = Some((leader_epoch, since));
 
-        log.first_open_offset().filter(|first| *first < since && has_gap(records, end))
+        log.first_open_txn_offset().filter(|first| *first < since && has_gap(records, end))
     }
 }
 

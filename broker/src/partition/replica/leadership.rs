@@ -173,7 +173,7 @@ impl Partition {
     }
 
     /// Records that another replica leads in a later epoch than `epoch`.
-    pub fn confirm_successor(&self, epoch: i32) {
+    pub fn confirm_new_leader(&self, epoch: i32) {
         self.leadership_state.superseded_epoch.store(epoch, Ordering::Release);
     }
 }

@@ -76,13 +76,13 @@ impl Partition {
     }
 
     /// The in-sync replicas that the controller may elect in this leader's place; none unless it leads.
-    pub fn possible_successors(&self) -> Vec<i32> {
-        self.role.lock().replicas().map(Replicas::possible_successors).unwrap_or_default()
+    pub fn leader_candidates(&self) -> Vec<i32> {
+        self.role.lock().replicas().map(Replicas::leader_candidates).unwrap_or_default()
     }
 
     /// The [leader candidates](Self::leader_candidates) in the ISR and the eligible leader replicas.
     pub fn electable_replicas(&self) -> Vec<i32> {
-        let mut replicas = self.possible_successors();
+        let mut replicas = self.leader_candidates();
         let leadership = self.leadership_state.leadership();
         if !leadership.is_leader {
             return replicas;

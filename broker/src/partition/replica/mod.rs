@@ -51,7 +51,7 @@ pub(super) use flushing::FlushGuard;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use ottla_log::{Log, LogError, LogView, Offset, Purge, TimestampMs};
+use ottla_log::{Log, LogError, LogView, Offset, PendingPurge, TimestampMs};
 use ottla_wire::Uuid;
 use parking_lot::Mutex;
 
@@ -148,7 +148,7 @@ impl Partition {
 
         partition.with_log(|log| partition.apply_leadership(log, leadership));
         for lost in lost_segments {
-            partition.report_damage(&lost);
+            partition.report_corruption(&lost);
         }
         partition
     }
@@ -258,7 +258,7 @@ impl Partition {
 
     /// Removes the files whose deletion delay has passed, without blocking appends or reads.
     pub(super) fn purge_files(&self, now: TimestampMs) -> Result<(), LogError> {
-        self.with_log(|log| log.prepare_purge(now)).map_or(Ok(()), Purge::run)
+        self.with_log(|log| log.prepare_purge(now)).map_or(Ok(()), PendingPurge::run)
     }
 
     /// Replaces the log with `copy`, which is stored in `target`, if `prepare` returns true. `prepare` gets
@@ -327,7 +327,7 @@ impl Partition {
     /// high watermark follows the log end, unless the ISR is too small.
     fn update_bounds(&self, log: &Log, appended: usize) {
         let leadership = self.leadership_state.leadership();
-        self.bounds.set_transactions(log.first_open_offset(), log.last_marker());
+        self.bounds.set_transactions(log.first_open_txn_offset(), log.last_marker());
         if log.start_offset() != self.log_start_offset() || log.end_offset() < self.log_end_offset() {
             // Sessions see the new offsets, because their reads wait until the view is published.
             self.waiters.notify_all_sessions();

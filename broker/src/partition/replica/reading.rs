@@ -56,14 +56,14 @@ pub struct PartitionReader<'a> {
 impl PartitionReader<'_> {
     /// As [`Partition::read`].
     ///
-    /// The offset is out of range, the storage failed, the read needs disk access that `files` denies, or
-    /// this snapshot is outdated.
+    /// The offset is out of range, the storage failed, the read needs disk access that `file_access` denies,
+    /// or this snapshot is outdated.
     pub fn read(
         &self,
         mut offset: Offset,
-        (max_bytes, min_one): (usize, bool),
+        (max_bytes, min_one_batch): (usize, bool),
         isolation: Isolation,
-        files: FileAccess,
+        file_access: FileAccess,
     ) -> Result<LogRead, PartitionError> {
         let Self { log, readable, .. } = self;
         let log_start_offset = log.start_offset();
@@ -82,7 +82,7 @@ impl PartitionReader<'_> {
         };
 
         while offset < log.local_start_offset().min(up_to) {
-            match self.read_remote(offset..up_to, max_bytes, isolation, min_one)? {
+            match self.read_remote(offset..up_to, max_bytes, isolation, min_one_batch)? {
                 RemoteSlice::Records(records, aborted) => {
                     return Ok(LogRead { records: records.into(), aborted, ..read });
                 }
@@ -92,7 +92,12 @@ impl PartitionReader<'_> {
         }
 
         if offset < up_to {
-            self.read_local(&mut read, offset, ReadLimits { max_bytes, up_to, min_one, files }, isolation)?;
+            self.read_local(
+                &mut read,
+                offset,
+                ReadLimits { max_bytes, up_to, min_one_batch, file_access },
+                isolation,
+            )?;
         }
         Ok(read)
     }
@@ -122,12 +127,12 @@ impl PartitionReader<'_> {
         isolation: Isolation,
     ) -> Result<(), PartitionError> {
         let slice = self.log.read(offset, limits).map_err(|error| self.partition.read_failed(error))?;
-        if let Some(missing) = &slice.missing {
+        if let Some(missing) = &slice.gap_warning {
             self.partition.count_failed_read(missing);
         }
 
         if isolation == Isolation::ReadCommitted && slice.next_offset > offset {
-            let aborted = self.log.aborted_transactions(offset, slice.next_offset, limits.files);
+            let aborted = self.log.aborted_transactions(offset, slice.next_offset, limits.file_access);
             if let Err(ReadError::Log(error)) = &aborted
                 && !error.is_out_of_resources()
             {
@@ -235,8 +240,8 @@ impl Partition {
     }
 
     /// Logs and counts corruption that was found outside of [`Partition::read`].
-    pub fn report_damage(&self, error: &dyn Display) {
-        self.log_damage(error, self.failed_reads.fetch_add(1, Ordering::Relaxed) + 1);
+    pub fn report_corruption(&self, error: &dyn Display) {
+        self.log_corruption(error, self.failed_reads.fetch_add(1, Ordering::Relaxed) + 1);
     }
 
     /// Verifies the base offsets of the batches from `offset` on, so that the next [`Partition::read`] stops
@@ -255,11 +260,11 @@ impl Partition {
         let count = self.failed_reads.fetch_add(1, Ordering::Relaxed) + 1;
         // Limit the log rate, because clients retry immediately.
         if count.is_power_of_two() {
-            self.log_damage(error, count);
+            self.log_corruption(error, count);
         }
     }
 
-    fn log_damage(&self, error: &dyn Display, count: u64) {
+    fn log_corruption(&self, error: &dyn Display, count: u64) {
         tracing::error!(partition = %self.name, %error, count, "failed to read the log: restore this replica from another broker (see docs/operations/disks.md)");
     }
 

@@ -307,7 +307,7 @@ impl Partition {
     ///
     /// # Errors
     /// The storage failed, or the partition is closed.
-    pub fn local_aborted(
+    pub fn local_aborted_txns(
         &self,
         from: Offset,
         up_to: Offset,
@@ -399,7 +399,11 @@ impl Partition {
     ///
     /// # Errors
     /// The storage failed, or the leader has changed.
-    pub fn expire_below(&self, epoch: LeaderEpoch, start: Offset) -> Result<bool, PartitionError> {
+    pub fn advance_log_start_offset(
+        &self,
+        epoch: LeaderEpoch,
+        start: Offset,
+    ) -> Result<bool, PartitionError> {
         self.as_leader(epoch, |log| log.advance_start_offset(start))
     }
 

@@ -111,7 +111,7 @@ impl Subscription {
     /// Returns whether the subscription continues.
     fn report(&self, wakeup: Option<WakeUp>) -> bool {
         let unseen = self.unseen.fetch_add(1, Ordering::AcqRel);
-        if unseen == 0 && is_enforced(Invariant::MarkFetchSessions) {
+        if unseen == 0 && is_enforced(Invariant::MarkFetchSessionsDirty) {
             self.feed.changed.lock().push(self.id);
         }
 

@@ -18,7 +18,7 @@ use crate::partition::{Partition, TopicPartition};
 
 impl ReplicaManager {
     /// Updates the hosted partitions to match `new`, touching only those that differ from `old`. Waits for
-    /// file I/O, but leaves replicas on a blocked disk to [`Self::create_missing`].
+    /// file I/O, but leaves replicas on a blocked disk to [`Self::create_missing_replicas`].
     pub fn apply(self: &Arc<Self>, old: &MetadataImage, new: &MetadataImage, now: TimestampMs) {
         let brokers_changed = self.context.set_cluster(&new.cluster);
         let broker_configs_changed = old.configs.default_broker() != new.configs.default_broker()
@@ -182,7 +182,7 @@ impl ReplicaManager {
     }
 
     /// Adds the replicas that a full or blocked disk delayed. `image` is the one that was applied last.
-    pub fn create_missing(self: &Arc<Self>, image: &MetadataImage, now: TimestampMs) {
+    pub fn create_missing_replicas(self: &Arc<Self>, image: &MetadataImage, now: TimestampMs) {
         if self.space_shortage.take() {
             for topic in image.topics.iter() {
                 self.apply_topic(image, topic, &|_| false, false, now);

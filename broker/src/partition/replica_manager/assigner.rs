@@ -1,8 +1,8 @@
 //! Reports each partition's log directory to the controller (AssignReplicasToDirs). It does not block or read
 //! a clock, so both tokio (`node::monitor`) and the simulation can drive it.
 //!
-//! The driver calls [`Assigner::next_request`] at startup and at the deadline. Without a deadline, it calls
-//! it after each new image and when [`ReplicaManager::assignments_changed`] returns.
+//! The driver calls [`DirAssignmentReporter::next_request`] at startup and at the deadline. Without a
+//! deadline, it calls it after each new image and when [`ReplicaManager::assignments_changed`] returns.
 
 use std::collections::BTreeMap;
 
@@ -20,13 +20,13 @@ const RETRY_BACKOFF_MS: i64 = 1_000;
 
 /// Retries the request until the controller accepts it.
 #[derive(Debug, Default)]
-pub(crate) struct Assigner {
+pub(crate) struct DirAssignmentReporter {
     retry_at: Option<Millis>,
 }
 
-impl Assigner {
+impl DirAssignmentReporter {
     /// The request to send if any directory assignment in `image` is outdated. Pass its response to
-    /// [`Assigner::handle_response`] before calling this again.
+    /// [`DirAssignmentReporter::handle_response`] before calling this again.
     pub(crate) fn next_request(
         &mut self,
         partitions: &ReplicaManager,
@@ -34,7 +34,7 @@ impl Assigner {
         broker_epoch: i64,
     ) -> Option<AssignReplicasToDirsRequest> {
         self.retry_at = None;
-        let misplaced = partitions.misplaced(image);
+        let misplaced = partitions.unreported_dir_assignments(image);
         (!misplaced.is_empty()).then(|| request(partitions.config.node_id, broker_epoch, &misplaced))
     }
 

@@ -18,8 +18,8 @@ pub(crate) fn topic_config(config: &Config, image: &MetadataImage, topic: &str) 
     if is_internal(topic) || has_tiering_state(topic) {
         resolved.log.tiering = None;
     }
-    resolved.log.is_downloading = backup_state::is_downloading(image, topic);
-    resolved.log.held_below_epoch = backup_state::held_below_epoch(image, topic);
+    resolved.log.is_downloading_backup = backup_state::is_downloading(image, topic);
+    resolved.log.retention_hold_epoch = backup_state::held_below_epoch(image, topic);
     resolved
 }
 
@@ -31,7 +31,7 @@ pub(super) fn leadership(
     let is_listed =
         |replicas: &[String]| replicas.iter().any(|replica| matches_replica(replica, index, config.node_id));
     let configured = usize::try_from(topic.min_insync_replicas).unwrap_or(1);
-    let max_min_isr = if is_enforced(Invariant::CountAdding) {
+    let max_min_isr = if is_enforced(Invariant::CountAddingReplicas) {
         usize::MAX
     } else {
         state.replicas.len() - state.adding_replicas.len()

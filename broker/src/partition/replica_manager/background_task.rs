@@ -93,7 +93,7 @@ impl BackgroundTask {
             }
             Schedule::SyncNew(_, directory) => {
                 let directory = Arc::clone(directory);
-                Some(Box::new(move |_| partitions.sync_new(&directory)))
+                Some(Box::new(move |_| partitions.sync_new_partitions(&directory)))
             }
             Schedule::Move(_) => match partitions.moves.claim_next(now) {
                 Ok(moving) => Some(Box::new(move |wall| partitions.advance_move(&moving, wall, now))),

@@ -38,11 +38,11 @@ impl ReplicaManager {
     }
 
     /// Whether the partition has not applied the current metadata. No fetcher or coordinator may start on it.
-    pub fn is_deferred(&self, name: &TopicPartition) -> bool {
+    pub fn has_deferred_update(&self, name: &TopicPartition) -> bool {
         self.deferred.partitions.lock().contains(name)
     }
 
-    /// Wakes [`Self::deferred_unblocked`] if an update, a creation or a deletion has finished. The disk
+    /// Wakes [`Self::wait_for_deferred_update`] if an update, a creation or a deletion has finished. The disk
     /// watchdog calls this at every tick. It never waits for a disk.
     pub fn check_deferred(&self) {
         self.changes.tick();
@@ -53,8 +53,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Returns when [`Self::create_missing`] and [`Self::forget_applied_updates`] are due.
-    pub async fn deferred_unblocked(&self) {
+    /// Returns when [`Self::create_missing_replicas`] and [`Self::forget_applied_updates`] are due.
+    pub async fn wait_for_deferred_update(&self) {
         self.deferred.unblocked.notified().await;
     }
 

@@ -296,7 +296,7 @@ impl LoadJob {
                 &name,
                 topic_id,
                 topic.log,
-                LogOpenOptions { restored: restored_range, ..options },
+                LogOpenOptions { restored_range, ..options },
                 now,
             ),
         };

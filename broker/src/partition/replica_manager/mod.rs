@@ -27,7 +27,7 @@ mod space;
 mod upkeep;
 
 pub use alter_log_dirs::{FutureReplica, MoveError, MoveMetrics};
-pub(crate) use assigner::Assigner;
+pub(crate) use assigner::DirAssignmentReporter;
 pub(crate) use assignment::topic_config;
 pub(crate) use background_task::BackgroundTask;
 pub use placement::Placement;
@@ -143,11 +143,11 @@ impl ReplicaManager {
     /// Advances the directory's stall detector. When its disk recovers, this wakes the fetches that have
     /// skipped it or failed on it.
     pub fn watch_disk(&self, directory: &LogDirectory, sectors_written: impl FnOnce() -> Option<u64>) {
-        let before = directory.stalls().state();
+        let before = directory.stall_detector().state();
         let was_paused = directory.is_paused();
-        directory.stalls().tick(self.context.stall_timeout(), sectors_written);
+        directory.stall_detector().tick(self.context.stall_timeout(), sectors_written);
 
-        if was_paused && directory.stalls().state() < before {
+        if was_paused && directory.stall_detector().state() < before {
             self.all()
                 .iter()
                 .filter(|partition| partition.is_stored_in(directory))

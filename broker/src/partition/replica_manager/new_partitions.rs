@@ -41,7 +41,7 @@ impl NewPartitions {
 impl ReplicaManager {
     /// Syncs the partitions created since the last call, unless there are too many. Blocks on the disk. A
     /// failure takes the directory offline.
-    pub(crate) fn sync_new(&self, directory: &LogDirectory) {
+    pub(crate) fn sync_new_partitions(&self, directory: &LogDirectory) {
         let new = self.new_partitions.unsynced.lock().remove(directory.path()).unwrap_or_default();
         if new.len() <= MAX_EAGER_SYNCS {
             new.iter().for_each(|partition| sync(&partition.directory(), partition));

@@ -68,7 +68,7 @@ impl ReplicaManager {
 
     /// The actual or upcoming directory of each partition whose assignment in `image` differs. With a single
     /// log directory, there are none unless it has replaced another one.
-    pub fn misplaced(&self, image: &MetadataImage) -> Vec<Placement> {
+    pub fn unreported_dir_assignments(&self, image: &MetadataImage) -> Vec<Placement> {
         let assigned = |partition: &Partition| {
             let name = partition.name();
             image.partition(&name.topic, name.partition)?.directory_of(self.config.node_id)
@@ -106,7 +106,7 @@ impl ReplicaManager {
     }
 
     /// Ids of the directories that get no new partitions.
-    pub fn cordoned(&self) -> BTreeSet<Uuid> {
+    pub fn cordoned_dirs(&self) -> BTreeSet<Uuid> {
         let cordoned = self.directories.iter().filter(|directory| directory.is_cordoned());
         // A directory that failed before it was identified has no id.
         cordoned.map(|directory| directory.id()).filter(|id| !id.is_zero()).collect()

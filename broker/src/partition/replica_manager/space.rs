@@ -40,8 +40,8 @@ impl ReplicaManager {
         self.space_shortage.has_missing_partitions.load(Ordering::Acquire)
     }
 
-    /// Waits until there is enough space to call [`ReplicaManager::create_missing`].
-    pub async fn space_returned(&self) {
+    /// Waits until there is enough space to call [`ReplicaManager::create_missing_replicas`].
+    pub async fn wait_for_free_space(&self) {
         self.space_shortage.space_available.notified().await;
     }
 

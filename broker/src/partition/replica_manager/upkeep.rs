@@ -33,7 +33,7 @@ impl ReplicaManager {
 
             let retain = |log: &mut Log| match log.config().tiering {
                 Some(_) if log.start_offset() > start => Ok(0),
-                _ => log.retain(now, high_watermark),
+                _ => log.apply_retention(now, high_watermark),
             };
             let deleted = partition.with_log(retain).unwrap_or(Ok(0))?;
             if deleted > 0 {
@@ -43,7 +43,8 @@ impl ReplicaManager {
 
                 // A retention hold suspends retention for restored records. Their segments are deleted only
                 // when space is low, so skip the delete delay, during which the disk could fill up.
-                let is_held = partition.read_log(|log| log.config().held_below_epoch.is_some()) == Some(true);
+                let is_held =
+                    partition.read_log(|log| log.config().retention_hold_epoch.is_some()) == Some(true);
                 if is_held && directory.file_system().is_mostly_full() {
                     partition.purge_files(TimestampMs(i64::MAX))?;
                 }

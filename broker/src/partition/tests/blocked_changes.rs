@@ -19,7 +19,7 @@ fn with_watchdog(fixture: &mut Fixture, apply: impl FnOnce(&mut Fixture) + Send)
 fn until_hosted(fixture: &Fixture, index: i32) -> Arc<Partition> {
     let poll = |_| {
         std::thread::sleep(Duration::from_millis(5));
-        fixture.partitions.create_missing(&fixture.image, clock::now());
+        fixture.partitions.create_missing_replicas(&fixture.image, clock::now());
         fixture.partitions.find("t", index)
     };
     (0..6_000).find_map(poll).unwrap()
@@ -80,7 +80,7 @@ fn with_earlier_replica(directories: usize) -> Fixture {
 fn create_during_metadata_change(newer: impl FnOnce(&mut Fixture)) -> Arc<Partition> {
     let mut fixture = with_earlier_replica(1);
 
-    fixture.disks[0].clone().while_syncs_wait(|| {
+    fixture.disks[0].clone().with_syncs_blocked(|| {
         with_watchdog(&mut fixture, |fixture| fixture.change(assign(NODE)));
         newer(&mut fixture);
         assert!(fixture.partitions.find("t", 0).is_none());
@@ -122,7 +122,7 @@ fn many_creations_on_one_of_several_disks_do_not_pause_the_metadata() {
 
     let partitions = Arc::clone(&fixture.partitions);
     let new = fixture.image.clone();
-    fixture.disks[0].while_syncs_wait(|| {
+    fixture.disks[0].with_syncs_blocked(|| {
         let applying = std::thread::spawn(move || partitions.apply(&old, &new, clock::now()));
         // The queue makes progress between the ticks.
         for index in [0, 20, 40, 60, 80] {

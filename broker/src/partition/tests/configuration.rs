@@ -168,8 +168,8 @@ impl Disk for BarrierDisk {
         StdDisk.sync_dir(dir)
     }
 
-    fn tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>> {
-        StdDisk.tree(dir)
+    fn open_tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>> {
+        StdDisk.open_tree(dir)
     }
 
     fn space(&self, dir: &Path) -> io::Result<DiskSpace> {

@@ -136,7 +136,7 @@ fn run() -> Result<(), String> {
 fn a_consumers_session_misses_no_change_and_no_wakeup() {
     assert_eq!(run(), Ok(()));
     assert!(with_disabled(Invariant::WakeFetchSessions, run).unwrap_err().contains("not woken"));
-    assert!(with_disabled(Invariant::MarkFetchSessions, run).unwrap_err().contains("skips"));
+    assert!(with_disabled(Invariant::MarkFetchSessionsDirty, run).unwrap_err().contains("skips"));
 }
 
 /// A follower that sends its fetches with or without a session.

@@ -18,7 +18,7 @@ async fn committed(partitions: &[Arc<Partition>], end: i64) -> Vec<Result<(), Pr
 
 /// Appends to every partition while the first partition's flush is blocked.
 fn append_to_all(fixture: &Fixture, partitions: &[Arc<Partition>], then: impl FnOnce()) {
-    fixture.disks[0].while_syncs_wait(|| {
+    fixture.disks[0].with_syncs_blocked(|| {
         for partition in partitions {
             append(partition, 1).unwrap();
             std::thread::sleep(Duration::from_millis(10));
@@ -49,7 +49,7 @@ async fn a_follower_starts_a_concurrent_round_when_syncs_are_slow() {
     let mut fixture = Fixture::new(1, &[DURABLE]);
     let partitions = create(&mut fixture, 2);
     let disk = fixture.disks[0].clone();
-    disk.set_sync_time(Duration::from_millis(10));
+    disk.set_sync_delay(Duration::from_millis(10));
     append(&partitions[0], 1).unwrap();
     partitions[0].wait_committed(Offset(1)).await.unwrap();
 
@@ -61,7 +61,7 @@ async fn a_follower_starts_a_concurrent_round_when_syncs_are_slow() {
         }
     };
 
-    let follower = disk.while_syncs_wait(|| {
+    let follower = disk.with_syncs_blocked(|| {
         append(&partitions[0], 1).unwrap();
         wait_for(1);
         append(&partitions[1], 1).unwrap();
@@ -136,7 +136,7 @@ async fn acknowledged_records_survive_power_loss_with_concurrent_rounds() {
 /// Runs leader appends, follower flushes and periodic flushes concurrently, then cuts the power.
 async fn assert_acked_records_survive(sync_time: Duration) {
     let mut fixture = Fixture::new(2, &[DURABLE]);
-    fixture.disks.iter().for_each(|disk| disk.set_sync_time(sync_time));
+    fixture.disks.iter().for_each(|disk| disk.set_sync_delay(sync_time));
     let partitions = create(&mut fixture, 6);
 
     let produce = |partition: Arc<Partition>| async move {

@@ -14,6 +14,6 @@ fn eligible_leader_replicas_are_electable() {
         ..Default::default()
     });
 
-    assert_eq!(partition.possible_successors(), [2]);
+    assert_eq!(partition.leader_candidates(), [2]);
     assert_eq!(partition.electable_replicas(), [2, 3]);
 }

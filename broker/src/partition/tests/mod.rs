@@ -269,7 +269,7 @@ fn new_partitions_survive_power_loss_once_synced() {
         let mut fixture = Fixture::new(1, &[]);
         let created: Vec<_> = (0..count).map(|index| fixture.create(index)).collect();
         if synced {
-            fixture.partitions.sync_new(&fixture.directories[0]);
+            fixture.partitions.sync_new_partitions(&fixture.directories[0]);
         }
 
         created.iter().for_each(|partition| drop(partition.close()));
@@ -340,7 +340,7 @@ async fn with_flush_messages_1_a_second_flush_waits_for_the_first() {
     partition.wait_committed(Offset(1)).await.unwrap();
 
     let pause = || std::thread::sleep(std::time::Duration::from_millis(50));
-    let second = fixture.disks[0].while_syncs_wait(|| {
+    let second = fixture.disks[0].with_syncs_blocked(|| {
         append(&partition, 1).unwrap();
         pause();
         let partitions = Arc::clone(&fixture.partitions);
@@ -453,8 +453,8 @@ async fn partition_creation_resumes_when_space_is_freed() {
     fixture.disks[0].set_space_left(None);
     check_space(&fixture.partitions);
 
-    fixture.partitions.space_returned().await;
-    fixture.partitions.create_missing(&fixture.image, clock::now());
+    fixture.partitions.wait_for_free_space().await;
+    fixture.partitions.create_missing_replicas(&fixture.image, clock::now());
     append(&fixture.partitions.find("t", 0).unwrap(), 1).unwrap();
     assert!(!fixture.partitions.lacks_space() && !fixture.directories[0].is_offline());
 }
@@ -482,7 +482,7 @@ fn shutdown_waits_for_a_running_flush() {
     let partition = fixture.create(0);
     append(&partition, 1).unwrap();
 
-    let threads = fixture.disks[0].while_syncs_wait(|| {
+    let threads = fixture.disks[0].with_syncs_blocked(|| {
         let flushed = Arc::clone(&partition);
         let partitions = Arc::clone(&fixture.partitions);
         let flushing = std::thread::spawn(move || flushed.flush(clock::now()).unwrap());
@@ -557,7 +557,10 @@ fn a_replica_whose_directory_is_gone_is_recreated_only_outside_the_isr() {
     let hosted = |fixture: &Fixture| [0, 1, 2].map(|index| fixture.partitions.find("t", index).is_some());
     assert_eq!(hosted(&fixture), [true, false, true], "an in-sync replica is not recreated");
     let here = fixture.directories[0].id();
-    assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, here), (TOPIC, 2, here)]);
+    assert_eq!(
+        fixture.partitions.unreported_dir_assignments(&fixture.image),
+        [(TOPIC, 0, here), (TOPIC, 2, here)]
+    );
 
     let old = fixture.image.clone();
     let isr = Some(vec![other]);
@@ -653,7 +656,7 @@ fn a_log_under_a_retention_hold_skips_the_delete_delay_when_space_is_low() {
         append(&partition, 3).unwrap();
         let expire = |log: &mut ottla_log::Log| {
             let mut config = log.config().clone();
-            config.held_below_epoch = is_held.then_some(LeaderEpoch(i32::MAX));
+            config.retention_hold_epoch = is_held.then_some(LeaderEpoch(i32::MAX));
             config.retention_bytes = 1;
             log.update_config(config);
             log.roll(clock::now())

@@ -66,13 +66,13 @@ fn a_blocked_leader_steps_down_at_once_and_applies_its_metadata_later() {
         append(&fixture.create(1), 1).unwrap();
         fixture.partitions.forget_applied_updates();
     });
-    assert!(fixture.partitions.is_deferred(partition.name()));
+    assert!(fixture.partitions.has_deferred_update(partition.name()));
 
     while partition.has_pending_update() {
         std::thread::yield_now();
     }
     fixture.partitions.forget_applied_updates();
-    assert!(!fixture.partitions.is_deferred(partition.name()));
+    assert!(!fixture.partitions.has_deferred_update(partition.name()));
     assert_eq!(append(&partition, 1).unwrap().leader_epoch, LeaderEpoch(2));
     assert_eq!(partition.high_watermark_in_epoch(appended.leader_epoch), None);
 }

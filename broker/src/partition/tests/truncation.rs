@@ -139,7 +139,7 @@ fn checkpointing_waits_for_a_running_truncation() {
     let epoch = partition.leadership().epoch;
 
     std::thread::scope(|scope| {
-        fixture.disks[0].while_syncs_wait(|| {
+        fixture.disks[0].with_syncs_blocked(|| {
             scope.spawn(|| {
                 partition.truncate_to_leader(epoch, (LeaderEpoch(0), Offset(3)), clock::now()).unwrap()
             });

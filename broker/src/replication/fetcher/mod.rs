@@ -18,7 +18,7 @@ use tracing::debug;
 
 use super::followed_partition::{FetchState, FollowedPartition};
 use super::requests;
-use super::session::{FollowedKey, FollowerSession};
+use super::session::{FollowerSession, TopicIdPartition};
 use crate::partition::{FollowerPosition, LeaderBounds, TopicPartition};
 
 /// Initial backoff after a failure that is usually brief, such as a leader that is starting or has not yet
@@ -96,7 +96,7 @@ pub enum FetcherStep {
 #[derive(Debug, Clone, PartialEq)]
 pub struct LogCommand {
     /// The partition, by topic ID.
-    pub key: FollowedKey,
+    pub key: TopicIdPartition,
     /// The partition, by topic name.
     pub name: TopicPartition,
     /// The leader epoch in the request.
@@ -144,9 +144,9 @@ pub enum LogAction {
 pub struct Fetcher {
     settings: FetchSettings,
     broker_epoch: i64,
-    partitions: BTreeMap<FollowedKey, FollowedPartition>,
+    partitions: BTreeMap<TopicIdPartition, FollowedPartition>,
     /// The partitions that changed since the last fetch or were omitted from it. A step examines only these.
-    dirty: BTreeSet<FollowedKey>,
+    dirty: BTreeSet<TopicIdPartition>,
     session: FollowerSession,
     backoff_until: Millis,
     /// Consecutive requests without a response.
@@ -179,13 +179,18 @@ impl Fetcher {
     }
 
     /// Starts fetching a partition from `position`, or updates its leader epoch.
-    pub fn follow(&mut self, key: FollowedKey, assignment: FollowerAssignment, position: FollowerPosition) {
+    pub fn add_partition(
+        &mut self,
+        key: TopicIdPartition,
+        assignment: FollowerAssignment,
+        position: FollowerPosition,
+    ) {
         self.partitions.insert(key, FollowedPartition::new(assignment, position));
         self.dirty.insert(key);
     }
 
     /// Stops fetching a partition.
-    pub fn forget(&mut self, key: &FollowedKey) {
+    pub fn remove_partition(&mut self, key: &TopicIdPartition) {
         self.partitions.remove(key);
         self.dirty.insert(*key);
     }
@@ -241,7 +246,8 @@ impl Fetcher {
         let max_wait_ms = i32::try_from(until)
             .map_or(self.settings.max_wait_ms, |until| until.min(self.settings.max_wait_ms));
 
-        let next_params = |key: &FollowedKey| self.partitions.get(key).map(FollowedPartition::next_params);
+        let next_params =
+            |key: &TopicIdPartition| self.partitions.get(key).map(FollowedPartition::next_params);
         let delta =
             self.session.next_request(self.dirty.iter().map(|key| (*key, next_params(key).flatten())));
         self.dirty.retain(|key| next_params(key) == Some(None));
@@ -280,7 +286,7 @@ impl Fetcher {
         let mut commands = Vec::new();
         for topic in response.responses {
             for data in topic.partitions {
-                let key = FollowedKey { topic_id: topic.topic_id, partition: data.partition_index };
+                let key = TopicIdPartition { topic_id: topic.topic_id, partition: data.partition_index };
                 commands.extend(self.handle_partition_data(key, data, now));
             }
         }
@@ -289,7 +295,7 @@ impl Fetcher {
 
     fn handle_partition_data(
         &mut self,
-        key: FollowedKey,
+        key: TopicIdPartition,
         data: PartitionData,
         now: Millis,
     ) -> Option<LogCommand> {

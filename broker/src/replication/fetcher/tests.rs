@@ -9,8 +9,8 @@ use super::*;
 
 const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
 
-fn key(partition: i32) -> FollowedKey {
-    FollowedKey { topic_id: TOPIC, partition }
+fn key(partition: i32) -> TopicIdPartition {
+    TopicIdPartition { topic_id: TOPIC, partition }
 }
 
 fn followed(partition: i32, leader_epoch: i32) -> FollowerAssignment {
@@ -31,7 +31,8 @@ fn fetcher(partitions: i32) -> Fetcher {
         backoff_ms: 1000,
     });
     fetcher.set_broker_epoch(77);
-    (0..partitions).for_each(|partition| fetcher.follow(key(partition), followed(partition, 3), at(10)));
+    (0..partitions)
+        .for_each(|partition| fetcher.add_partition(key(partition), followed(partition, 3), at(10)));
     fetcher
 }
 
@@ -174,7 +175,7 @@ fn a_fenced_partition_waits_for_another_epoch() {
     fetcher.on_fetch_response(response(5, vec![failed(0, ErrorCode::FencedLeaderEpoch)]), Millis(1));
     assert_eq!(fetcher.step(Millis(100_000)), FetcherStep::Wait(None));
 
-    fetcher.follow(key(0), followed(0, 4), at(10));
+    fetcher.add_partition(key(0), followed(0, 4), at(10));
     let next = expect_fetch(fetcher.step(Millis(100_001)));
     assert_eq!(next.topics[0].partitions[0].current_leader_epoch, 4);
 }
@@ -183,10 +184,10 @@ fn a_fenced_partition_waits_for_another_epoch() {
 fn ignores_a_response_for_an_older_leader_epoch() {
     let mut fetcher = fetcher(1);
     expect_fetch(fetcher.step(Millis(0)));
-    fetcher.follow(key(0), followed(0, 4), at(10));
+    fetcher.add_partition(key(0), followed(0, 4), at(10));
     assert_eq!(fetcher.on_fetch_response(response(5, vec![data(0, b"batch")]), Millis(1)), []);
 
-    fetcher.forget(&key(0));
+    fetcher.remove_partition(&key(0));
     assert_eq!(fetcher.on_fetch_response(response(5, vec![data(0, b"batch")]), Millis(1)), []);
 }
 
@@ -194,10 +195,10 @@ fn ignores_a_response_for_an_older_leader_epoch() {
 fn a_response_discarded_while_leaderless_causes_a_full_fetch() {
     let mut fetcher = fetcher(2);
     expect_fetch(fetcher.step(Millis(0)));
-    fetcher.forget(&key(0));
+    fetcher.remove_partition(&key(0));
     assert_eq!(fetcher.on_fetch_response(response(5, vec![data(0, b"")]), Millis(1)), []);
 
-    fetcher.follow(key(0), followed(0, 4), at(10));
+    fetcher.add_partition(key(0), followed(0, 4), at(10));
     let next = expect_fetch(fetcher.step(Millis(2)));
     assert_eq!((next.session_epoch, offsets(&next)), (0, vec![(0, 10), (1, 10)]), "a full fetch");
 }

@@ -10,9 +10,9 @@ use ottla_wire::records::metadata::{
     BrokerRegistrationChangeRecord, PartitionChangeRecord, RegisterBrokerRecord,
 };
 
-use super::{NODES, TOPIC, World};
+use super::{NODES, ReplicationSim, TOPIC};
 
-impl World {
+impl ReplicationSim {
     pub(super) fn commit_record(&mut self, record: impl Into<MetadataRecord>) {
         self.controller_image.apply(&record.into()).unwrap();
     }

@@ -28,7 +28,7 @@ use ottla_wire::records::metadata::{PartitionRecord, TopicRecord};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::test_support::{content, outline, values};
+use super::test_support::{describe_batches, read_raw_batches, values};
 use super::{FetchAction, FetchLoop, FetcherSupervisor, IsrProposer, LogAction, LogWork, test_support};
 use crate::config::Config;
 use crate::fetch_session::FetchSessionCache;
@@ -95,7 +95,7 @@ struct PendingAck {
     value: Bytes,
 }
 
-struct World {
+struct ReplicationSim {
     rng: Rng,
     scenario: Scenario,
     durable: bool,
@@ -111,7 +111,7 @@ struct World {
 
 type Failure = String;
 
-impl World {
+impl ReplicationSim {
     fn new(seed: u64, scenario: Scenario) -> Self {
         let mut rng = Rng::new(seed);
         let durable = scenario == Scenario::CountUnsynced || rng.one_in(2);
@@ -363,9 +363,9 @@ impl World {
 
     fn change_logs(&mut self, fetch_loop: &mut FetchLoop, work: LogWork) {
         self.counters.truncations +=
-            test_support::count(&work, |action| matches!(action, LogAction::Truncate { .. }));
+            test_support::count_deferred(&work, |action| matches!(action, LogAction::Truncate { .. }));
         self.counters.offset_resets +=
-            test_support::count(&work, |action| matches!(action, LogAction::ResetToRange { .. }));
+            test_support::count_deferred(&work, |action| matches!(action, LogAction::ResetToRange { .. }));
 
         let positions = match self.scenario {
             Scenario::NoTruncation => {
@@ -497,11 +497,11 @@ impl World {
                 for (other_id, other) in logs.iter().skip(at + 1) {
                     let end = partition.high_watermark().min(other.high_watermark());
                     let start = partition.log_start_offset().max(other.log_start_offset());
-                    let ours = content(partition, start, end);
-                    let theirs = content(other, start, end);
+                    let ours = read_raw_batches(partition, start, end);
+                    let theirs = read_raw_batches(other, start, end);
                     if ours != theirs {
-                        let ours = outline(&ours);
-                        let theirs = outline(&theirs);
+                        let ours = describe_batches(&ours);
+                        let theirs = describe_batches(&theirs);
                         return Err(format!(
                             "partition {index}: brokers {id} and {other_id} differ in {start}..{end}: {ours} {theirs}"
                         ));
@@ -589,7 +589,7 @@ fn nothing_acknowledged_is_lost_and_replicas_are_equal_up_to_the_high_watermark(
     let mut all = Counters::default();
     for seed in from_environment("OTTLA_REPLICATION", 0, 100) {
         let _seed_guard = SeedGuard("OTTLA_REPLICATION_SEED", seed);
-        let mut world = World::new(seed, Scenario::Baseline);
+        let mut world = ReplicationSim::new(seed, Scenario::Baseline);
         if let Err(failure) = world.run() {
             panic!("OTTLA_REPLICATION_SEED={seed}: {failure}");
         }
@@ -617,7 +617,7 @@ fn nothing_acknowledged_is_lost_and_replicas_are_equal_up_to_the_high_watermark(
 /// The number of schedules needed to detect an injected bug.
 fn schedules_to_detect(scenario: Scenario) -> u64 {
     for seed in 0..1000 {
-        if let Err(failure) = World::new(seed, scenario).run() {
+        if let Err(failure) = ReplicationSim::new(seed, scenario).run() {
             println!("{scenario:?}: seed {seed}: {failure}");
             return seed + 1;
         }

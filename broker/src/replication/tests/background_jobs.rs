@@ -50,7 +50,7 @@ impl Follower {
 
     fn follow(&self, partition: i32, leader_epoch: i32) {
         let followed = FollowerAssignment { name: TopicPartition::new("t", partition), leader_epoch };
-        self.fetch_loop.inbox.push(FollowedKey { topic_id: TOPIC, partition }, Some(followed));
+        self.fetch_loop.inbox.push(TopicIdPartition { topic_id: TOPIC, partition }, Some(followed));
     }
 
     /// Returns `None` if the loop waits.

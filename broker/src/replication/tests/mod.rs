@@ -30,8 +30,8 @@ use tokio_util::task::TaskTracker;
 
 use super::fetcher::{LogAction, LogCommand};
 use super::follow::execute_commands;
-use super::session::FollowedKey;
-use super::test_support::{self, content};
+use super::session::TopicIdPartition;
+use super::test_support::{self, read_raw_batches};
 use super::{Replication, propose};
 use crate::config::Config;
 use crate::fetch_session::FetchSessionCache;
@@ -263,7 +263,7 @@ async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
         wait_until("the high watermark arrives", || follower.partition().high_watermark() == end).await;
         let start = Offset(0);
         let ours = leader.partition();
-        assert_eq!(content(&ours, start, end), content(&follower.partition(), start, end));
+        assert_eq!(read_raw_batches(&ours, start, end), read_raw_batches(&follower.partition(), start, end));
 
         // The metadata first confirms the ISR, and then changes the leader.
         for leader in [-2, 2] {
@@ -324,7 +324,7 @@ async fn below_min_isr_an_append_is_rejected_or_stays_uncommitted() {
 fn a_stale_command_resumes_fetching_at_the_log_end() {
     let follower = Node::new(2, "1000000");
     let run = |from: i64, last_epoch, action| {
-        let key = FollowedKey { topic_id: TOPIC, partition: 0 };
+        let key = TopicIdPartition { topic_id: TOPIC, partition: 0 };
         let name = TopicPartition::new("t", 0);
         let command =
             LogCommand { key, name, leader_epoch: 0, fetch_offset: Offset(from), last_epoch, action };

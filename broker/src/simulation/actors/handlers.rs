@@ -104,7 +104,7 @@ fn add_partition(
                 let is_added = transactions.verify(&id, producer, &partitions).map(|added| added == [true]);
                 is_added.and_then(|added| added.then_some(()).ok_or(ErrorCode::TransactionAbortable))
             } else {
-                transactions.add(&id, producer, &partitions, TransactionProtocol::Two, context)
+                transactions.add_partitions(&id, producer, &partitions, TransactionProtocol::Two, context)
             };
             context.respond(reply, outcome);
         });

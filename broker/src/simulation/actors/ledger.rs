@@ -8,10 +8,10 @@ use ottla_wire::Str;
 use ottla_wire::batch::{BatchHeader, batches};
 
 use crate::partition::{Isolation, Partition};
-use crate::replication::test_support::content;
+use crate::replication::test_support::read_raw_batches;
 use crate::simulation::checker::{Checker, Violation, ensure};
 use crate::simulation::topics::{TXN_DATA_PARTITIONS, TXN_DATA_TOPIC};
-use crate::simulation::world::World;
+use crate::simulation::world::SimulatedCluster;
 
 /// The outcome of a transaction, as its producer knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,7 +135,7 @@ pub(super) fn are_transactions_exempt(checker: &Checker) -> bool {
     has_lost_records || checker.is_exempt(OFFSETS_TOPIC) || checker.is_exempt(TRANSACTIONS_TOPIC)
 }
 
-impl World {
+impl SimulatedCluster {
     /// Returns the reason if transactions have not all completed after the faults have ended.
     pub(in crate::simulation) fn transactions_unconverged(&self) -> Option<String> {
         let sim = self.client.actors.sim.as_ref().filter(|_| !are_transactions_exempt(&self.checker))?;
@@ -150,7 +150,7 @@ impl World {
                 && [TXN_DATA_TOPIC, OFFSETS_TOPIC].contains(&&*partition.name().topic)
                 && partition.oldest_transaction_time().is_some()
             {
-                let after = content(&partition, stable, end)
+                let after = read_raw_batches(&partition, stable, end)
                     .into_iter()
                     .map(|batch| BatchHeader::parse(&batch).unwrap());
                 let summarize = |header: BatchHeader| {
@@ -193,8 +193,9 @@ impl World {
         }
 
         for (group, expected) in sim.0.ledger.borrow().check(&visible)? {
-            let actual =
-                self.brokers().find_map(|broker| broker.groups.committed(&group, &TXN_DATA_TOPIC.into(), 0));
+            let actual = self
+                .brokers()
+                .find_map(|broker| broker.groups.committed_offset(&group, &TXN_DATA_TOPIC.into(), 0));
             ensure(actual.is_none_or(|actual| actual == expected), || {
                 format!("{group} has the offset {actual:?}, not {expected:?}")
             })?;

@@ -22,7 +22,7 @@ use crate::simulation::Scenario;
 use crate::simulation::broker::Broker;
 use crate::simulation::checker::{Violation, ensure};
 use crate::simulation::senders::{EncodedRequest, Mailbox, Outgoing};
-use crate::simulation::world::World;
+use crate::simulation::world::SimulatedCluster;
 use crate::transaction_rpc::MarkerSender;
 
 /// Marker writes count as slow after this delay. By then, the followers know that the transaction's outcome
@@ -103,11 +103,13 @@ pub(super) async fn write_markers(
     }
 }
 
-impl World {
+impl SimulatedCluster {
     /// Collects and transmits the outgoing requests of all running brokers.
     pub(super) fn collect_requests(&mut self, sim: &SimHandle) {
         let running = self.nodes.iter().filter(|node| node.paused_until <= self.now);
-        for (from, broker) in running.filter_map(|node| Some((node.id, node.up.as_ref()?.broker.as_ref()?))) {
+        for (from, broker) in
+            running.filter_map(|node| Some((node.id, node.process.as_ref()?.broker.as_ref()?)))
+        {
             for outgoing in broker.senders.mailbox.take() {
                 match outgoing {
                     Outgoing::Request(request, reply) => {

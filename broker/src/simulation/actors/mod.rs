@@ -40,7 +40,7 @@ use ottla_wire::{ErrorCode, Str};
 use super::broker::Broker;
 use super::checker::{Violation, ensure};
 use super::senders::EncodedRequest;
-use super::world::{World, below};
+use super::world::{SimulatedCluster, random_below};
 use super::{Scenario, coordinator::poll_once};
 use ledger::Ledger;
 use links::SenderRuntime;
@@ -80,8 +80,8 @@ struct Shared {
     spawned: RefCell<Vec<LocalBoxFuture<'static, ()>>>,
     ledger: RefCell<Ledger>,
     ownership: RefCell<Ownership>,
-    threads: RefCell<threads::Threads>,
-    queue: RefCell<queue::Queue>,
+    threads: RefCell<threads::StreamsGroupModel>,
+    queue: RefCell<queue::ShareGroupModel>,
     stale_read: RefCell<Option<String>>,
     /// The leader epoch that a transaction coordinator knew when its marker was rejected.
     fenced_in_epoch: Cell<Option<i32>>,
@@ -97,7 +97,7 @@ struct SimHandle(Rc<Shared>);
 
 impl SimHandle {
     fn random_below(&self, bound: usize) -> i64 {
-        below(&mut self.0.rng.borrow_mut(), bound)
+        random_below(&mut self.0.rng.borrow_mut(), bound)
     }
 
     /// Returns true with a probability of 1 in `n` while faults are enabled.
@@ -174,7 +174,7 @@ impl Drop for Actors {
     }
 }
 
-impl World {
+impl SimulatedCluster {
     /// Runs all actors until none can make progress.
     pub(super) fn run_actors(&mut self) -> Result<(), Violation> {
         let sim = self.sim_handle();
@@ -249,7 +249,7 @@ impl World {
     }
 
     fn brokers(&self) -> impl Iterator<Item = &Broker> {
-        self.nodes.iter().filter_map(|node| node.up.as_ref()?.broker.as_ref())
+        self.nodes.iter().filter_map(|node| node.process.as_ref()?.broker.as_ref())
     }
 
     fn sim_handle(&mut self) -> SimHandle {
@@ -292,7 +292,7 @@ impl World {
 
     fn spawn_coordinator_commands(&mut self, sim: &SimHandle) -> Result<(), Violation> {
         for (node_index, node) in self.nodes.iter_mut().enumerate() {
-            let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { continue };
+            let Some(broker) = node.process.as_mut().and_then(|up| up.broker.as_mut()) else { continue };
             for (stop, command) in broker.groups.commands.drain(..) {
                 sim.spawn(consumers::run_group_work(
                     sim.clone(),
@@ -353,7 +353,7 @@ impl World {
         };
         let node = &mut self.nodes[node_index];
         node.set_clock(self.now);
-        let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
+        let Some(broker) = node.process.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
 
         let handled = handler(broker, Destination::Node(node_index, node.incarnation));
         let sim = sim.clone();

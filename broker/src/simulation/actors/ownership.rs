@@ -51,12 +51,12 @@ impl GroupSnapshot {
     pub(super) fn of(shard: &Shard, number: u64, coordinator_epoch: i32) -> Self {
         let consumers = shard.groups_of::<Consumer>().find(|group| **group.id() == *GROUP);
         let classic = shard.groups().find(|group| **group.id() == *GROUP);
-        let epochs = consumers
-            .iter()
-            .flat_map(|group| group.members().keys().map(|id| (id.clone(), group.current(id).epoch)));
+        let epochs = consumers.iter().flat_map(|group| {
+            group.members().keys().map(|id| (id.clone(), group.current_assignment(id).epoch))
+        });
         let generations = classic
             .iter()
-            .flat_map(|group| group.roster().iter().map(|member| (member.id.clone(), group.generation())));
+            .flat_map(|group| group.members().iter().map(|member| (member.id.clone(), group.generation())));
         let duplicate = consumers.and(classic).map(|_| "the group is of both kinds".to_owned());
 
         Self {
@@ -70,7 +70,7 @@ impl GroupSnapshot {
 }
 
 fn epoch_violation(group: &ConsumerGroup) -> Option<String> {
-    let highest = group.members().keys().map(|id| group.current(id).epoch).max().unwrap_or(0);
+    let highest = group.members().keys().map(|id| group.current_assignment(id).epoch).max().unwrap_or(0);
     let epochs = [highest, group.target_epoch(), group.epoch()];
     (!epochs.is_sorted()).then(|| format!("the epochs of member, target and group are {epochs:?}"))
 }

@@ -61,7 +61,7 @@ impl ProducerSession {
     async fn run(sim: &SimHandle, id: &Str, version: TransactionProtocol) -> Result<(), ErrorCode> {
         let new_producer_id = sim.0.ledger.borrow_mut().fresh_producer_id();
         let init = move |state: &mut Transactions, id: &Str, context: &mut _| {
-            state.init(id, TIMEOUT_MS, None, Some(new_producer_id), context)
+            state.init_producer_id(id, TIMEOUT_MS, None, Some(new_producer_id), context)
         };
         let producer = call_coordinator(sim, id, false, init).await?;
 
@@ -135,7 +135,7 @@ impl ProducerSession {
         let may_be_late =
             self.version == TransactionProtocol::Two || self.sim.0.scenario == Scenario::LateEndTxn;
         let end = move |state: &mut Transactions, id: &Str, context: &mut _| {
-            state.end(id, producer, end_kind, None, context)
+            state.end_txn(id, producer, end_kind, None, context)
         };
         let next = call_coordinator(&self.sim, &self.id, may_be_late, end).await?;
 
@@ -199,7 +199,7 @@ impl ProducerSession {
         let producer = self.producer;
         let version = self.version;
         let add = move |state: &mut Transactions, id: &Str, context: &mut WriteContext<Transactions>| {
-            Ok(state.add(id, producer, std::slice::from_ref(&partition), version, context)?)
+            Ok(state.add_partitions(id, producer, std::slice::from_ref(&partition), version, context)?)
         };
         call_coordinator(&self.sim, &self.id, true, add).await
     }

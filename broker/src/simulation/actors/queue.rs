@@ -16,7 +16,8 @@ use ottla_coordinators::group::modern::{JOIN_EPOCH, Partitions, TopicPartition};
 use ottla_coordinators::group::share::{ShareHeartbeat, ShareInitialization};
 use ottla_coordinators::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use ottla_coordinators::share_state::{
-    Acknowledgement, AcquireRequest, DeliverySettings, SharePartition, SharePartitionKey, Span, state_batches,
+    Acknowledgement, AcquireRequest, DeliverySettings, OffsetRange, SharePartition, SharePartitionKey,
+    state_batches,
 };
 use ottla_wire::{ErrorCode, Str};
 
@@ -33,12 +34,12 @@ const MEMBERS: usize = 5;
 /// The number of records per partition, in batches of five.
 const RECORDS: i64 = 300;
 const SETTINGS: DeliverySettings = DeliverySettings {
-    max_deliveries: 3,
+    delivery_count_limit: 3,
     lock_ms: 3_000,
     max_locks: 40,
     allows_renewal: true,
     reads_committed: false,
-    reset: OffsetReset::Earliest,
+    offset_reset: OffsetReset::Earliest,
     dlq_topic: None,
     copies_records_to_dlq: false,
 };
@@ -65,12 +66,12 @@ struct PartitionState {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(super) struct ShareGroupModel {
     partitions: BTreeMap<TopicPartition, PartitionState>,
     violation: Option<String>,
 }
 
-impl Queue {
+impl ShareGroupModel {
     fn check(&mut self, condition: bool, describe: impl FnOnce() -> String) {
         self.violation = self.violation.take().or_else(|| (!condition).then(describe));
     }
@@ -166,11 +167,16 @@ async fn consume(sim: &SimHandle, id: &Str, partition: TopicPartition) -> Option
     let (epochs, update) = {
         let mut leader = leader.borrow_mut();
         let now = sim.0.now.get();
-        leader.records.expire(&SETTINGS, now);
+        leader.records.expire_locks(&SETTINGS, now);
         let start = leader.records.start();
         leader
             .records
-            .acknowledge(id, &Vec::from_iter(acquired.iter().map(|span| span.with(value))), &SETTINGS, now)
+            .acknowledge(
+                id,
+                &Vec::from_iter(acquired.iter().map(|span| span.with_value(value))),
+                &SETTINGS,
+                now,
+            )
             .ok()?;
 
         for offset in offsets().filter(|offset| *offset >= start) {
@@ -182,7 +188,7 @@ async fn consume(sim: &SimHandle, id: &Str, partition: TopicPartition) -> Option
         }
 
         let (version, stored) = leader.records.versions();
-        (stored < version).then(|| (leader.epochs, leader.records.update()))?
+        (stored < version).then(|| (leader.epochs, leader.records.pending_update()))?
     };
 
     let version = update.version;
@@ -207,15 +213,20 @@ async fn consume(sim: &SimHandle, id: &Str, partition: TopicPartition) -> Option
     Some(())
 }
 
-fn acquire(sim: &SimHandle, id: &Str, partition: TopicPartition, leader: &mut Leader) -> Vec<Span<i16>> {
+fn acquire(
+    sim: &SimHandle,
+    id: &Str,
+    partition: TopicPartition,
+    leader: &mut Leader,
+) -> Vec<OffsetRange<i16>> {
     let now = sim.0.now.get();
     let mut queue = sim.0.queue.borrow_mut();
-    leader.records.expire(&SETTINGS, now);
+    leader.records.expire_locks(&SETTINGS, now);
     let Some(from) = leader.records.next_offset(&SETTINGS) else { return Vec::new() };
 
     let batches: Vec<_> = (from / 5..RECORDS / 5)
         .take(6)
-        .map(|batch| Span { first: batch * 5, last: batch * 5 + 4, value: true })
+        .map(|batch| OffsetRange { first: batch * 5, last: batch * 5 + 4, value: true })
         .collect();
     let request = AcquireRequest {
         member: id.clone(),
@@ -230,7 +241,8 @@ fn acquire(sim: &SimHandle, id: &Str, partition: TopicPartition, leader: &mut Le
     {
         let before = leader.lock_owners.insert(offset, (id.clone(), now + i64::from(SETTINGS.lock_ms)));
         queue.check(before.is_none_or(|(_, until)| until <= now), || format!("{offset} has two holders"));
-        queue.check(count <= SETTINGS.max_deliveries, || format!("{offset} is delivered {count} times"));
+        queue
+            .check(count <= SETTINGS.delivery_count_limit, || format!("{offset} is delivered {count} times"));
         // A stale leader cannot know which records were accepted through its successor.
         let is_deliverable =
             queue.partitions[&partition].accepted.get(&offset).is_none_or(|epoch| leader.epochs.0 < *epoch);

@@ -28,14 +28,14 @@ struct GroupSnapshot {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Threads {
+pub(super) struct StreamsGroupModel {
     /// For each slot, the thread's member ID and its tasks, each with the group's state when it was assigned.
     slots: BTreeMap<usize, (Str, BTreeMap<Task, GroupSnapshot>)>,
     acquired: u64,
     violation: Option<String>,
 }
 
-impl Threads {
+impl StreamsGroupModel {
     fn owned(&self, slot: usize) -> Tasks {
         self.slots[&slot].1.keys().cloned().collect()
     }
@@ -170,7 +170,7 @@ async fn heartbeat(
     let result = sim.run_on_coordinator(move |shard, context| {
         let response = shard.streams_heartbeat(&GROUP.into(), request, context).map_err(drop)?.common;
         let group = shard.groups_of::<Streams>().next().unwrap();
-        let highest = group.members().keys().map(|id| group.current(id).epoch).max().unwrap_or(0);
+        let highest = group.members().keys().map(|id| group.current_assignment(id).epoch).max().unwrap_or(0);
         assert!([highest, group.target_epoch(), group.epoch()].is_sorted(), "{group:?}");
 
         let members = group.members().keys().cloned().collect();

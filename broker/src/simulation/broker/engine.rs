@@ -10,7 +10,7 @@ use ottla_log::Offset;
 use ottla_quorum::image::MetadataImage;
 
 use crate::config::Config;
-use crate::partition::{Assigner, BackgroundTask, ReplicaManager, TopicPartition};
+use crate::partition::{BackgroundTask, DirAssignmentReporter, ReplicaManager, TopicPartition};
 use crate::replication::{
     FetchAction, FetchLoop, FetchPositions, FetcherSupervisor, IsrProposer, LogAction, LogWork, test_support,
 };
@@ -33,7 +33,7 @@ pub(in crate::simulation) struct Engine {
     supervisor: FetcherSupervisor,
     fetchers: Vec<(FetchLoop, WaitState, Jobs)>,
     proposer: (IsrProposer, WaitState),
-    assigner: (Assigner, WaitState),
+    assigner: (DirAssignmentReporter, WaitState),
     is_image_new: bool,
     background_tasks: Vec<RunningTask>,
     requests: u64,
@@ -91,7 +91,7 @@ impl Engine {
             supervisor: FetcherSupervisor::new(config, Arc::clone(partitions)),
             fetchers: Vec::new(),
             proposer: (IsrProposer::new(Arc::clone(partitions.context())), WaitState::Nothing),
-            assigner: (Assigner::default(), WaitState::Nothing),
+            assigner: (DirAssignmentReporter::default(), WaitState::Nothing),
             is_image_new: false,
             background_tasks: BackgroundTask::all(partitions, file_systems, now)
                 .into_iter()
@@ -171,7 +171,7 @@ impl Engine {
 
     fn run_log_work(&mut self, work: LogWork) -> FetchPositions {
         self.truncations +=
-            test_support::count(&work, |action| matches!(action, LogAction::Truncate { .. })) as u64;
+            test_support::count_deferred(&work, |action| matches!(action, LogAction::Truncate { .. })) as u64;
         match self.scenario {
             Scenario::NoTruncation => {
                 test_support::run_without_truncations(work, &self.partitions, clock::now())

@@ -215,8 +215,8 @@ impl Broker {
             self.apply(Arc::clone(newest), delays.2);
         }
 
-        if self.partitions.space_returned().now_or_never().is_some() {
-            self.partitions.create_missing(&self.image, clock::now());
+        if self.partitions.wait_for_free_space().now_or_never().is_some() {
+            self.partitions.create_missing_replicas(&self.image, clock::now());
             self.engine.apply_image(&MetadataImage::default(), &self.image);
             self.notify_coordinators_at = mono;
         }

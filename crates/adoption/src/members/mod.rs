@@ -16,8 +16,8 @@ use crate::json::Fields;
 use crate::kinds::{TOPICS, USERS};
 use crate::plan::{AdoptionPlan, SourceKind};
 use crate::platform::{NodeEndpoint, Platform};
-pub(crate) use topics::MANAGED;
-pub(crate) use users::{USER_OF, is_user_secret_of_strimzi};
+pub(crate) use topics::MANAGED_ANNOTATION;
+pub(crate) use users::{USER_CLUSTER_LABEL, is_user_secret_of_strimzi};
 
 /// Resources per dry run. Each run starts a process.
 const DRY_RUN_BATCH: usize = 100;
@@ -31,7 +31,7 @@ pub(crate) struct TopicsAndUsers {
     /// The names of the KafkaUsers, new or not, that replace a user of the source.
     pub adopted_users: BTreeSet<String>,
     /// The Kafka names of the new users that have no password in any Secret.
-    pub lacking_password: BTreeSet<String>,
+    pub users_without_password: BTreeSet<String>,
 }
 
 impl TopicsAndUsers {
@@ -91,7 +91,7 @@ pub(crate) fn list_strimzi_resources(
 
 fn report<T>(translation: Translation<T>, findings: &mut Findings) -> Option<T> {
     for finding in translation.findings {
-        let list = if finding.outcome.is_error() { &mut findings.blockers } else { &mut findings.notes };
+        let list = if finding.outcome.is_error() { &mut findings.blockers } else { &mut findings.warnings };
         list.insert(finding.to_string());
     }
     translation.spec

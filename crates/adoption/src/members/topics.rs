@@ -15,7 +15,7 @@ use crate::plan::AdoptionPlan;
 use crate::platform::{KafkaProperties, NodeEndpoint, Platform};
 use crate::resources;
 
-pub(crate) const MANAGED: &str = "strimzi.io/managed";
+pub(crate) const MANAGED_ANNOTATION: &str = "strimzi.io/managed";
 
 /// The KafkaTopics that do not exist yet.
 pub(super) fn read(
@@ -25,7 +25,7 @@ pub(super) fn read(
     findings: &mut Findings,
 ) -> Result<Vec<KafkaTopic>> {
     let mut old = list_strimzi_resources(platform, plan, STRIMZI_TOPICS)?;
-    old.retain(|topic| !topic.is_terminating() && topic.annotation(MANAGED) != Some("false"));
+    old.retain(|topic| !topic.is_terminating() && topic.annotation(MANAGED_ANNOTATION) != Some("false"));
     let old =
         filter_unmigrated(old, &resources::list::<KafkaTopic>(platform, TOPICS)?, plan.name(), findings);
     if old.is_empty() {
@@ -81,7 +81,9 @@ fn filter_unmigrated(
             None if managed_topics.insert(topic.to_owned()) => return true,
             None => {
                 let name = resource.name();
-                findings.notes.insert(format!("KafkaTopic/{name} is dropped: another one manages {topic}"));
+                findings
+                    .warnings
+                    .insert(format!("KafkaTopic/{name} is dropped: another one manages {topic}"));
             }
             Some(false) => {
                 findings.blockers.insert(name_conflict_message(TOPICS, resource.name()));
@@ -136,6 +138,6 @@ mod tests {
         let old = vec![topic("clicks", "False"), topic("ledger", "True")];
         let mut findings = Findings::default();
         assert_eq!(filter_unmigrated(old, &[], "demo", &mut findings), [topic("ledger", "True")]);
-        assert!(findings.notes.first().unwrap().starts_with("KafkaTopic/clicks is dropped"));
+        assert!(findings.warnings.first().unwrap().starts_with("KafkaTopic/clicks is dropped"));
     }
 }

@@ -17,7 +17,7 @@ use crate::platform::Platform;
 use crate::resources;
 
 /// Label on a user's Secret. Its value is the name of the KafkaCluster.
-pub(crate) const USER_OF: &str = "ottla.dev/user-of";
+pub(crate) const USER_CLUSTER_LABEL: &str = "ottla.dev/user-of";
 
 type SecretsByName = BTreeMap<String, Value>;
 
@@ -81,7 +81,7 @@ fn with_secret_name(user: Value, prefix: &str) -> Value {
 }
 
 pub(crate) fn is_user_secret_of_strimzi(secret: &Value) -> bool {
-    secret.label("strimzi.io/kind") == Some("KafkaUser") && secret.label(USER_OF).is_none()
+    secret.label("strimzi.io/kind") == Some("KafkaUser") && secret.label(USER_CLUSTER_LABEL).is_none()
 }
 
 fn bitnami_user(cluster: &str, index: usize, user: &str) -> KafkaUser {
@@ -115,7 +115,7 @@ fn translate(cluster: &str, old: &Value, findings: &mut Findings) -> Option<Kafk
     spec.user_name = (resource_name(old) != old.name()).then(|| old.name().to_owned());
 
     if !old.is_condition_true("Ready") || !old.is_generation_observed() {
-        findings.notes.insert(format!(
+        findings.warnings.insert(format!(
             "KafkaUser/{}: Strimzi has not applied its spec, and the commit grants the access in it",
             old.name()
         ));
@@ -144,9 +144,9 @@ fn check_credentials(
             }
         } else if lacks_password(user, secrets) {
             findings
-                .notes
+                .warnings
                 .insert(format!("KafkaUser/{name} has no password in a Secret, and gets a new one"));
-            result.lacking_password.insert(user.username());
+            result.users_without_password.insert(user.username());
         }
     }
 }
@@ -157,7 +157,7 @@ fn secret_problem(user: &KafkaUser, secrets: &SecretsByName) -> Option<String> {
         user.spec.authentication.as_ref().filter(|auth| auth.type_ != AuthenticationType::TlsExternal)?;
     if let Some(secret) = secrets.get(&user.name_any())
         && !is_user_secret_of_strimzi(secret)
-        && secret.label(USER_OF) != Some(user.spec.cluster.as_str())
+        && secret.label(USER_CLUSTER_LABEL) != Some(user.spec.cluster.as_str())
     {
         return Some(format!("Secret {} exists and does not belong to this user: rename it", secret.name()));
     }

@@ -11,11 +11,13 @@ use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
 use crate::json::{self, Fields};
 use crate::kinds::{PDBS, SECRETS, STATEFUL_SETS};
-use crate::plan::{AdoptionPlan, ReversibleChange, SourceCluster, SourceKind, never_prune, operator_labels};
+use crate::plan::{
+    AdoptionPlan, ReversibleChange, SourceCluster, SourceKind, never_prune_patch, operator_labels,
+};
 use crate::platform::Platform;
 
 const CONFIG_FILE: &str = "/opt/bitnami/kafka/config/server.properties";
-const KAFKA_SETS: &str = "app.kubernetes.io/part-of=kafka";
+const STATEFUL_SET_SELECTOR: &str = "app.kubernetes.io/part-of=kafka";
 /// Pod fields that the chart can set, but that are not copied to the node pool.
 const DROPPED_POD_FIELDS: [&str; 8] = [
     "dnsConfig",
@@ -39,7 +41,7 @@ const DROPPED_CONTAINER_FIELDS: [&str; 8] = [
 ];
 
 pub(super) fn sources(platform: &dyn Platform) -> Result<Vec<SourceCluster>> {
-    let sets = platform.list(STATEFUL_SETS, KAFKA_SETS)?;
+    let sets = platform.list(STATEFUL_SETS, STATEFUL_SET_SELECTOR)?;
     let releases: BTreeSet<_> =
         sets.iter().filter_map(|set| set.label("app.kubernetes.io/instance")).collect();
     Ok(releases
@@ -53,7 +55,7 @@ pub(super) fn read_snapshot(
     source: &SourceCluster,
     name: &str,
 ) -> Result<SourceSnapshot> {
-    let sets = platform.list(STATEFUL_SETS, &format!("{},{KAFKA_SETS}", source.selector()))?;
+    let sets = platform.list(STATEFUL_SETS, &format!("{},{STATEFUL_SET_SELECTOR}", source.selector()))?;
     if sets.is_empty() {
         return fail_precondition(format!(
             "Helm release {} has no Kafka StatefulSet here: check the name and --namespace",
@@ -88,28 +90,30 @@ pub(super) fn extend_plan(
     plan: &mut AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<()> {
-    helm::plan_record_deletion(platform, snapshot, plan, findings)?;
-    findings.notes.extend(snapshot.nodes.iter().flat_map(dropped_settings));
+    helm::plan_release_secret_deletion(platform, snapshot, plan, findings)?;
+    findings.warnings.extend(snapshot.nodes.iter().flat_map(dropped_settings));
 
     for set in &snapshot.workloads {
         let retain = json!({"whenDeleted": "Retain", "whenScaled": "Retain"});
         let patch = json!({"spec": {"persistentVolumeClaimRetentionPolicy": retain}});
-        plan.pauses.push(ReversibleChange::new(STATEFUL_SETS, set, patch));
-        plan.guarded.push((STATEFUL_SETS.to_owned(), set.name().to_owned()));
-        plan.retired.push((STATEFUL_SETS.to_owned(), set.name().to_owned()));
+        plan.temporary_patches.push(ReversibleChange::new(STATEFUL_SETS, set, patch));
+        plan.write_protected_objects.push((STATEFUL_SETS.to_owned(), set.name().to_owned()));
+        plan.objects_to_delete.push((STATEFUL_SETS.to_owned(), set.name().to_owned()));
     }
 
     let selector = snapshot.selector(&plan.source);
     // The old PDB does not count the node that is being migrated, so a drain could stop a second node.
     for pdb in platform.list(PDBS, &selector)? {
         let patch = json!({"spec": {"maxUnavailable": 0, "minAvailable": null}});
-        plan.pauses.push(ReversibleChange::new(PDBS, &pdb, patch));
-        plan.guarded.push((PDBS.to_owned(), pdb.name().to_owned()));
+        plan.temporary_patches.push(ReversibleChange::new(PDBS, &pdb, patch));
+        plan.write_protected_objects.push((PDBS.to_owned(), pdb.name().to_owned()));
     }
 
     let secrets = platform.list(SECRETS, &selector)?;
-    plan.handovers.extend(secrets.iter().map(|secret| ReversibleChange::new(SECRETS, secret, never_prune())));
-    plan.guarded.extend(secrets.iter().map(|secret| (SECRETS.to_owned(), secret.name().to_owned())));
+    plan.ownership_patches
+        .extend(secrets.iter().map(|secret| ReversibleChange::new(SECRETS, secret, never_prune_patch())));
+    plan.write_protected_objects
+        .extend(secrets.iter().map(|secret| (SECRETS.to_owned(), secret.name().to_owned())));
     import_sasl_credentials(platform, snapshot, plan, findings)
 }
 
@@ -130,14 +134,14 @@ fn import_sasl_credentials(
     plan.plain_users = sasl::plain_users(snapshot, findings);
     sasl::check_scram_passwords(platform, snapshot, &plan.plain_users, findings)?;
     if !plan.plain_users.is_empty() {
-        findings.notes.insert(
+        findings.warnings.insert(
             "after the commit, a PLAIN user can also log in with SCRAM, and a SCRAM user with PLAIN"
                 .to_owned(),
         );
     }
-    findings.notes.insert(format!(
+    findings.warnings.insert(format!(
         "listener {} moves to port 9091 and admits only nodes: applications must not use it",
-        snapshot.replication.name
+        snapshot.replication_listener.name
     ));
     Ok(())
 }

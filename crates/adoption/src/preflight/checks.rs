@@ -38,7 +38,7 @@ pub(super) fn kafka(
 ) -> Result<()> {
     let controllers = snapshot.nodes.iter().filter(|node| node.is_controller());
     let expected: BTreeSet<_> = controllers.clone().map(|node| node.id).collect();
-    let mut endpoints = controllers.map(|node| node.endpoint(&snapshot.controller));
+    let mut endpoints = controllers.map(|node| node.endpoint(&snapshot.controller_listener));
     let Some((voters, active)) =
         endpoints.find_map(|endpoint| Some((platform.voters(&endpoint).ok()?, endpoint)))
     else {
@@ -49,11 +49,11 @@ pub(super) fn kafka(
         findings.blockers.insert(format!(
             "the nodes' user on listener {} may not raise feature levels, which the commit does: give it \
              the ACL Alter on the cluster",
-            snapshot.controller.name
+            snapshot.controller_listener.name
         ));
     }
 
-    let broker = snapshot.broker.endpoint(&snapshot.replication);
+    let broker = snapshot.broker.endpoint(&snapshot.replication_listener);
     let metadata = platform.metadata(&broker)?;
     let brokers = Vec::from_iter(snapshot.brokers().map(|node| node.id));
     let problem = health::problem(&voters, &metadata, &brokers, None);
@@ -67,7 +67,7 @@ pub(super) fn kafka(
             .insert("Kafka's voters or brokers are not exactly the pods: finish scaling first".to_owned());
     }
     if voters.len() < 3 {
-        findings.downtime.insert(format!("the quorum of {} has no spare controller", voters.len()));
+        findings.downtime_reasons.insert(format!("the quorum of {} has no spare controller", voters.len()));
     }
 
     let configs = platform.topic_configs(&broker, &Vec::from_iter(metadata.topics.keys().cloned()))?;
@@ -77,7 +77,7 @@ pub(super) fn kafka(
     });
     if let Some((topic, _)) = topics_at_min_isr.next() {
         let count = topics_at_min_isr.count() + 1;
-        findings.downtime.insert(format!(
+        findings.downtime_reasons.insert(format!(
             "{count} topic(s), such as {topic}, have no more replicas than min.insync.replicas"
         ));
     }
@@ -177,8 +177,8 @@ pub(super) fn admission(
     permissions.extend(
         created_kinds.into_iter().flat_map(|kind| ["create", "patch", "delete"].map(|verb| (verb, kind))),
     );
-    permissions.extend(plan.guarded.iter().map(|(kind, _)| ("patch", kind.as_str())));
-    permissions.extend(plan.retired.iter().map(|(kind, _)| ("delete", kind.as_str())));
+    permissions.extend(plan.write_protected_objects.iter().map(|(kind, _)| ("patch", kind.as_str())));
+    permissions.extend(plan.objects_to_delete.iter().map(|(kind, _)| ("delete", kind.as_str())));
     if plan.source.kind == SourceKind::Strimzi {
         permissions.extend([
             ("patch", STRIMZI_TOPICS),

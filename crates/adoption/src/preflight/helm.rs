@@ -18,13 +18,13 @@ use crate::platform::Platform;
 
 const MAX_RELEASE_BYTES: u64 = 64 << 20;
 
-pub(super) fn plan_record_deletion(
+pub(super) fn plan_release_secret_deletion(
     platform: &dyn Platform,
     snapshot: &SourceSnapshot,
     plan: &mut AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<()> {
-    let records = records(platform, snapshot, plan, findings)?;
+    let records = list_release_secrets(platform, snapshot, plan, findings)?;
     let is_kafka =
         |record: &Value| release(record).is_some_and(|decoded| decoded.at("/chart/metadata/name") == "kafka");
     if records.last().is_some_and(|record| !is_kafka(record)) {
@@ -35,9 +35,9 @@ pub(super) fn plan_record_deletion(
     for record in &records {
         let namespace = record.text("/metadata/namespace");
         if namespace == plan.namespace() {
-            plan.retired.push((SECRETS.to_owned(), record.name().to_owned()));
+            plan.objects_to_delete.push((SECRETS.to_owned(), record.name().to_owned()));
         } else if platform.is_allowed_in(namespace, "delete", SECRETS)? {
-            findings.notes.insert(format!("the commit deletes Helm's records in namespace {namespace}"));
+            findings.warnings.insert(format!("the commit deletes Helm's records in namespace {namespace}"));
             plan.remote_helm_records.push((namespace.to_owned(), record.name().to_owned()));
         } else {
             findings.blockers.insert(format!(
@@ -50,7 +50,7 @@ pub(super) fn plan_record_deletion(
 
 /// The release Secrets, oldest first. With `namespaceOverride` or Flux's `targetNamespace`, they are not in
 /// the pods' namespace.
-fn records(
+fn list_release_secrets(
     platform: &dyn Platform,
     snapshot: &SourceSnapshot,
     plan: &AdoptionPlan,

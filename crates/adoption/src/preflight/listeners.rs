@@ -51,7 +51,7 @@ fn listener(snapshot: &SourceSnapshot, name: &str, port: u16, findings: &mut Fin
     let problems = results.into_iter().filter_map(Result::err);
     findings.blockers.extend(problems.map(|why| format!("listener {name} {why}")));
 
-    findings.notes.extend(match listener.type_ {
+    findings.warnings.extend(match listener.type_ {
         ListenerType::Nodeport => {
             Some(format!("listener {name} keeps its node ports, and the operator opens its own in addition"))
         }

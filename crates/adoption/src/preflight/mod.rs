@@ -73,7 +73,11 @@ pub fn run(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Resul
     // ConfigMaps are write-protected during the adoption. The other kinds are deleted at its end.
     for kind in [CONFIG_MAPS, NETWORK_POLICIES, PDBS] {
         for object in platform.list(kind, &snapshot.selector(source))? {
-            let list = if kind == CONFIG_MAPS { &mut plan.guarded } else { &mut plan.retired };
+            let list = if kind == CONFIG_MAPS {
+                &mut plan.write_protected_objects
+            } else {
+                &mut plan.objects_to_delete
+            };
             list.push((kind.to_owned(), object.name().to_owned()));
         }
     }
@@ -81,7 +85,7 @@ pub fn run(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Resul
     let topics_and_users = TopicsAndUsers::read(
         platform,
         &plan,
-        &snapshot.broker.endpoint(&snapshot.replication),
+        &snapshot.broker.endpoint(&snapshot.replication_listener),
         &mut findings,
     )?;
     checks::admission(platform, &plan, &topics_and_users, &mut findings)?;
@@ -97,7 +101,7 @@ fn common_plan(source: &SourceCluster, snapshot: &SourceSnapshot, findings: &mut
         old_pod_uid: node.pod.text("/metadata/uid").to_owned(),
         old_host: node.host(),
         name: node.new_name(&snapshot.name),
-        claims: node.volumes.iter().map(|volume| volume.pvc.name().to_owned()).collect(),
+        pvc_names: node.volumes.iter().map(|volume| volume.pvc.name().to_owned()).collect(),
         workload: node.workload.clone(),
         manifest: Value::Null,
         services: services::of_node(snapshot, node)
@@ -106,26 +110,29 @@ fn common_plan(source: &SourceCluster, snapshot: &SourceSnapshot, findings: &mut
     };
 
     let nodes: Vec<_> = snapshot.nodes.iter().map(plan_node).collect();
-    let pvcs = nodes.iter().flat_map(|node| &node.claims).map(|name| (PVCS.to_owned(), name.clone()));
+    let pvcs = nodes.iter().flat_map(|node| &node.pvc_names).map(|name| (PVCS.to_owned(), name.clone()));
     let all_services =
         snapshot.services.iter().map(|service| (SERVICES.to_owned(), service.name().to_owned()));
 
     AdoptionPlan {
         source: source.clone(),
         cluster: cluster(snapshot, findings),
-        controller: snapshot.controller.clone(),
-        replication: snapshot.replication.clone(),
-        pauses: Vec::new(),
-        handovers: [pools::pvc_ownership_patches(snapshot), services::ownership_patches(snapshot, findings)]
-            .concat(),
+        controller_listener: snapshot.controller_listener.clone(),
+        replication_listener: snapshot.replication_listener.clone(),
+        temporary_patches: Vec::new(),
+        ownership_patches: [
+            pools::pvc_ownership_patches(snapshot),
+            services::ownership_patches(snapshot, findings),
+        ]
+        .concat(),
         bootstrap_services: services::bootstrap(snapshot)
             .map(|service| services::redirect(snapshot, service, None))
             .collect(),
         has_network_policy: snapshot.policies_of(&snapshot.broker, "Ingress").next().is_some(),
         secrets: Vec::new(),
         plain_users: Default::default(),
-        guarded: pvcs.chain(all_services).collect(),
-        retired: Vec::new(),
+        write_protected_objects: pvcs.chain(all_services).collect(),
+        objects_to_delete: Vec::new(),
         remote_helm_records: Vec::new(),
         strimzi_users: Default::default(),
         nodes,
@@ -137,8 +144,8 @@ fn cluster(snapshot: &SourceSnapshot, findings: &mut Findings) -> KafkaCluster {
         config::translate(&snapshot.nodes, findings);
     let adoption = Adoption {
         phase: AdoptionPhase::Migrating,
-        controller_listener: snapshot.controller.name.clone(),
-        replication_listener: snapshot.replication.name.clone(),
+        controller_listener: snapshot.controller_listener.name.clone(),
+        replication_listener: snapshot.replication_listener.name.clone(),
         static_quorum: snapshot.has_static_quorum(),
         strimzi_cluster: (!snapshot.kafka.is_null()).then(|| snapshot.kafka.name().to_owned()),
         sasl_secret: snapshot.kafka.is_null().then(|| bitnami::sasl_secret(&snapshot.name)),

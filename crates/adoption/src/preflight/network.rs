@@ -14,7 +14,9 @@ pub(super) fn check(platform: &dyn Platform, snapshot: &SourceSnapshot, findings
     findings.blockers.extend(snapshot.nodes.iter().filter_map(|node| node_problem(snapshot, node)));
 
     let policies = platform.list_all_namespaces(NETWORK_POLICIES, "").unwrap_or_else(|error| {
-        findings.notes.insert(format!("the NetworkPolicies of other namespaces were not checked: {error}"));
+        findings
+            .warnings
+            .insert(format!("the NetworkPolicies of other namespaces were not checked: {error}"));
         snapshot.network_policies.clone()
     });
     let cluster = &snapshot.name;
@@ -30,7 +32,7 @@ pub(super) fn check(platform: &dyn Platform, snapshot: &SourceSnapshot, findings
         ));
     }
 
-    findings.notes.insert(format!(
+    findings.warnings.insert(format!(
         "the old pods' labels and annotations are dropped: PodMonitors and the policies of your CNI or \
          service mesh must select {CLUSTER_LABEL}={cluster}"
     ));

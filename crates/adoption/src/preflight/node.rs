@@ -18,13 +18,13 @@ pub(super) struct SourceNode {
     pub pod: Value,
     pub workload: String,
     pub pool: String,
-    pub file: KafkaProperties,
+    pub static_config: KafkaProperties,
     /// Empty for a dedicated controller.
-    pub effective: EffectiveConfig,
+    pub effective_config: EffectiveConfig,
     /// The volume with the metadata log comes first.
     pub volumes: Vec<SourceVolume>,
     /// The UID and GID of the process.
-    pub user: (i64, i64),
+    pub uid_gid: (i64, i64),
     /// The Kubernetes node.
     pub kube_node: Value,
     /// The subject alternative names of its certificate.
@@ -37,7 +37,7 @@ pub(super) struct SourceVolume {
     pub pvc: Value,
     /// The log directory, relative to the volume's root.
     pub path: String,
-    pub meta: KafkaProperties,
+    pub meta_properties: KafkaProperties,
 }
 
 impl SourceNode {
@@ -50,8 +50,8 @@ impl SourceNode {
             ));
         };
 
-        let file = read_properties(platform, name, config_path)?;
-        if file.contains_key("zookeeper.connect") || !file.contains_key("process.roles") {
+        let static_config = read_properties(platform, name, config_path)?;
+        if static_config.contains_key("zookeeper.connect") || !static_config.contains_key("process.roles") {
             return fail_precondition(format!(
                 "pod {name} uses ZooKeeper: migrate to KRaft first, or {USE_MIRRORMAKER}"
             ));
@@ -59,24 +59,25 @@ impl SourceNode {
 
         let id = |flag| number(name, "user ID", &platform.exec(name, &["id", flag])?);
         let kube_node = platform.get(NODES, pod.text("/spec/nodeName"))?.unwrap_or_default();
-        let mut node = Self { pod, file, user: (id("-u")?, id("-g")?), kube_node, ..Self::default() };
+        let mut node =
+            Self { pod, static_config, uid_gid: (id("-u")?, id("-g")?), kube_node, ..Self::default() };
         let directories = (0..).zip(node.log_directories()?);
         node.volumes =
             directories.map(|(id, directory)| node.volume(platform, id, directory)).collect::<Result<_>>()?;
 
-        let stored_id = node.volumes.first().and_then(|volume| volume.meta.get("node.id"));
+        let stored_id = node.volumes.first().and_then(|volume| volume.meta_properties.get("node.id"));
         node.id = number(name, "node.id", stored_id.map_or("", String::as_str))?;
         Ok(node)
     }
 
     /// A value in effect, or "". Kafka has resolved the placeholders of config providers in it.
     pub fn get(&self, key: &str) -> &str {
-        self.effective.all.get(key).or(self.file.get(key)).map_or("", |value| value.trim())
+        self.effective_config.all.get(key).or(self.static_config.get(key)).map_or("", |value| value.trim())
     }
 
     /// The properties that are set, in the file or dynamically.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
-        self.file.keys().chain(self.effective.explicit.keys()).map(String::as_str)
+        self.static_config.keys().chain(self.effective_config.explicit.keys()).map(String::as_str)
     }
 
     pub fn list(&self, key: &str) -> impl Iterator<Item = &str> + use<'_> {
@@ -86,7 +87,7 @@ impl SourceNode {
     /// The listener-prefixed form of `key` if it is set, otherwise `key`.
     pub fn listener_key(&self, listener: &str, key: &str) -> String {
         let prefixed_key = format!("listener.name.{}.{key}", listener.to_lowercase());
-        if self.file.contains_key(&prefixed_key) { prefixed_key } else { key.to_owned() }
+        if self.static_config.contains_key(&prefixed_key) { prefixed_key } else { key.to_owned() }
     }
 
     /// The names, hosts and ports in `listeners` or `advertised.listeners`.
@@ -152,7 +153,7 @@ impl SourceNode {
     }
 
     fn log_directories(&self) -> Result<Vec<&str>> {
-        let key = if self.file.contains_key("log.dirs") { "log.dirs" } else { "log.dir" };
+        let key = if self.static_config.contains_key("log.dirs") { "log.dirs" } else { "log.dir" };
         let mut all: Vec<_> = self.list(key).map(|directory| directory.trim_end_matches('/')).collect();
         let metadata = self.get("metadata.log.dir").trim_end_matches('/');
         if !metadata.is_empty() && !all.contains(&metadata) {
@@ -179,14 +180,14 @@ impl SourceNode {
             ));
         };
 
-        let meta = read_properties(platform, pod, &format!("{directory}/meta.properties"))?;
-        if !meta.contains_key("directory.id") {
+        let meta_properties = read_properties(platform, pod, &format!("{directory}/meta.properties"))?;
+        if !meta_properties.contains_key("directory.id") {
             return fail_precondition(format!(
                 "pod {pod}: {directory} has no directory ID: upgrade Kafka to 3.9 first"
             ));
         }
 
-        let cluster_id = meta.get("cluster.id").map_or("", String::as_str);
+        let cluster_id = meta_properties.get("cluster.id").map_or("", String::as_str);
         let has_valid_chars =
             cluster_id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
         if !has_valid_chars || cluster_id.starts_with('-') || !(1..=64).contains(&cluster_id.len()) {
@@ -195,7 +196,7 @@ impl SourceNode {
             ));
         }
 
-        Ok(SourceVolume { id, pvc, path, meta })
+        Ok(SourceVolume { id, pvc, path, meta_properties })
     }
 
     /// The PVC of a directory, and its path there.

@@ -13,7 +13,7 @@ use super::snapshot::{SourceSnapshot, matches};
 use crate::findings::Findings;
 use crate::json::{Fields, merged, without_nulls};
 use crate::kinds::PVCS;
-use crate::plan::{CLUSTER_LABEL, ReversibleChange, never_prune, operator_labels};
+use crate::plan::{CLUSTER_LABEL, ReversibleChange, never_prune_patch, operator_labels};
 
 const SCHEDULING: [&str; 6] = [
     "affinity",
@@ -43,7 +43,7 @@ pub(super) fn node_pools(snapshot: &SourceSnapshot, findings: &mut Findings) -> 
         for sidecar in
             node.pod.items("/spec/containers").iter().filter(|container| *container != node.container())
         {
-            findings.notes.insert(format!("the sidecar {} is dropped", sidecar.text("/name")));
+            findings.warnings.insert(format!("the sidecar {} is dropped", sidecar.text("/name")));
         }
     }
 
@@ -97,7 +97,7 @@ fn pod_spec(snapshot: &SourceSnapshot, node: &SourceNode) -> Value {
         }
     }
 
-    let (user, group) = node.user;
+    let (user, group) = node.uid_gid;
     let context = node.pod.at("/spec/securityContext");
     let ids = json!({
         "runAsUser": user,
@@ -143,7 +143,7 @@ pub(super) fn adopted_nodes(snapshot: &SourceSnapshot, findings: &mut Findings) 
         }
 
         let rack = Some(node.get("broker.rack")).filter(|rack| !rack.is_empty());
-        findings.notes.extend(
+        findings.warnings.extend(
             rack.map(|_| "brokers keep their racks: set spec.rack before you add brokers".to_owned()),
         );
 
@@ -159,7 +159,8 @@ pub(super) fn adopted_nodes(snapshot: &SourceSnapshot, findings: &mut Findings) 
             state: AdoptedNodeState::Source,
             hostname: node.pod.name().to_owned(),
             subdomain: node.pod.text("/spec/subdomain").to_owned(),
-            controller_address: controller.map(|host| format!("{host}:{}", snapshot.controller.port)),
+            controller_address: controller
+                .map(|host| format!("{host}:{}", snapshot.controller_listener.port)),
             rack: rack.map(str::to_owned),
             certificate_names: names.into_iter().collect(),
             volumes: node.volumes.iter().map(volume).collect(),
@@ -176,7 +177,7 @@ fn controller_host(snapshot: &SourceSnapshot, node: &SourceNode) -> String {
     let quorum_address = voter
         .or_else(|| node.list("controller.quorum.bootstrap.servers").find(|server| server.starts_with(&pod)));
     let advertised =
-        node.addresses("advertised.listeners").find(|address| address.0 == snapshot.controller.name);
+        node.addresses("advertised.listeners").find(|address| address.0 == snapshot.controller_listener.name);
     let host = quorum_address
         .and_then(|address| Some(address.rsplit_once(':')?.0))
         .or(advertised.map(|address| address.1));
@@ -193,14 +194,14 @@ pub(super) fn pvc_ownership_patches(snapshot: &SourceSnapshot) -> Vec<Reversible
             "labels": merged(&operator_labels(&snapshot.name), &labels),
             "annotations": {
                 (names::ADOPTED_AS): names::pvc(&node.new_name(&snapshot.name), volume.id),
-                (names::CLUSTER_ID): volume.meta.get("cluster.id"),
-                (names::DIRECTORY_ID): volume.meta.get("directory.id"),
+                (names::CLUSTER_ID): volume.meta_properties.get("cluster.id"),
+                (names::DIRECTORY_ID): volume.meta_properties.get("directory.id"),
                 (names::IS_INITIAL_VOTER): "false",
                 (names::FORMATTED): "true",
                 (names::VOLUME): volume.id.to_string(),
             },
         });
-        ReversibleChange::new(PVCS, &volume.pvc, merged(&json!({"metadata": metadata}), &never_prune()))
+        ReversibleChange::new(PVCS, &volume.pvc, merged(&json!({"metadata": metadata}), &never_prune_patch()))
     };
     snapshot.nodes.iter().flat_map(|node| node.volumes.iter().map(|volume| patch_pvc(node, volume))).collect()
 }

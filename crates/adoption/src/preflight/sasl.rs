@@ -13,7 +13,7 @@ use crate::platform::{KafkaProperties, NodeCredentials, NodeEndpoint, Platform};
 
 fn options(node: &SourceNode, listener: &str, mechanism: &str) -> Option<BTreeMap<String, String>> {
     let key = format!("listener.name.{listener}.{mechanism}.sasl.jaas.config").to_lowercase();
-    Some(jaas::parse(node.file.get(&key).filter(|value| !value.contains("${"))?).ok()?.options)
+    Some(jaas::parse(node.static_config.get(&key).filter(|value| !value.contains("${"))?).ok()?.options)
 }
 
 /// The credentials with which a node authenticates to the other nodes.
@@ -40,11 +40,11 @@ pub(super) fn credentials(node: &SourceNode, listener: &str, mechanism_key: &str
 
 /// The properties that the operator adds to each node's security config until the migration is committed.
 pub(super) fn security_properties(snapshot: &SourceSnapshot, findings: &mut Findings) -> String {
-    let internal_listeners = [&snapshot.controller.name, &snapshot.replication.name];
+    let internal_listeners = [&snapshot.controller_listener.name, &snapshot.replication_listener.name];
     let mut properties = KafkaProperties::new();
     for node in &snapshot.nodes {
         let is_login = |key: &str| key.ends_with(".sasl.jaas.config") || key.starts_with("sasl.mechanism.");
-        for (key, value) in node.file.iter().filter(|(key, _)| is_login(key)) {
+        for (key, value) in node.static_config.iter().filter(|(key, _)| is_login(key)) {
             if properties.insert(key.clone(), value.clone()).is_some_and(|other| other != *value) {
                 findings.blockers.insert(format!("{key} differs between nodes: restart them with one value"));
             }
@@ -105,7 +105,7 @@ pub(super) fn check_scram_passwords(
     findings: &mut Findings,
 ) -> Result<()> {
     let node = &snapshot.broker;
-    for (username, mechanism) in platform.scram_credentials(&node.endpoint(&snapshot.replication))? {
+    for (username, mechanism) in platform.scram_credentials(&node.endpoint(&snapshot.replication_listener))? {
         let offers = |name: &str| {
             let key = node.listener_key(name, "sasl.enabled.mechanisms");
             node.protocol(name) != "PLAINTEXT" && node.list(&key).any(|enabled| enabled == mechanism)
@@ -118,7 +118,7 @@ pub(super) fn check_scram_passwords(
              the unused credential with kafka-configs.sh"
         );
         let credentials = NodeCredentials::Sasl { mechanism, username, password };
-        if !platform.accepts_login(&NodeEndpoint { pod: node.pod.name().to_owned(), port, credentials })? {
+        if !platform.can_authenticate(&NodeEndpoint { pod: node.pod.name().to_owned(), port, credentials })? {
             findings.blockers.insert(problem);
         }
     }

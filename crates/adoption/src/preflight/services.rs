@@ -8,7 +8,7 @@ use crate::findings::Findings;
 use crate::json::{Fields, merged};
 use crate::kinds::SERVICES;
 use crate::plan::{
-    ADOPTED_BY, CONTROLLER_PORT, REPLICATION_PORT, ReversibleChange, never_prune, pod_selector,
+    ADOPTED_BY, CONTROLLER_PORT, REPLICATION_PORT, ReversibleChange, never_prune_patch, pod_selector,
 };
 
 const POD_LABELS: [&str; 3] =
@@ -64,8 +64,8 @@ pub(super) fn redirect(
     let port = |port: &Value| {
         let number = snapshot.nodes.iter().find_map(|node| node.port_number(port.at("/targetPort")));
         let target = match number {
-            Some(old) if old == snapshot.controller.port => CONTROLLER_PORT,
-            Some(old) if old == snapshot.replication.port => REPLICATION_PORT,
+            Some(old) if old == snapshot.controller_listener.port => CONTROLLER_PORT,
+            Some(old) if old == snapshot.replication_listener.port => REPLICATION_PORT,
             Some(same) => same,
             None => return port.clone(),
         };
@@ -83,6 +83,7 @@ pub(super) fn ownership_patches(snapshot: &SourceSnapshot, findings: &mut Findin
             findings.blockers.insert(format!("pod {} has no headless Service: restore it", node.pod.name()));
         }
     }
-    let patch = merged(&never_prune(), &json!({"metadata": {"annotations": {ADOPTED_BY: snapshot.name}}}));
+    let patch =
+        merged(&never_prune_patch(), &json!({"metadata": {"annotations": {ADOPTED_BY: snapshot.name}}}));
     snapshot.services.iter().map(|service| ReversibleChange::new(SERVICES, service, patch.clone())).collect()
 }

@@ -23,8 +23,8 @@ pub(super) struct SourceSnapshot {
     pub nodes: Vec<SourceNode>,
     /// An arbitrary node with the broker role.
     pub broker: SourceNode,
-    pub controller: InterNodeListener,
-    pub replication: InterNodeListener,
+    pub controller_listener: InterNodeListener,
+    pub replication_listener: InterNodeListener,
     pub features: BTreeMap<String, i16>,
     /// The Services that select a node, including user-created ones.
     pub services: Vec<Value>,
@@ -56,19 +56,19 @@ impl SourceSnapshot {
             Ok(InterNodeListener { credentials: credentials(node, &name, mechanism)?, name, port })
         };
 
-        let controller = listener(
+        let controller_listener = listener(
             SourceNode::is_controller,
             "controller.listener.names",
             "sasl.mechanism.controller.protocol",
         )?;
-        let replication = listener(
+        let replication_listener = listener(
             SourceNode::is_broker,
             "inter.broker.listener.name",
             "sasl.mechanism.inter.broker.protocol",
         )?;
 
         for node in nodes.iter_mut().filter(|node| node.is_broker()) {
-            node.effective = platform.broker_config(&node.endpoint(&replication), node.id)?;
+            node.effective_config = platform.broker_config(&node.endpoint(&replication_listener), node.id)?;
         }
 
         // Scaling down a StatefulSet always removes the highest ordinal.
@@ -82,13 +82,13 @@ impl SourceSnapshot {
         Ok(Self {
             name: name.to_owned(),
             kafka: Value::Null,
-            features: platform.features(&broker.endpoint(&replication))?,
+            features: platform.features(&broker.endpoint(&replication_listener))?,
             network_policies: platform.list(NETWORK_POLICIES, "")?,
             workloads,
             nodes,
             broker,
-            controller,
-            replication,
+            controller_listener,
+            replication_listener,
             services,
         })
     }
@@ -122,7 +122,8 @@ impl SourceSnapshot {
 
     /// The names and ports of a broker's listeners for clients.
     pub fn client_listeners(&self, node: &SourceNode) -> Vec<(String, u16)> {
-        let is_for_clients = |name: &String| *name != self.controller.name && *name != self.replication.name;
+        let is_for_clients =
+            |name: &String| *name != self.controller_listener.name && *name != self.replication_listener.name;
         node.addresses("listeners")
             .filter(|address| is_for_clients(&address.0))
             .map(|(name, _, port)| (name, port))

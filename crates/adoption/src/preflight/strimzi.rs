@@ -17,7 +17,7 @@ use crate::kinds::{
     DEPLOYMENTS, SECRETS, STRIMZI_KAFKAS, STRIMZI_POD_SETS, STRIMZI_POOLS, STRIMZI_TOPICS, STRIMZI_USERS,
 };
 use crate::plan::{
-    ADOPTED_BY, AdoptionPlan, PAUSE, ReversibleChange, SourceCluster, SourceKind, operator_labels,
+    ADOPTED_BY, AdoptionPlan, PAUSE_ANNOTATION, ReversibleChange, SourceCluster, SourceKind, operator_labels,
 };
 use crate::platform::{NodeCredentials, Platform};
 
@@ -123,24 +123,28 @@ pub(super) fn extend_plan(
     for node in &mut plan.nodes {
         node.manifest = json!(manifests.iter().find(|manifest| manifest.name() == node.old_pod));
     }
-    plan.pauses.push(ReversibleChange::new(
+    plan.temporary_patches.push(ReversibleChange::new(
         STRIMZI_KAFKAS,
         kafka,
-        json!({"metadata": {"annotations": {PAUSE: "true"}}}),
+        json!({"metadata": {"annotations": {PAUSE_ANNOTATION: "true"}}}),
     ));
 
     let cluster_selector = format!("strimzi.io/cluster={cluster}");
     plan.strimzi_users.add(&platform.list(STRIMZI_USERS, &cluster_selector)?);
     let pools = platform.list(STRIMZI_POOLS, &cluster_selector)?;
-    findings.notes.extend(
+    findings.warnings.extend(
         live::dropped_settings(kafka, &pools).iter().map(|setting| format!("dropped from {setting}")),
     );
 
     let deployments = platform.list(DEPLOYMENTS, &plan.source.selector())?;
     for deployment in &deployments {
-        plan.handovers.push(ReversibleChange::new(DEPLOYMENTS, deployment, json!({"spec": {"replicas": 0}})));
+        plan.ownership_patches.push(ReversibleChange::new(
+            DEPLOYMENTS,
+            deployment,
+            json!({"spec": {"replicas": 0}}),
+        ));
         findings
-            .notes
+            .warnings
             .insert(format!("Deployment {} is stopped, and the commit deletes it", deployment.name()));
     }
     for (kind, objects) in [
@@ -149,9 +153,10 @@ pub(super) fn extend_plan(
         (STRIMZI_POOLS, pools),
         (STRIMZI_POD_SETS, snapshot.workloads.clone()),
     ] {
-        plan.retired.extend(objects.iter().map(|object| (kind.to_owned(), object.name().to_owned())));
+        plan.objects_to_delete
+            .extend(objects.iter().map(|object| (kind.to_owned(), object.name().to_owned())));
     }
-    plan.guarded.extend(plan.retired.clone());
+    plan.write_protected_objects.extend(plan.objects_to_delete.clone());
 
     for (kind, field) in [(STRIMZI_TOPICS, "topicOperator"), (STRIMZI_USERS, "userOperator")] {
         let operator = kafka.at(&format!("/spec/entityOperator/{field}"));
@@ -186,7 +191,7 @@ fn check_tls(snapshot: &SourceSnapshot, findings: &mut Findings) {
         }
     }
 
-    findings.notes.insert(
+    findings.warnings.insert(
         "the nodes' RSA keys become ECDSA keys: TLS 1.2 clients must offer an ECDHE_ECDSA cipher suite with \
          GCM or ChaCha20"
             .to_owned(),
@@ -238,13 +243,13 @@ fn import_cas(
         plan.secrets.push(json::secret(&new, &labels, &data));
 
         if field == "clusterCa" {
-            plan.handovers.push(ReversibleChange::new(
+            plan.ownership_patches.push(ReversibleChange::new(
                 SECRETS,
                 &secret,
                 json!({"metadata": {"annotations": {ADOPTED_BY: name}}}),
             ));
         }
-        plan.guarded.extend([key_secret, cert_secret].map(|name| (SECRETS.to_owned(), name)));
+        plan.write_protected_objects.extend([key_secret, cert_secret].map(|name| (SECRETS.to_owned(), name)));
     }
     Ok(())
 }

@@ -16,8 +16,8 @@ use crate::json::Fields;
 use crate::kinds::{
     ADMISSION_BINDINGS, ADMISSION_POLICIES, CLUSTERS, NAMESPACES, PVCS, SECRETS, SERVICES, STATEFUL_SETS,
 };
-use crate::plan::{ADOPTED_BY, AdoptionPlan, CLUSTER_LABEL, PAUSE, PlannedNode};
-use crate::platform::Dependents;
+use crate::plan::{ADOPTED_BY, AdoptionPlan, CLUSTER_LABEL, PAUSE_ANNOTATION, PlannedNode};
+use crate::platform::CascadePolicy;
 
 /// An update that changes this annotation bypasses the policy, which prevents accidents and is not access
 /// control.
@@ -79,12 +79,12 @@ impl Procedure<'_> {
     }
 
     pub(super) fn delete_admission_policy(&self) -> Result<()> {
-        let delete = |kind| self.platform.delete(kind, &name(self.plan), Dependents::Delete);
+        let delete = |kind| self.platform.delete(kind, &name(self.plan), CascadePolicy::Delete);
         [ADMISSION_BINDINGS, ADMISSION_POLICIES].into_iter().try_for_each(delete)
     }
 
     /// Retries the deletion, because a policy change takes a moment to propagate.
-    pub(super) fn delete_and_wait(&self, kind: &str, name: &str, dependents: Dependents) -> Result<()> {
+    pub(super) fn delete_and_wait(&self, kind: &str, name: &str, dependents: CascadePolicy) -> Result<()> {
         self.wait_until(&format!("{kind}/{name} is deleted"), || {
             self.platform.delete(kind, name, dependents).map(|()| None)
         })?;
@@ -109,7 +109,7 @@ fn operations(kind: &str, is_migrating: bool) -> &'static [&'static str] {
 }
 
 fn spec(plan: &AdoptionPlan, adopted_count: usize, is_migrating: bool) -> Value {
-    let mut protected_objects = plan.guarded.clone();
+    let mut protected_objects = plan.write_protected_objects.clone();
     protected_objects
         .extend([(CLUSTERS.to_owned(), plan.name().to_owned()), (SECRETS.to_owned(), plan.secret_name())]);
     protected_objects.retain(|(kind, _)| !operations(kind, is_migrating).is_empty());
@@ -128,8 +128,9 @@ fn spec(plan: &AdoptionPlan, adopted_count: usize, is_migrating: bool) -> Value 
     let pods =
         json!({"apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"], "operations": ["CREATE"]});
 
-    let pvc_names =
-        |nodes: &[PlannedNode]| json!(Vec::from_iter(nodes.iter().flat_map(|node| &node.claims))).to_string();
+    let pvc_names = |nodes: &[PlannedNode]| {
+        json!(Vec::from_iter(nodes.iter().flat_map(|node| &node.pvc_names))).to_string()
+    };
     let (adopted, old) = plan.nodes.split_at(adopted_count.min(plan.nodes.len()));
 
     json!({
@@ -156,7 +157,7 @@ fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
     let annotation = |object, key| format!("{object}.metadata.?annotations[?'{key}'].orValue('')");
     let [bypass, old_bypass] =
         ["object", "oldObject"].map(|object| annotation(object, POLICY_BYPASS_ANNOTATION));
-    let [pause, old_pause] = ["object", "oldObject"].map(|object| annotation(object, PAUSE));
+    let [pause, old_pause] = ["object", "oldObject"].map(|object| annotation(object, PAUSE_ANNOTATION));
     let unchanged = format!(
         "request.operation == 'CREATE' || namespaceObject.status.phase == 'Terminating' || \
          (request.operation == 'UPDATE' && (!({bypass} in ['', {old_bypass}]) || ({pause} == {old_pause} && \
@@ -212,7 +213,7 @@ fn probe_pod(node: &PlannedNode, labels: &Value) -> Value {
         "metadata": {"name": format!("{}-fence-check", node.name), "labels": labels},
         "spec": {
             "containers": [{"name": "check", "image": "unused", "securityContext": security}],
-            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": node.claims.first()}}],
+            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": node.pvc_names.first()}}],
         },
     })
 }

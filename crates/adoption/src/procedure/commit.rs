@@ -13,7 +13,7 @@ use crate::error::{Result, fail_precondition};
 use crate::json::Fields;
 use crate::kinds::{DEPLOYMENTS, PODS, SECRETS, SERVICES};
 use crate::plan::{ADOPTED_BY, HELM_NAMESPACE, HELM_RELEASE, SUPER_USERS, SourceKind};
-use crate::platform::Dependents;
+use crate::platform::CascadePolicy;
 
 /// The lowest levels with which the operator can scale: a dynamic quorum, and 4.3-IV0, which can cordon a
 /// broker or a volume that is being removed.
@@ -25,10 +25,10 @@ impl Procedure<'_> {
     /// # Errors
     /// A step failed, or a node is not adopted.
     pub fn commit(&self) -> Result<()> {
-        if self.progress()?.is_in(AdoptionPhase::Migrating) {
+        if self.progress()?.is_in_phase(AdoptionPhase::Migrating) {
             self.begin_commit()?;
         }
-        if self.progress()?.is_in(AdoptionPhase::Committing) {
+        if self.progress()?.is_in_phase(AdoptionPhase::Committing) {
             for (feature, level) in REQUIRED_FEATURES {
                 self.wait_until(&format!("{feature} is raised"), || self.raise_feature(feature, level))?;
             }
@@ -54,7 +54,7 @@ impl Procedure<'_> {
         if let Some(secret) =
             self.plan.cluster.spec.adoption.as_ref().and_then(|adoption| adoption.sasl_secret.as_ref())
         {
-            self.platform.delete(SECRETS, secret, Dependents::Delete)?;
+            self.platform.delete(SECRETS, secret, CascadePolicy::Delete)?;
         }
         self.warn_of_cipher_suites()?;
         self.clean_up()
@@ -121,11 +121,13 @@ impl Procedure<'_> {
 
     /// Removes Helm's ownership annotations, so that a new `helm install` fails before it changes anything.
     /// Otherwise it would take these objects over, and its uninstall would delete them.
-    fn disown_from_helm(&self) -> Result<()> {
+    fn remove_helm_ownership(&self) -> Result<()> {
         let annotations = json!({HELM_RELEASE: null, HELM_NAMESPACE: null, ADOPTED_BY: self.plan.name()});
         let patch = json!({"metadata": {"annotations": annotations}});
 
-        for (kind, name) in self.plan.guarded.iter().filter(|(kind, _)| kind == SERVICES || kind == SECRETS) {
+        for (kind, name) in
+            self.plan.write_protected_objects.iter().filter(|(kind, _)| kind == SERVICES || kind == SECRETS)
+        {
             let object = self.platform.get(kind, name)?.unwrap_or_default();
             if object.annotation(HELM_RELEASE) == Some(self.plan.source.name.as_str()) {
                 self.patch_if_changed(kind, name, &patch)?;
@@ -139,18 +141,18 @@ impl Procedure<'_> {
         self.platform.print_progress(&format!("deleting the resources of {}", self.plan.source));
         match self.plan.source.kind {
             SourceKind::Strimzi => self.delete_strimzi_topics_and_users()?,
-            SourceKind::Bitnami => self.disown_from_helm()?,
+            SourceKind::Bitnami => self.remove_helm_ownership()?,
         }
         self.relax_admission_policy()?;
 
         for (namespace, name) in &self.plan.remote_helm_records {
             self.platform.delete_in(namespace, SECRETS, name)?;
         }
-        self.plan.retired.iter().try_for_each(|(kind, name)| {
+        self.plan.objects_to_delete.iter().try_for_each(|(kind, name)| {
             self.delete_and_wait(
                 kind,
                 name,
-                if kind == DEPLOYMENTS { Dependents::Delete } else { Dependents::Orphan },
+                if kind == DEPLOYMENTS { CascadePolicy::Delete } else { CascadePolicy::Orphan },
             )
         })
     }

@@ -12,9 +12,11 @@ use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
 use crate::json::{self, Fields};
 use crate::kinds::{SECRETS, STRIMZI_TOPICS, STRIMZI_USERS, USERS};
-use crate::members::{MANAGED, TopicsAndUsers, USER_OF, is_user_secret_of_strimzi, list_strimzi_resources};
+use crate::members::{
+    MANAGED_ANNOTATION, TopicsAndUsers, USER_CLUSTER_LABEL, is_user_secret_of_strimzi, list_strimzi_resources,
+};
 use crate::plan::{ALLOW_EVERYONE, MANAGED_BY, SourceKind};
-use crate::platform::{Dependents, NodeEndpoint};
+use crate::platform::{CascadePolicy, NodeEndpoint};
 use crate::resources;
 use crate::revocation::Revocation;
 
@@ -33,7 +35,7 @@ impl Procedure<'_> {
         let mut findings = Findings::default();
         let topics_and_users = TopicsAndUsers::read(self.platform, self.plan, &broker, &mut findings)?;
         require_no_blockers(findings.blockers)?;
-        findings.notes.iter().for_each(|note| self.platform.print_progress(&format!("note: {note}")));
+        findings.warnings.iter().for_each(|note| self.platform.print_progress(&format!("note: {note}")));
 
         // Revoke first, so that the operator can then replace a revoked password.
         if self.plan.source.kind == SourceKind::Strimzi {
@@ -67,7 +69,7 @@ impl Procedure<'_> {
             passwords.collect(),
         );
 
-        for user in &revocation.passwords {
+        for user in &revocation.scram_users {
             self.platform.print_progress(&format!("deleting the withdrawn password of User:{user}"));
             self.platform.delete_scram_sha_512(broker, user)?;
         }
@@ -100,7 +102,7 @@ impl Procedure<'_> {
     /// Transfers a user's Secret to the operator, which keeps using the password or certificate in it.
     fn transfer_secret(&self, user: &KafkaUser) -> Result<()> {
         let name = user.name_any();
-        let labels = json!({USER_OF: self.plan.name(), MANAGED_BY: names::FIELD_MANAGER});
+        let labels = json!({USER_CLUSTER_LABEL: self.plan.name(), MANAGED_BY: names::FIELD_MANAGER});
         if let Some(password) = self.plan.plain_users.get(&user.username()) {
             return self.create_if_missing(SECRETS, &json::secret(&name, &labels, &[("password", password)]));
         }
@@ -144,13 +146,16 @@ impl Procedure<'_> {
                 .items("/metadata/finalizers")
                 .iter()
                 .filter(|finalizer| *finalizer != "strimzi.io/topic-operator");
-            let metadata = json!({"annotations": {MANAGED: "false"}, "finalizers": Vec::from_iter(others)});
+            let metadata =
+                json!({"annotations": {MANAGED_ANNOTATION: "false"}, "finalizers": Vec::from_iter(others)});
             self.platform.patch(STRIMZI_TOPICS, topic.name(), &json!({"metadata": metadata}))?;
-            self.platform.delete(STRIMZI_TOPICS, topic.name(), Dependents::Orphan)?;
+            self.platform.delete(STRIMZI_TOPICS, topic.name(), CascadePolicy::Orphan)?;
         }
 
         let users = list_strimzi_resources(self.platform, self.plan, STRIMZI_USERS)?;
-        users.iter().try_for_each(|user| self.platform.delete(STRIMZI_USERS, user.name(), Dependents::Orphan))
+        users
+            .iter()
+            .try_for_each(|user| self.platform.delete(STRIMZI_USERS, user.name(), CascadePolicy::Orphan))
     }
 }
 

@@ -29,7 +29,7 @@ pub struct Timing {
     /// Timeout of each step.
     pub timeout: u32,
     /// Delay after each node, so that its old address expires from the DNS caches of clients and nodes.
-    pub settle: u32,
+    pub dns_cache_delay: u32,
 }
 
 /// Executes a plan.

@@ -92,7 +92,8 @@ impl Procedure<'_> {
 
         self.advance(node, state, Returning)?;
         self.wait_until("the operator has stopped the node", || {
-            Ok((!self.progress()?.is_observed()).then(|| "check that the operator runs".to_owned()))
+            Ok((!self.progress()?.is_generation_observed())
+                .then(|| "check that the operator runs".to_owned()))
         })?;
         self.wait_for_deletion(STATEFUL_SETS, &node.name)?;
         self.wait_for_deletion(PODS, &node.new_pod())?;
@@ -127,7 +128,7 @@ impl Procedure<'_> {
             self.undo(&node.services)?;
             // If the PVC was never transferred to the operator, the user still manages the workload and may
             // have changed it.
-            let first_pvc = self.platform.get(PVCS, node.claims.first().map_or("", String::as_str))?;
+            let first_pvc = self.platform.get(PVCS, node.pvc_names.first().map_or("", String::as_str))?;
             if first_pvc.is_some_and(|pvc| pvc.label(CLUSTER_LABEL).is_some()) {
                 self.resize_workload(node, 0)?;
                 self.wait_for_old_pod(node)?;
@@ -222,9 +223,9 @@ impl Procedure<'_> {
         self.wait_until(&format!("node {} is in sync", node.id), || self.health_problem(None))?;
         self.platform.print_progress(&format!(
             "node {}: in sync; waiting {} s for DNS caches",
-            node.id, self.timing.settle
+            node.id, self.timing.dns_cache_delay
         ));
-        self.platform.sleep(self.timing.settle);
+        self.platform.sleep(self.timing.dns_cache_delay);
         self.wait_until(&format!("node {} is in sync", node.id), || self.health_problem(None))
     }
 }

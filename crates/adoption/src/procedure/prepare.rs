@@ -11,7 +11,7 @@ use crate::kinds::{
     CLUSTERS, NETWORK_POLICIES, PODS, SECRETS, STATEFUL_SETS, STRIMZI_KAFKAS, STRIMZI_POD_SETS,
 };
 use crate::plan::{CLUSTER_LABEL, CONTROLLER_PORT, REPLICATION_PORT, SourceKind};
-use crate::platform::Dependents;
+use crate::platform::CascadePolicy;
 
 /// Annotation of the plan's Secret: the old objects are being restored, so the plan is out of date.
 const ROLLING_BACK: &str = "ottla.dev/rolling-back";
@@ -34,7 +34,7 @@ impl Procedure<'_> {
             plan.name()
         ));
         self.create_if_missing(SECRETS, &plan.to_secret())?;
-        self.apply(&plan.pauses)?;
+        self.apply(&plan.temporary_patches)?;
         if plan.source.kind == SourceKind::Strimzi {
             self.wait_until("Strimzi has paused the cluster", || {
                 let kafka = self.platform.get(STRIMZI_KAFKAS, &plan.source.name)?.unwrap_or_default();
@@ -45,7 +45,7 @@ impl Procedure<'_> {
 
         self.create_admission_policy()?;
         self.require_unchanged()?;
-        self.apply(&plan.handovers)?;
+        self.apply(&plan.ownership_patches)?;
 
         plan.secrets.iter().try_for_each(|secret| self.create_if_missing(SECRETS, secret))?;
         self.migration_network_policies()
@@ -90,7 +90,12 @@ impl Procedure<'_> {
         let (key, value) = self.plan.source.pod_label();
         let old = json!({"matchLabels": {key: value}});
         let new = json!({"matchLabels": {CLUSTER_LABEL: plan.name()}});
-        let ports = [CONTROLLER_PORT, REPLICATION_PORT, plan.controller.port, plan.replication.port];
+        let ports = [
+            CONTROLLER_PORT,
+            REPLICATION_PORT,
+            plan.controller_listener.port,
+            plan.replication_listener.port,
+        ];
         let ports = ports.map(|port| json!({"port": port, "protocol": "TCP"}));
 
         let policy = |(side, pods): (&str, &Value)| {
@@ -129,12 +134,12 @@ impl Procedure<'_> {
         )?;
 
         self.delete_admission_policy()?;
-        self.delete_and_wait(CLUSTERS, plan.name(), Dependents::Delete)?;
-        self.undo(&plan.handovers)?;
-        self.undo(&plan.pauses)?;
+        self.delete_and_wait(CLUSTERS, plan.name(), CascadePolicy::Delete)?;
+        self.undo(&plan.ownership_patches)?;
+        self.undo(&plan.temporary_patches)?;
 
         for secret in self.platform.list(SECRETS, &format!("{CLUSTER_LABEL}={}", plan.name()))? {
-            self.platform.delete(SECRETS, secret.name(), Dependents::Delete)?;
+            self.platform.delete(SECRETS, secret.name(), CascadePolicy::Delete)?;
         }
         self.clean_up()
     }
@@ -142,9 +147,9 @@ impl Procedure<'_> {
     /// Removes the temporary objects and annotations. The plan's Secret is deleted last.
     pub(super) fn clean_up(&self) -> Result<()> {
         for policy in self.migration_network_policies() {
-            self.platform.delete(NETWORK_POLICIES, policy.name(), Dependents::Delete)?;
+            self.platform.delete(NETWORK_POLICIES, policy.name(), CascadePolicy::Delete)?;
         }
-        for (kind, name) in &self.plan.guarded {
+        for (kind, name) in &self.plan.write_protected_objects {
             if self
                 .platform
                 .get(kind, name)?
@@ -157,7 +162,7 @@ impl Procedure<'_> {
                 )?;
             }
         }
-        self.delete_and_wait(SECRETS, &self.plan.secret_name(), Dependents::Delete)
+        self.delete_and_wait(SECRETS, &self.plan.secret_name(), CascadePolicy::Delete)
     }
 
     fn is_rolling_back(&self) -> Result<bool> {

@@ -97,7 +97,7 @@ impl Procedure<'_> {
     }
 
     pub(super) fn broker_endpoint(&self, progress: &Progress, node: &PlannedNode) -> NodeEndpoint {
-        endpoint(progress, node, &self.plan.replication, REPLICATION_PORT)
+        endpoint(progress, node, &self.plan.replication_listener, REPLICATION_PORT)
     }
 
     pub(super) fn any_broker(&self) -> Result<NodeEndpoint> {
@@ -116,7 +116,7 @@ impl Procedure<'_> {
     ) -> Result<(NodeEndpoint, BTreeMap<i32, bool>)> {
         let mut errors = Vec::new();
         for node in self.plan.nodes.iter().filter(|node| node.is_controller) {
-            let endpoint = endpoint(progress, node, &self.plan.controller, CONTROLLER_PORT);
+            let endpoint = endpoint(progress, node, &self.plan.controller_listener, CONTROLLER_PORT);
             match self.platform.voters(&endpoint) {
                 Ok(voters) => return Ok((endpoint, voters)),
                 Err(error) => errors.push(error.to_string()),

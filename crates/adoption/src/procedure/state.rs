@@ -26,7 +26,7 @@ impl Progress {
         &mut self.0.spec
     }
 
-    pub fn is_in(&self, phase: AdoptionPhase) -> bool {
+    pub fn is_in_phase(&self, phase: AdoptionPhase) -> bool {
         self.0.spec.adoption.as_ref().is_some_and(|adoption| adoption.phase == phase)
     }
 
@@ -54,13 +54,13 @@ impl Progress {
     }
 
     pub fn require_migrating(&self) -> Result<()> {
-        if self.is_in(AdoptionPhase::Migrating) {
+        if self.is_in_phase(AdoptionPhase::Migrating) {
             return Ok(());
         }
         fail_precondition("the commit has begun, so it cannot be rolled back: finish it with --commit")
     }
 
-    pub fn is_observed(&self) -> bool {
+    pub fn is_generation_observed(&self) -> bool {
         self.0.status.as_ref().is_some_and(|status| status.observed_generation == self.0.metadata.generation)
     }
 
@@ -73,7 +73,7 @@ impl Progress {
 
     /// The reason why the operator has not accepted the current spec, if any.
     pub fn spec_acceptance_blocker(&self) -> Option<String> {
-        if !self.is_observed() {
+        if !self.is_generation_observed() {
             return Some(
                 "the operator has not reconciled it; check that it runs and watches this namespace"
                     .to_owned(),

@@ -31,7 +31,7 @@ fn https() -> i32 {
 
 impl ListenerHosts {
     /// The host name of a broker.
-    pub fn of(&self, node: NodeId) -> String {
+    pub fn broker_host(&self, node: NodeId) -> String {
         self.broker.replace("{id}", &node.to_string())
     }
 }

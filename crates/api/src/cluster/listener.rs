@@ -224,15 +224,15 @@ impl AddressType {
 
 impl Listener {
     /// A node's entry in `advertised`.
-    pub fn advertised_by(&self, node: NodeId) -> Option<&Advertised> {
+    pub fn broker_overrides(&self, node: NodeId) -> Option<&Advertised> {
         self.advertised.iter().find(|entry| entry.node == node.0)
     }
 
     /// The broker's advertised host from `advertised` or, failing that, from `hosts`.
     pub fn host_of(&self, node: NodeId) -> Option<String> {
-        let explicit = self.advertised_by(node).and_then(|entry| entry.host.as_deref());
+        let explicit = self.broker_overrides(node).and_then(|entry| entry.host.as_deref());
         let explicit = explicit.map(|host| host.trim_start_matches('[').trim_end_matches(']').to_owned());
-        explicit.or_else(|| Some(self.hosts.as_ref()?.of(node)))
+        explicit.or_else(|| Some(self.hosts.as_ref()?.broker_host(node)))
     }
 
     /// Kafka's security protocol.
@@ -252,7 +252,7 @@ impl Listener {
     }
 
     /// Whether `authentication.mechanisms` lists this mechanism.
-    pub fn offers(&self, mechanism: SaslMechanism) -> bool {
+    pub fn lists_mechanism(&self, mechanism: SaslMechanism) -> bool {
         self.authentication.as_ref().is_some_and(|auth| auth.mechanisms.contains(&mechanism))
     }
 

@@ -21,8 +21,8 @@ pub use listener::{AddressType, Advertised, ExternalTrafficPolicy, Listener, Lis
 pub use pool::{AutoGrow, NodePool, Role, Storage, StorageType, Volume};
 pub use rack::{ClientRacksSpec, Rack, TopologyKey};
 pub use security::{
-    Authorization, AuthorizationType, CaSpec, CaStatus, ProposedAcl, ProposedResource, Security,
-    SecurityStatus, Stage, Target,
+    Authorization, AuthorizationType, CaSpec, CaStatus, EnforcementMode, ProposedAcl, ProposedResource,
+    Security, SecurityStatus, Target,
 };
 pub use status::{KafkaClusterStatus, ListenerStatus, LiveStatus, NodeStatus, ReplicationDefaults};
 pub use tiered_storage::{StoreUsage, TieredStorage, TieredStorageStatus};

@@ -105,7 +105,7 @@ pub struct CaSpec {
 
 /// State of a security setting: `Absent` (not configured), `Trial` (permissive mode) or `Enforced`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum Stage {
+pub enum EnforcementMode {
     /// Not configured.
     Absent,
     /// Permissive mode: violations are recorded, and no client is rejected.
@@ -121,7 +121,7 @@ pub struct SecurityStatus {
     /// State of each security setting. The keys are `LISTENER.tls`, `LISTENER.authentication`,
     /// `authorization` and `nodes` (TLS between Kafka nodes).
     #[serde(default)]
-    pub protections: BTreeMap<String, Stage>,
+    pub protections: BTreeMap<String, EnforcementMode>,
 
     /// Broker properties that change the effect of a security setting, each with its field and effect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

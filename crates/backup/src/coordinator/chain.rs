@@ -30,7 +30,7 @@ pub(super) struct Chain {
     /// The last catalog that started a garbage collection.
     pub(super) last_gc_catalog: Option<PointId>,
     /// Clock jumps between consecutive points, oldest first.
-    pub(super) jumps: Vec<TimeStep>,
+    pub(super) clock_jumps: Vec<TimeStep>,
     /// Clock jumps and gaps to store once their point is published, because another coordinator's point could
     /// win.
     pending_steps: Vec<(StepKind, TimeStep)>,
@@ -39,7 +39,7 @@ pub(super) struct Chain {
     /// The store has changed, so the chain must be loaded again.
     pub(super) is_outdated: bool,
     /// The corruption that kept the newest points from being applied. Cleared by [`Self::bridge_damage`].
-    damage: Option<BackupError>,
+    corruption: Option<BackupError>,
     /// Replaying the stored points does not yield `catalog`, so it must be stored before the next point.
     pub(super) needs_catalog: bool,
 }
@@ -50,19 +50,21 @@ impl Chain {
         settings: &BackupSettings,
     ) -> Result<Self, BackupError> {
         let last_catalog = repository.last_catalog(0..u64::MAX, ANY_TIME).await?;
-        let (catalog, damage) = match repository.newest().await {
-            Err(damage @ BackupError::Damaged(_)) => (repository.salvage(last_catalog).await?, Some(damage)),
+        let (catalog, corruption) = match repository.newest_catalog().await {
+            Err(corruption @ BackupError::Damaged(_)) => {
+                (repository.salvage(last_catalog).await?, Some(corruption))
+            }
             newest => (newest?, None),
         };
         let mut chain = Self {
             catalog,
-            needs_catalog: damage.is_some(),
-            damage,
+            needs_catalog: corruption.is_some(),
+            corruption,
             unpublished: None,
             oldest_catalog: repository.oldest_catalog().await?,
             last_catalog,
             last_gc_catalog: last_catalog,
-            jumps: repository.steps(StepKind::Jump).await?,
+            clock_jumps: repository.steps(StepKind::Jump).await?,
             pending_steps: Vec::new(),
             nonce: None,
             is_outdated: false,
@@ -72,7 +74,7 @@ impl Chain {
         // jump.
         let to = chain.catalog.id();
         if to.sequence > 1
-            && chain.jumps.last().is_none_or(|jump| jump.to < to)
+            && chain.clock_jumps.last().is_none_or(|jump| jump.to < to)
             && let Some(from) = repository.time_of(to.sequence - 1).await?
         {
             chain.record_jump(TimeStep { from, to }, settings);
@@ -88,7 +90,7 @@ impl Chain {
         repository: &Repository,
         settings: &BackupSettings,
     ) -> Result<(), BackupError> {
-        if self.damage.is_none() {
+        if self.corruption.is_none() {
             return Ok(());
         }
 
@@ -97,7 +99,7 @@ impl Chain {
         header.id.sequence += 1;
         header.id.time = next_time(header.id.time, header.id.time);
         header.interval_ms = settings.interval_ms;
-        header.problem = self.damage.take().map(|error| error.to_string());
+        header.problem = self.corruption.take().map(|error| error.to_string());
         self.append(&Point { header, ..Point::default() }, settings);
         Ok(())
     }
@@ -122,7 +124,7 @@ impl Chain {
 
     fn record_jump(&mut self, step: TimeStep, settings: &BackupSettings) {
         if step.is_jump(settings.interval_ms, settings.retention_ms) {
-            self.jumps.push(step);
+            self.clock_jumps.push(step);
             self.pending_steps.push((StepKind::Jump, step));
         }
     }
@@ -165,7 +167,7 @@ impl Chain {
             replaced.map(|(suffix, _)| StateEntry::remove(CLUSTER, &format!("{prefix}{suffix}"))).collect();
         let nonce = cluster.nonce();
         entries.push(StateEntry::set(CLUSTER, &format!("{prefix}{nonce}"), &(head + 1)));
-        cluster.change(MetadataChange::State(entries)).await?;
+        cluster.commit_change(MetadataChange::State(entries)).await?;
         self.nonce = Some((nonce, now));
         Ok(nonce)
     }
@@ -180,7 +182,7 @@ impl Chain {
 
         self.oldest_catalog = repository.oldest_catalog().await?;
         self.last_catalog = last;
-        self.jumps.retain(|jump| Some(jump.to) > self.oldest_catalog);
+        self.clock_jumps.retain(|jump| Some(jump.to) > self.oldest_catalog);
         Ok(())
     }
 

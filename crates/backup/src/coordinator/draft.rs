@@ -11,7 +11,7 @@ use std::fmt::Display;
 use ottla_common::fault_injection::{Invariant, is_enforced};
 
 use super::environment::{BackupCluster, BackupSettings, call_each};
-use super::planning::{PendingBase, common_extents, needs_full_upload, next_rewrites, range_after};
+use super::planning::{PendingFullUpload, common_extents, needs_full_upload, next_rewrites, range_after};
 use super::sampling::ClusterSample;
 use crate::catalog::{Catalog, PartitionChange, PartitionKey, Point};
 use crate::error::BackupError;
@@ -30,7 +30,7 @@ pub(super) struct PointDraft<'a> {
     pub(super) settings: &'a BackupSettings,
     pub(super) sample: &'a ClusterSample,
     pub(super) catalog: &'a mut Catalog,
-    pub(super) bases: &'a mut BTreeMap<PartitionKey, PendingBase>,
+    pub(super) full_uploads: &'a mut BTreeMap<PartitionKey, PendingFullUpload>,
     /// Packs with much unreferenced data.
     pub(super) sparse_packs: &'a BTreeSet<PackId>,
     pub(super) missing_packs: &'a BTreeSet<PackId>,
@@ -42,17 +42,17 @@ pub(super) struct PointDraft<'a> {
 impl PointDraft<'_> {
     /// Uploads each partition up to its sampled end offset, as far as currently possible.
     pub(super) async fn build(&mut self) -> Result<(), BackupError> {
-        self.adopt_restored().await?;
+        self.reuse_restored_packs().await?;
         self.check_new_leaders().await?;
 
         let image = &self.sample.image;
-        self.bases.retain(|key, _| image.topics.by_id(&key.topic_id()).is_some());
+        self.full_uploads.retain(|key, _| image.topics.by_id(&key.topic_id()).is_some());
 
         let mut tasks = BTreeMap::<i32, Vec<UploadTask>>::new();
         for (&key, (broker, sample)) in &self.sample.partitions {
             if self.has_current_leader_epoch(sample) {
                 self.advance_start(sample)?;
-                self.use_base(sample)?;
+                self.apply_full_upload(sample)?;
                 let partition_tasks = self.plan_uploads(sample).into_iter().map(|work| UploadTask {
                     key,
                     epoch: sample.epoch,
@@ -65,7 +65,7 @@ impl PointDraft<'_> {
         self.upload(tasks).await?;
 
         for (key, (_, sample)) in &self.sample.partitions {
-            if let Some(damage) = self.bases.get(key).and_then(|base| base.repairs.clone()) {
+            if let Some(damage) = self.full_uploads.get(key).and_then(|base| base.repairs.clone()) {
                 self.record_problem(*key, &damage);
             }
             if self.catalog.partitions.get(key).map(|stored| stored.offsets().end) != Some(sample.end) {
@@ -103,7 +103,7 @@ impl PointDraft<'_> {
 
     /// A topic restored from this backup reuses its packs. All points would be partial during a second
     /// upload.
-    async fn adopt_restored(&mut self) -> Result<(), BackupError> {
+    async fn reuse_restored_packs(&mut self) -> Result<(), BackupError> {
         let image = &self.sample.image;
         for (name, id) in state::topics_with::<PlanId>(image, state::PLAN) {
             let stored_topic_id = self.catalog.topics.get(&*name).map(|topic| topic.key(0).topic_id());
@@ -164,14 +164,14 @@ impl PointDraft<'_> {
         if start == stored.start { Ok(()) } else { self.change(sample.key, PartitionChange::Start(start)) }
     }
 
-    fn use_base(&mut self, sample: &PartitionSample) -> Result<(), BackupError> {
-        let is_valid = |base: &PendingBase| base.epoch == sample.epoch && base.end > sample.start;
-        let Some(mut base) = self.bases.remove(&sample.key).filter(is_valid) else { return Ok(()) };
+    fn apply_full_upload(&mut self, sample: &PartitionSample) -> Result<(), BackupError> {
+        let is_valid = |base: &PendingFullUpload| base.epoch == sample.epoch && base.end > sample.start;
+        let Some(mut base) = self.full_uploads.remove(&sample.key).filter(is_valid) else { return Ok(()) };
         base.extents.retain(|extent| extent.offsets.end > sample.start);
         if base.is_uploaded() {
             return self.change(sample.key, PartitionChange::Extents(base.extents));
         }
-        self.bases.insert(sample.key, base);
+        self.full_uploads.insert(sample.key, base);
         Ok(())
     }
 
@@ -179,10 +179,10 @@ impl PointDraft<'_> {
         let Some(stored) = self.catalog.partitions.get(&sample.key) else { return Vec::new() };
         let end = stored.offsets().end;
         if needs_full_upload(stored, sample, self.point.header.oldest, self.settings) {
-            self.bases.entry(sample.key).or_insert_with(|| PendingBase::new(sample.epoch, end));
+            self.full_uploads.entry(sample.key).or_insert_with(|| PendingFullUpload::new(sample.epoch, end));
         }
 
-        let base = self.bases.get(&sample.key);
+        let base = self.full_uploads.get(&sample.key);
         let mut work = Vec::new();
         // Even an empty task advances the offset up to which the log cleaner may compact.
         if (end < sample.end || sample.compacted_bytes.is_some()) && base.is_none_or(|base| base.end <= end) {
@@ -267,7 +267,8 @@ impl PointDraft<'_> {
                 .get(&task.key)
                 .map_or(lost_extent.offsets.end, |stored| stored.offsets().end);
             let damage = format!("{} is missing or corrupt", self.repository.pack_key(lost_extent.pack));
-            let base = self.bases.entry(task.key).or_insert_with(|| PendingBase::new(task.epoch, end));
+            let base =
+                self.full_uploads.entry(task.key).or_insert_with(|| PendingFullUpload::new(task.epoch, end));
             base.repairs = Some(BackupError::Damaged(damage));
             return Ok(());
         }
@@ -296,7 +297,7 @@ impl PointDraft<'_> {
         let key = task.key;
         let has_progress = needs_base || !extents.is_empty();
         let Some((_, sample)) = self.sample.partitions.get(&key) else { return Ok(()) };
-        match (&task.work, self.bases.get_mut(&key)) {
+        match (&task.work, self.full_uploads.get_mut(&key)) {
             (UploadWork::Base(range, _), Some(base)) if base.end == range.end && needs_base => {
                 (base.extents, base.cleanings) = (Vec::new(), None);
             }
@@ -307,10 +308,14 @@ impl PointDraft<'_> {
             (UploadWork::Base(..), _) => {}
             (UploadWork::Rewrite(_), None) if matches!(error, Some(BackupError::Damaged(_))) => {
                 let end = self.catalog.partitions.get(&key).map_or(sample.end, |stored| stored.offsets().end);
-                self.bases
-                    .insert(key, PendingBase { repairs: error.clone(), ..PendingBase::new(task.epoch, end) });
+                self.full_uploads.insert(
+                    key,
+                    PendingFullUpload { repairs: error.clone(), ..PendingFullUpload::new(task.epoch, end) },
+                );
             }
-            _ if needs_base => drop(self.bases.insert(key, PendingBase::new(task.epoch, sample.end))),
+            _ if needs_base => {
+                drop(self.full_uploads.insert(key, PendingFullUpload::new(task.epoch, sample.end)))
+            }
             _ => self.change(key, PartitionChange::Extents(extents))?,
         }
         if self.catalog.partitions.get(&key).is_some_and(|stored| stored.offsets().end < sample.end) {

@@ -26,7 +26,7 @@ pub trait BackupCluster: Send + Sync {
     /// Sends a request to a broker, at most once.
     fn call(&self, broker: i32, request: BackupRequest) -> BackupFuture<'_, DescribeClusterResponse>;
     /// Commits a change through the active controller.
-    fn change(&self, change: MetadataChange) -> BackupFuture<'_, ()>;
+    fn commit_change(&self, change: MetadataChange) -> BackupFuture<'_, ()>;
 }
 
 /// How a cluster is backed up.

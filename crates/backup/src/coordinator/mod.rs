@@ -19,13 +19,13 @@ use ottla_log::TimestampMs;
 use self::chain::Chain;
 use self::draft::PointDraft;
 pub use self::environment::{BackupCluster, BackupFuture, BackupSettings, call_each, for_all};
-use self::planning::{PendingBase, find_sparse_packs};
+use self::planning::{PendingFullUpload, find_sparse_packs};
 use self::probes::BrokerProbes;
 use crate::audit::{Audit, AuditReport};
 use crate::catalog::{Catalog, PartitionKey, Point, PointHeader, PointId};
 use crate::error::BackupError;
 use crate::extent::{Extent, PackId};
-use crate::garbage::{Collection, CollectionScope};
+use crate::garbage::{CollectionScope, GarbageCollection};
 use crate::metadata::record_changes;
 use crate::protocol::{ProbeRequest, ProblemKind};
 use crate::repository::Repository;
@@ -45,10 +45,10 @@ pub struct BackupCoordinator {
     settings: BackupSettings,
     chain: Option<Chain>,
     /// Full re-uploads of partitions that are in progress.
-    bases: BTreeMap<PartitionKey, PendingBase>,
+    full_uploads: BTreeMap<PartitionKey, PendingFullUpload>,
     /// Packs of which less than half is still referenced.
     sparse_packs: BTreeSet<PackId>,
-    window: Option<(TimestampMs, TimestampMs)>,
+    restore_window: Option<(TimestampMs, TimestampMs)>,
     probes: BrokerProbes,
     index_bytes: u64,
     /// The last pack that the audit has checked.
@@ -74,7 +74,7 @@ pub struct PublishedPoint {
     /// Whether the next point should follow without a pause.
     pub has_backlog: bool,
     /// A garbage collection that is due.
-    pub collection: Option<Collection>,
+    pub garbage_collection: Option<GarbageCollection>,
 }
 
 impl BackupCoordinator {
@@ -84,9 +84,9 @@ impl BackupCoordinator {
             repository,
             settings,
             chain: None,
-            bases: BTreeMap::new(),
+            full_uploads: BTreeMap::new(),
             sparse_packs: BTreeSet::new(),
-            window: None,
+            restore_window: None,
             probes: BrokerProbes::default(),
             index_bytes: 0,
             audit_cursor: PackId::default(),
@@ -99,8 +99,8 @@ impl BackupCoordinator {
     }
 
     /// The times of the oldest and the newest complete point, once they are known.
-    pub fn window(&self) -> Option<(TimestampMs, TimestampMs)> {
-        self.window
+    pub fn restore_window(&self) -> Option<(TimestampMs, TimestampMs)> {
+        self.restore_window
     }
 
     /// About how much memory the newest point's catalog takes.
@@ -169,12 +169,15 @@ impl BackupCoordinator {
     ///
     /// # Errors
     /// The store or the quorum is not available, or another cluster writes this backup.
-    pub async fn take_point(&mut self, cluster: &dyn BackupCluster) -> Result<PublishedPoint, BackupError> {
+    pub async fn create_restore_point(
+        &mut self,
+        cluster: &dyn BackupCluster,
+    ) -> Result<PublishedPoint, BackupError> {
         let mut chain = match self.chain.take().filter(|chain| !chain.is_outdated) {
             Some(chain) => chain,
             None => {
                 // Another coordinator may have deleted the packs of the pending uploads.
-                self.bases.clear();
+                self.full_uploads.clear();
                 Chain::load(&self.repository, &self.settings).await?
             }
         };
@@ -182,7 +185,7 @@ impl BackupCoordinator {
         let result = self.extend(&mut chain, cluster).await;
         if chain.unpublished.is_none() && !chain.is_outdated {
             let oldest = chain.catalog.first_complete.max(chain.oldest_catalog);
-            self.window =
+            self.restore_window =
                 oldest.zip(chain.catalog.last_complete).map(|(first, last)| (first.time, last.time));
         }
 
@@ -212,8 +215,13 @@ impl BackupCoordinator {
                 chain.catalog.packs().filter(|pack| self.missing_packs.contains(pack)).collect();
         }
 
-        let collection = self.maintain(chain, point_bytes).await?;
-        Ok(PublishedPoint { id: point.header.id, problem: point.header.problem, has_backlog, collection })
+        let garbage_collection = self.maintain(chain, point_bytes).await?;
+        Ok(PublishedPoint {
+            id: point.header.id,
+            problem: point.header.problem,
+            has_backlog,
+            garbage_collection,
+        })
     }
 
     /// Samples all partitions' offsets and requests the uploads. Also returns whether a backlog remains.
@@ -227,7 +235,7 @@ impl BackupCoordinator {
         let now = self.read_clocks(cluster, &sample.brokers).await;
         self.lost_ranges = state::lost_ranges(&sample.image);
 
-        let Self { repository, settings, bases, sparse_packs, missing_packs, .. } = self;
+        let Self { repository, settings, full_uploads, sparse_packs, missing_packs, .. } = self;
         let previous = chain.catalog.id();
         let id = PointId { sequence: previous.sequence + 1, time: next_time(previous.time, now) };
         let header = PointHeader {
@@ -249,7 +257,7 @@ impl BackupCoordinator {
             settings,
             sample,
             catalog,
-            bases,
+            full_uploads,
             sparse_packs,
             missing_packs,
             point,
@@ -272,7 +280,7 @@ impl BackupCoordinator {
         &mut self,
         chain: &mut Chain,
         point_bytes: u64,
-    ) -> Result<Option<Collection>, BackupError> {
+    ) -> Result<Option<GarbageCollection>, BackupError> {
         let id = chain.catalog.id();
         let is_due = chain.last_gc_catalog.is_none_or(|last| {
             id.sequence >= last.sequence + POINTS_PER_CATALOG
@@ -296,22 +304,29 @@ impl BackupCoordinator {
         Ok((is_due || is_first).then(|| self.collection(chain)))
     }
 
-    fn collection(&self, chain: &Chain) -> Collection {
+    fn collection(&self, chain: &Chain) -> GarbageCollection {
         let newest = chain.catalog.id();
-        let mut keep_from =
-            retention_start(newest, &chain.jumps, self.settings.interval_ms, self.settings.retention_ms);
+        let mut keep_from = retention_start(
+            newest,
+            &chain.clock_jumps,
+            self.settings.interval_ms,
+            self.settings.retention_ms,
+        );
         // The newest complete point never expires.
         let complete = chain.catalog.last_complete.unwrap_or(newest);
         keep_from.sequences.end = keep_from.sequences.end.min(complete.sequence + 1);
 
-        let unpublished =
-            self.bases.values().filter_map(|base| base.extents.first()).map(|extent| extent.pack.sequence);
+        let unpublished = self
+            .full_uploads
+            .values()
+            .filter_map(|base| base.extents.first())
+            .map(|extent| extent.pack.sequence);
         let scope = CollectionScope {
             keep_from,
             unpublished_from: unpublished.min().unwrap_or(u64::MAX),
             newest: newest.sequence,
             late_packs: chain.catalog.late_packs.clone(),
         };
-        Collection::new(self.repository.clone(), scope)
+        GarbageCollection::new(self.repository.clone(), scope)
     }
 }

@@ -18,7 +18,7 @@ const REPAIRS_PER_POINT: usize = 32;
 /// A full re-upload of a log (a *base*) that is in progress. It replaces all old extents at once, because a
 /// compacted part could lack the tombstone or the marker for an older record. Only a restore point sampled
 /// after the upload may use it, because the cleaner removes records that later ones supersede.
-pub(super) struct PendingBase {
+pub(super) struct PendingFullUpload {
     pub(super) epoch: LeaderEpoch,
     pub(super) end: Offset,
     pub(super) cleanings: Option<u64>,
@@ -27,7 +27,7 @@ pub(super) struct PendingBase {
     pub(super) repairs: Option<BackupError>,
 }
 
-impl PendingBase {
+impl PendingFullUpload {
     pub(super) fn new(epoch: LeaderEpoch, end: Offset) -> Self {
         Self { epoch, end, cleanings: None, extents: Vec::new(), repairs: None }
     }
@@ -43,7 +43,7 @@ impl PendingBase {
 
 /// The range that continues `extents`, or that begins at the log start offset if there are none.
 pub(super) fn range_after(extents: &[Extent], start: Offset, end: Offset) -> LogRange {
-    let from = extents.last().map_or_else(|| Extent::at(start), Extent::successor);
+    let from = extents.last().map_or_else(|| Extent::at(start), Extent::next_empty);
     LogRange { from, is_log_start: extents.is_empty(), end }
 }
 

@@ -19,11 +19,12 @@ use crate::catalog::PartitionKey;
 use crate::error::BackupError;
 use crate::metadata::{SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use crate::protocol::{
-    BackupCall, HeldCoordinator, HoldRequest, PartitionSample, ReleaseRequest, SampleScope,
+    BackupCall, PartitionSample, PauseTransactionsRequest, PausedCoordinator, ResumeTransactionsRequest,
+    SampleScope,
 };
 
 /// The maximum pause of the transaction coordinators, for each attempt.
-const HOLDS_MS: [i64; 2] = [250, 1000];
+const PAUSES_MS: [i64; 2] = [250, 1000];
 
 /// The cluster at one moment.
 pub(super) struct ClusterSample {
@@ -40,7 +41,7 @@ pub(super) async fn sample(
     cluster: &dyn BackupCluster,
     settings: &BackupSettings,
 ) -> Result<ClusterSample, BackupError> {
-    let [first, second] = HOLDS_MS;
+    let [first, second] = PAUSES_MS;
     let sample = attempt(cluster, settings, &*cluster.fresh_image().await?, first).await?;
     if sample.problem.is_none() {
         Ok(sample)
@@ -60,17 +61,20 @@ async fn attempt(
     let mut rounds = Rounds { cluster, brokers, failures: BTreeMap::new() };
     let mut scopes = vec![SampleScope::Offsets];
     scopes.extend(image.topics.by_name(SHARE_STATE_TOPIC).map(|_| SampleScope::ShareState));
-    scopes
-        .insert(if is_enforced(Invariant::SampleOffsetsFirst) { scopes.len() } else { 0 }, SampleScope::Data);
+    scopes.insert(
+        if is_enforced(Invariant::CaptureCommittedOffsetsFirst) { scopes.len() } else { 0 },
+        SampleScope::Data,
+    );
 
     let starts = rounds.sample(SampleScope::All).await;
     let nonce = cluster.nonce();
-    let mut held: Vec<(i32, HeldCoordinator)> = rounds.broadcast(HoldRequest { nonce, duration_ms }).await;
+    let mut held: Vec<(i32, PausedCoordinator)> =
+        rounds.broadcast(PauseTransactionsRequest { nonce, duration_ms }).await;
     let mut ends = BTreeMap::new();
     for scope in scopes {
         ends.append(&mut rounds.sample(scope).await);
     }
-    let released: Vec<(i32, i32)> = rounds.broadcast(ReleaseRequest { nonce }).await;
+    let released: Vec<(i32, i32)> = rounds.broadcast(ResumeTransactionsRequest { nonce }).await;
     held.retain(|(broker, coordinator)| released.contains(&(*broker, coordinator.index)));
     ends.retain(|key, end| {
         starts
@@ -153,7 +157,7 @@ impl ClusterSample {
         }
     }
 
-    fn accept_coordinators(&mut self, held: &[(i32, HeldCoordinator)]) {
+    fn accept_coordinators(&mut self, held: &[(i32, PausedCoordinator)]) {
         let topics = &self.image.topics;
         for (index, state) in
             topics.by_name(TRANSACTIONS_TOPIC).into_iter().flat_map(|topic| &topic.partitions)

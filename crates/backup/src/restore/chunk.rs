@@ -9,7 +9,7 @@ use super::partition::PartitionPlan;
 
 /// An offset range of a partition that starts at an extent boundary.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HistoryChunk {
+pub struct RestoreChunk {
     /// It can start below the log start offset.
     pub offsets: Range<Offset>,
     /// The bytes to download.
@@ -21,7 +21,7 @@ pub struct HistoryChunk {
 impl PartitionPlan {
     /// Returns the newest part of `missing`. It exceeds `max_bytes` only to include at least one batch, so a
     /// chunk without batches covers all of `missing`.
-    pub fn newest_chunk(&self, missing: &Range<Offset>, max_bytes: u64) -> HistoryChunk {
+    pub fn newest_chunk(&self, missing: &Range<Offset>, max_bytes: u64) -> RestoreChunk {
         let oldest = self.extents.partition_point(|extent| extent.offsets.end <= missing.start);
         let mut first = self.extents.partition_point(|extent| extent.offsets.start < missing.end);
         let mut bytes = 0_u64;
@@ -39,7 +39,7 @@ impl PartitionPlan {
         let start = if first <= oldest { start.min(missing.start) } else { start };
         let previous = first.checked_sub(1).and_then(|index| self.extents.get(index));
         let open = previous.into_iter().flat_map(|extent| &extent.open);
-        HistoryChunk {
+        RestoreChunk {
             offsets: start..missing.end,
             bytes,
             open_transactions: open.map(|transaction| (transaction.producer_id, transaction.first)).collect(),

@@ -15,7 +15,7 @@ mod shares;
 mod source;
 mod verify;
 
-pub use chunk::HistoryChunk;
+pub use chunk::RestoreChunk;
 pub use damage::with_allow_damaged_hint;
 pub use download::{DownloadTarget, download};
 pub use groups::GroupOffset;

@@ -26,7 +26,7 @@ impl PartitionPlan {
     /// Plans a partition as of a restore point, with a marker for each open transaction.
     pub(super) fn of(catalog: &Catalog, key: PartitionKey) -> Result<Self, BackupError> {
         let stored = catalog.partitions.get(&key).cloned().unwrap_or_default();
-        let added = stored.extents.last().map_or_else(|| Extent::at(stored.start), Extent::successor);
+        let added = stored.extents.last().map_or_else(|| Extent::at(stored.start), Extent::next_empty);
         let mut plan =
             Self { offsets: stored.offsets(), extents: stored.extents, added, added_batches: Vec::new() };
 

@@ -16,7 +16,7 @@ use crate::catalog::{Catalog, PartitionKey, PointId, TopicEntry};
 use crate::codec::encode;
 use crate::error::BackupError;
 use crate::extent::PackId;
-use crate::history::ChosenPoint;
+use crate::history::SelectedRestorePoint;
 use crate::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use crate::repository::Repository;
 use crate::state::LostRange;
@@ -90,7 +90,7 @@ pub struct RestoreOptions {
     /// them.
     pub now: TimestampMs,
     /// How long time-based retention is suspended.
-    pub hold_ms: i64,
+    pub retention_hold_ms: i64,
     /// Whether the records of missing or corrupt packs may be left out.
     pub allows_damaged: bool,
 }
@@ -152,7 +152,7 @@ impl RestorePlan {
             configs: entry.configs.clone(),
             partitions: partitions.iter().map(|partition| partition.offsets.clone()).collect(),
             leader_epoch: LeaderEpoch(epoch_from_time.max(max_stored_epoch.saturating_add(1))),
-            hold_until: TimestampMs(options.now.0.saturating_add(options.hold_ms)),
+            hold_until: TimestampMs(options.now.0.saturating_add(options.retention_hold_ms)),
         });
         self.partitions.extend((0..).map(|index| entry.key(index)).zip(partitions));
     }
@@ -207,7 +207,7 @@ impl Repository {
         options: RestoreOptions,
     ) -> Result<TopicPlan, BackupError> {
         let name = &request.topic;
-        let ChosenPoint { catalog, mut warnings } =
+        let SelectedRestorePoint { catalog, mut warnings } =
             self.choose_with_topic(name, request.point, options.now).await?;
         check_size(&catalog)?;
         let entry = catalog

@@ -77,7 +77,7 @@ impl PartitionPlan {
     ///
     /// # Errors
     /// The plan is corrupt.
-    pub async fn read_past_damage(
+    pub async fn read_past_corruption(
         &self,
         repository: &Repository,
         offset: Offset,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::Catalog;
 use crate::codec::encode;
 use crate::error::BackupError;
-use crate::history::{ChosenPoint, PointChoice};
+use crate::history::{RestorePointSelector, SelectedRestorePoint};
 use crate::metadata::revoked_since;
 use crate::repository::{BackupLocation, Repository};
 
@@ -20,7 +20,7 @@ pub struct ClusterRestore {
     /// The default is the only cluster in the location.
     pub source: Option<String>,
     /// The restore point.
-    pub point: PointChoice,
+    pub point: RestorePointSelector,
     /// Whether to proceed even if a cluster that was restored from the source has a backup of its own.
     pub allows_outdated: bool,
 }
@@ -35,7 +35,7 @@ pub struct TopicRestore {
     /// The topic to create.
     pub new_name: String,
     /// The restore point. Without a time, it is the last one that contains the topic.
-    pub point: PointChoice,
+    pub point: RestorePointSelector,
     /// Whether to restore the offsets of groups without members.
     pub group_offsets: bool,
 }
@@ -49,7 +49,7 @@ impl ClusterRestore {
         &self,
         location: &BackupLocation,
         own_id: &str,
-    ) -> Result<(Repository, ChosenPoint), BackupError> {
+    ) -> Result<(Repository, SelectedRestorePoint), BackupError> {
         let repository = location.find(self.source.as_deref()).await?;
         if repository.cluster_id == own_id {
             return Err(BackupError::Refused(format!(
@@ -76,7 +76,7 @@ impl Repository {
             return Ok(BTreeSet::new());
         }
 
-        match self.newest().await {
+        match self.newest_catalog().await {
             Err(BackupError::Damaged(_)) => {
                 Ok(["unknown, because later points are damaged".to_owned()].into())
             }
@@ -91,7 +91,7 @@ impl Repository {
             let other = self.location.repository(&id);
             if id != self.cluster_id
                 && other.parent().await?.as_ref() == Some(&self.cluster_id)
-                && other.newest().await.map_or(true, |catalog| catalog.last_complete.is_some())
+                && other.newest_catalog().await.map_or(true, |catalog| catalog.last_complete.is_some())
             {
                 return Err(self.outdated_by(&id, &self.location.name));
             }

@@ -185,7 +185,7 @@ pub async fn restore_log(
     now: TimestampMs,
 ) -> Result<Log, BackupError> {
     let open_options = LogOpenOptions {
-        restored: Some((plan.offsets.start, plan.offsets.end)),
+        restored_range: Some((plan.offsets.start, plan.offsets.end)),
         ..LogOpenOptions::default()
     };
     let mut log = Log::open(directory.to_owned(), LogConfig::default(), disk, open_options, now)

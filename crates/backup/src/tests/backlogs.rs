@@ -3,8 +3,8 @@
 use super::*;
 
 /// `t-0` is empty. Each other partition has `records` records, and reading eight of them takes a second.
-fn with_slow_partitions(count: i32, records: usize, restored_end: Offset) -> Backup {
-    let mut backup = Backup::new(count + 1, settings());
+fn with_slow_partitions(count: i32, records: usize, restored_end: Offset) -> BackupFixture {
+    let mut backup = BackupFixture::new(count + 1, settings());
     for index in 1..=count {
         let log = backup.state().log(index);
         log.read_ms = 1000;
@@ -16,18 +16,18 @@ fn with_slow_partitions(count: i32, records: usize, restored_end: Offset) -> Bac
 
 /// Each partial restore point must be created within `limit_ms` and contain all of `t-0`. A complete one must
 /// follow.
-fn assert_catches_up(mut backup: Backup, partial_points: usize, limit_ms: i64) {
+fn assert_catches_up(mut backup: BackupFixture, partial_points: usize, limit_ms: i64) {
     for round in 1..=partial_points {
         (0..20).for_each(|_| backup.log().append("x"));
-        let point = backup.try_point().unwrap();
+        let point = backup.try_create_point().unwrap();
 
         assert!(backup.state().upload_ms <= limit_ms);
         assert!(point.has_backlog);
         assert!(point.problem.unwrap().contains("is behind"));
-        let restored = backup.restored_records(PointChoice { allows_partial: true, ..NEWEST });
+        let restored = backup.restored_records(RestorePointSelector { allows_partial: true, ..NEWEST });
         assert_eq!(restored.matches('x').count(), 20 * round);
     }
-    backup.point();
+    backup.create_point();
 }
 
 #[test]
@@ -43,5 +43,5 @@ fn points_continue_during_a_restore_from_another_backup() {
 
 #[test]
 fn many_small_uploads_on_a_slow_disk_yield_a_complete_point() {
-    with_slow_partitions(20, 1, Offset::ZERO).point();
+    with_slow_partitions(20, 1, Offset::ZERO).create_point();
 }

@@ -9,23 +9,23 @@ const MONTH_MS: i64 = 30 * 86_400_000;
 #[test]
 fn a_wrong_clock_expires_nothing_and_leaves_no_trace_after_the_retention() {
     for error_ms in [MONTH_MS, -MONTH_MS] {
-        let mut backup = Backup::new(1, settings());
-        let before = backup.point_with("a");
+        let mut backup = BackupFixture::new(1, settings());
+        let before = backup.append_and_create_point("a");
         backup.log().start = Offset(1);
         backup.idle(2);
 
         backup.state().now.0 += error_ms;
         backup.restart();
-        let wrong = backup.point_with("b");
-        backup.point();
+        let wrong = backup.append_and_create_point("b");
+        backup.create_point();
         backup.state().now.0 -= error_ms;
         backup.restart();
-        let after = backup.point_with("c");
+        let after = backup.append_and_create_point("c");
 
         assert_eq!(after.time, backup.state().now);
         for (point, records) in [(before, "0:a"), (wrong, "1:b"), (after, "1:b 2:c")] {
             let time = Some(TimestampMs(point.time.0 + 1));
-            assert_eq!(backup.restored_records(PointChoice { time, ..NEWEST }), records);
+            assert_eq!(backup.restored_records(RestorePointSelector { time, ..NEWEST }), records);
         }
 
         backup.idle(12);
@@ -37,11 +37,11 @@ fn a_wrong_clock_expires_nothing_and_leaves_no_trace_after_the_retention() {
 
 #[test]
 fn the_next_coordinator_records_a_clock_jump_that_was_not_stored() {
-    let mut backup = Backup::new(1, settings());
-    let [first, _, _] = ["a", "b", "c"].map(|value| backup.point_with(value));
+    let mut backup = BackupFixture::new(1, settings());
+    let [first, _, _] = ["a", "b", "c"].map(|value| backup.append_and_create_point(value));
     backup.state().now.0 += MONTH_MS;
     *backup.store.denied.lock() = Some("jumps/");
-    assert_fails(backup.try_point(), &["denied"]);
+    assert_fails(backup.try_create_point(), &["denied"]);
 
     *backup.store.denied.lock() = None;
     backup.restart();
@@ -51,13 +51,13 @@ fn the_next_coordinator_records_a_clock_jump_that_was_not_stored() {
 
 #[test]
 fn an_ambiguous_restore_time_is_rejected() {
-    let mut backup = Backup::new(1, BackupSettings { retention_ms: MONTH_MS, ..settings() });
-    let first = backup.point_with("a");
+    let mut backup = BackupFixture::new(1, BackupSettings { retention_ms: MONTH_MS, ..settings() });
+    let first = backup.append_and_create_point("a");
     backup.idle(20);
     backup.state().now.0 = first.time.0 - INTERVAL_MS + 100;
-    let second = backup.point_with("b");
+    let second = backup.append_and_create_point("b");
 
-    let choice = PointChoice { time: Some(TimestampMs(first.time.0 + 200)), ..NEWEST };
+    let choice = RestorePointSelector { time: Some(TimestampMs(first.time.0 + 200)), ..NEWEST };
     assert_fails(
         backup.plan(choice),
         &["occurs twice", &time::format(first.time), &time::format(second.time)],

@@ -18,8 +18,9 @@ use parking_lot::Mutex;
 use crate::coordinator::{BackupCluster, BackupFuture};
 use crate::metadata::TRANSACTIONS_TOPIC;
 use crate::protocol::{
-    BackupCall as _, BackupRequest, BrokerProbe, EpochHistory, EpochsRequest, HeldCoordinator, HoldRequest,
-    MetadataChange, PartitionSample, ProbeRequest, ReleaseRequest, SampleScope,
+    BackupCall as _, BackupRequest, BrokerProbe, EpochHistory, EpochsRequest, MetadataChange,
+    PartitionSample, PauseTransactionsRequest, PausedCoordinator, ProbeRequest, ResumeTransactionsRequest,
+    SampleScope,
 };
 use crate::upload::{LeaderLogs, UploadRequest, upload};
 use crate::{BackupError, PartitionKey, Repository};
@@ -162,13 +163,13 @@ impl ClusterState {
             }
             BackupRequest::Hold(_) => {
                 let committing = self.committing.iter().map(|id| ("t".to_owned(), 0, *id)).collect();
-                HoldRequest::respond(&Ok(vec![HeldCoordinator {
+                PauseTransactionsRequest::respond(&Ok(vec![PausedCoordinator {
                     index: 0,
                     epoch: LeaderEpoch(0),
                     committing,
                 }]))
             }
-            BackupRequest::Release(_) => ReleaseRequest::respond(&Ok(vec![0_i32])),
+            BackupRequest::Release(_) => ResumeTransactionsRequest::respond(&Ok(vec![0_i32])),
             BackupRequest::Epochs(EpochsRequest(partitions)) => {
                 let histories = partitions.iter().map(|(key, _)| Some(self.logs[&key.index].epochs.clone()));
                 EpochsRequest::respond(&Ok(histories.collect::<Vec<_>>()))
@@ -219,7 +220,7 @@ impl BackupCluster for FakeCluster {
         if let Some(hook) = state.hook.take_if(|hook| (hook.before)(&request)) {
             (hook.run)(state.log(0));
         }
-        match BackupRequest::carried_by(&request.wrap()).unwrap() {
+        match BackupRequest::from_kafka(&request.wrap()).unwrap() {
             BackupRequest::Upload(request) => {
                 state.upload_ms = 0;
                 Box::pin(
@@ -230,7 +231,7 @@ impl BackupCluster for FakeCluster {
         }
     }
 
-    fn change(&self, change: MetadataChange) -> BackupFuture<'_, ()> {
+    fn commit_change(&self, change: MetadataChange) -> BackupFuture<'_, ()> {
         let MetadataChange::State(entries) = &change else { panic!("unexpected change: {change:?}") };
         entries.iter().for_each(|entry| self.state.lock().apply(&entry.record()));
         Box::pin(ready(Ok(())))

@@ -12,15 +12,15 @@ use crate::time;
 const VERSION: usize = 8;
 const BODY: usize = 12;
 
-fn first_pack(backup: &Backup) -> String {
-    backup.repository.pack_key(backup.newest().extents().next().unwrap().pack)
+fn first_pack(backup: &BackupFixture) -> String {
+    backup.repository.pack_key(backup.newest_catalog().extents().next().unwrap().pack)
 }
 
 #[test]
 fn a_missing_or_corrupt_point_is_not_mistaken_for_the_end_of_the_backup() {
     for is_missing in [true, false] {
-        let mut backup = Backup::new(1, BackupSettings { retention_ms: 3_600_000, ..settings() });
-        let [_, intact, damaged, _] = ["a", "b", "c", "d"].map(|value| backup.point_with(value));
+        let mut backup = BackupFixture::new(1, BackupSettings { retention_ms: 3_600_000, ..settings() });
+        let [_, intact, damaged, _] = ["a", "b", "c", "d"].map(|value| backup.append_and_create_point(value));
 
         let key = backup.repository.point_key(damaged.sequence);
         match is_missing {
@@ -35,8 +35,8 @@ fn a_missing_or_corrupt_point_is_not_mistaken_for_the_end_of_the_backup() {
 
 #[test]
 fn a_corrupt_catalog_is_replaced_by_an_earlier_one_and_the_points() {
-    let mut backup = Backup::new(1, settings());
-    let [first, _, third, _] = ["a", "b", "c", "d"].map(|value| backup.point_with(value));
+    let mut backup = BackupFixture::new(1, settings());
+    let [first, _, third, _] = ["a", "b", "c", "d"].map(|value| backup.append_and_create_point(value));
     backup.store.flip(&backup.repository.catalog_key(third), BODY);
     assert_eq!(backup.restored_records(NEWEST), "0:a 1:b 2:c 3:d");
     backup.store.flip(&backup.repository.catalog_key(first), BODY);
@@ -45,8 +45,8 @@ fn a_corrupt_catalog_is_replaced_by_an_earlier_one_and_the_points() {
 
 #[test]
 fn a_newer_format_is_neither_restored_nor_extended() {
-    let mut backup = Backup::new(1, settings());
-    let [_, last] = ["a", "b"].map(|value| backup.point_with(value));
+    let mut backup = BackupFixture::new(1, settings());
+    let [_, last] = ["a", "b"].map(|value| backup.append_and_create_point(value));
     let key = backup.repository.point_key(last.sequence);
 
     backup.store.flip(&key, VERSION);
@@ -57,14 +57,14 @@ fn a_newer_format_is_neither_restored_nor_extended() {
     assert_fails(backup.plan(NEWEST), &["format version 3", "upgrade Ottla"]);
 
     backup.coordinator = BackupCoordinator::new(backup.repository.clone(), settings());
-    assert_fails(backup.try_point(), &["format version 3"]);
+    assert_fails(backup.try_create_point(), &["format version 3"]);
 }
 
 #[test]
 fn a_read_of_a_part_of_an_extent_detects_damage() {
-    let mut backup = Backup::new(1, settings());
+    let mut backup = BackupFixture::new(1, settings());
     (0..20).for_each(|_| backup.log().append(&"x".repeat(100_000)));
-    backup.point();
+    backup.create_point();
     let plan = backup.plan(NEWEST).unwrap();
     let pack = first_pack(&backup);
     let read = || block_on(plan.partitions[&key(0)].read(&backup.repository, Offset::ZERO, None));
@@ -81,10 +81,10 @@ fn a_read_of_a_part_of_an_extent_detects_damage() {
 
 #[test]
 fn verify_reads_the_newest_records_up_to_its_limit_and_writes_nothing() {
-    let mut backup = Backup::new(1, settings());
-    backup.point_with("a");
+    let mut backup = BackupFixture::new(1, settings());
+    backup.append_and_create_point("a");
     backup.log().append_transactional(1, "b");
-    backup.point();
+    backup.create_point();
     let plan = backup.plan(NEWEST).unwrap();
     let pack = first_pack(&backup);
     let total = plan.bytes();
@@ -107,15 +107,15 @@ fn verify_reads_the_newest_records_up_to_its_limit_and_writes_nothing() {
 
 #[test]
 fn damage_that_a_merge_finds_is_reported_and_repaired() {
-    let mut backup = Backup::new(1, BackupSettings { merge_count: 2, ..settings() });
-    backup.point_with("k=old");
-    backup.point_with("k=new");
+    let mut backup = BackupFixture::new(1, BackupSettings { merge_count: 2, ..settings() });
+    backup.append_and_create_point("k=old");
+    backup.append_and_create_point("k=new");
 
     backup.store.flip(&first_pack(&backup), 0);
     backup.log().clean(0..1);
 
-    assert!(backup.try_point().unwrap().problem.unwrap().contains("fails its checksum"));
-    backup.try_point().unwrap();
-    backup.point();
+    assert!(backup.try_create_point().unwrap().problem.unwrap().contains("fails its checksum"));
+    backup.try_create_point().unwrap();
+    backup.create_point();
     assert_eq!(backup.restored_records(NEWEST), "1:k=new");
 }

@@ -29,7 +29,7 @@ fn acl() -> MetadataRecord {
 }
 
 fn write_fixture(root: &Path) {
-    let mut backup = Backup::new(1, settings());
+    let mut backup = BackupFixture::new(1, settings());
     let topic_id = Uuid::from_bytes([3; 16]);
     backup.state().add_topic("deleted", topic_id);
     backup.state().apply(&acl());
@@ -42,17 +42,17 @@ fn write_fixture(root: &Path) {
     backup.log().append_transactional(1, "aborted");
     backup.log().end_transaction(1, false);
     backup.log().append_transactional(2, "committed");
-    backup.point();
+    backup.create_point();
 
     backup.state().apply(&MetadataRecord::RemoveTopic(RemoveTopicRecord { topic_id, ..Default::default() }));
-    backup.point_with("truncated");
+    backup.append_and_create_point("truncated");
 
     backup.log().truncate(4);
     backup.state().elect(0, BROKER);
     backup.log().start = Offset(1);
     backup.log().append_transactional(3, "open");
     backup.state().committing = vec![2];
-    backup.point_with("plain");
+    backup.append_and_create_point("plain");
     block_on(backup.repository.store_plan(PLAN, &backup.plan(NEWEST).unwrap())).unwrap();
     for (key, content) in backup.store.memory.objects.lock().iter() {
         fs::create_dir_all(root.join(key).parent().unwrap()).unwrap();
@@ -77,7 +77,7 @@ fn a_backup_in_format_version_1_is_restored() {
     if std::env::var("OTTLA_UPDATE_FIXTURES").is_ok_and(|value| value == "1") && !root.exists() {
         write_fixture(&root);
     }
-    let backup = Backup::new(0, settings());
+    let backup = BackupFixture::new(0, settings());
     load(&backup.store, &root, &root);
     let repository = block_on(backup.repository.location.find(None)).unwrap();
     assert_eq!(block_on(repository.parent()), Ok(None));

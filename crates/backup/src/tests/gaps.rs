@@ -10,14 +10,14 @@ use super::*;
 use crate::restore::TopicRestore;
 use crate::{TimeStep, time};
 
-fn delete_topic(backup: &mut Backup) {
+fn delete_topic(backup: &mut BackupFixture) {
     let record = RemoveTopicRecord { topic_id: key(0).topic_id(), ..Default::default() };
     backup.state().apply(&MetadataRecord::RemoveTopic(record));
-    backup.point();
+    backup.create_point();
 }
 
 /// The point that a restore of `t` uses, and its warnings.
-fn undelete(backup: &Backup, point: PointChoice) -> (PointId, String) {
+fn undelete(backup: &BackupFixture, point: RestorePointSelector) -> (PointId, String) {
     let request =
         TopicRestore { source: None, topic: "t".into(), new_name: "t".into(), point, group_offsets: false };
     let planned =
@@ -27,14 +27,14 @@ fn undelete(backup: &Backup, point: PointChoice) -> (PointId, String) {
 
 #[test]
 fn a_topic_restore_warns_about_a_partial_point_that_it_skips_or_uses() {
-    let mut backup = Backup::new(2, settings());
-    let complete = backup.point_with("a");
+    let mut backup = BackupFixture::new(2, settings());
+    let complete = backup.append_and_create_point("a");
     backup.state().elect(1, NO_LEADER);
-    let partial = backup.try_point().unwrap().id;
+    let partial = backup.try_create_point().unwrap().id;
     delete_topic(&mut backup);
 
     for (allows_partial, expected, text) in [(false, complete, "fell back"), (true, partial, "incomplete")] {
-        let (point, warning) = undelete(&backup, PointChoice { allows_partial, ..NEWEST });
+        let (point, warning) = undelete(&backup, RestorePointSelector { allows_partial, ..NEWEST });
         assert_eq!(point, expected);
         for part in [text, "t-1 has no leader", &time::format(partial.time)] {
             assert!(warning.contains(part), "{warning:?} lacks {part:?}");
@@ -45,15 +45,15 @@ fn a_topic_restore_warns_about_a_partial_point_that_it_skips_or_uses() {
     // Without a time, a second restore would select the topic that the first restore created.
     let advice = format!("restore again with the time {}", time::format(partial.time));
     assert!(undelete(&backup, NEWEST).1.contains(&advice));
-    assert_eq!(undelete(&backup, PointChoice { allows_partial: true, ..at(partial) }).0, partial);
+    assert_eq!(undelete(&backup, RestorePointSelector { allows_partial: true, ..at(partial) }).0, partial);
 }
 
 #[test]
 fn a_topic_restore_warns_about_a_backup_outage_before_the_deletion_or_the_target_time() {
-    let mut backup = Backup::new(1, settings());
-    let last = backup.point_with("a");
+    let mut backup = BackupFixture::new(1, settings());
+    let last = backup.append_and_create_point("a");
     backup.state().now.0 += 55_000;
-    let during = PointChoice { time: Some(backup.state().now), ..NEWEST };
+    let during = RestorePointSelector { time: Some(backup.state().now), ..NEWEST };
     delete_topic(&mut backup);
 
     for choice in [NEWEST, during] {
@@ -65,18 +65,18 @@ fn a_topic_restore_warns_about_a_backup_outage_before_the_deletion_or_the_target
 
 #[test]
 fn outages_and_runs_of_partial_points_are_listed_as_gaps() {
-    let mut backup = Backup::new(2, settings());
-    let first = backup.point();
+    let mut backup = BackupFixture::new(2, settings());
+    let first = backup.create_point();
     backup.state().now.0 += 20_000;
-    let second = backup.point();
+    let second = backup.create_point();
 
     backup.state().elect(1, NO_LEADER);
     for _ in 0..3 {
-        backup.try_point().unwrap();
+        backup.try_create_point().unwrap();
     }
     backup.state().elect(1, BROKER);
-    let third = backup.point();
-    backup.point();
+    let third = backup.create_point();
+    backup.create_point();
 
     let expected = [TimeStep { from: first.time, to: second }, TimeStep { from: second.time, to: third }];
     assert_eq!(block_on(backup.repository.gaps()).unwrap(), expected);

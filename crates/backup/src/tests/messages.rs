@@ -45,7 +45,7 @@ fn field(hex: &str) -> RawTaggedField {
 fn assert_request(request: impl BackupCall, hex: &str) {
     let golden = DescribeClusterRequest { unknown_tagged_fields: vec![field(hex)], ..Default::default() };
     assert_eq!(request.into_kafka(), golden);
-    assert_eq!(BackupRequest::carried_by(&golden).unwrap().wrap(), golden);
+    assert_eq!(BackupRequest::from_kafka(&golden).unwrap().wrap(), golden);
 }
 
 #[track_caller]
@@ -78,12 +78,12 @@ fn offset_sampling_encodings_are_stable() {
         PartitionSample { key: key(1), epoch, start: Offset(3), end: Offset(4), compacted_bytes: Some(5) };
     assert_response::<SampleScope>(Ok(vec![sample]), "00 01 ID 02 04 06 08 01 05");
 
-    assert_request(HoldRequest { nonce: 7, duration_ms: 250 }, "01 07 f4 03");
-    let coordinator = HeldCoordinator { index: 1, epoch, committing: vec![("t".into(), 3, 4)] };
-    assert_response::<HoldRequest>(Ok(vec![coordinator]), "00 01 02 04 01 01 74 06 08");
+    assert_request(PauseTransactionsRequest { nonce: 7, duration_ms: 250 }, "01 07 f4 03");
+    let coordinator = PausedCoordinator { index: 1, epoch, committing: vec![("t".into(), 3, 4)] };
+    assert_response::<PauseTransactionsRequest>(Ok(vec![coordinator]), "00 01 02 04 01 01 74 06 08");
 
-    assert_request(ReleaseRequest { nonce: 7 }, "02 07");
-    assert_response::<ReleaseRequest>(Ok(vec![3]), "00 01 06");
+    assert_request(ResumeTransactionsRequest { nonce: 7 }, "02 07");
+    assert_response::<ResumeTransactionsRequest>(Ok(vec![3]), "00 01 06");
 
     assert_request(EpochsRequest(vec![(key(1), epoch)]), "03 01 ID 02 04");
     assert_response::<EpochsRequest>(Ok(vec![None, Some(vec![(epoch, Offset(3))])]), "00 02 00 01 01 04 06");
@@ -143,8 +143,8 @@ fn metadata_change_encodings_are_stable() {
 
 #[test]
 fn restore_encodings_are_stable() {
-    assert_request(DownloadedRequest { metadata_offset: 3 }, "05 06");
-    assert_response::<DownloadedRequest>(Ok(vec![key(1)]), "00 01 ID 02");
+    assert_request(DownloadedReplicasRequest { metadata_offset: 3 }, "05 06");
+    assert_response::<DownloadedReplicasRequest>(Ok(vec![key(1)]), "00 01 ID 02");
 
     let offset = GroupOffset {
         group: "g".into(),
@@ -161,7 +161,7 @@ fn restore_encodings_are_stable() {
         source: Some("a".into()),
         topic: "t".into(),
         new_name: "b".into(),
-        point: PointChoice { time: Some(TimestampMs(3)), allows_partial: false },
+        point: RestorePointSelector { time: Some(TimestampMs(3)), allows_partial: false },
         group_offsets: true,
     };
     assert_request(DamagedTopicRestore(request.clone()), "0c 01 01 61 01 74 01 62 01 06 00 01");
@@ -205,8 +205,8 @@ fn probe_and_restore_point_request_encodings_are_stable() {
         Ok(BrokerProbe { now: TimestampMs(1), memory_bytes: Some(3) }),
         "00 02 01 03",
     );
-    assert_request(PointRequest, "0b");
-    assert_response::<PointRequest>(Ok(TimestampMs(1)), "00 02");
+    assert_request(CreateRestorePointRequest, "0b");
+    assert_response::<CreateRestorePointRequest>(Ok(TimestampMs(1)), "00 02");
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn restored_topic_request_encodings_are_stable() {
 
 #[test]
 fn name_request_encoding_is_stable() {
-    assert_request(NameRequest("a".to_owned()), "10 01 61");
+    assert_request(SetBackupNameRequest("a".to_owned()), "10 01 61");
     let earlier = EarlierBackup { cluster_id: "b".to_owned(), is_named: true };
-    assert_response::<NameRequest>(Ok(vec![earlier]), "00 01 01 62 01");
+    assert_response::<SetBackupNameRequest>(Ok(vec![earlier]), "00 01 01 62 01");
 }

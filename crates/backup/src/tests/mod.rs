@@ -28,13 +28,13 @@ use ottla_wire::batch::batches;
 use self::cluster::{ClusterState, FakeCluster, FakeLog, key};
 use self::store::TestStore;
 use crate::coordinator::{BackupCoordinator, BackupSettings, PublishedPoint};
-use crate::garbage::Collection;
+use crate::garbage::GarbageCollection;
 use crate::restore::{RestoreOptions, RestorePlan, restore_log};
-use crate::{BackupError, BackupLocation, Catalog, PointChoice, PointId, Repository};
+use crate::{BackupError, BackupLocation, Catalog, PointId, Repository, RestorePointSelector};
 
 const INTERVAL_MS: i64 = 5000;
 const RESTORE_OPTIONS: RestoreOptions =
-    RestoreOptions { now: TimestampMs(1_900_000_000_000), hold_ms: 1000, allows_damaged: false };
+    RestoreOptions { now: TimestampMs(1_900_000_000_000), retention_hold_ms: 1000, allows_damaged: false };
 
 /// Retains eight restore points, with a catalog (index snapshot) at every second one.
 fn settings() -> BackupSettings {
@@ -42,14 +42,14 @@ fn settings() -> BackupSettings {
 }
 
 /// A cluster with a topic `t`, and its backup.
-struct Backup {
+struct BackupFixture {
     store: Arc<TestStore>,
     repository: Repository,
     cluster: FakeCluster,
     coordinator: BackupCoordinator,
 }
 
-impl Backup {
+impl BackupFixture {
     fn new(partitions: i32, settings: BackupSettings) -> Self {
         let store = Arc::new(TestStore::default());
         let location = BackupLocation {
@@ -74,29 +74,29 @@ impl Backup {
     }
 
     /// Advances the clock by one interval, creates a restore point, and collects garbage if that is due.
-    fn try_point(&mut self) -> Result<PublishedPoint, BackupError> {
+    fn try_create_point(&mut self) -> Result<PublishedPoint, BackupError> {
         self.state().now.0 += INTERVAL_MS;
-        let mut point = block_on(self.coordinator.take_point(&self.cluster))?;
-        point.collection.take().map_or(Ok(()), |collection| block_on(collect(collection)))?;
+        let mut point = block_on(self.coordinator.create_restore_point(&self.cluster))?;
+        point.garbage_collection.take().map_or(Ok(()), |collection| block_on(collect(collection)))?;
         Ok(point)
     }
 
     /// Creates a restore point and asserts that it is complete.
     #[track_caller]
-    fn point(&mut self) -> PointId {
-        let published = self.try_point().unwrap();
+    fn create_point(&mut self) -> PointId {
+        let published = self.try_create_point().unwrap();
         assert_eq!(published.problem, None);
         published.id
     }
 
-    fn point_with(&mut self, value: &str) -> PointId {
+    fn append_and_create_point(&mut self, value: &str) -> PointId {
         self.log().append(value);
-        self.point()
+        self.create_point()
     }
 
     fn idle(&mut self, points: usize) {
         for _ in 0..points {
-            self.point();
+            self.create_point();
         }
     }
 
@@ -105,17 +105,17 @@ impl Backup {
         self.coordinator = BackupCoordinator::new(self.repository.clone(), settings());
     }
 
-    fn newest(&self) -> Catalog {
-        block_on(self.repository.newest()).unwrap()
+    fn newest_catalog(&self) -> Catalog {
+        block_on(self.repository.newest_catalog()).unwrap()
     }
 
-    fn plan(&self, choice: PointChoice) -> Result<RestorePlan, BackupError> {
+    fn plan(&self, choice: RestorePointSelector) -> Result<RestorePlan, BackupError> {
         let catalog = block_on(self.repository.choose(choice))?.catalog;
         block_on(self.repository.plan_cluster(&catalog, RESTORE_OPTIONS))
     }
 
     #[track_caller]
-    fn restored_records(&self, choice: PointChoice) -> String {
+    fn restored_records(&self, choice: RestorePointSelector) -> String {
         self.records(&self.plan(choice).unwrap())
     }
 
@@ -131,7 +131,7 @@ impl Backup {
         ))
         .unwrap();
         assert_eq!(log.start_offset()..log.end_offset(), plan.offsets);
-        assert_eq!(log.first_open_offset(), None);
+        assert_eq!(log.first_open_txn_offset(), None);
 
         let mut remote = Vec::new();
         let mut local = Vec::new();
@@ -151,7 +151,7 @@ impl Backup {
     }
 }
 
-async fn collect(mut collection: Collection) -> Result<(), BackupError> {
+async fn collect(mut collection: GarbageCollection) -> Result<(), BackupError> {
     while !collection.is_finished() {
         collection.step().await?;
     }
@@ -169,10 +169,10 @@ fn committed(offset: Offset, records: &Bytes, aborted: &[AbortedTxn]) -> Option<
         .then(|| format!("{offset}:{}", String::from_utf8_lossy(&value)))
 }
 
-const NEWEST: PointChoice = PointChoice { time: None, allows_partial: false };
+const NEWEST: RestorePointSelector = RestorePointSelector { time: None, allows_partial: false };
 
-fn at(point: PointId) -> PointChoice {
-    PointChoice { time: Some(point.time), ..NEWEST }
+fn at(point: PointId) -> RestorePointSelector {
+    RestorePointSelector { time: Some(point.time), ..NEWEST }
 }
 
 #[track_caller]

@@ -4,8 +4,8 @@ use super::*;
 
 #[test]
 fn an_empty_cluster_finds_the_backups_with_its_name_or_without_one() {
-    let mut unnamed = Backup::new(1, settings());
-    unnamed.point();
+    let mut unnamed = BackupFixture::new(1, settings());
+    unnamed.create_point();
     let start = |id: &str, name: &str, parent: Option<&str>| {
         let repository = unnamed.repository.location.repository(id);
         block_on(repository.register(parent.map(str::to_owned))).unwrap();
@@ -22,7 +22,7 @@ fn an_empty_cluster_finds_the_backups_with_its_name_or_without_one() {
 
 #[test]
 fn a_backup_name_must_be_valid_in_a_file_name() {
-    let backup = Backup::new(1, settings());
+    let backup = BackupFixture::new(1, settings());
     for name in ["", "shop/demo", "a".repeat(161).as_str()] {
         assert_fails(block_on(backup.repository.record_name(name)), &["name must have"]);
     }

@@ -10,16 +10,16 @@ use crate::protocol::ProblemKind;
 
 #[test]
 fn gc_deletes_orphans_and_keeps_the_packs_of_a_stored_plan() {
-    let mut backup = Backup::new(1, settings());
+    let mut backup = BackupFixture::new(1, settings());
     let repository = backup.repository.clone();
-    backup.point_with("planned");
+    backup.append_and_create_point("planned");
     let plan = backup.plan(NEWEST).unwrap();
     block_on(repository.store_plan(7, &plan)).unwrap();
-    let sequence = backup.point_with("expired").sequence;
+    let sequence = backup.append_and_create_point("expired").sequence;
     let failed_upload = repository.pack_key(PackId { sequence, nonce: 1 });
     block_on(repository.store().put(&failed_upload, Bytes::from_static(b"x"))).unwrap();
     backup.log().start = Offset(2);
-    backup.point_with("live");
+    backup.append_and_create_point("live");
     backup.idle(20);
 
     let stored_packs =
@@ -41,12 +41,13 @@ fn gc_deletes_orphans_and_keeps_the_packs_of_a_stored_plan() {
 #[test]
 fn the_number_of_puts_does_not_grow_with_the_partitions() {
     let [(few, few_bytes), (many, many_bytes)] = [100, 10_000].map(|partitions| {
-        let mut backup = Backup::new(partitions, BackupSettings { pack_bytes: 256 << 10, ..settings() });
+        let mut backup =
+            BackupFixture::new(partitions, BackupSettings { pack_bytes: 256 << 10, ..settings() });
         for _ in 0..3 {
             (0..10_000).for_each(|index| backup.state().log(index % partitions).append("x"));
-            backup.point();
+            backup.create_point();
         }
-        (*backup.store.puts.lock(), backup.newest().bytes())
+        (*backup.store.puts.lock(), backup.newest_catalog().bytes())
     });
 
     assert_eq!(few_bytes, many_bytes);
@@ -55,10 +56,10 @@ fn the_number_of_puts_does_not_grow_with_the_partitions() {
 
 #[test]
 fn merges_bound_the_number_of_extents() {
-    let mut backup = Backup::new(1, BackupSettings { merge_count: 4, ..settings() });
+    let mut backup = BackupFixture::new(1, BackupSettings { merge_count: 4, ..settings() });
     for offset in 0..100 {
-        backup.point_with(&offset.to_string());
-        let extents = backup.newest().extents().count();
+        backup.append_and_create_point(&offset.to_string());
+        let extents = backup.newest_catalog().extents().count();
         assert!(extents <= 16, "{extents} extents at offset {offset}");
 
         if offset == 50 {
@@ -80,10 +81,10 @@ fn merges_bound_the_number_of_extents() {
 
 #[test]
 fn the_backup_of_a_compacted_log_shrinks_with_it() {
-    let mut backup = Backup::new(1, BackupSettings { pack_bytes: 1000, ..settings() });
+    let mut backup = BackupFixture::new(1, BackupSettings { pack_bytes: 1000, ..settings() });
     backup.log().is_compacted = true;
     (0..40).for_each(|_| backup.log().append("k=old"));
-    let before = backup.point_with("k=new");
+    let before = backup.append_and_create_point("k=new");
     backup.log().clean(0..40);
     backup.idle(2);
     assert_eq!(backup.restored_records(NEWEST), "40:k=new");
@@ -92,14 +93,14 @@ fn the_backup_of_a_compacted_log_shrinks_with_it() {
 
 #[test]
 fn a_sequential_reader_downloads_a_large_extent_about_once() {
-    let mut backup = Backup::new(1, settings());
+    let mut backup = BackupFixture::new(1, settings());
     (0..40).for_each(|_| backup.log().append(&"x".repeat(100_000)));
-    backup.point();
+    backup.create_point();
     let written: Vec<_> = backup.log().batches.values().cloned().collect();
     let plan = backup.plan(NEWEST).unwrap();
     let read =
         |offset, hint| block_on(plan.partitions[&key(0)].read(&backup.repository, offset, hint)).unwrap();
-    assert_eq!(backup.newest().extents().count(), 1);
+    assert_eq!(backup.newest_catalog().extents().count(), 1);
 
     let mut offset = Offset::ZERO;
     let mut hint = None;
@@ -117,13 +118,13 @@ fn a_sequential_reader_downloads_a_large_extent_about_once() {
 
 #[test]
 fn a_record_removed_by_compaction_is_eventually_deleted_from_the_store() {
-    let mut backup = Backup::new(1, settings());
+    let mut backup = BackupFixture::new(1, settings());
     backup.log().is_compacted = true;
-    backup.point_with("k=secret");
-    backup.point_with("k=new");
+    backup.append_and_create_point("k=secret");
+    backup.append_and_create_point("k=new");
     backup.log().clean(0..1);
 
-    let is_stored = |backup: &Backup| {
+    let is_stored = |backup: &BackupFixture| {
         backup
             .store
             .memory
@@ -141,29 +142,29 @@ fn a_record_removed_by_compaction_is_eventually_deleted_from_the_store() {
 
 #[test]
 fn gc_tolerates_a_restore_plan_that_is_deleted_concurrently() {
-    let mut backup = Backup::new(1, settings());
+    let mut backup = BackupFixture::new(1, settings());
     *backup.store.stale_listing.lock() = Some(backup.repository.plan_key(7));
-    let expired = backup.point_with("a");
+    let expired = backup.append_and_create_point("a");
     backup.idle(20);
     assert_fails(backup.plan(at(expired)), &["is outside the backup"]);
 }
 
 #[test]
 fn each_new_coordinator_notices_denied_deletes_before_anything_expires() {
-    let mut backup = Backup::new(1, settings());
+    let mut backup = BackupFixture::new(1, settings());
     *backup.store.denied.lock() = Some("collection");
-    assert_fails(backup.try_point(), &["denied"]);
+    assert_fails(backup.try_create_point(), &["denied"]);
     backup.restart();
-    assert_fails(backup.try_point(), &["denied"]);
+    assert_fails(backup.try_create_point(), &["denied"]);
 }
 
 #[test]
 fn concurrent_puts_scale_with_the_backlog_up_to_the_memory_limit() {
     for (records, budget, puts) in [(1, 16_000, 1), (400, 16_000, 16), (400, 8000, 16), (400, 2000, 4)] {
-        let mut backup = Backup::new(1, BackupSettings { pack_bytes: 1000, ..settings() });
+        let mut backup = BackupFixture::new(1, BackupSettings { pack_bytes: 1000, ..settings() });
         *backup.store.upload_budget_bytes.lock() = Some(budget);
         (0..records).for_each(|_| backup.log().append("x"));
-        backup.point();
+        backup.create_point();
 
         assert_eq!(*backup.store.max_concurrent_puts.lock(), puts, "{records} records, {budget} bytes");
         assert_eq!(backup.restored_records(NEWEST).matches('x').count(), records);
@@ -173,13 +174,13 @@ fn concurrent_puts_scale_with_the_backlog_up_to_the_memory_limit() {
 #[test]
 fn the_points_to_replay_stay_smaller_than_the_index() {
     let settings = BackupSettings { pack_bytes: 20_000, retention_ms: 86_400_000, ..settings() };
-    let mut backup = Backup::new(200, settings);
+    let mut backup = BackupFixture::new(200, settings);
     for offset in 0..50 {
         for index in 0..200 {
             backup.state().log(index).append("x");
             backup.state().log(index).start = Offset(offset);
         }
-        let newest = backup.point().sequence;
+        let newest = backup.create_point().sequence;
 
         let catalog = block_on(backup.repository.catalogs_from(0)).unwrap().items.pop().unwrap().sequence;
         let size = |sequence: u64| {
@@ -192,7 +193,7 @@ fn the_points_to_replay_stay_smaller_than_the_index() {
 
 #[test]
 fn a_large_object_is_read_in_parts() {
-    let backup = Backup::new(0, settings());
+    let backup = BackupFixture::new(0, settings());
     let content = "0123456".repeat(3 << 20);
     block_on(backup.repository.write("large", crate::encode(&content))).unwrap();
 
@@ -202,13 +203,13 @@ fn a_large_object_is_read_in_parts() {
 
 #[test]
 fn the_coordinator_warns_before_the_index_outgrows_a_brokers_memory() {
-    let mut backup = Backup::new(1, settings());
+    let mut backup = BackupFixture::new(1, settings());
     backup.state().memory_bytes = Some(20_000);
-    backup.point_with("x");
+    backup.append_and_create_point("x");
     assert!(backup.coordinator.problems().is_empty());
 
     for _ in 0..20 {
-        backup.point_with("x");
+        backup.append_and_create_point("x");
     }
     assert!(backup.coordinator.problems()[&ProblemKind::LowMemory].contains("broker 1"));
 }

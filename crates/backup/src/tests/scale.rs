@@ -16,7 +16,7 @@ const LIVE_PACKS: u64 = 10_000;
 const POINTS_PER_HOUR: u64 = 720;
 
 /// Runs a broker's restore steps up to serving a fetch of the oldest record.
-async fn restore_until_first_fetch(repository: &Repository, choice: PointChoice) {
+async fn restore_until_first_fetch(repository: &Repository, choice: RestorePointSelector) {
     let catalog = repository.choose(choice).await.unwrap().catalog;
     let mut plan = repository.plan_cluster(&catalog, RESTORE_OPTIONS).await.unwrap();
     plan.revoked = repository.revoked_after(&catalog).await.unwrap();
@@ -30,7 +30,7 @@ async fn restore_until_first_fetch(repository: &Repository, choice: PointChoice)
 }
 
 /// A garbage collection that keeps everything from `hours` after the first catalog.
-fn collection(store: &GeneratedStore, repository: &Repository, hours: u64) -> Collection {
+fn collection(store: &GeneratedStore, repository: &Repository, hours: u64) -> GarbageCollection {
     let time = point_id(FIRST_CATALOG + hours * POINTS_PER_HOUR).time;
     let scope = CollectionScope {
         keep_from: ChainPosition { sequences: 0..store.points + 1, time },
@@ -38,7 +38,7 @@ fn collection(store: &GeneratedStore, repository: &Repository, hours: u64) -> Co
         newest: store.points,
         late_packs: BTreeMap::new(),
     };
-    Collection::new(repository.clone(), scope)
+    GarbageCollection::new(repository.clone(), scope)
 }
 
 #[track_caller]

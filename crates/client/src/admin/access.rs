@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct AccessReport {
     /// The [`fingerprint`] of the last security config file that was applied completely, if any.
     #[serde(rename = "inForce")]
-    pub in_force: Option<String>,
+    pub applied_config_hash: Option<String>,
     /// The [`fingerprint`] of the revocation list in effect, or empty if there is no list. Absent if the node
     /// would not read one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -19,10 +19,10 @@ pub struct AccessReport {
     pub problems: Vec<String>,
     /// How long the node has been recording violations.
     #[serde(rename = "watchedMs")]
-    pub watched_ms: u64,
+    pub audit_duration_ms: u64,
     /// Recent clients that a secured listener would have rejected.
     #[serde(rename = "openClients")]
-    pub open_clients: Vec<LastSeen<InsecureClient>>,
+    pub insecure_clients: Vec<LastSeen<InsecureClient>>,
     /// Recent requests that the authorizer would have denied.
     pub denials: Vec<LastSeen<Denial>>,
 }
@@ -33,7 +33,7 @@ pub struct AccessReport {
 pub struct LastSeen<T> {
     /// The violation.
     #[serde(rename = "what")]
-    pub what: T,
+    pub violation: T,
     /// How long ago it was last seen.
     pub ago_ms: u64,
 }

@@ -17,9 +17,9 @@ use serde::de::DeserializeOwned;
 use tokio_rustls::TlsConnector;
 
 use super::{
-    ACCESS, ACTIVITY, ADDRESSES, AccessReport, ActivityReport, Addresses, CAUGHT_UP, CaughtUp, Identity,
-    IdentityError, LOAD, LoadReport, NodeState, NotActive, OffsetsReport, PERMIT, PROGRESS, Permit,
-    PermitRequest, STATE, TIERING, TieringReport,
+    ACCESS, ACTIVITY, ADDRESSES, AccessReport, ActivityReport, Addresses, CAUGHT_UP, CatchUpStatus, Identity,
+    IdentityError, LOAD, LoadReport, NodeState, NotActive, OffsetsReport, PERMIT, PROGRESS, PermitRequest,
+    STATE, ShutdownPermit, TIERING, TieringReport,
 };
 use crate::environment::{self, Stream};
 
@@ -86,7 +86,7 @@ impl AdminClient {
         timeout: Duration,
     ) -> Result<Self, AdminError> {
         let name = ServerName::try_from(name.to_owned()).map_err(|_| AdminError::Name(name.to_owned()))?;
-        let config = Arc::new(identity.client()?);
+        let config = Arc::new(identity.client_config()?);
         Ok(Self {
             address,
             name,
@@ -108,7 +108,11 @@ impl AdminClient {
     ///
     /// # Errors
     /// The request fails. A node that is not the active controller returns [`AdminError::NotActive`].
-    pub async fn request_permit(&self, node: i32, max_unavailable: usize) -> Result<Permit, AdminError> {
+    pub async fn request_permit(
+        &self,
+        node: i32,
+        max_unavailable: usize,
+    ) -> Result<ShutdownPermit, AdminError> {
         let body =
             serde_json::to_vec(&PermitRequest { node, at_a_time: max_unavailable }).unwrap_or_default();
         self.request_json(Method::POST, PERMIT, body).await
@@ -128,7 +132,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// The request fails.
-    pub async fn caught_up(&self) -> Result<CaughtUp, AdminError> {
+    pub async fn catch_up_status(&self) -> Result<CatchUpStatus, AdminError> {
         self.request_json(Method::GET, CAUGHT_UP, Vec::new()).await
     }
 
@@ -144,7 +148,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// The request fails. Older releases respond with 404.
-    pub async fn access(&self) -> Result<AccessReport, AdminError> {
+    pub async fn access_report(&self) -> Result<AccessReport, AdminError> {
         self.request_json(Method::GET, ACCESS, Vec::new()).await
     }
 

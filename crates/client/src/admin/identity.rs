@@ -115,7 +115,7 @@ impl Identity {
     ///
     /// # Errors
     /// TLS cannot be set up with the CA certificates.
-    pub fn server(&self, now: UnixTime) -> Result<ServerConfig, IdentityError> {
+    pub fn admin_server_config(&self, now: UnixTime) -> Result<ServerConfig, IdentityError> {
         let verifier = self.client_verifier()?;
         self.server_config_with(match self.verify(KeyUsage::required(&CLIENT_AUTH), now) {
             Ok(()) => Arc::new(OperatorOnlyVerifier(verifier)),
@@ -144,7 +144,7 @@ impl Identity {
     ///
     /// # Errors
     /// TLS cannot be set up with the CA certificates.
-    pub fn listener(&self) -> Result<ServerConfig, IdentityError> {
+    pub fn listener_config(&self) -> Result<ServerConfig, IdentityError> {
         self.server_config_with(self.client_verifier()?)
     }
 
@@ -152,7 +152,7 @@ impl Identity {
     ///
     /// # Errors
     /// TLS cannot be set up with the CA certificates.
-    pub fn client(&self) -> Result<ClientConfig, IdentityError> {
+    pub fn client_config(&self) -> Result<ClientConfig, IdentityError> {
         let config = ClientConfig::builder_with_details(provider(), Arc::new(WallClock))
             .with_protocol_versions(&[&TLS13]);
         let config = config.map_err(|error| IdentityError::CaCertificates(error.to_string()))?;

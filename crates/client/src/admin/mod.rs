@@ -31,7 +31,7 @@ pub use tiering::{StoreState, TieringReport};
 
 /// `POST` requests permission to stop a node. `DELETE` on `/v1/permit/{node}` releases the permit.
 pub const PERMIT: &str = "/v1/permit";
-/// `GET`: a [`CaughtUp`].
+/// `GET`: a [`CatchUpStatus`].
 pub const CAUGHT_UP: &str = "/v1/caught-up";
 /// `GET`: a [`NodeState`].
 pub const STATE: &str = "/v1/state";
@@ -69,7 +69,7 @@ fn one() -> usize {
 /// The active controller's decision, sent with HTTP status 200.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "verdict", rename_all = "kebab-case", rename_all_fields = "camelCase")]
-pub enum Permit {
+pub enum ShutdownPermit {
     /// The node may stop, if it starts shutting down before the permit expires.
     Granted {
         /// The time until the permit expires, in milliseconds.
@@ -97,7 +97,7 @@ pub struct StopImpact {
     pub partitions: Vec<String>,
     /// The quorum will have no majority while the node is down.
     #[serde(rename = "majority")]
-    pub majority: bool,
+    pub loses_quorum: bool,
 }
 
 /// A reason why a node may not stop now.
@@ -164,7 +164,7 @@ pub struct NotActive {
 /// A node's progress in log recovery and replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct CaughtUp {
+pub struct CatchUpStatus {
     /// True once the broker's logs are open, it is unfenced, it is in the ISR of each of its partitions that
     /// has a leader, and its coordinators are loaded. A controller-only node is caught up once it knows the
     /// active controller.

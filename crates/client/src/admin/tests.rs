@@ -9,7 +9,7 @@ use rcgen::{
 use rustls::pki_types::UnixTime;
 use serde_json::json;
 
-use super::{Blocker, CertificatePurpose, Identity, IdentityError, Permit, StopImpact};
+use super::{Blocker, CertificatePurpose, Identity, IdentityError, ShutdownPermit, StopImpact};
 
 type TestCa = CertifiedIssuer<'static, KeyPair>;
 
@@ -89,9 +89,9 @@ fn missing_malformed_or_mismatched_pem_is_rejected() {
 
 #[test]
 fn permits_have_a_stable_json_format() {
-    let granted = Permit::Granted {
+    let granted = ShutdownPermit::Granted {
         for_ms: 30_000,
-        cost: StopImpact { partitions: vec!["t-0".to_owned()], majority: false },
+        cost: StopImpact { partitions: vec!["t-0".to_owned()], loses_quorum: false },
     };
     let blockers = vec![
         Blocker::BelowMinIsr { partition: "t-1".to_owned(), in_sync: vec![3], min_isr: 2 },
@@ -103,9 +103,9 @@ fn permits_have_a_stable_json_format() {
             granted,
             json!({"verdict": "granted", "forMs": 30_000, "cost": {"partitions": ["t-0"], "majority": false}}),
         ),
-        (Permit::NotNeeded, json!({"verdict": "not-needed"})),
+        (ShutdownPermit::NotNeeded, json!({"verdict": "not-needed"})),
         (
-            Permit::Refused { blockers, count: 2 },
+            ShutdownPermit::Refused { blockers, count: 2 },
             json!({"verdict": "refused", "count": 2, "blockers": [
                 {"reason": "below-min-isr", "partition": "t-1", "inSync": [3], "minIsr": 2},
                 {"reason": "new-controller", "forMs": 5},
@@ -113,6 +113,6 @@ fn permits_have_a_stable_json_format() {
         ),
     ] {
         assert_eq!(serde_json::to_value(&permit).unwrap(), text);
-        assert_eq!(serde_json::from_value::<Permit>(text).unwrap(), permit);
+        assert_eq!(serde_json::from_value::<ShutdownPermit>(text).unwrap(), permit);
     }
 }

@@ -103,7 +103,7 @@ impl CandidateKey {
     ) -> Result<Self, PkixError> {
         let KeyEntry { alias, key, chain } = entry;
         let leaf = chain.first().ok_or(PkixError::NoCertificate)?;
-        let parsed = rules::parse(leaf)?;
+        let parsed = rules::parse_certificate(leaf)?;
         rules::check_key(&parsed)?;
         let subject = rules::name(&parsed);
 
@@ -122,7 +122,7 @@ impl CandidateKey {
     fn matches_any_issuer(&self, accepted_issuers: &[Vec<u8>]) -> bool {
         let is_accepted =
             |name: &[u8]| normalize_name(name).is_some_and(|name| accepted_issuers.contains(&name));
-        let mut chain = self.certified.cert.iter().filter_map(|der| rules::parse(der).ok());
+        let mut chain = self.certified.cert.iter().filter_map(|der| rules::parse_certificate(der).ok());
         chain.any(|certificate| {
             is_accepted(certificate.issuer().as_raw()) || is_accepted(certificate.subject().as_raw())
         })
@@ -206,13 +206,15 @@ mod tests {
                 .iter()
                 .map(|name| params_with_name(name).self_signed(&KeyPair::generate().unwrap()).unwrap())
                 .collect();
-            let parsed: Vec<_> =
-                certificates.iter().map(|certificate| rules::parse(certificate.der()).unwrap()).collect();
+            let parsed: Vec<_> = certificates
+                .iter()
+                .map(|certificate| rules::parse_certificate(certificate.der()).unwrap())
+                .collect();
             let key = keys.resolve(
                 &parsed.iter().map(|certificate| certificate.subject().as_raw()).collect::<Vec<_>>(),
                 &[],
             )?;
-            crate::pkix::subject::of_name(rules::parse(&key.cert[0]).unwrap().subject().as_raw())
+            crate::pkix::subject::of_name(rules::parse_certificate(&key.cert[0]).unwrap().subject().as_raw())
         };
 
         for issuers in [&[][..], &["b-ca", "a-ca"]] {

@@ -14,7 +14,7 @@ pub enum PeerRole {
     Server,
 }
 
-pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, PkixError> {
+pub(super) fn parse_certificate(der: &[u8]) -> Result<X509Certificate<'_>, PkixError> {
     match X509Certificate::from_der(der) {
         Ok(([], certificate)) => Ok(certificate),
         _ => Err(PkixError::Malformed),

@@ -18,12 +18,12 @@ const KEYWORDS: [(&str, &str); 9] = [
 
 /// The subject of a certificate, such as `CN=ada,O=Shop`.
 pub fn of_certificate(certificate: &[u8]) -> Option<String> {
-    of_name(rules::parse(certificate).ok()?.subject().as_raw())
+    of_name(rules::parse_certificate(certificate).ok()?.subject().as_raw())
 }
 
 /// The first common name in a certificate's subject.
 pub fn common_name(certificate: &[u8]) -> Option<String> {
-    let certificate = rules::parse(certificate).ok()?;
+    let certificate = rules::parse_certificate(certificate).ok()?;
     certificate.subject().iter_common_name().next()?.as_str().ok().map(str::to_owned)
 }
 

@@ -55,7 +55,7 @@ pub(super) fn certificates(
 
 /// Without a password the digest is not checked.
 fn read<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<JksEntry<'a>>, StoreError> {
-    let damaged = || StoreError::damaged("the file is truncated");
+    let damaged = || StoreError::corrupt("the file is truncated");
     let (body, checksum) = bytes.split_last_chunk::<DIGEST_LEN>().ok_or_else(damaged)?;
     if password.is_some_and(|password| sha1(&[&utf16_bytes(password), SALT, body]) != *checksum) {
         return Err(StoreError::Unreadable("the keystore's integrity check failed".to_owned()));

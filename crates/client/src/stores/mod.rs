@@ -31,7 +31,7 @@ pub enum StoreError {
     Unreadable(String),
     /// The file is corrupt, regardless of the password.
     #[error("is damaged: {0}")]
-    Damaged(String),
+    Corrupt(String),
     /// The key's cipher is not supported.
     #[error("has a key with an unsupported encryption: convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc")]
     KeyEncryption,
@@ -44,8 +44,8 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    fn damaged(reason: impl ToString) -> Self {
-        Self::Damaged(reason.to_string())
+    fn corrupt(reason: impl ToString) -> Self {
+        Self::Corrupt(reason.to_string())
     }
 
     fn password_error(password: Option<&str>, reason: impl ToString) -> Self {

@@ -16,7 +16,7 @@ pub(super) fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>,
     let text = restore_line_breaks(bytes).replace(" TRUSTED CERTIFICATE-", " CERTIFICATE-");
     let text = text.replace(" X509 CERTIFICATE-", " CERTIFICATE-");
     let blocks = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
-    Ok(blocks.map_err(StoreError::damaged)?.into_iter().filter_map(without_trust_settings).collect())
+    Ok(blocks.map_err(StoreError::corrupt)?.into_iter().filter_map(without_trust_settings).collect())
 }
 
 /// Strips the OpenSSL trust settings that follow a `TRUSTED CERTIFICATE`. Returns `None` if the settings list
@@ -40,7 +40,7 @@ pub(super) fn keystore(bytes: &[u8], password: Option<&str>) -> Result<KeyEntry,
         Some(key) => PrivatePkcs8KeyDer::from(decrypt(&key.contents, password)?).into(),
         None => PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
             pem::Error::NoItemsFound => StoreError::NoKey,
-            error => StoreError::damaged(error),
+            error => StoreError::corrupt(error),
         })?,
     };
     Ok(KeyEntry { alias: String::new(), key, chain: certificates(bytes)? })

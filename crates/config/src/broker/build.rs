@@ -55,13 +55,14 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
 
     let sasl = sasl::sasl(&read, &node.listeners)?;
     let tls = ssl::tls(&read, &node.listeners)?;
-    let to_brokers = match node.roles.broker {
+    let inter_broker_security = match node.roles.broker {
         true => inter_node::to_brokers(&read, &node.protocols, &node.inter_broker)?,
         false => InterNodeSecurity::default(),
     };
     let controllers = node.controller_names.first();
-    let to_controllers = controllers.map(|name| inter_node::to_controllers(&read, &node.protocols, name));
-    let to_controllers = to_controllers.transpose()?.unwrap_or_default();
+    let controller_security =
+        controllers.map(|name| inter_node::to_controllers(&read, &node.protocols, name));
+    let controller_security = controller_security.transpose()?.unwrap_or_default();
 
     let default_ports = DefaultPorts { http: !read.is_set("ottla.http.listener"), controller: false };
     Ok(Config {
@@ -72,8 +73,8 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
         authorizer,
         sasl,
         tls,
-        to_brokers,
-        to_controllers,
+        inter_broker_security,
+        controller_security,
         ..assemble(&read, node, network)
     })
 }
@@ -105,8 +106,8 @@ fn assemble(read: &Reader<'_>, node: NodeConfig, network: Network) -> Config {
             .optional_text("ottla.security.config.path")
             .filter(|path| !path.is_empty())
             .map(PathBuf::from),
-        to_brokers: InterNodeSecurity::default(),
-        to_controllers: InterNodeSecurity::default(),
+        inter_broker_security: InterNodeSecurity::default(),
+        controller_security: InterNodeSecurity::default(),
         quorum: Quorum { voters: node.voters, bootstrap_servers: node.bootstrap_servers, ..quorum(read) },
         metadata_log_dir: read.optional_text("metadata.log.dir").map_or(first_log_dir, PathBuf::from),
         log_dirs,

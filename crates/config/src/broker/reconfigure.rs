@@ -2,9 +2,11 @@
 
 use super::security_reload::is_dynamic_security_key;
 use super::{build, conflicts};
-use crate::dynamic::{BrokerScope, Lookup, changed, check, is_dynamic, reject_new_errors, unknown};
+use crate::dynamic::{
+    BrokerScope, Lookup, changed_entries, check, is_dynamic, reject_new_errors, unknown_key_error,
+};
 use crate::error::{ConfigError, ConfigErrors, Origin};
-use crate::keys::{self, Scope, UpdateMode, passes_through};
+use crate::keys::{self, Scope, UpdateMode, is_passthrough_key};
 use crate::security::key_checks;
 use crate::value::list;
 use crate::{Config, Settings, topic};
@@ -64,7 +66,7 @@ pub fn validate_broker_config(key: &str, value: &str, scope: BrokerScope) -> Res
                 how: "as a cluster-wide default: set it per broker",
             });
         }
-        return if passes_through(key) { Ok(()) } else { Err(unknown(Scope::Broker, key)) };
+        return if is_passthrough_key(key) { Ok(()) } else { Err(unknown_key_error(Scope::Broker, key)) };
     };
 
     if !is_dynamic(definition) {
@@ -96,7 +98,7 @@ pub fn validate_broker_configs(
     scope: BrokerScope,
 ) -> Result<(), ConfigErrors> {
     let validate = |(key, value)| validate_broker_config(key, value, scope).err();
-    let errors: Vec<_> = changed(before, after).filter_map(validate).collect();
+    let errors: Vec<_> = changed_entries(before, after).filter_map(validate).collect();
     if !errors.is_empty() {
         return Err(ConfigErrors(errors));
     }

@@ -21,10 +21,10 @@ impl Config {
         let config = build::config(&settings, &self.host_name)?;
 
         let inter_node_security = |config: &Config| {
-            [&config.to_brokers, &config.to_controllers].map(|link| {
+            [&config.inter_broker_security, &config.controller_security].map(|link| {
                 (
                     link.tls.is_some(),
-                    link.login.clone().filter(|_| !self.node_tls_skips_sasl || link.tls.is_some()),
+                    link.sasl.clone().filter(|_| !self.node_tls_skips_sasl || link.tls.is_some()),
                 )
             })
         };

@@ -51,7 +51,7 @@ pub(crate) fn validate_settings(
             None if remote_storage::handles_key(&original, name) || backup::is_store_key(name) => {
                 Validation::Accepted(setting.value.clone(), Vec::new())
             }
-            None if keys::passes_through(name) || remote_storage::is_plugin_key(&original, name) => {
+            None if keys::is_passthrough_key(name) || remote_storage::is_plugin_key(&original, name) => {
                 let warning = format!("{}{name} has no effect", setting.origin);
                 Validation::Accepted(setting.value.clone(), vec![warning])
             }
@@ -138,7 +138,7 @@ pub fn has_duplicates(key: &Key, value: &str) -> bool {
 }
 
 fn validate_unknown(name: &str, setting: &Setting, strict: bool) -> Validation {
-    let suggestion = keys::nearest(Scope::Broker, name);
+    let suggestion = keys::most_similar(Scope::Broker, name);
     if strict || suggestion == Some(authorizer::CLASS) {
         let key = name.to_owned();
         let origin = setting.origin.clone();

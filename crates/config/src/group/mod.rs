@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use self::share::{OffsetReset, ShareGroups};
 use crate::dynamic::{
-    BrokerLayers, ConfigSource, Lookup, Synonym, changed, check, reject_new_errors, unknown,
+    BrokerLayers, ConfigSource, Lookup, Synonym, changed_entries, check, reject_new_errors, unknown_key_error,
 };
 use crate::error::{ConfigError, ConfigErrors, Origin};
 use crate::keys::{self, Key, Scope};
@@ -199,9 +199,9 @@ pub fn validate_group_configs(
             .and_then(|()| check_text(key, value))
             .and_then(|()| check_bounds(key, value, layers))
             .err(),
-        None => Some(unknown(Scope::Group, name)),
+        None => Some(unknown_key_error(Scope::Group, name)),
     };
-    let errors: Vec<_> = changed(before, after).filter_map(validate).collect();
+    let errors: Vec<_> = changed_entries(before, after).filter_map(validate).collect();
     if !errors.is_empty() {
         return Err(ConfigErrors(errors));
     }

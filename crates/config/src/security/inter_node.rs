@@ -16,12 +16,12 @@ pub struct InterNodeSecurity {
     /// The keystore and truststore, if the listener uses TLS.
     pub tls: Option<ListenerTls>,
     /// The credentials, if the listener uses SASL.
-    pub login: Option<NodeLogin>,
+    pub sasl: Option<NodeSaslCredentials>,
 }
 
 /// The SASL credentials that a node uses to authenticate to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeLogin {
+pub struct NodeSaslCredentials {
     /// The mechanism.
     pub mechanism: Mechanism,
     /// The user.
@@ -53,7 +53,7 @@ pub(crate) fn to_controllers(
     listener: &ListenerName,
 ) -> Result<InterNodeSecurity, ConfigError> {
     let security = read_security(read, protocols, listener, CONTROLLER_MECHANISM)?;
-    if security.login.as_ref().is_some_and(|login| login.mechanism != Mechanism::Plain) {
+    if security.sasl.as_ref().is_some_and(|login| login.mechanism != Mechanism::Plain) {
         let reason = "SCRAM credentials are not available until the controller quorum has formed: use PLAIN, or a \
          listener with SSL and ssl.client.auth=required";
         return Err(read.invalid(CONTROLLER_MECHANISM, reason.to_owned()));
@@ -76,11 +76,11 @@ fn read_security(
         )));
     }
 
-    let login = protocol.has_sasl().then(|| login(read, listener, mechanism_key)).transpose()?;
-    Ok(InterNodeSecurity { tls, login })
+    let sasl = protocol.has_sasl().then(|| login(read, listener, mechanism_key)).transpose()?;
+    Ok(InterNodeSecurity { tls, sasl })
 }
 
-fn login(read: &Reader<'_>, listener: &ListenerName, key: &str) -> Result<NodeLogin, ConfigError> {
+fn login(read: &Reader<'_>, listener: &ListenerName, key: &str) -> Result<NodeSaslCredentials, ConfigError> {
     let mechanism_name = read.text(key);
     let password_based =
         Mechanism::from_name(&mechanism_name).filter(|parsed| *parsed != Mechanism::OAuthBearer);
@@ -92,7 +92,9 @@ fn login(read: &Reader<'_>, listener: &ListenerName, key: &str) -> Result<NodeLo
     let (key, module) = sasl::login_module(read, listener, mechanism)?;
     let option = |name: &str| module.options.get(name).cloned();
     match (option("username"), option("password")) {
-        (Some(user), Some(password)) => Ok(NodeLogin { mechanism, user, password: Secret(password) }),
+        (Some(user), Some(password)) => {
+            Ok(NodeSaslCredentials { mechanism, user, password: Secret(password) })
+        }
         _ => Err(read.invalid_secret(
             &key,
             "username and password are required to authenticate to other nodes".to_owned(),
@@ -117,7 +119,7 @@ mod tests {
     fn load(lines: &str) -> Result<(InterNodeSecurity, InterNodeSecurity), String> {
         let loaded = from_file(&format!("{KAFKA_SAMPLE_PROPERTIES}{LISTENERS}{lines}"), &[]);
         loaded
-            .map(|node| (node.config.to_brokers, node.config.to_controllers))
+            .map(|node| (node.config.inter_broker_security, node.config.controller_security))
             .map_err(|errors| errors.to_string())
     }
 
@@ -125,9 +127,9 @@ mod tests {
     fn inter_node_security_follows_the_listeners_protocol() {
         let (brokers, controllers) = load(&format!("{SCRAM}{TRUST}{LOGIN}")).unwrap();
         assert!(brokers.tls.is_some() && controllers.tls.is_some());
-        let login = brokers.login.clone().unwrap();
+        let login = brokers.sasl.clone().unwrap();
         assert_eq!((login.mechanism, &*login.user), (Mechanism::ScramSha512, "admin"));
-        assert_eq!(controllers.login, None);
+        assert_eq!(controllers.sasl, None);
         assert!(!format!("{brokers:?}").contains("secret"));
     }
 

@@ -35,7 +35,7 @@ impl fmt::Debug for Secret {
 
 /// The source of a keystore or truststore.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Store {
+pub enum KeystoreSource {
     /// A PEM, PKCS12 or JKS file. The format is detected from the content.
     File {
         /// Its path.
@@ -65,11 +65,11 @@ pub enum ClientAuth {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenerTls {
     /// The node's key and certificates.
-    pub keystore: Store,
+    pub keystore: KeystoreSource,
     /// `ssl.key.password`: the private key's password, if it differs from the store's.
     pub key_password: Option<Secret>,
     /// The trusted CAs.
-    pub truststore: Option<Store>,
+    pub truststore: Option<KeystoreSource>,
     /// `ssl.client.auth`.
     pub client_auth: ClientAuth,
     /// The supported subset of `ssl.enabled.protocols`.
@@ -127,7 +127,7 @@ impl ListenerProperties<'_> {
     }
 
     /// Reads a store from its file, or from the PEM in the `inline` properties. Per-listener overrides win.
-    fn store(&self, prefix: &str, inline: &[&str]) -> Result<Option<Store>, ConfigError> {
+    fn store(&self, prefix: &str, inline: &[&str]) -> Result<Option<KeystoreSource>, ConfigError> {
         let get = |name: &str| self.get(&format!("{prefix}.{name}"));
         let is_override = |(key, _): &(String, &str)| strip_listener_prefix(key).is_some();
         let parts: Vec<_> = inline.iter().filter_map(|name| get(name)).collect();
@@ -137,12 +137,12 @@ impl ListenerProperties<'_> {
             (Some(file), Some(part)) if is_override(&file) == is_override(part) => {
                 Err(ConfigError::Conflict(format!("{} and {} are both set: remove one", file.0, part.0)))
             }
-            (Some((_, path)), part) if !part.is_some_and(is_override) => Ok(Some(Store::File {
+            (Some((_, path)), part) if !part.is_some_and(is_override) => Ok(Some(KeystoreSource::File {
                 path: path.into(),
                 password: self.secret(&format!("{prefix}.password")),
             })),
             _ if parts.len() < inline.len() => Ok(None),
-            _ => Ok(Some(Store::Text(Secret(
+            _ => Ok(Some(KeystoreSource::Text(Secret(
                 parts.iter().map(|entry| entry.1).collect::<Vec<_>>().join("\n"),
             )))),
         }
@@ -283,7 +283,10 @@ mod tests {
         let tls_by_listener = load(&format!("{KEYS}{overrides}")).unwrap();
         let ssl = &tls_by_listener[&ListenerName::new("SSL")];
         let sasl = &tls_by_listener[&ListenerName::new("SASL_SSL")];
-        let file = |path: &str| Store::File { path: path.into(), password: Some(Secret("changeit".into())) };
+        let file = |path: &str| KeystoreSource::File {
+            path: path.into(),
+            password: Some(Secret("changeit".into())),
+        };
 
         assert_eq!((&ssl.keystore, &sasl.keystore), (&file("/own.pem"), &file("/keys.jks")));
         assert_eq!((ssl.client_auth, sasl.client_auth), (ClientAuth::Required, ClientAuth::None));
@@ -296,7 +299,7 @@ mod tests {
         let text = "ssl.keystore.type=PEM\nssl.keystore.key=K\nssl.keystore.certificate.chain=C\n";
         assert_eq!(
             load(text).unwrap()[&ListenerName::new("SSL")].keystore,
-            Store::Text(Secret("K\nC".into()))
+            KeystoreSource::Text(Secret("K\nC".into()))
         );
     }
 

@@ -75,7 +75,7 @@ pub(crate) fn setting(variable: &str, value: &str, prefixes: &Settings) -> Envir
 fn is_known(key: &str) -> bool {
     keys::broker(key).is_some()
         || keys::removed(key).is_some()
-        || keys::passes_through(key)
+        || keys::is_passthrough_key(key)
         || crate::security::key_checks::misspells_client_auth(key)
 }
 

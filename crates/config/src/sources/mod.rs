@@ -45,7 +45,7 @@ impl Settings {
     ///
     /// # Errors
     /// A file that cannot be read or is malformed.
-    pub fn gather(sources: &Sources, warnings: &mut Vec<String>) -> Result<Settings, ConfigErrors> {
+    pub fn from_sources(sources: &Sources, warnings: &mut Vec<String>) -> Result<Settings, ConfigErrors> {
         let mut settings = Settings::default();
         if let Some(path) = &sources.file {
             settings.add_file(path)?;

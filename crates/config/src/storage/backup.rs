@@ -51,7 +51,7 @@ pub struct RestoreConfig {
     /// `ottla.restore.allow.damaged`.
     pub allows_damaged: bool,
     /// `ottla.restore.drill`: whether this is the temporary broker of a test restore.
-    pub is_drill: bool,
+    pub is_test_restore: bool,
 }
 
 impl BackupConfig {
@@ -79,7 +79,7 @@ impl RestoreConfig {
             allows_partial: read.flag("ottla.restore.allow.partial"),
             allows_outdated: read.flag("ottla.restore.allow.outdated"),
             allows_damaged: read.flag("ottla.restore.allow.damaged"),
-            is_drill: read.flag("ottla.restore.drill"),
+            is_test_restore: read.flag("ottla.restore.drill"),
         }
     }
 }

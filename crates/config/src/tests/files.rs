@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{KAFKA_SAMPLE_PROPERTIES, from_file, load, text};
+use super::{KAFKA_SAMPLE_PROPERTIES, from_file, listener_strings, load};
 use crate::*;
 
 /// Kafka starts even with topic, vendor, tool and ZooKeeper properties in the file.
@@ -195,6 +195,6 @@ fn only_unconfigured_ports_count_as_default_ports() {
 
     let mut config = Config::default_single_node();
     config.use_ephemeral_controller_port();
-    assert_eq!(text(&config.listeners), ["PLAINTEXT://:9092", "CONTROLLER://localhost:0"]);
-    assert_eq!(text(&config.advertised_controller_listeners), ["CONTROLLER://localhost:0"]);
+    assert_eq!(listener_strings(&config.listeners), ["PLAINTEXT://:9092", "CONTROLLER://localhost:0"]);
+    assert_eq!(listener_strings(&config.advertised_controller_listeners), ["CONTROLLER://localhost:0"]);
 }

@@ -18,7 +18,7 @@ fn error(overrides: &[(&str, &str)]) -> String {
     load(overrides).map(|config| format!("{config:?}")).expect_err("the config is invalid")
 }
 
-pub(super) fn text(listeners: &[Listener]) -> Vec<String> {
+pub(super) fn listener_strings(listeners: &[Listener]) -> Vec<String> {
     listeners.iter().map(ToString::to_string).collect()
 }
 
@@ -44,9 +44,9 @@ fn defaults_to_a_single_node_on_localhost() {
     let config = Config::default_single_node();
     assert_eq!(config.node_id, 1);
     assert_eq!(config.roles, Roles { broker: true, controller: true });
-    assert_eq!(text(&config.listeners), ["PLAINTEXT://:9092", "CONTROLLER://localhost:9093"]);
-    assert_eq!(text(&config.advertised_listeners), ["PLAINTEXT://localhost:9092"]);
-    assert_eq!(text(&config.advertised_controller_listeners), ["CONTROLLER://localhost:9093"]);
+    assert_eq!(listener_strings(&config.listeners), ["PLAINTEXT://:9092", "CONTROLLER://localhost:9093"]);
+    assert_eq!(listener_strings(&config.advertised_listeners), ["PLAINTEXT://localhost:9092"]);
+    assert_eq!(listener_strings(&config.advertised_controller_listeners), ["CONTROLLER://localhost:9093"]);
     assert_eq!(config.log_dirs, [PathBuf::from("data")]);
     assert_eq!(config.metadata_log_dir, PathBuf::from("data"));
     assert!(config.format_if_empty);
@@ -59,7 +59,7 @@ fn the_default_controller_port_avoids_configured_listeners() {
         ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,OTHER:PLAINTEXT"),
     ])
     .unwrap();
-    assert_eq!(text(&config.advertised_controller_listeners), ["CONTROLLER://localhost:9095"]);
+    assert_eq!(listener_strings(&config.advertised_controller_listeners), ["CONTROLLER://localhost:9095"]);
     assert_eq!(config.quorum.bootstrap_servers, [("localhost".to_owned(), 9095)]);
 }
 
@@ -90,7 +90,7 @@ fn reads_the_properties_file_of_kafkas_distribution() {
     assert_eq!((config.node_id, config.topics.num_partitions), (7, 3));
     assert_eq!(config.log_dirs, [PathBuf::from("/tmp/kraft-combined-logs"), PathBuf::from("/tmp/more")]);
     assert_eq!(config.metadata_log_dir, PathBuf::from("/tmp/kraft-combined-logs"));
-    assert_eq!(text(&config.listeners), ["PLAINTEXT://:9092", "CONTROLLER://:9093"]);
+    assert_eq!(listener_strings(&config.listeners), ["PLAINTEXT://:9092", "CONTROLLER://:9093"]);
     assert_eq!(config.quorum.bootstrap_servers, [("localhost".to_owned(), 9093)]);
     assert!(!config.format_if_empty);
     let warned = |key: &str| warnings.iter().any(|warning| warning.contains(&format!("{key} has no effect")));
@@ -105,8 +105,8 @@ fn reads_a_static_quorum_file_with_broker_id() {
     let config = from_file(file, &[]).unwrap().config;
     assert_eq!(config.node_id, 3);
     assert_eq!(config.quorum.voters, [Voter { id: 3, host: "localhost".into(), port: 19093 }]);
-    assert_eq!(text(&config.advertised_listeners), ["PLAINTEXT://host:19092"]);
-    assert_eq!(text(&config.advertised_controller_listeners), ["CONTROLLER://localhost:19093"]);
+    assert_eq!(listener_strings(&config.advertised_listeners), ["PLAINTEXT://host:19092"]);
+    assert_eq!(listener_strings(&config.advertised_controller_listeners), ["CONTROLLER://localhost:19093"]);
     assert_eq!(config.log_dirs, [PathBuf::from("/tmp/kafka-logs")]);
 }
 
@@ -139,8 +139,11 @@ fn reads_docker_compose_variables() {
     .unwrap();
 
     assert_eq!(config.node_id, 5);
-    assert_eq!(text(&config.advertised_listeners), ["INTERNAL://kafka:29092", "EXTERNAL://localhost:9092"]);
-    assert_eq!(text(&config.advertised_controller_listeners), ["CONTROLLER://localhost:9093"]);
+    assert_eq!(
+        listener_strings(&config.advertised_listeners),
+        ["INTERNAL://kafka:29092", "EXTERNAL://localhost:9092"]
+    );
+    assert_eq!(listener_strings(&config.advertised_controller_listeners), ["CONTROLLER://localhost:9093"]);
     assert!(!config.topics.auto_create);
     assert_eq!(config.cluster_id.as_deref(), Some("MkU3OEVBNTcwNTJENDM2Qk"));
     assert!(config.format_if_empty);
@@ -300,12 +303,15 @@ fn rejects_conflicting_properties() {
 fn single_node_defaults_keep_explicit_settings() {
     let config =
         load(&[("listeners", "PLAINTEXT://127.0.0.1:0"), ("log.dir", "/data"), ("node.id", "9")]).unwrap();
-    assert_eq!(text(&config.listeners), ["PLAINTEXT://127.0.0.1:0", "CONTROLLER://localhost:9093"]);
-    assert_eq!(text(&config.advertised_listeners), ["PLAINTEXT://127.0.0.1:0"]);
+    assert_eq!(
+        listener_strings(&config.listeners),
+        ["PLAINTEXT://127.0.0.1:0", "CONTROLLER://localhost:9093"]
+    );
+    assert_eq!(listener_strings(&config.advertised_listeners), ["PLAINTEXT://127.0.0.1:0"]);
     assert_eq!((config.node_id, config.log_dirs), (9, vec![PathBuf::from("/data")]));
 
     let config = load(&[("listeners", "PLAINTEXT://:1,CONTROLLER://127.0.0.1:2")]).unwrap();
-    assert_eq!(text(&config.advertised_controller_listeners), ["CONTROLLER://127.0.0.1:2"]);
+    assert_eq!(listener_strings(&config.advertised_controller_listeners), ["CONTROLLER://127.0.0.1:2"]);
     assert_eq!(config.quorum.bootstrap_servers, [("127.0.0.1".to_owned(), 2)]);
     assert_eq!(config.settings.text("offsets.topic.replication.factor"), Some("1"));
 }

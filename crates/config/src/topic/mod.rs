@@ -9,7 +9,8 @@ use ottla_log::{CompressionLevels, CompressionType, LogConfig};
 use ottla_wire::batch::{Compression, TimestampType};
 
 use crate::dynamic::{
-    BrokerLayers, ConfigSource, Lookup, NoConfigs, Synonym, changed, reject_new_errors, validate_topic_config,
+    BrokerLayers, ConfigSource, Lookup, NoConfigs, Synonym, changed_entries, reject_new_errors,
+    validate_topic_config,
 };
 use crate::error::{ConfigError, ConfigErrors};
 use crate::keys;
@@ -124,7 +125,7 @@ pub fn validate_topic_configs(
     after: &dyn Lookup,
 ) -> Result<(), ConfigErrors> {
     let validate = |(key, value)| validate_topic_config(key, value).err();
-    let errors: Vec<_> = changed(before, after).filter_map(validate).collect();
+    let errors: Vec<_> = changed_entries(before, after).filter_map(validate).collect();
     if !errors.is_empty() {
         return Err(ConfigErrors(errors));
     }

@@ -20,7 +20,7 @@ use super::{registration, stalled_directories};
 use crate::metadata::draft::MetadataDraft;
 use crate::metadata::view::MetadataView;
 use crate::partitions::leadership;
-use crate::{ControllerError, Decision};
+use crate::{ControllerError, ControllerResult};
 use BrokerControlState::{ControlledShutdown, Fenced, ShutdownNow, Unfenced};
 
 /// A broker's state as seen by the controller. The names are Kafka's.
@@ -44,11 +44,11 @@ pub(crate) fn heartbeat(
     request: &BrokerHeartbeatRequest,
     next_offset: i64,
     now: i64,
-) -> Result<Decision<BrokerHeartbeatResponse>, ControllerError> {
+) -> Result<ControllerResult<BrokerHeartbeatResponse>, ControllerError> {
     let id = request.broker_id;
     let epoch = request.broker_epoch;
     let broker = view.broker_with_epoch(id, epoch)?;
-    let registered_at = brokers.registered_at(id, epoch);
+    let registered_at = brokers.registration_offset(id, epoch);
 
     let before = current_state(brokers, broker);
     // A broker that has entered controlled shutdown is never unfenced again in the same incarnation.
@@ -70,7 +70,7 @@ pub(crate) fn heartbeat(
     match next {
         ControlledShutdown if before != next => brokers.begin_shutdown(id, epoch, last_offset, now),
         Fenced => brokers.mark_fenced(id),
-        ShutdownNow => brokers.end(id),
+        ShutdownNow => brokers.end_session(id),
         ControlledShutdown | Unfenced => {}
     }
 
@@ -81,7 +81,7 @@ pub(crate) fn heartbeat(
         unknown_tagged_fields: stalled_directories::confirm(request, last_offset),
         ..Default::default()
     };
-    Ok(Decision { records, response })
+    Ok(ControllerResult { records, response })
 }
 
 pub(crate) fn error_response(code: ErrorCode) -> BrokerHeartbeatResponse {

@@ -6,7 +6,7 @@ use ottla_wire::messages::AllocateProducerIdsResponse;
 use ottla_wire::records::metadata::ProducerIdsRecord;
 
 use crate::metadata::view::MetadataView;
-use crate::{ControllerError, Decision};
+use crate::{ControllerError, ControllerResult};
 
 const BLOCK_SIZE: i64 = 1000;
 
@@ -27,7 +27,7 @@ pub(crate) fn allocate(
     view: &MetadataView<'_>,
     broker_id: i32,
     broker_epoch: i64,
-) -> Result<Decision<ProducerIdBlock>, ControllerError> {
+) -> Result<ControllerResult<ProducerIdBlock>, ControllerError> {
     let image = view.image;
     let broker = view.broker_with_epoch(broker_id, broker_epoch)?;
     let first = image.producer_ids.next;
@@ -40,7 +40,7 @@ pub(crate) fn allocate(
         next_producer_id: next,
         ..Default::default()
     };
-    Ok(Decision {
+    Ok(ControllerResult {
         records: vec![MetadataRecord::ProducerIds(record)],
         response: ProducerIdBlock { first, len: BLOCK_SIZE },
     })

@@ -15,7 +15,7 @@ use super::sessions::BrokerSessions;
 use crate::metadata::draft::MetadataDraft;
 use crate::metadata::view::MetadataView;
 use crate::partitions::leadership;
-use crate::{ControllerError, Decision};
+use crate::{ControllerError, ControllerResult};
 
 /// The first request version with `previous_broker_epoch`, which signals a clean shutdown (KIP-966).
 const FIRST_WITH_PREVIOUS_EPOCH: i16 = 3;
@@ -93,7 +93,7 @@ pub(crate) fn register_broker(
     version: i16,
     next_offset: i64,
     now: i64,
-) -> Result<Decision<i64>, ControllerError> {
+) -> Result<ControllerResult<i64>, ControllerError> {
     let image = view.image;
     let id = request.broker_id;
     let existing = image.broker(id).map(|broker| &**broker);
@@ -112,7 +112,7 @@ pub(crate) fn register_broker(
         } else {
             leadership::remove_from_isrs(view, id)
         };
-        brokers.end(id);
+        brokers.end_session(id);
     }
 
     let epoch = same_incarnation.map_or(next_offset, |broker| broker.epoch);
@@ -124,7 +124,7 @@ pub(crate) fn register_broker(
     )));
     let offset = next_offset.saturating_add(i64::try_from(records.len()).unwrap_or(i64::MAX)) - 1;
     brokers.register(id, epoch, offset, now);
-    Ok(Decision { records, response: epoch })
+    Ok(ControllerResult { records, response: epoch })
 }
 
 fn check_identity(
@@ -237,14 +237,14 @@ pub(crate) fn unfence_broker(
     view: &MetadataView<'_>,
     id: i32,
     epoch: i64,
-) -> Result<Decision<()>, ControllerError> {
+) -> Result<ControllerResult<()>, ControllerError> {
     if !check_epoch(view.image, id, epoch)?.fenced {
-        return Ok(Decision::without_records(()));
+        return Ok(ControllerResult::without_records(()));
     }
 
     let mut records = vec![change_record(id, epoch, |record| record.fenced = -1)];
     records.extend(leadership::handle_unfenced(view, id));
-    Ok(Decision { records, response: () })
+    Ok(ControllerResult { records, response: () })
 }
 
 /// Starts a broker's controlled shutdown by moving all leadership off it.
@@ -252,12 +252,12 @@ pub(crate) fn controlled_shutdown(
     view: &MetadataView<'_>,
     id: i32,
     epoch: i64,
-) -> Result<Decision<()>, ControllerError> {
+) -> Result<ControllerResult<()>, ControllerError> {
     let already_shutting_down = check_epoch(view.image, id, epoch)?.in_controlled_shutdown;
     let state_change = (!already_shutting_down)
         .then(|| change_record(id, epoch, |record| record.in_controlled_shutdown = 1));
     let records = state_change.into_iter().chain(leadership::remove_from_isrs(view, id)).collect();
-    Ok(Decision { records, response: () })
+    Ok(ControllerResult { records, response: () })
 }
 
 /// Fences a broker that has shut down or stopped sending heartbeats.
@@ -265,14 +265,14 @@ pub(crate) fn fence_broker(
     view: &MetadataView<'_>,
     id: i32,
     epoch: i64,
-) -> Result<Decision<()>, ControllerError> {
+) -> Result<ControllerResult<()>, ControllerError> {
     if check_epoch(view.image, id, epoch)?.fenced {
-        return Ok(Decision::without_records(()));
+        return Ok(ControllerResult::without_records(()));
     }
 
     let mut records = leadership::remove_from_isrs(view, id);
     records.push(change_record(id, epoch, |record| record.fenced = 1));
-    Ok(Decision { records, response: () })
+    Ok(ControllerResult { records, response: () })
 }
 
 /// Handles UnregisterBroker: removes the broker from the cluster.
@@ -283,7 +283,7 @@ pub(crate) fn unregister_broker(
     view: &MetadataView<'_>,
     brokers: &mut BrokerSessions,
     id: i32,
-) -> Result<Decision<()>, ControllerError> {
+) -> Result<ControllerResult<()>, ControllerError> {
     let broker = view.image.broker(id).ok_or(rejected(ErrorCode::BrokerIdNotRegistered))?;
 
     let mut draft = MetadataDraft::new(view.image);
@@ -291,8 +291,8 @@ pub(crate) fn unregister_broker(
     let record = UnregisterBrokerRecord { broker_id: id, broker_epoch: broker.epoch, ..Default::default() };
     draft.push([MetadataRecord::UnregisterBroker(record)]);
 
-    brokers.end(id);
-    Ok(Decision { records: draft.into_records(), response: () })
+    brokers.end_session(id);
+    Ok(ControllerResult { records: draft.into_records(), response: () })
 }
 
 fn check_epoch(image: &MetadataImage, id: i32, epoch: i64) -> Result<&BrokerImage, ControllerError> {

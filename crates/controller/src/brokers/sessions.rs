@@ -48,7 +48,7 @@ struct Session {
     /// The broker's latest metadata offset, or -1 if it has not reported one.
     metadata_offset: i64,
     /// The offset of the registration record, if this controller wrote it.
-    registered_at: Option<i64>,
+    registration_offset: Option<i64>,
     /// During a controlled shutdown, the offset of the last record that moved leadership off the broker.
     shutdown_offset: Option<i64>,
     /// When the broker first requested a shutdown.
@@ -66,7 +66,7 @@ impl Session {
             is_fetching: false,
             intervals: VecDeque::new(),
             metadata_offset: -1,
-            registered_at: None,
+            registration_offset: None,
             shutdown_offset: None,
             shutdown_requested_ms: None,
         }
@@ -151,7 +151,7 @@ impl BrokerSessions {
 
     /// Records the broker's registration, which is at `offset` in the metadata log.
     pub(crate) fn register(&mut self, id: i32, epoch: i64, offset: i64, now: i64) {
-        self.session(id, epoch, now).registered_at = Some(offset);
+        self.session(id, epoch, now).registration_offset = Some(offset);
         self.record_contact(id, epoch, now);
     }
 
@@ -184,15 +184,15 @@ impl BrokerSessions {
 
     /// Ends the session of a broker that is down or may shut down. A new incarnation can then register
     /// immediately.
-    pub(crate) fn end(&mut self, id: i32) {
+    pub(crate) fn end_session(&mut self, id: i32) {
         self.sessions.remove(&id);
     }
 
     /// The metadata offset that the broker must reach before it is unfenced. This is the offset of its
     /// registration record or, if that is unknown, its broker epoch.
-    pub(crate) fn registered_at(&self, id: i32, epoch: i64) -> i64 {
+    pub(crate) fn registration_offset(&self, id: i32, epoch: i64) -> i64 {
         let session = self.sessions.get(&id).filter(|session| session.epoch == epoch);
-        session.and_then(|session| session.registered_at).unwrap_or(epoch)
+        session.and_then(|session| session.registration_offset).unwrap_or(epoch)
     }
 
     /// Returns the time of the broker's first shutdown request.
@@ -244,7 +244,7 @@ impl BrokerSessions {
     }
 
     /// The IDs and epochs of brokers whose sessions have expired, oldest contact first. They are returned
-    /// again until [`Self::end`] is called.
+    /// again until [`Self::end_session`] is called.
     pub(crate) fn expired(&mut self, now: i64) -> Vec<(i32, i64)> {
         self.discount_stall(now);
 

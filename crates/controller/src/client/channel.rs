@@ -74,7 +74,7 @@ impl ControllerChannel {
     /// The API versions that the active controller supports. `None` if it runs on this node, or if there has
     /// been no connection to it yet.
     pub fn api_versions(&self) -> Option<Arc<Versions>> {
-        let leader = self.controller.leader();
+        let leader = self.controller.watch_leadership();
         let current = leader.borrow();
         let cached = self.api_versions.lock();
         let (_, versions) =
@@ -114,7 +114,7 @@ impl ControllerChannel {
         build: impl FnOnce(i16) -> R + Send,
     ) -> Result<R::Response, PeerError> {
         let peer_error = |error: CallError| PeerError(error.to_string());
-        let leader = self.controller.leader().borrow().clone();
+        let leader = self.controller.watch_leadership().borrow().clone();
         // Take the connection out of `self`, so that a canceled call cannot leave a half-read connection
         // behind.
         let cached_connection = self.connection.take().filter(|(cached, _)| *cached == leader);
@@ -147,7 +147,7 @@ impl ControllerChannel {
 
     /// Waits until another node leads the quorum. The contacted node may then never respond.
     async fn wait_for_new_leader(&self, contacted: &Leadership) {
-        let mut leader = self.controller.leader();
+        let mut leader = self.controller.watch_leadership();
         // This fails only if the local controller has stopped. The response may still arrive.
         if leader.wait_for(|current| current.id != contacted.id && current.id.is_some()).await.is_err() {
             std::future::pending::<()>().await;
@@ -156,7 +156,7 @@ impl ControllerChannel {
 
     /// Waits for `time`, or until the quorum's leadership changes.
     pub async fn back_off(&self, time: Duration) {
-        let mut leader = self.controller.leader();
+        let mut leader = self.controller.watch_leadership();
         leader.mark_unchanged();
 
         // `changed` fails only if the local controller has stopped. Wait for the timeout in that case, so

@@ -15,14 +15,14 @@ use ottla_wire::{ErrorCode, Str};
 
 use super::{check_result, duplicate_resources, resolve_target};
 use crate::partitions::elr;
-use crate::{Decision, TopicError};
+use crate::{ControllerResult, TopicError};
 
 /// Handles AlterConfigs. Each resource succeeds or fails independently.
 pub(crate) fn alter_configs(
     image: &MetadataImage,
     request: &AlterConfigsRequest,
     config: &Config,
-) -> Decision<AlterConfigsResponse> {
+) -> ControllerResult<AlterConfigsResponse> {
     let duplicates = duplicate_resources(
         request.resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)),
     );
@@ -42,7 +42,7 @@ pub(crate) fn alter_configs(
     if request.validate_only {
         records.clear();
     }
-    Decision { records, response: AlterConfigsResponse { responses, ..Default::default() } }
+    ControllerResult { records, response: AlterConfigsResponse { responses, ..Default::default() } }
 }
 
 /// Builds a response that fails every resource with `error`.

@@ -19,8 +19,8 @@ use ottla_wire::records::metadata::ConfigRecord;
 use ottla_wire::{ErrorCode, Str};
 
 use crate::partitions::elr;
-use crate::topics::{name, with_layers};
-use crate::{Decision, TopicError};
+use crate::topics::{name, with_config_layers};
+use crate::{ControllerResult, TopicError};
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 const SET: i8 = 0;
@@ -56,7 +56,7 @@ pub(crate) fn incremental_alter_configs(
     image: &MetadataImage,
     request: &IncrementalAlterConfigsRequest,
     config: &Config,
-) -> Decision<IncrementalAlterConfigsResponse> {
+) -> ControllerResult<IncrementalAlterConfigsResponse> {
     let duplicates = duplicate_resources(
         request.resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)),
     );
@@ -81,7 +81,10 @@ pub(crate) fn incremental_alter_configs(
     if request.validate_only {
         records.clear();
     }
-    Decision { records, response: IncrementalAlterConfigsResponse { responses, ..Default::default() } }
+    ControllerResult {
+        records,
+        response: IncrementalAlterConfigsResponse { responses, ..Default::default() },
+    }
 }
 
 /// Builds a response that fails every resource with `error`.
@@ -212,7 +215,7 @@ fn new_value(
 
     let base = match target {
         ConfigTarget::Topic => {
-            with_layers(config, image, |layers| topic_value(&change.name, layers, current))
+            with_config_layers(config, image, |layers| topic_value(&change.name, layers, current))
         }
         ConfigTarget::Group | ConfigTarget::ClientMetrics => {
             current.get(&change.name).map(ToString::to_string)
@@ -249,11 +252,11 @@ pub(super) fn check_result(
     let (code, result) = match target {
         ConfigTarget::Topic => (
             ErrorCode::InvalidConfig,
-            with_layers(config, image, |layers| validate_topic_configs(layers, current, new_configs)),
+            with_config_layers(config, image, |layers| validate_topic_configs(layers, current, new_configs)),
         ),
         ConfigTarget::Group => (
             ErrorCode::InvalidConfig,
-            with_layers(config, image, |layers| validate_group_configs(layers, current, new_configs)),
+            with_config_layers(config, image, |layers| validate_group_configs(layers, current, new_configs)),
         ),
         ConfigTarget::ClientMetrics => return check_subscription(new_configs),
         ConfigTarget::Broker(_)

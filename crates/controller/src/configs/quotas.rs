@@ -10,7 +10,7 @@ use ottla_wire::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use ottla_wire::records::metadata::{ClientQuotaRecord, client_quota_record};
 use ottla_wire::{ErrorCode, Str};
 
-use crate::{Decision, TopicError};
+use crate::{ControllerResult, TopicError};
 
 /// The user and client ID quotas that are measured in bytes per second.
 const BYTE_RATES: [&str; 2] = ["producer_byte_rate", "consumer_byte_rate"];
@@ -27,7 +27,7 @@ pub(crate) fn alter_client_quotas(
     image: &MetadataImage,
     request: &AlterClientQuotasRequest,
     unknown_hosts: &BTreeSet<Str>,
-) -> Decision<AlterClientQuotasResponse> {
+) -> ControllerResult<AlterClientQuotasResponse> {
     let mut records = Vec::new();
     let mut entries = Vec::new();
     let mut positions = BTreeMap::new();
@@ -53,7 +53,7 @@ pub(crate) fn alter_client_quotas(
     if request.validate_only {
         records.clear();
     }
-    Decision { records, response: AlterClientQuotasResponse { entries, ..Default::default() } }
+    ControllerResult { records, response: AlterClientQuotasResponse { entries, ..Default::default() } }
 }
 
 /// Builds a response that fails every entity with `error`.

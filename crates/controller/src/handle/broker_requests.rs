@@ -165,7 +165,7 @@ impl ControllerHandle {
 
             task.decide_and_write(|view, brokers, _| {
                 let decision = registration::fence_broker(view, id, epoch)?;
-                brokers.end(id);
+                brokers.end_session(id);
                 Ok(decision)
             })?;
             Ok(true)
@@ -215,7 +215,7 @@ impl ControllerHandle {
                 controller.decide(|view, _, _| Ok(reassignment::alter_reassignments(view, request)))?;
             Ok(controller.write(decision)?)
         };
-        self.decide(request, reassignment::error_response, job).await
+        self.submit_request(request, reassignment::error_response, job).await
     }
 
     /// Handles ListPartitionReassignments, using the latest committed image.

@@ -17,7 +17,7 @@ use ottla_quorum::{
     DiskReserve, MetadataImage, Quorum, QuorumConfig, QuorumError, QuorumRequest, QuorumResponse,
     QuorumStatus,
 };
-use ottla_security::NodeLinks;
+use ottla_security::InterNodeSettings;
 use ottla_wire::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse,
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
@@ -47,7 +47,7 @@ pub struct ControllerHandle {
     stale_security: Arc<ArcSwapOption<SecurityImage>>,
     changes: watch::Receiver<Arc<MetadataImage>>,
     leadership: watch::Receiver<Leadership>,
-    links: NodeLinks,
+    links: InterNodeSettings,
 }
 
 /// The size limit for quorum responses. It must fit a chunk of the log or of a snapshot.
@@ -111,7 +111,7 @@ impl ControllerHandle {
 
         let (jobs, messages) = channel();
         (
-            Self { jobs, current, stale_security, changes, leadership, links: NodeLinks::default() },
+            Self { jobs, current, stale_security, changes, leadership, links: InterNodeSettings::default() },
             publisher,
             messages,
         )
@@ -124,7 +124,7 @@ impl ControllerHandle {
     }
 
     /// The settings for connections between nodes.
-    pub fn links(&self) -> &NodeLinks {
+    pub fn links(&self) -> &InterNodeSettings {
         &self.links
     }
 
@@ -151,7 +151,7 @@ impl ControllerHandle {
     }
 
     /// Subscribes to the quorum's leadership.
-    pub fn leader(&self) -> watch::Receiver<Leadership> {
+    pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
     }
 
@@ -191,13 +191,13 @@ impl ControllerHandle {
         let job = move |controller: &mut Controller, request: &CreateTopicsRequest| {
             let mut context = CreateTopicsContext {
                 config: &controller.settings.config,
-                fresh_id: &mut fresh_id,
-                charge: &mut |partitions| charge(&quota, partitions),
+                generate_id: &mut generate_topic_id,
+                record_mutations: &mut |partitions| record_quota_usage(&quota, partitions),
             };
             let decision = topics::create_topics(controller.quorum.image(), request, &mut context);
             Ok(controller.write(decision)?)
         };
-        self.decide(request, topics::create_topics_error, job).await
+        self.submit_request(request, topics::create_topics_error, job).await
     }
 
     /// Handles DeleteTopics, charging `quota` for the partitions.
@@ -212,11 +212,11 @@ impl ControllerHandle {
 
         let job = move |controller: &mut Controller, request: &DeleteTopicsRequest| {
             let enabled = controller.settings.config.topics.delete_enable;
-            let mut charge = |partitions| charge(&quota, partitions);
+            let mut charge = |partitions| record_quota_usage(&quota, partitions);
             let decision = topics::delete_topics(controller.image(), request, enabled, &mut charge);
             Ok(controller.write(decision)?)
         };
-        self.decide(request, topics::delete_topics_error, job).await
+        self.submit_request(request, topics::delete_topics_error, job).await
     }
 
     /// Handles CreatePartitions, charging `quota` for the partitions.
@@ -226,12 +226,12 @@ impl ControllerHandle {
         quota: impl MutationLimit,
     ) -> CreatePartitionsResponse {
         let job = move |controller: &mut Controller, request: &CreatePartitionsRequest| {
-            let mut charge = |partitions| charge(&quota, partitions);
+            let mut charge = |partitions| record_quota_usage(&quota, partitions);
             let config = &controller.settings.config;
             let decision = topics::create_partitions(controller.image(), request, config, &mut charge);
             Ok(controller.write(decision)?)
         };
-        self.decide(request, topics::create_partitions_error, job).await
+        self.submit_request(request, topics::create_partitions_error, job).await
     }
 
     /// Handles IncrementalAlterConfigs.
@@ -244,7 +244,7 @@ impl ControllerHandle {
                 configs::incremental_alter_configs(controller.image(), request, &controller.settings.config);
             Ok(controller.write(decision)?)
         };
-        self.decide(request, configs::error_response, job).await
+        self.submit_request(request, configs::error_response, job).await
     }
 
     /// Handles AlterConfigs.
@@ -254,7 +254,7 @@ impl ControllerHandle {
                 legacy_alter::alter_configs(controller.image(), request, &controller.settings.config);
             Ok(controller.write(decision)?)
         };
-        self.decide(request, legacy_alter::error_response, job).await
+        self.submit_request(request, legacy_alter::error_response, job).await
     }
 
     /// Handles AlterClientQuotas. `unknown_hosts` are the request's host names that did not resolve.
@@ -267,7 +267,7 @@ impl ControllerHandle {
             let decision = quotas::alter_client_quotas(controller.image(), request, &unknown_hosts);
             Ok(controller.write(decision)?)
         };
-        self.decide(request, quotas::error_response, job).await
+        self.submit_request(request, quotas::error_response, job).await
     }
 
     /// Handles an UpdateFeatures request with the API version `version`.
@@ -326,7 +326,7 @@ impl ControllerHandle {
     /// Runs `job` for a request on the active controller, and returns the response once its records are
     /// committed. `error_response` builds the response if the job fails, or if this node is not the active
     /// controller or loses that role before the commit.
-    pub async fn decide<Q: Send + Sync + 'static, R: Send + 'static>(
+    pub async fn submit_request<Q: Send + Sync + 'static, R: Send + 'static>(
         &self,
         request: Q,
         error_response: impl FnOnce(&Q, &TopicError) -> R,
@@ -383,14 +383,14 @@ impl ControllerHandle {
     }
 }
 
-fn fresh_id() -> Result<Uuid, TopicError> {
+fn generate_topic_id() -> Result<Uuid, TopicError> {
     random_uuid().map_err(|error| TopicError::new(ErrorCode::UnknownServerError, error.to_string()))
 }
 
-fn charge(quota: &impl MutationLimit, partitions: usize) -> Result<(), TopicError> {
+fn record_quota_usage(quota: &impl MutationLimit, partitions: usize) -> Result<(), TopicError> {
     let throttled =
         |error: QuotaExceeded| TopicError::new(ErrorCode::ThrottlingQuotaExceeded, error.to_string());
-    quota.charge(partitions, Instant::now()).map_err(throttled)
+    quota.record_mutations(partitions, Instant::now()).map_err(throttled)
 }
 
 fn to_topic_error(error: &ControllerError) -> TopicError {

@@ -8,7 +8,7 @@
 //! After a controlled shutdown a broker can lead again immediately, because its clients moved to the new
 //! leaders before it stopped. This is a preference, not a rule: see `docs/decisions/0016`.
 
-use ottla_quorum::failed_leaders::ReturnedBrokers;
+use ottla_quorum::failed_leaders::RestartedLeaders;
 
 /// The time within which all clients reconnect to a recovered broker: the maximum backoff plus connection
 /// setup.
@@ -19,14 +19,14 @@ const UPTIME_TOLERANCE_MS: i64 = 1_000;
 /// A snapshot of how long each broker has been up since it last recovered from a failure.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BrokerUptimes {
-    recovered: ReturnedBrokers,
+    recovered: RestartedLeaders,
     /// The current time in ms since the Unix epoch, comparable with the metadata log's timestamps.
     now: i64,
 }
 
 impl BrokerUptimes {
     /// `recovered` has the brokers' recovery times, taken from the metadata log.
-    pub(crate) fn new(recovered: &ReturnedBrokers, now: i64) -> Self {
+    pub(crate) fn new(recovered: &RestartedLeaders, now: i64) -> Self {
         Self { recovered: recovered.clone(), now }
     }
 
@@ -50,7 +50,7 @@ impl BrokerUptimes {
 
     /// The broker's uptime, capped at `RECONNECT_WINDOW_MS`.
     fn uptime_ms(&self, id: i32) -> i64 {
-        let since = self.recovered.since(id);
+        let since = self.recovered.active_since(id);
         since
             .map_or(RECONNECT_WINDOW_MS, |since| self.now.saturating_sub(since).clamp(0, RECONNECT_WINDOW_MS))
     }

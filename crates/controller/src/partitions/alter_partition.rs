@@ -13,7 +13,7 @@ use ottla_wire::{ErrorCode, Uuid};
 
 use super::change::{Election, PartitionChange};
 use crate::metadata::view::MetadataView;
-use crate::{ControllerError, Decision};
+use crate::{ControllerError, ControllerResult};
 
 /// The first version that has the broker epochs of the ISR's members.
 const FIRST_WITH_EPOCHS: i16 = 3;
@@ -28,7 +28,7 @@ pub(crate) fn alter_partition(
     view: &MetadataView<'_>,
     request: &AlterPartitionRequest,
     version: i16,
-) -> Result<Decision<AlterPartitionResponse>, ControllerError> {
+) -> Result<ControllerResult<AlterPartitionResponse>, ControllerError> {
     view.broker_with_epoch(request.broker_id, request.broker_epoch)?;
 
     let mut records = Vec::new();
@@ -61,7 +61,7 @@ pub(crate) fn alter_partition(
         topics.push(TopicData { topic_id: requested.topic_id, partitions, ..Default::default() });
     }
 
-    Ok(Decision { records, response: AlterPartitionResponse { topics, ..Default::default() } })
+    Ok(ControllerResult { records, response: AlterPartitionResponse { topics, ..Default::default() } })
 }
 
 pub(crate) fn error_response(code: ErrorCode) -> AlterPartitionResponse {
@@ -74,7 +74,7 @@ fn alter(
     sender_id: i32,
     requested: &RequestPartition,
     version: i16,
-) -> Result<Decision<PartitionData>, ErrorCode> {
+) -> Result<ControllerResult<PartitionData>, ErrorCode> {
     let index = requested.partition_index;
     let partition = topic.partitions.get(&index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     check_epochs(partition, sender_id, requested)?;
@@ -90,7 +90,9 @@ fn alter(
         .isr(isr.iter().map(|member| member.broker_id).collect())
         .recovery_state(recovery_state)
         .build();
-    let Some(record) = record else { return Ok(Decision::without_records(response(index, partition))) };
+    let Some(record) = record else {
+        return Ok(ControllerResult::without_records(response(index, partition)));
+    };
 
     let leader = record.leader;
     let after = partition.with_change(&topic.name, &record).map_err(|_| ErrorCode::UnknownServerError)?;
@@ -101,7 +103,7 @@ fn alter(
     } else {
         partition_error(index, ErrorCode::NewLeaderElected)
     };
-    Ok(Decision { records: vec![MetadataRecord::PartitionChange(record)], response })
+    Ok(ControllerResult { records: vec![MetadataRecord::PartitionChange(record)], response })
 }
 
 /// After this rejection, the leader commits records without the replica that it tried to add. A delayed
@@ -112,11 +114,11 @@ fn reject_ineligible(
     index: i32,
     partition: &PartitionImage,
     isr: &[BrokerState],
-) -> Decision<PartitionData> {
+) -> ControllerResult<PartitionData> {
     let expands_isr = isr.iter().any(|member| !partition.isr.contains(&member.broker_id));
     let empty = PartitionChangeRecord { topic_id: topic.id, partition_id: index, ..Default::default() };
     let records = expands_isr.then_some(MetadataRecord::PartitionChange(empty)).into_iter().collect();
-    Decision { records, response: partition_error(index, ErrorCode::IneligibleReplica) }
+    ControllerResult { records, response: partition_error(index, ErrorCode::IneligibleReplica) }
 }
 
 /// An epoch higher than ours was issued by a newer controller, so this one is no longer active.

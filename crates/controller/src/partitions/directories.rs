@@ -11,7 +11,7 @@ use ottla_wire::{ErrorCode, Uuid};
 use super::change::{Election, PartitionChange};
 use crate::metadata::draft::MetadataDraft;
 use crate::metadata::view::MetadataView;
-use crate::{ControllerError, Decision};
+use crate::{ControllerError, ControllerResult};
 
 /// Handles AssignReplicasToDirs, in which a broker reports the directories of its replicas. A replica in a
 /// failed directory loses its leadership.
@@ -21,7 +21,7 @@ use crate::{ControllerError, Decision};
 pub(crate) fn assign_replicas(
     view: &MetadataView<'_>,
     request: &AssignReplicasToDirsRequest,
-) -> Result<Decision<AssignReplicasToDirsResponse>, ControllerError> {
+) -> Result<ControllerResult<AssignReplicasToDirsResponse>, ControllerError> {
     if !view.metadata_version().has_directory_assignment() {
         return Err(ControllerError::Rejected(ErrorCode::UnsupportedVersion));
     }
@@ -46,7 +46,7 @@ pub(crate) fn assign_replicas(
     }
 
     let response = AssignReplicasToDirsResponse { directories, ..Default::default() };
-    Ok(Decision { records: draft.into_records(), response })
+    Ok(ControllerResult { records: draft.into_records(), response })
 }
 
 pub(crate) fn error_response(code: ErrorCode) -> AssignReplicasToDirsResponse {

@@ -12,7 +12,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use super::change::{Election, PartitionChange};
 use crate::metadata::view::MetadataView;
-use crate::{Decision, TopicError};
+use crate::{ControllerResult, TopicError};
 
 /// The maximum number of elections in one request, as in Kafka.
 const MAX_ELECTIONS: usize = 10_000;
@@ -26,11 +26,11 @@ const UNCLEAN: i8 = 1;
 pub(crate) fn elect_leaders(
     view: &MetadataView<'_>,
     request: &ElectLeadersRequest,
-) -> Decision<ElectLeadersResponse> {
+) -> ControllerResult<ElectLeadersResponse> {
     let election = match request.election_type {
         PREFERRED => Election::Preferred,
         UNCLEAN => Election::Unclean,
-        _ => return Decision::without_records(error_response(ErrorCode::InvalidRequest)),
+        _ => return ControllerResult::without_records(error_response(ErrorCode::InvalidRequest)),
     };
 
     let mut records = Vec::new();
@@ -53,7 +53,7 @@ pub(crate) fn elect_leaders(
             .collect(),
     };
     if records.len() > MAX_ELECTIONS {
-        return Decision::without_records(error_response(ErrorCode::PolicyViolation));
+        return ControllerResult::without_records(error_response(ErrorCode::PolicyViolation));
     }
 
     // A partition that is listed twice gets only one election.
@@ -64,7 +64,7 @@ pub(crate) fn elect_leaders(
     });
 
     let response = ElectLeadersResponse { replica_election_results, ..Default::default() };
-    Decision { records, response }
+    ControllerResult { records, response }
 }
 
 pub(crate) fn error_response(code: ErrorCode) -> ElectLeadersResponse {

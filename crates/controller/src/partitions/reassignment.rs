@@ -24,13 +24,13 @@ use super::change::{Election, PartitionChange};
 use crate::metadata::draft::MetadataDraft;
 use crate::metadata::view::MetadataView;
 use crate::topics::check_assignment;
-use crate::{Decision, MAX_CHANGES, TopicError};
+use crate::{ControllerResult, MAX_CHANGES, TopicError};
 
 /// Starts, changes and cancels reassignments. Each partition succeeds or fails independently.
 pub(crate) fn alter_reassignments(
     view: &MetadataView<'_>,
     request: &AlterPartitionReassignmentsRequest,
-) -> Decision<AlterPartitionReassignmentsResponse> {
+) -> ControllerResult<AlterPartitionReassignmentsResponse> {
     let mut draft = MetadataDraft::new(view.image);
     let mut responses = Vec::new();
     for topic in &request.topics {
@@ -63,7 +63,7 @@ pub(crate) fn alter_reassignments(
             "the reassignment needs more than 10000 changes in one request: split it into smaller \
              requests",
         );
-        return Decision::without_records(error_response(request, &error));
+        return ControllerResult::without_records(error_response(request, &error));
     }
 
     let response = AlterPartitionReassignmentsResponse {
@@ -73,7 +73,7 @@ pub(crate) fn alter_reassignments(
         responses,
         ..Default::default()
     };
-    Decision { records, response }
+    ControllerResult { records, response }
 }
 
 /// Builds a response with a top-level error.

@@ -8,7 +8,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use crate::brokers::registration::endpoint;
 use crate::settings::ControllerSettings;
-use crate::{ControllerError, Decision};
+use crate::{ControllerError, ControllerResult};
 
 /// The request that registers this node's controller.
 pub(crate) fn request(settings: &ControllerSettings) -> ControllerRegistrationRequest {
@@ -50,7 +50,7 @@ pub(crate) fn is_registered(image: &MetadataImage, settings: &ControllerSettings
 pub(crate) fn register(
     image: &MetadataImage,
     request: &ControllerRegistrationRequest,
-) -> Result<Decision<()>, ControllerError> {
+) -> Result<ControllerResult<()>, ControllerError> {
     if !image.metadata_version().is_some_and(|level| level.has_controller_registration()) {
         return Err(ControllerError::Rejected(ErrorCode::UnsupportedVersion));
     }
@@ -80,5 +80,5 @@ pub(crate) fn register(
         features: request.features.iter().map(feature).collect(),
         ..Default::default()
     };
-    Ok(Decision { records: vec![MetadataRecord::RegisterController(record)], response: () })
+    Ok(ControllerResult { records: vec![MetadataRecord::RegisterController(record)], response: () })
 }

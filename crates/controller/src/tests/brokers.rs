@@ -2,7 +2,7 @@
 
 use ottla_config::Config;
 use ottla_quorum::MetadataRecord;
-use ottla_quorum::failed_leaders::ReturnedBrokers;
+use ottla_quorum::failed_leaders::RestartedLeaders;
 use ottla_quorum::features::ELIGIBLE_LEADER_REPLICAS;
 use ottla_quorum::image::{MetadataImage, NO_LEADER};
 use ottla_wire::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest};
@@ -26,7 +26,7 @@ pub(super) struct TestController {
     pub(super) now: i64,
     pub(super) next_offset: i64,
     /// The brokers' recovery times. Decisions ignore them unless `uses_uptimes` is set.
-    pub(super) recovered: ReturnedBrokers,
+    pub(super) recovered: RestartedLeaders,
     pub(super) uses_uptimes: bool,
     /// Fault injection: given a record and all records of its decision, returns whether to apply it.
     pub(super) record_filter: fn(&MetadataRecord, &[MetadataRecord]) -> bool,
@@ -49,7 +49,7 @@ impl TestController {
             config,
             now: 0,
             next_offset: 1000,
-            recovered: ReturnedBrokers::default(),
+            recovered: RestartedLeaders::default(),
             uses_uptimes: true,
             record_filter: |_, _| true,
         }
@@ -72,7 +72,7 @@ impl TestController {
     }
 
     /// Creates the topic `t{n}` with one partition on these replicas, all in sync.
-    pub(super) fn topic(&mut self, n: u8, replicas: &[i32]) {
+    pub(super) fn create_topic(&mut self, n: u8, replicas: &[i32]) {
         self.write(&topic(&format!("t{n}"), n, replicas));
     }
 
@@ -82,7 +82,7 @@ impl TestController {
             &MetadataView<'_>,
             &mut BrokerSessions,
             i64,
-        ) -> Result<crate::Decision<R>, ControllerError>,
+        ) -> Result<crate::ControllerResult<R>, ControllerError>,
     ) -> Result<R, ErrorCode> {
         let view = MetadataView::new(&self.image, &self.config).with_uptimes(self.uptimes());
         match decide(&view, &mut self.brokers, self.next_offset) {
@@ -158,7 +158,7 @@ impl TestController {
     }
 
     pub(super) fn run_periodic_tasks(&mut self) {
-        self.schedule.limit_skew(&self.image, &self.uptimes(), self.now);
+        self.schedule.limit_leader_skew(&self.image, &self.uptimes(), self.now);
         for task in self.schedule.due_tasks(&mut self.brokers, self.now) {
             let records =
                 task.records(&MetadataView::new(&self.image, &self.config).with_uptimes(self.uptimes()));
@@ -198,7 +198,7 @@ impl TestController {
     }
 
     /// Leader, ISR and ELR of the topic's partition.
-    pub(super) fn state(&self, n: u8) -> (i32, Vec<i32>, Vec<i32>) {
+    pub(super) fn leader_isr_elr(&self, n: u8) -> (i32, Vec<i32>, Vec<i32>) {
         let partition = self.image.partition(&format!("t{n}"), 0).expect("the partition exists");
         (partition.leader, partition.isr.clone(), partition.elr.clone())
     }
@@ -207,7 +207,7 @@ impl TestController {
 #[test]
 fn fences_a_broker_when_its_session_expires() {
     let mut controller = TestController::new(&[1, 2, 3], &[]);
-    controller.topic(1, &[1, 2, 3]);
+    controller.create_topic(1, &[1, 2, 3]);
     controller.brokers.record_fetch(1);
 
     for _ in 0..9 {
@@ -219,11 +219,11 @@ fn fences_a_broker_when_its_session_expires() {
 
     controller.advance(1);
     assert!(!controller.is_active(1));
-    assert_eq!(controller.state(1), (2, vec![2, 3], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (2, vec![2, 3], vec![]));
     assert!(controller.is_active(2) && controller.is_active(3));
 
     controller.advance(20_000);
-    assert_eq!(controller.state(1).0, NO_LEADER, "all brokers are eventually fenced");
+    assert_eq!(controller.leader_isr_elr(1).0, NO_LEADER, "all brokers are eventually fenced");
 }
 
 #[test]
@@ -379,12 +379,12 @@ fn rejects_a_duplicate_registration_until_the_session_expires() {
 #[test]
 fn a_broker_can_register_immediately_after_its_session_ends() {
     let mut controller = TestController::new(&[1, 2], &[]);
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
     controller.send_heartbeat(1);
-    controller.brokers.end(1);
+    controller.brokers.end_session(1);
 
     let epoch = controller.restart(1, 2, -1).expect("the ID is free");
-    assert_eq!(controller.state(1), (2, vec![2], vec![]), "broker 1 lost its leadership");
+    assert_eq!(controller.leader_isr_elr(1), (2, vec![2], vec![]), "broker 1 lost its leadership");
     assert_eq!(controller.epoch(1), epoch);
     assert!(!controller.is_active(1));
 }
@@ -392,7 +392,7 @@ fn a_broker_can_register_immediately_after_its_session_ends() {
 #[test]
 fn registering_the_same_incarnation_amends_the_registration() {
     let mut controller = TestController::new(&[1, 2], &[]);
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
     controller.send_heartbeat(1);
 
     let mut broker = registration(1, 1);
@@ -402,7 +402,7 @@ fn registering_the_same_incarnation_amends_the_registration() {
 
     let amended = controller.image.broker(1).expect("registered");
     assert_eq!((amended.endpoints[0].port, amended.fenced), (19092, false));
-    assert_eq!(controller.state(1), (1, vec![1, 2], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (1, vec![1, 2], vec![]));
 }
 
 #[test]
@@ -448,7 +448,7 @@ fn rejects_invalid_registrations_with_kafkas_error_codes() {
 #[test]
 fn controlled_shutdown_waits_until_all_brokers_see_the_new_leaders() {
     let mut controller = TestController::new(&[1, 2, 3], &[]);
-    controller.topic(1, &[1, 2, 3]);
+    controller.create_topic(1, &[1, 2, 3]);
     for id in [1, 2, 3] {
         controller.send_heartbeat(id);
     }
@@ -457,7 +457,7 @@ fn controlled_shutdown_waits_until_all_brokers_see_the_new_leaders() {
     shutdown.want_shut_down = true;
     let first = controller.heartbeat(&shutdown).expect("registered");
     assert_eq!((first.should_shut_down, first.is_fenced), (false, false));
-    assert_eq!(controller.state(1), (2, vec![2, 3], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (2, vec![2, 3], vec![]));
     let leader_change_offset = controller.next_offset - 1;
     assert!(!controller.heartbeat(&shutdown).expect("registered").should_shut_down, "2 and 3 lag");
 
@@ -477,17 +477,17 @@ fn controlled_shutdown_waits_until_all_brokers_see_the_new_leaders() {
 #[test]
 fn a_broker_without_leaderships_shuts_down_immediately() {
     let mut controller = TestController::new(&[1, 2], &[]);
-    controller.topic(1, &[2, 1]);
+    controller.create_topic(1, &[2, 1]);
     let mut shutdown = controller.heartbeat_request(1);
     shutdown.want_shut_down = true;
     assert!(controller.heartbeat(&shutdown).expect("registered").should_shut_down);
-    assert_eq!(controller.state(1), (2, vec![2], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (2, vec![2], vec![]));
 }
 
 #[test]
 fn controlled_shutdown_continues_after_failover() {
     let mut controller = TestController::new(&[1, 2], &[]);
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
     controller.send_heartbeat(1);
     controller.send_heartbeat(2);
 
@@ -507,17 +507,17 @@ fn an_offline_directory_does_not_affect_replicas_in_other_directories() {
     let request = broker.request(controller.image.cluster_id.clone());
     controller.register(&request).expect("new");
     controller.send_heartbeat(4);
-    controller.topic(1, &[4, 1]);
-    controller.topic(2, &[4, 2]);
+    controller.create_topic(1, &[4, 1]);
+    controller.create_topic(2, &[4, 2]);
 
     let mut report = controller.heartbeat_request(4);
     report.offline_log_dirs = vec![uuid(77)];
     controller.heartbeat(&report).expect("registered");
-    assert_eq!(controller.state(1).0, 4, "the replica is in another directory");
+    assert_eq!(controller.leader_isr_elr(1).0, 4, "the replica is in another directory");
 
     report.offline_log_dirs = vec![directory(4), uuid(77)];
     controller.heartbeat(&report).expect("registered");
-    assert_eq!(controller.state(1).0, 4, "a report that all directories failed is ignored");
+    assert_eq!(controller.leader_isr_elr(1).0, 4, "a report that all directories failed is ignored");
     let online = controller.image.broker(4).expect("registered").log_dirs.clone();
     assert_eq!(online, [directory(4)]);
 }
@@ -525,9 +525,9 @@ fn an_offline_directory_does_not_affect_replicas_in_other_directories() {
 #[test]
 fn stalled_replicas_leave_the_isr_only_if_another_replica_is_in_sync() {
     let mut controller = TestController::new(&[1, 2, 3], &[("unclean.leader.election.enable", "true")]);
-    controller.topic(1, &[1, 2]);
-    controller.topic(2, &[2, 1]);
-    controller.topic(3, &[1, 3]);
+    controller.create_topic(1, &[1, 2]);
+    controller.create_topic(2, &[2, 1]);
+    controller.create_topic(3, &[1, 3]);
     controller.fence(3);
     controller.unfence(3);
 
@@ -535,7 +535,7 @@ fn stalled_replicas_leave_the_isr_only_if_another_replica_is_in_sync() {
         let mut request = controller.heartbeat_request(id);
         request.unknown_tagged_fields = stalled_directories::encode(&[uuid(77), stalled]);
         assert!(!controller.heartbeat(&request).expect("registered").is_fenced);
-        [1, 2, 3].map(|topic| controller.state(topic)).map(|(leader, isr, _)| (leader, isr))
+        [1, 2, 3].map(|topic| controller.leader_isr_elr(topic)).map(|(leader, isr, _)| (leader, isr))
     };
 
     let unchanged = [(1, vec![1, 2]), (2, vec![2, 1]), (1, vec![1])];
@@ -553,7 +553,7 @@ fn stalled_replicas_leave_the_isr_only_if_another_replica_is_in_sync() {
 #[test]
 fn stall_reports_are_confirmed_with_the_offset_of_the_leader_change() {
     let mut controller = TestController::new(&[1, 2], &[]);
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
     assert!(controller.send_heartbeat(1).unknown_tagged_fields.is_empty());
 
     let leader_change_offset = controller.next_offset;
@@ -582,46 +582,46 @@ fn records_cordoned_directories_once() {
 #[test]
 fn unregistering_removes_the_broker_from_the_image_and_all_isrs() {
     let mut controller = TestController::new(&[1, 2, 3], &[]);
-    controller.topic(1, &[1, 2, 3]);
+    controller.create_topic(1, &[1, 2, 3]);
     let unregister = |controller: &mut TestController, id| {
         controller.decide(|view, brokers, _| decisions::unregister_broker(view, brokers, id))
     };
 
     assert_eq!(unregister(&mut controller, 1), Ok(()));
     assert!(controller.image.broker(1).is_none());
-    assert_eq!(controller.state(1), (2, vec![2, 3], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (2, vec![2, 3], vec![]));
     assert_eq!(unregister(&mut controller, 1), Err(ErrorCode::BrokerIdNotRegistered));
 }
 
 #[test]
 fn replicas_below_min_isr_stay_eligible_until_they_stop_uncleanly() {
     let mut controller = TestController::new(&[1, 2, 3], &[("min.insync.replicas", "2")]).with_elr();
-    controller.topic(1, &[1, 2, 3]);
+    controller.create_topic(1, &[1, 2, 3]);
 
     controller.fence(3);
-    assert_eq!(controller.state(1), (1, vec![1, 2], vec![]), "enough are in sync");
+    assert_eq!(controller.leader_isr_elr(1), (1, vec![1, 2], vec![]), "enough are in sync");
     controller.fence(2);
-    assert_eq!(controller.state(1), (1, vec![1], vec![2]));
+    assert_eq!(controller.leader_isr_elr(1), (1, vec![1], vec![2]));
     controller.fence(1);
-    assert_eq!(controller.state(1), (NO_LEADER, vec![], vec![1, 2]));
+    assert_eq!(controller.leader_isr_elr(1), (NO_LEADER, vec![], vec![1, 2]));
 
     controller.unfence(3);
-    assert_eq!(controller.state(1).0, NO_LEADER, "3 may lack acked records");
+    assert_eq!(controller.leader_isr_elr(1).0, NO_LEADER, "3 may lack acked records");
     controller.unfence(2);
-    assert_eq!(controller.state(1), (2, vec![2], vec![1]));
+    assert_eq!(controller.leader_isr_elr(1), (2, vec![2], vec![1]));
 
     let mut broker = registration(1, 2);
     broker.previous_epoch = -1;
-    controller.brokers.end(1);
+    controller.brokers.end_session(1);
     let request = broker.request(controller.image.cluster_id.clone());
     controller.register(&request).expect("no live session");
-    assert_eq!(controller.state(1), (2, vec![2], vec![]), "broker 1 may have lost records");
+    assert_eq!(controller.leader_isr_elr(1), (2, vec![2], vec![]), "broker 1 may have lost records");
 }
 
 #[test]
 fn elects_the_last_known_leader_when_the_isr_and_elr_are_empty() {
     let mut controller = TestController::new(&[1, 2], &[("min.insync.replicas", "2")]).with_elr();
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
     controller.fence(2);
     controller.fence(1);
 
@@ -629,10 +629,10 @@ fn elects_the_last_known_leader_when_the_isr_and_elr_are_empty() {
         let request = registration(id, 2).request(controller.image.cluster_id.clone());
         controller.register(&request).expect("no live session");
     }
-    assert_eq!(controller.state(1), (NO_LEADER, vec![], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (NO_LEADER, vec![], vec![]));
 
     controller.unfence(2);
-    assert_eq!(controller.state(1).0, NO_LEADER);
+    assert_eq!(controller.leader_isr_elr(1).0, NO_LEADER);
     controller.unfence(1);
     let partition = controller.image.partition("t1", 0).expect("the partition exists").clone();
     assert_eq!((partition.leader, &*partition.isr), (1, &[1][..]));
@@ -643,13 +643,13 @@ fn elects_the_last_known_leader_when_the_isr_and_elr_are_empty() {
 #[test]
 fn an_elr_member_stays_eligible_after_a_clean_shutdown() {
     let mut controller = TestController::new(&[1, 2], &[("min.insync.replicas", "2")]).with_elr();
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
     controller.fence(2);
 
     let mut request = registration(2, 2).request(controller.image.cluster_id.clone());
     request.previous_broker_epoch = controller.epoch(2);
     controller.register(&request).expect("no live session");
-    assert_eq!(controller.state(1), (1, vec![1], vec![2]));
+    assert_eq!(controller.leader_isr_elr(1), (1, vec![1], vec![2]));
 }
 
 #[test]
@@ -658,7 +658,7 @@ fn periodically_elects_the_preferred_leader_if_enabled() {
         let settings =
             [("auto.leader.rebalance.enable", enabled), ("leader.imbalance.check.interval.seconds", "60")];
         let mut controller = TestController::new(&[1, 2], &settings);
-        controller.topic(1, &[1, 2]);
+        controller.create_topic(1, &[1, 2]);
         controller.fence(1);
         controller.unfence(1);
         let isr_expansion = ottla_wire::records::metadata::PartitionChangeRecord {
@@ -670,9 +670,9 @@ fn periodically_elects_the_preferred_leader_if_enabled() {
         controller.write(&[isr_expansion.into()]);
 
         controller.advance_with_heartbeats(59_000, &[1, 2]);
-        assert_eq!(controller.state(1).0, 2);
+        assert_eq!(controller.leader_isr_elr(1).0, 2);
         controller.advance_with_heartbeats(2000, &[1, 2]);
-        assert_eq!(controller.state(1).0, leader, "{enabled}");
+        assert_eq!(controller.leader_isr_elr(1).0, leader, "{enabled}");
     }
 }
 
@@ -681,7 +681,7 @@ fn periodically_elects_an_unclean_leader_if_enabled() {
     for (enabled, leader) in [("true", 2), ("false", NO_LEADER)] {
         let mut controller =
             TestController::new(&[1, 2], &[("unclean.leader.election.interval.ms", "60000")]);
-        controller.topic(1, &[1, 2]);
+        controller.create_topic(1, &[1, 2]);
         controller.fence(2);
         controller.fence(1);
         controller.unfence(2);
@@ -695,9 +695,9 @@ fn periodically_elects_an_unclean_leader_if_enabled() {
         controller.write(&[config.into()]);
 
         controller.advance_with_heartbeats(59_000, &[1, 2]);
-        assert_eq!(controller.state(1).0, NO_LEADER);
+        assert_eq!(controller.leader_isr_elr(1).0, NO_LEADER);
         controller.advance_with_heartbeats(2000, &[1, 2]);
-        assert_eq!(controller.state(1).0, leader, "{enabled}");
+        assert_eq!(controller.leader_isr_elr(1).0, leader, "{enabled}");
     }
 }
 
@@ -705,12 +705,12 @@ fn periodically_elects_an_unclean_leader_if_enabled() {
 fn fencing_the_last_isr_member_triggers_an_unclean_election_if_enabled() {
     for (enabled, leader) in [("true", 2), ("false", NO_LEADER)] {
         let mut controller = TestController::new(&[1, 2], &[("unclean.leader.election.enable", enabled)]);
-        controller.topic(1, &[1, 2]);
+        controller.create_topic(1, &[1, 2]);
         controller.fence(2);
         controller.unfence(2);
-        assert_eq!(controller.state(1), (1, vec![1], vec![]));
+        assert_eq!(controller.leader_isr_elr(1), (1, vec![1], vec![]));
 
         controller.fence(1);
-        assert_eq!(controller.state(1).0, leader);
+        assert_eq!(controller.leader_isr_elr(1).0, leader);
     }
 }

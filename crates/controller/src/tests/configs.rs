@@ -10,7 +10,7 @@ use ottla_wire::messages::alter_configs_request::{AlterConfigsResource, Alterabl
 use ottla_wire::records::metadata::ConfigRecord;
 use ottla_wire::{ErrorCode, Str};
 
-use super::{alter, apply, with_topic};
+use super::{alter_resource_configs, apply, image_with_topic};
 use crate::configs::legacy_alter::alter_configs;
 
 const TOPIC: i8 = 2;
@@ -64,16 +64,21 @@ fn stores_normalized_values() {
         ("compression.type", "zstd"),
     ]);
 
-    let mut image = with_topic(&[1], &[1]);
+    let mut image = image_with_topic(&[1], &[1]);
     let changes = requested.map(|(key, value)| (key, SET, Some(value)));
-    assert_eq!(alter(&mut image, TOPIC, "t", &changes).0, ErrorCode::None);
+    assert_eq!(alter_resource_configs(&mut image, TOPIC, "t", &changes).0, ErrorCode::None);
     assert_eq!(topic_configs(&image), normalized);
 
-    let mut image = with_topic(&[1], &[1]);
+    let mut image = image_with_topic(&[1], &[1]);
     assert_eq!(replace(&mut image, &requested), ErrorCode::None);
     assert_eq!(topic_configs(&image), normalized);
 
-    let changed = alter(&mut image, BROKER, "", &[("log.cleanup.policy", SET, Some("compact,compact"))]);
+    let changed = alter_resource_configs(
+        &mut image,
+        BROKER,
+        "",
+        &[("log.cleanup.policy", SET, Some("compact,compact"))],
+    );
     assert_eq!(changed.0, ErrorCode::None);
     assert_eq!(
         image.configs.default_broker().get("log.cleanup.policy").map(|value| &**value),
@@ -85,7 +90,7 @@ fn stores_normalized_values() {
 #[test]
 fn alters_a_topic_with_configs_from_an_older_kafka() {
     let old = [("message.format.version", "3.0-IV1"), ("segment.bytes", "1000")];
-    let mut image = with_topic(&[1], &[1]);
+    let mut image = image_with_topic(&[1], &[1]);
     let records = old.map(|(key, value)| {
         MetadataRecord::Config(ConfigRecord {
             resource_type: TOPIC,
@@ -98,21 +103,21 @@ fn alters_a_topic_with_configs_from_an_older_kafka() {
     apply(&mut image, &records);
 
     let set = |value| [("retention.ms", SET, Some(value))];
-    assert_eq!(alter(&mut image, TOPIC, "t", &set("5")), (ErrorCode::None, None));
+    assert_eq!(alter_resource_configs(&mut image, TOPIC, "t", &set("5")), (ErrorCode::None, None));
     assert_eq!(replace(&mut image, &[old[0], old[1], ("retention.ms", "6")]), ErrorCode::None);
     assert_eq!(topic_configs(&image), pairs(&[old[0], old[1], ("retention.ms", "6")]));
 
     let set_removed = [("message.format.version", SET, Some("2.8"))];
-    assert_eq!(alter(&mut image, TOPIC, "t", &set_removed).0, ErrorCode::InvalidConfig);
+    assert_eq!(alter_resource_configs(&mut image, TOPIC, "t", &set_removed).0, ErrorCode::InvalidConfig);
 
     let cleanup = [("message.format.version", DELETE, None), ("segment.bytes", SET, Some("1048576"))];
-    assert_eq!(alter(&mut image, TOPIC, "t", &cleanup), (ErrorCode::None, None));
+    assert_eq!(alter_resource_configs(&mut image, TOPIC, "t", &cleanup), (ErrorCode::None, None));
     assert_eq!(topic_configs(&image), pairs(&[("segment.bytes", "1048576"), ("retention.ms", "6")]));
 }
 
 #[test]
 fn removing_remote_storage_enable_requires_delete_on_disable() {
-    let mut image = with_topic(&[1], &[1]);
+    let mut image = image_with_topic(&[1], &[1]);
     let tiered = ConfigRecord {
         resource_type: TOPIC,
         resource_name: "t".into(),
@@ -123,10 +128,13 @@ fn removing_remote_storage_enable_requires_delete_on_disable() {
     apply(&mut image, &[MetadataRecord::Config(tiered)]);
 
     let remove = ("remote.storage.enable", DELETE, None);
-    assert_eq!(alter(&mut image, TOPIC, "t", &[remove]).0, ErrorCode::InvalidConfig);
+    assert_eq!(alter_resource_configs(&mut image, TOPIC, "t", &[remove]).0, ErrorCode::InvalidConfig);
     assert_eq!(replace(&mut image, &[("retention.ms", "5")]), ErrorCode::InvalidConfig);
     assert_eq!(topic_configs(&image), pairs(&[("remote.storage.enable", "true")]));
 
     let delete_on_disable = ("remote.log.delete.on.disable", SET, Some("true"));
-    assert_eq!(alter(&mut image, TOPIC, "t", &[remove, delete_on_disable]), (ErrorCode::None, None));
+    assert_eq!(
+        alter_resource_configs(&mut image, TOPIC, "t", &[remove, delete_on_disable]),
+        (ErrorCode::None, None)
+    );
 }

@@ -9,7 +9,7 @@ use ottla_log::disk::StdDisk;
 use ottla_quorum::bootstrap::{self, Bootstrap};
 use ottla_quorum::voters::VoterEndpoint;
 use ottla_quorum::{DiskReserve, Voter, VoterSet};
-use ottla_security::NodeLinks;
+use ottla_security::InterNodeSettings;
 use ottla_wire::messages::create_topics_request::CreatableTopic;
 use ottla_wire::messages::describe_quorum_request::{PartitionData, TopicData};
 use ottla_wire::messages::*;
@@ -42,7 +42,7 @@ fn start(dir: &Path, incarnation: u8, overrides: &[(&str, &str)]) -> ControllerH
             directory_id: uuid(5),
             incarnation_id: uuid(incarnation),
         },
-        links: NodeLinks::default(),
+        links: InterNodeSettings::default(),
     };
     ControllerHandle::start(settings, Arc::new(StdDisk), DiskReserve::default(), Handle::current())
         .expect("started")

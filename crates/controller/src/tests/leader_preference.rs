@@ -1,6 +1,6 @@
 //! Leader selection after consecutive broker failures, with a manual clock.
 
-use ottla_quorum::failed_leaders::ReturnedBrokers;
+use ottla_quorum::failed_leaders::RestartedLeaders;
 use ottla_quorum::image::PartitionImage;
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{BrokerHeartbeatRequest, ElectLeadersRequest};
@@ -39,7 +39,7 @@ impl TestController {
     /// Crashes the broker, and brings it back into the ISR after `millis`.
     fn crash_for(&mut self, id: i32, millis: i64) {
         self.fence(id);
-        self.brokers.end(id);
+        self.brokers.end_session(id);
         self.now += millis;
 
         let incarnation = u8::try_from(self.now % 250 + 2).expect("small");
@@ -49,14 +49,14 @@ impl TestController {
     }
 
     fn leader(&self) -> i32 {
-        self.state(1).0
+        self.leader_isr_elr(1).0
     }
 }
 
 fn cluster() -> TestController {
     let mut controller =
         TestController::new(&[1, 2, 3], &[("leader.imbalance.check.interval.seconds", "300")]);
-    controller.topic(1, &[1, 2, 3]);
+    controller.create_topic(1, &[1, 2, 3]);
     controller
 }
 
@@ -187,7 +187,7 @@ fn auto_rebalance_retries_after_the_reconnect_window() {
 
 #[test]
 fn equal_uptimes_select_the_first_candidate() {
-    let uptimes = BrokerUptimes::new(&ReturnedBrokers::default(), 0);
+    let uptimes = BrokerUptimes::new(&RestartedLeaders::default(), 0);
     assert_eq!(uptimes.longest_running([3, 1, 2].into_iter()), Some(3));
     assert_eq!(uptimes.longest_running(std::iter::empty()), None);
 }

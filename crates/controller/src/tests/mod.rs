@@ -26,7 +26,7 @@ use crate::brokers::registration::{self as decisions, BrokerRegistration};
 use crate::brokers::sessions::BrokerSessions;
 use crate::configs::incremental_alter_configs;
 use crate::metadata::view::MetadataView;
-use crate::{ControllerError, Decision};
+use crate::{ControllerError, ControllerResult};
 
 pub(super) fn uuid(n: u8) -> Uuid {
     Uuid::from_bytes([n; 16])
@@ -43,7 +43,7 @@ pub(super) fn register_broker(
     image: &MetadataImage,
     broker: &BrokerRegistration,
     next_offset: i64,
-) -> Decision<i64> {
+) -> ControllerResult<i64> {
     let config = Config::default_single_node();
     let request = broker.request(image.cluster_id.clone());
     let mut brokers = BrokerSessions::new(9000);
@@ -51,14 +51,14 @@ pub(super) fn register_broker(
         .expect("registered")
 }
 
-type Change = fn(&MetadataView<'_>, i32, i64) -> Result<Decision<()>, ControllerError>;
+type Change = fn(&MetadataView<'_>, i32, i64) -> Result<ControllerResult<()>, ControllerError>;
 
 fn change(
     change: Change,
     image: &MetadataImage,
     id: i32,
     epoch: i64,
-) -> Result<Decision<()>, ControllerError> {
+) -> Result<ControllerResult<()>, ControllerError> {
     change(&MetadataView::new(image, &Config::default_single_node()), id, epoch)
 }
 
@@ -66,7 +66,7 @@ pub(super) fn unfence_broker(
     image: &MetadataImage,
     id: i32,
     epoch: i64,
-) -> Result<Decision<()>, ControllerError> {
+) -> Result<ControllerResult<()>, ControllerError> {
     change(decisions::unfence_broker, image, id, epoch)
 }
 
@@ -74,11 +74,15 @@ pub(super) fn fence_broker(
     image: &MetadataImage,
     id: i32,
     epoch: i64,
-) -> Result<Decision<()>, ControllerError> {
+) -> Result<ControllerResult<()>, ControllerError> {
     change(decisions::fence_broker, image, id, epoch)
 }
 
-fn controlled_shutdown(image: &MetadataImage, id: i32, epoch: i64) -> Result<Decision<()>, ControllerError> {
+fn controlled_shutdown(
+    image: &MetadataImage,
+    id: i32,
+    epoch: i64,
+) -> Result<ControllerResult<()>, ControllerError> {
     change(decisions::controlled_shutdown, image, id, epoch)
 }
 
@@ -135,7 +139,7 @@ pub(super) fn topic(name: &str, id: u8, replicas: &[i32]) -> [MetadataRecord; 2]
     [topic.into(), partition.into()]
 }
 
-pub(super) fn with_topic(brokers: &[i32], replicas: &[i32]) -> MetadataImage {
+pub(super) fn image_with_topic(brokers: &[i32], replicas: &[i32]) -> MetadataImage {
     let mut image = cluster(brokers);
     apply(&mut image, &topic("t", 7, replicas));
     image
@@ -167,7 +171,7 @@ fn a_broker_is_fenced_until_it_is_ready() {
 
 #[test]
 fn shutdown_and_restart_bump_the_leader_epoch_and_keep_the_last_in_sync_replica() {
-    let mut image = with_topic(&[1], &[1]);
+    let mut image = image_with_topic(&[1], &[1]);
     let shutdown = controlled_shutdown(&image, 1, 11).expect("registered");
     apply(&mut image, &shutdown.records);
     assert_eq!(leader_and_isr(&image), (NO_LEADER, 1, vec![1]));
@@ -186,7 +190,7 @@ fn shutdown_and_restart_bump_the_leader_epoch_and_keep_the_last_in_sync_replica(
 
 #[test]
 fn a_crashed_broker_loses_its_leadership_when_it_registers_again() {
-    let mut image = with_topic(&[1], &[1]);
+    let mut image = image_with_topic(&[1], &[1]);
     let registered = register_broker(&image, &registration(1, 2), 50);
     apply(&mut image, &registered.records);
     assert_eq!(leader_and_isr(&image), (NO_LEADER, 1, vec![1]));
@@ -198,7 +202,7 @@ fn a_crashed_broker_loses_its_leadership_when_it_registers_again() {
 
 #[test]
 fn fencing_the_leader_elects_another_replica() {
-    let mut image = with_topic(&[1, 2, 3], &[1, 2, 3]);
+    let mut image = image_with_topic(&[1, 2, 3], &[1, 2, 3]);
     let fenced = fence_broker(&image, 1, 11).expect("registered");
     apply(&mut image, &fenced.records);
     assert_eq!(leader_and_isr(&image), (2, 1, vec![2, 3]));
@@ -223,7 +227,7 @@ fn producer_id_blocks_do_not_overlap() {
     assert!(producer_ids::allocate(&view, 1, 10).is_err(), "another epoch");
 }
 
-pub(super) fn alter(
+pub(super) fn alter_resource_configs(
     image: &mut MetadataImage,
     resource_type: i8,
     name: &str,
@@ -256,23 +260,26 @@ fn topic_config(image: &MetadataImage, key: &str) -> Option<String> {
 
 #[test]
 fn topic_configs_are_set_appended_subtracted_and_unset() {
-    let mut image = with_topic(&[1], &[1]);
+    let mut image = image_with_topic(&[1], &[1]);
     let ok = (ErrorCode::None, None);
-    assert_eq!(alter(&mut image, 2, "t", &[("retention.ms", 0, Some("5"))]), ok);
+    assert_eq!(alter_resource_configs(&mut image, 2, "t", &[("retention.ms", 0, Some("5"))]), ok);
     assert_eq!(topic_config(&image, "retention.ms").as_deref(), Some("5"));
 
-    assert_eq!(alter(&mut image, 2, "t", &[("cleanup.policy", 2, Some("compact"))]), ok);
+    assert_eq!(alter_resource_configs(&mut image, 2, "t", &[("cleanup.policy", 2, Some("compact"))]), ok);
     assert_eq!(topic_config(&image, "cleanup.policy").as_deref(), Some("delete,compact"));
-    assert_eq!(alter(&mut image, 2, "t", &[("cleanup.policy", 3, Some("delete"))]), ok);
+    assert_eq!(alter_resource_configs(&mut image, 2, "t", &[("cleanup.policy", 3, Some("delete"))]), ok);
     assert_eq!(topic_config(&image, "cleanup.policy").as_deref(), Some("compact"));
 
-    assert_eq!(alter(&mut image, 2, "t", &[("retention.ms", 1, None), ("cleanup.policy", 1, None)]), ok);
+    assert_eq!(
+        alter_resource_configs(&mut image, 2, "t", &[("retention.ms", 1, None), ("cleanup.policy", 1, None)]),
+        ok
+    );
     assert_eq!(image.configs.iter().count(), 0);
 }
 
 #[test]
 fn rejects_invalid_config_changes_with_kafkas_error_codes() {
-    let mut image = with_topic(&[1], &[1]);
+    let mut image = image_with_topic(&[1], &[1]);
     let before = image.clone();
     type Change<'a> = (&'a str, i8, Option<&'a str>);
     let cases: [(i8, &str, Change<'_>, ErrorCode); 14] = [
@@ -293,22 +300,22 @@ fn rejects_invalid_config_changes_with_kafkas_error_codes() {
     ];
 
     for (kind, name, change, code) in cases {
-        let (actual, message) = alter(&mut image, kind, name, &[change]);
+        let (actual, message) = alter_resource_configs(&mut image, kind, name, &[change]);
         assert_eq!(actual, code, "{kind} {name} {change:?}: {message:?}");
         assert!(message.is_some_and(|message| !message.is_empty()));
         assert_eq!(image, before);
     }
 
     let duplicates = [("retention.ms", 0, Some("5")), ("retention.ms", 0, Some("6"))];
-    assert_eq!(alter(&mut image, 2, "t", &duplicates).0, ErrorCode::InvalidRequest);
+    assert_eq!(alter_resource_configs(&mut image, 2, "t", &duplicates).0, ErrorCode::InvalidRequest);
 }
 
 #[test]
 fn stores_per_broker_and_cluster_wide_configs() {
-    let mut image = with_topic(&[1], &[1]);
+    let mut image = image_with_topic(&[1], &[1]);
     let ok = (ErrorCode::None, None);
-    assert_eq!(alter(&mut image, 4, "1", &[("log.cleaner.threads", 0, Some("2"))]), ok);
-    assert_eq!(alter(&mut image, 4, "", &[("log.retention.ms", 0, Some("86400000"))]), ok);
+    assert_eq!(alter_resource_configs(&mut image, 4, "1", &[("log.cleaner.threads", 0, Some("2"))]), ok);
+    assert_eq!(alter_resource_configs(&mut image, 4, "", &[("log.retention.ms", 0, Some("86400000"))]), ok);
     assert_eq!(image.configs.broker(1).get("log.cleaner.threads").map(|v| &**v), Some("2"));
     assert_eq!(image.configs.default_broker().get("log.retention.ms").map(|v| &**v), Some("86400000"));
 }

@@ -45,7 +45,10 @@ fn isr_request(controller: &TestController, n: u8, isr: &[i32]) -> AlterPartitio
 }
 
 /// Handles the request and returns the first partition's error code.
-pub(super) fn alter(controller: &mut TestController, request: &AlterPartitionRequest) -> ErrorCode {
+pub(super) fn send_alter_partition(
+    controller: &mut TestController,
+    request: &AlterPartitionRequest,
+) -> ErrorCode {
     let result = controller.decide(|view, _, _| alter_partition::alter_partition(view, request, 3));
     match result {
         Ok(response) => code(response.topics[0].partitions[0].error_code),
@@ -55,13 +58,13 @@ pub(super) fn alter(controller: &mut TestController, request: &AlterPartitionReq
 
 pub(super) fn set_isr(controller: &mut TestController, n: u8, isr: &[i32]) -> ErrorCode {
     let request = isr_request(controller, n, isr);
-    alter(controller, &request)
+    send_alter_partition(controller, &request)
 }
 
 #[test]
 fn a_leader_shrinks_and_expands_its_isr() {
     let mut controller = TestController::new(&[1, 2, 3], &[]);
-    controller.topic(1, &[1, 2, 3]);
+    controller.create_topic(1, &[1, 2, 3]);
 
     let request = isr_request(&controller, 1, &[1, 3]);
     let response = controller
@@ -72,7 +75,7 @@ fn a_leader_shrinks_and_expands_its_isr() {
     assert_eq!(partition.isr, [1, 3]);
 
     assert_eq!(set_isr(&mut controller, 1, &[1, 3, 2]), ErrorCode::None);
-    assert_eq!(controller.state(1), (1, vec![1, 3, 2], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (1, vec![1, 3, 2], vec![]));
 
     let offset = controller.next_offset;
     assert_eq!(set_isr(&mut controller, 1, &[1, 3, 2]), ErrorCode::None);
@@ -82,7 +85,7 @@ fn a_leader_shrinks_and_expands_its_isr() {
 #[test]
 fn accepts_an_isr_without_broker_epochs_in_version_2() {
     let mut controller = TestController::new(&[1, 2], &[]);
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
     let mut request = isr_request(&controller, 1, &[]);
     request.topics[0].partitions[0].new_isr = vec![1];
 
@@ -115,15 +118,15 @@ fn rejects_invalid_isr_changes_with_kafkas_error_codes() {
     ];
 
     let mut controller = TestController::new(&[1, 2, 3, 4], &[]);
-    controller.topic(1, &[1, 2, 3]);
+    controller.create_topic(1, &[1, 2, 3]);
     controller.fence(1);
-    assert_eq!(controller.state(1), (2, vec![2, 3], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (2, vec![2, 3], vec![]));
 
     for (mutate, expected) in cases {
         let mut request = isr_request(&controller, 1, &[2, 3]);
         mutate(&mut request);
         let before = controller.image.clone();
-        assert_eq!(alter(&mut controller, &request), expected, "{request:?}");
+        assert_eq!(send_alter_partition(&mut controller, &request), expected, "{request:?}");
         assert_eq!(controller.image, before);
     }
 
@@ -133,35 +136,35 @@ fn rejects_invalid_isr_changes_with_kafkas_error_codes() {
 #[test]
 fn a_delayed_duplicate_of_a_rejected_request_does_not_expand_the_isr() {
     let mut controller = TestController::new(&[1, 2], &[]);
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
     controller.fence(2);
 
     let request = isr_request(&controller, 1, &[1, 2]);
-    assert_eq!(alter(&mut controller, &request), ErrorCode::IneligibleReplica);
+    assert_eq!(send_alter_partition(&mut controller, &request), ErrorCode::IneligibleReplica);
 
     controller.heartbeat(&controller.heartbeat_request(2)).expect("registered");
-    assert_eq!(alter(&mut controller, &request), ErrorCode::InvalidUpdateVersion);
-    assert_eq!(controller.state(1), (1, vec![1], vec![]));
+    assert_eq!(send_alter_partition(&mut controller, &request), ErrorCode::InvalidUpdateVersion);
+    assert_eq!(controller.leader_isr_elr(1), (1, vec![1], vec![]));
     assert_eq!(set_isr(&mut controller, 1, &[1, 2]), ErrorCode::None, "a new request is accepted");
 }
 
 #[test]
 fn a_broker_in_controlled_shutdown_cannot_join_an_isr() {
     let mut controller = TestController::new(&[1, 2], &[]);
-    controller.topic(1, &[1, 2]);
-    controller.topic(2, &[2]);
+    controller.create_topic(1, &[1, 2]);
+    controller.create_topic(2, &[2]);
 
     let mut stop = controller.heartbeat_request(2);
     stop.want_shut_down = true;
     controller.heartbeat(&stop).expect("registered");
-    assert_eq!(controller.state(1), (1, vec![1], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (1, vec![1], vec![]));
     assert_eq!(set_isr(&mut controller, 1, &[1, 2]), ErrorCode::IneligibleReplica);
 }
 
 #[test]
 fn one_request_changes_a_partition_once() {
     let mut controller = TestController::new(&[1, 2, 3], &[]);
-    controller.topic(1, &[1, 2, 3]);
+    controller.create_topic(1, &[1, 2, 3]);
     let mut request = isr_request(&controller, 1, &[1, 2]);
     let duplicate = request.topics[0].clone();
     request.topics.push(duplicate);
@@ -176,15 +179,15 @@ fn one_request_changes_a_partition_once() {
 #[test]
 fn an_unclean_leader_must_recover_before_expanding_the_isr() {
     let mut controller = TestController::new(&[1, 2], &[("unclean.leader.election.enable", "true")]);
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
     assert_eq!(set_isr(&mut controller, 1, &[1]), ErrorCode::None);
     controller.fence(1);
-    assert_eq!(controller.state(1), (2, vec![2], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (2, vec![2], vec![]));
 
     controller.unfence(1);
     let mut request = isr_request(&controller, 1, &[2, 1]);
     request.topics[0].partitions[0].leader_recovery_state = 1;
-    assert_eq!(alter(&mut controller, &request), ErrorCode::InvalidRequest);
+    assert_eq!(send_alter_partition(&mut controller, &request), ErrorCode::InvalidRequest);
     assert_eq!(set_isr(&mut controller, 1, &[2, 1]), ErrorCode::None, "it has recovered");
     assert_eq!(controller.image.partition("t1", 0).map(|state| state.leader_recovery_state.value()), Some(0));
 }
@@ -192,11 +195,11 @@ fn an_unclean_leader_must_recover_before_expanding_the_isr() {
 #[test]
 fn clears_the_elr_when_the_isr_reaches_min_isr() {
     let mut controller = TestController::new(&[1, 2, 3], &[("min.insync.replicas", "2")]).with_elr();
-    controller.topic(1, &[1, 2, 3]);
+    controller.create_topic(1, &[1, 2, 3]);
     assert_eq!(set_isr(&mut controller, 1, &[1]), ErrorCode::None);
-    assert_eq!(controller.state(1), (1, vec![1], vec![2, 3]));
+    assert_eq!(controller.leader_isr_elr(1), (1, vec![1], vec![2, 3]));
     assert_eq!(set_isr(&mut controller, 1, &[1, 3]), ErrorCode::None);
-    assert_eq!(controller.state(1), (1, vec![1, 3], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (1, vec![1, 3], vec![]));
 }
 
 fn reassign(
@@ -231,11 +234,11 @@ fn assignment(controller: &TestController, n: u8) -> (Vec<i32>, Vec<i32>, Vec<i3
 #[test]
 fn a_reassignment_completes_when_the_adding_replicas_are_in_sync() {
     let mut controller = TestController::new(&[1, 2, 3, 4], &[]);
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
 
     assert_eq!(reassign(&mut controller, 1, Some(&[3, 4]), false), ErrorCode::None);
     assert_eq!(assignment(&controller, 1), (vec![3, 4, 1, 2], vec![3, 4], vec![1, 2]));
-    assert_eq!(controller.state(1), (1, vec![1, 2], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (1, vec![1, 2], vec![]));
 
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3]), ErrorCode::None);
     assert_eq!(assignment(&controller, 1).1, [3, 4], "4 is not in sync yet");
@@ -243,7 +246,7 @@ fn a_reassignment_completes_when_the_adding_replicas_are_in_sync() {
     let epoch = controller.image.partition("t1", 0).map(|state| state.leader_epoch);
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3, 4]), ErrorCode::NewLeaderElected);
     assert_eq!(assignment(&controller, 1), (vec![3, 4], vec![], vec![]));
-    assert_eq!(controller.state(1), (3, vec![3, 4], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (3, vec![3, 4], vec![]));
     let partition = controller.image.partition("t1", 0).expect("exists").clone();
     assert_eq!(Some(partition.leader_epoch), epoch.map(|epoch| epoch + 1));
     assert_eq!(partition.directories, [directory(3), directory(4)]);
@@ -252,43 +255,43 @@ fn a_reassignment_completes_when_the_adding_replicas_are_in_sync() {
 #[test]
 fn completing_a_reassignment_bumps_the_epoch_of_an_unchanged_leader() {
     let mut controller = TestController::new(&[1, 2, 3], &[]);
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
 
     assert_eq!(reassign(&mut controller, 1, Some(&[1, 3]), false), ErrorCode::None);
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3]), ErrorCode::None);
-    assert_eq!(controller.state(1), (1, vec![1, 3], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (1, vec![1, 3], vec![]));
     assert_eq!(controller.image.partition("t1", 0).map(|state| state.leader_epoch), Some(1));
 }
 
 #[test]
 fn cancels_a_reassignment_only_if_no_records_are_lost() {
     let mut controller = TestController::new(&[1, 2, 3, 4], &[]);
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
     assert_eq!(reassign(&mut controller, 1, None, false), ErrorCode::NoReassignmentInProgress);
 
     reassign(&mut controller, 1, Some(&[3, 4]), false);
     set_isr(&mut controller, 1, &[1, 2, 3]);
     assert_eq!(reassign(&mut controller, 1, None, false), ErrorCode::None);
     assert_eq!(assignment(&controller, 1), (vec![1, 2], vec![], vec![]));
-    assert_eq!(controller.state(1), (1, vec![1, 2], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (1, vec![1, 2], vec![]));
 
     reassign(&mut controller, 1, Some(&[3, 4]), false);
     set_isr(&mut controller, 1, &[1, 3]);
     controller.fence(1);
-    assert_eq!(controller.state(1), (3, vec![3], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (3, vec![3], vec![]));
     assert_eq!(reassign(&mut controller, 1, None, false), ErrorCode::InvalidReplicaAssignment);
-    assert_eq!(controller.state(1), (3, vec![3], vec![]), "only 3 has all records");
+    assert_eq!(controller.leader_isr_elr(1), (3, vec![3], vec![]), "only 3 has all records");
 }
 
 #[test]
 fn a_reassignment_cannot_remove_the_last_elr_member_of_an_offline_partition() {
     let mut controller = TestController::new(&[1, 2, 3, 4], &[]).with_elr();
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
     reassign(&mut controller, 1, Some(&[3, 4]), false);
     set_isr(&mut controller, 1, &[1, 3]);
     controller.fence(1);
     controller.fence(3);
-    assert_eq!(controller.state(1), (NO_LEADER, vec![], vec![3]));
+    assert_eq!(controller.leader_isr_elr(1), (NO_LEADER, vec![], vec![3]));
 
     for target in [Some(&[2, 4][..]), None] {
         assert_eq!(reassign(&mut controller, 1, target, false), ErrorCode::InvalidReplicaAssignment);
@@ -296,13 +299,13 @@ fn a_reassignment_cannot_remove_the_last_elr_member_of_an_offline_partition() {
 
     assert_eq!(reassign(&mut controller, 1, Some(&[2, 3]), false), ErrorCode::None);
     controller.unfence(3);
-    assert_eq!(controller.state(1), (3, vec![3], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (3, vec![3], vec![]));
 }
 
 #[test]
 fn a_new_target_is_computed_against_the_original_replicas() {
     let mut controller = TestController::new(&[1, 2, 3, 4, 5], &[]);
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
     reassign(&mut controller, 1, Some(&[3, 4]), false);
 
     assert_eq!(reassign(&mut controller, 1, Some(&[3, 5]), false), ErrorCode::None);
@@ -314,7 +317,7 @@ fn a_new_target_is_computed_against_the_original_replicas() {
 #[test]
 fn the_replication_factor_changes_only_where_that_is_allowed() {
     let mut controller = TestController::new(&[1, 2, 3, 4], &[]);
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
     assert_eq!(reassign(&mut controller, 1, Some(&[1, 2, 3]), false), ErrorCode::InvalidReplicationFactor);
     assert_eq!(reassign(&mut controller, 1, Some(&[1, 2, 3]), true), ErrorCode::None);
     assert_eq!(assignment(&controller, 1), (vec![1, 2, 3], vec![3], vec![]));
@@ -338,7 +341,7 @@ fn the_replication_factor_changes_only_where_that_is_allowed() {
 #[test]
 fn rejects_invalid_target_replicas() {
     let mut controller = TestController::new(&[1, 2], &[]);
-    controller.topic(1, &[1]);
+    controller.create_topic(1, &[1]);
     for target in [&[][..], &[9], &[1, 1], &[2, 2]] {
         assert_eq!(
             reassign(&mut controller, 1, Some(target), true),
@@ -352,8 +355,8 @@ fn rejects_invalid_target_replicas() {
 #[test]
 fn lists_ongoing_reassignments() {
     let mut controller = TestController::new(&[1, 2, 3], &[]);
-    controller.topic(1, &[1, 2]);
-    controller.topic(2, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
+    controller.create_topic(2, &[1, 2]);
     reassign(&mut controller, 2, Some(&[1, 3]), false);
 
     let list = |controller: &TestController, topics: Option<&[&str]>| {
@@ -402,8 +405,8 @@ fn elect(
 fn leaders_are_elected_on_demand() {
     use ErrorCode as E;
     let mut controller = TestController::new(&[1, 2], &[]);
-    controller.topic(1, &[1, 2]);
-    controller.topic(2, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
+    controller.create_topic(2, &[1, 2]);
     controller.fence(1);
     assert_eq!(elect(&mut controller, 0, Some(&["t1"])), [("t1".into(), 0, E::PreferredLeaderNotAvailable)]);
 
@@ -423,7 +426,7 @@ fn leaders_are_elected_on_demand() {
             ("t9".into(), 0, E::UnknownTopicOrPartition),
         ]
     );
-    assert_eq!(controller.state(1).0, 1);
+    assert_eq!(controller.leader_isr_elr(1).0, 1);
     assert_eq!(controller.image.partition("t1", 0).map(|state| state.leader_epoch), Some(2), "elected once");
 
     assert_eq!(elect(&mut controller, 0, Some(&["t1"])), [("t1".into(), 0, E::ElectionNotNeeded)]);
@@ -435,15 +438,15 @@ fn leaders_are_elected_on_demand() {
 fn a_requested_unclean_election_elects_any_live_replica() {
     use ErrorCode as E;
     let mut controller = TestController::new(&[1, 2], &[]);
-    controller.topic(1, &[1, 2]);
+    controller.create_topic(1, &[1, 2]);
     controller.fence(2);
     controller.fence(1);
     assert_eq!(elect(&mut controller, 1, Some(&["t1"])), [("t1".into(), 0, E::EligibleLeadersNotAvailable)]);
 
     controller.unfence(2);
-    assert_eq!(controller.state(1), (NO_LEADER, vec![1], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (NO_LEADER, vec![1], vec![]));
     assert_eq!(elect(&mut controller, 1, Some(&["t1"])), [("t1".into(), 0, E::None)]);
-    assert_eq!(controller.state(1), (2, vec![2], vec![]));
+    assert_eq!(controller.leader_isr_elr(1), (2, vec![2], vec![]));
     assert_eq!(elect(&mut controller, 1, Some(&["t1"])), [("t1".into(), 0, E::ElectionNotNeeded)]);
 }
 
@@ -451,8 +454,8 @@ fn a_requested_unclean_election_elects_any_live_replica() {
 fn assigns_replicas_to_directories() {
     use ErrorCode as E;
     let mut controller = TestController::new(&[1, 2], &[]);
-    controller.topic(1, &[1, 2]);
-    controller.topic(2, &[2]);
+    controller.create_topic(1, &[1, 2]);
+    controller.create_topic(2, &[2]);
 
     let assign = |controller: &mut TestController, n: u8, index: i32, to: Uuid| {
         let partition =
@@ -482,18 +485,18 @@ fn assigns_replicas_to_directories() {
     assert_eq!(assign(&mut controller, 1, 3, directory(1)), E::UnknownTopicOrPartition);
     assert_eq!(assign(&mut controller, 2, 0, directory(1)), E::NotLeaderOrFollower);
     assert_eq!(assign(&mut controller, 1, 0, directory(1)), E::None);
-    assert_eq!(controller.state(1).0, 1);
+    assert_eq!(controller.leader_isr_elr(1).0, 1);
 
     assert_eq!(assign(&mut controller, 1, 0, uuid(88)), E::None);
     let partition = controller.image.partition("t1", 0).expect("exists");
     assert_eq!(partition.directories, [uuid(88), directory(2)]);
     assert_eq!((partition.leader, &*partition.isr), (2, &[2][..]), "that directory is not online");
 
-    controller.topic(3, &[1]);
+    controller.create_topic(3, &[1]);
     assert_eq!(assign(&mut controller, 3, 0, uuid(88)), E::None);
-    assert_eq!(controller.state(3).0, -1);
+    assert_eq!(controller.leader_isr_elr(3).0, -1);
     assert_eq!(assign(&mut controller, 3, 0, directory(1)), E::None);
-    assert_eq!(controller.state(3).0, 1, "the only replica is online again");
+    assert_eq!(controller.leader_isr_elr(3).0, 1, "the only replica is online again");
 }
 
 fn set_min_isr(controller: &mut TestController, kind: i8, name: &str, value: Option<&str>) -> ErrorCode {
@@ -524,16 +527,16 @@ fn changing_min_isr_clears_the_elr() {
         if elr_enabled {
             controller = controller.with_elr();
         }
-        controller.topic(1, &[1, 2]);
-        controller.topic(2, &[1, 2]);
+        controller.create_topic(1, &[1, 2]);
+        controller.create_topic(2, &[1, 2]);
         controller.fence(2);
         let eligible = if elr_enabled { vec![2] } else { vec![] };
-        assert_eq!(controller.state(1).2, eligible);
+        assert_eq!(controller.leader_isr_elr(1).2, eligible);
 
         assert_eq!(set_min_isr(&mut controller, 2, "t1", Some("1")), ErrorCode::None);
-        assert_eq!((controller.state(1).2, controller.state(2).2), (vec![], eligible));
+        assert_eq!((controller.leader_isr_elr(1).2, controller.leader_isr_elr(2).2), (vec![], eligible));
         assert_eq!(set_min_isr(&mut controller, 4, "", Some("1")), ErrorCode::None);
-        assert!(controller.state(2).2.is_empty());
+        assert!(controller.leader_isr_elr(2).2.is_empty());
     }
 }
 
@@ -542,18 +545,22 @@ fn changing_min_isr_clears_the_elr() {
 fn changing_min_isr_keeps_a_clean_candidate_for_an_offline_partition() {
     for (min_isr, eligible) in [("1", vec![1]), ("2", vec![1, 2])] {
         let mut controller = TestController::new(&[1, 2, 3], &[("min.insync.replicas", "2")]).with_elr();
-        controller.topic(1, &[1, 2]);
-        controller.topic(2, &[3, 2]);
+        controller.create_topic(1, &[1, 2]);
+        controller.create_topic(2, &[3, 2]);
         controller.fence(2);
         controller.fence(1);
-        assert_eq!(controller.state(1), (NO_LEADER, vec![], vec![1, 2]));
+        assert_eq!(controller.leader_isr_elr(1), (NO_LEADER, vec![], vec![1, 2]));
 
         assert_eq!(set_min_isr(&mut controller, 2, "t1", Some(min_isr)), ErrorCode::None);
-        assert_eq!(controller.state(1), (NO_LEADER, vec![], eligible.clone()), "includes the last leader");
+        assert_eq!(
+            controller.leader_isr_elr(1),
+            (NO_LEADER, vec![], eligible.clone()),
+            "includes the last leader"
+        );
 
         controller.unfence(1);
         let remaining = eligible.into_iter().filter(|id| *id != 1).collect();
-        assert_eq!(controller.state(1), (1, vec![1], remaining));
+        assert_eq!(controller.leader_isr_elr(1), (1, vec![1], remaining));
     }
 }
 

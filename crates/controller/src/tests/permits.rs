@@ -3,7 +3,7 @@
 use super::brokers::TestController;
 use super::partitions::set_isr;
 use crate::metadata::view::MetadataView;
-use crate::permits::{PermitDecision, Permits, RestartBlocker, RestartImpact, VoterState};
+use crate::permits::{PermitDecision, RestartBlocker, RestartImpact, RestartPermits, VoterState};
 use ottla_quorum::image::ControllerImage;
 use ottla_wire::{ErrorCode, Uuid};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ const LEASE: i64 = 30_000;
 
 struct TestCluster {
     controller: TestController,
-    permits: Permits,
+    permits: RestartPermits,
     voters: Vec<VoterState>,
 }
 
@@ -20,10 +20,10 @@ impl TestCluster {
     /// Three combined nodes, and a topic with three replicas and `min.insync.replicas=2`.
     fn new() -> Self {
         let mut controller = TestController::new(&[1, 2, 3], &[("min.insync.replicas", "2")]);
-        controller.topic(1, &[1, 2, 3]);
+        controller.create_topic(1, &[1, 2, 3]);
         controller.now = 100_000;
         let voters = [1, 2, 3].map(|id| VoterState { id, caught_up: true });
-        Self { controller, permits: Permits::new(LEASE, 0), voters: voters.into() }
+        Self { controller, permits: RestartPermits::new(LEASE, 0), voters: voters.into() }
     }
 
     fn request(&mut self, node: i32) -> PermitDecision {
@@ -44,7 +44,7 @@ impl TestCluster {
         let impact = RestartImpact::default();
         assert_eq!(
             self.request(node),
-            PermitDecision::Granted { until_ms: self.controller.now + LEASE, impact: impact }
+            PermitDecision::Granted { until_ms: self.controller.now + LEASE, impact }
         );
         self.request(node)
     }
@@ -145,7 +145,7 @@ fn a_new_controller_waits_one_lease_and_detects_stopped_brokers() {
     let mut cluster = TestCluster::new();
     cluster.assert_granted(1);
 
-    cluster.permits = Permits::new(LEASE, cluster.controller.now);
+    cluster.permits = RestartPermits::new(LEASE, cluster.controller.now);
     let blocker = RestartBlocker::NewController { until_ms: cluster.controller.now + LEASE };
     assert_eq!(cluster.request(2), PermitDecision::Denied(vec![blocker]));
 
@@ -183,7 +183,7 @@ fn does_not_delay_the_shutdown_of_a_permit_holder() {
 #[test]
 fn a_permit_is_valid_for_only_one_shutdown() {
     let mut cluster = TestCluster::new();
-    cluster.controller.topic(2, &[1, 2, 3]);
+    cluster.controller.create_topic(2, &[1, 2, 3]);
     cluster.assert_granted(1);
     cluster.stop(1);
     cluster.start(1, 2);
@@ -196,22 +196,22 @@ fn a_permit_is_valid_for_only_one_shutdown() {
 #[test]
 fn a_first_controller_has_no_predecessor_to_wait_for() {
     let mut cluster = TestCluster::new();
-    (cluster.permits, cluster.controller.now) = (Permits::for_first_controller(LEASE), 5);
+    (cluster.permits, cluster.controller.now) = (RestartPermits::for_first_controller(LEASE), 5);
     cluster.assert_granted(1);
 }
 
 #[test]
 fn a_single_node_cluster_gets_a_permit_immediately() {
     let mut controller = TestController::new(&[1], &[]);
-    controller.topic(1, &[1]);
+    controller.create_topic(1, &[1]);
     let voters = [VoterState { id: 1, caught_up: true }];
-    let mut permits = Permits::new(LEASE, 0);
+    let mut permits = RestartPermits::new(LEASE, 0);
     let view = MetadataView::new(&controller.image, &controller.config);
 
     let impact = RestartImpact { partitions: vec![("t1".into(), 0)], loses_majority: true };
     assert_eq!(
         permits.request(&view, &voters, 1, 1, 5),
-        PermitDecision::Granted { until_ms: 5 + LEASE, impact: impact }
+        PermitDecision::Granted { until_ms: 5 + LEASE, impact }
     );
 }
 
@@ -244,11 +244,11 @@ fn a_fenced_voter_may_stop_even_with_the_last_in_sync_replica() {
 #[test]
 fn a_partition_that_needs_all_replicas_allows_a_stop_only_with_a_full_isr() {
     let mut cluster = TestCluster::new();
-    cluster.controller.topic(2, &[1, 2]);
+    cluster.controller.create_topic(2, &[1, 2]);
     let impact = RestartImpact { partitions: vec![("t2".into(), 0)], loses_majority: false };
     assert_eq!(
         cluster.request(1),
-        PermitDecision::Granted { until_ms: cluster.controller.now + LEASE, impact: impact }
+        PermitDecision::Granted { until_ms: cluster.controller.now + LEASE, impact }
     );
 
     cluster.permits.release(1);
@@ -262,11 +262,11 @@ fn a_partition_that_needs_all_replicas_allows_a_stop_only_with_a_full_isr() {
 #[test]
 fn grants_concurrent_permits_to_nodes_that_share_no_partition_or_quorum() {
     let mut controller = TestController::new(&[1, 2, 3, 4], &[("min.insync.replicas", "1")]);
-    controller.topic(1, &[1, 2]);
-    controller.topic(2, &[3, 4]);
+    controller.create_topic(1, &[1, 2]);
+    controller.create_topic(2, &[3, 4]);
     controller.now = 100_000;
     let voters = [1, 7, 8].map(|id| VoterState { id, caught_up: true }).into();
-    let mut cluster = TestCluster { controller, permits: Permits::new(LEASE, 0), voters };
+    let mut cluster = TestCluster { controller, permits: RestartPermits::new(LEASE, 0), voters };
     let granted = |decision| matches!(decision, PermitDecision::Granted { .. });
     let node_down = |node| RestartBlocker::NodeUnavailable { node };
 
@@ -294,12 +294,12 @@ fn delays_the_second_permit_holder_if_a_new_partition_spans_both() {
     let mut controller = TestController::new(&[1, 2, 3], &[("min.insync.replicas", "2")]);
     controller.now = 100_000;
     let voters = [7, 8, 9].map(|id| VoterState { id, caught_up: true }).into();
-    let mut cluster = TestCluster { controller, permits: Permits::new(LEASE, 0), voters };
+    let mut cluster = TestCluster { controller, permits: RestartPermits::new(LEASE, 0), voters };
     for node in [1, 2] {
         assert!(matches!(cluster.request_with_limit(node, 2), PermitDecision::Granted { .. }));
     }
 
-    cluster.controller.topic(1, &[1, 2, 3]);
+    cluster.controller.create_topic(1, &[1, 2, 3]);
     assert!(!cluster.is_shutdown_delayed(1));
     cluster.stop(1);
     assert!(cluster.is_shutdown_delayed(2));

@@ -27,7 +27,7 @@ use crate::brokers::registration as decisions;
 use crate::configs;
 use crate::metadata::view::MetadataView;
 use crate::partitions::{alter_partition, elections, reassignment};
-use crate::permits::{PermitDecision, Permits};
+use crate::permits::{PermitDecision, RestartPermits};
 use crate::topics::{self, CreateTopicsContext};
 
 const STEPS: usize = 400;
@@ -211,7 +211,7 @@ impl Simulation {
         let request = broker.request(self.controller.image.cluster_id.clone());
 
         if self.random.one_in(2) {
-            self.controller.brokers.end(id);
+            self.controller.brokers.end_session(id);
         }
         if self.controller.register(&request).is_ok() && !clean && self.elr_enabled {
             for model in self.models.values_mut() {
@@ -304,8 +304,11 @@ impl Simulation {
             Uuid::from_bytes(self.random.next().to_be_bytes().repeat(2).try_into().expect("16")),
         ];
         let mut fresh_id = || Ok(ids.pop().expect("two are enough"));
-        let mut context =
-            CreateTopicsContext { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
+        let mut context = CreateTopicsContext {
+            config: &config,
+            generate_id: &mut fresh_id,
+            record_mutations: &mut |_| Ok(()),
+        };
         self.controller
             .decide(|view, _, _| Ok(topics::create_topics(view.image, &request, &mut context)))
             .expect("decided");
@@ -456,7 +459,7 @@ impl Simulation {
     fn check_permit(&self, node: i32) {
         let image = &self.controller.image;
         let view = MetadataView::new(image, &self.controller.config);
-        let decision = Permits::new(1000, 0).request(&view, &[], node, 9, 5000);
+        let decision = RestartPermits::new(1000, 0).request(&view, &[], node, 9, 5000);
         let PermitDecision::Granted { impact, .. } = decision else { return };
 
         let fenced = decisions::fence_broker(&view, node, self.controller.epoch(node)).expect("registered");
@@ -481,7 +484,7 @@ impl Simulation {
     /// Nodes that hold permits at the same time share no partition.
     fn check_concurrent_permits(&self) {
         let view = MetadataView::new(&self.controller.image, &self.controller.config);
-        let mut permits = Permits::new(1000, 0);
+        let mut permits = RestartPermits::new(1000, 0);
         let mut request = |node| permits.request(&view, &[], node, 3, 5000);
         let granted: Vec<i32> =
             (1..=6).filter(|node| matches!(request(*node), PermitDecision::Granted { .. })).collect();

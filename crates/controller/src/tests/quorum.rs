@@ -10,10 +10,10 @@ use ottla_quorum::bootstrap::{self, Bootstrap};
 use ottla_quorum::image::resource_type;
 use ottla_quorum::voters::VoterEndpoint;
 use ottla_quorum::{
-    Failure, Inbound, MetadataRecord, MetadataVersion, Now, Outbound, Quorum, QuorumRequest, Token, Voter,
-    VoterSet,
+    Inbound, MetadataRecord, MetadataVersion, Now, Outbound, Quorum, QuorumRequest, RequestFailure,
+    RequestToken, Voter, VoterSet,
 };
-use ottla_security::NodeLinks;
+use ottla_security::InterNodeSettings;
 use ottla_wire::messages::{
     BeginQuorumEpochRequest, EndQuorumEpochRequest, begin_quorum_epoch_request, end_quorum_epoch_request,
 };
@@ -34,7 +34,7 @@ fn settings(overrides: &[(&str, &str)]) -> ControllerSettings {
     let incarnation_id = Uuid::from_bytes([1; 16]);
     let identity = ControllerIdentity { cluster_id: "c".into(), directory_id: DIRECTORY, incarnation_id };
     let config = Arc::new(Config::from_overrides(overrides).expect("valid"));
-    ControllerSettings { config, identity, links: NodeLinks::default() }
+    ControllerSettings { config, identity, links: InterNodeSettings::default() }
 }
 
 /// Opens a new quorum with this node as the only voter.
@@ -101,7 +101,7 @@ fn deletes_snapshots_beyond_the_retention_time_or_size() {
             quorum.snapshot(now_ms()).expect("written");
         }
 
-        let count = quorum.clean(now_ms() + 2 * HOUR).expect("cleaned");
+        let count = quorum.apply_retention(now_ms() + 2 * HOUR).expect("cleaned");
         assert_eq!(count > 0, removed, "{overrides:?}: {count}");
     }
 }
@@ -162,7 +162,7 @@ impl IsolatedVoter {
                 if predicate(&request) {
                     return self.now - start;
                 }
-                let failed = Inbound::Failed { from: to.id, correlation, failure: Failure::TimedOut };
+                let failed = Inbound::Failed { from: to.id, correlation, failure: RequestFailure::TimedOut };
                 self.quorum.receive(failed, Now::at(self.now)).expect("received");
             }
 
@@ -193,7 +193,7 @@ impl IsolatedVoter {
 
         let request = QuorumRequest::BeginQuorumEpoch(request);
         self.quorum
-            .receive(Inbound::Request { token: Token(0), request }, Now::at(self.now))
+            .receive(Inbound::Request { token: RequestToken(0), request }, Now::at(self.now))
             .expect("received");
         assert_eq!(self.quorum.leader_id(), Some(2));
     }
@@ -281,7 +281,7 @@ fn election_backoff_max_limits_the_delay_of_a_later_candidate() {
         };
         let request = QuorumRequest::EndQuorumEpoch(request);
         node.quorum
-            .receive(Inbound::Request { token: Token(1), request }, Now::at(node.now))
+            .receive(Inbound::Request { token: RequestToken(1), request }, Now::at(node.now))
             .expect("received");
 
         let waited = node.advance_until(|request| matches!(request, QuorumRequest::Vote(_)));

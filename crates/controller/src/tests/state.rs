@@ -8,7 +8,7 @@ use ottla_log::testing::FaultyDisk;
 use ottla_quorum::bootstrap::{self, Bootstrap};
 use ottla_quorum::voters::VoterEndpoint;
 use ottla_quorum::{Now, Outbound, Quorum, QuorumError, QuorumRequest, VersionedRecord, Voter, VoterSet};
-use ottla_security::NodeLinks;
+use ottla_security::InterNodeSettings;
 use ottla_wire::Uuid;
 use ottla_wire::messages::BrokerHeartbeatRequest;
 use ottla_wire::records::metadata::{FeatureLevelRecord, PartitionRecord, TopicRecord};
@@ -16,7 +16,7 @@ use ottla_wire::records::metadata::{FeatureLevelRecord, PartitionRecord, TopicRe
 use super::{directory, registration};
 use crate::brokers::{heartbeat, registration};
 use crate::state::{Controller, Job};
-use crate::{ControllerError, ControllerIdentity, ControllerSettings, Decision};
+use crate::{ControllerError, ControllerIdentity, ControllerResult, ControllerSettings};
 
 const DIRECTORY: Uuid = Uuid::from_bytes([5; 16]);
 
@@ -33,7 +33,7 @@ fn controller_with_voters(root: &Path, voters: &VoterSet) -> (FaultyDisk, Contro
     let config = Arc::new(Config::from_overrides(&[("log.dirs", log_dir)]).expect("valid"));
     let incarnation_id = Uuid::from_bytes([1; 16]);
     let identity = ControllerIdentity { cluster_id: "c".into(), directory_id: DIRECTORY, incarnation_id };
-    let settings = ControllerSettings { config, identity, links: NodeLinks::default() };
+    let settings = ControllerSettings { config, identity, links: InterNodeSettings::default() };
 
     let quorum = Quorum::open(settings.quorum(), Arc::new(disk.clone()), Now::at(0)).expect("opened");
     (disk, Controller::new(quorum, settings, Now::at(0)).expect("it leads"))
@@ -146,12 +146,12 @@ fn an_unwritable_record_fails_its_request_without_stopping_the_controller() {
         let epochs = [2, 3].map(|id| start_broker(controller, id, 1));
         let level =
             FeatureLevelRecord { name: "metadata.version".into(), feature_level: 22, ..Default::default() };
-        controller.write(Decision { records: vec![level.into()], response: () }).expect("written");
+        controller.write(ControllerResult { records: vec![level.into()], response: () }).expect("written");
         controller.quorum.append(&partition_with_unsupported_elr(2, 1), 1).expect("written");
 
         // Fencing through a request.
         let fenced = controller.decide_and_write(|view, brokers, _| {
-            brokers.end(2);
+            brokers.end_session(2);
             registration::fence_broker(view, 2, epochs[0])
         });
         assert!(matches!(fenced, Err(ControllerError::Quorum(QuorumError::Record(_)))), "{fenced:?}");

@@ -15,18 +15,18 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 use super::limits::PartitionLimits;
 use super::placement::{PlacementError, place};
 use super::replicas::{check_assignment, new_partition};
-use super::{CreateTopicsContext, MAX_PARTITIONS, MAX_RECORDS, name, with_layers};
-use crate::{Decision, TopicError};
+use super::{CreateTopicsContext, MAX_PARTITIONS, MAX_RECORDS, name, with_config_layers};
+use crate::{ControllerResult, TopicError};
 
 /// Handles CreateTopics. Invalid topics fail individually, and all others are created atomically.
 pub(crate) fn create_topics(
     image: &MetadataImage,
     request: &CreateTopicsRequest,
     context: &mut CreateTopicsContext<'_>,
-) -> Decision<CreateTopicsResponse> {
+) -> ControllerResult<CreateTopicsResponse> {
     if partitions_in(request, context) > MAX_PARTITIONS {
         let response = error_response(request, &too_many_partitions());
-        return Decision { records: Vec::new(), response };
+        return ControllerResult { records: Vec::new(), response };
     }
 
     let names = NameValidator::new(image, request);
@@ -58,7 +58,7 @@ pub(crate) fn create_topics(
     if request.validate_only {
         records.clear();
     }
-    Decision { records, response: CreateTopicsResponse { topics: results, ..Default::default() } }
+    ControllerResult { records, response: CreateTopicsResponse { topics: results, ..Default::default() } }
 }
 
 /// The total number of partitions in the request.
@@ -140,13 +140,13 @@ fn create_topic(
     topic: &CreatableTopic,
     limits: &mut PartitionLimits<'_>,
     context: &mut CreateTopicsContext<'_>,
-) -> Result<Decision<CreatableTopicResult>, TopicError> {
+) -> Result<ControllerResult<CreatableTopicResult>, TopicError> {
     let configs = checked_configs(image, topic, context)?;
     let replicas = replicas_of(image, topic, context)?;
     limits.check(&topic.name, replicas.len())?;
-    (context.charge)(replicas.len())?;
+    (context.record_mutations)(replicas.len())?;
 
-    let topic_id = (context.fresh_id)()?;
+    let topic_id = (context.generate_id)()?;
     let mut records =
         vec![MetadataRecord::Topic(TopicRecord { name: topic.name.clone(), topic_id, ..Default::default() })];
     records.extend(configs.iter().map(|(key, value)| {
@@ -174,7 +174,7 @@ fn create_topic(
         configs: Some(effective_configs(image, &configs, topic, context)),
         ..Default::default()
     };
-    Ok(Decision { records, response })
+    Ok(ControllerResult { records, response })
 }
 
 fn checked_configs(
@@ -192,7 +192,7 @@ fn checked_configs(
         configs.insert(config.name.clone(), Str::from(normalize_value(Scope::Topic, &config.name, &value)));
     }
 
-    with_layers(context.config, image, |layers| validate_topic_configs(layers, &NoConfigs, &configs))
+    with_config_layers(context.config, image, |layers| validate_topic_configs(layers, &NoConfigs, &configs))
         .map_err(|errors| invalid(errors.to_string()))?;
     Ok(configs)
 }
@@ -242,7 +242,7 @@ fn automatic_assignment(
         return Err(too_many_partitions());
     }
 
-    let seed = placement_seed(&(context.fresh_id)()?);
+    let seed = placement_seed(&(context.generate_id)()?);
     place(image, count, replication_factor, seed)
         .map_err(|error| placement_error(count, replication_factor, &error))
 }
@@ -309,7 +309,7 @@ fn effective_configs(
         entry.and_then(|config| config.value.clone())
     };
 
-    with_layers(context.config, image, |layers| {
+    with_config_layers(context.config, image, |layers| {
         let effective = |key: &'static keys::Key| CreatableTopicConfigs {
             name: Str::from(key.name),
             value: requested_value(key.name)

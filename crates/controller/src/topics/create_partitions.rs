@@ -14,23 +14,26 @@ use super::create::{placement_error, placement_seed, too_many_partitions};
 use super::limits::PartitionLimits;
 use super::placement::place;
 use super::replicas::{check_assignment, new_partition};
-use super::{Charge, MAX_PARTITIONS};
-use crate::{Decision, TopicError};
+use super::{MAX_PARTITIONS, MutationQuotaRecorder};
+use crate::{ControllerResult, TopicError};
 
 /// Handles CreatePartitions. Each topic succeeds or fails independently.
 pub(crate) fn create_partitions(
     image: &MetadataImage,
     request: &CreatePartitionsRequest,
     config: &Config,
-    record_mutations: Charge<'_>,
-) -> Decision<CreatePartitionsResponse> {
+    record_mutations: MutationQuotaRecorder<'_>,
+) -> ControllerResult<CreatePartitionsResponse> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for topic in &request.topics {
         *counts.entry(&topic.name).or_default() += 1;
     }
 
     if partitions_in(image, request) > MAX_PARTITIONS {
-        return Decision { records: Vec::new(), response: error_response(request, &too_many_partitions()) };
+        return ControllerResult {
+            records: Vec::new(),
+            response: error_response(request, &too_many_partitions()),
+        };
     }
 
     let mut limits = PartitionLimits::new(image, config);
@@ -62,7 +65,7 @@ pub(crate) fn create_partitions(
     if request.validate_only {
         records.clear();
     }
-    Decision { records, response: CreatePartitionsResponse { results, ..Default::default() } }
+    ControllerResult { records, response: CreatePartitionsResponse { results, ..Default::default() } }
 }
 
 /// The total number of partitions that the request adds.
@@ -83,7 +86,7 @@ fn add_partitions(
     image: &MetadataImage,
     requested: &CreatePartitionsTopic,
     limits: &mut PartitionLimits<'_>,
-    record_mutations: Charge<'_>,
+    record_mutations: MutationQuotaRecorder<'_>,
 ) -> Result<Vec<MetadataRecord>, TopicError> {
     let topic = image.topics.by_name(&requested.name).ok_or_else(|| {
         TopicError::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")

@@ -10,19 +10,19 @@ use ottla_wire::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use ottla_wire::records::metadata::RemoveTopicRecord;
 use ottla_wire::{ErrorCode, Str, Uuid};
 
-use super::Charge;
-use crate::{Decision, TopicError};
+use super::MutationQuotaRecorder;
+use crate::{ControllerResult, TopicError};
 
 /// Handles DeleteTopics. Each topic succeeds or fails independently.
 pub(crate) fn delete_topics(
     image: &MetadataImage,
     request: &DeleteTopicsRequest,
     enabled: bool,
-    record_mutations: Charge<'_>,
-) -> Decision<DeleteTopicsResponse> {
+    record_mutations: MutationQuotaRecorder<'_>,
+) -> ControllerResult<DeleteTopicsResponse> {
     if !enabled {
         let error = TopicError::new(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.");
-        return Decision::without_records(error_response(request, &error));
+        return ControllerResult::without_records(error_response(request, &error));
     }
 
     let entries = request_entries(request);
@@ -50,7 +50,7 @@ pub(crate) fn delete_topics(
         responses.push(result(name_and_id, outcome.err()));
     }
 
-    Decision { records, response: DeleteTopicsResponse { responses, ..Default::default() } }
+    ControllerResult { records, response: DeleteTopicsResponse { responses, ..Default::default() } }
 }
 
 /// Builds a response that fails every topic with `error`.

@@ -4,7 +4,7 @@ use ottla_config::{Config, PARTITION_LIMITS, partition_limits};
 use ottla_quorum::MetadataImage;
 use ottla_wire::ErrorCode;
 
-use super::with_layers;
+use super::with_config_layers;
 use crate::TopicError;
 
 /// Tracks the limits during one request, including the partitions created earlier in that request.
@@ -22,7 +22,7 @@ struct PrefixLimit {
 
 impl<'a> PartitionLimits<'a> {
     pub(crate) fn new(image: &'a MetadataImage, config: &Config) -> Self {
-        let values = with_layers(config, image, |layers| layers.synonyms(&[PARTITION_LIMITS]));
+        let values = with_config_layers(config, image, |layers| layers.synonyms(&[PARTITION_LIMITS]));
         let limits = values.iter().find_map(|synonym| partition_limits(&synonym.value)).unwrap_or_default();
         let limits = limits.into_iter().map(|(prefix, max)| PrefixLimit { prefix, max, used: None });
         Self { image, limits: limits.collect() }

@@ -37,16 +37,16 @@ pub(crate) struct CreateTopicsContext<'a> {
     /// The node's configuration, with the defaults for topics.
     pub(crate) config: &'a Config,
     /// Generates a unique ID. Fails only if the system's random number generator does.
-    pub(crate) fresh_id: &'a mut dyn FnMut() -> Result<Uuid, TopicError>,
+    pub(crate) generate_id: &'a mut dyn FnMut() -> Result<Uuid, TopicError>,
     /// Charges the client's quota.
-    pub(crate) charge: Charge<'a>,
+    pub(crate) record_mutations: MutationQuotaRecorder<'a>,
 }
 
 /// Charges the client's quota for partitions that are created or deleted. Fails if the quota is exceeded.
-pub(crate) type Charge<'a> = &'a mut dyn FnMut(usize) -> Result<(), TopicError>;
+pub(crate) type MutationQuotaRecorder<'a> = &'a mut dyn FnMut(usize) -> Result<(), TopicError>;
 
 /// Calls `read` with the broker config layers that provide the topic defaults.
-pub(crate) fn with_layers<R>(
+pub(crate) fn with_config_layers<R>(
     config: &Config,
     image: &MetadataImage,
     read: impl FnOnce(&BrokerLayers<'_>) -> R,
@@ -69,7 +69,8 @@ pub(crate) fn topic_records(
 
     topic.num_partitions = i32::try_from(partitions.min(MAX_PARTITIONS)).unwrap_or(i32::MAX);
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    let mut context = CreateTopicsContext { config, fresh_id: &mut || Ok(id), charge: &mut |_| Ok(()) };
+    let mut context =
+        CreateTopicsContext { config, generate_id: &mut || Ok(id), record_mutations: &mut |_| Ok(()) };
 
     let decision = create_topics(image, &request, &mut context);
     decision

@@ -42,8 +42,11 @@ fn create_with(image: &mut MetadataImage, request: &CreateTopicsRequest) -> Vec<
         next += 1;
         Ok(uuid(next))
     };
-    let mut context =
-        CreateTopicsContext { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
+    let mut context = CreateTopicsContext {
+        config: &config,
+        generate_id: &mut fresh_id,
+        record_mutations: &mut |_| Ok(()),
+    };
 
     let decision = create_topics(image, request, &mut context);
     apply(image, &decision.records);
@@ -131,8 +134,11 @@ fn one_request_creates_up_to_ten_thousand_partitions() {
             next += 1;
             Ok(Uuid::from_bytes((1 << 64 | next).to_be_bytes()))
         };
-        let mut context =
-            CreateTopicsContext { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
+        let mut context = CreateTopicsContext {
+            config: &config,
+            generate_id: &mut fresh_id,
+            record_mutations: &mut |_| Ok(()),
+        };
 
         let request = CreateTopicsRequest { topics, ..Default::default() };
         let decision = create_topics(&image, &request, &mut context);
@@ -370,8 +376,11 @@ fn new_topics_use_the_broker_defaults() {
     let config = Config::from_overrides(&[("num.partitions", "4"), ("default.replication.factor", "2")])
         .expect("valid");
     let mut fresh_id = || Ok(uuid(1));
-    let mut context =
-        CreateTopicsContext { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
+    let mut context = CreateTopicsContext {
+        config: &config,
+        generate_id: &mut fresh_id,
+        record_mutations: &mut |_| Ok(()),
+    };
     let request = CreateTopicsRequest { topics: vec![topic("d", -1, -1)], ..Default::default() };
 
     let decision = create_topics(&image, &request, &mut context);

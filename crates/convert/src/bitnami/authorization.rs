@@ -42,7 +42,7 @@ pub fn convert(pools: &mut [EffectiveProperties<'_>], cluster: &mut Cluster) {
     let super_user_lists = PropertyByRole::new(SUPER_USERS, pools, cluster);
     if authorizers.is_empty() {
         for list in super_user_lists.all() {
-            list.source.dropped("has no effect without an authorizer");
+            list.source.report_dropped("has no effect without an authorizer");
         }
     } else {
         authorizers.into_iter().for_each(report_authorizer);
@@ -59,9 +59,11 @@ pub fn convert(pools: &mut [EffectiveProperties<'_>], cluster: &mut Cluster) {
 
 fn report_authorizer(Property { value, source, .. }: &Property<'_>) {
     if ACL_AUTHORIZERS.contains(&value.as_str()) {
-        source.changed("became spec.authorization. The values contain no ACLs: add them to the KafkaUsers");
+        source.report_changed(
+            "became spec.authorization. The values contain no ACLs: add them to the KafkaUsers",
+        );
     } else {
-        source.unsupported(CUSTOM_AUTHORIZER);
+        source.report_unsupported(CUSTOM_AUTHORIZER);
     }
 }
 
@@ -73,7 +75,7 @@ fn report_allow_everyone_on_controllers(allow_everyone: &PropertyByRole<'_>) {
     for property in
         allow_everyone.brokers.iter().flatten().filter(|property| property.value.eq_ignore_ascii_case("true"))
     {
-        property.source.changed(
+        property.source.report_changed(
             "now also applies to the dedicated controllers, so every client can create and delete topics \
              that have no ACL. To prevent that, set it to false in the config of their pool",
         );
@@ -85,10 +87,10 @@ fn super_user_names(lists: &PropertyByRole<'_>) -> Vec<String> {
 
     for Property { source, .. } in lists.brokers.iter().flatten() {
         if source.value.is_array() {
-            source.invalid("must be one string, with semicolons between the users");
+            source.report_invalid("must be one string, with semicolons between the users");
         }
         if !users.on_some_brokers.is_empty() {
-            source.invalid(
+            source.report_invalid(
                 "differs between the pools with brokers, but a cluster has one list: make them equal",
             );
         }
@@ -96,7 +98,7 @@ fn super_user_names(lists: &PropertyByRole<'_>) -> Vec<String> {
             source.report(Outcome::Unsupported, &format!("{principal} is not a user: write it as User:NAME"));
         }
         for name in &users.new_on_controllers {
-            source.changed(&format!(
+            source.report_changed(&format!(
                 "User:{name} also becomes a super user on the dedicated controllers, which authorize changes \
                  to topics and ACLs"
             ));

@@ -18,7 +18,7 @@ pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
     let Some(kind) = credential_type(cluster) else {
         let sasl_paths: &[&str] =
             if chart.is_legacy { &["auth.sasl", "auth.jaas", "auth.saslMechanisms"] } else { &["sasl"] };
-        chart.values.drop_all(sasl_paths, "no client listener uses SASL");
+        chart.values.report_all_dropped(sasl_paths, "no client listener uses SASL");
         return Vec::new();
     };
     report_non_client_credentials(chart);
@@ -45,14 +45,14 @@ pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
         let mut spec = json!({"cluster": cluster.name, "authentication": {"type": kind}});
         match reference.or_else(|| existing_reference.clone()) {
             Some(reference) => put(&mut spec, "authentication.password.valueFrom.secretKeyRef", reference),
-            None => passwords.changed(&format!("{login} gets a new password, in the Secret {name}")),
+            None => passwords.report_changed(&format!("{login} gets a new password, in the Secret {name}")),
         }
         put(&mut spec, "userName", Some(login).filter(|login| *login != name));
         resources.push(resource("KafkaUser", &name, &cluster.namespace, spec));
     }
 
     if !data.is_empty() {
-        passwords.changed(&format!("the output has them in clear text, in the Secret {secret_name}"));
+        passwords.report_changed(&format!("the output has them in clear text, in the Secret {secret_name}"));
         resources.insert(0, secret(&secret_name, &cluster.namespace, data));
     }
     resources
@@ -70,7 +70,7 @@ fn report_non_client_credentials(chart: &Chart<'_>) {
         ["oauthbearer", "interBrokerUser", "interBrokerPassword", "zookeeperUser", "zookeeperPassword"];
     let sections: &[&str] = if chart.is_legacy { &LEGACY_JAAS_SECTIONS } else { &["sasl"] };
     for section in sections {
-        chart.at(section).drop_all(&keys, "only the client users are converted");
+        chart.at(section).report_all_dropped(&keys, "only the client users are converted");
     }
 }
 
@@ -104,7 +104,7 @@ fn credential_type(cluster: &Cluster) -> Option<&'static str> {
 /// The chart's Secret has all passwords in one comma-separated key, so only a single user can refer to it.
 fn existing_secret(field: &Field<'_>, users: usize) -> Option<Value> {
     if users > 1 {
-        field.unsupported(
+        field.report_unsupported(
             "it has all passwords in one key, so the users would get new ones. Store each under its own \
              key, and set authentication.password on the converted KafkaUsers",
         );
@@ -116,7 +116,7 @@ fn existing_secret(field: &Field<'_>, users: usize) -> Option<Value> {
 /// The chart joins the passwords with commas, and its scripts split the first line of the result again.
 fn inline_passwords(field: &Field<'_>, has_secret: bool) -> Vec<String> {
     if has_secret {
-        field.dropped("existingSecret overrides it");
+        field.report_dropped("existingSecret overrides it");
         return Vec::new();
     }
 
@@ -130,14 +130,16 @@ fn inline_passwords(field: &Field<'_>, has_secret: bool) -> Vec<String> {
     let passwords: Vec<_> = words.filter(|word| !word.is_empty()).map(str::to_owned).collect();
 
     if passwords != configured {
-        field.changed("split at commas, semicolons and spaces, and without empty entries, as in the chart");
+        field.report_changed(
+            "split at commas, semicolons and spaces, and without empty entries, as in the chart",
+        );
     }
     passwords
 }
 
 pub fn topics(source: &Field<'_>, cluster: &Cluster) -> Vec<Value> {
     if !source.at("enabled").is_true() {
-        source.dropped("provisioning is not enabled");
+        source.report_dropped("provisioning is not enabled");
         return Vec::new();
     }
     for (key, field) in source.entries() {
@@ -154,7 +156,7 @@ pub fn topics(source: &Field<'_>, cluster: &Cluster) -> Vec<Value> {
                     "scripts are not run: declare their ACLs and settings in KafkaUsers and KafkaTopics",
                 );
             }
-            _ => field.dropped("the operator creates the topics, without a Job"),
+            _ => field.report_dropped("the operator creates the topics, without a Job"),
         }
     }
 
@@ -169,7 +171,8 @@ fn report_duplicates(topics: &[Field<'_>]) {
         let field = topic.at("name");
         let Some(name) = field.text() else { continue };
         if let Some(earlier) = paths.insert(name.clone(), &topic.path) {
-            field.invalid(&format!("topic {name} is already defined at {earlier}: remove one of them"));
+            field
+                .report_invalid(&format!("topic {name} is already defined at {earlier}: remove one of them"));
         }
     }
 }

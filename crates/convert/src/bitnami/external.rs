@@ -1,7 +1,7 @@
 //! Converts `externalAccess`, which has Service settings for each role, into one listener.
 
 use super::layout::Chart;
-use crate::cluster::{Broker, Cluster, LOAD_BALANCER_CLASS, Listener, source_ranges};
+use crate::cluster::{Broker, Cluster, LOAD_BALANCER_CLASS, Listener, report_source_ranges};
 use crate::field::Field;
 use crate::output::put;
 use crate::{names, pods};
@@ -19,7 +19,8 @@ pub fn listener(chart: &Chart<'_>, name: &str, cluster: &Cluster) -> Listener {
     for pool in brokers.chunk_by(|a, b| a.pool.name == b.pool.name) {
         let Some(service) = pool.first().map(|broker| service_of(&broker.pool.name)) else { continue };
         if service_type(&service) != kind || service_port(&service) != service_port(&primary_service) {
-            service.changed(&format!("all brokers share one type and port: {kind}, {}", listener.port));
+            service
+                .report_changed(&format!("all brokers share one type and port: {kind}, {}", listener.port));
         }
 
         put(&mut listener.spec, "metadata", pods::metadata(&service));
@@ -38,7 +39,7 @@ pub fn listener(chart: &Chart<'_>, name: &str, cluster: &Cluster) -> Listener {
         .into_iter()
         .filter(|role| brokers.iter().all(|broker| broker.pool.name != *role))
     {
-        chart.at("externalAccess").at(role).dropped("no broker has these settings");
+        chart.at("externalAccess").at(role).report_dropped("no broker has these settings");
     }
     listener
 }
@@ -60,11 +61,11 @@ fn host(field: &Field<'_>) -> Option<String> {
 }
 
 fn load_balancers(service: &Field<'_>, brokers: &[Broker<'_>], listener: &mut Listener) {
-    source_ranges(&service.at("loadBalancerSourceRanges"));
-    service.at("loadBalancerClass").unsupported(LOAD_BALANCER_CLASS);
-    service
-        .at("loadBalancerIPs")
-        .dropped("request fixed addresses with your provider's annotation in advertised[].annotations");
+    report_source_ranges(&service.at("loadBalancerSourceRanges"));
+    service.at("loadBalancerClass").report_unsupported(LOAD_BALANCER_CLASS);
+    service.at("loadBalancerIPs").report_dropped(
+        "request fixed addresses with your provider's annotation in advertised[].annotations",
+    );
 
     for (broker, name) in brokers.iter().zip(service.at("loadBalancerNames").items()) {
         listener.advertise(broker, "host", host(&name));
@@ -85,12 +86,12 @@ fn node_ports(service: &Field<'_>, brokers: &[Broker<'_>], listener: &mut Listen
             listener.advertise(broker, "host", domain.as_str());
         }
     } else if service.at("useHostIPs").is_true() || !addresses.is_set() {
-        service.changed(
+        service.report_changed(
             "brokers advertise the internal IP of their Kubernetes node, unless you set \
              preferredAddressTypes",
         );
     } else {
-        addresses.changed("advertised with the node port, but not set on the Services");
+        addresses.report_changed("advertised with the node port, but not set on the Services");
         for (broker, address) in brokers.iter().zip(addresses.items()) {
             listener.advertise(broker, "host", host(&address));
         }

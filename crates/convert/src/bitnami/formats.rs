@@ -14,7 +14,7 @@ pub fn text_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
     let Some(text) = field.value.as_str() else { return config::properties(field) };
     field.consume();
     let parsed = ottla_log::properties::parse(text.as_bytes()).unwrap_or_else(|error| {
-        field.invalid(&error.to_string());
+        field.report_invalid(&error.to_string());
         Vec::new()
     });
 
@@ -42,7 +42,7 @@ pub fn yaml_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
         documents.first().and_then(|document| document.value.as_object()).filter(|_| !is_list)
     else {
         if text.contains("{{") {
-            field.invalid(TEMPLATE);
+            field.report_invalid(TEMPLATE);
             return Vec::new();
         }
         for property in text_or_mapping(field) {
@@ -57,7 +57,7 @@ pub fn yaml_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
     for (key, value) in entries {
         match scalar(value) {
             Some(value) => properties.push(embedded(field, key, &value)),
-            None => embedded(field, key, "").source.invalid("must be a single value"),
+            None => embedded(field, key, "").source.report_invalid("must be a single value"),
         }
     }
     properties
@@ -75,7 +75,7 @@ fn mask_templates(text: &str) -> String {
 /// A property in the text of `field`.
 fn embedded<'a>(field: &Field<'a>, key: &str, value: &str) -> Property<'a> {
     if key.contains("{{") {
-        field.invalid(TEMPLATE);
+        field.report_invalid(TEMPLATE);
     }
     let source = Field { path: format!("{}[{key}]", field.path), ..field.clone() };
     Property { key: key.to_owned(), value: value.to_owned(), source }

@@ -61,13 +61,13 @@ impl<'a> Chart<'a> {
             // Misplaced Kafka settings are not dropped here. They are reported later as unconverted fields.
             let kafka_keys = [key, "global", "sasl", "listeners", "extraConfig", "overrideConfiguration"];
             for (_, sibling) in values.entries().iter().filter(|(name, _)| !kafka_keys.contains(name)) {
-                sibling.dropped("outside the values of the Kafka chart");
+                sibling.report_dropped("outside the values of the Kafka chart");
             }
             values = values.key(key);
         }
 
         if values.at("enabled").flag() == Some(false) {
-            values.at("enabled").changed("converted although it is false");
+            values.at("enabled").report_changed("converted although it is false");
         }
 
         let looks_legacy = !has_any(values.value, &CURRENT_KEYS)
@@ -75,7 +75,7 @@ impl<'a> Chart<'a> {
         let is_legacy = version.map_or(looks_legacy, |major| major < FIRST_WITH_ROLES);
         // Values for newer charts often have old keys too, so a guess must not remove authentication.
         if version.is_none() && is_legacy && text_at(values.value, "/auth/clientProtocol").is_empty() {
-            values.invalid(
+            values.report_invalid(
                 "the chart version is unclear, and only charts from version 24 require SASL by default: pass \
                  --chart-version with the version that helm list shows",
             );
@@ -85,7 +85,7 @@ impl<'a> Chart<'a> {
             } else {
                 "24 or newer (by default three nodes, SASL)"
             };
-            values.changed(&format!(
+            values.report_changed(&format!(
                 "read as values of chart {layout}. If that is wrong, pass --chart-version"
             ));
         }
@@ -110,7 +110,7 @@ impl<'a> Chart<'a> {
         let effective = self.versioned(current, legacy);
         for other in legacy.iter().filter(|_| self.is_legacy).map(|path| self.at(path)) {
             if other.path != effective.path {
-                other.dropped(&format!("{} overrides it", effective.path));
+                other.report_dropped(&format!("{} overrides it", effective.path));
             }
         }
         effective
@@ -140,16 +140,16 @@ impl<'a> Chart<'a> {
                 "podSecurityContext",
                 "containerSecurityContext",
             ];
-            self.values.drop_all(
+            self.values.report_all_dropped(
                 &keys,
                 "charts from version 24 ignore it here. It belongs under controller or broker",
             );
 
             let auth = self.at("auth");
             if crate::sensitive::is_off(auth.value) {
-                auth.dropped("charts from version 24 ignore it, and use listeners.client.protocol");
+                auth.report_dropped("charts from version 24 ignore it, and use listeners.client.protocol");
             } else {
-                auth.unsupported(
+                auth.report_unsupported(
                     "charts from version 24 ignore it: move its settings to listeners, sasl and tls",
                 );
             }
@@ -176,8 +176,8 @@ pub fn merge(documents: Vec<Document>) -> Result<Option<Document>, ConvertError>
     }
 
     Ok(documents.into_iter().reduce(|mut merged, next| {
-        merged.root().changed(&format!("{} overrides the values before it", next.file));
-        merged.notes.get_mut().extend(next.notes.take());
+        merged.root().report_changed(&format!("{} overrides the values before it", next.file));
+        merged.findings.get_mut().extend(next.findings.take());
         merged.anchor_holders = merged_anchor_holders(&merged, &next);
         output::merge(&mut merged.value, next.value);
         merged

@@ -13,7 +13,7 @@ mod release;
 
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, METRICS, RELEASE};
+use crate::cluster::{Cluster, METRICS_MESSAGE, RELEASE_MESSAGE};
 use crate::field::Field;
 use crate::output::put;
 use crate::{Options, names, pods};
@@ -53,7 +53,7 @@ pub fn convert(release: &Release, options: &Options) -> Vec<Value> {
 fn cluster_name(chart: &Chart<'_>, release: &Release, options: &Options) -> String {
     let field = chart.at("fullnameOverride").or(chart.at("nameOverride"));
     if let Some(name) = &options.cluster {
-        field.dropped("--kafka sets the name");
+        field.report_dropped("--kafka sets the name");
         return names::cluster(&chart.values, name);
     }
 
@@ -64,7 +64,7 @@ fn cluster_name(chart: &Chart<'_>, release: &Release, options: &Options) -> Stri
     }
 
     let name = field.text().unwrap_or_else(|| {
-        field.changed("not set, so the cluster is named kafka. Pass --kafka NAME for another name");
+        field.report_changed("not set, so the cluster is named kafka. Pass --kafka NAME for another name");
         "kafka".to_owned()
     });
     names::cluster(&field, &name)
@@ -83,19 +83,19 @@ fn rack(chart: &Chart<'_>, cluster: &mut Cluster) {
 
 fn report_components(chart: &Chart<'_>) {
     let values = &chart.values;
-    values.drop_all(&["image", "interBrokerProtocolVersion"], RELEASE);
-    chart.global("security").dropped(RELEASE);
-    chart.global("compatibility").dropped("see docs/operations/platforms.md");
-    values.at("metrics").dropped(METRICS);
+    values.report_all_dropped(&["image", "interBrokerProtocolVersion"], RELEASE_MESSAGE);
+    chart.global("security").report_dropped(RELEASE_MESSAGE);
+    chart.global("compatibility").report_dropped("see docs/operations/platforms.md");
+    values.at("metrics").report_dropped(METRICS_MESSAGE);
 
     let identity = ["clusterId", "existingKraftSecret", "kraft.clusterId", "kraft.existingClusterIdSecret"];
-    values.drop_all(
+    values.report_all_dropped(
         &identity,
         "a new cluster gets a new ID. To keep the ID and the data, see docs/operations/adopt.md",
     );
 
     let logging = ["log4j", "log4j2", "existingLog4jConfigMap", "existingLog4j2ConfigMap"];
-    values.drop_all(&logging, "Ottla has other logger names and no Log4j: set spec.loggers");
+    values.report_all_dropped(&logging, "Ottla has other logger names and no Log4j: set spec.loggers");
 
     let helpers = [
         "volumePermissions",
@@ -106,15 +106,15 @@ fn report_components(chart: &Chart<'_>) {
         "serviceAccount.automountServiceAccountToken",
         "allowPlaintextListener",
     ];
-    values.drop_all(&helpers, "only the chart's own scripts need it");
+    values.report_all_dropped(&helpers, "only the chart's own scripts need it");
 
-    values.at("extraDeploy").dropped("apply these objects yourself, and check their selectors");
+    values.at("extraDeploy").report_dropped("apply these objects yourself, and check their selectors");
     report_container(values);
 }
 
 /// Settings that exist both at the top level and for each role.
 fn report_container(source: &Field<'_>) {
-    source.at("heapOpts").dropped(pods::JVM);
+    source.at("heapOpts").report_dropped(pods::JVM_MESSAGE);
     let probes = [
         "livenessProbe",
         "readinessProbe",
@@ -123,16 +123,16 @@ fn report_container(source: &Field<'_>) {
         "customReadinessProbe",
         "customStartupProbe",
     ];
-    source.drop_all(&probes, pods::PROBES);
+    source.report_all_dropped(&probes, pods::PROBES_MESSAGE);
 
-    source.drop_all(
+    source.report_all_dropped(
         &["extraVolumes", "extraVolumeMounts", "sidecars", "initContainers", "automountServiceAccountToken"],
-        pods::EXTRAS,
+        pods::POD_EXTRAS_MESSAGE,
     );
-    source.drop_all(
+    source.report_all_dropped(
         &["pdb", "updateStrategy", "podManagementPolicy"],
         "the operator controls restarts and evictions",
     );
-    source.at("logPersistence").dropped("nodes write their logs to the container's output");
-    source.at("autoscaling").dropped("pools have a fixed size. See docs/operations/scaling.md");
+    source.at("logPersistence").report_dropped("nodes write their logs to the container's output");
+    source.at("autoscaling").report_dropped("pools have a fixed size. See docs/operations/scaling.md");
 }

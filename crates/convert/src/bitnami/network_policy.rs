@@ -25,16 +25,16 @@ pub fn convert(chart: &Chart<'_>, cluster: &mut Cluster) {
     }
 
     if chart.version.is_none() && source.is_set() {
-        source.changed(
+        source.report_changed(
             "its default and its rules changed in chart 28: pass --chart-version, or check allowFrom",
         );
     }
 
     if has_shared_rule {
         for key in ["externalAccess.from", "explicitNamespacesSelector"] {
-            source
-                .at(key)
-                .unsupported("charts from version 28 ignore it. For an older one, pass --chart-version");
+            source.at(key).report_unsupported(
+                "charts from version 28 ignore it. For an older one, pass --chart-version",
+            );
         }
         shared_rule(&source, cluster);
     } else {
@@ -53,11 +53,11 @@ fn rule_per_port(source: &Field<'_>, cluster: &mut Cluster) {
         put(&mut labeled, "namespaceSelector", namespaces.copy());
         clients = vec![nodes.clone(), labeled];
     } else {
-        namespaces.dropped("has no effect while allowExternal is true");
+        namespaces.report_dropped("has no effect while allowExternal is true");
     }
 
     if external.value.to_string().contains("{{") {
-        external.invalid("contains a template: replace it with its result");
+        external.report_invalid("contains a template: replace it with its result");
     }
     let peers: Vec<_> = external.items().iter().map(Field::copy).collect();
 
@@ -65,7 +65,7 @@ fn rule_per_port(source: &Field<'_>, cluster: &mut Cluster) {
     put(&mut client.spec, "allowFrom", clients);
     for listener in others {
         if text_at(&listener.spec, "/type") == "internal" {
-            source.changed(&format!(
+            source.report_changed(&format!(
                 "has no rule for the listener {}: add its clients to allowFrom",
                 listener.name
             ));
@@ -79,16 +79,19 @@ fn rule_per_port(source: &Field<'_>, cluster: &mut Cluster) {
 fn shared_rule(source: &Field<'_>, cluster: &mut Cluster) {
     let egress = source.at("allowExternalEgress");
     if egress.flag() == Some(false) {
-        egress.unsupported(
+        egress.report_unsupported(
             "the operator does not restrict egress: write a NetworkPolicy (docs/operations/network.md)",
         );
     }
-    source.drop_all(&["extraIngress", "extraEgress"], "put these rules into a NetworkPolicy of your own");
+    source.report_all_dropped(
+        &["extraIngress", "extraEgress"],
+        "put these rules into a NetworkPolicy of your own",
+    );
 
     let selectors = ["ingressPodMatchLabels", "ingressNSMatchLabels", "ingressNSPodMatchLabels"];
     if source.at("allowExternal").flag() != Some(false) {
         let unused = [&selectors[..], &["addExternalClientAccess"]].concat();
-        return source.drop_all(&unused, "has no effect while allowExternal is true");
+        return source.report_all_dropped(&unused, "has no effect while allowExternal is true");
     }
 
     let mut peers = vec![select(json!({CLUSTER: cluster.name}))];
@@ -114,7 +117,7 @@ fn labeled_clients(source: &Field<'_>, cluster: &Cluster) -> Value {
     let label = format!("{}-client", cluster.name);
     source
         .at("allowExternal")
-        .changed(&format!("became allowFrom, which admits pods with the label {label}=true"));
+        .report_changed(&format!("became allowFrom, which admits pods with the label {label}=true"));
     select(json!({label: "true"}))
 }
 

@@ -4,7 +4,7 @@ use ottla_api::names::{CLUSTER, POOL};
 use serde_json::{Value, json};
 
 use super::layout::Chart;
-use crate::cluster::{Cluster, MAX_REPLICAS, Pool, ZOOKEEPER};
+use crate::cluster::{Cluster, MAX_REPLICAS, Pool, ZOOKEEPER_MESSAGE};
 use crate::field::Field;
 use crate::output::put;
 use crate::pods;
@@ -35,7 +35,7 @@ pub fn convert<'a>(chart: &Chart<'a>, cluster: &mut Cluster) -> Vec<Field<'a>> {
 
     let zookeeper = chart.at("zookeeper");
     if chart.uses_zookeeper() {
-        zookeeper.changed(ZOOKEEPER);
+        zookeeper.report_changed(ZOOKEEPER_MESSAGE);
     }
     if chart.uses_zookeeper() && !cluster.has_role("controller") {
         let replicas = zookeeper.at("replicaCount").number(0..=MAX_REPLICAS).unwrap_or(1).max(1);
@@ -47,11 +47,11 @@ pub fn convert<'a>(chart: &Chart<'a>, cluster: &mut Cluster) -> Vec<Field<'a>> {
             &zookeeper,
             Pool { name, roles: vec!["controller"], source_ids, service: Value::Null, spec },
         );
-        zookeeper.dropped("only the number of nodes and their storage carry over to the controllers");
+        zookeeper.report_dropped("only the number of nodes and their storage carry over to the controllers");
     } else {
-        zookeeper.dropped("Ottla does not use ZooKeeper");
+        zookeeper.report_dropped("Ottla does not use ZooKeeper");
     }
-    chart.values.drop_all(
+    chart.values.report_all_dropped(
         &["externalZookeeper", "zookeeperChrootPath", "tls.zookeeper", "sasl.zookeeper", "auth.zookeeper"],
         "Ottla does not use ZooKeeper",
     );
@@ -60,7 +60,7 @@ pub fn convert<'a>(chart: &Chart<'a>, cluster: &mut Cluster) -> Vec<Field<'a>> {
         if !cluster.has_role(role) {
             chart
                 .versioned(&format!("{role}.replicaCount"), &["replicaCount"])
-                .invalid(&format!("no node has the {role} role: set it to at least 1"));
+                .report_invalid(&format!("no node has the {role} role: set it to at least 1"));
         }
     }
     sources
@@ -96,7 +96,7 @@ fn add<'a>(chart: &Chart<'a>, group: NodeGroup<'a>, cluster: &mut Cluster) -> Op
     let NodeGroup { source, name, roles, replicas, first_id } = group;
     let replicas = source.at("replicaCount").number(0..=MAX_REPLICAS).unwrap_or(replicas);
     if replicas == 0 {
-        source.dropped("has no nodes");
+        source.report_dropped("has no nodes");
         return None;
     }
 
@@ -113,7 +113,7 @@ fn add<'a>(chart: &Chart<'a>, group: NodeGroup<'a>, cluster: &mut Cluster) -> Op
     if chart.at("serviceAccount.create").flag() == Some(false) {
         put(&mut spec, "pods.serviceAccountName", chart.at("serviceAccount.name").text());
     } else {
-        chart.at("serviceAccount").dropped("pods use the default ServiceAccount, without its token");
+        chart.at("serviceAccount").report_dropped("pods use the default ServiceAccount, without its token");
     }
 
     pods::pod_spec(&source, &mut spec);
@@ -136,11 +136,11 @@ fn storage(chart: &Chart<'_>, source: &Field<'_>) -> Value {
     let persistence = source.at("persistence");
     let policy = source.at("persistentVolumeClaimRetentionPolicy");
     if persistence.at("enabled").flag() == Some(false) {
-        policy.dropped("the pool has no PVCs");
+        policy.report_dropped("the pool has no PVCs");
         return json!({"type": "ephemeral"});
     }
 
-    persistence.at("existingClaim").unsupported(
+    persistence.at("existingClaim").report_unsupported(
         "the cluster would start on new, empty PVCs. To keep the data, see docs/operations/adopt.md",
     );
 
@@ -151,7 +151,9 @@ fn storage(chart: &Chart<'_>, source: &Field<'_>) -> Value {
         .or(chart.global("defaultStorageClass"));
     match class.text().as_deref() {
         Some("-") => {
-            class.dropped("PVCs without a class are not supported, so the default StorageClass applies");
+            class.report_dropped(
+                "PVCs without a class are not supported, so the default StorageClass applies",
+            );
         }
         name => put(&mut volume, "class", name),
     }
@@ -160,7 +162,7 @@ fn storage(chart: &Chart<'_>, source: &Field<'_>) -> Value {
     let [scaled, deleted] = ["whenScaled", "whenDeleted"]
         .map(|key| policy.at(key).one_of(&["Retain", "Delete"]) == Some("Delete") && is_enabled);
     if scaled != deleted {
-        policy.changed("one policy covers both scaling and deletion, so PVCs are always retained");
+        policy.report_changed("one policy covers both scaling and deletion, so PVCs are always retained");
     }
 
     let mut storage =
@@ -181,14 +183,14 @@ fn resources(chart: &Chart<'_>, source: &Field<'_>) -> Value {
     let Some([_, cpu, memory, cpu_limit, memory_limit]) =
         PRESETS.iter().find(|[name, ..]| Some(*name) == preset_name)
     else {
-        field.changed(
+        field.report_changed(
             "without a preset or resources, the operator's default requests apply. See \
              docs/operations/sizing.md",
         );
         return Value::Null;
     };
 
-    field.changed("became requests and limits for CPU and memory");
+    field.report_changed("became requests and limits for CPU and memory");
     json!({"requests": {"cpu": cpu, "memory": memory}, "limits": {"cpu": cpu_limit, "memory": memory_limit}})
 }
 

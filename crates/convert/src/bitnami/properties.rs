@@ -69,7 +69,7 @@ pub fn convert<'a>(chart: &Chart<'a>, sources: &[Field<'a>], cluster: &mut Clust
         && uses("overrideConfiguration")
         && (uses("extraConfig") || uses("extraConfigYaml"))
     {
-        chart.values.invalid(
+        chart.values.report_invalid(
             "no chart reads both extraConfig and overrideConfiguration: pass --chart-version with \
              the version that helm list shows",
         );
@@ -120,7 +120,7 @@ fn effective<'a>(chart: &Chart<'a>, pool: &Field<'a>) -> EffectiveProperties<'a>
     for property in properties {
         if let Some(earlier) = effective.get(&property.key).filter(|earlier| earlier.value != property.value)
         {
-            earlier.source.changed(&format!("overridden by {}", property.source.path));
+            earlier.source.report_changed(&format!("overridden by {}", property.source.path));
         }
         effective.insert(property.key.clone(), property);
     }
@@ -169,7 +169,7 @@ fn report_assumed_version(field: &Field<'_>, versions: &Range<u32>) {
         (..=FIRST_WITH_ROLES, end) => format!("from {end}"),
         (first, end) => format!("before {first} and from {end}"),
     };
-    field.changed(&format!(
+    field.report_changed(&format!(
         "assumed to be in effect, but charts {other_versions} ignore it: pass --chart-version"
     ));
 }
@@ -187,7 +187,7 @@ fn applied_variable<'a>(chart: &Chart<'_>, property: Property<'a>, has_file: boo
         if chart.version.is_none() && !has_file {
             return property.discard(&format!("{reason}. To confirm the version, pass --chart-version"));
         }
-        property.source.dropped(&reason);
+        property.source.report_dropped(&reason);
         return None;
     }
 
@@ -216,7 +216,7 @@ fn report_references(chart: &Chart<'_>, level: &Field<'_>, has_file: bool) {
         ("extraEnvVarsCM", variables),
         ("extraEnvVarsSecret", variables),
     ] {
-        level.at(key).unsupported(&format!(
+        level.at(key).report_unsupported(&format!(
             "its content is not in the input, and can hold security and retention settings: {advice}"
         ));
     }
@@ -264,7 +264,7 @@ fn legacy<'a>(chart: &Chart<'a>, has_file: bool) -> Vec<Property<'a>> {
             .find(|(legacy_name, _)| *legacy_name == name)
             .filter(|_| has_authorizer || ![ALLOW_EVERYONE, SUPER_USERS].contains(&key))?;
         let outcome = if chart.version.is_some() { "is kept" } else { "is kept only with --chart-version" };
-        source.changed(&format!("the chart's default, {key}={default}, {outcome}"));
+        source.report_changed(&format!("the chart's default, {key}={default}, {outcome}"));
         chart.version.map(|_| property(default))
     };
 

@@ -56,7 +56,7 @@ fn flux(root: &Field<'_>) -> Option<Release> {
     let mut release = read(&chart, is_packaged, &template.at("version"), &spec.at("values"))?;
 
     for path in ["valuesFrom", "postRenderers", "chart.spec.valuesFiles", "chart.spec.valuesFile"] {
-        spec.at(path).unsupported(EXTERNAL_VALUES);
+        spec.at(path).report_unsupported(EXTERNAL_VALUES);
     }
 
     let target = spec.at("targetNamespace").text();
@@ -79,10 +79,10 @@ fn argo(root: &Field<'_>, source: &Field<'_>) -> Option<Release> {
     let mut release = read(&chart, is_packaged, &source.at("targetRevision"), &values)?;
 
     if helm.at("valuesObject").is_set() {
-        helm.at("values").dropped("Argo CD ignores it when valuesObject is set");
+        helm.at("values").report_dropped("Argo CD ignores it when valuesObject is set");
     }
     for key in ["valueFiles", "parameters", "fileParameters"] {
-        helm.at(key).unsupported(EXTERNAL_VALUES);
+        helm.at(key).report_unsupported(EXTERNAL_VALUES);
     }
 
     release.name = helm.at("releaseName").or(root.at("metadata.name")).text();
@@ -101,7 +101,7 @@ fn read(chart: &Field<'_>, is_packaged: bool, version: &Field<'_>, inline: &Fiel
 
     let is_direct = is_named_kafka && is_packaged && is_nested != Some(true);
     if !is_direct {
-        chart.unsupported(&format!("the values.yaml of this chart {EXTERNAL_VALUES}"));
+        chart.report_unsupported(&format!("the values.yaml of this chart {EXTERNAL_VALUES}"));
     }
 
     let version = scalar(version.value).and_then(|text| major(&text)).filter(|_| is_direct);
@@ -129,8 +129,8 @@ fn document(inline: &Field<'_>) -> Document {
         {
             return documents.pop().unwrap_or(empty);
         }
-        Ok(_) => empty.root().invalid("must be one mapping of values"),
-        Err(error) => empty.root().invalid(&error.to_string()),
+        Ok(_) => empty.root().report_invalid("must be one mapping of values"),
+        Err(error) => empty.root().report_invalid(&error.to_string()),
     }
     empty
 }

@@ -41,7 +41,7 @@ fn oauth(source: &Field<'_>) -> Result<Value, &'static str> {
         [only] if only.at("certificate").text().as_deref() == Some("ca.crt") => {
             put(&mut converted, "trustSecret", only.at("secretName").required().text());
         }
-        _ => trusted.unsupported(
+        _ => trusted.report_unsupported(
             "put the certificates into one Secret under ca.crt. Otherwise public CAs are trusted",
         ),
     }
@@ -55,10 +55,10 @@ fn oauth(source: &Field<'_>) -> Result<Value, &'static str> {
         "httpRetryPauseMs",
         "enableMetrics",
     ];
-    source.drop_all(&tuning, "Ottla's defaults apply. See docs/operations/tokens.md");
+    source.report_all_dropped(&tuning, "Ottla's defaults apply. See docs/operations/tokens.md");
     source
         .at("maxSecondsWithoutReauthentication")
-        .unsupported("set connections.max.reauth.ms in spec.kafka.config instead");
+        .report_unsupported("set connections.max.reauth.ms in spec.kafka.config instead");
     report_token_type(&source.at("checkAccessTokenType"));
     Ok(converted)
 }

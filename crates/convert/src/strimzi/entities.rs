@@ -46,7 +46,8 @@ pub fn topic(root: &Field<'_>, name: &str, cluster: Option<&Cluster>) -> Option<
 
     let managed = root.at("metadata.annotations").key("strimzi.io/managed");
     if managed.flag() == Some(false) {
-        managed.changed("became deletionPolicy: Retain. The operator does apply the spec to the topic");
+        managed
+            .report_changed("became deletionPolicy: Retain. The operator does apply the spec to the topic");
         put(&mut spec, "deletionPolicy", "Retain");
     }
     Some(spec)
@@ -75,7 +76,7 @@ pub fn user(root: &Field<'_>, name: &str) -> Value {
         let field = source.at("quotas").at(key);
         let rate = field.number(0..=i64::MAX);
         if rate == Some(0) {
-            field.changed("raised to 1, the lowest quota");
+            field.report_changed("raised to 1, the lowest quota");
         }
         put(&mut spec, &format!("quotas.{key}"), rate.map(|rate| rate.max(1)));
     }
@@ -107,7 +108,7 @@ fn authentication(source: &Field<'_>) -> Value {
         }
         "scram-sha-512" if source.at("password").is_set() => {
             let reference = source.at("password.valueFrom.secretKeyRef");
-            reference.at("optional").dropped("the Secret is required");
+            reference.at("optional").report_dropped("the Secret is required");
             let [name, key] = ["name", "key"].map(|key| reference.at(key).required().text());
             put(&mut converted, "password.valueFrom.secretKeyRef", json!({"name": name, "key": key}));
         }
@@ -130,12 +131,15 @@ pub fn report_new_credentials(root: &Field<'_>, cluster: Option<&Cluster>) {
 
     let kind = authentication_type(&source);
     match kind {
-        "tls" => source.changed("the user gets a new certificate from the new clients CA"),
+        "tls" => source.report_changed("the user gets a new certificate from the new clients CA"),
         "tls-external" => {
-            source.changed("add the CA of its certificate to the listener's authentication.trustSecret");
+            source
+                .report_changed("add the CA of its certificate to the listener's authentication.trustSecret");
         }
         _ if source.at("password").is_set() => {}
-        _ => source.changed("the user gets a new password. To keep the old one, set password.valueFrom"),
+        _ => {
+            source.report_changed("the user gets a new password. To keep the old one, set password.valueFrom")
+        }
     }
 
     let required_auth_type = kind.trim_end_matches("-external");
@@ -147,7 +151,7 @@ pub fn report_new_credentials(root: &Field<'_>, cluster: Option<&Cluster>) {
     }) {
         source
             .at("type")
-            .changed("no listener has this authentication type, so the user will report NoListener");
+            .report_changed("no listener has this authentication type, so the user will report NoListener");
     }
 }
 
@@ -156,7 +160,7 @@ fn acl(source: &Field<'_>) -> Value {
     let kind = resource.at("type").required().one_of(&["topic", "group", "cluster", "transactionalId"]);
     let mut rule = json!({"resource": {"type": kind}});
     if kind == Some("cluster") {
-        resource.drop_all(&["name", "patternType"], "does not apply to the cluster resource");
+        resource.report_all_dropped(&["name", "patternType"], "does not apply to the cluster resource");
     } else {
         put(&mut rule, "resource.name", resource.at("name").required().text());
         put(&mut rule, "resource.patternType", resource.at("patternType").one_of(&["literal", "prefix"]));
@@ -174,7 +178,7 @@ fn acl(source: &Field<'_>) -> Value {
 
     let host = source.at("host");
     if host.exists() && !host.is_set() {
-        host.invalid("is empty: set an IP address, or * for all hosts");
+        host.report_invalid("is empty: set an IP address, or * for all hosts");
     }
     put(&mut rule, "host", host.text());
     put(&mut rule, "type", source.at("type").one_of(&["allow", "deny"]));

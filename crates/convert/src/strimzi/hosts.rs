@@ -18,7 +18,7 @@ pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut
     let host = source.at("configuration.bootstrap.host");
     let bootstrap = host.text().filter(|_| source.at("tls").is_true());
     let Some(bootstrap) = bootstrap.map(|text| names::host(&host, &text).to_ascii_lowercase()) else {
-        return type_.changed(&format!(
+        return type_.report_changed(&format!(
             "became cluster-ip. For external clients, set its tls and hosts, and create a TLS passthrough \
              {kind} for each of its Services (docs/operations/gateway.md)"
         ));
@@ -26,7 +26,7 @@ pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut
 
     let broker_template = template(cluster, listener).unwrap_or_else(|| {
         let template = format!("b{{id}}-{bootstrap}");
-        host.changed(&format!(
+        host.report_changed(&format!(
             "brokers without an entry in advertised get the host {template}: check hosts.broker"
         ));
         template
@@ -51,12 +51,12 @@ pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut
         let parents = source.at("configuration.parentRefs").required().items();
         put(&mut listener.spec, "parentRefs", parents.iter().map(parent).collect::<Value>());
         put(&mut listener.spec, "type", "gateway");
-        type_.changed(
+        type_.report_changed(
             "became gateway, which needs the Helm value gatewayRoutes: true. A Gateway keeps sending a host \
              name to Strimzi's TLSRoute for as long as that exists",
         );
     } else {
-        type_.changed(&format!(
+        type_.report_changed(&format!(
             "became cluster-ip with hosts. For external clients, create a TLS passthrough {kind} for each of \
              its Services (docs/operations/gateway.md)"
         ));
@@ -87,7 +87,9 @@ fn parent(source: &Field<'_>) -> Value {
     put(&mut parent, "port", source.at("port").port());
 
     if source.at("group").text().is_some_and(|group| group != GATEWAY_API) {
-        source.at("group").unsupported(&format!("must be {GATEWAY_API}. Otherwise that group is used"));
+        source
+            .at("group")
+            .report_unsupported(&format!("must be {GATEWAY_API}. Otherwise that group is used"));
     }
     parent
 }

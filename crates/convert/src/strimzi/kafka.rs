@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{header, listeners, pools};
-use crate::cluster::{Cluster, METRICS, RELEASE};
+use super::{convert_metadata, listeners, pools};
+use crate::cluster::{Cluster, METRICS_MESSAGE, RELEASE_MESSAGE};
 use crate::document::Document;
 use crate::field::Field;
 use crate::output::put;
@@ -16,7 +16,7 @@ pub const REBALANCING: &str = "the operator moves replicas when brokers are adde
 
 pub fn convert(document: &Document, pools: Vec<&Document>, options: &Options) -> (Cluster, Value) {
     let root = document.root();
-    let (name, metadata) = header(document);
+    let (name, metadata) = convert_metadata(document);
     let spec = root.at("spec");
     let kafka = root.at("spec.kafka").required();
     let mut cluster = Cluster {
@@ -33,7 +33,7 @@ pub fn convert(document: &Document, pools: Vec<&Document>, options: &Options) ->
 
     for property in config::properties(&kafka.at("config")) {
         if is_ignored_by_strimzi(&property.key) {
-            property.source.dropped("Strimzi ignores this property, so it was never in effect");
+            property.source.report_dropped("Strimzi ignores this property, so it was never in effect");
         } else {
             cluster.config.extend(config::broker(&property, &cluster));
         }
@@ -68,19 +68,21 @@ fn authorization(source: &Field<'_>) -> Option<Value> {
 
     let is_standard = source.at("authorizerClass").text().is_some_and(|class| class == STANDARD_AUTHORIZER);
     if is_standard {
-        source.at("supportsAdminApi").dropped("ACLs can always be managed through the Admin API");
+        source.at("supportsAdminApi").report_dropped("ACLs can always be managed through the Admin API");
     }
     if source.at("type").required().text().is_some_and(|kind| kind != "simple") && !is_standard {
-        source.unsupported(config::CUSTOM_AUTHORIZER);
+        source.report_unsupported(config::CUSTOM_AUTHORIZER);
     }
 
     let mut users = Vec::new();
     for user in source.at("superUsers").items() {
         match user.text() {
             Some(name) if name.starts_with("User:") => {
-                user.dropped("matched no user, because Strimzi adds the prefix User: itself");
+                user.report_dropped("matched no user, because Strimzi adds the prefix User: itself");
             }
-            Some(name) if name.contains(';') => user.invalid("must be a single user, without a semicolon"),
+            Some(name) if name.contains(';') => {
+                user.report_invalid("must be a single user, without a semicolon")
+            }
             name => users.extend(name),
         }
     }
@@ -94,18 +96,20 @@ fn rack(source: &Field<'_>) -> Option<String> {
     let key = source.at("topologyKey").text().unwrap_or_default();
     let key = key.replace("failure-domain.beta.", "topology.");
     if !["topology.kubernetes.io/zone", "topology.kubernetes.io/region"].contains(&key.as_str()) {
-        source.dropped("racks can only be zones or regions. Set spec.rack to spread replicas across those");
+        source.report_dropped(
+            "racks can only be zones or regions. Set spec.rack to spread replicas across those",
+        );
         return None;
     }
 
     source.at("type").consume();
-    source.changed(&format!("uses {key}, and requires Kubernetes 1.35 or later"));
+    source.report_changed(&format!("uses {key}, and requires Kubernetes 1.35 or later"));
     Some(key)
 }
 
 fn root_log_level(logging: &Field<'_>) -> Option<String> {
     if logging.at("type").text().as_deref() != Some("inline") {
-        logging.dropped(LOGGING);
+        logging.report_dropped(LOGGING);
         return None;
     }
 
@@ -118,7 +122,7 @@ fn root_log_level(logging: &Field<'_>) -> Option<String> {
             field.consume();
             root = Some(level);
         } else {
-            field.dropped(LOGGING);
+            field.report_dropped(LOGGING);
         }
     }
     root
@@ -135,7 +139,7 @@ pub fn report_dropped(spec: &Field<'_>) {
 fn certificate_authority(source: &Field<'_>, key: &str) {
     let generate = source.at("generateCertificateAuthority");
     if generate.flag() == Some(false) {
-        generate.unsupported(&format!(
+        generate.report_unsupported(&format!(
             "the operator would generate a new CA. Store yours in one Secret as tls.crt and tls.key, and set \
              spec.security.{key}.secretName in the output"
         ));
@@ -143,34 +147,41 @@ fn certificate_authority(source: &Field<'_>, key: &str) {
 
     let validity = source.at("validityDays");
     if validity.number(1..=i64::MAX).is_some_and(|days| days < 365) {
-        validity.unsupported(
+        validity.report_unsupported(
             "certificates would be valid for longer. Provide your own CA, or set validityDays \
              on each KafkaUser",
         );
     } else {
-        validity.dropped("the operator chooses the lifetime. See docs/operations/certificates.md");
+        validity.report_dropped("the operator chooses the lifetime. See docs/operations/certificates.md");
     }
 
     let renewal = ["renewalDays", "certificateExpirationPolicy", "generateSecretOwnerReference"];
-    source.drop_all(&renewal, "the operator renews and retains its CAs. See docs/operations/certificates.md");
+    source.report_all_dropped(
+        &renewal,
+        "the operator renews and retains its CAs. See docs/operations/certificates.md",
+    );
 }
 
 fn report_components(spec: &Field<'_>, kafka: &Field<'_>) {
-    kafka.drop_all(&["version", "metadataVersion", "image", "brokerRackInitImage"], RELEASE);
-    kafka.drop_all(&["livenessProbe", "readinessProbe"], pods::PROBES);
-    kafka.drop_all(&["metricsConfig", "metrics", "jmxOptions"], METRICS);
-    kafka.at("jvmOptions").dropped(pods::JVM);
-    kafka.at("tieredStorage").unsupported(config::TIERED_STORAGE);
-    kafka.at("quotas").unsupported("set quotas on each KafkaUser, or default quotas with kafka-configs");
     kafka
-        .at("template")
-        .drop_all(&["podDisruptionBudget", "clusterCaCert", "initContainer"], "the operator manages its own");
+        .report_all_dropped(&["version", "metadataVersion", "image", "brokerRackInitImage"], RELEASE_MESSAGE);
+    kafka.report_all_dropped(&["livenessProbe", "readinessProbe"], pods::PROBES_MESSAGE);
+    kafka.report_all_dropped(&["metricsConfig", "metrics", "jmxOptions"], METRICS_MESSAGE);
+    kafka.at("jvmOptions").report_dropped(pods::JVM_MESSAGE);
+    kafka.at("tieredStorage").report_unsupported(config::TIERED_STORAGE);
+    kafka
+        .at("quotas")
+        .report_unsupported("set quotas on each KafkaUser, or default quotas with kafka-configs");
+    kafka.at("template").report_all_dropped(
+        &["podDisruptionBudget", "clusterCaCert", "initContainer"],
+        "the operator manages its own",
+    );
 
-    spec.drop_all(&["kafkaExporter", "jmxTrans"], METRICS);
-    spec.at("cruiseControl").dropped(REBALANCING);
+    spec.report_all_dropped(&["kafkaExporter", "jmxTrans"], METRICS_MESSAGE);
+    spec.at("cruiseControl").report_dropped(REBALANCING);
     spec.at("maintenanceTimeWindows")
-        .dropped("certificate renewal needs no restart. For other restarts, set spec.rollout.windows");
+        .report_dropped("certificate renewal needs no restart. For other restarts, set spec.rollout.windows");
     spec.at("entityOperator.userOperator.secretPrefix")
-        .dropped("a user's Secret has the name of its KafkaUser");
-    spec.at("entityOperator").dropped("the operator itself manages topics and users");
+        .report_dropped("a user's Secret has the name of its KafkaUser");
+    spec.at("entityOperator").report_dropped("the operator itself manages topics and users");
 }

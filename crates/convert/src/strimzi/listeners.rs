@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{authentication, hosts};
-use crate::cluster::{Broker, Cluster, LOAD_BALANCER_CLASS, Listener, source_ranges};
+use crate::cluster::{Broker, Cluster, LOAD_BALANCER_CLASS, Listener, report_source_ranges};
 use crate::field::Field;
 use crate::output::put;
 use crate::pods;
@@ -16,7 +16,7 @@ pub const ROUTED_PORT: i64 = 443;
 pub fn convert(kafka: &Field<'_>, cluster: &mut Cluster) {
     let listeners = kafka.at("listeners");
     if listeners.value.is_object() {
-        return listeners.invalid(
+        return listeners.report_invalid(
             "has the format from before v1beta2: rewrite it as a list with name, port, type and tls",
         );
     }
@@ -35,7 +35,7 @@ fn listener(source: &Field<'_>, template: &Field<'_>, cluster: &Cluster) -> Opti
     let authentication = match authentication::convert(&source.at("authentication"), tls) {
         Ok(authentication) => authentication,
         Err(reason) => {
-            source.unsupported(&format!("{reason}. Otherwise the whole listener is omitted"));
+            source.report_unsupported(&format!("{reason}. Otherwise the whole listener is omitted"));
             return None;
         }
     };
@@ -92,7 +92,7 @@ fn peer(source: &Field<'_>) -> Value {
     }
 
     if peer.is_empty() {
-        source.invalid("needs podSelector, namespaceSelector or ipBlock");
+        source.report_invalid("needs podSelector, namespaceSelector or ipBlock");
     }
     peer.into()
 }
@@ -110,15 +110,16 @@ fn certificate(source: &Field<'_>, kind: &str, spec: &mut Value) {
 
     let custom_certificate = source.at("configuration.brokerCertChainAndKey");
     if !custom_certificate.is_set() {
-        source.at("tls").changed("certificates come from a new cluster CA, which clients must trust");
+        source.at("tls").report_changed("certificates come from a new cluster CA, which clients must trust");
     } else if [("certificate", "tls.crt"), ("key", "tls.key")]
         .iter()
         .all(|(key, name)| custom_certificate.at(key).text().as_deref() == Some(name))
     {
-        custom_certificate.changed("the certificate must be valid for the new cluster's advertised hosts");
+        custom_certificate
+            .report_changed("the certificate must be valid for the new cluster's advertised hosts");
         put(spec, "certificateSecret", custom_certificate.at("secretName").required().text());
     } else {
-        custom_certificate.unsupported(
+        custom_certificate.report_unsupported(
             "the Secret's keys must be tls.crt and tls.key: rename them there and here. Otherwise the \
              cluster CA issues the certificates",
         );
@@ -144,11 +145,11 @@ fn exposure(configuration: &Field<'_>, kind: &str, spec: &mut Value) {
     }
 
     if kind == "loadbalancer" {
-        source_ranges(&configuration.at("loadBalancerSourceRanges"));
-        configuration.at("class").unsupported(LOAD_BALANCER_CLASS);
+        report_source_ranges(&configuration.at("loadBalancerSourceRanges"));
+        configuration.at("class").report_unsupported(LOAD_BALANCER_CLASS);
     }
 
-    configuration.drop_all(
+    configuration.report_all_dropped(
         &["maxConnections", "maxConnectionCreationRate"],
         "limits apply per broker: set max.connections in spec.config",
     );
@@ -167,7 +168,7 @@ fn bootstrap_metadata(configuration: &Field<'_>, template: &Field<'_>, kind: &st
         if let Some(Value::Object(annotations)) =
             metadata.get_mut("annotations").filter(|_| kind != "internal")
         {
-            source.at("annotations").changed("they apply to all Services of the listener");
+            source.at("annotations").report_changed("they apply to all Services of the listener");
             let is_service_specific = |key: &str| {
                 ["name", "ip", "ips", "ipv4", "ipv6", "allocations"]
                     .iter()
@@ -177,7 +178,7 @@ fn bootstrap_metadata(configuration: &Field<'_>, template: &Field<'_>, kind: &st
                 source
                     .at("annotations")
                     .key(key)
-                    .dropped("names a single Service: annotate the bootstrap Service yourself");
+                    .report_dropped("names a single Service: annotate the bootstrap Service yourself");
             }
             annotations.retain(|key, _| !is_service_specific(key));
         }
@@ -186,7 +187,7 @@ fn bootstrap_metadata(configuration: &Field<'_>, template: &Field<'_>, kind: &st
 }
 
 fn report_route_metadata(source: &Field<'_>) {
-    source.drop_all(
+    source.report_all_dropped(
         &["annotations", "labels"],
         "set them on your Ingress or Route, or for TLSRoutes in the listener's metadata",
     );
@@ -201,7 +202,9 @@ fn broker_defaults(configuration: &Field<'_>, kind: &str, broker: &Broker<'_>, l
     let host = configuration.at("advertisedHostTemplate").or(configuration.at("hostTemplate"));
     if let Some(text) = host.text() {
         if !is_routed(kind) {
-            host.changed("expanded for the current brokers. Add an entry to advertised for each new broker");
+            host.report_changed(
+                "expanded for the current brokers. Add an entry to advertised for each new broker",
+            );
         }
         listener.advertise(broker, "host", advertised_host(&host, &expand(&text)));
         listener.advertise(broker, "port", is_routed(kind).then_some(ROUTED_PORT));
@@ -240,7 +243,9 @@ fn broker_overrides(configuration: &Field<'_>, kind: &str, cluster: &Cluster, li
     for source in configuration.at("brokers").items() {
         let id = source.at("broker").required().number(0..=i64::MAX);
         let Some(broker) = brokers.iter().find(|broker| Some(broker.source_id) == id) else {
-            source.dropped("no broker has this ID. If one does, export the KafkaNodePools with their status");
+            source.report_dropped(
+                "no broker has this ID. If one does, export the KafkaNodePools with their status",
+            );
             continue;
         };
 
@@ -266,7 +271,7 @@ fn advertised_host(source: &Field<'_>, host: &str) -> Option<String> {
         host.split('.').any(|label| label == format!("{}-kafka-{suffix}", source.document.name()))
     }) && (host.contains(".svc") || host.matches('.').count() < 2)
     {
-        source.dropped("names a Service of Strimzi, so the broker advertises its own address instead");
+        source.report_dropped("names a Service of Strimzi, so the broker advertises its own address instead");
         return None;
     }
     Some(crate::names::host(source, host))

@@ -54,12 +54,14 @@ pub fn convert(documents: &[Document], options: &Options) -> Vec<Value> {
     for document in documents {
         let cluster = || clusters.get(owner(document, &kafkas, options)?);
         match document.kind() {
-            "KafkaNodePool" if cluster().is_none() => document.root().invalid(
+            "KafkaNodePool" if cluster().is_none() => document.root().report_invalid(
                 "its Kafka is not in the input: check the label strimzi.io/cluster, and pass both files \
                  together",
             ),
             "Kafka" | "KafkaNodePool" => {}
-            "KafkaTopic" | "KafkaUser" => resources.extend(entity(document, cluster(), options)),
+            "KafkaTopic" | "KafkaUser" => {
+                resources.extend(convert_topic_or_user(document, cluster(), options))
+            }
             _ => skip(document),
         }
     }
@@ -125,7 +127,7 @@ fn watched_namespace<'a>(kafka: &'a Document, kind: &str) -> &'a str {
 }
 
 /// Marks everything outside `spec` as handled. Returns the name, and the labels and annotations to keep.
-fn header(document: &Document) -> (String, Value) {
+fn convert_metadata(document: &Document) -> (String, Value) {
     let root = document.root();
     let versions = [
         "kafka.strimzi.io/v1",
@@ -139,7 +141,7 @@ fn header(document: &Document) -> (String, Value) {
     let metadata = root.at("metadata");
     for field in ["name", "namespace"].map(|key| metadata.at(key)) {
         if field.text().is_some() && !field.value.is_string() {
-            field.invalid("must be a string: put it in quotes");
+            field.report_invalid("must be a string: put it in quotes");
         }
     }
 
@@ -148,17 +150,17 @@ fn header(document: &Document) -> (String, Value) {
     generated.iter().for_each(Field::consume);
     if !generated.is_empty() {
         let paths: Vec<_> = generated.iter().map(|field| field.path.as_str()).collect();
-        root.changed(&format!("removed the server's fields {}", paths.join(", ")));
+        root.report_changed(&format!("removed the server's fields {}", paths.join(", ")));
     }
 
     (metadata.at("name").required().text().unwrap_or_default(), pods::metadata(&metadata))
 }
 
 /// Converts a KafkaTopic or KafkaUser, whose cluster need not be in the input.
-fn entity(document: &Document, cluster: Option<&Cluster>, options: &Options) -> Option<Value> {
+fn convert_topic_or_user(document: &Document, cluster: Option<&Cluster>, options: &Options) -> Option<Value> {
     let root = document.root();
     let label = cluster_label(document);
-    let (name, metadata) = header(document);
+    let (name, metadata) = convert_metadata(document);
     let mut spec = match document.kind() {
         "KafkaTopic" => entities::topic(&root, &name, cluster)?,
         _ => {
@@ -171,9 +173,9 @@ fn entity(document: &Document, cluster: Option<&Cluster>, options: &Options) -> 
         || label.text().or_else(|| options.cluster.clone()).map(|text| names::cluster(&label, &text));
     let cluster_name = cluster.map(|cluster| cluster.name.clone()).or_else(name_from_label);
     match &cluster_name {
-        None => label.invalid("is missing: add it, or pass --kafka NAME"),
+        None => label.report_invalid("is missing: add it, or pass --kafka NAME"),
         Some(name) if !label.is_set() => {
-            label.changed(&format!("is missing, so the cluster {name} is assumed"));
+            label.report_changed(&format!("is missing, so the cluster {name} is assumed"));
         }
         Some(_) => {}
     }
@@ -183,13 +185,14 @@ fn entity(document: &Document, cluster: Option<&Cluster>, options: &Options) -> 
         cluster.map(|cluster| cluster.namespace.as_str()).filter(|namespace| !namespace.is_empty());
     let namespace = options.namespace.as_deref().or(namespace).unwrap_or(document.namespace());
     if options.namespace.is_none() && namespace != document.namespace() {
-        root.at("metadata.namespace").changed(&format!("set to {namespace}, the namespace of its cluster"));
+        root.at("metadata.namespace")
+            .report_changed(&format!("set to {namespace}, the namespace of its cluster"));
     }
 
     let resource_name = names::resource(&name);
     if resource_name != name {
         root.at("metadata.name")
-            .changed(&format!("renamed to {resource_name}. The name in Kafka is the same"));
+            .report_changed(&format!("renamed to {resource_name}. The name in Kafka is the same"));
     }
 
     let mut converted = resource(document.kind(), &resource_name, namespace, spec);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use ottla_api::names::{CLUSTER, POOL};
 use serde_json::{Value, json};
 
-use super::header;
-use crate::cluster::{Cluster, MAX_REPLICAS, Pool, ZOOKEEPER};
+use super::convert_metadata;
+use crate::cluster::{Cluster, MAX_REPLICAS, Pool, ZOOKEEPER_MESSAGE};
 use crate::document::Document;
 use crate::field::Field;
 use crate::output::{put, text_at};
@@ -16,15 +16,17 @@ use crate::{names, pods};
 pub fn convert(root: &Field<'_>, mut pools: Vec<&Document>, cluster: &mut Cluster) {
     let kafka = root.at("spec.kafka");
     let zookeeper = root.at("spec.zookeeper");
-    cluster.max_pool_name = max_pool_name(root, &pools, &cluster.name);
+    cluster.max_pool_name_len = max_pool_name(root, &pools, &cluster.name);
 
     let annotation = root.at("metadata.annotations").key("strimzi.io/node-pools");
     if pools.is_empty() && kafka.at("replicas").is_set() && annotation.value != "enabled" {
         let roles = if zookeeper.is_set() { vec!["broker"] } else { vec!["broker", "controller"] };
-        kafka.at("replicas").changed(&format!("became the pool kafka, with {} nodes", roles.join(" and ")));
+        kafka
+            .at("replicas")
+            .report_changed(&format!("became the pool kafka, with {} nodes", roles.join(" and ")));
         add(cluster, "kafka".to_owned(), roles, &kafka, &kafka);
     } else {
-        kafka.drop_all(&["replicas", "storage"], "the KafkaNodePools override it");
+        kafka.report_all_dropped(&["replicas", "storage"], "the KafkaNodePools override it");
     }
 
     // Strimzi assigns node IDs in this order.
@@ -34,20 +36,21 @@ pub fn convert(root: &Field<'_>, mut pools: Vec<&Document>, cluster: &mut Cluste
     }
 
     if zookeeper.is_set() && !cluster.has_role("controller") {
-        zookeeper.changed(ZOOKEEPER);
-        zookeeper.drop_all(
+        zookeeper.report_changed(ZOOKEEPER_MESSAGE);
+        zookeeper.report_all_dropped(
             &["config", "jvmOptions", "jmxOptions", "logging", "metricsConfig"],
             "applies only to ZooKeeper",
         );
         add(cluster, "controllers".to_owned(), vec!["controller"], &zookeeper, &zookeeper);
     } else {
-        zookeeper.dropped("the cluster has KRaft controllers");
+        zookeeper.report_dropped("the cluster has KRaft controllers");
     }
 
     for role in ["broker", "controller"] {
         if !cluster.has_role(role) {
-            kafka
-                .invalid(&format!("no node has the {role} role: pass the files with its KafkaNodePools too"));
+            kafka.report_invalid(&format!(
+                "no node has the {role} role: pass the files with its KafkaNodePools too"
+            ));
         }
     }
 }
@@ -65,10 +68,10 @@ fn max_pool_name(root: &Field<'_>, pools: &[&Document], cluster: &str) -> usize 
 
 fn node_pool(document: &Document, kafka: &Field<'_>, cluster: &mut Cluster) {
     let root = document.root();
-    let (name, metadata) = header(document);
+    let (name, metadata) = convert_metadata(document);
     for part in ["labels", "annotations"] {
         for key in metadata.get(part).and_then(Value::as_object).into_iter().flat_map(serde_json::Map::keys) {
-            root.at("metadata").at(part).key(key).dropped("a pool is part of the KafkaCluster");
+            root.at("metadata").at(part).key(key).report_dropped("a pool is part of the KafkaCluster");
         }
     }
 
@@ -79,8 +82,8 @@ fn node_pool(document: &Document, kafka: &Field<'_>, cluster: &mut Cluster) {
     roles.sort_unstable();
     roles.dedup();
 
-    spec.at("jvmOptions").dropped(pods::JVM);
-    let name = names::pool(&root.at("metadata.name"), &name, cluster.max_pool_name);
+    spec.at("jvmOptions").report_dropped(pods::JVM_MESSAGE);
+    let name = names::pool(&root.at("metadata.name"), &name, cluster.max_pool_name_len);
     add(cluster, name, roles, &spec, kafka);
 }
 
@@ -113,16 +116,16 @@ fn add(
     pods::pod_spec(&pod, &mut spec);
     pods::security_contexts(&pod.at("securityContext"), &container.at("securityContext"), &mut spec);
 
-    pod.at("volumes").dropped(pods::EXTRAS);
-    container.at("volumeMounts").dropped(pods::EXTRAS);
-    source.at("template.initContainer").dropped("the operator manages its own");
+    pod.at("volumes").report_dropped(pods::POD_EXTRAS_MESSAGE);
+    container.at("volumeMounts").report_dropped(pods::POD_EXTRAS_MESSAGE);
+    source.at("template.initContainer").report_dropped("the operator manages its own");
     for variable in container.at("env").items() {
         pods::report_env_var(&variable, text_at(variable.value, "/name"));
     }
 
     let template = inherited("template.perPodService");
     if template.is_set() {
-        template.changed("applies only to listeners of type cluster-ip, nodeport and loadbalancer");
+        template.report_changed("applies only to listeners of type cluster-ip, nodeport and loadbalancer");
     }
     let service = pods::metadata(&template.at("metadata"));
     let source_ids = source_ids(source, cluster);
@@ -137,7 +140,7 @@ fn relabel(
     value: &str,
 ) -> Option<(&'static str, String)> {
     let whole_cluster = Some((CLUSTER, cluster.name.clone()));
-    let pool = |name: &str| Some((POOL, names::pool(pod, name, cluster.max_pool_name)));
+    let pool = |name: &str| Some((POOL, names::pool(pod, name, cluster.max_pool_name_len)));
     let has_zookeeper = kafka.value.pointer("/spec/zookeeper").is_some()
         && kafka.value.pointer("/spec/kafka/replicas").is_some();
     match (key, value.strip_prefix(kafka.name())) {
@@ -180,7 +183,7 @@ fn storage(source: &Field<'_>) -> Value {
     let volumes = if is_jbod { source.at("volumes").required().items() } else { vec![source.clone()] };
     let id = |volume: &Field<'_>| volume.at("id").number(0..=99).unwrap_or(0);
     if volumes.len() > 8 || volumes.iter().map(id).collect::<BTreeSet<_>>().len() < volumes.len() {
-        source.invalid("a node can have at most 8 volumes, each with its own id");
+        source.report_invalid("a node can have at most 8 volumes, each with its own id");
     }
 
     // The first volume stores the metadata log.
@@ -202,7 +205,7 @@ fn storage(source: &Field<'_>) -> Value {
     }
 
     for volume in &ephemeral {
-        volume.dropped("a pool has either PVCs or one ephemeral volume");
+        volume.report_dropped("a pool has either PVCs or one ephemeral volume");
     }
     if pvcs.is_empty() {
         return json!({"type": "ephemeral"});
@@ -210,7 +213,7 @@ fn storage(source: &Field<'_>) -> Value {
 
     let delete_claim_count = pvcs.iter().filter(|claim| claim.at("deleteClaim").is_true()).count();
     if (1..pvcs.len()).contains(&delete_claim_count) {
-        source.changed("deleteClaim differs between the volumes, so all PVCs are retained");
+        source.report_changed("deleteClaim differs between the volumes, so all PVCs are retained");
     }
     let volumes = pvcs.iter().map(|claim| {
         let mut volume = json!({"id": id(claim), "size": claim.at("size").required().quantity()});

@@ -8,7 +8,7 @@ use ottla_wire::Uuid;
 use super::Str;
 
 /// Topic and partition.
-pub type TopicIndex = (Str, i32);
+pub type NamedPartition = (Str, i32);
 
 /// The offset that a group has committed for a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,14 +42,14 @@ pub struct OffsetSlot {
     /// The group.
     pub group: Str,
     /// Topic and partition.
-    pub index: TopicIndex,
+    pub index: NamedPartition,
     /// The producer ID, if the offset is part of an open transaction.
     pub transaction: Option<i64>,
     /// The offset.
     pub offset: Option<CommittedOffset>,
 }
 
-type ByGroup = BTreeMap<Str, BTreeMap<TopicIndex, CommittedOffset>>;
+type ByGroup = BTreeMap<Str, BTreeMap<NamedPartition, CommittedOffset>>;
 
 /// Offsets by group, topic and partition. Each update returns the previous value, so that it can be undone.
 #[derive(Debug, Clone, Default)]
@@ -67,12 +67,12 @@ impl OffsetStore {
     }
 
     /// All offsets that a group has committed.
-    pub fn of_group(&self, group: &Str) -> impl Iterator<Item = (&TopicIndex, &CommittedOffset)> {
+    pub fn of_group(&self, group: &Str) -> impl Iterator<Item = (&NamedPartition, &CommittedOffset)> {
         self.committed.get(group).into_iter().flatten()
     }
 
     /// The partitions for which a group has offsets, including pending transactional offsets.
-    pub fn indexes_of(&self, group: &Str) -> BTreeSet<TopicIndex> {
+    pub fn partitions_of(&self, group: &Str) -> BTreeSet<NamedPartition> {
         self.all().filter_map(|groups| groups.get(group)).flat_map(BTreeMap::keys).cloned().collect()
     }
 
@@ -87,7 +87,7 @@ impl OffsetStore {
     }
 
     /// The groups and partitions with offsets for a topic, including pending transactional offsets.
-    pub fn of_topic(&self, topic: &Str, topic_id: Uuid) -> BTreeSet<(Str, TopicIndex)> {
+    pub fn of_topic(&self, topic: &Str, topic_id: Uuid) -> BTreeSet<(Str, NamedPartition)> {
         let partitions = (topic.clone(), i32::MIN)..=(topic.clone(), i32::MAX);
         let mut keys = BTreeSet::new();
         for (group, offsets) in self.all().flatten() {
@@ -99,7 +99,7 @@ impl OffsetStore {
     }
 
     /// Whether an open transaction has an offset for this partition.
-    pub fn is_unstable(&self, group: &Str, index: &TopicIndex) -> bool {
+    pub fn is_unstable(&self, group: &Str, index: &NamedPartition) -> bool {
         self.transactions_with(group, index).next().is_some()
     }
 
@@ -107,7 +107,7 @@ impl OffsetStore {
     pub fn put(
         &mut self,
         group: Str,
-        index: TopicIndex,
+        index: NamedPartition,
         offset: CommittedOffset,
         transaction: Option<i64>,
     ) -> OffsetSlot {
@@ -117,7 +117,7 @@ impl OffsetStore {
     }
 
     /// Applies an offset tombstone, which also removes the offset from open transactions.
-    pub fn remove(&mut self, group: Str, index: TopicIndex) -> Vec<OffsetSlot> {
+    pub fn remove(&mut self, group: Str, index: NamedPartition) -> Vec<OffsetSlot> {
         let transactions: Vec<_> = self.transactions_with(&group, &index).map(Some).chain([None]).collect();
         let empty = OffsetSlot { group, index, transaction: None, offset: None };
         transactions
@@ -175,7 +175,7 @@ impl OffsetStore {
         self.pending.values().chain([&self.committed])
     }
 
-    fn transactions_with(&self, group: &Str, index: &TopicIndex) -> impl Iterator<Item = i64> {
+    fn transactions_with(&self, group: &Str, index: &NamedPartition) -> impl Iterator<Item = i64> {
         let has = |groups: &ByGroup| groups.get(group).is_some_and(|offsets| offsets.contains_key(index));
         self.pending.iter().filter(move |(_, groups)| has(groups)).map(|(producer_id, _)| *producer_id)
     }

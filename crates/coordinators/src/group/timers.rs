@@ -35,7 +35,7 @@ impl<K: Ord + Clone> Timers<K> {
     }
 
     /// Whether `key` has a deadline.
-    pub fn has(&self, key: &K) -> bool {
+    pub fn is_scheduled(&self, key: &K) -> bool {
         self.by_key.contains_key(key)
     }
 

@@ -175,7 +175,7 @@ impl<M: StateMachine> Runtime<M> {
             if is_enforced(Invariant::AwaitReplication) { self.log.committed()? } else { i64::MAX };
         // A backup can pause the coordinator: newly replicated records then trigger no responses or commands.
         self.context.active_pause.take_if(|(_, until)| *until <= now.monotonic_ms);
-        let is_paused = self.context.active_pause.is_some() && is_enforced(Invariant::HoldCoordinators);
+        let is_paused = self.context.active_pause.is_some() && is_enforced(Invariant::PauseTxnCoordinators);
         Some(self.complete_pending(if is_paused { i64::MIN } else { committed }, now))
     }
 

@@ -198,7 +198,7 @@ impl<M: StateMachine> WriteContext<M> {
     }
 
     /// Allows a batch boundary here, for operations that are too large for one batch.
-    pub fn split(&mut self) {
+    pub fn allow_batch_split(&mut self) {
         self.atomic_groups.push(Vec::new());
     }
 
@@ -208,7 +208,7 @@ impl<M: StateMachine> WriteContext<M> {
     }
 
     /// Schedules a command to run once all records up to this operation are replicated.
-    pub fn command(&mut self, command: M::Command) {
+    pub fn schedule_command(&mut self, command: M::Command) {
         self.commands.push(command);
     }
 

@@ -81,7 +81,7 @@ fn operations_share_a_batch_and_are_split_only_where_allowed() {
     });
     harness.execute(|counters, context| {
         (0..2).try_for_each(|name| {
-            context.split();
+            context.allow_batch_split();
             counters.add(large(name), 1, context).map(drop)
         })
     });

@@ -4,7 +4,7 @@ use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_wire::ErrorCode;
 
 use super::partition::{Delivery, state_after_reject, state_after_release};
-use super::{DeliverySettings, DeliveryState, RecordState, SharePartition, Span};
+use super::{DeliverySettings, DeliveryState, OffsetRange, RecordState, SharePartition};
 use crate::group::Str;
 
 /// The acknowledgment type of a record.
@@ -40,7 +40,7 @@ impl SharePartition {
     pub fn acknowledge(
         &mut self,
         member: &Str,
-        acknowledgements: &[Span<Acknowledgement>],
+        acknowledgements: &[OffsetRange<Acknowledgement>],
         settings: &DeliverySettings,
         now: i64,
     ) -> Result<(), ErrorCode> {
@@ -50,10 +50,10 @@ impl SharePartition {
                 return Err(ErrorCode::InvalidRequest);
             }
 
-            for piece in self.records.pieces(span.first.max(self.start), span.last) {
+            for piece in self.records.subranges(span.first.max(self.start), span.last) {
                 let is_acquired_by_member = |delivery: &&Delivery| {
                     delivery.lock.as_ref().is_some_and(|(holder, _)| {
-                        holder == member || !is_enforced(Invariant::AcknowledgeOwn)
+                        holder == member || !is_enforced(Invariant::AcknowledgeAcquiredOnly)
                     })
                 };
                 let record = piece
@@ -61,25 +61,28 @@ impl SharePartition {
                     .filter(is_acquired_by_member)
                     .filter(|_| settings.allows_renewal || span.value != Acknowledgement::Renew);
                 validated.push(
-                    piece.with((record.ok_or(ErrorCode::InvalidRecordState)?.delivery_state, span.value)),
+                    piece.with_value((
+                        record.ok_or(ErrorCode::InvalidRecordState)?.delivery_state,
+                        span.value,
+                    )),
                 );
             }
         }
 
         for span in validated {
-            let (delivery_state @ DeliveryState { deliveries, .. }, acknowledgement) = span.value;
+            let (delivery_state @ DeliveryState { delivery_count, .. }, acknowledgement) = span.value;
             let next = match acknowledgement {
-                Acknowledgement::Gap => DeliveryState { deliveries, state: RecordState::Archived },
-                Acknowledgement::Accept => DeliveryState { deliveries, state: RecordState::Acknowledged },
-                Acknowledgement::Release => state_after_release(deliveries, settings),
-                Acknowledgement::Reject => state_after_reject(deliveries, settings),
+                Acknowledgement::Gap => DeliveryState { delivery_count, state: RecordState::Archived },
+                Acknowledgement::Accept => DeliveryState { delivery_count, state: RecordState::Acknowledged },
+                Acknowledgement::Release => state_after_release(delivery_count, settings),
+                Acknowledgement::Reject => state_after_reject(delivery_count, settings),
                 Acknowledgement::Renew => {
                     let lock = Some((member.clone(), now + i64::from(settings.lock_ms)));
-                    self.records.set(&span.with(Delivery { delivery_state, lock }));
+                    self.records.set(&span.with_value(Delivery { delivery_state, lock }));
                     continue;
                 }
             };
-            self.transition(span.with(next));
+            self.transition(span.with_value(next));
         }
 
         self.advance_start();

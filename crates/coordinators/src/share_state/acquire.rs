@@ -1,12 +1,12 @@
 //! Acquires available records for a member.
 
 use super::partition::Delivery;
-use super::{DeliverySettings, DeliveryState, RecordState, SharePartition, Span};
+use super::{DeliverySettings, DeliveryState, OffsetRange, RecordState, SharePartition};
 use crate::group::Str;
 
 /// The offset range of a log batch. The value is `false` for markers and aborted batches, which have no
 /// records to deliver.
-pub type Batch = Span<bool>;
+pub type Batch = OffsetRange<bool>;
 
 /// A member's request to acquire records.
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ impl SharePartition {
     pub fn next_offset(&self, settings: &DeliverySettings) -> Option<i64> {
         let first_available = self
             .records
-            .pieces(self.start, i64::MAX)
+            .subranges(self.start, i64::MAX)
             .find(|span| available_delivery_count(span.value).is_some())?;
         (first_available.first < self.end() || self.remaining_capacity(settings) > 0)
             .then_some(first_available.first)
@@ -36,7 +36,7 @@ impl SharePartition {
     pub fn offsets_to_read(&self, from: i64, records: i64) -> i64 {
         let unavailable = self
             .records
-            .pieces(from, self.end())
+            .subranges(from, self.end())
             .filter(|span| available_delivery_count(span.value).is_none());
         unavailable.fold(records, |count, span| {
             if span.first - from < count { count.saturating_add(span.size()) } else { count }
@@ -52,14 +52,14 @@ impl SharePartition {
         batches: &[Batch],
         settings: &DeliverySettings,
         now: i64,
-    ) -> Vec<Span<i16>> {
+    ) -> Vec<OffsetRange<i16>> {
         self.archive_gaps(from, batches);
 
         let selected_ranges = self.select_records(request, batches, settings);
         for span in &selected_ranges {
-            let delivery_state = DeliveryState { deliveries: span.value, state: RecordState::Acquired };
+            let delivery_state = DeliveryState { delivery_count: span.value, state: RecordState::Acquired };
             let lock = Some((request.member.clone(), now + i64::from(settings.lock_ms)));
-            self.records.set(&span.with(Delivery { delivery_state, lock }));
+            self.records.set(&span.with_value(Delivery { delivery_state, lock }));
         }
 
         self.archive_gaps(from, batches);
@@ -94,11 +94,11 @@ impl SharePartition {
     fn archive_available(&mut self, first: i64, last: i64) {
         let available_spans = self
             .records
-            .pieces(first.max(self.start), last)
-            .filter_map(|piece| Some(piece.with(available_delivery_count(piece.value)?)));
+            .subranges(first.max(self.start), last)
+            .filter_map(|piece| Some(piece.with_value(available_delivery_count(piece.value)?)));
         for span in available_spans.collect::<Vec<_>>() {
             self.transition(
-                span.with(DeliveryState { deliveries: span.value, state: RecordState::Archived }),
+                span.with_value(DeliveryState { delivery_count: span.value, state: RecordState::Archived }),
             );
         }
     }
@@ -108,10 +108,10 @@ impl SharePartition {
         request: &AcquireRequest,
         batches: &[Batch],
         settings: &DeliverySettings,
-    ) -> Vec<Span<i16>> {
+    ) -> Vec<OffsetRange<i16>> {
         let end = self.end();
         let window_end = self.start.saturating_add(settings.max_locks.into());
-        let mut selected_ranges = Vec::<Span<i16>>::new();
+        let mut selected_ranges = Vec::<OffsetRange<i16>>::new();
         let mut remaining = request.records;
 
         for batch in batches.iter().filter(|batch| batch.value) {
@@ -119,7 +119,7 @@ impl SharePartition {
                 break;
             }
 
-            for piece in self.records.pieces(batch.first.max(self.start), batch.last) {
+            for piece in self.records.subranges(batch.first.max(self.start), batch.last) {
                 let Some(deliveries) = available_delivery_count(piece.value) else { continue };
                 let throttle = throttled_size(deliveries, batch.size(), settings);
                 let exact = request.is_exact.then(|| remaining.min(end.max(window_end) - piece.first));
@@ -128,7 +128,7 @@ impl SharePartition {
                     return selected_ranges;
                 }
 
-                let span = Span {
+                let span = OffsetRange {
                     first: piece.first,
                     last: piece.first + size - 1,
                     value: deliveries.saturating_add(1),
@@ -152,23 +152,24 @@ impl SharePartition {
 fn available_delivery_count(record: Option<&Delivery>) -> Option<i16> {
     record.map_or(Some(0), |delivery| {
         (delivery.delivery_state.state == RecordState::Available)
-            .then_some(delivery.delivery_state.deliveries)
+            .then_some(delivery.delivery_state.delivery_count)
     })
 }
 
 /// Records that have failed repeatedly are delivered separately, in ever smaller groups, so that one poison
 /// record does not drive its whole batch to the delivery limit.
 fn throttled_size(delivery_count: i16, batch_size: i64, settings: &DeliverySettings) -> Option<i64> {
-    let halvings =
-        u32::try_from(delivery_count.saturating_sub((settings.max_deliveries.saturating_add(1) / 2).max(2)))
-            .ok()?
-            + 1;
-    let is_last = delivery_count >= settings.max_deliveries - 1;
+    let halvings = u32::try_from(
+        delivery_count.saturating_sub((settings.delivery_count_limit.saturating_add(1) / 2).max(2)),
+    )
+    .ok()?
+        + 1;
+    let is_last = delivery_count >= settings.delivery_count_limit - 1;
     Some(if is_last { 1 } else { batch_size.checked_shr(halvings).unwrap_or(0).max(1) })
 }
 
-fn append(ranges: &mut Vec<Span<i16>>, span: Span<i16>, range_size: i64) {
-    let can_extend = |range: &&mut Span<i16>| {
+fn append(ranges: &mut Vec<OffsetRange<i16>>, span: OffsetRange<i16>, range_size: i64) {
+    let can_extend = |range: &&mut OffsetRange<i16>| {
         range.last + 1 == span.first && range.value == span.value && range.size() < range_size
     };
     match ranges.last_mut().filter(can_extend) {

@@ -11,9 +11,9 @@ use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_config::ShareCoordinator;
 use ottla_wire::{EncodeError, ErrorCode};
 
-use super::offset_ranges::Spans;
+use super::offset_ranges::OffsetRangeMap;
 use super::record::{self, StateRecord};
-use super::{DeliveryState, SharePartitionKey, ShareStateUpdate, Span, UNSET_START_OFFSET};
+use super::{DeliveryState, OffsetRange, SharePartitionKey, ShareStateUpdate, UNSET_START_OFFSET};
 use crate::placement::SHARE_STATE_TOPIC;
 use crate::record::{KeyValue, RecordError};
 use crate::runtime::{CoordinatorSettings, StateMachine, WriteContext};
@@ -32,7 +32,7 @@ pub struct StoredShareState {
     /// The start offset of the initialization, by which a duplicate of that request is recognized.
     /// Unknown if Apache Kafka or an earlier release wrote the snapshot.
     pub(super) initial_start: Option<i64>,
-    pub(super) delivery_states: Spans<DeliveryState>,
+    pub(super) delivery_states: OffsetRangeMap<DeliveryState>,
     pub(super) snapshot_epoch: i32,
     /// The highest leader epoch seen, which fences earlier leaders. It survives reinitialization.
     pub(super) latest_leader: i32,
@@ -42,7 +42,7 @@ pub struct StoredShareState {
 
 impl StoredShareState {
     /// The delivery states of the records from the start offset on.
-    pub fn delivery_states(&self) -> &[Span<DeliveryState>] {
+    pub fn delivery_states(&self) -> &[OffsetRange<DeliveryState>] {
         self.delivery_states.all()
     }
 
@@ -51,9 +51,10 @@ impl StoredShareState {
         (self.delivery_states().is_empty() && self.completed <= 0).then_some(self.start)
     }
 
-    pub(super) fn merge(&mut self, delivery_states: &[Span<DeliveryState>]) {
+    pub(super) fn merge(&mut self, delivery_states: &[OffsetRange<DeliveryState>]) {
         for span in delivery_states {
-            self.delivery_states.change(span.first, span.last, |old| old.copied().max(Some(span.value)));
+            self.delivery_states
+                .update_range(span.first, span.last, |old| old.copied().max(Some(span.value)));
         }
         self.delivery_states.drop_below(self.start);
     }
@@ -131,7 +132,7 @@ impl ShareState {
         if state.leader_epoch != leader_epoch {
             self.write_change(
                 key,
-                StoredShareState { leader_epoch, delivery_states: Spans::default(), ..state },
+                StoredShareState { leader_epoch, delivery_states: OffsetRangeMap::default(), ..state },
                 context,
             );
         }
@@ -155,7 +156,8 @@ impl ShareState {
         check_partition(key, context)?;
 
         let (start, completed) = (update.start, update.completed).max((state.start, state.completed));
-        let mut change = StoredShareState { start, completed, delivery_states: Spans::default(), ..*state };
+        let mut change =
+            StoredShareState { start, completed, delivery_states: OffsetRangeMap::default(), ..*state };
         change.merge(&update.delivery_states);
         self.write_change(key, change, context);
         Ok(())
@@ -206,7 +208,7 @@ impl ShareState {
         let deleted = self.states.keys().filter(|key| image.topics.by_id(&key.topic_id).is_none());
         for key in deleted.cloned().collect::<Vec<_>>() {
             context.write(self, StateRecord::Deleted(key));
-            context.split();
+            context.allow_batch_split();
         }
     }
 
@@ -336,7 +338,7 @@ impl StateMachine for ShareState {
             self.records = 0;
             for (key, state) in self.states.clone() {
                 self.snapshot(&key, state, context);
-                context.split();
+                context.allow_batch_split();
             }
             context.mark_full_snapshot();
         }

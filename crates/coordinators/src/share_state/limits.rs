@@ -15,7 +15,7 @@ const MIN_DLQ_VERSION: i16 = 2;
 #[derive(Debug, Clone)]
 pub struct DeliverySettings {
     /// `share.delivery.count.limit`.
-    pub max_deliveries: i16,
+    pub delivery_count_limit: i16,
     /// `share.record.lock.duration.ms`.
     pub lock_ms: i32,
     /// `share.partition.max.record.locks`.
@@ -25,7 +25,7 @@ pub struct DeliverySettings {
     /// `share.isolation.level` is `read_committed`.
     pub reads_committed: bool,
     /// `share.auto.offset.reset`.
-    pub reset: OffsetReset,
+    pub offset_reset: OffsetReset,
     /// `errors.deadletterqueue.topic.name`.
     pub dlq_topic: Option<Str>,
     /// `errors.deadletterqueue.copy.record.enable`.
@@ -50,13 +50,13 @@ impl DeliverySettings {
         let is_set_to = |key, value| text(key).is_some_and(|actual| actual.eq_ignore_ascii_case(value));
 
         Self {
-            max_deliveries: i16::try_from(bounded("delivery.count.limit", broker.delivery_limit))
+            delivery_count_limit: i16::try_from(bounded("delivery.count.limit", broker.delivery_limit))
                 .unwrap_or(i16::MAX),
             lock_ms: bounded("record.lock.duration.ms", broker.lock_ms),
             max_locks: bounded("partition.max.record.locks", broker.max_locks),
             allows_renewal: !is_set_to("share.renew.acknowledge.enable", "false"),
             reads_committed: is_set_to("share.isolation.level", "read_committed"),
-            reset: text("share.auto.offset.reset").and_then(OffsetReset::parse).unwrap_or_default(),
+            offset_reset: text("share.auto.offset.reset").and_then(OffsetReset::parse).unwrap_or_default(),
             dlq_topic: dlq_topic.map(Str::from),
             copies_records_to_dlq: is_set_to("errors.deadletterqueue.copy.record.enable", "true"),
         }

@@ -26,7 +26,7 @@ pub use acknowledge::Acknowledgement;
 pub use acquire::{AcquireRequest, Batch};
 pub use coordinator::{ShareState, StoredShareState};
 pub use limits::DeliverySettings;
-pub use offset_ranges::Span;
+pub use offset_ranges::OffsetRange;
 pub use partition::{SharePartition, ShareStateUpdate};
 
 use crate::group::Str;
@@ -70,7 +70,7 @@ impl SharePartitionKey {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeliveryState {
     /// The delivery count.
-    pub deliveries: i16,
+    pub delivery_count: i16,
     /// The record's state.
     pub state: RecordState,
 }
@@ -95,7 +95,7 @@ impl DeliveryState {
     pub fn new(state: i8, delivery_count: i16) -> Self {
         let known = [RecordState::Acknowledged, RecordState::Archiving, RecordState::Archived];
         Self {
-            deliveries: delivery_count,
+            delivery_count,
             state: known
                 .into_iter()
                 .find(|candidate| *candidate as i8 == state)
@@ -116,12 +116,13 @@ macro_rules! state_batches {
         Vec::from_iter($spans.iter().map(|span| {
             let mut batch = <$batch>::default();
             (batch.first_offset, batch.last_offset) = (span.first, span.last);
-            (batch.delivery_state, batch.delivery_count) = (span.value.state as i8, span.value.deliveries);
+            (batch.delivery_state, batch.delivery_count) =
+                (span.value.state as i8, span.value.delivery_count);
             batch
         }))
     };
     ($batches:expr) => {
-        Vec::from_iter($batches.iter().map(|batch| $crate::share_state::Span {
+        Vec::from_iter($batches.iter().map(|batch| $crate::share_state::OffsetRange {
             first: batch.first_offset,
             last: batch.last_offset,
             value: $crate::share_state::DeliveryState::new(batch.delivery_state, batch.delivery_count),

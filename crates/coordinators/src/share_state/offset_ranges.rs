@@ -2,7 +2,7 @@
 
 /// The offsets from `first` to `last`, with a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Span<V> {
+pub struct OffsetRange<V> {
     /// The first offset.
     pub first: i64,
     /// The last offset.
@@ -11,29 +11,29 @@ pub struct Span<V> {
     pub value: V,
 }
 
-impl<V> Span<V> {
+impl<V> OffsetRange<V> {
     /// The number of offsets.
     pub fn size(&self) -> i64 {
         self.last.saturating_sub(self.first).saturating_add(1)
     }
 
     /// The same offsets with another value.
-    pub fn with<W>(&self, value: W) -> Span<W> {
-        Span { first: self.first, last: self.last, value }
+    pub fn with_value<W>(&self, value: W) -> OffsetRange<W> {
+        OffsetRange { first: self.first, last: self.last, value }
     }
 }
 
 /// Sorted ranges that do not overlap. Adjacent ranges have different values.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Spans<V>(Vec<Span<V>>);
+pub struct OffsetRangeMap<V>(Vec<OffsetRange<V>>);
 
-impl<V: Clone + PartialEq> Spans<V> {
-    pub fn all(&self) -> &[Span<V>] {
+impl<V: Clone + PartialEq> OffsetRangeMap<V> {
+    pub fn all(&self) -> &[OffsetRange<V>] {
         &self.0
     }
 
     /// Splits `first..=last` into ranges, including the gaps that have no value.
-    pub fn pieces(&self, first: i64, last: i64) -> impl Iterator<Item = Span<Option<&V>>> {
+    pub fn subranges(&self, first: i64, last: i64) -> impl Iterator<Item = OffsetRange<Option<&V>>> {
         let mut spans = self.0.iter().skip(self.0.partition_point(|span| span.last < first)).peekable();
         let mut next = Some(first);
         std::iter::from_fn(move || {
@@ -43,12 +43,12 @@ impl<V: Clone + PartialEq> Spans<V> {
                 None => (spans.peek().map_or(last, |span| span.first - 1), None),
             };
             next = end.checked_add(1);
-            Some(Span { first, last: end.min(last), value })
+            Some(OffsetRange { first, last: end.min(last), value })
         })
     }
 
     /// Replaces the value of each offset in `first..=last` with the result of `change`.
-    pub fn change(&mut self, first: i64, last: i64, mut change: impl FnMut(Option<&V>) -> Option<V>) {
+    pub fn update_range(&mut self, first: i64, last: i64, mut change: impl FnMut(Option<&V>) -> Option<V>) {
         if first > last {
             return;
         }
@@ -60,14 +60,15 @@ impl<V: Clone + PartialEq> Spans<V> {
         let head = touched
             .first()
             .filter(|span| span.first < first)
-            .map(|span| Span { last: first - 1, ..span.clone() });
+            .map(|span| OffsetRange { last: first - 1, ..span.clone() });
         let tail = touched
             .last()
             .filter(|span| span.last > last)
-            .map(|span| Span { first: last + 1, ..span.clone() });
-        let changed = self.pieces(first, last).filter_map(|piece| Some(piece.with(change(piece.value)?)));
+            .map(|span| OffsetRange { first: last + 1, ..span.clone() });
+        let changed =
+            self.subranges(first, last).filter_map(|piece| Some(piece.with_value(change(piece.value)?)));
 
-        let mut merged: Vec<Span<V>> = Vec::new();
+        let mut merged: Vec<OffsetRange<V>> = Vec::new();
         for span in head.into_iter().chain(changed).chain(tail) {
             match merged
                 .last_mut()
@@ -81,8 +82,8 @@ impl<V: Clone + PartialEq> Spans<V> {
     }
 
     /// Sets the value for the range's offsets.
-    pub fn set(&mut self, range: &Span<V>) {
-        self.change(range.first, range.last, |_| Some(range.value.clone()));
+    pub fn set(&mut self, range: &OffsetRange<V>) {
+        self.update_range(range.first, range.last, |_| Some(range.value.clone()));
     }
 
     /// Removes the offsets below `start`.
@@ -96,7 +97,7 @@ impl<V: Clone + PartialEq> Spans<V> {
     }
 }
 
-impl<V> Default for Spans<V> {
+impl<V> Default for OffsetRangeMap<V> {
     fn default() -> Self {
         Self(Vec::new())
     }
@@ -116,10 +117,10 @@ mod tests {
             base in prop::sample::select(vec![0, i64::MIN, i64::MAX - 19]),
             changes in prop::collection::vec((0..20_i64, 0..20_i64, 0..4_u8), 0..20),
         ) {
-            let (mut spans, mut map) = (Spans::default(), BTreeMap::new());
+            let (mut spans, mut map) = (OffsetRangeMap::default(), BTreeMap::new());
             for (first, last, value) in changes {
                 let change = |old: Option<&u8>| (value > 0).then(|| old.map_or(value, |old| value.max(*old)));
-                spans.change(base + first, base + last, change);
+                spans.update_range(base + first, base + last, change);
                 for offset in base + first..=base + last {
                     match change(map.get(&offset)) {
                         Some(new) => map.insert(offset, new),

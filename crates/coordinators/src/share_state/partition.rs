@@ -12,8 +12,8 @@
 
 use ottla_common::fault_injection::{Invariant, is_enforced};
 
-use super::offset_ranges::Spans;
-use super::{DeliverySettings, DeliveryState, RecordState, Span};
+use super::offset_ranges::OffsetRangeMap;
+use super::{DeliverySettings, DeliveryState, OffsetRange, RecordState};
 use crate::group::Str;
 
 /// The state of a record that has been delivered or archived.
@@ -29,9 +29,9 @@ pub(super) struct Delivery {
 pub struct SharePartition {
     pub(super) start: i64,
     /// The records from the start offset on. Missing offsets have never been delivered.
-    pub(super) records: Spans<Delivery>,
+    pub(super) records: OffsetRangeMap<Delivery>,
     /// The delivery states that are not persisted yet, each with the version at which it changed.
-    dirty_states: Spans<(DeliveryState, u64)>,
+    dirty_states: OffsetRangeMap<(DeliveryState, u64)>,
     /// Incremented by each change that must be persisted.
     version: u64,
     stored_version: u64,
@@ -47,17 +47,17 @@ pub struct ShareStateUpdate {
     /// The number of records from the start offset on whose delivery is complete.
     pub completed: i32,
     /// The delivery states that have changed.
-    pub delivery_states: Vec<Span<DeliveryState>>,
+    pub delivery_states: Vec<OffsetRange<DeliveryState>>,
 }
 
 impl SharePartition {
     /// Creates the partition from its persisted state.
-    pub fn new(start: i64, delivery_states: &[Span<DeliveryState>]) -> Self {
-        let mut records = Spans::default();
-        let dirty_states = Spans::default();
-        delivery_states
-            .iter()
-            .for_each(|span| records.set(&span.with(Delivery { delivery_state: span.value, lock: None })));
+    pub fn new(start: i64, delivery_states: &[OffsetRange<DeliveryState>]) -> Self {
+        let mut records = OffsetRangeMap::default();
+        let dirty_states = OffsetRangeMap::default();
+        delivery_states.iter().for_each(|span| {
+            records.set(&span.with_value(Delivery { delivery_state: span.value, lock: None }))
+        });
 
         let mut partition = Self { start, records, dirty_states, version: 0, stored_version: 0 };
         partition.advance_start();
@@ -80,7 +80,7 @@ impl SharePartition {
     }
 
     /// Releases the records whose locks have expired.
-    pub fn expire(&mut self, settings: &DeliverySettings, now: i64) {
+    pub fn expire_locks(&mut self, settings: &DeliverySettings, now: i64) {
         self.release_where(settings, |(_, until)| *until <= now);
     }
 
@@ -91,7 +91,7 @@ impl SharePartition {
 
     /// Advances the start offset past records that were deleted from the log. Members that have acquired them
     /// may still acknowledge them.
-    pub fn follow_log_start(&mut self, log_start: i64) {
+    pub fn advance_to_log_start(&mut self, log_start: i64) {
         if log_start > self.start {
             (self.start, self.version) = (log_start, self.version + 1);
             self.advance_start();
@@ -99,24 +99,26 @@ impl SharePartition {
     }
 
     /// The records waiting to be written to the dead-letter queue.
-    pub fn pending_dlq_records(&self) -> Vec<Span<i16>> {
+    pub fn pending_dlq_records(&self) -> Vec<OffsetRange<i16>> {
         let waiting = self
             .records
             .all()
             .iter()
             .filter(|span| span.value.delivery_state.state == RecordState::Archiving);
-        waiting.map(|span| span.with(span.value.delivery_state.deliveries)).collect()
+        waiting.map(|span| span.with_value(span.value.delivery_state.delivery_count)).collect()
     }
 
     /// Archives records that have been written to the dead-letter queue.
-    pub fn on_dlq_written(&mut self, range: Span<i16>) {
-        self.transition(range.with(DeliveryState { deliveries: range.value, state: RecordState::Archived }));
+    pub fn on_dlq_written(&mut self, range: OffsetRange<i16>) {
+        self.transition(
+            range.with_value(DeliveryState { delivery_count: range.value, state: RecordState::Archived }),
+        );
         self.advance_start();
     }
 
     /// Forces an update even without changes. The coordinator's response shows whether this state is still
     /// valid.
-    pub fn touch(&mut self) {
+    pub fn force_update(&mut self) {
         self.version += 1;
     }
 
@@ -126,19 +128,24 @@ impl SharePartition {
     }
 
     /// Returns all changes that are not persisted yet.
-    pub fn update(&self) -> ShareStateUpdate {
+    pub fn pending_update(&self) -> ShareStateUpdate {
         let completed: i64 = self
             .records
             .all()
             .iter()
             .filter(|span| span.value.delivery_state.is_done())
-            .map(Span::size)
+            .map(OffsetRange::size)
             .sum();
         ShareStateUpdate {
             version: self.version,
             start: self.start,
             completed: i32::try_from(completed).unwrap_or(i32::MAX),
-            delivery_states: self.dirty_states.all().iter().map(|span| span.with(span.value.0)).collect(),
+            delivery_states: self
+                .dirty_states
+                .all()
+                .iter()
+                .map(|span| span.with_value(span.value.0))
+                .collect(),
         }
     }
 
@@ -146,14 +153,14 @@ impl SharePartition {
     pub fn on_stored(&mut self, version: u64) {
         self.stored_version = self.stored_version.max(version);
         self.dirty_states
-            .change(i64::MIN, i64::MAX, |entry| entry.copied().filter(|(_, since)| *since > version));
+            .update_range(i64::MIN, i64::MAX, |entry| entry.copied().filter(|(_, since)| *since > version));
     }
 
     /// Sets the delivery state of records, and marks it to be persisted.
-    pub(super) fn transition(&mut self, range: Span<DeliveryState>) {
+    pub(super) fn transition(&mut self, range: OffsetRange<DeliveryState>) {
         self.version += 1;
-        self.records.set(&range.with(Delivery { delivery_state: range.value, lock: None }));
-        self.dirty_states.set(&range.with((range.value, self.version)));
+        self.records.set(&range.with_value(Delivery { delivery_state: range.value, lock: None }));
+        self.dirty_states.set(&range.with_value((range.value, self.version)));
     }
 
     /// Advances the start offset past completed records.
@@ -178,7 +185,9 @@ impl SharePartition {
         let matching =
             self.records.all().iter().filter(|span| span.value.lock.as_ref().is_some_and(&should_release));
         let delivery_states: Vec<_> = matching
-            .map(|span| span.with(state_after_release(span.value.delivery_state.deliveries, settings)))
+            .map(|span| {
+                span.with_value(state_after_release(span.value.delivery_state.delivery_count, settings))
+            })
             .collect();
         if !delivery_states.is_empty() {
             delivery_states.into_iter().for_each(|span| self.transition(span));
@@ -189,14 +198,14 @@ impl SharePartition {
 
 /// The delivery state of a record whose delivery has failed.
 pub(super) fn state_after_release(delivery_count: i16, settings: &DeliverySettings) -> DeliveryState {
-    if delivery_count >= settings.max_deliveries && is_enforced(Invariant::LimitDeliveries) {
+    if delivery_count >= settings.delivery_count_limit && is_enforced(Invariant::LimitDeliveries) {
         state_after_reject(delivery_count, settings)
     } else {
-        DeliveryState { deliveries: delivery_count, state: RecordState::Available }
+        DeliveryState { delivery_count, state: RecordState::Available }
     }
 }
 
 pub(super) fn state_after_reject(delivery_count: i16, settings: &DeliverySettings) -> DeliveryState {
     let state = if settings.dlq_topic.is_some() { RecordState::Archiving } else { RecordState::Archived };
-    DeliveryState { deliveries: delivery_count, state }
+    DeliveryState { delivery_count, state }
 }

@@ -10,7 +10,7 @@ use ottla_wire::records::{encode_key, encode_value, split_prefix};
 use ottla_wire::{EncodeError, RawTaggedField, Record as _};
 
 use super::{SharePartitionKey, StoredShareState, state_batches};
-use crate::group::record::owned;
+use crate::group::record::copy_str;
 use crate::record::{KeyValue, RecordError, decode_key, decode_value};
 
 /// A record of `__share_group_state`.
@@ -48,7 +48,7 @@ pub(super) fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<StateRec
 
     // Both keys have the same fields.
     let ShareSnapshotKey { group_id, topic_id, partition } = decode_key(key)?;
-    let key = SharePartitionKey { group: owned(&group_id), topic_id, partition };
+    let key = SharePartitionKey { group: copy_str(&group_id), topic_id, partition };
     Ok(match (kind, value) {
         (ShareSnapshotKey::API_KEY, None) => Some(StateRecord::Deleted(key)),
         (ShareSnapshotKey::API_KEY, Some(value)) => Some(snapshot(key, &decode_value(value)?)),

@@ -41,7 +41,7 @@ impl Counters {
         let name = name.into();
         let sum = self.numbers.get(&name).unwrap_or(&0) + delta;
         context.write(self, (name, sum));
-        context.command(sum);
+        context.schedule_command(sum);
         Ok(sum)
     }
 }

@@ -118,7 +118,7 @@ impl Transactions {
             commit,
             transaction_version: prepared.version.level(),
         };
-        context.command(WriteMarkers {
+        context.schedule_command(WriteMarkers {
             id: id.clone(),
             marker,
             partitions: prepared.partitions.iter().cloned().collect(),
@@ -143,7 +143,7 @@ impl Transactions {
                 Some(PendingCompletion::MarkersWritten(_)) => self.on_markers(&id, true, context),
                 None => {}
             }
-            context.split();
+            context.allow_batch_split();
         }
     }
 

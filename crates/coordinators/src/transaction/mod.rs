@@ -53,7 +53,7 @@ impl Transactions {
     ///
     /// # Errors
     /// The caller is fenced, or must retry after the open transaction has been aborted.
-    pub fn init(
+    pub fn init_producer_id(
         &mut self,
         id: &Str,
         timeout_ms: i32,
@@ -94,7 +94,7 @@ impl Transactions {
     ///
     /// # Errors
     /// The producer ID or epoch does not match, or the previous transaction is not complete.
-    pub fn add(
+    pub fn add_partitions(
         &mut self,
         id: &Str,
         producer: Producer,
@@ -113,7 +113,7 @@ impl Transactions {
     /// Returns whether each partition is part of the producer's transaction.
     ///
     /// # Errors
-    /// As [`Transactions::add`].
+    /// As [`Transactions::add_partitions`].
     pub fn verify(
         &self,
         id: &Str,
@@ -129,7 +129,7 @@ impl Transactions {
     ///
     /// # Errors
     /// The producer ID or epoch does not match, or the state transition is invalid.
-    pub fn end(
+    pub fn end_txn(
         &mut self,
         id: &Str,
         producer: Producer,
@@ -160,7 +160,7 @@ impl Transactions {
         let mut aborted = Vec::new();
         for (id, next) in fenced {
             self.write(&id, next, context);
-            context.split();
+            context.allow_batch_split();
             aborted.push(id);
         }
         aborted
@@ -233,17 +233,16 @@ impl Transactions {
         let now = context.now.wall_ms;
         let fenced = |(id, first_seen_at): (&Str, &i64)| {
             let min_age_ms = context.now.monotonic_ms - first_seen_at;
-            let overdue = self
-                .by_id
-                .get(id)
-                .filter(|txn| txn.has_timed_out(now, min_age_ms) && is_enforced(Invariant::AbortOverdue))?;
+            let overdue = self.by_id.get(id).filter(|txn| {
+                txn.has_timed_out(now, min_age_ms) && is_enforced(Invariant::AbortTimedOutTxns)
+            })?;
             Some((id.clone(), overdue.fenced(feature_version(context), now)))
         };
 
         for (id, next) in self.ongoing.iter().filter_map(fenced).collect::<Vec<_>>() {
             tracing::info!(transactional_id = %id, timeout_ms = next.timeout_ms, "aborting a transaction that timed out");
             self.write(&id, next, context);
-            context.split();
+            context.allow_batch_split();
         }
     }
 
@@ -252,7 +251,7 @@ impl Transactions {
         let unused = self.by_id.iter().filter(|(_, txn)| !txn.state.is_open() && txn.updated_ms <= cutoff);
         for id in unused.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             context.write(self, TransactionRecord { id, transaction: None, has_tags: false });
-            context.split();
+            context.allow_batch_split();
         }
     }
 }
@@ -304,7 +303,7 @@ impl StateMachine for Transactions {
             .filter(|(_, txn)| txn.state.outcome().is_some() && is_enforced(Invariant::ResumeMarkers));
         for id in prepared.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             self.resume_completion(&id, context);
-            context.split();
+            context.allow_batch_split();
         }
     }
 

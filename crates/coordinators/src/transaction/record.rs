@@ -7,7 +7,7 @@ use ottla_wire::records::{encode_key, encode_value, split_prefix};
 use ottla_wire::{EncodeError, Message as _, Record as _, Str};
 
 use super::{Producer, Transaction, TransactionProtocol, TransactionState};
-use crate::group::record::owned;
+use crate::group::record::copy_str;
 use crate::record::{KeyValue, RecordError, decode_key, decode_value};
 
 /// No producer ID.
@@ -46,7 +46,7 @@ impl TransactionRecord {
             return Ok(None);
         }
 
-        let id = owned(&decode_key::<TransactionLogKey>(key)?.transactional_id);
+        let id = copy_str(&decode_key::<TransactionLogKey>(key)?.transactional_id);
         let Some(value) = value else { return Ok(Some(Self { id, transaction: None, has_tags: false })) };
         let (version, _) = split_prefix(value.clone())?;
         if !TransactionLogValue::VERSIONS.contains(&version) {
@@ -94,7 +94,7 @@ fn value(transaction: &Transaction, has_tags: bool) -> TransactionLogValue {
 fn transaction(value: TransactionLogValue) -> Option<Transaction> {
     let state = *TransactionState::ALL.get(usize::try_from(value.transaction_status).ok()?)?;
     let partitions = |topic: PartitionsSchema| {
-        let name = owned(&topic.topic);
+        let name = copy_str(&topic.topic);
         topic.partition_ids.into_iter().map(move |partition| (name.clone(), partition))
     };
     let topics = value.transaction_partitions.filter(|_| state.is_open()).unwrap_or_default();

@@ -69,7 +69,7 @@ impl Harness<Transactions> {
 
     fn init(&mut self, expected_producer: Option<Producer>) -> ProducerResult {
         self.run_replicated(|shard, id, context| {
-            shard.init(id, TIMEOUT_MS, expected_producer, Some(100), context)
+            shard.init_producer_id(id, TIMEOUT_MS, expected_producer, Some(100), context)
         })
     }
 
@@ -80,20 +80,27 @@ impl Harness<Transactions> {
         version: TransactionProtocol,
     ) -> Result<(), ErrorCode> {
         self.run_replicated(|shard, id, context| {
-            shard.add(id, writer, &[("t".into(), partition)], version, context)
+            shard.add_partitions(id, writer, &[("t".into(), partition)], version, context)
         })
     }
 
     fn end(&mut self, writer: Producer, commit: bool, version: TransactionProtocol) -> ProducerResult {
-        self.run_replicated(|shard, id, context| shard.end(id, writer, (commit, version), Some(200), context))
+        self.run_replicated(|shard, id, context| {
+            shard.end_txn(id, writer, (commit, version), Some(200), context)
+        })
     }
 
     /// Sends AddPartitionsToTxn as the handler does, which waits for a pending completion.
     fn add_when_complete(&mut self, writer: Producer) -> PendingResponse<()> {
         self.submit(|shard, context, reply| {
             shard.when_complete(&"tx".into(), context, move |shard, context| {
-                let added =
-                    shard.add(&"tx".into(), writer, &[("t".into(), 1)], TransactionProtocol::Two, context);
+                let added = shard.add_partitions(
+                    &"tx".into(),
+                    writer,
+                    &[("t".into(), 1)],
+                    TransactionProtocol::Two,
+                    context,
+                );
                 context.respond(reply, added);
             });
         })
@@ -118,7 +125,8 @@ impl Harness<Transactions> {
 #[test]
 fn init_bumps_the_epoch_except_on_a_retry() {
     let mut harness = new_harness(2, &[]);
-    let first = harness.run_replicated(|shard, id, context| shard.init(id, TIMEOUT_MS, None, None, context));
+    let first = harness
+        .run_replicated(|shard, id, context| shard.init_producer_id(id, TIMEOUT_MS, None, None, context));
     assert_eq!(first, Err(TransactionRejection::NeedsProducerId));
 
     assert_eq!([harness.init(None), harness.init(None)], [Ok(producer(100, 0)), Ok(producer(100, 1))]);
@@ -257,7 +265,7 @@ fn markers_are_sent_after_the_prepare_record_is_replicated_and_resent_after_a_fa
     let mut harness = in_state(Ongoing, TransactionProtocol::Two, 5);
     harness
         .run_now(|shard, context| {
-            shard.end(&"tx".into(), producer(7, 5), (true, TransactionProtocol::Two), None, context)
+            shard.end_txn(&"tx".into(), producer(7, 5), (true, TransactionProtocol::Two), None, context)
         })
         .unwrap();
     assert_eq!(
@@ -381,7 +389,9 @@ fn timed_out_transactions_are_aborted_at_the_configured_interval() {
     {
         let mut harness = new_harness(2, settings);
         let writer = harness
-            .run_replicated(|shard, id, context| shard.init(id, timeout_ms, None, Some(7), context))
+            .run_replicated(|shard, id, context| {
+                shard.init_producer_id(id, timeout_ms, None, Some(7), context)
+            })
             .unwrap();
         harness.add(writer, 0, TransactionProtocol::Two).unwrap();
 

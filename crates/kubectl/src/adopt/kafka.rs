@@ -12,8 +12,8 @@ use ottla_adoption::platform::{
 };
 use ottla_client::pkix::{KeySelector, PeerRole, ServerVerifier};
 use ottla_client::{
-    CallError, ClientConfig, Connection, ConnectionOptions, ConnectionSecurity, Encryption, Login, Mechanism,
-    stores,
+    CallError, ClientConfig, Connection, ConnectionOptions, ConnectionSecurity, ConnectionTls, Mechanism,
+    SaslCredentials, stores,
 };
 use ottla_wire::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use ottla_wire::messages::delete_acls_request::DeleteAclsFilter;
@@ -43,14 +43,14 @@ const CAUGHT_UP_MS: i64 = 5000;
 const CLIENT_ID: &str = "kubectl-ottla";
 const NO_RESULT: &str = "the broker's response has no result";
 
-pub struct ForwardedNodes {
+pub struct PortForwardAdminClient {
     kubectl: Kubectl,
     connections: RefCell<BTreeMap<(String, u16), Connection>>,
     tunnel: Tunnel,
     runtime: Runtime,
 }
 
-impl ForwardedNodes {
+impl PortForwardAdminClient {
     pub fn new(kubectl: &Kubectl) -> Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         Ok(Self {
@@ -246,12 +246,14 @@ impl ForwardedNodes {
         Ok(credentials.collect())
     }
 
-    pub fn accepts_login(&self, node: &NodeEndpoint) -> Result<bool> {
+    pub fn can_authenticate(&self, node: &NodeEndpoint) -> Result<bool> {
         let result = self.runtime.block_on(self.connect(node));
         self.connections.borrow_mut().clear();
         self.tunnel.stop_processes();
         match result {
-            Err(error) if matches!(error.downcast_ref(), Some(CallError::Denied(_))) => Ok(false),
+            Err(error) if matches!(error.downcast_ref(), Some(CallError::AuthenticationFailed(_))) => {
+                Ok(false)
+            }
             result => result.map(|_| true),
         }
     }
@@ -344,9 +346,13 @@ fn security(credentials: &NodeCredentials) -> Result<ConnectionSecurity> {
                 .into_iter()
                 .find(|candidate| candidate.name() == mechanism)
                 .context("only PLAIN and SCRAM are supported")?;
-            let login =
-                Login { mechanism, user: username.clone(), password: password.clone(), is_token: false };
-            ConnectionSecurity { encryption: None, login: Some(Arc::new(login)) }
+            let login = SaslCredentials {
+                mechanism,
+                user: username.clone(),
+                password: password.clone(),
+                is_token: false,
+            };
+            ConnectionSecurity { tls: None, sasl: Some(Arc::new(login)) }
         }
         NodeCredentials::Tls { keystore, truststore } => {
             let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -367,8 +373,8 @@ fn security(credentials: &NodeCredentials) -> Result<ConnectionSecurity> {
             let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
             let config = Arc::new(builder.with_client_cert_resolver(Arc::new(keys)));
             ConnectionSecurity {
-                encryption: Some(Encryption::new(move || Some(Arc::clone(&config)), true)),
-                login: None,
+                tls: Some(ConnectionTls::new(move || Some(Arc::clone(&config)), true)),
+                sasl: None,
             }
         }
     })

@@ -51,7 +51,7 @@ impl Adopt {
             None => self.preflight(&platform, name)?,
         };
 
-        let timing = Timing { timeout: self.timeout, settle: self.settle };
+        let timing = Timing { timeout: self.timeout, dns_cache_delay: self.settle };
         let procedure = Procedure { platform: &platform, plan: &plan, timing };
         let source = &plan.source;
         let name = plan.name();
@@ -68,7 +68,7 @@ impl Adopt {
                 "KafkaCluster {name} is committed. Replace the old manifests with the output of `kubectl ottla manifests`"
             ));
         } else {
-            print_line(table(["NODE", "OLD POD", "NEW POD", "PVCS"], plan.steps()));
+            print_line(table(["NODE", "OLD POD", "NEW POD", "PVCS"], plan.node_summaries()));
             if !self.dry_run {
                 self.confirmation
                     .prompt(&format!("Adopt {source} as KafkaCluster {name}, one node at a time?"))?;
@@ -119,15 +119,17 @@ impl Adopt {
         if findings.blockers.is_empty() {
             print_line(serde_yaml::to_string(&plan.cluster)?);
         }
-        for (title, lines) in
-            [("note", &findings.notes), ("downtime", &findings.downtime), ("refused", &findings.blockers)]
-        {
+        for (title, lines) in [
+            ("note", &findings.warnings),
+            ("downtime", &findings.downtime_reasons),
+            ("refused", &findings.blockers),
+        ] {
             lines.iter().for_each(|line| print_line(format!("{title}: {line}")));
         }
 
         ensure!(findings.blockers.is_empty(), "preflight failed, and nothing was changed");
         ensure!(
-            findings.downtime.is_empty() || self.allow_downtime,
+            findings.downtime_reasons.is_empty() || self.allow_downtime,
             "clients would be interrupted, so nothing was changed; add replicas, or use --allow-downtime"
         );
         Ok(plan)

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ottla_adoption::platform::{AclBinding, ClusterMetadata, Dependents, EffectiveConfig, NodeEndpoint};
+use ottla_adoption::platform::{AclBinding, CascadePolicy, ClusterMetadata, EffectiveConfig, NodeEndpoint};
 use ottla_adoption::{AdoptionError, Platform};
 use serde_json::Value;
 
-use super::kafka::{self, ForwardedNodes};
+use super::kafka::{self, PortForwardAdminClient};
 use crate::kubectl::Kubectl;
 use crate::terminal;
 
@@ -15,12 +15,12 @@ type Result<T> = std::result::Result<T, AdoptionError>;
 
 pub struct KubectlPlatform {
     kubectl: Kubectl,
-    nodes: ForwardedNodes,
+    admin_client: PortForwardAdminClient,
 }
 
 impl KubectlPlatform {
     pub fn new(kubectl: &Kubectl) -> anyhow::Result<Self> {
-        Ok(Self { kubectl: kubectl.clone(), nodes: ForwardedNodes::new(kubectl)? })
+        Ok(Self { kubectl: kubectl.clone(), admin_client: PortForwardAdminClient::new(kubectl)? })
     }
 
     /// Objects go through standard input, because arguments are visible to other users and limited in size.
@@ -74,9 +74,9 @@ impl Platform for KubectlPlatform {
         self.send(&["patch", &format!("{kind}/{name}"), "--type=merge", "--patch-file=/dev/stdin"], patch)
     }
 
-    fn delete(&self, kind: &str, name: &str, dependents: Dependents) -> Result<()> {
+    fn delete(&self, kind: &str, name: &str, dependents: CascadePolicy) -> Result<()> {
         let cascade =
-            if dependents == Dependents::Orphan { "--cascade=orphan" } else { "--cascade=background" };
+            if dependents == CascadePolicy::Orphan { "--cascade=orphan" } else { "--cascade=background" };
         let arguments = ["delete", &format!("{kind}/{name}"), "--ignore-not-found", "--wait=false", cascade];
         empty_without_crd(self.kubectl.run(&arguments).map(drop))
     }
@@ -100,23 +100,23 @@ impl Platform for KubectlPlatform {
     }
 
     fn voters(&self, controller: &NodeEndpoint) -> Result<BTreeMap<i32, bool>> {
-        self.nodes.voters(controller).map_err(request_error)
+        self.admin_client.voters(controller).map_err(request_error)
     }
 
     fn metadata(&self, broker: &NodeEndpoint) -> Result<ClusterMetadata> {
-        self.nodes.metadata(broker).map_err(request_error)
+        self.admin_client.metadata(broker).map_err(request_error)
     }
 
     fn broker_config(&self, broker: &NodeEndpoint, id: i32) -> Result<EffectiveConfig> {
         let mut configs =
-            self.nodes.configs(broker, kafka::BROKER, &[id.to_string()]).map_err(request_error)?;
+            self.admin_client.configs(broker, kafka::BROKER, &[id.to_string()]).map_err(request_error)?;
         configs
             .remove(&id.to_string())
             .ok_or_else(|| AdoptionError::Request(format!("broker {id} did not describe its configuration")))
     }
 
     fn delete_broker_config(&self, broker: &NodeEndpoint, id: i32, key: &str) -> Result<()> {
-        self.nodes.delete_broker_config(broker, id, key).map_err(request_error)
+        self.admin_client.delete_broker_config(broker, id, key).map_err(request_error)
     }
 
     fn topic_configs(
@@ -124,39 +124,39 @@ impl Platform for KubectlPlatform {
         broker: &NodeEndpoint,
         topics: &[String],
     ) -> Result<BTreeMap<String, EffectiveConfig>> {
-        self.nodes.configs(broker, kafka::TOPIC, topics).map_err(request_error)
+        self.admin_client.configs(broker, kafka::TOPIC, topics).map_err(request_error)
     }
 
     fn scram_credentials(&self, broker: &NodeEndpoint) -> Result<Vec<(String, String)>> {
-        self.nodes.scram_credentials(broker).map_err(request_error)
+        self.admin_client.scram_credentials(broker).map_err(request_error)
     }
 
     fn delete_scram_sha_512(&self, broker: &NodeEndpoint, user: &str) -> Result<()> {
-        self.nodes.delete_scram_sha_512(broker, user).map_err(request_error)
+        self.admin_client.delete_scram_sha_512(broker, user).map_err(request_error)
     }
 
     fn acls(&self, broker: &NodeEndpoint) -> Result<Vec<AclBinding>> {
-        self.nodes.acls(broker).map_err(request_error)
+        self.admin_client.acls(broker).map_err(request_error)
     }
 
     fn delete_acl(&self, broker: &NodeEndpoint, acl: &AclBinding) -> Result<()> {
-        self.nodes.delete_acl(broker, acl).map_err(request_error)
+        self.admin_client.delete_acl(broker, acl).map_err(request_error)
     }
 
-    fn accepts_login(&self, broker: &NodeEndpoint) -> Result<bool> {
-        self.nodes.accepts_login(broker).map_err(request_error)
+    fn can_authenticate(&self, broker: &NodeEndpoint) -> Result<bool> {
+        self.admin_client.can_authenticate(broker).map_err(request_error)
     }
 
     fn features(&self, node: &NodeEndpoint) -> Result<BTreeMap<String, i16>> {
-        self.nodes.features(node).map_err(request_error)
+        self.admin_client.features(node).map_err(request_error)
     }
 
     fn may_upgrade_features(&self, controller: &NodeEndpoint) -> Result<bool> {
-        self.nodes.may_upgrade_features(controller).map_err(request_error)
+        self.admin_client.may_upgrade_features(controller).map_err(request_error)
     }
 
     fn upgrade_feature(&self, controller: &NodeEndpoint, feature: &str, level: i16) -> Result<()> {
-        self.nodes.upgrade_feature(controller, feature, level).map_err(request_error)
+        self.admin_client.upgrade_feature(controller, feature, level).map_err(request_error)
     }
 
     fn now(&self) -> i64 {

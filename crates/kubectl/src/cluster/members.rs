@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use ottla_api::KafkaTenant;
 use serde_json::Value;
 
-use super::{Cluster, MEMBERS, Member, read_tenant};
+use super::{Cluster, DependentResource, MEMBERS, read_tenant};
 use crate::kubectl::Kubectl;
 
 const TENANTS: &str = "kafkatenants.ottla.dev";
@@ -15,18 +15,18 @@ const TENANTS: &str = "kafkatenants.ottla.dev";
 type List<'a> = &'a dyn Fn(&str, Option<&str>) -> anyhow::Result<Vec<Value>>;
 
 #[derive(Debug, Default)]
-pub struct ClusterMembers {
+pub struct DependentResources {
     pub tenants: Vec<KafkaTenant>,
     /// Tenants, topics and users that do not match their specs.
-    pub unreconciled: Vec<Member>,
+    pub unreconciled: Vec<DependentResource>,
     /// Resources that may be meant for this cluster: they name a cluster that does not exist, or no
     /// KafkaTenant lists their namespace.
-    pub orphans: Vec<Member>,
+    pub orphans: Vec<DependentResource>,
     /// A warning for each kind of resource that could not be listed.
     pub list_warnings: Vec<String>,
 }
 
-impl ClusterMembers {
+impl DependentResources {
     pub fn read(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Self> {
         Self::read_with(cluster, &|kinds, namespace| match namespace {
             Some(namespace) => kubectl.with_namespace(namespace).list(&[kinds]),
@@ -48,7 +48,7 @@ impl ClusterMembers {
         objects.extend(members.list_topics_and_users(cluster_namespace, &tenant_namespaces, list)?);
 
         for object in objects {
-            members.add(Member::try_from(object)?, cluster, &tenant_namespaces);
+            members.add(DependentResource::try_from(object)?, cluster, &tenant_namespaces);
         }
         Ok(members)
     }
@@ -93,7 +93,7 @@ impl ClusterMembers {
         Ok(all)
     }
 
-    fn add(&mut self, member: Member, cluster: &Cluster, tenant_namespaces: &BTreeSet<String>) {
+    fn add(&mut self, member: DependentResource, cluster: &Cluster, tenant_namespaces: &BTreeSet<String>) {
         if !member.needs_attention() {
             return;
         }
@@ -124,7 +124,7 @@ mod tests {
     }
 
     /// `injected_error` returns kubectl's error for a request, if it should fail.
-    fn read(injected_error: fn(&str, Option<&str>) -> Option<&'static str>) -> ClusterMembers {
+    fn read(injected_error: fn(&str, Option<&str>) -> Option<&'static str>) -> DependentResources {
         let local = json!({"cluster": "demo"});
         let remote = json!({"cluster": "demo", "clusterNamespace": "kafka"});
         let tenant_spec = json!({"cluster": "demo", "prefix": "shop.", "namespaces": ["red", "blue"]});
@@ -139,7 +139,7 @@ mod tests {
         ];
 
         let cluster = Cluster::try_from(json!({"metadata": {"name": "demo", "namespace": "kafka"}})).unwrap();
-        let members = ClusterMembers::read_with(&cluster, &|kinds, namespace| {
+        let members = DependentResources::read_with(&cluster, &|kinds, namespace| {
             if let Some(error) = injected_error(kinds, namespace) {
                 anyhow::bail!("{error}");
             }
@@ -153,7 +153,7 @@ mod tests {
         members.unwrap()
     }
 
-    fn names(members: &[Member]) -> Vec<&str> {
+    fn names(members: &[DependentResource]) -> Vec<&str> {
         members.iter().map(|member| member.metadata.name.as_str()).collect()
     }
 

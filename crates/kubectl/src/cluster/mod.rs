@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, bail, ensure};
 use k8s_openapi::api::core::v1::PodStatus;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use ottla_api::cluster::{AdoptedNode, AdoptionPhase, Stage};
+use ottla_api::cluster::{AdoptedNode, AdoptionPhase, EnforcementMode};
 use ottla_api::conditions::{self, ConditionType};
 use ottla_api::rollout::{PlanStatus, RolloutState, RolloutStatus};
 use ottla_api::{
@@ -51,7 +51,7 @@ pub struct Cluster {
 /// The fields that KafkaTopic, KafkaUser and KafkaTenant share.
 #[derive(Debug, Deserialize)]
 #[serde(try_from = "Value")]
-pub struct Member {
+pub struct DependentResource {
     pub kind: String,
     pub metadata: Metadata,
     cluster: String,
@@ -89,7 +89,7 @@ impl TryFrom<Value> for Cluster {
     }
 }
 
-impl TryFrom<Value> for Member {
+impl TryFrom<Value> for DependentResource {
     type Error = serde_json::Error;
 
     fn try_from(object: Value) -> serde_json::Result<Self> {
@@ -154,7 +154,7 @@ impl Pod {
     }
 }
 
-impl Member {
+impl DependentResource {
     pub fn refers_to(&self, cluster: &Cluster) -> bool {
         let namespace = self.cluster_namespace.as_ref().unwrap_or(&self.metadata.namespace);
         self.cluster == cluster.metadata.name && *namespace == cluster.metadata.namespace
@@ -224,12 +224,12 @@ impl Cluster {
     }
 
     /// Whether the status reflects the current generation of the spec.
-    pub fn is_observed(&self) -> bool {
+    pub fn is_generation_observed(&self) -> bool {
         self.status.observed_generation.unwrap_or_default() == self.metadata.generation
     }
 
     /// The rollout plan and status, if the rollout is blocked (`Held`) until the user acts.
-    pub fn held_rollout(&self) -> Option<(&PlanStatus, &RolloutStatus)> {
+    pub fn blocked_rollout(&self) -> Option<(&PlanStatus, &RolloutStatus)> {
         self.status
             .plan
             .as_ref()
@@ -251,7 +251,7 @@ impl Cluster {
     /// security setting, and every stage except `Absent` counts, including unknown ones.
     pub fn has_inter_broker_tls(&self) -> bool {
         let stage = self.status.security.as_ref().and_then(|security| security.protections.get("nodes"));
-        stage.is_some_and(|stage| *stage != Stage::Absent)
+        stage.is_some_and(|stage| *stage != EnforcementMode::Absent)
             || self.spec.adoption.is_some()
             || !self.is_readable("/status/security/protections/nodes")
     }

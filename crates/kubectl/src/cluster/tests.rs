@@ -51,7 +51,8 @@ fn unreadable_field_is_not_treated_as_unset() {
 #[test]
 fn a_user_with_an_unknown_authentication_type_keeps_its_cluster() {
     let spec = json!({"cluster": "demo", "authentication": {"type": "future"}});
-    let user = Member::try_from(json!({"kind": "KafkaUser", "metadata": {}, "spec": spec})).unwrap();
+    let user =
+        DependentResource::try_from(json!({"kind": "KafkaUser", "metadata": {}, "spec": spec})).unwrap();
 
     assert_eq!(user.cluster, "demo");
     assert!(user.needs_attention());

@@ -9,21 +9,22 @@ use ottla_api::user::EXPORTED_AT;
 use serde_json::Value;
 
 use crate::object::{
-    TENANT, TOPIC, USER, annotate, has, has_reason, is_terminating, kind, kind_and_name, list, name, text,
+    TENANT, TOPIC, USER, annotate, has_field, has_reason, is_terminating, kind, kind_and_name, list, name,
+    text,
 };
 
 /// Condition reasons of rejected resources. Such a resource has no effect now, but could take effect in a
 /// restored cluster.
 const REJECTION_REASONS: [&str; 3] = ["Conflict", "PrefixOverlaps", "TopicExists"];
 
-pub fn is_member(object: &Value, cluster: &Value) -> bool {
+pub fn belongs_to_cluster(object: &Value, cluster: &Value) -> bool {
     text(object, "/spec/cluster") == name(cluster)
         && ["", text(cluster, "/metadata/namespace")].contains(&text(object, "/spec/clusterNamespace"))
 }
 
 /// The cluster's members, with a warning for each one that is left out.
 pub fn select<'a>(cluster: &Value, objects: &'a [Value], warnings: &mut Vec<String>) -> Vec<&'a Value> {
-    let mut members: Vec<_> = objects.iter().filter(|object| is_member(object, cluster)).collect();
+    let mut members: Vec<_> = objects.iter().filter(|object| belongs_to_cluster(object, cluster)).collect();
     let owned_topics: BTreeSet<&str> = members
         .iter()
         .copied()
@@ -71,15 +72,18 @@ fn exclusion_reason(member: &Value, owned_topics: &BTreeSet<&str>) -> Option<Str
     if owned_topics.contains(topic_name(member)) {
         return Some("another KafkaTopic owns its topic. Correct or delete it".to_owned());
     }
-    has(member, "/spec/restore").then(|| "its spec.restore has not succeeded".to_owned())
+    has_field(member, "/spec/restore").then(|| "its spec.restore has not succeeded".to_owned())
 }
 
 fn is_in_effect(member: &Value) -> bool {
     let has_created = |field: &str| !list(member, &format!("/status/made/{field}")).is_empty();
     match kind(member) {
-        TOPIC => has(member, "/status/topicId"),
-        TENANT => has(member, "/status/usage"),
-        _ => has(member, "/status/secret") || ["acls", "passwords", "quotas"].into_iter().any(has_created),
+        TOPIC => has_field(member, "/status/topicId"),
+        TENANT => has_field(member, "/status/usage"),
+        _ => {
+            has_field(member, "/status/secret")
+                || ["acls", "passwords", "quotas"].into_iter().any(has_created)
+        }
     }
 }
 

@@ -14,8 +14,8 @@ use ottla_client::admin::fingerprint;
 use serde_json::{Value, json};
 
 use crate::object::{
-    CONFIG_MAP, SECRET, STORE, TENANT, TOPIC, annotate, has, has_reason, kind, label, list, name, remove,
-    secret_text, set, text,
+    CONFIG_MAP, SECRET, STORE, TENANT, TOPIC, annotate, has_field, has_reason, kind, label, list, name,
+    remove, secret_text, set, text,
 };
 
 /// Annotations that describe the original objects, or approve an action for the original cluster only.
@@ -67,10 +67,10 @@ pub fn plan(cluster: &Value, objects: &[Value], now: Timestamp) -> Result<Cluste
 }
 
 fn check_restorable(cluster: &Value) -> Result<(), ExportError> {
-    if !has(cluster, "/status/backup/newestPoint") || !has(cluster, "/status/clusterId") {
+    if !has_field(cluster, "/status/backup/newestPoint") || !has_field(cluster, "/status/clusterId") {
         return Err(ExportError::NoRestorePoint(name(cluster).to_owned()));
     }
-    if !has(cluster, "/spec/backup/store") {
+    if !has_field(cluster, "/spec/backup/store") {
         return Err(ExportError::NoBackup(name(cluster).to_owned()));
     }
 
@@ -214,7 +214,9 @@ pub(crate) fn to_portable(object: &Value) -> Value {
 
 fn versions_digest(cluster: &Value, objects: &[Value]) -> String {
     let tenants = Vec::from_iter(
-        objects.iter().filter(|object| kind(object) == TENANT && members::is_member(object, cluster)),
+        objects
+            .iter()
+            .filter(|object| kind(object) == TENANT && members::belongs_to_cluster(object, cluster)),
     );
     let tenant_users = tenant_users_config_map(cluster, objects).filter(|_| !tenants.is_empty());
 

@@ -107,7 +107,7 @@ fn annotates_active_resources_and_skips_rejected_resources_with_a_warning() {
 
 #[test]
 fn a_hibernated_cluster_is_restored_running() {
-    assert!(!has(&exported_items(hibernated(), &[]).unwrap()[0], "/spec/mode"));
+    assert!(!has_field(&exported_items(hibernated(), &[]).unwrap()[0], "/spec/mode"));
 }
 
 #[test]

@@ -74,7 +74,7 @@ impl RestoreCluster {
         } else if self.keep_secrets {
             SecretPolicy::Keep
         } else {
-            SecretPolicy::Refuse
+            SecretPolicy::Fail
         };
         RestoreOptions { secrets, time: self.time.clone() }
     }

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::RestoreError;
 use crate::export::to_portable;
 use crate::object::{
-    CLUSTER, CONFIG_MAP, SECRET, STORE, TENANT, TOPIC, USER, has, kind, kind_and_name, name, remove,
+    CLUSTER, CONFIG_MAP, SECRET, STORE, TENANT, TOPIC, USER, has_field, kind, kind_and_name, name, remove,
     set_secret_text,
 };
 
@@ -86,7 +86,7 @@ fn check_names(items: &[Value]) -> Result<(), String> {
 fn only_cluster(items: &[Value]) -> Result<&Value, String> {
     let clusters: Vec<&Value> = items.iter().filter(|item| kind(item) == CLUSTER).collect();
     let problem = match clusters[..] {
-        [only] if has(only, "/spec/restore/store") => return Ok(only),
+        [only] if has_field(only, "/spec/restore/store") => return Ok(only),
         [only] => format!("{} has no spec.restore.store, so it would start empty", kind_and_name(only)),
         _ => format!("it has {} KafkaClusters instead of one", clusters.len()),
     };

@@ -20,8 +20,8 @@ use self::file::ExportFile;
 use self::secrets::SecretComparison;
 use crate::export::{ca_fingerprints, to_portable};
 use crate::object::{
-    CONFIG_MAP, TENANT, USER, annotate, annotation, has, is_terminating, kind, kind_and_name, label, name,
-    remove, set, text,
+    CONFIG_MAP, TENANT, USER, annotate, annotation, has_field, is_terminating, kind, kind_and_name, label,
+    name, remove, set, text,
 };
 
 /// The maximum number of conflicting Secrets that an error lists.
@@ -43,7 +43,7 @@ pub struct RestoreOptions {
 pub enum SecretPolicy {
     /// Fail the restore.
     #[default]
-    Refuse,
+    Fail,
     /// Save a copy, and write the exported data.
     Replace,
     /// Restore with the existing data.
@@ -200,7 +200,7 @@ fn prepare(items: &[Value], options: &RestoreOptions) -> Result<ExportFile, Rest
     if let Some(time) = &options.time {
         set(&mut file.cluster, &["spec", "restore", "time"], time.trim().into());
     }
-    let has_time = has(&file.cluster, "/spec/restore/time");
+    let has_time = has_field(&file.cluster, "/spec/restore/time");
     if has_time && let Err(error) = ottla_backup::time::parse(text(&file.cluster, "/spec/restore/time")) {
         return Err(RestoreError::InvalidTime(error.to_string()));
     }
@@ -229,7 +229,7 @@ fn target_state(cluster: &Value, live_objects: &LiveObjects<'_>) -> TargetState 
     let fields = ["/spec/restore/store", "/spec/restore/clusterId", "/spec/restore/time"];
     if fields.iter().any(|field| text(existing, field) != text(cluster, field)) {
         TargetState::Occupied
-    } else if has_pvcs || has(existing, "/status/appliedBackup") {
+    } else if has_pvcs || has_field(existing, "/status/appliedBackup") {
         TargetState::Restoring
     } else {
         TargetState::Free
@@ -266,7 +266,7 @@ fn find_blockers(
         blockers.push(format!("{} is being deleted. Wait until it is gone", kind_and_name(object)));
     }
 
-    if !conflicts.is_empty() && policy == SecretPolicy::Refuse {
+    if !conflicts.is_empty() && policy == SecretPolicy::Fail {
         blockers.extend(describe_conflicts(conflicts));
     }
     blockers

@@ -1,7 +1,7 @@
 use ottla_client::admin::REVOCATION_FILE;
 use serde_json::json;
 
-use super::SecretPolicy::{Keep, Refuse, Replace};
+use super::SecretPolicy::{Fail, Keep, Replace};
 use super::*;
 use crate::object::{CLUSTER, SECRET, TOPIC, secret_text, set_secret_text};
 
@@ -78,18 +78,18 @@ fn find<'a>(objects: &'a [Value], prefix: &str) -> &'a Value {
 
 #[test]
 fn adds_the_safety_annotations_to_an_export_from_an_earlier_release() {
-    let objects = run_restore(&export(), Vec::new(), Refuse);
+    let objects = run_restore(&export(), Vec::new(), Fail);
     let cluster = objects.last().unwrap();
 
     assert_eq!(objects.len(), export().len());
     assert!(annotation(cluster, RESTORE_CAS).unwrap().starts_with("demo-admin-ca="));
-    assert!(!has(cluster, "/spec/mode"));
+    assert!(!has_field(cluster, "/spec/mode"));
     assert_eq!(annotation(find(&objects, "ada"), EXPORTED_AT), Some(UNKNOWN_EXPORT_TIME));
 }
 
 #[test]
 fn conflicting_secrets_fail_the_restore_by_default() {
-    let message = plan_restore(&export(), &secrets_of("empty"), Refuse).unwrap_err();
+    let message = plan_restore(&export(), &secrets_of("empty"), Fail).unwrap_err();
 
     for part in
         ["admin-ca has another CA", CLIENTS_CA, "ca-cert", "app has another password", "--replace-secrets"]
@@ -128,7 +128,7 @@ fn a_restore_can_be_interrupted_after_any_step() {
 #[test]
 fn replace_and_keep_both_unblock_a_cluster_waiting_for_its_cas() {
     let mut live_objects = secrets_of("empty");
-    live_objects.extend(run_restore(&export(), Vec::new(), Refuse).pop());
+    live_objects.extend(run_restore(&export(), Vec::new(), Fail).pop());
 
     for (policy, expected) in [(Replace, "old"), (Keep, "empty")] {
         let objects = run_restore(&export(), live_objects.clone(), policy);
@@ -141,7 +141,7 @@ fn replace_and_keep_both_unblock_a_cluster_waiting_for_its_cas() {
 fn never_restores_over_another_cluster_or_its_pvcs() {
     for object in [pvc(), json!({"kind": CLUSTER, "metadata": {"name": "demo"}})] {
         let live_objects = [object];
-        for policy in [Refuse, Replace, Keep] {
+        for policy in [Fail, Replace, Keep] {
             assert!(plan_restore(&export(), &live_objects, policy).unwrap_err().contains("already exist"));
         }
     }
@@ -149,7 +149,7 @@ fn never_restores_over_another_cluster_or_its_pvcs() {
 
 #[test]
 fn rerun_after_the_restore_started_recreates_no_user_and_replaces_no_secret() {
-    let mut objects = run_restore(&export(), Vec::new(), Refuse);
+    let mut objects = run_restore(&export(), Vec::new(), Fail);
     objects.retain(|object| kind(object) != USER && name(object) != CA);
     objects.push(pvc());
     assert!(plan_restore(&export(), &objects, Replace).unwrap().steps.is_empty());
@@ -163,7 +163,7 @@ fn a_ca_that_was_rotated_since_the_export_is_kept() {
     let mut rotated = secret(CA, "ca.crt", &pem("new"));
     set_secret_text(&mut rotated, "old.crt", &(pem("between") + &pem("old").replace('\n', "\r\n")));
 
-    for policy in [Refuse, Replace] {
+    for policy in [Fail, Replace] {
         assert_eq!(run_restore(&export(), vec![rotated.clone()], policy)[0], rotated);
     }
 }
@@ -173,7 +173,7 @@ fn merges_the_existing_and_exported_revocation_lists() {
     let mut items = export();
     set_secret_text(&mut items[1], REVOCATION_FILE, "subject 1 2 CN=ada");
 
-    for (value, policy) in [("old", Refuse), ("empty", Replace), ("empty", Keep)] {
+    for (value, policy) in [("old", Fail), ("empty", Replace), ("empty", Keep)] {
         let mut live_objects = secrets_of(value);
         set_secret_text(&mut live_objects[1], REVOCATION_FILE, "subject 1 2 CN=bob");
         let list = secret_text(&run_restore(&items, live_objects, policy)[1], REVOCATION_FILE).unwrap();
@@ -189,7 +189,7 @@ fn existing_topic_keeps_its_spec_and_gets_the_owner_annotation_only_for_the_same
     annotate(items.last_mut().unwrap(), OWNER, "ledger");
 
     for (spec, owner) in [(json!({"partitions": 2}), Some("ledger")), (json!({"topicName": "other"}), None)] {
-        let objects = run_restore(&items, vec![topic(&spec)], Refuse);
+        let objects = run_restore(&items, vec![topic(&spec)], Fail);
         assert_eq!(objects[0]["spec"], spec);
         assert_eq!(annotation(&objects[0], OWNER), owner);
     }
@@ -205,11 +205,11 @@ fn drops_the_owner_annotation_on_conflict_with_a_renamed_resource() {
         for (cluster, owner) in [("demo", None), ("other", Some("pay"))] {
             let spec = json!({"cluster": cluster, field: "pay"});
             let live_objects = vec![json!({"kind": kind, "metadata": {"name": "renamed"}, "spec": spec})];
-            let plan = plan_restore(&items, &live_objects, Refuse).unwrap();
+            let plan = plan_restore(&items, &live_objects, Fail).unwrap();
             assert_eq!(plan.warnings.iter().any(|warning| warning.contains("renamed")), owner.is_none());
 
             // A second run finds both resources.
-            let objects = run_restore(&items, apply_steps(&plan.steps, live_objects), Refuse);
+            let objects = run_restore(&items, apply_steps(&plan.steps, live_objects), Fail);
             assert_eq!(annotation(find(&objects, "pay"), OWNER), owner);
         }
     }
@@ -223,7 +223,7 @@ fn existing_user_gets_the_export_time_before_the_exported_password() {
 
     for (mut live_objects, policy, expected) in [
         (secrets_of("empty"), Replace, Some(UNKNOWN_EXPORT_TIME)),
-        (Vec::new(), Refuse, Some(UNKNOWN_EXPORT_TIME)),
+        (Vec::new(), Fail, Some(UNKNOWN_EXPORT_TIME)),
         (secrets_of("empty"), Keep, None),
         (secrets_of("old"), Replace, None),
     ] {
@@ -242,7 +242,7 @@ fn a_config_map_with_other_data_is_kept_with_a_warning() {
     let mut items = export();
     items.push(map("old"));
 
-    let warnings = plan_restore(&items, &[map("new")], Refuse).unwrap().warnings;
+    let warnings = plan_restore(&items, &[map("new")], Fail).unwrap().warnings;
     assert_eq!(warnings, ["ConfigMap map differs from the export, and is kept"]);
 }
 
@@ -257,13 +257,13 @@ fn tenant_users_config_map_is_merged_only_if_it_is_from_another_cluster() {
     items.push(config_map("id", &json!({"both": {"expires": 9, "uid": "old"}, "old": {}})));
     let users = json!({"both": {"expires": 5, "uid": "new"}, "new": {}});
 
-    let objects = run_restore(&items, vec![config_map("empty", &users)], Refuse);
+    let objects = run_restore(&items, vec![config_map("empty", &users)], Fail);
     let all = json!({"both": {"expires": 9, "uid": "new"}, "new": {}, "old": {}});
     assert_eq!(objects[0], config_map("id", &all));
-    assert!(plan_restore(&items, &objects, Refuse).unwrap().steps.is_empty());
+    assert!(plan_restore(&items, &objects, Fail).unwrap().steps.is_empty());
 
     let same_cluster_map = config_map("id", &users);
-    assert_eq!(run_restore(&items, vec![same_cluster_map.clone()], Refuse)[0], same_cluster_map);
+    assert_eq!(run_restore(&items, vec![same_cluster_map.clone()], Fail)[0], same_cluster_map);
 }
 
 fn to_json_list(items: &[Value]) -> String {
@@ -272,7 +272,7 @@ fn to_json_list(items: &[Value]) -> String {
 
 fn steps_of(bytes: Vec<u8>) -> Result<Vec<RestoreStep>, String> {
     let items = file::decode("export", bytes).map_err(|error| error.to_string())?;
-    plan_restore(&items, &[], Refuse).map(|plan| plan.steps)
+    plan_restore(&items, &[], Fail).map(|plan| plan.steps)
 }
 
 #[test]

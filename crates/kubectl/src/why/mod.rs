@@ -7,7 +7,7 @@ use ottla_api::reasons::{NextStep, Reason};
 use ottla_backup::RESTORE_FAILURE_PREFIX;
 use regex::Regex;
 
-use super::cluster::{Cluster, Member, Metadata, members::ClusterMembers};
+use super::cluster::{Cluster, DependentResource, Metadata, members::DependentResources};
 use super::held_topics;
 use super::kubectl::Kubectl;
 use super::terminal::print_line;
@@ -45,7 +45,7 @@ impl Finding {
 }
 
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
-    let members = ClusterMembers::read(kubectl, cluster)?;
+    let members = DependentResources::read(kubectl, cluster)?;
     let problems = all_findings(kubectl, cluster, &members);
     report(kubectl, cluster, &members, problems).into_iter().for_each(print_line);
     Ok(())
@@ -56,7 +56,7 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
 fn report(
     kubectl: &Kubectl,
     cluster: &Cluster,
-    members: &ClusterMembers,
+    members: &DependentResources,
     mut problems: Vec<Finding>,
 ) -> Vec<String> {
     let (causes, others): (Vec<_>, Vec<_>) =
@@ -84,7 +84,7 @@ fn report(
 }
 
 /// [`findings`], followed by pending manual tasks.
-pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, members: &ClusterMembers) -> Vec<Finding> {
+pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, members: &DependentResources) -> Vec<Finding> {
     let pending_deletions = held_topics::message(kubectl, cluster);
 
     let mut problems = findings(cluster, &members.unreconciled);
@@ -95,7 +95,7 @@ pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, members: &ClusterMembe
 }
 
 /// Warnings that can apply even if every resource matches its spec.
-pub fn warnings(cluster: &Cluster, members: &ClusterMembers) -> Vec<String> {
+pub fn warnings(cluster: &Cluster, members: &DependentResources) -> Vec<String> {
     let mut warnings = cluster.status.warnings.clone();
     if let Some(restore) = cluster.status.restore.as_ref().filter(|restore| !restore.revoked.is_empty()) {
         warnings.push(format!(
@@ -119,9 +119,9 @@ pub fn warnings(cluster: &Cluster, members: &ClusterMembers) -> Vec<String> {
 }
 
 /// The cluster's problems, followed by those of its tenants, topics and users.
-pub fn findings(cluster: &Cluster, unreconciled: &[Member]) -> Vec<Finding> {
+pub fn findings(cluster: &Cluster, unreconciled: &[DependentResource]) -> Vec<Finding> {
     let mut problems = Vec::new();
-    if !cluster.is_observed() {
+    if !cluster.is_generation_observed() {
         let command = "get pods --all-namespaces --selector=app.kubernetes.io/name=ottla-operator".to_owned();
         problems.push(Finding::new(
             CLUSTER,
@@ -149,7 +149,7 @@ pub fn findings(cluster: &Cluster, unreconciled: &[Member]) -> Vec<Finding> {
         problems.retain(|finding| finding.reason != cause.reason);
         // The finding that the spec is not reconciled yet (`NotSeen`) stays first, because the new spec may
         // fix the failure.
-        problems.insert(usize::from(!cluster.is_observed()), cause);
+        problems.insert(usize::from(!cluster.is_generation_observed()), cause);
     }
 
     problems.extend(rollout_finding(cluster));
@@ -202,7 +202,7 @@ fn failed_restore_finding(cluster: &Cluster, problems: &[Finding]) -> Option<Fin
 /// Reports a blocked rollout. Suggests `approve` only if the plan is waiting for approval or a maintenance
 /// window, because approval neither resumes a paused rollout nor unblocks a single node.
 fn rollout_finding(cluster: &Cluster) -> Option<Finding> {
-    let (plan, rollout) = cluster.held_rollout()?;
+    let (plan, rollout) = cluster.blocked_rollout()?;
     let command = match rollout.node {
         Some(_) => None,
         None if cluster.spec.rollout.paused => Some(format!("edit {}", cluster.reference())),
@@ -239,9 +239,9 @@ fn export_finding(cluster: &Cluster) -> Option<Finding> {
 }
 
 /// Groups resources with the same kind, reason and message into one finding.
-fn member_findings(cluster: &Cluster, members: &[Member]) -> Vec<Finding> {
+fn member_findings(cluster: &Cluster, members: &[DependentResource]) -> Vec<Finding> {
     let mut groups = std::collections::BTreeMap::<_, Vec<&Metadata>>::new();
-    for Member { kind, metadata, conditions, .. } in members {
+    for DependentResource { kind, metadata, conditions, .. } in members {
         let ready = conditions::find(ConditionType::Ready, conditions);
         let (reason, message) = ready
             .map_or(("NotSeen", "not reconciled by the operator yet"), |condition| {

@@ -84,7 +84,7 @@ fn groups_topics_with_the_same_problem_into_one_finding() {
         let ready = condition("Ready", "False", "ClusterNotReady", "it starts");
         json!({"kind": "KafkaTopic", "metadata": {"name": format!("t{number}")}, "status": {"conditions": [ready]}})
     };
-    let topics: Vec<Member> = serde_json::from_value((0..7).map(topic).collect()).unwrap();
+    let topics: Vec<DependentResource> = serde_json::from_value((0..7).map(topic).collect()).unwrap();
     let demo = cluster(&json!({}), &json!({}));
 
     let headlines = Vec::from_iter(member_findings(&demo, &topics).iter().map(Finding::headline));
@@ -123,7 +123,8 @@ fn reports_a_secondary_reason_as_a_separate_finding() {
 #[test]
 fn a_resource_of_a_tenant_is_named_and_described_in_its_namespace() {
     let user = json!({"kind": "KafkaUser", "metadata": {"name": "app", "namespace": "red"}});
-    let all = member_findings(&cluster(&json!({}), &json!({})), &[Member::try_from(user).unwrap()]);
+    let all =
+        member_findings(&cluster(&json!({}), &json!({})), &[DependentResource::try_from(user).unwrap()]);
 
     assert!(all[0].headline().starts_with("NotSeen: KafkaUser red/app: "));
     assert_eq!(all[0].namespace.as_deref(), Some("red"));
@@ -154,7 +155,7 @@ fn warnings_cover_tiering_restored_access_and_unmanaged_users() {
     let demo = cluster(&json!({}), &json!({"warnings": ["spec.tieredStorage: full"], "restore": restore}));
     let tenant = crate::cluster::read_tenant(&json!({"status": {"unmanagedUsers": ["shop.old"]}})).unwrap();
 
-    let all = warnings(&demo, &ClusterMembers { tenants: vec![tenant], ..ClusterMembers::default() });
+    let all = warnings(&demo, &DependentResources { tenants: vec![tenant], ..DependentResources::default() });
     let last_words = Vec::from_iter(all.iter().filter_map(|warning| warning.rsplit(' ').next()));
     assert_eq!(last_words, ["full", "ada", "shop.old"]);
 }
@@ -193,7 +194,7 @@ fn restore_advice_covers_causes_outside_the_spec() {
 #[test]
 fn started_empty_warning_comes_first_and_other_warnings_last() {
     let demo = cluster(&json!({}), &json!({"warnings": ["other", STARTED_EMPTY]}));
-    let lines = |problems| report(&Kubectl::default(), &demo, &ClusterMembers::default(), problems);
+    let lines = |problems| report(&Kubectl::default(), &demo, &DependentResources::default(), problems);
     let first = format!("Warning: {STARTED_EMPTY}");
 
     assert_eq!(

@@ -16,7 +16,7 @@ impl CompactionJob {
         throttler: &mut dyn IoThrottler,
         meter: &mut ReadMeter,
     ) -> Result<OffsetMap, CleanError> {
-        let dirty = self.upper.0.saturating_sub(self.first_dirty.0);
+        let dirty = self.first_uncleanable.0.saturating_sub(self.first_dirty.0);
         let keys = usize::try_from(dirty).unwrap_or(usize::MAX);
         let mut map = OffsetMap::new(buffers.dedupe_bytes, buffers.load_factor, keys, self.first_dirty);
 

@@ -76,7 +76,7 @@ impl CompactionJob {
         match result {
             Err(CleanError::Log(error)) if !self.sources_still_exist(access) => {
                 tracing::debug!(dir = %self.dir.display(), %error, "log changed while it was being cleaned");
-                Err(CleanError::Changed)
+                Err(CleanError::LogChanged)
             }
             other => other,
         }
@@ -109,7 +109,7 @@ impl CompactionJob {
         };
 
         let mut emptied_base = None;
-        for group in group(sources, &self.config, self.upper) {
+        for group in group(sources, &self.config, self.first_uncleanable) {
             let merged_base = emptied_base.filter(|base| can_start_at(group, *base));
             let mut writer = CleanedSegmentWriter::new(self, merged_base, group, buffers.io_bytes, now)?;
             if let Err(error) = self.clean_group(group, &mut state, &mut writer, throttler, &mut stats) {
@@ -126,7 +126,7 @@ impl CompactionJob {
         // After a truncation, new records may occupy the offsets that were cleaned.
         match access.with_log(|log| log.record_compaction_end(end, self.truncations)) {
             Some(true) => Ok(stats),
-            _ => Err(CleanError::Changed),
+            _ => Err(CleanError::LogChanged),
         }
     }
 

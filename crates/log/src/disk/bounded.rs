@@ -61,8 +61,8 @@ impl<D: Disk + ?Sized> Disk for BoundedDisk<D> {
         self.inner.sync_dir(dir)
     }
 
-    fn tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>> {
-        self.inner.tree(dir)
+    fn open_tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>> {
+        self.inner.open_tree(dir)
     }
 
     fn space(&self, dir: &Path) -> io::Result<DiskSpace> {

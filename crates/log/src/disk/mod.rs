@@ -113,7 +113,7 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     ///
     /// # Errors
     /// Any I/O error, or `Unsupported` if such a sync would not report writeback errors.
-    fn tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>>;
+    fn open_tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>>;
 
     /// The size and free space of the file system that contains `dir`.
     ///

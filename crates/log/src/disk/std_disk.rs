@@ -61,7 +61,7 @@ impl Disk for StdDisk {
         File::open(dir)?.sync_all()
     }
 
-    fn tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>> {
+    fn open_tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>> {
         if !syncfs_reports_errors() || NOOP_SYNCFS_TYPES.contains(&rustix::fs::statfs(dir)?.f_type) {
             return Err(ErrorKind::Unsupported.into());
         }

@@ -214,17 +214,17 @@ impl<E: Entry> IndexFile<E> {
 
     /// Removes all entries, even if the file is corrupt.
     pub(crate) fn clear(&mut self) -> Result<(), LogError> {
-        self.keep_bytes(0)
+        self.truncate_to_size(0)
     }
 
     /// Truncates the index to the entries in its first `size` bytes, without validating the rest.
-    pub(crate) fn keep_bytes(&mut self, size: u64) -> Result<(), LogError> {
+    pub(crate) fn truncate_to_size(&mut self, size: u64) -> Result<(), LogError> {
         self.truncate_file(usize::try_from(size).unwrap_or(usize::MAX) / E::SIZE)
     }
 
     /// Writes the buffered entries without syncing. Frees the buffer, which a rolled segment would otherwise
     /// keep for its lifetime.
-    pub(crate) fn write_out(&mut self) -> Result<(), LogError> {
+    pub(crate) fn write_buffered(&mut self) -> Result<(), LogError> {
         if self.has_buffered_entries() {
             self.spill()?;
         }
@@ -240,7 +240,7 @@ impl<E: Entry> IndexFile<E> {
     /// Returns the file if the caller must sync it, and marks it as synced. Returns `None` if a full disk
     /// keeps entries in memory, because they can be rebuilt from the log.
     pub(crate) fn dirty_file(&mut self) -> Result<Option<Arc<dyn DiskFile>>, LogError> {
-        match self.write_out() {
+        match self.write_buffered() {
             Err(LogError::NoSpace { .. }) => return Ok(None),
             other => other?,
         }
@@ -379,7 +379,7 @@ mod tests {
             assert_eq!(find(&index, probe.0), probe.1);
         }
 
-        index.write_out().unwrap();
+        index.write_buffered().unwrap();
         assert_eq!(StdDisk.len(&path).unwrap(), Some(8000));
 
         let mut index = IndexFile::<OffsetEntry>::existing(Arc::new(StdDisk), path);
@@ -405,7 +405,7 @@ mod tests {
         (0..3).for_each(|i| index.push(entry(i)).unwrap());
 
         disk.set_space_left(Some(2 * OffsetEntry::SIZE));
-        assert!(matches!(index.write_out(), Err(LogError::NoSpace { .. })));
+        assert!(matches!(index.write_buffered(), Err(LogError::NoSpace { .. })));
 
         index.truncate_where(|_| false).unwrap();
         let index = IndexFile::<OffsetEntry>::existing(Arc::new(disk), path);
@@ -417,7 +417,7 @@ mod tests {
         for count in [200, 256, 300] {
             let mut index = IndexFile::create(Arc::new(FaultyDisk::in_memory()), "/i.index".into()).unwrap();
             (0..count).for_each(|i| index.push(entry(i)).unwrap());
-            index.write_out().unwrap();
+            index.write_buffered().unwrap();
             assert_eq!(index.state.lock().tail.capacity(), 0);
         }
     }

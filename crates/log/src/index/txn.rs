@@ -71,11 +71,11 @@ impl TxnIndex {
     /// Appends a transaction. A full disk is not an error, because the marker is already in the log.
     pub(crate) fn push(&mut self, txn: &AbortedTxn) -> Result<(), LogError> {
         self.buffered.push(*txn);
-        self.write_out_unless_disk_full()
+        self.write_buffered_unless_disk_full()
     }
 
     /// Writes the buffered entries without syncing.
-    pub(crate) fn write_out(&mut self) -> Result<(), LogError> {
+    pub(crate) fn write_buffered(&mut self) -> Result<(), LogError> {
         let Some(last_marker) = self.buffered.last().map(|txn| txn.last_offset) else { return Ok(()) };
         // Cache the extent now, so that snapshots do not load it during the write. Readers report a corrupt
         // file.
@@ -91,8 +91,8 @@ impl TxnIndex {
         Ok(())
     }
 
-    fn write_out_unless_disk_full(&mut self) -> Result<(), LogError> {
-        self.write_out().or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })
+    fn write_buffered_unless_disk_full(&mut self) -> Result<(), LogError> {
+        self.write_buffered().or_else(|error| if error.is_no_space() { Ok(()) } else { Err(error) })
     }
 
     /// Whether some entries are in memory only.
@@ -221,18 +221,18 @@ impl TxnIndex {
 
     /// Removes all entries.
     pub(crate) fn clear(&mut self) -> Result<(), LogError> {
-        self.keep_bytes(0)
+        self.truncate_to_size(0)
     }
 
     /// Truncates the index to the entries in its first `size` bytes, without validating the rest.
-    pub(crate) fn keep_bytes(&mut self, size: u64) -> Result<(), LogError> {
+    pub(crate) fn truncate_to_size(&mut self, size: u64) -> Result<(), LogError> {
         self.buffered.clear();
         self.set_entries(entries_in(size))
     }
 
     /// Returns the file if the caller must sync it.
     pub(crate) fn dirty_file(&mut self) -> Result<Option<Arc<dyn DiskFile>>, LogError> {
-        self.write_out_unless_disk_full()?;
+        self.write_buffered_unless_disk_full()?;
         self.dirty.take().map(|slot| slot.get(&*self.disk, &self.path)).transpose()
     }
 
@@ -306,7 +306,7 @@ mod tests {
 
         disk.set_space_left(Some(ENTRY_LEN / 2));
         index.push(&txn(2)).unwrap();
-        assert!(index.write_out().unwrap_err().is_no_space());
+        assert!(index.write_buffered().unwrap_err().is_no_space());
         assert_eq!((index.read().unwrap(), index.read_file().unwrap()), (vec![txn(1), txn(2)], vec![txn(1)]));
 
         disk.set_space_left(None);

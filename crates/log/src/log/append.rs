@@ -182,7 +182,7 @@ impl Log {
         self.poison_on_error(written)?;
 
         for info in infos {
-            self.tail.push(info, position);
+            self.tail_cache.push(info, position);
             let size = u64::try_from(info.size).unwrap_or_default();
             position += size;
             self.unflushed_bytes += size;
@@ -201,7 +201,7 @@ impl Log {
         let Some(txn) = completed.filter(|txn| txn.aborted) else { return Ok(()) };
 
         let entry = self.producers.aborted_index_entry(&txn);
-        let indexed = self.active_mut()?.txn_index_mut().push(&entry);
+        let indexed = self.active_segment_mut()?.txn_index_mut().push(&entry);
         // The marker is already in the log. Without its index entry, aborted records would appear committed.
         if let Err(error) = &indexed {
             self.poisoned = Some(error.to_string());

@@ -10,7 +10,7 @@ use crate::epochs::{self, EpochStart};
 use crate::error::LogError;
 use crate::index::{Entry as _, OffsetEntry, TimeEntry, txn};
 use crate::producer::{ProducerStates, snapshot};
-use crate::segment::{BatchAt, OffsetOrder};
+use crate::segment::{OffsetOrder, PositionedBatch};
 use crate::types::{AbortedTxn, Offset, TimestampMs};
 use bytes::Bytes;
 use ottla_wire::batch::{Batch, BatchHeader, HEADER_LEN};
@@ -151,7 +151,7 @@ impl SegmentExport {
 
         while position < self.size {
             let batch = self.next_batch(position, &mut window)?;
-            let at = BatchAt { header: batch.header, position };
+            let at = PositionedBatch { header: batch.header, position };
             order.check(at).map_err(|error| self.corrupt(position, error))?;
             sparse.add(self, &at).map_err(|error| self.corrupt(position, error))?;
 
@@ -159,7 +159,7 @@ impl SegmentExport {
             if let Some(txn) = completed.filter(|txn| txn.aborted) {
                 self.aborted.entry(txn.last_offset).or_insert(producers.aborted_index_entry(&txn));
             }
-            producers.forget_replicated(Offset::MAX);
+            producers.prune_replicated_txns(Offset::MAX);
 
             (position, end) = (at.end(), Offset(at.header.next_offset()));
             records += i64::from(at.header.record_count);
@@ -229,7 +229,11 @@ impl SparseIndexes {
         Self { indexes, newest, indexed_position: 0, indexed_time: newest.timestamp }
     }
 
-    fn add(&mut self, segment: &SegmentExport, batch: &BatchAt) -> Result<(), std::num::TryFromIntError> {
+    fn add(
+        &mut self,
+        segment: &SegmentExport,
+        batch: &PositionedBatch,
+    ) -> Result<(), std::num::TryFromIntError> {
         let relative_offset =
             batch.header.last_offset().saturating_sub(segment.offsets.start.0).try_into()?;
         if batch.header.max_timestamp > self.newest.timestamp {

@@ -158,7 +158,7 @@ impl Log {
     /// rebuilds them from the resume point, a recovery checkpoint within the active segment.
     fn collect_dirty_files(&mut self) -> Result<PendingFlush, LogError> {
         let first = self.floor_segment_base(self.recovery_checkpoint()).unwrap_or_default();
-        let active = self.active()?.base();
+        let active = self.active_segment()?.base();
         self.unflushed_bytes = 0;
 
         let mut files = Vec::new();
@@ -247,9 +247,9 @@ impl Log {
     /// # Errors
     /// When a write fails. The shutdown is then unclean.
     pub fn close_clean(mut self, now: TimestampMs) -> Result<(), LogError> {
-        self.write_out()?;
+        self.write_buffered()?;
         self.epochs.save()?;
-        self.active_mut()?.sync()?;
+        self.active_segment_mut()?.sync()?;
         self.flush(now)
     }
 
@@ -260,7 +260,7 @@ impl Log {
     /// # Errors
     /// See [`Log::close_clean`].
     pub fn stage_close(&mut self) -> Result<(), LogError> {
-        self.write_out()?;
+        self.write_buffered()?;
         self.epochs.stage()
     }
 
@@ -279,7 +279,7 @@ impl Log {
     }
 
     /// Writes the in-memory producer state and the buffered index entries.
-    fn write_out(&mut self) -> Result<(), LogError> {
+    fn write_buffered(&mut self) -> Result<(), LogError> {
         self.check_usable()?;
 
         self.producers.set_end(self.end);
@@ -287,8 +287,8 @@ impl Log {
         self.epochs.truncate_from_end(self.end);
 
         for segment in self.segments.values_mut().rev().skip(1) {
-            segment.write_out_indexes()?;
+            segment.write_buffered_indexes()?;
         }
-        self.active_mut()?.finish()
+        self.active_segment_mut()?.finish()
     }
 }

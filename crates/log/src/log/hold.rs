@@ -13,7 +13,7 @@ use crate::types::{Offset, TimestampMs};
 impl Log {
     /// The end offset of the restored records, if the retention hold is active and any of them remain.
     pub(super) fn retention_hold_end(&self) -> Option<Offset> {
-        let epoch = self.config.held_below_epoch?;
+        let epoch = self.config.retention_hold_epoch?;
         let first_new = self.epochs.entries().iter().find(|entry| entry.epoch >= epoch);
         Some(first_new.map_or(self.end, |entry| entry.start)).filter(|end| self.start < *end)
     }

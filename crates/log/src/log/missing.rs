@@ -21,7 +21,7 @@ impl Log {
             .iter()
             .filter_map(|name| names::parse(name))
             .filter_map(|(base, extension)| (extension == names::INDEX).then_some(base))
-            .filter(|base| options.clean || *base < options.recovery_point)
+            .filter(|base| options.had_clean_shutdown || *base < options.recovery_point)
             .filter(|base| self.segments.get(base).is_none_or(|segment| segment.size() == 0))
             .filter(|base| self.base_after(*base).is_none_or(|next| next > options.log_start_offset))
             .filter(|base| has_index_entries(&*self.disk, &self.dir, *base))

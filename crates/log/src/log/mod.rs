@@ -35,7 +35,7 @@ pub use append::ValidatedBatch;
 pub use export::{SegmentExport, SegmentIndexes};
 pub use flush::{PendingFlush, UnsyncedDirEntries};
 pub use restore::{InterruptedRestore, RestoredPrefix, SealedPrefix};
-pub use retain::Purge;
+pub use retain::PendingPurge;
 pub use staging::StagedSegments;
 pub(crate) use swap::swap;
 pub use tiering::{LocalSegment, RemotePrefix};
@@ -60,7 +60,7 @@ use tail::TailCache;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogOpenOptions {
     /// The directory was shut down cleanly (`.kafka_cleanshutdown`): only cheap checks are made.
-    pub clean: bool,
+    pub had_clean_shutdown: bool,
     /// From the recovery point checkpoint: everything below is on disk. 0 if unknown.
     pub recovery_point: Offset,
     /// From the log start checkpoint: everything below is deleted. 0 if unknown.
@@ -75,7 +75,7 @@ pub struct LogOpenOptions {
     /// flush does.
     pub dir_entries_synced: bool,
     /// The start and the end of the offsets that come from a backup. A new log continues after them.
-    pub restored: Option<(Offset, Offset)>,
+    pub restored_range: Option<(Offset, Offset)>,
 }
 
 /// The result of a successful or duplicate append.
@@ -111,7 +111,7 @@ pub struct LogSlice {
     /// Offset after the last batch, or the requested offset if there is none.
     pub next_offset: Offset,
     /// Describes offsets that the read skipped between two segments, if no known compaction explains them.
-    pub missing: Option<String>,
+    pub gap_warning: Option<String>,
 }
 
 /// The log's state for one idempotent producer.
@@ -174,12 +174,12 @@ pub struct Log {
     snapshots: ProducerSnapshots,
     resume: resume::ResumeState,
     /// Replaced instead of cleared, because views share it.
-    tail: Arc<TailCache>,
+    tail_cache: Arc<TailCache>,
     /// Replaced instead of cleared when batches move, because a running lookup may still write to the old
     /// cache.
     position_cache: Arc<PositionCache>,
     /// Files scheduled for removal, with their due times.
-    deleted: VecDeque<(TimestampMs, PathBuf)>,
+    pending_deletions: VecDeque<(TimestampMs, PathBuf)>,
     /// The cleaned segment that is being swapped in.
     swap: Option<swap::Swap>,
     poisoned: Option<String>,
@@ -203,11 +203,11 @@ impl Log {
     /// Replaces the configuration. It takes effect at the next append, flush or retention check.
     pub fn update_config(&mut self, config: LogConfig) {
         if self.config.tiering.is_some() != config.tiering.is_some()
-            || self.config.is_downloading != config.is_downloading
+            || self.config.is_downloading_backup != config.is_downloading_backup
         {
             self.reset_upload_state();
 
-            let is_in_backup = config.is_downloading && self.local_start <= self.restored_end;
+            let is_in_backup = config.is_downloading_backup && self.local_start <= self.restored_end;
             if config.tiering.is_none() && !is_in_backup {
                 self.start = self.local_start;
                 self.epochs.truncate_from_start(self.start);
@@ -348,11 +348,11 @@ impl Log {
         result
     }
 
-    fn active(&self) -> Result<&Segment, LogError> {
+    fn active_segment(&self) -> Result<&Segment, LogError> {
         self.segments.values().next_back().map(|active| &**active).ok_or_else(|| no_segment(&self.dir))
     }
 
-    fn active_mut(&mut self) -> Result<&mut Segment, LogError> {
+    fn active_segment_mut(&mut self) -> Result<&mut Segment, LogError> {
         let dir = &self.dir;
         self.segments.active_mut().ok_or_else(|| no_segment(dir))
     }

@@ -15,7 +15,7 @@ use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
 use crate::names;
 use crate::producer::{ProducerSnapshots, ProducerStates};
-use crate::segment::{Prefix, RecoveredSegment, ScannedBatch, Segment};
+use crate::segment::{RecoveredSegment, ScannedBatch, Segment, SegmentPrefix};
 use crate::testing::{LogInvariant, is_enforced};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use ottla_wire::batch::Batch;
@@ -39,7 +39,7 @@ impl Log {
         let names = list_or_create_dir(&*disk, &dir)?;
         // A crash can separate a segment's files while they are being replaced or deleted.
         let is_unfinished = |name: &String| name.ends_with(names::DELETED) || name.ends_with(names::SWAP);
-        let files_are_consistent = options.clean || !names.iter().any(is_unfinished);
+        let files_are_consistent = options.had_clean_shutdown || !names.iter().any(is_unfinished);
         let names = clean_up_interrupted_work(&*disk, &dir, names)?;
         let files = LogFiles::from_names(&*disk, &dir, &names)?;
 
@@ -49,7 +49,7 @@ impl Log {
             segments: Segments::default(),
             start: options.log_start_offset,
             local_start: options.log_start_offset,
-            restored_end: options.restored.map_or(Offset::ZERO, |(_, end)| end),
+            restored_end: options.restored_range.map_or(Offset::ZERO, |(_, end)| end),
             rolls_without_gaps: false,
             uploaded_end: Offset::ZERO,
             generation: 0,
@@ -62,15 +62,15 @@ impl Log {
                 dir.file_name(),
                 config.flush_bytes.min(config.segment_bytes.into()),
             ),
-            dir_entries_synced: options.clean || options.dir_entries_synced,
+            dir_entries_synced: options.had_clean_shutdown || options.dir_entries_synced,
             segment_needing_dir_sync: None,
             truncations: 0,
             compaction_swaps: 0,
             producers: ProducerStates::default(),
             resume: ResumeState::default(),
-            tail: Arc::default(),
+            tail_cache: Arc::default(),
             position_cache: Arc::default(),
-            deleted: VecDeque::new(),
+            pending_deletions: VecDeque::new(),
             swap: None,
             poisoned: None,
             lost_segments: Vec::new(),
@@ -86,14 +86,14 @@ impl Log {
 
         // A restore from backup moves index files into place before their log files, so orphaned indexes are
         // expected then.
-        if files_are_consistent && options.restored.is_none() {
+        if files_are_consistent && options.restored_range.is_none() {
             log.lost_segments = log.find_lost_segments(&names, &options);
         }
         log.remove_orphaned_indexes(&names)?;
 
         log.load(options, now)?;
         log.remove_unused_downloads(&names)?;
-        log.active()?.preload_first_timestamp();
+        log.active_segment()?.preload_first_timestamp();
         Ok(log)
     }
 
@@ -130,7 +130,7 @@ impl Log {
         let first = self.segments.first_key_value().map_or(Offset::ZERO, |(base, _)| *base);
         self.local_start = first.max(options.log_start_offset);
         self.start = if self.config.tiering.is_some() { options.log_start_offset } else { self.local_start };
-        if let Some(restored) = options.restored {
+        if let Some(restored) = options.restored_range {
             self.apply_restored_range(restored, options.log_start_offset);
         }
 
@@ -141,7 +141,7 @@ impl Log {
 
         self.epochs.truncate_from_end(self.end);
         self.epochs.truncate_from_start(self.start);
-        let active = self.active()?.base();
+        let active = self.active_segment()?.base();
         self.epochs.save_below(active)
     }
 
@@ -164,7 +164,7 @@ impl Log {
         mut resume_point: Option<ResumePoint>,
         now: TimestampMs,
     ) -> Result<(), LogError> {
-        if options.clean {
+        if options.had_clean_shutdown {
             self.repair_indexes(Offset(i64::MAX))?;
             if self.resume_clean(now)? {
                 return Ok(());
@@ -218,7 +218,7 @@ impl Log {
 
     /// Loads the log after a clean shutdown. Returns `false` if the last batches are corrupt.
     fn resume_clean(&mut self, now: TimestampMs) -> Result<bool, LogError> {
-        let active = self.active_mut()?;
+        let active = self.active_segment_mut()?;
         let resumed = active.resume().and_then(|()| active.last_batch());
         let last = match resumed {
             Ok(last) => last,
@@ -300,7 +300,11 @@ impl Log {
             && is_enforced(LogInvariant::TruncateCorrupt)
     }
 
-    fn recover_segment(&mut self, base: Offset, skip: Option<&Prefix>) -> Result<RecoveredSegment, LogError> {
+    fn recover_segment(
+        &mut self,
+        base: Offset,
+        skip: Option<&SegmentPrefix>,
+    ) -> Result<RecoveredSegment, LogError> {
         let Some(segment) = self.segments.get_mut(&base) else {
             return Ok(RecoveredSegment { end: self.end, truncation: None });
         };

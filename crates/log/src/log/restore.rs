@@ -131,7 +131,7 @@ impl RestoredPrefix {
 
         let segments = self.log.segment_count();
         self.log.append_as_follower(records.slice(byte_range), self.started_at)?;
-        self.log.forget_replicated(self.log.end);
+        self.log.prune_replicated_txns(self.log.end);
         if !self.is_durable {
             return Ok(());
         }
@@ -143,7 +143,7 @@ impl RestoredPrefix {
         self.dirty_bytes += records.len();
         if self.dirty_bytes >= WRITE_BACK_BYTES {
             self.dirty_bytes = 0;
-            self.log.active()?.file()?.start_write_back();
+            self.log.active_segment()?.file()?.start_write_back();
         }
         Ok(())
     }
@@ -181,7 +181,7 @@ impl Log {
     pub fn backup_end(&self) -> Offset {
         match self.config.tiering {
             None => self.local_start,
-            Some(_) if self.config.is_downloading => self.local_start.min(self.restored_end),
+            Some(_) if self.config.is_downloading_backup => self.local_start.min(self.restored_end),
             Some(_) => Offset::ZERO,
         }
     }
@@ -195,7 +195,7 @@ impl Log {
     /// Whether the records in the backup must be prepended to the local log rather than uploaded to tiered
     /// storage.
     #[must_use]
-    pub fn awaits_prefix(&self) -> bool {
+    pub fn needs_local_restore(&self) -> bool {
         self.is_restoring() && self.config.tiering.is_none()
     }
 
@@ -203,7 +203,7 @@ impl Log {
     /// [`Log::begin_restore`].
     #[must_use]
     pub fn interrupted_restore(&self) -> Option<InterruptedRestore> {
-        self.awaits_prefix().then(|| InterruptedRestore {
+        self.needs_local_restore().then(|| InterruptedRestore {
             disk: Arc::clone(&self.disk),
             dir: self.dir.join(DIRECTORY),
             config: self.prefix_config(),
@@ -217,7 +217,7 @@ impl Log {
     /// The disk failed. The log itself is unchanged.
     pub fn begin_restore(&self, now: TimestampMs) -> Result<Option<RestoredPrefix>, LogError> {
         self.discard_restore()?;
-        if !self.awaits_prefix() {
+        if !self.needs_local_restore() {
             return Ok(None);
         }
 
@@ -251,7 +251,7 @@ impl Log {
     /// The disk failed. The log has no gap then, and the rest can be restored again.
     pub fn finish_restore(&mut self, prefix: SealedPrefix, now: TimestampMs) -> Result<(), LogError> {
         self.check_usable()?;
-        if !self.awaits_prefix() || self.local_start != prefix.end {
+        if !self.needs_local_restore() || self.local_start != prefix.end {
             return self.discard_restore();
         }
 
@@ -326,7 +326,7 @@ impl Log {
     /// `names` are the entries of the log's directory.
     pub(super) fn remove_unused_downloads(&self, names: &[String]) -> Result<(), LogError> {
         names.iter().try_for_each(|name| match name.as_str() {
-            DIRECTORY if !self.awaits_prefix() => self.discard_restore(),
+            DIRECTORY if !self.needs_local_restore() => self.discard_restore(),
             STAGING_DIRECTORY => self.remove_subdirectory(name),
             _ => Ok(()),
         })

@@ -8,15 +8,15 @@ use crate::types::{Offset, TimestampMs};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Deleted files that are due for removal. [`Purge::run`] needs no lock on the log.
+/// Deleted files that are due for removal. [`PendingPurge::run`] needs no lock on the log.
 #[derive(Debug)]
 #[must_use = "the files stay until it is run"]
-pub struct Purge {
+pub struct PendingPurge {
     disk: Arc<dyn Disk>,
     files: Vec<PathBuf>,
 }
 
-impl Purge {
+impl PendingPurge {
     /// Removes the files.
     ///
     /// # Errors
@@ -37,14 +37,14 @@ impl Log {
     ///
     /// # Errors
     /// I/O errors poison the log.
-    pub fn retain(&mut self, now: TimestampMs, high_watermark: Offset) -> Result<usize, LogError> {
+    pub fn apply_retention(&mut self, now: TimestampMs, high_watermark: Offset) -> Result<usize, LogError> {
         self.check_usable()?;
         if self.swap.is_some() {
             // Segments that the cleaner is replacing must not be deleted concurrently.
             return Ok(0);
         }
 
-        self.producers.forget_replicated(high_watermark);
+        self.producers.prune_replicated_txns(high_watermark);
 
         let mut count = self.delete_below_start(high_watermark, now)?;
         if let Some(tiering) = self.tiering_if_copy_enabled() {
@@ -56,7 +56,8 @@ impl Log {
         Ok(count)
     }
 
-    /// Like [`Log::retain`], but deletes only the segments below the log start offset. Returns their number.
+    /// Like [`Log::apply_retention`], but deletes only the segments below the log start offset. Returns their
+    /// number.
     ///
     /// # Errors
     /// I/O errors poison the log.
@@ -156,7 +157,7 @@ impl Log {
         for base in bases {
             let Some(mut segment) = self.segments.remove(base) else { continue };
             for path in segment.rename_to_deleted()? {
-                self.deleted.push_back((due, path));
+                self.pending_deletions.push_back((due, path));
             }
             self.delete_snapshot(*base, due)?;
         }
@@ -165,7 +166,7 @@ impl Log {
 
     pub(super) fn delete_snapshot(&mut self, offset: Offset, due: TimestampMs) -> Result<(), LogError> {
         let Some(snapshot) = self.snapshots.untrack(offset) else { return Ok(()) };
-        self.deleted.extend(rename_to_deleted(&*self.disk, &snapshot)?.map(|path| (due, path)));
+        self.pending_deletions.extend(rename_to_deleted(&*self.disk, &snapshot)?.map(|path| (due, path)));
         Ok(())
     }
 
@@ -177,20 +178,20 @@ impl Log {
         self.prepare_purge(now).run()
     }
 
-    /// Like [`Log::purge`], but [`Purge::run`] removes the files without the log's lock, because removing a
-    /// large file can be slow.
-    pub fn prepare_purge(&mut self, now: TimestampMs) -> Purge {
-        let due = self.deleted.iter().take_while(|(due, _)| *due <= now).count();
-        Purge {
+    /// Like [`Log::purge`], but [`PendingPurge::run`] removes the files without the log's lock, because
+    /// removing a large file can be slow.
+    pub fn prepare_purge(&mut self, now: TimestampMs) -> PendingPurge {
+        let due = self.pending_deletions.iter().take_while(|(due, _)| *due <= now).count();
+        PendingPurge {
             disk: Arc::clone(&self.disk),
-            files: self.deleted.drain(..due).map(|(_, path)| path).collect(),
+            files: self.pending_deletions.drain(..due).map(|(_, path)| path).collect(),
         }
     }
 
     /// Whether any deleted files are pending for [`Log::prepare_purge`].
     #[must_use]
     pub fn has_files_to_purge(&self) -> bool {
-        !self.deleted.is_empty()
+        !self.pending_deletions.is_empty()
     }
 
     /// Renames the directory to `<topic>-<partition>.<unique>-delete`, so that the topic can be recreated
@@ -210,7 +211,7 @@ impl Log {
         let to = self.dir.with_file_name(format!("{truncated_name}{suffix}"));
 
         self.rename(&to)?;
-        self.deleted.clear();
+        self.pending_deletions.clear();
         self.poisoned = Some("it was deleted".into());
         Ok(to)
     }

@@ -43,7 +43,7 @@ impl Log {
         size: usize,
         now: TimestampMs,
     ) -> Result<bool, LogError> {
-        let active = self.active()?;
+        let active = self.active_segment()?;
         if !active.fits(last) {
             return Ok(true);
         }
@@ -81,8 +81,8 @@ impl Log {
     }
 
     fn try_roll_to(&mut self, base: Offset, now: TimestampMs) -> Result<(), LogError> {
-        let empty = self.active()?.size() == 0;
-        if empty && self.active()?.base() == base {
+        let empty = self.active_segment()?.size() == 0;
+        if empty && self.active_segment()?.base() == base {
             return Ok(());
         }
 
@@ -111,10 +111,10 @@ impl Log {
             }
         };
 
-        let old = self.active()?.base();
+        let old = self.active_segment()?.base();
         self.segments.insert(base, Box::new(segment));
         self.segment_needing_dir_sync = Some(base);
-        self.tail = Arc::default();
+        self.tail_cache = Arc::default();
 
         if empty && let Some(mut old) = self.segments.remove(&old) {
             self.sync_dir()?;
@@ -139,7 +139,7 @@ impl Log {
 
         let flushed = self.recovery_point >= self.end;
         let is_preallocated = self.config.preallocate;
-        let active = self.active_mut()?;
+        let active = self.active_segment_mut()?;
         active.finish()?;
         if is_preallocated {
             active.release_unused_space()?;

@@ -40,10 +40,10 @@ pub(crate) fn swap(
 ) -> Result<(), CleanError> {
     let sync = || disk.sync_dir(dir).map_err(|e| LogError::sync(dir, e));
 
-    access.with_log(|log| log.begin_swap(replacement, now)).unwrap_or(Err(CleanError::Changed))?;
+    access.with_log(|log| log.begin_swap(replacement, now)).unwrap_or(Err(CleanError::LogChanged))?;
     sync()?;
 
-    access.with_log(|log| log.complete_swap(now)).unwrap_or(Err(CleanError::Changed))?;
+    access.with_log(|log| log.complete_swap(now)).unwrap_or(Err(CleanError::LogChanged))?;
     Ok(sync()?)
 }
 
@@ -52,7 +52,7 @@ impl Log {
     ///
     /// # Errors
     /// When indexes cannot be read.
-    pub fn cleanable(&self, stable: Offset, now: TimestampMs) -> Result<CleanableRange, LogError> {
+    pub fn cleanable_range(&self, stable: Offset, now: TimestampMs) -> Result<CleanableRange, LogError> {
         let first_dirty = self.cleaned_up_to().unwrap_or(self.start);
         let first_uncleanable = self.first_uncleanable(first_dirty, stable, now)?;
         let dirty_base = self.floor_segment_base(first_dirty).unwrap_or_default();
@@ -77,7 +77,7 @@ impl Log {
         stable: Offset,
         now: TimestampMs,
     ) -> Result<Offset, LogError> {
-        let active = self.active()?.base();
+        let active = self.active_segment()?.base();
         let mut limit = stable.min(active).min(self.recovery_point);
 
         let lag = self.config.min_compaction_lag_ms;
@@ -97,7 +97,7 @@ impl Log {
     /// Milliseconds by which the oldest record from `dirty_base` on exceeds `max.compaction.lag.ms`.
     fn compaction_overdue(&self, dirty_base: Offset, now: TimestampMs) -> Result<i64, LogError> {
         let cutoff = now.0.saturating_sub(self.config.max_compaction_lag_ms.max(0));
-        let active = self.active()?.base();
+        let active = self.active_segment()?.base();
         let mut overdue = 0;
         if cutoff <= 0 || dirty_base >= active {
             return Ok(0);
@@ -119,8 +119,9 @@ impl Log {
         self.check_usable()?;
 
         // A truncation may have reopened a transaction since `cleanable` was computed.
-        let first_open_segment = self.first_open_offset().and_then(|first| self.floor_segment_base(first));
-        let upper = cleanable.first_uncleanable.min(first_open_segment.unwrap_or(Offset::MAX));
+        let first_open_segment =
+            self.first_open_txn_offset().and_then(|first| self.floor_segment_base(first));
+        let first_uncleanable = cleanable.first_uncleanable.min(first_open_segment.unwrap_or(Offset::MAX));
 
         let mut aborted = AbortedTxnRanges::default();
         let mut sources = Vec::new();
@@ -128,7 +129,7 @@ impl Log {
         let mut segments = self.segments.values().peekable();
         while let Some(segment) = segments.next() {
             let next_base = segments.peek().map_or(self.end, |next| next.base());
-            if segment.base() >= upper {
+            if segment.base() >= first_uncleanable {
                 // The marker of a transaction may come long after its records.
                 aborted.add(&segment.txn_index().read()?);
                 continue;
@@ -153,7 +154,7 @@ impl Log {
             keeps_markers: false,
             first_dirty: cleanable.first_dirty,
             dirty_position,
-            upper,
+            first_uncleanable,
             truncations: self.truncations,
         })
     }
@@ -193,7 +194,7 @@ impl Log {
             && replacement.sources.iter().all(intact);
         if !unchanged {
             replacement.segment.remove()?;
-            return Err(CleanError::Changed);
+            return Err(CleanError::LogChanged);
         }
 
         if replacement.dropped_markers {
@@ -235,7 +236,7 @@ impl Log {
     }
 
     fn complete_swap(&mut self, now: TimestampMs) -> Result<(), CleanError> {
-        let Some(swap) = self.swap.take() else { return Err(CleanError::Changed) };
+        let Some(swap) = self.swap.take() else { return Err(CleanError::LogChanged) };
         let done = self.replace_segments(&swap, now);
         Ok(self.poison_on_error(done)?)
     }
@@ -251,7 +252,7 @@ impl Log {
                 // Freeing that space under the log's lock would be slow.
                 old.remove()?;
             } else {
-                self.deleted.extend(old.rename_to_deleted()?.into_iter().map(|path| (due, path)));
+                self.pending_deletions.extend(old.rename_to_deleted()?.into_iter().map(|path| (due, path)));
             }
             if *base != swap.base {
                 self.delete_snapshot(*base, due)?;

@@ -1,6 +1,6 @@
 //! Caches the positions of the newest batches, so that fetches at the log end need no file search.
 
-use crate::segment::{BatchAt, BatchInfo};
+use crate::segment::{BatchInfo, PositionedBatch};
 use crate::types::Offset;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -16,8 +16,8 @@ pub(super) struct BatchLocation {
     pub end: u64,
 }
 
-impl From<&BatchAt> for BatchLocation {
-    fn from(batch: &BatchAt) -> Self {
+impl From<&PositionedBatch> for BatchLocation {
+    fn from(batch: &PositionedBatch) -> Self {
         Self {
             base_offset: Offset(batch.header.base_offset),
             last_offset: Offset(batch.header.last_offset()),

@@ -184,7 +184,7 @@ impl Log {
         let count = self.delete_over_size(tiering.local_retention_bytes, limit, now)?
             + self.delete_while(limit, now, |segment, _| is_expired(segment))?;
 
-        let active = self.active()?;
+        let active = self.active_segment()?;
         let only_active_remains = self.segments.len() == 1 && active.size() > 0;
         if only_active_remains && (tiering.local_retention_bytes == 0 || is_expired(active)?) {
             self.roll_to(self.end, now)?;

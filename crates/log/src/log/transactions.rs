@@ -23,11 +23,11 @@ impl Log {
 
     /// First offset of a transaction that has no marker yet.
     #[must_use]
-    pub fn first_open_offset(&self) -> Option<Offset> {
+    pub fn first_open_txn_offset(&self) -> Option<Offset> {
         self.first_unstable_offset(Offset::MAX)
     }
 
-    /// Offset of the last marker that ended a transaction, until [`Log::forget_replicated`] passes it.
+    /// Offset of the last marker that ended a transaction, until [`Log::prune_replicated_txns`] passes it.
     #[must_use]
     pub fn last_marker(&self) -> Option<Offset> {
         self.producers.last_marker()
@@ -40,8 +40,8 @@ impl Log {
     }
 
     /// Drops the state of transactions whose marker is below the high watermark.
-    pub fn forget_replicated(&mut self, high_watermark: Offset) {
-        self.producers.forget_replicated(high_watermark);
+    pub fn prune_replicated_txns(&mut self, high_watermark: Offset) {
+        self.producers.prune_replicated_txns(high_watermark);
     }
 
     /// Aborted transactions with records in `[from, up_to)`, in the order of their markers.

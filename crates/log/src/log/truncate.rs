@@ -40,14 +40,14 @@ impl Log {
         self.truncations += 1;
         self.reset_upload_state();
         self.abandon_swap()?;
-        self.tail = Arc::default();
+        self.tail_cache = Arc::default();
         self.position_cache = Arc::default();
         self.remove_resume_point_above(offset)?;
 
         let removed = self.segments.split_off(&offset.plus(1));
         self.discard(removed.into_values(), now)?;
-        let end = self.active_mut()?.truncate_to(offset, now)?;
-        self.active()?.preload_first_timestamp();
+        let end = self.active_segment_mut()?.truncate_to(offset, now)?;
+        self.active_segment()?.preload_first_timestamp();
 
         self.end = end;
         self.start = self.start.min(end);
@@ -74,7 +74,7 @@ impl Log {
     ) -> Result<(), LogError> {
         for mut segment in segments {
             for path in segment.rename_to_deleted()? {
-                self.deleted.push_front((now, path));
+                self.pending_deletions.push_front((now, path));
             }
         }
         Ok(())
@@ -83,7 +83,7 @@ impl Log {
     /// Makes the truncation durable. Otherwise a crash could resurrect truncated records alongside newer
     /// ones.
     pub(super) fn sync_truncation(&mut self) -> Result<(), LogError> {
-        self.active_mut()?.sync()?;
+        self.active_segment_mut()?.sync()?;
         self.sync_dir()
     }
 
@@ -114,7 +114,7 @@ impl Log {
         self.truncations += 1;
         self.reset_upload_state();
         self.abandon_swap()?;
-        self.tail = Arc::default();
+        self.tail_cache = Arc::default();
         self.position_cache = Arc::default();
         self.remove_resume_point_above(Offset::ZERO)?;
 
@@ -137,8 +137,8 @@ impl Log {
         Ok(())
     }
 
-    /// Advances the log start offset to `offset`, and returns whether it changed. The next [`Log::retain`]
-    /// deletes the segments below it.
+    /// Advances the log start offset to `offset`, and returns whether it changed. The next
+    /// [`Log::apply_retention`] deletes the segments below it.
     ///
     /// The caller bounds it by the high watermark and writes the log start checkpoint.
     ///

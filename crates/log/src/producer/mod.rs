@@ -233,8 +233,8 @@ impl ProducerStates {
     }
 
     /// Drops the transactions whose marker is replicated.
-    pub(crate) fn forget_replicated(&mut self, high_watermark: Offset) {
-        self.unreplicated.forget(high_watermark);
+    pub(crate) fn prune_replicated_txns(&mut self, high_watermark: Offset) {
+        self.unreplicated.prune_replicated(high_watermark);
     }
 
     /// Removes producers that have no open transaction and have been inactive for `expiration_ms`.

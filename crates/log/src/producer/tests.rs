@@ -88,7 +88,7 @@ fn transactions_hold_back_the_stable_offset_until_their_marker_is_replicated() {
     assert_eq!(states.first_unstable_offset(Offset(2)), Some(Offset(1)));
     assert_eq!(states.first_unstable_offset(Offset(3)), None);
 
-    states.forget_replicated(Offset(3));
+    states.prune_replicated_txns(Offset(3));
     assert_eq!(states.first_unstable_offset(Offset(0)), None);
 
     let zombie = Marker { coordinator_epoch: 4, ..marker };

@@ -34,7 +34,7 @@ impl UnreplicatedTxns {
 
     /// The lowest first offset among the transactions whose marker is at or above the high watermark.
     pub(super) fn first_offset(&self, high_watermark: Offset) -> Option<Offset> {
-        self.0.get(self.replicated(high_watermark)).map(|(first, _)| *first)
+        self.0.get(self.replicated_count(high_watermark)).map(|(first, _)| *first)
     }
 
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &(Offset, Offset)> {
@@ -46,15 +46,15 @@ impl UnreplicatedTxns {
     }
 
     /// Drops the transactions whose marker is below the high watermark.
-    pub(super) fn forget(&mut self, high_watermark: Offset) {
-        let replicated = self.replicated(high_watermark);
+    pub(super) fn prune_replicated(&mut self, high_watermark: Offset) {
+        let replicated = self.replicated_count(high_watermark);
         if replicated > 0 {
             // Views share the old list. A recovery may have put millions of entries into it.
             self.0 = Arc::new(self.0.iter().skip(replicated).copied().collect());
         }
     }
 
-    fn replicated(&self, high_watermark: Offset) -> usize {
+    fn replicated_count(&self, high_watermark: Offset) -> usize {
         self.0.partition_point(|(_, marker)| *marker < high_watermark)
     }
 }
@@ -74,7 +74,7 @@ mod tests {
         for at in 0..25 {
             let expected = all.iter().filter(|(_, marker)| *marker >= at).map(|(first, _)| *first).min();
             assert_eq!(txns.first_offset(Offset(at)), expected.map(Offset), "{at}");
-            txns.forget(Offset(at));
+            txns.prune_replicated(Offset(at));
             assert_eq!(txns.first_offset(Offset::ZERO), expected.map(Offset), "{at}");
         }
     }

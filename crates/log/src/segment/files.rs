@@ -65,10 +65,10 @@ impl Segment {
     }
 
     /// Writes the buffered index entries without syncing.
-    pub(crate) fn write_out_indexes(&mut self) -> Result<(), LogError> {
-        self.offset_index.write_out()?;
-        self.time_index.write_out()?;
-        self.txn_index.write_out()
+    pub(crate) fn write_buffered_indexes(&mut self) -> Result<(), LogError> {
+        self.offset_index.write_buffered()?;
+        self.time_index.write_buffered()?;
+        self.txn_index.write_buffered()
     }
 
     /// Whether both index files exist and have no partial entry, so that they can be trusted after a clean

@@ -20,9 +20,9 @@ mod tests;
 
 pub(crate) use files::{DirtyFile, rename_to_deleted};
 pub(crate) use order::{OffsetOrder, OutOfOrderBatch};
-pub(crate) use prefix::{Prefix, PrefixFiles};
+pub(crate) use prefix::{PrefixFiles, SegmentPrefix};
 pub(crate) use recover::{RecoveredSegment, ScannedBatch, info};
-pub(crate) use scan::{BatchAt, HeaderWalk};
+pub(crate) use scan::{HeaderWalk, PositionedBatch};
 pub(crate) use view::{CorruptBatch, SegmentView};
 
 use crate::config::LogConfig;
@@ -351,7 +351,7 @@ impl Segment {
     pub(crate) fn finish(&mut self) -> Result<(), LogError> {
         let max = self.max_timestamp()?;
         self.push_time(max)?;
-        self.write_out_indexes()
+        self.write_buffered_indexes()
     }
 
     /// Frees the blocks that `preallocate` reserved beyond the last batch.

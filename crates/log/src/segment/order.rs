@@ -1,6 +1,6 @@
 //! Validates the offsets of a segment's batches, because the CRC does not cover a batch's base offset.
 
-use super::BatchAt;
+use super::PositionedBatch;
 use crate::types::Offset;
 use std::fmt;
 use std::ops::Range;
@@ -12,13 +12,13 @@ pub(crate) struct OffsetOrder {
     /// The offset after the last batch.
     next: Offset,
     /// The previous batch, and the lowest offset at which it was allowed to start.
-    previous: Option<(BatchAt, Offset)>,
+    previous: Option<(PositionedBatch, Offset)>,
 }
 
 /// A batch whose offsets are impossible at its position.
 #[derive(Debug)]
 pub(crate) struct OutOfOrderBatch {
-    pub batch: BatchAt,
+    pub batch: PositionedBatch,
     /// The offset range allowed at the batch's position.
     pub allowed: Range<Offset>,
 }
@@ -31,7 +31,7 @@ impl OffsetOrder {
 
     /// Checks the next batch. The error may be about the previous one: a base offset that is too large looks
     /// like a compaction gap until the batch after it goes backwards.
-    pub(crate) fn check(&mut self, batch: BatchAt) -> Result<(), Box<OutOfOrderBatch>> {
+    pub(crate) fn check(&mut self, batch: PositionedBatch) -> Result<(), Box<OutOfOrderBatch>> {
         let base = Offset(batch.header.base_offset);
         let last = Offset(batch.header.last_offset());
         if base < self.next
@@ -51,7 +51,7 @@ impl OffsetOrder {
 
 impl fmt::Display for OutOfOrderBatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { batch: BatchAt { header, position }, allowed } = self;
+        let Self { batch: PositionedBatch { header, position }, allowed } = self;
         write!(
             f,
             "at position {position}: the batch has offsets {} to {}, but must lie within {} to {}, so it \

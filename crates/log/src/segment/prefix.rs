@@ -1,7 +1,7 @@
 //! Captures, validates and restores the segment prefix that a resume point covers. A resume point is a
 //! checkpoint that lets recovery skip the flushed part of the active segment.
 
-use super::{BatchAt, DirtyFile, MaxTimestamp, Segment};
+use super::{DirtyFile, MaxTimestamp, PositionedBatch, Segment};
 use crate::checkpoint::corrupt;
 use crate::disk::OpenMode;
 use crate::error::LogError;
@@ -15,9 +15,9 @@ const CHUNK: usize = 64 << 10;
 
 /// A segment up to the end of one of its batches.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Prefix {
+pub(crate) struct SegmentPrefix {
     pub base: Offset,
-    pub last_batch: BatchAt,
+    pub last_batch: PositionedBatch,
     pub max_timestamp: MaxTimestamp,
     /// Bytes of the offset, time and transaction indexes.
     pub index_sizes: [u64; 3],
@@ -27,7 +27,7 @@ pub(crate) struct Prefix {
 #[derive(Debug)]
 pub(crate) struct PrefixFiles(Vec<(DirtyFile, u64)>);
 
-impl Prefix {
+impl SegmentPrefix {
     /// The offset after the last batch.
     pub(crate) fn end(&self) -> Offset {
         Offset(self.last_batch.header.next_offset())
@@ -65,8 +65,8 @@ impl PrefixFiles {
 
 impl Segment {
     /// Writes the buffered index entries and describes the segment as it is now. It must not be empty.
-    pub(crate) fn prefix(&mut self) -> Result<Prefix, LogError> {
-        self.write_out_indexes()?;
+    pub(crate) fn prefix(&mut self) -> Result<SegmentPrefix, LogError> {
+        self.write_buffered_indexes()?;
         let last_batch =
             self.last_batch()?.ok_or_else(|| corrupt(&self.path, "segment has no last batch"))?;
 
@@ -78,11 +78,11 @@ impl Segment {
         // Fails if the time index is corrupt, so that recovery rebuilds it. `max_timestamp` alone would
         // ignore the corruption.
         self.time_index.last()?;
-        Ok(Prefix { base: self.base, last_batch, max_timestamp: self.max_timestamp()?, index_sizes })
+        Ok(SegmentPrefix { base: self.base, last_batch, max_timestamp: self.max_timestamp()?, index_sizes })
     }
 
     /// Opens the indexes in which the prefix has entries.
-    pub(crate) fn prefix_files(&self, prefix: &Prefix) -> Result<PrefixFiles, LogError> {
+    pub(crate) fn prefix_files(&self, prefix: &SegmentPrefix) -> Result<PrefixFiles, LogError> {
         let mut files = Vec::new();
         for (path, size) in self.index_paths().into_iter().zip(prefix.index_sizes) {
             if size > 0 {
@@ -95,7 +95,7 @@ impl Segment {
 
     /// Whether the prefix's last batch is still at its recorded position. Its offset and leader epoch
     /// identify all earlier batches too, as they do for replication (KIP-101).
-    pub(crate) fn starts_with(&self, prefix: &Prefix) -> Result<bool, LogError> {
+    pub(crate) fn starts_with(&self, prefix: &SegmentPrefix) -> Result<bool, LogError> {
         Ok(prefix.base == self.base
             && prefix.size() <= self.size
             && self.header_at(prefix.last_batch.position)? == prefix.last_batch.header)
@@ -108,16 +108,16 @@ impl Segment {
 
     /// Resets the indexes and the segment size to the end of `prefix`, or to zero if it is `None`. Later
     /// index entries may be torn or preallocated, so they are dropped unread.
-    pub(super) fn rewind_to(&mut self, prefix: Option<&Prefix>) -> Result<(), LogError> {
+    pub(super) fn rewind_to(&mut self, prefix: Option<&SegmentPrefix>) -> Result<(), LogError> {
         let Some(prefix) = prefix else {
             self.txn_index.clear()?;
             return self.reset_indexes();
         };
 
         let [offsets, times, transactions] = prefix.index_sizes;
-        self.offset_index.keep_bytes(offsets)?;
-        self.time_index.keep_bytes(times)?;
-        self.txn_index.keep_bytes(transactions)?;
+        self.offset_index.truncate_to_size(offsets)?;
+        self.time_index.truncate_to_size(times)?;
+        self.txn_index.truncate_to_size(transactions)?;
 
         self.size = prefix.size();
         self.bytes_since_index_entry = self.size - self.checked_position(self.offset_index.last()?)?;

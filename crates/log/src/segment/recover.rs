@@ -1,7 +1,7 @@
 //! Segment recovery after an unclean shutdown: validates every batch and rebuilds the indexes.
 
-use super::scan::BatchAt;
-use super::{BatchInfo, MaxTimestamp, Prefix, Segment};
+use super::scan::PositionedBatch;
+use super::{BatchInfo, MaxTimestamp, Segment, SegmentPrefix};
 use crate::config::LogConfig;
 use crate::error::LogError;
 use crate::types::{Offset, TimestampMs};
@@ -44,7 +44,7 @@ impl Segment {
     pub(crate) fn recover(
         &mut self,
         config: &LogConfig,
-        skip: Option<&Prefix>,
+        skip: Option<&SegmentPrefix>,
         truncate: bool,
         mut each: impl FnMut(&mut Self, &ScannedBatch) -> Result<(), LogError>,
     ) -> Result<RecoveredSegment, LogError> {
@@ -52,7 +52,7 @@ impl Segment {
         self.rewind_to(skip)?;
 
         let mut scan = Scan { position: self.size, end: file_len, chunk: Vec::new(), chunk_at: 0 };
-        let mut last = skip.map_or(self.base, Prefix::end).plus(-1);
+        let mut last = skip.map_or(self.base, SegmentPrefix::end).plus(-1);
         let reason = loop {
             let batch = match scan.next(self, last)? {
                 Ok(Some(batch)) => batch,
@@ -142,7 +142,11 @@ struct Scan {
 
 impl Scan {
     /// The next valid batch. The inner error is the reason a batch is invalid.
-    fn next(&mut self, segment: &Segment, last: Offset) -> Result<Result<Option<BatchAt>, String>, LogError> {
+    fn next(
+        &mut self,
+        segment: &Segment,
+        last: Offset,
+    ) -> Result<Result<Option<PositionedBatch>, String>, LogError> {
         if self.position == self.end {
             return Ok(Ok(None));
         }
@@ -152,7 +156,7 @@ impl Scan {
             Ok(header) => header,
             Err(reason) => return Ok(Err(reason.to_string())),
         };
-        let batch = BatchAt { header, position: self.position };
+        let batch = PositionedBatch { header, position: self.position };
         if let Some(reason) = self.header_error(segment, &batch, last) {
             return Ok(Err(reason));
         }
@@ -170,7 +174,7 @@ impl Scan {
     }
 
     /// The reason the header is invalid at this position, if it is.
-    fn header_error(&self, segment: &Segment, batch: &BatchAt, last: Offset) -> Option<String> {
+    fn header_error(&self, segment: &Segment, batch: &PositionedBatch, last: Offset) -> Option<String> {
         let header = &batch.header;
         if batch.end() > self.end {
             return Some(format!("batch of {} bytes is truncated", header.size_in_bytes()));

@@ -19,12 +19,12 @@ const SEARCH_READS: usize = 3;
 
 /// A batch header and its file position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct BatchAt {
+pub(crate) struct PositionedBatch {
     pub header: BatchHeader,
     pub position: u64,
 }
 
-impl BatchAt {
+impl PositionedBatch {
     /// The position after the batch.
     pub(crate) fn end(&self) -> u64 {
         self.position + u64::try_from(self.header.size_in_bytes()).unwrap_or_default()
@@ -68,7 +68,7 @@ impl HeaderWalk {
     }
 
     /// The next batch; `None` at the end. A batch that runs over the end is an error.
-    pub(crate) fn next(&mut self) -> Result<Option<BatchAt>, LogError> {
+    pub(crate) fn next(&mut self) -> Result<Option<PositionedBatch>, LogError> {
         if self.position >= self.end {
             return Ok(None);
         }
@@ -80,7 +80,8 @@ impl HeaderWalk {
             path: self.path.clone(),
             reason: format!("at position {}: {reason}", self.position),
         };
-        let batch = BatchAt { header: header.map_err(|e| corrupt(e.to_string()))?, position: self.position };
+        let batch =
+            PositionedBatch { header: header.map_err(|e| corrupt(e.to_string()))?, position: self.position };
         if batch.end() > self.end {
             return Err(corrupt("batch extends past the end of the segment".into()));
         }
@@ -91,7 +92,10 @@ impl HeaderWalk {
     }
 
     /// The next batch that matches `predicate`.
-    pub(crate) fn find(&mut self, predicate: impl Fn(&BatchAt) -> bool) -> Result<Option<BatchAt>, LogError> {
+    pub(crate) fn find(
+        &mut self,
+        predicate: impl Fn(&PositionedBatch) -> bool,
+    ) -> Result<Option<PositionedBatch>, LogError> {
         while let Some(batch) = self.next()? {
             if predicate(&batch) {
                 return Ok(Some(batch));
@@ -128,7 +132,7 @@ impl Segment {
     }
 
     /// All bytes of a batch.
-    pub(crate) fn read_batch(&self, batch: &BatchAt) -> Result<Bytes, LogError> {
+    pub(crate) fn read_batch(&self, batch: &PositionedBatch) -> Result<Bytes, LogError> {
         let mut raw = vec![0; batch.header.size_in_bytes()];
         let read = self.file()?.read_at(&mut raw, batch.position);
         if read.map_err(|e| LogError::io("read", self.path(), e))? < raw.len() {

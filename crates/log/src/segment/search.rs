@@ -1,6 +1,6 @@
 //! Searches a segment by offset or timestamp, and truncates it.
 
-use super::scan::BatchAt;
+use super::scan::PositionedBatch;
 use super::view::checked_position;
 use super::{MaxTimestamp, Segment};
 use crate::error::LogError;
@@ -9,12 +9,12 @@ use crate::types::{Offset, TimestampMs};
 
 impl Segment {
     /// The first batch whose last offset is `offset` or above.
-    pub(crate) fn find(&self, offset: Offset) -> Result<Option<BatchAt>, LogError> {
+    pub(crate) fn find(&self, offset: Offset) -> Result<Option<PositionedBatch>, LogError> {
         self.view()?.find(offset)
     }
 
     /// The last batch; `None` if there is none. Walks from the last index entry.
-    pub(crate) fn last_batch(&self) -> Result<Option<BatchAt>, LogError> {
+    pub(crate) fn last_batch(&self) -> Result<Option<PositionedBatch>, LogError> {
         let mut walk = self.walk_from(self.checked_position(self.offset_index.last()?)?)?;
         let mut last = None;
         while let Some(batch) = walk.next()? {
@@ -24,7 +24,11 @@ impl Segment {
     }
 
     /// The first batch at or above `from` with a timestamp of `at` or later.
-    pub(crate) fn find_time(&self, at: TimestampMs, from: Offset) -> Result<Option<BatchAt>, LogError> {
+    pub(crate) fn find_by_timestamp(
+        &self,
+        at: TimestampMs,
+        from: Offset,
+    ) -> Result<Option<PositionedBatch>, LogError> {
         let times = self.time_index.view();
         let entry = match times.and_then(|times| times.last_where((1, 2), |entry| entry.timestamp < at.0)) {
             Err(error) if error.is_unusable_index() => None,

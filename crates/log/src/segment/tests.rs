@@ -91,7 +91,7 @@ fn random_damage_never_panics_and_leaves_a_readable_segment() {
         let mut segment = Segment::existing(&disk, dir.path(), Offset(5), size, TimestampMs(0));
         for offset in 0..30 {
             let _ = segment.find(Offset(offset));
-            let _ = segment.find_time(TimestampMs(offset), Offset(5));
+            let _ = segment.find_by_timestamp(TimestampMs(offset), Offset(5));
         }
         let _ = (segment.last_batch(), segment.max_timestamp(), segment.txn_index().read());
 

@@ -1,6 +1,6 @@
 //! Searches a segment for batches, without needing the log's lock.
 
-use super::{BatchAt, HeaderWalk, OffsetOrder, OutOfOrderBatch, Segment};
+use super::{HeaderWalk, OffsetOrder, OutOfOrderBatch, PositionedBatch, Segment};
 use crate::disk::DiskFile;
 use crate::error::LogError;
 use crate::index::{IndexView, OffsetEntry};
@@ -50,7 +50,7 @@ pub(crate) struct SegmentView {
 impl Segment {
     /// Takes a view. Opens files if necessary, but reads little or nothing.
     pub(crate) fn view(&self) -> Result<SegmentView, LogError> {
-        let index = unless_damaged(self.offset_index.view())?;
+        let index = none_if_index_unusable(self.offset_index.view())?;
         Ok(SegmentView {
             base: self.base,
             path: self.path().to_owned(),
@@ -72,12 +72,12 @@ impl SegmentView {
     }
 
     /// The first batch whose last offset is `offset` or above.
-    pub(crate) fn find(&self, offset: Offset) -> Result<Option<BatchAt>, LogError> {
+    pub(crate) fn find(&self, offset: Offset) -> Result<Option<PositionedBatch>, LogError> {
         self.walk_before(offset)?.find(|batch| batch.header.last_offset() >= offset.0)
     }
 
     /// The first batch that ends after `position`.
-    pub(crate) fn find_by_position(&self, position: u64) -> Result<Option<BatchAt>, LogError> {
+    pub(crate) fn find_by_position(&self, position: u64) -> Result<Option<PositionedBatch>, LogError> {
         let below = |entry: &OffsetEntry| u64::try_from(entry.position).is_ok_and(|at| at <= position);
         self.walk_from((position, self.size), below)?.find(|batch| batch.end() > position)
     }
@@ -184,7 +184,7 @@ impl SegmentView {
     ) -> Result<HeaderWalk, LogError> {
         let entry = self.index.as_ref().map_or(Ok(None), |index| index.last_where(search_hint, before));
         let position = entry.and_then(|entry| checked_position(entry, self.size, &self.path));
-        let position = unless_damaged(position)?.unwrap_or(0);
+        let position = none_if_index_unusable(position)?.unwrap_or(0);
         Ok(HeaderWalk::new(self.path.clone(), Arc::clone(&self.file), position, self.size))
     }
 }
@@ -199,7 +199,7 @@ pub(super) fn checked_position(entry: Option<OffsetEntry>, size: u64, path: &Pat
     Ok(position)
 }
 
-fn unless_damaged<T>(read: Result<T, LogError>) -> Result<Option<T>, LogError> {
+fn none_if_index_unusable<T>(read: Result<T, LogError>) -> Result<Option<T>, LogError> {
     match read {
         Err(LogError::Corrupt { path, reason }) => {
             tracing::warn!(path = %path.display(), reason,

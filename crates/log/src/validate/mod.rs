@@ -17,7 +17,7 @@ use bytes::Bytes;
 use ottla_wire::batch::{
     Batch, BatchHeader, Compression, HEADER_LEN, LOG_OVERHEAD, MAGIC_OFFSET, TimestampType,
 };
-use records::RecordRules;
+use records::RecordValidator;
 
 /// The minimum batch length in any format version, excluding the base offset and the length field.
 const MIN_BATCH_LENGTH: usize = 14;
@@ -48,7 +48,7 @@ pub(crate) fn validate(
     let source = check_batch(&batch, context)?;
 
     let body = batch.body();
-    let mut rules = RecordRules::new(&batch.header, context);
+    let mut rules = RecordValidator::new(&batch.header, context);
     rules.walk(source, &body, context.config.max_decompressed_bytes)?;
     let summary = rules.finish()?;
 

@@ -23,7 +23,7 @@ pub(super) struct RecordsSummary {
 
 /// Checks every record of a batch.
 #[derive(Debug)]
-pub(super) struct RecordRules<'a> {
+pub(super) struct RecordValidator<'a> {
     header: &'a BatchHeader,
     config: &'a LogConfig,
     now: TimestampMs,
@@ -34,7 +34,7 @@ pub(super) struct RecordRules<'a> {
     error_count: usize,
 }
 
-impl<'a> RecordRules<'a> {
+impl<'a> RecordValidator<'a> {
     pub(super) fn new(header: &'a BatchHeader, context: &ValidationContext<'a>) -> Self {
         Self {
             header,

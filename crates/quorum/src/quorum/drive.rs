@@ -7,7 +7,7 @@ use ottla_log::{LeaderEpoch, Log, TimestampMs};
 
 use super::{Inbound, Now, Outbound, Quorum, QuorumError};
 use crate::messages::{decode_request, decode_response, encode_reply, encode_request};
-use crate::quorum_state::{self, Election};
+use crate::quorum_state::{self, ElectionState};
 use crate::raft::message::Reply;
 use crate::raft::{Command, Event, LogView};
 use crate::snapshot::SnapshotId;
@@ -151,13 +151,13 @@ impl Quorum {
         })
     }
 
-    fn persist(&mut self, election: &Election) -> Result<(), QuorumError> {
+    fn persist(&mut self, election: &ElectionState) -> Result<(), QuorumError> {
         if !is_enforced(RaftInvariant::PersistVotes) {
             return Ok(());
         }
 
         let voters: Vec<i32> = self.raft.voters().ids().collect();
-        let version = self.history.version();
+        let version = self.voter_history.version();
         let is_full = |cause: &io::Error| cause.kind() == io::ErrorKind::StorageFull;
         let write = || quorum_state::write(&*self.disk, &self.dir, election, version, &voters);
         self.config.disk_reserve.retry_if_full(is_full, write).map_err(|cause| {

@@ -140,7 +140,7 @@ impl Quorum {
         let mut records = vec![ControlRecord::leader_change(self.config.node_id, &ids, granting_voters)];
         let new_voters = self.voters_to_append();
         if let Some(voters) = &new_voters {
-            if !self.history.is_in_log() && self.has_only_bootstrap_snapshot() {
+            if !self.voter_history.is_in_log() && self.has_only_bootstrap_snapshot() {
                 records.push(ControlRecord::kraft_version(KRaftVersion::Dynamic.level()));
             }
             records.push(ControlRecord::Voters(voters.to_record()));
@@ -161,7 +161,7 @@ impl Quorum {
     /// # Errors
     /// [`QuorumError::Upgrade`] identifies the voter that blocks the upgrade. Nothing is written in that
     /// case.
-    pub fn upgrade_voters(&mut self, now: Now) -> Result<(), QuorumError> {
+    pub fn upgrade_kraft_version(&mut self, now: Now) -> Result<(), QuorumError> {
         self.check_leader()?;
         if self.raft.kraft_version() == KRaftVersion::Dynamic {
             return Ok(());
@@ -175,7 +175,7 @@ impl Quorum {
         self.drive(Event::Upgraded { offset }, now)
     }
 
-    /// Whether [`Quorum::upgrade_voters`] would succeed.
+    /// Whether [`Quorum::upgrade_kraft_version`] would succeed.
     ///
     /// # Errors
     /// The error that the upgrade would return.
@@ -186,7 +186,7 @@ impl Quorum {
 
     pub(super) fn append_voters(&mut self, voters: VoterSet, now: i64) -> Result<i64, QuorumError> {
         let mut tip = self.tip_at_end()?;
-        let is_upgrade = self.history.version() == KRaftVersion::Static;
+        let is_upgrade = self.voter_history.version() == KRaftVersion::Static;
         let level = is_upgrade.then(|| ControlRecord::kraft_version(KRaftVersion::Dynamic.level()));
         let records: Vec<_> = level.into_iter().chain([ControlRecord::Voters(voters.to_record())]).collect();
 
@@ -213,7 +213,7 @@ impl Quorum {
 
     /// The voter set to append, if the log has none yet or has stale endpoints for this node.
     fn voters_to_append(&self) -> Option<VoterSet> {
-        if self.history.version() == KRaftVersion::Static {
+        if self.voter_history.version() == KRaftVersion::Static {
             return None;
         }
 
@@ -223,7 +223,7 @@ impl Quorum {
             .filter(|_| self.raft.is_voter())
             .map(|local_voter| self.raft.updated_local_voter(local_voter));
         let changed = updated.as_ref() != local_voter;
-        let is_new = !self.history.is_in_log() && self.has_only_bootstrap_snapshot();
+        let is_new = !self.voter_history.is_in_log() && self.has_only_bootstrap_snapshot();
 
         (changed || is_new).then(|| match updated {
             Some(updated) => voters.with(updated),

@@ -32,14 +32,14 @@ use ottla_wire::{Str, Uuid};
 
 use crate::bootstrap::Bootstrap;
 use crate::disk_reserve::DiskReserve;
-use crate::failed_leaders::ReturnedBrokers;
+use crate::failed_leaders::RestartedLeaders;
 use crate::features::FeatureError;
 use crate::history::VoterHistory;
 use crate::image::MetadataImage;
 use crate::load::LoadError;
 use crate::messages::{QuorumRequest, QuorumResponse};
 use crate::quorum_state::QuorumStateError;
-use crate::raft::message::{Correlation, Destination, Failure, Token};
+use crate::raft::message::{CorrelationId, Destination, RequestFailure, RequestToken};
 use crate::raft::{Raft, Timeouts, UpgradeError};
 use crate::record::RecordError;
 use crate::replay::{Replay, ReplayError};
@@ -240,7 +240,7 @@ pub enum Inbound {
     /// A request. Its response carries the same token, and may be delayed.
     Request {
         /// Chosen by the caller. Must be unique among pending requests.
-        token: Token,
+        token: RequestToken,
         /// The request.
         request: QuorumRequest,
     },
@@ -249,7 +249,7 @@ pub enum Inbound {
         /// Node ID of the request's destination.
         from: i32,
         /// The request's correlation ID.
-        correlation: Correlation,
+        correlation: CorrelationId,
         /// The response.
         response: QuorumResponse,
     },
@@ -258,9 +258,9 @@ pub enum Inbound {
         /// Node ID of the request's destination.
         from: i32,
         /// The request's correlation ID.
-        correlation: Correlation,
+        correlation: CorrelationId,
         /// The cause of the failure.
-        failure: Failure,
+        failure: RequestFailure,
     },
 }
 
@@ -272,14 +272,14 @@ pub enum Outbound {
         /// The destination node.
         to: Destination,
         /// Must be passed back with the response.
-        correlation: Correlation,
+        correlation: CorrelationId,
         /// The request.
         request: QuorumRequest,
     },
     /// The response to an [`Inbound::Request`].
     Response {
         /// The request's token.
-        token: Token,
+        token: RequestToken,
         /// The response.
         response: QuorumResponse,
     },
@@ -307,7 +307,7 @@ pub struct Quorum {
     tip: Option<Replay>,
     /// On the leader, the image after each uncommitted batch, with the batch's end offset.
     uncommitted: VecDeque<(i64, Replay)>,
-    history: VoterHistory,
+    voter_history: VoterHistory,
     snapshots: BTreeSet<SnapshotId>,
     bytes_since_snapshot: u64,
     /// Whether the last records from the leader could not be appended. This is logged only when it changes.
@@ -333,10 +333,10 @@ impl Quorum {
     }
 
     /// The brokers of [`Quorum::image`] that failed while leading partitions and have since restarted.
-    pub fn returned_brokers(&self) -> &ReturnedBrokers {
+    pub fn restarted_leaders(&self) -> &RestartedLeaders {
         match &self.tip {
-            Some(tip) if self.raft.is_leader() => tip.returned_brokers(),
-            _ => self.committed.returned_brokers(),
+            Some(tip) if self.raft.is_leader() => tip.restarted_leaders(),
+            _ => self.committed.restarted_leaders(),
         }
     }
 

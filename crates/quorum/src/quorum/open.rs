@@ -20,7 +20,7 @@ use crate::history::VoterHistory;
 use crate::image::resource_type;
 use crate::load::{LoadedLog, load};
 use crate::metadata_version::MetadataVersion;
-use crate::quorum_state::{self, Election};
+use crate::quorum_state::{self, ElectionState};
 use crate::raft::{Event, Raft, RaftConfig};
 use crate::record::{MetadataRecord, VersionedRecord};
 use crate::snapshot::{PART_SUFFIX, SUFFIX, SnapshotError, SnapshotId};
@@ -34,7 +34,7 @@ const PARTITION_METADATA: &str = "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ";
 pub struct ValidatedLog {
     loaded: LoadedLog,
     bootstrap: Bootstrap,
-    election: Election,
+    election: ElectionState,
 }
 
 impl ValidatedLog {
@@ -67,7 +67,7 @@ impl Quorum {
             bootstrap.image().map_err(|cause| SnapshotError::Replay { path, cause })?;
         }
 
-        let election = quorum_state::read(disk, &dir)?.unwrap_or(Election::NONE);
+        let election = quorum_state::read(disk, &dir)?.unwrap_or(ElectionState::NONE);
         check_voters(config, &loaded)?;
         Ok(ValidatedLog { loaded, bootstrap, election })
     }
@@ -89,7 +89,7 @@ impl Quorum {
     /// There are other voters, in which case nothing is written. See also [`Quorum::open`].
     pub fn open_standalone(config: QuorumConfig, disk: Arc<dyn Disk>, now: Now) -> Result<Self, QuorumError> {
         let validated = Self::load_and_validate(&config, &*disk)?;
-        let (voters, version) = effective_voters(&config, &validated.loaded.history);
+        let (voters, version) = effective_voters(&config, &validated.loaded.voter_history);
         let source = match version {
             KRaftVersion::Static => "controller.quorum.voters",
             KRaftVersion::Dynamic => "the metadata log's voters",
@@ -125,7 +125,7 @@ impl Quorum {
         if let Some(id) = loaded.snapshots.last().filter(|id| is_superseded(&log, **id)) {
             log.truncate_fully_and_start_at(Offset(id.end_offset), wall)?;
         }
-        if loaded.is_superseded || log.end_offset().0 != loaded.replay.last().offset + 1 {
+        if loaded.is_superseded || log.end_offset().0 != loaded.replay.last_position().offset + 1 {
             loaded = load(&*disk, &dir, &config.cluster_id)?;
         }
 
@@ -138,10 +138,10 @@ impl Quorum {
             snapshots: loaded.snapshots,
             bytes_since_snapshot: loaded.bytes_after_snapshot,
             is_append_failing: false,
-            committed: loaded.base,
+            committed: loaded.snapshot_replay,
             tip: Some(loaded.replay),
             uncommitted: VecDeque::new(),
-            history: loaded.history,
+            voter_history: loaded.voter_history,
             last_snapshot_ms: now.wall,
             bootstrap,
             active_epoch: -1,
@@ -193,8 +193,8 @@ fn is_superseded(log: &Log, id: SnapshotId) -> bool {
     end < id.end_offset || (is_older && !(is_empty && end == id.end_offset))
 }
 
-fn build_raft(config: &QuorumConfig, loaded: &LoadedLog, election: Election, now: Now) -> Raft {
-    let (voters, version) = effective_voters(config, &loaded.history);
+fn build_raft(config: &QuorumConfig, loaded: &LoadedLog, election: ElectionState, now: Now) -> Raft {
+    let (voters, version) = effective_voters(config, &loaded.voter_history);
     let local = Voter::standalone(config.node_id, config.directory_id, config.endpoints.clone());
 
     // The seed differs for each directory and each start, so that nodes do not start elections
@@ -228,7 +228,7 @@ pub(super) fn effective_voters(config: &QuorumConfig, history: &VoterHistory) ->
 
 /// A node without a voter set needs bootstrap servers. A sole voter's directory ID must match the voter set.
 fn check_voters(config: &QuorumConfig, loaded: &LoadedLog) -> Result<(), QuorumError> {
-    let (voters, version) = effective_voters(config, &loaded.history);
+    let (voters, version) = effective_voters(config, &loaded.voter_history);
     if voters.is_empty() && version == KRaftVersion::Static && config.bootstrap_servers.is_empty() {
         return Err(QuorumError::Voters(format!(
             "{} has no voters in its metadata log (kraft.version 0) and controller.quorum.voters is not \

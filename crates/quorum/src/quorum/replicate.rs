@@ -79,14 +79,14 @@ impl Quorum {
             // The append also skipped an incomplete trailing batch.
             let Ok(batch) = batch else { break };
             if batch.header.base_offset >= previous_end && batch.header.next_offset() <= end {
-                changed |= self.history.apply_batch(&batch)?;
+                changed |= self.voter_history.apply_batch(&batch)?;
             }
         }
         Ok(changed)
     }
 
     pub(super) fn voters_changed(&self) -> Event {
-        let (voters, version) = super::open::effective_voters(&self.config, &self.history);
+        let (voters, version) = super::open::effective_voters(&self.config, &self.voter_history);
         Event::VotersChanged { voters, version }
     }
 
@@ -107,7 +107,7 @@ impl Quorum {
 
         self.tip = None;
         let mut events = Vec::new();
-        if self.history.truncate(self.next_offset()) {
+        if self.voter_history.truncate(self.next_offset()) {
             events.push(self.voters_changed());
         }
         events.push(Event::LogChanged { high_watermark: -1 });
@@ -118,7 +118,7 @@ impl Quorum {
     /// on a full disk.
     pub(super) fn tip_at_end(&mut self) -> Result<Replay, QuorumError> {
         let end = self.next_offset();
-        let tip = match self.tip.take().filter(|tip| tip.last().offset + 1 == end) {
+        let tip = match self.tip.take().filter(|tip| tip.last_position().offset + 1 == end) {
             Some(tip) => tip,
             None => self.replay_to(self.committed.clone(), end)?,
         };
@@ -130,17 +130,17 @@ impl Quorum {
     pub(super) fn advance_committed(&mut self, high_watermark: i64) -> Result<(), QuorumError> {
         while self.uncommitted.front().is_some_and(|(end, _)| *end <= high_watermark) {
             if let Some((_, replay)) = self.uncommitted.pop_front()
-                && replay.last().offset > self.committed.last().offset
+                && replay.last_position().offset > self.committed.last_position().offset
             {
                 self.committed = replay;
             }
         }
 
-        if self.raft.is_leader() || self.committed.last().offset + 1 >= high_watermark {
+        if self.raft.is_leader() || self.committed.last_position().offset + 1 >= high_watermark {
             return Ok(());
         }
 
-        let at_end = self.tip.as_ref().filter(|tip| tip.last().offset + 1 == high_watermark);
+        let at_end = self.tip.as_ref().filter(|tip| tip.last_position().offset + 1 == high_watermark);
         self.committed = match at_end {
             Some(tip) => tip.clone(),
             None => self.replay_to(self.committed.clone(), high_watermark)?,
@@ -151,7 +151,7 @@ impl Quorum {
     /// Replays the log from the replay's position up to `end`.
     fn replay_to(&self, mut replay: Replay, end: i64) -> Result<Replay, QuorumError> {
         loop {
-            let from = replay.last().offset + 1;
+            let from = replay.last_position().offset + 1;
             let (bytes, next) = self.read_log(from, MAX_READ_BYTES, end)?;
             if next <= from {
                 return Ok(replay);
@@ -311,7 +311,8 @@ impl Quorum {
             "metadata snapshot fetched from the leader"
         );
 
-        self.history = VoterHistory::new(validated.voters.clone(), validated.image.features.kraft_version);
+        self.voter_history =
+            VoterHistory::new(validated.voters.clone(), validated.image.features.kraft_version);
         self.committed = Replay::new(validated.image, validated.voters);
         self.tip = None;
         self.snapshots.insert(id);

@@ -45,7 +45,7 @@ impl Quorum {
     ///
     /// # Errors
     /// An I/O operation fails. Earlier deletions are not undone.
-    pub fn clean(&mut self, now: i64) -> Result<usize, QuorumError> {
+    pub fn apply_retention(&mut self, now: i64) -> Result<usize, QuorumError> {
         let mut removed = 0;
         while let Some((oldest, next)) = self.oldest_two() {
             if !self.exceeds_retention(oldest, now)? {
@@ -87,7 +87,7 @@ impl Quorum {
     fn remove_before(&mut self, oldest: SnapshotId, next: SnapshotId, now: i64) -> Result<(), QuorumError> {
         let path = self.snapshot_path(oldest);
         self.log.advance_start_offset(Offset(next.end_offset))?;
-        self.log.retain(TimestampMs(now), Offset(next.end_offset))?;
+        self.log.apply_retention(TimestampMs(now), Offset(next.end_offset))?;
 
         let io = |cause| QuorumError::Io { path: path.clone(), cause };
         self.disk.remove_file(&path).map_err(io)?;

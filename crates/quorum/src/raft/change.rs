@@ -4,7 +4,7 @@
 use ottla_wire::ErrorCode;
 
 use super::leader::progress_of;
-use super::message::{ReplyBody, Token};
+use super::message::{ReplyBody, RequestToken};
 use super::role::{ChangeKind, Role, VoterChange};
 use super::{Command, LogView, Raft};
 use crate::features::KRaftVersion;
@@ -19,7 +19,7 @@ type Rejection = (ErrorCode, String);
 impl Raft {
     pub(super) fn add_voter(
         &mut self,
-        token: Token,
+        token: RequestToken,
         voter: Voter,
         timeout_ms: i32,
         ack_when_committed: bool,
@@ -83,7 +83,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn remove_voter(&mut self, token: Token, voter: ReplicaKey, now: i64) {
+    pub(super) fn remove_voter(&mut self, token: RequestToken, voter: ReplicaKey, now: i64) {
         let checked = self.check_change(self.epoch).and_then(|()| {
             let known = self
                 .voters
@@ -112,7 +112,7 @@ impl Raft {
     }
 
     /// In a static quorum, the update is only kept in memory. See [`upgrade`](super::upgrade).
-    pub(super) fn update_voter(&mut self, token: Token, epoch: i32, voter: Voter, now: i64) {
+    pub(super) fn update_voter(&mut self, token: RequestToken, epoch: i32, voter: Voter, now: i64) {
         let is_static = self.version == KRaftVersion::Static;
         let checked = if is_static { self.check_active_leader(epoch) } else { self.check_change(epoch) };
         if let Err((error, message)) = checked.and_then(|()| self.check_update(&voter)) {
@@ -176,7 +176,7 @@ impl Raft {
             return Err((ErrorCode::UnsupportedVersion, reason.to_owned()));
         }
 
-        if matches!(&self.role, Role::Leader(leader_state) if leader_state.change.is_some()) {
+        if matches!(&self.role, Role::Leader(leader_state) if leader_state.voter_change.is_some()) {
             return Err((
                 ErrorCode::RequestTimedOut,
                 "another voter change is not committed yet; retry later".to_owned(),
@@ -202,9 +202,9 @@ impl Raft {
         ))
     }
 
-    fn begin_change(&mut self, kind: ChangeKind, token: Token, deadline: i64, voters: VoterSet) {
+    fn begin_change(&mut self, kind: ChangeKind, token: RequestToken, deadline: i64, voters: VoterSet) {
         if let Role::Leader(leader_state) = &mut self.role {
-            leader_state.change =
+            leader_state.voter_change =
                 Some(VoterChange { offset: None, pending_reply: Some((token, kind)), deadline });
             self.out.push(Command::AppendVoters(voters));
         }
@@ -212,12 +212,13 @@ impl Raft {
 
     pub(super) fn on_voters_appended(&mut self, offset: Option<i64>, log: &dyn LogView) {
         let Role::Leader(leader_state) = &mut self.role else { return };
-        if let (Some(change), Some(offset)) = (&mut leader_state.change, offset) {
+        if let (Some(change), Some(offset)) = (&mut leader_state.voter_change, offset) {
             change.offset = Some(offset);
             return self.update_high_watermark(log);
         }
 
-        if let Some((token, kind)) = leader_state.change.take().and_then(|change| change.pending_reply) {
+        if let Some((token, kind)) = leader_state.voter_change.take().and_then(|change| change.pending_reply)
+        {
             self.reply_to_change(
                 token,
                 kind,
@@ -232,10 +233,10 @@ impl Raft {
     pub(super) fn finish_change(&mut self, now: i64) -> bool {
         let committed = self.high_watermark.unwrap_or(-1);
         let Role::Leader(leader_state) = &mut self.role else { return false };
-        let Some(change) = leader_state.change.clone() else { return self.resign_if_removed(now) };
+        let Some(change) = leader_state.voter_change.clone() else { return self.resign_if_removed(now) };
 
         if change.offset.is_some_and(|offset| committed > offset) {
-            leader_state.change = None;
+            leader_state.voter_change = None;
             if let Some((token, kind)) = change.pending_reply {
                 self.reply_to_change(token, kind, ErrorCode::None, "");
             }
@@ -266,16 +267,16 @@ impl Raft {
         true
     }
 
-    fn take_pending_reply(&mut self) -> Option<(Token, ChangeKind)> {
+    fn take_pending_reply(&mut self) -> Option<(RequestToken, ChangeKind)> {
         match &mut self.role {
-            Role::Leader(leader_state) => leader_state.change.as_mut()?.pending_reply.take(),
+            Role::Leader(leader_state) => leader_state.voter_change.as_mut()?.pending_reply.take(),
             _ => None,
         }
     }
 
     pub(super) fn reply_to_change(
         &mut self,
-        token: Token,
+        token: RequestToken,
         kind: ChangeKind,
         error: ErrorCode,
         message: &str,

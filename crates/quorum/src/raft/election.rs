@@ -3,10 +3,10 @@
 
 use ottla_wire::ErrorCode;
 
-use super::message::{BeginEpoch, EndEpoch, Fetch, Leader, ReplyBody, Request, Token, Vote};
+use super::message::{BeginEpoch, EndEpoch, Fetch, Leader, ReplyBody, Request, RequestToken, Vote};
 use super::peers::RequestKind;
 use super::{Ballot, Command, Destination, LogView, Raft, Role};
-use crate::quorum_state::Election;
+use crate::quorum_state::ElectionState;
 use crate::testing::{RaftInvariant, is_enforced};
 use crate::voters::ReplicaKey;
 
@@ -18,7 +18,13 @@ const SUCCESSOR_DELAY_MS: i64 = 150;
 const DISCOVERY_BYTES: i32 = 1;
 
 impl Raft {
-    pub(super) fn handle_vote_request(&mut self, token: Token, vote: &Vote, now: i64, log: &dyn LogView) {
+    pub(super) fn handle_vote_request(
+        &mut self,
+        token: RequestToken,
+        vote: &Vote,
+        now: i64,
+        log: &dyn LogView,
+    ) {
         let is_illegal =
             if vote.pre_vote { vote.last_epoch > vote.epoch } else { vote.last_epoch >= vote.epoch };
         let checked = match self.check_voter_request(vote.replica.id, vote.epoch) {
@@ -49,7 +55,7 @@ impl Raft {
             Role::Follower(state) => vote.pre_vote && is_up_to_date && !state.has_fetched,
             Role::Candidate(_) | Role::Resigned(_) => vote.pre_vote && is_up_to_date,
             Role::Unattached(_) | Role::Prospective(_) if vote.pre_vote => is_up_to_date,
-            Role::Unattached(_) | Role::Prospective(_) => match self.voted {
+            Role::Unattached(_) | Role::Prospective(_) => match self.voted_for {
                 Some(voted) => voted.matches(vote.replica),
                 None => self.leader.is_none() && is_up_to_date,
             },
@@ -58,8 +64,8 @@ impl Raft {
 
     /// Persists the vote, and postpones this node's own election to give the candidate time to win.
     fn grant_vote(&mut self, replica: ReplicaKey, now: i64) {
-        if self.voted.is_none() {
-            self.voted = Some(replica);
+        if self.voted_for.is_none() {
+            self.voted_for = Some(replica);
             self.persist();
         }
 
@@ -200,7 +206,7 @@ impl Raft {
         }
 
         self.epoch = self.epoch.saturating_add(1);
-        self.voted = None;
+        self.voted_for = None;
         self.become_leader(vec![self.config.local.id], now);
     }
 
@@ -231,7 +237,7 @@ impl Raft {
         if is_enforced(RaftInvariant::NewEpoch) {
             self.epoch = self.epoch.saturating_add(1);
         }
-        self.voted = Some(self.key());
+        self.voted_for = Some(self.key());
         self.leader = None;
 
         let deadline = now.saturating_add(self.ballot_timeout());
@@ -282,7 +288,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn handle_begin_epoch_request(&mut self, token: Token, begin: BeginEpoch, now: i64) {
+    pub(super) fn handle_begin_epoch_request(&mut self, token: RequestToken, begin: BeginEpoch, now: i64) {
         let has_other_leader = begin.epoch == self.epoch
             && self.leader.as_ref().is_some_and(|known| known.id != begin.leader.id);
         let checked = match self.check_voter_request(begin.leader.id, begin.epoch) {
@@ -319,7 +325,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn handle_end_epoch_request(&mut self, token: Token, end: EndEpoch, now: i64) {
+    pub(super) fn handle_end_epoch_request(&mut self, token: RequestToken, end: EndEpoch, now: i64) {
         let has_other_leader =
             end.epoch == self.epoch && self.leader.as_ref().is_some_and(|known| known.id != end.leader.id);
         let checked = match self.check_voter_request(end.leader.id, end.epoch) {
@@ -362,7 +368,7 @@ impl Raft {
 
         if now >= deadline {
             // This node led the epoch, so it voted for itself, and no other node can lead the same epoch.
-            (self.voted, self.leader) = (Some(self.key()), None);
+            (self.voted_for, self.leader) = (Some(self.key()), None);
             self.role = self.unattached(now);
             return true;
         }
@@ -388,7 +394,8 @@ impl Raft {
 
     /// Persists this node as the leader. [`Command::AppendLeaderChange`] completes the transition.
     pub(super) fn persist_leadership(&mut self) {
-        let election = Election { epoch: self.epoch, leader: Some(self.config.local.id), voted: None };
+        let election =
+            ElectionState { epoch: self.epoch, leader: Some(self.config.local.id), voted_for: None };
         self.out.push(Command::Persist(election));
     }
 }

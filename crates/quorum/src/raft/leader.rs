@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::ErrorCode;
 
-use super::message::{BeginEpoch, Fetch, FetchReply, FetchSnapshot, Leader, ReplyBody, Request, Token};
+use super::message::{
+    BeginEpoch, Fetch, FetchReply, FetchSnapshot, Leader, ReplyBody, Request, RequestToken,
+};
 use super::peers::RequestKind;
 use super::role::{LeaderState, ParkedFetch, ReplicaProgress, Resigned, Role};
 use super::{Command, LogView, Raft};
@@ -37,8 +39,8 @@ impl Raft {
             granting_voters: granting_voters.clone(),
             progress: BTreeMap::new(),
             begin_epoch_acks: BTreeMap::new(),
-            parked: Vec::new(),
-            change: None,
+            parked_fetches: Vec::new(),
+            voter_change: None,
             reported_voters: BTreeMap::new(),
         }));
 
@@ -86,7 +88,13 @@ impl Raft {
         }
     }
 
-    pub(super) fn handle_fetch_request(&mut self, token: Token, fetch: Fetch, now: i64, log: &dyn LogView) {
+    pub(super) fn handle_fetch_request(
+        &mut self,
+        token: RequestToken,
+        fetch: Fetch,
+        now: i64,
+        log: &dyn LogView,
+    ) {
         let is_malformed =
             fetch.max_wait_ms < 0 || fetch.offset < 0 || fetch.last_epoch < 0 || fetch.epoch < 0;
         if is_malformed {
@@ -115,7 +123,7 @@ impl Raft {
             Role::Leader(leader_state)
                 if wait > 0 && !can_complete(&parked, self.high_watermark, now, log) =>
             {
-                leader_state.parked.push(parked);
+                leader_state.parked_fetches.push(parked);
             }
             _ => self.complete_fetch(&parked),
         }
@@ -170,7 +178,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn handle_snapshot_request(&mut self, token: Token, fetch: FetchSnapshot, now: i64) {
+    pub(super) fn handle_snapshot_request(&mut self, token: RequestToken, fetch: FetchSnapshot, now: i64) {
         let error = self.check_leader_request(fetch.epoch).err().unwrap_or_default();
         if !error.is_error() {
             self.update_last_fetch(fetch.replica, now);
@@ -202,10 +210,10 @@ impl Raft {
     fn complete_parked_fetches(&mut self, now: i64, log: &dyn LogView) {
         let high_watermark = self.high_watermark;
         let Role::Leader(leader_state) = &mut self.role else { return };
-        let (ready, waiting) = std::mem::take(&mut leader_state.parked)
+        let (ready, waiting) = std::mem::take(&mut leader_state.parked_fetches)
             .into_iter()
             .partition(|parked| can_complete(parked, high_watermark, now, log));
-        leader_state.parked = waiting;
+        leader_state.parked_fetches = waiting;
 
         let ready: Vec<ParkedFetch> = ready;
         for parked in ready {
@@ -285,9 +293,9 @@ impl Raft {
             })
             .map(|last_contact| last_contact.saturating_add(interval))
             .filter(|deadline| *deadline > self.now);
-        let parked = leader_state.parked.iter().map(|parked| parked.deadline);
+        let parked = leader_state.parked_fetches.iter().map(|parked| parked.deadline);
         let change = leader_state
-            .change
+            .voter_change
             .iter()
             .filter(|change| change.pending_reply.is_some())
             .map(|change| change.deadline);
@@ -316,8 +324,8 @@ impl Raft {
     /// Discards the uncommitted images and fails the pending requests.
     pub(super) fn stop_leading(&mut self) {
         let Role::Leader(leader_state) = &mut self.role else { return };
-        let parked = std::mem::take(&mut leader_state.parked);
-        let change = leader_state.change.take();
+        let parked = std::mem::take(&mut leader_state.parked_fetches);
+        let change = leader_state.voter_change.take();
 
         self.out.push(Command::StopLeading);
         self.out.push(Command::Flush);

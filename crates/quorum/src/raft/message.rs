@@ -9,11 +9,11 @@ use crate::voters::{ReplicaKey, Voter, VoterEndpoint};
 
 /// Matches a reply to its inbound request. Chosen by the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Token(pub u64);
+pub struct RequestToken(pub u64);
 
 /// Matches a response to its outbound request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Correlation(pub u64);
+pub struct CorrelationId(pub u64);
 
 /// The recipient of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -275,7 +275,7 @@ pub enum FetchData {
 
 /// The reason that a request received no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum RequestFailure {
     /// The connection was refused or broke, which suggests that the process has exited or is exiting.
     Disconnected,
     /// The request timed out, or the address is unreachable.

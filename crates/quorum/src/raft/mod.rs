@@ -28,11 +28,12 @@ use bytes::Bytes;
 use ottla_wire::{ErrorCode, Str};
 
 use crate::features::KRaftVersion;
-use crate::quorum_state::Election;
+use crate::quorum_state::ElectionState;
 use crate::snapshot::SnapshotId;
 use crate::voters::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
 use message::{
-    Correlation, Destination, Failure, FetchReply, Leader, Reply, ReplyBody, Request, Response, Token,
+    CorrelationId, Destination, FetchReply, Leader, Reply, ReplyBody, Request, RequestFailure, RequestToken,
+    Response,
 };
 use peers::{Peers, RequestKind};
 use role::Unattached;
@@ -122,7 +123,7 @@ pub enum Event {
     /// A request has arrived.
     Request {
         /// Returned with the reply.
-        token: Token,
+        token: RequestToken,
         /// The request.
         request: Request,
     },
@@ -131,7 +132,7 @@ pub enum Event {
         /// Node ID of the request's destination.
         from: i32,
         /// The request's correlation ID.
-        correlation: Correlation,
+        correlation: CorrelationId,
         /// The response.
         response: Response,
     },
@@ -140,9 +141,9 @@ pub enum Event {
         /// Node ID of the request's destination.
         from: i32,
         /// The request's correlation ID.
-        correlation: Correlation,
+        correlation: CorrelationId,
         /// The cause of the failure.
-        failure: Failure,
+        failure: RequestFailure,
     },
     /// [`Command::AppendLeaderChange`] is done.
     EpochStarted {
@@ -188,7 +189,7 @@ pub enum Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Write `quorum-state` durably.
-    Persist(Election),
+    Persist(ElectionState),
     /// The node has lost leadership: discard the uncommitted images.
     StopLeading,
     /// Make the log durable.
@@ -238,14 +239,14 @@ pub enum Command {
         /// The recipient.
         to: Destination,
         /// Must be passed back with the response.
-        correlation: Correlation,
+        correlation: CorrelationId,
         /// The request.
         request: Request,
     },
     /// Reply to a request.
     Reply {
         /// The request's token.
-        token: Token,
+        token: RequestToken,
         /// The reply.
         reply: Reply,
     },
@@ -260,7 +261,7 @@ pub struct Raft {
     voters: VoterSet,
     version: KRaftVersion,
     epoch: i32,
-    voted: Option<ReplicaKey>,
+    voted_for: Option<ReplicaKey>,
     leader: Option<Leader>,
     role: Role,
     high_watermark: Option<i64>,
@@ -284,18 +285,18 @@ impl Raft {
         config: RaftConfig,
         voters: VoterSet,
         version: KRaftVersion,
-        persisted: Election,
+        persisted: ElectionState,
         last_epoch: i32,
         now: i64,
     ) -> Self {
         let election = if persisted.epoch < last_epoch {
-            Election { epoch: last_epoch, ..Election::NONE }
+            ElectionState { epoch: last_epoch, ..ElectionState::NONE }
         } else {
             persisted
         };
         let local_key = ReplicaKey::new(config.local.id, config.local.directory_id);
         let was_leader = election.leader == Some(local_key.id);
-        let voted = election.voted.map(|(id, directory)| ReplicaKey::new(id, directory));
+        let voted = election.voted_for.map(|(id, directory)| ReplicaKey::new(id, directory));
         let peers = Peers::new(config.timeouts.request_ms, config.timeouts.retry_backoff_ms);
         let random = Random(config.seed);
         let leader =
@@ -306,7 +307,7 @@ impl Raft {
             voters,
             version,
             epoch: election.epoch,
-            voted: if was_leader { Some(local_key) } else { voted },
+            voted_for: if was_leader { Some(local_key) } else { voted },
             leader: None,
             role: Role::Unattached(Unattached { election_deadline: now, next_discovery: now }),
             high_watermark: None,
@@ -343,8 +344,8 @@ impl Raft {
     }
 
     /// The candidate that this node voted for in the current epoch.
-    pub fn voted(&self) -> Option<ReplicaKey> {
-        self.voted
+    pub fn voted_for(&self) -> Option<ReplicaKey> {
+        self.voted_for
     }
 
     /// The latest voter set.
@@ -429,7 +430,7 @@ impl Raft {
         std::mem::take(&mut self.out)
     }
 
-    fn handle_request(&mut self, token: Token, request: Request, now: i64, log: &dyn LogView) {
+    fn handle_request(&mut self, token: RequestToken, request: Request, now: i64, log: &dyn LogView) {
         match request {
             Request::Vote(vote) => self.handle_vote_request(token, &vote, now, log),
             Request::BeginEpoch(begin) => self.handle_begin_epoch_request(token, begin, now),
@@ -448,7 +449,7 @@ impl Raft {
     fn handle_response(
         &mut self,
         from: i32,
-        correlation: Correlation,
+        correlation: CorrelationId,
         response: Response,
         now: i64,
         log: &dyn LogView,
@@ -503,20 +504,20 @@ impl Raft {
         }
     }
 
-    fn handle_failure(&mut self, from: i32, correlation: Correlation, failure: Failure, now: i64) {
+    fn handle_failure(&mut self, from: i32, correlation: CorrelationId, failure: RequestFailure, now: i64) {
         let Some(sent) = self.peers.on_failure(from, correlation, now) else { return };
         if sent.epoch != self.epoch {
             return;
         }
 
         match (sent.kind, failure) {
-            (RequestKind::PreVote, Failure::UnsupportedVersion) => {
+            (RequestKind::PreVote, RequestFailure::UnsupportedVersion) => {
                 self.handle_vote_response(from, RequestKind::PreVote, true, ErrorCode::None, now);
             }
-            (RequestKind::UpdateVoter, Failure::UnsupportedVersion) => {
+            (RequestKind::UpdateVoter, RequestFailure::UnsupportedVersion) => {
                 self.handle_update_voter_response(ErrorCode::UnsupportedVersion, now);
             }
-            (RequestKind::Fetch | RequestKind::FetchSnapshot, Failure::Disconnected) => {
+            (RequestKind::Fetch | RequestKind::FetchSnapshot, RequestFailure::Disconnected) => {
                 self.on_leader_disconnected(from, now);
             }
             _ => {}
@@ -546,7 +547,7 @@ impl Raft {
         let leader = leader.filter(|leader| leader.id != self.config.local.id);
         if epoch > self.epoch {
             self.leave_role();
-            (self.epoch, self.voted, self.leader) = (epoch, None, None);
+            (self.epoch, self.voted_for, self.leader) = (epoch, None, None);
             match leader {
                 Some(leader) => self.follow(leader, now),
                 None => {
@@ -587,7 +588,7 @@ impl Raft {
             is_writing: false,
             snapshot: None,
             next_update: now,
-            has_reported: false,
+            has_reported_directory_id: false,
         }
     }
 
@@ -604,10 +605,10 @@ impl Raft {
     }
 
     fn persist(&mut self) {
-        let election = Election {
+        let election = ElectionState {
             epoch: self.epoch,
             leader: self.leader.as_ref().map(|leader| leader.id),
-            voted: self.voted.map(|key| (key.id, key.directory_id)),
+            voted_for: self.voted_for.map(|key| (key.id, key.directory_id)),
         };
         self.out.push(Command::Persist(election));
     }
@@ -630,12 +631,12 @@ impl Raft {
         }
     }
 
-    fn reply(&mut self, token: Token, error: ErrorCode, body: ReplyBody) {
+    fn reply(&mut self, token: RequestToken, error: ErrorCode, body: ReplyBody) {
         let reply = Reply { error, epoch: self.epoch, leader: self.leader_with_endpoints(), body };
         self.out.push(Command::Reply { token, reply });
     }
 
-    fn reject_fetch(&mut self, token: Token, error: ErrorCode) {
+    fn reject_fetch(&mut self, token: RequestToken, error: ErrorCode) {
         self.reply(token, error, ReplyBody::Fetch(FetchReply::Empty));
     }
 

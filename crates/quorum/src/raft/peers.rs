@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::message::Correlation;
+use super::message::CorrelationId;
 
 /// The type of a request, which its response must match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(super) enum RequestKind {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlight {
-    pub correlation: Correlation,
+    pub correlation: CorrelationId,
     pub kind: RequestKind,
     /// This node's epoch when it sent the request.
     pub epoch: i32,
@@ -55,16 +55,16 @@ impl Peers {
     }
 
     /// Registers an in-flight request and assigns its correlation ID.
-    pub(super) fn on_send(&mut self, id: i32, kind: RequestKind, epoch: i32, now: i64) -> Correlation {
+    pub(super) fn on_send(&mut self, id: i32, kind: RequestKind, epoch: i32, now: i64) -> CorrelationId {
         self.next += 1;
-        let correlation = Correlation(self.next);
+        let correlation = CorrelationId(self.next);
         let in_flight = InFlight { correlation, kind, epoch, expires: now.saturating_add(self.timeout_ms) };
         self.by_id.entry(id).or_default().in_flight = Some(in_flight);
         correlation
     }
 
     /// Removes the in-flight request that a response belongs to. Returns `None` for a stale response.
-    pub(super) fn on_response(&mut self, id: i32, correlation: Correlation) -> Option<InFlight> {
+    pub(super) fn on_response(&mut self, id: i32, correlation: CorrelationId) -> Option<InFlight> {
         let peer = self.by_id.get_mut(&id)?;
         let in_flight = peer.in_flight.take_if(|in_flight| in_flight.correlation == correlation)?;
         peer.failures = 0;
@@ -80,7 +80,7 @@ impl Peers {
     }
 
     /// Removes a failed request and starts a backoff. Returns `None` if the request is no longer in flight.
-    pub(super) fn on_failure(&mut self, id: i32, correlation: Correlation, now: i64) -> Option<InFlight> {
+    pub(super) fn on_failure(&mut self, id: i32, correlation: CorrelationId, now: i64) -> Option<InFlight> {
         let peer = self.by_id.get_mut(&id)?;
         let in_flight = peer.in_flight.take_if(|in_flight| in_flight.correlation == correlation)?;
         self.back_off(id, now);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::message::{Fetch, Token};
+use super::message::{Fetch, RequestToken};
 use crate::snapshot::SnapshotId;
 use crate::voters::{ReplicaKey, Voter};
 
@@ -63,7 +63,7 @@ pub struct FollowerState {
     /// The earliest time for the next UpdateRaftVoter request.
     pub next_update: i64,
     /// In a static quorum, whether this node has reported its directory ID to the leader.
-    pub has_reported: bool,
+    pub has_reported_directory_id: bool,
 }
 
 /// See [`Role::Resigned`].
@@ -93,9 +93,9 @@ pub struct LeaderState {
     /// When voters last acknowledged BeginQuorumEpoch.
     pub(super) begin_epoch_acks: BTreeMap<i32, i64>,
     /// Fetches that are waiting for new data.
-    pub(super) parked: Vec<ParkedFetch>,
+    pub(super) parked_fetches: Vec<ParkedFetch>,
     /// The voter change in progress.
-    pub(super) change: Option<VoterChange>,
+    pub(super) voter_change: Option<VoterChange>,
     /// In a static quorum, the voter entries received in UpdateRaftVoter requests.
     pub(super) reported_voters: BTreeMap<i32, Voter>,
 }
@@ -116,7 +116,7 @@ pub struct ReplicaProgress {
 /// A fetch that is delayed until there is new data or its deadline passes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ParkedFetch {
-    pub token: Token,
+    pub token: RequestToken,
     pub fetch: Fetch,
     pub deadline: i64,
 }
@@ -127,7 +127,7 @@ pub(super) struct VoterChange {
     /// Offset of the record, once it is appended.
     pub offset: Option<i64>,
     /// The request to reply to, unless the reply has been sent.
-    pub pending_reply: Option<(Token, ChangeKind)>,
+    pub pending_reply: Option<(RequestToken, ChangeKind)>,
     pub deadline: i64,
 }
 

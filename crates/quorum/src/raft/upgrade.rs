@@ -93,7 +93,7 @@ impl Raft {
     /// Tracks the upgrade, which was appended at `offset`, as an uncommitted voter change.
     pub(super) fn on_upgraded(&mut self, offset: i64, log: &dyn LogView) {
         if let Role::Leader(leader_state) = &mut self.role {
-            leader_state.change =
+            leader_state.voter_change =
                 Some(VoterChange { offset: Some(offset), pending_reply: None, deadline: i64::MAX });
             leader_state.reported_voters.clear();
         }
@@ -106,9 +106,8 @@ impl Raft {
         let entry = self.voters.get(self.config.local.id).filter(|_| self.is_voter())?;
         match self.version {
             // A new leader needs this node's fetch first.
-            KRaftVersion::Static => {
-                (state.has_fetched && !state.has_reported).then(|| self.updated_local_voter(entry))
-            }
+            KRaftVersion::Static => (state.has_fetched && !state.has_reported_directory_id)
+                .then(|| self.updated_local_voter(entry)),
             KRaftVersion::Dynamic => Some(self.updated_local_voter(entry)).filter(|updated| updated != entry),
         }
     }
@@ -122,7 +121,7 @@ impl Raft {
 
         let fetch_deadline = now.saturating_add(self.config.timeouts.fetch_ms);
         if let Role::Follower(state) = &mut self.role {
-            state.has_reported = true;
+            state.has_reported_directory_id = true;
             state.fetch_deadline = fetch_deadline;
         }
     }

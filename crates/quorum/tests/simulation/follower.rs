@@ -1,7 +1,8 @@
 //! A simulated client that follows the metadata with a diskless observer, as the operator does.
 
 use ottla_quorum::{
-    Correlation, Failure, FetchOutcome, Observer, ObserverError, QuorumRequest, QuorumResponse, ReplicaKey,
+    CorrelationId, FetchOutcome, Observer, ObserverError, QuorumRequest, QuorumResponse, ReplicaKey,
+    RequestFailure,
 };
 use ottla_wire::Uuid;
 
@@ -53,17 +54,17 @@ impl Follower {
     }
 
     /// Returns the target node, the correlation ID and the request.
-    pub fn next_request(&mut self, now: i64) -> (i32, Correlation, QuorumRequest) {
+    pub fn next_request(&mut self, now: i64) -> (i32, CorrelationId, QuorumRequest) {
         self.correlation += 1;
         self.due = now + FETCH_TIMEOUT_MS;
-        (self.target, Correlation(self.correlation), self.observer.request())
+        (self.target, CorrelationId(self.correlation), self.observer.request())
     }
 
     /// Handles a response. Returns whether to send the next request immediately.
     pub fn receive(
         &mut self,
-        correlation: Correlation,
-        response: Result<QuorumResponse, Failure>,
+        correlation: CorrelationId,
+        response: Result<QuorumResponse, RequestFailure>,
         model: &mut Model,
         now: i64,
     ) -> Result<bool, Violation> {

@@ -10,9 +10,9 @@ use ottla_quorum::bootstrap::{self, Bootstrap};
 use ottla_quorum::testing::next_voter_change;
 use ottla_quorum::voters::VoterEndpoint;
 use ottla_quorum::{
-    Correlation, Failure, Inbound, KRaftVersion, MetadataRecord, MetadataVersion, Now, Outbound, Quorum,
-    QuorumConfig, QuorumError, QuorumRequest, QuorumResponse, ReplicaKey, Token, VersionedRecord, Voter,
-    VoterSet,
+    CorrelationId, Inbound, KRaftVersion, MetadataRecord, MetadataVersion, Now, Outbound, Quorum,
+    QuorumConfig, QuorumError, QuorumRequest, QuorumResponse, ReplicaKey, RequestFailure, RequestToken,
+    VersionedRecord, Voter, VoterSet,
 };
 use ottla_testkit::{FaultyDisk, Network, NetworkConditions, Rng};
 use ottla_wire::records::metadata::TopicRecord;
@@ -28,8 +28,13 @@ const START_TIME_MS: i64 = 1_700_000_000_000;
 const FAULT_PHASE_MS: i64 = 25_000;
 const RECOVERY_PHASE_MS: i64 = 30_000;
 /// Network conditions during fault injection.
-const FAULTY_NETWORK: NetworkConditions =
-    NetworkConditions { lost: 40, duplicated: 40, slow: 30, slow_ms: 1_500, delay_ms: 10 };
+const FAULTY_NETWORK: NetworkConditions = NetworkConditions {
+    drop_one_in: 40,
+    duplicate_one_in: 40,
+    delay_one_in: 30,
+    max_extra_delay_ms: 1_500,
+    max_latency_ms: 10,
+};
 
 /// Detects livelocks. A normal run has far fewer events.
 const MAX_EVENTS: u64 = 300_000;
@@ -79,7 +84,7 @@ struct Node {
 /// `known_as` is the node ID that the sender used for the destination. It is negative for a bootstrap server.
 #[derive(Clone, Copy)]
 enum Caller {
-    Node { id: i32, known_as: i32, correlation: Correlation },
+    Node { id: i32, known_as: i32, correlation: CorrelationId },
     Administrator,
 }
 
@@ -91,11 +96,11 @@ impl Node {
 
 #[derive(Clone)]
 enum Packet {
-    Request { from: i32, known_as: i32, correlation: Correlation, request: QuorumRequest },
-    Response { known_as: i32, correlation: Correlation, response: Result<QuorumResponse, Failure> },
+    Request { from: i32, known_as: i32, correlation: CorrelationId, request: QuorumRequest },
+    Response { known_as: i32, correlation: CorrelationId, response: Result<QuorumResponse, RequestFailure> },
 }
 
-struct World {
+struct SimulatedCluster {
     rng: Rng,
     now: i64,
     /// The quorum starts with static voters, and the administrator will upgrade it to `kraft.version` 1.
@@ -119,7 +124,7 @@ struct World {
 
 /// Runs one simulation. Adding a follower changes the sequence of events, because it shares the network.
 pub fn run(seed: u64, has_follower: bool) -> Result<Counters, Violation> {
-    let mut world = World::new(seed, has_follower)?;
+    let mut world = SimulatedCluster::new(seed, has_follower)?;
     world.run_until(FAULT_PHASE_MS)?;
     world.heal();
     world.run_until(FAULT_PHASE_MS + RECOVERY_PHASE_MS)?;
@@ -146,7 +151,7 @@ pub fn node_of(host: &str) -> i32 {
     host.strip_prefix("node-").and_then(|id| id.parse().ok()).expect("a node of this world")
 }
 
-impl World {
+impl SimulatedCluster {
     fn new(seed: u64, has_follower: bool) -> Result<Self, Violation> {
         let mut rng = Rng::new(seed);
         let kind = if rng.one_in(5) { KRaftVersion::Static } else { KRaftVersion::Dynamic };
@@ -240,7 +245,7 @@ impl World {
 
     fn run_until(&mut self, end: i64) -> Result<(), Violation> {
         loop {
-            let mut next = self.network.next_at().min(self.next_client).min(self.follower.due);
+            let mut next = self.network.next_arrival().min(self.next_client).min(self.follower.due);
             if self.injects_faults {
                 next = next.min(self.next_fault);
             }
@@ -345,7 +350,12 @@ impl World {
         Ok(())
     }
 
-    fn respond(&mut self, index: usize, token: Token, response: QuorumResponse) -> Result<(), Violation> {
+    fn respond(
+        &mut self,
+        index: usize,
+        token: RequestToken,
+        response: QuorumResponse,
+    ) -> Result<(), Violation> {
         let id = self.nodes[index].id;
         match self.nodes[index].pending_requests.remove(&token.0) {
             Some(Caller::Node { id: to, known_as, correlation }) => {
@@ -424,7 +434,7 @@ impl World {
         if self.nodes[index].quorum.is_none() {
             if let Packet::Request { from, known_as, correlation, .. } = packet {
                 let disconnect =
-                    Packet::Response { known_as, correlation, response: Err(Failure::Disconnected) };
+                    Packet::Response { known_as, correlation, response: Err(RequestFailure::Disconnected) };
                 self.send(to, from, disconnect);
             }
             return Ok(());
@@ -480,11 +490,11 @@ impl World {
         self.check_and_send(index)
     }
 
-    fn token(&mut self, index: usize, caller: Caller) -> Token {
+    fn token(&mut self, index: usize, caller: Caller) -> RequestToken {
         let node = &mut self.nodes[index];
         node.next_token += 1;
         node.pending_requests.insert(node.next_token, caller);
-        Token(node.next_token)
+        RequestToken(node.next_token)
     }
 
     /// Appends through a node that considers itself the active controller. It may be a stale leader.
@@ -522,7 +532,7 @@ impl World {
         for index in 0..self.nodes.len() {
             self.with_quorum(index, |quorum| {
                 quorum.maybe_snapshot(wall)?;
-                quorum.clean(wall).map(|_| ())
+                quorum.apply_retention(wall).map(|_| ())
             })?;
         }
         Ok(())
@@ -555,7 +565,7 @@ impl World {
         }
 
         let mut upgrading = None;
-        self.with_quorum(index, |quorum| match quorum.upgrade_voters(clock) {
+        self.with_quorum(index, |quorum| match quorum.upgrade_kraft_version(clock) {
             Ok(()) => {
                 upgrading =
                     Some((quorum.status().leader_id.unwrap_or(-1), quorum.epoch(), quorum.next_offset()));

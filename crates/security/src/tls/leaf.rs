@@ -9,13 +9,13 @@ use x509_parser::certificate::Validity;
 use super::TlsError;
 
 /// The subject, subject alternative names and validity period of a leaf certificate.
-pub struct Leaf {
+pub struct LeafCertificate {
     subject: String,
     names: BTreeSet<String>,
     validity: Validity,
 }
 
-impl Leaf {
+impl LeafCertificate {
     /// Parses a DER-encoded certificate.
     pub fn parse(certificate: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;

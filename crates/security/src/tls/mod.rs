@@ -7,6 +7,6 @@ mod server;
 
 pub use super::reload::Reloadable;
 pub(super) use client::ClientTlsStores;
-pub(super) use leaf::Leaf;
+pub(super) use leaf::LeafCertificate;
 pub use node::NodeTls;
 pub use server::{Stores, TlsError};

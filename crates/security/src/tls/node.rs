@@ -76,9 +76,9 @@ impl SettingsFiles for AdminPort {
         identity.check(CertificatePurpose::Server, now)?;
 
         Ok(NodeTls {
-            admin: Arc::new(identity.server(now)?),
-            listener: Arc::new(identity.listener()?),
-            client: Arc::new(identity.client()?),
+            admin: Arc::new(identity.admin_server_config(now)?),
+            listener: Arc::new(identity.listener_config()?),
+            client: Arc::new(identity.client_config()?),
         })
     }
 }

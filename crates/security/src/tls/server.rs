@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_client::admin::RevocationList;
 use ottla_client::pkix::{ClientVerifier, KeySelector, PeerRole, PkixError, Truststore};
 use ottla_client::stores::{self, StoreError};
-use ottla_config::{ClientAuth, ListenerTls, MappingRuleError, Secret, Store};
+use ottla_config::{ClientAuth, KeystoreSource, ListenerTls, MappingRuleError, Secret};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::UnixTime;
 use rustls::server::WebPkiClientVerifier;
@@ -14,7 +14,7 @@ use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 
-use super::Leaf;
+use super::LeafCertificate;
 use crate::revocation::RevocationVerifier;
 
 /// An error in a listener's TLS configuration.
@@ -63,7 +63,7 @@ pub struct Stores {
 /// A parsed keystore, with the configured cipher suites and protocol versions.
 pub(super) struct KeyMaterial {
     pub(super) keys: KeySelector,
-    pub(super) leaf: Leaf,
+    pub(super) leaf: LeafCertificate,
     pub(super) provider: Arc<CryptoProvider>,
     pub(super) versions: Vec<&'static SupportedProtocolVersion>,
 }
@@ -102,7 +102,7 @@ impl Stores {
             tracing::warn!("keystore {} {warning}", name(store));
         }
 
-        let leaf = keys.best().cert.first().and_then(|certificate| Leaf::parse(certificate));
+        let leaf = keys.best().cert.first().and_then(|certificate| LeafCertificate::parse(certificate));
         let leaf = leaf.ok_or_else(|| TlsError::NoKey(name(store)))?;
 
         let all = [("TLSv1.2", &TLS12), ("TLSv1.3", &TLS13)];
@@ -133,7 +133,7 @@ impl Stores {
         settings: &ListenerTls,
         revoked: &Arc<RevocationList>,
         now: UnixTime,
-    ) -> Result<(ServerConfig, Leaf), TlsError> {
+    ) -> Result<(ServerConfig, LeafCertificate), TlsError> {
         let KeyMaterial { keys, leaf, provider, versions } = self.open(settings, PeerRole::Server, now)?;
 
         // Without client authentication, the truststore does not need to be valid.
@@ -155,26 +155,26 @@ impl Stores {
     }
 }
 
-fn password(store: &Store) -> Option<&str> {
+fn password(store: &KeystoreSource) -> Option<&str> {
     match store {
-        Store::File { password, .. } => password.as_ref().map(|secret| &*secret.0),
-        Store::Text(_) => None,
+        KeystoreSource::File { password, .. } => password.as_ref().map(|secret| &*secret.0),
+        KeystoreSource::Text(_) => None,
     }
 }
 
-fn bytes(store: &Store) -> Result<Vec<u8>, TlsError> {
+fn bytes(store: &KeystoreSource) -> Result<Vec<u8>, TlsError> {
     match store {
-        Store::File { path, .. } => {
+        KeystoreSource::File { path, .. } => {
             std::fs::read(path).map_err(|source| TlsError::Io { path: path.display().to_string(), source })
         }
-        Store::Text(Secret(text)) => Ok(text.clone().into_bytes()),
+        KeystoreSource::Text(Secret(text)) => Ok(text.clone().into_bytes()),
     }
 }
 
-fn name(store: &Store) -> String {
+fn name(store: &KeystoreSource) -> String {
     match store {
-        Store::File { path, .. } => path.display().to_string(),
-        Store::Text(_) => "the configuration".to_owned(),
+        KeystoreSource::File { path, .. } => path.display().to_string(),
+        KeystoreSource::Text(_) => "the configuration".to_owned(),
     }
 }
 

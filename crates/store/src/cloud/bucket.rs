@@ -17,7 +17,7 @@ use super::{azure, classify, gcs, s3};
 use crate::config::{CloudConfig, Service};
 use crate::error::{if_found, unavailable};
 use crate::extent::Extent;
-use crate::limits::{CONCURRENT_READS, CONCURRENT_WRITES, Limit, PART_BYTES, Timeouts, within};
+use crate::limits::{CONCURRENT_READS, CONCURRENT_WRITES, Limit, PART_BYTES, Timeouts, run_with_timeout};
 use crate::page::PageBuilder;
 use crate::{ObjectMetadata, ObjectPage, StoreConfig, StoreConfigError, StoreError, StoreErrorKind, key};
 
@@ -197,8 +197,11 @@ impl Bucket {
             max_keys: self.keys_per_request,
             ..PaginatedListOptions::default()
         };
-        within(self.timeouts.listing(), self.fill_page(directory, options, PageBuilder::new(after, limit)))
-            .await
+        run_with_timeout(
+            self.timeouts.listing(),
+            self.fill_page(directory, options, PageBuilder::new(after, limit)),
+        )
+        .await
     }
 
     /// Also works, with more requests, if the server ignores the start key (as Azurite does) or does not

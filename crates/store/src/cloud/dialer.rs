@@ -16,7 +16,7 @@ use tower::Service;
 use super::{classify, credentials};
 use crate::config::proxy::{ProxyConfig, ProxyLogin};
 use crate::error::{PROXY_FAILED, unavailable};
-use crate::limits::within;
+use crate::limits::run_with_timeout;
 use crate::{StoreError, StoreFuture};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ async fn connect(proxy: Option<ProxyConfig>, target: Uri) -> Result<Connection, 
         return connecting.await.map_err(|error| classify::transport(&error));
     };
 
-    let outcome = within(TUNNEL_TIMEOUT, open_tunnel(&proxy, &target)).await;
+    let outcome = run_with_timeout(TUNNEL_TIMEOUT, open_tunnel(&proxy, &target)).await;
     outcome.map_err(|error| unavailable(format!("{PROXY_FAILED} {}: {error}", proxy.url)))
 }
 

@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 
 use super::bucket::Bucket;
 use super::clients::Client;
-use crate::limits::{PART_BYTES, blocking, within};
+use crate::limits::{PART_BYTES, blocking, run_with_timeout};
 use crate::{StoreError, StoreFuture, UploadSource, key, source};
 
 /// The limit of S3 and GCS.
@@ -46,7 +46,8 @@ pub(super) async fn run(
 ) -> Result<(), StoreError> {
     let size = source.size();
     if size <= PART_BYTES {
-        let (data, _memory) = within(bucket.timeouts.upload(size), load(bucket, source, 0..size)).await?;
+        let (data, _memory) =
+            run_with_timeout(bucket.timeouts.upload(size), load(bucket, source, 0..size)).await?;
         return bucket.put(key, data, PutMode::Overwrite).await;
     }
 
@@ -69,7 +70,7 @@ async fn run_multipart(
 
     let size = source.size();
     let mut upload = Multipart { bucket: Arc::clone(bucket), client, source, path, id, open: true };
-    let outcome = within(bucket.timeouts.upload(size), upload.send(size)).await;
+    let outcome = run_with_timeout(bucket.timeouts.upload(size), upload.send(size)).await;
 
     upload.open = outcome.is_err();
     if let Some(abort) = upload.abort() {
@@ -138,5 +139,5 @@ async fn load(
         u32::try_from((range.end - range.start).min(bucket.upload_budget_bytes as u64)).unwrap_or(u32::MAX);
     let memory = bucket.upload_buffers.acquire(bytes).await?;
     let read = blocking(move || Ok((source::read(&*source, range)?, memory)));
-    within(bucket.timeouts.operation, read).await
+    run_with_timeout(bucket.timeouts.operation, read).await
 }

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::error::unavailable;
-use crate::limits::{Timeouts, within};
+use crate::limits::{Timeouts, run_with_timeout};
 use crate::{StoreError, StoreFuture};
 
 /// Smaller writes, such as manifests, bypass the window, so that they do not wait behind a backlog.
@@ -23,7 +23,7 @@ const INITIAL_WINDOW_BYTES: usize = 32 << 20;
 pub(super) struct SendWindow {
     available: Semaphore,
     size: Mutex<usize>,
-    budget: usize,
+    buffer_bytes: usize,
     timeouts: Timeouts,
 }
 
@@ -38,7 +38,7 @@ struct Transfer<'a> {
 impl SendWindow {
     pub(super) fn new(buffer_bytes: usize, timeouts: Timeouts) -> Self {
         let size = buffer_bytes.min(INITIAL_WINDOW_BYTES);
-        Self { available: Semaphore::new(size), size: Mutex::new(size), budget: buffer_bytes, timeouts }
+        Self { available: Semaphore::new(size), size: Mutex::new(size), buffer_bytes, timeouts }
     }
 
     /// Starts `request` once its body of `bytes` fits into the window.
@@ -47,8 +47,8 @@ impl SendWindow {
             return request.await;
         }
 
-        let queue_timeout = self.timeouts.upload(self.budget as u64);
-        let mut transfer = within(queue_timeout, self.admit(bytes.min(MAX_REQUEST_BYTES))).await?;
+        let queue_timeout = self.timeouts.upload(self.buffer_bytes as u64);
+        let mut transfer = run_with_timeout(queue_timeout, self.admit(bytes.min(MAX_REQUEST_BYTES))).await?;
         let outcome = request.await;
         transfer.succeeded = outcome.is_ok();
         drop(transfer);
@@ -71,9 +71,9 @@ impl SendWindow {
         let mut size = self.size.lock();
         let before = *size;
         if is_slow {
-            *size = before.saturating_sub(bytes).max(MIN_WINDOW_BYTES).min(self.budget);
+            *size = before.saturating_sub(bytes).max(MIN_WINDOW_BYTES).min(self.buffer_bytes);
         } else if succeeded && is_fast && is_full {
-            *size = (before + growth(bytes, elapsed, timeout)).min(self.budget);
+            *size = (before + growth(bytes, elapsed, timeout)).min(self.buffer_bytes);
         }
         self.available.add_permits(bytes + *size - before);
     }
@@ -126,8 +126,9 @@ mod tests {
     /// Returns the number of failures.
     async fn send_parts(window: &SendWindow, count: usize, link_rate: usize) -> usize {
         let link = Arc::new(link_rate);
-        let parts = (0..count)
-            .map(|_| window.send(MAX_REQUEST_BYTES, Box::pin(within(TIMEOUTS.attempt, transmit(&link)))));
+        let parts = (0..count).map(|_| {
+            window.send(MAX_REQUEST_BYTES, Box::pin(run_with_timeout(TIMEOUTS.attempt, transmit(&link))))
+        });
         join_all(parts).await.iter().filter(|result| result.is_err()).count()
     }
 

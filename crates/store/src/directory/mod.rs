@@ -67,7 +67,9 @@ impl DirectoryStore {
             .await
         };
 
-        limits::within(timeout, operation).await.map_err(|error| describe(&error, verb, &self.location, key))
+        limits::run_with_timeout(timeout, operation)
+            .await
+            .map_err(|error| describe(&error, verb, &self.location, key))
     }
 
     fn write<'a>(&'a self, key: &'a str, data: Bytes, existing: Existing) -> StoreFuture<'a, ()> {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn set_manifest_field(tier: &Tier, field: &str, value: Value) {
+fn set_manifest_field(tier: &TieringFixture, field: &str, value: Value) {
     let key = tier.keys(0).manifest;
     let mut manifest: Value = serde_json::from_slice(&tier.object(&key)).unwrap();
     manifest[field] = value;
@@ -38,7 +38,7 @@ fn encode_sizes(chunks: &[Vec<u8>]) -> String {
 fn compressed_chunks_are_read() {
     let all = batches(0..10, 0);
     for chunk_size in [50, 2 * all[0].len(), MIB] {
-        let (tier, log) = Tier::of(&all, 10);
+        let (tier, log) = TieringFixture::of(&all, 10);
         let chunks: Vec<_> = all.concat().chunks(chunk_size).map(zstd).collect();
         let index = json!({
             "type": "variable",
@@ -69,10 +69,10 @@ fn custom_metadata_overrides_the_location_for_reads_and_deletions() {
         (b"\x03\x00\x01\x10\x01\x01\x01\x02\x04\x04key", "key".to_owned()),
     ];
     let all = batches(0..3, 0);
-    let (original, log) = Tier::of(&all, 3);
+    let (original, log) = TieringFixture::of(&all, 3);
 
     for (custom, stem) in cases {
-        let mut tier = Tier::new();
+        let mut tier = TieringFixture::new();
         let plain = original.segment(0);
         for suffix in ["log", "indexes", "rsm-manifest"] {
             tier.put(&format!("{stem}.{suffix}"), original.object(&format!("prefix/{path}.{suffix}")));
@@ -105,7 +105,7 @@ fn rejects_unsupported_manifests_with_the_reason_and_key() {
     ];
 
     for (field, value, reason) in cases {
-        let (tier, log) = Tier::of(&batches(0..1, 0), 1);
+        let (tier, log) = TieringFixture::of(&batches(0..1, 0), 1);
         set_manifest_field(&tier, field, value);
 
         let error = tier.read(&log, 0, MIB).unwrap_err().to_string();

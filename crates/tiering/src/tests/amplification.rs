@@ -3,7 +3,7 @@
 use super::*;
 
 /// Reads once from `offset`, checks the result and advances. Returns the bytes.
-fn read_next(tier: &Tier, log: &Log, all: &[Bytes], offset: &mut usize, max_bytes: usize) -> usize {
+fn read_next(tier: &TieringFixture, log: &Log, all: &[Bytes], offset: &mut usize, max_bytes: usize) -> usize {
     let records = tier.read(log, i64::try_from(*offset).unwrap(), max_bytes).unwrap();
     let next = usize::try_from(records.next_offset.0).unwrap();
     assert!(next > *offset && records.batches == all[*offset..next].concat(), "offset {offset}");
@@ -17,7 +17,7 @@ fn many_interleaved_readers_download_what_they_read() {
     for (batch_bytes, max_bytes) in [(20_000, 250_000), (110_000, 250_000), (300_000, 1)] {
         let per_reader = 2 * MIB / batch_bytes;
         let all = sized_batches((0..).take(24 * per_reader), 0, batch_bytes);
-        let (tier, log) = Tier::of(&all, 5 * per_reader);
+        let (tier, log) = TieringFixture::of(&all, 5 * per_reader);
         let mut offsets: Vec<_> = (0..24).map(|reader| reader * per_reader).collect();
         let mut round = || -> usize {
             offsets.iter_mut().map(|offset| read_next(&tier, &log, &all, offset, max_bytes)).sum()
@@ -35,7 +35,7 @@ fn many_interleaved_readers_download_what_they_read() {
 #[test]
 fn a_slow_reader_keeps_what_was_read_ahead() {
     let all = sized_batches(0..120, 0, MIB / 2);
-    let mut tier = Tier::with_cache(24 * MIB);
+    let mut tier = TieringFixture::with_cache(24 * MIB);
     let mut log = replica(&all, all.len());
     tier.offload(&mut log);
 
@@ -50,7 +50,7 @@ fn a_slow_reader_keeps_what_was_read_ahead() {
 #[test]
 fn a_fast_reader_among_many_slow_ones_reads_ahead() {
     let all = sized_batches(0..140, 0, MIB / 2);
-    let mut tier = Tier::with_cache(48 * MIB);
+    let mut tier = TieringFixture::with_cache(48 * MIB);
     let mut log = replica(&all, all.len());
     tier.offload(&mut log);
     for mut offset in (120..140).step_by(2) {
@@ -68,9 +68,9 @@ fn a_fast_reader_among_many_slow_ones_reads_ahead() {
 #[test]
 fn an_uncached_read_returns_the_batches_before_corruption_and_caches_no_corrupt_bytes() {
     let all = batches(0..3, 0);
-    let (tier, log) = Tier::of(&all, 3);
+    let (tier, log) = TieringFixture::of(&all, 3);
     let read =
-        |from| block_on(tier.reader(&log).records(&ReadRequest { readers: 100, ..request(from, MIB) }));
+        |from| block_on(tier.reader(&log).records(&ReadRequest { readers: 100, ..read_request(from, MIB) }));
     let mut damaged = all.concat();
     *damaged.last_mut().unwrap() ^= 1;
 
@@ -85,9 +85,9 @@ fn an_uncached_read_returns_the_batches_before_corruption_and_caches_no_corrupt_
 #[test]
 fn a_read_that_bypasses_the_cache_leaves_a_partly_downloaded_batch_to_the_next_read() {
     let all = sized_batches(0..10, 0, 600_000);
-    let (tier, log) = Tier::of(&all, 10);
+    let (tier, log) = TieringFixture::of(&all, 10);
     for (offset, batch) in (0..).zip(&all) {
-        let request = ReadRequest { readers: 100, ..request(offset, MIB) };
+        let request = ReadRequest { readers: 100, ..read_request(offset, MIB) };
         assert!(block_on(tier.reader(&log).records(&request)).unwrap().batches == *batch, "offset {offset}");
     }
     assert_eq!(tier.store.bytes(), all.concat().len() + tier.object(&tier.keys(0).manifest).len());
@@ -97,9 +97,9 @@ fn a_read_that_bypasses_the_cache_leaves_a_partly_downloaded_batch_to_the_next_r
 #[test]
 fn overlapping_reads_among_many_readers_are_not_downloaded_again() {
     let all = sized_batches(0..45, 0, 50_000);
-    let (tier, log) = Tier::of(&all, all.len());
+    let (tier, log) = TieringFixture::of(&all, all.len());
     for (offset, expected) in (0..).zip(all.windows(5)) {
-        let request = ReadRequest { readers: 100, ..request(offset, MIB / 4) };
+        let request = ReadRequest { readers: 100, ..read_request(offset, MIB / 4) };
         let records = block_on(tier.reader(&log).records(&request)).unwrap();
         assert!(records.batches == expected.concat(), "offset {offset}");
     }

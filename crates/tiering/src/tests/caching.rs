@@ -5,18 +5,18 @@ use futures::FutureExt as _;
 use super::*;
 
 /// Twenty segments of two batches, which are together twice as large as the cache.
-fn larger_than_the_cache() -> (Tier, Log, Vec<Bytes>) {
-    let all = sized_batches(0..40, 0, Tier::CACHE_BYTES / 20);
-    let (tier, log) = Tier::of(&all, 2);
+fn larger_than_the_cache() -> (TieringFixture, Log, Vec<Bytes>) {
+    let all = sized_batches(0..40, 0, TieringFixture::CACHE_BYTES / 20);
+    let (tier, log) = TieringFixture::of(&all, 2);
     (tier, log, all)
 }
 
 #[test]
 fn parallel_readers_share_a_download() {
     let all = batches(0..10, 0);
-    let (tier, log) = Tier::of(&all, 10);
+    let (tier, log) = TieringFixture::of(&all, 10);
     let reader = tier.reader(&log);
-    let request = request(5, 1);
+    let request = read_request(5, 1);
     for result in block_on(join_all((0..20).map(|_| reader.records(&request)))) {
         assert_eq!(result.unwrap().batches, all[5]);
     }
@@ -26,8 +26,8 @@ fn parallel_readers_share_a_download() {
 #[test]
 fn a_canceled_read_still_completes_its_download() {
     let all = batches(0..1, 0);
-    let (tier, log) = Tier::of(&all, 1);
-    let poll_once = || tier.reader(&log).records(&request(0, MIB)).now_or_never();
+    let (tier, log) = TieringFixture::of(&all, 1);
+    let poll_once = || tier.reader(&log).records(&read_request(0, MIB)).now_or_never();
 
     for object in [".rsm-manifest", ".log"] {
         assert!(poll_once().is_none());
@@ -43,22 +43,22 @@ fn a_canceled_read_still_completes_its_download() {
 fn parallel_and_abandoned_readers_stay_within_the_cache_limit() {
     let (tier, log, all) = larger_than_the_cache();
     let reader = tier.reader(&log);
-    let assert_bounded = || assert!(tier.segments.cached_bytes() <= Tier::CACHE_BYTES);
+    let assert_bounded = || assert!(tier.segments.cached_bytes() <= TieringFixture::CACHE_BYTES);
 
     for offset in (0..40).cycle().take(120) {
-        drop(reader.records(&request(offset, MIB)).now_or_never());
+        drop(reader.records(&read_request(offset, MIB)).now_or_never());
         assert_bounded();
         tier.finish_downloads();
     }
 
     let read = async |(offset, batch): (i64, &Bytes)| {
-        let result = reader.records(&ReadRequest { readers: 100, ..request(offset, 1) }).await;
+        let result = reader.records(&ReadRequest { readers: 100, ..read_request(offset, 1) }).await;
         assert!(result.unwrap().batches == *batch, "offset {offset}");
         assert_bounded();
     };
     block_on(join_all((0..).zip(&all).cycle().take(100).map(read)));
     tier.finish_downloads();
-    assert!(tier.segments.cached_bytes() > Tier::CACHE_BYTES / 2);
+    assert!(tier.segments.cached_bytes() > TieringFixture::CACHE_BYTES / 2);
 
     tier.clear_cache();
     assert_eq!(tier.segments.cached_bytes(), 0);
@@ -91,7 +91,7 @@ fn an_evicted_index_is_downloaded_again() {
 #[test]
 fn a_sequential_reader_downloads_four_blocks_per_request() {
     let all = sized_batches(0..140, 0, MIB / 2);
-    let mut tier = Tier::with_cache(48 * MIB);
+    let mut tier = TieringFixture::with_cache(48 * MIB);
     let mut log = replica(&all, 70);
     tier.offload(&mut log);
 

@@ -6,14 +6,14 @@ use ottla_wire::batch::HEADER_LEN;
 use super::*;
 
 /// Applies the local retention as a follower does. Returns the local log start offset.
-fn retain_as_follower(tier: &Tier, log: &mut Log) -> i64 {
+fn retain_as_follower(tier: &TieringFixture, log: &mut Log) -> i64 {
     log.set_uploaded_end(log.generation(), tier.remote.covered_end(&Lineage::of(&log.view())));
-    log.retain(NOW, log.end_offset()).unwrap();
+    log.apply_retention(NOW, log.end_offset()).unwrap();
     log.local_start_offset().0
 }
 
 /// Uploads one segment with these batches, which ends at `end`.
-fn upload_until(tier: &mut Tier, batches: &[Bytes], start: i64, end: i64) {
+fn upload_until(tier: &mut TieringFixture, batches: &[Bytes], start: i64, end: i64) {
     let mut log = replica(batches, batches.len());
     let base = log.local_segments(Offset(start)).unwrap()[0].offsets.start;
     let mut export = export(&mut log, base.0);
@@ -24,7 +24,7 @@ fn upload_until(tier: &mut Tier, batches: &[Bytes], start: i64, end: i64) {
 
 #[test]
 fn follower_retention_and_reads_work_if_the_uploader_starts_an_epoch_later() {
-    let mut tier = Tier::new();
+    let mut tier = TieringFixture::new();
     let mut log = replica(&[batches(0..10, 0), batches(10..30, 1)].concat(), 10);
     upload_until(&mut tier, &batches(0..10, 0), 0, 14);
     assert_eq!(retain_as_follower(&tier, &mut log), 0, "it could be a segment of a divergent log");
@@ -43,7 +43,7 @@ fn follower_retention_and_reads_work_if_the_uploader_starts_an_epoch_later() {
 #[test]
 fn follower_retention_and_reads_work_if_the_follower_never_saw_an_epoch() {
     let all = [batches(0..5, 0), batches(5..25, 1), batches(25..30, 2)].concat();
-    let (tier, _) = Tier::of(&all, 10);
+    let (tier, _) = TieringFixture::of(&all, 10);
     let mut log = replica(&[batches(0..5, 0), batches(25..30, 2)].concat(), 5);
 
     assert_eq!(retain_as_follower(&tier, &mut log), 30);
@@ -52,7 +52,7 @@ fn follower_retention_and_reads_work_if_the_follower_never_saw_an_epoch() {
 
 #[test]
 fn records_of_a_divergent_log_are_not_mistaken_for_a_compaction_gap() {
-    let mut tier = Tier::new();
+    let mut tier = TieringFixture::new();
     upload_until(&mut tier, &batches(0..14, 0), 0, 14);
     upload_until(&mut tier, &batches(14..30, 1), 14, 30);
     let log = replica(&[batches(0..10, 0), batches(10..30, 1)].concat(), 10);
@@ -60,14 +60,14 @@ fn records_of_a_divergent_log_are_not_mistaken_for_a_compaction_gap() {
 
     let mut reader = tier.reader(&log);
     reader.lineage.local_start = Offset(30);
-    let read = block_on(reader.records(&request(10, MIB)));
+    let read = block_on(reader.records(&read_request(10, MIB)));
     assert_eq!(read.unwrap_err(), TieringError::NoSegment(Offset(10)));
 }
 
 #[test]
 fn a_follower_keeps_its_log_from_a_missing_segment_on() {
     let all = batches(0..30, 0);
-    let (mut tier, _) = Tier::of(&all, 10);
+    let (mut tier, _) = TieringFixture::of(&all, 10);
     tier.set_state(&tier.segment(1), DeleteStarted);
 
     assert_eq!(retain_as_follower(&tier, &mut replica(&all, 10)), 10);
@@ -75,7 +75,7 @@ fn a_follower_keeps_its_log_from_a_missing_segment_on() {
 
 #[test]
 fn consumers_skip_emptied_segments_except_the_last_that_they_can_read() {
-    let (tier, _) = Tier::of(&batches(0..20, 0), 1);
+    let (tier, _) = TieringFixture::of(&batches(0..20, 0), 1);
     let mut remote = RemoteLog::default();
     for segment in tier.remote.all().filter(|segment| segment.offsets.start != Offset(17)) {
         let size = if segment.offsets.start == Offset(14) { segment.size } else { HEADER_LEN as u64 };
@@ -98,7 +98,7 @@ fn one_read_spans_segments_that_have_only_empty_batches() {
     let mut log = replica(&all, 3);
     let tiering = log.config().tiering.map(|config| TieringConfig { local_retention_bytes: 0, ..config });
     log.update_config(LogConfig { tiering, ..log.config().clone() });
-    let mut tier = Tier::new();
+    let mut tier = TieringFixture::new();
     tier.offload(&mut log);
 
     assert_eq!(tier.read(&log, 0, MIB).unwrap().batches, all[..63].concat());

@@ -17,7 +17,7 @@ fn corruptions(intact: &[u8]) -> impl Iterator<Item = (String, Vec<u8>)> {
 #[test]
 fn any_damaged_byte_of_a_segment_gives_an_error_or_the_right_batches() {
     let all = [batches(0..6, 1), batches(6..12, 3)].concat();
-    let (tier, log) = Tier::of(&all, 4);
+    let (tier, log) = TieringFixture::of(&all, 4);
     let key = tier.keys(1).log;
 
     for (corruption, damaged) in corruptions(&tier.object(&key)) {
@@ -50,7 +50,7 @@ fn any_damaged_byte_of_a_segment_gives_an_error_or_the_right_batches() {
 #[test]
 fn a_damaged_offset_index_does_not_change_what_is_read() {
     let all = sized_batches(0..4, 0, 66_000);
-    let (tier, log) = Tier::of(&all, 4);
+    let (tier, log) = TieringFixture::of(&all, 4);
     let key = tier.keys(0).indexes;
 
     // The object starts with the three entries of the offset index.
@@ -63,7 +63,7 @@ fn a_damaged_offset_index_does_not_change_what_is_read() {
 
 #[test]
 fn a_damaged_object_is_not_kept_in_the_cache() {
-    let (tier, log) = Tier::of(&[transactional(0, 7), marker(1, 7, false)], 2);
+    let (tier, log) = TieringFixture::of(&[transactional(0, 7), marker(1, 7, false)], 2);
     let read = || tier.read(&log, 0, MIB).and_then(|_| tier.aborted(&log, 0..2));
     let keys = tier.keys(0);
 
@@ -80,7 +80,7 @@ fn a_damaged_object_is_not_kept_in_the_cache() {
 
 #[test]
 fn a_missing_segment_is_never_skipped() {
-    let (mut tier, log) = Tier::of(&batches(0..3, 0), 1);
+    let (mut tier, log) = TieringFixture::of(&batches(0..3, 0), 1);
     block_on(tier.segments.delete(&[tier.segment(1)])).unwrap();
     let error = tier.read(&log, 1, MIB).unwrap_err();
     assert!(!error.is_corruption() && error.to_string().contains(&tier.keys(1).manifest), "{error}");

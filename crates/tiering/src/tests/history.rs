@@ -6,7 +6,7 @@ use super::retention::deletions;
 use super::*;
 
 /// [`RemoteLog::missing_epochs`] of a replica that knows only this epoch, from this offset on.
-fn missing_epochs(tier: &Tier, log: &Log, (epoch, start): (i32, i64)) -> Vec<(i32, i64)> {
+fn missing_epochs(tier: &TieringFixture, log: &Log, (epoch, start): (i32, i64)) -> Vec<(i32, i64)> {
     let epochs = vec![EpochStart { epoch: LeaderEpoch(epoch), start: Offset(start) }];
     let mut recovered_epochs = tier.remote.missing_epochs(&Lineage { epochs, ..Lineage::of(&log.view()) });
     recovered_epochs.dedup_by_key(|entry| entry.epoch);
@@ -15,7 +15,7 @@ fn missing_epochs(tier: &Tier, log: &Log, (epoch, start): (i32, i64)) -> Vec<(i3
 
 #[test]
 fn after_an_unclean_election_the_new_history_is_uploaded_and_the_old_one_is_never_served() {
-    let (mut tier, old_leader_log) = Tier::of(&batches(0..30, 0), 10);
+    let (mut tier, old_leader_log) = TieringFixture::of(&batches(0..30, 0), 10);
     let all = [batches(0..15, 0), batches(15..28, 1)].concat();
     let mut log = replica(&all, 7);
     assert_eq!(tier.remote.highest_offset(&Lineage::of(&log.view())), Some(Offset(14)));
@@ -25,7 +25,10 @@ fn after_an_unclean_election_the_new_history_is_uploaded_and_the_old_one_is_neve
         let record = block_on(tier.reader(&log).find_timestamp(TimestampMs(offset))).unwrap().unwrap();
         assert_eq!((record.offset.0, record.leader_epoch.0), (offset, i32::from(offset >= 15)));
     }
-    assert_eq!([&old_leader_log, &log].map(|replica_log| tier.view(replica_log).is_deposed()), [true, false]);
+    assert_eq!(
+        [&old_leader_log, &log].map(|replica_log| tier.view(replica_log).is_stale_leader()),
+        [true, false]
+    );
 
     let mut view = tier.view(&log);
     assert_eq!(deletions(&view), []);
@@ -35,7 +38,8 @@ fn after_an_unclean_election_the_new_history_is_uploaded_and_the_old_one_is_neve
 
 #[test]
 fn lost_epochs_are_recovered_until_divergent_segments_make_them_ambiguous() {
-    let (mut tier, log) = Tier::of(&[batches(0..15, 0), batches(15..20, 2), batches(20..30, 5)].concat(), 10);
+    let (mut tier, log) =
+        TieringFixture::of(&[batches(0..15, 0), batches(15..20, 2), batches(20..30, 5)].concat(), 10);
     assert_eq!(tier.remote.missing_epochs(&Lineage::of(&log.view())), []);
     assert_eq!(missing_epochs(&tier, &log, (5, 30)), [(0, 0), (2, 15), (5, 20)]);
     assert_eq!(missing_epochs(&tier, &log, (6, 30)), [(0, 0), (2, 15), (5, 20)]);
@@ -47,8 +51,8 @@ fn lost_epochs_are_recovered_until_divergent_segments_make_them_ambiguous() {
 
 #[test]
 fn stray_repeated_and_illegal_updates_are_ignored() {
-    let segment = Tier::of(&batches(0..1, 0), 1).0.segment(0);
-    let mut tier = Tier::new();
+    let segment = TieringFixture::of(&batches(0..1, 0), 1).0.segment(0);
+    let mut tier = TieringFixture::new();
 
     // The topic has lost the record that added the segment.
     for state in [CopyFinished, DeleteStarted, DeleteFinished] {

@@ -96,12 +96,12 @@ fn export(log: &mut Log, base: i64) -> SegmentExport {
     log.export(Offset(base), NOW).unwrap().unwrap()
 }
 
-fn request(from: i64, max_bytes: usize) -> ReadRequest {
+fn read_request(from: i64, max_bytes: usize) -> ReadRequest {
     ReadRequest { offsets: Offset(from)..Offset::MAX, max_bytes, readers: 1 }
 }
 
 /// The objects and the metadata of one partition.
-struct Tier {
+struct TieringFixture {
     store: Arc<SlowStore>,
     segments: SegmentStore,
     remote: RemoteLog,
@@ -109,7 +109,7 @@ struct Tier {
     uploads: u8,
 }
 
-impl Tier {
+impl TieringFixture {
     const CACHE_BYTES: usize = 6 * MIB;
 
     fn new() -> Self {
@@ -143,7 +143,7 @@ impl Tier {
         }
 
         log.set_uploaded_end(log.generation(), self.remote.uploaded_end(&Lineage::of(&log.view())));
-        log.retain(NOW, log.end_offset()).unwrap();
+        log.apply_retention(NOW, log.end_offset()).unwrap();
         assert_eq!(log.local_start_offset(), log.end_offset());
         bases
     }
@@ -218,7 +218,7 @@ impl Tier {
     }
 
     fn read(&self, log: &Log, from: i64, max_bytes: usize) -> Result<RemoteRecords, TieringError> {
-        let result = block_on(self.reader(log).records(&request(from, max_bytes)));
+        let result = block_on(self.reader(log).records(&read_request(from, max_bytes)));
         self.finish_downloads();
         result
     }

@@ -4,34 +4,34 @@
 use super::*;
 
 /// Offsets 0 to 9 are in a backup, and 10 and 11 are in the tier.
-fn restoring() -> (Tier, Log) {
+fn restoring() -> (TieringFixture, Log) {
     let config = LogConfig {
         retention_ms: 1,
-        is_downloading: true,
-        held_below_epoch: Some(LeaderEpoch(7)),
+        is_downloading_backup: true,
+        retention_hold_epoch: Some(LeaderEpoch(7)),
         ..replica(&[], 1).config().clone()
     };
     let open_options =
-        LogOpenOptions { restored: Some((Offset(0), Offset(10))), ..LogOpenOptions::default() };
+        LogOpenOptions { restored_range: Some((Offset(0), Offset(10))), ..LogOpenOptions::default() };
     let mut log =
         Log::open("/data/t-0".into(), config, Arc::new(FaultyDisk::in_memory()), open_options, NOW).unwrap();
     log.append_as_follower(batches(10..12, 7).concat().into(), NOW).unwrap();
     log.roll(NOW).unwrap();
     log.flush(NOW).unwrap();
 
-    let mut tier = Tier::new();
+    let mut tier = TieringFixture::new();
     tier.offload(&mut log);
     (tier, log)
 }
 
 fn import(
-    tier: &mut Tier,
+    tier: &mut TieringFixture,
     log: &mut Log,
     start: i64,
     open_transactions: &[(i64, Offset)],
     content: &[Bytes],
 ) {
-    let offsets = Offset(start)..tier.remote.covered_from(log.backup_end());
+    let offsets = Offset(start)..tier.remote.contiguous_start(log.backup_end());
     let mut prefix = log.begin_staging(&offsets, open_transactions, NOW).unwrap();
     prefix.push(&content.concat().into()).unwrap();
     let mut staged = prefix.into_staged().unwrap();
@@ -39,7 +39,7 @@ fn import(
         tier.upload(export);
     }
 
-    assert_eq!(tier.remote.covered_from(log.backup_end()), offsets.start);
+    assert_eq!(tier.remote.contiguous_start(log.backup_end()), offsets.start);
     let epochs = tier.remote.missing_epochs(&Lineage::of(&log.view()));
     log.prepend_epochs(log.generation(), &epochs);
 }
@@ -74,12 +74,12 @@ fn no_read_has_both_copies_of_a_repeated_abort_marker() {
 #[test]
 fn nothing_expires_during_the_download_or_while_retention_is_suspended() {
     let (mut tier, mut log) = restoring();
-    assert_eq!(tier.view(&log).retained_start(), Offset(0));
+    assert_eq!(tier.view(&log).log_start_after_retention(), Offset(0));
 
     import(&mut tier, &mut log, 0, &[], &batches(0..10, 0));
-    log.update_config(LogConfig { is_downloading: false, ..log.config().clone() });
-    assert_eq!(tier.view(&log).retained_start(), Offset(0));
+    log.update_config(LogConfig { is_downloading_backup: false, ..log.config().clone() });
+    assert_eq!(tier.view(&log).log_start_after_retention(), Offset(0));
 
-    log.update_config(LogConfig { held_below_epoch: None, ..log.config().clone() });
-    assert_eq!(tier.view(&log).retained_start(), Offset(12));
+    log.update_config(LogConfig { retention_hold_epoch: None, ..log.config().clone() });
+    assert_eq!(tier.view(&log).log_start_after_retention(), Offset(12));
 }

@@ -94,12 +94,12 @@ impl ClientError {
     }
 
     /// Whether the node responded with this error code.
-    pub fn is(&self, code: ErrorCode) -> bool {
+    pub fn has_code(&self, code: ErrorCode) -> bool {
         matches!(self, Self::Server(error) if error.code == code)
     }
 
     /// Whether the node does not support the request.
     pub fn is_unsupported(&self) -> bool {
-        matches!(self, Self::Call(CallError::Unsupported(_))) || self.is(ErrorCode::UnsupportedVersion)
+        matches!(self, Self::Call(CallError::Unsupported(_))) || self.has_code(ErrorCode::UnsupportedVersion)
     }
 }

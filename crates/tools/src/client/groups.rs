@@ -57,9 +57,9 @@ pub struct Member {
     /// The member epoch. `None` in a classic group.
     pub epoch: Option<i32>,
     /// The current assignment.
-    pub assigned: Vec<TopicPartition>,
+    pub assignment: Vec<TopicPartition>,
     /// The target assignment.
-    pub target: Vec<TopicPartition>,
+    pub target_assignment: Vec<TopicPartition>,
 }
 
 /// Decodes a version-prefixed consumer protocol message. Newer versions only append fields.
@@ -98,7 +98,7 @@ impl From<classic::DescribedGroupMember> for Member {
             instance_id,
             client_id,
             host,
-            assigned: decode_assignment(member.member_assignment),
+            assignment: decode_assignment(member.member_assignment),
             ..Self::default()
         }
     }
@@ -112,13 +112,13 @@ impl From<modern::Member> for Member {
             )
         };
         let assigned = partitions_of(&member.assignment);
-        let target = partitions_of(&member.target_assignment);
+        let target_assignment = partitions_of(&member.target_assignment);
         let epoch = Some(member.member_epoch);
         let id = member.member_id;
         let instance_id = member.instance_id;
         let client_id = member.client_id;
         let host = member.client_host;
-        Self { id, instance_id, client_id, host, epoch, assigned, target }
+        Self { id, instance_id, client_id, host, epoch, assignment: assigned, target_assignment }
     }
 }
 
@@ -188,7 +188,7 @@ impl Client {
     /// Describes a consumer group. Fails with `GroupIdNotFound` if it does not exist.
     pub async fn group(&self, id: &Str) -> Result<Group> {
         let mut group = match self.consumer_protocol_group(id).await {
-            Err(error) if error.is_unsupported() || error.is(ErrorCode::GroupIdNotFound) => {
+            Err(error) if error.is_unsupported() || error.has_code(ErrorCode::GroupIdNotFound) => {
                 self.classic_group(id).await?
             }
             group => group?,
@@ -251,7 +251,7 @@ impl Client {
     }
 
     /// Fetches all committed offsets of a group.
-    pub async fn committed(&self, group: &Str) -> Result<BTreeMap<TopicPartition, CommittedOffset>> {
+    pub async fn committed_offsets(&self, group: &Str) -> Result<BTreeMap<TopicPartition, CommittedOffset>> {
         let request = OffsetFetchRequest { group_id: group.clone(), topics: None, ..Default::default() };
         let response = self.send_to_coordinator(group, &request, |response| response.error_code).await?;
         check(response.error_code, None)?;

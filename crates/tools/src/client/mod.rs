@@ -28,7 +28,7 @@ pub use offsets::{EARLIEST, LATEST};
 pub use reassignments::{Reassignment, Replica, ReplicaLogDirs};
 pub use shares::ShareStartOffset;
 pub use topics::{Partition, Topic};
-pub use transactions::Marker;
+pub use transactions::AbortMarker;
 
 /// Later versions identify topics by ID or batch several groups. Every Kafka 4 release supports these
 /// versions.
@@ -69,14 +69,14 @@ impl Node {
 pub struct Client {
     bootstrap: Vec<String>,
     /// Overrides for advertised addresses, for example to use a forwarded port.
-    forwarded: BTreeMap<String, String>,
+    address_overrides: BTreeMap<String, String>,
     to_controllers: bool,
     options: ConnectionOptions,
     /// The time limit for a request, including retries.
     pub api_timeout: Duration,
     /// The delay between attempts.
     pub backoff: Duration,
-    idle: RefCell<Vec<(String, Connection)>>,
+    idle_connections: RefCell<Vec<(String, Connection)>>,
     nodes: RefCell<BTreeMap<i32, Node>>,
     /// Advances when a node does not respond, so that the next attempt uses another address.
     address_index: Cell<usize>,
@@ -111,12 +111,12 @@ impl Client {
         Ok(Self {
             bootstrap: bootstrap
                 .ok_or_else(|| PropertyError::value(key, "must be a comma-separated list of HOST:PORT"))?,
-            forwarded: parse_forwarded_addresses(properties)?,
+            address_overrides: parse_forwarded_addresses(properties)?,
             to_controllers,
             options,
             api_timeout: properties.millis("default.api.timeout.ms", 60_000)?,
             backoff: properties.millis("retry.backoff.ms", 100)?,
-            idle: RefCell::default(),
+            idle_connections: RefCell::default(),
             nodes: RefCell::default(),
             address_index: Cell::default(),
             warned_at: Cell::default(),
@@ -130,12 +130,13 @@ impl Client {
 
     /// Returns a connection for exclusive use, from the pool if possible.
     pub async fn connect(&self, address: &str) -> Result<Connection> {
-        let index = self.idle.borrow().iter().position(|(idle_address, _)| idle_address == address);
+        let index =
+            self.idle_connections.borrow().iter().position(|(idle_address, _)| idle_address == address);
         if let Some(index) = index {
-            return Ok(self.idle.borrow_mut().swap_remove(index).1);
+            return Ok(self.idle_connections.borrow_mut().swap_remove(index).1);
         }
 
-        let target = self.forwarded.get(address).map_or(address, String::as_str);
+        let target = self.address_overrides.get(address).map_or(address, String::as_str);
         let mut connection = Connection::open(target, self.options.clone()).await?;
         MAX_API_VERSIONS.iter().for_each(|(api, version)| connection.limit_version(*api, *version));
         Ok(connection)
@@ -148,7 +149,7 @@ impl Client {
 
         let response = connection.send(request).await;
         if response.as_ref().err().is_none_or(CallError::is_connection_reusable) {
-            self.idle.borrow_mut().push((address.to_owned(), connection));
+            self.idle_connections.borrow_mut().push((address.to_owned(), connection));
         }
         Ok(response?)
     }

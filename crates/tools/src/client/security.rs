@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_client::pkix::{KeySelector, PeerRole, ServerVerifier, Truststore};
 use ottla_client::stores::{self, StoreError};
-use ottla_client::{ConnectionSecurity, Encryption, Login, Mechanism};
+use ottla_client::{ConnectionSecurity, ConnectionTls, Mechanism, SaslCredentials};
 use ottla_config::JaasFile;
 use ottla_config::jaas::{self, LoginModule};
 use rustls::ClientConfig;
@@ -26,12 +26,12 @@ pub(super) fn from_properties(properties: &Properties) -> Result<ConnectionSecur
 
     let tls = has_tls.then(|| tls(properties).map(Arc::new)).transpose()?;
     Ok(ConnectionSecurity {
-        encryption: tls.map(|settings| Encryption::new(move || Some(Arc::clone(&settings)), true)),
-        login: has_sasl.then(|| login(properties).map(Arc::new)).transpose()?,
+        tls: tls.map(|settings| ConnectionTls::new(move || Some(Arc::clone(&settings)), true)),
+        sasl: has_sasl.then(|| sasl_credentials(properties).map(Arc::new)).transpose()?,
     })
 }
 
-fn login(properties: &Properties) -> Result<Login> {
+fn sasl_credentials(properties: &Properties) -> Result<SaslCredentials> {
     let mechanisms = [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512]
         .map(|mechanism| (mechanism.name(), mechanism));
     let configured = properties.text("sasl.mechanism");
@@ -49,7 +49,7 @@ fn login(properties: &Properties) -> Result<Login> {
     let is_token = options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let mut option =
         |name: &str| options.remove(name).ok_or_else(|| invalid(format!("is missing {name}=\"...\"")));
-    Ok(Login { mechanism, user: option("username")?, password: option("password")?, is_token })
+    Ok(SaslCredentials { mechanism, user: option("username")?, password: option("password")?, is_token })
 }
 
 fn login_module(properties: &Properties) -> std::result::Result<LoginModule, String> {

@@ -31,14 +31,14 @@ pub struct ShareStartOffset {
 
 impl From<share_group_describe_response::Member> for Member {
     fn from(member: share_group_describe_response::Member) -> Self {
-        let assigned = sorted_partitions(
+        let assignment = sorted_partitions(
             member.assignment.topic_partitions.iter().map(|topic| (&topic.topic_name, &topic.partitions)),
         );
         let id = member.member_id;
         let client_id = member.client_id;
         let host = member.client_host;
         let epoch = Some(member.member_epoch);
-        Self { id, client_id, host, epoch, assigned, ..Self::default() }
+        Self { id, client_id, host, epoch, assignment, ..Self::default() }
     }
 }
 

@@ -24,7 +24,7 @@ const MAX_PARTITIONS_PER_REQUEST: usize = 500;
 
 /// Identifies the producer and the coordinator epoch in a transaction marker.
 #[derive(Debug, Clone, Copy)]
-pub struct Marker {
+pub struct AbortMarker {
     /// The producer ID.
     pub producer_id: i64,
     /// The producer epoch.
@@ -122,8 +122,8 @@ impl Client {
     }
 
     /// Writes an abort marker to a partition, bypassing the transaction coordinator.
-    pub async fn abort(&self, partition: &TopicPartition, marker: Marker) -> Result<()> {
-        let Marker { producer_id, producer_epoch, coordinator_epoch } = marker;
+    pub async fn abort(&self, partition: &TopicPartition, marker: AbortMarker) -> Result<()> {
+        let AbortMarker { producer_id, producer_epoch, coordinator_epoch } = marker;
         let topic = |name, partition_indexes| WritableTxnMarkerTopic {
             name,
             partition_indexes,

@@ -184,7 +184,7 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
     let mut rows = Vec::new();
     for member in &group.members {
         let assigned: Vec<_> =
-            member.assigned.iter().map(|partition| partition.json_with(json!({}))).collect();
+            member.assignment.iter().map(|partition| partition.json_with(json!({}))).collect();
         out.json(&json!({
             "group": &*group.id, "consumerId": &*member.id, "host": &*member.host,
             "clientId": &*member.client_id, "epoch": member.epoch, "assignment": assigned,
@@ -194,9 +194,9 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
             member.id.to_string(),
             member.host.to_string(),
             member.client_id.to_string(),
-            member.assigned.len().to_string(),
+            member.assignment.len().to_string(),
             or(member.epoch, "-"),
-            format_partitions(&member.assigned, ""),
+            format_partitions(&member.assignment, ""),
         ]);
     }
 

@@ -9,7 +9,7 @@ use clap::Parser;
 use serde_json::{Value, json};
 
 use super::Tool;
-use super::verifiable_producer::event;
+use super::verifiable_producer::print_event;
 use crate::arguments::BrokerConnectionArgs;
 use crate::consumer::{Consumer, ConsumerRecord, Rebalance, Subscription};
 use crate::output::Output;
@@ -78,7 +78,7 @@ impl Tool for VerifiableConsumer {
         let mut consumer =
             Consumer::new(&self.properties()?, Subscription::Topic(self.topic.as_str().into()))?;
         let mut signals = Signals::catch()?;
-        event("startup_complete", &json!({}));
+        print_event("startup_complete", &json!({}));
 
         let consume_result = signals.interruptible(self.read(&mut consumer)).await;
 
@@ -94,7 +94,7 @@ impl Tool for VerifiableConsumer {
 }
 
 fn report_partitions(name: &str, partitions: &[TopicPartition]) {
-    event(
+    print_event(
         name,
         &json!({"partitions": Value::from_iter(partitions.iter().map(|partition| partition.json_with(json!({}))))}),
     );
@@ -105,7 +105,7 @@ pub(super) fn report_record(ConsumerRecord { partition, record, .. }: &ConsumerR
     let text =
         |field: &Option<Bytes>| field.as_ref().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     let fields = json!({"key": text(&record.key), "value": text(&record.value), "offset": record.offset});
-    event("record_data", &partition.json_with(fields));
+    print_event("record_data", &partition.json_with(fields));
 }
 
 /// Closes a consumer and prints the shutdown events.
@@ -115,14 +115,14 @@ pub(super) async fn shut_down(
 ) -> anyhow::Result<()> {
     let is_interrupted = consume_result.as_ref().is_err_and(anyhow::Error::is::<Interrupted>);
     if is_interrupted {
-        event("shutdown_requested", &json!({}));
+        print_event("shutdown_requested", &json!({}));
     }
 
     let closed = close.await;
-    event("shutdown_complete", &json!({}));
+    print_event("shutdown_complete", &json!({}));
     if !is_interrupted {
         // Kafka's tool prints this event whenever its JVM exits.
-        event("shutdown_requested", &json!({}));
+        print_event("shutdown_requested", &json!({}));
     }
 
     consume_result.and(closed)
@@ -163,15 +163,18 @@ impl VerifiableConsumer {
             let summaries = ranges.iter().map(|(partition, (count, min, max))| {
                 partition.json_with(json!({"count": count, "minOffset": min, "maxOffset": max}))
             });
-            event("records_consumed", &json!({"count": count, "partitions": Value::from_iter(summaries)}));
+            print_event(
+                "records_consumed",
+                &json!({"count": count, "partitions": Value::from_iter(summaries)}),
+            );
 
             if !self.enable_autocommit {
                 let offsets = Value::from_iter(ranges.iter().map(|(partition, (.., max))| {
                     partition.json_with(json!({"offset": max.saturating_add(1)}))
                 }));
                 match consumer.commit().await {
-                    Ok(()) => event("offsets_committed", &json!({"offsets": offsets, "success": true})),
-                    Err(error) => event(
+                    Ok(()) => print_event("offsets_committed", &json!({"offsets": offsets, "success": true})),
+                    Err(error) => print_event(
                         "offsets_committed",
                         &json!({"offsets": offsets, "success": false, "error": error.to_string()}),
                     ),

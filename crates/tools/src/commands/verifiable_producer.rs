@@ -49,7 +49,7 @@ pub struct VerifiableProducer {
 type Tag = (Option<String>, String);
 
 /// Prints a JSON event: the timestamp and name, followed by `fields`.
-pub(super) fn event(name: &str, fields: &Value) {
+pub(super) fn print_event(name: &str, fields: &Value) {
     let fields = fields.as_object().into_iter().flatten().map(|(name, value)| format!(",\"{name}\":{value}"));
     Output::Text.text(format!(
         "{{\"timestamp\":{},\"name\":\"{name}\"{}}}",
@@ -74,15 +74,15 @@ impl Tool for VerifiableProducer {
 
         let started_at = Instant::now();
         let mut counts = (0, 0);
-        event("startup_complete", &json!({}));
+        print_event("startup_complete", &json!({}));
         let sent = signals.interruptible(self.send(&mut producer, started_at, &mut counts)).await;
         let flushed = signals.interruptible(producer.flush()).await;
 
         let sent_count = counts.0;
         let acked = counts.1 + self.report(&mut producer);
-        event("shutdown_complete", &json!({}));
+        print_event("shutdown_complete", &json!({}));
         let rate = acked as f64 / started_at.elapsed().as_secs_f64();
-        event(
+        print_event(
             "tool_data",
             &json!({"sent": sent_count, "acked": acked, "target_throughput": self.throughput, "avg_throughput": rate}),
         );
@@ -125,11 +125,11 @@ impl VerifiableProducer {
         let report_delivery = |((key, value), outcome): (Tag, crate::producer::SendOutcome)| {
             let topic = &self.topic;
             match &outcome {
-                Ok((partition, offset)) => event(
+                Ok((partition, offset)) => print_event(
                     "producer_send_success",
                     &json!({"key": key, "value": value, "topic": topic, "partition": partition, "offset": offset}),
                 ),
-                Err(reason) => event(
+                Err(reason) => print_event(
                     "producer_send_error",
                     &json!({"key": key, "value": value, "topic": topic, "exception": null, "message": &**reason}),
                 ),

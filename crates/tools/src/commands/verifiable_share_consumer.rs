@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::Tool;
 use super::console_consumer::CLOSE_TIMEOUT;
 use super::verifiable_consumer::{report_record, shut_down};
-use super::verifiable_producer::event;
+use super::verifiable_producer::print_event;
 use crate::arguments::{BrokerConnectionArgs, ensure_usage};
 use crate::client::{Resource, ResourceKind};
 use crate::consumer::{AcknowledgeResult, AcknowledgeType, ConsumerRecord, ShareConsumer};
@@ -73,7 +73,7 @@ impl Tool for VerifiableShareConsumer {
         properties.set("group.id", &self.group_id);
         let mut consumer = ShareConsumer::new(&properties, &self.topic)?;
         let mut signals = Signals::catch()?;
-        event("startup_complete", &json!({}));
+        print_event("startup_complete", &json!({}));
 
         let consume_result = signals.interruptible(self.read(&mut consumer)).await;
 
@@ -96,7 +96,7 @@ impl VerifiableShareConsumer {
             let group = Resource(ResourceKind::Group, self.group_id.as_str().into());
             let change = ("share.auto.offset.reset".to_owned(), Some(strategy.clone()));
             self.brokers.client()?.alter_configs(&group, &[change]).await?;
-            event("offset_reset_strategy_set", &json!({"offsetResetStrategy": strategy}));
+            print_event("offset_reset_strategy_set", &json!({"offsetResetStrategy": strategy}));
         }
         Ok(())
     }
@@ -152,7 +152,7 @@ impl VerifiableShareConsumer {
         });
 
         if !records.is_empty() {
-            event(
+            print_event(
                 "records_consumed",
                 &json!({"count": records.len(), "partitions": Value::from_iter(partitions)}),
             );
@@ -180,7 +180,7 @@ impl VerifiableShareConsumer {
                 ("error", error.as_deref().map(Value::from)),
                 ("ackTypeCounts", (error.is_none() && !self.ack_pattern.is_empty()).then(|| json!(counts))),
             ];
-            event(
+            print_event(
                 "offsets_acknowledged",
                 &fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
             );

@@ -7,7 +7,7 @@ use ottla_wire::messages::ConsumerGroupHeartbeatRequest;
 use ottla_wire::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_wire::{Str, Uuid};
 
-use super::member::{Member, is_outdated};
+use super::member::{Member, requires_rejoin};
 use super::{Consumer, PeriodicTimer, Position, Rebalance};
 use crate::client::{Client, Result, check};
 use crate::partition::{TopicPartition, indexes_by_topic};
@@ -99,13 +99,13 @@ fn request(member: &Member, member_epoch: i32) -> ConsumerGroupHeartbeatRequest 
 
 impl Consumer {
     /// Implements [`Consumer::poll`] for the consumer protocol.
-    pub(super) async fn poll_incrementally(&mut self) -> anyhow::Result<Option<Rebalance>> {
+    pub(super) async fn poll_consumer_protocol(&mut self) -> anyhow::Result<Option<Rebalance>> {
         match self.reconcile_assignment().await {
             Ok(None) => self.fetcher.fetch(self.heartbeat.due).await.map(|()| None),
-            Err(error) if is_outdated(&error) => {
+            Err(error) if requires_rejoin(&error) => {
                 // A fenced member cannot commit. It rejoins without partitions.
                 self.member.iter_mut().for_each(|member| member.generation = JOIN_EPOCH);
-                self.incremental.iter_mut().for_each(|state| state.target.clear());
+                self.consumer_protocol.iter_mut().for_each(|state| state.target.clear());
                 Ok(Some(Rebalance::Revoked(self.apply_assignment(&BTreeSet::new(), &BTreeMap::new()))))
             }
             change => Ok(change?),
@@ -123,7 +123,7 @@ impl Consumer {
         }
 
         let owned: Vec<_> = self.fetcher.partitions().cloned().collect();
-        let Some((member, incremental)) = self.member.as_mut().zip(self.incremental.as_mut()) else {
+        let Some((member, incremental)) = self.member.as_mut().zip(self.consumer_protocol.as_mut()) else {
             return Ok(None);
         };
         if self.heartbeat.is_due() {
@@ -149,7 +149,7 @@ impl Consumer {
 
         let committed = self
             .client
-            .committed(&group)
+            .committed_offsets(&group)
             .await?
             .into_iter()
             .map(|(partition, commit)| (partition, commit.offset))

@@ -38,7 +38,7 @@ pub struct Member {
 }
 
 /// Whether the error means that the member's generation or epoch is stale, so that it must rejoin.
-pub fn is_outdated(error: &ClientError) -> bool {
+pub fn requires_rejoin(error: &ClientError) -> bool {
     [
         ErrorCode::RebalanceInProgress,
         ErrorCode::IllegalGeneration,
@@ -47,7 +47,7 @@ pub fn is_outdated(error: &ClientError) -> bool {
         ErrorCode::StaleMemberEpoch,
     ]
     .into_iter()
-    .any(|code| error.is(code))
+    .any(|code| error.has_code(code))
 }
 
 /// Fetches the partition counts. Skips topics that do not exist.
@@ -102,8 +102,8 @@ impl Member {
         loop {
             let coordinator = client.coordinator(&self.group).await?.address();
             match self.join_once(client, &coordinator, topics).await {
-                Err(error) if error.is(ErrorCode::UnknownMemberId) => self.id = Str::new(),
-                Err(error) if error.is(ErrorCode::MemberIdRequired) || is_outdated(&error) => {}
+                Err(error) if error.has_code(ErrorCode::UnknownMemberId) => self.id = Str::new(),
+                Err(error) if error.has_code(ErrorCode::MemberIdRequired) || requires_rejoin(&error) => {}
                 Err(error) if error.is_retriable() => {
                     client.warn(&error);
                     tokio::time::sleep(client.backoff).await;

@@ -27,7 +27,7 @@ pub use batches::{ConsumerRecord, records_of};
 use fetcher::Fetcher;
 pub use fetcher::Position;
 use incremental::ConsumerProtocolState;
-use member::{Member, fetch_partition_counts, is_outdated};
+use member::{Member, fetch_partition_counts, requires_rejoin};
 pub use share::{AcknowledgeResult, AcknowledgeType, ShareConsumer};
 
 /// The topics or the partition to consume.
@@ -82,10 +82,10 @@ pub struct Consumer {
     subscription: Subscription,
     member: Option<Member>,
     /// Set if the member uses the consumer protocol (KIP-848).
-    incremental: Option<ConsumerProtocolState>,
+    consumer_protocol: Option<ConsumerProtocolState>,
     /// The subscribed topics at the last join. `None` if the member must join or rejoin.
     joined_topics: Option<Vec<Str>>,
-    creates_topics: bool,
+    allow_auto_create_topics: bool,
     heartbeat: PeriodicTimer,
     auto_commit: Option<PeriodicTimer>,
     /// Schedules the check for new topics and partitions.
@@ -105,8 +105,8 @@ impl Consumer {
             _ => Some(Member::new(properties)?),
         };
 
-        let incremental = ConsumerProtocolState::new(properties)?.filter(|_| member.is_some());
-        if let Some(member) = member.as_mut().filter(|_| incremental.is_some()) {
+        let consumer_protocol = ConsumerProtocolState::new(properties)?.filter(|_| member.is_some());
+        if let Some(member) = member.as_mut().filter(|_| consumer_protocol.is_some()) {
             member.id = member_id();
         }
 
@@ -116,9 +116,9 @@ impl Consumer {
             fetcher,
             subscription,
             member,
-            incremental,
+            consumer_protocol,
             joined_topics: None,
-            creates_topics: properties.get("allow.auto.create.topics", true)?,
+            allow_auto_create_topics: properties.get("allow.auto.create.topics", true)?,
             heartbeat: PeriodicTimer::new(properties.millis("heartbeat.interval.ms", 3000)?),
             auto_commit: properties.get("enable.auto.commit", true)?.then_some(commit_timer),
             metadata_refresh: PeriodicTimer::new(properties.millis("metadata.max.age.ms", 300_000)?),
@@ -133,8 +133,8 @@ impl Consumer {
     /// Waits until records may be available or the assignment changes. Not cancel safe: after cancellation,
     /// the consumer can only be closed.
     pub async fn poll(&mut self) -> anyhow::Result<Option<Rebalance>> {
-        if self.incremental.is_some() {
-            return self.poll_incrementally().await;
+        if self.consumer_protocol.is_some() {
+            return self.poll_consumer_protocol().await;
         }
         if self.member.is_some() && self.joined_topics.is_none() {
             return Ok(Some(Rebalance::Assigned(self.join().await?)));
@@ -142,7 +142,7 @@ impl Consumer {
 
         match self.maintain_membership().await {
             Ok(true) => self.fetcher.fetch(self.heartbeat.due).await.map(|()| None),
-            Err(error) if !is_outdated(&error) => Err(error.into()),
+            Err(error) if !requires_rejoin(&error) => Err(error.into()),
             _ => Ok(Some(Rebalance::Revoked(self.revoke().await?))),
         }
     }
@@ -161,7 +161,7 @@ impl Consumer {
         let closing = async {
             let revoked = self.revoke().await?;
             match &self.member {
-                Some(member) if self.incremental.is_some() => {
+                Some(member) if self.consumer_protocol.is_some() => {
                     incremental::leave(member, &self.client).await?;
                 }
                 Some(member) => member.leave(&self.client).await?,
@@ -208,7 +208,12 @@ impl Consumer {
     async fn topics(&self) -> Result<Vec<Str>> {
         Ok(match &self.subscription {
             Subscription::Topic(name) => {
-                fetch_partition_counts(&self.client, std::slice::from_ref(name), self.creates_topics).await?;
+                fetch_partition_counts(
+                    &self.client,
+                    std::slice::from_ref(name),
+                    self.allow_auto_create_topics,
+                )
+                .await?;
                 vec![name.clone()]
             }
             Subscription::Pattern(pattern) => {
@@ -226,7 +231,7 @@ impl Consumer {
         let Some(member) = &mut self.member else { return Ok(Vec::new()) };
         let assigned = member.join(&self.client, &topics).await?;
 
-        let committed = self.client.committed(&member.group).await?;
+        let committed = self.client.committed_offsets(&member.group).await?;
         let position = |partition| {
             committed.get(partition).map_or(Position::Reset, |committed| Position::Offset(committed.offset))
         };
@@ -239,7 +244,7 @@ impl Consumer {
     async fn revoke(&mut self) -> Result<Vec<TopicPartition>> {
         if self.auto_commit.is_some() {
             // If the generation is stale, the next owner of the partitions consumes these records again.
-            self.commit().await.or_else(|error| if is_outdated(&error) { Ok(()) } else { Err(error) })?;
+            self.commit().await.or_else(|error| if requires_rejoin(&error) { Ok(()) } else { Err(error) })?;
         }
 
         let revoked = self.fetcher.partitions().cloned().collect();

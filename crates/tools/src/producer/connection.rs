@@ -24,7 +24,7 @@ impl<T> BrokerConnection<T> {
 
     /// Whether another request can be sent. Re-authentication must wait until no request is in flight.
     pub fn can_send(&self, max_in_flight: usize) -> bool {
-        self.is_idle() || (self.in_flight.len() < max_in_flight && !self.connection.is_login_due())
+        self.is_idle() || (self.in_flight.len() < max_in_flight && !self.connection.is_reauthentication_due())
     }
 
     /// Sends a request and moves `batches` to the in-flight queue. The caller keeps them on failure and with

@@ -373,7 +373,7 @@ impl<T> Producer<T> {
                 Ok(check(response.error_code, None)
                     .map(|()| (response.producer_id, response.producer_epoch))?)
             };
-            self.queues.set_identity(client.retry(init_producer_id).await?);
+            self.queues.set_producer_id_and_epoch(client.retry(init_producer_id).await?);
             self.needs_producer_id = false;
         }
         Ok(())

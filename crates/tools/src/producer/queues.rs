@@ -50,7 +50,7 @@ pub struct Batch<T> {
     builder: Option<BatchBuilder>,
     encoded: Bytes,
     /// The producer ID and epoch in the encoded batch.
-    identity: Option<ProducerIdAndEpoch>,
+    producer_id_and_epoch: Option<ProducerIdAndEpoch>,
 }
 
 /// A producer ID and epoch.
@@ -69,7 +69,7 @@ impl<T> Batch<T> {
         settings: &ProducerSettings,
     ) -> anyhow::Result<()> {
         let (id, epoch, sequence) = identity.map_or((-1, -1, -1), |(id, epoch)| (id, epoch, sequence));
-        self.identity = identity;
+        self.producer_id_and_epoch = identity;
 
         if let Some(builder) = self.builder.take() {
             let compress_body =
@@ -102,7 +102,7 @@ struct Queue<T> {
 pub struct RecordAccumulator<T> {
     pub settings: ProducerSettings,
     partitions: Vec<Queue<T>>,
-    identity: Option<ProducerIdAndEpoch>,
+    producer_id_and_epoch: Option<ProducerIdAndEpoch>,
     /// The sticky partition for records without a key, and the bytes assigned to it so far.
     sticky: (usize, usize),
     /// The total size of queued and in-flight batches.
@@ -112,7 +112,13 @@ pub struct RecordAccumulator<T> {
 impl<T> RecordAccumulator<T> {
     /// `seed` selects the first sticky partition.
     pub fn new(settings: ProducerSettings, seed: usize) -> Self {
-        Self { settings, partitions: Vec::new(), identity: None, sticky: (seed, 0), buffered_bytes: 0 }
+        Self {
+            settings,
+            partitions: Vec::new(),
+            producer_id_and_epoch: None,
+            sticky: (seed, 0),
+            buffered_bytes: 0,
+        }
     }
 
     /// Sets the leader of each partition.
@@ -126,8 +132,8 @@ impl<T> RecordAccumulator<T> {
     }
 
     /// Sets the producer ID and epoch, and resets all sequence numbers.
-    pub fn set_identity(&mut self, identity: ProducerIdAndEpoch) {
-        self.identity = Some(identity);
+    pub fn set_producer_id_and_epoch(&mut self, identity: ProducerIdAndEpoch) {
+        self.producer_id_and_epoch = Some(identity);
         self.partitions.iter_mut().for_each(|queue| queue.sequence = 0);
     }
 
@@ -158,7 +164,7 @@ impl<T> RecordAccumulator<T> {
                 size: 0,
                 builder: new_builder,
                 encoded,
-                identity: None,
+                producer_id_and_epoch: None,
             });
         }
 
@@ -216,8 +222,8 @@ impl<T> RecordAccumulator<T> {
             let fits =
                 |first: &mut Batch<T>| size == 0 || size + first.size <= self.settings.max_request_size;
             let Some(mut batch) = queue.batches.pop_front_if(fits) else { continue };
-            if batch.builder.is_some() || batch.identity != self.identity {
-                batch.seal(self.identity, queue.sequence, &self.settings)?;
+            if batch.builder.is_some() || batch.producer_id_and_epoch != self.producer_id_and_epoch {
+                batch.seal(self.producer_id_and_epoch, queue.sequence, &self.settings)?;
                 queue.sequence = queue.sequence.wrapping_add(i32::try_from(batch.tags.len())?) & i32::MAX;
             }
             (size, batch.attempts) = (size + batch.size, batch.attempts.saturating_add(1));
@@ -265,7 +271,7 @@ mod tests {
             0,
         );
         queues.set_leaders(leaders);
-        queues.set_identity((7, 0));
+        queues.set_producer_id_and_epoch((7, 0));
         for tag in 0..records {
             queues.push(Record::default(), tag, Instant::now());
         }
@@ -290,7 +296,7 @@ mod tests {
 
         queues.release(&first);
         queues.requeue(vec![second, third]);
-        queues.set_identity((8, 0));
+        queues.set_producer_id_and_epoch((8, 0));
         let retried = [(); 2].map(|()| next(&mut queues));
         assert_eq!(retried.each_ref().map(|entry| entry.1), [(1, 8, 0), (2, 8, 1)]);
         retried.iter().for_each(|entry| queues.release(&entry.0));

@@ -17,7 +17,7 @@ pub struct Transaction {
     pub id: Str,
     /// The error of the first batch that failed.
     pub failure: Option<String>,
-    identity: ProducerIdAndEpoch,
+    producer_id_and_epoch: ProducerIdAndEpoch,
     /// When the first record of the open transaction was sent.
     pub started_at: Option<Instant>,
 }
@@ -42,10 +42,10 @@ impl<T> Producer<T> {
         );
 
         let id = Str::from(id);
-        let identity = self.client.init_producer_id(&id, timeout_ms).await?;
+        let producer_id_and_epoch = self.client.init_producer_id(&id, timeout_ms).await?;
         self.queues.settings.is_transactional = true;
-        self.queues.set_identity(identity);
-        self.transaction = Some(Transaction { id, failure: None, identity, started_at: None });
+        self.queues.set_producer_id_and_epoch(producer_id_and_epoch);
+        self.transaction = Some(Transaction { id, failure: None, producer_id_and_epoch, started_at: None });
         Ok(())
     }
 
@@ -60,8 +60,9 @@ impl<T> Producer<T> {
         let Some(transaction) = &mut self.transaction else { return Ok(()) };
         ensure!(transaction.failure.is_none(), transaction.error());
 
-        transaction.identity = self.client.commit_transaction(&transaction.id, transaction.identity).await?;
-        self.queues.set_identity(transaction.identity);
+        transaction.producer_id_and_epoch =
+            self.client.commit_transaction(&transaction.id, transaction.producer_id_and_epoch).await?;
+        self.queues.set_producer_id_and_epoch(transaction.producer_id_and_epoch);
         Ok(())
     }
 }

@@ -51,15 +51,15 @@ pub async fn prerequisites(
 ) -> Result<AppliedPrerequisites, WriteError> {
     let security = status.and_then(|status| status.security.as_ref());
     let namespace = cluster.namespace.as_str();
-    let build::Prerequisites { claims, services } = build::prerequisites(cluster, observed);
+    let build::Prerequisites { pvcs, services } = build::prerequisites(cluster, observed);
 
     // Run all three to completion, so that the reported error is deterministic if several fail.
-    let (claims, services, policies) = futures::join!(
-        apply_pvcs(namespace, &claims, observed, context),
+    let (pvcs, services, policies) = futures::join!(
+        apply_pvcs(namespace, &pvcs, observed, context),
         context.writer.apply(namespace, &services, &observed.services),
         network_policies(cluster, observed, context),
     );
-    let services = claims.and(services)?;
+    let services = pvcs.and(services)?;
     let policies = policies?;
 
     // Certificates are issued for the addresses that the Services have so far.
@@ -81,7 +81,7 @@ pub async fn network_policies(
     context: &Context,
 ) -> Result<Vec<NetworkPolicy>, WriteError> {
     let policies = build::network_policy::build(cluster, context.namespace.as_deref());
-    context.writer.apply(&cluster.namespace, &policies, &observed.policies).await
+    context.writer.apply(&cluster.namespace, &policies, &observed.network_policies).await
 }
 
 /// Applies the PVCs. A PVC that has changed since it was observed is left to the next reconciliation, because
@@ -94,10 +94,10 @@ async fn apply_pvcs(
 ) -> Result<(), WriteError> {
     let apply = async |claim: &PersistentVolumeClaim| {
         let mut claim = claim.clone();
-        let existing = observed.claims.iter().find(|c| c.name_any() == claim.name_any());
+        let existing = observed.pvcs.iter().find(|c| c.name_any() == claim.name_any());
         claim.metadata.resource_version = existing.and_then(ResourceExt::resource_version);
 
-        match context.writer.apply(namespace, &[claim], &observed.claims).await {
+        match context.writer.apply(namespace, &[claim], &observed.pvcs).await {
             Err(error) if error.is_conflict() => {
                 tracing::debug!(%error, "PVC changed concurrently; applying it in the next reconciliation");
             }
@@ -167,11 +167,11 @@ pub async fn pdbs(
     let writer = &context.writer;
     let namespace = cluster.namespace.as_str();
     let budgets = build::pdb::build(cluster, observed, evictable);
-    writer.apply(namespace, &budgets, &observed.budgets).await?;
+    writer.apply(namespace, &budgets, &observed.pdbs).await?;
 
     // Prune immediately, because a pod that matches two PDBs cannot be evicted at all.
     let desired_names: Vec<_> = budgets.iter().map(ResourceExt::name_any).collect();
-    writer.prune(namespace, &cluster.owner.uid, &observed.budgets, &desired_names).await
+    writer.prune(namespace, &cluster.owner.uid, &observed.pdbs, &desired_names).await
 }
 
 /// Makes all PDBs block evictions, for use while no plan can be computed.
@@ -186,7 +186,7 @@ pub async fn block_evictions(
     let has_several_nodes = observed.stateful_sets.len() > 1;
     let is_node_pdb = |budget: &&PodDisruptionBudget| budget.labels().contains_key(names::NODE);
     for budget in observed
-        .budgets
+        .pdbs
         .iter()
         .filter(is_node_pdb)
         .filter(|pdb| has_several_nodes && build::pdb::allows_eviction(pdb))
@@ -202,7 +202,7 @@ pub async fn block_evictions(
 ///
 /// # Errors
 /// The first write that fails.
-pub async fn restore_lost(
+pub async fn recreate_deleted_objects(
     cluster: &KafkaCluster,
     observed: &Observed,
     context: &Context,
@@ -219,11 +219,11 @@ pub async fn restore_lost(
     let is_desired =
         |name: String| nodes.iter().any(|node| node.name == name && desired_ids.contains(&node.id));
 
-    let mut maps = last_served::lost_maps(&owner, &observed.stateful_sets, &observed.config_maps);
+    let mut maps = last_served::deleted_config_maps(&owner, &observed.stateful_sets, &observed.config_maps);
     maps.retain(|map| is_desired(map.name_any()));
     context.writer.apply(&namespace, &maps, &observed.config_maps).await?;
 
-    let mut sets = observed.lost_sets.clone();
+    let mut sets = observed.deleted_stateful_sets.clone();
     sets.retain(|set| is_desired(set.name_any()));
     context.writer.apply(&namespace, &sets, &observed.stateful_sets).await.map(drop)
 }

@@ -9,7 +9,7 @@ use crate::{
         plan::pause,
         spec::ValidatedCluster,
     },
-    context::{Context, readings::LastPoint},
+    context::{Context, readings::FinalRestorePoint},
     kafka::Admin,
 };
 use futures::future::join_all;
@@ -45,26 +45,26 @@ pub async fn delays_hibernation(
 ) -> bool {
     let key = cluster.key();
     if cluster.mode == Mode::Running || cluster.backup.backup.is_none() {
-        context.clusters.update_reading(&key, |stats| stats.last_point = None);
+        context.clusters.update_stats(&key, |stats| stats.final_restore_point = None);
         return false;
     }
     if observed.stateful_sets.is_empty() || pause::has_begun(observed) {
         return false;
     }
 
-    let running = context.clusters.reading(&key, |stats| stats.last_point.clone()).flatten();
+    let running = context.clusters.stats(&key, |stats| stats.final_restore_point.clone()).flatten();
     let mut progress = running.unwrap_or_else(|| start(ready_brokers(cluster, observed, context)));
-    context.clusters.update_reading(&key, |stats| stats.last_point = Some(progress.clone()));
+    context.clusters.update_stats(&key, |stats| stats.final_restore_point = Some(progress.clone()));
     // This returns at once if the task has ended.
     let _ = timeout(TASK_WAIT, progress.changed()).await;
 
     let current_conditions =
         resource.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
     match &*progress.borrow() {
-        LastPoint::Pending => true,
-        LastPoint::Taken(_) => false,
+        FinalRestorePoint::Pending => true,
+        FinalRestorePoint::Taken(_) => false,
         // Wait until the failure is in the status, because an operator restart would otherwise lose it.
-        LastPoint::Failed(_) => {
+        FinalRestorePoint::Failed(_) => {
             !conditions::is_false_with_reason(ConditionType::BackupCurrent, FAILED, current_conditions)
         }
     }
@@ -80,8 +80,8 @@ fn ready_brokers(cluster: &ValidatedCluster, observed: &Observed, context: &Cont
 }
 
 /// The task ends early if all receivers are dropped.
-fn start(brokers: Vec<Admin>) -> watch::Receiver<LastPoint> {
-    let (sender, receiver) = watch::channel(LastPoint::Pending);
+fn start(brokers: Vec<Admin>) -> watch::Receiver<FinalRestorePoint> {
+    let (sender, receiver) = watch::channel(FinalRestorePoint::Pending);
     tokio::spawn(async move {
         tokio::select! {
             biased;
@@ -92,18 +92,18 @@ fn start(brokers: Vec<Admin>) -> watch::Receiver<LastPoint> {
     receiver
 }
 
-async fn create_with_retries(brokers: &[Admin]) -> LastPoint {
+async fn create_with_retries(brokers: &[Admin]) -> FinalRestorePoint {
     if brokers.is_empty() {
-        return LastPoint::Failed("no broker was ready".to_owned());
+        return FinalRestorePoint::Failed("no broker was ready".to_owned());
     }
 
     let started_at = Instant::now();
     let mut periodic = PeriodicRestorePoints::default();
     loop {
         match attempt(brokers, &mut periodic).await {
-            Ok(point) => return LastPoint::Taken(point),
+            Ok(point) => return FinalRestorePoint::Taken(point),
             Err(error) if started_at.elapsed() >= RETRY_TIMEOUT => {
-                return LastPoint::Failed(error.to_string());
+                return FinalRestorePoint::Failed(error.to_string());
             }
             Err(_) => sleep(RETRY_INTERVAL).await,
         }

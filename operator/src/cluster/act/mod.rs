@@ -41,7 +41,7 @@ use addresses::AddressUpdates;
 use dynamic_config::DynamicConfigOutcome;
 use ottla_api::{
     KafkaCluster,
-    cluster::{Mode, Stage},
+    cluster::{EnforcementMode, Mode},
 };
 use security::SecurityOutcome;
 
@@ -83,15 +83,13 @@ impl ActionOutcome {
 ///
 /// # Errors
 /// The first write that fails.
-pub async fn keep_serving(
+pub async fn maintain_availability(
     cluster: &KafkaCluster,
     observed: &Observed,
     context: &Context,
 ) -> Result<(), WriteError> {
     restart::record_completed_restarts(cluster, observed, context);
-    context
-        .clusters
-        .update_reading(&ClusterKey::of(cluster), |stats| stats.nodes = deployed::nodes(observed));
+    context.clusters.update_stats(&ClusterKey::of(cluster), |stats| stats.nodes = deployed::nodes(observed));
 
     let image = context.metadata.image(&ClusterKey::of(cluster));
     endpoints::update(observed, image.as_deref(), &context.writer).await?;
@@ -175,7 +173,7 @@ fn load_identity(cluster: &ValidatedCluster, applied: &apply::AppliedPrerequisit
     context.kafka.identities.expect_id(&cluster.key(), &cluster.cluster_id.to_string());
 
     let identity = applied.certificates.operator.as_ref();
-    let requires_tls = cluster.has_stage(protections::NODES, Stage::Enforced)
+    let requires_tls = cluster.has_enforcement_mode(protections::NODES, EnforcementMode::Enforced)
         && applied.certificates.reports.rejections.is_empty();
     if let Some(Err(error)) =
         identity.map(|identity| context.kafka.identities.set(&cluster.key(), identity, requires_tls))

@@ -63,7 +63,7 @@ fn with_stranded(
         "starting brokers that the spec no longer has, to move their replicas"
     );
     let enlarged = spec::validate(&resource, observed, &context.default_image, ids::random).ok()?;
-    Some(ValidatedCluster { nodes: enlarged.nodes, stranded: nodes, ..cluster.clone() })
+    Some(ValidatedCluster { nodes: enlarged.nodes, readded_brokers: nodes, ..cluster.clone() })
 }
 
 async fn find_secret_conflict<'a>(
@@ -74,7 +74,7 @@ async fn find_secret_conflict<'a>(
     let api: Api<Secret> = Api::namespaced(context.writer.client().clone(), &cluster.namespace);
     let previous_ids = &cluster.reassignment.previous_node_ids;
     // A cluster that is recreated on retained PVCs has no status yet, and must keep all its node IDs.
-    let is_restored = previous_ids.is_empty() && !observed.claims.is_empty();
+    let is_restored = previous_ids.is_empty() && !observed.pvcs.is_empty();
     let is_new = |node: &Node| {
         !is_restored
             && !previous_ids.contains(&node.id.0)

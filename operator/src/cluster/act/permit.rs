@@ -13,7 +13,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use ottla_api::{ids::NodeId, names};
-use ottla_client::admin::{AdminClient, AdminError, CaughtUp, Identity, Permit, StopImpact};
+use ottla_client::admin::{AdminClient, AdminError, CatchUpStatus, Identity, ShutdownPermit, StopImpact};
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -205,7 +205,7 @@ pub async fn check_logs_loaded(
     let Some(node) = cluster.nodes.iter().find(|node| node.id == restart.node) else { return Ok(()) };
 
     let response = match client(cluster, identity.ok_or(NO_CERTIFICATE)?, &node.name) {
-        Ok(client) => client.caught_up().await,
+        Ok(client) => client.catch_up_status().await,
         Err(error) => Err(error),
     };
     if let Err(error) = &response {
@@ -221,7 +221,7 @@ pub async fn check_logs_loaded(
 
 fn check_startup_finished(
     restart: &Restart,
-    response: Option<&CaughtUp>,
+    response: Option<&CatchUpStatus>,
     now: Timestamp,
 ) -> Result<(), String> {
     let is_new = restart.started.is_none_or(|since| now.duration_since(since).abs() < STARTUP_GRACE);
@@ -230,14 +230,14 @@ fn check_startup_finished(
         _ if is_new && !has_found_logs => {
             Err("the node has only just started, and gets time to become ready first".to_owned())
         }
-        Some(CaughtUp { caught_up: true, .. }) if restart.is_kubelet_silent => {
+        Some(CatchUpStatus { caught_up: true, .. }) if restart.is_kubelet_unreachable => {
             Err("the broker is serving, but its kubelet has not reported the pod as ready".to_owned())
         }
-        Some(CaughtUp { logs: Some(logs), .. }) if logs.opened < logs.found => Err(format!(
+        Some(CatchUpStatus { logs: Some(logs), .. }) if logs.opened < logs.found => Err(format!(
             "the node is loading its logs after its previous start: {} of {}",
             logs.opened, logs.found
         )),
-        Some(CaughtUp { open_for_ms: Some(ms), .. }) if *ms < CATCH_UP_MS => {
+        Some(CatchUpStatus { open_for_ms: Some(ms), .. }) if *ms < CATCH_UP_MS => {
             Err("the node is still catching up after its previous start".to_owned())
         }
         _ => Ok(()),
@@ -245,11 +245,11 @@ fn check_startup_finished(
 }
 
 /// Returns the availability impact of a granted permit, or the reason for a denial.
-fn evaluate_permit(response: &Permit) -> Result<Option<String>, String> {
+fn evaluate_permit(response: &ShutdownPermit) -> Result<Option<String>, String> {
     let (blockers, count) = match response {
-        Permit::Refused { blockers, count } => (blockers, count),
-        Permit::NotNeeded => return Ok(None),
-        Permit::Granted { cost, .. } => return Ok(describe_impact(cost)),
+        ShutdownPermit::Refused { blockers, count } => (blockers, count),
+        ShutdownPermit::NotNeeded => return Ok(None),
+        ShutdownPermit::Granted { cost, .. } => return Ok(describe_impact(cost)),
     };
 
     let first = blockers
@@ -263,7 +263,7 @@ fn evaluate_permit(response: &Permit) -> Result<Option<String>, String> {
 
 fn describe_impact(impact: &StopImpact) -> Option<String> {
     let majority =
-        impact.majority.then(|| "the controller quorum has no majority without this node".to_owned());
+        impact.loses_quorum.then(|| "the controller quorum has no majority without this node".to_owned());
     let first = impact.partitions.first();
     majority.or_else(|| {
         first.map(|partition| {
@@ -356,23 +356,26 @@ mod tests {
             node: NodeId(1),
             is_running: true,
             is_ready: false,
-            is_kubelet_silent: false,
+            is_kubelet_unreachable: false,
             started: seconds.map(|seconds| now - SignedDuration::from_secs(seconds)),
             pod: "demo-main-1-0".to_owned(),
             uid: "1".to_owned(),
         };
 
-        let loading =
-            |opened| CaughtUp { logs: Some(LogRecoveryCounts { opened, found: 3 }), ..CaughtUp::default() };
+        let loading = |opened| CatchUpStatus {
+            logs: Some(LogRecoveryCounts { opened, found: 3 }),
+            ..CatchUpStatus::default()
+        };
         let result = check_startup_finished(&restart(Some(300)), Some(&loading(1)), now);
         assert_eq!(result, Err("the node is loading its logs after its previous start: 1 of 3".to_owned()));
         assert_eq!(check_startup_finished(&restart(Some(1)), Some(&loading(3)), now), Ok(()));
 
-        let open_for = |ms| CaughtUp { open_for_ms: Some(ms), ..loading(3) };
+        let open_for = |ms| CatchUpStatus { open_for_ms: Some(ms), ..loading(3) };
         assert!(check_startup_finished(&restart(Some(300)), Some(&open_for(1000)), now).is_err());
         assert_eq!(check_startup_finished(&restart(Some(300)), Some(&open_for(60_000)), now), Ok(()));
 
-        let no_logs_found = CaughtUp { logs: Some(LogRecoveryCounts::default()), ..CaughtUp::default() };
+        let no_logs_found =
+            CatchUpStatus { logs: Some(LogRecoveryCounts::default()), ..CatchUpStatus::default() };
         for response in [None, Some(&no_logs_found)] {
             assert!(check_startup_finished(&restart(None), response, now).is_err());
             assert!(check_startup_finished(&restart(Some(1)), response, now).is_err());
@@ -382,18 +385,21 @@ mod tests {
 
     #[test]
     fn a_denial_reports_its_first_reason() {
-        assert_eq!(evaluate_permit(&Permit::NotNeeded), Ok(None));
-        assert_eq!(evaluate_permit(&Permit::Granted { for_ms: 1, cost: StopImpact::default() }), Ok(None));
+        assert_eq!(evaluate_permit(&ShutdownPermit::NotNeeded), Ok(None));
+        assert_eq!(
+            evaluate_permit(&ShutdownPermit::Granted { for_ms: 1, cost: StopImpact::default() }),
+            Ok(None)
+        );
 
-        let cost = StopImpact { partitions: vec!["orders-0".to_owned()], majority: false };
-        let granted = evaluate_permit(&Permit::Granted { for_ms: 1, cost }).unwrap();
+        let cost = StopImpact { partitions: vec!["orders-0".to_owned()], loses_quorum: false };
+        let granted = evaluate_permit(&ShutdownPermit::Granted { for_ms: 1, cost }).unwrap();
         assert_eq!(
             granted.as_deref(),
             Some("partition orders-0 would drop below min.insync.replicas without this node")
         );
 
         let blockers = vec![Blocker::Away { node: 2 }, Blocker::Majority { voters: vec![1] }];
-        let denied = evaluate_permit(&Permit::Refused { blockers, count: 2 });
+        let denied = evaluate_permit(&ShutdownPermit::Refused { blockers, count: 2 });
         assert_eq!(denied, Err("node 2 is down or already cleared to stop; 1 more reason(s)".to_owned()));
     }
 

@@ -73,5 +73,5 @@ pub async fn delete_obsolete(
     }
 
     let names_to_keep: Vec<_> = applied.policies.iter().map(ResourceExt::name_any).collect();
-    writer.prune(namespace, &cluster.owner.uid, &observed.policies, &names_to_keep).await
+    writer.prune(namespace, &cluster.owner.uid, &observed.network_policies, &names_to_keep).await
 }

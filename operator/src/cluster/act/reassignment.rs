@@ -71,7 +71,7 @@ pub async fn reconcile(
             "the operator has not loaded the cluster's metadata yet",
         ));
     }
-    if !cluster.stranded.is_empty() {
+    if !cluster.readded_brokers.is_empty() {
         // Removed brokers that were temporarily added back would count as desired, which would cancel their
         // drain.
         return Ok(ReassignmentPlan::waiting(
@@ -87,7 +87,7 @@ pub async fn reconcile(
         ));
     }
 
-    inputs.load = context.clusters.reading(&cluster.key(), |stats| stats.load.clone()).flatten();
+    inputs.load = context.clusters.stats(&cluster.key(), |stats| stats.load.clone()).flatten();
     let mut plan = plan(&inputs);
     if !plan.has_requests() {
         return Ok(plan);
@@ -165,15 +165,15 @@ async fn submit(
     let admin = context.kafka.any_broker(&cluster.key());
     tracing::info!(
         cluster = cluster.name,
-        config_changes = plan.settings.len(),
+        config_changes = plan.config_updates.len(),
         reassignments_to_start = plan.moves_to_start.len(),
         reassignments_to_cancel = plan.cancel.len(),
         leader_elections = plan.elect.len(),
         "reassigning partitions"
     );
 
-    if !plan.settings.is_empty() {
-        admin.update_configs(&plan.settings).await?;
+    if !plan.config_updates.is_empty() {
+        admin.update_configs(&plan.config_updates).await?;
     }
 
     let target =

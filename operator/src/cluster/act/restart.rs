@@ -19,7 +19,7 @@ use crate::{
 };
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Resource, ResourceExt, core::NamespaceResourceScope};
-use ottla_api::{KafkaCluster, ids::NodeId, names, rollout::Unprotected};
+use ottla_api::{KafkaCluster, ids::NodeId, names, rollout::DowntimePolicy};
 use ottla_client::admin::Identity;
 use ottla_wire::Str;
 use serde::de::DeserializeOwned;
@@ -148,7 +148,7 @@ async fn acquire_permit(scope: &ActionScope<'_>, next: &restart::Restart) -> Res
     }
 
     let permit = scope.permit(next.node).await?;
-    match permit.impact().filter(|_| scope.cluster.rollout.unprotected == Unprotected::Wait) {
+    match permit.impact().filter(|_| scope.cluster.rollout.unprotected == DowntimePolicy::Wait) {
         None => Ok(permit),
         Some(impact) => {
             permit.release().await;

@@ -20,7 +20,7 @@ use crate::{
 };
 use ottla_api::{
     KafkaCluster,
-    cluster::Stage,
+    cluster::EnforcementMode,
     conditions::{self, ConditionType},
 };
 
@@ -38,7 +38,7 @@ pub async fn restore_connections(
     }
 
     let key = ClusterKey::of(cluster);
-    let exists = !observed.claims.is_empty() || observed.pods.iter().any(pod::is_ephemeral);
+    let exists = !observed.pvcs.is_empty() || observed.pods.iter().any(pod::is_ephemeral);
     if context.kafka.identities.get(&key).is_none() && exists {
         let secrets = stored::read(context.writer.client(), &key).await?;
         if let Some(identity) = stored::identity(&secrets, &key.name, clock::now())
@@ -52,7 +52,7 @@ pub async fn restore_connections(
         }
 
         // An earlier release may have left owner references, and an invalid spec must not keep them there.
-        if retention::has_retained_claim(observed, cluster.metadata.uid.as_deref().unwrap_or_default())
+        if retention::has_retained_pvc(observed, cluster.metadata.uid.as_deref().unwrap_or_default())
             && let Err(error) = retention::update(&key, None, &secrets, &context.writer).await
         {
             tracing::warn!(
@@ -98,7 +98,7 @@ pub async fn renew_certificates(cluster: &KafkaCluster, observed: &Observed, con
 /// Whether the last complete reconciliation found that all nodes require TLS on their internal listeners.
 fn requires_tls(cluster: &KafkaCluster) -> bool {
     let conditions = cluster.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
-    protections::previous_stages(cluster).get(protections::NODES) == Some(&Stage::Enforced)
+    protections::previous_modes(cluster).get(protections::NODES) == Some(&EnforcementMode::Enforced)
         && !conditions::is_false_with_reason(ConditionType::ConfigurationApplied, NOT_IN_FORCE, conditions)
 }
 

@@ -37,14 +37,14 @@ impl SecurityOutcome {
         certificates: &Certificates,
     ) -> Self {
         let planned = security_enforcement::plan(cluster, before, &certificates.reports, clock::now());
-        let status = SecurityStatus { authorities: certificates.authorities.clone(), ..planned };
+        let status = SecurityStatus { authorities: certificates.ca_statuses.clone(), ..planned };
 
         let is_polled =
             certificates.is_polled || status.authorities.iter().any(|ca| ca.next_signs_at.is_some());
         let waits = [
             (!status.pending_nodes.is_empty() || certificates.is_revoking).then_some(RELOAD_SECONDS),
             (!status.waiting.is_empty()).then(|| {
-                (security_enforcement::quiet_seconds(cluster) / 4).clamp(RELOAD_SECONDS, POLL_SECONDS)
+                (security_enforcement::observation_seconds(cluster) / 4).clamp(RELOAD_SECONDS, POLL_SECONDS)
             }),
             is_polled.then_some(POLL_SECONDS),
         ];
@@ -64,8 +64,8 @@ fn not_in_effect(status: &SecurityStatus, certificates: &Certificates) -> Option
     if !certificates.reports.rejections.is_empty() {
         return Some((NOT_IN_FORCE, certificates.reports.rejections.join("; ")));
     }
-    if !certificates.unusable.is_empty() {
-        let all = Vec::from_iter(certificates.unusable.iter().cloned()).join("; ");
+    if !certificates.secret_errors.is_empty() {
+        let all = Vec::from_iter(certificates.secret_errors.iter().cloned()).join("; ");
         return Some(("SecretUnusable", format!("{all}; nodes keep their previous certificates")));
     }
 

@@ -38,7 +38,7 @@ pub(super) fn old_controller_port(cluster: &ValidatedCluster, node: &Node) -> Op
 /// Whether the broker keeps its pre-migration load balancer, and so needs no new one.
 pub(super) fn has_load_balancer(cluster: &ValidatedCluster, listener: &Listener, node: &Node) -> bool {
     let has_host_override =
-        listener.advertised_by(node.id).is_some_and(|advertised| advertised.host.is_some());
+        listener.broker_overrides(node.id).is_some_and(|advertised| advertised.host.is_some());
     listener.type_ == ListenerType::Loadbalancer && has_host_override && cluster.adopted(node).is_some()
 }
 

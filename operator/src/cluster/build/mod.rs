@@ -43,7 +43,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, Default)]
 pub struct Prerequisites {
     /// One per node and volume.
-    pub claims: Vec<PersistentVolumeClaim>,
+    pub pvcs: Vec<PersistentVolumeClaim>,
     /// The Services of the nodes and listeners.
     pub services: Vec<Service>,
 }
@@ -55,7 +55,7 @@ pub struct Workload {
     pub nodes: Vec<NodeWorkload>,
     /// New brokers whose TLSRoute is not accepted yet. They are not started and do not block rolling
     /// restarts.
-    pub unrouted: BTreeSet<NodeId>,
+    pub awaiting_route: BTreeSet<NodeId>,
 }
 
 /// The objects of one node, except for its PVCs and Services.
@@ -82,7 +82,7 @@ impl NodeWorkload {
 pub fn prerequisites(cluster: &ValidatedCluster, observed: &Observed) -> Prerequisites {
     let claims = |node| pvc::build(cluster, node);
     Prerequisites {
-        claims: cluster.nodes.iter().flat_map(claims).collect(),
+        pvcs: cluster.nodes.iter().flat_map(claims).collect(),
         services: service::build(cluster, observed),
     }
 }
@@ -93,7 +93,7 @@ pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Add
         let properties = properties::build(cluster, node);
         let deployed = pinned::deployed_set(&node.name, observed);
         let stateful_set = stateful_set::build(cluster, node, &properties, observed.pod_ids, deployed);
-        let properties = with_former_controllers(&properties, cluster, observed);
+        let properties = with_leaving_controllers(&properties, cluster, observed);
         let addresses = start_addresses(cluster, node, observed, addresses);
         let config_map = config_map(cluster, node, properties, addresses);
 
@@ -103,7 +103,7 @@ pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Add
             stateful_set,
             unknown_fields: node.unknown_fields.clone(),
         };
-        if let Some(annotations) = pinned::next_last_served_annotations(&rendered, observed) {
+        if let Some(annotations) = pinned::next_last_ready_annotations(&rendered, observed) {
             rendered.config_map.annotations_mut().extend(annotations.clone());
             rendered.stateful_set.annotations_mut().extend(annotations);
         }
@@ -112,7 +112,7 @@ pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Add
 
     Workload {
         nodes: cluster.nodes.iter().map(node).collect(),
-        unrouted: addresses.routes.blocked_brokers.keys().copied().collect(),
+        awaiting_route: addresses.routes.blocked_brokers.keys().copied().collect(),
     }
 }
 
@@ -126,7 +126,7 @@ pub fn differs_only_in_replication_defaults(
     let Some(set) = pinned::deployed_set(&node.name, observed) else { return false };
     properties::for_all_sizes(cluster, node).any(|properties| {
         let rendered = stateful_set::build(cluster, node, &properties, observed.pod_ids, Some(set));
-        rendered.annotations().get(names::TEMPLATE) == set.annotations().get(names::TEMPLATE)
+        rendered.annotations().get(names::TEMPLATE_DIGEST) == set.annotations().get(names::TEMPLATE_DIGEST)
     })
 }
 
@@ -154,7 +154,7 @@ impl Workload {
 
 /// Adds the controllers that are being removed to the controller list, because a new node may only be able to
 /// reach the quorum through them. They are not part of any pod's digest.
-fn with_former_controllers(properties: &str, cluster: &ValidatedCluster, observed: &Observed) -> String {
+fn with_leaving_controllers(properties: &str, cluster: &ValidatedCluster, observed: &Observed) -> String {
     let is_desired_controller = |name: &str| cluster.controllers().any(|node| node.name == name);
     let sets = observed.stateful_sets.iter().filter(|set| pod::template_has_role(set, names::CONTROLLER));
     let former = sets.map(ResourceExt::name_any).filter(|name| !is_desired_controller(name));

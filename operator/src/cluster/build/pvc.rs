@@ -24,7 +24,7 @@ pub fn build(cluster: &ValidatedCluster, node: &Node) -> Vec<PersistentVolumeCla
 
 fn build_pvc(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> PersistentVolumeClaim {
     let mut annotations = pvc::keep_annotations();
-    annotations.extend(node.claim_metadata.annotations.clone());
+    annotations.extend(node.pvc_metadata.annotations.clone());
     annotations.extend([
         (names::CLUSTER_ID.to_owned(), cluster.cluster_id.to_string()),
         (names::DIRECTORY_ID.to_owned(), volume.directory.id.to_string()),
@@ -47,7 +47,7 @@ fn build_pvc(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> Pe
     }
     annotations.insert(names::IS_INITIAL_VOTER.to_owned(), node.is_initial_voter.to_string());
 
-    let mut labels = node.claim_metadata.labels.clone();
+    let mut labels = node.pvc_metadata.labels.clone();
     labels.extend(names::pvc_labels(&cluster.name, &node.pool, node.id));
     let owner = match node.deletion_policy {
         DeletionPolicy::Delete => Some(vec![cluster.owner.clone()]),
@@ -56,7 +56,7 @@ fn build_pvc(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> Pe
 
     PersistentVolumeClaim {
         metadata: ObjectMeta {
-            name: Some(volume.claim.clone()),
+            name: Some(volume.pvc_name.clone()),
             namespace: Some(cluster.namespace.clone()),
             labels: Some(labels),
             annotations: Some(annotations),

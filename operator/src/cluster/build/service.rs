@@ -102,7 +102,7 @@ fn bootstrap(cluster: &ValidatedCluster, listener: &Listener) -> Service {
 fn node_listener(cluster: &ValidatedCluster, node: &Node, listener: &Listener) -> Service {
     let labels = names::node_labels(&cluster.name, &node.pool, node.id);
     let name = names::node_listener(&node.name, &listener.name);
-    let advertised = listener.advertised_by(node.id);
+    let advertised = listener.broker_overrides(node.id);
     let metadata = with_user_metadata(super::metadata(cluster, name, labels), listener, advertised);
     let ports = vec![port(&listener.name, listener.port, advertised.and_then(|a| a.node_port))];
     listener_service(listener, metadata, node_selector(cluster, node), ports)

@@ -79,14 +79,14 @@ pub fn build(
     let legacy_digest = || pod_digest(&template, node.unknown_fields.as_ref(), properties);
     let digest = deployed.and_then(|set| reusable_digest(set, &content, legacy_digest));
     let digest = digest.unwrap_or_else(|| content.clone());
-    annotate(&mut template.metadata, names::TEMPLATE, &digest);
+    annotate(&mut template.metadata, names::TEMPLATE_DIGEST, &digest);
     if let Some(ids) = unformatted_directories(node) {
         annotate(&mut template.metadata, names::DIRECTORIES_TO_FORMAT, &ids);
     }
 
     let mut metadata = super::node_metadata(cluster, node);
     let digests = [
-        (names::TEMPLATE, &digest),
+        (names::TEMPLATE_DIGEST, &digest),
         (names::CONTENT_DIGEST, &content),
         (names::SPEC_DIGEST, &node.spec_digest),
     ];
@@ -125,7 +125,7 @@ fn reusable_digest(
     content: &String,
     legacy_digest: impl Fn() -> String,
 ) -> Option<String> {
-    let digest = set.annotations().get(names::TEMPLATE)?;
+    let digest = set.annotations().get(names::TEMPLATE_DIGEST)?;
     let is_same = match set.annotations().get(names::CONTENT_DIGEST) {
         Some(before) => before == content,
         None => *digest == legacy_digest(),
@@ -493,10 +493,10 @@ fn volumes(node: &Node, ids: PodIds) -> Vec<Volume> {
     let data = node.volumes.iter().map(|volume| Volume {
         name: format!("data-{}", volume.id),
         empty_dir: node.ephemeral.clone(),
-        persistent_volume_claim: node
-            .ephemeral
-            .is_none()
-            .then(|| PersistentVolumeClaimVolumeSource { claim_name: volume.claim.clone(), read_only: None }),
+        persistent_volume_claim: node.ephemeral.is_none().then(|| PersistentVolumeClaimVolumeSource {
+            claim_name: volume.pvc_name.clone(),
+            read_only: None,
+        }),
         ..Volume::default()
     });
     let config = Volume {

@@ -1,7 +1,7 @@
 use super::*;
 use crate::{
     context::PodIds,
-    fixtures::{claims, cluster, validated},
+    fixtures::{cluster, initial_pvcs, validated},
 };
 use k8s_openapi::api::core::v1::PodSpec;
 use kube::ResourceExt;
@@ -54,7 +54,7 @@ fn advertised(workload: &Workload) -> &str {
 #[test]
 fn renders_a_single_node_cluster() {
     let (objects, workload) = build_objects(|_| {});
-    insta::assert_yaml_snapshot!("claims", objects.claims);
+    insta::assert_yaml_snapshot!("claims", objects.pvcs);
     insta::assert_yaml_snapshot!("services", objects.services);
     insta::assert_yaml_snapshot!("config_maps", config_maps(&workload));
     insta::assert_yaml_snapshot!("stateful_sets", stateful_sets(&workload));
@@ -70,7 +70,7 @@ fn renders_brokers_and_dedicated_controllers() {
     let is_node =
         |id: &str, labels: &BTreeMap<String, String>| labels.get(names::NODE).is_some_and(|v| v == id);
     let both = |labels: &BTreeMap<String, String>| is_node("1", labels) || is_node("4", labels);
-    let claims: Vec<_> = objects.claims.iter().filter(|c| both(c.labels())).collect();
+    let claims: Vec<_> = objects.pvcs.iter().filter(|c| both(c.labels())).collect();
     let services: Vec<_> = objects.services.iter().filter(|s| both(s.labels())).collect();
 
     insta::assert_yaml_snapshot!("apart_claims", claims);
@@ -139,7 +139,8 @@ fn only_user_set_transaction_replication_causes_a_restart() {
         let node = &cluster.nodes[0];
         let properties: String =
             properties::build(&cluster, node).split_inclusive('\n').filter(keeps_line).collect();
-        stateful_set::build(&cluster, node, &properties, PodIds::Image, None).annotations()[names::TEMPLATE]
+        stateful_set::build(&cluster, node, &properties, PodIds::Image, None).annotations()
+            [names::TEMPLATE_DIGEST]
             .clone()
     };
 
@@ -167,9 +168,9 @@ fn user_spread_constraints_replace_the_default() {
 #[test]
 fn added_controllers_do_not_bootstrap_a_new_quorum() {
     let three = cluster(|s| s["nodePools"][0]["replicas"] = json!(3));
-    let mut pvcs = claims(&three);
+    let mut pvcs = initial_pvcs(&three);
     pvcs[0].annotations_mut().insert(names::FORMATTED.into(), "true".into());
-    let observed = Observed { claims: pvcs, ..Observed::default() };
+    let observed = Observed { pvcs, ..Observed::default() };
     let five = cluster(|s| s["nodePools"][0]["replicas"] = json!(5));
     let five = validated(&five, &observed).unwrap();
 
@@ -203,7 +204,7 @@ fn added_controllers_do_not_bootstrap_a_new_quorum() {
 fn the_cluster_owns_pvcs_only_under_the_delete_policy() {
     let owners = |policy: &str| {
         let (objects, _) = build_objects(|s| s["nodePools"][0]["storage"]["deletionPolicy"] = json!(policy));
-        objects.claims[0].owner_references().len()
+        objects.pvcs[0].owner_references().len()
     };
     assert_eq!((owners("Retain"), owners("Delete")), (0, 1));
 }
@@ -211,10 +212,10 @@ fn the_cluster_owns_pvcs_only_under_the_delete_policy() {
 #[test]
 fn a_formatted_node_is_not_formatted_again_and_that_restarts_nothing() {
     let cluster = cluster(|_| {});
-    let mut pvcs = claims(&cluster);
-    let new = validated(&cluster, &Observed { claims: pvcs.clone(), ..Observed::default() }).unwrap();
+    let mut pvcs = initial_pvcs(&cluster);
+    let new = validated(&cluster, &Observed { pvcs: pvcs.clone(), ..Observed::default() }).unwrap();
     pvcs[0].annotations_mut().insert(names::FORMATTED.into(), "true".into());
-    let old = validated(&cluster, &Observed { claims: pvcs, ..Observed::default() }).unwrap();
+    let old = validated(&cluster, &Observed { pvcs, ..Observed::default() }).unwrap();
 
     let sets = [new, old].map(|c| workload(&c, &Observed::default(), &ports()).nodes.remove(0).stateful_set);
     let inits = sets
@@ -469,16 +470,16 @@ fn keeps_the_digest_of_a_pod_from_an_early_release() {
     template.metadata.as_mut().unwrap().annotations = None;
     let digest = stateful_set::pod_digest(&template, None, &properties);
     old.annotations_mut().remove(names::CONTENT_DIGEST);
-    assert_ne!(old.annotations()[names::TEMPLATE], digest);
-    old.annotations_mut().insert(names::TEMPLATE.into(), digest.clone());
+    assert_ne!(old.annotations()[names::TEMPLATE_DIGEST], digest);
+    old.annotations_mut().insert(names::TEMPLATE_DIGEST.into(), digest.clone());
 
     let upgraded_set = build(Some(&old));
-    assert_eq!(upgraded_set.annotations()[names::TEMPLATE], digest);
+    assert_eq!(upgraded_set.annotations()[names::TEMPLATE_DIGEST], digest);
     assert_eq!(build(Some(&upgraded_set)).annotations(), upgraded_set.annotations());
 
-    old.annotations_mut().insert(names::TEMPLATE.into(), "another".into());
+    old.annotations_mut().insert(names::TEMPLATE_DIGEST.into(), "another".into());
     assert_eq!(
-        build(Some(&old)).annotations()[names::TEMPLATE],
+        build(Some(&old)).annotations()[names::TEMPLATE_DIGEST],
         upgraded_set.annotations()[names::CONTENT_DIGEST]
     );
 }
@@ -486,7 +487,7 @@ fn keeps_the_digest_of_a_pod_from_an_early_release() {
 #[test]
 fn only_changes_to_the_running_pod_change_its_digest() {
     let digest = |change: &dyn Fn(&mut serde_json::Value)| {
-        build_objects(change).1.nodes[0].stateful_set.annotations()[names::TEMPLATE].clone()
+        build_objects(change).1.nodes[0].stateful_set.annotations()[names::TEMPLATE_DIGEST].clone()
     };
 
     let same = digest(&|_| {});

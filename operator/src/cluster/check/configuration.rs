@@ -17,7 +17,7 @@ use crate::{
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use ottla_api::names;
-use ottla_config::{Config, ConfigError, ConfigErrors, NoConfigs, Origin, Sources, keys, passes_through};
+use ottla_config::{Config, ConfigError, ConfigErrors, NoConfigs, Origin, Sources, is_passthrough_key, keys};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Validates every node's startup configuration, as the broker would.
@@ -67,8 +67,9 @@ fn properties_text(cluster: &ValidatedCluster, node: &Node) -> String {
     let mut filtered_cluster = cluster.clone();
     let mut node = node.clone();
     if cluster.has_custom_image {
-        let is_known =
-            |key: &str| keys::broker(key).is_some() || keys::removed(key).is_some() || passes_through(key);
+        let is_known = |key: &str| {
+            keys::broker(key).is_some() || keys::removed(key).is_some() || is_passthrough_key(key)
+        };
         filtered_cluster.config.retain(|key, _| is_known(key));
         node.config.retain(|key, _| is_known(key));
     }
@@ -186,7 +187,7 @@ pub fn validate_types(
     keys: &BTreeMap<String, ConfigKind>,
 ) -> Result<(), Invalid> {
     for NewProperty { field, key, value } in
-        properties.iter().filter(|property| !passes_through(&property.key))
+        properties.iter().filter(|property| !is_passthrough_key(&property.key))
     {
         let invalid = |reason: String| Invalid::Spec { field: field.clone(), reason };
         match keys.get(key) {

@@ -29,7 +29,7 @@ pub async fn validate(
         let set = &rendered.stateful_set;
         let name = rendered.stateful_set.name_any();
         let deployed_set = observed.stateful_sets.iter().find(|existing| existing.name_any() == name);
-        let template = |set: &StatefulSet| set.annotations().get(names::TEMPLATE).cloned();
+        let template = |set: &StatefulSet| set.annotations().get(names::TEMPLATE_DIGEST).cloned();
         if checked_pools.contains(&node.pool.as_str())
             || deployed_set.is_some_and(|existing| template(existing) == template(set))
         {

@@ -145,7 +145,7 @@ async fn reconcile(object: Arc<GuardedCluster>, context: Arc<Context>) -> Result
     let result = tokio::time::timeout(RECONCILE_DEADLINE, async {
         match &object.0 {
             Ok(cluster) => {
-                context.clusters.clear_substitute(&ClusterKey::of(cluster));
+                context.clusters.clear_last_valid(&ClusterKey::of(cluster));
                 reconcile_and_report(cluster.clone(), None, &context).await
             }
             Err(invalid) => Box::pin(reconcile_unparsed(&ClusterKey::of(&*object), invalid, &context)).await,
@@ -199,11 +199,11 @@ async fn reconcile_unparsed(
         && let Some(last) = spec_record::read(&cluster, &observed, context).await.map_err(Box::new)?
     {
         cluster.spec = last.spec;
-        context.clusters.set_substitute(cluster.clone());
+        context.clusters.set_last_valid(cluster.clone());
         return reconcile_and_report(cluster, Some(Invalid::Unparsed(invalid.error.clone())), context).await;
     }
 
-    context.clusters.clear_substitute(key);
+    context.clusters.clear_last_valid(key);
     act::resume::renew_certificates(&cluster, &observed, context).await;
     report::invalid::<KafkaCluster>(invalid, context).await?;
     act::apply::block_evictions(&key.namespace, &observed, context).await?;
@@ -228,7 +228,7 @@ async fn reconcile_cluster(
     }
 
     // A running cluster needs these even if its spec is rejected.
-    act::keep_serving(cluster, observed, context).await?;
+    act::maintain_availability(cluster, observed, context).await?;
     act::resume::restore_connections(cluster, observed, context).await?;
     let volumes = volumes::reconcile(cluster, observed, context).await;
 

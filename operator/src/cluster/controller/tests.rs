@@ -1,6 +1,8 @@
 use super::*;
 use crate::{
-    certificates::{CertificateAuthority, CertificateInfo, DAY, DesiredCertificate, bytes, later, text},
+    certificates::{
+        CertificateAuthority, CertificateInfo, DAY, DesiredCertificate, add_seconds, bytes, text,
+    },
     clock,
     fixtures::{self, SecretStore},
 };
@@ -41,7 +43,7 @@ async fn after_restart(store: &SecretStore, cluster: KafkaCluster) -> String {
 }
 
 fn restarted(store: &SecretStore) -> Context {
-    store.context(fixtures::claims(&fixtures::cluster(|_| {})))
+    store.context(fixtures::initial_pvcs(&fixtures::cluster(|_| {})))
 }
 
 #[tokio::test]
@@ -83,12 +85,12 @@ async fn due_for_renewal() -> SecretStore {
         purpose,
         validity: 90 * DAY,
         organization: None,
-        renewal: None,
+        renew_before: None,
     };
 
     let ca = CertificateAuthority::read(&store.get("demo-admin-ca")).unwrap();
     let key = rcgen::KeyPair::generate().unwrap();
-    let old = desired.issue(&ca, later(clock::now(), -80 * DAY), &key).unwrap();
+    let old = desired.issue(&ca, add_seconds(clock::now(), -80 * DAY), &key).unwrap();
     store.patch(NODE, &json!({"data": {"tls.crt": bytes(&old.certificate), "tls.key": bytes(&old.key)}}));
     store
 }
@@ -101,7 +103,7 @@ async fn the_last_valid_spec_is_reconciled_while_the_current_one_is_invalid() {
     let metrics = after_restart(&store, with_typo()).await;
 
     let expiry = node_certificate(&store).not_after;
-    assert!(expiry > later(clock::now(), 80 * DAY));
+    assert!(expiry > add_seconds(clock::now(), 80 * DAY));
     assert!(store.take("services/demo-internal-bootstrap").is_some(), "a lost Service is created again");
     assert!(store.take("services/demo-main-1").is_none(), "nothing of the invalid spec is applied");
 
@@ -127,7 +129,7 @@ async fn certificates_are_renewed_even_if_no_valid_spec_is_recorded() {
         || text(&store.get(NODE), names::SECURITY_FILE).unwrap().split_once('\n').unwrap().1.to_owned();
     let before = (node_certificate(&store).names, settings());
     assert!(after_restart(&store, with_typo()).await.contains("kind=\"node\""));
-    assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
+    assert!(node_certificate(&store).not_after > add_seconds(clock::now(), 80 * DAY));
     assert_eq!((node_certificate(&store).names, settings()), before);
 }
 
@@ -138,7 +140,7 @@ async fn the_last_valid_spec_is_not_reconciled_against_the_operators_policy() {
     let context = Context { requires_authentication: true, ..restarted(&store) };
     reconcile_and_report(fixtures::cluster(|_| {}), None, &context).await.unwrap();
     assert!(store.take(SERVICE).is_none(), "the unauthenticated listener gets no Service");
-    assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
+    assert!(node_certificate(&store).not_after > add_seconds(clock::now(), 80 * DAY));
 }
 
 #[tokio::test]
@@ -148,7 +150,7 @@ async fn an_edited_last_valid_spec_is_ignored() {
     store.patch_other(LAST_VALID_SPEC, &json!({"data": spec::last_valid::data(&edited)}));
     after_restart(&store, with_typo()).await;
     assert!(store.take("services/demo-main-1").is_none());
-    assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
+    assert!(node_certificate(&store).not_after > add_seconds(clock::now(), 80 * DAY));
 }
 
 #[tokio::test]
@@ -158,7 +160,7 @@ async fn with_a_crd_that_prunes_the_digests_only_certificates_are_renewed() {
     store.patch_other(STATUS, &json!({"status": {"lastValidSpecDigests": null}}));
     after_restart(&store, with_typo()).await;
     assert!(store.take(SERVICE).is_none());
-    assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
+    assert!(node_certificate(&store).not_after > add_seconds(clock::now(), 80 * DAY));
 }
 
 #[test]
@@ -183,7 +185,7 @@ async fn certificates_are_renewed_even_if_neither_spec_nor_status_parses() {
     assert!(object.0.is_err());
 
     reconcile(Arc::new(object), Arc::new(restarted(&store))).await.unwrap();
-    assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
+    assert!(node_certificate(&store).not_after > add_seconds(clock::now(), 80 * DAY));
     assert_eq!(store.take(STATUS).unwrap()["status"]["nodes"], "of-a-later-release");
 }
 
@@ -195,7 +197,7 @@ async fn node_certificates_are_renewed_while_the_clients_ca_is_damaged() {
     let before = (store.get("demo-clients-ca").data, bundle());
     after_restart(&store, fixtures::cluster(|_| {})).await;
     assert_eq!((store.get("demo-clients-ca").data, bundle()), before);
-    assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
+    assert!(node_certificate(&store).not_after > add_seconds(clock::now(), 80 * DAY));
     assert_eq!(store.take(STATUS).unwrap()["status"]["conditions"][2]["reason"], "SecretUnusable");
 }
 

@@ -79,7 +79,7 @@ async fn add_tenants(
     context: &Context,
 ) -> Result<(), kube::Error> {
     let client = context.writer.client();
-    let tenants = match context.tenants.of(key) {
+    let tenants = match context.tenants.for_cluster(key) {
         Some(cached_tenants) => cached_tenants,
         None => list_tenants(key, client).await?,
     };

@@ -19,11 +19,11 @@ use std::collections::BTreeMap;
 /// current spec instead.
 pub const MAX_SNAPSHOT_BYTES: usize = 128 << 10;
 /// The annotations that identify the inputs from which a StatefulSet was rendered.
-const INPUT_ANNOTATIONS: [&str; 3] = [names::TEMPLATE, names::CONTENT_DIGEST, names::SPEC_DIGEST];
+const INPUT_ANNOTATIONS: [&str; 3] = [names::TEMPLATE_DIGEST, names::CONTENT_DIGEST, names::SPEC_DIGEST];
 
 /// A snapshot of a node's StatefulSet and ConfigMap.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct LastServed {
+pub struct LastReadySnapshot {
     /// The annotations that identify the StatefulSet's inputs.
     marks: BTreeMap<String, String>,
     /// The StatefulSet's spec without the format step, which runs only once.
@@ -35,7 +35,7 @@ pub struct LastServed {
     config: BTreeMap<String, String>,
 }
 
-impl LastServed {
+impl LastReadySnapshot {
     /// Takes a snapshot of a StatefulSet and its configuration.
     pub fn of(set: &StatefulSet, config: &BTreeMap<String, String>) -> Option<Self> {
         let annotation = |key: &str| Some((key.to_owned(), set.annotations().get(key)?.clone()));
@@ -135,7 +135,7 @@ pub fn newest<'a>(
     set: Option<&'a StatefulSet>,
     map: Option<&'a ConfigMap>,
 ) -> Option<&'a BTreeMap<String, String>> {
-    let current_template = set.and_then(|set| set.annotations().get(names::TEMPLATE));
+    let current_template = set.and_then(|set| set.annotations().get(names::TEMPLATE_DIGEST));
     let all = [set.map(ResourceExt::annotations), map.map(ResourceExt::annotations)];
     let mut all =
         all.into_iter().flatten().filter(|annotations| annotations.contains_key(names::LAST_READY_REVISION));
@@ -153,16 +153,18 @@ pub fn find_by_name<'a, K: Resource>(objects: &'a [K], name: &str) -> Option<&'a
 }
 
 /// Rebuilds the StatefulSets that were deleted while their nodes' ConfigMaps still exist.
-pub fn lost_sets(owner: &str, maps: &[ConfigMap], sets: &[StatefulSet]) -> Vec<StatefulSet> {
+pub fn deleted_stateful_sets(owner: &str, maps: &[ConfigMap], sets: &[StatefulSet]) -> Vec<StatefulSet> {
     let owned_maps =
         maps.iter().filter(|map| map.owner_references().iter().any(|reference| reference.uid == owner));
     let lost = owned_maps.filter(|map| find_by_name(sets, &map.name_any()).is_none());
-    lost.filter_map(|map| Some(LastServed::from_annotations(map.annotations())?.stateful_set(&map.metadata)))
-        .collect()
+    lost.filter_map(|map| {
+        Some(LastReadySnapshot::from_annotations(map.annotations())?.stateful_set(&map.metadata))
+    })
+    .collect()
 }
 
 /// Rebuilds the ConfigMaps that were deleted while their nodes' StatefulSets still exist.
-pub fn lost_maps(owner: &str, sets: &[StatefulSet], maps: &[ConfigMap]) -> Vec<ConfigMap> {
+pub fn deleted_config_maps(owner: &str, sets: &[StatefulSet], maps: &[ConfigMap]) -> Vec<ConfigMap> {
     let owned_sets =
         sets.iter().filter(|set| set.owner_references().iter().any(|reference| reference.uid == owner));
     let lost = owned_sets.filter(|set| find_by_name(maps, &set.name_any()).is_none());
@@ -170,8 +172,9 @@ pub fn lost_maps(owner: &str, sets: &[StatefulSet], maps: &[ConfigMap]) -> Vec<C
         // If the node was never ready with its current template, the snapshot's configuration belongs to
         // another template, and the node would not start with it.
         let annotations = set.annotations();
-        let is_current = annotations.get(names::LAST_READY_TEMPLATE) == annotations.get(names::TEMPLATE);
-        let snapshot = LastServed::from_annotations(annotations).filter(|_| is_current)?;
+        let is_current =
+            annotations.get(names::LAST_READY_TEMPLATE) == annotations.get(names::TEMPLATE_DIGEST);
+        let snapshot = LastReadySnapshot::from_annotations(annotations).filter(|_| is_current)?;
         Some(snapshot.config_map(&set.metadata))
     })
     .collect()

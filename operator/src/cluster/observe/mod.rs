@@ -41,9 +41,9 @@ use std::{
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
     /// The nodes' PVCs, including those retained from an earlier cluster with the same name.
-    pub claims: Vec<PersistentVolumeClaim>,
+    pub pvcs: Vec<PersistentVolumeClaim>,
     /// The names of PVCs that have the cluster's label but are not named after one of its nodes.
-    pub foreign_claims: Vec<String>,
+    pub foreign_pvcs: Vec<String>,
     /// The Services that the operator has rendered.
     pub services: Vec<Service>,
     /// The Services kept from before an adoption (in-place migration).
@@ -55,11 +55,11 @@ pub struct Observed {
     /// One per node.
     pub stateful_sets: Vec<StatefulSet>,
     /// StatefulSets that were deleted although their nodes were not removed, rebuilt from their snapshots.
-    pub lost_sets: Vec<StatefulSet>,
+    pub deleted_stateful_sets: Vec<StatefulSet>,
     /// One PDB per node.
-    pub budgets: Vec<PodDisruptionBudget>,
+    pub pdbs: Vec<PodDisruptionBudget>,
     /// The NetworkPolicies for nodes and listeners.
-    pub policies: Vec<NetworkPolicy>,
+    pub network_policies: Vec<NetworkPolicy>,
     /// All pods, running or not.
     pub pods: Vec<Pod>,
     /// By pod name, why the pod cannot be created or started.
@@ -93,7 +93,7 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
     let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
     let name = cluster.metadata.name.as_deref().unwrap_or_default();
 
-    let (claims, services, config_maps, stateful_sets, budgets, policies, pods) = futures::join!(
+    let (pvcs, services, config_maps, stateful_sets, pdbs, network_policies, pods) = futures::join!(
         list(client, namespace, name),
         list(client, namespace, name),
         list::<ConfigMap>(client, namespace, name),
@@ -104,23 +104,23 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
     );
 
     // Check the results in a fixed order, so that the reported error is deterministic.
-    let claims = claims?;
+    let pvcs = pvcs?;
     let mut services = services?;
     let mut config_maps = config_maps?;
     let inherited = InheritedServices::extract(name, &mut services, &mut config_maps);
     let stateful_sets = stateful_sets?;
-    let budgets = budgets?;
-    let policies = policies?;
+    let pdbs = pdbs?;
+    let network_policies = network_policies?;
     let pods = pods?;
 
-    let belongs_to_cluster = |claim: &PersistentVolumeClaim| is_claim_of(cluster, claim);
-    let (claims, foreign): (Vec<_>, Vec<_>) = claims.into_iter().partition(belongs_to_cluster);
-    let foreign_claims = foreign.iter().map(ResourceExt::name_any).collect();
+    let belongs_to_cluster = |claim: &PersistentVolumeClaim| is_pvc_of(cluster, claim);
+    let (pvcs, foreign): (Vec<_>, Vec<_>) = pvcs.into_iter().partition(belongs_to_cluster);
+    let foreign_pvcs = foreign.iter().map(ResourceExt::name_any).collect();
 
     let unbound = |claim: &PersistentVolumeClaim| {
         claim.status.as_ref().and_then(|s| s.phase.as_deref()) != Some("Bound")
     };
-    let storage_classes = match claims.is_empty() || claims.iter().any(unbound) {
+    let storage_classes = match pvcs.is_empty() || pvcs.iter().any(unbound) {
         true => ignore_forbidden(storage_classes(client).await)?,
         false => None,
     };
@@ -131,21 +131,21 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
     let config_maps: Vec<_> =
         config_maps.into_iter().filter(|m| ![&topics_map_name, &spec].contains(&&m.name_any())).collect();
     let owner = cluster.metadata.uid.as_deref().unwrap_or_default();
-    let lost_sets = last_served::lost_sets(owner, &config_maps, &stateful_sets);
+    let deleted_stateful_sets = last_served::deleted_stateful_sets(owner, &config_maps, &stateful_sets);
 
     let at = clock::now();
     let pod_failures = pod_events::read(client, namespace, &stateful_sets, &pods, at).await?;
     Ok(Observed {
-        claims,
-        foreign_claims,
+        pvcs,
+        foreign_pvcs,
         services,
         inherited,
         config_maps,
         last_valid_spec,
         stateful_sets,
-        lost_sets,
-        budgets,
-        policies,
+        deleted_stateful_sets,
+        pdbs,
+        network_policies,
         pods,
         pod_failures,
         storage_classes,
@@ -157,8 +157,8 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
 
 /// Whether the PVC belongs to a node of the cluster. A clone of an adopted PVC has the same annotations, so
 /// the name is also checked against `spec.adoption`.
-fn is_claim_of(cluster: &KafkaCluster, claim: &PersistentVolumeClaim) -> bool {
-    let name = names::standard_name(claim);
+fn is_pvc_of(cluster: &KafkaCluster, claim: &PersistentVolumeClaim) -> bool {
+    let name = names::canonical_pvc_name(claim);
     let Some((volume, pool, id)) = names::parse_pvc_name(&cluster.name_any(), &name) else { return false };
     cluster.spec.adoption.as_ref().is_none_or(|adoption| {
         let adopted = adoption.node(&pool, id.0).and_then(|node| node.volume(volume));

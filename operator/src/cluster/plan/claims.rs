@@ -19,7 +19,8 @@ pub fn pvcs_to_delete<'a>(
 ) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
     let is_node_removed = move |claim: &&PersistentVolumeClaim| {
         // Use the name, because the labels may have been edited.
-        let Some((_, _, id)) = names::parse_pvc_name(&cluster.name, &names::standard_name(*claim)) else {
+        let Some((_, _, id)) = names::parse_pvc_name(&cluster.name, &names::canonical_pvc_name(*claim))
+        else {
             return false;
         };
         let is_member =
@@ -30,7 +31,7 @@ pub fn pvcs_to_delete<'a>(
         claim.owner_references().iter().any(|owner| owner.uid == cluster.owner.uid)
     };
 
-    observed.claims.iter().filter(is_owned).filter(is_node_removed)
+    observed.pvcs.iter().filter(is_owned).filter(is_node_removed)
 }
 
 /// Whether the node is not a registered broker, hosts no replica and is not a voter. Returns false if any of
@@ -68,7 +69,7 @@ mod tests {
                     s["nodePools"][0]["storage"]["deletionPolicy"] = json!(policy);
                 })
             };
-            let observed = Observed { claims: crate::fixtures::claims(&sized(3)), ..Observed::default() };
+            let observed = Observed { pvcs: crate::fixtures::initial_pvcs(&sized(3)), ..Observed::default() };
             let two = validated(&sized(2), &observed).unwrap();
             let deleted = |scale_down: &scale_down::ScaleDownPlan, kafka_state: &KafkaState| -> Vec<String> {
                 pvcs_to_delete(&two, &observed, scale_down, kafka_state).map(ResourceExt::name_any).collect()
@@ -108,8 +109,8 @@ mod tests {
                 s["nodePools"][0]["storage"]["deletionPolicy"] = json!("Delete");
             })
         };
-        let mut observed = Observed { claims: crate::fixtures::claims(&sized(3)), ..Observed::default() };
-        observed.claims[2].metadata.deletion_timestamp =
+        let mut observed = Observed { pvcs: crate::fixtures::initial_pvcs(&sized(3)), ..Observed::default() };
+        observed.pvcs[2].metadata.deletion_timestamp =
             Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(jiff::Timestamp::UNIX_EPOCH));
 
         assert!(validated(&sized(2), &observed).is_ok());

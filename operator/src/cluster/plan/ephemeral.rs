@@ -49,7 +49,7 @@ pub fn find_gated_pods<'a>(
             false => find_by_name(&observed.stateful_sets, &node.stateful_set.name_any()),
         };
         set.is_some_and(|set| {
-            set.annotations().get(names::TEMPLATE) == pod.annotations().get(names::TEMPLATE)
+            set.annotations().get(names::TEMPLATE_DIGEST) == pod.annotations().get(names::TEMPLATE_DIGEST)
         }) && !restart.repair.contains_key(&node.id)
             && restart.restarts.iter().all(|planned| planned.node != node.id)
     };

@@ -30,7 +30,7 @@ pub struct LeavingNode {
     /// The node has the broker role.
     pub is_broker: bool,
     /// The UID of the StatefulSet, if it still exists.
-    pub set: Option<String>,
+    pub stateful_set_uid: Option<String>,
     /// The pod still exists.
     pub has_pod: bool,
     /// The process is running.
@@ -93,9 +93,9 @@ pub fn orphaned_brokers(
         cluster.nodes.iter().any(|node| node.id == id) || leaving.iter().any(|node| node.id == id)
     };
     let pvc_nodes = observed
-        .claims
+        .pvcs
         .iter()
-        .filter_map(|pvc| names::parse_pvc_name(&cluster.name, &names::standard_name(pvc)));
+        .filter_map(|pvc| names::parse_pvc_name(&cluster.name, &names::canonical_pvc_name(pvc)));
     let orphans =
         pvc_nodes.filter(|(.., id)| !is_known(*id) && image.broker(id.0).is_some_and(|broker| broker.fenced));
     let orphans: BTreeMap<NodeId, String> = orphans.map(|(_, pool, id)| (id, pool)).collect();
@@ -116,7 +116,7 @@ fn node(cluster: &ValidatedCluster, observed: &Observed, id: NodeId, pool: Strin
         id,
         pool,
         is_broker: roles.unwrap_or(true),
-        set: set.and_then(ResourceExt::uid),
+        stateful_set_uid: set.and_then(ResourceExt::uid),
         has_pod: pod.is_some(),
         is_running: pod.is_some_and(pod::is_running),
         name,
@@ -203,7 +203,7 @@ fn removal_state(
         return state;
     }
 
-    let Some(uid) = &node.set else {
+    let Some(uid) = &node.stateful_set_uid else {
         return match node.has_pod {
             true => RemovalState::Waiting("its pod is stopping".to_owned()),
             false if moves.has_settings_on(node.id.0) => RemovalState::Waiting(
@@ -352,7 +352,7 @@ mod tests {
     #[test]
     fn unregisters_a_stopped_broker_before_stopping_another() {
         let mut leaving = two_leaving_nodes(false);
-        leaving[0].set = None;
+        leaving[0].stateful_set_uid = None;
         let result = plan(&leaving, &kafka_state(&[0], &[0]), &reassignment::ReassignmentPlan::default());
         assert_eq!(
             result.step,

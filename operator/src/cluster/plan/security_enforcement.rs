@@ -1,17 +1,17 @@
 //! Decides from the nodes' reports which security settings (`protections` in the status) move from permissive
-//! mode (`Stage::Trial`) to enforcement, and builds the security status.
+//! mode (`EnforcementMode::Trial`) to enforcement, and builds the security status.
 //!
 //! With `spec.security.target: closed`, a setting is enforced once every node has observed clients for
 //! `quietSeconds` and has seen none that it would reject. The status lists such clients as `openClients`. A
 //! node that is down, or has restarted since, may have seen one too.
 
 use crate::{
-    certificates::later,
+    certificates::add_seconds,
     cluster::spec::{ValidatedCluster, protections},
 };
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use ottla_api::cluster::{ProposedAcl, ProposedResource, SecurityStatus, Stage, Target};
+use ottla_api::cluster::{EnforcementMode, ProposedAcl, ProposedResource, SecurityStatus, Target};
 use ottla_client::admin::{AccessReport, Denial, InsecureClient, MAX_LIST_LEN};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ const DEFAULT_QUIET_SECONDS: i64 = 3600;
 
 /// The security reports of the ready nodes.
 #[derive(Clone, Debug, Default)]
-pub struct Reports {
+pub struct SecurityReports {
     /// The reports of the nodes that responded.
     pub all: Vec<AccessReport>,
     /// The nodes that have not loaded their latest Secret, or did not respond.
@@ -28,7 +28,7 @@ pub struct Reports {
     pub rejections: Vec<String>,
 }
 
-impl Reports {
+impl SecurityReports {
     /// Whether every node of the cluster has fully applied its Secret.
     pub fn are_complete(&self, cluster: &ValidatedCluster) -> bool {
         self.all.len() == cluster.nodes.len() && self.pending.is_empty() && self.rejections.is_empty()
@@ -36,7 +36,7 @@ impl Reports {
 }
 
 /// The observation period of permissive mode, in seconds.
-pub fn quiet_seconds(cluster: &ValidatedCluster) -> i64 {
+pub fn observation_seconds(cluster: &ValidatedCluster) -> i64 {
     cluster.security.quiet_seconds.unwrap_or(DEFAULT_QUIET_SECONDS)
 }
 
@@ -44,19 +44,24 @@ pub fn quiet_seconds(cluster: &ValidatedCluster) -> i64 {
 pub fn plan(
     cluster: &ValidatedCluster,
     before: Option<&SecurityStatus>,
-    reports: &Reports,
+    reports: &SecurityReports,
     now: Timestamp,
 ) -> SecurityStatus {
-    let permissive = || cluster.security_stages.keys().filter(|name| cluster.has_stage(name, Stage::Trial));
+    let permissive = || {
+        cluster
+            .enforcement_modes
+            .keys()
+            .filter(|name| cluster.has_enforcement_mode(name, EnforcementMode::Trial))
+    };
     let is_continued = |before: &&SecurityStatus| {
-        permissive().all(|name| before.protections.get(name) == Some(&Stage::Trial))
+        permissive().all(|name| before.protections.get(name) == Some(&EnforcementMode::Trial))
     };
     let since = before.filter(is_continued).and_then(|status| Some(status.trial_since.as_ref()?.0));
-    let since = since.or_else(|| reports.are_complete(cluster).then(|| later(now, 0)));
+    let since = since.or_else(|| reports.are_complete(cluster).then(|| add_seconds(now, 0)));
 
     let violations = Violations::of(cluster, reports);
     let mut status = SecurityStatus {
-        protections: cluster.security_stages.clone(),
+        protections: cluster.enforcement_modes.clone(),
         overrides: cluster.security_overrides.clone(),
         pending_nodes: reports.pending.clone(),
         trial_since: since.filter(|_| permissive().next().is_some()).map(Time),
@@ -79,7 +84,7 @@ pub fn plan(
                 None => format!("{name}: {why}"),
             });
         } else {
-            status.protections.insert(name.clone(), Stage::Enforced);
+            status.protections.insert(name.clone(), EnforcementMode::Enforced);
             status.pending_nodes = cluster.nodes.iter().map(|node| node.id.0).collect();
         }
     }
@@ -89,19 +94,19 @@ pub fn plan(
 /// The reason why no setting can be enforced yet, even one without violations.
 fn general_blocker(
     cluster: &ValidatedCluster,
-    reports: &Reports,
+    reports: &SecurityReports,
     since: Option<Timestamp>,
     now: Timestamp,
 ) -> Option<&'static str> {
-    let period_seconds = quiet_seconds(cluster);
+    let period_seconds = observation_seconds(cluster);
     let have_watched =
-        reports.all.iter().all(|report| report.watched_ms / 1000 >= period_seconds.unsigned_abs());
+        reports.all.iter().all(|report| report.audit_duration_ms / 1000 >= period_seconds.unsigned_abs());
     if !reports.are_complete(cluster) {
         Some(
             "not enforced yet: waiting for all nodes to apply it in permissive mode and report the clients \
              that it would reject",
         )
-    } else if !have_watched || since.is_none_or(|since| now < later(since, period_seconds)) {
+    } else if !have_watched || since.is_none_or(|since| now < add_seconds(since, period_seconds)) {
         Some("waiting for the observation period (spec.security.quietSeconds) to pass on all nodes")
     } else if cluster.security.target != Some(Target::Closed) {
         Some("no client would be rejected; set spec.security.target: closed to enforce it")
@@ -118,22 +123,22 @@ struct Violations<'a> {
 }
 
 impl<'a> Violations<'a> {
-    fn of(cluster: &ValidatedCluster, reports: &'a Reports) -> Self {
+    fn of(cluster: &ValidatedCluster, reports: &'a SecurityReports) -> Self {
         let is_relevant = |protection: &str, ago_ms: u64| {
-            cluster.has_stage(protection, Stage::Trial)
-                && ago_ms / 1000 < quiet_seconds(cluster).unsigned_abs()
+            cluster.has_enforcement_mode(protection, EnforcementMode::Trial)
+                && ago_ms / 1000 < observation_seconds(cluster).unsigned_abs()
         };
-        let clients = reports.all.iter().flat_map(|report| &report.open_clients);
+        let clients = reports.all.iter().flat_map(|report| &report.insecure_clients);
         let denials = reports.all.iter().flat_map(|report| &report.denials);
 
         Self {
             clients: clients
-                .filter(|seen| is_relevant(&setting_name(&seen.what), seen.ago_ms))
-                .map(|seen| &seen.what)
+                .filter(|seen| is_relevant(&setting_name(&seen.violation), seen.ago_ms))
+                .map(|seen| &seen.violation)
                 .collect(),
             denials: denials
                 .filter(|seen| is_relevant(protections::AUTHORIZATION, seen.ago_ms))
-                .map(|seen| &seen.what)
+                .map(|seen| &seen.violation)
                 .collect(),
         }
     }
@@ -184,7 +189,7 @@ mod tests {
     /// The status of two nodes that have had TLS and authorization in permissive mode for `seconds`.
     fn status_after(
         seconds: i64,
-        change: impl FnOnce(&mut ValidatedCluster, &mut Reports),
+        change: impl FnOnce(&mut ValidatedCluster, &mut SecurityReports),
     ) -> SecurityStatus {
         let resource = cluster(|spec| {
             spec["nodePools"][0]["replicas"] = json!(2);
@@ -194,16 +199,16 @@ mod tests {
         });
         let mut cluster = validated(&resource, &Observed::default()).unwrap();
         cluster.security.target = Some(Target::Closed);
-        let clean_report = AccessReport { watched_ms: 1_000_000, ..AccessReport::default() };
-        let mut reports = Reports { all: vec![clean_report; 2], ..Reports::default() };
+        let clean_report = AccessReport { audit_duration_ms: 1_000_000, ..AccessReport::default() };
+        let mut reports = SecurityReports { all: vec![clean_report; 2], ..SecurityReports::default() };
 
         let first = plan(&cluster, None, &reports, Timestamp::UNIX_EPOCH);
         change(&mut cluster, &mut reports);
-        plan(&cluster, Some(&first), &reports, later(Timestamp::UNIX_EPOCH, seconds))
+        plan(&cluster, Some(&first), &reports, add_seconds(Timestamp::UNIX_EPOCH, seconds))
     }
 
     fn enforced(status: &SecurityStatus) -> [bool; 2] {
-        ["internal.tls", "authorization"].map(|name| status.protections[name] == Stage::Enforced)
+        ["internal.tls", "authorization"].map(|name| status.protections[name] == EnforcementMode::Enforced)
     }
 
     #[test]
@@ -215,10 +220,10 @@ mod tests {
             status_after(59, |_, _| {}),
             status_after(60, |_, reports| reports.all.truncate(1)),
             status_after(60, |_, reports| reports.pending.push(1)),
-            status_after(60, |_, reports| reports.all[1].watched_ms = 59_000),
+            status_after(60, |_, reports| reports.all[1].audit_duration_ms = 59_000),
             status_after(60, |cluster, _| cluster.security.target = Some(Target::Trial)),
             status_after(60, |cluster, _| {
-                cluster.security_stages.extend([("external.tls".to_owned(), Stage::Trial)])
+                cluster.enforcement_modes.extend([("external.tls".to_owned(), EnforcementMode::Trial)])
             }),
         ] {
             assert_eq!(enforced(&blocked), [false; 2], "{blocked:?}");
@@ -228,13 +233,15 @@ mod tests {
     #[test]
     fn an_insecure_client_blocks_enforcement_on_its_listener_and_is_listed() {
         let seen = |ago_ms| {
-            let what = InsecureClient {
+            let violation = InsecureClient {
                 listener: "INTERNAL".into(),
                 lacks: MissingSecurity::Tls,
                 address: "::1".into(),
                 client_id: "shop".into(),
             };
-            status_after(600, |_, reports| reports.all[1].open_clients.push(LastSeen { what, ago_ms }))
+            status_after(600, |_, reports| {
+                reports.all[1].insecure_clients.push(LastSeen { violation, ago_ms })
+            })
         };
 
         assert_eq!((enforced(&seen(59_000)), enforced(&seen(60_000))), ([false, true], [true; 2]));
@@ -249,7 +256,7 @@ mod tests {
             ("Topic", "orders", "Read"),
         ];
         let denials = denied.map(|(type_, resource, operation)| LastSeen {
-            what: Denial {
+            violation: Denial {
                 principal: "User:ada".into(),
                 resource_type: type_.into(),
                 resource: resource.into(),

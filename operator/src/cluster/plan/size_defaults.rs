@@ -106,7 +106,7 @@ fn is_set_in_spec(cluster: &ValidatedCluster, key: &str) -> bool {
 mod tests {
     use super::*;
     use crate::{
-        cluster::plan::reassignment::world::World,
+        cluster::plan::reassignment::world::FakeCluster,
         fixtures::{cluster, validated},
     };
     use serde_json::{Value, json};
@@ -123,8 +123,8 @@ mod tests {
         validated(&resource, &Observed::default()).unwrap()
     }
 
-    fn world(min_isr: &str) -> World {
-        let mut world = World::new(&[(0, None), (1, None), (2, None)]);
+    fn cluster_with_min_isr(min_isr: &str) -> FakeCluster {
+        let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
         world.topic(STATE, &[&[0, 1, 2]]);
         world.topic("early", &[&[0]]);
         world.set(ConfigResource::topic(STATE.into()), MIN_ISR, Some(min_isr));
@@ -132,7 +132,7 @@ mod tests {
         world
     }
 
-    fn changes(cluster: &ValidatedCluster, world: &World) -> Vec<String> {
+    fn changes(cluster: &ValidatedCluster, world: &FakeCluster) -> Vec<String> {
         let all = min_isr(cluster, &world.image, true).into_iter();
         all.map(|setting| format!("{}={}", setting.resource.name, setting.value.unwrap())).collect()
     }
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn the_minimum_is_raised_only_once_the_replicas_are_in_sync() {
         let cluster = scaled(1, 3, &json!({}));
-        let mut world = world("1");
+        let mut world = cluster_with_min_isr("1");
         assert_eq!(changes(&cluster, &world), ["__transaction_state=2", "=2"]);
         assert!(min_isr(&cluster, &world.image, false).is_empty());
         assert_eq!(changes(&scaled(3, 3, &json!({})), &world), ["__transaction_state=2"]);
@@ -151,17 +151,23 @@ mod tests {
 
     #[test]
     fn detects_a_min_isr_left_over_from_a_smaller_cluster() {
-        assert!(has_low_min_isr(&scaled(3, 3, &json!({})), &world("1").image));
-        assert!(!has_low_min_isr(&scaled(3, 3, &json!({})), &world("2").image));
-        assert!(!has_low_min_isr(&scaled(2, 2, &json!({})), &world("1").image));
-        assert!(!has_low_min_isr(&scaled(3, 3, &json!({MIN_ISR: 1})), &world("1").image));
+        assert!(has_low_min_isr(&scaled(3, 3, &json!({})), &cluster_with_min_isr("1").image));
+        assert!(!has_low_min_isr(&scaled(3, 3, &json!({})), &cluster_with_min_isr("2").image));
+        assert!(!has_low_min_isr(&scaled(2, 2, &json!({})), &cluster_with_min_isr("1").image));
+        assert!(!has_low_min_isr(&scaled(3, 3, &json!({MIN_ISR: 1})), &cluster_with_min_isr("1").image));
     }
 
     #[test]
     fn scale_down_lowers_min_isr_unless_the_user_set_it() {
-        assert_eq!(changes(&scaled(3, 2, &json!({})), &world("2")), ["__transaction_state=1", "=1"]);
-        assert!(changes(&scaled(2, 2, &json!({})), &world("2")).is_empty(), "it was set by hand");
+        assert_eq!(
+            changes(&scaled(3, 2, &json!({})), &cluster_with_min_isr("2")),
+            ["__transaction_state=1", "=1"]
+        );
+        assert!(
+            changes(&scaled(2, 2, &json!({})), &cluster_with_min_isr("2")).is_empty(),
+            "it was set by hand"
+        );
         let user_config = json!({MIN_ISR: 1, TRANSACTIONS_MIN_ISR: 1});
-        assert!(changes(&scaled(1, 3, &user_config), &world("1")).is_empty());
+        assert!(changes(&scaled(1, 3, &user_config), &cluster_with_min_isr("1")).is_empty());
     }
 }

@@ -43,7 +43,7 @@ pub async fn resolve(
         return Ok(Err(invalid));
     }
 
-    let starts_restore = spec.restore.is_some() && applied.restore.is_none() && observed.claims.is_empty();
+    let starts_restore = spec.restore.is_some() && applied.restore.is_none() && observed.pvcs.is_empty();
     if starts_restore && let Some(secret) = mismatched_ca(resource, client).await? {
         return Ok(Err(Invalid::RestoreCaMismatch(secret)));
     }

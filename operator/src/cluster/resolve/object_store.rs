@@ -82,7 +82,7 @@ fn find_change_blocker(key: &ClusterKey, has_store: bool, context: &Context) -> 
     if let Some(topic) = metadata::tiered_topics(&image).next() {
         return Some(format!("topic {topic} is tiered"));
     }
-    match context.clusters.reading(key, |stats| stats.store_usage).flatten() {
+    match context.clusters.stats(key, |stats| stats.store_usage).flatten() {
         Some(usage) => {
             (usage.remote_bytes > 0).then(|| "brokers are still deleting remote segments".to_owned())
         }

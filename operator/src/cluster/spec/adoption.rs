@@ -14,7 +14,7 @@ use ottla_api::{
 pub(super) fn check(cluster: &KafkaCluster, nodes: &[Node], observed: &Observed) -> Result<(), Invalid> {
     let invalid = |reason| Err(Invalid::Spec { field: "spec.adoption".to_owned(), reason });
     let Some(adoption) = &cluster.spec.adoption else {
-        return match observed.claims.iter().find(|pvc| pvc.annotations().contains_key(names::ADOPTED_AS)) {
+        return match observed.pvcs.iter().find(|pvc| pvc.annotations().contains_key(names::ADOPTED_AS)) {
             None => Ok(()),
             Some(claim) => invalid(format!(
                 "is missing, but PVC {} was adopted: create the KafkaCluster from the manifest that you \

@@ -134,8 +134,8 @@ pub fn check(resource: &KafkaCluster, applied: &AppliedBackup, observed: &Observ
 
     let target = restore_target(restore);
     let is_known = applied.restore.is_some()
-        || observed.claims.iter().any(|pvc| pvc.annotations().get(names::RESTORE_TARGET) == Some(&target));
-    match observed.claims.iter().find(|pvc| !is_known && pvc.annotations().contains_key(names::FORMATTED)) {
+        || observed.pvcs.iter().any(|pvc| pvc.annotations().get(names::RESTORE_TARGET) == Some(&target));
+    match observed.pvcs.iter().find(|pvc| !is_known && pvc.annotations().contains_key(names::FORMATTED)) {
         Some(claim) => Err(Invalid::RestoreOverData(claim.name_any())),
         None => Ok(()),
     }

@@ -5,7 +5,7 @@
 
 use super::{
     Invalid, Node, NodeVolume, ValidatedCluster,
-    identity::{Directory, Removal},
+    identity::{Directory, RemovalPhase},
     quantity,
 };
 use crate::cluster::observe::{Observed, pod};
@@ -96,8 +96,8 @@ fn check_claims(cluster: &KafkaCluster, observed: &Observed, pool: &NodePool) ->
     let is_persistent = |name: &str| {
         cluster.spec.node_pools.iter().any(|pool| pool.name == name && !pool.storage.is_ephemeral())
     };
-    for claim in &observed.claims {
-        let owner = names::parse_pvc_name(&cluster.name_any(), &names::standard_name(claim));
+    for claim in &observed.pvcs {
+        let owner = names::parse_pvc_name(&cluster.name_any(), &names::canonical_pvc_name(claim));
         if !owner.is_some_and(|(_, name, _)| is_persistent(&name)) {
             let reason = format!(
                 "is ephemeral, but PVC {} has persistent data of this cluster: restore its pool, give the \
@@ -134,7 +134,9 @@ fn check_running_nodes(cluster: &KafkaCluster, observed: &Observed) -> Result<()
 /// The StatefulSets that record node IDs. An ephemeral node has no PVC, so its deleted set counts too.
 pub(super) fn known_sets(observed: &Observed) -> Cow<'_, [StatefulSet]> {
     let mut sets = Cow::from(&observed.stateful_sets);
-    for set in observed.lost_sets.iter().filter(|set| pod::template_has_role(set, names::EPHEMERAL)) {
+    for set in
+        observed.deleted_stateful_sets.iter().filter(|set| pod::template_has_role(set, names::EPHEMERAL))
+    {
         sets.to_mut().push(set.clone());
     }
     sets
@@ -156,12 +158,12 @@ pub(super) fn source(pool: &NodePool) -> Option<EmptyDirVolumeSource> {
 
 /// The only volume of an ephemeral node. Every pod formats its own, so there is no directory to track.
 pub(super) fn volume() -> NodeVolume {
-    let directory = Directory { id: Uuid::default(), formatted: true, removal: Removal::No };
+    let directory = Directory { id: Uuid::default(), formatted: true, removal: RemovalPhase::No };
     NodeVolume {
         id: 0,
         size: Quantity::default(),
         class: None,
-        claim: String::new(),
+        pvc_name: String::new(),
         sub_path: None,
         directory,
     }
@@ -170,13 +172,13 @@ pub(super) fn volume() -> NodeVolume {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{claims, cluster, ephemeral_cluster, observed_running, validated};
+    use crate::fixtures::{cluster, ephemeral_cluster, initial_pvcs, observed_running, validated};
 
     #[test]
     fn the_type_of_existing_nodes_cannot_change() {
         let persistent = cluster(|_| {});
         let ephemeral = ephemeral_cluster(1);
-        let retained = Observed { claims: claims(&persistent), ..Observed::default() };
+        let retained = Observed { pvcs: initial_pvcs(&persistent), ..Observed::default() };
         let error = validated(&ephemeral, &retained).unwrap_err().to_string();
         assert!(error.contains("PVC data-0-demo-main-0 has persistent data"), "{error}");
         let error = validated(&persistent, &observed_running(&ephemeral)).unwrap_err().to_string();
@@ -185,8 +187,8 @@ mod tests {
 
     #[test]
     fn a_node_keeps_its_id_when_its_stateful_set_is_deleted() {
-        let lost_sets = observed_running(&ephemeral_cluster(3)).stateful_sets.split_off(2);
-        let observed = Observed { lost_sets, ..Observed::default() };
+        let deleted_stateful_sets = observed_running(&ephemeral_cluster(3)).stateful_sets.split_off(2);
+        let observed = Observed { deleted_stateful_sets, ..Observed::default() };
         assert_eq!(validated(&ephemeral_cluster(1), &observed).unwrap().nodes[0].id.0, 2);
     }
 
@@ -200,6 +202,6 @@ mod tests {
         assert_eq!(volume, serde_json::json!({"name": "data-0", "emptyDir": {"sizeLimit": "2Gi"}}));
         let request =
             |observed: &Observed| observed.stateful_sets[0].annotations()[names::SPEC_DIGEST].clone();
-        assert!(after.claims.is_empty() && request(&before) != request(&after));
+        assert!(after.pvcs.is_empty() && request(&before) != request(&after));
     }
 }

@@ -14,13 +14,13 @@ pub fn check(listeners: &[Listener], nodes: &[Node]) -> Result<(), Invalid> {
         let field = |part: &str| format!("spec.listeners[{}].{part}", listener.name);
         let mut addresses = vec![(field("hosts.bootstrap"), hosts.bootstrap.clone(), hosts.port)];
         for node in nodes.iter().filter(|node| node.is_broker()) {
-            let overrides = listener.advertised_by(node.id);
+            let overrides = listener.broker_overrides(node.id);
             let port = overrides.and_then(|advertised| advertised.port).unwrap_or(hosts.port);
             match overrides.and_then(|advertised| advertised.host.clone()) {
                 // The user's own proxy may route by port.
                 Some(_) if listener.type_ != ListenerType::Gateway => {}
                 Some(host) => addresses.push((field(&format!("advertised[{}].host", node.id)), host, port)),
-                None => addresses.push((field("hosts.broker"), hosts.of(node.id), port)),
+                None => addresses.push((field("hosts.broker"), hosts.broker_host(node.id), port)),
             }
         }
 

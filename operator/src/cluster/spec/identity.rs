@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// All IDs of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct ClusterIdentity {
     /// The Kafka cluster ID.
     pub cluster_id: ClusterId,
     /// The nodes, by ID.
@@ -57,12 +57,12 @@ pub struct Directory {
     /// Whether it has been formatted.
     pub formatted: bool,
     /// The progress of its removal from the node.
-    pub removal: Removal,
+    pub removal: RemovalPhase,
 }
 
 /// The phase of a volume's removal from its node, as recorded on its PVC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Removal {
+pub enum RemovalPhase {
     /// The volume is not being removed.
     #[default]
     No,
@@ -74,7 +74,7 @@ pub enum Removal {
     Gone,
 }
 
-impl Removal {
+impl RemovalPhase {
     /// The annotation value, or `None` if the volume is not being removed.
     pub fn as_str(self) -> Option<&'static str> {
         match self {
@@ -104,7 +104,7 @@ impl Removal {
 /// The IDs recorded on one PVC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct PvcRecord {
-    claim: String,
+    pvc_name: String,
     node: NodeId,
     pool: String,
     volume: i32,
@@ -157,7 +157,7 @@ pub fn assign(
     claims: &[PersistentVolumeClaim],
     sets: &[StatefulSet],
     mut new_uuid: impl FnMut() -> Uuid,
-) -> Result<Identity, IdentityError> {
+) -> Result<ClusterIdentity, IdentityError> {
     let read = |claim| read(&cluster.name_any(), claim);
     let recorded = claims.iter().map(read).collect::<Result<Vec<_>, _>>()?;
     let cluster_id = cluster_id(cluster, &recorded, &mut new_uuid)?;
@@ -196,17 +196,17 @@ pub fn assign(
     }
 
     let initial_voters = find_initial_voters(cluster, &nodes, &recorded, !sets.is_empty());
-    Ok(Identity { cluster_id, nodes, initial_voters })
+    Ok(ClusterIdentity { cluster_id, nodes, initial_voters })
 }
 
 impl Directory {
     /// An unformatted directory.
     pub fn new(id: Uuid) -> Self {
-        Self { id, formatted: false, removal: Removal::No }
+        Self { id, formatted: false, removal: RemovalPhase::No }
     }
 }
 
-impl Identity {
+impl ClusterIdentity {
     /// Marks directories as formatted if the pod that was created to format them has completed
     /// [`names::FORMAT_CONTAINER`].
     pub fn mark_formatted(&mut self, pods: &[Pod]) {
@@ -275,7 +275,7 @@ fn cluster_id(
     match recorded.iter().find(|r| r.cluster_id != expected) {
         None => Ok(expected),
         Some(other) => Err(IdentityError::ClusterIds {
-            claim: other.claim.clone(),
+            claim: other.pvc_name.clone(),
             found: other.cluster_id.to_string(),
             expected: expected.to_string(),
         }),
@@ -293,11 +293,11 @@ fn read(cluster: &str, claim: &PersistentVolumeClaim) -> Result<PvcRecord, Ident
     let unreadable = |key| IdentityError::Unreadable { claim: claim.name_any(), key };
     let text = |key| claim.annotations().get(key).map_or("", String::as_str);
     let is_true = |key: &str| claim.annotations().get(key).is_some_and(|v| v == "true");
-    let (volume, pool, node) = names::parse_pvc_name(cluster, &names::standard_name(claim))
+    let (volume, pool, node) = names::parse_pvc_name(cluster, &names::canonical_pvc_name(claim))
         .ok_or_else(|| unreadable(names::VOLUME))?;
 
     Ok(PvcRecord {
-        claim: claim.name_any(),
+        pvc_name: claim.name_any(),
         node,
         pool,
         volume,
@@ -305,7 +305,7 @@ fn read(cluster: &str, claim: &PersistentVolumeClaim) -> Result<PvcRecord, Ident
         directory: Directory {
             id: text(names::DIRECTORY_ID).parse().map_err(|_| unreadable(names::DIRECTORY_ID))?,
             formatted: is_true(names::FORMATTED),
-            removal: Removal::of(claim),
+            removal: RemovalPhase::of(claim),
         },
         is_initial_voter: is_true(names::IS_INITIAL_VOTER),
     })
@@ -334,7 +334,7 @@ mod tests {
     ) -> Vec<i32> {
         let all =
             validated(&cluster(|s| s["nodePools"][0]["replicas"] = json!(6)), &Default::default()).unwrap();
-        let objects = crate::cluster::build::prerequisites(&all, &Observed::default()).claims;
+        let objects = crate::cluster::build::prerequisites(&all, &Observed::default()).pvcs;
         let has = |ids: &[i32], id: Option<(String, NodeId)>| id.is_some_and(|(_, id)| ids.contains(&id.0));
         let claims: Vec<_> = objects.into_iter().filter(|claim| has(claims, pool_and_id(claim))).collect();
         let workload = crate::cluster::build::workload(&all, &Default::default(), &Default::default());

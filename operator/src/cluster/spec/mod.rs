@@ -35,7 +35,8 @@ use object_store::AppliedStore;
 use ottla_api::{
     DeletionPolicy,
     cluster::{
-        Adoption, Authorization, Listener, Mode, ReplicationDefaults, Role, Security, Stage, TopologyKey,
+        Adoption, Authorization, EnforcementMode, Listener, Mode, ReplicationDefaults, Role, Security,
+        TopologyKey,
     },
     ids::{ClusterId, NodeId},
     names,
@@ -72,7 +73,7 @@ pub struct ValidatedCluster {
     /// `spec.security`.
     pub security: Security,
     /// The desired enforcement mode of each security setting.
-    pub security_stages: BTreeMap<String, Stage>,
+    pub enforcement_modes: BTreeMap<String, EnforcementMode>,
     /// Broker properties that override security settings, each with its field and its effect.
     pub security_overrides: Vec<String>,
     /// `spec.config`, rendered.
@@ -92,11 +93,11 @@ pub struct ValidatedCluster {
     /// The broker count on which the replication defaults are based, and whether an update is pending.
     pub replication_defaults: ReplicationDefaults,
     /// Removed brokers that are added back to `nodes`, because partitions still need them. See [`stranded`].
-    pub stranded: Vec<NodeId>,
+    pub readded_brokers: Vec<NodeId>,
     /// The rolling restart policy.
     pub rollout: Rollout,
     /// The IDs of the rollout plans that may run: the currently approved plan, and the plan in progress.
-    pub approved: BTreeSet<String>,
+    pub approved_plans: BTreeSet<String>,
     /// The latest manual restart request. Nodes that have a different value are restarted.
     pub restart: Option<String>,
     /// The object store of tiered storage, once [`tiering::resolve`] has chosen it.
@@ -133,7 +134,7 @@ pub struct Node {
     /// CPU and memory.
     pub resources: Option<Resources>,
     /// Labels and annotations of its PVCs.
-    pub claim_metadata: Metadata,
+    pub pvc_metadata: Metadata,
     /// Additional pod settings.
     pub pods: PodDetails,
     /// Merged into the pod template.
@@ -159,7 +160,7 @@ pub struct NodeVolume {
     /// The StorageClass of the existing PVC, or from the spec if there is none yet.
     pub class: Option<String>,
     /// The name of its PVC.
-    pub claim: String,
+    pub pvc_name: String,
     /// The path of the log directory within an adopted PVC.
     pub sub_path: Option<String>,
     /// Its directory.
@@ -261,13 +262,13 @@ impl ValidatedCluster {
     }
 
     /// Whether a security setting has this enforcement mode.
-    pub fn has_stage(&self, setting: &str, mode: Stage) -> bool {
-        self.security_stages.get(setting) == Some(&mode)
+    pub fn has_enforcement_mode(&self, setting: &str, mode: EnforcementMode) -> bool {
+        self.enforcement_modes.get(setting) == Some(&mode)
     }
 
     /// Whether the spec enables any security setting.
     pub fn is_secured(&self) -> bool {
-        self.security_stages.values().any(|stage| *stage != Stage::Absent)
+        self.enforcement_modes.values().any(|stage| *stage != EnforcementMode::Absent)
     }
 
     /// The cluster's namespace and name.

@@ -4,7 +4,7 @@
 
 use ottla_api::{
     KafkaCluster, KafkaClusterStatus,
-    cluster::{Stage, Target},
+    cluster::{EnforcementMode, Target},
 };
 use ottla_client::admin::MissingSecurity;
 use std::collections::BTreeMap;
@@ -21,10 +21,13 @@ pub fn name(listener: &str, kind: MissingSecurity) -> String {
 }
 
 /// The desired enforcement mode of each security setting.
-pub fn desired_stages(cluster: &KafkaCluster, requires_inter_node_tls: bool) -> BTreeMap<String, Stage> {
+pub fn desired_modes(
+    cluster: &KafkaCluster,
+    requires_inter_node_tls: bool,
+) -> BTreeMap<String, EnforcementMode> {
     let spec = &cluster.spec;
     let target = spec.security.as_ref().and_then(|security| security.target);
-    let before = previous_stages(cluster);
+    let before = previous_modes(cluster);
 
     let listener_settings = spec.listeners.iter().flat_map(|listener| {
         [
@@ -36,27 +39,31 @@ pub fn desired_stages(cluster: &KafkaCluster, requires_inter_node_tls: bool) -> 
 
     let staged = settings.map(|(name, is_enabled)| {
         let stage = match (is_enabled, target, before.get(&name)) {
-            (false, ..) => Stage::Absent,
-            (_, Some(Target::Open), _) | (_, Some(_), Some(Stage::Absent | Stage::Trial)) => Stage::Trial,
+            (false, ..) => EnforcementMode::Absent,
+            (_, Some(Target::Open), _)
+            | (_, Some(_), Some(EnforcementMode::Absent | EnforcementMode::Trial)) => EnforcementMode::Trial,
             // Includes settings without a previous stage, because a new cluster or listener has no clients to
             // migrate.
-            _ => Stage::Enforced,
+            _ => EnforcementMode::Enforced,
         };
         (name, stage)
     });
     staged
-        .chain([(NODES.to_owned(), if requires_inter_node_tls { Stage::Enforced } else { Stage::Absent })])
+        .chain([(
+            NODES.to_owned(),
+            if requires_inter_node_tls { EnforcementMode::Enforced } else { EnforcementMode::Absent },
+        )])
         .collect()
 }
 
 /// The modes that the previous reconciliation recorded in the status.
-pub fn previous_stages(cluster: &KafkaCluster) -> BTreeMap<String, Stage> {
+pub fn previous_modes(cluster: &KafkaCluster) -> BTreeMap<String, EnforcementMode> {
     let Some(status) = &cluster.status else { return BTreeMap::new() };
-    status.security.as_ref().map_or_else(|| legacy_stages(status), |security| security.protections.clone())
+    status.security.as_ref().map_or_else(|| legacy_modes(status), |security| security.protections.clone())
 }
 
 /// A status without security protocols is from a release that had no security settings.
-fn legacy_stages(status: &KafkaClusterStatus) -> BTreeMap<String, Stage> {
+fn legacy_modes(status: &KafkaClusterStatus) -> BTreeMap<String, EnforcementMode> {
     let unsecured = status.listeners.iter().filter(|listener| listener.security_protocol.is_none());
     let names = unsecured.flat_map(|listener| {
         [
@@ -65,16 +72,16 @@ fn legacy_stages(status: &KafkaClusterStatus) -> BTreeMap<String, Stage> {
             AUTHORIZATION.to_owned(),
         ]
     });
-    names.map(|name| (name, Stage::Absent)).collect()
+    names.map(|name| (name, EnforcementMode::Absent)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use Stage::{Absent, Enforced, Trial};
+    use EnforcementMode::{Absent, Enforced, Trial};
     use serde_json::{Value, json};
 
-    fn stages(target: Option<&str>, status: Value) -> [Stage; 3] {
+    fn modes_for(target: Option<&str>, status: Value) -> [EnforcementMode; 3] {
         let mut cluster = crate::fixtures::cluster(|spec| {
             spec["security"] = json!({"target": target});
             spec["listeners"][0]["tls"] = json!(true);
@@ -82,7 +89,7 @@ mod tests {
         });
         cluster.status = serde_json::from_value(status).unwrap();
 
-        let all = desired_stages(&cluster, false);
+        let all = desired_modes(&cluster, false);
         ["internal.tls", "external.tls", AUTHORIZATION].map(|name| all[name])
     }
 
@@ -90,16 +97,16 @@ mod tests {
     fn securing_one_listener_never_relaxes_another() {
         let partly_secured =
             || json!({"security": {"protections": {"internal.tls": "Absent", "external.tls": "Enforced"}}});
-        assert_eq!(stages(Some("closed"), partly_secured()), [Trial, Enforced, Absent]);
-        assert_eq!(stages(Some("trial"), partly_secured()), [Trial, Enforced, Absent]);
-        assert_eq!(stages(Some("open"), partly_secured()), [Trial, Trial, Absent]);
-        assert_eq!(stages(None, partly_secured()), [Enforced, Enforced, Absent]);
+        assert_eq!(modes_for(Some("closed"), partly_secured()), [Trial, Enforced, Absent]);
+        assert_eq!(modes_for(Some("trial"), partly_secured()), [Trial, Enforced, Absent]);
+        assert_eq!(modes_for(Some("open"), partly_secured()), [Trial, Trial, Absent]);
+        assert_eq!(modes_for(None, partly_secured()), [Enforced, Enforced, Absent]);
     }
 
     #[test]
     fn new_clusters_and_listeners_start_enforced() {
-        assert_eq!(stages(Some("closed"), Value::Null), [Enforced, Enforced, Absent]);
+        assert_eq!(modes_for(Some("closed"), Value::Null), [Enforced, Enforced, Absent]);
         let earlier = json!({"listeners": [{"name": "internal", "type": "internal"}]});
-        assert_eq!(stages(Some("closed"), earlier), [Trial, Enforced, Absent]);
+        assert_eq!(modes_for(Some("closed"), earlier), [Trial, Enforced, Absent]);
     }
 }

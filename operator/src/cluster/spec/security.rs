@@ -6,7 +6,7 @@ use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
 use kube::ResourceExt;
 use ottla_api::{
     KafkaCluster, KafkaClusterSpec,
-    cluster::{SaslMechanism, Stage, Target},
+    cluster::{EnforcementMode, SaslMechanism, Target},
     names,
 };
 
@@ -63,12 +63,12 @@ pub fn requires_inter_node_tls(
     // Pods are compared by template digest, because an admission webhook may have rewritten their image name.
     let is_current = |set: &StatefulSet| {
         let pod = observed.pods.iter().find(|pod| pod.name_any() == names::pod(&set.name_any()));
-        let template = set.annotations().get(names::TEMPLATE);
-        has_image(set) && pod.is_none_or(|pod| pod.annotations().get(names::TEMPLATE) == template)
+        let template = set.annotations().get(names::TEMPLATE_DIGEST);
+        has_image(set) && pod.is_none_or(|pod| pod.annotations().get(names::TEMPLATE_DIGEST) == template)
     };
 
-    let was_enforced = protections::previous_stages(cluster).get(protections::NODES)
-        == Some(&Stage::Enforced)
+    let was_enforced = protections::previous_modes(cluster).get(protections::NODES)
+        == Some(&EnforcementMode::Enforced)
         || observed.config_maps.iter().any(disables_plaintext);
     let spec = &cluster.spec;
     let is_secured = spec.authorization.is_some()
@@ -88,8 +88,11 @@ pub fn warnings(spec: &KafkaClusterSpec, overrides: &[String]) -> Vec<String> {
             ));
         }
         if listener.authentication.is_some() && !listener.tls {
-            let exposed =
-                if listener.offers(SaslMechanism::Plain) { "PLAIN passwords and traffic" } else { "traffic" };
+            let exposed = if listener.lists_mechanism(SaslMechanism::Plain) {
+                "PLAIN passwords and traffic"
+            } else {
+                "traffic"
+            };
             warnings.push(format!(
                 "{field}.authentication: TLS is disabled, so {exposed} can be intercepted and sessions \
                  hijacked; set tls: true"
@@ -144,7 +147,9 @@ mod tests {
     #[test]
     fn requires_inter_node_tls_once_all_nodes_support_it() {
         let requires_tls = |change: &dyn Fn(&mut Value), observed: &Observed| {
-            validated(&cluster(change), observed).unwrap().has_stage(protections::NODES, Stage::Enforced)
+            validated(&cluster(change), observed)
+                .unwrap()
+                .has_enforcement_mode(protections::NODES, EnforcementMode::Enforced)
         };
 
         let none = Observed::default();

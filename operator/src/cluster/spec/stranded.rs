@@ -45,9 +45,9 @@ pub fn include(
 fn stopped_nodes(cluster: &str, desired_ids: &[NodeId], observed: &Observed) -> BTreeSet<(String, NodeId)> {
     let mut excluded: BTreeSet<_> = observed.stateful_sets.iter().filter_map(names::pool_and_id).collect();
     let mut nodes = BTreeSet::new();
-    for claim in &observed.claims {
+    for claim in &observed.pvcs {
         let node =
-            names::parse_pvc_name(cluster, &names::standard_name(claim)).map(|(_, pool, id)| (pool, id));
+            names::parse_pvc_name(cluster, &names::canonical_pvc_name(claim)).map(|(_, pool, id)| (pool, id));
         let is_lost = claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Lost"));
         match is_lost || claim.metadata.deletion_timestamp.is_some() {
             true => excluded.extend(node),

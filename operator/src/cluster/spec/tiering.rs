@@ -93,7 +93,7 @@ pub fn locations_on_pvcs(cluster: &ValidatedCluster, observed: &Observed) -> Vec
         let (_, id) = names::pool_and_id(claim)?;
         cluster.nodes.iter().any(|node| node.id == id).then(|| location.clone())
     };
-    observed.claims.iter().filter_map(location).collect()
+    observed.pvcs.iter().filter_map(location).collect()
 }
 
 /// Sets the store of `cluster`.

@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn unknown_fields_change_the_digest_unless_null() {
         let template = |overrides: Value| {
-            rendered(&overrides).1.nodes[0].stateful_set.annotations()[names::TEMPLATE].clone()
+            rendered(&overrides).1.nodes[0].stateful_set.annotations()[names::TEMPLATE_DIGEST].clone()
         };
 
         let plain = template(json!({}));

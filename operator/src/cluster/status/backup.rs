@@ -16,7 +16,7 @@ use crate::{
     },
     context::{
         Context,
-        readings::{BackupHealth, LastPoint},
+        readings::{BackupHealth, FinalRestorePoint},
         report::event,
     },
 };
@@ -45,7 +45,7 @@ pub async fn report(
         return Vec::new();
     }
 
-    let health = context.clusters.reading(&cluster.key(), |stats| stats.backup.clone()).flatten();
+    let health = context.clusters.stats(&cluster.key(), |stats| stats.backup.clone()).flatten();
     let restore = health.as_ref().map(|health| health.restore.clone()).or_else(|| previous?.restore.clone());
     let restore = restore.unwrap_or_default();
     let is_requested = cluster.backup.restore.is_some();
@@ -70,7 +70,7 @@ pub async fn report(
         if cluster.mode == Mode::Paused {
             // Reports from stopping brokers must not overwrite the result of the final restore point.
             let progress =
-                context.clusters.reading(&cluster.key(), |stats| stats.last_point.clone()).flatten();
+                context.clusters.stats(&cluster.key(), |stats| stats.final_restore_point.clone()).flatten();
             let point = progress.map(|receiver| receiver.borrow().clone());
             results.extend(
                 point.and_then(|point| report_final_restore_point(point, backup, &mut status.warnings)),
@@ -78,7 +78,7 @@ pub async fn report(
         } else if backup.newest_point.is_none() && !is_rolled_out(inputs, &applied.store) {
             // The brokers' reports may be about the previous store.
             let pending = Some(("BackupPending", "not all brokers run with this store yet".to_owned()));
-            context.clusters.update_reading(&cluster.key(), |stats| {
+            context.clusters.update_stats(&cluster.key(), |stats| {
                 stats.backup.iter_mut().for_each(|health| {
                     health.window = None;
                     health.problem = pending.clone();
@@ -115,21 +115,21 @@ pub async fn report(
 }
 
 fn report_final_restore_point(
-    point: LastPoint,
+    point: FinalRestorePoint,
     backup: &mut ClusterBackupStatus,
     warnings: &mut Vec<String>,
 ) -> Option<ConditionResult> {
     match point {
-        LastPoint::Pending => {
+        FinalRestorePoint::Pending => {
             warnings.push("spec.mode: the brokers stop once they have taken a last restore point".to_owned());
             None
         }
-        LastPoint::Taken(time) => {
+        FinalRestorePoint::Taken(time) => {
             backup.oldest_point.get_or_insert_with(|| time.clone());
             backup.newest_point = Some(time);
             Some((ConditionType::BackupCurrent, None))
         }
-        LastPoint::Failed(cause) => {
+        FinalRestorePoint::Failed(cause) => {
             let message = format!(
                 "failed to take a last restore point before hibernation: {cause:.700}. The newest records \
                  may be only on the volumes. Before you delete those, resume the cluster and hibernate again"
@@ -146,7 +146,8 @@ fn is_rolled_out(inputs: &StatusInputs<'_>, store: &AppliedStore) -> bool {
         let file = find_by_name(&observed.config_maps, &node.name)?.data.as_ref()?.get(names::CONFIG_FILE)?;
         let set = find_by_name(&observed.stateful_sets, &node.name)?;
         let pod = find_by_name(&observed.pods, &names::pod(&node.name))?;
-        let is_current = pod.annotations().get(names::TEMPLATE) == set.annotations().get(names::TEMPLATE);
+        let is_current =
+            pod.annotations().get(names::TEMPLATE_DIGEST) == set.annotations().get(names::TEMPLATE_DIGEST);
         let mut lines = store_properties.iter().map(|(key, value)| properties::line(key, value));
         Some(is_current && pod::is_ready(pod) && lines.all(|line| file.lines().any(|actual| actual == line)))
     };

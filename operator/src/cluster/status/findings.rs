@@ -83,7 +83,7 @@ impl<'a> StatusInputs<'a> {
 
     /// If too few voters are ready, returns the ready count and the required majority. The quorum may still
     /// respond for a few seconds.
-    pub fn minority(&self) -> Option<(usize, usize)> {
+    pub fn ready_voters_below_majority(&self) -> Option<(usize, usize)> {
         let is_ready = |id: &&i32| self.nodes.iter().any(|node| node.id == **id && node.ready);
         let serving = self.voters.iter().filter(is_ready).count();
         let majority = self.voters.len() / 2 + 1;
@@ -118,7 +118,7 @@ impl<'a> StatusInputs<'a> {
             node_ids: cluster
                 .nodes
                 .iter()
-                .filter(|n| !cluster.stranded.contains(&n.id))
+                .filter(|n| !cluster.readded_brokers.contains(&n.id))
                 .map(|n| n.id.0)
                 .collect(),
             nodes: self.nodes.clone(),

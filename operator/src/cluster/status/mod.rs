@@ -138,7 +138,7 @@ async fn publish_events(inputs: &StatusInputs<'_>, context: &Context) {
         .iter()
         .map(|message| (EventType::Normal, "ConfigurationChanged", message));
 
-    let before = protections::previous_stages(inputs.resource);
+    let before = protections::previous_modes(inputs.resource);
     let stage_changes = actions
         .security
         .status
@@ -171,7 +171,10 @@ fn requeue_delay(inputs: &StatusInputs<'_>, outcome: &Outcome, resync: Duration)
     match outcome.state {
         _ if matches!(inputs.health_problem, Some(HealthProblem::Transient { .. })) => ROLLOUT_POLL_INTERVAL,
         State::Stopped => resync,
-        _ if actions.moves.is_in_progress || actions.restart.is_requested || actions.restart.is_settling => {
+        _ if actions.moves.is_in_progress
+            || actions.restart.is_requested
+            || actions.restart.needs_requeue =>
+        {
             ROLLOUT_POLL_INTERVAL
         }
         _ if !actions.address_updates.changes.is_empty()
@@ -181,7 +184,9 @@ fn requeue_delay(inputs: &StatusInputs<'_>, outcome: &Outcome, resync: Duration)
             ROLLOUT_POLL_INTERVAL
         }
         // The controllers have not noticed yet that they lost the majority.
-        _ if actions.voters.is_some() && inputs.minority().is_some() => ROLLOUT_POLL_INTERVAL,
+        _ if actions.voters.is_some() && inputs.ready_voters_below_majority().is_some() => {
+            ROLLOUT_POLL_INTERVAL
+        }
         // The voters could not be queried, so a quorum change may still be pending.
         _ if actions.voters.is_none() && inputs.cluster.nodes.len() > 1 => reporting::IN_PROGRESS_REQUEUE,
         // No watch reports a new permission or CRD.

@@ -14,8 +14,8 @@ pub const UNSCHEDULABLE: &str = "PodUnschedulable";
 
 /// Reports the first unbound PVC that will not become bound without intervention.
 pub fn volume_not_bound(inputs: &StatusInputs<'_>) -> Option<Outcome> {
-    let Observed { claims, storage_classes, .. } = inputs.observed;
-    started(inputs).find_map(|node| pvc_problem(node, claims, storage_classes.as_ref()))
+    let Observed { pvcs, storage_classes, .. } = inputs.observed;
+    started(inputs).find_map(|node| pvc_problem(node, pvcs, storage_classes.as_ref()))
 }
 
 /// Reports the first node that is not ready, and how many others are not. Nodes that are down for a rolling
@@ -50,7 +50,7 @@ fn pvc_problem(
 ) -> Option<Outcome> {
     let classes = classes.filter(|_| node.ephemeral.is_none())?;
     node.volumes.iter().find_map(|volume| {
-        let name = volume.claim.clone();
+        let name = volume.pvc_name.clone();
         let claim = claims.iter().find(|c| c.name_any() == name);
         let phase = claim.and_then(|c| c.status.as_ref()?.phase.as_deref());
         if phase == Some("Bound") {
@@ -136,8 +136,8 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
 
     Some(
         failure(pod)
-            .or_else(|| unscheduled(pod, node, &observed.claims))
-            .or_else(|| unbound(pod, node, &observed.claims))
+            .or_else(|| unscheduled(pod, node, &observed.pvcs))
+            .or_else(|| unbound(pod, node, &observed.pvcs))
             .or_else(|| stuck_in_creation(&name, observed))
             .unwrap_or_else(|| Outcome::progressing("PodStarting", format!("pod {name} is not ready yet"))),
     )
@@ -215,7 +215,7 @@ fn pending_pvc(node: &Node, claims: &[PersistentVolumeClaim]) -> Option<String> 
     let is_waiting = |claim: &PersistentVolumeClaim| {
         claim.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending") == "Pending"
     };
-    let mut names = node.volumes.iter().map(|volume| volume.claim.clone());
+    let mut names = node.volumes.iter().map(|volume| volume.pvc_name.clone());
     let name = names.find(|name| claims.iter().any(|pvc| pvc.name_any() == *name && is_waiting(pvc)))?;
 
     Some(format!(

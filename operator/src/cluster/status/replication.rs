@@ -66,11 +66,11 @@ fn message(image: &MetadataImage) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::plan::reassignment::world::World;
+    use crate::cluster::plan::reassignment::world::FakeCluster;
 
     #[test]
     fn topics_with_one_replica_are_named() {
-        let mut world = World::new(&[(0, None), (1, None)]);
+        let mut world = FakeCluster::new(&[(0, None), (1, None)]);
         world.topic("orders", &[&[0, 1]]);
         assert_eq!(message(&world.image), None);
         world.topic("early", &[&[0, 1], &[0]]);

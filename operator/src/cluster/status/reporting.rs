@@ -188,7 +188,7 @@ async fn report_and_block_evictions(
     act::resume::renew_certificates(cluster, observed, context).await;
     write(cluster, with_observed_readiness(cluster, observed), outcome, Vec::new(), context).await?;
     act::apply::block_evictions(&cluster.namespace().unwrap_or_default(), observed, context).await?;
-    act::apply::restore_lost(cluster, observed, context).await
+    act::apply::recreate_deleted_objects(cluster, observed, context).await
 }
 
 /// Reports that no broker could validate a changed configuration. Returns the error to trigger a retry.
@@ -357,7 +357,7 @@ pub async fn write(
 /// The conditions of a failing backup, which an interrupted reconciliation must not hide.
 fn failing_backup(cluster: &KafkaCluster, previous: &[Condition], context: &Context) -> Vec<Condition> {
     let Some(health) =
-        context.clusters.reading(&ClusterKey::of(cluster), |stats| stats.backup.clone()).flatten()
+        context.clusters.stats(&ClusterKey::of(cluster), |stats| stats.backup.clone()).flatten()
     else {
         return Vec::new();
     };

@@ -37,20 +37,21 @@ fn ports() -> Addresses {
 pub fn observed(cluster: &ValidatedCluster, phase: &str, status: Option<Value>, current: bool) -> Observed {
     let workload = workload(cluster, &Observed::default(), &ports());
     let sets: Vec<_> = workload.nodes.into_iter().map(|n| n.stateful_set).collect();
-    let mut claims = prerequisites(cluster, &Observed::default()).claims;
-    claims[0].status = Some(serde_json::from_value(json!({"phase": phase})).unwrap());
+    let mut pvcs = prerequisites(cluster, &Observed::default()).pvcs;
+    pvcs[0].status = Some(serde_json::from_value(json!({"phase": phase})).unwrap());
 
-    let template = if current { sets[0].annotations()[names::TEMPLATE].clone() } else { "before".to_owned() };
+    let template =
+        if current { sets[0].annotations()[names::TEMPLATE_DIGEST].clone() } else { "before".to_owned() };
     let pods = status.map(|status| {
         serde_json::from_value(json!({
-            "metadata": {"name": "demo-main-0-0", "labels": {names::BROKER: "true"}, "annotations": {names::TEMPLATE: template}}, "status": status
+            "metadata": {"name": "demo-main-0-0", "labels": {names::BROKER: "true"}, "annotations": {names::TEMPLATE_DIGEST: template}}, "status": status
         }))
         .unwrap()
     });
 
     let classes = StorageClasses { names: BTreeSet::from(["standard".to_owned()]), has_default: true };
     Observed {
-        claims,
+        pvcs,
         pods: pods.into_iter().collect(),
         storage_classes: Some(classes),
         stateful_sets: sets,
@@ -206,7 +207,7 @@ fn names_the_pvc_of_a_log_directory_that_the_broker_rejects() {
 fn a_foreign_pvc_degrades_the_cluster_but_leaves_it_ready() {
     let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
     let mut observed = observed(&cluster, "Bound", Some(ready()), true);
-    observed.foreign_claims = vec!["data-0-other-main-0".to_owned()];
+    observed.foreign_pvcs = vec!["data-0-other-main-0".to_owned()];
 
     let (_, outcome) = status_and_outcome(&cluster, &observed, &action_outcome(&cluster, &observed));
     assert_eq!((outcome.reason, outcome.state), ("ClaimConflict", State::ReadyDegraded));
@@ -312,7 +313,7 @@ fn add_leaving_node(actions: &mut ActionOutcome, reason: &str) {
         pool: "main".into(),
         name: "demo-main-3".into(),
         is_broker: true,
-        set: None,
+        stateful_set_uid: None,
         has_pod: true,
         is_running: true,
     }];

@@ -80,5 +80,5 @@ pub fn broker_warning(inputs: &StatusInputs<'_>, context: &Context) -> Option<St
 
 fn health(inputs: &StatusInputs<'_>, context: &Context) -> Option<StoreHealth> {
     inputs.cluster.store.as_ref()?;
-    context.clusters.reading(&inputs.cluster.key(), |stats| stats.store_health.clone())?
+    context.clusters.stats(&inputs.cluster.key(), |stats| stats.store_health.clone())?
 }

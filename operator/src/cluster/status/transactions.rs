@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 /// Returns `None` to leave the status unchanged, if there is no data yet or no transaction has ever hung.
 pub async fn condition(inputs: &StatusInputs<'_>, context: &Context) -> Option<Condition> {
     let type_ = ConditionType::TransactionsEnding;
-    let hanging = context.clusters.reading(&inputs.cluster.key(), |stats| stats.hanging.clone())??;
+    let hanging =
+        context.clusters.stats(&inputs.cluster.key(), |stats| stats.hanging_transactions.clone())??;
     if hanging.is_empty() {
         conditions::find(type_, inputs.conditions())?;
     }

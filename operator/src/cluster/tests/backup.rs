@@ -85,7 +85,7 @@ fn effect(change: impl FnOnce(&mut Value), is_restored: bool, is_downloading: bo
             .nodes
             .remove(0)
             .stateful_set;
-        [names::TEMPLATE, names::SPEC_DIGEST].map(|key| set.annotations()[key].clone())
+        [names::TEMPLATE_DIGEST, names::SPEC_DIGEST].map(|key| set.annotations()[key].clone())
     };
 
     let old = digests(&initial());
@@ -196,9 +196,9 @@ fn neither_a_deleted_store_nor_a_drill_restarts_brokers() {
 fn a_restore_accepts_only_its_own_formatted_pvcs() {
     let resource = fixtures::cluster(|spec| spec["restore"] = json!({"store": "old"}));
     let check = |cluster: &ValidatedCluster| {
-        let mut claims = build::prerequisites(cluster, &Observed::default()).claims;
-        claims[0].annotations_mut().insert(names::FORMATTED.into(), "true".into());
-        backup::check(&resource, &AppliedBackup::default(), &Observed { claims, ..Observed::default() })
+        let mut pvcs = build::prerequisites(cluster, &Observed::default()).pvcs;
+        pvcs[0].annotations_mut().insert(names::FORMATTED.into(), "true".into());
+        backup::check(&resource, &AppliedBackup::default(), &Observed { pvcs, ..Observed::default() })
             .map_err(|error| error.reason())
     };
 

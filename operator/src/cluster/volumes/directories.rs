@@ -28,7 +28,7 @@ pub(super) fn find_problems(
 
     let full = context.clusters.full_volumes(&key);
     let is_full =
-        |volume: &&ExistingVolume<'_>| volume.desired.is_some() && full.contains(&volume.claim_name());
+        |volume: &&ExistingVolume<'_>| volume.desired.is_some() && full.contains(&volume.pvc_name());
     problems.extend(volumes.iter().filter(is_full).map(full_volume_problem));
     problems
 }
@@ -48,7 +48,7 @@ fn find_failed_directories(volumes: &[ExistingVolume<'_>], image: &MetadataImage
         // A node exits if its first volume fails.
         let first = volumes.first()?.pool.storage.volumes.first()?.id;
         let claims: Vec<_> =
-            volumes.iter().filter(|volume| volume.id != first).map(|volume| volume.claim_name()).collect();
+            volumes.iter().filter(|volume| volume.id != first).map(|volume| volume.pvc_name()).collect();
         let pod = volumes.first()?.pod.map(ResourceExt::name_any)?;
 
         let message = format!(
@@ -78,7 +78,7 @@ fn full_volume_problem(volume: &ExistingVolume<'_>) -> VolumeNotice {
     let message = format!(
         "PVC {} is full, so the broker rejects produce requests; raise its size, shorten the retention, or \
          delete topics",
-        volume.claim_name()
+        volume.pvc_name()
     );
     VolumeNotice::warning("VolumeFull", message)
 }

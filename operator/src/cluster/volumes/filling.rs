@@ -110,7 +110,7 @@ async fn poll_broker(
     let key = ClusterKey::of(cluster);
     let reserve = reserve(cluster, pool, node);
     let mut next_poll = MAX_INTERVAL;
-    context.clusters.update_reading(&key, |stats| stats.disks.insert(node.id, disks(&directories, reserve)));
+    context.clusters.update_stats(&key, |stats| stats.disks.insert(node.id, disks(&directories, reserve)));
 
     for directory in &directories {
         let volume = pool.storage.volumes.iter().find(|v| names::volume_of(&directory.path) == Some(v.id));
@@ -215,7 +215,7 @@ async fn expand(
         Some(AutoGrowAction::Grow(size)) => {
             let from = requested_size(&claim).map(|q| q.0.clone()).unwrap_or_default();
             let change = json!({
-                "metadata": {"annotations": {names::GROWN_FROM: directory.total.to_string()}},
+                "metadata": {"annotations": {names::SIZE_BEFORE_EXPANSION: directory.total.to_string()}},
                 "spec": {"resources": {"requests": {"storage": size.0}}},
             });
             match context.writer.patch::<PersistentVolumeClaim>(&namespace, name, &change).await {
@@ -255,7 +255,11 @@ pub fn plan_expansion(
     }
     // This also covers volumes that share a disk. They have the disk's size regardless of their PVCs, so
     // another step would not help.
-    if claim.annotations().get(names::GROWN_FROM).is_some_and(|total| *total == directory.total.to_string()) {
+    if claim
+        .annotations()
+        .get(names::SIZE_BEFORE_EXPANSION)
+        .is_some_and(|total| *total == directory.total.to_string())
+    {
         return Some(AutoGrowAction::ResizePending);
     }
 
@@ -280,7 +284,8 @@ mod tests {
     }
 
     fn claim(size: &str, grown_from: Option<&str>) -> PersistentVolumeClaim {
-        let annotations = grown_from.map_or_else(|| json!({}), |total| json!({names::GROWN_FROM: total}));
+        let annotations =
+            grown_from.map_or_else(|| json!({}), |total| json!({names::SIZE_BEFORE_EXPANSION: total}));
         let storage = json!({"requests": {"storage": size}});
         serde_json::from_value(
             json!({"metadata": {"annotations": annotations}, "spec": {"resources": storage}}),

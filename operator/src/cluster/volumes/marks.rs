@@ -33,7 +33,7 @@ fn protection_patch(annotations: &BTreeMap<String, String>) -> Option<Value> {
 
 /// Patches a cluster's PVCs. Failures are retried in the next reconciliation.
 pub(super) async fn reconcile(observed: &mut Observed, context: &Context) {
-    for claim in &mut observed.claims {
+    for claim in &mut observed.pvcs {
         if let Some(patched) = protect(&context.writer, claim).await {
             *claim = patched;
         }
@@ -122,7 +122,7 @@ mod tests {
 
     /// A PVC as created by the release of commit 7d90623.
     fn legacy_pvc() -> PersistentVolumeClaim {
-        let mut claim = fixtures::claims(&fixtures::cluster(|_| {})).remove(0);
+        let mut claim = fixtures::initial_pvcs(&fixtures::cluster(|_| {})).remove(0);
         claim.annotations_mut().retain(|key, _| key.starts_with("ottla.dev/"));
         claim.labels_mut().insert(names::INSTANCE.to_owned(), "demo".to_owned());
         claim
@@ -133,7 +133,7 @@ mod tests {
         for policy in ["Retain", "Delete"] {
             let resource =
                 fixtures::cluster(|s| s["nodePools"][0]["storage"]["deletionPolicy"] = json!(policy));
-            for claim in fixtures::claims(&resource) {
+            for claim in fixtures::initial_pvcs(&resource) {
                 assert!(!claim.labels().contains_key(names::INSTANCE), "{:?}", claim.labels());
                 assert_eq!(
                     claim.annotations()["argocd.argoproj.io/sync-options"],
@@ -175,7 +175,7 @@ mod tests {
             let annotations = json!({"argocd.argoproj.io/sync-options": "Prune=confirm"});
             s["nodePools"][0]["storage"]["metadata"] = json!({"annotations": annotations});
         });
-        let claim = fixtures::claims(&resource).remove(0);
+        let claim = fixtures::initial_pvcs(&resource).remove(0);
         assert_eq!(claim.annotations()["argocd.argoproj.io/sync-options"], "Prune=confirm");
         assert_eq!(protection_patch(claim.annotations()), None);
     }
@@ -183,7 +183,7 @@ mod tests {
     #[tokio::test]
     async fn patches_the_pvcs_of_an_older_release_once_even_without_their_cluster() {
         let old = legacy_pvc();
-        let new = fixtures::claims(&fixtures::cluster(|_| {})).remove(0);
+        let new = fixtures::initial_pvcs(&fixtures::cluster(|_| {})).remove(0);
         let mut user_labeled = new.clone();
         user_labeled.labels_mut().insert(names::INSTANCE.to_owned(), "somebody".to_owned());
         let items = json!([old, user_labeled]);

@@ -11,7 +11,7 @@ pub mod loss;
 pub mod marks;
 pub mod removal;
 
-use super::{observe::Observed, spec::identity::Removal};
+use super::{observe::Observed, spec::identity::RemovalPhase};
 use crate::{
     clock,
     context::{Context, report},
@@ -39,7 +39,7 @@ const EXPANSION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug)]
 pub struct ExistingVolume<'a> {
     /// The volume's PVC.
-    pub claim: &'a PersistentVolumeClaim,
+    pub pvc: &'a PersistentVolumeClaim,
     /// The volume's ID within the pool.
     pub id: i32,
     /// The node.
@@ -49,7 +49,7 @@ pub struct ExistingVolume<'a> {
     /// The volume's spec, or `None` if it was removed from the spec.
     pub desired: Option<&'a Volume>,
     /// The progress of its removal.
-    pub removal: Removal,
+    pub removal: RemovalPhase,
     /// The node's pod.
     pub pod: Option<&'a Pod>,
 }
@@ -128,29 +128,29 @@ pub async fn reconcile(
 /// The volumes of the nodes that have a StatefulSet. Skips PVCs that cannot be parsed, which
 /// [`super::spec::identity`] reports.
 pub fn existing_volumes<'a>(cluster: &'a KafkaCluster, observed: &'a Observed) -> Vec<ExistingVolume<'a>> {
-    let to_volume = |claim: &'a PersistentVolumeClaim| {
-        let (id, pool, node) = names::parse_pvc_name(&cluster.name_any(), &names::standard_name(claim))?;
+    let to_volume = |pvc: &'a PersistentVolumeClaim| {
+        let (id, pool, node) = names::parse_pvc_name(&cluster.name_any(), &names::canonical_pvc_name(pvc))?;
         let pool = cluster.spec.node_pools.iter().find(|p| p.name == pool)?;
         let name = names::node(&cluster.name_any(), &pool.name, node);
         observed.stateful_sets.iter().find(|s| s.name_any() == name)?;
         Some(ExistingVolume {
-            claim,
+            pvc,
             id,
             node,
             pool,
             desired: pool.storage.volumes.iter().find(|v| v.id == id),
-            removal: Removal::of(claim),
+            removal: RemovalPhase::of(pvc),
             pod: observed.pods.iter().find(|p| p.name_any() == names::pod(&name)),
         })
     };
 
-    observed.claims.iter().filter_map(to_volume).collect()
+    observed.pvcs.iter().filter_map(to_volume).collect()
 }
 
 impl ExistingVolume<'_> {
     /// The PVC's name.
-    pub fn claim_name(&self) -> String {
-        self.claim.name_any()
+    pub fn pvc_name(&self) -> String {
+        self.pvc.name_any()
     }
 
     /// Name of the node's objects.
@@ -166,7 +166,7 @@ impl ExistingVolume<'_> {
     /// Whether the node's pod mounts it.
     pub fn is_mounted(&self) -> bool {
         let volumes = self.pod.and_then(|p| p.spec.as_ref()?.volumes.as_ref());
-        let name = self.claim_name();
+        let name = self.pvc_name();
         volumes
             .into_iter()
             .flatten()
@@ -181,7 +181,7 @@ pub fn requested_size(claim: &PersistentVolumeClaim) -> Option<&Quantity> {
 
 /// Replaces an observed PVC with its updated version.
 fn replace(observed: &mut Observed, claim: PersistentVolumeClaim) {
-    if let Some(old) = observed.claims.iter_mut().find(|c| c.name_any() == claim.name_any()) {
+    if let Some(old) = observed.pvcs.iter_mut().find(|c| c.name_any() == claim.name_any()) {
         *old = claim;
     }
 }

@@ -28,21 +28,21 @@ struct Row {
     kind: Option<String>,
     /// Whether the row is an update rather than a create.
     #[serde(default, rename = "change")]
-    change: bool,
+    is_update: bool,
     /// The values to set, by JSON pointer.
     set: BTreeMap<String, Value>,
     /// Set if a component other than the operator's validation detects the error.
     #[serde(default, rename = "by")]
-    by: Option<String>,
+    detected_by: Option<String>,
     /// Text expected in the API server's rejection.
     #[serde(default, rename = "refused")]
-    refused: Option<String>,
+    admission_error: Option<String>,
     /// Texts expected in the operator's validation error.
     #[serde(default, rename = "told")]
-    told: Vec<String>,
+    validation_errors: Vec<String>,
     /// Text expected in one of the operator's warnings.
     #[serde(default, rename = "warned")]
-    warned: Option<String>,
+    warning: Option<String>,
 }
 
 fn table() -> Table {
@@ -65,7 +65,7 @@ impl Row {
         before["metadata"]["uid"] = "uid".into();
         let mut object = before.clone();
         self.set.iter().for_each(|(pointer, value)| set(&mut object, pointer, value));
-        (object, self.change.then_some(before))
+        (object, self.is_update.then_some(before))
     }
 }
 
@@ -233,7 +233,7 @@ fn every_invalid_spec_is_rejected_or_reported() {
         let (before, schema) = row.base_and_schema(&table);
         let (mut object, mut before) = row.objects(before);
         let errors = admission_errors(&schema, &mut object, before.as_mut());
-        let failure = match &row.refused {
+        let failure = match &row.admission_error {
             Some(expected) if errors.iter().any(|s| s.contains(expected)) => None,
             Some(expected) => Some(format!("{expected:?} not in {errors:?}")),
             None if !errors.is_empty() => Some(format!("not admitted: {errors:?}")),
@@ -254,16 +254,16 @@ fn operator_mismatch(row: &Row, object: Value) -> Option<String> {
     }
 
     match validate_cluster(object) {
-        Ok(_) if row.by.is_some() => None,
+        Ok(_) if row.detected_by.is_some() => None,
         Ok(warnings) => {
             let is_reported =
-                row.warned.as_ref().is_some_and(|expected| warnings.iter().any(|w| w.contains(expected)));
+                row.warning.as_ref().is_some_and(|expected| warnings.iter().any(|w| w.contains(expected)));
             (!is_reported).then(|| format!("accepted, with {warnings:?}"))
         }
         Err(error) => {
-            let is_reported =
-                !row.told.is_empty() && row.told.iter().all(|expected| error.contains(expected));
-            (!is_reported).then(|| format!("{:?} not in {error:?}", row.told))
+            let is_reported = !row.validation_errors.is_empty()
+                && row.validation_errors.iter().all(|expected| error.contains(expected));
+            (!is_reported).then(|| format!("{:?} not in {error:?}", row.validation_errors))
         }
     }
 }
@@ -281,7 +281,8 @@ fn the_test_table_is_well_formed() {
     }
 
     for row in &table.rows {
-        let outcomes = [row.refused.is_some(), !row.told.is_empty(), row.warned.is_some()];
+        let outcomes =
+            [row.admission_error.is_some(), !row.validation_errors.is_empty(), row.warning.is_some()];
         assert_eq!(outcomes.iter().filter(|e| **e).count(), 1, "{}: exactly one expected outcome", row.name);
     }
 

@@ -6,7 +6,7 @@ pub(super) mod source;
 mod tests;
 
 use super::{
-    TAIL,
+    TRACE_TAIL_LINES,
     api::{Actor, CLUSTERS, PODS, SECRETS, SERVICES, TOPICS, USERS},
     controllers::mounted_pvcs,
     harness::{CheckResult, Harness},
@@ -108,13 +108,17 @@ impl AdoptionRun {
 
     fn fail(&self, message: &str) -> ! {
         let trace = std::mem::take(&mut self.world.lock().trace);
-        panic!("{:?}: {message}\n{}", self.kind, trace[trace.len().saturating_sub(TAIL)..].join("\n"))
+        panic!(
+            "{:?}: {message}\n{}",
+            self.kind,
+            trace[trace.len().saturating_sub(TRACE_TAIL_LINES)..].join("\n")
+        )
     }
 
     /// The invariants of an adoption, in addition to the usual ones.
     fn check(&self, world: &World) -> CheckResult {
         let kafka = world.kafka().unwrap();
-        let pods = world.store.list(PODS, NAMESPACE);
+        let pods = world.kube.list(PODS, NAMESPACE);
         let require = |holds: bool, violation: &str| if holds { Ok(()) } else { Err(violation.to_owned()) };
 
         let pvcs: Vec<_> = pods.iter().flat_map(|pod| mounted_pvcs(pod)).collect();
@@ -153,7 +157,7 @@ impl AdoptionRun {
             )?;
         }
 
-        let bootstrap = world.store.get(&key(SERVICES, "old-bootstrap")).unwrap();
+        let bootstrap = world.kube.get(&key(SERVICES, "old-bootstrap")).unwrap();
         let selector = bootstrap["spec"]["selector"].as_object().unwrap();
         let has_ready_endpoint = pods.iter().any(|pod| {
             pod.is_ready() && selector.iter().all(|(key, value)| pod["metadata"]["labels"][key] == *value)
@@ -173,12 +177,13 @@ impl AdoptionRun {
             None if command != Command::Adopt => return Ok(()),
             None => {
                 let (plan, findings) = self.preflight()?;
-                assert!(findings.blockers.is_empty() && findings.downtime.is_empty(), "{findings:?}");
+                assert!(findings.blockers.is_empty() && findings.downtime_reasons.is_empty(), "{findings:?}");
                 plan
             }
         };
 
-        let procedure = Procedure { platform: self, plan: &plan, timing: Timing { timeout: 300, settle: 0 } };
+        let procedure =
+            Procedure { platform: self, plan: &plan, timing: Timing { timeout: 300, dns_cache_delay: 0 } };
         match command {
             Command::Adopt => procedure.adopt(usize::MAX).map(drop),
             Command::RollBack => procedure.roll_back(),
@@ -206,7 +211,7 @@ impl AdoptionRun {
     /// A snapshot of the object state that a rollback must restore.
     fn objects(&self) -> Vec<(String, Value)> {
         let world = self.world.lock();
-        let all = world.store.all().filter(|object| object.key.namespace == NAMESPACE);
+        let all = world.kube.all().filter(|object| object.key.namespace == NAMESPACE);
         let fields = |map: &Value| map.as_object().cloned().unwrap_or_default();
         all.map(|object| {
             let spec = (object.key.kind != PODS).then(|| &object["spec"]);
@@ -235,13 +240,13 @@ impl AdoptionRun {
     fn edit(&self, change: impl FnOnce(&mut Value)) {
         self.world
             .lock()
-            .store
+            .kube
             .update(&key(CLUSTERS, CLUSTER), Actor::User, |cluster| change(&mut cluster["spec"]))
             .unwrap();
     }
 
     fn secret_value(&self, name: &str, file: &str) -> String {
-        certificates::text(&self.world.lock().store.get(&key(SECRETS, name)).unwrap().secret(), file)
+        certificates::text(&self.world.lock().kube.get(&key(SECRETS, name)).unwrap().secret(), file)
             .unwrap()
             .to_owned()
     }
@@ -297,14 +302,14 @@ fn an_interrupted_adoption_can_be_rolled_back() {
 fn a_node_that_does_not_start_is_rolled_back() {
     on_large_stack(|| {
         let run = AdoptionRun::new(SourceKind::Bitnami, 2);
-        while run.world.lock().store.get(&key(CLUSTERS, CLUSTER)).is_none() {
+        while run.world.lock().kube.get(&key(CLUSTERS, CLUSTER)).is_none() {
             run.attempt(Command::Adopt, 1).unwrap_err();
         }
         run.edit(|spec| spec["image"] = json!(MISSING_IMAGE));
 
         let error = run.attempt(Command::Adopt, usize::MAX).unwrap_err().to_string();
         assert!(error.starts_with("node 2 was given back") && error.contains("ImagePullBackOff"), "{error}");
-        assert_eq!(run.world.lock().kafka().unwrap().serving().count(), 3);
+        assert_eq!(run.world.lock().kafka().unwrap().serving_brokers().count(), 3);
     });
 }
 
@@ -330,7 +335,7 @@ fn an_adopted_cluster_keeps_its_users_scales_and_renews_its_ca_with_the_same_key
         let world = run.world.lock();
         assert_eq!(world.kafka().unwrap().live_voters(), [0, 1, 2, 3]);
         for (kind, name) in [(CLUSTERS, CLUSTER), (TOPICS, "orders"), (USERS, "ada")] {
-            assert!(world.store.get(&key(kind, name)).unwrap().is_ready(), "{name}");
+            assert!(world.kube.get(&key(kind, name)).unwrap().is_ready(), "{name}");
         }
     });
 }

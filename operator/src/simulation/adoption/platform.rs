@@ -14,7 +14,7 @@ use crate::{
 use ottla_adoption::{
     AdoptionError, Platform, kinds,
     platform::{
-        AclBinding, ClusterMetadata, Dependents, EffectiveConfig, KafkaProperties, NodeEndpoint,
+        AclBinding, CascadePolicy, ClusterMetadata, EffectiveConfig, KafkaProperties, NodeEndpoint,
         PartitionReplicas,
     },
 };
@@ -59,9 +59,9 @@ fn binding(record: &AccessControlEntryRecord) -> AclBinding {
 impl AdoptionRun {
     fn write(&self, object_key: &Key, write: impl FnOnce(&mut Store) -> WriteResult) -> Result<()> {
         let mut world = self.world.lock();
-        let before = world.store.changes.len();
-        write(&mut world.store).map_err(|error| AdoptionError::Request(error.2))?;
-        if world.store.changes.len() == before {
+        let before = world.kube.changes.len();
+        write(&mut world.kube).map_err(|error| AdoptionError::Request(error.2))?;
+        if world.kube.changes.len() == before {
             return Ok(());
         }
         world.log(format!("plugin: writes {object_key}"));
@@ -84,7 +84,7 @@ impl AdoptionRun {
             Some((name, value)) => object["metadata"]["labels"][name] == value,
             None => term.is_empty() || !object["metadata"]["labels"][term].is_null(),
         };
-        let all = self.world.lock().store.list(&key(kind, "").kind, namespace);
+        let all = self.world.lock().kube.list(&key(kind, "").kind, namespace);
         all.iter()
             .filter(|object| selector.split(',').all(|term| has(object, term)))
             .map(|object| Value::clone(object))
@@ -112,7 +112,7 @@ impl AdoptionRun {
 
 impl Platform for AdoptionRun {
     fn get(&self, kind: &str, name: &str) -> Result<Option<Value>> {
-        Ok(self.world.lock().store.get(&key(kind, name)).map(|object| Value::clone(&object)))
+        Ok(self.world.lock().kube.get(&key(kind, name)).map(|object| Value::clone(&object)))
     }
 
     fn list(&self, kind: &str, selector: &str) -> Result<Vec<Value>> {
@@ -147,7 +147,7 @@ impl Platform for AdoptionRun {
         self.write(&key(kind, name), |store| store.patch(&key(kind, name), Actor::User, patch))
     }
 
-    fn delete(&self, kind: &str, name: &str, _: Dependents) -> Result<()> {
+    fn delete(&self, kind: &str, name: &str, _: CascadePolicy) -> Result<()> {
         let Some(object) = self.get(kind, name)? else { return Ok(()) };
         let is_managed = object["metadata"]["annotations"]["strimzi.io/managed"] != "false";
         assert!(kind != kinds::STRIMZI_TOPICS || !is_managed, "Strimzi would delete topic {name}");
@@ -164,7 +164,7 @@ impl Platform for AdoptionRun {
 
     fn delete_in(&self, namespace: &str, kind: &str, name: &str) -> Result<()> {
         let key = Key::new(kind, namespace, name);
-        if self.world.lock().store.get(&key).is_none() {
+        if self.world.lock().kube.get(&key).is_none() {
             return Ok(());
         }
         self.write(&key, |store| store.delete(&key, Actor::User))
@@ -277,7 +277,7 @@ impl Platform for AdoptionRun {
         })
     }
 
-    fn accepts_login(&self, _: &NodeEndpoint) -> Result<bool> {
+    fn can_authenticate(&self, _: &NodeEndpoint) -> Result<bool> {
         unreachable!("the modeled chart has no SCRAM credentials")
     }
 

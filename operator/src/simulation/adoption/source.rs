@@ -204,7 +204,7 @@ fn credential(user: &str) -> UserScramCredentialRecord {
 
 impl World {
     fn add(&mut self, kind: &str, name: &str, object: Value) {
-        self.store.create(&key(kind, name), object, Actor::User).unwrap();
+        self.kube.create(&key(kind, name), object, Actor::User).unwrap();
     }
 
     fn add_secret(&mut self, name: &str, data: &[(&str, &str)]) {
@@ -264,7 +264,7 @@ impl World {
                 names: [host(id)].into(),
                 purpose: CertificatePurpose::Both,
                 validity: 365 * DAY,
-                renewal: None,
+                renew_before: None,
             };
             let signed = desired_cert.issue(&ca, clock::now(), &KeyPair::generate().unwrap()).unwrap();
             self.add_secret(&name, &[(&format!("{name}.crt"), &signed.certificate)]);
@@ -317,11 +317,11 @@ impl World {
     }
 
     pub(super) fn reconcile_source(&mut self, kind: SourceKind) {
-        if let Some(kafka) = self.store.get(&key("strimzi-kafkas", "old")) {
+        if let Some(kafka) = self.kube.get(&key("strimzi-kafkas", "old")) {
             let is_paused = kafka["metadata"]["annotations"]["strimzi.io/pause-reconciliation"] == "true";
             let condition =
                 json!({"type": if is_paused { "ReconciliationPaused" } else { "Ready" }, "status": "True"});
-            self.store
+            self.kube
                 .patch(
                     &kafka.key,
                     Actor::Kubernetes,
@@ -333,32 +333,32 @@ impl World {
         for id in 0..MAX_NODES {
             let set = [STATEFUL_SETS, POD_SETS]
                 .into_iter()
-                .find_map(|set_kind| self.store.get(&key(set_kind, workload(id))));
+                .find_map(|set_kind| self.kube.get(&key(set_kind, workload(id))));
             let spec = set.map(|object| object["spec"].clone()).unwrap_or_default();
             let name = pod_name(id);
             let is_listed = items(&spec["pods"]).iter().any(|entry| entry["metadata"]["name"] == name);
             match (
                 is_listed || spec["replicas"].as_i64() > Some(i64::from(id % 3)),
-                self.store.get(&key(PODS, &name)),
+                self.kube.get(&key(PODS, &name)),
             ) {
                 (true, None) => self.add(PODS, &name, pod(kind, id)),
-                (false, Some(pod)) => drop(self.store.delete(&pod.key, Actor::Kubernetes)),
+                (false, Some(pod)) => drop(self.kube.delete(&pod.key, Actor::Kubernetes)),
                 (false, None) if spec["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete" => {
-                    drop(self.store.delete(&key(PVCS, &format!("data-{name}")), Actor::Kubernetes));
+                    drop(self.kube.delete(&key(PVCS, &format!("data-{name}")), Actor::Kubernetes));
                 }
                 _ => {}
             }
         }
 
         for service in self
-            .store
+            .kube
             .list(SERVICES, NAMESPACE)
             .iter()
             .filter(|service| text(&service["spec"]["clusterIP"]).is_empty())
         {
-            let number = self.store.changes.len();
+            let number = self.kube.changes.len();
             let address = json!({"spec": {"clusterIP": format!("10.96.{}.{}", number >> 8, number & 255)}});
-            self.store.patch(&service.key, Actor::Kubernetes, &address).unwrap();
+            self.kube.patch(&service.key, Actor::Kubernetes, &address).unwrap();
         }
     }
 }

@@ -23,15 +23,15 @@ impl AdoptionRun {
     }
 
     fn object(&self, kind: &str, name: &str) -> Value {
-        self.world.lock().store.get(&key(kind, name)).map(|object| Value::clone(&object)).unwrap_or_default()
+        self.world.lock().kube.get(&key(kind, name)).map(|object| Value::clone(&object)).unwrap_or_default()
     }
 
     fn change(&self, kind: &str, name: &str, patch: &Value) {
-        self.world.lock().store.patch(&key(kind, name), Actor::User, patch).unwrap();
+        self.world.lock().kube.patch(&key(kind, name), Actor::User, patch).unwrap();
     }
 
     fn remove(&self, kind: &str, name: &str) {
-        self.world.lock().store.delete(&key(kind, name), Actor::User).unwrap();
+        self.world.lock().kube.delete(&key(kind, name), Actor::User).unwrap();
     }
 
     fn adopt_and_commit(&self) {
@@ -54,8 +54,8 @@ fn access(world: &World) -> Vec<String> {
 
 fn delete_bob_and_the_acls_of_ada(world: &mut World) {
     let no_acls = json!({"spec": {"authorization": {"acls": []}}});
-    world.store.patch(&key(source::STRIMZI_USERS, "ada"), Actor::User, &no_acls).unwrap();
-    world.store.delete(&key(source::STRIMZI_USERS, "bob"), Actor::User).unwrap();
+    world.kube.patch(&key(source::STRIMZI_USERS, "ada"), Actor::User, &no_acls).unwrap();
+    world.kube.delete(&key(source::STRIMZI_USERS, "bob"), Actor::User).unwrap();
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn commit_applies_revocations_made_during_the_migration() {
 
         let world = harness.world.lock();
         assert_eq!(access(&world), ["password of ada"]);
-        assert!(world.store.get(&key(USERS, "ada")).unwrap().is_ready());
+        assert!(world.kube.get(&key(USERS, "ada")).unwrap().is_ready());
     });
 }
 
@@ -126,7 +126,7 @@ fn preflight_reports_cipher_suites_preallocation_users_and_dropped_settings() {
         assert_mentions(&findings.blockers, "KafkaUser/ada: spec.authorization.acls[0].resource.name");
         assert_mentions(&findings.blockers, "KafkaUser/bob: its password");
         for dropped in ["maintenanceTimeWindows", "clientsCa.validityDays", "clientsCa.renewalDays"] {
-            assert_mentions(&findings.notes, dropped);
+            assert_mentions(&findings.warnings, dropped);
         }
     });
 }
@@ -204,7 +204,7 @@ fn commit_removes_helm_ownership_and_release_secrets_in_any_namespace() {
                 "data": {"release": crate::certificates::bytes(release)},
             });
             let key = Key::new(SECRETS, namespace, "sh.helm.release.v1.old.v1");
-            run.world.lock().store.create(&key, record, Actor::User).unwrap();
+            run.world.lock().kube.create(&key, record, Actor::User).unwrap();
             key
         });
         let annotation = |kind: &str, name: &str| {
@@ -213,7 +213,7 @@ fn commit_removes_helm_ownership_and_release_secrets_in_any_namespace() {
         assert_eq!(annotation(STATEFUL_SETS, "old-main"), NAMESPACE);
         run.adopt_and_commit();
 
-        assert_eq!(records.map(|record| run.world.lock().store.get(&record).is_some()), [false, true]);
+        assert_eq!(records.map(|record| run.world.lock().kube.get(&record).is_some()), [false, true]);
         for (kind, name) in
             [(SERVICES, "old-bootstrap"), (SERVICES, "old-headless"), (SECRETS, "old-passwords")]
         {
@@ -278,7 +278,10 @@ fn controller_super_user_is_not_set_on_brokers_and_is_removed_at_commit() {
             let nodes = &world.kafka().unwrap().nodes;
             ids.map(|id| nodes[&id].config.authorizer.as_ref().unwrap().super_users.join(";"))
         };
-        assert_mentions(&run.findings().notes, "User:quorum is a super user only on dedicated controllers");
+        assert_mentions(
+            &run.findings().warnings,
+            "User:quorum is a super user only on dedicated controllers",
+        );
 
         run.run_to_completion(Command::Adopt, usize::MAX);
         assert_eq!(super_users([0, 1, 2]), ["User:n;User:quorum"; 3]);

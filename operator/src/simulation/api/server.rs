@@ -192,7 +192,7 @@ impl World {
 
         let body = match call.method {
             _ if call.key.kind == super::ROUTES && self.gateway.is_crd_missing => Err(not_found(&call.key)),
-            Method::GET if verb == "WATCH" => Ok(self.cache.watch(call, self.now)),
+            Method::GET if verb == "WATCH" => Ok(self.watch_cache.watch(call, self.now)),
             Method::GET => self.read(call).map(Body::from),
             _ if call.key.kind == "events" => {
                 self.log(format!("event {}: {}", body["reason"], body["note"]));
@@ -201,19 +201,20 @@ impl World {
             _ => self.write_unreliably(call, body).map(|object| call.render(&object).into_owned().into()),
         };
 
-        self.cache.send_events(&self.store, self.now);
+        self.watch_cache.send_events(&self.kube, self.now);
         body.map(Response::new)
     }
 
     fn read(&self, call: &ApiRequest) -> Result<String, Rejection> {
         let key = &call.key;
-        let stale = self.cache.stale.get(&key.kind).filter(|_| call.parameter("resourceVersion") == "0");
+        let stale =
+            self.watch_cache.stale.get(&key.kind).filter(|_| call.parameter("resourceVersion") == "0");
         let (version, mut objects) = match stale {
-            Some((version, _)) => (*version, self.store.list_at(&key.kind, *version)),
+            Some((version, _)) => (*version, self.kube.list_at(&key.kind, *version)),
             None if key.name.is_empty() => {
-                (self.store.changes.len(), self.store.list(&key.kind, &key.namespace))
+                (self.kube.changes.len(), self.kube.list(&key.kind, &key.namespace))
             }
-            None => (0, Vec::from_iter(self.store.get(key))),
+            None => (0, Vec::from_iter(self.kube.get(key))),
         };
 
         objects.retain(|object| call.selects(object));
@@ -252,7 +253,7 @@ impl World {
     fn write(&mut self, call: &ApiRequest, body: &Value) -> WriteResult {
         assert!(call.parameter("dryRun").is_empty(), "dry runs are not modeled");
 
-        let store = &mut self.store;
+        let store = &mut self.kube;
         let key = &call.key;
         let actor = Actor::Operator;
         match call.method {

@@ -56,7 +56,7 @@ impl CombinedRun {
             targets.push(SyncTarget { key: key(CLUSTERS, CLUSTER), manifest: Some(repository.cluster()) });
         }
 
-        targets.retain(|target| match (world.store.get(&target.key), &target.manifest) {
+        targets.retain(|target| match (world.kube.get(&target.key), &target.manifest) {
             (Some(object), Some(manifest)) => object.is_terminating() || object["spec"] != manifest["spec"],
             (None, None) => false,
             _ => true,
@@ -67,13 +67,13 @@ impl CombinedRun {
 
 fn apply(world: &mut World, key: &Key, manifest: Value) {
     world.log(format!("gitops: applies {}/{key}", key.namespace));
-    let Some(object) = world.store.get(key) else {
+    let Some(object) = world.kube.get(key) else {
         if key.kind == USERS {
             // A new user may get a new password.
             world.check_changes();
             world.invariants.secrets.remove(&key.name);
         }
-        world.store.create(key, manifest, Actor::User).unwrap();
+        world.kube.create(key, manifest, Actor::User).unwrap();
         return;
     };
 
@@ -81,12 +81,12 @@ fn apply(world: &mut World, key: &Key, manifest: Value) {
         world.invariants.has_hibernated = true;
         world.faults.node_lost_at = Some(world.now);
     }
-    world.store.update(key, Actor::User, |stored| stored["spec"] = manifest["spec"].clone()).unwrap();
+    world.kube.update(key, Actor::User, |stored| stored["spec"] = manifest["spec"].clone()).unwrap();
 }
 
 fn prune(world: &mut World, key: &Key) {
     world.log(format!("gitops: prunes {}/{key}", key.namespace));
-    let Ok(object) = world.store.delete(key, Actor::User) else { return };
+    let Ok(object) = world.kube.delete(key, Actor::User) else { return };
 
     // Neither a duplicate KafkaTopic nor a failed undelete owns a topic, so pruning them must not delete it.
     if TOPIC_OWNERS.iter().any(|owner| owner.key() == *key) && object["spec"]["restore"].is_null() {

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 /// Starts with a converged cluster that has a backup and two tenants (teams), and ends once it has converged
 /// again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CombinedHistory {
+pub struct CombinedScenario {
     /// Seeds the simulation's timing.
     pub seed: u64,
     pub origin: Origin,
@@ -91,7 +91,7 @@ pub enum Fault {
     KillBroker,
 }
 
-impl CombinedHistory {
+impl CombinedScenario {
     pub fn generate(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         // Most of the CPU time goes into starting nodes, which ownership and access hardly depend on.

@@ -6,7 +6,7 @@
 //! converged, and `lower` is their intersection.
 
 use super::{
-    repository::{Fact, Facts, RETENTION, Repository, SIGNATURE, is_effective, signature},
+    repository::{Fact, Facts, OWNER_MARKER_CONFIG, RETENTION, Repository, is_effective, owner_marker},
     resource::{
         PRINCIPALS,
         Resource::{self, *},
@@ -189,8 +189,8 @@ impl ExpectedState {
 }
 
 fn check_owner(kafka: &Kafka, owner: Resource) -> CheckResult {
-    let actual = topic_config(kafka, owner, SIGNATURE);
-    let configured_by = Resource::all().find(|resource| Some(signature(*resource)) == actual);
+    let actual = topic_config(kafka, owner, OWNER_MARKER_CONFIG);
+    let configured_by = Resource::all().find(|resource| Some(owner_marker(*resource)) == actual);
     ensure(
         configured_by == Some(owner),
         format!("9: topic {} is configured by {configured_by:?}", owner.name()),

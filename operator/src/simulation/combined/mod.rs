@@ -16,34 +16,34 @@ mod settle;
 
 pub use intent::ExpectedState;
 
-use super::{TAIL, on_large_stack, print_log};
+use super::{TRACE_TAIL_LINES, on_large_stack, print_log};
 use crate::fault_injection::{self, Bug};
-use history::CombinedHistory;
+use history::CombinedScenario;
 use play::CombinedRun;
 
 /// The environment variable with a history to replay, as JSON.
 const REPLAY: &str = "OTTLA_COMBINED_HISTORY";
 
-struct HistoryFailure {
+struct ScenarioFailure {
     violation: String,
     trace: Vec<String>,
 }
 
-impl HistoryFailure {
+impl ScenarioFailure {
     /// The number of the violated invariant.
     fn invariant(&self) -> &str {
         self.violation.split(':').next().unwrap_or_default()
     }
 
-    fn report(&self, history: &CombinedHistory) -> String {
-        let tail = self.trace[self.trace.len().saturating_sub(TAIL)..].join("\n");
+    fn report(&self, history: &CombinedScenario) -> String {
+        let tail = self.trace[self.trace.len().saturating_sub(TRACE_TAIL_LINES)..].join("\n");
         let json = serde_json::to_string(history).unwrap();
         format!("{tail}\nviolates invariant {}\nreplay: {REPLAY}='{json}'", self.violation)
     }
 }
 
 /// Runs a history, and returns its trace.
-fn run(history: &CombinedHistory, bug: Option<Bug>) -> Result<Vec<String>, HistoryFailure> {
+fn run(history: &CombinedScenario, bug: Option<Bug>) -> Result<Vec<String>, ScenarioFailure> {
     let play = || {
         fault_injection::inject(bug);
         let _log = std::env::var_os(REPLAY).map(|_| print_log());
@@ -53,11 +53,11 @@ fn run(history: &CombinedHistory, bug: Option<Bug>) -> Result<Vec<String>, Histo
         let trace = std::mem::take(&mut run.world.lock().trace);
         match result {
             Ok(()) => Ok(trace),
-            Err(violation) => Err(HistoryFailure { violation, trace }),
+            Err(violation) => Err(ScenarioFailure { violation, trace }),
         }
     };
 
     // A panic must not end a long search.
     std::panic::catch_unwind(|| on_large_stack(play))
-        .unwrap_or_else(|_| Err(HistoryFailure { violation: "0: it panics".to_owned(), trace: Vec::new() }))
+        .unwrap_or_else(|_| Err(ScenarioFailure { violation: "0: it panics".to_owned(), trace: Vec::new() }))
 }

@@ -1,7 +1,7 @@
 //! Runs the actions of a combined history (a random test scenario that mixes many features).
 
 use super::{
-    history::{Action, CombinedHistory, Edit, Fault, Origin},
+    history::{Action, CombinedScenario, Edit, Fault, Origin},
     intent::ExpectedState,
     repository::{Fact, GATEWAY_DOMAIN, Repository, is_effective},
     resource::{
@@ -53,13 +53,13 @@ pub struct CombinedRun {
 }
 
 impl CombinedRun {
-    pub fn new(history: &CombinedHistory) -> Self {
+    pub fn new(history: &CombinedScenario) -> Self {
         let harness = start_harness(history);
         let world = harness.world.clone();
         for tenant in [Red, Blue, Ads] {
             harness.create_namespace(tenant.name());
         }
-        world.lock().store.allocates_cluster_ips = true;
+        world.lock().kube.allocates_cluster_ips = true;
         // These passwords are checked against Git (invariant 8), so exempt them from invariant 1.
         world.lock().invariants.revoked_tenant_users.extend(PRINCIPALS.map(|user| user.name().to_owned()));
 
@@ -191,15 +191,15 @@ impl CombinedRun {
         let mut manifest = self.repository.manifest(topic);
         manifest["spec"]["restore"] = json!({});
         manifest["spec"].as_object_mut().unwrap().remove("readers");
-        self.world.lock().store.create(&topic.key(), manifest, Actor::User).unwrap();
+        self.world.lock().kube.create(&topic.key(), manifest, Actor::User).unwrap();
         self.driver.harness.run_until(200, |world| {
-            let object = world.store.get(&topic.key()).unwrap();
+            let object = world.kube.get(&topic.key()).unwrap();
             let reason = text(&object.condition("Ready")["reason"]);
             let has_ended = ["Ready", "TopicExists", "RestoreFailed"].contains(&reason);
             ensure(has_ended, format!("the undelete of {} is {reason:?}", topic.name()))
         })?;
 
-        let is_restored = self.world.lock().store.get(&topic.key()).unwrap().is_ready();
+        let is_restored = self.world.lock().kube.get(&topic.key()).unwrap().is_ready();
         if is_restored {
             self.commit(Edit::Add(topic));
             self.sync(0, 0)?;
@@ -216,7 +216,7 @@ impl CombinedRun {
             self.driver.harness.run_for(1)?;
             let world = self.world.lock();
             for host in ["kafka", "b0"].map(|name| format!("{name}.{GATEWAY_DOMAIN}")) {
-                ensure(world.gateway.forwarded.contains(&host), format!("7: {host} loses its route"))?;
+                ensure(world.gateway.forwarded_hosts.contains(&host), format!("7: {host} loses its route"))?;
             }
         }
         Ok(())
@@ -279,7 +279,7 @@ impl CombinedRun {
     }
 }
 
-fn start_harness(history: &CombinedHistory) -> Harness {
+fn start_harness(history: &CombinedScenario) -> Harness {
     let Origin::Adopted { withdraws } = history.origin else {
         let harness = Harness::new(history.seed);
         harness.create_namespace(NAMESPACE);
@@ -289,9 +289,9 @@ fn start_harness(history: &CombinedHistory) -> Harness {
     adopted_from_strimzi(history.seed, |world| {
         if withdraws {
             let no_acls = json!({"spec": {"authorization": {"acls": []}}});
-            world.store.patch(&key("strimzi-kafkausers", Ada.name()), Actor::User, &no_acls).unwrap();
+            world.kube.patch(&key("strimzi-kafkausers", Ada.name()), Actor::User, &no_acls).unwrap();
             for kind in ["strimzi-kafkausers", SECRETS] {
-                world.store.delete(&key(kind, Bob.name()), Actor::User).unwrap();
+                world.kube.delete(&key(kind, Bob.name()), Actor::User).unwrap();
             }
         }
     })
@@ -300,7 +300,7 @@ fn start_harness(history: &CombinedHistory) -> Harness {
 fn base_spec(origin: Origin, world: &World) -> Value {
     let secured = |replicas| Spec { replicas, is_secured: true, ..Spec::default() }.manifest()["spec"].take();
     match origin {
-        Origin::Adopted { .. } => world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["spec"].clone(),
+        Origin::Adopted { .. } => world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap()["spec"].clone(),
         Origin::ThreeNodes => secured(3),
         Origin::OneNode => {
             // A topic with two replicas would block the removal of the extra broker.

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub const RETENTION: &str = "retention.ms";
 /// Each `KafkaTopic` sets this to a value of its own, so a topic shows which resource has configured it.
-pub const SIGNATURE: &str = "max.message.bytes";
+pub const OWNER_MARKER_CONFIG: &str = "max.message.bytes";
 pub const GATEWAY_DOMAIN: &str = "example.org";
 const HOUR_MS: u64 = 3_600_000;
 
@@ -59,7 +59,7 @@ pub fn is_effective(resource: Resource, facts: &Facts) -> bool {
         && resource.tenant().is_none_or(|tenant| facts.contains(&Fact::Has(tenant)))
 }
 
-pub fn signature(topic: Resource) -> String {
+pub fn owner_marker(topic: Resource) -> String {
     (1_000_000 + topic as u32).to_string()
 }
 
@@ -129,7 +129,8 @@ impl Repository {
     }
 
     fn topic_spec(&self, topic: Resource) -> Value {
-        let mut spec = json!({"config": {RETENTION: self.retention(topic), SIGNATURE: signature(topic)}});
+        let mut spec =
+            json!({"config": {RETENTION: self.retention(topic), OWNER_MARKER_CONFIG: owner_marker(topic)}});
         if let Some(original) = topic.original() {
             spec["topicName"] = json!(original.name());
         }

@@ -4,7 +4,7 @@
 use super::{
     history::{
         Action::{self, *},
-        CombinedHistory,
+        CombinedScenario,
         Edit::*,
         Origin,
     },
@@ -15,12 +15,12 @@ use super::{
 /// Gives all new objects the same creation time.
 const APPLY: Action = Apply { order: 0, pause: 0 };
 
-fn on_one_node(actions: &[Action]) -> CombinedHistory {
-    CombinedHistory { seed: 0, origin: Origin::OneNode, has_gateway: false, actions: actions.to_vec() }
+fn on_one_node(actions: &[Action]) -> CombinedScenario {
+    CombinedScenario { seed: 0, origin: Origin::OneNode, has_gateway: false, actions: actions.to_vec() }
 }
 
 /// Returns the trace.
-fn assert_passes(history: &CombinedHistory) -> String {
+fn assert_passes(history: &CombinedScenario) -> String {
     run(history, None).unwrap_or_else(|failure| panic!("{}", failure.report(history))).join("\n")
 }
 
@@ -59,7 +59,7 @@ fn old_export_does_not_restore_revoked_access() {
 #[test]
 fn access_revoked_during_an_adoption_stays_revoked_after_a_restore() {
     let origin = Origin::Adopted { withdraws: true };
-    assert_passes(&CombinedHistory { origin, ..on_one_node(&[LoseNamespace, Restore]) });
+    assert_passes(&CombinedScenario { origin, ..on_one_node(&[LoseNamespace, Restore]) });
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn a_tenants_mistyped_replicas_block_neither_balancing_nor_a_scale_down() {
 
 #[test]
 fn mistyped_parent_refs_detach_no_route() {
-    assert_passes(&CombinedHistory { has_gateway: true, ..on_one_node(&[MistypeParent]) });
+    assert_passes(&CombinedScenario { has_gateway: true, ..on_one_node(&[MistypeParent]) });
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Runs random test scenarios ("histories"), and checks that they detect injected bugs.
 
 use super::{
-    HistoryFailure, REPLAY,
-    history::{Action, CombinedHistory, Edit, Origin},
+    REPLAY, ScenarioFailure,
+    history::{Action, CombinedScenario, Edit, Origin},
     resource::Resource,
     run,
 };
@@ -17,13 +17,13 @@ const MAX_SHRUNK_FAILURES: usize = 3;
 const BUG_SEEDS: u64 = 5000;
 const BUG_ATTEMPTS: usize = 40;
 
-fn requested_histories() -> Vec<CombinedHistory> {
+fn requested_histories() -> Vec<CombinedScenario> {
     let first = seeds::env_number("OTTLA_COMBINED_FIRST_SEED").unwrap_or(0);
     let seeds = seeds::from_environment("OTTLA_COMBINED", first, HISTORIES);
-    seeds.into_iter().map(CombinedHistory::generate).collect()
+    seeds.into_iter().map(CombinedScenario::generate).collect()
 }
 
-fn shrink_and_report(history: &CombinedHistory, failure: &HistoryFailure) -> String {
+fn shrink_and_report(history: &CombinedScenario, failure: &ScenarioFailure) -> String {
     let short = history.clone().shrink(|candidate| {
         run(candidate, None).is_err_and(|other| other.invariant() == failure.invariant())
     });
@@ -33,7 +33,7 @@ fn shrink_and_report(history: &CombinedHistory, failure: &HistoryFailure) -> Str
 #[test]
 fn random_histories_keep_the_invariants() {
     if let Ok(json) = std::env::var(REPLAY) {
-        let history: CombinedHistory = serde_json::from_str(&json).unwrap();
+        let history: CombinedScenario = serde_json::from_str(&json).unwrap();
         run(&history, None).unwrap_or_else(|failure| panic!("violates invariant {}", failure.violation));
         return;
     }
@@ -57,13 +57,13 @@ fn random_histories_keep_the_invariants() {
 /// Runs random histories until one has the `expected` violation with the bug, and none without it. To save
 /// time, it skips the large clusters and the histories that lack the `needed` actions in this order.
 fn assert_found(bug: Bug, expected: &str, needed: &[Action]) {
-    let can_trigger = |history: &CombinedHistory| {
+    let can_trigger = |history: &CombinedScenario| {
         let mut actions = history.actions.iter();
         history.origin == Origin::OneNode
             && needed.iter().all(|needed| actions.any(|action| action == needed))
     };
 
-    for history in (0..BUG_SEEDS).map(CombinedHistory::generate).filter(can_trigger).take(BUG_ATTEMPTS) {
+    for history in (0..BUG_SEEDS).map(CombinedScenario::generate).filter(can_trigger).take(BUG_ATTEMPTS) {
         let violation = run(&history, Some(bug)).err().map(|failure| failure.violation).unwrap_or_default();
         println!("{bug:?}, seed {}: {violation}", history.seed);
         if violation.starts_with(expected) && run(&history, None).is_ok() {
@@ -92,12 +92,16 @@ fn the_search_finds_a_deleted_user_that_a_restore_brings_back() {
 
 #[test]
 fn the_search_finds_a_protected_topic_deleted_after_a_failed_undelete() {
-    assert_found(Bug::AnyClaimLiftsHold, "1: topic red.a is deleted", &[Action::Undelete(Resource::RedA)]);
+    assert_found(
+        Bug::AnyKafkaTopicUnblocksDeletion,
+        "1: topic red.a is deleted",
+        &[Action::Undelete(Resource::RedA)],
+    );
 }
 
 #[test]
 fn a_printed_history_replays_exactly() {
-    let history = CombinedHistory::generate(0);
+    let history = CombinedScenario::generate(0);
     let printed = serde_json::from_str(&serde_json::to_string(&history).unwrap()).unwrap();
     let [first, second] =
         [history, printed].map(|history| run(&history, None).unwrap_or_else(|failure| failure.trace));
@@ -109,8 +113,8 @@ fn a_printed_history_replays_exactly() {
 #[test]
 fn shrinking_keeps_only_the_actions_that_cause_the_failure() {
     let needed = [Action::Export, Action::ResumeGitOps];
-    let fails = |history: &CombinedHistory| needed.iter().all(|action| history.actions.contains(action));
-    let mut histories = (0..BUG_SEEDS).map(CombinedHistory::generate);
+    let fails = |history: &CombinedScenario| needed.iter().all(|action| history.actions.contains(action));
+    let mut histories = (0..BUG_SEEDS).map(CombinedScenario::generate);
     let short = histories.find(|history| history.has_gateway && fails(history)).unwrap().shrink(fails);
 
     assert_eq!(short.actions, needed);

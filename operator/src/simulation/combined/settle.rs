@@ -73,11 +73,11 @@ impl CombinedRun {
         for resource in
             Resource::all().filter(|resource| resource.tenant().is_none() && self.repository.has(*resource))
         {
-            let Some(object) = world.store.get(&resource.key()) else { continue };
+            let Some(object) = world.kube.get(&resource.key()) else { continue };
             match text(&object.condition("Degraded")["reason"]) {
                 "AccessWithdrawn" => {
                     let patch = json!({"metadata": {"annotations": {EXPORTED_AT: null}}});
-                    world.store.patch(&object.key, Actor::User, &patch).unwrap();
+                    world.kube.patch(&object.key, Actor::User, &patch).unwrap();
                 }
                 // The user is newer than the export, so its Secret is lost.
                 "PasswordExists" => delete_password(&mut world, resource),
@@ -107,7 +107,7 @@ impl CombinedRun {
             world.check_condition("ListenersReady")?;
         }
 
-        let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+        let cluster = world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap();
         for condition in ["Progressing", "Degraded"].map(|type_| cluster.condition(type_)) {
             ensure(condition["status"] != "True", format!("the cluster has {condition}"))?;
         }
@@ -116,7 +116,7 @@ impl CombinedRun {
         let is_balanced = ["Balanced", "Limited"].contains(&text(&balance["state"]));
         ensure(is_balanced || !self.repository.is_balancing, format!("the balance is {balance}"))?;
 
-        let counts = [kafka.serving().count(), kafka.image.cluster.brokers.len()];
+        let counts = [kafka.serving_brokers().count(), kafka.image.cluster.brokers.len()];
         ensure(
             counts == [self.repository.brokers(); 2],
             format!("serving and registered brokers are {counts:?}"),
@@ -140,7 +140,7 @@ impl CombinedRun {
     }
 
     fn check_status(&self, world: &World, resource: Resource) -> CheckResult {
-        let object = world.store.get(&resource.key()).unwrap();
+        let object = world.kube.get(&resource.key()).unwrap();
         let ready = object.condition("Ready");
         let is_current = object["status"]["observedGeneration"] == object["metadata"]["generation"];
         let is_expected = self.expected_reasons(resource).iter().any(|reason| ready["reason"] == *reason);
@@ -179,7 +179,7 @@ fn check_password(world: &World, kafka: &Kafka, user: Resource) -> CheckResult {
 
 /// A tenant lists the principals under its prefix that have no resource.
 fn check_listed(world: &World, user: Resource) -> CheckResult {
-    let Some(tenant) = user.tenant().and_then(|tenant| world.store.get(&tenant.key())) else { return Ok(()) };
+    let Some(tenant) = user.tenant().and_then(|tenant| world.kube.get(&tenant.key())) else { return Ok(()) };
     let is_listed =
         items(&tenant["status"]["unmanagedUsers"]).iter().any(|entry| text(entry).ends_with(user.name()));
     ensure(is_listed, format!("{} does not list {}", tenant.key, user.name()))

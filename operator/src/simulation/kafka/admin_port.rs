@@ -4,8 +4,8 @@ use super::{Kafka, network::Peer};
 use crate::simulation::world::Ms;
 use ottla_client::{
     admin::{
-        self, AccessReport, ActivityReport, CaughtUp, LogRecoveryCounts, NodeState, NotActive, PermitRequest,
-        QuorumState,
+        self, AccessReport, ActivityReport, CatchUpStatus, LogRecoveryCounts, NodeState, NotActive,
+        PermitRequest, QuorumState,
     },
     environment::Stream,
 };
@@ -53,7 +53,7 @@ impl Kafka {
                 Value::Null
             }
             ("GET", admin::ACCESS) => {
-                json!(AccessReport { watched_ms: now - node.started, ..node.access.clone() })
+                json!(AccessReport { audit_duration_ms: now - node.started, ..node.access.clone() })
             }
             ("GET", admin::CAUGHT_UP) => json!(self.caught_up(id, now)),
             ("GET", admin::STATE) => json!(self.state(id)),
@@ -64,7 +64,7 @@ impl Kafka {
             ("GET", admin::ADDRESSES) => json!(node.addresses),
             ("PUT", admin::ADDRESSES) => {
                 self.nodes.get_mut(&id).unwrap().addresses = serde_json::from_slice(body).unwrap();
-                if self.leader.is_some() && self.serving().any(|broker| broker == id) {
+                if self.leader.is_some() && self.serving_brokers().any(|broker| broker == id) {
                     self.register(id, false);
                 }
                 Value::Null
@@ -74,13 +74,13 @@ impl Kafka {
         (200, response)
     }
 
-    fn caught_up(&self, id: i32, now: Ms) -> CaughtUp {
+    fn caught_up(&self, id: i32, now: Ms) -> CatchUpStatus {
         let node = &self.nodes[&id];
         let lagging = self.lagging(id);
         let log_count = usize::from(node.epoch.is_some());
         let open_for_ms = now.checked_sub(node.recovered_at).filter(|_| log_count > 0);
 
-        CaughtUp {
+        CatchUpStatus {
             caught_up: node.is_ready && lagging.is_empty(),
             logs: node.config.roles.broker.then_some(LogRecoveryCounts {
                 found: log_count,

@@ -7,8 +7,8 @@ use crate::{clock, ids, simulation::world::World};
 use ottla_backup::{
     BackupError,
     protocol::{
-        BackupCall as _, BackupRequest, BackupStatus, EarlierBackup, NameRequest, PointRequest,
-        RestoreDetails, StatusDetails, StatusRequest, TopicRestore, TopicRestored,
+        BackupCall as _, BackupRequest, BackupStatus, CreateRestorePointRequest, EarlierBackup,
+        RestoreDetails, SetBackupNameRequest, StatusDetails, StatusRequest, TopicRestore, TopicRestored,
     },
     restore::decode_record,
     state::{self, CLUSTER, PlanId, StateEntry},
@@ -63,11 +63,12 @@ impl World {
     /// The ID of a cluster that has all the brokers for its restore, and the point to restore.
     fn pending_restore(&self) -> Option<(String, RestorePoint)> {
         let kafka = self.kafka().filter(|kafka| kafka.leader.is_some() && kafka.awaits_restore())?;
-        let config = &kafka.nodes[&kafka.serving().next()?].config.restore;
+        let config = &kafka.nodes[&kafka.serving_brokers().next()?].config.restore;
         assert!(config.time.is_none(), "a restore to an earlier point is not modeled");
 
         let source = self.clusters.get(config.cluster_id.as_ref()?)?;
-        let point = source.backup.points.last().filter(|_| kafka.serving().count() >= config.brokers)?;
+        let point =
+            source.backup.points.last().filter(|_| kafka.serving_brokers().count() >= config.brokers)?;
         Some((kafka.image.cluster_id.to_string(), point.clone()))
     }
 
@@ -77,17 +78,17 @@ impl World {
         request: &DescribeClusterRequest,
     ) -> DescribeClusterResponse {
         let kafka = self.clusters.get_mut(&peer.cluster).unwrap();
-        match BackupRequest::carried_by(request).unwrap() {
+        match BackupRequest::from_kafka(request).unwrap() {
             BackupRequest::Status(_) => StatusRequest::respond(&Ok(kafka.backup_status(peer.id))),
-            BackupRequest::Name(NameRequest(name)) => {
+            BackupRequest::Name(SetBackupNameRequest(name)) => {
                 kafka.backup.name = Some(name);
                 kafka.backup.name_requests += 1;
-                NameRequest::respond(&Ok(self.earlier_backups(&peer.cluster)))
+                SetBackupNameRequest::respond(&Ok(self.earlier_backups(&peer.cluster)))
             }
             BackupRequest::TakePoint(_) => {
                 let result = kafka.create_restore_point(peer.id);
                 self.operator_wrote("TakePoint".to_owned());
-                PointRequest::respond(&result)
+                CreateRestorePointRequest::respond(&result)
             }
             BackupRequest::RestoreTopic(restore) => {
                 let result = kafka.restore_topic(&restore, &mut self.rng);
@@ -143,7 +144,9 @@ impl Kafka {
     }
 
     fn backup_coordinator(&self) -> Option<&Node> {
-        self.nodes.get(&self.serving().next()?).filter(|node| node.is_ready && node.config.backup.is_enabled)
+        self.nodes
+            .get(&self.serving_brokers().next()?)
+            .filter(|node| node.is_ready && node.config.backup.is_enabled)
     }
 
     fn create_restore_point(&mut self, broker: i32) -> Result<TimestampMs, BackupError> {
@@ -172,7 +175,11 @@ impl Kafka {
             is_coordinator,
             newest_point: self.backup.points.last().filter(|_| is_coordinator).map(|point| point.time),
             restored_point: state::restored_point(&self.image),
-            details: StatusDetails { is_enabled, holds: state::holds(&self.image), ..Default::default() },
+            details: StatusDetails {
+                is_enabled,
+                holds: state::retention_holds(&self.image),
+                ..Default::default()
+            },
             ..Default::default()
         }
     }
@@ -203,7 +210,7 @@ impl Kafka {
     }
 
     fn restore_topic(&mut self, request: &TopicRestore, rng: &mut Rng) -> Result<TopicRestored, BackupError> {
-        if self.leader.is_none() || self.serving().next().is_none() {
+        if self.leader.is_none() || self.serving_brokers().next().is_none() {
             return Err(BackupError::unavailable("the cluster is not available"));
         }
         if self.image.topics.by_name(&request.new_name).is_some() {

@@ -142,7 +142,7 @@ impl Kafka {
     }
 
     /// The brokers that clients can use.
-    pub fn serving(&self) -> impl Iterator<Item = i32> {
+    pub fn serving_brokers(&self) -> impl Iterator<Item = i32> {
         self.nodes
             .keys()
             .copied()

@@ -102,8 +102,10 @@ pub struct Handshake {
 impl Handshake {
     /// The server's certificate, if each side accepts the other.
     fn perform(&self) -> Option<CertificateDer<'static>> {
-        let client = ClientConnection::new(Arc::new(self.client.client().ok()?), self.name.clone()).ok()?;
-        let server = ServerConnection::new(Arc::new(self.server.server(unix_time()).ok()?)).ok()?;
+        let client =
+            ClientConnection::new(Arc::new(self.client.client_config().ok()?), self.name.clone()).ok()?;
+        let server =
+            ServerConnection::new(Arc::new(self.server.admin_server_config(unix_time()).ok()?)).ok()?;
         let mut client = Connection::from(client);
         let mut server = Connection::from(server);
 
@@ -167,7 +169,9 @@ async fn accept(peer: &Peer, is_admin: bool, mut stream: DuplexStream) -> io::Re
 
     let (identity, _) =
         peer.with(|kafka| kafka.nodes[&peer.id].identity.clone()).ok_or(ErrorKind::NotFound)?;
-    let mut config = if is_admin { identity.server(unix_time()) } else { identity.listener() }.unwrap();
+    let mut config =
+        if is_admin { identity.admin_server_config(unix_time()) } else { identity.listener_config() }
+            .unwrap();
     config.send_tls13_tickets = 0;
     let stream = Box::new(TlsAcceptor::from(Arc::new(config)).accept(stream).await?);
     if is_admin { admin_port::serve(peer, stream).await } else { requests::serve(peer, stream, true).await }
@@ -179,12 +183,12 @@ impl World {
         let endpoints: Vec<&Sandbox> = match host.split('.').collect::<Vec<_>>()[..] {
             // The pre-migration DNS alias of a node. Its EndpointSlice has the name of the target Service.
             [hostname, _, namespace, "svc"] => {
-                let slices = self.store.list("endpointslices", namespace);
+                let slices = self.kube.list("endpointslices", namespace);
                 let alias = slices.iter().find(|slice| slice["endpoints"][0]["hostname"] == hostname)?;
                 return self.route(&format!("{}.{namespace}.svc", alias.key.name), port);
             }
             [name, namespace, "svc"] => {
-                let service = self.store.get(&Key::new(SERVICES, namespace, name))?;
+                let service = self.kube.get(&Key::new(SERVICES, namespace, name))?;
                 let spec = &service["spec"];
                 let target = &items(&spec["ports"]).iter().find(|entry| entry["port"] == port)?["targetPort"];
                 port = target.as_u64().map_or(port, |number| number.try_into().unwrap());

@@ -116,8 +116,10 @@ impl Node {
         match self.initial.with_security(security, &NoConfigs) {
             Ok(config) => {
                 self.config = config;
-                self.access =
-                    AccessReport { in_force: Some(fingerprint(security)), ..AccessReport::default() };
+                self.access = AccessReport {
+                    applied_config_hash: Some(fingerprint(security)),
+                    ..AccessReport::default()
+                };
             }
             Err(errors) => self.access.problems = vec![errors.to_string()],
         }

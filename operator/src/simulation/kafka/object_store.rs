@@ -50,8 +50,10 @@ impl Kafka {
     }
 
     pub(super) fn run_tiering(&mut self, rng: &mut Rng) {
-        let enabled =
-            self.serving().map(|id| &self.nodes[&id]).find(|node| node.config.remote_storage.is_enabled);
+        let enabled = self
+            .serving_brokers()
+            .map(|id| &self.nodes[&id])
+            .find(|node| node.config.remote_storage.is_enabled);
         let Some(node) = enabled else { return };
         let config = &node.config.remote_storage;
         let replicas = config.metadata_replication_factor.try_into().ok();

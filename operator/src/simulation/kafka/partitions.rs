@@ -43,7 +43,7 @@ impl Kafka {
         if self.image.topics.by_name(name).is_some() {
             return Err(ErrorCode::TopicAlreadyExists);
         }
-        if replicas > self.image.cluster.brokers.len() || self.serving().next().is_none() {
+        if replicas > self.image.cluster.brokers.len() || self.serving_brokers().next().is_none() {
             return Err(ErrorCode::InvalidReplicationFactor);
         }
 
@@ -84,7 +84,7 @@ impl Kafka {
     /// Clients use groups and transactions, so the coordinators create their topics as soon as they can.
     pub(super) fn create_internal_topics(&mut self, rng: &mut Rng) {
         for name in ["__consumer_offsets", "__transaction_state"] {
-            let missing = self.image.topics.by_name(name).is_none().then(|| self.serving().next());
+            let missing = self.image.topics.by_name(name).is_none().then(|| self.serving_brokers().next());
             let Some(config) = missing.flatten().map(|id| &self.nodes[&id].config) else { continue };
             let transactions = &config.transaction_coordinator;
             let is_offsets = name == "__consumer_offsets";
@@ -93,7 +93,7 @@ impl Kafka {
             let replicas = usize::try_from(replicas).unwrap();
             let min_isr = transactions.min_isr.to_string();
 
-            if self.serving().count() >= replicas
+            if self.serving_brokers().count() >= replicas
                 && self.create_topic(name, 2, Some(replicas), rng).is_ok()
                 && !is_offsets
             {

@@ -3,7 +3,7 @@
 
 use super::Kafka;
 use crate::simulation::world::Ms;
-use ottla_client::admin::{Blocker, Permit, StopImpact};
+use ottla_client::admin::{Blocker, ShutdownPermit, StopImpact};
 use std::collections::{BTreeMap, BTreeSet};
 
 const LEASE: Ms = 30_000;
@@ -26,9 +26,9 @@ impl Permits {
 }
 
 impl Kafka {
-    pub(super) fn request_permit(&mut self, node: i32, now: Ms) -> Permit {
+    pub(super) fn request_permit(&mut self, node: i32, now: Ms) -> ShutdownPermit {
         if self.image.active_broker(node).is_none() && !self.live_voters().contains(&node) {
-            return Permit::NotNeeded;
+            return ShutdownPermit::NotNeeded;
         }
 
         let brokers = &self.image.cluster.brokers;
@@ -42,13 +42,13 @@ impl Kafka {
         let (availability_blockers, cost) = self.impact_of_stopping(node, &unavailable);
         blockers.extend(availability_blockers);
         if !blockers.is_empty() {
-            return Permit::Refused { count: blockers.len(), blockers };
+            return ShutdownPermit::Refused { count: blockers.len(), blockers };
         }
 
         self.permits
             .granted
             .insert(node, (now + LEASE, self.nodes.get(&node).map_or(0, |process| process.started)));
-        Permit::Granted { for_ms: LEASE, cost }
+        ShutdownPermit::Granted { for_ms: LEASE, cost }
     }
 
     /// The impact of stopping `node` while the nodes in `unavailable` are down. An outage that waiting cannot
@@ -76,8 +76,8 @@ impl Kafka {
         let voter_count = self.voter_count();
         let voters: Vec<_> = live.iter().copied().filter(stays_up).collect();
         if live.contains(&node) && voters.len() <= voter_count / 2 {
-            cost.majority = voters.len() + 1 == voter_count;
-            blockers.extend((!cost.majority).then_some(Blocker::Majority { voters }));
+            cost.loses_quorum = voters.len() + 1 == voter_count;
+            blockers.extend((!cost.loses_quorum).then_some(Blocker::Majority { voters }));
         }
         (blockers, cost)
     }
@@ -94,7 +94,7 @@ impl Kafka {
 
     fn has_recovered(&self, id: i32) -> bool {
         let is_voter = self.voters.as_ref().is_some_and(|voters| voters.get(id).is_some());
-        (self.image.broker(id).is_none() || self.serving().any(|broker| broker == id))
+        (self.image.broker(id).is_none() || self.serving_brokers().any(|broker| broker == id))
             && (!is_voter || self.live_voters().contains(&id))
             && self.lagging(id).is_empty()
     }

@@ -326,7 +326,7 @@ impl Kafka {
             let first = &topic.partitions[&0];
             let current_count = i32::try_from(topic.partitions.len()).unwrap();
             let replicas = first.replicas.len() - first.adding_replicas.len();
-            if self.serving().next().is_none() {
+            if self.serving_brokers().next().is_none() {
                 return Err(ErrorCode::InvalidReplicationFactor);
             }
 

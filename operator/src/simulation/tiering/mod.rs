@@ -2,7 +2,7 @@
 //! segments, and the store's credentials never leave their Secret.
 
 use super::{
-    api::{Actor, CLUSTERS, Object, SECRETS, STORES, text},
+    api::{Actor, CLUSTERS, OBJECT_STORES, Object, SECRETS, text},
     harness::CheckResult,
     history::{History, Step},
     kafka::{Kafka, Node},
@@ -29,13 +29,13 @@ pub enum StoreStep {
     /// Turns off the topic's tiering and removes `spec.tieredStorage`.
     Disable,
     /// Introduces a misconfiguration, replacing any previous one.
-    Make(Mistake),
+    Misconfigure(Misconfiguration),
     /// Changes the store without changing its location.
     EditRegion,
     RotateKey,
     ToggleOutage,
     /// Another cluster takes ownership of the bucket prefix.
-    ForeignClaim,
+    LosePrefixOwnership,
     /// Copies the objects to the other bucket, and confirms that.
     ConfirmMove,
     TakeOver,
@@ -45,7 +45,7 @@ pub enum StoreStep {
 
 /// A misconfiguration that the user corrects before the cluster has to converge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mistake {
+pub enum Misconfiguration {
     NoStore,
     NoSecret,
     InvalidStore,
@@ -58,20 +58,20 @@ pub enum Mistake {
 #[derive(Clone, Default)]
 pub struct DesiredStore {
     is_disabled: bool,
-    mistake: Option<Mistake>,
+    mistake: Option<Misconfiguration>,
     bucket: usize,
     region: usize,
     key: usize,
 }
 
 impl DesiredStore {
-    fn has(&self, mistake: Mistake) -> bool {
+    fn has(&self, mistake: Misconfiguration) -> bool {
         self.mistake == Some(mistake)
     }
 
     /// Adds tiering to the manifest of the cluster or of the tiered topic.
-    pub fn amend(&self, name: &str, spec: &mut Value) {
-        if name == CLUSTER && !self.is_disabled && !self.has(Mistake::NoTieredStorage) {
+    pub fn add_tiering(&self, name: &str, spec: &mut Value) {
+        if name == CLUSTER && !self.is_disabled && !self.has(Misconfiguration::NoTieredStorage) {
             spec["tieredStorage"] = json!({"store": STORE});
         }
         if name == CLUSTER {
@@ -79,7 +79,7 @@ impl DesiredStore {
         }
         if name == TOPIC {
             spec["config"] = json!({"remote.log.delete.on.disable": true});
-            if !self.has(Mistake::NoTopicConfig) {
+            if !self.has(Misconfiguration::NoTopicConfig) {
                 spec["config"]["remote.storage.enable"] = json!(!self.is_disabled);
             }
         }
@@ -87,25 +87,27 @@ impl DesiredStore {
 
     pub fn apply(&self, world: &mut World) {
         let valid_key = format!("{KEY_PREFIX}{}", self.key);
-        let secret_key = certificates::bytes(if self.has(Mistake::WrongKey) { "wrong" } else { &valid_key });
+        let secret_key =
+            certificates::bytes(if self.has(Misconfiguration::WrongKey) { "wrong" } else { &valid_key });
         world.clusters.values_mut().for_each(|kafka| kafka.object_store.key.clone_from(&valid_key));
         let secret = json!({"apiVersion": "v1", "kind": "Secret",
             "data": {"access-key-id": certificates::bytes("id"), "secret-access-key": secret_key}});
 
-        let bucket = format!("bucket-{}", self.bucket + usize::from(self.has(Mistake::OtherBucket)));
-        let endpoint = if self.has(Mistake::InvalidStore) { "http://store:99999" } else { "http://store" };
+        let bucket = format!("bucket-{}", self.bucket + usize::from(self.has(Misconfiguration::OtherBucket)));
+        let endpoint =
+            if self.has(Misconfiguration::InvalidStore) { "http://store:99999" } else { "http://store" };
         let s3 = json!({"bucket": bucket, "region": self.region.to_string(), "endpoint": endpoint});
         let store = json!({"apiVersion": "ottla.dev/v1alpha1", "kind": "KafkaObjectStore",
             "spec": {"s3": s3, "credentials": {"secret": STORE}}});
 
         for (kind, object, omitted) in
-            [(SECRETS, secret, Mistake::NoSecret), (STORES, store, Mistake::NoStore)]
+            [(SECRETS, secret, Misconfiguration::NoSecret), (OBJECT_STORES, store, Misconfiguration::NoStore)]
         {
             let key = key(kind, STORE);
             if self.has(omitted) {
-                drop(world.store.delete(&key, Actor::User));
-            } else if world.store.patch(&key, Actor::User, &object).is_err() {
-                world.store.create(&key, object, Actor::User).unwrap();
+                drop(world.kube.delete(&key, Actor::User));
+            } else if world.kube.patch(&key, Actor::User, &object).is_err() {
+                world.kube.create(&key, object, Actor::User).unwrap();
             }
         }
     }
@@ -126,11 +128,11 @@ impl ScenarioDriver {
         match step {
             StoreStep::Enable => self.desired.topics.extend([(TOPIC, 1)]),
             StoreStep::Disable => desired.is_disabled = true,
-            StoreStep::Make(mistake) => desired.mistake = Some(mistake),
+            StoreStep::Misconfigure(mistake) => desired.mistake = Some(mistake),
             StoreStep::EditRegion => desired.region += 1,
             StoreStep::RotateKey => desired.key += 1,
             StoreStep::ToggleOutage => store.is_down ^= true,
-            StoreStep::ForeignClaim => store.foreign_owner = Some(42),
+            StoreStep::LosePrefixOwnership => store.foreign_owner = Some(42),
             StoreStep::ConfirmMove => {
                 let [from, to] = [0, 1].map(|offset| format!("bucket-{}", desired.bucket + offset));
                 store.uploaded_to = store.uploaded_to.as_ref().map(|location| location.replace(&from, &to));
@@ -153,7 +155,7 @@ impl ScenarioDriver {
 
 fn condition(world: &World, type_: &str) -> Value {
     world
-        .store
+        .kube
         .get(&key(CLUSTERS, CLUSTER))
         .map(|cluster| cluster.condition(type_).clone())
         .unwrap_or_default()
@@ -163,7 +165,7 @@ fn set_suggested_annotation(world: &mut World, type_: &str, annotation: &str) {
     let condition = condition(world, type_);
     let (_, value) = text(&condition["message"]).split_once(&format!("{annotation}=")).unwrap();
     let patch = json!({"metadata": {"annotations": {annotation: value}}});
-    world.store.patch(&key(CLUSTERS, CLUSTER), Actor::User, &patch).unwrap();
+    world.kube.patch(&key(CLUSTERS, CLUSTER), Actor::User, &patch).unwrap();
 }
 
 impl World {
@@ -171,7 +173,7 @@ impl World {
         let expected = self.kafka().and_then(|kafka| kafka.object_store.uploaded_to.clone());
         let actual = node.store_location();
         if expected.is_some() && expected != actual {
-            self.violate(format!(
+            self.record_violation(format!(
                 "6: node {} starts with {actual:?}, but the segments are in {expected:?}",
                 node.id
             ));
@@ -182,7 +184,7 @@ impl World {
         if self.kafka().is_some_and(|kafka| !kafka.object_store.key.is_empty())
             && object.json().contains(KEY_PREFIX)
         {
-            self.violate(format!("6: {} contains the store's key", object.key));
+            self.record_violation(format!("6: {} contains the store's key", object.key));
         }
     }
 }
@@ -215,10 +217,12 @@ impl DesiredResources {
 
 /// A random history on a tiered cluster, with store steps between the others.
 fn generate(seed: u64) -> History {
-    use Mistake::{InvalidStore, NoSecret, NoStore, NoTieredStorage, NoTopicConfig, OtherBucket, WrongKey};
+    use Misconfiguration::{
+        InvalidStore, NoSecret, NoStore, NoTieredStorage, NoTopicConfig, OtherBucket, WrongKey,
+    };
     let mistakes = [NoStore, NoSecret, InvalidStore, OtherBucket, WrongKey, NoTieredStorage, NoTopicConfig];
     let others = [StoreStep::EditRegion, StoreStep::RotateKey, StoreStep::ToggleOutage];
-    let all = [&mistakes.map(StoreStep::Make)[..], &others].concat();
+    let all = [&mistakes.map(StoreStep::Misconfigure)[..], &others].concat();
 
     let mut history = History::generate(seed);
     let mut rng = Rng::new(!seed);

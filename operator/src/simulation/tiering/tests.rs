@@ -1,10 +1,12 @@
 //! Scripted and random scenarios ("histories") with tiered storage.
 
 use super::{
-    Mistake::{InvalidStore, NoSecret, NoStore, NoTieredStorage, NoTopicConfig, OtherBucket, WrongKey},
+    Misconfiguration::{
+        InvalidStore, NoSecret, NoStore, NoTieredStorage, NoTopicConfig, OtherBucket, WrongKey,
+    },
     StoreStep::{
-        ConfirmMove, Disable, EditRegion, Enable, Expect, ForeignClaim, Make, RotateKey, TakeOver,
-        ToggleOutage,
+        ConfirmMove, Disable, EditRegion, Enable, Expect, LosePrefixOwnership, Misconfigure, RotateKey,
+        TakeOver, ToggleOutage,
     },
     *,
 };
@@ -54,13 +56,13 @@ fn the_internal_topics_follow_a_scale_up_and_a_store_edit_is_rolled_out() {
 #[test]
 fn mistakes_outages_and_rotations_are_reported_and_restart_nothing() {
     let cases = [
-        (Make(NoStore), UNUSABLE),
-        (Make(NoSecret), UNUSABLE),
-        (Make(InvalidStore), UNUSABLE),
-        (Make(OtherBucket), REFUSED),
-        (Make(NoTieredStorage), REFUSED),
-        (Make(NoTopicConfig), WAIT),
-        (Make(WrongKey), UNREACHABLE),
+        (Misconfigure(NoStore), UNUSABLE),
+        (Misconfigure(NoSecret), UNUSABLE),
+        (Misconfigure(InvalidStore), UNUSABLE),
+        (Misconfigure(OtherBucket), REFUSED),
+        (Misconfigure(NoTieredStorage), REFUSED),
+        (Misconfigure(NoTopicConfig), WAIT),
+        (Misconfigure(WrongKey), UNREACHABLE),
         (ToggleOutage, UNREACHABLE),
         (RotateKey, WAIT),
     ];
@@ -69,28 +71,36 @@ fn mistakes_outages_and_rotations_are_reported_and_restart_nothing() {
 
 #[test]
 fn other_changes_are_applied_while_the_store_is_missing() {
-    assert!(restarts(&[Store(Make(NoStore)), UNUSABLE, Step::EditStatic, WAIT]));
+    assert!(restarts(&[Store(Misconfigure(NoStore)), UNUSABLE, Step::EditStatic, WAIT]));
 }
 
 #[test]
 fn a_re_created_store_with_another_bucket_needs_a_confirmation() {
-    assert_passes(&[Store(Make(NoStore)), UNUSABLE, Store(Make(OtherBucket)), REFUSED, Store(ConfirmMove)]);
+    assert_passes(&[
+        Store(Misconfigure(NoStore)),
+        UNUSABLE,
+        Store(Misconfigure(OtherBucket)),
+        REFUSED,
+        Store(ConfirmMove),
+    ]);
 }
 
 #[test]
 fn a_hibernated_cluster_resumes_at_the_confirmed_location() {
     let moved = [Step::ToggleHibernation, Store(ConfirmMove), WAIT, Step::ToggleHibernation];
-    assert_passes(&[&[Step::Scale(3), Settle, Store(Make(OtherBucket)), REFUSED], &moved[..]].concat());
+    assert_passes(
+        &[&[Step::Scale(3), Settle, Store(Misconfigure(OtherBucket)), REFUSED], &moved[..]].concat(),
+    );
 }
 
 #[test]
 fn recreated_cluster_waits_until_the_store_matches_the_location_recorded_on_its_pvcs() {
     assert_passes(&[
-        Store(Make(NoTieredStorage)),
+        Store(Misconfigure(NoTieredStorage)),
         Step::Reapply,
         WAIT,
         REFUSED,
-        Store(Make(OtherBucket)),
+        Store(Misconfigure(OtherBucket)),
         WAIT,
     ]);
 }
@@ -103,7 +113,7 @@ fn the_store_can_be_removed_together_with_the_last_tiered_topic() {
 #[test]
 fn the_annotation_takes_over_a_prefix_without_a_restart() {
     assert!(!restarts(&[
-        Store(ForeignClaim),
+        Store(LosePrefixOwnership),
         Store(Expect("StoreFenced", "PrefixNotOwned")),
         Store(TakeOver),
         Settle
@@ -113,7 +123,8 @@ fn the_annotation_takes_over_a_prefix_without_a_restart() {
 #[test]
 fn an_unchecked_change_of_the_bucket_violates_the_invariant() {
     let failure =
-        run(0, &history(&[Store(Make(OtherBucket)), WAIT]), Some(Bug::StoreChangeUnchecked)).unwrap_err();
+        run(0, &history(&[Store(Misconfigure(OtherBucket)), WAIT]), Some(Bug::StoreChangeUnchecked))
+            .unwrap_err();
     assert!(failure.contains("violates invariant 6"), "{failure}");
 }
 

@@ -2,20 +2,20 @@
 //! I/O.
 
 use super::withdrawals::RestoredWithdrawals;
-use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords, Successor};
+use crate::ownership::{self, NoOwner, OwnedKind, OwnerCandidate, OwnerRecords, RenameTarget};
 use kube::ResourceExt;
 use ottla_api::{KafkaTenant, names::OWNER};
 use ottla_quorum::MetadataImage;
 use std::cmp::Reverse;
 
 /// Whether a tenant owns its prefix.
-pub enum PrefixVerdict {
+pub enum PrefixOwnership {
     Owner,
     /// Another tenant owns the prefix. Contains the condition message.
     Rejected(String),
     /// The owner is ambiguous. It may be this tenant, so its users keep their access. Contains the condition
     /// message.
-    Undecided(String),
+    Ambiguous(String),
 }
 
 /// Sorts the tenants, and returns their verdicts in that order. The owners' prefixes never overlap.
@@ -23,14 +23,14 @@ pub fn assign(
     tenants: &mut [KafkaTenant],
     records: &mut OwnerRecords,
     image: &MetadataImage,
-) -> Vec<PrefixVerdict> {
+) -> Vec<PrefixOwnership> {
     // Overlap is not transitive. Process the highest-priority tenants first, so that a tenant that has
     // already lost does not block a third one.
     tenants.sort_by_cached_key(|tenant| {
-        let candidate = claimant(tenant, records);
+        let candidate = to_candidate(tenant, records);
         let is_recorded = records.owner(&tenant.spec.prefix) == Some(candidate.resource);
         (
-            Reverse((is_recorded, candidate.is_in_effect, candidate.is_designated)),
+            Reverse((is_recorded, candidate.is_owner_in_status, candidate.has_owner_annotation)),
             candidate.created,
             tenant.name_any(),
         )
@@ -43,12 +43,12 @@ pub fn assign(
         verdicts.push(match choose(tenant, tenants, &owners, records, image) {
             Ok(owner) if name(owner) == name(tenant) => {
                 owners.push(tenant);
-                PrefixVerdict::Owner
+                PrefixOwnership::Owner
             }
             Ok(owner) if owner.spec.prefix == tenant.spec.prefix => {
-                PrefixVerdict::Rejected(same_prefix_message(tenant, owner, tenants, image))
+                PrefixOwnership::Rejected(same_prefix_message(tenant, owner, tenants, image))
             }
-            Ok(owner) => PrefixVerdict::Rejected(overlap_message(tenant, owner)),
+            Ok(owner) => PrefixOwnership::Rejected(overlap_message(tenant, owner)),
             Err(problem) => without_owner(tenant, &problem),
         });
     }
@@ -74,7 +74,7 @@ fn choose<'a>(
     let mut candidates: Vec<_> =
         overlapping.filter(|tenant| owner_of(&tenant.spec.prefix, owners).is_none()).collect();
     let claimants: Vec<_> =
-        candidates.iter().copied().map(|candidate| claimant(candidate, records)).collect();
+        candidates.iter().copied().map(|candidate| to_candidate(candidate, records)).collect();
 
     // Deleting a tenant revokes its users, so a recorded prefix stays reserved even if no topic or user has
     // it.
@@ -82,7 +82,7 @@ fn choose<'a>(
     let exists = recorded.is_some()
         || (candidates.len() > 1
             && candidates.iter().any(|candidate| is_used(&candidate.spec.prefix, image)));
-    let index = ownership::choose(&claimants, recorded, exists)?;
+    let index = ownership::choose_owner(&claimants, recorded, exists)?;
     Ok(candidates.swap_remove(index))
 }
 
@@ -105,7 +105,7 @@ fn update_records(
         // which specs are equal, and overwrite each other's successor records.
         let copies = tenants.iter().filter(|tenant| name(tenant) != name(owner) && tenant.spec == owner.spec);
         let copies = copies.filter(|_| !withdrawals.has_revocations(prefix));
-        records.set_successor(prefix, &Vec::from_iter(copies.map(successor)));
+        records.set_rename_target(prefix, &Vec::from_iter(copies.map(to_rename_target)));
     }
 
     records.remove_unused(|prefix| {
@@ -127,18 +127,18 @@ fn name(tenant: &KafkaTenant) -> &str {
     tenant.metadata.name.as_deref().unwrap_or_default()
 }
 
-fn successor(tenant: &KafkaTenant) -> Successor {
+fn to_rename_target(tenant: &KafkaTenant) -> RenameTarget {
     let uid = tenant.metadata.uid.as_deref().unwrap_or_default();
-    Successor::new(name(tenant), uid, tenant.metadata.generation)
+    RenameTarget::new(name(tenant), uid, tenant.metadata.generation)
 }
 
-fn claimant<'a>(tenant: &'a KafkaTenant, records: &OwnerRecords) -> Claimant<'a> {
-    Claimant {
+fn to_candidate<'a>(tenant: &'a KafkaTenant, records: &OwnerRecords) -> OwnerCandidate<'a> {
+    OwnerCandidate {
         resource: name(tenant),
         created: tenant.creation_timestamp().map_or(i64::MIN, |time| time.0.as_second()),
-        is_in_effect: tenant.status.as_ref().is_some_and(|status| status.usage.is_some()),
-        is_designated: ownership::is_designated(tenant.annotations(), name(tenant)),
-        is_successor: records.has_successor(&tenant.spec.prefix, &successor(tenant)),
+        is_owner_in_status: tenant.status.as_ref().is_some_and(|status| status.usage.is_some()),
+        has_owner_annotation: ownership::has_owner_annotation(tenant.annotations(), name(tenant)),
+        is_rename_target: records.has_rename_target(&tenant.spec.prefix, &to_rename_target(tenant)),
     }
 }
 
@@ -194,11 +194,11 @@ fn overlap_message(tenant: &KafkaTenant, owner: &KafkaTenant) -> String {
     )
 }
 
-fn without_owner(tenant: &KafkaTenant, problem: &NoOwner) -> PrefixVerdict {
+fn without_owner(tenant: &KafkaTenant, problem: &NoOwner) -> PrefixOwnership {
     let message = problem.message(OwnedKind::Prefix, &tenant.spec.prefix, name(tenant));
     match problem {
-        NoOwner::Reserved(_) => PrefixVerdict::Rejected(message),
-        NoOwner::Undecided(_) => PrefixVerdict::Undecided(message),
+        NoOwner::Reserved(_) => PrefixOwnership::Rejected(message),
+        NoOwner::Ambiguous(_) => PrefixOwnership::Ambiguous(message),
     }
 }
 

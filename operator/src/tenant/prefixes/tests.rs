@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    cluster::plan::reassignment::world::World,
+    cluster::plan::reassignment::world::FakeCluster,
     fixtures::{secured_cluster, tenant},
     tenant::{grants::Grants, status::partition_limits},
 };
@@ -10,7 +10,7 @@ use ottla_api::tenant::{KafkaTenantStatus, TenantUsage};
 use serde_json::json;
 
 fn image() -> MetadataImage {
-    let mut world = World::new(&[(0, None)]);
+    let mut world = FakeCluster::new(&[(0, None)]);
     world.topic("red.eu.orders", &[&[0]]);
     world.image
 }
@@ -58,7 +58,7 @@ fn used_prefix_without_an_owner_record_is_ambiguous_and_keeps_its_partition_limi
     let grants = Grants::new(&secured_cluster(), tenants, &image());
 
     assert_eq!(grants.tenants().count(), 0);
-    assert!(grants.is_undecided("red.app") && !grants.is_undecided("blue.app"));
+    assert!(grants.is_owner_ambiguous("red.app") && !grants.is_owner_ambiguous("blue.app"));
     assert!(grants.owners.is_empty());
     assert!(grants.rejection("red", "red.app", "f").message.contains("several KafkaTenants"));
     assert_eq!(partition_limits(&grants, "blue.:1,red.:7").as_deref(), Some("red.:7"));

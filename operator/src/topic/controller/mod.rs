@@ -141,13 +141,13 @@ impl Controller {
         let deleted = if is_leading { self.topics.deletions.take(key) } else { FinalPolicies::new() };
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
-        let cluster = cluster.and_then(|guarded| self.context.clusters.parsed_or_substitute(&guarded));
+        let cluster = cluster.and_then(|guarded| self.context.clusters.parsed_or_last_valid(&guarded));
 
         let image = self.context.metadata.image(key);
         let image = image
             .filter(|image| cluster.as_ref().is_some_and(|cluster| !ownership::is_restoring(cluster, image)));
         let grants = cluster.as_ref().zip(image.as_deref()).and_then(|(cluster, image)| {
-            let mut tenants = self.context.tenants.of(key)?;
+            let mut tenants = self.context.tenants.for_cluster(key)?;
             withdrawals::remove_revoked_namespaces(&mut tenants, image);
             Some(Grants::new(cluster, tenants, image))
         });

@@ -56,11 +56,11 @@ pub async fn deletion_context(
     Ok(DeletionContext {
         terminating: current != cluster.uid() || namespace == Some(None) || crd == Some(None),
         is_forbidden: crd.is_none() || namespace.is_none() || tenant_namespace.is_some() != tenant.is_some(),
-        cluster: cluster.uid(),
-        crd: crd.flatten(),
+        cluster_uid: cluster.uid(),
+        crd_uid: crd.flatten(),
         is_namespace_gone: tenant == Some(None),
-        namespace: tenant.flatten(),
-        confirmed: cluster.annotations().get(plan::CONFIRM).cloned(),
+        namespace_uid: tenant.flatten(),
+        confirmed: cluster.annotations().get(plan::CONFIRM_ANNOTATION).cloned(),
         max_unconfirmed: limit.map(|max| usize::try_from(max).unwrap_or_default()),
         ..DeletionContext::default()
     })
@@ -94,9 +94,9 @@ pub async fn verify_resources_deleted(
     }
 
     let cached_names =
-        record.topics.keys().map(String::as_str).filter(|name| reconciler.claims.contains_key(name));
+        record.topics.keys().map(String::as_str).filter(|name| reconciler.by_topic.contains_key(name));
     let mut unconfirmed_names: BTreeSet<_> =
-        cached_names.filter(|name| !record.held.contains(*name)).collect();
+        cached_names.filter(|name| !record.awaiting_confirmation.contains(*name)).collect();
     let tenant_namespaces = tenants.values().flat_map(|tenant| &tenant.spec.namespaces);
     for namespace in tenant_namespaces.chain([&cluster.namespace]).collect::<BTreeSet<_>>() {
         let Some(names) = list_topic_names(reconciler, namespace, tenant_namespace).await? else {

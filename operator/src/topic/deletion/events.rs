@@ -52,7 +52,7 @@ pub async fn report_confirmation_required(
         "the KafkaTopics of {count} topic(s) are gone ({topic_list}), and the topics are kept because {reason}. Apply the KafkaTopics again to manage them. To delete the topics and their records permanently: kubectl annotate kafkaclusters.ottla.dev {} -n {} --overwrite {}={confirmation}",
         cluster.name_any(),
         cluster.namespace().unwrap_or_default(),
-        plan::CONFIRM
+        plan::CONFIRM_ANNOTATION
     );
 
     tracing::warn!(target: LOG_TARGET, cluster = cluster.name_any(), "{note}");

@@ -62,9 +62,9 @@ pub async fn reconcile_records(
     image: &MetadataImage,
     state: &mut TopicState,
 ) -> Result<Option<Duration>, TopicReconcileError> {
-    let TopicReconciler { input, claims, .. } = *reconciler;
+    let TopicReconciler { input, by_topic, .. } = *reconciler;
     let snapshot = TopicSnapshot {
-        claims,
+        by_topic,
         image,
         grants: input.grants.as_ref(),
         attempts: &state.attempts,
@@ -76,7 +76,7 @@ pub async fn reconcile_records(
     let mut owners: BTreeMap<_, Vec<_>> =
         tenant_namespaces.map(|namespace| (Some(namespace.as_str()), Vec::new())).collect();
     owners.insert(None, Vec::new());
-    claims
+    by_topic
         .values()
         .for_each(|claim| owners.entry(claim.owner.tenant_namespace()).or_default().push(claim.owner));
     owners.keys().for_each(|namespace| _ = state.deletions.entry(namespace.map(str::to_owned)).or_default());
@@ -125,14 +125,15 @@ impl RecordReconciler<'_> {
     /// not qualify. The topic is then treated as an unobserved deletion, and held until a resource is
     /// applied.
     fn managing_resource(&self, name: &str, record: &DeletionRecord) -> Option<&Topic> {
-        let TopicSnapshot { claims, image, .. } = self.snapshot;
-        let claim = claims.get(name)?;
+        let TopicSnapshot { by_topic, image, .. } = self.snapshot;
+        let claim = by_topic.get(name)?;
         let id = record.topics.get(name)?;
-        if image.topics.by_id(id).is_none() || Bug::AnyClaimLiftsHold.is_injected() {
+        if image.topics.by_id(id).is_none() || Bug::AnyKafkaTopicUnblocksDeletion.is_injected() {
             return Some(claim.owner);
         }
 
-        let was_in_effect = !record.held.contains(name) && adoption::is_managed(claim.owner, *id);
+        let was_in_effect =
+            !record.awaiting_confirmation.contains(name) && adoption::is_managed(claim.owner, *id);
         let is_in_effect = was_in_effect || self.snapshot.is_applied(name, claim.owner);
         (is_in_effect && claim.is_managed_by_owner(image)).then_some(claim.owner)
     }
@@ -171,8 +172,8 @@ impl RecordReconciler<'_> {
         &self,
         state: &mut DeletionState,
     ) -> Result<Option<Duration>, TopicReconcileError> {
-        let TopicReconciler { input, cluster, claims, context, .. } = *self.reconciler;
-        state.confirmed.topics.retain(|name| !claims.contains_key(name.as_str()));
+        let TopicReconciler { input, cluster, by_topic, context, .. } = *self.reconciler;
+        state.confirmed.topics.retain(|name| !by_topic.contains_key(name.as_str()));
         let may_have_new_namespace = state.record.is_none() && self.maps.tenant_namespace.is_some();
         let before = match state.record.take() {
             Some(record) => record,
@@ -188,9 +189,9 @@ impl RecordReconciler<'_> {
         let changes = self.changes(&before, &state.final_policies);
         // Update the UIDs of a record restored from a backup immediately, so that later deletions are not
         // ignored.
-        let is_restored =
-            !before.topics.is_empty() && (before.cluster != cluster.metadata.uid || may_have_new_namespace);
-        if changes == RecordChanges::default() && before.held.is_empty() && !is_restored {
+        let is_restored = !before.topics.is_empty()
+            && (before.cluster_uid != cluster.metadata.uid || may_have_new_namespace);
+        if changes == RecordChanges::default() && before.awaiting_confirmation.is_empty() && !is_restored {
             state.record = Some(before);
             return Ok(None);
         }
@@ -206,7 +207,7 @@ impl RecordReconciler<'_> {
             .collect();
         let mut decision =
             plan::decide(&record, &managed_topics, &deletion_context, &mut state.missing_since, input.now);
-        decision.block_referenced(|name| claims.contains_key(name));
+        decision.block_referenced(|name| by_topic.contains_key(name));
         state.confirmed = ConfirmedDeletion {
             value: deletion_context.confirmed.clone(),
             topics: decision.confirmed.clone(),
@@ -300,12 +301,13 @@ fn update(
     deletion_context: &DeletionContext,
     decision: &DeletionPlan,
 ) {
-    record.cluster.clone_from(&deletion_context.cluster);
-    record.crd = deletion_context.crd.clone().or(record.crd.take());
-    record.namespace = deletion_context.namespace.clone().or(record.namespace.take());
+    record.cluster_uid.clone_from(&deletion_context.cluster_uid);
+    record.crd_uid = deletion_context.crd_uid.clone().or(record.crd_uid.take());
+    record.namespace_uid = deletion_context.namespace_uid.clone().or(record.namespace_uid.take());
     record.topics.retain(|name, _| !decision.untrack.contains(name));
     record.topics.extend(new);
-    record.held = decision.hold.iter().filter(|name| record.topics.contains_key(*name)).cloned().collect();
+    record.awaiting_confirmation =
+        decision.hold.iter().filter(|name| record.topics.contains_key(*name)).cloned().collect();
 }
 
 /// Sends one DeleteTopics request, then records and reports each topic's result.
@@ -324,7 +326,7 @@ async fn delete_batch(
         match results.remove(id) {
             Some(Ok(())) => {
                 record.topics.remove(*name);
-                record.held.remove(*name);
+                record.awaiting_confirmation.remove(*name);
                 state.missing_since.remove(*name);
                 deleted.push(name.as_str());
             }

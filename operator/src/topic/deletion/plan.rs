@@ -24,17 +24,17 @@ pub const SETTLE_PERIOD: Duration = Duration::from_secs(3);
 const MAX_SETTLE_WAIT: Duration = Duration::from_secs(900);
 
 /// Annotation of a `KafkaCluster` that confirms the deletion of the topics that an event names.
-pub const CONFIRM: &str = "ottla.dev/delete-topics";
+pub const CONFIRM_ANNOTATION: &str = "ottla.dev/delete-topics";
 
 /// The Kubernetes state that a deletion decision depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeletionContext {
     /// UID of the `KafkaCluster`.
-    pub cluster: Option<String>,
+    pub cluster_uid: Option<String>,
     /// UID of the `KafkaTopic` CRD. `None` if it is missing, terminating or cannot be read.
-    pub crd: Option<String>,
+    pub crd_uid: Option<String>,
     /// UID of the tenant's namespace that has the resources, if it can be read.
-    pub namespace: Option<String>,
+    pub namespace_uid: Option<String>,
     /// The tenant's namespace is terminating or gone.
     pub is_namespace_gone: bool,
     /// The cluster's namespace, the cluster or the CRD is terminating or gone.
@@ -54,14 +54,14 @@ pub struct DeletionContext {
 impl DeletionContext {
     /// Whether the namespace, the cluster or the CRD is known to be terminating or gone.
     pub fn is_terminating(&self) -> bool {
-        self.terminating || (self.crd.is_none() && !self.is_forbidden)
+        self.terminating || (self.crd_uid.is_none() && !self.is_forbidden)
     }
 
     /// Whether `record` was written under this cluster and, if they can be read, this CRD and namespace.
     fn matches_uids_of(&self, record: &DeletionRecord) -> bool {
-        (record.cluster == self.cluster || Bug::RestoreDeletesTopic.is_injected())
-            && (self.crd.is_none() || record.crd == self.crd)
-            && (self.namespace.is_none() || record.namespace == self.namespace)
+        (record.cluster_uid == self.cluster_uid || Bug::RestoreDeletesTopic.is_injected())
+            && (self.crd_uid.is_none() || record.crd_uid == self.crd_uid)
+            && (self.namespace_uid.is_none() || record.namespace_uid == self.namespace_uid)
             && !self.is_namespace_gone
     }
 }
@@ -129,7 +129,7 @@ pub fn decide(
     }
 
     if context.is_terminating() {
-        return DeletionPlan { hold: record.held.clone(), ..DeletionPlan::default() };
+        return DeletionPlan { hold: record.awaiting_confirmation.clone(), ..DeletionPlan::default() };
     }
     if !context.matches_uids_of(record) {
         return DeletionPlan { untrack: missing.into_keys().collect(), ..DeletionPlan::default() };
@@ -139,7 +139,7 @@ pub fn decide(
         missing.into_iter().partition(|(name, _)| context.already_confirmed.contains(name));
     let are_all_missing = missing.len() + confirmed.len() == record.topics.len();
     let (held, pending): (Topics, Topics) =
-        missing.into_iter().partition(|(name, _)| record.held.contains(name));
+        missing.into_iter().partition(|(name, _)| record.awaiting_confirmation.contains(name));
     // Held topics count toward the limit, or the last few of a mass deletion would pass it.
     let is_over_limit = context.max_unconfirmed.is_some_and(|max| held.len() + pending.len() > max);
 
@@ -228,7 +228,7 @@ mod tests {
             .zip((1..=u8::MAX).cycle())
             .map(|(n, i)| ((*n).to_owned(), Uuid::from_bytes([i; 16])))
             .collect();
-        DeletionRecord { crd: Some(CRD_UID.into()), topics, ..DeletionRecord::default() }
+        DeletionRecord { crd_uid: Some(CRD_UID.into()), topics, ..DeletionRecord::default() }
     }
 
     fn name_set(names: &[&str]) -> BTreeSet<String> {
@@ -236,7 +236,7 @@ mod tests {
     }
 
     fn stable_context() -> DeletionContext {
-        DeletionContext { crd: Some(CRD_UID.into()), ..DeletionContext::default() }
+        DeletionContext { crd_uid: Some(CRD_UID.into()), ..DeletionContext::default() }
     }
 
     /// Decides at second 0 and again long after the resources have settled.
@@ -301,8 +301,8 @@ mod tests {
     #[test]
     fn held_topics_stay_held_when_other_resources_change() {
         let mut record = record(&["a", "b", "c"]);
-        record.held = settled_plan(&record, &name_set(&[]), &stable_context()).hold;
-        assert_eq!(record.held, name_set(&["a", "b", "c"]));
+        record.awaiting_confirmation = settled_plan(&record, &name_set(&[]), &stable_context()).hold;
+        assert_eq!(record.awaiting_confirmation, name_set(&["a", "b", "c"]));
 
         let after_recreation = settled_plan(&record, &name_set(&["a"]), &stable_context());
         assert_eq!(
@@ -330,7 +330,7 @@ mod tests {
     #[test]
     fn a_second_mass_deletion_is_also_held() {
         let mut record = record(&["a", "b", "c", "d"]);
-        record.held = name_set(&["a", "b"]);
+        record.awaiting_confirmation = name_set(&["a", "b"]);
         assert_eq!(
             settled_plan(&record, &name_set(&[]), &stable_context()).hold,
             name_set(&["a", "b", "c", "d"])
@@ -371,7 +371,7 @@ mod tests {
     #[test]
     fn deleting_the_crd_namespace_or_cluster_retains_topics() {
         let record = record(&["a", "b"]);
-        let missing = DeletionContext { crd: None, ..stable_context() };
+        let missing = DeletionContext { crd_uid: None, ..stable_context() };
         let terminating = DeletionContext { terminating: true, ..stable_context() };
 
         for context in [missing, terminating] {
@@ -412,8 +412,8 @@ mod tests {
 
     #[test]
     fn deleting_a_tenants_namespace_retains_topics() {
-        let record = DeletionRecord { namespace: Some("first".into()), ..record(&["a", "b"]) };
-        let at = |uid: &str| DeletionContext { namespace: Some(uid.into()), ..stable_context() };
+        let record = DeletionRecord { namespace_uid: Some("first".into()), ..record(&["a", "b"]) };
+        let at = |uid: &str| DeletionContext { namespace_uid: Some(uid.into()), ..stable_context() };
         assert_eq!(settled_plan(&record, &name_set(&["b"]), &at("first")).delete.len(), 1);
 
         for context in [at("second"), DeletionContext { is_namespace_gone: true, ..stable_context() }] {
@@ -424,7 +424,7 @@ mod tests {
 
     #[test]
     fn recreating_the_crd_retains_topics() {
-        let recreated = DeletionContext { crd: Some("definition-2".into()), ..stable_context() };
+        let recreated = DeletionContext { crd_uid: Some("definition-2".into()), ..stable_context() };
         let decision = settled_plan(&record(&["a", "b"]), &name_set(&["b"]), &recreated);
         assert_eq!(decision, DeletionPlan { untrack: name_set(&["a"]), ..DeletionPlan::default() });
     }

@@ -27,16 +27,16 @@ const MAX_UNSHARDED_TOPICS: usize = 500;
 pub struct DeletionRecord {
     /// UID of the `KafkaCluster` under which the topics were recorded. Every ConfigMap has it, because a
     /// restore brings them back one at a time. `None` if it is unknown or they disagree.
-    pub cluster: Option<String>,
+    pub cluster_uid: Option<String>,
     /// UID of the `KafkaTopic` CRD under which the topics were recorded.
-    pub crd: Option<String>,
+    pub crd_uid: Option<String>,
     /// UID of the tenant's namespace that has the resources. The cluster's own record has none.
-    pub namespace: Option<String>,
+    pub namespace_uid: Option<String>,
     /// Names and IDs of the topics that are deleted with their resources.
     pub topics: BTreeMap<String, Uuid>,
     /// Topics whose deletion is blocked until a user confirms it, for example after a mass deletion of
     /// resources.
-    pub held: BTreeSet<String>,
+    pub awaiting_confirmation: BTreeSet<String>,
     /// Whether the record is sharded. It stays sharded even if it shrinks.
     pub is_sharded: bool,
 }
@@ -61,11 +61,11 @@ impl DeletionRecord {
         for (index, map) in maps.into_iter().enumerate() {
             if index == 0 {
                 record.is_sharded = Self::has_parts(map);
-                record.crd = map.data.as_ref().and_then(|data| data.get(CRD)).cloned();
-                record.namespace = map.data.as_ref().and_then(|data| data.get(NAMESPACE)).cloned();
-                record.cluster = cluster_of(map);
-            } else if record.cluster != cluster_of(map) {
-                record.cluster = None;
+                record.crd_uid = map.data.as_ref().and_then(|data| data.get(CRD)).cloned();
+                record.namespace_uid = map.data.as_ref().and_then(|data| data.get(NAMESPACE)).cloned();
+                record.cluster_uid = cluster_of(map);
+            } else if record.cluster_uid != cluster_of(map) {
+                record.cluster_uid = None;
             }
             record.add(map);
         }
@@ -80,13 +80,13 @@ impl DeletionRecord {
         self.topics.extend(topics.0.into_iter().filter_map(|(name, id)| Some((name, id.parse().ok()?))));
 
         let held: Option<BTreeSet<String>> = text(HELD).and_then(|t| serde_json::from_str(t).ok());
-        self.held.extend(held.unwrap_or_default());
+        self.awaiting_confirmation.extend(held.unwrap_or_default());
     }
 
     /// Serializes the record into the data of each ConfigMap. The topics are one JSON string instead of a key
     /// each, because the API server tracks every key in `managedFields`.
     pub fn data(&self) -> Vec<Data> {
-        let uids = [(CRD, &self.crd), (NAMESPACE, &self.namespace)];
+        let uids = [(CRD, &self.crd_uid), (NAMESPACE, &self.namespace_uid)];
         let uids = uids.into_iter().filter_map(|(key, uid)| Some((key.to_owned(), uid.clone()?)));
         if !self.is_sharded && self.topics.len() <= MAX_UNSHARDED_TOPICS {
             return vec![uids.chain(self.part(None)).collect()];
@@ -104,7 +104,7 @@ impl DeletionRecord {
         let topics = Topics(topics.map(|(name, id)| (name.clone(), id.to_string())).collect());
         let topics = serde_json::to_string(&topics).expect("a map of strings is JSON");
 
-        let held: Vec<_> = self.held.iter().filter(is_in_part).collect();
+        let held: Vec<_> = self.awaiting_confirmation.iter().filter(is_in_part).collect();
         let held = (!held.is_empty())
             .then(|| (HELD.to_owned(), serde_json::to_string(&held).expect("a list of strings is JSON")));
 
@@ -112,7 +112,7 @@ impl DeletionRecord {
     }
 
     fn cluster_entry(&self) -> Option<(String, String)> {
-        self.cluster.clone().map(|uid| (CLUSTER.to_owned(), uid))
+        self.cluster_uid.clone().map(|uid| (CLUSTER.to_owned(), uid))
     }
 }
 
@@ -144,11 +144,11 @@ mod tests {
         let topic =
             |i: usize| (format!("topic-{i:05}"), Uuid::from_bytes([u8::try_from(i % 251).unwrap(); 16]));
         DeletionRecord {
-            cluster: Some("cluster-uid".into()),
-            crd: Some("uid".into()),
-            namespace: Some("namespace-uid".into()),
+            cluster_uid: Some("cluster-uid".into()),
+            crd_uid: Some("uid".into()),
+            namespace_uid: Some("namespace-uid".into()),
             topics: (0..count).map(topic).collect(),
-            held: BTreeSet::from(["topic-00000".into()]),
+            awaiting_confirmation: BTreeSet::from(["topic-00000".into()]),
             is_sharded: false,
         }
     }
@@ -190,9 +190,9 @@ mod tests {
     #[test]
     fn a_part_restored_from_another_cluster_makes_the_cluster_unknown() {
         let mut all = maps(&record_with_topics(2_000));
-        all[7] =
-            maps(&DeletionRecord { cluster: Some("other".into()), ..record_with_topics(2_000) })[7].clone();
-        assert_eq!(DeletionRecord::read(&all).cluster, None);
+        all[7] = maps(&DeletionRecord { cluster_uid: Some("other".into()), ..record_with_topics(2_000) })[7]
+            .clone();
+        assert_eq!(DeletionRecord::read(&all).cluster_uid, None);
     }
 
     #[test]

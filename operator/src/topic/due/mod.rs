@@ -4,7 +4,7 @@
 
 use super::{
     adoption,
-    plan::{self, Claims, ExistingTopic, TopicPlan, TopicStep},
+    plan::{self, ExistingTopic, ResourcesByTopic, TopicPlan, TopicStep},
     resource::{Overrides, Topic},
     status::update::{ObservedTopic, StatusUpdate},
     tenancy::{self, UNKNOWN_READER},
@@ -103,7 +103,7 @@ pub struct DueTopic<'a> {
 #[derive(Clone, Copy)]
 pub struct TopicSnapshot<'a, 'k> {
     /// The cluster's `KafkaTopic`s, grouped by the topic name that they claim.
-    pub claims: &'a Claims<'a>,
+    pub by_topic: &'a ResourcesByTopic<'a>,
     /// The cluster's metadata.
     pub image: &'k MetadataImage,
     /// The cluster's tenants, unless they are unknown.
@@ -127,7 +127,7 @@ impl<'a> TopicSnapshot<'a, '_> {
             }
         };
 
-        for (name, claim) in self.claims {
+        for (name, claim) in self.by_topic {
             let (steps, outcome) = self.evaluate(name, claim.owner);
             let needs_status = |entry: &DueTopic<'a>, outcome| {
                 !is_status_blocked(&entry.topic.name)
@@ -147,7 +147,7 @@ impl<'a> TopicSnapshot<'a, '_> {
 
     /// Returns the changes that a topic still needs, and the outcome to report once they are applied.
     fn evaluate(&self, name: &str, owner: &Topic) -> (Vec<TopicStep>, Outcome) {
-        if let Some(rejection) = self.claims.get(name).and_then(|claim| claim.rejection.as_ref()) {
+        if let Some(rejection) = self.by_topic.get(name).and_then(|claim| claim.rejection.as_ref()) {
             return (Vec::new(), Outcome::degraded(rejection.reason, &rejection.message, false));
         }
 
@@ -178,7 +178,7 @@ impl<'a> TopicSnapshot<'a, '_> {
         has_response: bool,
         at: Timestamp,
     ) -> Option<StatusUpdate<'a>> {
-        let claim = self.claims.get(due.name)?;
+        let claim = self.by_topic.get(due.name)?;
         if claim.owner.name != due.topic.name {
             return self.update_with_outcome(due, claim.conflict(due.topic), at);
         }
@@ -195,7 +195,7 @@ impl<'a> TopicSnapshot<'a, '_> {
     }
 
     fn is_owner(&self, due: &DueTopic<'_>) -> bool {
-        self.claims
+        self.by_topic
             .get(due.name)
             .is_some_and(|claim| claim.owner.name == due.topic.name && claim.is_managed_by_owner(self.image))
     }

@@ -1,24 +1,24 @@
 use super::*;
 use crate::{
-    cluster::plan::reassignment::world::World,
+    cluster::plan::reassignment::world::FakeCluster,
     fixtures::{secured_cluster, tenant, topic},
-    topic::{plan::claimants, status::digest::StatusDigest},
+    topic::{plan::group_by_topic, status::digest::StatusDigest},
 };
 use ottla_quorum::image::ConfigResource;
 use serde_json::json;
 
 const NOW: Duration = Duration::from_secs(100);
 
-fn world() -> World {
-    World::new(&[(0, None)])
+fn metadata_fixture() -> FakeCluster {
+    FakeCluster::new(&[(0, None)])
 }
 
 fn snapshot_of<'a, 'k>(
-    claims: &'a Claims<'a>,
-    world: &'k World,
+    by_topic: &'a ResourcesByTopic<'a>,
+    world: &'k FakeCluster,
     attempts: &'k RecentAttempts,
 ) -> TopicSnapshot<'a, 'k> {
-    TopicSnapshot { claims, image: &world.image, grants: None, attempts, now: NOW }
+    TopicSnapshot { by_topic, image: &world.image, grants: None, attempts, now: NOW }
 }
 
 fn names(due: &[DueTopic<'_>]) -> Vec<String> {
@@ -40,8 +40,8 @@ fn reason(snapshot: &TopicSnapshot<'_, '_>, due: &DueTopic<'_>, has_response: bo
 #[test]
 fn topics_beyond_the_limit_are_left_for_the_next_reconciliation() {
     let topics: Vec<_> = (0..9).map(|i| topic(&format!("topic-{i}"), 0, &json!({}))).collect();
-    let claims = claimants(topics.iter());
-    let mut world = world();
+    let claims = group_by_topic(topics.iter());
+    let mut world = metadata_fixture();
     let attempts = RecentAttempts::default();
 
     let (due, count) = snapshot_of(&claims, &world, &attempts).due(4, |_| false);
@@ -55,18 +55,18 @@ fn topics_beyond_the_limit_are_left_for_the_next_reconciliation() {
     let updated: Vec<_> =
         topics.iter().take(4).map(|resource| with_current_status(resource, &after)).collect();
     let all: Vec<_> = updated.iter().chain(&topics[4..]).collect();
-    let claims = claimants(all.into_iter());
+    let claims = group_by_topic(all.into_iter());
     let (due, count) = snapshot_of(&claims, &world, &attempts).due(4, |_| false);
     assert_eq!((names(&due)[0].as_str(), count), ("topic-4", 5));
 }
 
 #[test]
 fn a_topic_in_sync_with_a_current_status_is_not_due() {
-    let mut world = world();
+    let mut world = metadata_fixture();
     let attempts = RecentAttempts::default();
     world.topic("a", &[&[0]]);
     let resource = topic("a", 0, &json!({"partitions": 1}));
-    let claims = claimants([&resource].into_iter());
+    let claims = group_by_topic([&resource].into_iter());
 
     let before = snapshot_of(&claims, &world, &attempts);
     let (due, _) = before.due(9, |_| false);
@@ -75,7 +75,7 @@ fn a_topic_in_sync_with_a_current_status_is_not_due() {
 
     let topics = [with_current_status(&resource, &before)];
     assert!(topics[0].is_applied());
-    let claims = claimants(topics.iter());
+    let claims = group_by_topic(topics.iter());
     assert_eq!(snapshot_of(&claims, &world, &attempts).due(9, |_| false).1, 0);
 
     world.set(ConfigResource::topic("a".into()), "retention.ms", Some("5"));
@@ -88,11 +88,11 @@ fn a_topic_in_sync_with_a_current_status_is_not_due() {
 
 #[test]
 fn a_rejected_change_is_reported_and_retried_after_a_backoff() {
-    let mut world = world();
+    let mut world = metadata_fixture();
     let mut attempts = RecentAttempts::default();
     world.topic("a", &[&[0]]);
     let resource = topic("a", 0, &json!({"partitions": 3, "config": {"retention.ms": "x"}}));
-    let claims = claimants([&resource].into_iter());
+    let claims = group_by_topic([&resource].into_iter());
     let steps = snapshot_of(&claims, &world, &attempts).due(9, |_| false).0[0].steps.clone();
     let [TopicStep::AddPartitions(3), alter @ TopicStep::AlterConfig(_)] = &*steps else {
         panic!("{steps:?}")
@@ -115,12 +115,12 @@ fn a_rejected_change_is_reported_and_retried_after_a_backoff() {
 
 #[test]
 fn a_change_without_effect_is_not_repeated() {
-    let mut world = world();
+    let mut world = metadata_fixture();
     let mut attempts = RecentAttempts::default();
     world.topic("a", &[&[0]]);
     world.set(ConfigResource::topic("a".into()), "cleanup.policy", Some("compact"));
     let resource = topic("a", 0, &json!({"config": {"cleanup.policy": "compact,compact"}}));
-    let claims = claimants([&resource].into_iter());
+    let claims = group_by_topic([&resource].into_iter());
 
     let (due, _) = snapshot_of(&claims, &world, &attempts).due(9, |_| false);
     assert_eq!(due[0].steps.len(), 1);
@@ -135,10 +135,10 @@ fn a_change_without_effect_is_not_repeated() {
 
 #[test]
 fn a_new_topic_reports_creating_until_it_appears_in_the_metadata() {
-    let world = world();
+    let world = metadata_fixture();
     let attempts = RecentAttempts::default();
     let resource = topic("a", 0, &json!({}));
-    let claims = claimants([&resource].into_iter());
+    let claims = group_by_topic([&resource].into_iter());
     let snapshot = snapshot_of(&claims, &world, &attempts);
 
     let (due, _) = snapshot.due(9, |_| false);
@@ -149,12 +149,12 @@ fn a_new_topic_reports_creating_until_it_appears_in_the_metadata() {
 
 #[test]
 fn a_conflict_is_reported_only_once() {
-    let mut world = world();
+    let mut world = metadata_fixture();
     let attempts = RecentAttempts::default();
     world.topic("a", &[&[0]]);
     let owner = topic("a", 9, &json!({}));
     let other = topic("b", 1, &json!({"topicName": "a"}));
-    let claims = claimants([&owner, &other].into_iter());
+    let claims = group_by_topic([&owner, &other].into_iter());
 
     let before = snapshot_of(&claims, &world, &attempts);
     assert_eq!(names(&before.due(9, |_| false).0), ["a", "b"]);
@@ -163,7 +163,7 @@ fn a_conflict_is_reported_only_once() {
     assert!(topics[0].status_digest.has_reason("Ready") && topics[1].status_digest.has_reason("Conflict"));
     assert_eq!(topics[1].status_digest.observed_topic(), ObservedTopic::Unknown, "it does not own the topic");
 
-    let claims = claimants(topics.iter());
+    let claims = group_by_topic(topics.iter());
     assert_eq!(snapshot_of(&claims, &world, &attempts).due(9, |_| false).1, 0);
 }
 
@@ -181,14 +181,14 @@ fn batches_respect_the_count_and_weight_limits() {
 
 #[test]
 fn a_reader_that_names_no_tenant_is_reported_and_the_topic_is_still_applied() {
-    let mut world = world();
+    let mut world = metadata_fixture();
     world.topic("a", &[&[0]]);
     let attempts = RecentAttempts::default();
     let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))], &world.image);
 
     for (reader, expected) in [("red", "Ready"), ("rde", UNKNOWN_READER)] {
         let resource = topic("a", 0, &json!({"readers": [reader]}));
-        let claims = claimants([&resource].into_iter());
+        let claims = group_by_topic([&resource].into_iter());
         let snapshot = TopicSnapshot { grants: Some(&grants), ..snapshot_of(&claims, &world, &attempts) };
         assert_eq!(reason(&snapshot, &snapshot.due(9, |_| false).0[0], true), Some(expected));
         assert!(snapshot.is_applied("a", &resource));

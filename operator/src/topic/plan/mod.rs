@@ -30,11 +30,11 @@ pub const TOPIC_EXISTS: &str = "TopicExists";
 pub const CREATING: &str = "Creating";
 
 /// Resources grouped by Kafka topic name.
-pub type Claims<'a> = BTreeMap<&'a str, Claimants<'a>>;
+pub type ResourcesByTopic<'a> = BTreeMap<&'a str, TopicResources<'a>>;
 
 /// The resources that name the same topic. At most one owns it, and the others are in conflict.
 #[derive(Clone, Debug)]
-pub struct Claimants<'a> {
+pub struct TopicResources<'a> {
     /// The owner. If there is none, this is any of the resources, and `rejection` is a [`CONFLICT`].
     pub owner: &'a Topic,
     /// The conflicting resources.
@@ -43,7 +43,7 @@ pub struct Claimants<'a> {
     pub rejection: Option<Box<SpecRejection>>,
 }
 
-impl<'a> Claimants<'a> {
+impl<'a> TopicResources<'a> {
     /// All of the resources.
     pub fn all(&self) -> impl Iterator<Item = &'a Topic> {
         std::iter::once(self.owner).chain(self.others.iter().copied())
@@ -82,12 +82,12 @@ impl<'a> Claimants<'a> {
 }
 
 /// Groups resources by topic. The first is the provisional owner until `owners::assign` runs.
-pub fn claimants<'a>(topics: impl Iterator<Item = &'a Topic>) -> Claims<'a> {
-    let mut claims = Claims::new();
+pub fn group_by_topic<'a>(topics: impl Iterator<Item = &'a Topic>) -> ResourcesByTopic<'a> {
+    let mut claims = ResourcesByTopic::new();
     for topic in topics {
         match claims.entry(topic.topic_name()) {
             Entry::Vacant(entry) => {
-                entry.insert(Claimants { owner: topic, others: Vec::new(), rejection: None });
+                entry.insert(TopicResources { owner: topic, others: Vec::new(), rejection: None });
             }
             Entry::Occupied(taken) => taken.into_mut().others.push(topic),
         }
@@ -223,8 +223,8 @@ fn tiering_omitted() -> SpecRejection {
 
 /// The replication factors that the resources specify. The cluster reconciler applies them
 /// (`cluster::plan::reassignment`).
-pub fn replication_factors(claims: &Claims<'_>, image: &MetadataImage) -> ReplicationFactors {
-    let factor = |(name, claim): (&&str, &Claimants<'_>)| {
+pub fn replication_factors(claims: &ResourcesByTopic<'_>, image: &MetadataImage) -> ReplicationFactors {
+    let factor = |(name, claim): (&&str, &TopicResources<'_>)| {
         Some(((*name).into(), usize::try_from(claim.owner.replicas?).ok()?))
     };
 

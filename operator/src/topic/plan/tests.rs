@@ -1,5 +1,5 @@
 use super::*;
-use crate::{cluster::plan::reassignment::world::World, fixtures::topic};
+use crate::{cluster::plan::reassignment::world::FakeCluster, fixtures::topic};
 use ottla_wire::ErrorCode;
 use serde_json::json;
 
@@ -76,9 +76,9 @@ fn a_rejected_field_does_not_block_other_changes() {
 
 #[test]
 fn reports_a_replication_factor_change_in_progress() {
-    let mut world = World::new(&[(0, None), (1, None), (2, None)]);
+    let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
     world.topic("a", &[&[0, 1], &[1]]);
-    let mismatch = |world: &World, replicas| {
+    let mismatch = |world: &FakeCluster, replicas| {
         replication_mismatch(&topic("a", 0, &json!({"replicas": replicas})), &world.image)
     };
 
@@ -115,7 +115,7 @@ fn the_oldest_resource_owns_a_new_topic() {
         topic("other", 9, &json!({})),
     ];
 
-    let mut claims = claimants(topics.iter());
+    let mut claims = group_by_topic(topics.iter());
     crate::topic::owners::assign(&mut claims, &MetadataImage::default());
 
     let orders = &claims["orders"];

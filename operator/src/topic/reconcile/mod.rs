@@ -6,7 +6,7 @@ use super::{
     deletion::{DeletionState, final_policies::FinalPolicies, reconcile_records},
     due::{DueTopic, REJECTION_BACKOFF, RecentAttempts, TopicSnapshot},
     owners,
-    plan::{self, Claims},
+    plan::{self, ResourcesByTopic},
     resource::{Overrides, Topic},
     restore,
     status::{
@@ -94,7 +94,7 @@ pub struct TopicReconciler<'a> {
     /// The cluster.
     pub cluster: &'a KafkaCluster,
     /// The cluster's `KafkaTopic`s, grouped by the topic name that they claim.
-    pub claims: &'a Claims<'a>,
+    pub by_topic: &'a ResourcesByTopic<'a>,
     /// The admin client that applies changes.
     pub admin: Admin,
     /// State shared by all controllers.
@@ -105,7 +105,7 @@ pub struct TopicReconciler<'a> {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct TopicState {
     /// UID of the cluster. The state is reset when it changes.
-    cluster: Option<String>,
+    cluster_uid: Option<String>,
     /// The deletion state by namespace, where `None` is the cluster's namespace.
     pub deletions: BTreeMap<Option<String>, DeletionState>,
     /// Recent changes that must not be repeated yet.
@@ -116,7 +116,7 @@ pub struct TopicState {
 
 impl TopicState {
     /// Adds the deletions that the watch has reported, except for topics that have a resource again.
-    fn record_deletions(&mut self, deleted: &FinalPolicies, claims: &Claims<'_>) {
+    fn record_deletions(&mut self, deleted: &FinalPolicies, claims: &ResourcesByTopic<'_>) {
         for (name, policy) in deleted {
             let (namespace, name) = unqualify(name);
             let state = self.deletions.entry(namespace.map(str::to_owned)).or_default();
@@ -155,8 +155,8 @@ pub async fn reconcile_topics(
         return report_outcome(input, &input.key.not_found_for_member(), |_| true, state, progress, context)
             .await;
     };
-    if state.cluster != cluster.metadata.uid {
-        *state = TopicState { cluster: cluster.metadata.uid.clone(), ..TopicState::default() };
+    if state.cluster_uid != cluster.metadata.uid {
+        *state = TopicState { cluster_uid: cluster.metadata.uid.clone(), ..TopicState::default() };
     }
     if cluster.metadata.deletion_timestamp.is_some() {
         return Ok(());
@@ -164,7 +164,8 @@ pub async fn reconcile_topics(
 
     let image = input.image.clone();
     let default_partitions = tenancy::default_partitions(cluster);
-    let claims = tenancy::claims(&input.topics, input.grants.as_ref(), image.as_deref(), default_partitions);
+    let claims =
+        tenancy::admit_resources(&input.topics, input.grants.as_ref(), image.as_deref(), default_partitions);
     if let Some(image) = &image {
         publish_readers_and_replicas(input, &claims, image, context);
     }
@@ -186,7 +187,7 @@ pub async fn reconcile_topics(
     }
 
     let admin = context.kafka.any_broker(&input.key);
-    let reconciler = TopicReconciler { input, cluster, claims: &claims, admin, context };
+    let reconciler = TopicReconciler { input, cluster, by_topic: &claims, admin, context };
     reconciler.reconcile(image.ok_or(TopicReconcileError::MetadataUnavailable)?, state, progress).await?;
     write_status_batch(input, |topic| rejection(topic, input), state, progress, context).await
 }
@@ -194,7 +195,7 @@ pub async fn reconcile_topics(
 /// Passes the owners' `spec.readers` and `spec.replicas` on to the reconcilers that apply them.
 fn publish_readers_and_replicas(
     input: &TopicInput,
-    claims: &Claims<'_>,
+    claims: &ResourcesByTopic<'_>,
     image: &MetadataImage,
     context: &Context,
 ) {
@@ -258,11 +259,11 @@ impl TopicReconciler<'_> {
     ) -> Result<(), TopicReconcileError> {
         self.record_owners(&image).await?;
 
-        let claims = self.claims;
+        let by_topic = self.by_topic;
         let now = self.input.now;
         let grants = self.input.grants.as_ref();
-        state.attempts.retain(|name| claims.contains_key(name), now);
-        let before = TopicSnapshot { claims, image: &image, grants, attempts: &state.attempts, now };
+        state.attempts.retain(|name| by_topic.contains_key(name), now);
+        let before = TopicSnapshot { by_topic, image: &image, grants, attempts: &state.attempts, now };
         let (due, count) =
             before.due(MAX_TOPICS_PER_RECONCILE, |name| state.status_backoff.is_blocked(name, now));
         progress.pending = count;
@@ -279,7 +280,7 @@ impl TopicReconciler<'_> {
         let postpones_adoption = is_adopting && current.is_none();
         let image = current.unwrap_or(image);
         record_no_ops(
-            claims,
+            by_topic,
             &image,
             due.iter().filter(|entry| has_response(entry)),
             &mut state.attempts,
@@ -288,7 +289,7 @@ impl TopicReconciler<'_> {
 
         let deletion_delay = reconcile_records(self, &image, state).await?;
 
-        let after = TopicSnapshot { claims, image: &image, grants, attempts: &state.attempts, now };
+        let after = TopicSnapshot { by_topic, image: &image, grants, attempts: &state.attempts, now };
         let reportable = due.iter().filter(|entry| !state.status_backoff.is_blocked(&entry.topic.name, now));
         let reportable = reportable.filter(|entry| !(postpones_adoption && after.is_adopting(entry)));
         let updates = reportable
@@ -312,7 +313,7 @@ impl TopicReconciler<'_> {
         if let Some(grants) = &self.input.grants {
             grants.owners.save(&self.admin).await?;
         }
-        owners::records(self.claims, image).save(&self.admin).await
+        owners::records(self.by_topic, image).save(&self.admin).await
     }
 
     /// Waits for metadata that includes all changes acknowledged so far. Returns `None` on an error or
@@ -328,13 +329,13 @@ impl TopicReconciler<'_> {
 
 /// Records the changes that were accepted but had no effect, so that they are not repeated immediately.
 fn record_no_ops<'a>(
-    claims: &Claims<'_>,
+    by_topic: &ResourcesByTopic<'_>,
     image: &MetadataImage,
     applied: impl Iterator<Item = &'a DueTopic<'a>>,
     attempts: &mut RecentAttempts,
     now: Duration,
 ) {
-    let snapshot = TopicSnapshot { claims, image, grants: None, attempts, now };
+    let snapshot = TopicSnapshot { by_topic, image, grants: None, attempts, now };
     let no_ops: Vec<_> = applied.map(|entry| (entry.name, snapshot.no_op_steps(entry))).collect();
     for (name, step) in no_ops.iter().flat_map(|(name, steps)| steps.iter().map(move |step| (name, step))) {
         attempts.record_no_op(name, step, now);

@@ -6,7 +6,7 @@
 
 use super::{
     owners,
-    plan::{self, Claims, SpecRejection},
+    plan::{self, ResourcesByTopic, SpecRejection},
     resource::Topic,
 };
 use crate::{
@@ -41,14 +41,14 @@ fn tenant_of<'a>(topic: &Topic, grants: &'a Grants) -> Option<&'a KafkaTenant> {
 
 /// Groups the permitted resources by topic name. Ownership and limits are not checked if `image` is `None`,
 /// but no topic is changed then.
-pub fn claims<'a>(
+pub fn admit_resources<'a>(
     topics: &'a [Arc<Topic>],
     grants: Option<&Grants>,
     image: Option<&MetadataImage>,
     default_partitions: i64,
-) -> Claims<'a> {
+) -> ResourcesByTopic<'a> {
     let mut claims =
-        plan::claimants(topics.iter().map(AsRef::as_ref).filter(|topic| is_granted(topic, grants)));
+        plan::group_by_topic(topics.iter().map(AsRef::as_ref).filter(|topic| is_granted(topic, grants)));
     if let Some(image) = image {
         owners::assign(&mut claims, image);
     }
@@ -97,7 +97,7 @@ pub fn default_partitions(cluster: &KafkaCluster) -> i64 {
 /// Collects `spec.readers`. A conflict without an owner and a failed restore neither grant nor revoke access.
 pub fn readers(
     topics: &[Arc<Topic>],
-    claims: &Claims<'_>,
+    claims: &ResourcesByTopic<'_>,
     grants: &Grants,
     image: &MetadataImage,
 ) -> Readers {
@@ -105,7 +105,9 @@ pub fn readers(
     for topic in topics.iter().filter(|topic| !topic.readers.is_empty()) {
         let name = topic.topic_name();
         let may_be_owner = is_granted(topic, Some(grants))
-            || topic.tenant_namespace().is_some_and(|namespace| grants.is_undecided_for(namespace, name));
+            || topic
+                .tenant_namespace()
+                .is_some_and(|namespace| grants.is_owner_ambiguous_for(namespace, name));
 
         let list = match claims.get(name).filter(|claim| claim.is_managed_by_owner(image)) {
             Some(claim) if claim.owner.name == topic.name => &mut readers.granted,

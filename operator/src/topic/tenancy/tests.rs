@@ -27,7 +27,7 @@ fn image(topics: &[(&str, i32)]) -> MetadataImage {
 /// The rejection reason of each topic, or "" if it is admitted.
 fn reasons(spec: &Value, topics: &[Arc<Topic>], existing: &[(&str, i32)]) -> Vec<&'static str> {
     let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, spec)], &image(existing));
-    let claims = claims(topics, Some(&grants), Some(&image(existing)), 1);
+    let claims = admit_resources(topics, Some(&grants), Some(&image(existing)), 1);
     claims.values().map(|claim| claim.rejection.as_ref().map_or("", |rejection| rejection.reason)).collect()
 }
 
@@ -83,7 +83,7 @@ fn the_clusters_own_namespace_wins_a_conflict_and_decides_on_readers() {
     let local_topic = Arc::new(fixtures::topic("red.a", 0, &json!({"readers": ["blue"]})));
     let topics = [topic("red", "red.a", 9, &json!({"readers": ["green"]})), local_topic];
     let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))], &image(&[]));
-    let claims = claims(&topics, Some(&grants), Some(&image(&[])), 1);
+    let claims = admit_resources(&topics, Some(&grants), Some(&image(&[])), 1);
     let granted = [("red.a".to_owned(), ["blue".to_owned()].into())].into();
     assert_eq!(readers(&topics, &claims, &grants, &image(&[])), Readers { granted, ..Readers::default() });
 }
@@ -111,8 +111,12 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
         };
         let topics: Vec<_> = (0..8).map(resource).collect();
 
-        let claims =
-            claims(&topics, Some(&Grants::new(&secured_cluster(), tenants.clone(), &image(&[]))), None, 1);
+        let claims = admit_resources(
+            &topics,
+            Some(&Grants::new(&secured_cluster(), tenants.clone(), &image(&[]))),
+            None,
+            1,
+        );
 
         // A name belongs to the oldest tenant whose prefix it has, if `.` and `_` are the same.
         let owns = |topic: &Topic, name: &str| {
@@ -153,7 +157,7 @@ fn a_failed_restore_and_an_unresolved_conflict_set_neither_replicas_nor_readers(
         vec![local_topic("a", json!({}))],
         vec![local_topic("a", Value::Null), local_topic("b", Value::Null)],
     ] {
-        let claims = claims(&topics, None, Some(&image), 1);
+        let claims = admit_resources(&topics, None, Some(&image), 1);
         let frozen = [("a".to_owned(), ["red".to_owned()].into())].into();
         assert_eq!(readers(&topics, &claims, &grants, &image), Readers { frozen, ..Readers::default() });
         assert!(plan::replication_factors(&claims, &image).is_empty());
@@ -170,7 +174,7 @@ fn readers_are_frozen_while_the_prefix_owner_is_ambiguous() {
         topic("green", "red.a", 0, &json!({"readers": ["green"]})),
     ];
 
-    let claims = claims(&topics, Some(&grants), Some(&image), 1);
+    let claims = admit_resources(&topics, Some(&grants), Some(&image), 1);
     let frozen = [("red.a".to_owned(), ["blue".to_owned()].into())].into();
     assert_eq!(readers(&topics, &claims, &grants, &image), Readers { frozen, ..Readers::default() });
 }

@@ -17,9 +17,9 @@ pub const CERTIFICATE: &str = "user.crt";
 /// The private key, PKCS#8.
 pub const KEY: &str = "user.key";
 /// The certificate and private key as a PKCS#12 key store, for Java clients.
-pub const STORE: &str = "user.p12";
+pub const KEYSTORE: &str = "user.p12";
 /// The password of the key store.
-pub const STORE_PASSWORD: &str = "user.password";
+pub const KEYSTORE_PASSWORD: &str = "user.password";
 
 /// Defaults of `validityDays` and `renewalDays`.
 const DEFAULT_VALIDITY_DAYS: i32 = 365;
@@ -30,9 +30,9 @@ pub struct UserCertificate {
     /// The certificate and its key.
     pub leaf: CertificateWithKey,
     /// The certificate and its key as a PKCS#12 key store.
-    pub store: Vec<u8>,
+    pub keystore: Vec<u8>,
     /// The password of the key store.
-    pub store_password: String,
+    pub keystore_password: String,
     /// The trusted clients CA certificates, as PEM.
     pub ca_bundle: String,
 }
@@ -46,7 +46,7 @@ pub fn desired_certificate(name: &str, authentication: &Authentication) -> Desir
         purpose: CertificatePurpose::Client,
         validity: days(authentication.validity_days.unwrap_or(DEFAULT_VALIDITY_DAYS)),
         organization: None,
-        renewal: Some(days(authentication.renewal_days.unwrap_or(DEFAULT_RENEWAL_DAYS))),
+        renew_before: Some(days(authentication.renewal_days.unwrap_or(DEFAULT_RENEWAL_DAYS))),
     }
 }
 
@@ -68,14 +68,15 @@ impl UserCertificate {
             return Err(reason);
         }
 
-        let store = secret.and_then(|secret| secret.data.as_ref()?.get(STORE)).map(|bytes| bytes.0.clone());
-        let ((certificate, key), store, store_password) = leaf
-            .zip(store)
-            .zip(part(STORE_PASSWORD))
+        let keystore =
+            secret.and_then(|secret| secret.data.as_ref()?.get(KEYSTORE)).map(|bytes| bytes.0.clone());
+        let ((certificate, key), keystore, keystore_password) = leaf
+            .zip(keystore)
+            .zip(part(KEYSTORE_PASSWORD))
             .map(|((a, b), c)| (a, b, c))
             .ok_or(IssueReason::Missing)?;
         let leaf = CertificateWithKey { certificate, key };
-        Ok(Self { leaf, store, store_password, ca_bundle: ca.trust_bundle() })
+        Ok(Self { leaf, keystore, keystore_password, ca_bundle: ca.trust_bundle() })
     }
 
     /// Issues a certificate with a new private key.
@@ -86,12 +87,12 @@ impl UserCertificate {
         desired: &DesiredCertificate,
         ca: &CertificateAuthority,
         now: Timestamp,
-        store_password: String,
+        keystore_password: String,
     ) -> Result<Self, IssueError> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let leaf = desired.issue(ca, now, &key)?;
-        let store = key_store(&leaf, &desired.subject, &store_password)?;
-        Ok(Self { leaf, store, store_password, ca_bundle: ca.trust_bundle() })
+        let keystore = key_store(&leaf, &desired.subject, &keystore_password)?;
+        Ok(Self { leaf, keystore, keystore_password, ca_bundle: ca.trust_bundle() })
     }
 
     /// The expiry time.
@@ -145,12 +146,12 @@ mod tests {
             UserCertificate::read(Some(secret), &desired, issuer, at(day))
         };
         let reused = read(&stored, 69, &ca).ok().unwrap();
-        assert!(reused.leaf == first.leaf && reused.store == first.store);
+        assert!(reused.leaf == first.leaf && reused.keystore == first.keystore);
         assert_eq!(read(&stored, 70, &ca).err(), Some(IssueReason::Expiring));
         assert!(matches!(read(&stored, 1, &self::new_ca()).err(), Some(IssueReason::Invalid(_))));
         assert_eq!(UserCertificate::read(None, &desired, &ca, at(1)).err(), Some(IssueReason::Missing));
 
-        stored.data.as_mut().unwrap().remove(STORE);
+        stored.data.as_mut().unwrap().remove(KEYSTORE);
         assert_eq!(read(&stored, 1, &ca).err(), Some(IssueReason::Missing));
     }
 }

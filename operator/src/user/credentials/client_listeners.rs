@@ -17,7 +17,7 @@ pub struct ClientListener {
     /// The bootstrap servers.
     pub bootstrap: String,
     /// Whether the listener uses TLS.
-    pub is_encrypted: bool,
+    pub uses_tls: bool,
     /// The type of `KafkaUser` that can authenticate here. `None` unless there is exactly one.
     pub user_type: Option<AuthenticationType>,
     /// The mechanisms of a listener of type `sasl`, which accepts every user with a password.
@@ -80,7 +80,7 @@ pub async fn read(
 ) -> Result<ClientListeners, kube::Error> {
     let listeners = listeners(cluster);
     let mut ca_bundle = String::new();
-    if listeners.iter().any(|listener| listener.is_encrypted) {
+    if listeners.iter().any(|listener| listener.uses_tls) {
         let namespace = cluster.namespace().unwrap_or_default();
         let name = names::trust_secret(&cluster.name_any());
         context.secret_versions.refresh(secret, context.writer.client(), &namespace, &name).await?;
@@ -106,7 +106,8 @@ fn credentials(cluster: &KafkaCluster) -> Vec<AuthenticationType> {
         (SaslMechanism::ScramSha512, AuthenticationType::ScramSha512),
         (SaslMechanism::ScramSha256, AuthenticationType::ScramSha256),
     ];
-    let is_offered = |mechanism| cluster.spec.listeners.iter().any(|listener| listener.offers(mechanism));
+    let is_offered =
+        |mechanism| cluster.spec.listeners.iter().any(|listener| listener.lists_mechanism(mechanism));
     all.into_iter().filter(|(mechanism, _)| is_offered(*mechanism)).map(|(_, type_)| type_).collect()
 }
 
@@ -137,7 +138,7 @@ fn listeners(cluster: &KafkaCluster) -> Vec<ClientListener> {
     let client_listener = |listener: &Listener| {
         Some(ClientListener {
             bootstrap: bootstrap_servers(listener)?,
-            is_encrypted: listener.tls,
+            uses_tls: listener.tls,
             user_type: listener.authentication.as_ref().and_then(|auth| type_of(auth.type_)),
             mechanisms: listener.authentication.iter().flat_map(|auth| &auth.mechanisms).copied().collect(),
             is_internal: listener.type_ == ListenerType::Internal,
@@ -166,7 +167,7 @@ mod tests {
     fn selects_a_listener_with_matching_authentication_and_prefers_internal_ones() {
         let client_listener = |bootstrap: &str, user_type, is_internal| ClientListener {
             bootstrap: bootstrap.to_owned(),
-            is_encrypted: true,
+            uses_tls: true,
             user_type,
             mechanisms: Vec::new(),
             is_internal,
@@ -210,7 +211,7 @@ mod tests {
         cluster.status = Some(serde_json::from_value(status).unwrap());
         let expected = ClientListener {
             bootstrap: "demo:9092".to_owned(),
-            is_encrypted: true,
+            uses_tls: true,
             user_type: Some(Tls),
             mechanisms: Vec::new(),
             is_internal: true,

@@ -79,11 +79,13 @@ pub fn data(username: &str, credential: &UserCredential<'_>, client_listeners: &
             let mechanism =
                 listener.map_or(SaslMechanism::ScramSha512, |listener| listener.mechanism(*type_));
             let jaas = jaas(mechanism, username, password);
-            (*type_, with_password(password, &jaas), login(mechanism, jaas))
+            (*type_, with_password(password, &jaas), sasl_settings(mechanism, jaas))
         }
-        UserCredential::Certificate(user_certificate) => {
-            (AuthenticationType::Tls, with_certificate(user_certificate), key_store(&user_certificate.leaf))
-        }
+        UserCredential::Certificate(user_certificate) => (
+            AuthenticationType::Tls,
+            with_certificate(user_certificate),
+            keystore_settings(&user_certificate.leaf),
+        ),
     };
 
     if let Some(client_listener) = client_listeners.for_user_type(type_) {
@@ -92,8 +94,8 @@ pub fn data(username: &str, credential: &UserCredential<'_>, client_listeners: &
             ("security.protocol", protocol(credential, client_listener)),
         ];
         client_settings.extend(settings);
-        if client_listener.is_encrypted {
-            client_settings.extend(trust(&client_listeners.ca_bundle));
+        if client_listener.uses_tls {
+            client_settings.extend(truststore_settings(&client_listeners.ca_bundle));
             data.insert("cluster-ca.crt".to_owned(), bytes(&client_listeners.ca_bundle));
         }
 
@@ -113,15 +115,15 @@ fn with_certificate(user_certificate: &UserCertificate) -> Data {
         ("ca.crt".to_owned(), bytes(&user_certificate.ca_bundle)),
         (certificate::CERTIFICATE.to_owned(), bytes(&user_certificate.leaf.certificate)),
         (certificate::KEY.to_owned(), bytes(&user_certificate.leaf.key)),
-        (certificate::STORE.to_owned(), ByteString(user_certificate.store.clone())),
-        (certificate::STORE_PASSWORD.to_owned(), bytes(&user_certificate.store_password)),
+        (certificate::KEYSTORE.to_owned(), ByteString(user_certificate.keystore.clone())),
+        (certificate::KEYSTORE_PASSWORD.to_owned(), bytes(&user_certificate.keystore_password)),
     ])
 }
 
 fn protocol(credential: &UserCredential<'_>, client_listener: &ClientListener) -> String {
     let protocol = match credential {
         UserCredential::Certificate(_) => "SSL",
-        UserCredential::Password(..) if client_listener.is_encrypted => "SASL_SSL",
+        UserCredential::Password(..) if client_listener.uses_tls => "SASL_SSL",
         UserCredential::Password(..) => "SASL_PLAINTEXT",
     };
     protocol.to_owned()
@@ -130,11 +132,11 @@ fn protocol(credential: &UserCredential<'_>, client_listener: &ClientListener) -
 /// Java client properties.
 type Settings = Vec<(&'static str, String)>;
 
-fn login(mechanism: SaslMechanism, jaas: String) -> Settings {
+fn sasl_settings(mechanism: SaslMechanism, jaas: String) -> Settings {
     vec![("sasl.mechanism", mechanism.as_str().to_owned()), ("sasl.jaas.config", jaas)]
 }
 
-fn key_store(leaf: &CertificateWithKey) -> Settings {
+fn keystore_settings(leaf: &CertificateWithKey) -> Settings {
     vec![
         ("ssl.keystore.type", "PEM".to_owned()),
         ("ssl.keystore.certificate.chain", leaf.certificate.clone()),
@@ -142,7 +144,7 @@ fn key_store(leaf: &CertificateWithKey) -> Settings {
     ]
 }
 
-fn trust(ca_bundle: &str) -> Settings {
+fn truststore_settings(ca_bundle: &str) -> Settings {
     vec![("ssl.truststore.type", "PEM".to_owned()), ("ssl.truststore.certificates", ca_bundle.to_owned())]
 }
 
@@ -180,10 +182,10 @@ mod tests {
     use crate::fixtures::user;
     use serde_json::json;
 
-    fn client_listeners(is_encrypted: bool) -> ClientListeners {
+    fn client_listeners(uses_tls: bool) -> ClientListeners {
         let client_listener = ClientListener {
             bootstrap: "demo:9094".to_owned(),
-            is_encrypted,
+            uses_tls,
             user_type: Some(AuthenticationType::ScramSha512),
             mechanisms: Vec::new(),
             is_internal: true,

@@ -9,12 +9,12 @@ use serde_json::json;
 
 /// Builds cluster metadata record by record.
 #[derive(Default)]
-struct World {
+struct MetadataFixture {
     image: MetadataImage,
     last_acl_id: u8,
 }
 
-impl World {
+impl MetadataFixture {
     fn apply(&mut self, record: MetadataRecord) {
         self.image.apply(&record).unwrap();
     }
@@ -79,7 +79,7 @@ fn reader() -> UserSettings {
 
 #[test]
 fn plans_everything_for_a_new_user_and_nothing_once_applied() {
-    let mut world = World::default();
+    let mut world = MetadataFixture::default();
     let first = world.plan("ada", &reader(), &ManagedEntries::default());
     assert_eq!(texts(&first.changes.create), [READ]);
     assert_eq!(first.changes.quotas, [("producer_byte_rate".to_owned(), Some(1024.0))]);
@@ -96,7 +96,7 @@ fn plans_everything_for_a_new_user_and_nothing_once_applied() {
 
 #[test]
 fn deletes_only_managed_acls_and_quotas() {
-    let mut world = World::default();
+    let mut world = MetadataFixture::default();
     for entry in [READ, WRITE, UNMANAGED] {
         world.add_acl("ada", entry);
     }
@@ -120,7 +120,7 @@ fn deletes_only_managed_acls_and_quotas() {
 
 #[test]
 fn adopts_an_existing_acl_that_matches_the_spec() {
-    let mut world = World::default();
+    let mut world = MetadataFixture::default();
     world.add_acl("ada", READ);
 
     let plan = world.plan("ada", &reader(), &ManagedEntries::default());
@@ -131,7 +131,7 @@ fn adopts_an_existing_acl_that_matches_the_spec() {
 #[test]
 fn changing_the_mechanism_removes_the_previous_credential() {
     use AuthenticationType::{ScramSha256, ScramSha512};
-    let mut world = World::default();
+    let mut world = MetadataFixture::default();
     world.set_password("ada", 1);
 
     let unmanaged = world.plan("ada", &reader(), &ManagedEntries::default());

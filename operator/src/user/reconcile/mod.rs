@@ -7,7 +7,7 @@ use super::{
     confirm::wait_for_propagation,
     credentials::client_listeners::{self, ClientListeners},
     finalizer, look, outdated,
-    owners::{self, UserClaims},
+    owners::{self, UserOwnership},
     plan::{ExistingUsers, UserSettings},
     removed::RemovedUsers,
     revocation,
@@ -397,14 +397,14 @@ impl UserReconciler<'_> {
         users: Vec<&'a Arc<KafkaUser>>,
         tenants: &mut TenantUsers,
         existing_users: &ExistingUsers<'_>,
-    ) -> Result<UserClaims<'a>, KafkaError> {
+    ) -> Result<UserOwnership<'a>, KafkaError> {
         if let Some(prefixes) = tenants.prefix_owners.take() {
             prefixes.save(&self.admin).await?;
         }
 
         let mut records =
             tenants.user_owners.take().unwrap_or_else(|| OwnerRecords::read(OwnedKind::User, &self.image));
-        let claims = owners::claims(users, &mut records, existing_users);
+        let claims = owners::resolve_ownership(users, &mut records, existing_users);
         let mut referenced_names = std::mem::take(&mut tenants.referenced_names);
         referenced_names.extend(claims.rejected.iter().map(|(user, _)| user.username()));
         records.remove_unused(|name| referenced_names.contains(name) || owners::exists(name, existing_users));

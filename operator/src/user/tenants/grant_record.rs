@@ -19,7 +19,7 @@ pub struct GrantRecord {
     pub is_restored: bool,
     /// When this cluster first read the deleted-user lists in the tenants' namespaces, in Unix seconds.
     #[serde(rename = "notesReadAt")]
-    pub notes_read_at: i64,
+    pub deleted_users_read_at: i64,
     /// The grants in effect.
     pub granted: BTreeSet<NamespaceGrant>,
     /// Revoked grants whose tombstones may not be in Kafka yet.
@@ -27,7 +27,7 @@ pub struct GrantRecord {
     /// Revoked prefixes, which have lost all their namespaces. Their users without a `KafkaUser` must be
     /// revoked too.
     #[serde(rename = "ended")]
-    pub ended: BTreeSet<String>,
+    pub revoked_prefixes: BTreeSet<String>,
 }
 
 impl GrantRecord {
@@ -40,7 +40,7 @@ impl GrantRecord {
     /// unchanged.
     pub fn updated_to(&self, grants: &Grants) -> Self {
         let mut granted: BTreeSet<_> =
-            self.granted.iter().filter(|grant| grants.is_undecided(&grant.prefix)).cloned().collect();
+            self.granted.iter().filter(|grant| grants.is_owner_ambiguous(&grant.prefix)).cloned().collect();
         for tenant in grants.tenants() {
             let grant = |namespace| NamespaceGrant { prefix: tenant.spec.prefix.clone(), namespace };
             granted.extend(tenant.spec.namespaces.iter().cloned().map(grant));
@@ -49,27 +49,29 @@ impl GrantRecord {
             self.granted.union(&self.withdrawn).filter(|grant| !granted.contains(*grant)).cloned().collect();
 
         // Giving a revoked prefix to other namespaces does not cancel the revocation of its previous users.
-        let previous = self.granted.iter().filter(|grant| !self.ended.contains(&grant.prefix));
-        let mut ended: BTreeSet<_> = withdrawn.iter().map(|grant| grant.prefix.clone()).collect();
+        let previous = self.granted.iter().filter(|grant| !self.revoked_prefixes.contains(&grant.prefix));
+        let mut revoked_prefixes: BTreeSet<_> = withdrawn.iter().map(|grant| grant.prefix.clone()).collect();
         for grant in previous.chain(&self.withdrawn) {
             if granted.contains(grant) || grants.find(&grant.namespace, &grant.prefix).is_some() {
-                ended.remove(&grant.prefix);
+                revoked_prefixes.remove(&grant.prefix);
             }
         }
         Self {
             cluster: self.cluster.clone(),
             cluster_id: self.cluster_id.clone(),
             is_restored: self.is_restored,
-            notes_read_at: self.notes_read_at,
+            deleted_users_read_at: self.deleted_users_read_at,
             granted,
             withdrawn,
-            ended,
+            revoked_prefixes,
         }
     }
 
     /// Whether a user name, without `CN=`, has a revoked prefix.
     pub fn has_revoked_prefix(&self, name: &str) -> bool {
-        self.ended.iter().any(|prefix| name.starts_with(prefix) && !self.is_narrowed_to(prefix, name))
+        self.revoked_prefixes
+            .iter()
+            .any(|prefix| name.starts_with(prefix) && !self.is_narrowed_to(prefix, name))
     }
 
     /// Whether a namespace that has lost `prefix` now has a longer prefix that still covers `name`.

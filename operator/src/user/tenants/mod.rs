@@ -14,7 +14,7 @@ mod revocation_budget;
 mod view;
 
 use self::{
-    admission::{UserAdmission, UserVerdict},
+    admission::{AdmissionDecision, UserAdmission},
     grant_record::GrantRecord,
     plan::{ForbiddenAcls, RevocationPlan, RevocationPlanner},
     record::{RecordLocation, RecordedUser, TenantRecord, TenantUserRecord},
@@ -69,7 +69,7 @@ pub struct TenantUsers {
 }
 
 /// The admission verdicts by qualified name, or the reason why all tenant users must wait.
-type Verdicts = Result<BTreeMap<String, UserVerdict>, Outcome>;
+type Verdicts = Result<BTreeMap<String, AdmissionDecision>, Outcome>;
 
 impl TenantUsers {
     /// Whether no record is cached.
@@ -80,7 +80,7 @@ impl TenantUsers {
     /// Whether [`Self::revoke`] has anything to do even if no user was admitted.
     pub fn has_work(&self) -> bool {
         let has_withdrawals = self.record.as_ref().is_some_and(|record| !record.grants.withdrawn.is_empty());
-        let has_forbidden = self.plan.as_ref().is_some_and(|plan| !plan.forbidden.is_empty());
+        let has_forbidden = self.plan.as_ref().is_some_and(|plan| !plan.forbidden_acls.is_empty());
         has_withdrawals
             || has_forbidden
             || self.pending_revocations().next().is_some()
@@ -128,20 +128,20 @@ impl TenantUsers {
                 _ if user.metadata.deletion_timestamp.is_some() => {
                     self.finalize_user(&user, cached, input, verdicts.as_ref().err(), context).await
                 }
-                Ok(Some(UserVerdict::Admitted)) => {
+                Ok(Some(AdmissionDecision::Admitted)) => {
                     cached.restriction = None;
                     admitted.push(user);
                     continue;
                 }
-                Ok(Some(UserVerdict::Restricted(restriction))) => {
+                Ok(Some(AdmissionDecision::Restricted(restriction))) => {
                     cached.restriction = Some(restriction.clone());
                     admitted.push(user);
                     continue;
                 }
-                Ok(Some(UserVerdict::Rejected(outcome))) => {
+                Ok(Some(AdmissionDecision::Rejected(outcome))) => {
                     status::reject(&user, cached, outcome, &events, context).await
                 }
-                Ok(Some(UserVerdict::Undecided(outcome))) | Err(outcome) => {
+                Ok(Some(AdmissionDecision::AmbiguousOwner(outcome))) | Err(outcome) => {
                     status::report_waiting(&user, cached, outcome, &events, context).await
                 }
                 Ok(_) => Ok(()),
@@ -159,7 +159,9 @@ impl TenantUsers {
     ) -> Result<Verdicts, UserReconcileError> {
         let key = &input.key;
         let Some(cluster) = input.live_cluster() else { return Ok(Err(key.not_found_for_member())) };
-        let Some(tenants) = context.tenants.of(key) else { return Ok(Err(grants::tenants_unknown(key))) };
+        let Some(tenants) = context.tenants.for_cluster(key) else {
+            return Ok(Err(grants::tenants_unknown(key)));
+        };
         if self.record(key, context).await?.is_empty()
             && tenants.is_empty()
             && self.referenced_names.is_empty()
@@ -238,7 +240,7 @@ impl TenantUsers {
         view: TenantView<'_>,
         revocation_list: &RevocationList,
         context: &Context,
-    ) -> BTreeMap<String, UserVerdict> {
+    ) -> BTreeMap<String, AdmissionDecision> {
         let Some(record) = &self.record else { return BTreeMap::new() };
         let readers = context.tenants.readers(view.key);
         let admission = UserAdmission {
@@ -386,7 +388,7 @@ impl TenantUsers {
         let context = reconciler.context;
         let Some((plan, record)) = self.plan.as_ref().zip(self.record.as_ref()) else { return Ok(false) };
         // Delete forbidden ACLs here, because a tenant could block its user's normal reconciliation.
-        delete_forbidden(reconciler, &plan.forbidden).await?;
+        delete_forbidden(reconciler, &plan.forbidden_acls).await?;
         withdrawals::delete_tombstones(&self.obsolete_tombstones, &reconciler.admin).await?;
 
         // Grants and resources also disappear with the cluster's namespace or the CRD.
@@ -410,7 +412,7 @@ impl TenantUsers {
 
         let finish = |record: &mut TenantRecord| {
             record.grants.withdrawn.clear();
-            record.grants.ended.clear();
+            record.grants.revoked_prefixes.clear();
         };
         self.update(key, finish, context).await.map(|()| true)
     }

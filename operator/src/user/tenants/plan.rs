@@ -2,7 +2,7 @@
 //! in the stored list of tenant users with access. Does no I/O.
 
 use super::{
-    admission::{UserAdmission, UserVerdict, is_read},
+    admission::{AdmissionDecision, UserAdmission, is_read},
     grant_record::GrantRecord,
     record::RecordedUser,
 };
@@ -25,7 +25,7 @@ pub struct RevocationPlan {
     /// Users with a revoked prefix that only have delegation tokens.
     pub token_owners: BTreeSet<String>,
     /// The ACLs to delete from users that otherwise keep their access.
-    pub forbidden: Vec<ForbiddenAcls>,
+    pub forbidden_acls: Vec<ForbiddenAcls>,
     /// Terminating resources whose user has access and is not recorded, by qualified name.
     pub unrecorded: BTreeSet<String>,
 }
@@ -45,7 +45,7 @@ pub struct RevocationPlanner<'a> {
     /// The input of the verdicts.
     pub admission: &'a UserAdmission<'a>,
     /// The verdicts by qualified name. Terminating resources have none.
-    pub verdicts: &'a BTreeMap<String, UserVerdict>,
+    pub verdicts: &'a BTreeMap<String, AdmissionDecision>,
     /// The tenants' resources, including terminating ones.
     pub users: &'a [&'a KafkaUser],
     /// Names, without `CN=`, that never belong to a tenant.
@@ -58,10 +58,10 @@ impl RevocationPlanner<'_> {
         let UserAdmission { record, existing_users, .. } = self.admission;
         let active_users: Vec<_> =
             self.accepted_users().filter(|user| self.admission.has_access(user)).collect();
-        let mut forbidden: Vec<_> =
+        let mut forbidden_acls: Vec<_> =
             active_users.iter().filter_map(|user| self.forbidden_acls_of(user)).collect();
         if grants.is_restored {
-            forbidden.extend(self.users.iter().filter_map(|user| self.obsolete_read_acls(user)));
+            forbidden_acls.extend(self.users.iter().filter_map(|user| self.obsolete_read_acls(user)));
         }
 
         let mut revoked_prefix_users = self.users_in_kafka();
@@ -87,7 +87,7 @@ impl RevocationPlanner<'_> {
                 existing_users.has_access(&user.username()) && !record.0.contains_key(&user.username())
             })
             .map(|user| user.qualified_name());
-        RevocationPlan { users_to_revoke, token_owners, forbidden, unrecorded: unrecorded.collect() }
+        RevocationPlan { users_to_revoke, token_owners, forbidden_acls, unrecorded: unrecorded.collect() }
     }
 
     /// The users that keep access without a resource, by the name of their tenant.
@@ -106,7 +106,7 @@ impl RevocationPlanner<'_> {
 
     fn accepted_users(&self) -> impl Iterator<Item = &KafkaUser> {
         self.users.iter().copied().filter(|user| {
-            !matches!(self.verdicts.get(&user.qualified_name()), None | Some(UserVerdict::Rejected(_)))
+            !matches!(self.verdicts.get(&user.qualified_name()), None | Some(AdmissionDecision::Rejected(_)))
         })
     }
 
@@ -124,7 +124,7 @@ impl RevocationPlanner<'_> {
         let UserAdmission { grants, existing_users, cluster_uid, .. } = self.admission;
         let namespace = user.resource.split('/').next().unwrap_or_default();
         let is_granted =
-            grants.find(namespace, plain_name(name)).is_some() || grants.is_undecided(plain_name(name));
+            grants.find(namespace, plain_name(name)).is_some() || grants.is_owner_ambiguous(plain_name(name));
 
         // A user that the backup lacks was revoked after the manifests were exported, so its certificates are
         // revoked again. But if there are ACLs for `User:*`, a valid user may have nothing but a certificate.

@@ -65,7 +65,7 @@ pub struct RecordedUser {
 impl TenantUserRecord {
     /// Whether this resource has access under its current user name. A re-created resource with the same name
     /// does not, except after a restore.
-    pub fn has(&self, user: &KafkaUser, cluster_uid: &str) -> bool {
+    pub fn has_access(&self, user: &KafkaUser, cluster_uid: &str) -> bool {
         self.0.get(&user.username()).is_some_and(|recorded| {
             let is_same =
                 recorded.cluster != cluster_uid || Some(&recorded.uid) == user.metadata.uid.as_ref();

@@ -70,7 +70,9 @@ impl UserRecovery<'_> {
         // Skip deletions that the previous cluster already processed, because their names may be in use
         // again.
         if let Some(previous_grants) = self.previous_grants.filter(|record| record.granted.contains(grant)) {
-            deleted.0.retain(|_, user| user.deleted_at.is_none_or(|at| at >= previous_grants.notes_read_at));
+            deleted.0.retain(|_, user| {
+                user.deleted_at.is_none_or(|at| at >= previous_grants.deleted_users_read_at)
+            });
         }
 
         for user in

@@ -97,8 +97,15 @@ impl<'a> TenantView<'a> {
             self.existing_users.restored_point_ms().is_some() && (cluster_id_changed || recorded.is_restored);
 
         let is_same_cluster = recorded.cluster == self.cluster_uid && recorded.cluster_id == cluster_id;
-        let notes_read_at = if is_same_cluster { recorded.notes_read_at } else { clock::now().as_second() };
-        GrantRecord { cluster: self.cluster_uid.clone(), cluster_id, is_restored, notes_read_at, ..next }
+        let deleted_users_read_at =
+            if is_same_cluster { recorded.deleted_users_read_at } else { clock::now().as_second() };
+        GrantRecord {
+            cluster: self.cluster_uid.clone(),
+            cluster_id,
+            is_restored,
+            deleted_users_read_at,
+            ..next
+        }
     }
 
     /// The ID of the cluster that this one is restored from.
@@ -112,7 +119,7 @@ impl<'a> TenantView<'a> {
             && self
                 .existing_users
                 .restored_point_ms()
-                .is_some_and(|point_ms| point_ms / 1000 > recorded.notes_read_at);
+                .is_some_and(|point_ms| point_ms / 1000 > recorded.deleted_users_read_at);
 
         UserRecovery {
             previous_grants: (has_same_data || is_in_backup).then_some(recorded),

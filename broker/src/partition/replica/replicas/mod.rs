@@ -162,7 +162,7 @@ impl Replicas {
     }
 
     /// The other replicas that are in sync or about to be. The controller may elect any of them.
-    pub fn possible_successors(&self) -> Vec<i32> {
+    pub fn leader_candidates(&self) -> Vec<i32> {
         let added = self.pending.as_ref().and_then(|pending| pending.added);
         self.isr.iter().copied().chain(added).filter(|id| *id != self.node_id).collect()
     }

@@ -9,7 +9,7 @@ use ottla_wire::records::metadata::{BrokerRegistrationChangeRecord, RegisterBrok
 
 use super::*;
 
-const LAG: i64 = 30_000;
+const MAX_LAG_MS: i64 = 30_000;
 
 fn leadership(isr: &[i32], min_isr: usize, partition_epoch: i32) -> Leadership {
     Leadership {
@@ -60,7 +60,7 @@ fn set_fenced(image: &mut MetadataImage, id: i32, fenced: i8) {
 }
 
 /// A leader that was elected at offset 100 and whose log now ends at 110.
-struct World {
+struct LeaderFixture {
     image: MetadataImage,
     replicas: Replicas,
     high_watermark: Offset,
@@ -68,7 +68,7 @@ struct World {
     end: Offset,
 }
 
-impl World {
+impl LeaderFixture {
     fn new(isr: &[i32], min_isr: usize) -> Self {
         let replicas = Replicas::new(1, &leadership(isr, min_isr, 7), Offset(100), Millis(0));
         Self { image: cluster(), replicas, high_watermark: Offset(95), now: Millis(0), end: Offset(110) }
@@ -101,13 +101,13 @@ impl World {
     /// Advances the high watermark as far as possible, and returns it.
     fn high_watermark(&mut self) -> i64 {
         let leader_end = LeaderEnd { log: self.end, acked: self.end };
-        let at = self.replicas.high_watermark(leader_end, self.now, LAG, &self.image.cluster);
+        let at = self.replicas.high_watermark(leader_end, self.now, MAX_LAG_MS, &self.image.cluster);
         self.high_watermark = self.high_watermark.max(at.unwrap_or(Offset::ZERO));
         self.high_watermark.0
     }
 
     fn shrink(&mut self) -> Option<IsrProposal> {
-        self.replicas.shrink(self.end, self.now, LAG)
+        self.replicas.shrink(self.end, self.now, MAX_LAG_MS)
     }
 }
 
@@ -117,7 +117,7 @@ fn members(proposal: &IsrProposal) -> Vec<i32> {
 
 #[test]
 fn the_high_watermark_follows_the_slowest_in_sync_replica() {
-    let mut world = World::new(&[1, 2, 3], 2);
+    let mut world = LeaderFixture::new(&[1, 2, 3], 2);
     assert_eq!(world.high_watermark(), 95, "no follower has fetched yet");
     world.fetch(2, 110).unwrap();
     assert_eq!(world.high_watermark(), 95);
@@ -129,7 +129,7 @@ fn the_high_watermark_follows_the_slowest_in_sync_replica() {
 
 #[test]
 fn only_a_recorded_fetch_of_an_in_sync_follower_at_the_log_end_is_idle() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     assert!(!world.try_idle(2, 110, &LastFetchTime::default()), "not recorded");
     for (replica, offset, is_idle) in [(2, 105, false), (2, 110, true), (3, 110, false)] {
         world.fetch(replica, offset).unwrap();
@@ -143,8 +143,8 @@ fn only_a_recorded_fetch_of_an_in_sync_follower_at_the_log_end_is_idle() {
 
 #[test]
 fn the_lag_of_an_idle_follower_counts_from_its_sessions_last_request_before_the_append() {
-    for lags_from in [0, 400, 10 * LAG] {
-        let mut world = World::new(&[1, 2], 1);
+    for lags_from in [0, 400, 10 * MAX_LAG_MS] {
+        let mut world = LeaderFixture::new(&[1, 2], 1);
         let session = LastFetchTime::default();
         world.fetch(2, 110).unwrap();
         assert!(world.try_idle(2, 110, &session));
@@ -156,7 +156,7 @@ fn the_lag_of_an_idle_follower_counts_from_its_sessions_last_request_before_the_
         world.replicas.on_append();
         session.set(Millis(lags_from + 50));
         world.replicas.on_append();
-        world.now = Millis(lags_from + LAG);
+        world.now = Millis(lags_from + MAX_LAG_MS);
         assert!(world.shrink().is_none());
 
         world.now = world.now.plus(1);
@@ -167,7 +167,7 @@ fn the_lag_of_an_idle_follower_counts_from_its_sessions_last_request_before_the_
 #[test]
 fn a_stuck_follower_is_removed_from_the_isr() {
     for (sent, progress, leaves) in [(true, 0, true), (false, 0, false), (true, 1, false)] {
-        let mut world = World::new(&[1, 2, 3], 2);
+        let mut world = LeaderFixture::new(&[1, 2, 3], 2);
         for replica in [2, 3] {
             world.fetch(replica, 110).unwrap();
         }
@@ -205,16 +205,16 @@ fn a_stuck_follower_is_removed_from_the_isr() {
 
 #[test]
 fn the_leaders_flushed_offset_limits_the_high_watermark() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     world.fetch(2, 110).unwrap();
     let leader_end = LeaderEnd { log: Offset(110), acked: Offset(101) };
-    let at = world.replicas.high_watermark(leader_end, world.now, LAG, &world.image.cluster);
+    let at = world.replicas.high_watermark(leader_end, world.now, MAX_LAG_MS, &world.image.cluster);
     assert_eq!(at, Some(Offset(101)));
 }
 
 #[test]
 fn the_high_watermark_does_not_advance_below_min_isr() {
-    let mut world = World::new(&[1], 2);
+    let mut world = LeaderFixture::new(&[1], 2);
     assert_eq!(world.high_watermark(), 95);
 
     let proposal = world.fetch(2, 110).unwrap().expect("it has caught up");
@@ -227,7 +227,7 @@ fn the_high_watermark_does_not_advance_below_min_isr() {
 
 #[test]
 fn a_follower_at_the_epoch_start_offset_is_proposed_once() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     assert_eq!(world.fetch(3, 98).unwrap(), None, "below the epoch start offset");
     let proposal = world.fetch(3, 100).unwrap().expect("caught up to the high watermark and the epoch start");
     assert_eq!(proposal.isr, [(1, -1), (2, -1), (3, 300)]);
@@ -237,7 +237,7 @@ fn a_follower_at_the_epoch_start_offset_is_proposed_once() {
 
 #[test]
 fn a_pending_isr_member_limits_the_high_watermark() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     world.fetch(2, 110).unwrap();
     world.fetch(3, 100).unwrap().expect("a proposal");
     assert_eq!(world.high_watermark(), 100, "the controller may have added it already");
@@ -245,7 +245,7 @@ fn a_pending_isr_member_limits_the_high_watermark() {
 
 #[test]
 fn a_rejected_expansion_is_rolled_back_and_proposed_again() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     let first = world.fetch(3, 110).unwrap().expect("a proposal");
     assert_eq!(world.replicas.complete_proposal(first.version, ProposalOutcome::Rejected), None);
     assert_eq!(world.replicas.maximal_isr_len(), 2);
@@ -259,7 +259,7 @@ fn a_rejected_expansion_is_rolled_back_and_proposed_again() {
 
 #[test]
 fn ignores_a_response_from_an_earlier_leader_epoch() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     let earlier = world.fetch(3, 110).unwrap().expect("a proposal");
 
     let reelected = Leadership { epoch: 6, ..leadership(&[1, 2], 1, 9) };
@@ -273,7 +273,7 @@ fn ignores_a_response_from_an_earlier_leader_epoch() {
 
 #[test]
 fn a_retriable_proposal_is_resent_and_a_stale_one_waits_for_metadata() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     let proposal = world.fetch(3, 110).unwrap().expect("a proposal");
     assert_eq!(
         world.replicas.complete_proposal(proposal.version, ProposalOutcome::Retry),
@@ -292,7 +292,7 @@ fn a_retriable_proposal_is_resent_and_a_stale_one_waits_for_metadata() {
 
 #[test]
 fn stale_metadata_does_not_revert_an_accepted_isr() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     let proposal = world.fetch(3, 110).unwrap().expect("a proposal");
     let accepted = ProposalOutcome::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 2, 3] };
     world.replicas.complete_proposal(proposal.version, accepted);
@@ -303,24 +303,24 @@ fn stale_metadata_does_not_revert_an_accepted_isr() {
 
 #[test]
 fn an_ineligible_broker_is_neither_proposed_nor_waited_for() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     world.fetch(2, 110).unwrap();
     fence(&mut world.image, 3);
     assert_eq!(world.fetch(3, 105).unwrap(), None, "it is fenced");
     assert_eq!(world.high_watermark(), 110);
 
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     assert_eq!(world.fetch_as(3, 299, 110).unwrap(), None, "stale broker epoch");
 }
 
 #[test]
 fn a_caught_up_replica_outside_the_isr_limits_the_high_watermark() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     world.fetch(2, 110).unwrap();
     assert_eq!(world.fetch(3, 99).unwrap(), None);
     assert_eq!(world.high_watermark(), 110, "replica 3 has never caught up");
 
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     world.end = Offset(99);
     assert_eq!(world.fetch(3, 99).unwrap(), None, "not at the epoch start offset yet");
     world.end = Offset(110);
@@ -330,7 +330,7 @@ fn a_caught_up_replica_outside_the_isr_limits_the_high_watermark() {
 
 #[test]
 fn a_returning_replica_does_not_limit_the_high_watermark_until_it_catches_up() {
-    let mut world = World::new(&[1, 2, 3], 1);
+    let mut world = LeaderFixture::new(&[1, 2, 3], 1);
     for replica in [2, 3] {
         world.fetch(replica, 110).unwrap();
     }
@@ -354,7 +354,7 @@ fn a_returning_replica_does_not_limit_the_high_watermark_until_it_catches_up() {
 
 #[test]
 fn fetches_while_fenced_do_not_count_after_unfencing() {
-    let mut world = World::new(&[1, 2, 3], 1);
+    let mut world = LeaderFixture::new(&[1, 2, 3], 1);
     fence(&mut world.image, 3);
     world.replicas.update(&leadership(&[1, 2], 1, 8), world.now);
     for replica in [2, 3] {
@@ -375,7 +375,7 @@ fn fetches_while_fenced_do_not_count_after_unfencing() {
 /// Their disks are full, or the next batch is damaged.
 #[test]
 fn two_followers_stuck_at_the_same_offset_both_leave_the_isr() {
-    let mut world = World::new(&[1, 2, 3], 1);
+    let mut world = LeaderFixture::new(&[1, 2, 3], 1);
     let mut isr = vec![1, 2, 3];
     let mut epoch = 7;
 
@@ -399,14 +399,14 @@ fn two_followers_stuck_at_the_same_offset_both_leave_the_isr() {
 
 #[test]
 fn shrinking_removes_only_lagging_followers() {
-    let mut world = World::new(&[1, 2, 3], 1);
+    let mut world = LeaderFixture::new(&[1, 2, 3], 1);
     world.fetch(2, 110).unwrap();
     world.fetch(3, 100).unwrap();
-    world.now = Millis(LAG);
+    world.now = Millis(MAX_LAG_MS);
     assert_eq!(world.shrink(), None, "not longer than allowed");
 
     world.fetch(3, 105).unwrap();
-    world.now = Millis(LAG + 1);
+    world.now = Millis(MAX_LAG_MS + 1);
     let proposal = world.shrink().expect("3 is behind, 2 has everything");
     assert_eq!(members(&proposal), [1, 2]);
     assert_eq!(world.high_watermark(), 105, "it counts until the controller has agreed");
@@ -422,9 +422,9 @@ fn shrinking_removes_only_lagging_followers() {
 /// The controller may keep the replica eligible because of a new minimum that the leader has not seen yet.
 #[test]
 fn a_removed_replica_limits_the_high_watermark_until_the_metadata_arrives() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     world.fetch(2, 105).unwrap();
-    world.now = Millis(LAG + 1);
+    world.now = Millis(MAX_LAG_MS + 1);
     let proposal = world.shrink().expect("it is behind");
 
     let accepted = ProposalOutcome::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1] };
@@ -438,7 +438,7 @@ fn a_removed_replica_limits_the_high_watermark_until_the_metadata_arrives() {
 /// The follower never reaches the log end, because records are appended between its fetches.
 #[test]
 fn a_follower_under_steady_load_keeps_up() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     let mut offset = 110;
     for round in 0..100 {
         world.now = Millis(round * 1000);
@@ -451,7 +451,7 @@ fn a_follower_under_steady_load_keeps_up() {
 
 #[test]
 fn rejects_unknown_replicas_and_stale_broker_epochs() {
-    let mut world = World::new(&[1, 2, 3], 1);
+    let mut world = LeaderFixture::new(&[1, 2, 3], 1);
     assert_eq!(world.fetch(4, 110), Err(FollowerError::Unknown));
     world.fetch_as(2, 200, 110).unwrap();
     assert_eq!(world.fetch_as(2, 199, 105), Err(FollowerError::StaleBrokerEpoch));
@@ -460,8 +460,8 @@ fn rejects_unknown_replicas_and_stale_broker_epochs() {
 
 #[test]
 fn the_low_watermark_ignores_fenced_brokers() {
-    let mut world = World::new(&[1, 2, 3], 1);
-    let low = |world: &World| world.replicas.low_watermark(Offset(50), &world.image.cluster);
+    let mut world = LeaderFixture::new(&[1, 2, 3], 1);
+    let low = |world: &LeaderFixture| world.replicas.low_watermark(Offset(50), &world.image.cluster);
     world.fetch(3, 110).unwrap();
     assert_eq!(low(&world), None, "2 has not fetched");
 
@@ -471,7 +471,7 @@ fn the_low_watermark_ignores_fenced_brokers() {
 
 #[test]
 fn only_isr_members_with_the_offset_are_readable() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     world.fetch(2, 105).unwrap();
     world.fetch(3, 99).unwrap();
 
@@ -483,7 +483,7 @@ fn only_isr_members_with_the_offset_are_readable() {
 
 #[test]
 fn a_reassignment_updates_the_set_of_followers() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     let moved = Leadership { replicas: vec![1, 2, 4], ..leadership(&[1, 2], 1, 8) };
     world.replicas.update(&moved, world.now);
 
@@ -493,7 +493,7 @@ fn a_reassignment_updates_the_set_of_followers() {
 
 #[test]
 fn isr_members_count_even_if_their_brokers_are_unregistered() {
-    let mut world = World::new(&[1, 2], 1);
+    let mut world = LeaderFixture::new(&[1, 2], 1);
     world.image.cluster = Arc::default();
     world.fetch(2, 108).unwrap();
     assert_eq!(world.high_watermark(), 108, "members of the ISR count in any case");
@@ -501,7 +501,7 @@ fn isr_members_count_even_if_their_brokers_are_unregistered() {
 
 #[test]
 fn a_detached_fetch_session_does_not_keep_its_follower_in_sync() {
-    let mut world = World::new(&[1, 2, 3], 1);
+    let mut world = LeaderFixture::new(&[1, 2, 3], 1);
     let sessions = [2, 3].map(|id| (id, LastFetchTime::default()));
     for (replica, session) in &sessions {
         world.fetch(*replica, 110).unwrap();
@@ -509,7 +509,7 @@ fn a_detached_fetch_session_does_not_keep_its_follower_in_sync() {
     }
 
     world.replicas.detach_session(&sessions[0].1);
-    (world.end, world.now) = (Offset(120), Millis(2 * LAG));
+    (world.end, world.now) = (Offset(120), Millis(2 * MAX_LAG_MS));
     sessions.iter().for_each(|(_, session)| session.set(world.now));
     world.replicas.on_append();
     assert_eq!(members(&world.shrink().unwrap()), [1, 3]);

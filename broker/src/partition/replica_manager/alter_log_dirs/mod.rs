@@ -10,8 +10,8 @@
 //!    `replica.alter.log.dirs.io.max.bytes.per.second`, and follow the log start offset. A full disk pauses
 //!    the move.
 //! 3. *Assign*: once the copy has caught up, report the new directory to the controller
-//!    ([`ReplicaManager::misplaced`], AssignReplicasToDirs). Copying continues until the metadata confirms
-//!    it.
+//!    ([`ReplicaManager::unreported_dir_assignments`], AssignReplicasToDirs). Copying continues until the
+//!    metadata confirms it.
 //! 4. *Swap*: flush the copy. Then block flushes and appends, copy the last batches, and flush again if less
 //!    of the copy than of the original is on disk. Durably rename the original for deletion, give the copy
 //!    the partition's name, and continue with the copy. The copy's new name becomes durable soon afterward.

@@ -6,7 +6,7 @@ pub(super) struct MoveProgress {
     /// The copy is a prefix of the original, unless the original was truncated since.
     is_aligned: bool,
     /// The last chunk reached the original's end, so little is left to copy.
-    is_close: bool,
+    is_nearly_caught_up: bool,
     /// The new directory assignment has been requested.
     is_requested: bool,
     backoffs: u32,
@@ -58,7 +58,7 @@ impl MoveProgress {
         if !self.is_aligned || conditions.truncated {
             return MoveAction::Align;
         }
-        if conditions.behind && !self.is_close {
+        if conditions.behind && !self.is_nearly_caught_up {
             return if conditions.throttled {
                 MoveAction::Wait(WaitReason::Throttled)
             } else {
@@ -78,12 +78,12 @@ impl MoveProgress {
     /// Records whether the copy is known to be a prefix of the original.
     pub(super) fn set_aligned(&mut self, is_aligned: bool) {
         self.is_aligned = is_aligned;
-        self.is_close &= is_aligned;
+        self.is_nearly_caught_up &= is_aligned;
     }
 
     /// Records a copied chunk. Returns whether to continue immediately.
     pub(super) fn record_chunk(&mut self, reached_end: bool) -> bool {
-        self.is_close = reached_end;
+        self.is_nearly_caught_up = reached_end;
         !(reached_end && self.is_requested)
     }
 
@@ -153,18 +153,18 @@ mod tests {
         /// no running cleaning.
         #[test]
         fn every_action_meets_its_preconditions(bits in any::<[bool; 8]>()) {
-            let [is_aligned, is_close, is_requested, truncated, behind, throttled, confirmed, cleaning] = bits;
-            let progress = MoveProgress { is_aligned, is_close, is_requested, backoffs: 0 };
+            let [is_aligned, is_nearly_caught_up, is_requested, truncated, behind, throttled, confirmed, cleaning] = bits;
+            let progress = MoveProgress { is_aligned, is_nearly_caught_up, is_requested, backoffs: 0 };
             let next = progress.next(&MoveConditions { truncated, behind, throttled, confirmed, cleaning });
             prop_assert_eq!(next == MoveAction::Align, !is_aligned || truncated);
             if next == MoveAction::Swap {
-                prop_assert!(confirmed && !cleaning && (is_close || !behind));
+                prop_assert!(confirmed && !cleaning && (is_nearly_caught_up || !behind));
             }
             if next == MoveAction::Copy {
                 prop_assert!(behind && !throttled);
             }
             if next == MoveAction::Assign {
-                prop_assert!(!confirmed && !is_requested && (is_close || !behind));
+                prop_assert!(!confirmed && !is_requested && (is_nearly_caught_up || !behind));
             }
         }
     }

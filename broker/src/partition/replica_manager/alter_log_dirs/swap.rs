@@ -105,13 +105,13 @@ fn prepare(
         return Ok(false);
     }
 
-    if copy.end_offset() < original.end_offset() && is_enforced(Invariant::CatchUp) {
+    if copy.end_offset() < original.end_offset() && is_enforced(Invariant::AwaitFutureLogCatchUp) {
         let slice = original
             .read(copy.end_offset(), chunk_bytes, original.end_offset(), true)
             .map_err(source_error)?;
         append(copy, &moving.target, slice, now)?;
     }
-    if copy.end_offset() != original.end_offset() && is_enforced(Invariant::CatchUp) {
+    if copy.end_offset() != original.end_offset() && is_enforced(Invariant::AwaitFutureLogCatchUp) {
         return Ok(false);
     }
 

@@ -9,7 +9,7 @@ use ottla_testkit::Rng;
 use super::services::{Services, SimulatedProcess};
 use crate::config::RemoteStorageConfig;
 use crate::partition::ReplicaManager;
-use crate::tiering::{Environment as _, NextStep, StateLog, TieredStorage};
+use crate::tiering::{Environment as _, NextStep, StatePartition, TieredStorage};
 
 pub(super) struct TieredBroker {
     pub partitions: Arc<ReplicaManager>,
@@ -36,10 +36,10 @@ impl TieredBroker {
         let shared = Arc::clone(&storage);
         process.spawn(Box::pin(async move {
             loop {
-                drop(shared.load(StateLog::Metadata(0)).await);
+                drop(shared.load(StatePartition::Metadata(0)).await);
                 drop(shared.check_ownership("cluster").await);
                 // Simulate a stale leader of the remote log metadata partition, whose image lacks the topic.
-                drop(shared.delete_orphans(StateLog::Metadata(0), &MetadataImage::default()).await);
+                drop(shared.delete_orphans(StatePartition::Metadata(0), &MetadataImage::default()).await);
                 futures::pending!();
             }
         }));

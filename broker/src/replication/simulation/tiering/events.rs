@@ -11,36 +11,36 @@ use ottla_wire::batch::{BatchBuilder, Record};
 use ottla_wire::records::metadata::PartitionChangeRecord;
 
 use super::super::{Failure, PendingAck, TOPIC};
-use super::TieredWorld;
+use super::TieringSim;
 use crate::partition::{Isolation, Partition, PartitionError, RequiredAcks};
 
-impl TieredWorld {
+impl TieringSim {
     pub(super) fn event(&mut self) -> Result<(), Failure> {
-        let Some(id) = self.world.random_running_broker() else {
-            self.world.restart_broker();
+        let Some(id) = self.cluster.random_running_broker() else {
+            self.cluster.restart_broker();
             return Ok(());
         };
 
-        let index = i32::from(self.world.rng.one_in(4));
-        let kind = self.world.rng.below(200);
+        let index = i32::from(self.cluster.rng.one_in(4));
+        let kind = self.cluster.rng.below(200);
         let partitions = Arc::clone(&self.brokers[&id].partitions);
         let replica = partitions.find("t", index).unwrap();
-        self.world.trace(&format!("broker {id}, partition {index}, {kind}"));
+        self.cluster.trace(&format!("broker {id}, partition {index}, {kind}"));
 
         match kind {
             0..=29 => self.produce(id, &replica),
             30..=39 => self.end_transaction(&replica),
-            40..=84 => (0..4).for_each(|_| self.world.fetch(id, true)),
-            85..=119 => self.brokers[&id].run(&mut self.world.rng, 40),
+            40..=84 => (0..4).for_each(|_| self.cluster.fetch(id, true)),
+            85..=119 => self.brokers[&id].run(&mut self.cluster.rng, 40),
             120..=127 => self.read_remote_offset(id, &replica)?,
             128..=137 => partitions.retain(self.services.now()),
-            138..=147 => self.world.sync(id),
-            148..=159 => self.world.apply(id),
-            160..=171 => self.world.propose(id, true),
+            138..=147 => self.cluster.sync(id),
+            148..=159 => self.cluster.apply(id),
+            160..=171 => self.cluster.propose(id, true),
             172..=173 => partitions.shrink_isrs(),
-            174..=183 => self.world.pass_time(3_000),
-            184..=187 => self.world.fence_dead_brokers(),
-            188..=192 => self.world.restart_broker(),
+            174..=183 => self.cluster.pass_time(3_000),
+            184..=187 => self.cluster.fence_dead_brokers(),
+            188..=192 => self.cluster.restart_broker(),
             193 => drop(partitions.checkpoint_all()),
             194 => self.apply_delayed_writes(),
             _ => self.inject_fault(id, &replica),
@@ -49,7 +49,7 @@ impl TieredWorld {
     }
 
     fn inject_fault(&mut self, id: i32, replica: &Partition) {
-        let world = &mut self.world;
+        let world = &mut self.cluster;
         let partition_id = replica.name().partition;
         self.services.state.lock().is_store_down = world.rng.one_in(8);
 
@@ -89,11 +89,11 @@ impl TieredWorld {
     }
 
     fn offset_below(&mut self, end: Offset) -> Offset {
-        Offset(self.world.rng.below(end.0.max(1).try_into().unwrap()).try_into().unwrap())
+        Offset(self.cluster.rng.below(end.0.max(1).try_into().unwrap()).try_into().unwrap())
     }
 
     pub(super) fn produce(&mut self, node: i32, leader: &Arc<Partition>) {
-        let world = &mut self.world;
+        let world = &mut self.cluster;
         let now = self.services.now();
         let mut batch = BatchBuilder::new(0);
         world.next_value += 1;
@@ -128,7 +128,7 @@ impl TieredWorld {
         let oldest = self.ledger(leader).open_transactions(leader).pop();
         let Some(producer_id) = oldest.or(open_producer.map(|producer| producer.producer_id)) else { return };
 
-        let commit = self.world.rng.one_in(2);
+        let commit = self.cluster.rng.one_in(2);
         let marker =
             Marker { producer_id, producer_epoch: 0, coordinator_epoch: 0, commit, transaction_version: 1 };
         if let Ok(appended) = leader.append_marker(marker, self.services.now()) {
@@ -156,10 +156,10 @@ impl TieredWorld {
         replica: &Partition,
         offset: Offset,
     ) -> Result<Option<Offset>, Failure> {
-        let max_bytes = self.world.rng.below(1000);
+        let max_bytes = self.cluster.rng.below(1000);
         let mut read = replica.read(offset, max_bytes, Isolation::ReadCommitted, true);
         if matches!(read, Err(PartitionError::RemotePending)) {
-            self.brokers[&id].run(&mut self.world.rng, 50);
+            self.brokers[&id].run(&mut self.cluster.rng, 50);
             read = replica.read(offset, max_bytes, Isolation::ReadCommitted, true);
         }
 

@@ -9,7 +9,7 @@ use ottla_wire::batch::{Batch, batches};
 
 use super::super::Failure;
 use crate::partition::{LogRead, Partition};
-use crate::replication::test_support::content;
+use crate::replication::test_support::read_raw_batches;
 
 /// The offset after a batch, and its leader epoch.
 type BatchId = (Offset, LeaderEpoch);
@@ -35,7 +35,7 @@ impl Ledger {
     pub(super) fn add(&mut self, leader: &Partition, appended: &LogAppendInfo, is_abort: bool) {
         let base = appended.base_offset;
         let end = appended.last_offset.plus(1);
-        let batch = Batch::parse(&content(leader, base, end)[0]).unwrap();
+        let batch = Batch::parse(&read_raw_batches(leader, base, end)[0]).unwrap();
         self.entries.insert(
             (end, appended.leader_epoch),
             Entry { batch, is_abort, previous: ending_at(leader, base) },

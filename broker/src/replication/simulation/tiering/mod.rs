@@ -28,7 +28,7 @@ use ottla_wire::records::metadata::{ConfigRecord, RemoveTopicRecord};
 use self::broker::TieredBroker;
 use self::ledger::Ledger;
 use self::services::Services;
-use super::{Failure, NODES, TOPIC, World};
+use super::{Failure, NODES, ReplicationSim, TOPIC};
 use crate::config::{Config, RemoteStorageConfig};
 use crate::partition::Partition;
 use crate::simulation::Scenario;
@@ -36,8 +36,8 @@ use crate::tiering::TieringCounter;
 
 const EVENTS: usize = 1000;
 
-struct TieredWorld {
-    world: World,
+struct TieringSim {
+    cluster: ReplicationSim,
     config: RemoteStorageConfig,
     services: Arc<Services>,
     brokers: BTreeMap<i32, TieredBroker>,
@@ -49,9 +49,9 @@ struct TieredWorld {
     counts: BTreeMap<&'static str, u64>,
 }
 
-impl TieredWorld {
+impl TieringSim {
     fn new(seed: u64) -> Self {
-        let mut world = World::new(seed, Scenario::Baseline);
+        let mut cluster = ReplicationSim::new(seed, Scenario::Baseline);
         let mut rng = Rng::new(!seed);
         let is_unclean = rng.one_in(2);
         let retention_ms = [15_000, 40_000, i64::MAX][rng.below(3)];
@@ -66,7 +66,7 @@ impl TieredWorld {
             let resource_type = resource_type::TOPIC;
             let name = name.into();
             let value = Some(value.into());
-            world.commit_record(ConfigRecord {
+            cluster.commit_record(ConfigRecord {
                 resource_type,
                 resource_name: "t".into(),
                 name,
@@ -81,11 +81,11 @@ impl TieredWorld {
 
         let (store, state, brokers, ledgers, pending_reads, counts) = Default::default();
         let faults = Some([25, 100][rng.below(2)]);
-        let services = Arc::new(Services { rng: rng.into(), clock: Arc::clone(&world.now), store, state });
+        let services = Arc::new(Services { rng: rng.into(), clock: Arc::clone(&cluster.now), store, state });
         services.state.lock().fail_one_in = faults;
 
         let mut this = Self {
-            world,
+            cluster,
             config,
             services,
             brokers,
@@ -118,13 +118,13 @@ impl TieredWorld {
 
     /// Stops the tiered storage of killed brokers, and starts that of restarted ones.
     fn sync_with_brokers(&mut self) {
-        self.brokers.retain(|id, _| self.world.running_broker(*id).is_some());
-        for (id, up) in NODES.into_iter().filter_map(|id| Some((id, self.world.running_broker(id)?))) {
+        self.brokers.retain(|id, _| self.cluster.running_broker(*id).is_some());
+        for (id, up) in NODES.into_iter().filter_map(|id| Some((id, self.cluster.running_broker(id)?))) {
             let start = || TieredBroker::start(&self.services, &self.config, Arc::clone(&up.partitions));
             self.brokers.entry(id).or_insert_with(start);
         }
         let mut state = self.services.state.lock();
-        state.image = Arc::new(self.world.controller_image.clone());
+        state.image = Arc::new(self.cluster.controller_image.clone());
         state.brokers =
             self.brokers.iter().map(|(id, broker)| (*id, Arc::clone(&broker.partitions))).collect();
     }
@@ -155,20 +155,20 @@ impl TieredWorld {
                 return self.check();
             }
 
-            if self.world.controller_image.topics.by_name("t").is_some() {
-                self.world.restart_broker();
+            if self.cluster.controller_image.topics.by_name("t").is_some() {
+                self.cluster.restart_broker();
             }
             self.sync_with_brokers();
             for (id, broker) in &self.brokers {
-                self.world.apply(*id);
-                (0..9).for_each(|_| self.world.fetch(*id, false));
-                self.world.sync(*id);
-                self.world.propose(*id, false);
-                broker.run(&mut self.world.rng, 60);
+                self.cluster.apply(*id);
+                (0..9).for_each(|_| self.cluster.fetch(*id, false));
+                self.cluster.sync(*id);
+                self.cluster.propose(*id, false);
+                broker.run(&mut self.cluster.rng, 60);
                 broker.partitions.retain(self.services.now());
             }
             self.replicas().iter().for_each(|(_, replica)| self.end_transaction(replica));
-            self.world.pass_time(500);
+            self.cluster.pass_time(500);
         }
 
         let replicas = self.replicas();
@@ -205,7 +205,7 @@ impl TieredWorld {
         let stored: BTreeMap<_, _> = last.map(|record| (record.offset, record.value.unwrap())).collect();
 
         let start = start.max(self.ledger(replica).deletable_below.0);
-        let mut acked = self.world.acked.range((index, start)..(index + 1, 0)).filter(|_| !self.is_unclean);
+        let mut acked = self.cluster.acked.range((index, start)..(index + 1, 0)).filter(|_| !self.is_unclean);
         let lost = acked.find(|((_, offset), value)| stored.get(offset) != Some(value));
         lost.map_or(Ok(()), |(at, _)| Err(format!("broker {id} lacks the acknowledged record {at:?}")))
     }
@@ -229,7 +229,7 @@ impl TieredWorld {
         let mut rounds = 0;
         self.run_until(goal, |this| {
             rounds += 1;
-            this.world.now.fetch_add(if rounds % 10 == 0 { LATE_WRITES_MS } else { 0 }, Ordering::Relaxed);
+            this.cluster.now.fetch_add(if rounds % 10 == 0 { LATE_WRITES_MS } else { 0 }, Ordering::Relaxed);
             Ok(is_done(this) && this.has_no_orphan())
         })
     }
@@ -237,7 +237,7 @@ impl TieredWorld {
     fn run(&mut self) -> Result<(), Failure> {
         for event in 0..EVENTS {
             let result = self.event();
-            self.world.acknowledge();
+            self.cluster.acknowledge();
             self.sync_with_brokers();
             result
                 .and_then(|()| if event % 10 == 0 { self.check() } else { Ok(()) })
@@ -246,11 +246,11 @@ impl TieredWorld {
 
         self.services.state.lock().fail_one_in = None;
         self.services.state.lock().is_store_down = false;
-        self.run_until("in sync", |this| Ok(this.world.is_fully_replicated()))?;
+        self.run_until("in sync", |this| Ok(this.cluster.is_fully_replicated()))?;
         self.replicas().iter().try_for_each(|(id, replica)| self.read_everything(*id, replica))?;
 
         self.apply_delayed_writes();
-        self.collect_garbage("free of orphans", |this| this.world.is_fully_replicated())?;
+        self.collect_garbage("free of orphans", |this| this.cluster.is_fully_replicated())?;
         for stats in self
             .brokers
             .values()
@@ -262,7 +262,7 @@ impl TieredWorld {
             self.count("bootstraps", stats.count(TieringCounter::BootstrapRequests));
         }
 
-        self.world.commit_record(RemoveTopicRecord { topic_id: TOPIC, ..Default::default() });
+        self.cluster.commit_record(RemoveTopicRecord { topic_id: TOPIC, ..Default::default() });
         self.collect_garbage("empty", |this| {
             this.services.state.lock().remote.values().all(|log| log.all().len() == 0)
         })
@@ -274,7 +274,7 @@ fn tiered_records_survive_faults_and_leave_no_orphans() {
     let mut all = BTreeMap::<_, u64>::new();
     for seed in from_environment("OTTLA_TIERING", env_number("OTTLA_TIERING_FIRST_SEED").unwrap_or(0), 60) {
         let _seed_guard = SeedGuard("OTTLA_TIERING_SEED", seed);
-        let mut world = TieredWorld::new(seed);
+        let mut world = TieringSim::new(seed);
         if let Err(failure) = world.run() {
             panic!("OTTLA_TIERING_SEED={seed}: {failure}");
         }
@@ -289,15 +289,14 @@ fn tiered_records_survive_faults_and_leave_no_orphans() {
 #[test]
 fn injected_tiered_storage_bugs_are_detected() {
     for invariant in [Invariant::AwaitUpload, Invariant::ConfirmTopicDeletion] {
-        let failure =
-            (0..50).find_map(|seed| with_disabled(invariant, || TieredWorld::new(seed).run().err()));
+        let failure = (0..50).find_map(|seed| with_disabled(invariant, || TieringSim::new(seed).run().err()));
         println!("{invariant:?}: {}", failure.expect("the bug is not found within 50 seeds"));
     }
 }
 
 #[test]
 fn a_reset_to_the_leaders_log_start_offset_survives_a_crash() {
-    let TieredWorld { mut world, .. } = TieredWorld::new(0);
+    let TieringSim { cluster: mut world, .. } = TieringSim::new(0);
     world.apply(2);
     let partitions = Arc::clone(&world.running_broker(2).unwrap().partitions);
     partitions.find("t", 0).unwrap().reset_to_leader_range(0, Offset(10), Offset(20), super::NOW).unwrap();
@@ -312,18 +311,18 @@ fn a_reset_to_the_leaders_log_start_offset_survives_a_crash() {
 
 #[test]
 fn segments_that_were_deleted_before_their_upload_leave_no_gap_after_a_crash() {
-    let mut tiered = TieredWorld::new(0);
+    let mut tiered = TieringSim::new(0);
     let partitions = Arc::clone(&tiered.brokers[&1].partitions);
     let leader = partitions.find("t", 0).unwrap();
     for _ in 0..3 {
-        NODES.into_iter().for_each(|id| tiered.world.apply(id));
+        NODES.into_iter().for_each(|id| tiered.cluster.apply(id));
         tiered.produce(1, &leader);
-        tiered.world.now.fetch_add(4000, Ordering::Relaxed);
+        tiered.cluster.now.fetch_add(4000, Ordering::Relaxed);
     }
 
     for id in NODES.repeat(20) {
-        tiered.world.fetch(id, false);
-        tiered.world.sync(id);
+        tiered.cluster.fetch(id, false);
+        tiered.cluster.sync(id);
     }
 
     let segments = leader.segment_count();
@@ -331,10 +330,10 @@ fn segments_that_were_deleted_before_their_upload_leave_no_gap_after_a_crash() {
     partitions.retain(tiered.services.now());
     assert!(leader.segment_count() < segments);
 
-    tiered.world.kill(1, false);
-    tiered.world.load(1);
+    tiered.cluster.kill(1, false);
+    tiered.cluster.load(1);
     assert_eq!(
-        tiered.world.running_broker(1).unwrap().partitions.find("t", 0).unwrap().log_start_offset(),
+        tiered.cluster.running_broker(1).unwrap().partitions.find("t", 0).unwrap().log_start_offset(),
         start
     );
 }

@@ -20,12 +20,12 @@ use parking_lot::Mutex;
 
 use super::super::NOW;
 use crate::partition::{BlockingWork, Partition, ReplicaManager, TopicPartition};
-use crate::tiering::{Environment, StateLog, StateView, TaskError, TaskFuture};
+use crate::tiering::{Environment, StatePartition, StateView, TaskError, TaskFuture};
 
 #[derive(Debug, Clone)]
 pub(super) enum Write {
     Object(String, Bytes),
-    Batch(StateLog, Bytes),
+    Batch(StatePartition, Bytes),
 }
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(super) struct ServiceState {
     pub fail_one_in: Option<usize>,
     pub is_store_down: bool,
     pub delayed_writes: Vec<Write>,
-    pub topics: BTreeMap<StateLog, Vec<Batch>>,
+    pub topics: BTreeMap<StatePartition, Vec<Batch>>,
     /// The committed metadata of each partition.
     pub remote: BTreeMap<i32, RemoteLog>,
     pub image: Arc<MetadataImage>,
@@ -50,7 +50,7 @@ pub(super) struct ServiceState {
 }
 
 impl ServiceState {
-    fn end_of(&self, log: StateLog) -> Offset {
+    fn end_of(&self, log: StatePartition) -> Offset {
         Offset(
             self.topics
                 .get(&log)
@@ -102,7 +102,7 @@ impl Services {
         let mut state = self.state.lock();
         patch_base_offset(&mut batch, state.end_of(log).0).unwrap();
         let batch = Batch::parse(&batch.into()).unwrap();
-        for record in batch.records().unwrap().filter(|_| log != StateLog::Claims) {
+        for record in batch.records().unwrap().filter(|_| log != StatePartition::Claims) {
             let event = MetadataEvent::decode(record.unwrap().value.unwrap()).unwrap().unwrap();
             state.remote.entry(event.partition().partition).or_default().apply(event);
         }
@@ -208,7 +208,7 @@ impl Environment for SimulatedProcess {
         Box::pin(async move { Ok(self.services.network_hop().await.map(|()| image)?) })
     }
 
-    fn append(&self, log: StateLog, batch: Bytes) -> TaskFuture<'_, ()> {
+    fn append(&self, log: StatePartition, batch: Bytes) -> TaskFuture<'_, ()> {
         Box::pin(async move {
             // An attempt that timed out can arrive after its retry.
             if let Err(error) = self.services.network_hop().await {
@@ -222,7 +222,7 @@ impl Environment for SimulatedProcess {
         })
     }
 
-    fn catch_up(&self, log: StateLog) -> TaskFuture<'_, ()> {
+    fn catch_up(&self, log: StatePartition) -> TaskFuture<'_, ()> {
         let end = self.services.state.lock().end_of(log);
         Box::pin(async move {
             self.services.network_hop().await?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use ottla_backup::restore::{GroupOffset, RestoreOptions, restore_log};
-use ottla_backup::{BackupError, PartitionKey, PointChoice, PointId};
+use ottla_backup::{BackupError, PartitionKey, PointId, RestorePointSelector};
 use ottla_coordinators::placement::OFFSETS_TOPIC;
 use ottla_log::{Log, Offset};
 use ottla_testkit::{FaultyDisk, Rng};
@@ -121,13 +121,15 @@ impl Backups {
                 .await?
                 .ok_or_else(|| BackupError::unavailable("it has expired"))?
                 .id();
-            let catalog =
-                repository.choose(PointChoice { time: Some(id.time), allows_partial: true }).await?.catalog;
+            let catalog = repository
+                .choose(RestorePointSelector { time: Some(id.time), allows_partial: true })
+                .await?
+                .catalog;
             if catalog.id() != id {
                 return Err(BackupError::Unavailable(format!("its time selects {:?}", catalog.id())));
             }
 
-            let options = RestoreOptions { now: id.time, hold_ms: 0, allows_damaged: false };
+            let options = RestoreOptions { now: id.time, retention_hold_ms: 0, allows_damaged: false };
             let plan = repository.plan_cluster(&catalog, options).await?;
             let mut logs = BTreeMap::new();
             let mut needs_lost_pack = false;

@@ -48,11 +48,11 @@ pub(super) async fn check_faulty_downloads(
     replica.disk.make_durable();
 
     for _ in 0..FAULTY_ATTEMPTS {
-        replica.disk.set_changes_left(Some(rng.below(200)));
+        replica.disk.fail_after_changes(Some(rng.below(200)));
         replica.disk.set_space_left(rng.one_in(3).then(|| rng.below(size + 1)));
         drop(replica.restore().await);
 
-        replica.disk.set_changes_left(None);
+        replica.disk.fail_after_changes(None);
         replica.disk.set_space_left(None);
         if rng.one_in(2) {
             replica.disk.cut_power(rng.next_u64()).unwrap();
@@ -80,8 +80,8 @@ pub(super) async fn check_faulty_downloads(
 impl FaultyReplica<'_> {
     fn open(&self) -> Result<Log, BackupError> {
         let config = LogConfig { segment_bytes: self.segment_bytes, ..LogConfig::default() };
-        let restored = Some((self.plan.offsets.start, self.plan.offsets.end));
-        let options = LogOpenOptions { restored, ..LogOpenOptions::default() };
+        let restored_range = Some((self.plan.offsets.start, self.plan.offsets.end));
+        let options = LogOpenOptions { restored_range, ..LogOpenOptions::default() };
         Log::open("/restored".into(), config, Arc::new(self.disk.clone()), options, NOW)
             .map_err(BackupError::unavailable)
     }

@@ -29,7 +29,7 @@ const CLOCK_ORIGIN_MS: i64 = 10 * DAY_MS;
 type PendingRequest = (i32, BackupRequest, oneshot::Sender<Result<DescribeClusterResponse, BackupError>>);
 
 #[derive(Debug)]
-pub(super) struct BackupWorld {
+pub(super) struct SimulatedBackupEnv {
     objects: Arc<MemoryStore>,
     rng: Mutex<Rng>,
     state: Mutex<State>,
@@ -48,7 +48,7 @@ struct State {
     lost_packs: BTreeMap<String, Bytes>,
 }
 
-impl BackupWorld {
+impl SimulatedBackupEnv {
     pub(super) fn new(seed: u64) -> Self {
         Self { objects: Arc::default(), rng: Mutex::new(Rng::new(seed)), state: Mutex::default() }
     }
@@ -97,7 +97,7 @@ impl BackupWorld {
 
     /// Skews the coordinator's clock. With `is_shared`, the brokers get the same skew, so comparing clocks
     /// cannot detect it, as in a single-node cluster.
-    pub(super) fn set_clock_error(&self, error_ms: i64, is_shared: bool) {
+    pub(super) fn set_clock_skew(&self, error_ms: i64, is_shared: bool) {
         let mut state = self.state.lock();
         state.coordinator_clock_error_ms = error_ms;
         state.broker_clock_error_ms = if is_shared { error_ms } else { 0 };
@@ -134,7 +134,7 @@ fn repository(store: Arc<dyn Store>) -> Repository {
         .repository(CLUSTER)
 }
 
-impl BackupCluster for BackupWorld {
+impl BackupCluster for SimulatedBackupEnv {
     fn now(&self) -> TimestampMs {
         let state = self.state.lock();
         TimestampMs(CLOCK_ORIGIN_MS + state.now + state.coordinator_clock_error_ms)
@@ -154,20 +154,20 @@ impl BackupCluster for BackupWorld {
         let (reply, response) = oneshot::channel();
         self.state.lock().pending_requests.push((
             broker,
-            BackupRequest::carried_by(&request.wrap()).unwrap(),
+            BackupRequest::from_kafka(&request.wrap()).unwrap(),
             reply,
         ));
         response.map(Result::unwrap).boxed()
     }
 
-    fn change(&self, change: MetadataChange) -> BackupFuture<'_, ()> {
+    fn commit_change(&self, change: MetadataChange) -> BackupFuture<'_, ()> {
         let MetadataChange::State(entries) = change else { panic!("a backup does not send {change:?}") };
         self.state.lock().entries.extend(entries);
         ready(Ok(())).boxed()
     }
 }
 
-impl Store for BackupWorld {
+impl Store for SimulatedBackupEnv {
     fn put<'a>(&'a self, key: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
         self.with_faults(150, self.objects.put(key, data))
     }

@@ -21,9 +21,10 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::{Either, LocalBoxFuture, ready, select};
 use ottla_backup::coordinator::{BackupCoordinator, BackupSettings};
-use ottla_backup::garbage::Collection;
+use ottla_backup::garbage::GarbageCollection;
 use ottla_backup::protocol::{
-    BackupCall as _, BackupRequest, EpochsRequest, HoldRequest, ProbeRequest, ReleaseRequest, SampleScope,
+    BackupCall as _, BackupRequest, EpochsRequest, PauseTransactionsRequest, ProbeRequest,
+    ResumeTransactionsRequest, SampleScope,
 };
 use ottla_backup::upload::{UploadRequest, upload};
 use ottla_backup::{BackupError, PointId};
@@ -32,14 +33,14 @@ use ottla_wire::messages::DescribeClusterResponse;
 use ottla_wire::{ErrorCode, Str, Uuid};
 
 use self::checks::{Expectation, LatestRecordByKey};
-use self::environment::{BackupWorld, DAY_MS};
+use self::environment::{DAY_MS, SimulatedBackupEnv};
 use super::{Destination, SimHandle};
 use crate::backup::leader::{self, HostedLogs};
 use crate::simulation::broker::Broker;
 use crate::simulation::checker::{PartitionId, Violation};
 use crate::simulation::coordinator::poll_once;
 use crate::simulation::topics::{COMPACTED_TOPIC, PARTITIONS, TOPIC};
-use crate::simulation::world::World;
+use crate::simulation::world::SimulatedCluster;
 
 const INTERVAL_MS: i64 = 1_000;
 const RETENTION_MS: i64 = 12_000;
@@ -47,7 +48,7 @@ const RETENTION_MS: i64 = 12_000;
 const READER_GROUP: &str = "readers";
 
 pub(super) struct Backups {
-    world: Arc<BackupWorld>,
+    world: Arc<SimulatedBackupEnv>,
     /// Published restore points that have not been checked yet.
     unchecked: Vec<(PointId, Expectation)>,
     /// The checksum of the restored data of each checked restore point.
@@ -63,7 +64,7 @@ pub(super) struct Backups {
 type Shared = Rc<RefCell<Backups>>;
 
 pub(super) fn start(sim: &SimHandle) -> Shared {
-    let world = Arc::new(BackupWorld::new(sim.random_below(1 << 30).unsigned_abs()));
+    let world = Arc::new(SimulatedBackupEnv::new(sim.random_below(1 << 30).unsigned_abs()));
     let (unchecked, checked, committed_ends, compacted_samples, failure, has_caught_up) = Default::default();
     let backups = Rc::new(RefCell::new(Backups {
         world,
@@ -98,7 +99,8 @@ async fn coordinate(sim: SimHandle, backups: Shared, pause_ms: usize) {
         sim.sleep(50 + sim.random_below(pause_ms)).await;
         let expectation = Expectation::now(&sim, &backups.borrow());
         let crash = sim.sleep(if sim.fault_one_in(12) { sim.random_below(300) } else { 600_000 });
-        let Either::Left((point, _)) = select(pin!(coordinator.take_point(&*world)), pin!(crash)).await
+        let Either::Left((point, _)) =
+            select(pin!(coordinator.create_restore_point(&*world)), pin!(crash)).await
         else {
             continue;
         };
@@ -107,7 +109,7 @@ async fn coordinate(sim: SimHandle, backups: Shared, pause_ms: usize) {
         tracing::info!(at = sim.0.now.get(), taken.id = ?point.id, taken.problem = ?point.problem, "a point is published");
         backups.borrow_mut().unchecked.push((point.id, expectation));
 
-        if let Some(collection) = point.collection {
+        if let Some(collection) = point.garbage_collection {
             sim.spawn(collect_garbage(sim.clone(), Rc::clone(&backups), collection));
         }
         if let Some(audit) = coordinator.next_audit() {
@@ -121,7 +123,7 @@ async fn coordinate(sim: SimHandle, backups: Shared, pause_ms: usize) {
 
 /// Runs a garbage collection, interleaved with new restore points and other collections. It may crash after
 /// any step.
-async fn collect_garbage(sim: SimHandle, backups: Shared, mut collection: Collection) {
+async fn collect_garbage(sim: SimHandle, backups: Shared, mut collection: GarbageCollection) {
     sim.sleep(sim.random_below(2_000)).await;
     while !collection.is_finished() && !sim.fault_one_in(100) {
         collection.step().await.unwrap_or_else(|error| backups.borrow_mut().record_error(&error));
@@ -129,15 +131,15 @@ async fn collect_garbage(sim: SimHandle, backups: Shared, mut collection: Collec
     }
 }
 
-async fn shift_clocks(sim: SimHandle, world: Arc<BackupWorld>) {
+async fn shift_clocks(sim: SimHandle, world: Arc<SimulatedBackupEnv>) {
     while sim.0.faults_enabled.get() {
-        world.set_clock_error((sim.random_below(3) - 1) * DAY_MS, sim.random_below(2) == 0);
+        world.set_clock_skew((sim.random_below(3) - 1) * DAY_MS, sim.random_below(2) == 0);
         sim.sleep(500 + sim.random_below(8_000)).await;
     }
-    world.set_clock_error(0, true);
+    world.set_clock_skew(0, true);
 }
 
-async fn lose_packs(sim: SimHandle, world: Arc<BackupWorld>) {
+async fn lose_packs(sim: SimHandle, world: Arc<SimulatedBackupEnv>) {
     while sim.0.faults_enabled.get() {
         world.lose_pack(usize::try_from(sim.random_below(100)).unwrap());
         sim.sleep(500 + sim.random_below(8_000)).await;
@@ -221,11 +223,18 @@ fn handle(
         match request {
             BackupRequest::Sample(scope) => SampleScope::respond(&Ok(logs.sample(scope))),
             // A hold delays transaction completion while the restore point's offsets are sampled.
-            BackupRequest::Hold(HoldRequest { nonce, duration_ms }) => {
-                HoldRequest::respond(&Ok(leader::hold(&transactions, nonce, duration_ms).await))
+            BackupRequest::Hold(PauseTransactionsRequest { nonce, duration_ms }) => {
+                PauseTransactionsRequest::respond(&Ok(leader::pause_transactions(
+                    &transactions,
+                    nonce,
+                    duration_ms,
+                )
+                .await))
             }
-            BackupRequest::Release(ReleaseRequest { nonce }) => {
-                ReleaseRequest::respond(&Ok(leader::release(&transactions, nonce).await))
+            BackupRequest::Release(ResumeTransactionsRequest { nonce }) => {
+                ResumeTransactionsRequest::respond(&Ok(
+                    leader::resume_transactions(&transactions, nonce).await
+                ))
             }
             BackupRequest::Epochs(query) => EpochsRequest::respond(&Ok(logs.epochs(&query.0))),
             BackupRequest::Upload(request) => {
@@ -240,13 +249,13 @@ fn handle(
     poll_once(&mut response).map_or_else(|| response as _, |response| ready(response).boxed_local())
 }
 
-impl World {
+impl SimulatedCluster {
     /// Updates the backup coordinators' clock and metadata, delivers their requests, and checks new restore
     /// points.
     pub(super) fn serve_backups(&mut self, sim: &SimHandle) -> Result<(), Violation> {
         let Some(shared) = self.client.actors.backups.clone() else { return Ok(()) };
         let mut backups = shared.borrow_mut();
-        backups.committed_ends = self.checker.committed_ends();
+        backups.committed_ends = self.checker.max_high_watermarks();
 
         for (id, request, reply) in
             backups.world.exchange(self.now, self.faults_enabled, &self.checker.latest_image)

@@ -55,7 +55,7 @@ pub(super) fn translate(nodes: &[SourceNode], findings: &mut Findings) -> Cluste
         properties.retain(|key, value| common.get(key) != Some(value));
         if !node.is_broker() {
             let replaced = properties.keys().filter(|key| is_cluster_wide(key));
-            findings.notes.extend(replaced.map(|key| format!("controllers get the brokers' {key}")));
+            findings.warnings.extend(replaced.map(|key| format!("controllers get the brokers' {key}")));
             properties.retain(|key, _| !is_cluster_wide(key));
             properties
                 .extend(authorization.iter().flat_map(|brokers| controller_access(node, brokers, &common)));
@@ -84,7 +84,7 @@ fn portable_properties(node: &SourceNode, nodes: &[SourceNode], findings: &mut F
 /// Whether to carry a property over. Records a finding if it is dropped or blocks the migration.
 fn is_portable(node: &SourceNode, key: &str, findings: &mut Findings) -> bool {
     let mut drop_with_note = |why: &str| {
-        findings.notes.insert(format!("{key} is dropped: {why}"));
+        findings.warnings.insert(format!("{key} is dropped: {why}"));
         false
     };
 
@@ -95,7 +95,7 @@ fn is_portable(node: &SourceNode, key: &str, findings: &mut Findings) -> bool {
             return drop_with_note("it has no effect in Ottla");
         }
         // A dynamic value is in the metadata, and applies whatever the spec says.
-        PropertyClass::Preallocation if node.effective.dynamic.contains_key(key) => PREALLOCATION,
+        PropertyClass::Preallocation if node.effective_config.dynamic.contains_key(key) => PREALLOCATION,
         PropertyClass::Preallocation => return drop_with_note(PREALLOCATION),
         PropertyClass::Plugin => "Ottla cannot load Java plugins",
         PropertyClass::TieredStorage => "a cluster with tiered storage cannot be adopted",
@@ -126,17 +126,17 @@ fn authorization(nodes: &[SourceNode], findings: &mut Findings) -> Option<Author
         ));
     }
     for name in &users.only_on_controllers {
-        findings.notes.insert(format!(
+        findings.warnings.insert(format!(
             "User:{name} is a super user only on dedicated controllers, and the commit ends that"
         ));
     }
     for name in &users.new_on_controllers {
-        findings.notes.insert(format!(
+        findings.warnings.insert(format!(
             "User:{name} is a super user on the brokers, and the commit makes it one on the controllers too"
         ));
     }
     for entry in &users.malformed {
-        findings.notes.insert(format!("{entry} is dropped from {SUPER_USERS}: it is not User:NAME"));
+        findings.warnings.insert(format!("{entry} is dropped from {SUPER_USERS}: it is not User:NAME"));
     }
     Some(Authorization { type_: AuthorizationType::Simple, super_users: users.names })
 }

@@ -7,8 +7,8 @@ const AUTHORIZER: (&str, &str) = ("authorizer.class.name", STANDARD_AUTHORIZER);
 
 fn node(role: &str, file: &[(&str, &str)]) -> SourceNode {
     let mut node = SourceNode::default();
-    node.file.insert("process.roles".to_owned(), role.to_owned());
-    node.file.extend(file.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())));
+    node.static_config.insert("process.roles".to_owned(), role.to_owned());
+    node.static_config.extend(file.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())));
     node
 }
 
@@ -21,7 +21,7 @@ fn translation_outcome(key: &str, value: &str) -> &'static str {
     match run(&[node("broker", &[(key, value)])]) {
         (_, findings) if !findings.blockers.is_empty() => "refused",
         (spec, _) if spec.config.0.contains_key(key) => "kept",
-        (_, findings) if findings.notes.is_empty() => "omitted",
+        (_, findings) if findings.warnings.is_empty() => "omitted",
         _ => "dropped",
     }
 }
@@ -69,7 +69,7 @@ fn dynamic_config_overrides_static_config_on_all_nodes() {
     let mut nodes =
         [node("broker", &[]), node("broker", &[(KEY, "-1")]), node("controller", &[(KEY, "1000")])];
     for broker in &mut nodes[..2] {
-        broker.effective.all.insert(KEY.to_owned(), "-1".to_owned());
+        broker.effective_config.all.insert(KEY.to_owned(), "-1".to_owned());
     }
 
     let (spec, findings) = run(&nodes);
@@ -88,7 +88,7 @@ fn a_super_user_of_the_controllers_gets_no_access_to_the_brokers() {
     assert_eq!(spec.authorization.unwrap().super_users, ["inter_broker_user"]);
     assert_eq!(json!(spec.node_config), json!([{"node": 7, "config": {SUPER_USERS: both}}]));
     assert!(spec.config.is_empty() && findings.blockers.is_empty());
-    assert!(findings.notes.iter().any(|note| note.starts_with("User:ANONYMOUS is a super user only on")));
+    assert!(findings.warnings.iter().any(|note| note.starts_with("User:ANONYMOUS is a super user only on")));
 }
 
 #[test]
@@ -113,6 +113,6 @@ fn static_preallocation_is_dropped_and_dynamic_is_rejected() {
     assert_eq!(translation_outcome(KEY, "true"), "dropped");
 
     let mut broker = node("broker", &[(KEY, "true")]);
-    broker.effective.dynamic.insert(KEY.to_owned(), "true".to_owned());
+    broker.effective_config.dynamic.insert(KEY.to_owned(), "true".to_owned());
     assert!(run(&[broker]).1.blockers.first().unwrap().starts_with("log.preallocate is set"));
 }

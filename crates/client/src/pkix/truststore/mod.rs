@@ -28,7 +28,7 @@ impl Truststore {
     pub fn new(entries: Vec<CertificateDer<'static>>) -> Result<Self, PkixError> {
         let mut store = Self::default();
         for entry in entries {
-            let Ok(parsed) = rules::parse(&entry) else { continue };
+            let Ok(parsed) = rules::parse_certificate(&entry) else { continue };
             store.hints.push(parsed.subject().as_raw().to_vec().into());
             if let Some(normalized_ca) = normalized::issuer(&entry).filter(|_| rules::is_ca(&parsed)) {
                 store
@@ -56,13 +56,14 @@ impl Truststore {
         (role, host): (PeerRole, Option<&ServerName<'_>>),
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        let parsed = rules::parse(leaf)?;
+        let parsed = rules::parse_certificate(leaf)?;
         rules::check_key(&parsed)?;
 
         // As in the JDK, a truststore entry is trusted regardless of its validity period and key usage.
         if !self.entries.contains(leaf) {
             let is_constrained = |der: &CertificateDer<'_>| {
-                let has_constraints = rules::parse(der).is_ok_and(|ca| ca.name_constraints() != Ok(None));
+                let has_constraints =
+                    rules::parse_certificate(der).is_ok_and(|ca| ca.name_constraints() != Ok(None));
                 has_constraints && !self.entries.contains(der)
             };
             let checks_common_name =
@@ -90,7 +91,7 @@ impl Truststore {
     ) -> Result<(), webpki::Error> {
         let issuers = intermediates
             .iter()
-            .filter(|der| rules::parse(der).is_ok_and(|certificate| rules::is_ca(&certificate)));
+            .filter(|der| rules::parse_certificate(der).is_ok_and(|certificate| rules::is_ca(&certificate)));
         let issuers: Vec<_> = issuers.filter_map(|der| normalized::issuer(der)).collect();
         // Normalized certificates have no extended key usage, so either purpose passes.
         let leaf = EndEntityCert::try_from(normalized_leaf)?;
@@ -101,8 +102,9 @@ impl Truststore {
 
     /// Follows the issuers' names to find a more useful reason than "unknown issuer" or "bad signature".
     fn diagnose_chain(&self, leaf: &[u8], intermediates: &[CertificateDer<'_>]) -> Result<(), PkixError> {
-        let mut current = rules::parse(leaf)?;
-        let mut others: Vec<_> = intermediates.iter().filter_map(|der| rules::parse(der).ok()).collect();
+        let mut current = rules::parse_certificate(leaf)?;
+        let mut others: Vec<_> =
+            intermediates.iter().filter_map(|der| rules::parse_certificate(der).ok()).collect();
 
         while !rules::is_self_issued(&current) {
             rules::check_digest(&current)?;
@@ -110,7 +112,7 @@ impl Truststore {
             let entry = self.hints.iter().zip(&self.entries).find(|(subject, _)| subject.as_ref() == name);
             let issuer =
                 match (entry, others.iter().position(|candidate| candidate.subject().as_raw() == name)) {
-                    (Some((_, entry)), _) => rules::parse(entry)?,
+                    (Some((_, entry)), _) => rules::parse_certificate(entry)?,
                     (None, Some(index)) => others.swap_remove(index),
                     (None, None) => break,
                 };

@@ -2,7 +2,7 @@ use super::*;
 use crate::keys::Scope;
 use crate::tests::{KAFKA_SAMPLE_PROPERTIES, from_file};
 use crate::value::Type;
-use crate::{ListenerName, Secret, Store};
+use crate::{KeystoreSource, ListenerName, Secret};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const LISTENERS: &str = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093,SSL://:9094,SASL_SSL://:9095\n\
@@ -75,8 +75,8 @@ fn typos_are_rejected_and_a_controller_ignores_the_brokers_listeners() {
 #[test]
 fn per_listener_inline_truststore_overrides_the_global_file() {
     let tls = load("listener.name.ssl.ssl.truststore.certificates=PEM", &[]).unwrap().tls;
-    assert_eq!(tls[&ListenerName::new("SSL")].truststore, Some(Store::Text(Secret("PEM".into()))));
-    assert!(matches!(tls[&ListenerName::new("SASL_SSL")].truststore, Some(Store::File { .. })));
+    assert_eq!(tls[&ListenerName::new("SSL")].truststore, Some(KeystoreSource::Text(Secret("PEM".into()))));
+    assert!(matches!(tls[&ListenerName::new("SASL_SSL")].truststore, Some(KeystoreSource::File { .. })));
     assert!(load("ssl.truststore.certificates=PEM", &[]).unwrap_err().contains("remove one"));
 }
 
@@ -107,7 +107,7 @@ fn a_jaas_file_provides_users_and_login_unless_a_property_overrides_it() {
         std::fs::write(&file, text).unwrap();
         let config = load(&format!("{plain}{lines}"), &[("KAFKA_OPTS", &options)])?;
         let users = &config.sasl.listeners[&ListenerName::new("SASL_SSL")].users;
-        let login = config.to_brokers.login;
+        let login = config.inter_broker_security.sasl;
         Ok::<_, String>(format!("{users:?} {}", login.unwrap().password.0))
     };
     let module = |user: &str| format!("{PLAIN} required username=a password=\"${{pw}}\" user_{user}=x;");

@@ -48,7 +48,7 @@ impl ClassicGroup {
     ) {
         let id = request.fresh_member_id.clone();
         if let Some(instance_id) = &request.instance_id {
-            match self.roster.static_member(instance_id).cloned() {
+            match self.members.static_member(instance_id).cloned() {
                 Some(old_id) => self.replace_static(&old_id, token, request, limits, now, out),
                 None => self.add_member(id, token, request, limits, now, out),
             }
@@ -80,11 +80,11 @@ impl ClassicGroup {
             return out.reject_join(token, id, error);
         }
 
-        let unchanged = self.roster.get(&id).is_some_and(|member| member.protocols == request.protocols);
+        let unchanged = self.members.get(&id).is_some_and(|member| member.protocols == request.protocols);
         let keeps_generation = match self.state {
             ClassicGroupState::CompletingRebalance => unchanged,
             // The leader rejoins to trigger a new assignment after changes that only it can detect.
-            ClassicGroupState::Stable => unchanged && !self.roster.is_leader(&id),
+            ClassicGroupState::Stable => unchanged && !self.members.is_leader(&id),
             ClassicGroupState::Empty | ClassicGroupState::PreparingRebalance => false,
         };
 
@@ -112,7 +112,7 @@ impl ClassicGroup {
         {
             self.new_member_added = true;
         }
-        if self.roster.is_empty() {
+        if self.members.is_empty() {
             self.protocol_type = Some(request.protocol_type);
         }
 
@@ -121,7 +121,7 @@ impl ClassicGroup {
 
         tracing::info!(group = %self.id, member = %id, instance = ?request.instance_id, client = %request.client_id,
             reason = request.reason.as_deref().unwrap_or("not given"), "member joined the group");
-        self.roster.add(Member {
+        self.members.add(Member {
             id,
             instance_id: request.instance_id,
             client_id: request.client_id,
@@ -141,7 +141,7 @@ impl ClassicGroup {
     /// Updates the member's protocols and timeouts, and parks its request. Rejects its previous JoinGroup if
     /// that is still pending.
     fn update_member(&mut self, id: &Str, token: RequestToken, request: JoinRequest, out: &mut GroupEffects) {
-        let previous_token = self.roster.update(id, |member| {
+        let previous_token = self.members.update(id, |member| {
             member.protocols = request.protocols;
             member.rebalance_timeout_ms = request.rebalance_timeout_ms;
             member.session_timeout_ms = request.session_timeout_ms;
@@ -172,8 +172,8 @@ impl ClassicGroup {
         self.restart_session(&new_id, now);
 
         match self.state {
-            ClassicGroupState::Stable if self.roster.select_protocol() == self.protocol_name => {
-                self.roster.take_join(&new_id);
+            ClassicGroupState::Stable if self.members.select_protocol() == self.protocol_name => {
+                self.members.take_join(&new_id);
                 let joined = self.static_rejoin_response(old_id, &new_id, supports_skip_assignment);
                 out.responses.push((token, ClassicResponse::Join(Ok(joined))));
                 out.write = Some(GroupWrite { rollback });
@@ -189,7 +189,7 @@ impl ClassicGroup {
     }
 
     fn fence(&mut self, old_id: &Str, new_id: &Str, out: &mut GroupEffects) {
-        let (join, sync) = self.roster.replace_static(old_id, new_id);
+        let (join, sync) = self.members.replace_static(old_id, new_id);
         if let Some(token) = join {
             out.reject_join(token, old_id.clone(), ErrorCode::FencedInstanceId);
         }
@@ -211,7 +211,7 @@ impl ClassicGroup {
         supports_skip_assignment: bool,
     ) -> JoinResponse {
         let joined = self.join_response(new_id);
-        match (self.roster.is_leader(new_id), supports_skip_assignment) {
+        match (self.members.is_leader(new_id), supports_skip_assignment) {
             // An old client would compute an assignment if it knew that it is the leader, so report its
             // previous ID as the leader.
             (true, false) => JoinResponse { members: Vec::new(), leader: old_id.clone(), ..joined },
@@ -221,13 +221,13 @@ impl ClassicGroup {
 
     /// Builds a member's JoinGroup response for the current generation.
     pub(super) fn join_response(&self, id: &Str) -> JoinResponse {
-        let members = if self.roster.is_leader(id) { self.members_for_leader() } else { Vec::new() };
+        let members = if self.members.is_leader(id) { self.members_for_leader() } else { Vec::new() };
         JoinResponse {
             member_id: id.clone(),
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
-            leader: self.roster.leader().cloned().unwrap_or_default(),
+            leader: self.members.leader().cloned().unwrap_or_default(),
             skip_assignment: false,
             members,
         }
@@ -239,7 +239,7 @@ impl ClassicGroup {
             instance_id: member.instance_id.clone(),
             metadata: member.metadata(self.protocol_name.as_ref()),
         };
-        self.roster.iter().map(joined).collect()
+        self.members.iter().map(joined).collect()
     }
 
     /// Whether the group has room for a member. During a join phase, only members that have rejoined are
@@ -248,11 +248,11 @@ impl ClassicGroup {
         match self.state {
             ClassicGroupState::Empty => true,
             ClassicGroupState::PreparingRebalance => {
-                self.roster.get(id).is_some_and(Member::is_awaiting_join)
-                    || self.roster.awaiting_join() < limits.max_size
+                self.members.get(id).is_some_and(Member::is_awaiting_join)
+                    || self.members.awaiting_join() < limits.max_size
             }
             ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
-                self.roster.contains(id) || self.roster.len() < limits.max_size
+                self.members.contains(id) || self.members.len() < limits.max_size
             }
         }
     }
@@ -266,11 +266,11 @@ impl ClassicGroup {
         if request.protocol_type.is_empty() || request.protocols.is_empty() {
             return false;
         }
-        if self.state == ClassicGroupState::Empty || self.roster.is_empty() {
+        if self.state == ClassicGroupState::Empty || self.members.is_empty() {
             return true;
         }
 
         self.protocol_type.as_ref() == Some(&request.protocol_type)
-            && self.roster.supports_any(request.protocols.iter().map(|protocol| &protocol.name))
+            && self.members.supports_any(request.protocols.iter().map(|protocol| &protocol.name))
     }
 }

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - The leader, if any, is a member.
 //! - Every instance ID maps to a member with that instance ID.
-//! - The counters `awaiting_join` and `supporters` match the members.
+//! - The counters `awaiting_join` and `protocol_counts` match the members.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,15 @@ use crate::group::Str;
 
 /// The members by ID, the leader, the IDs of static members, and how many members support each protocol.
 #[derive(Debug, Clone, Default)]
-pub struct Roster {
+pub struct ClassicMembers {
     members: BTreeMap<Str, Member>,
     leader: Option<Str>,
     static_ids: BTreeMap<Str, Str>,
-    supporters: BTreeMap<Str, usize>,
+    protocol_counts: BTreeMap<Str, usize>,
     awaiting_join: usize,
 }
 
-impl Roster {
+impl ClassicMembers {
     /// The number of members.
     pub fn len(&self) -> usize {
         self.members.len()
@@ -199,23 +199,23 @@ impl Roster {
     }
 
     fn supported_by_all(&self, name: &Str) -> bool {
-        self.supporters.get(name).copied().unwrap_or(0) == self.members.len()
+        self.protocol_counts.get(name).copied().unwrap_or(0) == self.members.len()
     }
 
     fn add_to_counts(&mut self, member: &Member) {
         self.awaiting_join += usize::from(member.is_awaiting_join());
         for Protocol { name, .. } in &member.protocols {
-            *self.supporters.entry(name.clone()).or_default() += 1;
+            *self.protocol_counts.entry(name.clone()).or_default() += 1;
         }
     }
 
     fn remove_from_counts(&mut self, member: &Member) {
         self.awaiting_join -= usize::from(member.is_awaiting_join());
         for Protocol { name, .. } in &member.protocols {
-            if let Some(count) = self.supporters.get_mut(name) {
+            if let Some(count) = self.protocol_counts.get_mut(name) {
                 *count -= 1;
                 if *count == 0 {
-                    self.supporters.remove(name);
+                    self.protocol_counts.remove(name);
                 }
             }
         }

@@ -36,7 +36,7 @@ pub use effects::{
     Protocol, RequestToken, SyncRequest, SyncResponse,
 };
 pub use member::Member;
-pub use members::Roster;
+pub use members::ClassicMembers;
 
 use super::{Str, timers::Timers};
 
@@ -96,7 +96,7 @@ pub struct ClassicGroup {
     generation: i32,
     protocol_type: Option<Str>,
     protocol_name: Option<Str>,
-    roster: Roster,
+    members: ClassicMembers,
     /// Member IDs that were issued but have not been used to join yet.
     pending_joins: BTreeSet<Str>,
     /// Members of this generation that have not sent SyncGroup yet.
@@ -122,7 +122,7 @@ impl ClassicGroup {
             generation: 0,
             protocol_type: None,
             protocol_name: None,
-            roster: Roster::default(),
+            members: ClassicMembers::default(),
             pending_joins: BTreeSet::new(),
             pending_syncs: BTreeSet::new(),
             initial_delay: None,
@@ -143,11 +143,11 @@ impl ClassicGroup {
         group.protocol_name = snapshot.protocol_name;
 
         for member in snapshot.members {
-            group.roster.add(restore_member(member, group.protocol_name.as_ref()));
+            group.members.add(restore_member(member, group.protocol_name.as_ref()));
         }
 
-        group.needs_downgrade_rebalance = snapshot.leader.is_none() && !group.roster.is_empty();
-        group.roster.restore_leader(snapshot.leader);
+        group.needs_downgrade_rebalance = snapshot.leader.is_none() && !group.members.is_empty();
+        group.members.restore_leader(snapshot.leader);
         group.subscribed_topics = group.compute_subscribed_topics();
         group
     }
@@ -178,8 +178,8 @@ impl ClassicGroup {
     }
 
     /// The group's members.
-    pub fn roster(&self) -> &Roster {
-        &self.roster
+    pub fn members(&self) -> &ClassicMembers {
+        &self.members
     }
 
     /// Whether the group has neither members nor pending joins.
@@ -195,11 +195,11 @@ impl ClassicGroup {
     /// Starts the session timers of loaded members. Rebalances if the group is too large or was stored
     /// without a leader.
     pub fn on_loaded(&mut self, limits: &ClassicGroupLimits, now: Now, out: &mut GroupEffects) {
-        for id in self.roster.ids() {
+        for id in self.members.ids() {
             self.restart_session(&id, now);
         }
 
-        if self.roster.len() > limits.max_size {
+        if self.members.len() > limits.max_size {
             self.prepare_rebalance("the loaded group is over its maximum size", limits, now, out);
         } else if self.needs_downgrade_rebalance {
             self.prepare_rebalance("the group was converted from a consumer group", limits, now, out);
@@ -215,19 +215,19 @@ impl ClassicGroup {
 
     /// Whether a member's generation is valid. After a downgrade from a consumer group, each member's own
     /// epoch is accepted until the members have rejoined.
-    fn is_current(&self, generation: i32) -> bool {
+    fn is_valid_generation(&self, generation: i32) -> bool {
         generation == self.generation
             || (self.needs_downgrade_rebalance && (0..self.generation).contains(&generation))
     }
 
     /// The tokens of all pending requests.
     pub fn pending_requests(&self) -> impl Iterator<Item = RequestToken> {
-        self.roster.iter().flat_map(|member| [member.awaiting_join, member.awaiting_sync]).flatten()
+        self.members.iter().flat_map(|member| [member.awaiting_join, member.awaiting_sync]).flatten()
     }
 
     /// Returns the state to persist in the group's record.
     pub fn snapshot(&self) -> GroupSnapshot {
-        let members = self.roster.iter().map(|member| MemberSnapshot {
+        let members = self.members.iter().map(|member| MemberSnapshot {
             member_id: member.id.clone(),
             instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
@@ -242,7 +242,7 @@ impl ClassicGroup {
             protocol_type: self.protocol_type.clone(),
             generation: self.generation,
             protocol_name: self.protocol_name.clone(),
-            leader: self.roster.leader().cloned(),
+            leader: self.members.leader().cloned(),
             state_timestamp_ms: self.state_timestamp_ms,
             members: members.collect(),
         }
@@ -251,14 +251,14 @@ impl ClassicGroup {
     /// Checks that the member exists and is not fenced.
     fn check_member(&self, from: MemberRef<'_>) -> Result<(), ErrorCode> {
         if let Some(instance_id) = from.instance_id {
-            match self.roster.static_member(instance_id) {
+            match self.members.static_member(instance_id) {
                 None => return Err(ErrorCode::UnknownMemberId),
                 Some(id) if id != from.member_id => return Err(ErrorCode::FencedInstanceId),
                 Some(_) => {}
             }
         }
 
-        if self.roster.contains(from.member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
+        if self.members.contains(from.member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
     }
 
     fn transition(&mut self, state: ClassicGroupState, now: Now) {
@@ -269,7 +269,7 @@ impl ClassicGroup {
     }
 
     fn restart_session(&mut self, id: &Str, now: Now) {
-        if let Some(member) = self.roster.get(id) {
+        if let Some(member) = self.members.get(id) {
             let deadline = now.monotonic_ms + i64::from(member.session_timeout_ms);
             self.timers.schedule(Timer::Session(id.clone()), deadline);
         }
@@ -281,7 +281,7 @@ impl ClassicGroup {
         self.pending_joins.remove(id);
         self.pending_syncs.remove(id);
 
-        if let Some(member) = self.roster.remove(id) {
+        if let Some(member) = self.members.remove(id) {
             if let Some(token) = member.awaiting_join {
                 out.reject_join(token, Str::default(), ErrorCode::UnknownMemberId);
             }

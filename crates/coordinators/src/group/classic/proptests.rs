@@ -98,8 +98,8 @@ impl Model {
             Event::Sync { member, stale } => {
                 let (member_id, instance_id) = self.pick(*member);
                 let token = self.token();
-                let is_leader = self.group.roster().is_leader(&member_id);
-                let ids = if is_leader { self.group.roster().ids() } else { Vec::new() };
+                let is_leader = self.group.members().is_leader(&member_id);
+                let ids = if is_leader { self.group.members().ids() } else { Vec::new() };
                 let assignments = ids.into_iter().map(|id| (id, Bytes::from_static(b"x"))).collect();
                 let generation = self.group.generation() - i32::from(*stale);
                 let sync = SyncRequest {
@@ -142,7 +142,7 @@ impl Model {
             prop_assert!(self.pending_requests.remove(&token), "{token:?} is not a pending request");
             match response {
                 ClassicResponse::Join(Ok(joined)) => {
-                    let member = self.group.roster().get(&joined.member_id);
+                    let member = self.group.members().get(&joined.member_id);
                     self.remember(
                         joined.member_id.clone(),
                         member.and_then(|member| member.instance_id.clone()),
@@ -165,7 +165,7 @@ impl Model {
 
     fn check(&mut self) -> Result<(), TestCaseError> {
         let group = &self.group;
-        let roster = group.roster();
+        let roster = group.members();
         prop_assert!(group.generation() >= self.generation, "the generation decreased");
         self.generation = group.generation();
 

@@ -43,7 +43,7 @@ impl ClassicGroup {
         self.pending_syncs.clear();
         self.timers.cancel(&Timer::SyncPhase);
 
-        tracing::info!(group = %self.id, generation = self.generation, members = self.roster.len(), reason, "rebalance started");
+        tracing::info!(group = %self.id, generation = self.generation, members = self.members.len(), reason, "rebalance started");
         let is_initial = self.state == ClassicGroupState::Empty;
         self.transition(ClassicGroupState::PreparingRebalance, now);
 
@@ -120,11 +120,11 @@ impl ClassicGroup {
 
     /// Rejects all pending requests so that the members rejoin. Called on an upgrade to a consumer group.
     pub fn reject_pending_requests(&mut self, now: Now, out: &mut GroupEffects) {
-        for id in self.roster.ids() {
-            if let Some(token) = self.roster.take_join(&id) {
+        for id in self.members.ids() {
+            if let Some(token) = self.members.take_join(&id) {
                 out.reject_join(token, id.clone(), ErrorCode::RebalanceInProgress);
             }
-            if let Some(token) = self.roster.take_sync(&id) {
+            if let Some(token) = self.members.take_sync(&id) {
                 out.respond_to_sync(token, Err(ErrorCode::RebalanceInProgress));
             }
             self.restart_session(&id, now);
@@ -132,7 +132,7 @@ impl ClassicGroup {
     }
 
     pub(super) fn all_members_joined(&self) -> bool {
-        self.roster.len() == self.roster.awaiting_join() && self.pending_joins.is_empty()
+        self.members.len() == self.members.awaiting_join() && self.pending_joins.is_empty()
     }
 
     fn start_initial_delay(&mut self, limits: &ClassicGroupLimits, now: Now) {
@@ -148,13 +148,13 @@ impl ClassicGroup {
     }
 
     fn rebalance_timeout(&self) -> i64 {
-        i64::from(self.roster.rebalance_timeout_ms())
+        i64::from(self.members.rebalance_timeout_ms())
     }
 
     fn complete_join(&mut self, now: Now, out: &mut GroupEffects) {
         self.timers.cancel(&Timer::JoinPhase);
         self.remove_absent_members(out);
-        if !self.roster.elect_joined_leader() && !self.roster.is_empty() {
+        if !self.members.elect_joined_leader() && !self.members.is_empty() {
             // Only static members are left, and none has rejoined. Keep them until their sessions expire.
             self.schedule_join_phase(self.rebalance_timeout(), now);
             return;
@@ -167,7 +167,7 @@ impl ClassicGroup {
             tracing::info!(group = %self.id, generation = self.generation, "the group is empty");
             out.write = Some(GroupWrite::default());
         } else {
-            tracing::info!(group = %self.id, generation = self.generation, members = self.roster.len(),
+            tracing::info!(group = %self.id, generation = self.generation, members = self.members.len(),
                 protocol = self.protocol_name.as_deref(), "rebalance join phase completed");
             self.respond_to_joins(now, out);
         }
@@ -176,7 +176,7 @@ impl ClassicGroup {
     /// Removes dynamic members that did not rejoin. Static members stay until their sessions expire.
     fn remove_absent_members(&mut self, out: &mut GroupEffects) {
         let absent = |member: &&Member| !member.is_awaiting_join() && member.instance_id.is_none();
-        let ids: Vec<Str> = self.roster.iter().filter(absent).map(|member| member.id.clone()).collect();
+        let ids: Vec<Str> = self.members.iter().filter(absent).map(|member| member.id.clone()).collect();
         for id in ids {
             tracing::info!(group = %self.id, member = %id, "removed a group member that did not rejoin in time");
             self.remove_member(&id, out);
@@ -188,22 +188,22 @@ impl ClassicGroup {
         self.generation = if self.generation == i32::MAX { 1 } else { self.generation + 1 };
         self.pending_syncs.clear();
 
-        let next = if self.roster.is_empty() {
+        let next = if self.members.is_empty() {
             ClassicGroupState::Empty
         } else {
             ClassicGroupState::CompletingRebalance
         };
-        self.protocol_name = self.roster.select_protocol();
+        self.protocol_name = self.members.select_protocol();
         self.subscribed_topics = self.compute_subscribed_topics();
         self.transition(next, now);
     }
 
     fn respond_to_joins(&mut self, now: Now, out: &mut GroupEffects) {
-        for id in self.roster.ids() {
-            if let Some(token) = self.roster.take_join(&id) {
+        for id in self.members.ids() {
+            if let Some(token) = self.members.take_join(&id) {
                 out.responses.push((token, ClassicResponse::Join(Ok(self.join_response(&id)))));
             }
-            self.roster.update(&id, |member| member.is_new = false);
+            self.members.update(&id, |member| member.is_new = false);
             self.restart_session(&id, now);
             self.pending_syncs.insert(id);
         }
@@ -212,9 +212,9 @@ impl ClassicGroup {
     }
 
     fn reject_syncs(&mut self, now: Now, out: &mut GroupEffects) {
-        for id in self.roster.ids() {
-            self.roster.update(&id, |member| member.assignment = Bytes::new());
-            if let Some(token) = self.roster.take_sync(&id) {
+        for id in self.members.ids() {
+            self.members.update(&id, |member| member.assignment = Bytes::new());
+            if let Some(token) = self.members.take_sync(&id) {
                 out.respond_to_sync(token, Err(ErrorCode::RebalanceInProgress));
                 self.restart_session(&id, now);
             }

@@ -15,7 +15,7 @@ impl ClassicGroup {
     /// [`ErrorCode::RebalanceInProgress`] if the member must rejoin. Any other error rejects the heartbeat.
     pub fn heartbeat(&mut self, from: MemberRef<'_>, generation: i32, now: Now) -> Result<(), ErrorCode> {
         self.check_member(from)?;
-        if !self.is_current(generation) {
+        if !self.is_valid_generation(generation) {
             return Err(ErrorCode::IllegalGeneration);
         }
 
@@ -43,7 +43,7 @@ impl ClassicGroup {
         }
 
         self.check_member(from)?;
-        if !self.is_current(generation) {
+        if !self.is_valid_generation(generation) {
             return Err(ErrorCode::IllegalGeneration);
         }
         if self.state == ClassicGroupState::CompletingRebalance {
@@ -66,7 +66,7 @@ impl ClassicGroup {
         }
 
         self.check_member(from)?;
-        if self.is_current(generation) { Ok(()) } else { Err(ErrorCode::IllegalGeneration) }
+        if self.is_valid_generation(generation) { Ok(()) } else { Err(ErrorCode::IllegalGeneration) }
     }
 
     /// Handles LeaveGroup. Returns the outcome for each member, in the given order.
@@ -110,7 +110,7 @@ impl ClassicGroup {
             return self.complete_join_after_removal(now, out);
         }
 
-        let overdue = self.roster.get(id).is_some_and(|member| !Member::has_satisfied_heartbeat(member));
+        let overdue = self.members.get(id).is_some_and(|member| !Member::has_satisfied_heartbeat(member));
         if !overdue {
             // The member is waiting for a response, and sending it will restart the session timer.
             return;
@@ -132,7 +132,7 @@ impl ClassicGroup {
         let id = if leaving.member_id.is_empty() {
             // An admin client identifies a static member by its instance ID only.
             let member_id =
-                leaving.instance_id.as_ref().and_then(|instance_id| self.roster.static_member(instance_id));
+                leaving.instance_id.as_ref().and_then(|instance_id| self.members.static_member(instance_id));
             member_id.cloned().ok_or(ErrorCode::UnknownMemberId)?
         } else if self.pending_joins.contains(&leaving.member_id) {
             leaving.member_id.clone()

@@ -42,13 +42,13 @@ impl ClassicGroup {
         if !self.is_consumer() {
             return None;
         }
-        if self.roster.is_empty() {
+        if self.members.is_empty() {
             return Some(BTreeSet::new());
         }
 
         let protocol = self.protocol_name.as_ref()?;
         let mut topics = BTreeSet::new();
-        for member in self.roster.iter() {
+        for member in self.members.iter() {
             topics.extend(subscribed_topics(member.metadata(Some(protocol)))?);
         }
         Some(topics)

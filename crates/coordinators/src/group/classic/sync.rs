@@ -35,7 +35,7 @@ impl ClassicGroup {
 
     /// Builds a member's SyncGroup response for the current generation.
     pub(super) fn sync_response(&self, id: &Str) -> Result<SyncResponse, ErrorCode> {
-        let member = self.roster.get(id).ok_or(ErrorCode::UnknownMemberId)?;
+        let member = self.members.get(id).ok_or(ErrorCode::UnknownMemberId)?;
         Ok(SyncResponse {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
@@ -48,7 +48,7 @@ impl ClassicGroup {
             member_id: &request.member_id,
             instance_id: request.instance_id.as_ref(),
         })?;
-        if !self.is_current(request.generation) {
+        if !self.is_valid_generation(request.generation) {
             return Err(ErrorCode::IllegalGeneration);
         }
 
@@ -65,13 +65,13 @@ impl ClassicGroup {
 
     fn park_sync(&mut self, token: RequestToken, request: SyncRequest, now: Now, out: &mut GroupEffects) {
         let previous_token =
-            self.roster.update(&request.member_id, |member| member.awaiting_sync.replace(token));
+            self.members.update(&request.member_id, |member| member.awaiting_sync.replace(token));
         if let Some(token) = previous_token.flatten() {
             out.respond_to_sync(token, Err(ErrorCode::RebalanceInProgress));
         }
 
         self.mark_synced(&request.member_id);
-        if self.roster.is_leader(&request.member_id) {
+        if self.members.is_leader(&request.member_id) {
             self.assign(request.assignments, now, out);
         }
     }
@@ -81,9 +81,10 @@ impl ClassicGroup {
         self.transition(ClassicGroupState::Stable, now);
         out.write = Some(GroupWrite::default());
 
-        for id in self.roster.ids() {
-            self.roster.update(&id, |member| member.assignment = assignments.remove(&id).unwrap_or_default());
-            if let Some(token) = self.roster.take_sync(&id) {
+        for id in self.members.ids() {
+            self.members
+                .update(&id, |member| member.assignment = assignments.remove(&id).unwrap_or_default());
+            if let Some(token) = self.members.take_sync(&id) {
                 out.respond_to_sync(token, self.sync_response(&id));
                 self.restart_session(&id, now);
             }

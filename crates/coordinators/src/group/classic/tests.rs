@@ -328,7 +328,7 @@ fn removes_a_member_that_does_not_sync_in_time() {
     }
 
     assert_eq!(fixture.sync_response(token), Err(ErrorCode::RebalanceInProgress));
-    assert!(!fixture.group.roster().contains(&leader.member_id));
+    assert!(!fixture.group.members().contains(&leader.member_id));
 }
 
 #[test]
@@ -424,7 +424,7 @@ fn writes_an_empty_group_when_the_last_member_leaves() {
     assert_eq!(fixture.leave("nobody", None), [ErrorCode::UnknownMemberId]);
 
     assert_eq!(fixture.leave(&leader.member_id, None), [ErrorCode::None]);
-    assert_eq!(fixture.group.roster().leader(), Some(&follower.member_id));
+    assert_eq!(fixture.group.members().leader(), Some(&follower.member_id));
 
     assert_eq!(fixture.leave(&follower.member_id, None), [ErrorCode::None]);
     assert_eq!(fixture.group.state(), ClassicGroupState::Empty);
@@ -440,7 +440,7 @@ fn a_static_member_rejoins_without_a_rebalance_and_its_old_id_is_fenced() {
     let a = fixture.join_static("", "one");
     let b = fixture.join_static("", "two");
     let (leader, follower) = fixture.complete_rebalance(a, b);
-    let instance = fixture.group.roster().get(&follower.member_id).unwrap().instance_id.clone().unwrap();
+    let instance = fixture.group.members().get(&follower.member_id).unwrap().instance_id.clone().unwrap();
 
     let token = fixture.join_static("", &instance);
     let (written, _) = fixture.writes.remove(0);
@@ -478,7 +478,7 @@ fn a_rejoining_static_leader_skips_the_assignment() {
     let a = fixture.join_static("", "one");
     let b = fixture.join_static("", "two");
     let (leader, _) = fixture.complete_rebalance(a, b);
-    let instance = fixture.group.roster().get(&leader.member_id).unwrap().instance_id.clone().unwrap();
+    let instance = fixture.group.members().get(&leader.member_id).unwrap().instance_id.clone().unwrap();
 
     let token = fixture.join_static("", &instance);
     let rejoined = fixture.join_response(token);
@@ -534,7 +534,7 @@ fn a_static_member_is_removed_only_when_its_session_expires() {
     assert_eq!(fixture.group.state(), ClassicGroupState::Stable);
 
     fixture.advance(2_000);
-    assert!(!fixture.group.roster().contains(&follower.member_id));
+    assert!(!fixture.group.members().contains(&follower.member_id));
     assert_eq!(fixture.group.state(), ClassicGroupState::PreparingRebalance);
 }
 
@@ -580,7 +580,7 @@ fn restores_a_group_from_its_record() {
 
     let later = Now { monotonic_ms: fixture.clock + 10_000, ..fixture.now() };
     group.on_deadline(&LIMITS, later, &mut out);
-    assert!(!group.roster().contains(&leader.member_id));
+    assert!(!group.members().contains(&leader.member_id));
 }
 
 #[test]

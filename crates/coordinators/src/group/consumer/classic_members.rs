@@ -13,7 +13,7 @@ use crate::group::classic::{
 };
 use crate::group::modern::MemberState;
 use crate::group::modern::MemberTimer;
-use crate::group::record::owned;
+use crate::group::record::copy_str;
 
 impl ConsumerGroup {
     /// Handles JoinGroup. Responds without waiting for other members.
@@ -41,7 +41,7 @@ impl ConsumerGroup {
         let (protocol, subscription) = first.ok_or_else(|| reject(ErrorCode::InconsistentGroupProtocol))?;
 
         let replaced =
-            from.instance_id.and_then(|instance_id| self.members.get(self.instances.get(instance_id)?));
+            from.instance_id.and_then(|instance_id| self.members.get(self.static_members.get(instance_id)?));
         let replaces_consumer = replaced.is_some_and(|member| member.classic.is_none());
         if is_new {
             self.replace_static_member(from, context);
@@ -60,7 +60,7 @@ impl ConsumerGroup {
         self.cancel_timers(&id, &[MemberTimer::Revoke, MemberTimer::Join, MemberTimer::Sync]);
         self.start_timer(&id, MemberTimer::Sync, context.now);
 
-        let generation = self.current(&id).epoch;
+        let generation = self.current_assignment(&id).epoch;
         if replaces_consumer {
             self.downgrade_without(&[], context);
         }
@@ -87,7 +87,7 @@ impl ConsumerGroup {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
 
-        let current = self.current(id);
+        let current = self.current_assignment(id);
         // A member that must revoke partitions needs to receive its reduced assignment before it rejoins.
         if current.epoch < self.target_epoch() && current.state != MemberState::Unrevoked {
             self.start_timer(id, MemberTimer::Join, context.now);
@@ -119,7 +119,7 @@ impl ConsumerGroup {
 
         // The group may have no other member whose heartbeat would run the assignor.
         self.assign_if_due(context);
-        if self.needs_rejoin(from.member_id, &self.current(from.member_id)) {
+        if self.needs_rejoin(from.member_id, &self.current_assignment(from.member_id)) {
             self.start_timer(from.member_id, MemberTimer::Join, context.now);
             return Err(ErrorCode::RebalanceInProgress);
         }
@@ -131,7 +131,7 @@ impl ConsumerGroup {
     pub fn remove(&mut self, leaving: &[LeavingMember], context: &mut GroupContext<'_>) -> Vec<ErrorCode> {
         let find = |member: &LeavingMember| {
             let static_id =
-                member.instance_id.as_ref().and_then(|instance_id| self.instances.get(instance_id));
+                member.instance_id.as_ref().and_then(|instance_id| self.static_members.get(instance_id));
             let member_id = static_id.filter(|_| member.member_id.is_empty()).unwrap_or(&member.member_id);
             let lookup = self.identify(MemberRef { member_id, instance_id: member.instance_id.as_ref() });
             lookup.map(|_| member_id.clone()).map_err(|error| error.0)
@@ -185,7 +185,7 @@ impl ConsumerGroup {
         let protocol = member.classic.as_ref().and_then(|classic| classic.protocols.first());
         let protocol = protocol.ok_or(ErrorCode::UnknownMemberId)?;
 
-        if self.current(from.member_id).epoch == generation {
+        if self.current_assignment(from.member_id).epoch == generation {
             Ok(protocol)
         } else {
             Err(ErrorCode::IllegalGeneration)
@@ -208,7 +208,7 @@ fn classic_member(
     subscription: &ConsumerProtocolSubscription,
     old: Option<&ConsumerMember>,
 ) -> ConsumerMember {
-    let rack_id = subscription.rack_id.as_ref().filter(|rack| !rack.is_empty()).map(owned);
+    let rack_id = subscription.rack_id.as_ref().filter(|rack| !rack.is_empty()).map(copy_str);
     let session_timeout_ms = request.session_timeout_ms;
     let protocols = request.protocols.clone();
     ConsumerMember {
@@ -216,7 +216,7 @@ fn classic_member(
         rack_id: rack_id.or_else(|| old?.rack_id.clone()),
         client_id: request.client_id.clone(),
         client_host: request.client_host.clone(),
-        topics: subscription.topics.iter().map(owned).collect(),
+        topics: subscription.topics.iter().map(copy_str).collect(),
         regex: Str::default(),
         rebalance_timeout_ms: request.rebalance_timeout_ms,
         assignor: old.and_then(|old| old.assignor.clone()),

@@ -88,7 +88,11 @@ impl ConsumerGroup {
     ///
     /// # Errors
     /// The member is unknown or fenced, the group is full, or the regex is invalid.
-    pub fn admit(&self, request: &ConsumerHeartbeat, settings: &GroupSettings) -> Result<(), GroupError> {
+    pub fn validate_heartbeat(
+        &self,
+        request: &ConsumerHeartbeat,
+        settings: &GroupSettings,
+    ) -> Result<(), GroupError> {
         self.check_member(request.identity(), request.epoch, request.owned.as_ref(), settings)?;
         let regex_error = request.regex_error.clone().filter(|_| request.epoch >= JOIN_EPOCH);
         regex_error.map_or(Ok(()), |message| Err(GroupError(ErrorCode::InvalidRegularExpression, message)))
@@ -111,14 +115,14 @@ impl ConsumerGroup {
             self.cancel_timers(&id, &[MemberTimer::Join, MemberTimer::Sync]);
         }
 
-        let before = self.current(&id);
+        let before = self.current_assignment(&id);
         let updated = match self.members.get(&id) {
             Some(old) => request.updated_member(old),
             None => Some(request.updated_member(&ConsumerMember::default()).unwrap_or_default()),
         };
         let has_resubscribed = self.subscribe(&id, updated, context);
 
-        self.resolve_if_due(request.may_describe.take(), context);
+        self.resolve_regexes_if_due(request.may_describe.take(), context);
         self.assign_if_due(context);
         self.reconcile(&id, request.owned.as_ref(), has_resubscribed, context);
         self.complete_heartbeat(&id, &before, request.epoch == JOIN_EPOCH || request.is_full(), context)

@@ -21,7 +21,7 @@ use crate::group::modern::metadata_hash;
 use crate::group::modern::{
     GroupEpoch, GroupError, GroupState, Partitions, TargetEpoch, TopicPartition, by_topic,
 };
-use crate::group::record::owned;
+use crate::group::record::copy_str;
 
 /// Builds the entries that upgrade a classic group to a consumer group. All epochs start at its generation.
 ///
@@ -42,7 +42,7 @@ pub fn build_upgrade_entries(
         return Err(reject("group.consumer.migration.policy forbids it while the group has members"));
     } else if !group.is_consumer() {
         return Err(reject("its members do not use the consumer protocol type"));
-    } else if group.roster().len() > settings.max_size {
+    } else if group.members().len() > settings.max_size {
         return Err(reject("it has more members than group.consumer.max.size"));
     }
 
@@ -50,7 +50,7 @@ pub fn build_upgrade_entries(
     let mut entries = Vec::new();
     let mut topics = std::collections::BTreeSet::new();
     let mut seen_partitions = Partitions::new();
-    let members = group.roster().iter().map(|old| upgraded_member(old, group.protocol_name(), image));
+    let members = group.members().iter().map(|old| upgraded_member(old, group.protocol_name(), image));
     let mut members: Vec<UpgradedMember> = members.collect::<Result<_, _>>().map_err(reject)?;
 
     // A classic leader may assign a partition to two members, but a consumer group allows only one owner.
@@ -93,7 +93,7 @@ pub fn build_upgrade_entries(
 /// leader had newer metadata. An upgrade would lose its partitions, and give them to a second member.
 pub fn unknown_assigned_topic(group: &ClassicGroup, image: &MetadataImage) -> Option<Str> {
     let assignments = group
-        .roster()
+        .members()
         .iter()
         .filter_map(|member| decode_versioned::<ConsumerProtocolAssignment>(&member.assignment));
     let assigned = assignments
@@ -137,10 +137,10 @@ fn upgraded_member(
 
     let member = ConsumerMember {
         instance_id: old.instance_id.clone(),
-        rack_id: subscription.rack_id.as_ref().filter(|rack| !rack.is_empty()).map(owned),
+        rack_id: subscription.rack_id.as_ref().filter(|rack| !rack.is_empty()).map(copy_str),
         client_id: old.client_id.clone(),
         client_host: old.client_host.clone(),
-        topics: subscription.topics.iter().map(owned).collect(),
+        topics: subscription.topics.iter().map(copy_str).collect(),
         rebalance_timeout_ms: old.rebalance_timeout_ms,
         classic: Some(ClassicMetadata {
             session_timeout_ms: old.session_timeout_ms,
@@ -217,7 +217,7 @@ impl ConsumerGroup {
     ) -> Option<MemberSnapshot> {
         let classic = member.classic.as_ref()?;
         let protocol = classic.protocols.iter().find(|protocol| protocol.name == *selected)?;
-        let partitions: Partitions = self.current(id).owned().copied().collect();
+        let partitions: Partitions = self.current_assignment(id).owned().copied().collect();
         Some(MemberSnapshot {
             member_id: id.clone(),
             instance_id: member.instance_id.clone(),

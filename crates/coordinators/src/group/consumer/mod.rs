@@ -101,7 +101,7 @@ impl Kind for Consumer {
     }
 
     fn may_consume(group: &ConsumerGroup, topic: &Str) -> bool {
-        let ConsumerState { subscribed_names, resolved_regexes, .. } = &group.specific;
+        let ConsumerState { subscribed_names, resolved_regexes, .. } = &group.type_state;
         subscribed_names.contains(topic)
             || resolved_regexes.values().any(|regex| regex.topics.contains(topic))
     }
@@ -165,7 +165,7 @@ impl Kind for Consumer {
 
     fn remove_unused_entries(group: &mut ConsumerGroup, context: &mut GroupContext<'_>) {
         group.drop_unused_regexes(context);
-        if group.specific.has_partition_metadata {
+        if group.type_state.has_partition_metadata {
             group.write(Entry::Specific(ConsumerEntry::PartitionMetadata(false)), context);
         }
     }

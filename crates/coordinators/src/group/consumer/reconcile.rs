@@ -18,7 +18,7 @@ impl ConsumerGroup {
         has_resubscribed: bool,
         context: &mut GroupContext<'_>,
     ) {
-        let current = self.current(id);
+        let current = self.current_assignment(id);
         let cannot_advance = current.cannot_advance(self.target_epoch(), owned);
         let next = match (cannot_advance, has_resubscribed) {
             (true, false) => return,
@@ -30,8 +30,8 @@ impl ConsumerGroup {
 
     /// Whether other members still own partitions in this member's target.
     pub(super) fn has_unreleased_partitions(&self, id: &Str) -> bool {
-        let current = self.current(id);
-        self.target(id).iter().any(|partition| !self.is_free_for(&current, partition))
+        let current = self.current_assignment(id);
+        self.target_assignment(id).iter().any(|partition| !self.is_free_for(&current, partition))
     }
 
     fn next_assignment(
@@ -41,7 +41,7 @@ impl ConsumerGroup {
         owned: Option<&Partitions>,
         context: &GroupContext<'_>,
     ) -> CurrentAssignment {
-        let target = self.target(id);
+        let target = self.target_assignment(id);
         let desired: Partitions =
             target.iter().filter(|partition| self.subscribes(id, partition.0, context)).copied().collect();
         let (assigned, revoking): (AssignmentEpochs, AssignmentEpochs) =
@@ -66,7 +66,7 @@ impl ConsumerGroup {
         let is_current_owner =
             current.assigned.contains_key(partition) || current.revoking.contains_key(partition);
         is_current_owner
-            || !self.specific.owner_counts.contains(partition)
+            || !self.type_state.owner_counts.contains(partition)
             || !is_enforced(Invariant::AwaitRelease)
     }
 
@@ -76,7 +76,7 @@ impl ConsumerGroup {
         };
         member.topics.contains(&topic.name)
             || self
-                .specific
+                .type_state
                 .resolved_regexes
                 .get(&member.regex)
                 .is_some_and(|regex| regex.topics.contains(&topic.name))

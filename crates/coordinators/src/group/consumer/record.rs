@@ -29,7 +29,7 @@ use crate::group::Str;
 use crate::group::classic::Protocol;
 use crate::group::modern::record::{decode_with, encode_pair};
 use crate::group::modern::{GroupEpoch, MemberState, Partitions, TargetEpoch, by_topic};
-use crate::group::record::owned;
+use crate::group::record::copy_str;
 use crate::record::{KeyValue, RecordError, decode_key};
 
 /// Encodes an entry as a record key and value.
@@ -80,27 +80,27 @@ pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str
         ),
         MemberKey::API_KEY => {
             let MemberKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Member(owned(&member_id), decode_with(value, member)?.map(Arc::new)))
+            (group_id, Entry::Member(copy_str(&member_id), decode_with(value, member)?.map(Arc::new)))
         }
         TargetKey::API_KEY => {
             let TargetKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Target(owned(&member_id), decode_with(value, target)?.map(Arc::new)))
+            (group_id, Entry::Target(copy_str(&member_id), decode_with(value, target)?.map(Arc::new)))
         }
         CurrentKey::API_KEY => {
             let CurrentKey { group_id, member_id } = decode_key(key)?;
             (
                 group_id,
-                Entry::Current(owned(&member_id), decode_with(value, current_assignment)?.map(Arc::new)),
+                Entry::Current(copy_str(&member_id), decode_with(value, current_assignment)?.map(Arc::new)),
             )
         }
         ExpressionKey::API_KEY => {
             let ExpressionKey { group_id, regular_expression } = decode_key(key)?;
             let resolved = decode_with(value, resolved_regex)?.map(Arc::new);
-            (group_id, Entry::Specific(ConsumerEntry::Regex(owned(&regular_expression), resolved)))
+            (group_id, Entry::Specific(ConsumerEntry::Regex(copy_str(&regular_expression), resolved)))
         }
         _ => return Ok(None),
     };
-    Ok(Some((owned(&group), entry)))
+    Ok(Some((copy_str(&group), entry)))
 }
 
 fn epoch_value(group: &GroupEpoch<()>) -> EpochValue {
@@ -151,7 +151,7 @@ fn member_value(member: &ConsumerMember) -> MemberValue {
 
 fn member(value: &MemberValue) -> ConsumerMember {
     let protocol = |protocol: &ClassicProtocol| Protocol {
-        name: owned(&protocol.name),
+        name: copy_str(&protocol.name),
         metadata: Bytes::copy_from_slice(&protocol.metadata),
     };
     let classic = |classic: &ClassicMemberMetadata| ClassicMetadata {
@@ -160,14 +160,14 @@ fn member(value: &MemberValue) -> ConsumerMember {
     };
 
     ConsumerMember {
-        instance_id: value.instance_id.as_ref().map(owned),
-        rack_id: value.rack_id.as_ref().map(owned),
-        client_id: owned(&value.client_id),
-        client_host: owned(&value.client_host),
-        topics: value.subscribed_topic_names.iter().map(owned).collect(),
-        regex: value.subscribed_topic_regex.as_ref().map(owned).unwrap_or_default(),
+        instance_id: value.instance_id.as_ref().map(copy_str),
+        rack_id: value.rack_id.as_ref().map(copy_str),
+        client_id: copy_str(&value.client_id),
+        client_host: copy_str(&value.client_host),
+        topics: value.subscribed_topic_names.iter().map(copy_str).collect(),
+        regex: value.subscribed_topic_regex.as_ref().map(copy_str).unwrap_or_default(),
         rebalance_timeout_ms: value.rebalance_timeout_ms,
-        assignor: value.server_assignor.as_ref().map(owned),
+        assignor: value.server_assignor.as_ref().map(copy_str),
         classic: value.classic_member_metadata.as_ref().map(classic),
     }
 }
@@ -245,6 +245,6 @@ fn regex_value(regex: &ResolvedRegex) -> ExpressionValue {
 }
 
 fn resolved_regex(value: &ExpressionValue) -> ResolvedRegex {
-    let topics = value.topics.iter().map(owned).collect();
+    let topics = value.topics.iter().map(copy_str).collect();
     ResolvedRegex { topics, metadata_offset: value.version, timestamp_ms: value.timestamp }
 }

@@ -30,13 +30,13 @@ pub struct ResolvedRegex {
 impl ConsumerGroup {
     /// Schedules regex resolution if there is a new regex, the topics have changed, or the ACLs may have
     /// changed.
-    pub(super) fn resolve_if_due(
+    pub(super) fn resolve_regexes_if_due(
         &mut self,
         may_describe: Option<MayDescribe>,
         context: &mut GroupContext<'_>,
     ) {
-        if self.specific.subscribed_regexes.keys().next().is_none()
-            || self.specific.background.resolving.is_running(context.now)
+        if self.type_state.subscribed_regexes.keys().next().is_none()
+            || self.type_state.background.resolving.is_running(context.now)
         {
             return;
         }
@@ -50,17 +50,17 @@ impl ConsumerGroup {
             context.now.monotonic_ms - resolved_at >= interval_ms
         };
         let has_new = self
-            .specific
+            .type_state
             .subscribed_regexes
             .keys()
-            .any(|regex| !self.specific.resolved_regexes.contains_key(regex));
+            .any(|regex| !self.type_state.resolved_regexes.contains_key(regex));
         if has_new
-            || self.specific.background.resolving.has_timed_out(context.now)
-            || self.specific.background.last_resolution.as_ref().is_none_or(is_outdated)
+            || self.type_state.background.resolving.has_timed_out(context.now)
+            || self.type_state.background.last_resolution.as_ref().is_none_or(is_outdated)
         {
-            self.specific.background.last_resolution =
-                Some((context.image.into(), self.specific.background.resolving.begin(context.now)));
-            let expressions = self.specific.subscribed_regexes.keys().cloned().collect();
+            self.type_state.background.last_resolution =
+                Some((context.image.into(), self.type_state.background.resolving.begin(context.now)));
+            let expressions = self.type_state.subscribed_regexes.keys().cloned().collect();
             let image = context.image.clone().into();
             context.effects.work.push(BackgroundWork::Resolve {
                 started_at: context.now,
@@ -72,23 +72,23 @@ impl ConsumerGroup {
     }
 
     /// Persists the regexes whose matching topics have changed.
-    pub(super) fn on_resolved(
+    pub(super) fn on_regexes_resolved(
         &mut self,
         resolved: BTreeMap<Str, ResolvedRegex>,
         context: &mut GroupContext<'_>,
     ) {
         let mut has_changed = false;
-        let last_resolution = self.specific.background.last_resolution.take();
+        let last_resolution = self.type_state.background.last_resolution.take();
         for (regex, new) in resolved {
-            let old = self.specific.resolved_regexes.get(&regex).map(|old| &old.topics);
-            if self.specific.subscribed_regexes.contains(&regex) && old != Some(&new.topics) {
+            let old = self.type_state.resolved_regexes.get(&regex).map(|old| &old.topics);
+            if self.type_state.subscribed_regexes.contains(&regex) && old != Some(&new.topics) {
                 // A new regex without matches needs an epoch bump only if its members may still have
                 // partitions.
                 has_changed |= old.is_some() || !new.topics.is_empty() || self.may_have_targets(&regex);
                 self.write(Entry::Specific(ConsumerEntry::Regex(regex, Some(Arc::new(new)))), context);
             }
         }
-        self.specific.background.last_resolution = last_resolution;
+        self.type_state.background.last_resolution = last_resolution;
 
         if has_changed {
             self.bump_epoch(context);
@@ -99,15 +99,15 @@ impl ConsumerGroup {
     /// started with its previous subscription.
     fn may_have_targets(&self, expression: &Str) -> bool {
         let mut members = self.members.iter().filter(|(_, member)| member.regex == *expression);
-        self.target_epoch() < self.epoch() || members.any(|(id, _)| !self.target(id).is_empty())
+        self.target_epoch() < self.epoch() || members.any(|(id, _)| !self.target_assignment(id).is_empty())
     }
 
     pub(super) fn drop_unused_regexes(&mut self, context: &mut GroupContext<'_>) {
         let unused = self
-            .specific
+            .type_state
             .resolved_regexes
             .keys()
-            .filter(|regex| !self.specific.subscribed_regexes.contains(regex));
+            .filter(|regex| !self.type_state.subscribed_regexes.contains(regex));
         for regex in unused.cloned().collect::<Vec<_>>() {
             self.write(Entry::Specific(ConsumerEntry::Regex(regex, None)), context);
         }

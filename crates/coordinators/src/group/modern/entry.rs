@@ -56,7 +56,7 @@ impl<K: Kind> Group<K> {
             }
             Entry::Member(id, new) => {
                 let old = put(&mut self.members, &id, new.clone());
-                K::on_member_changed(&mut self.specific, &id, old.as_deref(), new.as_deref());
+                K::on_member_changed(&mut self.type_state, &id, old.as_deref(), new.as_deref());
                 self.update_instance_index(&id, old.as_deref(), new.as_deref());
                 self.update_session_timer(&id, old.is_none(), now);
                 Entry::Member(id, old)
@@ -68,11 +68,11 @@ impl<K: Kind> Group<K> {
                 let none = CurrentAssignment::default();
                 let before = old.as_deref().unwrap_or(&none);
                 let after = new.as_deref().unwrap_or(&none);
-                K::on_assignment_changed(&mut self.specific, &id, before, after);
+                K::on_assignment_changed(&mut self.type_state, &id, before, after);
                 self.update_revocation_timer(&id, now);
                 Entry::Current(id, old)
             }
-            Entry::Specific(new) => Entry::Specific(K::apply(&mut self.specific, new)),
+            Entry::Specific(new) => Entry::Specific(K::apply(&mut self.type_state, new)),
         }
     }
 
@@ -80,7 +80,7 @@ impl<K: Kind> Group<K> {
     pub fn exists(&self) -> bool {
         let has_members =
             !(self.members.is_empty() && self.targets.is_empty() && self.assignments.is_empty());
-        has_members || self.epoch.is_some() || self.target_epoch.is_some() || K::has_entries(&self.specific)
+        has_members || self.epoch.is_some() || self.target_epoch.is_some() || K::has_entries(&self.type_state)
     }
 
     /// Returns all entries of the group.
@@ -118,7 +118,7 @@ impl<K: Kind> Group<K> {
         next: CurrentAssignment<K::Unit>,
         context: &mut GroupContext<'_, K>,
     ) {
-        if next != *self.current(id) {
+        if next != *self.current_assignment(id) {
             self.write(Entry::Current(id.clone(), Some(Arc::new(next))), context);
         }
     }
@@ -128,7 +128,7 @@ impl<K: Kind> Group<K> {
         let currents = self.members.keys().map(|id| Entry::Current(id.clone(), None));
         let targets = self.members.keys().map(|id| Entry::Target(id.clone(), None));
         let members = self.members.keys().map(|id| Entry::Member(id.clone(), None));
-        let specific = K::tombstones(&self.specific).into_iter().map(Entry::Specific);
+        let specific = K::tombstones(&self.type_state).into_iter().map(Entry::Specific);
 
         let all = currents.chain(targets).chain([Entry::TargetEpoch(None)]).chain(members).chain(specific);
         all.chain([Entry::Epoch(None)]).collect()
@@ -136,12 +136,12 @@ impl<K: Kind> Group<K> {
 
     fn update_instance_index(&mut self, id: &Str, old: Option<&K::Member>, new: Option<&K::Member>) {
         if let Some(instance_id) = old.and_then(|member| K::member_info(member).instance_id)
-            && self.instances.get(instance_id) == Some(id)
+            && self.static_members.get(instance_id) == Some(id)
         {
-            self.instances.remove(instance_id);
+            self.static_members.remove(instance_id);
         }
         if let Some(instance_id) = new.and_then(|member| K::member_info(member).instance_id) {
-            self.instances.insert(instance_id.clone(), id.clone());
+            self.static_members.insert(instance_id.clone(), id.clone());
         }
     }
 }

@@ -62,7 +62,7 @@ impl<K: Kind> Group<K> {
         let MemberRef { member_id, instance_id } = from;
         let unknown = |message: String| GroupError(ErrorCode::UnknownMemberId, message);
         if let Some(instance_id) = instance_id {
-            let owner = self.instances.get(instance_id);
+            let owner = self.static_members.get(instance_id);
             let owner = owner.ok_or_else(|| unknown(format!("Instance id {instance_id} is unknown.")))?;
             if owner != member_id {
                 let message =
@@ -82,7 +82,7 @@ impl<K: Kind> Group<K> {
         settings: &GroupSettings<K>,
     ) -> Result<(), GroupError> {
         let is_known = self.members.contains_key(from.member_id)
-            || from.instance_id.is_some_and(|instance_id| self.instances.contains_key(instance_id));
+            || from.instance_id.is_some_and(|instance_id| self.static_members.contains_key(instance_id));
         if is_known || self.members.len() < settings.max_size {
             return Ok(());
         }
@@ -101,16 +101,17 @@ impl<K: Kind> Group<K> {
         from: MemberRef<'_>,
         context: &mut GroupContext<'_, K>,
     ) {
-        let Some(old) = from.instance_id.and_then(|instance_id| self.instances.get(instance_id)).cloned()
+        let Some(old) =
+            from.instance_id.and_then(|instance_id| self.static_members.get(instance_id)).cloned()
         else {
             return;
         };
         let member = self.members.get(&old).cloned();
-        let target = self.target(&old);
+        let target = self.target_assignment(&old);
         let current = CurrentAssignment {
             epoch: JOIN_EPOCH,
             previous_epoch: JOIN_EPOCH,
-            ..(*self.current(&old)).clone()
+            ..(*self.current_assignment(&old)).clone()
         };
 
         self.remove_member(&old, context);
@@ -132,7 +133,7 @@ impl<K: Kind> Group<K> {
         } else {
             // The member will rejoin at epoch 0, and must be able to commit offsets for its assignment from
             // then on.
-            let current = self.current(id);
+            let current = self.current_assignment(id);
             let assigned = current.assigned.keys().map(|unit| (unit.clone(), JOIN_EPOCH)).collect();
             self.update_assignment(
                 id,
@@ -160,7 +161,7 @@ impl<K: Kind> Group<K> {
     ) -> HeartbeatResult<K::Unit> {
         self.restart_session(id, context);
 
-        let current = self.current(id);
+        let current = self.current_assignment(id);
         let has_changed = !Arc::ptr_eq(before, &current) && before.assigned != current.assigned;
         let is_waiting = current.state == MemberState::Unreleased || self.epoch() > self.target_epoch();
         HeartbeatResult {
@@ -192,13 +193,14 @@ impl<K: Kind> Group<K> {
     /// An instance ID can be reused only after its member has left. Classic members are exempt, because they
     /// never announce that they leave.
     fn check_released(&self, from: MemberRef<'_>) -> Result<(), GroupError> {
-        let Some((instance_id, owner)) = from.instance_id.and_then(|id| self.instances.get_key_value(id))
+        let Some((instance_id, owner)) =
+            from.instance_id.and_then(|id| self.static_members.get_key_value(id))
         else {
             return Ok(());
         };
 
         let is_classic = self.members.get(owner).is_some_and(|member| K::member_info(member).is_classic());
-        if is_classic || self.current(owner).epoch == STATIC_LEAVE_EPOCH {
+        if is_classic || self.current_assignment(owner).epoch == STATIC_LEAVE_EPOCH {
             return Ok(());
         }
 
@@ -216,7 +218,7 @@ impl<K: Kind> Group<K> {
         request_epoch: i32,
         owned: Option<&BTreeSet<K::Unit>>,
     ) -> Result<(), GroupError> {
-        let current = self.current(id);
+        let current = self.current_assignment(id);
         let is_subset = |owned: &BTreeSet<_>| owned.iter().all(|unit| current.assigned.contains_key(unit));
         let missed_response = request_epoch < current.epoch
             && request_epoch == current.previous_epoch

@@ -126,9 +126,9 @@ pub struct Group<K: Kind> {
     pub(super) members: BTreeMap<Str, Arc<K::Member>>,
     targets: BTreeMap<Str, Arc<BTreeSet<K::Unit>>>,
     assignments: BTreeMap<Str, Arc<CurrentAssignment<K::Unit>>>,
-    pub(super) specific: K::State,
+    pub(super) type_state: K::State,
     // The remaining fields are not persisted.
-    pub(super) instances: BTreeMap<Str, Str>,
+    pub(super) static_members: BTreeMap<Str, Str>,
     timers: Timers<(Str, MemberTimer)>,
     session_timeout_ms: i32,
     /// The time of the last write, on the monotonic clock.
@@ -186,8 +186,8 @@ pub struct GroupContext<'a, K: Kind> {
 impl<K: Kind> Group<K> {
     /// A group without entries.
     pub fn new(id: Str, session_timeout_ms: i32) -> Self {
-        let (epoch, target_epoch, members, targets, assignments, specific) = Default::default();
-        let (instances, timers, changed_at, hashed_topics) = Default::default();
+        let (epoch, target_epoch, members, targets, assignments, type_state) = Default::default();
+        let (static_members, timers, changed_at, hashed_topics) = Default::default();
         Self {
             id,
             epoch,
@@ -195,8 +195,8 @@ impl<K: Kind> Group<K> {
             members,
             targets,
             assignments,
-            specific,
-            instances,
+            type_state,
+            static_members,
             timers,
             session_timeout_ms,
             changed_at,
@@ -225,12 +225,12 @@ impl<K: Kind> Group<K> {
     }
 
     /// A member's current assignment.
-    pub fn current(&self, member_id: &Str) -> Arc<CurrentAssignment<K::Unit>> {
+    pub fn current_assignment(&self, member_id: &Str) -> Arc<CurrentAssignment<K::Unit>> {
         self.assignments.get(member_id).cloned().unwrap_or_default()
     }
 
     /// A member's target assignment.
-    pub fn target(&self, member_id: &Str) -> Arc<BTreeSet<K::Unit>> {
+    pub fn target_assignment(&self, member_id: &Str) -> Arc<BTreeSet<K::Unit>> {
         self.targets.get(member_id).cloned().unwrap_or_default()
     }
 
@@ -242,7 +242,7 @@ impl<K: Kind> Group<K> {
             state
         } else if self.epoch() > self.target_epoch() {
             GroupState::Assigning
-        } else if self.members.keys().all(|id| self.current(id).has_reached(self.target_epoch())) {
+        } else if self.members.keys().all(|id| self.current_assignment(id).has_reached(self.target_epoch())) {
             GroupState::Stable
         } else {
             GroupState::Reconciling

@@ -24,10 +24,10 @@ impl<K: Kind> Group<K> {
         }
 
         let member = self.members.get(member_id).ok_or(ErrorCode::UnknownMemberId)?;
-        let current = self.current(member_id);
+        let current = self.current_assignment(member_id);
         let is_owned = |unit: Option<K::Unit>| {
             let since = unit.and_then(|unit| current.assigned.get(&unit).or(current.revoking.get(&unit)));
-            since.is_some_and(|since| *since <= epoch) || !is_enforced(Invariant::CommitOwn)
+            since.is_some_and(|since| *since <= epoch) || !is_enforced(Invariant::CommitOwnedPartitionsOnly)
         };
 
         let is_allowed = epoch == current.epoch || (epoch < current.epoch && partitions.all(is_owned));
@@ -45,7 +45,11 @@ impl<K: Kind> Group<K> {
 
         let (id, member) =
             member_id.and_then(|id| self.members.get_key_value(id)).ok_or(ErrorCode::UnknownMemberId)?;
-        if self.current(id).epoch == epoch { Ok(()) } else { Err(stale_epoch_error(K::member_info(member))) }
+        if self.current_assignment(id).epoch == epoch {
+            Ok(())
+        } else {
+            Err(stale_epoch_error(K::member_info(member)))
+        }
     }
 }
 

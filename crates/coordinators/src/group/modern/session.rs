@@ -93,7 +93,7 @@ impl<K: Kind> Group<K> {
     /// Starts a timer with the member's rebalance timeout, unless it is already running.
     pub(in crate::group) fn start_timer(&mut self, id: &Str, kind: MemberTimer, now: Now) {
         let timer = (id.clone(), kind);
-        if let Some(member) = self.members.get(id).filter(|_| !self.timers.has(&timer)) {
+        if let Some(member) = self.members.get(id).filter(|_| !self.timers.is_scheduled(&timer)) {
             self.timers
                 .schedule(timer, now.monotonic_ms + i64::from(K::member_info(member).rebalance_timeout_ms));
         }

@@ -17,7 +17,7 @@ impl<K: Kind> Group<K> {
         }
 
         let stored_hash = self.epoch.as_ref().map_or(0, |epoch| epoch.metadata_hash);
-        let differs = metadata_hash(K::topics(&self.specific), image) != stored_hash;
+        let differs = metadata_hash(K::topics(&self.type_state), image) != stored_hash;
         if !differs {
             self.hashed_topics = image.into();
         }
@@ -38,7 +38,7 @@ impl<K: Kind> Group<K> {
     ) {
         K::remove_unused_entries(self, context);
 
-        let metadata_hash = metadata_hash(K::topics(&self.specific), context.image);
+        let metadata_hash = metadata_hash(K::topics(&self.type_state), context.image);
         let epoch = GroupEpoch { epoch: self.epoch().saturating_add(1), metadata_hash, inputs };
         self.write(Entry::Epoch(Some(epoch)), context);
         self.hashed_topics = context.image.into();

@@ -12,7 +12,7 @@ use super::Str;
 use super::classic::{GroupSnapshot, MemberSnapshot};
 use super::consumer::{self, Consumer};
 use super::modern::Entry;
-use super::offsets::{CommittedOffset, TopicIndex};
+use super::offsets::{CommittedOffset, NamedPartition};
 use super::share::{self, Share};
 use super::streams::{self, Streams};
 use crate::record::{KeyValue, RecordError, decode_key, decode_value};
@@ -46,7 +46,7 @@ pub enum GroupRecord {
         /// The group's ID.
         group: Str,
         /// Topic and partition.
-        index: TopicIndex,
+        index: NamedPartition,
         /// The offset, or `None` for a tombstone.
         offset: Option<CommittedOffset>,
     },
@@ -116,7 +116,7 @@ impl GroupRecord {
             GroupMetadataKey::API_KEY => {
                 let key: GroupMetadataKey = decode_key(key)?;
                 let value = value.map(decode_value::<GroupMetadataValue>).transpose()?;
-                Ok(Some(Self::Group { group: owned(&key.group), snapshot: value.map(group_snapshot) }))
+                Ok(Some(Self::Group { group: copy_str(&key.group), snapshot: value.map(group_snapshot) }))
             }
             _ => Ok(decode_entry(kind, key, value)?.map(|(group, entry)| Self::Modern { group, entry })),
         }
@@ -160,13 +160,13 @@ fn decode_offset(
     let offset = value.map(|value| CommittedOffset {
         offset: value.offset,
         leader_epoch: value.leader_epoch,
-        metadata: owned(&value.metadata),
+        metadata: copy_str(&value.metadata),
         commit_timestamp_ms: value.commit_timestamp,
         expire_timestamp_ms: (value.expire_timestamp != -1).then_some(value.expire_timestamp),
         topic_id: value.topic_id,
         sequence: 0,
     });
-    Ok(GroupRecord::Offset { group: owned(group), index: (owned(topic), partition), offset })
+    Ok(GroupRecord::Offset { group: copy_str(group), index: (copy_str(topic), partition), offset })
 }
 
 fn group_value(snapshot: &GroupSnapshot) -> GroupMetadataValue {
@@ -195,10 +195,10 @@ fn group_value(snapshot: &GroupSnapshot) -> GroupMetadataValue {
 
 fn group_snapshot(value: GroupMetadataValue) -> GroupSnapshot {
     let member = |member: MemberMetadata| MemberSnapshot {
-        member_id: owned(&member.member_id),
-        instance_id: member.group_instance_id.as_ref().map(owned),
-        client_id: owned(&member.client_id),
-        client_host: owned(&member.client_host),
+        member_id: copy_str(&member.member_id),
+        instance_id: member.group_instance_id.as_ref().map(copy_str),
+        client_id: copy_str(&member.client_id),
+        client_host: copy_str(&member.client_host),
         rebalance_timeout_ms: member.rebalance_timeout,
         session_timeout_ms: member.session_timeout,
         subscription: Bytes::copy_from_slice(&member.subscription),
@@ -206,10 +206,10 @@ fn group_snapshot(value: GroupMetadataValue) -> GroupSnapshot {
     };
 
     GroupSnapshot {
-        protocol_type: Some(owned(&value.protocol_type)).filter(|name| !name.is_empty()),
+        protocol_type: Some(copy_str(&value.protocol_type)).filter(|name| !name.is_empty()),
         generation: value.generation,
-        protocol_name: value.protocol.as_ref().map(owned),
-        leader: value.leader.as_ref().map(owned),
+        protocol_name: value.protocol.as_ref().map(copy_str),
+        leader: value.leader.as_ref().map(copy_str),
         state_timestamp_ms: value.current_state_timestamp,
         members: value.members.into_iter().map(member).collect(),
     }
@@ -217,7 +217,7 @@ fn group_snapshot(value: GroupMetadataValue) -> GroupSnapshot {
 
 /// Copies a string, so that it does not keep the buffer it was decoded from alive.
 #[inline]
-pub fn owned(text: &Str) -> Str {
+pub fn copy_str(text: &Str) -> Str {
     Str::from(String::from(&**text))
 }
 

@@ -85,7 +85,7 @@ fn loads_groups_written_by_kafka() {
     );
 
     let group = shard.groups().find(|group| &**group.id() == "static").unwrap();
-    let member = group.roster().iter().next().unwrap();
+    let member = group.members().iter().next().unwrap();
     assert_eq!(member.instance_id.as_deref(), Some("instance-1"));
     assert_eq!((member.session_timeout_ms, &*member.client_host), (45_000, "/127.0.0.1"));
     assert!(group.may_consume(&"events".into()) && !group.may_consume(&"others".into()));

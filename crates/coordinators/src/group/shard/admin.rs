@@ -10,7 +10,7 @@ use crate::group::Str;
 use crate::group::classic::{ClassicGroup, ClassicGroupState, Member};
 use crate::group::consumer::Consumer;
 use crate::group::modern::Group;
-use crate::group::offsets::TopicIndex;
+use crate::group::offsets::NamedPartition;
 use crate::group::share::Share;
 use crate::group::streams::Streams;
 use crate::runtime::WriteContext;
@@ -120,7 +120,7 @@ impl Shard {
             state: group.state(),
             protocol_type: group.protocol_type().cloned(),
             protocol_name: protocol_name.cloned(),
-            members: group.roster().iter().map(describe_member).collect(),
+            members: group.members().iter().map(describe_member).collect(),
         })
     }
 
@@ -138,7 +138,7 @@ impl Shard {
             return Err(ErrorCode::NonEmptyGroup);
         }
 
-        self.remove_offsets(id, self.offsets.indexes_of(id), context);
+        self.remove_offsets(id, self.offsets.partitions_of(id), context);
         self.remove_group(id.clone(), context);
         Ok(())
     }
@@ -151,7 +151,7 @@ impl Shard {
     pub fn delete_offsets(
         &mut self,
         id: &Str,
-        partitions: &[TopicIndex],
+        partitions: &[NamedPartition],
         context: &mut WriteContext<Self>,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         let classic = self.groups.get(id);
@@ -163,7 +163,7 @@ impl Shard {
             return Err(ErrorCode::NonEmptyGroup);
         }
 
-        let is_subscribed = |(topic, _): &TopicIndex| {
+        let is_subscribed = |(topic, _): &NamedPartition| {
             classic.is_some_and(|group| group.may_consume(topic))
                 || modern.is_some_and(|group| group.may_consume(topic))
         };
@@ -173,7 +173,7 @@ impl Shard {
 
         let deletable: BTreeSet<_> =
             partitions.iter().filter(|index| !is_subscribed(index)).cloned().collect();
-        self.remove_offsets(id, &deletable & &self.offsets.indexes_of(id), context);
+        self.remove_offsets(id, &deletable & &self.offsets.partitions_of(id), context);
         Ok(results)
     }
 }

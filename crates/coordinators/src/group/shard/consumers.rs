@@ -37,7 +37,7 @@ impl ShardGroupKind for Consumer {
         effects: ConsumerEffects,
         context: &mut WriteContext<Shard>,
     ) {
-        effects.work.into_iter().for_each(|work| context.command((id.clone(), work)));
+        effects.work.into_iter().for_each(|work| context.schedule_command((id.clone(), work)));
 
         if let Some(snapshot) = effects.downgraded_group {
             let limits = shard.config.limits;
@@ -72,7 +72,9 @@ impl Shard {
         }
 
         let response = self.with_modern_group(id, context, |group: &mut ConsumerGroup, group_context| {
-            group.admit(&request, &group_context.settings).map(|()| group.heartbeat(request, group_context))
+            group
+                .validate_heartbeat(&request, &group_context.settings)
+                .map(|()| group.heartbeat(request, group_context))
         });
         response.ok_or_else(|| self.group_not_found::<Consumer>(id))?
     }
@@ -99,7 +101,7 @@ impl Shard {
 
         let mut dry_run = self.consumers.empty(id);
         entries.iter().flatten().for_each(|entry| drop(dry_run.apply(entry.clone(), context.now)));
-        dry_run.admit(request, &settings)?;
+        dry_run.validate_heartbeat(request, &settings)?;
 
         if let Some(topic) = classic.and_then(|group| unknown_assigned_topic(group, &context.image())) {
             // If the topic was deleted, the next assignment does not have it.
@@ -116,7 +118,7 @@ impl Shard {
         }
 
         self.remove_classic_group(id, context);
-        self.consumers.ensure(id);
+        self.consumers.get_or_create(id);
         if let Some(entries) = entries {
             self.with_modern_group(id, context, |group: &mut ConsumerGroup, group_context| {
                 group.apply_upgrade(entries, group_context)

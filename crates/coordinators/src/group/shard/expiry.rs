@@ -7,7 +7,7 @@ use ottla_wire::Uuid;
 use super::Shard;
 use crate::group::Str;
 use crate::group::consumer::ConsumerGroup;
-use crate::group::offsets::{CommittedOffset, TopicIndex};
+use crate::group::offsets::{CommittedOffset, NamedPartition};
 use crate::group::record::GroupRecord;
 use crate::group::share::ShareGroup;
 use crate::group::streams::StreamsGroup;
@@ -30,7 +30,7 @@ impl Shard {
     }
 
     /// Removes expired offsets and unused groups. If the append fails, the next sweep retries.
-    pub(super) fn sweep(&mut self, context: &mut WriteContext<Self>) {
+    pub(super) fn expire_offsets_and_groups(&mut self, context: &mut WriteContext<Self>) {
         let classic = self.groups.values().map(|group| {
             let start = |topic: &Str, committed_at| {
                 group.retention_start(committed_at).filter(|_| !group.may_consume(topic))
@@ -54,12 +54,12 @@ impl Shard {
     pub(super) fn remove_offsets(
         &mut self,
         group: &Str,
-        offsets: impl IntoIterator<Item = TopicIndex>,
+        offsets: impl IntoIterator<Item = NamedPartition>,
         context: &mut WriteContext<Self>,
     ) {
         for index in offsets {
             context.write(self, GroupRecord::Offset { group: group.clone(), index, offset: None });
-            context.split();
+            context.allow_batch_split();
         }
     }
 
@@ -72,7 +72,7 @@ impl Shard {
         {
             context.write(self, GroupRecord::Group { group, snapshot: None });
         }
-        context.split();
+        context.allow_batch_split();
     }
 
     /// `start` maps an offset's topic and commit time to the start of its retention period.
@@ -81,8 +81,8 @@ impl Shard {
         id: &Str,
         start: impl Fn(&Str, i64) -> Option<i64>,
         now: Now,
-    ) -> Vec<TopicIndex> {
-        let is_expired = |(index, offset): &(&TopicIndex, &CommittedOffset)| {
+    ) -> Vec<NamedPartition> {
+        let is_expired = |(index, offset): &(&NamedPartition, &CommittedOffset)| {
             let expiry_time = |start: i64| start.saturating_add(self.config.offsets_retention_ms);
             let start = start(&index.0, offset.commit_timestamp_ms);
             start.is_some_and(|start| now.wall_ms >= offset.expire_timestamp_ms.unwrap_or(expiry_time(start)))

@@ -184,7 +184,7 @@ impl StateMachine for Shard {
         let now = context.now;
         for id in self.groups.keys().cloned().collect::<Vec<_>>() {
             self.with_classic_group(&id, context, |group, effects| group.on_loaded(&limits, now, effects));
-            context.split();
+            context.allow_batch_split();
         }
 
         self.for_each_group::<Consumer>(context, |group, group_context| group.on_loaded(group_context));
@@ -203,7 +203,7 @@ impl StateMachine for Shard {
         let now = context.now;
         while let Some(id) = self.deadlines.pop_due(now.monotonic_ms) {
             self.with_classic_group(&id, context, |group, effects| group.on_deadline(&limits, now, effects));
-            context.split();
+            context.allow_batch_split();
         }
 
         self.fence_overdue::<Consumer>(context);
@@ -212,7 +212,7 @@ impl StateMachine for Shard {
 
         if now.monotonic_ms >= self.next_sweep {
             self.next_sweep = now.monotonic_ms + self.config.retention_check_interval_ms;
-            self.sweep(context);
+            self.expire_offsets_and_groups(context);
         }
     }
 }

@@ -57,7 +57,7 @@ impl<K: Kind> Groups<K> {
     }
 
     /// Returns the group, creating it if needed. A new group is dropped again unless an entry is written.
-    pub(super) fn ensure(&mut self, id: &Str) -> &mut Group<K> {
+    pub(super) fn get_or_create(&mut self, id: &Str) -> &mut Group<K> {
         let empty = self.empty(id);
         self.by_id.entry(id.clone()).or_insert(empty)
     }
@@ -199,7 +199,7 @@ impl Shard {
     ) {
         for id in K::groups(self).by_id.keys().cloned().collect::<Vec<_>>() {
             self.with_modern_group(&id, context, event);
-            context.split();
+            context.allow_batch_split();
         }
     }
 
@@ -207,7 +207,7 @@ impl Shard {
     pub(super) fn fence_overdue<K: ShardGroupKind>(&mut self, context: &mut WriteContext<Self>) {
         while let Some(id) = K::groups_mut(self).deadlines.pop_due(context.now.monotonic_ms) {
             self.with_modern_group::<K, _>(&id, context, Group::on_deadline);
-            context.split();
+            context.allow_batch_split();
         }
     }
 
@@ -243,7 +243,7 @@ impl Shard {
     /// Applies an entry. Its group replaces a classic group that was created only to store offsets.
     fn apply_to<K: ShardGroupKind>(&mut self, id: Str, entry: Entry<K>, now: Now) -> Vec<GroupUndo> {
         let groups = K::groups_mut(self);
-        let undo = groups.ensure(&id).apply(entry, now);
+        let undo = groups.get_or_create(&id).apply(entry, now);
         groups.refresh(&id);
 
         let displaces = groups.get(&id).is_some() && self.groups.contains_key(&id);
@@ -273,7 +273,7 @@ fn write<K: ShardGroupKind>(id: &Str, entries: Vec<(Entry<K>, Entry<K>)>, contex
         let record = GroupRecord::Modern { group: id.clone(), entry: K::wrap(entry) };
         context.write_applied(&record, vec![GroupUndo::Entry(id.clone(), K::wrap(undo))]);
         if is_large {
-            context.split();
+            context.allow_batch_split();
         }
     }
 }

@@ -11,12 +11,12 @@ use super::{
 use crate::group::Str;
 use crate::group::classic::MemberRef;
 use crate::group::modern::{Group, Kind};
-use crate::group::offsets::{CommittedOffset, TopicIndex};
+use crate::group::offsets::{CommittedOffset, NamedPartition};
 use crate::group::record::GroupRecord;
 use crate::runtime::{Reply, WriteContext};
 
 /// The last replicated values of a group's offsets that have unreplicated changes.
-type ReplicatedOffsets<'a> = BTreeMap<&'a TopicIndex, Option<&'a CommittedOffset>>;
+type ReplicatedOffsets<'a> = BTreeMap<&'a NamedPartition, Option<&'a CommittedOffset>>;
 
 impl Shard {
     /// Handles OffsetCommit and TxnOffsetCommit. Returns the outcome for each partition.
@@ -99,7 +99,7 @@ impl Shard {
                 .collect(),
         };
 
-        let classic = self.groups.iter().map(|(id, group)| (id, group.roster().len()));
+        let classic = self.groups.iter().map(|(id, group)| (id, group.members().len()));
         let consumer_and_streams = self.consumer_and_streams_groups().map(|group| (group.id(), group.size()));
         let shares = self.shares.by_id.iter().map(|(id, group)| (id, group.members().len()));
         classic.chain(consumer_and_streams).chain(shares).map(progress).collect()

@@ -3,7 +3,7 @@
 use ottla_wire::Uuid;
 
 use crate::group::Str;
-use crate::group::offsets::{CommittedOffset, TopicIndex};
+use crate::group::offsets::{CommittedOffset, NamedPartition};
 
 /// OffsetCommit for topics that exist.
 #[derive(Debug)]
@@ -95,5 +95,5 @@ pub struct GroupProgress {
     /// The number of members.
     pub members: usize,
     /// The committed offsets.
-    pub offsets: Vec<(TopicIndex, i64)>,
+    pub offsets: Vec<(NamedPartition, i64)>,
 }

@@ -43,12 +43,14 @@ impl Shard {
         context: &mut WriteContext<Self>,
     ) -> Result<(HeartbeatResult<TopicPartition>, Option<ShareInitialization>), GroupError> {
         if request.epoch == JOIN_EPOCH && !self.has_group(id) {
-            self.shares.ensure(id);
+            self.shares.get_or_create(id);
         }
         self.check_member_after_restore::<Share>(id, request.epoch, context)?;
 
         let response = self.with_modern_group(id, context, |group: &mut ShareGroup, group_context| {
-            group.admit(&request, &group_context.settings).map(|()| group.heartbeat(request, group_context))
+            group
+                .validate_heartbeat(&request, &group_context.settings)
+                .map(|()| group.heartbeat(request, group_context))
         });
         response.ok_or_else(|| self.group_not_found::<Share>(id))?
     }
@@ -86,7 +88,7 @@ impl Shard {
         context: &mut WriteContext<Self>,
     ) -> Result<ShareInitialization, ErrorCode> {
         if !self.has_group(id) {
-            self.shares.ensure(id);
+            self.shares.get_or_create(id);
         }
         self.with_modern_group(id, context, |group: &mut ShareGroup, group_context| {
             group.reset(start_offsets, group_context)

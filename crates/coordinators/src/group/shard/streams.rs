@@ -45,14 +45,18 @@ impl Shard {
             || self.groups.get(id).is_some_and(|group| group.state() == ClassicGroupState::Empty);
         if request.epoch == JOIN_EPOCH && (!self.has_group(id) || is_empty_classic_group()) {
             let image = context.image();
-            self.streams.empty(id).admit(&request, &self.streams.settings.for_group(id, &image), &image)?;
+            self.streams.empty(id).validate_heartbeat(
+                &request,
+                &self.streams.settings.for_group(id, &image),
+                &image,
+            )?;
             self.remove_classic_group(id, context);
-            self.streams.ensure(id);
+            self.streams.get_or_create(id);
         }
 
         let response = self.with_modern_group(id, context, |group: &mut StreamsGroup, group_context| {
             group
-                .admit(&request, &group_context.settings, group_context.image)
+                .validate_heartbeat(&request, &group_context.settings, group_context.image)
                 .map(|topology| group.heartbeat(request, &topology, group_context))
         });
         response.ok_or_else(|| self.group_not_found::<Streams>(id))?

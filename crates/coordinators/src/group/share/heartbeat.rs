@@ -33,7 +33,11 @@ impl ShareGroup {
     ///
     /// # Errors
     /// The member is unknown or fenced, or the group is full.
-    pub fn admit(&self, request: &ShareHeartbeat, settings: &GroupSettings<Share>) -> Result<(), GroupError> {
+    pub fn validate_heartbeat(
+        &self,
+        request: &ShareHeartbeat,
+        settings: &GroupSettings<Share>,
+    ) -> Result<(), GroupError> {
         let from = MemberRef { member_id: &request.member_id, instance_id: None };
         self.check_member(from, request.epoch, Some(&Partitions::new()), settings)
     }
@@ -54,10 +58,10 @@ impl ShareGroup {
             tracing::info!(group = %self.id, member = %id, client = %request.client_id, "member joined the group");
         }
 
-        let before = self.current(&id);
+        let before = self.current_assignment(&id);
         let is_full = request.topics.is_some();
         let has_resubscribed = self.subscribe(request, context);
-        let is_fully_assigned = self.specific.fully_assigned_topics.matches(context.image)
+        let is_fully_assigned = self.type_state.fully_assigned_topics.matches(context.image)
             && self.hashed_topics.matches(context.image);
         let topics_changed = has_resubscribed || self.topic_metadata_changed(context.image);
         if topics_changed || (!is_fully_assigned && self.has_unassigned_partitions(context)) {
@@ -101,8 +105,9 @@ impl ShareGroup {
             return false;
         }
 
-        let mut unassigned = self.assignable_partitions(self.specific.subscribed_names.keys(), context.image);
-        for target in self.members.keys().map(|id| self.target(id)) {
+        let mut unassigned =
+            self.assignable_partitions(self.type_state.subscribed_names.keys(), context.image);
+        for target in self.members.keys().map(|id| self.target_assignment(id)) {
             unassigned.retain(|partition| !target.contains(partition));
         }
         !unassigned.is_empty()
@@ -110,8 +115,11 @@ impl ShareGroup {
 
     fn assign_if_due(&mut self, context: &mut GroupContext<'_>) {
         if self.is_assignor_due(context) {
-            let members: Vec<_> =
-                self.members.iter().map(|(id, member)| (&member.topics, self.target(id))).collect();
+            let members: Vec<_> = self
+                .members
+                .iter()
+                .map(|(id, member)| (&member.topics, self.target_assignment(id)))
+                .collect();
             let targets =
                 assign(&members, |names| self.assignable_partitions(names.iter().copied(), context.image));
             self.set_target(self.epoch(), self.members.keys().cloned().zip(targets).collect(), context);
@@ -120,7 +128,7 @@ impl ShareGroup {
 
     fn reconcile(&mut self, id: &Str, context: &mut GroupContext<'_>) {
         let member = self.members.get(id).cloned().unwrap_or_default();
-        let target = self.target(id);
+        let target = self.target_assignment(id);
         let is_subscribed = |(topic, _): &&TopicPartition| {
             context.image.topics.by_id(topic).is_some_and(|metadata| member.topics.contains(&metadata.name))
         };
@@ -129,7 +137,7 @@ impl ShareGroup {
         let assigned = target.iter().filter(is_subscribed).map(|partition| (*partition, 0)).collect();
         self.update_assignment(
             id,
-            self.current(id).at_epoch(self.target_epoch(), MemberState::Stable, assigned),
+            self.current_assignment(id).at_epoch(self.target_epoch(), MemberState::Stable, assigned),
             context,
         );
     }

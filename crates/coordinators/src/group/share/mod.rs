@@ -79,7 +79,7 @@ impl Kind for Share {
     }
 
     fn may_consume(group: &ShareGroup, topic: &Str) -> bool {
-        group.specific.subscribed_names.contains(topic)
+        group.type_state.subscribed_names.contains(topic)
     }
 
     fn apply(state: &mut ShareGroupState, states: Self::Entry) -> Self::Entry {

@@ -27,7 +27,7 @@ use crate::group::modern::record::{decode_with, encode_pair};
 use crate::group::modern::{
     CurrentAssignment, GroupEpoch, Partitions, TargetEpoch, TopicPartition, by_topic,
 };
-use crate::group::record::owned;
+use crate::group::record::copy_str;
 use crate::record::{KeyValue, RecordError, decode_key};
 
 /// Encodes an entry as a record key and value.
@@ -72,22 +72,22 @@ pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str
         ),
         MemberKey::API_KEY => {
             let MemberKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Member(owned(&member_id), decode_with(value, member)?.map(Arc::new)))
+            (group_id, Entry::Member(copy_str(&member_id), decode_with(value, member)?.map(Arc::new)))
         }
         TargetKey::API_KEY => {
             let TargetKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Target(owned(&member_id), decode_with(value, target)?.map(Arc::new)))
+            (group_id, Entry::Target(copy_str(&member_id), decode_with(value, target)?.map(Arc::new)))
         }
         CurrentKey::API_KEY => {
             let CurrentKey { group_id, member_id } = decode_key(key)?;
             (
                 group_id,
-                Entry::Current(owned(&member_id), decode_with(value, current_assignment)?.map(Arc::new)),
+                Entry::Current(copy_str(&member_id), decode_with(value, current_assignment)?.map(Arc::new)),
             )
         }
         _ => return Ok(None),
     };
-    Ok(Some((owned(&group), entry)))
+    Ok(Some((copy_str(&group), entry)))
 }
 
 fn epoch_value(group: &GroupEpoch<()>) -> EpochValue {

@@ -41,7 +41,7 @@ pub struct ShareInitialization {
 impl ShareGroup {
     /// The partitions whose share state is initialized.
     pub fn initialized_partitions(&self) -> Partitions {
-        let topics = self.specific.states.iter().flat_map(|states| &states.initialized);
+        let topics = self.type_state.states.iter().flat_map(|states| &states.initialized);
         topics.flat_map(|(id, (_, partitions))| partitions.iter().map(|index| (*id, *index))).collect()
     }
 
@@ -58,9 +58,10 @@ impl ShareGroup {
             *epoch == request.state_epoch && request.start_offsets.contains_key(key)
         };
         let completed_partitions: Vec<_> =
-            self.specific.pending_init_epochs.extract_if(.., is_completed).map(|(key, _)| key).collect();
+            self.type_state.pending_init_epochs.extract_if(.., is_completed).map(|(key, _)| key).collect();
         if !completed_partitions.is_empty() {
-            self.specific.next_init_at = (!succeeded).then_some(context.now.monotonic_ms + RETRY_BACKOFF_MS);
+            self.type_state.next_init_at =
+                (!succeeded).then_some(context.now.monotonic_ms + RETRY_BACKOFF_MS);
         }
 
         let mut states = self.states();
@@ -130,7 +131,7 @@ impl ShareGroup {
     pub fn on_deleted(&mut self, topics: &BTreeSet<Uuid>, context: &mut GroupContext<'_>) {
         let mut states = self.states();
         states.deleting.retain(|id, _| !topics.contains(id));
-        if let Some(last_init) = &mut self.specific.last_init {
+        if let Some(last_init) = &mut self.type_state.last_init {
             last_init.start_offsets.retain(|(id, _), _| !topics.contains(id));
         }
         self.store(states, context);
@@ -148,7 +149,7 @@ impl ShareGroup {
 
     /// Whether any partition is initializing or initialized.
     pub fn has_states(&self) -> bool {
-        self.specific
+        self.type_state
             .states
             .as_ref()
             .is_some_and(|states| !(states.initializing.is_empty() && states.initialized.is_empty()))
@@ -162,7 +163,7 @@ impl ShareGroup {
     ) -> Partitions {
         let topics = names.filter_map(|name| image.topics.by_name(name));
         let initialized_topics =
-            topics.filter_map(|topic| self.specific.states.as_ref()?.initialized.get_key_value(&topic.id));
+            topics.filter_map(|topic| self.type_state.states.as_ref()?.initialized.get_key_value(&topic.id));
         initialized_topics
             .flat_map(|(id, (_, partitions))| partitions.iter().map(|index| (*id, *index)))
             .collect()
@@ -173,10 +174,10 @@ impl ShareGroup {
         &mut self,
         context: &mut GroupContext<'_>,
     ) -> Option<ShareInitialization> {
-        let states = self.specific.states.clone().unwrap_or_default();
+        let states = self.type_state.states.clone().unwrap_or_default();
         let mut start_offsets = BTreeMap::new();
         for topic in
-            self.specific.subscribed_names.keys().filter_map(|name| context.image.topics.by_name(name))
+            self.type_state.subscribed_names.keys().filter_map(|name| context.image.topics.by_name(name))
         {
             let initialized_partitions = states.initialized.get(&topic.id).map(|(_, partitions)| partitions);
             // A partition added to a topic that is already in use starts at 0, so that the group skips no
@@ -190,10 +191,10 @@ impl ShareGroup {
         }
 
         if start_offsets.is_empty() {
-            self.specific.fully_assigned_topics = context.image.into();
+            self.type_state.fully_assigned_topics = context.image.into();
             return None;
         }
-        if self.specific.next_init_at.is_some_and(|until| context.now.monotonic_ms < until) {
+        if self.type_state.next_init_at.is_some_and(|until| context.now.monotonic_ms < until) {
             return None;
         }
 
@@ -203,15 +204,17 @@ impl ShareGroup {
             self.bump_epoch(context);
         }
 
-        self.specific.next_init_at = Some(context.now.monotonic_ms + INITIALIZE_TIMEOUT_MS);
+        self.type_state.next_init_at = Some(context.now.monotonic_ms + INITIALIZE_TIMEOUT_MS);
         Some(self.begin_initialization(start_offsets, context))
     }
 
     /// Whether the share coordinator could confuse a reset at the current epoch with an earlier request: one
     /// with the same start offset, or one that may still arrive. Otherwise the epoch stays, as in Kafka.
     fn needs_new_epoch(&self, start_offsets: &BTreeMap<TopicPartition, i64>) -> bool {
-        let Some(states) = &self.specific.states else { return false };
-        let Some(last_init) = &self.specific.last_init else { return **states != StatePartitions::default() };
+        let Some(states) = &self.type_state.states else { return false };
+        let Some(last_init) = &self.type_state.last_init else {
+            return **states != StatePartitions::default();
+        };
 
         let is_pending = |(id, partition): &TopicPartition| {
             states.initializing.get(id).is_some_and(|(_, partitions)| partitions.contains(partition))
@@ -240,12 +243,12 @@ impl ShareGroup {
         self.store(states, context);
 
         let state_epoch = self.epoch();
-        self.specific.pending_init_epochs.extend(start_offsets.keys().map(|key| (*key, state_epoch)));
+        self.type_state.pending_init_epochs.extend(start_offsets.keys().map(|key| (*key, state_epoch)));
 
-        let earlier = self.specific.last_init.take().filter(|init| init.state_epoch == state_epoch);
+        let earlier = self.type_state.last_init.take().filter(|init| init.state_epoch == state_epoch);
         let mut merged_offsets = earlier.map(|init| init.start_offsets).unwrap_or_default();
         merged_offsets.extend(&start_offsets);
-        self.specific.last_init = Some(ShareInitialization { state_epoch, start_offsets: merged_offsets });
+        self.type_state.last_init = Some(ShareInitialization { state_epoch, start_offsets: merged_offsets });
         ShareInitialization { state_epoch, start_offsets }
     }
 
@@ -254,11 +257,11 @@ impl ShareGroup {
     }
 
     fn states(&self) -> StatePartitions {
-        self.specific.states.as_deref().cloned().unwrap_or_default()
+        self.type_state.states.as_deref().cloned().unwrap_or_default()
     }
 
     fn store(&mut self, states: StatePartitions, context: &mut GroupContext<'_>) {
-        if states != *self.specific.states.clone().unwrap_or_default() {
+        if states != *self.type_state.states.clone().unwrap_or_default() {
             self.write(Entry::Specific(Some(Arc::new(states))), context);
         }
     }

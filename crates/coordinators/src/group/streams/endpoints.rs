@@ -23,7 +23,7 @@ impl StreamsGroup {
         let with_endpoint =
             self.members.iter().filter_map(|(id, member)| Some((id, member.endpoint.clone()?)));
         let to_entry = |(id, endpoint)| {
-            let current = self.current(id);
+            let current = self.current_assignment(id);
             let partitions_for = |role| self.partitions(current.assigned.keys(), role, image);
             EndpointPartitions {
                 endpoint,

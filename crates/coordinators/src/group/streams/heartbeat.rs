@@ -112,7 +112,7 @@ impl StreamsGroup {
     ///
     /// # Errors
     /// The member is unknown or fenced, the group is full, or the topology or tasks are invalid.
-    pub fn admit(
+    pub fn validate_heartbeat(
         &self,
         request: &StreamsHeartbeat,
         settings: &GroupSettings<Streams>,
@@ -133,7 +133,7 @@ impl StreamsGroup {
             ));
         }
 
-        let resolved_topology = match &self.specific.resolved_topology {
+        let resolved_topology = match &self.type_state.resolved_topology {
             Some((topics, resolved_topology)) if topics.matches(image) => Arc::clone(resolved_topology),
             _ => Arc::new(ResolvedTopology::resolve(topology, image)?),
         };
@@ -159,13 +159,13 @@ impl StreamsGroup {
     ) -> StreamsHeartbeatResult {
         let id = request.member_id.clone();
         if self.members.is_empty() {
-            self.specific.shut_down_by = None;
-            self.specific.delayed_until =
+            self.type_state.shut_down_by = None;
+            self.type_state.delayed_until =
                 Some(context.now.monotonic_ms + i64::from(context.settings.specific.initial_delay_ms));
         }
 
         if request.requests_shutdown {
-            self.specific.shut_down_by.get_or_insert_with(|| id.clone());
+            self.type_state.shut_down_by.get_or_insert_with(|| id.clone());
         }
 
         if request.epoch < JOIN_EPOCH {
@@ -186,7 +186,7 @@ impl StreamsGroup {
             self.replace_static_member(request.identity(), context);
         }
 
-        let before = self.current(&id);
+        let before = self.current_assignment(&id);
         let needs_tasks = self.needs_tasks(&request);
         self.apply_updates(&mut request, resolved_topology, context);
         self.assign_if_due(resolved_topology, context);
@@ -194,20 +194,20 @@ impl StreamsGroup {
 
         let mut common = self.complete_heartbeat(&id, &before, needs_tasks, context);
         if common.epoch != before.epoch && common.assignment.is_some() {
-            self.specific.tasks_sent_at_epoch.insert(id.clone(), common.epoch);
+            self.type_state.tasks_sent_at_epoch.insert(id.clone(), common.epoch);
         }
         if matches!(resolved_topology.problem, Some(TopicProblem::MissingSources(_))) {
             // The client gives up after two intervals.
             common.interval_ms = context.settings.heartbeat_interval_ms;
         }
 
-        if before.assigned != self.current(&id).assigned
+        if before.assigned != self.current_assignment(&id).assigned
             && self.members.get(&id).is_some_and(|member| member.endpoint.is_some())
         {
-            self.specific.endpoints_epoch = self.specific.endpoints_epoch.wrapping_add(1);
+            self.type_state.endpoints_epoch = self.type_state.endpoints_epoch.wrapping_add(1);
         }
 
-        let endpoints_epoch = self.specific.endpoints_epoch;
+        let endpoints_epoch = self.type_state.endpoints_epoch;
         StreamsHeartbeatResult {
             common,
             settings: Some(context.settings.clone()),
@@ -223,9 +223,9 @@ impl StreamsGroup {
     /// resend them to a member that may have missed a response. We do not resend them to a member that merely
     /// has not started them yet, since it could mistake the old tasks for the result of a rebalance.
     fn needs_tasks(&self, request: &StreamsHeartbeat) -> bool {
-        let current = self.current(&request.member_id);
+        let current = self.current_assignment(&request.member_id);
         let has_received = self
-            .specific
+            .type_state
             .tasks_sent_at_epoch
             .get(&request.member_id)
             .is_some_and(|epoch| *epoch <= request.epoch);
@@ -266,10 +266,10 @@ impl StreamsGroup {
         if self.topology().is_none() {
             self.write(Entry::Specific(request.topology.take()), context);
         }
-        self.specific.resolved_topology = Some((context.image.into(), Arc::clone(resolved_topology)));
+        self.type_state.resolved_topology = Some((context.image.into(), Arc::clone(resolved_topology)));
 
         if request.offsets.is_some() || request.end_offsets.is_some() {
-            let progress = Arc::make_mut(self.specific.progress.entry(id).or_default());
+            let progress = Arc::make_mut(self.type_state.progress.entry(id).or_default());
             progress.offsets =
                 request.offsets.take().unwrap_or_else(|| std::mem::take(&mut progress.offsets));
             progress.end_offsets =
@@ -307,8 +307,8 @@ impl StreamsGroup {
     }
 
     fn assign_if_due(&mut self, resolved_topology: &ResolvedTopology, context: &mut GroupContext<'_>) {
-        self.specific.delayed_until.take_if(|until| *until <= context.now.monotonic_ms);
-        if self.specific.delayed_until.is_some() || !self.is_assignor_due(context) {
+        self.type_state.delayed_until.take_if(|until| *until <= context.now.monotonic_ms);
+        if self.type_state.delayed_until.is_some() || !self.is_assignor_due(context) {
             return;
         }
 
@@ -325,7 +325,7 @@ impl StreamsGroup {
         let member_spec = |(id, member): (&Str, &Arc<StreamsMember>)| MemberSpec {
             process: member.process_id.clone(),
             rack: settings.rack_tags().map(|tag| member.tags.get(tag).cloned()).collect(),
-            previous: self.target(id),
+            previous: self.target_assignment(id),
             progress: self.progress(id),
         };
 
@@ -348,7 +348,7 @@ impl StreamsGroup {
             topology_epoch.filter(|epoch| member.topology_epoch < *epoch).map(StreamsStatus::StaleTopology),
             (self.target_epoch() < self.epoch()).then_some(StreamsStatus::Delayed),
             resolved_topology.problem.clone().map(StreamsStatus::Topics),
-            self.specific.shut_down_by.clone().map(StreamsStatus::Shutdown),
+            self.type_state.shut_down_by.clone().map(StreamsStatus::Shutdown),
             (!missing_tags.is_empty()).then_some(StreamsStatus::MissingTags(missing_tags)),
         ];
         all.into_iter().flatten().collect()

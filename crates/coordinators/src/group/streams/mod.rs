@@ -204,17 +204,17 @@ impl Kind for Streams {
 impl StreamsGroup {
     /// The group's topology.
     pub fn topology(&self) -> Option<&Arc<Topology>> {
-        self.specific.topology.as_ref()
+        self.type_state.topology.as_ref()
     }
 
     /// The topology as resolved by the last heartbeat.
     pub fn resolved_topology(&self) -> Option<&ResolvedTopology> {
-        self.specific.resolved_topology.as_ref().map(|(_, topology)| &**topology)
+        self.type_state.resolved_topology.as_ref().map(|(_, topology)| &**topology)
     }
 
     /// The restoration progress that a member last reported to this coordinator.
     pub fn progress(&self, member_id: &Str) -> Arc<ChangelogProgress> {
-        self.specific.progress.get(member_id).cloned().unwrap_or_default()
+        self.type_state.progress.get(member_id).cloned().unwrap_or_default()
     }
 
     /// The active task that reads a partition.

@@ -12,7 +12,7 @@ impl StreamsGroup {
     /// Advances a member toward its target assignment. If `owned` is `None`, assumes that the member has not
     /// revoked anything.
     pub(super) fn reconcile(&mut self, id: &Str, owned: Option<&Tasks>, context: &mut GroupContext<'_>) {
-        let current = self.current(id);
+        let current = self.current_assignment(id);
         if !current.cannot_advance(self.target_epoch(), owned) {
             self.update_assignment(id, self.next_assignment(id, &current, owned), context);
         }
@@ -24,7 +24,7 @@ impl StreamsGroup {
         current: &CurrentAssignment,
         owned: Option<&Tasks>,
     ) -> CurrentAssignment {
-        let target = self.target(id);
+        let target = self.target_assignment(id);
         let epoch = self.target_epoch();
         let is_assigned = |task: &Task| {
             TaskRole::ALL.iter().any(|role| current.assigned.contains_key(&task.in_role(*role)))
@@ -100,7 +100,7 @@ impl StreamsGroup {
     /// members, or if another member of the same process owns it in any role.
     fn is_task_available(&self, id: &Str, task: &Task) -> bool {
         let process = |member: &Str| self.members.get(member).map(|metadata| &metadata.process_id);
-        let owners = self.specific.owners.range((task.in_role(TaskRole::Active), Str::default())..);
+        let owners = self.type_state.owners.range((task.in_role(TaskRole::Active), Str::default())..);
         let mut others = owners.take_while(|(owned, _)| owned.id == task.id).filter(|(_, owner)| owner != id);
         let conflicts = |(owned, owner): &(Task, Str)| {
             (owned.role == TaskRole::Active && task.role == TaskRole::Active) || process(owner) == process(id)

@@ -29,15 +29,15 @@ fn new_harness(settings: &[(&str, &str)]) -> ShareHarness {
     harness
 }
 
-fn update(start: i64, offset: i64, deliveries: i16, state: RecordState) -> ShareStateUpdate {
+fn update(start: i64, offset: i64, delivery_count: i16, state: RecordState) -> ShareStateUpdate {
     ShareStateUpdate {
         version: 0,
         start,
         completed: 0,
-        delivery_states: vec![Span {
+        delivery_states: vec![OffsetRange {
             first: offset,
             last: offset,
-            value: DeliveryState { deliveries, state },
+            value: DeliveryState { delivery_count, state },
         }],
     }
 }

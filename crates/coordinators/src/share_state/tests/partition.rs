@@ -15,8 +15,8 @@ fn default_settings() -> DeliverySettings {
     )
 }
 
-fn span<V>(first: i64, last: i64, value: V) -> Span<V> {
-    Span { first, last, value }
+fn offset_range<V>(first: i64, last: i64, value: V) -> OffsetRange<V> {
+    OffsetRange { first, last, value }
 }
 
 /// A share partition with a manual clock, and a log with ten records per batch.
@@ -29,13 +29,13 @@ struct Fixture {
 
 impl Fixture {
     fn new(batches: i64) -> Self {
-        let log = (0..batches).map(|index| span(index * 10, index * 10 + 9, true)).collect();
+        let log = (0..batches).map(|index| offset_range(index * 10, index * 10 + 9, true)).collect();
         Self { partition: SharePartition::new(0, &[]), log, settings: default_settings(), now: 0 }
     }
 
     /// A negative `records` requests a strict limit, which may split batches.
     fn fetch(&mut self, member: &str, records: i64) -> Vec<(i64, i64, i16)> {
-        self.partition.expire(&self.settings, self.now);
+        self.partition.expire_locks(&self.settings, self.now);
         let Some(from) = self.partition.next_offset(&self.settings) else { return Vec::new() };
 
         let request = AcquireRequest {
@@ -50,7 +50,8 @@ impl Fixture {
     }
 
     fn acknowledge(&mut self, member: &str, spans: &[(i64, i64, Acknowledgement)]) -> Result<(), ErrorCode> {
-        let spans: Vec<_> = spans.iter().map(|(first, last, value)| span(*first, *last, *value)).collect();
+        let spans: Vec<_> =
+            spans.iter().map(|(first, last, value)| offset_range(*first, *last, *value)).collect();
         self.partition.acknowledge(&member.into(), &spans, &self.settings, self.now)
     }
 }
@@ -77,14 +78,14 @@ fn acknowledgments_are_atomic() {
     assert_eq!(fixture.partition.versions(), (0, 0));
 
     assert_eq!(fixture.acknowledge("a", &[(0, 4, Accept), (5, 5, Release), (6, 9, Reject)]), Ok(()));
-    let delivery_state = |deliveries, state| DeliveryState { deliveries, state };
-    let ShareStateUpdate { start, completed, delivery_states, .. } = fixture.partition.update();
+    let delivery_state = |delivery_count, state| DeliveryState { delivery_count, state };
+    let ShareStateUpdate { start, completed, delivery_states, .. } = fixture.partition.pending_update();
     assert_eq!((start, completed), (5, 4));
     assert_eq!(
         delivery_states,
         [
-            span(5, 5, delivery_state(1, RecordState::Available)),
-            span(6, 9, delivery_state(1, RecordState::Archived))
+            offset_range(5, 5, delivery_state(1, RecordState::Available)),
+            offset_range(6, 9, delivery_state(1, RecordState::Archived))
         ]
     );
     assert_eq!(fixture.fetch("b", 5), [(5, 5, 2)]);
@@ -138,11 +139,11 @@ fn one_unacknowledged_record_blocks_the_in_flight_window() {
 fn markers_aborted_batches_and_gaps_are_archived_automatically() {
     let mut fixture = Fixture::new(0);
     fixture.log = vec![
-        span(3, 5, false),
-        span(6, 7, true),
-        span(8, 8, false),
-        span(5_000, 5_001, true),
-        span(5_002, 5_002, false),
+        offset_range(3, 5, false),
+        offset_range(6, 7, true),
+        offset_range(8, 8, false),
+        offset_range(5_000, 5_001, true),
+        offset_range(5_002, 5_002, false),
     ];
 
     assert_eq!(fixture.fetch("a", 500), [(6, 7, 1)]);
@@ -159,11 +160,11 @@ fn a_rejected_record_blocks_the_start_offset_until_it_is_in_the_dlq() {
     fixture.fetch("a", 1);
     fixture.acknowledge("a", &[(0, 1, Reject), (2, 9, Accept)]).unwrap();
 
-    let ShareStateUpdate { start, delivery_states, .. } = fixture.partition.update();
+    let ShareStateUpdate { start, delivery_states, .. } = fixture.partition.pending_update();
     let mut next = SharePartition::new(start, &delivery_states);
-    assert_eq!((next.start(), next.pending_dlq_records()), (0, vec![span(0, 1, 1)]));
+    assert_eq!((next.start(), next.pending_dlq_records()), (0, vec![offset_range(0, 1, 1)]));
 
-    next.on_dlq_written(span(0, 1, 1));
+    next.on_dlq_written(offset_range(0, 1, 1));
     assert_eq!(next.start(), 10);
 }
 
@@ -172,12 +173,14 @@ fn changes_during_an_in_flight_update_are_included_in_the_next() {
     let mut fixture = Fixture::new(1);
     fixture.fetch("a", 1);
     fixture.acknowledge("a", &[(4, 4, Accept)]).unwrap();
-    let first = fixture.partition.update();
+    let first = fixture.partition.pending_update();
 
     fixture.acknowledge("a", &[(5, 5, Accept)]).unwrap();
     fixture.partition.on_stored(first.version);
     assert_eq!(
-        Vec::from_iter(fixture.partition.update().delivery_states.iter().map(|span| (span.first, span.last))),
+        Vec::from_iter(
+            fixture.partition.pending_update().delivery_states.iter().map(|span| (span.first, span.last))
+        ),
         [(5, 5)]
     );
 }
@@ -186,7 +189,7 @@ fn changes_during_an_in_flight_update_are_included_in_the_next() {
 fn deleted_records_are_skipped_but_can_still_be_acknowledged() {
     let mut fixture = Fixture::new(3);
     fixture.fetch("a", 1);
-    fixture.partition.follow_log_start(15);
+    fixture.partition.advance_to_log_start(15);
     assert_eq!(
         (fixture.acknowledge("a", &[(0, 9, Accept)]), fixture.fetch("b", 1)),
         (Ok(()), vec![(15, 19, 1)])
@@ -207,7 +210,7 @@ fn group_configs_are_clamped_to_the_brokers_bounds() {
             .fold(Default::default(), |image, (key, value)| with_config(image, "g", key, value));
         let effective_settings =
             DeliverySettings::for_group(&"g".into(), &Config::from_overrides(settings).unwrap(), &image);
-        (effective_settings.max_deliveries, effective_settings.lock_ms, effective_settings.max_locks)
+        (effective_settings.delivery_count_limit, effective_settings.lock_ms, effective_settings.max_locks)
     };
 
     let defaults = [

@@ -97,7 +97,7 @@ fn a_power_loss_during_merging_neither_loses_nor_duplicates_records() {
             write_segments(&log, 3);
             log.log(|log| log.flush(TimestampMs(1))).unwrap();
 
-            disk.set_changes_left(Some(step));
+            disk.fail_after_changes(Some(step));
             is_finished = log.clean(Offset::ZERO, 2).is_ok();
             drop(log);
             disk.cut_power(seed).unwrap();

@@ -92,7 +92,7 @@ impl LockedLog {
         let job = self.log(|log| {
             let stable = log.first_unstable_offset(log.end_offset()).unwrap_or(log.end_offset());
             log.set_cleaned_up_to(Some(checkpoint));
-            let cleanable = log.cleanable(stable, now)?;
+            let cleanable = log.cleanable_range(stable, now)?;
             log.prepare_compaction(&cleanable)
         })?;
         job.run(buffers, throttler, self, now)
@@ -130,7 +130,7 @@ impl LockedLog {
     }
 
     /// `offset:key=value` of every record.
-    fn text(&self) -> Vec<String> {
+    fn formatted_records(&self) -> Vec<String> {
         let text = |bytes: &Option<Bytes>| {
             bytes.as_ref().map_or("-".to_owned(), |b| String::from_utf8_lossy(b).into_owned())
         };
@@ -190,13 +190,17 @@ fn retains_the_latest_record_of_each_key_at_its_offset() {
     log.write(&[("a", "3")], 1);
 
     let cleaned = log.clean(Offset::ZERO, 2).unwrap();
-    assert_eq!(log.text(), ["2:a=2", "3:c=1", "4:b=2", "5:a=3"], "the active segment is ignored");
+    assert_eq!(
+        log.formatted_records(),
+        ["2:a=2", "3:c=1", "4:b=2", "5:a=3"],
+        "the active segment is ignored"
+    );
     assert_eq!((cleaned.end, cleaned.records_before, cleaned.records_after), (Offset(5), 5, 3));
     assert!(cleaned.bytes_after < cleaned.bytes_before);
 
     roll(&log);
     log.clean(cleaned.end, 2).unwrap();
-    assert_eq!(log.text(), ["3:c=1", "4:b=2", "5:a=3"]);
+    assert_eq!(log.formatted_records(), ["3:c=1", "4:b=2", "5:a=3"]);
     log.log(|log| assert_eq!((log.start_offset(), log.end_offset()), (Offset::ZERO, Offset(6))));
 }
 
@@ -233,7 +237,7 @@ fn retains_tombstones_until_the_delete_horizon() {
     roll(&log);
 
     let end = log.clean(Offset::ZERO, 1000).unwrap().end;
-    assert_eq!(log.text(), ["1:b=1", "2:a=-", "3:never=-"]);
+    assert_eq!(log.formatted_records(), ["1:b=1", "2:a=-", "3:never=-"]);
     assert!(
         log.read_records().iter().all(|record| record.timestamp == 7),
         "the horizon does not change timestamps"
@@ -244,11 +248,11 @@ fn retains_tombstones_until_the_delete_horizon() {
     assert_eq!(horizon(&log), [1000 + HOUR; 2]);
 
     log.clean(end, 999 + HOUR).unwrap();
-    assert_eq!(log.text(), ["1:b=1", "2:a=-", "3:never=-"]);
+    assert_eq!(log.formatted_records(), ["1:b=1", "2:a=-", "3:never=-"]);
     assert_eq!(horizon(&log), [1000 + HOUR; 2], "set once");
 
     log.clean(end, 1000 + HOUR).unwrap();
-    assert_eq!(log.text(), ["1:b=1"]);
+    assert_eq!(log.formatted_records(), ["1:b=1"]);
     let headers: Vec<_> =
         log.batches().iter().map(|b| (b.header.last_offset(), b.header.record_count)).collect();
     assert_eq!(headers, [(1, 1), (3, 0)], "the end of the segment is kept");
@@ -269,7 +273,7 @@ fn filters_records_within_a_batch_for_every_codec() {
         roll(&log);
 
         log.clean(Offset::ZERO, 30).unwrap();
-        assert_eq!(log.text(), ["2:a=2", "3:c=-", "4:b=2", "6:d=2"], "{codec:?}");
+        assert_eq!(log.formatted_records(), ["2:a=2", "3:c=-", "4:b=2", "6:d=2"], "{codec:?}");
         let first = log.batches().first().unwrap().header;
         assert_eq!((first.base_offset, first.last_offset(), first.record_count), (0, 5, 3));
         assert_eq!((first.producer_id, first.base_sequence, first.last_sequence()), (5, 0, 5));
@@ -342,7 +346,7 @@ fn aborted_records_are_removed_and_supersede_nothing() {
 
     let cleaned = log.clean(Offset::ZERO, 2).unwrap();
     assert_eq!(cleaned.end, Offset(6), "not beyond the last stable offset");
-    assert_eq!(log.text(), ["0:a=committed", "4:b=new", "6:a=undecided"]);
+    assert_eq!(log.formatted_records(), ["0:a=committed", "4:b=new", "6:a=undecided"]);
     let control: Vec<_> =
         log.batches().iter().filter(|b| b.header.is_control()).map(|b| b.header.base_offset).collect();
     assert_eq!((control, aborted(&log)), (vec![3, 5], before));
@@ -353,7 +357,7 @@ fn aborted_records_are_removed_and_supersede_nothing() {
     log.write(&[("z", "1")], 1);
     let cleaned = log.clean(cleaned.end, 2).unwrap();
     assert_eq!(cleaned.end, Offset(8));
-    assert!(log.text().contains(&"0:a=committed".to_owned()));
+    assert!(log.formatted_records().contains(&"0:a=committed".to_owned()));
     let firsts: Vec<_> = aborted(&log).iter().map(|txn| txn.first_offset).collect();
     assert_eq!(firsts, [Offset(6)], "the first transaction is fully removed");
 }
@@ -374,12 +378,13 @@ fn removes_an_orphan_marker_in_two_steps_unless_it_is_needed() {
 
     let markers_after = |now, keep| {
         let now = TimestampMs(now);
-        let mut job = log.log(|log| log.prepare_compaction(&log.cleanable(log.end_offset(), now)?)).unwrap();
+        let mut job =
+            log.log(|log| log.prepare_compaction(&log.cleanable_range(log.end_offset(), now)?)).unwrap();
         if keep {
             job.keep_markers();
         }
         job.run(&CleanerBuffers::default(), &mut Unthrottled, &log, now).unwrap();
-        assert_eq!(log.text(), ["4:b=1"]);
+        assert_eq!(log.formatted_records(), ["4:b=1"]);
 
         let markers = log.batches().into_iter().filter(|batch| batch.header.is_control());
         let time = |batch: &Batch| batch.records().unwrap().next().unwrap().unwrap().timestamp;
@@ -421,7 +426,7 @@ fn full_offset_map_compacts_in_several_runs() {
 
     assert!(rounds > 5, "{rounds}");
     let expected: Vec<_> = (0..50).map(|key| format!("{}:k{key}=v2", 100 + key)).collect();
-    assert_eq!(log.text(), expected);
+    assert_eq!(log.formatted_records(), expected);
 }
 
 #[test]
@@ -446,7 +451,7 @@ fn drops_and_counts_records_without_a_key() {
     });
 
     assert_eq!(log.clean(Offset::ZERO, 2).unwrap().keyless, 1);
-    assert_eq!(log.text(), ["1:a=1"]);
+    assert_eq!(log.formatted_records(), ["1:a=1"]);
 }
 
 #[test]
@@ -457,7 +462,7 @@ fn compaction_lags_and_dirty_ratio_determine_the_cleanable_range() {
         log.log(|log| {
             log.update_config(config);
             log.set_cleaned_up_to(checkpoint);
-            log.cleanable(log.end_offset(), TimestampMs(now)).unwrap()
+            log.cleanable_range(log.end_offset(), TimestampMs(now)).unwrap()
         })
     };
 
@@ -469,10 +474,10 @@ fn compaction_lags_and_dirty_ratio_determine_the_cleanable_range() {
 
     let all = cleanable(config(), None, 5000);
     assert_eq!((all.first_dirty, all.first_uncleanable, all.overdue_ms), (Offset(0), Offset(4), 0));
-    assert!(all.is_due() && (all.ratio() - 1.0).abs() < f64::EPSILON);
+    assert!(all.is_due() && (all.dirty_ratio() - 1.0).abs() < f64::EPSILON);
 
     let half = cleanable(config(), Some(Offset(2)), 5000);
-    assert!(!half.is_due() && (half.ratio() - 0.5).abs() < f64::EPSILON);
+    assert!(!half.is_due() && (half.dirty_ratio() - 0.5).abs() < f64::EPSILON);
 
     let with_min_lag = LogConfig { min_compaction_lag_ms: 3500, ..config() };
     assert_eq!(cleanable(with_min_lag.clone(), None, 5000).first_uncleanable, Offset(2));
@@ -488,7 +493,7 @@ fn compaction_lags_and_dirty_ratio_determine_the_cleanable_range() {
     let wrong = cleanable(config(), Some(Offset(77)), 5000);
     assert_eq!(wrong.first_dirty, Offset(0));
 
-    let stable = log.log(|log| log.cleanable(Offset(3), TimestampMs(5000)).unwrap());
+    let stable = log.log(|log| log.cleanable_range(Offset(3), TimestampMs(5000)).unwrap());
     assert_eq!(stable.first_uncleanable, Offset(2), "whole segments below the last stable offset");
 
     assert_eq!(LogConfig { max_compaction_lag_ms: 10, ..config() }.max_segment_ms(), 10);
@@ -535,10 +540,10 @@ fn concurrent_log_changes_abort_compaction() {
         (|_| false, |e| matches!(e, CleanError::Interrupted)),
         (
             |log| log.log(|log| log.truncate_to(Offset(3), TimestampMs(1)).is_ok()),
-            |e| matches!(e, CleanError::Changed),
+            |e| matches!(e, CleanError::LogChanged),
         ),
-        (|log| log.0.lock().take().is_some(), |e| matches!(e, CleanError::Changed)),
-        (|log| log.log(|log| log.rename_for_delete("x").is_ok()), |e| matches!(e, CleanError::Changed)),
+        (|log| log.0.lock().take().is_some(), |e| matches!(e, CleanError::LogChanged)),
+        (|log| log.log(|log| log.rename_for_delete("x").is_ok()), |e| matches!(e, CleanError::LogChanged)),
     ];
 
     for (interfere, check) in cases {
@@ -573,19 +578,19 @@ fn pending_swap_blocks_retention_and_is_canceled_by_truncation() {
         calls: Mutex::new(0),
         action: |log| {
             log.update_config(LogConfig { delete: true, retention_ms: 1, ..config() });
-            assert_eq!(log.retain(TimestampMs(HOUR), log.end_offset()).unwrap(), 0);
+            assert_eq!(log.apply_retention(TimestampMs(HOUR), log.end_offset()).unwrap(), 0);
             log.truncate_to(Offset(2), TimestampMs(1)).unwrap();
         },
     };
 
     let job = log.log(|log| {
-        let cleanable = log.cleanable(log.end_offset(), TimestampMs(2)).unwrap();
+        let cleanable = log.cleanable_range(log.end_offset(), TimestampMs(2)).unwrap();
         log.prepare_compaction(&cleanable).unwrap()
     });
 
     let result = job.run(&CleanerBuffers::default(), &mut Unthrottled, &access, TimestampMs(2));
-    assert!(matches!(result, Err(CleanError::Changed)), "{result:?}");
-    assert_eq!((swap_names(), log.text()), (0, vec!["0:a=1".to_owned(), "1:a=2".to_owned()]));
+    assert!(matches!(result, Err(CleanError::LogChanged)), "{result:?}");
+    assert_eq!((swap_names(), log.formatted_records()), (0, vec!["0:a=1".to_owned(), "1:a=2".to_owned()]));
 }
 
 /// Runs an action on the log between the two phases of a swap.
@@ -647,7 +652,7 @@ fn power_loss_at_any_step_leaves_the_old_or_the_new_segments() {
             let log = crash_scenario(&disk, dir.path());
             let producers = log.log(|log| log.producers().entries());
 
-            disk.set_changes_left(Some(steps));
+            disk.fail_after_changes(Some(steps));
             finished = log.clean(Offset::ZERO, 2).is_ok();
             let recovery_point = log.log(|log| log.recovery_point());
             drop(log);
@@ -657,7 +662,7 @@ fn power_loss_at_any_step_leaves_the_old_or_the_new_segments() {
             // With an odd seed the power is cut again during the recovery, and the log is opened once more.
             if seed % 2 == 1 {
                 let disk = FaultyDisk::new(dir.path()).unwrap();
-                disk.set_changes_left(Some(usize::try_from(seed).unwrap() * 2));
+                disk.fail_after_changes(Some(usize::try_from(seed).unwrap() * 2));
                 let _ = Log::open(
                     dir.path().join("t-0"),
                     config(),

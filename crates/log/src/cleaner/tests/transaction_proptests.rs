@@ -112,7 +112,7 @@ impl Model {
     fn check(&self, log: &LockedLog, rng: &mut Rng) {
         let first_open =
             self.producers.iter().filter_map(|producer| Some(producer.uncommitted_records.first()?.0)).min();
-        assert_eq!(log.log(|log| log.first_open_offset()), first_open.map(Offset));
+        assert_eq!(log.log(|log| log.first_open_txn_offset()), first_open.map(Offset));
 
         let stable = self.committed.range(..first_open.unwrap_or(i64::MAX));
         let last: HashMap<_, _> = stable.map(|(offset, key)| (*key, *offset)).collect();

@@ -36,7 +36,7 @@ pub struct CompactionJob {
     /// The file position of `first_dirty` in its segment.
     pub(crate) dirty_position: u64,
     /// Base offset of the first uncleanable segment.
-    pub(crate) upper: Offset,
+    pub(crate) first_uncleanable: Offset,
     /// The truncation count of the [`Log`] at the time of the snapshot.
     pub(crate) truncations: u64,
 }
@@ -61,7 +61,7 @@ pub enum CleanError {
     Interrupted,
     /// The log was truncated or deleted, or retention removed segments, during the run.
     #[error("log changed while it was being cleaned")]
-    Changed,
+    LogChanged,
     /// Files cannot be read or written, or are corrupt.
     #[error(transparent)]
     Log(#[from] LogError),

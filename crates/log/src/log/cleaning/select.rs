@@ -23,7 +23,7 @@ impl CleanableRange {
     /// The dirty ratio, from 0 to 1: dirty bytes divided by clean plus dirty bytes.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "an approximate ratio is enough")]
-    pub fn ratio(&self) -> f64 {
+    pub fn dirty_ratio(&self) -> f64 {
         let total = self.clean_bytes.saturating_add(self.dirty_bytes);
         if total == 0 { 0.0 } else { self.dirty_bytes as f64 / total as f64 }
     }
@@ -31,14 +31,14 @@ impl CleanableRange {
     /// Whether the dirty ratio or the maximum compaction lag is exceeded.
     #[must_use]
     pub fn is_due(&self) -> bool {
-        self.dirty_bytes > 0 && (self.overdue_ms > 0 || self.ratio() > self.min_ratio)
+        self.dirty_bytes > 0 && (self.overdue_ms > 0 || self.dirty_ratio() > self.min_ratio)
     }
 }
 
 /// The log with the highest dirty ratio among those that are due.
 pub fn filthiest<T>(logs: impl IntoIterator<Item = (T, CleanableRange)>) -> Option<(T, CleanableRange)> {
     let due = logs.into_iter().filter(|(_, cleanable)| cleanable.is_due());
-    due.max_by(|(_, a), (_, b)| a.ratio().total_cmp(&b.ratio()))
+    due.max_by(|(_, a), (_, b)| a.dirty_ratio().total_cmp(&b.dirty_ratio()))
 }
 
 #[cfg(test)]
@@ -64,7 +64,7 @@ mod tests {
         let b = cleanable(100, 150);
         let c = cleanable(100, 300);
         let chosen = filthiest([("a", a), ("b", b), ("c", c)]).unwrap();
-        assert_eq!((chosen.0, chosen.1.ratio()), ("c", 0.75));
+        assert_eq!((chosen.0, chosen.1.dirty_ratio()), ("c", 0.75));
 
         let overdue = CleanableRange { overdue_ms: 1, ..a };
         assert_eq!(filthiest([("a", overdue)]).unwrap().0, "a");

@@ -30,7 +30,7 @@ impl LogHarness {
 
         let free_bytes = if only_marker_fits { u16::try_from(marker.len()).unwrap() } else { u16::MAX };
         // The append fails if it rolls, which needs more space.
-        if self.while_full(free_bytes, |log| append(log, &marker, AppendOrigin::Coordinator)).is_err() {
+        if self.with_full_disk(free_bytes, |log| append(log, &marker, AppendOrigin::Coordinator)).is_err() {
             append(self.log_mut(), &marker, AppendOrigin::Coordinator).unwrap();
         }
         self.record_append(&marker);

@@ -61,7 +61,7 @@ pub(super) enum Op {
     AdvanceStart {
         by: u16,
     },
-    Retain {
+    ApplyRetention {
         behind: u8,
     },
     Purge,
@@ -92,7 +92,7 @@ impl Op {
             29 => Self::Roll,
             30..=31 => Self::Truncate { back: small(rng, 30) },
             32 => Self::AdvanceStart { by: small(rng, 30) },
-            33..=34 => Self::Retain { behind: byte(rng, 20) },
+            33..=34 => Self::ApplyRetention { behind: byte(rng, 20) },
             35 => Self::Purge,
             36 if rng.one_in(2) => Self::CloseAndOpen,
             36 => Self::StagedCloseAndOpen,
@@ -133,7 +133,7 @@ pub(super) struct LogHarness {
     /// The number of transactions started.
     transactions: i64,
     /// The number of recoveries that started at a resume point, a checkpoint within the active segment.
-    pub resumed: usize,
+    pub resumed_recoveries: usize,
 }
 
 impl LogHarness {
@@ -152,7 +152,7 @@ impl LogHarness {
             flushed: Offset::ZERO,
             reset_offset: Offset::ZERO,
             transactions: 0,
-            resumed: 0,
+            resumed_recoveries: 0,
         };
 
         harness.open(false);
@@ -171,7 +171,7 @@ impl LogHarness {
         self.dir.path().join("topic-0")
     }
 
-    fn while_full<R>(&mut self, free_bytes: u16, action: impl FnOnce(&mut Log) -> R) -> R {
+    fn with_full_disk<R>(&mut self, free_bytes: u16, action: impl FnOnce(&mut Log) -> R) -> R {
         self.disk.set_space_left(Some(usize::from(free_bytes)));
         let result = action(self.log_mut());
         self.disk.set_space_left(None);
@@ -188,10 +188,10 @@ impl LogHarness {
         }
     }
 
-    fn open_options(&self, clean: bool) -> LogOpenOptions {
+    fn open_options(&self, had_clean_shutdown: bool) -> LogOpenOptions {
         LogOpenOptions {
-            restored: None,
-            clean,
+            restored_range: None,
+            had_clean_shutdown,
             recovery_point: self.checkpoints.recovery_point,
             log_start_offset: self.checkpoints.start,
             ..LogOpenOptions::default()
@@ -216,11 +216,11 @@ impl LogHarness {
             Op::AppendWhileFull { free_bytes } => self.append_while_full(usize::from(free_bytes)),
             Op::ConcurrentFlush { count, roll } => self.flush_concurrently(count, roll),
             Op::FlushWhileFull { free_bytes } => {
-                self.while_full(free_bytes, |log| log.flush(NOW)).unwrap();
+                self.with_full_disk(free_bytes, |log| log.flush(NOW)).unwrap();
                 self.record_flush();
             }
             Op::RollWhileFull { free_bytes } => {
-                let rolled = self.while_full(free_bytes, |log| log.roll(NOW));
+                let rolled = self.with_full_disk(free_bytes, |log| log.roll(NOW));
                 assert!(rolled.is_ok() || rolled.is_err_and(|error| error.is_no_space()));
                 self.record_flush();
             }
@@ -251,10 +251,10 @@ impl LogHarness {
                 self.log_mut().advance_start_offset(to).unwrap();
                 self.checkpoints.start = self.log().start_offset();
             }
-            Op::Retain { behind } => {
+            Op::ApplyRetention { behind } => {
                 let high_watermark = self.end().plus(-i64::from(behind));
                 let before = self.log().start_offset();
-                self.log_mut().retain(NOW, high_watermark).unwrap();
+                self.log_mut().apply_retention(NOW, high_watermark).unwrap();
                 assert!(self.log().start_offset() <= before.max(high_watermark));
                 self.checkpoints.start = self.log().start_offset();
                 self.record_flush();
@@ -281,7 +281,7 @@ impl LogHarness {
     /// Runs the first `steps` steps of the staged close that a broker uses for many logs.
     fn staged_close(&mut self, steps: usize) {
         let mut log = self.log.take().unwrap();
-        let sync = || self.disk.tree(self.dir.path()).unwrap().sync().unwrap();
+        let sync = || self.disk.open_tree(self.dir.path()).unwrap().sync().unwrap();
 
         if steps > 0 {
             log.stage_close().unwrap();
@@ -503,7 +503,7 @@ impl LogHarness {
         while at < log.end_offset() {
             log.view().check_offsets(at, 1 << 20).unwrap();
             let slice = log.read(at, 1 << 20, Offset::MAX, true).unwrap();
-            assert_eq!(slice.missing, None);
+            assert_eq!(slice.gap_warning, None);
             let raw = bytes_of(&slice);
             batches(&raw).for_each(|batch| batch.unwrap().verify_crc().unwrap());
             all.extend_from_slice(&raw);

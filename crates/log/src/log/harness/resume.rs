@@ -47,12 +47,12 @@ impl LogHarness {
     /// Fails at a random step of the write, and then at a random step of the recovery.
     fn lose_power_during_resume_point(&mut self, rng: &mut Rng) {
         let mut log = self.log.take().unwrap();
-        self.disk.set_changes_left(Some(rng.below(16)));
+        self.disk.fail_after_changes(Some(rng.below(16)));
         let flush = log.prepare_resume_point().ok().flatten();
         drop(flush.map(|flush| log.complete_flush(&flush, flush.run(), NOW)));
         drop(log);
 
-        self.disk.set_changes_left(Some(rng.below(12)));
+        self.disk.fail_after_changes(Some(rng.below(12)));
         drop(self.try_open(false));
 
         self.disk.cut_power(rng.next_u64()).unwrap();
@@ -106,8 +106,11 @@ impl LogHarness {
             return;
         }
 
-        let aborted = |log: &Log| log.active().unwrap().txn_index().read().unwrap();
-        assert_eq!((aborted(log), log.first_open_offset()), (aborted(full), full.first_open_offset()));
+        let aborted = |log: &Log| log.active_segment().unwrap().txn_index().read().unwrap();
+        assert_eq!(
+            (aborted(log), log.first_open_txn_offset()),
+            (aborted(full), full.first_open_txn_offset())
+        );
         assert_eq!(log.active_producers(), full.active_producers());
         for (actual, expected) in log.producers.entries().into_iter().zip(full.producers.entries()) {
             // The earlier batches of a producer from a snapshot are looked up on demand.
@@ -117,7 +120,7 @@ impl LogHarness {
             assert!(is_partial || actual == expected, "{actual:?} differs from {expected:?}");
         }
 
-        self.resumed += usize::from(log.resume.offset.is_some());
+        self.resumed_recoveries += usize::from(log.resume.offset.is_some());
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::epochs::EpochStart;
 use crate::producer::ProducerStates;
-use crate::segment::{BatchAt, MaxTimestamp, Prefix};
+use crate::segment::{MaxTimestamp, PositionedBatch, SegmentPrefix};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::{Buf, BufMut};
 use ottla_wire::batch::{BatchHeader, HEADER_LEN, crc32c};
@@ -12,7 +12,7 @@ const VERSION: i16 = 0;
 /// The state of a log at the end of a prefix of its active segment.
 #[derive(Debug)]
 pub(in crate::log) struct ResumePoint {
-    pub prefix: Prefix,
+    pub prefix: SegmentPrefix,
     /// The leader epochs of the prefix.
     pub epochs: Vec<EpochStart>,
     pub producers: ProducerStates,
@@ -55,7 +55,7 @@ impl ResumePoint {
     }
 }
 
-fn encode_prefix(prefix: &Prefix, out: &mut Vec<u8>) {
+fn encode_prefix(prefix: &SegmentPrefix, out: &mut Vec<u8>) {
     out.put_slice(&prefix.last_batch.header.to_bytes());
     out.put_u64(prefix.last_batch.position);
     out.put_i64(prefix.base.0);
@@ -64,11 +64,11 @@ fn encode_prefix(prefix: &Prefix, out: &mut Vec<u8>) {
     prefix.index_sizes.iter().for_each(|size| out.put_u64(*size));
 }
 
-fn decode_prefix(raw: &mut &[u8]) -> Option<Prefix> {
+fn decode_prefix(raw: &mut &[u8]) -> Option<SegmentPrefix> {
     let header = BatchHeader::parse(raw.split_off(..HEADER_LEN)?).ok()?;
     let position = raw.try_get_u64().ok().filter(|position| u32::try_from(*position).is_ok())?;
-    let prefix = Prefix {
-        last_batch: BatchAt { header, position },
+    let prefix = SegmentPrefix {
+        last_batch: PositionedBatch { header, position },
         base: Offset(raw.try_get_i64().ok()?),
         max_timestamp: MaxTimestamp {
             timestamp: TimestampMs(raw.try_get_i64().ok()?),

@@ -5,7 +5,7 @@ use crate::checkpoint::{MAX_LEN, RESUME_POINT};
 use crate::error::LogError;
 use crate::log::{Log, LogOpenOptions};
 use crate::producer::ProducerStates;
-use crate::segment::Prefix;
+use crate::segment::SegmentPrefix;
 use crate::types::Offset;
 use std::ops::RangeInclusive;
 
@@ -42,12 +42,12 @@ impl Log {
         checksum: u32,
         options: &LogOpenOptions,
     ) -> Result<bool, LogError> {
-        let active = self.active()?;
+        let active = self.active_segment()?;
         let prefix = &point.prefix;
 
         // Every broker lowers the recovery point when it truncates. Without this check, batches that were
         // truncated and fetched again would match although they were never flushed.
-        let is_flushed = options.clean || prefix.end() <= options.recovery_point;
+        let is_flushed = options.had_clean_shutdown || prefix.end() <= options.recovery_point;
         let was_cleaned = options.cleaned_up_to > Some(prefix.base);
         if !is_flushed || was_cleaned || !active.starts_with(prefix)? {
             return Ok(false);
@@ -57,7 +57,7 @@ impl Log {
         let first = active.first_offset()?.max(options.log_start_offset);
         let has_epochs = point.epochs.first().is_some_and(|epoch| epoch.start <= first);
         // A clean start restores nothing from the file, so it need not read the indexes.
-        Ok(has_epochs && (options.clean || active.prefix_files(prefix)?.checksum()? == checksum))
+        Ok(has_epochs && (options.had_clean_shutdown || active.prefix_files(prefix)?.checksum()? == checksum))
     }
 
     /// The producer state at the resume point, if its offset is `within` this range and its file is intact.
@@ -71,7 +71,7 @@ impl Log {
     }
 
     /// Restores the producers and epochs, and returns the part of the segment that the recovery skips.
-    pub(in crate::log) fn restore(&mut self, point: ResumePoint) -> Prefix {
+    pub(in crate::log) fn restore(&mut self, point: ResumePoint) -> SegmentPrefix {
         self.producers = point.producers;
         point.epochs.iter().for_each(|entry| self.epochs.assign(entry.epoch, entry.start));
         point.prefix

@@ -108,13 +108,13 @@ impl Log {
     }
 
     fn has_grown_by(&self, bytes: u64) -> bool {
-        let size = self.active().map_or(0, |active| active.size());
+        let size = self.active_segment().map_or(0, |active| active.size());
         let state_size = self.producers.len() as u64 * PRODUCER_BYTES;
         size.saturating_sub(self.resume.position) > bytes.max(size / SEGMENT_DIVISOR).max(state_size)
     }
 
     fn capture_resume_point(&mut self) -> Result<PendingResumePoint, LogError> {
-        let active = self.active_mut()?;
+        let active = self.active_segment_mut()?;
         let prefix = active.prefix()?;
         let indexes = active.prefix_files(&prefix)?;
 

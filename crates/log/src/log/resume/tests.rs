@@ -58,7 +58,7 @@ impl Fixture {
         self.log = open(&self.disk, options);
         let read = self.disk.bytes_read() - before;
         assert_eq!(self.log.end, end);
-        self.log.active().unwrap().check_indexes(&self.log.config);
+        self.log.active_segment().unwrap().check_indexes(&self.log.config);
         read
     }
 
@@ -121,7 +121,8 @@ fn a_resume_point_survives_a_power_loss_and_a_clean_restart() {
         fixture.assert_resumes();
 
         fixture.log.close_clean(NOW).unwrap();
-        fixture.log = open(&fixture.disk, LogOpenOptions { clean: true, ..LogOpenOptions::default() });
+        fixture.log =
+            open(&fixture.disk, LogOpenOptions { had_clean_shutdown: true, ..LogOpenOptions::default() });
         assert!(!fixture.log.wants_resume_point());
         fixture.assert_resumes();
     }
@@ -181,7 +182,7 @@ fn producers_and_transactions_equal_those_of_a_full_recovery() {
 #[test]
 fn a_changed_file_causes_a_full_recovery() {
     let mut fixture = Fixture::with_kib(100);
-    let last_epoch = fixture.log.active().unwrap().last_batch().unwrap().unwrap().position + 15;
+    let last_epoch = fixture.log.active_segment().unwrap().last_batch().unwrap().unwrap().position + 15;
 
     for (name, at) in [
         (RESUME_POINT.to_owned(), 1),

@@ -102,7 +102,7 @@ fn power_cuts_with_resume_points(seed: u64) -> usize {
         harness.lose_power(rng.next_u64());
         harness.check_after_crash();
     }
-    harness.resumed
+    harness.resumed_recoveries
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn consume(log: &Log, max_bytes: usize) -> (Vec<i64>, Option<String>) {
 }
 
 fn open_clean(fixture: &Fixture) -> Log {
-    fixture.open(LogOpenOptions { clean: true, ..LogOpenOptions::default() })
+    fixture.open(LogOpenOptions { had_clean_shutdown: true, ..LogOpenOptions::default() })
 }
 
 /// Writes batches of three records and closes the log cleanly. Returns the base offsets of its segments.
@@ -60,7 +60,7 @@ fn a_consumer_gets_everything_before_a_wrong_base_offset_and_then_an_error() {
             file.write_all_at(&(base + shift).to_be_bytes(), position).unwrap();
 
             let location = format!("{}: at position {position}:", path.display());
-            let damage = verify(&StdDisk, &fixture.path(), None).unwrap().damage;
+            let damage = verify(&StdDisk, &fixture.path(), None).unwrap().corruptions;
             assert!(damage.len() == 1 && damage[0].starts_with(&location), "{base} by {shift}: {damage:?}");
 
             for max_bytes in [1, 1_000, 1 << 20] {
@@ -110,13 +110,13 @@ fn a_deleted_or_emptied_segment_is_reported_and_the_rest_is_served() {
 
         let path = fixture.file(bases[1], names::LOG);
         if is_deleted { fs::remove_file(&path) } else { fs::write(&path, []) }.unwrap();
-        let damage = verify(&StdDisk, &fixture.path(), None).unwrap().damage;
+        let damage = verify(&StdDisk, &fixture.path(), None).unwrap().corruptions;
         assert!(damage.len() == 1 && damage[0].starts_with(path.to_str().unwrap()), "{damage:?}");
 
         let mut log = open_clean(&fixture);
         assert_eq!(log.take_lost_segments(), damage);
         let slice = log.read(bases[1], 1_000, Offset::MAX, true).unwrap();
-        assert_eq!((slice.first_offset, slice.missing.is_some()), (bases[2], !compact));
+        assert_eq!((slice.first_offset, slice.gap_warning.is_some()), (bases[2], !compact));
     }
 }
 
@@ -132,12 +132,12 @@ fn a_gap_without_index_files_is_reported_unless_compaction_explains_it() {
     }
     let report = verify(&StdDisk, &fixture.path(), None).unwrap();
     assert_eq!(
-        (report.first_gap, report.missing_offsets, report.damage),
+        (report.first_gap, report.missing_offsets, report.corruptions),
         (Some(bases[1]..bases[2]), 30, vec![])
     );
 
     let mut log = open_clean(&fixture);
-    let missing = |log: &Log, offset| log.read(offset, 1_000, Offset::MAX, true).unwrap().missing;
+    let missing = |log: &Log, offset| log.read(offset, 1_000, Offset::MAX, true).unwrap().gap_warning;
     assert!(missing(&log, bases[1]).unwrap().starts_with("offsets 30 to 59 are missing before"));
     assert_eq!((missing(&log, bases[0]), missing(&log, bases[2])), (None, None));
 
@@ -161,6 +161,6 @@ fn verify_detects_a_bad_crc_and_a_truncated_batch() {
     let open = |base| fs::File::options().write(true).open(fixture.file(base, names::LOG)).unwrap();
     open(bases[0]).write_all_at(b"oops", 100).unwrap();
     open(bases[2]).set_len(1_000).unwrap();
-    let count = |only| verify(&StdDisk, &fixture.path(), only).unwrap().damage.len();
+    let count = |only| verify(&StdDisk, &fixture.path(), only).unwrap().corruptions.len();
     assert_eq!([None, Some(bases[0]), Some(bases[1]), Some(bases[2])].map(count), [2, 1, 0, 1]);
 }

@@ -57,7 +57,7 @@ fn full_disk_rejects_the_batch_and_leaves_the_log_unchanged() {
         assert!(matches!(error, AppendError::Log(LogError::NoSpace { .. })), "{error:?}");
         assert_eq!(error.code(), 56);
         assert_eq!((setup.log.size(), setup.log.end_offset()), (size, Offset(1)));
-        let file = setup.log.active().unwrap().file().unwrap();
+        let file = setup.log.active_segment().unwrap().file().unwrap();
         assert_eq!(file.len().unwrap(), size, "truncated to the last complete batch");
     }
     assert_eq!(setup.log.poisoned(), None);
@@ -239,7 +239,7 @@ fn deleting_records_works_on_a_full_disk() {
 
     setup.disk.set_space_left(Some(0));
     assert!(setup.log.advance_start_offset(Offset(3)).unwrap());
-    assert_eq!(setup.log.retain(NOW, Offset(4)).unwrap(), 3);
+    assert_eq!(setup.log.apply_retention(NOW, Offset(4)).unwrap(), 3);
     setup.log.purge(TimestampMs(i64::MAX)).unwrap();
     assert_eq!((setup.log.segment_count(), setup.log.poisoned()), (1, None));
 
@@ -307,7 +307,7 @@ fn indexes_left_unwritten_on_a_full_disk_are_rebuilt_after_a_crash() {
         let disk = FaultyDisk::new(disk.root()).unwrap();
         let mut log = open(&disk, checkpointed);
         log.segments.values().for_each(|segment| segment.check_indexes(&config));
-        assert_eq!(log.retain(NOW, Offset(3)).unwrap(), 0, "nothing has expired");
+        assert_eq!(log.apply_retention(NOW, Offset(3)).unwrap(), 0, "nothing has expired");
         log.flush(NOW).unwrap();
         assert_eq!(log.recovery_checkpoint(), Offset(3));
     }

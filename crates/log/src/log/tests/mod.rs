@@ -62,7 +62,7 @@ impl Fixture {
     /// Reopens the log after a clean shutdown.
     fn restart_cleanly(&self, log: Log) -> Log {
         log.close_clean(self.now).unwrap();
-        self.open(LogOpenOptions { clean: true, ..LogOpenOptions::default() })
+        self.open(LogOpenOptions { had_clean_shutdown: true, ..LogOpenOptions::default() })
     }
 
     fn append(&self, log: &mut Log, count: i64) -> LogAppendInfo {
@@ -104,7 +104,7 @@ fn read_from(log: &Log, from: Offset) -> Bytes {
 }
 
 /// The base offsets of `batches` batches of three records each.
-fn expected_bases(batches: i64) -> Vec<i64> {
+fn expected_base_offsets(batches: i64) -> Vec<i64> {
     (0..batches).map(|i| i * 3).collect()
 }
 
@@ -131,7 +131,7 @@ fn headers(slice: &LogSlice) -> Vec<BatchHeader> {
 }
 
 /// Base offsets of all batches, collected with small reads.
-fn all_bases(log: &Log) -> Vec<i64> {
+fn all_base_offsets(log: &Log) -> Vec<i64> {
     let mut bases = Vec::new();
     let mut at = log.start_offset();
     while at < log.end_offset() {
@@ -170,7 +170,7 @@ fn appended_batches_get_offsets_and_are_read_back_whole() {
     assert!(log.read(Offset(600), 100, Offset::MAX, true).unwrap().records.is_empty());
     assert!(log.read(Offset(30), 100, Offset(30), true).unwrap().records.is_empty());
     assert!(matches!(log.read(Offset(601), 100, Offset::MAX, true), Err(ReadError::OffsetOutOfRange { .. })));
-    assert_eq!(all_bases(&log), expected_bases(200));
+    assert_eq!(all_base_offsets(&log), expected_base_offsets(200));
 }
 
 #[test]
@@ -179,14 +179,14 @@ fn segments_roll_and_survive_reopening() {
     let log = fixture.log_with_batches(100);
     assert!(log.segment_count() > 8);
     let size = log.size();
-    let bases = all_bases(&log);
+    let bases = all_base_offsets(&log);
 
     let log = fixture.reopen(log);
-    assert_eq!((log.end_offset().0, log.size(), all_bases(&log)), (300, size, bases.clone()));
+    assert_eq!((log.end_offset().0, log.size(), all_base_offsets(&log)), (300, size, bases.clone()));
     assert_eq!(log.last_epoch(), Some(EPOCH));
 
     let mut log = fixture.restart_cleanly(log);
-    assert_eq!((log.end_offset().0, log.size(), all_bases(&log)), (300, size, bases));
+    assert_eq!((log.end_offset().0, log.size(), all_base_offsets(&log)), (300, size, bases));
     assert_eq!(fixture.append(&mut log, 1).base_offset, Offset(300));
 }
 
@@ -206,7 +206,7 @@ fn recovery_truncates_a_torn_batch_and_deletes_later_segments() {
     let mut log = fixture.open_without_checkpoints();
     let end = log.end_offset();
     assert_eq!(end, bases[4].plus(-3));
-    assert_eq!(all_bases(&log), expected_bases(end.0 / 3));
+    assert_eq!(all_base_offsets(&log), expected_base_offsets(end.0 / 3));
     assert_eq!(fixture.append(&mut log, 1).base_offset, end);
     assert_eq!(fixture.count_files(".log"), log.segment_count());
 }
@@ -337,7 +337,7 @@ fn truncation_removes_batches_epochs_and_producers() {
         (150, Some(LeaderEpoch(4))),
         "the straddling batch is removed too"
     );
-    assert_eq!(all_bases(&log), expected_bases(50));
+    assert_eq!(all_base_offsets(&log), expected_base_offsets(50));
     assert_eq!(log.end_offset_for_epoch(LeaderEpoch(4)), Some((LeaderEpoch(4), Offset(150))));
     assert_eq!(log.view().offset_of_max_timestamp().unwrap().unwrap().offset, Offset(149));
 
@@ -361,15 +361,19 @@ fn retention_deletes_by_size_age_and_start_offset_up_to_the_high_watermark() {
     }
 
     let bases = segments(&log);
-    assert_eq!(log.retain(fixture.now, log.end_offset()).unwrap(), 0, "unlimited by default here");
+    assert_eq!(log.apply_retention(fixture.now, log.end_offset()).unwrap(), 0, "unlimited by default here");
     let old_slice = log.read(Offset(0), 1 << 20, Offset::MAX, true).unwrap();
 
     log.update_config(LogConfig {
         retention_bytes: i64::try_from(log.size()).unwrap() - 4000,
         ..fixture.config
     });
-    assert_eq!(log.retain(fixture.now, Offset(2)).unwrap(), 0, "high watermark inside the first segment");
-    assert_eq!(log.retain(fixture.now, log.end_offset()).unwrap(), 1);
+    assert_eq!(
+        log.apply_retention(fixture.now, Offset(2)).unwrap(),
+        0,
+        "high watermark inside the first segment"
+    );
+    assert_eq!(log.apply_retention(fixture.now, log.end_offset()).unwrap(), 1);
     assert_eq!(log.start_offset(), bases[1]);
     assert_eq!(
         headers(&old_slice).len(),
@@ -388,7 +392,7 @@ fn retention_deletes_by_size_age_and_start_offset_up_to_the_high_watermark() {
     assert!(log.advance_start_offset(bases[3].plus(1)).unwrap());
     assert!(!log.advance_start_offset(bases[3]).unwrap());
     assert!(matches!(log.read(bases[3], 10, Offset::MAX, true), Err(ReadError::OffsetOutOfRange { .. })));
-    assert_eq!(log.retain(fixture.now, log.end_offset()).unwrap(), 2);
+    assert_eq!(log.apply_retention(fixture.now, log.end_offset()).unwrap(), 2);
     let start = log.start_offset();
     let end = log.end_offset();
     let mut log = {
@@ -398,9 +402,9 @@ fn retention_deletes_by_size_age_and_start_offset_up_to_the_high_watermark() {
     assert_eq!((log.start_offset(), log.end_offset()), (start, end));
 
     log.update_config(LogConfig { retention_ms: 30_000, ..fixture.config.clone() });
-    log.retain(TimestampMs(100_000), log.end_offset()).unwrap();
+    log.apply_retention(TimestampMs(100_000), log.end_offset()).unwrap();
     assert!(log.start_offset() > Offset(180) && log.start_offset() < Offset(215), "{}", log.start_offset());
-    log.retain(TimestampMs(1_000_000_000), log.end_offset()).unwrap();
+    log.apply_retention(TimestampMs(1_000_000_000), log.end_offset()).unwrap();
     assert_eq!(
         (log.start_offset(), log.end_offset(), log.segment_count()),
         (end, end, 1),
@@ -533,7 +537,7 @@ fn segments_roll_by_time_and_offset_distance() {
     log.append_as_follower(builder.build(), fixture.now).unwrap();
     assert_eq!(log.segments.keys().map(|b| b.0).collect::<Vec<_>>(), [0, 2, distant_offset]);
     assert_eq!(log.recovery_point(), Offset(4), "below a gap everything is durable");
-    assert_eq!(all_bases(&log), [0, 1, 2, 3, distant_offset]);
+    assert_eq!(all_base_offsets(&log), [0, 1, 2, 3, distant_offset]);
 }
 
 #[test]
@@ -550,7 +554,7 @@ fn rename_for_delete_uses_kafkas_suffix_and_keeps_the_log_readable() {
         log.append_as_leader(batch(1, 1, 1), EPOCH, AppendOrigin::Client, fixture.now),
         Err(AppendError::Log(LogError::Poisoned(_)))
     ));
-    assert_eq!(all_bases(&log), [0]);
+    assert_eq!(all_base_offsets(&log), [0]);
 
     log.delete().unwrap();
     assert!(!to.exists());
@@ -574,7 +578,7 @@ fn tolerates_damaged_or_missing_indexes() {
     let fixture = Fixture::with(|config| config.segment_bytes = 8000);
     let log = fixture.log_with_batches(100);
     let bases = segments(&log);
-    let expected = all_bases(&log);
+    let expected = all_base_offsets(&log);
     log.close_clean(fixture.now).unwrap();
 
     let index = |i: usize, extension| fixture.file(bases[i], extension);
@@ -584,8 +588,8 @@ fn tolerates_damaged_or_missing_indexes() {
     fs::write(index(2, names::INDEX), [0xff; 16]).unwrap();
     fs::write(fixture.path().join(checkpoint::LEADER_EPOCH), "rubbish").unwrap();
 
-    let log = fixture.open(LogOpenOptions { clean: true, ..LogOpenOptions::default() });
-    assert_eq!(all_bases(&log), expected);
+    let log = fixture.open(LogOpenOptions { had_clean_shutdown: true, ..LogOpenOptions::default() });
+    assert_eq!(all_base_offsets(&log), expected);
     assert_eq!(fs::read(index(0, names::INDEX)).unwrap(), original);
 }
 
@@ -605,9 +609,9 @@ fn interrupted_compaction_is_completed_or_rolled_back() {
     fs::write(fixture.file(bases[3], "log.swap"), b"half").unwrap();
     fs::write(fixture.file(bases[2], "log.deleted"), b"old").unwrap();
 
-    let log = fixture.open(LogOpenOptions { clean: true, ..LogOpenOptions::default() });
+    let log = fixture.open(LogOpenOptions { had_clean_shutdown: true, ..LogOpenOptions::default() });
     assert_eq!(segments(&log), [&bases[..1], &bases[2..]].concat());
-    assert_eq!(all_bases(&log), expected_bases(60));
+    assert_eq!(all_base_offsets(&log), expected_base_offsets(60));
     assert_eq!(["swap", "cleaned", "deleted"].map(|suffix| fixture.count_files(suffix)), [0, 0, 0]);
 }
 
@@ -623,10 +627,14 @@ fn a_second_crash_does_not_complete_an_unfinished_swap() {
         fs::write(fixture.file(Offset(0), "txnindex.cleaned"), []).unwrap();
 
         let disk = crate::testing::FaultyDisk::new(&dir).unwrap();
-        disk.set_changes_left(Some(step));
+        disk.fail_after_changes(Some(step));
         drop(Log::open(dir, config, std::sync::Arc::new(disk), LogOpenOptions::default(), fixture.now));
 
-        assert_eq!(all_bases(&fixture.open(LogOpenOptions::default())), expected_bases(60), "step {step}");
+        assert_eq!(
+            all_base_offsets(&fixture.open(LogOpenOptions::default())),
+            expected_base_offsets(60),
+            "step {step}"
+        );
     }
 }
 
@@ -680,7 +688,7 @@ fn truncation_invalidates_cached_positions() {
     }
 
     let bases: Vec<i64> = (0..250).map(|i| i * 3).chain((0..100).map(|i| 750 + i * 2)).collect();
-    assert_eq!(all_bases(&log), bases);
+    assert_eq!(all_base_offsets(&log), bases);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use ottla_wire::batch::{BatchBuilder, Record};
 
 const NOW: TimestampMs = TimestampMs(1_000);
 
-struct Pair {
+struct LogPair {
     dir: tempfile::TempDir,
     original: Log,
     copy: Log,
@@ -18,7 +18,7 @@ fn open(path: PathBuf, start: Offset) -> Log {
     Log::open(path, config, Arc::new(StdDisk), options, NOW).unwrap()
 }
 
-impl Pair {
+impl LogPair {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let original = open(dir.path().join("t-0"), Offset::ZERO);
@@ -68,7 +68,7 @@ fn content(log: &Log) -> Vec<u8> {
 
 #[test]
 fn copy_replaces_the_original_and_inherits_its_state() {
-    let mut pair = Pair::new();
+    let mut pair = LogPair::new();
     pair.append(1, 30);
     pair.original.begin_epoch(LeaderEpoch(4));
     pair.original.advance_start_offset(Offset(25)).unwrap();
@@ -99,7 +99,7 @@ fn copy_replaces_the_original_and_inherits_its_state() {
 
 #[test]
 fn lagging_copy_cannot_replace_the_original() {
-    let mut pair = Pair::new();
+    let mut pair = LogPair::new();
     pair.append(1, 2);
     pair.catch_up();
     pair.append(1, 1);
@@ -109,7 +109,7 @@ fn lagging_copy_cannot_replace_the_original() {
 
 #[test]
 fn copy_is_truncated_to_the_diverging_offset() {
-    let mut pair = Pair::new();
+    let mut pair = LogPair::new();
     pair.append(1, 10);
     pair.append(2, 10);
     pair.catch_up();
@@ -137,7 +137,7 @@ fn copy_is_truncated_to_the_diverging_offset() {
 
 #[test]
 fn pending_deletions_follow_a_directory_rename() {
-    let mut pair = Pair::new();
+    let mut pair = LogPair::new();
     pair.append(1, 30);
     pair.original.advance_start_offset(Offset(25)).unwrap();
     assert!(pair.original.drop_below_start(NOW).unwrap() > 0);

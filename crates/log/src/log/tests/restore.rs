@@ -30,7 +30,7 @@ fn backup() -> Vec<Bytes> {
 }
 
 fn restore_options(start: i64) -> LogOpenOptions {
-    LogOpenOptions { restored: Some((Offset(start), END)), ..LogOpenOptions::default() }
+    LogOpenOptions { restored_range: Some((Offset(start), END)), ..LogOpenOptions::default() }
 }
 
 fn open(disk: &FaultyDisk, options: LogOpenOptions) -> Log {
@@ -105,10 +105,10 @@ fn a_power_cut_at_any_step_leaves_no_gap_and_the_restore_resumes() {
         for changes in 0.. {
             println!("seed {seed}, power cut after {changes} changes");
             let (disk, mut log) = log_awaiting_restore(0);
-            disk.set_changes_left(Some(changes));
+            disk.fail_after_changes(Some(changes));
             let is_done = restore(&mut log).is_ok();
             drop(log);
-            disk.set_changes_left(None);
+            disk.fail_after_changes(None);
             disk.cut_power(1000 * seed + changes as u64).unwrap();
 
             let mut log = open(&disk, restore_options(0));
@@ -134,10 +134,10 @@ fn a_restore_that_was_killed_at_any_step_is_durable_once_it_has_finished() {
         for changes in 0.. {
             println!("seed {seed}, killed after {changes} changes");
             let (disk, mut log) = log_awaiting_restore(0);
-            disk.set_changes_left(Some(changes));
+            disk.fail_after_changes(Some(changes));
             let is_done = restore(&mut log).is_ok();
             drop(log);
-            disk.set_changes_left(None);
+            disk.fail_after_changes(None);
 
             restore(&mut open(&disk, restore_options(0))).unwrap();
             disk.cut_power(1000 * seed + changes as u64).unwrap();
@@ -160,12 +160,12 @@ fn a_restore_survives_a_series_of_kills_full_disks_and_power_cuts() {
         for _ in 0..4 {
             let mut log = open(&disk, restore_options(start));
             assert_no_gap(&log, start);
-            disk.set_changes_left(Some(rng.below(120)));
+            disk.fail_after_changes(Some(rng.below(120)));
             disk.set_space_left(rng.one_in(4).then(|| rng.below(2500)));
             drop(restore(&mut log));
             drop(log);
 
-            disk.set_changes_left(None);
+            disk.fail_after_changes(None);
             disk.set_space_left(None);
             if rng.one_in(2) {
                 disk.cut_power(rng.next_u64()).unwrap();
@@ -258,7 +258,7 @@ fn compaction_gaps_in_a_backup_are_not_reported_as_missing_offsets() {
 
     assert!(log.segment_count() > 2);
     for offset in 0..END.0 {
-        assert_eq!(log.read(Offset(offset), 1, Offset::MAX, true).unwrap().missing, None);
+        assert_eq!(log.read(Offset(offset), 1, Offset::MAX, true).unwrap().gap_warning, None);
     }
 }
 
@@ -274,9 +274,9 @@ fn toggling_tiering_during_the_download_keeps_the_backup_range_readable() {
     };
 
     for tiering in [Some(enabled), None] {
-        log.update_config(LogConfig { tiering, is_downloading: true, ..log.config().clone() });
+        log.update_config(LogConfig { tiering, is_downloading_backup: true, ..log.config().clone() });
         assert_eq!(log.start_offset()..log.backup_end(), Offset(0)..END);
-        assert_eq!(log.awaits_prefix(), tiering.is_none());
+        assert_eq!(log.needs_local_restore(), tiering.is_none());
     }
 }
 
@@ -290,8 +290,8 @@ fn log_with_retention_hold(start: i64) -> (FaultyDisk, Log) {
     let disk = FaultyDisk::in_memory();
     let mut log = open(&disk, restore_options(start));
     restore(&mut log).unwrap();
-    let held_below_epoch = Some(LeaderEpoch(5));
-    log.update_config(LogConfig { retention_ms: HOUR_MS, held_below_epoch, ..log.config().clone() });
+    let retention_hold_epoch = Some(LeaderEpoch(5));
+    log.update_config(LogConfig { retention_ms: HOUR_MS, retention_hold_epoch, ..log.config().clone() });
 
     let mut new = BatchBuilder::new(0);
     new.push(Record { timestamp: FIRST_WRITE_TIME.0, ..Record::default() });
@@ -300,7 +300,7 @@ fn log_with_retention_hold(start: i64) -> (FaultyDisk, Log) {
 }
 
 fn start_offset_after_retention(log: &mut Log, elapsed_ms: i64) -> Offset {
-    log.retain(TimestampMs(FIRST_WRITE_TIME.0 + elapsed_ms), log.end_offset()).unwrap();
+    log.apply_retention(TimestampMs(FIRST_WRITE_TIME.0 + elapsed_ms), log.end_offset()).unwrap();
     log.start_offset()
 }
 

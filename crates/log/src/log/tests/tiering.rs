@@ -47,7 +47,7 @@ fn three_segment_log(disk: &FaultyDisk) -> Log {
 fn log_tiered_below(disk: &FaultyDisk, end: i64) -> Log {
     let mut log = three_segment_log(disk);
     log.set_uploaded_end(log.generation(), Offset(end));
-    log.retain(LATER, log.end_offset()).unwrap();
+    log.apply_retention(LATER, log.end_offset()).unwrap();
     log
 }
 
@@ -66,7 +66,7 @@ fn local_retention_deletes_only_uploaded_segments_and_keeps_the_log_start() {
         for log in [log_tiered_below(&disk, uploaded), open(&disk, 0)] {
             assert_eq!((bounds(&log), log.segment_count()), ([0, local_start, 30], segments));
             assert_eq!(
-                (log.epoch_at(Offset(0)), log.first_open_offset()),
+                (log.epoch_at(Offset(0)), log.first_open_txn_offset()),
                 (Some(LeaderEpoch(0)), Some(Offset(0)))
             );
             assert!(log.read(Offset(local_start - 1), 100, Offset::MAX, true).is_err());
@@ -81,7 +81,7 @@ fn an_upload_reported_before_a_truncation_is_ignored() {
     log.set_uploaded_end(generation, Offset(30));
     log.truncate_to(Offset(25), NOW).unwrap();
     log.set_uploaded_end(generation, Offset(30));
-    assert_eq!(log.retain(LATER, Offset(25)).unwrap(), 0);
+    assert_eq!(log.apply_retention(LATER, Offset(25)).unwrap(), 0);
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn disabling_tiering_drops_remote_records_and_disabling_copy_applies_total_reten
         assert_eq!(bounds(&log), [start, 10, 30]);
 
         log.advance_start_offset(Offset(10)).unwrap();
-        log.retain(LATER, Offset(30)).unwrap();
+        log.apply_retention(LATER, Offset(30)).unwrap();
         assert_eq!(bounds(&log), [30, 30, 30]);
     }
 }
@@ -116,7 +116,7 @@ fn local_retention_checks_do_not_expire_remote_records_when_copy_is_disabled() {
     for mut log in [restarted, also_local] {
         let tiering = Some(TieringConfig { is_copy_disabled: true, ..TIERING });
         log.update_config(LogConfig { tiering, ..log.config().clone() });
-        assert_eq!(log.retain(LATER, Offset(30)).unwrap(), 0);
+        assert_eq!(log.apply_retention(LATER, Offset(30)).unwrap(), 0);
         assert_eq!(log.start_offset(), Offset(0));
     }
 }
@@ -129,15 +129,15 @@ fn a_crash_while_resetting_to_a_remote_prefix_leaves_an_empty_log_or_the_complet
         let mut log = open(&disk, 0);
         disk.make_durable();
 
-        disk.set_changes_left(Some(changes));
+        disk.fail_after_changes(Some(changes));
         let is_done = log.reset_to_remote_prefix(&prefix, NOW).is_ok();
-        disk.set_changes_left(None);
+        disk.fail_after_changes(None);
         disk.cut_power(changes as u64).unwrap();
 
         let log = open(&disk, 0);
         if is_done || bounds(&log) != [0, 0, 0] {
             assert_eq!(
-                (log.remote_prefix().unwrap().as_ref(), log.first_open_offset()),
+                (log.remote_prefix().unwrap().as_ref(), log.first_open_txn_offset()),
                 (Some(&prefix), Some(Offset(0)))
             );
         }

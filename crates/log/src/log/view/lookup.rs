@@ -4,7 +4,7 @@ use super::LogView;
 use crate::error::LogError;
 use crate::log::position_cache::PositionCache;
 use crate::log::tail::BatchLocation;
-use crate::segment::{BatchAt, Segment, SegmentView};
+use crate::segment::{PositionedBatch, Segment, SegmentView};
 use crate::types::Offset;
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ impl LogView {
     /// # Errors
     /// Files cannot be opened.
     pub fn lookup(&self, offset: Offset) -> Result<Option<PositionLookup>, LogError> {
-        if offset < self.local_start || offset >= self.end || self.tail.find(offset).is_some() {
+        if offset < self.local_start || offset >= self.end || self.tail_cache.find(offset).is_some() {
             return Ok(None);
         }
         self.segments_from(offset).next().map(|segment| self.lookup_in(segment, offset)).transpose()
@@ -117,7 +117,7 @@ impl PositionLookup {
         }
     }
 
-    fn cache_position(&self, batch: &BatchAt) -> BatchLocation {
+    fn cache_position(&self, batch: &PositionedBatch) -> BatchLocation {
         let location = BatchLocation::from(batch);
         self.position_cache.insert(self.segment.base(), location);
         location

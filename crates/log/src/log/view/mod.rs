@@ -1,7 +1,7 @@
 //! A point-in-time snapshot of a log, for readers that do not hold its lock (`docs/decisions/0034`).
 //!
 //! Appends and rolls never invalidate a view, and never block its readers during I/O. After a truncation,
-//! retention, compaction or a rename, a read of an affected segment fails with [`ReadError::Outdated`].
+//! retention, compaction or a rename, a read of an affected segment fails with [`ReadError::StaleView`].
 
 mod lookup;
 mod read;
@@ -43,7 +43,7 @@ pub struct LogView {
     unstable: UnstableOffsets,
     oldest_transaction_time: Option<TimestampMs>,
     /// Shared with the log, so it may also have batches beyond `end`.
-    tail: Arc<TailCache>,
+    tail_cache: Arc<TailCache>,
     position_cache: Arc<PositionCache>,
 }
 
@@ -55,7 +55,7 @@ impl Log {
         LogView {
             config: Arc::clone(&self.config),
             rolled_segments: self.segments.rolled_segments(),
-            active: self.active().ok().map(Segment::snapshot),
+            active: self.active_segment().ok().map(Segment::snapshot),
             start: self.start,
             local_start: self.local_start,
             backup_end: self.backup_end(),
@@ -65,10 +65,10 @@ impl Log {
             cleaned_up_to: self.cleaned_up_to(),
             generation: self.generation,
             compaction_swaps: self.compaction_swaps,
-            epochs: self.epochs.shared(),
+            epochs: self.epochs.shared_entries(),
             unstable: self.producers.unstable_offsets(),
             oldest_transaction_time: self.oldest_transaction_time(),
-            tail: Arc::clone(&self.tail),
+            tail_cache: Arc::clone(&self.tail_cache),
             position_cache: Arc::clone(&self.position_cache),
         }
     }
@@ -82,9 +82,10 @@ impl Log {
         offset: Offset,
         max_bytes: usize,
         up_to: Offset,
-        min_one: bool,
+        min_one_batch: bool,
     ) -> Result<LogSlice, ReadError> {
-        self.view().read(offset, ReadLimits { max_bytes, up_to, min_one, files: FileAccess::Allowed })
+        self.view()
+            .read(offset, ReadLimits { max_bytes, up_to, min_one_batch, file_access: FileAccess::Allowed })
     }
 }
 
@@ -219,5 +220,5 @@ impl LogView {
 
 /// The result of a read from `segment`, unless its files changed before the read ended.
 fn unless_outdated<T>(segment: &Segment, read: Result<T, impl Into<ReadError>>) -> Result<T, ReadError> {
-    if segment.is_outdated() { Err(ReadError::Outdated) } else { read.map_err(Into::into) }
+    if segment.is_outdated() { Err(ReadError::StaleView) } else { read.map_err(Into::into) }
 }

@@ -30,9 +30,9 @@ pub struct ReadLimits {
     /// The exclusive upper offset bound.
     pub up_to: Offset,
     /// Whether the first batch is returned even if it exceeds `max_bytes`.
-    pub min_one: bool,
+    pub min_one_batch: bool,
     /// Whether the read may block on disk I/O.
-    pub files: FileAccess,
+    pub file_access: FileAccess,
 }
 
 impl FileAccess {
@@ -51,7 +51,7 @@ impl LogView {
         if offset < self.local_start {
             return Err(self.out_of_range(offset));
         }
-        self.read_retained(offset, limits)
+        self.read_ignoring_log_start(offset, limits)
     }
 
     /// Like [`Self::read`], but also reads below the log start offset while those segments exist. A backup
@@ -59,21 +59,21 @@ impl LogView {
     ///
     /// # Errors
     /// See [`ReadError`]. The range of offsets starts at the first segment.
-    pub fn read_retained(&self, offset: Offset, limits: ReadLimits) -> Result<LogSlice, ReadError> {
+    pub fn read_ignoring_log_start(&self, offset: Offset, limits: ReadLimits) -> Result<LogSlice, ReadError> {
         let is_deleted = || self.segments_from(offset).next().is_some_and(|first| first.base() > offset);
         if (offset < self.local_start && is_deleted()) || offset > self.end {
             return Err(self.out_of_range(offset));
         }
 
         let limits = ReadLimits { up_to: limits.up_to.min(self.end), ..limits };
-        let can_fit_batch = limits.min_one || limits.max_bytes >= HEADER_LEN;
+        let can_fit_batch = limits.min_one_batch || limits.max_bytes >= HEADER_LEN;
         if offset >= limits.up_to || !can_fit_batch {
             return Ok(empty_slice(offset));
         }
 
-        let Some((segment, first)) = self.locate(offset, limits.files)? else {
-            let missing = self.active.as_ref().and_then(|active| self.gap_before(offset, active));
-            return Ok(LogSlice { missing, ..empty_slice(offset) });
+        let Some((segment, first)) = self.locate(offset, limits.file_access)? else {
+            let gap_warning = self.active.as_ref().and_then(|active| self.gap_before(offset, active));
+            return Ok(LogSlice { gap_warning, ..empty_slice(offset) });
         };
         unless_outdated(segment, self.slice(segment, &first, offset, limits))
     }
@@ -144,7 +144,9 @@ impl LogView {
         offset: Offset,
         files: FileAccess,
     ) -> Result<Option<(&Segment, BatchLocation)>, ReadError> {
-        if let Some(location) = self.tail.find(offset).filter(|location| location.base_offset < self.end) {
+        if let Some(location) =
+            self.tail_cache.find(offset).filter(|location| location.base_offset < self.end)
+        {
             return Ok(self.active.as_ref().map(|active| (active, location)));
         }
 
@@ -216,7 +218,7 @@ impl LogView {
             return Ok(empty_slice(offset));
         }
 
-        let file = match limits.files {
+        let file = match limits.file_access {
             FileAccess::Allowed => segment.file()?,
             FileAccess::Denied => segment.file_if_open().ok_or(ReadError::NeedsDisk)?,
         };
@@ -224,8 +226,8 @@ impl LogView {
         let len = usize::try_from(end - first.position).unwrap_or(usize::MAX);
         let records =
             file.records(first.position, len).map_err(|e| LogError::io("read", segment.path(), e))?;
-        let missing = self.gap_before(offset, segment);
-        Ok(LogSlice { records, first_offset: first.base_offset, next_offset, missing })
+        let gap_warning = self.gap_before(offset, segment);
+        Ok(LogSlice { records, first_offset: first.base_offset, next_offset, gap_warning })
     }
 
     /// Position and offset after the last batch to be read.
@@ -241,11 +243,11 @@ impl LogView {
             return Ok((bound, next_offset));
         }
         if limit < first.end {
-            let end = if limits.min_one { first.end } else { first.position };
+            let end = if limits.min_one_batch { first.end } else { first.position };
             return Ok((end, first.last_offset.plus(1)));
         }
 
-        match self.end_of_last_complete_batch(segment, limit, limits.files) {
+        match self.end_of_last_complete_batch(segment, limit, limits.file_access) {
             // Corruption further on must not hide the intact batches before it.
             Err(ReadError::Log(LogError::Corrupt { .. })) => Ok((first.end, first.last_offset.plus(1))),
             result => result,
@@ -258,9 +260,9 @@ impl LogView {
             return Ok(self.end_before(segment, None));
         }
 
-        let mut first_excluded = self.tail.find(limits.up_to).filter(|_| self.is_active(segment));
+        let mut first_excluded = self.tail_cache.find(limits.up_to).filter(|_| self.is_active(segment));
         if first_excluded.is_none() {
-            limits.files.check()?;
+            limits.file_access.check()?;
             first_excluded = segment.find(limits.up_to)?.as_ref().map(BatchLocation::from);
         }
         Ok(self.end_before(segment, first_excluded))
@@ -274,7 +276,7 @@ impl LogView {
         limit: u64,
         files: FileAccess,
     ) -> Result<(u64, Offset), ReadError> {
-        let in_tail = self.tail.find_by_position(limit).filter(|_| self.is_active(segment));
+        let in_tail = self.tail_cache.find_by_position(limit).filter(|_| self.is_active(segment));
         let mut next = in_tail.or_else(|| self.position_cache.find_by_position(segment.base(), limit));
         if next.is_none() {
             files.check()?;
@@ -308,6 +310,6 @@ fn empty_slice(offset: Offset) -> LogSlice {
         records: Records::Bytes(Bytes::new()),
         first_offset: offset,
         next_offset: offset,
-        missing: None,
+        gap_warning: None,
     }
 }

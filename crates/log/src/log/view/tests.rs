@@ -7,9 +7,13 @@ use crate::{AppendOrigin, LogOpenOptions, disk::Disk, names};
 use ottla_wire::batch::BatchBuilder;
 
 const NOW: TimestampMs = TimestampMs(1_000_000);
-const COLD: ReadLimits =
-    ReadLimits { max_bytes: usize::MAX, up_to: Offset::MAX, min_one: true, files: FileAccess::Allowed };
-const CACHED: ReadLimits = ReadLimits { files: FileAccess::Denied, ..COLD };
+const COLD: ReadLimits = ReadLimits {
+    max_bytes: usize::MAX,
+    up_to: Offset::MAX,
+    min_one_batch: true,
+    file_access: FileAccess::Allowed,
+};
+const CACHED: ReadLimits = ReadLimits { file_access: FileAccess::Denied, ..COLD };
 
 fn append(log: &mut Log, batches: usize) {
     for _ in 0..batches {
@@ -31,7 +35,7 @@ fn in_memory(batches: usize) -> (FaultyDisk, Log) {
 }
 
 fn is_outdated<T>(read: &Result<T, ReadError>) -> bool {
-    matches!(read, Err(ReadError::Outdated))
+    matches!(read, Err(ReadError::StaleView))
 }
 
 #[test]
@@ -63,7 +67,7 @@ fn a_view_is_read_while_a_roll_waits_for_its_sync() {
     let log = &mut log;
 
     std::thread::scope(|threads| {
-        disk.while_syncs_wait(|| {
+        disk.with_syncs_blocked(|| {
             threads.spawn(move || log.roll(NOW).unwrap());
             while disk.blocked_sync_count() == 0 {
                 std::thread::yield_now();
@@ -82,7 +86,7 @@ fn reads_with_file_access_denied_or_zero_max_bytes_do_no_io() {
     let before = disk.bytes_read();
 
     assert!(matches!(view.read(Offset(1), CACHED), Err(ReadError::NeedsDisk)));
-    let zero_bytes = ReadLimits { max_bytes: 0, min_one: false, ..COLD };
+    let zero_bytes = ReadLimits { max_bytes: 0, min_one_batch: false, ..COLD };
     assert_eq!(view.read(Offset(1), zero_bytes).unwrap().next_offset, Offset(1));
     assert_eq!(disk.bytes_read(), before);
 }
@@ -95,7 +99,7 @@ fn the_first_append_after_a_restart_or_a_truncation_reads_no_file() {
     let config = log.config().clone();
     log.close_clean(NOW).unwrap();
 
-    let options = LogOpenOptions { clean: true, ..LogOpenOptions::default() };
+    let options = LogOpenOptions { had_clean_shutdown: true, ..LogOpenOptions::default() };
     let mut log = Log::open("/logs/topic-0".into(), config, Arc::new(disk.clone()), options, NOW).unwrap();
     for end in [20, 5] {
         log.truncate_to(Offset(end), NOW).unwrap();
@@ -133,7 +137,7 @@ fn a_view_never_returns_the_records_that_replaced_truncated_ones() {
 fn retention_invalidates_only_deleted_segments_and_readers_create_no_files() {
     let fixture = Fixture::with_small_segments();
     fixture.log_with_batches(60).close_clean(NOW).unwrap();
-    let mut log = fixture.open(LogOpenOptions { clean: true, ..LogOpenOptions::default() });
+    let mut log = fixture.open(LogOpenOptions { had_clean_shutdown: true, ..LogOpenOptions::default() });
     let view = log.view();
     let second = segments(&log)[1];
 

@@ -2,7 +2,7 @@
 
 use super::{LogView, unless_outdated};
 use crate::error::{LogError, ReadError};
-use crate::segment::{BatchAt, Segment};
+use crate::segment::{PositionedBatch, Segment};
 use crate::segment_bytes::find_record;
 use crate::types::{Offset, TimestampMs, TimestampOffset};
 use ottla_wire::batch::Batch;
@@ -14,7 +14,7 @@ impl LogView {
     /// Files cannot be read, or the view is outdated.
     pub fn offset_for_timestamp(&self, at: TimestampMs) -> Result<Option<TimestampOffset>, ReadError> {
         for segment in self.segments_from(Offset::ZERO) {
-            if let Some(found) = unless_outdated(segment, self.find_time(segment, at))? {
+            if let Some(found) = unless_outdated(segment, self.find_by_timestamp(segment, at))? {
                 return Ok(Some(found));
             }
         }
@@ -36,16 +36,20 @@ impl LogView {
         }
 
         let Some((max, segment)) = best else { return Ok(None) };
-        unless_outdated(segment, self.find_time(segment, max))
+        unless_outdated(segment, self.find_by_timestamp(segment, max))
     }
 
-    fn find_time(&self, segment: &Segment, at: TimestampMs) -> Result<Option<TimestampOffset>, LogError> {
+    fn find_by_timestamp(
+        &self,
+        segment: &Segment,
+        at: TimestampMs,
+    ) -> Result<Option<TimestampOffset>, LogError> {
         if segment.max_timestamp()?.timestamp < at {
             return Ok(None);
         }
 
         let mut from = self.start;
-        while let Some(batch) = segment.find_time(at, from)? {
+        while let Some(batch) = segment.find_by_timestamp(at, from)? {
             if let Some(found) = self.find_record(segment, &batch, at)? {
                 return Ok(Some(found));
             }
@@ -58,7 +62,7 @@ impl LogView {
     fn find_record(
         &self,
         segment: &Segment,
-        batch: &BatchAt,
+        batch: &PositionedBatch,
         at: TimestampMs,
     ) -> Result<Option<TimestampOffset>, LogError> {
         let corrupt = |reason: String| LogError::Corrupt { path: segment.path().to_owned(), reason };

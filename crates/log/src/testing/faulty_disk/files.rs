@@ -56,7 +56,7 @@ impl FaultyDisk {
         }
 
         make_durable(&mut state.journal);
-        let time = state.sync_time;
+        let time = state.sync_delay;
         drop(state);
         std::thread::sleep(time);
         Ok(())
@@ -138,7 +138,7 @@ impl Disk for FaultyDisk {
         Ok(())
     }
 
-    fn tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>> {
+    fn open_tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>> {
         let journal = &mut self.state.lock().journal;
         self.track_external_dir(journal, Some(dir));
         Ok(Arc::new(FaultyTree {

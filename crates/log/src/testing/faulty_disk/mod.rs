@@ -36,8 +36,8 @@ struct DiskState {
     sync_gate: Arc<RwLock<()>>,
     sync_count: u64,
     bytes_read: u64,
-    sync_time: Duration,
-    broken: Option<PathBuf>,
+    sync_delay: Duration,
+    failed_dir: Option<PathBuf>,
     changes_left: Option<usize>,
 }
 
@@ -70,8 +70,8 @@ impl FaultyDisk {
     }
 
     /// Delays the return of each file or tree sync by `time`, after its data has become durable.
-    pub fn set_sync_time(&self, time: Duration) {
-        self.state.lock().sync_time = time;
+    pub fn set_sync_delay(&self, time: Duration) {
+        self.state.lock().sync_delay = time;
     }
 
     /// The total number of file, directory and tree syncs.
@@ -85,25 +85,25 @@ impl FaultyDisk {
     }
 
     /// Runs `action` while all file and tree syncs are blocked.
-    pub fn while_syncs_wait<R>(&self, action: impl FnOnce() -> R) -> R {
+    pub fn with_syncs_blocked<R>(&self, action: impl FnOnce() -> R) -> R {
         let syncs = Arc::clone(&self.state.lock().sync_gate);
         let _waiting = syncs.write();
         action()
     }
 
-    /// The number of syncs that [`FaultyDisk::while_syncs_wait`] is blocking.
+    /// The number of syncs that [`FaultyDisk::with_syncs_blocked`] is blocking.
     pub fn blocked_sync_count(&self) -> usize {
-        // The disk itself and `while_syncs_wait` have one reference each.
+        // The disk itself and `with_syncs_blocked` have one reference each.
         Arc::strong_count(&self.state.lock().sync_gate).saturating_sub(2)
     }
 
     /// Makes all operations under `dir` fail, including reads, as on a failed disk.
-    pub fn set_broken(&self, dir: Option<&Path>) {
-        self.state.lock().broken = dir.map(Path::to_path_buf);
+    pub fn set_failed_dir(&self, dir: Option<&Path>) {
+        self.state.lock().failed_dir = dir.map(Path::to_path_buf);
     }
 
     /// Makes all modifications fail after `changes` more of them, as if power were lost.
-    pub fn set_changes_left(&self, changes: Option<usize>) {
+    pub fn fail_after_changes(&self, changes: Option<usize>) {
         self.state.lock().changes_left = changes;
     }
 
@@ -145,7 +145,7 @@ impl FaultyDisk {
 
 impl DiskState {
     fn check(&self, path: &Path) -> io::Result<()> {
-        match &self.broken {
+        match &self.failed_dir {
             Some(broken) if path.starts_with(broken) => Err(io::Error::other("disk is broken")),
             _ => Ok(()),
         }

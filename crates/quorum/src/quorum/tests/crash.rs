@@ -71,7 +71,7 @@ fn run_random_operations(quorum: &mut Quorum, model: &mut Model, rng: &mut Rng) 
                 quorum.maybe_snapshot(NOW).expect("written");
             }
             _ => {
-                quorum.clean(NOW).expect("cleaned");
+                quorum.apply_retention(NOW).expect("cleaned");
             }
         }
     }
@@ -188,7 +188,7 @@ fn request_vote(quorum: &mut Quorum, epoch: i32) -> Result<bool, QuorumError> {
     };
     let request = VoteRequest { voter_id: 1, topics: vec![topic], ..Default::default() };
     let request = QuorumRequest::Vote(request);
-    quorum.receive(Inbound::Request { token: Token(1), request }, Now::at(NOW))?;
+    quorum.receive(Inbound::Request { token: RequestToken(1), request }, Now::at(NOW))?;
 
     let granted = |outbound: &Outbound| match outbound {
         Outbound::Response { response: QuorumResponse::Vote(response), .. } => {
@@ -206,7 +206,7 @@ fn a_vote_on_a_full_disk_uses_the_reserve() {
     assert!(request_vote(&mut quorum, 5).expect("the reserve is released"));
     let persisted = crate::quorum_state::read(&ottla_log::disk::StdDisk, &quorum.dir).expect("readable");
     assert_eq!(
-        persisted.map(|election| (election.epoch, election.voted.map(|(id, _)| id))),
+        persisted.map(|election| (election.epoch, election.voted_for.map(|(id, _)| id))),
         Some((5, Some(2)))
     );
 

@@ -15,7 +15,7 @@ use crate::bootstrap::{self, Bootstrap, feature_level};
 use crate::features::{self, KRaftVersion};
 use crate::load::load;
 use crate::metadata_version::MetadataVersion;
-use crate::quorum_state::{self, Election};
+use crate::quorum_state::{self, ElectionState};
 use crate::record::{MetadataRecord, VersionedRecord};
 use crate::voters::Voter;
 
@@ -59,25 +59,25 @@ pub(super) fn formatted(kind: KRaftVersion) -> (tempfile::TempDir, QuorumConfig)
     (dir, config)
 }
 
-pub(super) fn at_latest(record: impl Into<MetadataRecord>) -> VersionedRecord {
+pub(super) fn at_latest_version(record: impl Into<MetadataRecord>) -> VersionedRecord {
     record.into().at(MetadataVersion::LATEST)
 }
 
 pub(super) fn topic(n: u8) -> Vec<VersionedRecord> {
     vec![
-        at_latest(TopicRecord {
+        at_latest_version(TopicRecord {
             name: Str::from(format!("topic-{n}")),
             topic_id: uuid(n),
             ..Default::default()
         }),
-        at_latest(ConfigRecord {
+        at_latest_version(ConfigRecord {
             resource_type: 2,
             resource_name: Str::from(format!("topic-{n}")),
             name: "retention.ms".into(),
             value: Some("1000".into()),
             ..Default::default()
         }),
-        at_latest(PartitionRecord {
+        at_latest_version(PartitionRecord {
             partition_id: 0,
             topic_id: uuid(n),
             replicas: vec![1],
@@ -153,7 +153,7 @@ fn the_epoch_resumes_from_the_higher_of_quorum_state_and_log() {
     drop(open(&config).expect("opened"));
 
     let metadata = dir.path().join(crate::METADATA_DIR);
-    let vote = Election { epoch: 41, leader: None, voted: Some((1, uuid(5))) };
+    let vote = ElectionState { epoch: 41, leader: None, voted_for: Some((1, uuid(5))) };
     quorum_state::write(&StdDisk, &metadata, &vote, KRaftVersion::Dynamic, &[1]).expect("written");
     assert_eq!(open(&config).expect("opened").status().leader_epoch, 42);
 
@@ -181,7 +181,7 @@ fn append_rejects_an_oversized_batch_and_append_all_splits_it() {
     let (_dir, config) = formatted(KRaftVersion::Static);
     let mut quorum = open(&config).expect("opened");
     let change = |n: usize| {
-        at_latest(ConfigRecord {
+        at_latest_version(ConfigRecord {
             resource_type: 4,
             resource_name: "1".into(),
             name: Str::from(format!("key-{n}")),
@@ -205,7 +205,7 @@ fn the_next_controller_aborts_an_open_transaction() {
     let (_dir, config) = formatted(KRaftVersion::Dynamic);
     let mut quorum = open(&config).expect("opened");
 
-    let mut unfinished = vec![at_latest(BeginTransactionRecord::default())];
+    let mut unfinished = vec![at_latest_version(BeginTransactionRecord::default())];
     unfinished.extend(topic(1));
     quorum.append(&unfinished, NOW).expect("appended");
     quorum.commit(NOW).expect("committed");
@@ -220,9 +220,9 @@ fn the_next_controller_aborts_an_open_transaction() {
     let mut quorum = open(&config).expect("opened again");
     assert_eq!((quorum.open_transaction(), quorum.image().topics.len()), (None, 0));
 
-    let mut complete = vec![at_latest(BeginTransactionRecord::default())];
+    let mut complete = vec![at_latest_version(BeginTransactionRecord::default())];
     complete.extend(topic(1));
-    complete.push(at_latest(EndTransactionRecord::default()));
+    complete.push(at_latest_version(EndTransactionRecord::default()));
     quorum.append(&complete, NOW).expect("appended");
     assert_eq!(quorum.image().topics.len(), 1);
 }
@@ -318,10 +318,10 @@ fn size_retention_deletes_old_snapshots_and_segments() {
         quorum.snapshot(NOW).expect("written");
     }
 
-    let removed = quorum.clean(NOW).expect("cleaned");
+    let removed = quorum.apply_retention(NOW).expect("cleaned");
     assert!(removed > 10, "{removed}");
     assert!(!quorum.snapshots.is_empty(), "the newest stays");
-    assert_eq!(quorum.clean(NOW).expect("cleaned"), 0);
+    assert_eq!(quorum.apply_retention(NOW).expect("cleaned"), 0);
 
     drop(quorum);
     let files = fs::read_dir(dir.path().join(crate::METADATA_DIR)).expect("listed");
@@ -458,7 +458,9 @@ fn an_unwritable_voter_update_fails_the_request_but_not_the_node() {
             },
             ..Default::default()
         });
-        quorum.receive(Inbound::Request { token: Token(1), request }, Now::at(NOW)).expect("not fatal");
+        quorum
+            .receive(Inbound::Request { token: RequestToken(1), request }, Now::at(NOW))
+            .expect("not fatal");
         match quorum.take_outbound().pop() {
             Some(Outbound::Response { response: QuorumResponse::UpdateRaftVoter(response), .. }) => {
                 response.error_code

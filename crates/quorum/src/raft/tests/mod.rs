@@ -87,11 +87,11 @@ fn voters(ids: &[i32]) -> VoterSet {
     ids.iter().fold(VoterSet::default(), |set, id| set.with(voter(*id)))
 }
 
-fn raft(id: i32, ids: &[i32], election: Election) -> Raft {
+fn raft(id: i32, ids: &[i32], election: ElectionState) -> Raft {
     raft_with_seed(id, ids, election, 7)
 }
 
-pub(super) fn raft_with_seed(id: i32, ids: &[i32], election: Election, seed: u64) -> Raft {
+pub(super) fn raft_with_seed(id: i32, ids: &[i32], election: ElectionState, seed: u64) -> Raft {
     Raft::new(config(id, seed), voters(ids), KRaftVersion::Dynamic, election, election.epoch, 0)
 }
 
@@ -106,10 +106,10 @@ pub(super) fn config(id: i32, seed: u64) -> RaftConfig {
 }
 
 fn raft_at_epoch_4(id: i32, ids: &[i32]) -> Raft {
-    raft(id, ids, Election { epoch: 4, ..Election::NONE })
+    raft(id, ids, ElectionState { epoch: 4, ..ElectionState::NONE })
 }
 
-pub(super) fn sent_requests(commands: &[Command]) -> Vec<(i32, Correlation, Request)> {
+pub(super) fn sent_requests(commands: &[Command]) -> Vec<(i32, CorrelationId, Request)> {
     let send = |command: &Command| match command {
         Command::Send { to, correlation, request } => Some((to.id, *correlation, request.clone())),
         _ => None,
@@ -128,7 +128,7 @@ pub(super) fn only_reply(commands: &[Command]) -> Reply {
 }
 
 pub(super) fn deliver(raft: &mut Raft, request: Request, now: i64, log: &FakeLog) -> Vec<Command> {
-    raft.handle(Event::Request { token: Token(1), request }, now, log)
+    raft.handle(Event::Request { token: RequestToken(1), request }, now, log)
 }
 
 fn vote(from: i32, to: i32, epoch: i32, last: (i32, i64), pre_vote: bool) -> Request {
@@ -218,7 +218,7 @@ fn a_sole_voter_becomes_leader_with_one_write() {
     let mut raft = raft_at_epoch_4(1, &[1]);
     let mut log = FakeLog::default();
 
-    let won_election = Election { epoch: 5, leader: Some(1), voted: None };
+    let won_election = ElectionState { epoch: 5, leader: Some(1), voted_for: None };
     let commands = raft.handle(Event::Tick, 0, &log);
     assert_eq!(
         commands,
@@ -256,7 +256,7 @@ fn an_election_requires_a_successful_pre_vote() {
 
     let commands = grant_votes(&mut raft, &commands, &[2, 3], 2 * ELECTION_MS, &log);
     assert_eq!(raft.epoch(), 5);
-    let self_vote = Election { epoch: 5, leader: None, voted: Some((1, dir(1))) };
+    let self_vote = ElectionState { epoch: 5, leader: None, voted_for: Some((1, dir(1))) };
     assert_eq!(
         commands.first(),
         Some(&Command::Persist(self_vote)),
@@ -276,8 +276,9 @@ fn grants_one_vote_per_epoch_and_persists_it() {
 
     let commands = deliver(&mut raft, vote(2, 1, 5, (4, 10), false), 0, &log);
     assert!(granted(&commands));
-    let persisted =
-        commands.iter().rposition(|c| matches!(c, Command::Persist(Election { voted: Some((2, _)), .. })));
+    let persisted = commands
+        .iter()
+        .rposition(|c| matches!(c, Command::Persist(ElectionState { voted_for: Some((2, _)), .. })));
     let replied = commands.iter().position(|c| matches!(c, Command::Reply { .. }));
     assert!(persisted.is_some() && persisted < replied, "{commands:?}");
 
@@ -285,10 +286,11 @@ fn grants_one_vote_per_epoch_and_persists_it() {
     assert!(!granted(&deliver(&mut raft, vote(3, 1, 5, (4, 11), false), 1, &log)), "another candidate");
 
     let mut restarted =
-        self::raft(1, &[1, 2, 3], Election { epoch: 5, leader: None, voted: Some((2, dir(2))) });
+        self::raft(1, &[1, 2, 3], ElectionState { epoch: 5, leader: None, voted_for: Some((2, dir(2))) });
     assert!(!granted(&deliver(&mut restarted, vote(3, 1, 5, (4, 11), false), 1, &log)), "after a restart");
 
-    let mut former_leader = self::raft(1, &[1, 2, 3], Election { epoch: 5, leader: Some(1), voted: None });
+    let mut former_leader =
+        self::raft(1, &[1, 2, 3], ElectionState { epoch: 5, leader: Some(1), voted_for: None });
     assert!(
         !granted(&deliver(&mut former_leader, vote(3, 1, 5, (4, 11), false), 1, &log)),
         "a former leader has voted for itself"
@@ -353,7 +355,7 @@ fn a_follower_with_a_live_leader_rejects_pre_votes() {
 
     // Shortly after the connection breaks, the leader is considered dead.
     let (from, correlation, _) = sent_requests(&commands).remove(0);
-    raft.handle(Event::Failed { from, correlation, failure: Failure::Disconnected }, 4, &log);
+    raft.handle(Event::Failed { from, correlation, failure: RequestFailure::Disconnected }, 4, &log);
     raft.handle(Event::Tick, 410, &log);
     assert!(matches!(raft.role(), Role::Prospective(_)), "{:?}", raft.role());
     assert_eq!(raft.epoch(), 5);
@@ -654,7 +656,7 @@ fn a_removed_leader_resigns_once_the_removal_is_committed() {
 
 #[test]
 fn discovers_the_address_of_a_known_leader_through_bootstrap_servers() {
-    let mut raft = raft(9, &[], Election { epoch: 4, leader: Some(1), ..Election::NONE });
+    let mut raft = raft(9, &[], ElectionState { epoch: 4, leader: Some(1), ..ElectionState::NONE });
     let log = FakeLog::default();
 
     let commands = raft.handle(Event::Tick, 0, &log);

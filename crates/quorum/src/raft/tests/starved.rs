@@ -27,7 +27,7 @@ struct Node {
     /// Stalled time that is subtracted from the node's clock.
     stalled_ms: i64,
     /// Requests awaiting a reply: token, sender and correlation ID.
-    pending_requests: Vec<(u64, i32, Correlation)>,
+    pending_requests: Vec<(u64, i32, CorrelationId)>,
 }
 
 struct Simulation {
@@ -41,7 +41,7 @@ struct Simulation {
 impl Simulation {
     fn new(seed: u64, max_stall_ms: [i64; 3]) -> Self {
         let ids = [1, 2, 3];
-        let election = Election { epoch: 4, ..Election::NONE };
+        let election = ElectionState { epoch: 4, ..ElectionState::NONE };
         let node = |id: i32| Node {
             raft: raft_with_seed(
                 id,
@@ -126,7 +126,7 @@ impl Simulation {
         }
     }
 
-    fn send_request(&mut self, from: usize, to: i32, correlation: Correlation, request: Request) {
+    fn send_request(&mut self, from: usize, to: i32, correlation: CorrelationId, request: Request) {
         let from = self.nodes[from].raft.local().id;
         // Requests to bootstrap servers are dropped.
         let Some(node) = self.nodes.iter_mut().find(|node| node.raft.local().id == to) else {
@@ -135,7 +135,7 @@ impl Simulation {
 
         self.next_token += 1;
         node.pending_requests.push((self.next_token, from, correlation));
-        let event = Event::Request { token: Token(self.next_token), request };
+        let event = Event::Request { token: RequestToken(self.next_token), request };
         node.inbox.push_back((self.now + LATENCY_MS, event));
     }
 
@@ -167,7 +167,7 @@ impl Simulation {
         }
     }
 
-    fn send_reply(&mut self, at: usize, token: Token, reply: Reply) {
+    fn send_reply(&mut self, at: usize, token: RequestToken, reply: Reply) {
         let node = &mut self.nodes[at];
         let position =
             node.pending_requests.iter().position(|(known, ..)| *known == token.0).expect("pending");

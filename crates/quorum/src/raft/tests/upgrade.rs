@@ -17,7 +17,7 @@ fn static_voters(ids: &[i32]) -> VoterSet {
 }
 
 fn raft(id: i32) -> Raft {
-    let election = Election { epoch: 4, ..Election::NONE };
+    let election = ElectionState { epoch: 4, ..ElectionState::NONE };
     Raft::new(config(id, 7), static_voters(&[1, 2, 3]), KRaftVersion::Static, election, 4, 0)
 }
 
@@ -150,7 +150,7 @@ fn a_static_voter_is_reached_at_its_configured_address_whatever_it_advertises() 
         (KRaftVersion::Static, 9, "bound"),
         (KRaftVersion::Dynamic, 1, "bound"),
     ] {
-        let election = Election { epoch: 4, ..Election::NONE };
+        let election = ElectionState { epoch: 4, ..ElectionState::NONE };
         let mut raft = Raft::new(config(7, 7), static_voters(&[1, 2, 3]), version, election, 4, 0);
         let endpoints = vec![VoterEndpoint { name: "CONTROLLER".into(), host: "bound".into(), port: 1 }];
         raft.follow(Leader { id, endpoints }, NOW);

@@ -9,8 +9,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use ottla_backup::protocol::{
-    BackupCall as _, BackupStatus, DamagedTopicRestore, PointRequest, ProblemKind, StatusRequest,
-    TopicRestore, TopicRestored,
+    BackupCall as _, BackupStatus, CreateRestorePointRequest, DamagedTopicRestore, ProblemKind,
+    StatusRequest, TopicRestore, TopicRestored,
 };
 use ottla_backup::restore::CONSUMER_NOTICE;
 use ottla_backup::state::LostRange;
@@ -166,8 +166,9 @@ pub(super) async fn create_restore_point(client: &Client, out: Output) -> anyhow
     }
     let address = coordinator.context(NO_COORDINATOR)?;
 
-    let response = client.call(&address, &PointRequest.into_kafka(), RESTORE_POINT_TIMEOUT).await?;
-    let point = PointRequest::result_of(&response)
+    let response =
+        client.call(&address, &CreateRestorePointRequest.into_kafka(), RESTORE_POINT_TIMEOUT).await?;
+    let point = CreateRestorePointRequest::result_of(&response)
         .map_err(|error| anyhow!("failed to take a complete restore point: {error}"))?;
     let point = time::format(point);
     out.text(format_args!("Took the restore point of {point}."));

@@ -36,7 +36,7 @@ type PartitionOffsets = BTreeMap<TopicPartition, Range<i64>>;
 
 /// The restore point time, offsets and counts that were read from the temporary broker.
 pub(super) struct DrillReport {
-    pub point: TimestampMs,
+    pub restore_point_time: TimestampMs,
     offsets: PartitionOffsets,
     groups: usize,
     fetched_partitions: usize,
@@ -83,12 +83,13 @@ pub(super) async fn run(directory: &Path, source: &DrillSource<'_>) -> anyhow::R
 async fn read(address: SocketAddr) -> anyhow::Result<DrillReport> {
     let client = connect(address).await?;
     let response = client.send(&StatusRequest.into_kafka()).await.context("the broker does not serve")?;
-    let point = StatusRequest::result_of(&response)?.restored_point.context("the broker restored nothing")?;
+    let restore_point_time =
+        StatusRequest::result_of(&response)?.restored_point.context("the broker restored nothing")?;
 
     let offsets = list_offsets(&client).await.context("failed to list the restored offsets")?;
     let groups = client.groups().await.context("failed to list the restored groups")?.len();
     let fetched_partitions = fetch_sample(&client, &offsets).await?;
-    Ok(DrillReport { point, offsets, groups, fetched_partitions })
+    Ok(DrillReport { restore_point_time, offsets, groups, fetched_partitions })
 }
 
 async fn connect(address: SocketAddr) -> anyhow::Result<Client> {
@@ -197,7 +198,8 @@ mod tests {
 
     fn compare_with_backup(name: &str, ends: &[i64]) -> Result<(), String> {
         let offsets = PartitionOffsets::from([(TopicPartition::new(&"t".into(), 0), 0..5)]);
-        let report = DrillReport { point: TimestampMs(0), offsets, groups: 0, fetched_partitions: 1 };
+        let report =
+            DrillReport { restore_point_time: TimestampMs(0), offsets, groups: 0, fetched_partitions: 1 };
         let topic = RestoredTopic {
             name: name.to_owned(),
             id: [1; 16],

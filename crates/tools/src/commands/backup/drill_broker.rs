@@ -10,7 +10,7 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, anyhow};
 use ottla_backup::restore::CONSUMER_NOTICE;
-use ottla_backup::{PointChoice, time};
+use ottla_backup::{RestorePointSelector, time};
 use ottla_config::RESTORE_STORE_PREFIX;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
@@ -33,9 +33,9 @@ const FIXED_PROPERTIES: [(&str, &str); 6] = [
 /// The backup and restore point that the broker restores.
 pub(super) struct DrillSource<'a> {
     /// The object store's properties, without their prefix.
-    pub store: &'a BTreeMap<String, String>,
+    pub store_properties: &'a BTreeMap<String, String>,
     pub cluster_id: &'a str,
-    pub point: PointChoice,
+    pub restore_point: RestorePointSelector,
 }
 
 /// Dropping it kills the process and removes its files.
@@ -106,13 +106,13 @@ impl DrillSource<'_> {
         for (key, value) in FIXED_PROPERTIES {
             properties.set(key, value);
         }
-        for (key, value) in self.store {
+        for (key, value) in self.store_properties {
             properties.set(&format!("{RESTORE_STORE_PREFIX}{key}"), value);
         }
 
         properties.set("ottla.restore.cluster.id", self.cluster_id);
-        properties.set("ottla.restore.allow.partial", self.point.allows_partial);
-        properties.set_if_some("ottla.restore.time", self.point.time.map(time::format));
+        properties.set("ottla.restore.allow.partial", self.restore_point.allows_partial);
+        properties.set_if_some("ottla.restore.time", self.restore_point.time.map(time::format));
         properties
     }
 }

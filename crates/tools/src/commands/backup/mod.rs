@@ -8,7 +8,7 @@ mod hold;
 mod store;
 
 use clap::{Args, Parser, Subcommand};
-use ottla_backup::{PointChoice, time};
+use ottla_backup::{RestorePointSelector, time};
 use ottla_log::TimestampMs;
 
 use super::Tool;
@@ -49,8 +49,8 @@ struct RestorePointOptions {
 }
 
 impl RestorePointOptions {
-    fn choice(&self) -> PointChoice {
-        PointChoice { time: self.time, allows_partial: self.allow_partial }
+    fn choice(&self) -> RestorePointSelector {
+        RestorePointSelector { time: self.time, allows_partial: self.allow_partial }
     }
 }
 

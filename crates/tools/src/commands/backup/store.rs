@@ -9,7 +9,9 @@ use std::time::Instant;
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use ottla_backup::restore::{RestoreOptions, RestorePlan, VerifyOptions, verify};
-use ottla_backup::{BackupError, BackupLocation, ChosenPoint, PointChoice, Repository, TimeStep, time};
+use ottla_backup::{
+    BackupError, BackupLocation, Repository, RestorePointSelector, SelectedRestorePoint, TimeStep, time,
+};
 use ottla_config::{BACKUP_STORE_PREFIX, Config, RESTORE_STORE_PREFIX, Sources};
 use serde_json::json;
 
@@ -128,7 +130,7 @@ pub(super) async fn list(options: &StoreOptions, out: Output) -> anyhow::Result<
 }
 
 async fn describe(repository: &Repository, out: Output) -> Result<(), BackupError> {
-    let catalog = repository.newest().await?;
+    let catalog = repository.newest_catalog().await?;
     let parent = repository.parent().await?;
     let id = repository.cluster_id();
     let oldest = repository.window_start(&catalog).await?.map(time::format);
@@ -180,13 +182,17 @@ impl Verify {
     pub(super) async fn run(self, out: Output) -> anyhow::Result<()> {
         let store = self.store.open()?;
         let repository = store.location.find(self.store.cluster_id.as_deref()).await?;
-        let point = self.point.choice();
+        let restore_point = self.point.choice();
 
         let Some(directory) = &self.drill_directory else {
-            self.check(&repository, point).await?.print(repository.cluster_id(), out);
+            self.check(&repository, restore_point).await?.print(repository.cluster_id(), out);
             return Ok(());
         };
-        let source = DrillSource { store: &store.properties, cluster_id: repository.cluster_id(), point };
+        let source = DrillSource {
+            store_properties: &store.properties,
+            cluster_id: repository.cluster_id(),
+            restore_point,
+        };
         // A signal must not leave the broker running.
         Signals::catch()?.interruptible(self.check_with_broker(&repository, directory, &source, out)).await
     }
@@ -201,14 +207,15 @@ impl Verify {
         out: Output,
     ) -> anyhow::Result<()> {
         let drill_report = drill::run(directory, source).await;
-        let time = source.point.time.or(drill_report.as_ref().ok().map(|report| report.point));
+        let time =
+            source.restore_point.time.or(drill_report.as_ref().ok().map(|report| report.restore_point_time));
 
         // Verify even if the drill failed: if corruption was the cause, this error names the corrupt objects.
-        let verified = self.check(repository, PointChoice { time, ..source.point }).await?;
+        let verified = self.check(repository, RestorePointSelector { time, ..source.restore_point }).await?;
         let drill_report = drill_report.context("failed to read the backup through a temporary broker")?;
         // If `--time` is very recent, a newer matching restore point may have been created during the drill.
         ensure!(
-            drill_report.point == verified.plan.point.time,
+            drill_report.restore_point_time == verified.plan.point.time,
             "a newer point matches --time now: try again"
         );
         drill_report.compare(&verified.plan.topics)?;
@@ -221,10 +228,11 @@ impl Verify {
     async fn check(
         &self,
         repository: &Repository,
-        point: PointChoice,
+        point: RestorePointSelector,
     ) -> anyhow::Result<VerifiedRestorePoint> {
-        let ChosenPoint { catalog, warnings } = repository.choose(point).await?;
-        let restore_options = RestoreOptions { now: catalog.id().time, hold_ms: 0, allows_damaged: false };
+        let SelectedRestorePoint { catalog, warnings } = repository.choose(point).await?;
+        let restore_options =
+            RestoreOptions { now: catalog.id().time, retention_hold_ms: 0, allows_damaged: false };
         let (plan, planning_error) = match repository.plan_cluster(&catalog, restore_options).await {
             // Planning stops at the first corrupt object. Plan again, skipping corruption, so that
             // verification reports every corrupt object.

@@ -82,7 +82,9 @@ async fn list_names(client: &Client, kind: ResourceKind) -> Result<Vec<Str>> {
         ResourceKind::ClientMetrics => client.list_config_resources(kind).await?.into_iter().collect(),
         ResourceKind::Group => {
             let mut names = match client.list_config_resources(kind).await {
-                Err(error) if error.is_unsupported() || error.is(ErrorCode::ClusterAuthorizationFailed) => {
+                Err(error)
+                    if error.is_unsupported() || error.has_code(ErrorCode::ClusterAuthorizationFailed) =>
+                {
                     BTreeSet::new()
                 }
                 names => names?,

@@ -13,11 +13,11 @@ use crate::output::{Output, or};
 use crate::partition::TopicPartition;
 
 /// A group's committed offset in a partition, with the log end offset and the assigned member.
-struct Progress<'a> {
+struct PartitionLag<'a> {
     partition: TopicPartition,
     member: Option<&'a Member>,
     committed: Option<CommittedOffset>,
-    end: Option<i64>,
+    log_end_offset: Option<i64>,
 }
 
 /// Shows the offsets, the members or the state of each group.
@@ -48,7 +48,7 @@ pub async fn describe(
     Ok(())
 }
 
-fn show_offsets(group: &str, progress: &[Progress<'_>], verbose: bool, out: Output) {
+fn show_offsets(group: &str, progress: &[PartitionLag<'_>], verbose: bool, out: Output) {
     let columns = [
         auto_sized("GROUP", 15),
         auto_sized("TOPIC", 15),
@@ -63,16 +63,16 @@ fn show_offsets(group: &str, progress: &[Progress<'_>], verbose: bool, out: Outp
     ];
 
     let mut rows = Vec::new();
-    for Progress { partition, member, committed, end } in progress {
+    for PartitionLag { partition, member, committed, log_end_offset } in progress {
         let offset = committed.map(|commit| commit.offset);
         let epoch = committed.and_then(|commit| commit.leader_epoch);
-        let lag = end.zip(offset).map(|(end, offset)| end - offset);
+        let lag = log_end_offset.zip(offset).map(|(log_end_offset, offset)| log_end_offset - offset);
         let id = member.map(|member| &*member.id);
         let host = member.map(|member| &*member.host);
         let client = member.map(|member| &*member.client_id);
 
         out.json(&partition.json_with(json!({
-            "group": group, "leaderEpoch": epoch, "currentOffset": offset, "logEndOffset": end, "lag": lag,
+            "group": group, "leaderEpoch": epoch, "currentOffset": offset, "logEndOffset": log_end_offset, "lag": lag,
             "consumerId": id, "host": host, "clientId": client,
         })));
         rows.push([
@@ -81,7 +81,7 @@ fn show_offsets(group: &str, progress: &[Progress<'_>], verbose: bool, out: Outp
             partition.partition.to_string(),
             or(epoch, "-"),
             or(offset, "-"),
-            or(*end, "-"),
+            or(*log_end_offset, "-"),
             or(lag, "-"),
             or(id, "-"),
             or(host, "-"),
@@ -112,7 +112,7 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
     let mut rows = Vec::new();
     for member in &group.members {
         let assigned: Vec<_> =
-            member.assigned.iter().map(|partition| partition.json_with(json!({}))).collect();
+            member.assignment.iter().map(|partition| partition.json_with(json!({}))).collect();
         out.json(&json!({
                 "group": &*group.id, "consumerId": &*member.id, "groupInstanceId": member.instance_id.as_deref(),
                 "host": &*member.host, "clientId": &*member.client_id, "epoch": member.epoch, "assignment": assigned,
@@ -123,11 +123,11 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
             or(member.instance_id.as_ref(), ""),
             member.host.to_string(),
             member.client_id.to_string(),
-            member.assigned.len().to_string(),
+            member.assignment.len().to_string(),
             or(member.epoch, "-"),
-            format_partitions(&member.assigned, "-"),
+            format_partitions(&member.assignment, "-"),
             or(group.epochs.map(|(_, target)| target), "-"),
-            format_partitions(&member.target, "-"),
+            format_partitions(&member.target_assignment, "-"),
         ]);
     }
 
@@ -169,13 +169,13 @@ fn show_state(group: &Group, verbose: bool, out: Output) {
 }
 
 /// Orders the rows by member, largest assignment first. Unassigned partitions come last.
-async fn progress<'a>(client: &Client, group: &'a Group) -> Result<Vec<Progress<'a>>> {
-    let mut committed = client.committed(&group.id).await?;
+async fn progress<'a>(client: &Client, group: &'a Group) -> Result<Vec<PartitionLag<'a>>> {
+    let mut committed = client.committed_offsets(&group.id).await?;
     let mut members: Vec<_> = group.members.iter().collect();
-    members.sort_by_key(|member| Reverse(member.assigned.len()));
+    members.sort_by_key(|member| Reverse(member.assignment.len()));
     let assigned = members
         .into_iter()
-        .flat_map(|member| member.assigned.iter().map(move |partition| (partition.clone(), Some(member))));
+        .flat_map(|member| member.assignment.iter().map(move |partition| (partition.clone(), Some(member))));
     let mut rows: Vec<_> =
         assigned.map(|(partition, member)| (committed.remove(&partition), partition, member)).collect();
     rows.extend(committed.into_iter().map(|(partition, committed)| (Some(committed), partition, None)));
@@ -186,8 +186,8 @@ async fn progress<'a>(client: &Client, group: &'a Group) -> Result<Vec<Progress<
     let ends: BTreeMap<_, _> = client.offsets_at(with_leader.keys(), LATEST, false).await?;
 
     let progress = rows.into_iter().map(|(committed, partition, member)| {
-        let end = ends.get(&partition).and_then(|end| end.clone().ok());
-        Progress { partition, member, committed, end }
+        let log_end_offset = ends.get(&partition).and_then(|log_end_offset| log_end_offset.clone().ok());
+        PartitionLag { partition, member, committed, log_end_offset }
     });
     Ok(progress.collect())
 }

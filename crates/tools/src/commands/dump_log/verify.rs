@@ -13,13 +13,13 @@ use crate::output::Output;
 
 /// Checks all segments of a partition, and fails if any is corrupt.
 pub(super) fn directory(dir: &Path, out: Output) -> anyhow::Result<()> {
-    let LogVerifyReport { offsets, records, missing_offsets, first_gap, damage } =
+    let LogVerifyReport { offsets, records, missing_offsets, first_gap, corruptions } =
         verify(&StdDisk, dir, None)?;
-    for problem in &damage {
+    for problem in &corruptions {
         out.result(&json!({"damage": problem}), format!("Damaged: {problem}"));
     }
     ensure!(
-        damage.is_empty(),
+        corruptions.is_empty(),
         "the replica is damaged: restore {} from another broker (docs/operations/disks.md)",
         dir.display()
     );
@@ -49,7 +49,7 @@ pub(super) fn segment(file: &Path) {
     if let Ok((base, None)) = parse_file_name(file)
         && let Ok(verified) = verify(&StdDisk, dir, Some(Offset(base)))
     {
-        for problem in verified.damage {
+        for problem in verified.corruptions {
             eprintln!("Damaged: {problem}");
         }
     }

@@ -176,13 +176,15 @@ impl GroupOptions {
 
 /// Maps `GroupIdNotFound` to `None`.
 pub fn ignore_not_found<T>(group: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    group.map(Some).or_else(|error| if error.is(ErrorCode::GroupIdNotFound) { Ok(None) } else { Err(error) })
+    group
+        .map(Some)
+        .or_else(|error| if error.has_code(ErrorCode::GroupIdNotFound) { Ok(None) } else { Err(error) })
 }
 
 /// Fetches the committed offsets of a consumer group or streams group.
 pub async fn fetch_committed(client: &Client, group: &Str) -> Result<Offsets, ClientError> {
     Ok(client
-        .committed(group)
+        .committed_offsets(group)
         .await?
         .into_iter()
         .map(|(partition, committed)| (partition, committed.offset))

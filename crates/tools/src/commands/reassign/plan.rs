@@ -14,7 +14,7 @@ const ANY: &str = "any";
 
 /// The format of `--reassignment-json-file`.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct File {
+pub struct ReassignmentFile {
     #[serde(default)]
     version: u8,
     #[serde(default)]
@@ -58,7 +58,7 @@ pub struct ReassignmentPlan {
 
 impl ReassignmentPlan {
     /// Validates and converts a reassignment file.
-    pub fn from_file(file: File) -> anyhow::Result<Self> {
+    pub fn from_file(file: ReassignmentFile) -> anyhow::Result<Self> {
         let mut plan = Self::default();
         for Entry { topic, partition, replicas, log_dirs } in file.partitions {
             let name = TopicPartition::new(&topic.into(), partition);
@@ -83,7 +83,7 @@ impl ReassignmentPlan {
     }
 
     /// Converts the plan to the file format.
-    pub fn to_file(&self) -> File {
+    pub fn to_file(&self) -> ReassignmentFile {
         let entry = |(partition, replicas): (&TopicPartition, &Vec<i32>)| {
             let directory = |broker: &i32| {
                 self.directories.get(&Replica(*broker, partition.clone())).map_or(ANY, |path| path).to_owned()
@@ -96,7 +96,7 @@ impl ReassignmentPlan {
                 log_dirs,
             }
         };
-        File { version: 1, partitions: self.replicas.iter().map(entry).collect() }
+        ReassignmentFile { version: 1, partitions: self.replicas.iter().map(entry).collect() }
     }
 
     /// The brokers in the plan.

@@ -172,7 +172,7 @@ async fn offsets(client: &Client, group: &DescribedGroup, verbose: bool, out: Ou
 
     let id = &group.group_id;
     let mut partitions = topology::active_partitions(group);
-    let committed = client.committed(id).await?;
+    let committed = client.committed_offsets(id).await?;
     partitions.extend(
         committed
             .keys()

@@ -62,7 +62,7 @@ impl DescribeOptions {
             topics.iter().map(|topic| Resource(ResourceKind::Topic, topic.name.clone())).collect();
         let configs = client.configs(&resources).await?;
         let reassignments = match client.reassignments().await {
-            Err(error) if error.is(ErrorCode::ClusterAuthorizationFailed) => BTreeMap::new(),
+            Err(error) if error.has_code(ErrorCode::ClusterAuthorizationFailed) => BTreeMap::new(),
             reassignments => reassignments?,
         };
 

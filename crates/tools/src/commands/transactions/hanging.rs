@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{PartitionArgs, partitions_of, table};
 use crate::arguments::UsageError;
-use crate::client::{Client, Marker};
+use crate::client::{AbortMarker, Client};
 use crate::java;
 use crate::output::Output;
 use crate::partition::TopicPartition;
@@ -115,7 +115,7 @@ async fn tracked_partitions(
         ListTransactionsRequest { producer_id_filters: Vec::from_iter(producers), ..Default::default() };
     for (_, listing) in client.transactions(&request).await? {
         match client.transaction(&listing.transactional_id).await {
-            Err(error) if error.is(ErrorCode::TransactionalIdNotFound) => {}
+            Err(error) if error.has_code(ErrorCode::TransactionalIdNotFound) => {}
             description => drop(by_producer.insert(listing.producer_id, partitions_of(&description?.1))),
         }
     }
@@ -148,7 +148,7 @@ impl AbortOptions {
         {
             (Some(offset), ..) => marker_for_start_offset(client, &partition, offset).await?,
             (_, Some(producer_id), Some(producer_epoch), Some(coordinator_epoch)) => {
-                Marker { producer_id, producer_epoch, coordinator_epoch }
+                AbortMarker { producer_id, producer_epoch, coordinator_epoch }
             }
             _ => {
                 let message =
@@ -159,7 +159,7 @@ impl AbortOptions {
 
         // The epoch is -1 if no marker was ever written for the producer. Valid coordinator epochs start at
         // 0.
-        let marker = Marker { coordinator_epoch: marker.coordinator_epoch.max(0), ..marker };
+        let marker = AbortMarker { coordinator_epoch: marker.coordinator_epoch.max(0), ..marker };
         client
             .abort(&partition, marker)
             .await
@@ -171,7 +171,7 @@ async fn marker_for_start_offset(
     client: &Client,
     partition: &TopicPartition,
     offset: i64,
-) -> anyhow::Result<Marker> {
+) -> anyhow::Result<AbortMarker> {
     let mut producers =
         client.producers(std::slice::from_ref(partition), None).await?.into_values().flatten();
     let producer_state =
@@ -183,7 +183,7 @@ async fn marker_for_start_offset(
         )
     })?;
 
-    Ok(Marker {
+    Ok(AbortMarker {
         producer_id: producer_state.producer_id,
         producer_epoch: producer_state.producer_epoch.try_into()?,
         coordinator_epoch: producer_state.coordinator_epoch,

@@ -7,7 +7,7 @@ use ottla_wire::messages::ShareGroupHeartbeatRequest;
 use ottla_wire::{Str, Uuid};
 
 use crate::client::{Client, ClientError, Result, check};
-use crate::consumer::member::is_outdated;
+use crate::consumer::member::requires_rejoin;
 use crate::consumer::{PeriodicTimer, member_id};
 
 /// Special member epochs, to join and to leave.
@@ -54,7 +54,7 @@ impl Member {
             .send_to_coordinator(&self.request.group_id, &self.request, |response| response.error_code)
             .await?;
         match check(response.error_code, response.error_message.as_ref()).map_err(ClientError::from) {
-            Err(error) if is_outdated(&error) => {
+            Err(error) if requires_rejoin(&error) => {
                 (self.request.member_epoch, self.heartbeat) =
                     (JOIN_EPOCH, PeriodicTimer::new(client.backoff));
                 self.assigned.clear();

@@ -46,7 +46,7 @@ pub struct ShareConsumer {
     member: Member,
     topic: Str,
     topic_id: Uuid,
-    creates_topic: bool,
+    allow_auto_create_topics: bool,
     checks_crc: bool,
     /// The template for fetch requests, without session epoch and partitions.
     request: ShareFetchRequest,
@@ -54,10 +54,10 @@ pub struct ShareConsumer {
     /// Backoff: the earliest time for the next leader lookup.
     next_lookup_at: Instant,
     /// The session of the latest response.
-    current: Option<ShareSession>,
+    current_session: Option<ShareSession>,
     in_flight: FuturesUnordered<LocalBoxFuture<'static, (ShareSession, RequestOutcome)>>,
     /// The brokers with a request in flight.
-    busy: BTreeSet<i32>,
+    busy_brokers: BTreeSet<i32>,
 }
 
 impl ShareConsumer {
@@ -91,26 +91,26 @@ impl ShareConsumer {
             member,
             topic: topic.into(),
             topic_id: Uuid::default(),
-            creates_topic: properties.get("allow.auto.create.topics", true)?,
+            allow_auto_create_topics: properties.get("allow.auto.create.topics", true)?,
             checks_crc: properties.get("check.crcs", true)?,
             request,
             leaders: BTreeMap::new(),
             next_lookup_at: Instant::now(),
-            current: None,
+            current_session: None,
             in_flight: FuturesUnordered::new(),
-            busy: BTreeSet::new(),
+            busy_brokers: BTreeSet::new(),
         })
     }
 
     /// Returns the next buffered record.
     pub fn next(&mut self) -> anyhow::Result<Option<ConsumerRecord>> {
-        self.current.as_mut().map_or(Ok(None), |session| session.next(self.checks_crc))
+        self.current_session.as_mut().map_or(Ok(None), |session| session.next(self.checks_crc))
     }
 
     /// Acknowledges a record from the last poll. A renewal must be followed by a commit and another
     /// acknowledgment.
     pub fn acknowledge(&mut self, consumed: &ConsumerRecord, ack_type: AcknowledgeType) {
-        if let Some(session) = &mut self.current {
+        if let Some(session) = &mut self.current_session {
             let acks = session.pending_acks.entry(consumed.partition.partition).or_default();
             acks.add(consumed.record.offset..=consumed.record.offset, ack_type);
         }
@@ -118,13 +118,13 @@ impl ShareConsumer {
 
     /// Discards the acknowledgments that have not been sent.
     pub fn discard_pending_acks(&mut self) {
-        self.current.iter_mut().for_each(|session| session.pending_acks.clear());
+        self.current_session.iter_mut().for_each(|session| session.pending_acks.clear());
     }
 
     /// Waits until records may be available. Returns the results of earlier acknowledgments. Not cancel safe:
     /// after cancellation, the consumer can only be closed.
     pub async fn poll(&mut self) -> anyhow::Result<Vec<AcknowledgeResult>> {
-        if self.current.as_ref().is_some_and(ShareSession::has_records) {
+        if self.current_session.as_ref().is_some_and(ShareSession::has_records) {
             return Ok(Vec::new());
         }
 
@@ -132,8 +132,8 @@ impl ShareConsumer {
         self.send_fetches();
         tokio::select! {
             Some((session, outcome)) = self.in_flight.next() => {
-                self.busy.remove(&session.node);
-                self.current = Some(session);
+                self.busy_brokers.remove(&session.node);
+                self.current_session = Some(session);
                 self.handle_outcome(outcome)
             }
             () = sleep_until(due) => Ok(Vec::new()),
@@ -142,7 +142,7 @@ impl ShareConsumer {
 
     /// Sends the pending acknowledgments and waits for the response.
     pub async fn commit(&mut self) -> anyhow::Result<Vec<AcknowledgeResult>> {
-        let Some(session) = &mut self.current else { return Ok(Vec::new()) };
+        let Some(session) = &mut self.current_session else { return Ok(Vec::new()) };
         let outcome = session.acknowledge(&self.client, &self.request, false).await;
         self.handle_outcome(outcome)
     }
@@ -151,7 +151,7 @@ impl ShareConsumer {
     pub async fn close(mut self, close_timeout: Duration) -> anyhow::Result<Vec<AcknowledgeResult>> {
         let closing = async {
             let mut results = Vec::new();
-            let mut next = self.current.take();
+            let mut next = self.current_session.take();
             loop {
                 if let Some(mut session) = next {
                     results.extend(session.acknowledge(&self.client, &self.request, true).await.acknowledged);
@@ -194,8 +194,10 @@ impl ShareConsumer {
 
     /// Fetches the topic ID and the partition leaders.
     async fn refresh_metadata(&mut self) -> Result<()> {
-        let topics =
-            self.client.metadata(Some(std::slice::from_ref(&self.topic)), self.creates_topic).await?;
+        let topics = self
+            .client
+            .metadata(Some(std::slice::from_ref(&self.topic)), self.allow_auto_create_topics)
+            .await?;
         self.next_lookup_at = Instant::now() + self.client.backoff;
 
         self.leaders.clear();
@@ -226,12 +228,12 @@ impl ShareConsumer {
             }
         }
 
-        if let Some(session) = self.current.take().filter(ShareSession::is_open) {
+        if let Some(session) = self.current_session.take().filter(ShareSession::is_open) {
             let partitions = by_leader.remove(&session.node).filter(|_| session.topic_id == self.topic_id);
             self.send(session, partitions);
         }
         for (leader, partitions) in by_leader {
-            if !self.busy.contains(&leader) {
+            if !self.busy_brokers.contains(&leader) {
                 self.send(ShareSession::new(leader, self.topic.clone(), self.topic_id), Some(partitions));
             }
         }
@@ -240,7 +242,7 @@ impl ShareConsumer {
     fn send(&mut self, mut session: ShareSession, partitions: Option<BTreeSet<i32>>) {
         let client = Rc::clone(&self.client);
         let request = self.request.clone();
-        self.busy.insert(session.node);
+        self.busy_brokers.insert(session.node);
 
         let call = async move {
             let outcome = match partitions {

@@ -39,7 +39,7 @@ pub fn is_derivable(field: &Field) -> Result<bool> {
 }
 
 /// A condition that is true if `self.name` differs from the default.
-pub fn differs(field: &Field, name: &str) -> Result<String> {
+pub fn differs_from_default(field: &Field, name: &str) -> Result<String> {
     let default = default_of(field)?;
     let inner = |access: &str| match &field.kind {
         Type::String | Type::Bytes | Type::Array(_) => format!("!{access}.is_empty()"),

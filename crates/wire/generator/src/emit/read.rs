@@ -1,6 +1,6 @@
 //! Generates the body of `read`.
 
-use super::scope::{Scope, guarded, is_nullable};
+use super::scope::{Scope, is_nullable, wrap_in_condition};
 use crate::names::field_name;
 use crate::schema::{Field, Fixed, Type, Versions};
 
@@ -11,18 +11,18 @@ pub fn body(scope: &Scope) -> String {
 
     for field in scope.fields {
         let field_versions = scope.versions_of(field);
-        let tagged = scope.tagged(field);
+        let tagged = scope.tagged_versions_of(field);
         if field_versions.is_empty() || tagged.covers(field_versions) {
             continue;
         }
 
         let condition = Scope::condition(scope.versions, field_versions);
-        code.push_str(&guarded(condition.as_deref(), &assignment(scope, field, field_versions)));
+        code.push_str(&wrap_in_condition(condition.as_deref(), &assignment(scope, field, field_versions)));
     }
 
     if !scope.flexible.is_empty() {
         let condition = Scope::condition(scope.versions, scope.flexible.intersect(scope.versions));
-        code.push_str(&guarded(condition.as_deref(), &tags(scope)));
+        code.push_str(&wrap_in_condition(condition.as_deref(), &tags(scope)));
     }
 
     code.push_str("Ok(m)");
@@ -32,7 +32,7 @@ pub fn body(scope: &Scope) -> String {
 fn tags(scope: &Scope) -> String {
     let mut arms = String::new();
     for field in scope.fields {
-        let tagged = scope.tagged(field);
+        let tagged = scope.tagged_versions_of(field);
         let Some(tag) = field.tag.filter(|_| !tagged.is_empty()) else { continue };
         let guard = Scope::condition(scope.versions.intersect(scope.flexible), tagged);
         let guard = guard.map(|condition| format!(" if {condition}")).unwrap_or_default();
@@ -50,7 +50,7 @@ fn tags(scope: &Scope) -> String {
 fn assignment(scope: &Scope, field: &Field, within: Versions) -> String {
     let name = field_name(&field.name);
     let f = scope.flexible(field);
-    let tagged = within == scope.tagged(field);
+    let tagged = within == scope.tagged_versions_of(field);
 
     if field.kind == Type::Records && within.intersect(field.nullable_versions).is_empty() {
         return format!("m.{name} = Some(d.bytes({f})?.into());");

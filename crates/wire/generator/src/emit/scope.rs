@@ -20,7 +20,7 @@ impl Scope<'_> {
     }
 
     /// The versions of this struct in which the field is tagged.
-    pub fn tagged(&self, field: &Field) -> Versions {
+    pub fn tagged_versions_of(&self, field: &Field) -> Versions {
         self.versions_of(field).intersect(field.tagged_versions)
     }
 
@@ -81,7 +81,7 @@ fn has_length(kind: &Type) -> bool {
 }
 
 /// Wraps statements in a condition.
-pub fn guarded(condition: Option<&str>, body: &str) -> String {
+pub fn wrap_in_condition(condition: Option<&str>, body: &str) -> String {
     match condition {
         Some(condition) => format!("if {condition} {{ {body} }}\n"),
         None => format!("{body}\n"),

@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 
-use super::defaults::differs;
+use super::defaults::differs_from_default;
 use super::read::method;
-use super::scope::{Scope, guarded, is_nullable};
+use super::scope::{Scope, is_nullable, wrap_in_condition};
 use crate::names::field_name;
 use crate::schema::{Field, Type, Versions};
 
@@ -17,7 +17,7 @@ pub fn body(scope: &Scope) -> Result<String> {
 
     if !scope.flexible.is_empty() {
         let condition = Scope::condition(scope.versions, scope.flexible.intersect(scope.versions));
-        code.push_str(&guarded(condition.as_deref(), &tags(scope)?));
+        code.push_str(&wrap_in_condition(condition.as_deref(), &tags(scope)?));
     }
 
     code.push_str("Ok(())");
@@ -27,10 +27,10 @@ pub fn body(scope: &Scope) -> Result<String> {
 /// Code that writes an untagged field, and rejects a value that would be lost in a version without the field.
 fn plain_field(scope: &Scope, field: &Field) -> Result<String> {
     let field_versions = scope.versions_of(field);
-    let tagged = scope.tagged(field);
+    let tagged = scope.tagged_versions_of(field);
     let reject_non_default = format!(
         "if {} {{ return Err(EncodeFault::NotInVersion(\"{}\")); }}",
-        differs(field, &field_name(&field.name))?,
+        differs_from_default(field, &field_name(&field.name))?,
         scope.label(field)
     );
     let condition = Scope::condition(scope.versions, field_versions);
@@ -40,10 +40,10 @@ fn plain_field(scope: &Scope, field: &Field) -> Result<String> {
     Ok(match (condition, field.ignorable) {
         (None, _) => format!("{untagged}\n"),
         (Some(_), true) if untagged.is_empty() => String::new(),
-        (Some(condition), true) => guarded(Some(&condition), &untagged),
+        (Some(condition), true) => wrap_in_condition(Some(&condition), &untagged),
         (Some(_), false) if field_versions.is_empty() => format!("{reject_non_default}\n"),
         (Some(condition), false) if untagged.is_empty() => {
-            guarded(Some(&negated(&condition)), &reject_non_default)
+            wrap_in_condition(Some(&negated(&condition)), &reject_non_default)
         }
         (Some(condition), false) => format!("if {condition} {{ {untagged} }} else {reject_non_default}\n"),
     })
@@ -60,7 +60,7 @@ fn negated(condition: &str) -> String {
 
 fn tags(scope: &Scope) -> Result<String> {
     let mut tagged: Vec<&Field> =
-        scope.fields.iter().filter(|field| !scope.tagged(field).is_empty()).collect();
+        scope.fields.iter().filter(|field| !scope.tagged_versions_of(field).is_empty()).collect();
     tagged.sort_by_key(|field| field.tag);
     if tagged.is_empty() {
         return Ok("e.unknown_tags(&self.unknown_tagged_fields)?;".to_owned());
@@ -68,10 +68,11 @@ fn tags(scope: &Scope) -> Result<String> {
 
     let mut code = "let mut t = Tags::new();\n".to_owned();
     for field in tagged {
-        let condition = Scope::condition(scope.versions.intersect(scope.flexible), scope.tagged(field));
-        let differs = differs(field, &field_name(&field.name))?;
+        let condition =
+            Scope::condition(scope.versions.intersect(scope.flexible), scope.tagged_versions_of(field));
+        let differs = differs_from_default(field, &field_name(&field.name))?;
         let condition = condition.map(|c| format!("{c} && ({differs})")).unwrap_or(differs);
-        let statement = statement(scope, field, scope.tagged(field));
+        let statement = statement(scope, field, scope.tagged_versions_of(field));
         let tag = field.tag.unwrap_or_default();
         code.push_str(&format!("if {condition} {{ t.push({tag}, |e| {{ {statement} Ok(()) }})?; }}\n"));
     }
@@ -89,7 +90,7 @@ fn statement(scope: &Scope, field: &Field, within: Versions) -> String {
         let nullable = Scope::condition(within, within.intersect(field.nullable_versions));
         let check = match nullable {
             None => String::new(),
-            Some(condition) => guarded(
+            Some(condition) => wrap_in_condition(
                 (condition != "false").then(|| negated(&condition)).as_deref(),
                 &format!("{required};"),
             ),
@@ -102,7 +103,7 @@ fn statement(scope: &Scope, field: &Field, within: Versions) -> String {
     }
 
     let nullable = within.intersect(field.nullable_versions);
-    let tagged = within == scope.tagged(field);
+    let tagged = within == scope.tagged_versions_of(field);
     match Scope::condition(within, nullable) {
         None => or_null(&field.kind, f, &name, tagged),
         Some(_) if nullable.is_empty() => non_null(&field.kind, f, &required, true),

@@ -35,7 +35,7 @@ impl RenewalInputs<'_> {
         renewal: &mut Renewal,
     ) -> Result<(CertificateAuthority, CertificateAuthority), IssueError> {
         let [cluster_ca, clients_ca, trust, operator] = &common_secrets(&self.cluster.name);
-        [cluster_ca, clients_ca].into_iter().try_for_each(|name| self.reject_damaged(name))?;
+        [cluster_ca, clients_ca].into_iter().try_for_each(|name| self.reject_corrupt_secret(name))?;
 
         let cluster_ca_spec = self.cluster.security.cluster_ca.as_ref();
         let clients_ca_spec = self.cluster.security.clients_ca.as_ref();
@@ -67,7 +67,7 @@ impl RenewalInputs<'_> {
     }
 
     /// A damaged Secret may hold the only copy of a key that clients depend on, so it is never overwritten.
-    fn reject_damaged(&self, name: &str) -> Result<(), IssueError> {
+    fn reject_corrupt_secret(&self, name: &str) -> Result<(), IssueError> {
         let Some(damage) = self.find(name).and_then(CertificateAuthority::corruption) else { return Ok(()) };
         Err(IssueError::UnusableAuthority(format!(
             "the CA in Secret {name} is damaged: {damage}. The Secret is left unchanged. Correct it, or \
@@ -92,7 +92,7 @@ impl RenewalInputs<'_> {
         let desired = DesiredCa {
             spec,
             user_provided: provided,
-            is_for_users: role.is_for_users,
+            is_clients_ca: role.is_for_users,
             nodes_up_to_date: self.nodes_up_to_date,
         };
 
@@ -107,7 +107,7 @@ impl RenewalInputs<'_> {
 
         let authority =
             authority::apply_ca_step(before, &desired, (role.title, cluster), self.now, &mut generators.key)?;
-        if authority.has_revoked && !authority.old.is_empty() {
+        if authority.has_revoked && !authority.previous_cas.is_empty() {
             renewal.warnings.insert(format!(
                 "spec.security.{}.trustFormer: false has already taken effect, and does not apply to the CA that was renewed since; to end the trust in that CA, remove the field and then set it again",
                 role.field
@@ -123,11 +123,11 @@ impl RenewalInputs<'_> {
                 authority.data(),
             ));
         }
-        renewal.authorities.push(CaStatus {
+        renewal.ca_statuses.push(CaStatus {
             name: role.field.to_owned(),
             not_after: Time(authority.current.info.not_after),
             next_signs_at: authority.next_signs_at(&desired).map(Time),
-            trusts_former: !authority.old.is_empty(),
+            trusts_former: !authority.previous_cas.is_empty(),
         });
         Ok(authority)
     }
@@ -159,9 +159,9 @@ impl RenewalInputs<'_> {
             renewal
                 .notices
                 .push(format!("Secret {secret} was replaced by {replacement}: {CA_REPLACED_NOTICE}"));
-            stored.old.push_str(if is_older { pem } else { "" });
+            stored.previous_cas.push_str(if is_older { pem } else { "" });
         } else if in_use.iter().all(|(ca, _)| *ca == stored.current.certificate) {
-            let all = split_bundle(&stored.old).map(|(ca, _)| ca);
+            let all = split_bundle(&stored.previous_cas).map(|(ca, _)| ca);
             let (still_trusted, revoked): (Vec<_>, Vec<_>) =
                 all.partition(|pem| bundles.iter().any(|all| all.contains(pem)));
             if !revoked.is_empty() {
@@ -169,7 +169,7 @@ impl RenewalInputs<'_> {
                     "Secret {secret} was replaced by an older copy, which still lists a previous CA that is \
                      no longer trusted; that CA stays untrusted"
                 ));
-                stored.old = still_trusted.concat();
+                stored.previous_cas = still_trusted.concat();
             }
         }
         stored
@@ -215,7 +215,7 @@ impl RenewalInputs<'_> {
             .iter()
             .flat_map(|node| self.node_certificate_spec(node).names)
             .chain(operator_certificate_spec().names);
-        let provided = user_provided::authority(
+        let provided = user_provided::read_ca(
             self.provided_secret(secret)?,
             names.filter(|_| !role.is_for_users).collect(),
             self.now,
@@ -227,7 +227,7 @@ impl RenewalInputs<'_> {
             None => return Ok(provided),
         };
         let cluster_bundle = cluster_ca.trust_bundle();
-        let clients_bundle = clients_ca.trust_bundle() + &clients_ca.parents;
+        let clients_bundle = clients_ca.trust_bundle() + &clients_ca.issuer_chain;
         if split_bundle(&cluster_bundle).any(|(_, one)| {
             split_bundle(&clients_bundle).any(|(_, other)| other.public_key == one.public_key)
         }) {

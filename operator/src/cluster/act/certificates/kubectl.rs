@@ -5,7 +5,7 @@
 //! a leftover annotation cannot renew it. It has no DNS name, so the admin port rejects it.
 
 use crate::{
-    certificates::{BACKDATED, CertificateAuthority, DesiredCertificate, later},
+    certificates::{BACKDATE_SECONDS, CertificateAuthority, DesiredCertificate, add_seconds},
     clock,
     context::Context,
     triggers::ClusterKey,
@@ -53,8 +53,9 @@ fn requests(cluster: &KafkaCluster, now: Timestamp) -> Vec<Request<'_>> {
         let (at, key) = value.split_once('\n')?;
         Some(Request { id, at: at.parse().ok()?, key: SubjectPublicKeyInfo::from_pem(key).ok()? })
     });
-    let is_current =
-        |request: &Request<'_>| request.at <= later(now, BACKDATED) && now < later(request.at, LIFETIME);
+    let is_current = |request: &Request<'_>| {
+        request.at <= add_seconds(now, BACKDATE_SECONDS) && now < add_seconds(request.at, LIFETIME)
+    };
     parsed.filter(is_current).take(MAX_REQUESTS).collect()
 }
 
@@ -107,7 +108,7 @@ fn sign(request: &Request<'_>, ca: &CertificateAuthority, cluster: &str) -> Resu
         purpose: CertificatePurpose::Client,
         validity: LIFETIME,
         organization: None,
-        renewal: None,
+        renew_before: None,
     };
 
     let certificate = desired.sign(ca, request.at.min(clock::now()), &request.key);
@@ -138,7 +139,7 @@ mod tests {
             .unwrap();
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let now = clock::now();
-        let request = |seconds| format!("{}\n{}", later(now, seconds), key.public_key_pem());
+        let request = |seconds| format!("{}\n{}", add_seconds(now, seconds), key.public_key_pem());
         let all = [
             ("0a", request(-60)),
             ("0b", request(-LIFETIME)),
@@ -154,7 +155,7 @@ mod tests {
         assert_eq!(data.keys().collect::<Vec<_>>(), ["0a", "ca.crt"]);
         assert_eq!(text(&store.get("demo-admin-operator"), "ca.crt"), Some(data["ca.crt"].as_str()));
         let info = CertificateInfo::read(&data["0a"]).unwrap();
-        assert_eq!((info.not_after, info.names.len()), (later(now, LIFETIME - 60), 0));
+        assert_eq!((info.not_after, info.names.len()), (add_seconds(now, LIFETIME - 60), 0));
         let identity =
             Identity::read(data["0a"].as_bytes(), key.serialize_pem().as_bytes(), data["ca.crt"].as_bytes());
         identity.unwrap().check(CertificatePurpose::Client, UnixTime::now()).unwrap();

@@ -18,7 +18,7 @@ use crate::{
     certificates::{IssueError, authority::OPTIONAL_KEYS, text},
     clock,
     cluster::{
-        build::address::Addresses, observe::Observed, plan::security_enforcement::Reports,
+        build::address::Addresses, observe::Observed, plan::security_enforcement::SecurityReports,
         spec::ValidatedCluster,
     },
     context::Context,
@@ -30,7 +30,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::{Api, Client, ResourceExt};
 use node_file::SecretUsage;
 use ottla_api::{
-    cluster::{CaStatus, SecurityStatus, Stage},
+    cluster::{CaStatus, EnforcementMode, SecurityStatus},
     names,
 };
 use ottla_client::admin::Identity;
@@ -55,13 +55,13 @@ pub struct Certificates {
     /// Messages for the user about replaced CAs.
     pub notices: Vec<String>,
     /// The reasons why user-provided Secrets were rejected.
-    pub unusable: BTreeSet<String>,
+    pub secret_errors: BTreeSet<String>,
     /// For `status.warnings`.
     pub warnings: BTreeSet<String>,
     /// For the status.
-    pub authorities: Vec<CaStatus>,
+    pub ca_statuses: Vec<CaStatus>,
     /// The nodes' reports on the Secrets that they have loaded. Normally empty for an unsecured cluster.
-    pub reports: Reports,
+    pub reports: SecurityReports,
     /// The spec references Secrets. They are not watched, so they must be polled.
     pub is_polled: bool,
     /// At least one node has not loaded the revocation list yet.
@@ -98,7 +98,7 @@ pub async fn reconcile(
     let revocations =
         revocation::distribute(&cluster.key(), (existing, &renewal.secrets), observed, context).await?;
 
-    let (mut reports, mut responses) = (Reports::default(), reports::NodeResponses::new());
+    let (mut reports, mut responses) = (SecurityReports::default(), reports::NodeResponses::new());
     if needs_node_reports(cluster, before, &renewal) {
         responses =
             reports::query_nodes(cluster, observed, renewal.operator.as_ref().and_then(identity)).await;
@@ -117,13 +117,13 @@ pub async fn reconcile(
     let expiries = expiry::of(&cluster.name, newest.into_values());
     context.metrics.certificates.set(&cluster.namespace, &cluster.name, expiries);
 
-    let Renewal { operator, notices, unusable, warnings, authorities, .. } = renewal;
+    let Renewal { operator, notices, secret_errors, warnings, ca_statuses, .. } = renewal;
     Ok(Certificates {
         operator: operator.as_ref().and_then(identity),
         notices,
-        unusable,
+        secret_errors,
         warnings,
-        authorities,
+        ca_statuses,
         reports,
         is_polled,
         is_revoking,
@@ -194,9 +194,10 @@ fn needs_node_reports(
     renewal: &Renewal,
 ) -> bool {
     let was_secured = before.is_some_and(|status| {
-        !status.pending_nodes.is_empty() || status.protections.values().any(|stage| *stage != Stage::Absent)
+        !status.pending_nodes.is_empty()
+            || status.protections.values().any(|stage| *stage != EnforcementMode::Absent)
     });
-    let is_rotating = renewal.authorities.iter().any(|ca| ca.next_signs_at.is_some() || ca.trusts_former);
+    let is_rotating = renewal.ca_statuses.iter().any(|ca| ca.next_signs_at.is_some() || ca.trusts_former);
     cluster.is_secured() || was_secured || is_rotating || !renewal.notices.is_empty()
 }
 

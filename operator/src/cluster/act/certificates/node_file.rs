@@ -158,9 +158,12 @@ impl RenewalInputs<'_> {
                 vec![no_file, ("key", signed.key), ("certificate.chain", signed.certificate)]
             }
             SecretUsage::ClientCas => {
-                vec![no_file, ("certificates", clients_ca.trust_bundle() + &user_provided::trusted(secret)?)]
+                vec![
+                    no_file,
+                    ("certificates", clients_ca.trust_bundle() + &user_provided::read_trusted_cas(secret)?),
+                ]
             }
-            SecretUsage::OAuthTruststore => vec![("certificates", user_provided::trusted(secret)?)],
+            SecretUsage::OAuthTruststore => vec![("certificates", user_provided::read_trusted_cas(secret)?)],
             SecretUsage::OAuthClientCredentials => {
                 let part = |key| user_provided::required_text(secret, key).map(str::to_owned);
                 vec![("id", part("username")?), ("secret", part("password")?)]

@@ -65,16 +65,16 @@ pub struct Renewal {
     /// Messages for the user, for example that a lost CA was replaced.
     pub notices: Vec<String>,
     /// The reasons why user-provided Secrets were rejected.
-    pub unusable: BTreeSet<String>,
+    pub secret_errors: BTreeSet<String>,
     /// For `status.warnings`.
     pub warnings: BTreeSet<String>,
     /// For the status.
-    pub authorities: Vec<CaStatus>,
+    pub ca_statuses: Vec<CaStatus>,
 }
 
 impl Renewal {
     pub(super) fn reject_secret(&mut self, field: &str, secret: &str, why: &UnusableSecret) {
-        self.unusable.insert(format!("{field}: Secret {secret} {why}"));
+        self.secret_errors.insert(format!("{field}: Secret {secret} {why}"));
     }
 }
 
@@ -107,7 +107,7 @@ impl RenewalInputs<'_> {
         let anchors: BTreeSet<_> =
             files.iter().flat_map(|file| self.trust_anchors(file, &mut renewal)).collect();
         let trust = self.trust_secret_data(
-            cluster_ca.trust_bundle() + &cluster_ca.parents + &String::from_iter(anchors),
+            cluster_ca.trust_bundle() + &cluster_ca.issuer_chain + &String::from_iter(anchors),
             generators,
         )?;
         renewal.secrets.extend(self.secret_if_changed(
@@ -154,7 +154,7 @@ impl RenewalInputs<'_> {
             purpose: CertificatePurpose::Both,
             validity: VALIDITY_SECONDS,
             organization: strimzi.map(|_| STRIMZI),
-            renewal: None,
+            renew_before: None,
         }
     }
 
@@ -269,7 +269,7 @@ pub(super) fn operator_certificate_spec() -> DesiredCertificate {
         purpose: CertificatePurpose::Client,
         validity: VALIDITY_SECONDS,
         organization: None,
-        renewal: None,
+        renew_before: None,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::cluster::{
     observe::{Observed, pod},
-    plan::security_enforcement::Reports,
+    plan::security_enforcement::SecurityReports,
     spec::{Node, ValidatedCluster},
 };
 use futures::future::join_all;
@@ -46,7 +46,7 @@ async fn query_node(
         &names::service_host(&node.name, &cluster.namespace),
         REQUEST_TIMEOUT,
     )?
-    .access()
+    .access_report()
     .await
 }
 
@@ -55,16 +55,17 @@ pub(super) fn summarize(
     cluster: &ValidatedCluster,
     responses: &NodeResponses,
     expected_fingerprints: &BTreeMap<String, String>,
-) -> Reports {
-    let mut reports = Reports::default();
+) -> SecurityReports {
+    let mut reports = SecurityReports::default();
     for (node, response) in cluster.nodes.iter().filter_map(|node| Some((node, responses.get(&node.id)?))) {
         reports.all.extend(response.as_ref().ok().cloned());
         match response {
             Ok(report) if !report.problems.is_empty() => {
                 reports.rejections.push(format!("node {}: {}", node.id, report.problems.join(", ")));
             }
-            Ok(report) if report.in_force.as_ref() == expected_fingerprints.get(&node.name) => {}
-            Ok(AccessReport { in_force: None, .. }) | Err(AdminError::Refused { code: 404, .. }) => {
+            Ok(report) if report.applied_config_hash.as_ref() == expected_fingerprints.get(&node.name) => {}
+            Ok(AccessReport { applied_config_hash: None, .. })
+            | Err(AdminError::Refused { code: 404, .. }) => {
                 reports.rejections.push(format!("node {} {OLDER_RELEASE}", node.id));
             }
             Ok(_) | Err(_) => reports.pending.push(node.id.0),

@@ -20,14 +20,14 @@ pub fn is_retained(cluster: &str, secret: &str) -> bool {
 }
 
 /// Whether a PVC would outlive the `KafkaCluster` with this `uid`. PVCs of removed nodes count too.
-pub fn has_retained_claim(observed: &Observed, uid: &str) -> bool {
-    observed.claims.iter().any(|claim| claim.owner_references().iter().all(|owner| owner.uid != uid))
+pub fn has_retained_pvc(observed: &Observed, uid: &str) -> bool {
+    observed.pvcs.iter().any(|claim| claim.owner_references().iter().all(|owner| owner.uid != uid))
 }
 
 /// The owner that the CA Secrets should have.
 pub fn owner<'a>(cluster: &'a ValidatedCluster, observed: &Observed) -> Option<&'a OwnerReference> {
     let deletes_all = cluster.nodes.iter().all(|node| node.deletion_policy == DeletionPolicy::Delete);
-    let is_owned = deletes_all && !has_retained_claim(observed, &cluster.owner.uid);
+    let is_owned = deletes_all && !has_retained_pvc(observed, &cluster.owner.uid);
     (is_owned || Bug::CaDeletedWithCluster.is_injected()).then_some(&cluster.owner)
 }
 

@@ -115,7 +115,7 @@ fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Op
                 purpose: CertificatePurpose::Both,
                 validity: VALIDITY_SECONDS,
                 organization: strimzi.map(|_| STRIMZI),
-                renewal: None,
+                renew_before: None,
             }
         }
     };

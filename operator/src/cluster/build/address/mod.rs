@@ -111,7 +111,7 @@ impl Addresses {
             ListenerType::Nodeport => self.kube_node_address(listener, phase),
             ListenerType::PodIp => phase.ip_or_placeholder(names::POD_IP, |s| s.pod_ip.as_ref()),
         };
-        let overrides = listener.advertised_by(node.id);
+        let overrides = listener.broker_overrides(node.id);
         let host = listener.host_of(node.id).or_else(default_host)?;
 
         let port = match listener.type_ {
@@ -179,7 +179,7 @@ impl Addresses {
         };
 
         let hosts = cluster.brokers().filter_map(|node| {
-            listener.advertised_by(node.id)?.host.as_ref()?;
+            listener.broker_overrides(node.id)?.host.as_ref()?;
             Some(self.advertised(cluster, listener, node, BrokerPhase::Starting(None))?.to_string())
         });
         join_addresses(hosts).or_else(default_servers)

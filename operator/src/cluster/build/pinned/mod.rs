@@ -9,7 +9,7 @@ use super::{CONTROLLERS, NodeWorkload, Workload, names, stateful_set};
 use crate::cluster::{
     observe::{
         Observed,
-        last_served::{self, LastServed},
+        last_served::{self, LastReadySnapshot},
         pod::is_ready,
     },
     spec::{Node, ValidatedCluster, unknown_fields},
@@ -31,7 +31,7 @@ pub enum RepairSource {
     /// The template that its StatefulSet has, or had when it was deleted.
     Deployed,
     /// The revision with which it was last ready, because the deployed one is neither desired nor working.
-    LastServed,
+    LastReady,
 }
 
 impl Workload {
@@ -65,21 +65,22 @@ impl Workload {
     ) -> Vec<(StatefulSet, Option<Value>)> {
         let set = |rendered: &NodeWorkload| {
             let node = cluster.nodes.iter().find(|node| node.id == rendered.id)?;
-            let revision_annotations = last_served_annotations(rendered, observed);
+            let revision_annotations = last_ready_annotations(rendered, observed);
             let existing_set = deployed_set(&rendered.config_map.name_any(), observed)?;
 
             let is_current = |annotations: &&BTreeMap<String, String>| {
-                annotations.get(names::LAST_READY_TEMPLATE) == existing_set.annotations().get(names::TEMPLATE)
+                annotations.get(names::LAST_READY_TEMPLATE)
+                    == existing_set.annotations().get(names::TEMPLATE_DIGEST)
             };
             let revision_annotations = match repairs.get(&rendered.id)? {
                 RepairSource::Deployed => revision_annotations.filter(is_current),
-                RepairSource::LastServed => revision_annotations,
+                RepairSource::LastReady => revision_annotations,
             };
 
             // No revision is recorded if the node was never ready with its deployed template.
             let revision = revision_annotations
-                .and_then(LastServed::from_annotations)
-                .or_else(|| LastServed::of(existing_set, &BTreeMap::new()))?;
+                .and_then(LastReadySnapshot::from_annotations)
+                .or_else(|| LastReadySnapshot::of(existing_set, &BTreeMap::new()))?;
             let mut set = revision.stateful_set(&rendered.config_map.metadata);
             update_format_container(&mut set.spec.as_mut()?.template, cluster, node);
             let raw_json = revision.unknown_fields().map(|newer| unknown_fields::merged_json(&set, newer));
@@ -92,11 +93,11 @@ impl Workload {
 
 /// The node's StatefulSet, or its reconstruction if it was deleted.
 pub fn deployed_set<'a>(name: &str, observed: &'a Observed) -> Option<&'a StatefulSet> {
-    observed.stateful_sets.iter().chain(&observed.lost_sets).find(|set| set.name_any() == name)
+    observed.stateful_sets.iter().chain(&observed.deleted_stateful_sets).find(|set| set.name_any() == name)
 }
 
 /// The annotations that record the revision with which the node was last ready.
-pub fn last_served_annotations<'a>(
+pub fn last_ready_annotations<'a>(
     node: &NodeWorkload,
     observed: &'a Observed,
 ) -> Option<&'a BTreeMap<String, String>> {
@@ -115,14 +116,14 @@ fn deployed_config(
     observed: &Observed,
 ) -> Option<BTreeMap<String, String>> {
     let set = deployed_set(&node.config_map.name_any(), observed);
-    let deployed_digest = set.and_then(|set| set.annotations().get(names::TEMPLATE));
+    let deployed_digest = set.and_then(|set| set.annotations().get(names::TEMPLATE_DIGEST));
     let is_usable = |recorded_revision: Option<&String>| {
-        repair == Some(RepairSource::LastServed)
+        repair == Some(RepairSource::LastReady)
             || (deployed_digest.is_some() && recorded_revision == deployed_digest)
     };
-    let recorded_revision = last_served_annotations(node, observed)
+    let recorded_revision = last_ready_annotations(node, observed)
         .filter(|annotations| is_usable(annotations.get(names::LAST_READY_TEMPLATE)));
-    if let Some(revision) = recorded_revision.and_then(LastServed::from_annotations) {
+    if let Some(revision) = recorded_revision.and_then(LastReadySnapshot::from_annotations) {
         return Some(revision.config().clone());
     }
 
@@ -159,8 +160,10 @@ pub fn directories_to_format(template: &PodTemplateSpec, node: &Node) -> Option<
     let volumes = template.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let claims: Vec<_> =
         volumes.filter_map(|volume| Some(&volume.persistent_volume_claim.as_ref()?.claim_name)).collect();
-    let unformatted =
-        node.volumes.iter().filter(|volume| !volume.directory.formatted && claims.contains(&&volume.claim));
+    let unformatted = node
+        .volumes
+        .iter()
+        .filter(|volume| !volume.directory.formatted && claims.contains(&&volume.pvc_name));
     let ids: Vec<_> = unformatted.map(|volume| volume.directory.id.to_string()).collect();
     (!ids.is_empty()).then(|| ids.join(","))
 }
@@ -198,31 +201,31 @@ fn align_with_broker(broker: &Container, container: Container) -> Container {
 
 /// The last-served annotations to write: the deployed revision if the node is ready with it, otherwise the
 /// existing record.
-pub fn next_last_served_annotations(
+pub fn next_last_ready_annotations(
     rendered: &NodeWorkload,
     observed: &Observed,
 ) -> Option<BTreeMap<String, String>> {
     let name = rendered.config_map.name_any();
     let set = last_served::find_by_name(&observed.stateful_sets, &name);
     let map = last_served::find_by_name(&observed.config_maps, &name);
-    let deployed_digest = set.and_then(|set| set.annotations().get(names::TEMPLATE));
+    let deployed_digest = set.and_then(|set| set.annotations().get(names::TEMPLATE_DIGEST));
     let recorded = last_served::newest(set, map);
     let is_current = deployed_digest.is_some()
         && recorded.and_then(|annotations| annotations.get(names::LAST_READY_TEMPLATE)) == deployed_digest;
 
     let pod = last_served::find_by_name(&observed.pods, &names::pod(&name)).filter(|pod| is_ready(pod));
     let is_serving = deployed_digest.is_some()
-        && pod.is_some_and(|pod| pod.annotations().get(names::TEMPLATE) == deployed_digest);
+        && pod.is_some_and(|pod| pod.annotations().get(names::TEMPLATE_DIGEST) == deployed_digest);
     if is_current || !is_serving {
         return recorded.and_then(last_served::snapshot_annotations);
     }
 
     let (config, extra_fields) =
-        match rendered.stateful_set.annotations().get(names::TEMPLATE) == deployed_digest {
+        match rendered.stateful_set.annotations().get(names::TEMPLATE_DIGEST) == deployed_digest {
             true => (rendered.config_map.data.as_ref(), rendered.unknown_fields.clone()),
             false => (map.and_then(|map| map.data.as_ref()), None),
         };
-    let revision = LastServed::of(set?, config?)?.with_unknown_fields(extra_fields);
+    let revision = LastReadySnapshot::of(set?, config?)?.with_unknown_fields(extra_fields);
 
     let text = serde_json::to_string(&revision).ok()?;
     let entries =

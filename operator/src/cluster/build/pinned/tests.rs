@@ -44,13 +44,13 @@ fn recreates_deleted_objects_unchanged() {
     let recreated = workload.config_maps(&BTreeSet::new(), &BTreeMap::new(), &without_map).remove(0);
     assert_eq!(recreated.data, map.data);
 
-    let lost = last_served::lost_sets("uid-demo", &observed.config_maps, &[]);
+    let lost = last_served::deleted_stateful_sets("uid-demo", &observed.config_maps, &[]);
     assert!(
-        last_served::lost_sets("another", &observed.config_maps, &[]).is_empty(),
+        last_served::deleted_stateful_sets("another", &observed.config_maps, &[]).is_empty(),
         "owned by an earlier cluster"
     );
 
-    let without_set = Observed { stateful_sets: Vec::new(), lost_sets: lost, ..observed };
+    let without_set = Observed { stateful_sets: Vec::new(), deleted_stateful_sets: lost, ..observed };
     let (recreated, _) =
         workload.repaired_sets(&cluster, &repair_from(RepairSource::Deployed), &without_set).remove(0);
     let spec = |set: &StatefulSet| set.spec.clone().unwrap();
@@ -65,7 +65,7 @@ fn recreates_deleted_objects_unchanged() {
 fn formats_a_volume_with_the_deployed_image() {
     let (mut observed, ..) = ready_cluster_with_change(|_| {});
     // As after a volume loss, the directory is not formatted yet.
-    observed.claims[0].annotations_mut().remove(names::FORMATTED);
+    observed.pvcs[0].annotations_mut().remove(names::FORMATTED);
     let resource = cluster(|s| {
         s["image"] = json!("another");
         s["nodePools"][0]["storage"]["volumes"].as_array_mut().unwrap().push(json!({"id": 1, "size": "1Gi"}));
@@ -137,7 +137,7 @@ fn a_node_awaiting_rollout_gets_current_controllers_but_no_addresses_for_other_r
         data.insert(names::CONFIG_FILE.into(), text.replace("process.roles=broker,controller", role));
         data.insert(names::ADDRESSES.into(), "of today".into());
         let nodes = vec![NodeWorkload { config_map: map, ..main.clone() }];
-        let maps = Workload { nodes, unrouted: BTreeSet::new() }.config_maps(
+        let maps = Workload { nodes, awaiting_route: BTreeSet::new() }.config_maps(
             &BTreeSet::new(),
             &BTreeMap::new(),
             &observed,

@@ -123,7 +123,7 @@ fn fields() -> Vec<(&'static str, Value, &'static str, Value)> {
 #[test]
 fn every_field_has_its_effect_and_restarts_the_pod() {
     let digest = |t: &PodTemplateSpec| {
-        t.metadata.as_ref().unwrap().annotations.as_ref().unwrap()[names::TEMPLATE].clone()
+        t.metadata.as_ref().unwrap().annotations.as_ref().unwrap()[names::TEMPLATE_DIGEST].clone()
     };
     let plain = digest(&template(|_| {}));
 
@@ -213,7 +213,7 @@ fn service_and_pvc_metadata_is_applied_without_changing_pods() {
     assert_eq!(names, ["demo-external-bootstrap", "demo-main-0-external"]);
     assert!(labeled.iter().all(|s| s.annotations()["external-dns.example/name"] == "kafka"));
 
-    let claim = &objects.claims[0];
+    let claim = &objects.pvcs[0];
     assert!(has_label(claim.labels()) && claim.labels()[names::NODE] == "0");
     assert!(claim.annotations().contains_key(names::DIRECTORY_ID));
     assert_eq!(claim.annotations()["external-dns.example/name"], "kafka");

@@ -4,7 +4,7 @@
 
 use super::{names, properties};
 use crate::cluster::spec::{Node, ValidatedCluster, configuration, protections};
-use ottla_api::cluster::{Listener, OAuth, SaslMechanism, Stage};
+use ottla_api::cluster::{EnforcementMode, Listener, OAuth, SaslMechanism};
 use ottla_client::admin::MissingSecurity;
 use std::{collections::BTreeMap, fmt};
 
@@ -46,14 +46,14 @@ impl SecurityFile {
                 listener.security_protocol()
             ));
             file.add_listener(cluster, listener);
-            if listener.offers(SaslMechanism::Plain) {
+            if listener.lists_mechanism(SaslMechanism::Plain) {
                 file.set(PLAIN_BY_SCRAM, "true");
             }
         }
         file.set(PROTOCOLS, &protocols.join(","));
 
         file.add_authorizer(cluster);
-        if cluster.has_stage(protections::NODES, Stage::Enforced) {
+        if cluster.has_enforcement_mode(protections::NODES, EnforcementMode::Enforced) {
             file.set(names::PLAINTEXT_BETWEEN_NODES, "false");
         }
         if node.container().is_some_and(|container| container.env_from.iter().flatten().next().is_some()) {
@@ -169,7 +169,10 @@ impl SecurityFile {
 
         // The `Trial` stage is permissive mode.
         for (missing_security, key) in PERMISSIVE_KEYS {
-            if cluster.has_stage(&protections::name(&listener.name, missing_security), Stage::Trial) {
+            if cluster.has_enforcement_mode(
+                &protections::name(&listener.name, missing_security),
+                EnforcementMode::Trial,
+            ) {
                 set(key, "true");
             }
         }
@@ -178,7 +181,7 @@ impl SecurityFile {
     /// Variables from `envFrom` cannot be validated. This file overrides them, so it states the secure values
     /// that are otherwise left to the broker's defaults.
     fn pin_defaults(&mut self, cluster: &ValidatedCluster, node: &Node) {
-        let is_enforced = |name: &str| cluster.has_stage(name, Stage::Enforced);
+        let is_enforced = |name: &str| cluster.has_enforcement_mode(name, EnforcementMode::Enforced);
         for listener in cluster.listeners.iter().filter(|_| node.is_broker()) {
             for (missing_security, key) in PERMISSIVE_KEYS {
                 if is_enforced(&protections::name(&listener.name, missing_security)) {
@@ -200,7 +203,7 @@ impl SecurityFile {
             let users: Vec<_> = authorization.super_users.iter().map(|user| format!("User:{user}")).collect();
             self.set("super.users", &users.join(";"));
         }
-        if cluster.has_stage(protections::AUTHORIZATION, Stage::Trial) {
+        if cluster.has_enforcement_mode(protections::AUTHORIZATION, EnforcementMode::Trial) {
             self.set("ottla.authorizer.trial.enable", "true");
         }
     }

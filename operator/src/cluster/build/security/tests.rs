@@ -8,7 +8,7 @@ use crate::{
     fixtures::{cluster, validated},
 };
 use kube::ResourceExt;
-use ottla_config::{ClientAuth, Config, ListenerName, Mechanism, Store};
+use ottla_config::{ClientAuth, Config, KeystoreSource, ListenerName, Mechanism};
 use serde_json::{Value, json};
 
 fn desired(change: impl FnOnce(&mut Value)) -> ValidatedCluster {
@@ -75,7 +75,7 @@ fn enabling_security_restarts_no_pod_and_makes_old_releases_fail_closed() {
         let node = workload(&cluster, &Observed::default(), &Addresses::default()).nodes.remove(0);
         let file = &node.config_map.data.unwrap()[names::CONFIG_FILE];
         let fails_closed = file.contains(AUTHORIZER) && file.contains(&path(names::SECURITY_FILE));
-        (node.stateful_set.annotations()[names::TEMPLATE].clone(), fails_closed)
+        (node.stateful_set.annotations()[names::TEMPLATE_DIGEST].clone(), fails_closed)
     });
 
     assert_eq!((unsecured.0, unsecured.1, secured.1), (secured.0, false, true));
@@ -104,7 +104,7 @@ fn user_listener_properties_take_precedence() {
 
     assert_eq!(
         config.tls[&external()].keystore,
-        Store::File { path: "/etc/own/both.pem".into(), password: None }
+        KeystoreSource::File { path: "/etc/own/both.pem".into(), password: None }
     );
 }
 
@@ -115,7 +115,7 @@ fn variables_from_env_from_cannot_make_a_secured_listener_permissive() {
         let container = json!({"name": "broker", "envFrom": [{"configMapRef": {"name": "extra"}}]});
         spec["nodePools"][0]["podOverrides"] = json!({"spec": {"containers": [container]}});
     });
-    cluster.security_stages.insert(protections::AUTHORIZATION.to_owned(), Stage::Enforced);
+    cluster.enforcement_modes.insert(protections::AUTHORIZATION.to_owned(), EnforcementMode::Enforced);
 
     let file = SecurityFile::of(&cluster, &cluster.nodes[0]).to_string();
     assert!(!file.contains("allow.everyone"), "a variable may set it: {file}");

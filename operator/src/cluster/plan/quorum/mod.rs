@@ -13,7 +13,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuorumPlan {
     /// The voters match the desired set.
-    Settled,
+    UpToDate,
     /// Apply this change.
     Step(VoterChange),
     /// A change is needed but not yet possible, for this reason.
@@ -47,7 +47,7 @@ pub fn plan(desired_voters: &BTreeSet<i32>, quorum: &Quorum) -> QuorumPlan {
     let to_remove: Vec<&QuorumReplica> =
         quorum.voters.iter().filter(|v| !desired_voters.contains(&v.id)).collect();
     if to_add.is_empty() && to_remove.is_empty() && replaced.is_none() {
-        return QuorumPlan::Settled;
+        return QuorumPlan::UpToDate;
     }
 
     if quorum.leader.is_none() {
@@ -83,7 +83,7 @@ pub fn plan(desired_voters: &BTreeSet<i32>, quorum: &Quorum) -> QuorumPlan {
 
     match view.first_to_remove(to_remove) {
         Some(voter) => view.remove(voter),
-        None => QuorumPlan::Settled,
+        None => QuorumPlan::UpToDate,
     }
 }
 

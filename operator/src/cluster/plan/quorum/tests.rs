@@ -41,10 +41,10 @@ fn remove(id: i32) -> QuorumPlan {
 fn does_nothing_if_the_voters_match() {
     assert_eq!(
         plan(&desired_voters(&[0, 1, 2]), &quorum(&[(0, 0), (1, 0), (2, 99_999)], &[(5, 0)])),
-        QuorumPlan::Settled
+        QuorumPlan::UpToDate
     );
     let electing = Quorum { leader: None, ..quorum(&[(0, 0)], &[]) };
-    assert_eq!(plan(&desired_voters(&[0]), &electing), QuorumPlan::Settled);
+    assert_eq!(plan(&desired_voters(&[0]), &electing), QuorumPlan::UpToDate);
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn scales_from_one_voter_to_three_one_at_a_time() {
     let all = desired_voters(&[0, 1, 2]);
     assert_eq!(plan(&all, &quorum(&[(0, 0)], &[(1, 100), (2, 100)])), add(1));
     assert_eq!(plan(&all, &quorum(&[(0, 0), (1, 100)], &[(2, 100)])), add(2));
-    assert_eq!(plan(&all, &quorum(&[(0, 0), (1, 0), (2, 0)], &[])), QuorumPlan::Settled);
+    assert_eq!(plan(&all, &quorum(&[(0, 0), (1, 0), (2, 0)], &[])), QuorumPlan::UpToDate);
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn check_transition(from: u32, to: u32, up: u32) {
         let rest: Vec<_> = (0..5).filter(|id| !voters.contains(id)).map(|id| (id, age(id))).collect();
         let leader = voters.iter().copied().find(|id| age(*id) == 0);
         match plan(&goal, &Quorum { leader, ..quorum(&list, &rest) }) {
-            QuorumPlan::Settled => {
+            QuorumPlan::UpToDate => {
                 assert_eq!(voters, goal, "from {from:b} up {up:b}");
                 return;
             }

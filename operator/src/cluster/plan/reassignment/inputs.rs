@@ -40,13 +40,13 @@ pub struct ReassignmentInputs<'a> {
     /// The replication factors that `KafkaTopic`s request.
     pub requested_factors: ReplicationFactors,
     /// The desired replication factor of the offsets topic, given enough brokers.
-    pub offsets: usize,
+    pub offsets_factor: usize,
     /// The desired replication factor of the transaction state topic.
-    pub transactions: usize,
+    pub transactions_factor: usize,
     /// The desired replication factor of the share group state topic.
-    pub share_state: usize,
+    pub share_state_factor: usize,
     /// The replication factor of the internal topics of tiered storage.
-    pub tiering: usize,
+    pub tiering_factor: usize,
     /// A condition that must clear before reassignments start, such as a rolling restart.
     pub blocker: Option<String>,
     /// Brokers that clients cannot reach, each with the listener.
@@ -70,15 +70,15 @@ impl<'a> ReassignmentInputs<'a> {
         image: &'a MetadataImage,
     ) -> Self {
         let brokers = || leaving.iter().filter(|node| node.is_broker);
-        let stopped = brokers().filter(|node| node.set.is_none() && !node.has_pod);
+        let stopped = brokers().filter(|node| node.stateful_set_uid.is_none() && !node.has_pod);
         Self {
             image,
             resource: cluster.reassignment.clone(),
             requested_factors,
-            offsets: properties::offsets_replicas(cluster),
-            transactions: properties::transactions_replicas(cluster),
-            share_state: properties::share_state_replicas(cluster),
-            tiering: properties::tiering_replicas(cluster),
+            offsets_factor: properties::offsets_replicas(cluster),
+            transactions_factor: properties::transactions_replicas(cluster),
+            share_state_factor: properties::share_state_replicas(cluster),
+            tiering_factor: properties::tiering_replicas(cluster),
             desired_brokers: cluster.brokers().map(|node| node.id.0).collect(),
             leaving: brokers().map(|node| node.id.0).collect(),
             stopped: stopped.map(|node| node.id.0).collect(),
@@ -97,10 +97,13 @@ impl<'a> ReassignmentInputs<'a> {
     /// The desired replication factors once the `leaving` brokers are removed.
     pub fn replication_factors(&self, leaving: &BTreeSet<i32>) -> ReplicationFactors {
         let brokers = self.eligible_brokers().len() + self.leaving.difference(leaving).count();
+        let internal = [
+            (OFFSETS, self.offsets_factor),
+            (TRANSACTIONS, self.transactions_factor),
+            (SHARE_STATE, self.share_state_factor),
+        ];
         let internal =
-            [(OFFSETS, self.offsets), (TRANSACTIONS, self.transactions), (SHARE_STATE, self.share_state)];
-        let internal =
-            internal.into_iter().chain(INTERNAL_TOPICS.map(|topic| (topic, self.tiering))).filter_map(
+            internal.into_iter().chain(INTERNAL_TOPICS.map(|topic| (topic, self.tiering_factor))).filter_map(
                 |(topic, desired)| Some((topic.into(), self.internal_topic_factor(topic, desired, brokers)?)),
             );
 
@@ -175,18 +178,18 @@ fn unready_pod(cluster: &ValidatedCluster, observed: &Observed) -> Option<String
 mod tests {
     use super::*;
     use crate::{
-        cluster::plan::reassignment::world::World,
+        cluster::plan::reassignment::world::FakeCluster,
         fixtures::{cluster, observed_running, validated},
     };
     use ottla_api::ids::NodeId;
 
     #[test]
     fn the_offsets_topic_has_as_many_replicas_as_the_brokers_allow() {
-        let mut world = World::new(&[(0, None), (1, None), (2, None)]);
+        let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
         world.topic("orders", &[&[0, 1, 2]]);
         world.topic(OFFSETS, &[&[0], &[0]]);
-        world.offsets = 3;
-        let replicas = |world: &mut World| {
+        world.offsets_factor = 3;
+        let replicas = |world: &mut FakeCluster| {
             world.converge();
             world.partition(OFFSETS, 1).replicas.len()
         };
@@ -205,9 +208,9 @@ mod tests {
     #[test]
     fn the_transaction_and_share_state_topics_follow_the_broker_count() {
         for (topic, factors) in [(TRANSACTIONS, (3, 1)), (SHARE_STATE, (1, 3))] {
-            let mut world = World::new(&[(0, None), (1, None), (2, None)]);
+            let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
             world.topic(topic, &[&[0], &[0]]);
-            (world.transactions, world.share_state) = factors;
+            (world.transactions_factor, world.share_state_factor) = factors;
             world.resource.rebalance = Rebalance::Auto;
             world.converge();
             assert_eq!(world.partition(topic, 1).replicas.len(), 3, "{topic}");
@@ -220,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_new_broker_gets_no_replicas_while_clients_cannot_reach_it() {
-        let mut world = World::new(&[(0, None)]);
+        let mut world = FakeCluster::new(&[(0, None)]);
         world.topic("orders", &[&[0], &[0]]);
         world.add_broker(1, None);
 
@@ -242,13 +245,13 @@ mod tests {
             pool: "main".to_owned(),
             name: "demo-main-1".to_owned(),
             is_broker: true,
-            set: None,
+            stateful_set_uid: None,
             has_pod: false,
             is_running: false,
         };
-        let mut world = World::new(&[(0, None), (1, None)]);
+        let mut world = FakeCluster::new(&[(0, None), (1, None)]);
         world.topic("orders", &[&[0, 1]]);
-        let blocker = |world: &World| {
+        let blocker = |world: &FakeCluster| {
             let removed = std::slice::from_ref(&removed);
             ReassignmentInputs::new(
                 &cluster,

@@ -41,7 +41,7 @@ pub struct ReassignmentPlan {
     /// The status to write before any request is sent.
     pub status: ReassignmentStatus,
     /// Configuration changes to apply before replicas move.
-    pub settings: Vec<ConfigUpdate>,
+    pub config_updates: Vec<ConfigUpdate>,
     /// Reassignments to start.
     pub moves_to_start: Vec<Move>,
     /// Reassignments to cancel.
@@ -69,7 +69,7 @@ impl ReassignmentPlan {
 
     /// Whether the plan sends any request to the brokers.
     pub fn has_requests(&self) -> bool {
-        !(self.settings.is_empty()
+        !(self.config_updates.is_empty()
             && self.moves_to_start.is_empty()
             && self.cancel.is_empty()
             && self.elect.is_empty())
@@ -148,7 +148,7 @@ pub fn plan(inputs: &ReassignmentInputs<'_>) -> ReassignmentPlan {
         OngoingMoves::new(image, &status.partitions, &leaving, fill_targets, &factors, is_balancing);
     let elect = elections(image, &status.partitions);
     let mut next = plan_next_moves(inputs, &leaving, &filling, &factors, &ongoing, elect.is_empty());
-    if next.is_filled {
+    if next.are_new_brokers_populated {
         filling.clear();
     }
 
@@ -193,7 +193,7 @@ struct NextMoves {
     moves_to_start: Vec<Move>,
     wait_reason: Option<String>,
     /// The new brokers have received their share.
-    is_filled: bool,
+    are_new_brokers_populated: bool,
 }
 
 /// Replication factors change first, because a decrease leaves less to move. Then removed brokers are
@@ -229,8 +229,8 @@ fn plan_next_moves(
     }
 
     let moves_to_start = fill::moves(&mut layout, new_brokers, &mut slots);
-    let is_filled = moves_to_start.is_empty() && ongoing.active.is_empty();
-    NextMoves { moves_to_start, wait_reason: None, is_filled }
+    let are_new_brokers_populated = moves_to_start.is_empty() && ongoing.active.is_empty();
+    NextMoves { moves_to_start, wait_reason: None, are_new_brokers_populated }
 }
 
 /// Plans the cordons and throttles for these moves.
@@ -256,7 +256,7 @@ fn plan_settings(
     plan.status.throttled_brokers = ids(&rates.owned);
     let throttled = settings::throttled(image, moves.iter(), &status.throttled_topics);
     plan.status.throttled_topics = throttled.owned.iter().map(ToString::to_string).collect();
-    plan.settings = [cordons.changes, rates.changes, throttled.changes].concat();
+    plan.config_updates = [cordons.changes, rates.changes, throttled.changes].concat();
 }
 
 /// Reports a topic whose replication factor exceeds the number of remaining brokers.

@@ -1,7 +1,7 @@
 //! Property tests on random clusters, with added and removed brokers, replication factor changes, operator
 //! crashes and manual reassignments. Invariants are checked after every step and at the end.
 
-use super::{layout::Move, slots::MAX_CONCURRENT_MOVES, world::World, *};
+use super::{layout::Move, slots::MAX_CONCURRENT_MOVES, world::FakeCluster, *};
 use crate::fixtures::TestRng;
 use ottla_quorum::image::ConfigResource;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 const RACKS: [Option<&str>; 3] = [Some("a"), Some("b"), Some("c")];
 
 /// Creates topics with Kafka's round-robin placement, from a random start broker.
-fn create_topics(world: &mut World, rng: &mut TestRng, brokers: usize) {
+fn create_topics(world: &mut FakeCluster, rng: &mut TestRng, brokers: usize) {
     for topic in 0..=rng.below(12) {
         let start = rng.below(brokers);
         let shift = rng.below(brokers);
@@ -29,7 +29,7 @@ fn create_topics(world: &mut World, rng: &mut TestRng, brokers: usize) {
 }
 
 /// Runs one reconciliation, during which the operator may crash.
-fn reconcile(world: &mut World, rng: &mut TestRng) -> ReassignmentPlan {
+fn reconcile(world: &mut FakeCluster, rng: &mut TestRng) -> ReassignmentPlan {
     let plan = world.plan();
     let others: Vec<_> =
         world.moving().into_iter().filter(|(topic, index)| is_user_move(world, topic, *index)).collect();
@@ -45,21 +45,21 @@ fn reconcile(world: &mut World, rng: &mut TestRng) -> ReassignmentPlan {
 
     // The operator wrote the status, and crashed after sending only some of the requests.
     world.resource.status = plan.status.clone();
-    let settings = rng.below(plan.settings.len() + 1);
+    let settings = rng.below(plan.config_updates.len() + 1);
     let begun = rng.below(plan.moves_to_start.len() + 1);
-    plan.settings.iter().take(settings).for_each(|setting| world.apply_setting(setting));
-    if settings == plan.settings.len() {
+    plan.config_updates.iter().take(settings).for_each(|setting| world.apply_setting(setting));
+    if settings == plan.config_updates.len() {
         plan.moves_to_start.iter().take(begun).for_each(|planned| world.start_move(planned));
     }
     plan
 }
 
-fn is_user_move(world: &World, topic: &str, index: i32) -> bool {
+fn is_user_move(world: &FakeCluster, topic: &str, index: i32) -> bool {
     !world.resource.status.partitions.contains(&name(topic, index))
 }
 
 /// Checks the invariants that must hold after every step.
-fn check_invariants(world: &World, factors: &BTreeMap<(Str, i32), usize>) {
+fn check_invariants(world: &FakeCluster, factors: &BTreeMap<(Str, i32), usize>) {
     assert!(world.moving().len() <= MAX_CONCURRENT_MOVES + 1);
     for (topic, index, partition) in world.partitions() {
         let original = factors[&(topic.clone(), index)];
@@ -75,7 +75,7 @@ fn check_invariants(world: &World, factors: &BTreeMap<(Str, i32), usize>) {
     }
 }
 
-fn racks(world: &World, brokers: &[i32]) -> usize {
+fn racks(world: &FakeCluster, brokers: &[i32]) -> usize {
     brokers.iter().map(|id| world.image.broker(*id).unwrap().rack.clone()).collect::<BTreeSet<_>>().len()
 }
 
@@ -85,7 +85,7 @@ fn run(seed: u64) {
     let rack = |id: usize| if has_racks { RACKS[id % 3] } else { None };
     let brokers = 2 + rng.below(6);
     let ids: Vec<_> = (0..brokers).map(|id| (i32::try_from(id).unwrap(), rack(id))).collect();
-    let mut world = World::new(&ids);
+    let mut world = FakeCluster::new(&ids);
     create_topics(&mut world, &mut rng, brokers);
 
     let factors: BTreeMap<_, _> = world
@@ -156,7 +156,12 @@ fn run(seed: u64) {
     );
 }
 
-fn check_final_state(world: &World, seed: u64, added: &[i32], spread: Option<&BTreeMap<(Str, i32), usize>>) {
+fn check_final_state(
+    world: &FakeCluster,
+    seed: u64,
+    added: &[i32],
+    spread: Option<&BTreeMap<(Str, i32), usize>>,
+) {
     let is_rejected = world.plan().rejection.is_some();
     let remaining_brokers: Vec<i32> = world.desired_brokers.iter().copied().collect();
     for (topic, index, partition) in world.partitions() {
@@ -211,7 +216,7 @@ fn adding_and_removing_brokers_keeps_the_invariants() {
 
 #[test]
 fn scaling_from_three_to_five_brokers_stays_balanced() {
-    let mut world = World::new(&[(0, None), (1, None), (2, None)]);
+    let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
     let orders = [[0, 1, 2], [1, 2, 0], [2, 0, 1], [0, 2, 1], [1, 0, 2], [2, 1, 0]];
     let partitions: Vec<&[i32]> = (0..60).map(|n| orders[n % 6].as_slice()).collect();
     world.topic("a", &partitions);
@@ -239,7 +244,7 @@ fn scaling_from_three_to_five_brokers_stays_balanced() {
 }
 
 /// By topic, the difference between the brokers' highest and lowest leader counts.
-fn leader_imbalance(world: &World, brokers: &[i32]) -> BTreeMap<Str, usize> {
+fn leader_imbalance(world: &FakeCluster, brokers: &[i32]) -> BTreeMap<Str, usize> {
     let imbalance = |topic: &ottla_quorum::image::TopicImage| {
         let leads = |id: &i32| topic.partitions.values().filter(|partition| partition.leader == *id).count();
         let leader_counts: Vec<_> = brokers.iter().map(leads).collect();
@@ -252,7 +257,7 @@ fn leader_imbalance(world: &World, brokers: &[i32]) -> BTreeMap<Str, usize> {
 fn leaders_stay_balanced_per_topic_when_a_broker_is_added_and_removed() {
     for seed in 0..60 {
         let mut rng = TestRng::new(seed);
-        let mut world = World::new(&[(0, None), (1, None), (2, None)]);
+        let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
         create_topics(&mut world, &mut rng, 3);
 
         world.add_broker(3, None);
@@ -271,7 +276,7 @@ fn leaders_stay_balanced_per_topic_when_a_broker_is_added_and_removed() {
 
 #[test]
 fn a_new_broker_leads_its_share_of_every_topic() {
-    let mut world = World::new(&[(0, None), (1, None), (2, None)]);
+    let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
     let orders = [[0, 1, 2], [1, 2, 0], [2, 0, 1]];
     let partitions: Vec<&[i32]> = (0..50).map(|n| orders[n % 3].as_slice()).collect();
     world.topic("__consumer_offsets", &partitions);

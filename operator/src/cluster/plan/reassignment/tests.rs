@@ -1,4 +1,4 @@
-use super::{world::World, *};
+use super::{world::FakeCluster, *};
 use crate::{cluster::spec::reassignment::Reassignment, fixtures, kafka::ConfigUpdate};
 use ottla_quorum::image::ConfigResource;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ fn set(resource: ConfigResource, key: &'static str, value: &str) -> ConfigUpdate
 
 #[test]
 fn cordons_throttles_and_drains_a_removed_broker_and_then_cleans_up() {
-    let mut world = World::new(&[(0, None), (1, None), (2, None), (3, None)]);
+    let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None), (3, None)]);
     world.topic("orders", &[&[3, 0], &[1, 3], &[0, 1]]);
     world.remove_broker(3);
 
@@ -34,7 +34,7 @@ fn cordons_throttles_and_drains_a_removed_broker_and_then_cleans_up() {
         set(topic.clone(), "leader.replication.throttled.replicas", "0:3,0:0,1:1,1:3"),
         set(topic, "follower.replication.throttled.replicas", "0:2,1:2"),
     ] {
-        assert!(plan.settings.contains(&expected), "{expected:?}: {:?}", plan.settings);
+        assert!(plan.config_updates.contains(&expected), "{expected:?}: {:?}", plan.config_updates);
     }
 
     world.apply(&plan);
@@ -54,7 +54,7 @@ fn cordons_throttles_and_drains_a_removed_broker_and_then_cleans_up() {
 
 #[test]
 fn rejects_a_scale_down_below_the_replication_factor() {
-    let mut world = World::new(&NO_RACKS);
+    let mut world = FakeCluster::new(&NO_RACKS);
     world.topic("fine", &[&[0, 1]]);
     world.topic("orders", &[&[0, 1, 2]]);
     world.remove_broker(2);
@@ -69,7 +69,7 @@ fn rejects_a_scale_down_below_the_replication_factor() {
 
 #[test]
 fn cancels_reassignments_when_a_scale_down_is_reverted() {
-    let mut world = World::new(&[(0, None), (1, None), (2, None), (3, None)]);
+    let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None), (3, None)]);
     world.topic("orders", &[&[3, 0], &[1, 3]]);
     let before = world.image.topics.clone();
 
@@ -94,7 +94,7 @@ fn cancels_reassignments_when_a_scale_down_is_reverted() {
 
 #[test]
 fn leaves_manual_throttles_and_reassignments_alone() {
-    let mut world = World::new(&[(0, None), (1, None), (2, None), (3, None)]);
+    let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None), (3, None)]);
     world.topic("mine", &[&[0, 1]]);
     world.topic("orders", &[&[3, 0]]);
     let orders = ConfigResource::topic("orders".into());
@@ -111,7 +111,7 @@ fn leaves_manual_throttles_and_reassignments_alone() {
     );
     let is_user_setting =
         |setting: &ConfigUpdate| setting.resource == orders || setting.resource == ConfigResource::broker(0);
-    assert!(!plan.settings.iter().any(is_user_setting), "{:?}", plan.settings);
+    assert!(!plan.config_updates.iter().any(is_user_setting), "{:?}", plan.config_updates);
 
     world.stopped.insert(3);
     world.converge();
@@ -123,7 +123,7 @@ fn leaves_manual_throttles_and_reassignments_alone() {
 
 #[test]
 fn filling_a_new_broker_waits_for_manual_reassignments_and_unready_nodes() {
-    let mut world = World::new(&NO_RACKS);
+    let mut world = FakeCluster::new(&NO_RACKS);
     world.topic("orders", &[&[0, 1], &[1, 2], &[2, 0], &[0, 1], &[1, 2], &[2, 0]]);
     world.add_broker(3, None);
     world.blocker = Some("pod demo-main-1-0 is not ready".to_owned());
@@ -149,7 +149,7 @@ fn filling_a_new_broker_waits_for_manual_reassignments_and_unready_nodes() {
 
 #[test]
 fn a_new_broker_stays_empty_while_rebalance_is_never() {
-    let mut world = World::new(&NO_RACKS);
+    let mut world = FakeCluster::new(&NO_RACKS);
     world.topic("orders", &[&[0], &[1], &[2], &[0], &[1], &[2], &[0], &[1], &[2]]);
     world.add_broker(3, None);
     world.resource.rebalance = Rebalance::Never;
@@ -163,7 +163,7 @@ fn a_new_broker_stays_empty_while_rebalance_is_never() {
 
 #[test]
 fn replication_factor_changes_maximize_the_rack_spread() {
-    let mut world = World::new(&[(0, Some("a")), (1, Some("a")), (2, Some("b")), (3, Some("b"))]);
+    let mut world = FakeCluster::new(&[(0, Some("a")), (1, Some("a")), (2, Some("b")), (3, Some("b"))]);
     world.topic("orders", &[&[0], &[2]]);
     world.topic("bills", &[&[0, 2, 1]]);
     world.requested_factors = [("orders".into(), 2), ("bills".into(), 2)].into();
@@ -196,7 +196,7 @@ fn replication_factor_changes_maximize_the_rack_spread() {
 
 #[test]
 fn lowering_the_replication_factor_unblocks_a_scale_down() {
-    let mut world = World::new(&NO_RACKS);
+    let mut world = FakeCluster::new(&NO_RACKS);
     world.topic("orders", &[&[0, 1, 2], &[2, 0, 1]]);
     world.remove_broker(2);
     assert!(world.plan().rejection.is_some());
@@ -215,14 +215,14 @@ fn lowering_the_replication_factor_unblocks_a_scale_down() {
 
 #[test]
 fn keeps_an_uneven_placement_if_no_broker_is_new() {
-    let mut world = World::new(&NO_RACKS);
+    let mut world = FakeCluster::new(&NO_RACKS);
     world.topic("orders", &[&[0], &[0], &[0], &[0], &[0], &[0], &[0], &[0]]);
     assert_eq!(world.plan(), ReassignmentPlan::default(), "no broker is new");
 }
 
 #[test]
 fn waits_until_the_metadata_shows_the_latest_reassignments() {
-    let mut world = World::new(&NO_RACKS);
+    let mut world = FakeCluster::new(&NO_RACKS);
     world.topic("orders", &[&[2], &[1]]);
     world.remove_broker(2);
     world.resource.status.metadata_offset = world.image.offset() + 2;
@@ -243,7 +243,7 @@ fn a_broker_is_new_if_it_joins_an_existing_cluster() {
         reassignment.status.filling
     };
 
-    let mut world = World::new(&[(1, None)]);
+    let mut world = FakeCluster::new(&[(1, None)]);
     assert_eq!(filling(&resource, &world.image), [0; 0]);
     world.topic("orders", &[&[1]]);
     assert_eq!(
@@ -261,7 +261,7 @@ fn a_broker_is_new_if_it_joins_an_existing_cluster() {
 #[test]
 fn an_infeasible_replication_factor_does_not_block_a_scale_down() {
     for requested in [3, 11] {
-        let mut world = World::new(&NO_RACKS);
+        let mut world = FakeCluster::new(&NO_RACKS);
         world.topic("orders", &[&[0], &[2]]);
         world.requested_factors = [("orders".into(), requested)].into();
         world.remove_broker(2);

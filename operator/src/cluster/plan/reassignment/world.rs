@@ -18,22 +18,22 @@ use ottla_wire::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 
-pub struct World {
+pub struct FakeCluster {
     pub image: MetadataImage,
     pub resource: Reassignment,
     pub desired_brokers: BTreeSet<i32>,
     pub leaving: BTreeSet<i32>,
     pub stopped: BTreeSet<i32>,
     pub requested_factors: ReplicationFactors,
-    pub offsets: usize,
-    pub transactions: usize,
-    pub share_state: usize,
+    pub offsets_factor: usize,
+    pub transactions_factor: usize,
+    pub share_state_factor: usize,
     pub blocker: Option<String>,
     pub load: Option<Arc<ClusterLoad>>,
     pub today: String,
 }
 
-impl World {
+impl FakeCluster {
     /// Brokers with their racks, if any.
     pub fn new(brokers: &[(i32, Option<&str>)]) -> Self {
         let mut world = Self {
@@ -43,9 +43,9 @@ impl World {
             leaving: BTreeSet::new(),
             stopped: BTreeSet::new(),
             requested_factors: ReplicationFactors::new(),
-            offsets: 1,
-            transactions: 1,
-            share_state: 1,
+            offsets_factor: 1,
+            transactions_factor: 1,
+            share_state_factor: 1,
             blocker: None,
             load: None,
             today: "2027-01-01".to_owned(),
@@ -119,10 +119,10 @@ impl World {
             leaving: self.leaving.clone(),
             stopped: self.stopped.clone(),
             requested_factors: self.requested_factors.clone(),
-            offsets: self.offsets,
-            transactions: self.transactions,
-            share_state: self.share_state,
-            tiering: 1,
+            offsets_factor: self.offsets_factor,
+            transactions_factor: self.transactions_factor,
+            share_state_factor: self.share_state_factor,
+            tiering_factor: 1,
             blocker: self.blocker.clone(),
             unreachable: Default::default(),
             is_draining: false,
@@ -139,7 +139,7 @@ impl World {
     pub fn apply(&mut self, plan: &ReassignmentPlan) {
         self.resource.status = plan.status.clone();
         self.resource.balance_status = plan.balance.clone();
-        plan.settings.iter().for_each(|setting| self.apply_setting(setting));
+        plan.config_updates.iter().for_each(|setting| self.apply_setting(setting));
         plan.cancel.iter().for_each(|(topic, index)| self.cancel(topic, *index));
         plan.moves_to_start.iter().for_each(|planned| self.start_move(planned));
         plan.elect.iter().for_each(|(topic, index)| self.elect(topic, *index));

@@ -73,7 +73,8 @@ fn diff_properties(existing: Option<&ConfigMap>, rendered: &ConfigMap) -> Vec<St
 fn comparable(template: &PodTemplateSpec) -> Value {
     let mut template = template.clone();
     if let Some(annotations) = template.metadata.as_mut().and_then(|metadata| metadata.annotations.as_mut()) {
-        annotations.retain(|key, _| ![names::TEMPLATE, names::DIRECTORIES_TO_FORMAT].contains(&key.as_str()));
+        annotations
+            .retain(|key, _| ![names::TEMPLATE_DIGEST, names::DIRECTORIES_TO_FORMAT].contains(&key.as_str()));
     }
     if let Some(containers) = template.spec.as_mut().and_then(|spec| spec.init_containers.as_mut()) {
         containers.retain(|container| container.name != names::FORMAT_CONTAINER);

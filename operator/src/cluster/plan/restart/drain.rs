@@ -83,7 +83,7 @@ pub fn plan_evictions(
         pending.and_modify(|before| *before = format!("{before}; {message}")).or_insert(message);
     }
 
-    plan.is_settling |= is_waiting && plan.evictable.is_empty();
+    plan.needs_requeue |= is_waiting && plan.evictable.is_empty();
 }
 
 /// The state of all nodes, for deciding whether one of them can be evicted.
@@ -174,13 +174,13 @@ fn draining_host<'a>(pod: &'a Pod, observed: &Observed) -> Option<&'a str> {
 /// The Kubernetes node for which a node's volume was provisioned.
 fn volume_kube_node<'a>(view: &NodeView<'_>, observed: &'a Observed) -> Option<&'a str> {
     const SELECTED: &str = "volume.kubernetes.io/selected-node";
-    let mut volumes = view.node.volumes.iter().map(|volume| volume.claim.clone());
-    let claim = volumes.find_map(|name| observed.claims.iter().find(|claim| claim.name_any() == name))?;
+    let mut volumes = view.node.volumes.iter().map(|volume| volume.pvc_name.clone());
+    let claim = volumes.find_map(|name| observed.pvcs.iter().find(|claim| claim.name_any() == name))?;
     claim.annotations().get(SELECTED).map(String::as_str)
 }
 
 fn may_be_evicted(view: &NodeView<'_>, observed: &Observed) -> bool {
-    observed.budgets.iter().any(|budget| budget.name_any() == view.node.name && pdb::allows_eviction(budget))
+    observed.pdbs.iter().any(|budget| budget.name_any() == view.node.name && pdb::allows_eviction(budget))
 }
 
 fn is_unschedulable(view: &NodeView<'_>) -> bool {

@@ -23,7 +23,7 @@ pub fn due_elections(
         cluster.config.get("auto.leader.rebalance.enable").is_some_and(|value| value == "false");
     let has_restarted = |id: i32| {
         let view = views.iter().find(|v| v.node.id.0 == id);
-        view.is_some_and(|v| v.became_ready_within(PREFERRED_LEADER_TIMEOUT, now) && !v.is_settling(now))
+        view.is_some_and(|v| v.became_ready_within(PREFERRED_LEADER_TIMEOUT, now) && !v.is_newly_ready(now))
     };
     let Some(image) = image.filter(|_| !is_disabled && views.iter().any(|v| has_restarted(v.node.id.0)))
     else {

@@ -60,7 +60,7 @@ pub struct RestartPlan {
     /// The partitions to move back to their restarted preferred leaders before the next node restarts.
     pub elections: Vec<(Str, i32)>,
     /// A broker has just restarted or is waiting to be evicted, so the cluster must be reconciled again soon.
-    pub is_settling: bool,
+    pub needs_requeue: bool,
     /// The nodes that are briefly down for a rolling restart, which is not an outage.
     pub restarting: BTreeSet<NodeId>,
     /// The nodes whose PDBs allow eviction.
@@ -108,7 +108,7 @@ pub struct Restart {
     /// The pod is ready. A running but unready node may be recovering its logs.
     pub is_ready: bool,
     /// The pod is unready only because its kubelet has stopped reporting.
-    pub is_kubelet_silent: bool,
+    pub is_kubelet_unreachable: bool,
     /// When the process started, or `None` if it is about to start.
     pub started: Option<Timestamp>,
     /// Name of the pod.
@@ -137,14 +137,15 @@ pub fn plan(
     }
 
     let id = plan_id(workload);
-    let approved = cluster.approved.get(&id).map(String::as_str);
+    let approved = cluster.approved_plans.get(&id).map(String::as_str);
     let blocker = gate::find_blocker(&cluster.rollout, approved, &id, observed.at);
 
     let mut views = views(cluster, workload, observed);
     let is_scaled = cluster.replication_defaults.pending;
     plan.awaits_scaling = is_scaled && !size_defaults::is_scaling_complete(cluster, observed, kafka_state);
     for view in &mut views {
-        view.role_blocker = view.set.and_then(|set| roles::removal_blocker(view.node, set, kafka_state));
+        view.role_blocker =
+            view.stateful_set.and_then(|set| roles::removal_blocker(view.node, set, kafka_state));
         // Scaling does not imply approval of an upgrade.
         let is_resized = || {
             is_scaled
@@ -158,7 +159,7 @@ pub fn plan(
     }
 
     for view in &views {
-        if let Some(why) = view.pending() {
+        if let Some(why) = view.pending_message() {
             plan.pending.insert(view.node.id, why);
         }
 
@@ -185,7 +186,7 @@ pub fn plan(
     plan.restarting = restarting_nodes(&views, cluster.rollout.max_concurrent_restarts(), observed.at);
     plan.elections = leadership::due_elections(cluster, &views, kafka_state.image.as_deref(), observed.at);
     let mut brokers = views.iter().filter(|v| v.node.is_broker());
-    plan.is_settling = !plan.elections.is_empty() || brokers.any(|v| v.is_settling(observed.at));
+    plan.needs_requeue = !plan.elections.is_empty() || brokers.any(|v| v.is_newly_ready(observed.at));
 
     let current = advance_rollout(
         &mut plan,
@@ -215,7 +216,7 @@ fn restarting_nodes(views: &[NodeView<'_>], max_concurrent: usize, now: Timestam
 /// down and all ready nodes of its pool have this template. It is also the case if the node is failing with
 /// another template, and was either last ready with this one or never ready at all.
 fn is_rollback(view: &NodeView<'_>, views: &[NodeView<'_>], now: Timestamp) -> bool {
-    let desired_digest = view.rendered.stateful_set.annotations().get(names::TEMPLATE);
+    let desired_digest = view.rendered.stateful_set.annotations().get(names::TEMPLATE_DIGEST);
     if view.is_broken_by_change(now)
         && (view.last_ready_template.is_none() || view.last_ready_template == desired_digest)
     {
@@ -230,7 +231,7 @@ fn is_rollback(view: &NodeView<'_>, views: &[NodeView<'_>], now: Timestamp) -> b
 /// The plan's ID: a digest of all desired templates, which is stable throughout a rollout.
 fn plan_id(workload: &Workload) -> String {
     let template = |node: &crate::cluster::build::NodeWorkload| {
-        node.stateful_set.annotations().get(names::TEMPLATE).cloned()
+        node.stateful_set.annotations().get(names::TEMPLATE_DIGEST).cloned()
     };
     let mut id = digest(&serde_json::json!(workload.nodes.iter().map(template).collect::<Vec<_>>()));
     id.truncate(8);
@@ -311,7 +312,7 @@ fn pod_to_delete(view: &NodeView<'_>, nodes_to_apply: &BTreeSet<NodeId>) -> Opti
         return None;
     }
 
-    let set = view.set?;
+    let set = view.stateful_set?;
     let pod = view.pod?;
     let observed = set.status.as_ref().and_then(|s| s.observed_generation);
     let is_known = observed == set.metadata.generation && pod.metadata.deletion_timestamp.is_none();
@@ -319,7 +320,7 @@ fn pod_to_delete(view: &NodeView<'_>, nodes_to_apply: &BTreeSet<NodeId>) -> Opti
         node: view.node.id,
         is_running: view.is_running(),
         is_ready: view.is_ready(),
-        is_kubelet_silent: view.is_kubelet_silent(),
+        is_kubelet_unreachable: view.is_kubelet_unreachable(),
         started: pod::started(pod),
         pod: pod.name_any(),
         uid: pod.uid()?,
@@ -339,7 +340,7 @@ fn remaining_restarts(
 
     let planned = |view: &&NodeView<'_>| PlannedRestart {
         node: view.node.id.0,
-        changes: match (view.change, view.set, view.pod) {
+        changes: match (view.change, view.stateful_set, view.pod) {
             (TemplateChange::None, _, Some(pod)) if view.is_outdated => changes::of_pod(pod, view.rendered),
             (TemplateChange::None, ..) | (_, None, _) => Vec::new(),
             (_, Some(set), _) => changes::of_set(set, view.config_map, view.rendered),
@@ -352,7 +353,7 @@ fn remaining_restarts(
 
     (!due.is_empty()).then(|| PlanStatus {
         nodes: due.iter().map(planned).collect(),
-        approved: cluster.approved.contains(&id),
+        approved: cluster.approved_plans.contains(&id),
         restart: cluster.restart.clone().filter(|_| lacks_restart),
         id,
     })

@@ -19,11 +19,12 @@ pub fn running_image(
     views: &[NodeView<'_>],
     is_blocked: bool,
 ) -> Option<RunningImage> {
-    views.iter().find(|view| view.set.is_none())?;
+    views.iter().find(|view| view.stateful_set.is_none())?;
 
     let overrides_image =
         |view: &NodeView<'_>| view.node.container().is_some_and(|container| container.image.is_some());
-    let existing: Vec<_> = views.iter().filter(|view| view.set.is_some() && !overrides_image(view)).collect();
+    let existing: Vec<_> =
+        views.iter().filter(|view| view.stateful_set.is_some() && !overrides_image(view)).collect();
     let image = image_of(existing.iter().find(|view| view.was_ready_with_template())?)?;
 
     let is_requested = existing.iter().any(|view| view.change == TemplateChange::Requested);
@@ -34,6 +35,6 @@ pub fn running_image(
 }
 
 fn image_of<'a>(view: &NodeView<'a>) -> Option<&'a str> {
-    let containers = &view.set?.spec.as_ref()?.template.spec.as_ref()?.containers;
+    let containers = &view.stateful_set?.spec.as_ref()?.template.spec.as_ref()?.containers;
     containers.iter().find(|container| container.name == names::BROKER_CONTAINER)?.image.as_deref()
 }

@@ -8,7 +8,7 @@ use crate::{
     },
     kafka::Quorum,
 };
-use ottla_api::rollout::Unprotected;
+use ottla_api::rollout::DowntimePolicy;
 use ottla_quorum::{MetadataImage, image::TopicImage};
 
 const MIN_ISR: &str = "min.insync.replicas";
@@ -45,7 +45,7 @@ pub fn blocking_impact(cluster: &ValidatedCluster, kafka_state: &KafkaState, nod
         return Some(why.to_owned());
     }
 
-    if cluster.rollout.unprotected == Unprotected::Proceed || cluster.nodes.len() == 1 {
+    if cluster.rollout.unprotected == DowntimePolicy::Proceed || cluster.nodes.len() == 1 {
         return None;
     }
 

@@ -85,7 +85,7 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
     /// reason than a restart.
     pub fn joining_ongoing(&self) -> Vec<&'b NodeView<'a>> {
         let now = self.now;
-        let down: Vec<_> = self.views.iter().filter(|v| !v.is_ready() || v.is_settling(now)).collect();
+        let down: Vec<_> = self.views.iter().filter(|v| !v.is_ready() || v.is_newly_ready(now)).collect();
         let has_begun = |v: &NodeView<'_>| {
             v.is_terminating(now) || (v.pod.is_some() && v.is_up_to_date() && !v.is_stuck(now))
         };
@@ -131,7 +131,7 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
     /// A broker joins a batch only after a canary with the same requested spec is ready with the change. So a
     /// bad change takes down only one node.
     fn may_join(&self, view: &NodeView<'_>) -> bool {
-        let is_stable = |v: &NodeView<'_>| v.is_ready() && !v.is_settling(self.now);
+        let is_stable = |v: &NodeView<'_>| v.is_ready() && !v.is_newly_ready(self.now);
         let is_canary = |v: &NodeView<'_>| {
             is_stable(v) && v.is_up_to_date() && v.node.spec_digest == view.node.spec_digest
         };
@@ -174,7 +174,7 @@ pub fn can_restart(
         });
     }
 
-    if let Some(other) = others.clone().find(|v| v.is_settling(now)) {
+    if let Some(other) = others.clone().find(|v| v.is_newly_ready(now)) {
         let pod = names::pod(&other.node.name);
         return Err(format!("pod {pod} has been ready for less than {} s", MIN_READY.as_secs()));
     }

@@ -44,7 +44,7 @@ pub struct NodeView<'a> {
     /// The rendered StatefulSet and ConfigMap.
     pub rendered: &'a NodeWorkload,
     /// The existing StatefulSet, or its snapshot if it was deleted.
-    pub set: Option<&'a StatefulSet>,
+    pub stateful_set: Option<&'a StatefulSet>,
     /// The StatefulSet was deleted although the node was not removed.
     pub is_set_deleted: bool,
     /// The digest of the template with which the node was last ready, if known.
@@ -77,7 +77,7 @@ pub fn views<'a>(
         .nodes
         .iter()
         .zip(&workload.nodes)
-        .filter(|(node, _)| !workload.unrouted.contains(&node.id))
+        .filter(|(node, _)| !workload.awaiting_route.contains(&node.id))
         .map(|(node, rendered)| NodeView::new(node, rendered, observed))
         .map(|view| NodeView { rack: view.pod.and_then(|pod| cluster.rack_of(pod)), ..view })
         .collect()
@@ -85,14 +85,16 @@ pub fn views<'a>(
 
 impl<'a> NodeView<'a> {
     fn new(node: &'a Node, rendered: &'a NodeWorkload, observed: &'a Observed) -> Self {
-        let set = pinned::deployed_set(&node.name, observed);
+        let stateful_set = pinned::deployed_set(&node.name, observed);
         let is_set_deleted =
-            set.is_some() && observed.stateful_sets.iter().all(|s| s.name_any() != node.name);
+            stateful_set.is_some() && observed.stateful_sets.iter().all(|s| s.name_any() != node.name);
         let name = names::pod(&node.name);
         let pod = observed.pods.iter().find(|p| p.name_any() == name);
         let config_map = observed.config_maps.iter().find(|m| m.name_any() == node.name);
-        let change = set.map_or(TemplateChange::None, |set| classify_change(set, &rendered.stateful_set));
-        let last_ready_template = pinned::last_served_annotations(rendered, observed)
+        let change = stateful_set.map_or(TemplateChange::None, |stateful_set| {
+            classify_change(stateful_set, &rendered.stateful_set)
+        });
+        let last_ready_template = pinned::last_ready_annotations(rendered, observed)
             .and_then(|annotations| annotations.get(names::LAST_READY_TEMPLATE));
 
         let rack = None;
@@ -103,7 +105,7 @@ impl<'a> NodeView<'a> {
         let mut view = Self {
             node,
             rendered,
-            set,
+            stateful_set,
             is_set_deleted,
             last_ready_template,
             config_map,
@@ -116,8 +118,8 @@ impl<'a> NodeView<'a> {
             skip_reason,
         };
 
-        let template = set.and_then(|s| s.annotations().get(names::TEMPLATE));
-        let pod_template = pod.map(|p| p.annotations().get(names::TEMPLATE));
+        let template = stateful_set.and_then(|s| s.annotations().get(names::TEMPLATE_DIGEST));
+        let pod_template = pod.map(|p| p.annotations().get(names::TEMPLATE_DIGEST));
         view.is_outdated =
             template.is_some() && pod_template.is_some_and(|pod_template| pod_template != template);
         view.is_outdated |= !view.is_running() && view.lacks_formatting();
@@ -130,7 +132,7 @@ impl<'a> NodeView<'a> {
 
     /// An annotation of the set's template.
     pub fn template_annotation(&self, key: &str) -> Option<&'a String> {
-        self.set?.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref()?.get(key)
+        self.stateful_set?.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref()?.get(key)
     }
 
     /// Whether the pod is ready.
@@ -176,7 +178,8 @@ impl<'a> NodeView<'a> {
 
     /// Whether the node is known to have been ready with its StatefulSet's current template.
     pub fn was_ready_with_template(&self) -> bool {
-        self.last_ready_template == self.set.and_then(|set| set.annotations().get(names::TEMPLATE))
+        self.last_ready_template
+            == self.stateful_set.and_then(|set| set.annotations().get(names::TEMPLATE_DIGEST))
     }
 
     /// Whether the node is failing with a template with which it was never ready, and which the spec no
@@ -190,10 +193,10 @@ impl<'a> NodeView<'a> {
     /// current spec yet.
     pub fn repair_source(&self, is_blocked: bool, now: Timestamp) -> Option<RepairSource> {
         if is_blocked && self.is_broken_by_change(now) {
-            return self.last_ready_template.map(|_| RepairSource::LastServed);
+            return self.last_ready_template.map(|_| RepairSource::LastReady);
         }
 
-        let template = &self.set?.spec.as_ref()?.template;
+        let template = &self.stateful_set?.spec.as_ref()?.template;
         let formats = template
             .metadata
             .as_ref()
@@ -205,7 +208,7 @@ impl<'a> NodeView<'a> {
 
     /// Whether the pod is unready although its containers were ready at the kubelet's last report. Then only
     /// the Kubernetes node is known to be unreachable.
-    pub fn is_kubelet_silent(&self) -> bool {
+    pub fn is_kubelet_unreachable(&self) -> bool {
         let ready = self.pod.and_then(|pod| condition(pod, "ContainersReady"));
         !self.is_ready()
             && ready.is_some_and(|ready| ready.status == "True")
@@ -218,7 +221,7 @@ impl<'a> NodeView<'a> {
     }
 
     /// Whether the pod has only just become ready.
-    pub fn is_settling(&self, now: Timestamp) -> bool {
+    pub fn is_newly_ready(&self, now: Timestamp) -> bool {
         self.became_ready_within(MIN_READY, now)
     }
 
@@ -264,7 +267,7 @@ impl<'a> NodeView<'a> {
     }
 
     /// Describes the node's pending restart for the status.
-    pub fn pending(&self) -> Option<String> {
+    pub fn pending_message(&self) -> Option<String> {
         if let Some(why) = &self.skip_reason {
             return Some(format!("is not being restarted: {why}"));
         }
@@ -287,7 +290,7 @@ impl<'a> NodeView<'a> {
 
 fn classify_change(existing: &StatefulSet, rendered: &StatefulSet) -> TemplateChange {
     let same = |key| existing.annotations().get(key) == rendered.annotations().get(key);
-    match (same(names::TEMPLATE), same(names::SPEC_DIGEST)) {
+    match (same(names::TEMPLATE_DIGEST), same(names::SPEC_DIGEST)) {
         (true, _) => TemplateChange::None,
         (false, true) => TemplateChange::Implicit,
         (false, false) => TemplateChange::Requested,

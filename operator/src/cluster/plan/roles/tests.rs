@@ -23,7 +23,7 @@ const BROKER: &[&str] = &["broker"];
 const CONTROLLER: &[&str] = &["controller"];
 
 /// A simulated cluster in which every plan takes effect immediately.
-struct World {
+struct FakeCluster {
     cluster: ValidatedCluster,
     observed: Observed,
     kafka_state: KafkaState,
@@ -51,7 +51,7 @@ fn pod(set: &StatefulSet) -> Pod {
     pod
 }
 
-impl World {
+impl FakeCluster {
     /// All nodes are running, and all controllers are voters.
     fn new(pools: Pools<'_>) -> Self {
         let cluster = validated(&cluster(spec(pools)), &Observed::default()).unwrap();
@@ -85,7 +85,7 @@ impl World {
             let name = names::pod(&node.config_map.name_any());
             let known = self.observed.stateful_sets.iter().position(|s| s.name_any() == set.name_any());
             let before = known.map(|index| self.observed.stateful_sets.remove(index));
-            let template = |set: &StatefulSet| set.annotations().get(names::TEMPLATE).cloned();
+            let template = |set: &StatefulSet| set.annotations().get(names::TEMPLATE_DIGEST).cloned();
             if before.as_ref().and_then(template) != template(&set) {
                 self.observed.pods.retain(|pod| pod.name_any() != name);
                 self.observed.pods.push(pod(&set));
@@ -133,7 +133,7 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
         (&[("a", BROKER, 3), ("b", BOTH, 3)], &[("a", BOTH, 3), ("b", BROKER, 3)]),
         (&[("a", BOTH, 1)], &[("a", BROKER, 1), ("b", CONTROLLER, 1)]),
     ] {
-        let mut world = World::new(before);
+        let mut world = FakeCluster::new(before);
         let min_voters = world.voters().len();
         world.set_pools(after);
         let desired_voters: BTreeSet<i32> = world.cluster.controllers().map(|n| n.id.0).collect();
@@ -142,7 +142,7 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
         loop {
             let restarted = world.restart();
             assert!(restarted.iter().filter(|name| !name.contains("-b-")).count() <= 1, "{restarted:?}");
-            let settled = world.change_voters() == quorum::QuorumPlan::Settled;
+            let settled = world.change_voters() == quorum::QuorumPlan::UpToDate;
             let voters = world.voters();
             assert!(voters.iter().all(|id| world.has_role(*id, names::CONTROLLER)), "{voters:?}");
             assert!(voters.len() >= min_voters);
@@ -162,10 +162,10 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
 
 #[test]
 fn a_role_is_kept_until_the_cluster_no_longer_depends_on_it() {
-    let mut world = World::new(&[("a", BOTH, 3), ("b", CONTROLLER, 1)]);
+    let mut world = FakeCluster::new(&[("a", BOTH, 3), ("b", CONTROLLER, 1)]);
     world.set_pools(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
     let set = world.observed.stateful_sets[0].clone();
-    let blocker = |world: &World| removal_blocker(&world.cluster.nodes[0], &set, &world.kafka_state);
+    let blocker = |world: &FakeCluster| removal_blocker(&world.cluster.nodes[0], &set, &world.kafka_state);
 
     assert!(blocker(&world).unwrap().contains("removed from the voters"));
     world.kafka_state.quorum.as_mut().unwrap().voters.remove(0);
@@ -184,7 +184,7 @@ fn a_role_is_kept_until_the_cluster_no_longer_depends_on_it() {
 
 #[test]
 fn a_node_that_must_keep_a_role_keeps_its_template_even_while_it_is_down() {
-    let mut world = World::new(&[("a", BOTH, 3), ("b", CONTROLLER, 1)]);
+    let mut world = FakeCluster::new(&[("a", BOTH, 3), ("b", CONTROLLER, 1)]);
     world.set_pools(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
     world.observed.pods.clear();
 

@@ -107,7 +107,7 @@ fn overrides(change: impl FnOnce(&mut Value)) -> Vec<String> {
     let status = security_enforcement::plan(
         &cluster,
         None,
-        &security_enforcement::Reports::default(),
+        &security_enforcement::SecurityReports::default(),
         jiff::Timestamp::UNIX_EPOCH,
     );
 

@@ -11,7 +11,8 @@ use ottla_api::{
     cluster::NodePool,
     names,
     pods::{
-        ExtraVolume, KeyOf, PodSettings, ProbeSettings, Spread, Toleration, TolerationOperator, Variable,
+        ExtraVolume, KeySelector, PodSettings, ProbeSettings, Spread, Toleration, TolerationOperator,
+        Variable,
     },
     properties::owned_hint,
 };
@@ -172,11 +173,11 @@ fn variable(field: &str, spec: &Variable) -> Result<EnvVar, Invalid> {
             config_map_key_ref: from
                 .config_map_key_ref
                 .clone()
-                .map(|KeyOf { name, key, optional }| ConfigMapKeySelector { name, key, optional }),
+                .map(|KeySelector { name, key, optional }| ConfigMapKeySelector { name, key, optional }),
             secret_key_ref: from
                 .secret_key_ref
                 .clone()
-                .map(|KeyOf { name, key, optional }| SecretKeySelector { name, key, optional }),
+                .map(|KeySelector { name, key, optional }| SecretKeySelector { name, key, optional }),
             field_ref: field_ref.transpose()?,
             resource_field_ref: resource.transpose()?,
         })

@@ -2,7 +2,7 @@
 
 use super::{
     Invalid, Node, NodeVolume, ValidatedCluster, configuration, enforcement, ephemeral,
-    identity::{self, Directory, Identity},
+    identity::{self, ClusterIdentity, Directory},
     overrides, pods, protections, quantity, reassignment, request, security, warnings,
 };
 use crate::{cluster::observe::Observed, fault_injection::Bug};
@@ -30,7 +30,7 @@ pub fn validate(
     default_image: &str,
     new_uuid: impl FnMut() -> Uuid,
 ) -> Result<ValidatedCluster, Invalid> {
-    let terminating = || observed.claims.iter().filter(|c| c.metadata.deletion_timestamp.is_some());
+    let terminating = || observed.pvcs.iter().filter(|c| c.metadata.deletion_timestamp.is_some());
     let is_owned = |c: &&PersistentVolumeClaim| {
         c.owner_references().iter().any(|o| Some(&o.uid) == cluster.meta().uid.as_ref())
     };
@@ -42,8 +42,7 @@ pub fn validate(
     check_listeners(&cluster.spec.listeners)?;
     ephemeral::check(cluster, observed)?;
 
-    let mut identity =
-        identity::assign(cluster, &observed.claims, &ephemeral::known_sets(observed), new_uuid)?;
+    let mut identity = identity::assign(cluster, &observed.pvcs, &ephemeral::known_sets(observed), new_uuid)?;
     // Terminating PVCs of removed nodes matter only if those nodes are being added back.
     let is_desired = |c: &&PersistentVolumeClaim| {
         names::pool_and_id(*c).is_some_and(|(_, id)| identity.nodes.contains_key(&id))
@@ -79,12 +78,12 @@ pub fn validate(
         reassignment: reassignment::Reassignment::of(cluster)?,
         replication_defaults: replication_defaults(cluster, &nodes, &config, observed),
         adoption: cluster.spec.adoption.clone(),
-        stranded: Vec::new(),
+        readded_brokers: Vec::new(),
         store: None,
         backup: super::backup::AppliedBackup::default(),
         store_problem: None,
         rollout: cluster.spec.rollout.clone(),
-        approved: approved_plans(cluster),
+        approved_plans: approved_plans(cluster),
         restart: requested_restart(cluster).cloned(),
         warnings: [
             warnings::of(&nodes),
@@ -103,7 +102,7 @@ pub fn validate(
         security_overrides,
         authorization: cluster.spec.authorization.clone(),
         security: cluster.spec.security.clone().unwrap_or_default(),
-        security_stages: protections::desired_stages(cluster, inter_node_tls),
+        enforcement_modes: protections::desired_modes(cluster, inter_node_tls),
         image,
     };
 
@@ -155,7 +154,7 @@ fn image_for_version(image: &str, version: Option<&str>) -> String {
     format!("{name}:{version}")
 }
 
-fn initial_voter_list(cluster: &KafkaCluster, identity: &Identity) -> String {
+fn initial_voter_list(cluster: &KafkaCluster, identity: &ClusterIdentity) -> String {
     let namespace = cluster.namespace().unwrap_or_default();
     let voters = identity.initial_voters.iter().map(|voter| {
         let name = names::node(&cluster.name_any(), &voter.pool, voter.id);
@@ -245,7 +244,7 @@ fn check_name_lengths(node: &Node, listeners: &[Listener]) -> Result<(), Invalid
 
 fn resolve_nodes(
     cluster: &KafkaCluster,
-    identity: &Identity,
+    identity: &ClusterIdentity,
     observed: &Observed,
 ) -> Result<Vec<Node>, Invalid> {
     let pool_of = |name: &str| cluster.spec.node_pools.iter().find(|p| p.name == name);
@@ -256,11 +255,11 @@ fn resolve_nodes(
             let adopted = cluster.spec.adoption.as_ref().and_then(|adoption| adoption.node(&pool.name, id.0));
             let volumes = match pool.storage.is_ephemeral() {
                 true => vec![ephemeral::volume()],
-                false => resolve_volumes(pool, (&name, adopted), &node.directories, &observed.claims)?,
+                false => resolve_volumes(pool, (&name, adopted), &node.directories, &observed.pvcs)?,
             };
 
-            let claim_metadata = pool.storage.metadata.clone();
-            for map in [&claim_metadata.labels, &claim_metadata.annotations] {
+            let pvc_metadata = pool.storage.metadata.clone();
+            for map in [&pvc_metadata.labels, &pvc_metadata.annotations] {
                 pods::check_keys(&format!("spec.nodePools[{}].storage.metadata", pool.name), map)?;
             }
 
@@ -272,7 +271,7 @@ fn resolve_nodes(
                 roles: pool.roles.clone(),
                 deletion_policy: pool.storage.deletion_policy,
                 ephemeral: ephemeral::source(pool),
-                claim_metadata,
+                pvc_metadata,
                 resources: resources(cluster, pool)?,
                 pods: pods::resolve(cluster, pool)?,
                 overrides,
@@ -317,7 +316,7 @@ fn resolve_volumes(
                 Some(pvc_spec) => pvc_spec.storage_class_name.clone(),
                 None => desired(*id).and_then(|v| v.class.clone()),
             },
-            claim: name,
+            pvc_name: name,
             sub_path: adopted.map(|volume| volume.path.clone()),
             directory: *directory,
         })

@@ -1,7 +1,7 @@
 use super::*;
 use crate::{
     cluster::spec::{Invalid, ValidatedCluster},
-    fixtures::{claims, cluster, ids, validated},
+    fixtures::{cluster, ids, initial_pvcs, validated},
 };
 use ottla_api::ids::NodeId;
 use serde_json::json;
@@ -23,12 +23,12 @@ fn a_new_cluster_gets_the_lowest_ids() {
 
 #[test]
 fn a_retained_pvc_keeps_its_node_cluster_and_directory_ids() {
-    let mut retained = claims(&cluster(|_| {}));
+    let mut retained = initial_pvcs(&cluster(|_| {}));
     let first = validated(&cluster(|_| {}), &Observed::default()).unwrap();
     // Pretend that the PVC belonged to a node with another ID.
     retained[0].metadata.name = Some("data-0-demo-main-7".into());
     retained[0].metadata.annotations.as_mut().unwrap().insert(names::FORMATTED.into(), "true".into());
-    let observed = Observed { claims: retained, ..Observed::default() };
+    let observed = Observed { pvcs: retained, ..Observed::default() };
     let mut other = ids();
     for _ in 0..50 {
         other();
@@ -49,11 +49,11 @@ fn rejects_a_pvc_with_another_cluster_id() {
         spec["nodePools"][0]["storage"]["volumes"] =
             json!([{"id": 0, "size": "1Gi"}, {"id": 1, "size": "1Gi"}]);
     };
-    let mut pvcs = claims(&cluster(two));
+    let mut pvcs = initial_pvcs(&cluster(two));
     let foreign = Uuid::from_bytes([99; 16]).to_string();
     pvcs[1].metadata.annotations.as_mut().unwrap().insert(names::CLUSTER_ID.into(), foreign.clone());
 
-    let error = validated(&cluster(two), &Observed { claims: pvcs, ..Observed::default() }).unwrap_err();
+    let error = validated(&cluster(two), &Observed { pvcs, ..Observed::default() }).unwrap_err();
     assert_eq!(error.reason(), "ClaimConflict");
     assert!(
         error.to_string().contains("data-1-demo-main-0") && error.to_string().contains(&foreign),
@@ -64,7 +64,7 @@ fn rejects_a_pvc_with_another_cluster_id() {
 #[test]
 fn checks_a_single_pvc_against_the_cluster_id_in_the_status() {
     let mut resource = cluster(|_| {});
-    let observed = Observed { claims: claims(&resource), ..Observed::default() };
+    let observed = Observed { pvcs: initial_pvcs(&resource), ..Observed::default() };
     resource.status =
         Some(serde_json::from_value(json!({"clusterId": Uuid::from_bytes([42; 16]).to_string()})).unwrap());
 
@@ -78,32 +78,32 @@ fn checks_a_single_pvc_against_the_cluster_id_in_the_status() {
 
 #[test]
 fn a_pvc_is_matched_to_its_node_by_name_not_by_labels() {
-    let mut pvcs = claims(&cluster(|s| s["nodePools"][0]["replicas"] = json!(2)));
+    let mut pvcs = initial_pvcs(&cluster(|s| s["nodePools"][0]["replicas"] = json!(2)));
     let labels = pvcs[0].metadata.labels.as_mut().unwrap();
     labels.insert(names::NODE.into(), "7".into());
     labels.insert(names::POOL.into(), "other".into());
 
-    let one = validated(&cluster(|_| {}), &Observed { claims: pvcs, ..Observed::default() }).unwrap();
+    let one = validated(&cluster(|_| {}), &Observed { pvcs, ..Observed::default() }).unwrap();
     assert_eq!(pools(&one), [(0, "main")]);
 }
 
 #[test]
 fn rejects_a_pvc_without_a_directory_id() {
-    let mut pvcs = claims(&cluster(|_| {}));
+    let mut pvcs = initial_pvcs(&cluster(|_| {}));
     pvcs[0].metadata.annotations.as_mut().unwrap().remove(names::DIRECTORY_ID);
 
-    let error = validated(&cluster(|_| {}), &Observed { claims: pvcs, ..Observed::default() }).unwrap_err();
+    let error = validated(&cluster(|_| {}), &Observed { pvcs, ..Observed::default() }).unwrap_err();
     assert_eq!(error.reason(), "ClaimConflict");
     assert!(error.to_string().contains(names::DIRECTORY_ID), "{error}");
 }
 
 #[test]
 fn waits_for_terminating_pvcs() {
-    let mut pvcs = claims(&cluster(|_| {}));
+    let mut pvcs = initial_pvcs(&cluster(|_| {}));
     pvcs[0].metadata.deletion_timestamp =
         Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
 
-    let error = validated(&cluster(|_| {}), &Observed { claims: pvcs, ..Observed::default() }).unwrap_err();
+    let error = validated(&cluster(|_| {}), &Observed { pvcs, ..Observed::default() }).unwrap_err();
     assert_eq!(error, Invalid::ClaimTerminating("data-0-demo-main-0".into()));
 }
 
@@ -118,7 +118,7 @@ fn a_cluster_that_lost_its_pvcs_keeps_its_id() {
 #[test]
 fn an_existing_pvc_keeps_its_size() {
     let observed = Observed {
-        claims: claims(&cluster(|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("9Gi"))),
+        pvcs: initial_pvcs(&cluster(|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("9Gi"))),
         ..Observed::default()
     };
 
@@ -158,7 +158,7 @@ fn a_directory_is_formatted_once_its_format_container_succeeds() {
         (0, String::new(), false),
     ] {
         let pods = vec![pod(exit, formats)];
-        let observed = Observed { claims: claims(&cluster(|_| {})), pods, ..Observed::default() };
+        let observed = Observed { pvcs: initial_pvcs(&cluster(|_| {})), pods, ..Observed::default() };
         assert_eq!(
             validated(&cluster(|_| {}), &observed).unwrap().nodes[0].volumes[0].directory.formatted,
             formatted
@@ -241,7 +241,7 @@ fn ids_are_the_lowest_free_over_all_pools_and_stay_with_their_pool() {
     let first = validated(&two_pools(2, 1), &observed).unwrap();
     assert_eq!(pools(&first), [(0, "main"), (1, "main"), (2, "other")]);
 
-    observed.claims = claims(&two_pools(2, 1));
+    observed.pvcs = initial_pvcs(&two_pools(2, 1));
     let more = validated(&two_pools(3, 2), &observed).unwrap();
     assert_eq!(pools(&more), [(0, "main"), (1, "main"), (2, "other"), (3, "main"), (4, "other")]);
 
@@ -257,9 +257,9 @@ fn a_node_that_lost_its_pvc_keeps_its_id_while_its_stateful_set_exists() {
     let three = cluster(|s| s["nodePools"][0]["replicas"] = json!(3));
     let initial = validated(&three, &Observed::default()).unwrap();
     let initial = crate::cluster::build::workload(&initial, &Observed::default(), &Default::default());
-    let mut observed = Observed { claims: claims(&two_pools(3, 1)), ..Observed::default() };
+    let mut observed = Observed { pvcs: initial_pvcs(&two_pools(3, 1)), ..Observed::default() };
     observed.stateful_sets = initial.nodes.into_iter().map(|n| n.stateful_set).collect();
-    observed.claims.retain(|c| c.name_any() != "data-0-demo-main-1");
+    observed.pvcs.retain(|c| c.name_any() != "data-0-demo-main-1");
 
     let resolved = validated(&two_pools(3, 2), &observed).unwrap();
     assert_eq!(pools(&resolved), [(0, "main"), (1, "main"), (2, "main"), (3, "other"), (4, "other")]);
@@ -271,10 +271,10 @@ fn a_node_that_lost_its_pvc_keeps_its_id_while_its_stateful_set_exists() {
 fn the_initial_voters_are_final_once_a_pod_has_run() {
     let voters = |resolved: &ValidatedCluster| resolved.initial_voters.split(',').count();
     let sized = |n: i32| cluster(move |s| s["nodePools"][0]["replicas"] = json!(n));
-    let mut observed = Observed { claims: claims(&sized(3)), ..Observed::default() };
+    let mut observed = Observed { pvcs: initial_pvcs(&sized(3)), ..Observed::default() };
     assert_eq!(voters(&validated(&sized(5), &observed).unwrap()), 5, "no pod has run yet");
 
-    observed.claims[2].metadata.annotations.as_mut().unwrap().insert(names::FORMATTED.into(), "true".into());
+    observed.pvcs[2].metadata.annotations.as_mut().unwrap().insert(names::FORMATTED.into(), "true".into());
     let five = validated(&sized(5), &observed).unwrap();
     assert_eq!(voters(&five), 3);
     assert_eq!(
@@ -288,8 +288,8 @@ fn the_initial_voters_are_final_once_a_pod_has_run() {
 
 #[test]
 fn the_initial_voters_survive_a_role_change_or_removal_of_their_pool() {
-    let mut observed = Observed { claims: claims(&two_pools(3, 1)), ..Observed::default() };
-    observed.claims[0].metadata.annotations.as_mut().unwrap().insert(names::FORMATTED.into(), "true".into());
+    let mut observed = Observed { pvcs: initial_pvcs(&two_pools(3, 1)), ..Observed::default() };
+    observed.pvcs[0].metadata.annotations.as_mut().unwrap().insert(names::FORMATTED.into(), "true".into());
     let before = validated(&two_pools(3, 1), &observed).unwrap();
 
     let dedicated = cluster(|s| {
@@ -313,7 +313,7 @@ fn approval_and_restart_annotations_stay_in_effect_during_the_rollout() {
     let mut cluster = cluster(|_| {});
     let approvals_and_restart = |cluster: &KafkaCluster| {
         let resolved = validated(cluster, &Observed::default()).unwrap();
-        (resolved.approved.into_iter().collect::<Vec<_>>(), resolved.restart)
+        (resolved.approved_plans.into_iter().collect::<Vec<_>>(), resolved.restart)
     };
     assert_eq!(approvals_and_restart(&cluster), (vec![], None));
 

@@ -21,7 +21,7 @@ pub async fn warning(inputs: &StatusInputs<'_>, location: &str, context: &Contex
         inputs.resource.status.as_ref()?.warnings.iter().find(|warning| warning.starts_with(STARTED_EMPTY));
     let cached_scan = context
         .clusters
-        .reading(&inputs.cluster.key(), |cached_scan| cached_scan.earlier_backups.clone())
+        .stats(&inputs.cluster.key(), |cached_scan| cached_scan.earlier_backups.clone())
         .flatten();
     let Some(cached_scan) = cached_scan.filter(|cached_scan| cached_scan.location == location) else {
         return previous.cloned();
@@ -38,7 +38,7 @@ pub async fn warning(inputs: &StatusInputs<'_>, location: &str, context: &Contex
 
 /// Whether the cluster is young enough for the warning. Its age is that of its oldest PVC or of the resource.
 fn is_new(inputs: &StatusInputs<'_>) -> bool {
-    let objects = inputs.observed.claims.iter().map(|pvc| &pvc.metadata).chain([&inputs.resource.metadata]);
+    let objects = inputs.observed.pvcs.iter().map(|pvc| &pvc.metadata).chain([&inputs.resource.metadata]);
     let created = objects.filter_map(|metadata| Some(metadata.creation_timestamp.as_ref()?.0)).min();
     inputs.resource.spec.adoption.is_none()
         && created.is_some_and(|at| inputs.observed.at.duration_since(at).as_hours() < 24 * WARNING_DAYS)

@@ -82,7 +82,8 @@ fn paused(inputs: &StatusInputs<'_>) -> Option<Outcome> {
 /// Too many controllers have failed, and the quorum no longer responds. The first node's problem is reported
 /// as the cause. A cluster that is merely starting does not count.
 fn quorum_lost(inputs: &StatusInputs<'_>) -> Option<Outcome> {
-    let (serving, majority) = inputs.minority().filter(|_| inputs.actions.voters.is_none())?;
+    let (serving, majority) =
+        inputs.ready_voters_below_majority().filter(|_| inputs.actions.voters.is_none())?;
     let cause = volume_not_bound(inputs).or_else(|| pod_not_ready(inputs))?;
     let is_failure = cause.state == State::Degraded || cause.reason == UNSCHEDULABLE;
 
@@ -105,7 +106,7 @@ fn route_pending(inputs: &StatusInputs<'_>) -> Option<Outcome> {
 }
 
 fn foreign_pvc(inputs: &StatusInputs<'_>) -> Option<Outcome> {
-    let claim = inputs.observed.foreign_claims.first()?;
+    let claim = inputs.observed.foreign_pvcs.first()?;
     let label = names::CLUSTER;
     let message = format!(
         "PVC {claim} has this cluster's label {label}, but its name matches none of the cluster's nodes, \
@@ -129,7 +130,7 @@ fn scale_down_blocked(inputs: &StatusInputs<'_>) -> Option<Outcome> {
 
 fn quorum_changing(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let message = match inputs.actions.quorum.as_ref()? {
-        quorum::QuorumPlan::Settled => return None,
+        quorum::QuorumPlan::UpToDate => return None,
         quorum::QuorumPlan::Blocked(reason) => format!("waiting to change the controller quorum: {reason}"),
         quorum::QuorumPlan::Step(quorum::VoterChange::Add { id, .. }) => {
             format!("added controller {id} to the voters")
@@ -233,7 +234,7 @@ fn former_controllers(inputs: &StatusInputs<'_>) -> Option<String> {
     let is_initial_voter = |claim: &&PersistentVolumeClaim| {
         claim.annotations().get(names::IS_INITIAL_VOTER).is_some_and(|value| value == "true")
     };
-    let pvc_names = inputs.observed.claims.iter().filter(is_initial_voter).map(ResourceExt::name_any);
+    let pvc_names = inputs.observed.pvcs.iter().filter(is_initial_voter).map(ResourceExt::name_any);
     let nodes = pvc_names.filter_map(|claim| names::parse_pvc_name(&cluster.name, &claim));
     let initial: BTreeSet<_> = nodes.map(|(_, pool, id)| names::node(&cluster.name, &pool, id)).collect();
 

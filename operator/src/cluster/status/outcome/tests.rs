@@ -3,7 +3,7 @@ use crate::{
     cluster::{
         act::ActionOutcome, observe::Observed, plan::restart::gate::RolloutBlocker, spec::ValidatedCluster,
     },
-    fixtures::{claims, cluster, validated},
+    fixtures::{cluster, initial_pvcs, validated},
 };
 use ottla_api::{KafkaCluster, KafkaClusterStatus};
 use serde_json::json;
@@ -33,7 +33,7 @@ impl Fixture {
     }
 
     fn set_phase(&mut self, phase: &str) {
-        self.observed.claims[0].status = Some(serde_json::from_value(json!({"phase": phase})).unwrap());
+        self.observed.pvcs[0].status = Some(serde_json::from_value(json!({"phase": phase})).unwrap());
     }
 
     fn set_pod(&mut self, status: serde_json::Value) {
@@ -52,7 +52,7 @@ fn reports_the_outcome_with_the_highest_priority() {
         "name": "broker", "image": "", "imageID": "", "ready": false, "restartCount": 3,
         "state": {"waiting": {"reason": "CrashLoopBackOff"}},
     }]}));
-    fixture.observed.foreign_claims.push("data-0-other-main-0".to_owned());
+    fixture.observed.foreign_pvcs.push("data-0-other-main-0".to_owned());
     fixture.actions.scale_down.pending.insert(node, "leaves".to_owned());
     fixture.actions.scale_down.blocked.insert(node);
     fixture.actions.quorum = Some(quorum::QuorumPlan::Blocked("x".to_owned()));
@@ -68,7 +68,7 @@ fn reports_the_outcome_with_the_highest_priority() {
         ("QuorumLost", |fixture| fixture.actions.voters = Some(vec![0, 1, 2])),
         ("VolumeLost", |fixture| fixture.set_phase("Bound")),
         ("PodFailing", |fixture| fixture.set_pod(tests::ready())),
-        ("ClaimConflict", |fixture| fixture.observed.foreign_claims.clear()),
+        ("ClaimConflict", |fixture| fixture.observed.foreign_pvcs.clear()),
         ("ScaleDownBlocked", |fixture| fixture.actions.scale_down.blocked.clear()),
         ("QuorumChanging", |fixture| fixture.actions.quorum = None),
         ("ScalingDown", |fixture| fixture.actions.scale_down.pending.clear()),
@@ -118,7 +118,7 @@ fn names_missing_controllers_of_retained_pvcs() {
     let mut fixture = Fixture::ready();
     let hint = "belong to controllers demo-main-0, which are missing from spec.nodePools";
     let has_hint = |fixture: &Fixture| fixture.outcome().message.contains(hint);
-    fixture.observed.claims = claims(&fixture.resource);
+    fixture.observed.pvcs = initial_pvcs(&fixture.resource);
     fixture.observed.pods.clear();
     assert!(!has_hint(&fixture), "the controllers are unchanged");
 

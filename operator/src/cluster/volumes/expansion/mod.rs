@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PvcExpansion {
     /// The PVC's name.
-    pub claim: String,
+    pub pvc_name: String,
     /// The current request.
     pub from: String,
     /// The new request.
@@ -33,11 +33,13 @@ pub(super) async fn reconcile(
     let mut problems = Vec::new();
     for expansion in due_expansions(&existing_volumes(cluster, observed)) {
         let size = json!({"spec": {"resources": {"requests": {"storage": expansion.to}}}});
-        match context.writer.patch::<PersistentVolumeClaim>(&namespace, &expansion.claim, &size).await {
+        match context.writer.patch::<PersistentVolumeClaim>(&namespace, &expansion.pvc_name, &size).await {
             Ok(claim) => {
                 super::replace(observed, claim);
-                let message =
-                    format!("expanding PVC {} from {} to {}", expansion.claim, expansion.from, expansion.to);
+                let message = format!(
+                    "expanding PVC {} from {} to {}",
+                    expansion.pvc_name, expansion.from, expansion.to
+                );
                 tracing::info!(cluster = cluster.name_any(), "{message}");
                 report::event(context, &cluster.object_ref(&()), EventType::Normal, "VolumeGrown", message)
                     .await;
@@ -45,11 +47,11 @@ pub(super) async fn reconcile(
             Err(error) => {
                 let why = error.rejection_message().unwrap_or_else(|| error.to_string());
                 tracing::warn!(
-                    cluster = cluster.name_any(), pvc = expansion.claim, %error,
+                    cluster = cluster.name_any(), pvc = expansion.pvc_name, %error,
                     "failed to expand a PVC; retrying at the next reconciliation. The KafkaCluster's \
                      VolumesReady condition has the fix"
                 );
-                problems.push(rejection_problem(&expansion.claim, &expansion.to, &why));
+                problems.push(rejection_problem(&expansion.pvc_name, &expansion.to, &why));
             }
         }
     }
@@ -73,15 +75,15 @@ pub fn rejection_problem(claim: &str, to: &str, why: &str) -> VolumeNotice {
 /// may be lowered again.
 pub fn due_expansions(volumes: &[ExistingVolume<'_>]) -> Vec<PvcExpansion> {
     let expansion_of = |volume: &ExistingVolume<'_>| {
-        let current = requested_size(volume.claim)?;
+        let current = requested_size(volume.pvc)?;
         let desired = &volume.desired?.size;
-        let is_bound = volume.claim.status.as_ref()?.phase.as_deref() == Some("Bound");
+        let is_bound = volume.pvc.status.as_ref()?.phase.as_deref() == Some("Bound");
         let size = quantity::bytes(current)?;
         let desired_size = desired_bytes(volume)?;
         let needs_resize = desired_size > size || (desired_size < size && can_lower_request(volume));
-        let is_live = volume.claim.metadata.deletion_timestamp.is_none();
+        let is_live = volume.pvc.metadata.deletion_timestamp.is_none();
         let expansion =
-            PvcExpansion { claim: volume.claim_name(), from: current.0.clone(), to: desired.clone() };
+            PvcExpansion { pvc_name: volume.pvc_name(), from: current.0.clone(), to: desired.clone() };
         (is_bound && needs_resize && is_live).then_some(expansion)
     };
 
@@ -96,11 +98,10 @@ pub fn warnings(cluster: &KafkaCluster, observed: &Observed) -> Vec<String> {
         .filter(|volume| volume.desired.is_some_and(|spec| spec.auto_grow.is_none()))
     {
         let size =
-            requested_size(volume.claim).filter(|current| quantity::bytes(current) > desired_bytes(volume));
+            requested_size(volume.pvc).filter(|current| quantity::bytes(current) > desired_bytes(volume));
         let Some(current) = size.filter(|_| capacity(volume) > desired_bytes(volume)) else { continue };
         let field = format!("spec.nodePools[{}].storage.volumes[{}].size", volume.pool.name, volume.id);
-        let why =
-            format!("PVC {} stays at {}, because volumes cannot shrink", volume.claim_name(), current.0);
+        let why = format!("PVC {} stays at {}, because volumes cannot shrink", volume.pvc_name(), current.0);
         by_field.entry(field).or_insert(why);
     }
 
@@ -114,15 +115,15 @@ fn desired_bytes(volume: &ExistingVolume<'_>) -> Option<u64> {
 
 /// The actual size, in bytes.
 fn capacity(volume: &ExistingVolume<'_>) -> Option<u64> {
-    quantity::bytes(volume.claim.status.as_ref()?.capacity.as_ref()?.get("storage")?)
+    quantity::bytes(volume.pvc.status.as_ref()?.capacity.as_ref()?.get("storage")?)
 }
 
 /// Reports an unfinished or rejected expansion, or a StorageClass that differs from the spec.
 fn pvc_problem(volume: &ExistingVolume<'_>) -> Option<VolumeNotice> {
-    let name = volume.claim_name();
+    let name = volume.pvc_name();
     let desired = volume.desired;
-    let size = match is_infeasible(volume.claim) {
-        false => pending(volume.claim),
+    let size = match is_infeasible(volume.pvc) {
+        false => pending(volume.pvc),
         true if can_lower_request(volume) || desired.is_some_and(|spec| spec.auto_grow.is_some()) => {
             let advice = "the storage driver rejected this size; request a size that it supports, or add \
                 another volume or node pool";
@@ -138,7 +139,7 @@ fn pvc_problem(volume: &ExistingVolume<'_>) -> Option<VolumeNotice> {
     size.or_else(|| {
         let desired_class = desired?.class.as_ref()?;
         let actual_class = volume
-            .claim
+            .pvc
             .spec
             .as_ref()?
             .storage_class_name
@@ -162,7 +163,7 @@ fn is_infeasible(claim: &PersistentVolumeClaim) -> bool {
 /// Whether the request may be lowered to the size in the spec. Kubernetes allows that after a rejected
 /// expansion, as long as the new size is above the actual capacity.
 fn can_lower_request(volume: &ExistingVolume<'_>) -> bool {
-    is_infeasible(volume.claim) && desired_bytes(volume) > capacity(volume)
+    is_infeasible(volume.pvc) && desired_bytes(volume) > capacity(volume)
 }
 
 /// Reports an expansion that is waiting for the storage driver, or for the kubelet to resize the file system.

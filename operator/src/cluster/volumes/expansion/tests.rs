@@ -8,7 +8,7 @@ fn sized(size: &str) -> KafkaCluster {
 
 fn with_status(cluster: &KafkaCluster, status: &Value) -> Observed {
     let mut observed = observed_running(cluster);
-    for claim in &mut observed.claims {
+    for claim in &mut observed.pvcs {
         claim.status = Some(serde_json::from_value(status.clone()).unwrap());
     }
     observed
@@ -18,8 +18,8 @@ fn with_status(cluster: &KafkaCluster, status: &Value) -> Observed {
 fn expands_a_bound_pvc_to_the_size_in_the_spec_and_never_shrinks_it() {
     let observed = with_status(&sized("5Gi"), &json!({"phase": "Bound"}));
     let from = "5Gi".to_owned();
-    let claim = "data-0-demo-main-0".to_owned();
-    let grown = PvcExpansion { claim, from, to: "6Gi".to_owned() };
+    let pvc_name = "data-0-demo-main-0".to_owned();
+    let grown = PvcExpansion { pvc_name, from, to: "6Gi".to_owned() };
 
     assert_eq!(due_expansions(&existing_volumes(&sized("6Gi"), &observed)), [grown]);
     assert_eq!(due_expansions(&existing_volumes(&sized("5Gi"), &observed)), []);

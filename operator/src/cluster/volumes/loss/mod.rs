@@ -44,7 +44,7 @@ pub enum LossKind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostVolume {
     /// The PVC's name.
-    pub claim: String,
+    pub pvc_name: String,
     /// The PVC's UID.
     pub uid: String,
     /// The ID of the log directory that was on the volume.
@@ -107,7 +107,7 @@ pub(super) async fn reconcile(
 /// Volumes that are gone or empty, and that no process uses any more.
 pub fn find_lost(volumes: &[ExistingVolume<'_>]) -> Vec<LostVolume> {
     let as_lost = |volume: &ExistingVolume<'_>| {
-        let annotation = |key: &str| volume.claim.annotations().get(key).cloned();
+        let annotation = |key: &str| volume.pvc.annotations().get(key).cloned();
         let is_formatted = annotation(names::FORMATTED).as_deref() == Some("true");
         let loss = match phase(volume) {
             _ if volume.pod.is_some_and(pod::is_ready) => return None,
@@ -120,8 +120,8 @@ pub fn find_lost(volumes: &[ExistingVolume<'_>]) -> Vec<LostVolume> {
 
         let directory = annotation(names::DIRECTORY_ID)?;
         Some(LostVolume {
-            claim: volume.claim_name(),
-            uid: volume.claim.uid()?,
+            pvc_name: volume.pvc_name(),
+            uid: volume.pvc.uid()?,
             node: volume.node,
             is_broker: volume.is_broker(),
             is_controller: volume.pool.roles.contains(&Role::Controller),
@@ -133,12 +133,12 @@ pub fn find_lost(volumes: &[ExistingVolume<'_>]) -> Vec<LostVolume> {
     };
 
     let candidates =
-        volumes.iter().filter(|v| v.claim.metadata.deletion_timestamp.is_none() || is_half_rebuilt(v));
+        volumes.iter().filter(|v| v.pvc.metadata.deletion_timestamp.is_none() || is_half_rebuilt(v));
     candidates.filter_map(as_lost).collect()
 }
 
 fn phase<'a>(volume: &ExistingVolume<'a>) -> Option<&'a str> {
-    volume.claim.status.as_ref()?.phase.as_deref()
+    volume.pvc.status.as_ref()?.phase.as_deref()
 }
 
 /// A rebuild deletes the PVC and then the pod. If it is interrupted in between, the pod keeps the PVC from
@@ -165,7 +165,7 @@ fn reports_unformatted(pod: &Pod, volume: i32) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RebuildBlocker {
     /// The cluster cannot recover without this volume.
-    Indispensable(String),
+    Unrecoverable(String),
     /// No other node has all of its data. The user can accept the loss.
     LastCopy(String),
     /// A temporary condition: other nodes are unhealthy or do not respond.
@@ -184,7 +184,7 @@ pub fn check_rebuild(volume: &LostVolume, peers: &PeerState) -> Result<(), Rebui
     if volume.is_controller && peers.controllers == 1 && peers.nodes > 1 {
         let why = "it was the only controller, so no other node has the metadata and the cluster cannot \
             recover without this volume";
-        return Err(RebuildBlocker::Indispensable(why.to_owned()));
+        return Err(RebuildBlocker::Unrecoverable(why.to_owned()));
     }
 
     if volume.is_approved {
@@ -217,14 +217,14 @@ pub fn check_rebuild(volume: &LostVolume, peers: &PeerState) -> Result<(), Rebui
 }
 
 fn blocked_problem(volume: &LostVolume, blocker: &RebuildBlocker) -> VolumeNotice {
-    let claim = &volume.claim;
+    let claim = &volume.pvc_name;
     let node = volume.node;
     let (reason, symptom) = match volume.loss {
         LossKind::Lost => ("VolumeLost", "its PersistentVolume no longer exists"),
         LossKind::Empty => ("VolumeEmpty", "its volume was formatted before, but is now empty"),
     };
     let (why, advice) = match blocker {
-        RebuildBlocker::Indispensable(why) => {
+        RebuildBlocker::Unrecoverable(why) => {
             (why, "Restore the volume, from a backup if necessary".to_owned())
         }
         RebuildBlocker::Transient(why) => (
@@ -269,7 +269,7 @@ pub fn reformat_patch(peers: &PeerState, id: Uuid) -> Value {
     json!({"metadata": {"annotations": {
         names::DIRECTORY_ID: id.to_string(),
         names::FORMATTED: null,
-        names::GROWN_FROM: null,
+        names::SIZE_BEFORE_EXPANSION: null,
         names::IS_INITIAL_VOTER: (peers.nodes == 1).to_string(),
     }}})
 }
@@ -288,14 +288,15 @@ async fn rebuild(
             let claim = writer
                 .patch::<PersistentVolumeClaim>(
                     &namespace,
-                    &volume.claim,
+                    &volume.pvc_name,
                     &reformat_patch(peers, ids::random()),
                 )
                 .await;
             claim.map(|claim| super::replace(observed, claim))
         }
         LossKind::Lost => {
-            let claim = writer.delete::<PersistentVolumeClaim>(&namespace, &volume.claim, volume.uid.clone());
+            let claim =
+                writer.delete::<PersistentVolumeClaim>(&namespace, &volume.pvc_name, volume.uid.clone());
             match (claim.await, &volume.pod) {
                 (Ok(()), Some((pod, uid))) => writer.delete::<Pod>(&namespace, pod, uid.clone()).await,
                 (result, _) => result,
@@ -307,13 +308,14 @@ async fn rebuild(
         |error| RebuildBlocker::Transient(format!("a request to the API server failed: {error}"));
     write_result.map_err(|error| blocked_problem(volume, &api_failure(error)))?;
     if volume.loss == LossKind::Lost {
-        let gone = observed.claims.iter_mut().find(|c| c.name_any() == volume.claim);
+        let gone = observed.pvcs.iter_mut().find(|c| c.name_any() == volume.pvc_name);
         gone.into_iter().for_each(|c| c.metadata.deletion_timestamp = Some(Time(clock::now())));
     }
 
     let from =
         if volume.is_approved { "as requested by the PVC's annotation" } else { "from the other replicas" };
-    let message = format!("PVC {}: rebuilding node {} on an empty volume, {from}", volume.claim, volume.node);
+    let message =
+        format!("PVC {}: rebuilding node {} on an empty volume, {from}", volume.pvc_name, volume.node);
     tracing::warn!(cluster = cluster.name_any(), "{message}");
     report::event(context, &cluster.object_ref(&()), EventType::Warning, "VolumeRebuilt", message).await;
     Ok(())
@@ -321,10 +323,10 @@ async fn rebuild(
 
 /// Reports PVCs that were deleted while their node is running.
 fn deleted_pvc_problems(volumes: &[ExistingVolume<'_>]) -> Vec<VolumeNotice> {
-    let deleted = volumes.iter().filter(|v| v.claim.metadata.deletion_timestamp.is_some() && v.is_mounted());
+    let deleted = volumes.iter().filter(|v| v.pvc.metadata.deletion_timestamp.is_some() && v.is_mounted());
     let to_problem = |volume: &ExistingVolume<'_>| {
         let pod = volume.pod.map(ResourceExt::name_any).unwrap_or_default();
-        let pv = volume.claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or("VOLUME");
+        let pv = volume.pvc.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or("VOLUME");
         let keep =
             format!(r#"kubectl patch pv {pv} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"#);
         let message = format!(
@@ -332,7 +334,7 @@ fn deleted_pvc_problems(volumes: &[ExistingVolume<'_>]) -> Vec<VolumeNotice> {
              applies no other change to the cluster. To keep its data, run: {keep}. Then, once all of its \
              partitions are in sync on other nodes, delete the pod: node {} is rebuilt from the other \
              replicas",
-            volume.claim_name(),
+            volume.pvc_name(),
             volume.node
         );
         VolumeNotice::warning("ClaimDeleted", message)

@@ -8,7 +8,7 @@ use crate::{
 fn with_crashed_node(message: &str, ready: bool) -> (KafkaCluster, Observed) {
     let three = cluster(|s| s["nodePools"][0]["replicas"] = json!(3));
     let mut observed = observed_running(&three);
-    for claim in &mut observed.claims {
+    for claim in &mut observed.pvcs {
         claim.metadata.uid = Some("uid".to_owned());
         claim.metadata.annotations.get_or_insert_default().insert(names::FORMATTED.into(), "true".into());
     }
@@ -63,7 +63,7 @@ fn an_empty_volume_is_lost_only_if_it_was_formatted() {
     }
 
     let (cluster, mut observed) = with_crashed_node(EMPTY, false);
-    observed.claims[2].metadata.annotations.as_mut().unwrap().remove(names::FORMATTED);
+    observed.pvcs[2].metadata.annotations.as_mut().unwrap().remove(names::FORMATTED);
     assert_eq!(find_lost(&existing_volumes(&cluster, &observed)), [], "it was never formatted");
 }
 
@@ -119,22 +119,22 @@ fn rebuilds_automatically_only_if_other_nodes_have_all_the_data() {
 #[test]
 fn an_approval_applies_to_one_directory_id() {
     let (cluster, mut observed) = with_crashed_node(EMPTY, false);
-    let annotations = observed.claims[2].metadata.annotations.as_mut().unwrap();
+    let annotations = observed.pvcs[2].metadata.annotations.as_mut().unwrap();
     let id = annotations[names::DIRECTORY_ID].clone();
     annotations.insert(names::REBUILD.into(), id);
     assert!(find_lost(&existing_volumes(&cluster, &observed))[0].is_approved);
 
-    observed.claims[2].metadata.annotations.as_mut().unwrap().insert(names::REBUILD.into(), "another".into());
+    observed.pvcs[2].metadata.annotations.as_mut().unwrap().insert(names::REBUILD.into(), "another".into());
     assert!(!find_lost(&existing_volumes(&cluster, &observed))[0].is_approved);
 }
 
 #[test]
 fn a_rebuilt_volume_has_a_new_directory_id_and_is_not_an_initial_voter() {
     let (cluster, mut observed) = with_crashed_node(EMPTY, false);
-    let old = observed.claims[2].annotations()[names::DIRECTORY_ID].clone();
+    let old = observed.pvcs[2].annotations()[names::DIRECTORY_ID].clone();
 
     let change = reformat_patch(&peer_state(&[0, 1], &[0, 1]), Uuid::from_bytes([77; 16]));
-    let annotations = observed.claims[2].metadata.annotations.as_mut().unwrap();
+    let annotations = observed.pvcs[2].metadata.annotations.as_mut().unwrap();
     for (key, value) in change["metadata"]["annotations"].as_object().unwrap() {
         match value.as_str() {
             Some(value) => drop(annotations.insert(key.clone(), value.to_owned())),
@@ -156,7 +156,7 @@ fn reports_a_pvc_that_was_deleted_under_a_running_node() {
     let (cluster, mut observed) = with_crashed_node("", true);
     assert_eq!(deleted_pvc_problems(&existing_volumes(&cluster, &observed)), []);
 
-    observed.claims[2].metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
+    observed.pvcs[2].metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
     let [problem] = deleted_pvc_problems(&existing_volumes(&cluster, &observed)).try_into().unwrap();
     assert!(
         problem.message.contains("data-0-demo-main-2 was deleted and will be removed when pod demo-main-2-0"),
@@ -168,8 +168,8 @@ fn reports_a_pvc_that_was_deleted_under_a_running_node() {
 fn a_deleted_pvc_is_rebuilt_only_if_its_volume_is_lost_and_its_pod_blocks_the_removal() {
     let count_problems = |phase: &str, is_ready, kube_node: Option<&str>| {
         let (cluster, mut observed) = with_crashed_node("", is_ready);
-        observed.claims[2].metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
-        observed.claims[2].status.get_or_insert_default().phase = Some(phase.to_owned());
+        observed.pvcs[2].metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
+        observed.pvcs[2].status.get_or_insert_default().phase = Some(phase.to_owned());
         observed.pods[2].spec.as_mut().unwrap().node_name = kube_node.map(str::to_owned);
         let volumes = existing_volumes(&cluster, &observed);
         (find_lost(&volumes).len(), deleted_pvc_problems(&volumes).len())

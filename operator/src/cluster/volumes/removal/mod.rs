@@ -1,14 +1,14 @@
 //! Removes volumes that are no longer in the spec. The broker stops placing new partitions in the log
 //! directory, moves its replicas to its other directories, and then restarts without the volume.
 //!
-//! Progress is recorded on the PVC ([`Removal`]), so each reconciliation resumes where the last one ended,
-//! and reverting the spec cancels the removal.
+//! Progress is recorded on the PVC ([`RemovalPhase`]), so each reconciliation resumes where the last one
+//! ended, and reverting the spec cancels the removal.
 
 use super::{ExistingVolume, VolumeNotice, existing_volumes};
 use crate::{
     cluster::{
         observe::{Observed, pod},
-        spec::identity::Removal,
+        spec::identity::RemovalPhase,
     },
     context::{Context, report},
     kafka::{
@@ -39,7 +39,7 @@ pub struct VolumeRemovalPlan {
     /// The replica moves to start.
     pub moves: Vec<LogDirMove>,
     /// The new removal state to record on each PVC, by volume ID.
-    pub states: BTreeMap<i32, Removal>,
+    pub states: BTreeMap<i32, RemovalPhase>,
     /// Progress and problems to report.
     pub notices: Vec<VolumeNotice>,
 }
@@ -88,8 +88,8 @@ fn affected_nodes(cluster: &KafkaCluster, observed: &Observed) -> BTreeMap<Strin
 
 fn needs_update(volume: &ExistingVolume<'_>) -> bool {
     match volume.desired {
-        Some(_) => volume.removal != Removal::No,
-        None => volume.removal != Removal::Gone,
+        Some(_) => volume.removal != RemovalPhase::No,
+        None => volume.removal != RemovalPhase::Gone,
     }
 }
 
@@ -108,10 +108,8 @@ async fn reconcile_node(
     let node = first.node;
 
     let mut plan = plan(&volumes, directories);
-    let claims: BTreeMap<i32, (String, Option<String>, DeletionPolicy)> = volumes
-        .iter()
-        .map(|v| (v.id, (v.claim_name(), v.claim.uid(), v.pool.storage.deletion_policy)))
-        .collect();
+    let claims: BTreeMap<i32, (String, Option<String>, DeletionPolicy)> =
+        volumes.iter().map(|v| (v.id, (v.pvc_name(), v.pvc.uid(), v.pool.storage.deletion_policy))).collect();
 
     if let Err(error) = send_requests(&admin, node.0, &plan).await {
         tracing::warn!(
@@ -132,7 +130,7 @@ async fn reconcile_node(
     for (id, state) in plan.states {
         let Some((claim, uid, policy)) = claims.get(&id) else { continue };
         let result = match (state, policy, uid) {
-            (Removal::Gone, DeletionPolicy::Delete, Some(uid)) => {
+            (RemovalPhase::Gone, DeletionPolicy::Delete, Some(uid)) => {
                 context.writer.delete::<PersistentVolumeClaim>(&key.namespace, claim, uid.clone()).await
             }
             _ => {
@@ -151,8 +149,8 @@ async fn reconcile_node(
                      retry"
                 ),
             ));
-        } else if state == Removal::Gone {
-            observed.claims.retain(|c| c.name_any() != *claim || *policy == DeletionPolicy::Retain);
+        } else if state == RemovalPhase::Gone {
+            observed.pvcs.retain(|c| c.name_any() != *claim || *policy == DeletionPolicy::Retain);
             let outcome =
                 if *policy == DeletionPolicy::Retain { "retained its PVC" } else { "deleted its PVC" };
             let message = format!("removed volume {id} from node {node}; {outcome} {claim}");
@@ -184,8 +182,7 @@ pub fn plan(volumes: &[ExistingVolume<'_>], directories: Option<&[LogDirectory]>
     let is_ready = volumes.iter().any(|v| v.pod.is_some_and(pod::is_ready));
     if is_broker && directories.is_none() {
         // The node may be restarting, so move nothing and leave the removal state unchanged.
-        let all: Vec<_> =
-            volumes.iter().filter(|v| needs_update(v)).map(ExistingVolume::claim_name).collect();
+        let all: Vec<_> = volumes.iter().filter(|v| needs_update(v)).map(ExistingVolume::pvc_name).collect();
         let message = format!("PVC {}: removal is waiting for its broker to respond", all.join(", "));
         plan.notices.push(VolumeNotice::info("VolumeLeaving", message));
         return plan;
@@ -200,15 +197,15 @@ pub fn plan(volumes: &[ExistingVolume<'_>], directories: Option<&[LogDirectory]>
     for volume in volumes.iter().filter(|v| needs_update(v)) {
         match (volume.desired, volume.removal) {
             (Some(_), _) => {
-                plan.states.insert(volume.id, Removal::No);
+                plan.states.insert(volume.id, RemovalPhase::No);
             }
-            (None, Removal::Empty) if is_ready && !volume.is_mounted() => {
-                plan.states.insert(volume.id, Removal::Gone);
+            (None, RemovalPhase::Empty) if is_ready && !volume.is_mounted() => {
+                plan.states.insert(volume.id, RemovalPhase::Gone);
             }
-            (None, Removal::Empty) => {
+            (None, RemovalPhase::Empty) => {
                 let message = format!(
                     "PVC {}: the volume is empty, and is removed when its node restarts",
-                    volume.claim_name()
+                    volume.pvc_name()
                 );
                 plan.notices.push(VolumeNotice::info("VolumeLeaving", message));
             }
@@ -240,7 +237,7 @@ fn cordon_update(
 ) -> Option<Vec<String>> {
     // The configuration still lists a directory that the node no longer has.
     let is_stale =
-        |v: &ExistingVolume<'_>| v.desired.is_none() && v.removal == Removal::Empty && !v.is_mounted();
+        |v: &ExistingVolume<'_>| v.desired.is_none() && v.removal == RemovalPhase::Empty && !v.is_mounted();
     let is_current = directories.iter().all(|d| d.is_cordoned == cordoned.contains(&d.path));
     (!is_current || volumes.iter().any(is_stale)).then(|| cordoned.iter().cloned().collect())
 }
@@ -252,12 +249,12 @@ fn plan_drain(
     targets: &[&LogDirectory],
     plan: &mut VolumeRemovalPlan,
 ) {
-    if volume.removal == Removal::No {
-        plan.states.insert(volume.id, Removal::Emptying);
+    if volume.removal == RemovalPhase::No {
+        plan.states.insert(volume.id, RemovalPhase::Emptying);
     }
 
     let path = names::log_directory(volume.id);
-    let claim = volume.claim_name();
+    let claim = volume.pvc_name();
     let Some(directory) = directories.iter().find(|d| d.path == path) else {
         if volume.is_broker() {
             let message = format!(
@@ -266,14 +263,14 @@ fn plan_drain(
             );
             plan.notices.push(VolumeNotice::warning("VolumeStuck", message));
         } else {
-            plan.states.insert(volume.id, Removal::Empty);
+            plan.states.insert(volume.id, RemovalPhase::Empty);
         }
         return;
     };
 
     if directory.replicas.is_empty() {
         if directory.is_cordoned {
-            plan.states.insert(volume.id, Removal::Empty);
+            plan.states.insert(volume.id, RemovalPhase::Empty);
         } else {
             let message = format!(
                 "PVC {claim}: cordoning its log directory before removal, so that it gets no new partitions"

@@ -35,7 +35,7 @@ fn cordoned(directory: LogDirectory) -> LogDirectory {
 fn planned(desired: &[i32], removal_state: Option<&str>, directories: &[LogDirectory]) -> VolumeRemovalPlan {
     let mut observed = observed_running(&volumes(&[0, 1, 2]));
     if let Some(removal_state) = removal_state {
-        observed.claims[1]
+        observed.pvcs[1]
             .metadata
             .annotations
             .as_mut()
@@ -67,7 +67,7 @@ fn cordons_a_removed_volume_and_moves_its_replicas_to_the_emptiest_one() {
 
     let result = planned(&[0, 2], None, &all);
     assert_eq!(result.cordon, Some(vec![names::log_directory(1)]));
-    assert_eq!(result.states, BTreeMap::from([(1, Removal::Emptying)]));
+    assert_eq!(result.states, BTreeMap::from([(1, RemovalPhase::Emptying)]));
     let to = |partition, volume| LogDirMove {
         topic: "orders".into(),
         partition,
@@ -97,7 +97,7 @@ fn marks_a_volume_as_empty_only_once_it_is_cordoned() {
 
     let after_cordon = [directory(0, &[]), cordoned(directory(1, &[])), directory(2, &[])];
     let result = planned(&[0, 2], Some("emptying"), &after_cordon);
-    assert_eq!((result.cordon, result.states), (None, BTreeMap::from([(1, Removal::Empty)])));
+    assert_eq!((result.cordon, result.states), (None, BTreeMap::from([(1, RemovalPhase::Empty)])));
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_removed_volume_stays_mounted_until_it_is_empty() {
     assert_eq!(ids(&observed, &[0, 2]), [0, 1, 2]);
 
     let mut mark = |state: &str| {
-        observed.claims[1]
+        observed.pvcs[1]
             .metadata
             .annotations
             .as_mut()
@@ -126,7 +126,7 @@ fn a_removed_volume_stays_mounted_until_it_is_empty() {
 #[test]
 fn the_removal_completes_once_the_node_runs_without_the_volume() {
     let mut observed = observed_running(&volumes(&[0, 1, 2]));
-    observed.claims[1]
+    observed.pvcs[1]
         .metadata
         .annotations
         .as_mut()
@@ -138,7 +138,7 @@ fn the_removal_completes_once_the_node_runs_without_the_volume() {
     observed.pods = observed_running(&volumes(&[0, 2])).pods;
     let result =
         plan(&existing_volumes(&volumes(&[0, 2]), &observed), Some(&[directory(0, &[]), directory(2, &[])]));
-    assert_eq!(result.states, BTreeMap::from([(1, Removal::Gone)]));
+    assert_eq!(result.states, BTreeMap::from([(1, RemovalPhase::Gone)]));
     assert_eq!(result.cordon, Some(Vec::new()), "the broker's configuration no longer lists it");
 }
 
@@ -147,7 +147,7 @@ fn reverting_the_spec_uncordons_the_volume() {
     let all = [directory(0, &[]), cordoned(directory(1, &[(1, 5, false)])), directory(2, &[])];
     let result = planned(&[0, 1, 2], Some("emptying"), &all);
     assert_eq!((result.cordon, result.moves), (Some(Vec::new()), Vec::new()));
-    assert_eq!(result.states, BTreeMap::from([(1, Removal::No)]));
+    assert_eq!(result.states, BTreeMap::from([(1, RemovalPhase::No)]));
 }
 
 #[test]

@@ -13,7 +13,7 @@ struct AdoptionFixture {
 impl AdoptionFixture {
     async fn new() -> Self {
         let (fixture, address) = Fixture::new(0).await;
-        lock(&fixture.world).topic(NAME, &[&[0]]);
+        lock(&fixture.metadata).topic(NAME, &[&[0]]);
         let setup = Self { fixture, address };
         setup.set("cleanup.policy", Some("compact"));
         setup.set("retention.ms", Some("-1"));
@@ -21,7 +21,7 @@ impl AdoptionFixture {
     }
 
     fn set(&self, key: &str, value: Option<&str>) {
-        lock(&self.fixture.world).set(ConfigResource::topic(NAME.into()), key, value);
+        lock(&self.fixture.metadata).set(ConfigResource::topic(NAME.into()), key, value);
     }
 
     /// Applies the resource with the status that the API server has. The operator restarts before it
@@ -43,7 +43,7 @@ impl AdoptionFixture {
     }
 
     fn config(&self) -> Value {
-        let existing = plan::ExistingTopic::of(NAME, &lock(&self.fixture.world).image).unwrap();
+        let existing = plan::ExistingTopic::of(NAME, &lock(&self.fixture.metadata).image).unwrap();
         existing.config.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
     }
 }
@@ -124,17 +124,17 @@ async fn adoption_repeats_if_the_status_was_not_written_or_is_lost() {
 #[tokio::test]
 async fn adoption_sees_an_override_that_the_cached_metadata_lacks() {
     let topic = AdoptionFixture::new().await;
-    let stale = Arc::new(lock(&topic.fixture.world).image.clone());
+    let stale = Arc::new(lock(&topic.fixture.metadata).image.clone());
     topic.set("retention.bytes", Some("-1"));
     topic.store(json!({}));
 
     let fixture = &topic.fixture;
     let input = topic.fixture.input(0);
-    let claims = plan::claimants(input.topics.iter().map(AsRef::as_ref));
+    let claims = plan::group_by_topic(input.topics.iter().map(AsRef::as_ref));
     let cluster = input.cluster.as_ref().unwrap();
     let context = &fixture.context;
     let admin = context.kafka.admin(&fixture.key, &topic.address);
-    let reconciler = TopicReconciler { input: &input, cluster, claims: &claims, admin, context };
+    let reconciler = TopicReconciler { input: &input, cluster, by_topic: &claims, admin, context };
 
     reconciler.reconcile(stale, &mut TopicState::default(), &mut TopicProgress::default()).await.unwrap();
     assert_eq!(topic.status()["adoptedConfig"]["retention.bytes"], "-1");
@@ -161,7 +161,7 @@ async fn adopted_overrides_survive_a_missing_cluster() {
 #[tokio::test]
 async fn a_topic_managed_by_an_earlier_release_is_not_adopted_again() {
     let topic = AdoptionFixture::new().await;
-    let id = lock(&topic.fixture.world).image.topics.by_name(NAME).unwrap().id;
+    let id = lock(&topic.fixture.metadata).image.topics.by_name(NAME).unwrap().id;
     let status = json!({"topicName": NAME, "topicId": id.to_string(), "partitions": 1});
     lock(&topic.fixture.statuses).insert(NAME.into(), status);
     topic.apply(json!({})).await;

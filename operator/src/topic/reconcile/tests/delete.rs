@@ -2,7 +2,7 @@
 //! the stored list of deletable topics. A "held" deletion awaits the user's confirmation.
 
 use super::*;
-use crate::topic::deletion::plan::CONFIRM;
+use crate::topic::deletion::plan::CONFIRM_ANNOTATION;
 use kube::ResourceExt;
 use ottla_api::topic::TopicDeletion;
 
@@ -72,7 +72,7 @@ impl DeletionFixture {
         for _ in 0..3 {
             self.reconcile().await;
         }
-        lock(&self.fixture.world).image.topics.len()
+        lock(&self.fixture.metadata).image.topics.len()
     }
 
     /// Simulates a restore: the cluster gets a new UID, and the deletion record is unchanged.
@@ -83,7 +83,7 @@ impl DeletionFixture {
 
     /// Simulates an upgrade: rewrites the deletion record in the format of earlier releases.
     fn upgrade(&mut self) {
-        for map in lock(&self.fixture.maps).values_mut() {
+        for map in lock(&self.fixture.config_maps).values_mut() {
             map["data"].as_object_mut().unwrap().remove("cluster");
         }
         self.state = TopicState::default();
@@ -97,7 +97,7 @@ impl DeletionFixture {
     async fn confirm(&self, count: usize) {
         let note = self.fixture.events("TopicDeletionHeld", count).await.pop().unwrap();
         let value = note.rsplit('=').next().unwrap().to_owned();
-        lock(&self.fixture.cluster).annotations_mut().insert(CONFIRM.into(), value);
+        lock(&self.fixture.cluster).annotations_mut().insert(CONFIRM_ANNOTATION.into(), value);
     }
 }
 
@@ -107,7 +107,7 @@ async fn a_rejected_resource_deletes_its_topic_only_if_it_has_taken_effect_befor
         [("partitions", json!(1)), ("replicas", json!(9)), ("config", json!({"cleanup.policy": INVALID}))];
     for ((field, value), was_ready) in rejected.iter().flat_map(|case| [(case, false), (case, true)]) {
         let mut cluster = DeletionFixture::unreconciled(0).await;
-        lock(&cluster.fixture.world).topic("t0", &[&[0], &[0]]);
+        lock(&cluster.fixture.metadata).topic("t0", &[&[0], &[0]]);
         let mut valid = resource("t0");
         valid["spec"]["partitions"] = json!(2);
         let mut invalid = valid.clone();
@@ -147,7 +147,8 @@ async fn a_partial_restore_deletes_nothing() {
 async fn an_old_record_restored_without_its_owner_deletes_nothing() {
     let mut cluster = DeletionFixture::new(3).await;
     cluster.upgrade();
-    lock(&cluster.fixture.maps).get_mut("demo-topics").unwrap()["metadata"]["ownerReferences"] = json!([]);
+    lock(&cluster.fixture.config_maps).get_mut("demo-topics").unwrap()["metadata"]["ownerReferences"] =
+        json!([]);
     cluster.restore();
     cluster.delete(2..3);
     assert_eq!(cluster.settle().await, 3);
@@ -233,7 +234,7 @@ async fn recreating_resources_resets_their_pending_deletions() {
     cluster.settle().await;
     cluster.apply(0..3);
     cluster.settle().await;
-    assert_eq!(lock(&cluster.fixture.maps)["demo-topics"]["data"]["held"], Value::Null);
+    assert_eq!(lock(&cluster.fixture.config_maps)["demo-topics"]["data"]["held"], Value::Null);
 
     cluster.delete(0..1);
     cluster.reconcile().await;
@@ -241,7 +242,7 @@ async fn recreating_resources_resets_their_pending_deletions() {
     cluster.reconcile().await;
     cluster.delete(0..1);
     cluster.reconcile().await;
-    assert_eq!(lock(&cluster.fixture.world).image.topics.len(), 3, "the grace period applies again");
+    assert_eq!(lock(&cluster.fixture.metadata).image.topics.len(), 3, "the grace period applies again");
     assert_eq!(cluster.settle().await, 2);
 }
 
@@ -262,9 +263,9 @@ async fn uses_the_deletion_policy_from_the_delete_event() {
     cluster.delete_with_retain(0);
     cluster.delete(1..2);
     assert_eq!(cluster.settle().await, 2);
-    let record = lock(&cluster.fixture.maps)["demo-topics"]["data"].to_string();
+    let record = lock(&cluster.fixture.config_maps)["demo-topics"]["data"].to_string();
     assert!(!record.contains("t0") && !record.contains("held"), "{record}");
-    assert!(lock(&cluster.fixture.world).image.topics.by_name("t0").is_some());
+    assert!(lock(&cluster.fixture.metadata).image.topics.by_name("t0").is_some());
 }
 
 #[tokio::test]

@@ -31,8 +31,8 @@ fn duplicate() -> Value {
 impl ConflictFixture {
     async fn unmanaged() -> Self {
         let (fixture, address) = Fixture::new(0).await;
-        lock(&fixture.world).topic(TOPIC, &[&[0]]);
-        lock(&fixture.world).set(ConfigResource::topic(TOPIC.into()), "retention.ms", Some("-1"));
+        lock(&fixture.metadata).topic(TOPIC, &[&[0]]);
+        lock(&fixture.metadata).set(ConfigResource::topic(TOPIC.into()), "retention.ms", Some("-1"));
         Self { fixture, address, state: TopicState::default(), now: 0 }
     }
 
@@ -71,7 +71,7 @@ impl ConflictFixture {
 
     fn recreate_namespace(&mut self) {
         *lock(&self.fixture.topics) = TopicStore::default();
-        lock(&self.fixture.maps).clear();
+        lock(&self.fixture.config_maps).clear();
         lock(&self.fixture.statuses).clear();
         self.state = TopicState::default();
     }
@@ -89,7 +89,7 @@ impl ConflictFixture {
 
     fn retention(&self) -> String {
         let existing =
-            plan::ExistingTopic::of(TOPIC, &lock(&self.fixture.world).image).expect("the topic exists");
+            plan::ExistingTopic::of(TOPIC, &lock(&self.fixture.metadata).image).expect("the topic exists");
         existing.config.get("retention.ms").unwrap().to_string()
     }
 }

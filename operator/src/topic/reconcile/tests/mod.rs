@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    cluster::plan::reassignment::world::World,
+    cluster::plan::reassignment::world::FakeCluster,
     fixtures::{cluster, context},
     topic::store::TopicStore,
 };
@@ -39,13 +39,13 @@ struct Fixture {
     key: ClusterKey,
     cluster: Mutex<KafkaCluster>,
     topics: Mutex<TopicStore>,
-    world: Mutex<World>,
+    metadata: Mutex<FakeCluster>,
     /// Number of topics in each CreateTopics or DeleteTopics request.
     requests: Mutex<Vec<usize>>,
     /// Names of the resources whose statuses were written, in order.
     status_writes: Mutex<Vec<String>>,
     /// ConfigMaps by name.
-    maps: Mutex<BTreeMap<String, Value>>,
+    config_maps: Mutex<BTreeMap<String, Value>>,
     /// The last status of each resource.
     statuses: Mutex<BTreeMap<String, Value>>,
     /// Resources that are deleted, although the watch still shows them.
@@ -93,10 +93,10 @@ impl Fixture {
             key: ClusterKey::of(&cluster),
             cluster: Mutex::new(cluster),
             topics: Mutex::new(topics),
-            world: Mutex::new(World::new(&[(0, None)])),
+            metadata: Mutex::new(FakeCluster::new(&[(0, None)])),
             requests: Mutex::default(),
             status_writes: Mutex::default(),
-            maps: Mutex::default(),
+            config_maps: Mutex::default(),
             statuses: Mutex::default(),
             unwatched_deletions: Mutex::default(),
             events: Mutex::default(),
@@ -160,12 +160,12 @@ impl Fixture {
                 (200, body)
             }
             ("PATCH", _) => {
-                lock(&self.maps).insert(name, body.clone());
+                lock(&self.config_maps).insert(name, body.clone());
                 (200, body)
             }
-            ("GET", path) if path.contains("/configmaps/") => {
-                lock(&self.maps).get(&name).map_or_else(|| failure(404, "NotFound"), |map| (200, map.clone()))
-            }
+            ("GET", path) if path.contains("/configmaps/") => lock(&self.config_maps)
+                .get(&name)
+                .map_or_else(|| failure(404, "NotFound"), |map| (200, map.clone())),
             ("GET", path) if path.ends_with("/kafkatopics") => {
                 let mut topics = lock(&self.topics).of(&self.key);
                 topics.retain(|topic| !lock(&self.unwatched_deletions).contains(&*topic.name));
@@ -183,7 +183,7 @@ impl Fixture {
     }
 
     fn kafka(&self, key: ApiKey, version: i16, id: i32, mut body: Decoder) -> bytes::Bytes {
-        let mut world = lock(&self.world);
+        let mut world = lock(&self.metadata);
         let response = match key {
             ApiKey::CreateTopics => {
                 let request = CreateTopicsRequest::decode(&mut body, version).unwrap();
@@ -262,7 +262,7 @@ impl Fixture {
         TopicInput {
             key: self.key.clone(),
             deleted,
-            image: Some(Arc::new(lock(&self.world).image.clone())),
+            image: Some(Arc::new(lock(&self.metadata).image.clone())),
             grants: None,
             cluster: Some(lock(&self.cluster).clone()),
             topics: lock(&self.topics).of(&self.key),
@@ -276,14 +276,14 @@ impl Fixture {
     /// immediately.
     async fn reconcile(&self, address: &str, state: &mut TopicState, at: u64) -> (usize, bool) {
         let input = self.input(at);
-        let claims = tenancy::claims(&input.topics, None, input.image.as_deref(), 1);
+        let claims = tenancy::admit_resources(&input.topics, None, input.image.as_deref(), 1);
         state.record_deletions(&input.deleted, &claims);
 
         let admin = self.context.kafka.admin(&self.key, address);
         let cluster = input.cluster.as_ref().unwrap();
         let reconciler =
-            TopicReconciler { input: &input, cluster, claims: &claims, admin, context: &self.context };
-        let image = Arc::new(lock(&self.world).image.clone());
+            TopicReconciler { input: &input, cluster, by_topic: &claims, admin, context: &self.context };
+        let image = Arc::new(lock(&self.metadata).image.clone());
         let mut progress = TopicProgress::default();
         reconciler.reconcile(image, state, &mut progress).await.unwrap();
 
@@ -337,7 +337,7 @@ async fn creates_a_thousand_topics_in_few_requests_and_writes_each_status_once()
     assert!(!fixture.reconcile(&address, &mut TopicState::default(), 2).await.1);
     assert_eq!(lock(&fixture.requests)[6..], [1], "the rejected topic is retried");
     assert_eq!(lock(&fixture.status_writes).len(), 999);
-    assert_eq!(lock(&fixture.maps).len(), 17, "the record is sharded");
+    assert_eq!(lock(&fixture.config_maps).len(), 17, "the record is sharded");
 }
 
 #[tokio::test]
@@ -352,7 +352,7 @@ async fn deletes_several_topics_in_one_request() {
 
     fixture.reconcile(&address, &mut state, 20).await;
     assert_eq!(*lock(&fixture.requests), [3, 2]);
-    let record = lock(&fixture.maps)["demo-topics"]["data"]["topics"].clone();
+    let record = lock(&fixture.config_maps)["demo-topics"]["data"]["topics"].clone();
     assert!(record.as_str().unwrap().starts_with(r#"{"topic-0002""#), "{record}");
 }
 

@@ -400,7 +400,7 @@ impl Fixture {
         };
         let client_listener = ClientListener {
             bootstrap: "demo:9094".to_owned(),
-            is_encrypted: false,
+            uses_tls: false,
             user_type: Some(AuthenticationType::ScramSha512),
             mechanisms: Vec::new(),
             is_internal: true,

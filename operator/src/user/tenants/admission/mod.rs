@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The decision about one resource.
 #[derive(Clone, Debug, PartialEq)]
-pub enum UserVerdict {
+pub enum AdmissionDecision {
     /// The spec is applied unchanged.
     Admitted,
     /// It keeps its credentials, with these ACLs and quotas instead of those in its spec.
@@ -34,7 +34,7 @@ pub enum UserVerdict {
     /// The readers of topics are not known yet, so nothing changes.
     Pending,
     /// Several tenants claim its prefix and none is known to own it, so nothing changes.
-    Undecided(Outcome),
+    AmbiguousOwner(Outcome),
 }
 
 /// The input of the decisions about one cluster's users.
@@ -72,16 +72,18 @@ impl UserAdmission<'_> {
         &self,
         users: &[&KafkaUser],
         records: &mut OwnerRecords,
-    ) -> (BTreeMap<String, UserVerdict>, UserCounts) {
+    ) -> (BTreeMap<String, AdmissionDecision>, UserCounts) {
         let mut verdicts = BTreeMap::new();
         let mut candidates = Vec::new();
         for user in users {
             match self.tenant_of(user) {
                 Ok(tenant) => candidates.push((*user, tenant)),
-                Err(outcome) if self.grants.is_undecided(&user.common_name()) => {
-                    verdicts.insert(user.qualified_name(), UserVerdict::Undecided(outcome));
+                Err(outcome) if self.grants.is_owner_ambiguous(&user.common_name()) => {
+                    verdicts.insert(user.qualified_name(), AdmissionDecision::AmbiguousOwner(outcome));
                 }
-                Err(outcome) => drop(verdicts.insert(user.qualified_name(), UserVerdict::Rejected(outcome))),
+                Err(outcome) => {
+                    drop(verdicts.insert(user.qualified_name(), AdmissionDecision::Rejected(outcome)))
+                }
             }
         }
 
@@ -101,11 +103,11 @@ impl UserAdmission<'_> {
         for (user, tenant) in candidates {
             let needs_entry = revocation::is_tls(user);
             let verdict = if needs_entry && !budget.can_reserve(&user.username(), &tenant.spec.prefix) {
-                UserVerdict::Rejected(revocation_quota_exceeded(tenant))
+                AdmissionDecision::Rejected(revocation_quota_exceeded(tenant))
             } else {
                 self.verdict(user, tenant, allocations.entry(tenant.name_any()).or_default())
             };
-            if needs_entry && !matches!(verdict, UserVerdict::Rejected(_)) {
+            if needs_entry && !matches!(verdict, AdmissionDecision::Rejected(_)) {
                 budget.reserve(user.username());
             }
             verdicts.insert(user.qualified_name(), verdict);
@@ -115,7 +117,7 @@ impl UserAdmission<'_> {
 
     /// Whether this exact resource is recorded as having access.
     pub fn has_access(&self, user: &KafkaUser) -> bool {
-        self.record.has(user, self.cluster_uid)
+        self.record.has_access(user, self.cluster_uid)
     }
 
     /// The allow ACLs that the user has in Kafka and may not have.
@@ -134,7 +136,7 @@ impl UserAdmission<'_> {
         &self,
         candidates: &[(&KafkaUser, &KafkaTenant)],
         records: &mut OwnerRecords,
-    ) -> Vec<(String, UserVerdict)> {
+    ) -> Vec<(String, AdmissionDecision)> {
         let mut by_name = BTreeMap::<_, Vec<&KafkaUser>>::new();
         for &(user, _) in candidates {
             by_name.entry(user.username()).or_default().push(user);
@@ -148,8 +150,9 @@ impl UserAdmission<'_> {
             }
             for user in resources {
                 let conflict = owners::conflict(user, &owner);
-                rejected
-                    .extend(conflict.map(|outcome| (user.qualified_name(), UserVerdict::Rejected(outcome))));
+                rejected.extend(
+                    conflict.map(|outcome| (user.qualified_name(), AdmissionDecision::Rejected(outcome))),
+                );
             }
         }
         rejected
@@ -188,7 +191,12 @@ impl UserAdmission<'_> {
         Err(Outcome::degraded(NOT_PERMITTED, message, false))
     }
 
-    fn verdict(&self, user: &KafkaUser, tenant: &KafkaTenant, allocation: &mut Allocation) -> UserVerdict {
+    fn verdict(
+        &self,
+        user: &KafkaUser,
+        tenant: &KafkaTenant,
+        allocation: &mut Allocation,
+    ) -> AdmissionDecision {
         let desired = UserSettings::of(user);
         let has_access = self.has_access(user);
         let mut current = if has_access {
@@ -200,7 +208,7 @@ impl UserAdmission<'_> {
         if self.readers.is_none()
             && acls.any(|entry| is_read(entry) && !entry.name.starts_with(&tenant.spec.prefix))
         {
-            return UserVerdict::Pending;
+            return AdmissionDecision::Pending;
         }
 
         let violation = |entry: &AclEntry| Some((NOT_PERMITTED, self.acl_violation(entry, user, tenant)?));
@@ -209,17 +217,17 @@ impl UserAdmission<'_> {
             .or_else(|| allocation.exceeded_limit(!has_access, &desired, &current, tenant));
         let Some((reason, message)) = problem else {
             allocation.add(i64::from(!has_access), &desired.quotas, &current.quotas);
-            return UserVerdict::Admitted;
+            return AdmissionDecision::Admitted;
         };
 
         if !has_access {
-            return UserVerdict::Rejected(Outcome::degraded(reason, message, false));
+            return AdmissionDecision::Rejected(Outcome::degraded(reason, message, false));
         }
 
         let message = format!("{message}. Until then, changes to the user's ACLs and quotas are not applied");
         let outcome = Outcome::degraded(reason, message, true);
         current.acls.retain(|entry| entry.permission == acl::DENY || violation(entry).is_none());
-        UserVerdict::Restricted(Restriction { outcome, acls: current.acls, quotas: current.quotas })
+        AdmissionDecision::Restricted(Restriction { outcome, acls: current.acls, quotas: current.quotas })
     }
 
     /// Whether `spec.readers` of the topic lets the user have this ACL for reading.

@@ -46,7 +46,7 @@ impl Fixture {
         Self { tenants, readers: Some(Readers::default()), ..Self::default() }
     }
 
-    fn apply(&mut self, users: &[KafkaUser]) -> Vec<UserVerdict> {
+    fn apply(&mut self, users: &[KafkaUser]) -> Vec<AdmissionDecision> {
         let admission = UserAdmission {
             grants: &Grants::new(&secured_cluster(), self.tenants.clone(), &MetadataImage::default()),
             reserved_names: ["red.monitor".to_owned()].into(),
@@ -64,8 +64,8 @@ impl Fixture {
         (self.record, self.image) = Default::default();
         for (user, verdict) in users.iter().zip(&verdicts) {
             match verdict {
-                UserVerdict::Admitted => self.create_user(user, UserSettings::of(user)),
-                UserVerdict::Restricted(Restriction { acls, quotas, .. }) => {
+                AdmissionDecision::Admitted => self.create_user(user, UserSettings::of(user)),
+                AdmissionDecision::Restricted(Restriction { acls, quotas, .. }) => {
                     self.create_user(
                         user,
                         UserSettings {
@@ -75,7 +75,9 @@ impl Fixture {
                         },
                     );
                 }
-                UserVerdict::Rejected(_) | UserVerdict::Undecided(_) | UserVerdict::Pending => {}
+                AdmissionDecision::Rejected(_)
+                | AdmissionDecision::AmbiguousOwner(_)
+                | AdmissionDecision::Pending => {}
             }
         }
         verdicts
@@ -116,10 +118,12 @@ impl Fixture {
     /// Each verdict as its reason, with `+` if the user keeps access.
     fn reasons(&mut self, users: &[KafkaUser]) -> Vec<String> {
         let reason = |verdict| match verdict {
-            UserVerdict::Admitted => "+".to_owned(),
-            UserVerdict::Restricted(restriction) => format!("+{}", restriction.outcome.reason),
-            UserVerdict::Rejected(outcome) | UserVerdict::Undecided(outcome) => outcome.reason.to_owned(),
-            UserVerdict::Pending => "pending".to_owned(),
+            AdmissionDecision::Admitted => "+".to_owned(),
+            AdmissionDecision::Restricted(restriction) => format!("+{}", restriction.outcome.reason),
+            AdmissionDecision::Rejected(outcome) | AdmissionDecision::AmbiguousOwner(outcome) => {
+                outcome.reason.to_owned()
+            }
+            AdmissionDecision::Pending => "pending".to_owned(),
         };
         self.apply(users).into_iter().map(reason).collect()
     }
@@ -153,7 +157,7 @@ fn a_rejection_names_its_cause() {
     ] {
         let verdict = Fixture::new(&json!({})).apply(&[user]).remove(0);
         assert!(
-            matches!(&verdict, UserVerdict::Rejected(outcome) if outcome.message.contains(cause)),
+            matches!(&verdict, AdmissionDecision::Rejected(outcome) if outcome.message.contains(cause)),
             "{verdict:?}"
         );
     }

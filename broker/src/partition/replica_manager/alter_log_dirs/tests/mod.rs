@@ -116,7 +116,7 @@ impl Fixture {
 
     /// Applies the reported directory assignments to the metadata, as the controller would.
     fn confirm_assignments(&mut self) {
-        for (topic_id, partition_id, directory) in self.partitions.misplaced(&self.image) {
+        for (topic_id, partition_id, directory) in self.partitions.unreported_dir_assignments(&self.image) {
             let old = self.image.clone();
             let replicas = old.partition("t", partition_id).unwrap().replicas.len();
             let directories = Some([vec![directory], vec![id(2); replicas - 1]].concat());
@@ -285,17 +285,20 @@ fn the_assignment_is_confirmed_before_the_swap() {
     let mut fixture = Fixture::new(&[]);
     fixture.append();
     fixture.move_to(1).unwrap();
-    assert!(fixture.partitions.misplaced(&fixture.image).is_empty());
+    assert!(fixture.partitions.unreported_dir_assignments(&fixture.image).is_empty());
 
     for _ in 0..20 {
         fixture.step();
         fixture.append();
     }
     assert!(fixture.is_stored_in(0));
-    assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(1))]);
+    assert_eq!(fixture.partitions.unreported_dir_assignments(&fixture.image), [(TOPIC, 0, id(1))]);
 
     fixture.confirm_assignments();
-    assert!(fixture.partitions.misplaced(&fixture.image).is_empty(), "the assignment is not reverted");
+    assert!(
+        fixture.partitions.unreported_dir_assignments(&fixture.image).is_empty(),
+        "the assignment is not reverted"
+    );
     assert!(fixture.finish(0) && fixture.is_stored_in(1));
     assert_eq!(fixture.values(), fixture.expected);
 }
@@ -311,7 +314,11 @@ fn moving_back_cancels_a_move_and_a_new_target_replaces_it() {
     fixture.move_to(0).unwrap();
     assert!(fixture.step().is_none() && fixture.is_stored_in(0) && !fixture.partition().is_cleaning_paused());
     assert!(fixture.names(1)[0].ends_with("-delete"));
-    assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))], "reverts the assignment");
+    assert_eq!(
+        fixture.partitions.unreported_dir_assignments(&fixture.image),
+        [(TOPIC, 0, id(0))],
+        "reverts the assignment"
+    );
     fixture.confirm_assignments();
 
     fixture.move_to(1).unwrap();
@@ -422,7 +429,7 @@ fn a_target_that_fails_ends_the_move_until_the_next_start() {
     (0..5).for_each(|_| _ = fixture.step());
     fixture.confirm_assignments();
 
-    fixture.disk.set_broken(Some(&PathBuf::from(fixture.path(1))));
+    fixture.disk.set_failed_dir(Some(&PathBuf::from(fixture.path(1))));
     (0..3).for_each(|_| _ = fixture.step());
     assert!(fixture.partitions.directories()[1].is_offline());
     fixture.partitions.directories_failed();
@@ -431,10 +438,10 @@ fn a_target_that_fails_ends_the_move_until_the_next_start() {
     let metrics = fixture.partitions.move_metrics();
     assert_eq!((metrics.partitions, metrics.failed, metrics.completed), (0, 1, 0), "{metrics:?}");
     assert!(fixture.append() && fixture.is_stored_in(0));
-    assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))]);
+    assert_eq!(fixture.partitions.unreported_dir_assignments(&fixture.image), [(TOPIC, 0, id(0))]);
 
     fixture.confirm_assignments();
-    fixture.disk.set_broken(None);
+    fixture.disk.set_failed_dir(None);
     fixture.stop_and_start();
     assert!(fixture.finish(2) && fixture.is_stored_in(1));
     assert_eq!(fixture.values(), fixture.expected);
@@ -451,18 +458,18 @@ fn a_source_failure_reports_the_actual_directory() {
     fixture.partitions.directories()[0].take_offline("test");
     fixture.partitions.directories_failed();
     assert_eq!(fixture.step(), Some(MoveOutcome::Backoff(1_000)));
-    assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))]);
+    assert_eq!(fixture.partitions.unreported_dir_assignments(&fixture.image), [(TOPIC, 0, id(0))]);
 
     // If the directory is still unreadable at startup, the copy is not promoted and no empty log is created.
     let image = fixture.image.clone();
-    fixture.disk.set_broken(Some(&PathBuf::from(fixture.path(0))));
+    fixture.disk.set_failed_dir(Some(&PathBuf::from(fixture.path(0))));
     fixture.reload();
     let leader_change = PartitionChangeRecord { isr: Some(vec![NODE]), ..Default::default() };
     fixture.apply(leader_change);
     assert!(fixture.partitions.get(&name()).is_none());
     assert_eq!(fixture.names(1).len(), 1);
 
-    fixture.disk.set_broken(None);
+    fixture.disk.set_failed_dir(None);
     fixture.image = image;
     fixture.reload();
     assert!(fixture.finish(2) && fixture.is_stored_in(1));
@@ -582,7 +589,11 @@ fn records_that_are_deleted_before_the_copy_has_them_do_not_end_a_move() {
     fixture.append();
     fixture.move_to(1).unwrap();
     (0..3).for_each(|_| _ = fixture.step());
-    assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(1))], "the copy has everything");
+    assert_eq!(
+        fixture.partitions.unreported_dir_assignments(&fixture.image),
+        [(TOPIC, 0, id(1))],
+        "the copy has everything"
+    );
 
     (0..5).for_each(|_| _ = fixture.append());
     fixture.partition().delete_records(Some(Offset(6))).unwrap();
@@ -752,7 +763,7 @@ fn concurrent_moves_match_the_configured_thread_count() {
             all.iter().filter(|moving| moving.is_claimed.load(Ordering::Acquire)).count()
         };
         let (stopping, tracker) = Default::default();
-        fixture.disk.while_syncs_wait(|| {
+        fixture.disk.with_syncs_blocked(|| {
             let _inside = runtime.enter();
             let movers = crate::partition::BackgroundTask::move_tasks(
                 &fixture.partitions,

@@ -12,12 +12,16 @@ fn power_cut(overrides: &[(&str, &str)], changes: usize, seed: u64, append_every
     let mut fixture = Fixture::new(overrides);
     (0..10).for_each(|_| assert!(fixture.append()));
     fixture.partition().flush(NOW).unwrap();
-    fixture.partitions.directories().iter().for_each(|directory| fixture.partitions.sync_new(directory));
+    fixture
+        .partitions
+        .directories()
+        .iter()
+        .for_each(|directory| fixture.partitions.sync_new_partitions(directory));
     fixture.partitions.checkpoint_all().unwrap();
 
     let durable = fixture.partition().leadership().durable_acks;
     let mut committed = 10;
-    fixture.disk.set_changes_left(Some(changes));
+    fixture.disk.fail_after_changes(Some(changes));
     let began = fixture.move_to(1).is_ok();
     let mut finished = false;
     for at in 0..60 {
@@ -36,7 +40,7 @@ fn power_cut(overrides: &[(&str, &str)], changes: usize, seed: u64, append_every
 
     let image = fixture.image.clone();
     fixture.partitions = Fixture::new(&[]).partitions;
-    fixture.disk.set_changes_left(None);
+    fixture.disk.fail_after_changes(None);
     fixture.disk.cut_power(seed).unwrap();
     fixture.disk = FaultyDisk::new(fixture.dir.path()).unwrap();
     fixture.image = image;

@@ -78,7 +78,7 @@ impl Model {
             .filter_map(|(_, pending)| Some(pending.response()?.ok()?.ok()?.member_id))
             .nth(nth)
             .unwrap_or_default();
-        let instance_id = self.group(group).and_then(|group| group.roster().get(&id)?.instance_id.clone());
+        let instance_id = self.group(group).and_then(|group| group.members().get(&id)?.instance_id.clone());
         (id, instance_id)
     }
 

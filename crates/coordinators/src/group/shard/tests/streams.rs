@@ -168,7 +168,7 @@ fn a_group_has_as_many_standbys_as_configured() {
             .for_each(|count| harness.set_config("g", "streams.num.standby.replicas", count));
         let members = ["a", "b", "c", "d"]
             .map(|member| (harness.assigned_tasks(thread_heartbeat(member, 0, &[])), Str::from(member)).1);
-        members.iter().map(|id| harness.streams_group().target(id).len()).sum::<usize>() / 2 - 1
+        members.iter().map(|id| harness.streams_group().target_assignment(id).len()).sum::<usize>() / 2 - 1
     };
 
     assert_eq!([standbys(&[], None), standbys(&[("group.streams.num.standby.replicas", "1")], None)], [0, 1]);

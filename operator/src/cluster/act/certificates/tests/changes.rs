@@ -16,7 +16,7 @@ fn user_secret(is_ca: IsCa, host: &str, last_year: i32) -> Secret {
     serde_json::from_value(json!({"metadata": {"name": "mine"}, "data": data})).unwrap()
 }
 
-impl World {
+impl CertificateFixture {
     fn set_security(&mut self, security: Value) -> Renewal {
         self.cluster = cluster_with(2, |spec| spec["security"] = security);
         self.reconcile()
@@ -43,12 +43,12 @@ impl World {
 
 #[test]
 fn a_new_ca_signs_once_nodes_trust_it_and_existing_clients_keep_working() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     world.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
     let first = world.text(TRUST, "ca.crt");
     for desired in [json!({"generation": 1}), json!({"secretName": "mine"}), json!({})] {
         let before = world.cluster_ca().current;
-        assert_eq!(world.set_security(json!({"clusterCa": desired})).unusable, BTreeSet::new());
+        assert_eq!(world.set_security(json!({"clusterCa": desired})).secret_errors, BTreeSet::new());
         assert!(
             world.reconcile_after(DAY).is_empty() && world.cluster_ca().current == before,
             "no node has reported"
@@ -68,24 +68,24 @@ fn a_new_ca_signs_once_nodes_trust_it_and_existing_clients_keep_working() {
 
 #[test]
 fn rotation_waits_for_clients_if_the_ca_cannot_cross_sign() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     world.user_provided = vec![user_secret(IsCa::Ca(BasicConstraints::Constrained(0)), "ca", 2040)];
     world.set_security(json!({"clusterCa": {"secretName": "mine"}}));
     world.reconcile_after_reload();
 
-    let status = world.set_security(json!({})).authorities.remove(0);
-    assert_eq!(status.next_signs_at.unwrap().0, later(world.now, LEAD_TIME));
+    let status = world.set_security(json!({})).ca_statuses.remove(0);
+    assert_eq!(status.next_signs_at.unwrap().0, add_seconds(world.now, LEAD_TIME));
     world.reconcile_after_reload();
     assert!(world.cluster_ca().next.is_some());
 
     world.set_security(json!({"clusterCa": {"leadSeconds": 0}}));
     world.reconcile_after_reload();
-    assert!(world.cluster_ca().next.is_none() && world.cluster_ca().cross.is_empty());
+    assert!(world.cluster_ca().next.is_none() && world.cluster_ca().cross_chain.is_empty());
 }
 
 #[test]
 fn a_secret_that_cannot_sign_changes_nothing() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     for (provided, why) in [
         (None, "does not exist"),
         (Some(user_secret(IsCa::NoCa, "ca", 2040)), "lacks CA:TRUE"),
@@ -93,7 +93,7 @@ fn a_secret_that_cannot_sign_changes_nothing() {
     ] {
         world.user_provided = Vec::from_iter(provided);
         let renewal = world.set_security(json!({"clusterCa": {"secretName": "mine"}}));
-        let message = renewal.unusable.first().unwrap();
+        let message = renewal.secret_errors.first().unwrap();
         assert!(
             message.starts_with("spec.security.clusterCa.secretName: Secret mine") && message.contains(why),
             "{message}"
@@ -104,20 +104,20 @@ fn a_secret_that_cannot_sign_changes_nothing() {
     world.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
     let both =
         world.set_security(json!({"clusterCa": {"secretName": "mine"}, "clientsCa": {"secretName": "mine"}}));
-    assert!(both.unusable.first().unwrap().contains("could impersonate a node"));
+    assert!(both.secret_errors.first().unwrap().contains("could impersonate a node"));
     assert!(!written_secrets(&both).contains(&CLIENTS_CA.to_owned()));
 }
 
 #[test]
 fn a_wrong_certificate_never_replaces_a_good_one() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     world.cluster = cluster_with(2, |spec| {
         spec["listeners"][0]["tls"] = json!(true);
         spec["listeners"][0]["certificateSecret"] = json!("mine");
     });
     let good = || user_secret(IsCa::NoCa, "*.shop.svc", 2040);
     world.user_provided = vec![good()];
-    assert_eq!(world.reconcile().unusable, BTreeSet::new());
+    assert_eq!(world.reconcile().secret_errors, BTreeSet::new());
     assert!(world.text(NODE, names::SECURITY_FILE).contains("internal.ssl.keystore.key=-----BEGIN"));
     assert_eq!(world.text(TRUST, "ca.crt").matches("BEGIN").count(), 2);
 
@@ -130,14 +130,14 @@ fn a_wrong_certificate_never_replaces_a_good_one() {
     ] {
         world.user_provided = vec![wrong];
         let renewal = world.reconcile();
-        assert!(renewal.secrets.is_empty() && renewal.unusable.first().unwrap().contains(why), "{why}");
+        assert!(renewal.secrets.is_empty() && renewal.secret_errors.first().unwrap().contains(why), "{why}");
     }
 }
 
 #[test]
 fn a_missing_user_provided_ca_is_not_replaced_by_a_generated_one() {
     for (field, secret) in [("clusterCa", CA), ("clientsCa", CLIENTS_CA)] {
-        let mut world = World::new();
+        let mut world = CertificateFixture::new();
         world.cluster = cluster_with(2, |spec| spec["security"] = json!({field: {"secretName": "mine"}}));
         world.delete_secret(secret);
 
@@ -154,7 +154,7 @@ fn a_missing_user_provided_ca_is_not_replaced_by_a_generated_one() {
 #[test]
 fn an_expired_user_provided_ca_is_not_replaced_by_a_generated_one() {
     for (field, secret) in [("clusterCa", CA), ("clientsCa", CLIENTS_CA)] {
-        let mut world = World::new();
+        let mut world = CertificateFixture::new();
         world.secrets.clear();
         world.user_provided = vec![user_secret(IS_CA, "ca", 2028)];
         world.set_security(json!({field: {"secretName": "mine"}}));
@@ -167,7 +167,7 @@ fn an_expired_user_provided_ca_is_not_replaced_by_a_generated_one() {
             assert!(matches!(result, Err(IssueError::UnusableAuthority(_))));
         } else {
             let renewal = result.unwrap();
-            assert!(renewal.unusable.first().unwrap().contains("expired or not yet valid"));
+            assert!(renewal.secret_errors.first().unwrap().contains("expired or not yet valid"));
             assert!(
                 written_secrets(&renewal).contains(&NODE.to_owned()),
                 "node certificates are still renewed"
@@ -183,7 +183,7 @@ fn an_expired_user_provided_ca_is_not_replaced_by_a_generated_one() {
 
 /// A user-provided Secret with a certificate that `parent` has signed, and without a root.
 fn signed_by(parent: &Secret, is_ca: IsCa, host: &str) -> Secret {
-    let parent = crate::certificates::user_provided::authority(
+    let parent = crate::certificates::user_provided::read_ca(
         parent,
         BTreeSet::new(),
         Timestamp::UNIX_EPOCH + jiff::SignedDuration::from_hours(480_000),
@@ -200,7 +200,7 @@ fn signed_by(parent: &Secret, is_ca: IsCa, host: &str) -> Secret {
 
 #[test]
 fn clients_that_trust_only_the_root_trust_brokers_of_an_intermediate_ca() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     let root = user_secret(IS_CA, "root", 2040);
     let trusted: String =
         crate::certificates::split_bundle(text(&root, "tls.crt").unwrap()).map(|entry| entry.0).collect();
@@ -209,7 +209,7 @@ fn clients_that_trust_only_the_root_trust_brokers_of_an_intermediate_ca() {
     for name in ["first", "renewed"] {
         world.user_provided = vec![signed_by(&root, IS_CA, name)];
         assert_eq!(
-            world.set_security(json!({"clusterCa": {"secretName": "mine"}})).unusable,
+            world.set_security(json!({"clusterCa": {"secretName": "mine"}})).secret_errors,
             BTreeSet::new()
         );
         world.reconcile_after_reload();
@@ -219,7 +219,7 @@ fn clients_that_trust_only_the_root_trust_brokers_of_an_intermediate_ca() {
 
 #[test]
 fn adds_a_missing_public_root_to_the_trust_bundle_or_warns() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     world.cluster = cluster_with(2, |spec| {
         spec["listeners"][0]["tls"] = json!(true);
         spec["listeners"][0]["certificateSecret"] = json!("mine");
@@ -243,8 +243,8 @@ fn adds_a_missing_public_root_to_the_trust_bundle_or_warns() {
 
 #[test]
 fn trust_former_false_does_not_apply_to_a_later_automatic_renewal() {
-    let mut world = World::new();
-    let trusts_former = |world: &mut World, spec: &Value| {
+    let mut world = CertificateFixture::new();
+    let trusts_former = |world: &mut CertificateFixture, spec: &Value| {
         world.set_security(json!({"clientsCa": spec}));
         (0..3).for_each(|_| world.reconcile_after_reload());
         world.text(NODE, "clients-ca.crt").matches("BEGIN").count() > 1
@@ -268,7 +268,7 @@ fn trust_former_false_does_not_apply_to_a_later_automatic_renewal() {
 
 #[test]
 fn restoring_an_old_ca_secret_is_reported_and_keeps_the_current_ca_trusted() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     let first = world.secret(CLIENTS_CA).clone();
     let first_ca = world.text(CLIENTS_CA, "ca.crt");
 
@@ -293,7 +293,7 @@ fn restoring_an_old_ca_secret_is_reported_and_keeps_the_current_ca_trusted() {
 
 #[test]
 fn the_tools_in_a_pod_find_every_file_that_their_properties_name() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     let properties = world.text(NODE, names::CLIENT_FILE);
     let files: Vec<_> = properties.lines().filter_map(|line| line.split_once("=/etc/ottla-admin/")).collect();
     assert_eq!(files.len(), 2);
@@ -312,7 +312,7 @@ fn the_certificate_and_the_trusted_cas_of_a_listener_have_expiry_metrics() {
     let start_of = |year| Some(rcgen::date_time_ymd(year, 1, 1).unix_timestamp());
 
     for authentication in [json!({"type": "tls"}), json!({"type": "oauth", "oauth": oauth})] {
-        let mut world = World::new();
+        let mut world = CertificateFixture::new();
         world.cluster = cluster_with(2, |spec| {
             let listener = &mut spec["listeners"][0];
             listener["tls"] = json!(true);
@@ -321,7 +321,7 @@ fn the_certificate_and_the_trusted_cas_of_a_listener_have_expiry_metrics() {
             listener["authentication"]["trustSecret"] = json!("trusted");
         });
         world.user_provided = vec![user_secret(IsCa::NoCa, "*.shop.svc", 2040), trusted.clone()];
-        assert_eq!(world.reconcile().unusable, BTreeSet::new());
+        assert_eq!(world.reconcile().secret_errors, BTreeSet::new());
 
         let all = expiry::of("demo", &world.secrets);
         let expiries =

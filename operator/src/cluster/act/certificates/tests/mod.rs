@@ -5,7 +5,8 @@ mod revoked;
 use super::*;
 use crate::{
     certificates::{
-        CertificateAuthority, CertificateInfo, DAY, DesiredCertificate, authority::LEAD_TIME, bytes, later,
+        CertificateAuthority, CertificateInfo, DAY, DesiredCertificate, add_seconds, authority::LEAD_TIME,
+        bytes,
     },
     fixtures::{cluster, validated},
 };
@@ -14,7 +15,7 @@ use ottla_client::admin::{CertificatePurpose, UnixTime};
 use serde_json::Value;
 
 /// A simulated cluster with its Secrets and a clock.
-struct World {
+struct CertificateFixture {
     cluster: ValidatedCluster,
     secrets: Vec<Secret>,
     user_provided: Vec<Secret>,
@@ -35,7 +36,7 @@ fn cluster_with(nodes: u32, change: impl FnOnce(&mut Value)) -> ValidatedCluster
     validated(&cluster(change), &Observed::default()).unwrap()
 }
 
-impl World {
+impl CertificateFixture {
     /// A cluster after its first reconciliation.
     fn new() -> Self {
         let now = Timestamp::from_second(1_790_000_000).unwrap();
@@ -84,7 +85,7 @@ impl World {
     }
 
     fn reconcile_after(&mut self, seconds: i64) -> Vec<String> {
-        self.now = later(self.now, seconds);
+        self.now = add_seconds(self.now, seconds);
         written_secrets(&self.reconcile())
     }
 
@@ -149,7 +150,7 @@ fn written_secrets(renewal: &Renewal) -> Vec<String> {
 
 #[test]
 fn a_new_cluster_gets_cas_and_certificates_for_the_nodes_and_the_operator() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     let names: Vec<_> = world.secrets.iter().map(ResourceExt::name_any).collect();
     assert_eq!(names, [CA, CLIENTS_CA, TRUST, NODE, "demo-main-1-admin", OPERATOR_SECRET]);
     assert_eq!(world.generated_keys, 5);
@@ -176,7 +177,7 @@ fn a_new_cluster_gets_cas_and_certificates_for_the_nodes_and_the_operator() {
 
 #[test]
 fn issues_nothing_while_no_certificate_is_due() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     assert!(world.reconcile().secrets.is_empty());
     assert!(world.reconcile_after(59 * DAY).is_empty());
     assert!(identity(world.secret(OPERATOR_SECRET)).is_some());
@@ -184,7 +185,7 @@ fn issues_nothing_while_no_certificate_is_due() {
 
 #[test]
 fn renews_a_certificate_after_two_thirds_of_its_validity() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     let before = world.text(NODE, names::KEY_FILE);
     assert_eq!(world.reconcile_after(60 * DAY + 1), [NODE, "demo-main-1-admin", OPERATOR_SECRET]);
     assert_ne!(world.text(NODE, names::KEY_FILE), before, "with another key");
@@ -193,7 +194,7 @@ fn renews_a_certificate_after_two_thirds_of_its_validity() {
 
 #[test]
 fn rewrites_only_the_deleted_or_damaged_secret() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     world.delete_secret(NODE);
     assert_eq!(written_secrets(&world.reconcile()), [NODE]);
 
@@ -213,7 +214,7 @@ fn rewrites_only_the_deleted_or_damaged_secret() {
 
 #[test]
 fn reissues_a_certificate_with_the_wrong_sans_or_key_usage() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     let other = world.secret("demo-main-1-admin").data.clone();
     world.secret(NODE).data = other;
     assert_eq!(written_secrets(&world.reconcile()), [NODE]);
@@ -225,7 +226,7 @@ fn reissues_a_certificate_with_the_wrong_sans_or_key_usage() {
 
 #[test]
 fn replaces_a_lost_ca_reissues_all_certificates_and_reports_it() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     let before = world.cluster_ca();
     world.delete_secret(CA);
 
@@ -238,7 +239,7 @@ fn replaces_a_lost_ca_reissues_all_certificates_and_reports_it() {
 
 #[test]
 fn a_damaged_ca_is_reported_and_left_unchanged() {
-    let other = World::new().cluster_ca().current;
+    let other = CertificateFixture::new().cluster_ca().current;
     let truncated = &other.certificate[..200];
     for name in [CA, CLIENTS_CA] {
         for (key, value, reported_key) in [
@@ -251,7 +252,7 @@ fn a_damaged_ca_is_reported_and_left_unchanged() {
             ("next.key", &other.key, "next.crt"),
             ("old.crt", truncated, "old.crt"),
         ] {
-            let mut world = World::new();
+            let mut world = CertificateFixture::new();
             let intact = world.secret(name).clone();
             world.secret(name).data.as_mut().unwrap().insert(key.to_owned(), bytes(value));
             let error = world.try_reconcile().unwrap_err().to_string();
@@ -265,7 +266,7 @@ fn a_damaged_ca_is_reported_and_left_unchanged() {
 
 #[test]
 fn automatic_ca_rotation_never_breaks_mutual_trust() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     let first = world.cluster_ca().current;
     let mut signers = vec![first.certificate.clone()];
     let mut trusted = 0;
@@ -290,7 +291,7 @@ fn automatic_ca_rotation_never_breaks_mutual_trust() {
 
 #[test]
 fn the_next_ca_is_trusted_long_before_it_signs() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     let first = world.cluster_ca().current;
     world.reconcile_after(first.info.renewal_time().as_second() - world.now.as_second());
     let next = world.cluster_ca().next.unwrap();
@@ -303,7 +304,7 @@ fn the_next_ca_is_trusted_long_before_it_signs() {
 
 #[test]
 fn reissues_a_server_only_certificate() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     let names = CertificateInfo::read(&world.text(NODE, names::CERTIFICATE_FILE)).unwrap().names;
     let subject = "demo-main-0".to_owned();
     let before = DesiredCertificate {
@@ -312,7 +313,7 @@ fn reissues_a_server_only_certificate() {
         purpose: CertificatePurpose::Server,
         validity: 90 * DAY,
         organization: None,
-        renewal: None,
+        renew_before: None,
     };
     let key = KeyPair::generate().unwrap();
     let signed = before.issue(&world.cluster_ca(), world.now, &key).unwrap();
@@ -325,14 +326,14 @@ fn reissues_a_server_only_certificate() {
 
 #[test]
 fn more_nodes_get_certificates_and_the_others_keep_theirs() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     world.cluster = cluster_of(3);
     assert_eq!(written_secrets(&world.reconcile()), ["demo-main-2-admin"]);
 }
 
 #[test]
 fn the_trust_secret_has_all_trusted_cas_and_a_java_truststore() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     let store = world.secret(TRUST).data.clone().unwrap()["ca.p12"].clone();
     assert_eq!(world.text(TRUST, "ca.crt"), world.cluster_ca().trust_bundle());
     assert_eq!(world.text(TRUST, "ca.password"), "secret");
@@ -349,7 +350,7 @@ fn the_trust_secret_has_all_trusted_cas_and_a_java_truststore() {
 
 #[test]
 fn node_secrets_have_the_files_that_the_listeners_need() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     let certificate = world.text(NODE, "tls.crt");
     world.cluster = cluster_with(2, |spec| {
         spec["listeners"][1] = json!({"name": "external", "port": 9094, "type": "internal", "tls": true});
@@ -373,7 +374,7 @@ fn node_secrets_have_the_files_that_the_listeners_need() {
 
 #[test]
 fn a_certificate_keeps_previous_sans_until_it_is_renewed() {
-    let mut world = World::new();
+    let mut world = CertificateFixture::new();
     let with_san = |name: &str| {
         let names = json!([name]);
         cluster_with(1, move |spec| {
@@ -381,7 +382,7 @@ fn a_certificate_keeps_previous_sans_until_it_is_renewed() {
             spec["listeners"][1]["alternativeNames"] = names;
         })
     };
-    let names = |world: &mut World, name: &str| {
+    let names = |world: &mut CertificateFixture, name: &str| {
         world.cluster = with_san(name);
         world.reconcile();
         let names = CertificateInfo::read(&world.text(NODE, "tls.crt")).unwrap().names;
@@ -390,6 +391,6 @@ fn a_certificate_keeps_previous_sans_until_it_is_renewed() {
 
     assert_eq!(names(&mut world, "a.example.org"), ["a.example.org"]);
     assert_eq!(names(&mut world, "b.example.org"), ["a.example.org", "b.example.org"]);
-    world.now = later(world.now, 61 * DAY);
+    world.now = add_seconds(world.now, 61 * DAY);
     assert_eq!(names(&mut world, "b.example.org"), ["b.example.org"], "until it is renewed");
 }

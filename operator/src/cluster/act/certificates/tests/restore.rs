@@ -44,7 +44,7 @@ async fn ca_secrets_have_an_owner_only_if_every_pvc_has() {
     assert!(writes.iter().all(|write| write.get("data").is_none()), "no key or certificate changes");
     assert!(run_reconcile(&store, &retain, &no_pvcs).await.unwrap().is_empty());
 
-    let leftover = Observed { claims: fixtures::claims(&cluster(|_| {})), ..Observed::default() };
+    let leftover = Observed { pvcs: fixtures::initial_pvcs(&cluster(|_| {})), ..Observed::default() };
     assert!(run_reconcile(&store, &delete, &leftover).await.unwrap().is_empty(), "a retained PVC is left");
     run_reconcile(&store, &delete, &no_pvcs).await.unwrap();
     assert_eq!(owners(&store), [1; 3]);
@@ -140,7 +140,7 @@ async fn the_operator_has_a_valid_certificate_even_if_its_secret_is_lost_or_expi
         let time = UnixTime::since_unix_epoch(at.as_duration().unsigned_abs());
         stored::identity(secrets, "demo", at).unwrap().check(CertificatePurpose::Client, time).unwrap();
     };
-    check(&secrets, later(now, 100 * DAY));
+    check(&secrets, add_seconds(now, 100 * DAY));
 
     secrets.retain(|secret| secret.name_any() != OPERATOR_SECRET);
     check(&secrets, now);

@@ -56,7 +56,7 @@ pub fn plan(
     let was_active = is_active(inputs, is_scaling);
     let is_running = was_active && (is_electing || !ongoing.active.is_empty());
     let mut plan = BalancePlan { is_active: is_running, ..BalancePlan::default() };
-    let mut status = report::with_budget(inputs);
+    let mut status = report::initial_status(inputs);
     let model = inputs.load.as_ref().and_then(|load| LoadModel::new(inputs, settings, load));
     let Some(model) = model else {
         report::set_measuring(&mut status, settings);
@@ -86,7 +86,9 @@ pub fn plan(
         _ if plan.is_active => ("Moving", report::remaining_message(&status)),
         _ if steps.is_empty() => report::idle_state(&proposal, settings, inputs.resource.throttle),
         BalanceMode::Propose => ("Proposed", report::remaining_message(&status)),
-        BalanceMode::Auto => ("Waiting", blocker.unwrap_or_else(|| report::over_budget(&status, settings))),
+        BalanceMode::Auto => {
+            ("Waiting", blocker.unwrap_or_else(|| report::daily_limit_message(&status, settings)))
+        }
     };
     BalancePlan { status: Some(BalanceStatus { state: state.to_owned(), message, ..status }), ..plan }
 }
@@ -136,17 +138,17 @@ fn batch(
     settings: &BalanceSettings,
     status: &mut BalanceStatus,
 ) -> Vec<Move> {
-    let budget = settings.max_moved_per_day.saturating_sub(status.moved_bytes.unsigned_abs());
+    let bytes_left_today = settings.max_moved_per_day.saturating_sub(status.moved_bytes.unsigned_abs());
     search.batch = Some(BatchLimits {
         slots: MoveSlots::remaining(0, std::iter::empty()),
-        budget,
+        bytes_left_today,
         planned_partitions: BTreeSet::new(),
     });
 
     let before = search.model.clone();
     let steps =
         goals.iter().map(|goal| search.run(*goal)).find(|steps| !steps.is_empty()).unwrap_or_default();
-    report::charge(status, &before, &steps);
+    report::record_moved_bytes(status, &before, &steps);
 
     let as_move = |step: &BalanceStep| {
         let old = before.partitions.get(step.partition)?;

@@ -19,7 +19,7 @@ fn mebibytes(bytes: impl TryInto<i64>) -> String {
 }
 
 /// A new status that carries over today's moved bytes, minus the requested moves that never started.
-pub fn with_budget(inputs: &ReassignmentInputs<'_>) -> BalanceStatus {
+pub fn initial_status(inputs: &ReassignmentInputs<'_>) -> BalanceStatus {
     let todays_status = inputs.resource.balance_status.as_ref().filter(|status| status.day == inputs.today);
     let has_started = |copy: &&RequestedCopy| {
         inputs
@@ -47,7 +47,7 @@ pub fn set_measuring(status: &mut BalanceStatus, settings: &BalanceSettings) {
 }
 
 /// Charges the replica moves of a batch to the daily data budget.
-pub fn charge(status: &mut BalanceStatus, model: &LoadModel, steps: &[BalanceStep]) {
+pub fn record_moved_bytes(status: &mut BalanceStatus, model: &LoadModel, steps: &[BalanceStep]) {
     let requested = steps.iter().filter(|step| step.goal == Goal::Disk).filter_map(|step| {
         let partition = model.partitions.get(step.partition)?;
         Some(RequestedCopy {
@@ -125,7 +125,7 @@ pub fn remaining_message(status: &BalanceStatus) -> String {
     format!("{leader_changes} leader change(s) and {replica_moves} replica move(s) of {bytes} remain")
 }
 
-pub fn over_budget(status: &BalanceStatus, settings: &BalanceSettings) -> String {
+pub fn daily_limit_message(status: &BalanceStatus, settings: &BalanceSettings) -> String {
     format!(
         "no further replica fits into maxMovedPerDay: {} of {} were used today (UTC)",
         mebibytes(status.moved_bytes),

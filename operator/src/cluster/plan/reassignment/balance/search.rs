@@ -24,7 +24,7 @@ const IDLE_BYTES_PER_SECOND: u64 = 1024;
 pub struct BatchLimits {
     pub slots: MoveSlots,
     /// The bytes that may still be moved today.
-    pub budget: u64,
+    pub bytes_left_today: u64,
     /// The partitions that already have a step in this batch.
     pub planned_partitions: BTreeSet<usize>,
 }
@@ -120,7 +120,7 @@ impl BalanceSearch {
             batch.planned_partitions.insert(step.partition);
             batch.slots.reserve_replicas(copy.map(|_| step.to).into_iter());
             if let Some(load) = copy {
-                batch.budget = batch.budget.saturating_sub(load.size);
+                batch.bytes_left_today = batch.bytes_left_today.saturating_sub(load.size);
                 for id in partition.replicas.first().into_iter().chain([&step.to]) {
                     *self.copied_rate.entry(*id).or_default() += partition.replication_rate();
                 }
@@ -218,7 +218,7 @@ impl BalanceSearch {
         let fits = match &self.batch {
             Some(batch) => {
                 received + load.size <= space.headroom
-                    && load.size <= batch.budget
+                    && load.size <= batch.bytes_left_today
                     && batch.slots.has_free_on(to)
             }
             None => {

@@ -1,4 +1,4 @@
-use super::super::{ReassignmentInputs, ReassignmentPlan, world::World};
+use super::super::{ReassignmentInputs, ReassignmentPlan, world::FakeCluster};
 use crate::{
     cluster::spec::reassignment::BalanceSettings,
     context::load::{BrokerSpace, ClusterLoad, PartitionLoad},
@@ -14,9 +14,9 @@ const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 const RACKS: [&str; 3] = ["a", "b", "c"];
 
-fn world(brokers: i32, has_racks: bool, settings: Value) -> World {
+fn balancing_cluster(brokers: i32, has_racks: bool, settings: Value) -> FakeCluster {
     let racks = RACKS.iter().cycle().map(|rack| has_racks.then_some(*rack));
-    let mut world = World::new(&(0..brokers).zip(racks).collect::<Vec<_>>());
+    let mut world = FakeCluster::new(&(0..brokers).zip(racks).collect::<Vec<_>>());
     world.resource.throttle = 50 * MIB;
     world.resource.balance = Some(BalanceSettings::of(&serde_json::from_value(settings).unwrap()).unwrap());
     let space = BrokerSpace { capacity: 8000 * GIB, headroom: 4000 * GIB, file_systems: 1 };
@@ -25,24 +25,24 @@ fn world(brokers: i32, has_racks: bool, settings: Value) -> World {
     world
 }
 
-fn load(world: &mut World) -> &mut ClusterLoad {
+fn load(world: &mut FakeCluster) -> &mut ClusterLoad {
     Arc::make_mut(world.load.as_mut().unwrap())
 }
 
 /// Each partition is given as its replicas, size and produced bytes per second.
-fn topic(world: &mut World, name: &str, partitions: &[(&[i32], u64, u64)]) {
+fn topic(world: &mut FakeCluster, name: &str, partitions: &[(&[i32], u64, u64)]) {
     world.topic(name, &partitions.iter().map(|partition| partition.0).collect::<Vec<_>>());
     let loads =
         partitions.iter().map(|&(_, size, rate_in)| PartitionLoad { size, rate_in, rate_out: rate_in });
     load(world).partitions.insert(name.to_owned(), (0..).zip(loads).collect());
 }
 
-fn status(world: &World) -> BalanceStatus {
+fn status(world: &FakeCluster) -> BalanceStatus {
     world.plan().balance.unwrap()
 }
 
 /// Disk usage and traffic by broker, computed from the metadata and independently of the planner.
-fn loads(world: &World) -> [BTreeMap<i32, f64>; 2] {
+fn loads(world: &FakeCluster) -> [BTreeMap<i32, f64>; 2] {
     let [mut disk, mut traffic] =
         [(); 2].map(|()| world.desired_brokers.iter().map(|id| (*id, 0.0)).collect::<BTreeMap<_, _>>());
     for (topic, index, partition) in world.partitions() {
@@ -62,7 +62,7 @@ fn min_load_to_move(loads: &BTreeMap<i32, f64>) -> f64 {
 
 /// Reconciles until no more requests are planned, and returns the bytes copied. `is_killed` simulates an
 /// operator crash right after the status write.
-fn settle(world: &mut World, mut is_killed: impl FnMut() -> bool) -> u64 {
+fn reconcile_until_idle(world: &mut FakeCluster, mut is_killed: impl FnMut() -> bool) -> u64 {
     let mut copied = 0;
     for _ in 0..1000 {
         let plan = world.plan();
@@ -91,8 +91,8 @@ fn settle(world: &mut World, mut is_killed: impl FnMut() -> bool) -> u64 {
 
 /// Topics of 20 partitions with one replica per rack. Sizes and rates have a long tail, and low broker IDs
 /// get more replicas.
-fn skewed_cluster(brokers: i32, topics: usize, random: &mut fastrand::Rng) -> World {
-    let mut world = world(brokers, true, json!({"mode": "auto", "maxMovedPerDay": "900Ti"}));
+fn skewed_cluster(brokers: i32, topics: usize, random: &mut fastrand::Rng) -> FakeCluster {
+    let mut world = balancing_cluster(brokers, true, json!({"mode": "auto", "maxMovedPerDay": "900Ti"}));
     for number in 0..topics {
         let size = (128 * MIB) << random.u32(0..7);
         let rate = 1024 << random.u32(0..9);
@@ -110,9 +110,9 @@ fn skewed_cluster(brokers: i32, topics: usize, random: &mut fastrand::Rng) -> Wo
     world
 }
 
-fn assert_converges(world: &mut World, seed: u64, is_killed: impl FnMut() -> bool) {
+fn assert_converges(world: &mut FakeCluster, seed: u64, is_killed: impl FnMut() -> bool) {
     let needed = min_load_to_move(&loads(world)[0]);
-    let copied = settle(world, is_killed) as f64;
+    let copied = reconcile_until_idle(world, is_killed) as f64;
     assert_eq!(
         loads(world).map(|by_broker| min_load_to_move(&by_broker)),
         [0.0; 2],
@@ -164,8 +164,8 @@ fn balancing_converges_although_the_operator_is_killed() {
 }
 
 /// Brokers 0 and 1 have all data, and broker 0 has all traffic.
-fn uneven_cluster(settings: Value) -> World {
-    let mut world = world(3, false, settings);
+fn uneven_cluster(settings: Value) -> FakeCluster {
+    let mut world = balancing_cluster(3, false, settings);
     topic(&mut world, "orders", &[(&[0, 1][..], GIB, MIB); 12]);
     world
 }
@@ -191,7 +191,7 @@ fn leaders_change_first_and_copies_are_throttled() {
     let mut world = uneven_cluster(json!({"mode": "auto"}));
     let first = world.plan();
     assert!(
-        first.settings.is_empty() && first.moves_to_start.iter().all(|planned| planned.to == [1, 0]),
+        first.config_updates.is_empty() && first.moves_to_start.iter().all(|planned| planned.to == [1, 0]),
         "{first:?}"
     );
     while world.plan().moves_to_start.iter().all(|planned| planned.added().next().is_none()) {
@@ -232,18 +232,22 @@ fn leaders_change_first_and_copies_are_throttled() {
 fn the_data_budget_resets_each_day() {
     let mut world = uneven_cluster(json!({"mode": "auto", "maxMovedPerDay": "4Gi"}));
     let mut random = fastrand::Rng::with_seed(0);
-    assert_eq!(settle(&mut world, || random.u8(0..4) > 0), 4 * GIB, "a request that fails costs nothing");
+    assert_eq!(
+        reconcile_until_idle(&mut world, || random.u8(0..4) > 0),
+        4 * GIB,
+        "a request that fails costs nothing"
+    );
     let waiting = status(&world);
     assert!(waiting.state == "Waiting" && waiting.message.contains("4096 MiB of 4096 MiB"), "{waiting:?}");
 
     world.today = "2027-01-02".to_owned();
-    assert_eq!(settle(&mut world, || false), 3 * GIB);
+    assert_eq!(reconcile_until_idle(&mut world, || false), 3 * GIB);
     assert_eq!(status(&world).state, "Balanced");
 }
 
 #[test]
 fn balancing_waits_for_all_other_operations() {
-    type Change = fn(&mut World);
+    type Change = fn(&mut FakeCluster);
     let cases: [(Change, &str); 5] = [
         (|world| world.blocker = Some("a rolling restart must finish first".to_owned()), "rolling restart"),
         (|world| world.set_isr("orders", 3, &[0]), "orders-3 is under-replicated"),
@@ -276,8 +280,8 @@ fn balancing_waits_for_all_other_operations() {
 
 #[test]
 fn reports_why_balancing_is_limited() {
-    let limited = |mut world: World| {
-        assert_eq!(settle(&mut world, || false), 0);
+    let limited = |mut world: FakeCluster| {
+        assert_eq!(reconcile_until_idle(&mut world, || false), 0);
         let status = status(&world);
         assert_eq!(status.state, "Limited");
         status.message
@@ -286,12 +290,12 @@ fn reports_why_balancing_is_limited() {
         limited(uneven_cluster(json!({"mode": "auto", "excludeTopics": ["ord.*"]}))).contains("excluded")
     );
 
-    let mut full = world(2, false, json!({"mode": "auto"}));
+    let mut full = balancing_cluster(2, false, json!({"mode": "auto"}));
     topic(&mut full, "archive", &[(&[0][..], GIB, 0); 12]);
     load(&mut full).space.get_mut(&1).unwrap().headroom = GIB - 1;
     assert!(limited(full).contains("broker 1 lacks free space"));
 
-    let mut even = world(4, false, json!({"mode": "auto"}));
+    let mut even = balancing_cluster(4, false, json!({"mode": "auto"}));
     let replicas: [&[i32]; 3] = [&[0, 1, 2], &[1, 2, 0], &[2, 0, 1]];
     topic(
         &mut even,
@@ -305,12 +309,12 @@ fn reports_why_balancing_is_limited() {
         "{message}"
     );
 
-    let mut fast = world(3, false, json!({"mode": "auto"}));
+    let mut fast = balancing_cluster(3, false, json!({"mode": "auto"}));
     topic(&mut fast, "firehose", &[(&[0, 1][..], GIB, 30 * MIB); 12]);
     topic(&mut fast, "relay", &[(&[2][..], 0, 30 * MIB); 6]);
     assert!(limited(fast).contains("raise spec.reassignment.throttle"));
 
-    let mut dominated = world(3, false, json!({"mode": "auto"}));
+    let mut dominated = balancing_cluster(3, false, json!({"mode": "auto"}));
     topic(&mut dominated, "hot", &[(&[0, 1, 2], 0, 20 * MIB), (&[1, 0, 2], 0, MIB), (&[2, 0, 1], 0, MIB)]);
     assert!(!dominated.plan().has_requests());
     assert!(limited(dominated).contains("partition hot-0 dominates"));
@@ -318,14 +322,14 @@ fn reports_why_balancing_is_limited() {
 
 #[test]
 fn disk_usage_follows_capacity_and_an_idle_cluster_is_left_alone() {
-    let mut uneven = world(2, false, json!({"mode": "auto"}));
+    let mut uneven = balancing_cluster(2, false, json!({"mode": "auto"}));
     topic(&mut uneven, "one", &[(&[0][..], GIB, 0); 20]);
     topic(&mut uneven, "two", &[(&[1][..], GIB, 0); 20]);
     load(&mut uneven).space.get_mut(&1).unwrap().capacity *= 3;
-    settle(&mut uneven, || false);
+    reconcile_until_idle(&mut uneven, || false);
     assert_eq!(uneven.counts(0).0, 11);
 
-    let mut idle = world(3, false, json!({"mode": "auto"}));
+    let mut idle = balancing_cluster(3, false, json!({"mode": "auto"}));
     topic(&mut idle, "small", &[(&[0, 1][..], MIB, 100); 12]);
     assert_eq!(status(&idle).state, "Balanced");
 }
@@ -333,12 +337,12 @@ fn disk_usage_follows_capacity_and_an_idle_cluster_is_left_alone() {
 #[test]
 fn four_replicas_in_two_racks_stay_two_and_two() {
     let racks = ["a", "a", "b", "b", "b", "b"].map(Some);
-    let mut world = World {
-        image: World::new(&Vec::from_iter((0..).zip(racks))).image,
-        ..world(6, false, json!({"mode": "auto"}))
+    let mut world = FakeCluster {
+        image: FakeCluster::new(&Vec::from_iter((0..).zip(racks))).image,
+        ..balancing_cluster(6, false, json!({"mode": "auto"}))
     };
     topic(&mut world, "wide", &[(&[0, 1, 2, 3][..], GIB, 0); 12]);
-    assert!(settle(&mut world, || false) > 0);
+    assert!(reconcile_until_idle(&mut world, || false) > 0);
     assert_eq!((world.counts(0).0, world.counts(1).0), (12, 12));
 }
 

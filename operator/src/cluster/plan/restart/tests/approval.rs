@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_blocked_rollout_does_not_even_change_a_crashed_node() {
-    let mut world = world(three_nodes, |s| {
+    let mut world = cluster_with_change(three_nodes, |s| {
         more_partitions(s);
         s["rollout"] = json!({"approval": "manual"});
     });
@@ -17,18 +17,18 @@ fn a_blocked_rollout_does_not_even_change_a_crashed_node() {
     assert_eq!(rollout.state, RolloutState::Held);
     assert!(rollout.reason.unwrap().ends_with(&format!("ottla.dev/approve={id}")));
 
-    world.cluster.approved.insert("another".to_owned());
+    world.cluster.approved_plans.insert("another".to_owned());
     assert!(world.plan().nodes_to_apply.is_empty());
-    world.cluster.approved.insert(id);
+    world.cluster.approved_plans.insert(id);
     assert_eq!(written_ids(&world.plan()), [2]);
 }
 
 #[test]
 fn rolling_back_a_broken_node_needs_no_approval() {
     for rollout in [json!({"approval": "manual"}), json!({"paused": true})] {
-        let mut world = world(three_nodes, |s| s["rollout"] = rollout.clone());
+        let mut world = cluster_with_change(three_nodes, |s| s["rollout"] = rollout.clone());
         let broken = world.observed.stateful_sets[2].annotations_mut();
-        for key in [names::TEMPLATE, names::SPEC_DIGEST] {
+        for key in [names::TEMPLATE_DIGEST, names::SPEC_DIGEST] {
             broken.insert(key.to_owned(), "what broke it".to_owned());
         }
         world.observed.pods[2] = pod(&world.observed.stateful_sets[2], true);
@@ -44,19 +44,19 @@ fn rolling_back_a_broken_node_needs_no_approval() {
 
 #[test]
 fn approval_starts_the_restarts_after_an_operator_upgrade() {
-    let mut world = world(three_nodes, |_| {});
+    let mut world = cluster_with_change(three_nodes, |_| {});
     world.simulate_operator_upgrade();
     let plan = world.plan();
     assert!(plan.nodes_to_apply.is_empty() && !plan.is_requested && plan.blocker.is_none());
     assert_eq!(plan.rollout.unwrap().state, RolloutState::Held);
 
-    world.cluster.approved.insert(plan.remaining.unwrap().id);
+    world.cluster.approved_plans.insert(plan.remaining.unwrap().id);
     assert_eq!(written_ids(&world.plan()), [1]);
 }
 
 #[test]
 fn an_annotated_pod_restarts_even_if_the_rollout_is_paused() {
-    let mut world = world(three_nodes, |s| {
+    let mut world = cluster_with_change(three_nodes, |s| {
         more_partitions(s);
         s["rollout"] = json!({"paused": true});
     });
@@ -74,8 +74,8 @@ fn an_annotated_pod_restarts_even_if_the_rollout_is_paused() {
 
 #[test]
 fn changing_the_restart_annotation_restarts_all_nodes_but_removing_it_does_not() {
-    let mut world = world(three_nodes, |_| {});
-    let annotate = |world: &mut World, value: Option<&str>| {
+    let mut world = cluster_with_change(three_nodes, |_| {});
+    let annotate = |world: &mut RolloutFixture, value: Option<&str>| {
         let mut resource = cluster(three_nodes);
         resource.metadata.annotations = value.map(|v| [(names::RESTART.to_owned(), v.to_owned())].into());
         world.cluster = validated(&resource, &world.observed).unwrap();

@@ -18,7 +18,7 @@ pub(super) fn make_unschedulable(pod: &mut Pod) {
     status.container_statuses = None;
 }
 
-impl World {
+impl RolloutFixture {
     /// Places the pods on `hosts`, in order, and marks the `draining` Kubernetes nodes.
     fn with_drain(mut self, hosts: &[&str], draining: &[&str]) -> Self {
         for (pod, kube_node) in self.observed.pods.iter_mut().zip(hosts) {
@@ -33,7 +33,7 @@ impl World {
         let claim = names::pvc(&self.cluster.nodes[index].name, 0);
         let annotations = json!({"volume.kubernetes.io/selected-node": kube_node});
         let claim = json!({"metadata": {"name": claim, "annotations": annotations}});
-        self.observed.claims.push(serde_json::from_value(claim).unwrap());
+        self.observed.pvcs.push(serde_json::from_value(claim).unwrap());
     }
 
     /// Simulates a pod that was just evicted and is unschedulable. Kafka still reports it as in sync.
@@ -51,7 +51,7 @@ impl World {
 
 #[test]
 fn evicts_one_node_at_a_time() {
-    let mut world = world(three_nodes, |_| {}).with_drain(&["a", "b", "c"], &["a", "b"]);
+    let mut world = cluster_with_change(three_nodes, |_| {}).with_drain(&["a", "b", "c"], &["a", "b"]);
     // Node 0 is the active controller, so it is evicted last.
     assert_eq!(world.evictable(), [1]);
     assert!(
@@ -67,7 +67,8 @@ fn evicts_one_node_at_a_time() {
 #[test]
 fn evicts_a_node_that_shares_nothing_with_an_unschedulable_one() {
     // Brokers 0 and 1, controllers 2, 3 and 4.
-    let mut world = world(dedicated_roles, |_| {}).with_drain(&["a", "b", "a", "b", "c"], &["b"]);
+    let mut world =
+        cluster_with_change(dedicated_roles, |_| {}).with_drain(&["a", "b", "a", "b", "c"], &["b"]);
     assert_eq!(world.evictable(), [3], "controllers go first");
 
     world.evict_without_rescheduling(3);
@@ -76,7 +77,8 @@ fn evicts_a_node_that_shares_nothing_with_an_unschedulable_one() {
 
 #[test]
 fn a_controller_that_the_quorum_needs_stays_even_if_no_broker_is_left() {
-    let mut world = world(dedicated_roles, |_| {}).with_drain(&["a", "a", "b", "c", "d"], &["a", "b"]);
+    let mut world =
+        cluster_with_change(dedicated_roles, |_| {}).with_drain(&["a", "a", "b", "c", "d"], &["a", "b"]);
     world.evict_without_rescheduling(0);
     world.evict_without_rescheduling(1);
     assert_eq!(world.evictable(), [2]);
@@ -87,7 +89,8 @@ fn a_controller_that_the_quorum_needs_stays_even_if_no_broker_is_left() {
 
 #[test]
 fn finishes_one_drain_before_starting_another() {
-    let mut world = world(dedicated_roles, |_| {}).with_drain(&["a", "b", "c", "a", "b"], &["a", "b"]);
+    let mut world =
+        cluster_with_change(dedicated_roles, |_| {}).with_drain(&["a", "b", "c", "a", "b"], &["a", "b"]);
     assert_eq!(world.evictable(), [3]);
 
     world.evict_without_rescheduling(3);
@@ -105,14 +108,17 @@ fn finishes_one_drain_before_starting_another() {
 
 #[test]
 fn allows_no_eviction_without_a_drain() {
-    assert_eq!(world(three_nodes, |_| {}).with_drain(&["a", "b", "c"], &["d"]).evictable(), [0; 0]);
-    assert_eq!(world(three_nodes, |_| {}).evictable(), [0; 0]);
+    assert_eq!(
+        cluster_with_change(three_nodes, |_| {}).with_drain(&["a", "b", "c"], &["d"]).evictable(),
+        [0; 0]
+    );
+    assert_eq!(cluster_with_change(three_nodes, |_| {}).evictable(), [0; 0]);
 }
 
 #[test]
 fn opens_no_other_pdb_while_one_is_open() {
-    let mut world = world(three_nodes, |_| {}).with_drain(&["a", "b", "c"], &["a", "b"]);
-    world.observed.budgets = pdb::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(0)]));
+    let mut world = cluster_with_change(three_nodes, |_| {}).with_drain(&["a", "b", "c"], &["a", "b"]);
+    world.observed.pdbs = pdb::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(0)]));
     assert_eq!(world.evictable(), [0], "its PDB is already open");
 
     world.unready(0);
@@ -121,7 +127,7 @@ fn opens_no_other_pdb_while_one_is_open() {
 
 #[test]
 fn does_not_restart_a_pod_on_a_cordoned_kubernetes_node() {
-    let world = world(three_nodes, more_partitions).with_drain(&["a", "b", "c"], &["b"]);
+    let world = cluster_with_change(three_nodes, more_partitions).with_drain(&["a", "b", "c"], &["b"]);
     let plan = world.plan();
     assert!(!plan.nodes_to_apply.contains(&NodeId(1)) && plan.nodes_to_apply.contains(&NodeId(2)));
     assert!(
@@ -132,24 +138,24 @@ fn does_not_restart_a_pod_on_a_cordoned_kubernetes_node() {
 
 #[test]
 fn a_restart_has_priority_but_waits_for_open_pdbs_to_close() {
-    let mut world = world(three_nodes, more_partitions).with_drain(&["a", "b", "c"], &["c"]);
+    let mut world = cluster_with_change(three_nodes, more_partitions).with_drain(&["a", "b", "c"], &["c"]);
     let plan = world.plan();
     world.apply(&plan);
 
-    world.observed.budgets = pdb::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(2)]));
+    world.observed.pdbs = pdb::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(2)]));
     let plan = world.plan();
     assert_eq!((plan.restart(), plan.evictable.len()), (None, 0));
     let reason = plan.rollout.unwrap().reason.unwrap();
     assert_eq!(reason, "pod demo-main-2-0 may be evicted at any moment by a drain");
 
-    world.observed.budgets = pdb::build(&world.cluster, &world.observed, &BTreeSet::new());
+    world.observed.pdbs = pdb::build(&world.cluster, &world.observed, &BTreeSet::new());
     assert!(world.plan().restart().is_some());
 }
 
 #[test]
 fn unprotected_wait_blocks_evictions_that_would_violate_min_isr() {
     let wait = |s: &mut Value| s["rollout"] = json!({"unprotected": "wait"});
-    let mut world = world(dedicated_roles, wait).with_drain(&["a", "b", "a", "b", "c"], &["b"]);
+    let mut world = cluster_with_change(dedicated_roles, wait).with_drain(&["a", "b", "a", "b", "c"], &["b"]);
     let mut metadata = Metadata::new(&[(0, None), (1, None)]);
     metadata.topic("audit", &[&[1]]);
     world.kafka_state.image = Some(Arc::new(metadata.image));

@@ -2,7 +2,7 @@ use super::*;
 use crate::{
     cluster::{
         build::{address::Addresses, workload},
-        plan::reassignment::world::World as Metadata,
+        plan::reassignment::world::FakeCluster as Metadata,
     },
     fixtures::{cluster, validated},
     kafka::{PartitionPlacement, Placement, Quorum, quorum::QuorumReplica},
@@ -22,7 +22,7 @@ mod repair;
 mod resume;
 
 /// A cluster's spec, rendered workload, observed objects and Kafka state.
-struct World {
+struct RolloutFixture {
     cluster: ValidatedCluster,
     workload: Workload,
     observed: Observed,
@@ -46,7 +46,7 @@ fn dedicated_roles(s: &mut Value) {
 
 /// A healthy cluster that runs the spec `before` and has just been changed by `after`. The first controller
 /// is the leader.
-fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
+fn cluster_with_change(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> RolloutFixture {
     let old = validated(&cluster(&before), &Observed::default()).unwrap();
     let rendered = workload(&old, &Observed::default(), &Addresses::default());
     let mut observed = Observed::default();
@@ -82,13 +82,13 @@ fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
         placement: Some(Placement(vec![partition])),
         ..KafkaState::default()
     };
-    World { cluster, workload, observed, kafka_state }
+    RolloutFixture { cluster, workload, observed, kafka_state }
 }
 
 /// Records each ready node's template and config as its last known good revision.
 fn record_snapshots(cluster: &ValidatedCluster, observed: &mut Observed) {
     let is_recorded = |set: &StatefulSet| {
-        set.annotations().get(names::LAST_READY_TEMPLATE) == set.annotations().get(names::TEMPLATE)
+        set.annotations().get(names::LAST_READY_TEMPLATE) == set.annotations().get(names::TEMPLATE_DIGEST)
     };
     if observed.stateful_sets.iter().all(is_recorded) {
         return;
@@ -115,7 +115,7 @@ fn pod(set: &StatefulSet, ready: bool) -> Pod {
     let name = names::pod(&set.name_any());
     let template = set.spec.as_ref().unwrap().template.metadata.as_ref().unwrap();
     let mut annotations = template.annotations.clone().unwrap();
-    annotations.insert(names::TEMPLATE.to_owned(), set.annotations()[names::TEMPLATE].clone());
+    annotations.insert(names::TEMPLATE_DIGEST.to_owned(), set.annotations()[names::TEMPLATE_DIGEST].clone());
     let ready = if ready { "True" } else { "False" };
     serde_json::from_value(json!({
         "metadata": {"uid": format!("uid-{name}"), "name": name, "annotations": annotations},
@@ -134,7 +134,7 @@ fn more_partitions(s: &mut Value) {
     s["config"]["num.partitions"] = json!(7);
 }
 
-impl World {
+impl RolloutFixture {
     fn plan(&self) -> RestartPlan {
         plan(&self.cluster, &self.workload, &self.observed, &self.kafka_state)
     }
@@ -155,7 +155,7 @@ impl World {
 
         self.observed.config_maps =
             self.workload.config_maps(&plan.nodes_to_apply, &plan.repair, &self.observed);
-        self.observed.lost_sets.clear();
+        self.observed.deleted_stateful_sets.clear();
         record_snapshots(&self.cluster, &mut self.observed);
     }
 
@@ -173,7 +173,7 @@ impl World {
         let pods = &mut self.observed.pods;
         let sets = sets.iter_mut().map(ResourceExt::annotations_mut);
         for annotations in sets.chain(pods.iter_mut().map(ResourceExt::annotations_mut)) {
-            annotations.insert(names::TEMPLATE.into(), "as before".into());
+            annotations.insert(names::TEMPLATE_DIGEST.into(), "as before".into());
             annotations.insert(names::CONTENT_DIGEST.into(), "as before".into());
         }
     }
@@ -210,7 +210,7 @@ fn written_ids(plan: &RestartPlan) -> Vec<i32> {
 
 #[test]
 fn an_unchanged_cluster_is_left_alone() {
-    let plan = world(three_nodes, |_| {}).plan();
+    let plan = cluster_with_change(three_nodes, |_| {}).plan();
     assert_eq!((written_ids(&plan), plan.restart(), plan.pending.len()), (vec![0, 1, 2], None, 0));
 }
 
@@ -219,7 +219,7 @@ fn restarts_one_node_at_a_time_and_the_active_controller_last() {
     for (shape, order) in
         [(three_nodes as fn(&mut Value), vec![1, 2, 0]), (dedicated_roles, vec![3, 4, 2, 0, 1])]
     {
-        let mut world = world(shape, more_partitions);
+        let mut world = cluster_with_change(shape, more_partitions);
         let mut restarted = Vec::new();
         for _ in 0..order.len() {
             let update = world.plan();
@@ -248,7 +248,7 @@ fn restarts_one_node_at_a_time_and_the_active_controller_last() {
 
 #[test]
 fn reports_the_waiting_node_and_the_reason() {
-    let mut world = world(three_nodes, more_partitions);
+    let mut world = cluster_with_change(three_nodes, more_partitions);
     let update = world.plan();
     world.apply(&update);
     world.unready(1);
@@ -264,7 +264,7 @@ fn reports_the_waiting_node_and_the_reason() {
 
 #[test]
 fn restarts_an_unready_node_first() {
-    let mut world = world(three_nodes, more_partitions);
+    let mut world = cluster_with_change(three_nodes, more_partitions);
     world.unready(2);
     let update = world.plan();
     assert_eq!(written_ids(&update), [2]);
@@ -276,7 +276,7 @@ fn restarts_an_unready_node_first() {
 
 #[test]
 fn restarts_one_node_at_a_time_even_if_none_is_ready() {
-    let mut world = world(three_nodes, more_partitions);
+    let mut world = cluster_with_change(three_nodes, more_partitions);
     (0..3).for_each(|index| world.unready(index));
     let kafka_state = std::mem::take(&mut world.kafka_state);
 
@@ -301,7 +301,7 @@ fn restarts_one_node_at_a_time_even_if_none_is_ready() {
 
 #[test]
 fn stops_waiting_for_nodes_that_can_only_become_ready_together() {
-    let mut world = world(three_nodes, more_partitions);
+    let mut world = cluster_with_change(three_nodes, more_partitions);
     (0..3).for_each(|index| world.unready(index));
     world.kafka_state = KafkaState::default();
     let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
@@ -322,7 +322,7 @@ fn stops_waiting_for_nodes_that_can_only_become_ready_together() {
 
 #[test]
 fn restarts_stuck_voters_without_an_active_controller() {
-    let mut world = world(three_nodes, more_partitions);
+    let mut world = cluster_with_change(three_nodes, more_partitions);
     [1, 2].into_iter().for_each(|index| world.unready(index));
     let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
     for pod in &mut world.observed.pods {
@@ -344,7 +344,7 @@ fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
         s["nodePools"][0]["replicas"] = json!(4);
         s["nodePools"][1]["replicas"] = json!(1);
     };
-    let mut world = world(shape, |s| {
+    let mut world = cluster_with_change(shape, |s| {
         more_partitions(s);
         s["rollout"] = json!({"maxUnavailable": 2});
     });
@@ -353,14 +353,14 @@ fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
         |replicas: Vec<i32>| PartitionPlacement { name: "pairs".into(), isr: replicas.clone(), replicas };
     world.kafka_state.placement = Some(Placement(pairs.map(partition).into()));
 
-    let expect_restarts = |world: &mut World, together: &[usize]| {
+    let expect_restarts = |world: &mut RolloutFixture, together: &[usize]| {
         let update = world.plan();
         world.apply(&update);
         let restarts: Vec<_> = world.plan().restarts.iter().map(|restart| restart.node.0).collect();
         assert_eq!(restarts, together.iter().map(|id| i32::try_from(*id).unwrap()).collect::<Vec<_>>());
         together.iter().for_each(|id| world.unready(*id));
     };
-    let make_ready = |world: &mut World, id: usize| {
+    let make_ready = |world: &mut RolloutFixture, id: usize| {
         world.observed.pods[id] = pod(&world.observed.stateful_sets[id].clone(), true);
     };
 
@@ -393,7 +393,7 @@ fn prefers_brokers_of_the_same_rack_for_a_batch() {
         s["nodePools"][1]["replicas"] = json!(1);
         s["rack"] = json!({"topologyKey": ZONE});
     };
-    let mut world = world(shape, |s| {
+    let mut world = cluster_with_change(shape, |s| {
         more_partitions(s);
         s["rollout"] = json!({"maxUnavailable": 2});
     });
@@ -421,7 +421,8 @@ fn unaffected_brokers_do_not_count_as_canaries() {
         s["nodePools"].as_array_mut().unwrap().push(other);
         s["rollout"] = json!({"maxUnavailable": 2});
     };
-    let mut world = world(shape, |s| s["nodePools"][0]["config"] = json!({"num.partitions": 7}));
+    let mut world =
+        cluster_with_change(shape, |s| s["nodePools"][0]["config"] = json!({"num.partitions": 7}));
     world.kafka_state.placement = Some(Placement(Vec::new()));
 
     let update = world.plan();
@@ -437,7 +438,7 @@ fn a_skipped_node_does_not_block_the_others() {
         more_partitions(s);
         s["rollout"] = json!({"unprotected": "wait"});
     };
-    let mut world = world(three_nodes, wait);
+    let mut world = cluster_with_change(three_nodes, wait);
     let mut metadata = Metadata::new(&[(0, None), (1, None), (2, None)]);
     metadata.topic("audit", &[&[1]]);
     world.kafka_state.image = Some(Arc::new(metadata.image));
@@ -460,7 +461,7 @@ fn a_skipped_node_does_not_block_the_others() {
 
 #[test]
 fn the_plan_lists_the_order_changes_and_risks() {
-    let mut world = world(dedicated_roles, more_partitions);
+    let mut world = cluster_with_change(dedicated_roles, more_partitions);
     let plan = world.plan().remaining.unwrap();
     let order: Vec<_> = plan.nodes.iter().map(|planned| planned.node).collect();
     assert_eq!(order, [3, 4, 2, 0, 1]);
@@ -476,22 +477,23 @@ fn the_plan_lists_the_order_changes_and_risks() {
 
 #[test]
 fn the_plan_id_is_stable_during_a_rollout_and_depends_on_the_spec() {
-    let mut world = world(three_nodes, more_partitions);
-    let id = |world: &World| world.plan().remaining.unwrap().id;
+    let mut world = cluster_with_change(three_nodes, more_partitions);
+    let id = |world: &RolloutFixture| world.plan().remaining.unwrap().id;
     let first = id(&world);
 
     let update = world.plan();
     world.apply(&update);
     assert_eq!(id(&world), first);
     assert_ne!(
-        id(&crate::cluster::plan::restart::tests::world(three_nodes, |s| s["image"] = json!("another"))),
+        id(&crate::cluster::plan::restart::tests::cluster_with_change(three_nodes, |s| s["image"] =
+            json!("another"))),
         first
     );
 }
 
 #[test]
 fn waits_until_the_previous_node_has_been_ready_for_a_while() {
-    let mut world = world(three_nodes, more_partitions);
+    let mut world = cluster_with_change(three_nodes, more_partitions);
     for settling in [-1, 0, 3] {
         let plan = world.plan_after_ready(2, settling);
         assert!(plan.nodes_to_apply.is_empty() && plan.restart().is_none());
@@ -509,7 +511,7 @@ fn waits_until_the_previous_node_has_been_ready_for_a_while() {
 
 #[test]
 fn restores_preferred_leaders_before_the_next_restart() {
-    let mut world = world(three_nodes, more_partitions);
+    let mut world = cluster_with_change(three_nodes, more_partitions);
     let mut metadata = Metadata::new(&[(0, None), (1, None), (2, None)]);
     metadata.topic("orders", &[&[2, 0, 1], &[0, 1, 2], &[1, 2, 0]]);
     metadata.set_leader("orders", 0, 1);
@@ -517,15 +519,18 @@ fn restores_preferred_leaders_before_the_next_restart() {
     world.kafka_state.image = Some(Arc::new(metadata.image));
 
     let settling = world.plan_after_ready(2, 3);
-    assert!(settling.elections.is_empty() && settling.is_settling);
+    assert!(settling.elections.is_empty() && settling.needs_requeue);
 
     let plan = world.plan_after_ready(2, 4);
     assert_eq!(plan.elections, [("orders".into(), 0)], "the preferred leader of orders-1 has not restarted");
-    assert!(plan.is_settling && plan.nodes_to_apply.is_empty());
+    assert!(plan.needs_requeue && plan.nodes_to_apply.is_empty());
     assert!(plan.pending[&NodeId(1)].contains("partition orders-0 is moving back"), "{plan:?}");
     assert_eq!(world.plan_after_ready(2, 299).elections, plan.elections, "catching up may take long");
     let later = world.plan_after_ready(2, 300);
-    assert!(later.elections.is_empty() && !later.is_settling && written_ids(&later) == [1], "left to Kafka");
+    assert!(
+        later.elections.is_empty() && !later.needs_requeue && written_ids(&later) == [1],
+        "left to Kafka"
+    );
 
     world.cluster.config.insert("auto.leader.rebalance.enable".into(), "false".into());
     assert!(world.plan_after_ready(2, 4).elections.is_empty());
@@ -533,7 +538,7 @@ fn restores_preferred_leaders_before_the_next_restart() {
 
 #[test]
 fn waits_while_another_replica_is_out_of_sync() {
-    let mut world = world(three_nodes, more_partitions);
+    let mut world = cluster_with_change(three_nodes, more_partitions);
     world.kafka_state.placement.as_mut().unwrap().0[0].isr = vec![0, 1];
     let first = world.plan();
     assert_eq!(written_ids(&first), [2], "its own restart may fix that");
@@ -548,7 +553,7 @@ fn waits_while_another_replica_is_out_of_sync() {
 #[test]
 fn waits_while_the_placement_or_quorum_is_unknown() {
     for clear in [|a: &mut KafkaState| a.placement = None, |a: &mut KafkaState| a.quorum = None] {
-        let mut world = world(three_nodes, more_partitions);
+        let mut world = cluster_with_change(three_nodes, more_partitions);
         clear(&mut world.kafka_state);
         assert!(world.plan().nodes_to_apply.is_empty());
     }
@@ -556,7 +561,7 @@ fn waits_while_the_placement_or_quorum_is_unknown() {
 
 #[test]
 fn does_not_restart_a_voter_that_the_quorum_needs() {
-    let mut world = world(three_nodes, more_partitions);
+    let mut world = cluster_with_change(three_nodes, more_partitions);
     world.kafka_state.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
     let plan = world.plan();
     assert!(plan.nodes_to_apply.is_empty() && plan.pending[&NodeId(1)].contains("controllers"), "{plan:?}");
@@ -564,7 +569,7 @@ fn does_not_restart_a_voter_that_the_quorum_needs() {
 
 #[test]
 fn restarts_one_of_two_controllers_only_if_the_other_has_caught_up() {
-    let mut world = world(|s| s["nodePools"][0]["replicas"] = json!(2), more_partitions);
+    let mut world = cluster_with_change(|s| s["nodePools"][0]["replicas"] = json!(2), more_partitions);
     assert_eq!(written_ids(&world.plan()), [1]);
 
     let update = world.plan();
@@ -577,11 +582,11 @@ fn restarts_one_of_two_controllers_only_if_the_other_has_caught_up() {
 
 #[test]
 fn a_pending_restart_picks_up_the_newest_spec_or_is_canceled() {
-    let mut world = world(three_nodes, more_partitions);
+    let mut world = cluster_with_change(three_nodes, more_partitions);
     let update = world.plan();
     world.apply(&update);
 
-    let change_spec = |world: &mut World, change: fn(&mut Value)| {
+    let change_spec = |world: &mut RolloutFixture, change: fn(&mut Value)| {
         let resource = cluster(|s| {
             three_nodes(s);
             change(s);
@@ -602,7 +607,7 @@ fn a_pending_restart_picks_up_the_newest_spec_or_is_canceled() {
 
 #[test]
 fn a_broker_that_is_killed_during_another_restart_keeps_its_template() {
-    let mut world = world(three_nodes, more_partitions);
+    let mut world = cluster_with_change(three_nodes, more_partitions);
     let first = world.plan();
     world.apply(&first);
     world.unready(1);
@@ -615,7 +620,7 @@ fn a_broker_that_is_killed_during_another_restart_keeps_its_template() {
 
 #[test]
 fn waits_indefinitely_for_a_readiness_gate() {
-    let mut world = world(three_nodes, more_partitions);
+    let mut world = cluster_with_change(three_nodes, more_partitions);
     let update = world.plan();
     world.apply(&update);
     world.unready(1);
@@ -640,7 +645,7 @@ fn waits_indefinitely_for_a_readiness_gate() {
 
 #[test]
 fn crashed_nodes_get_a_spec_change_immediately() {
-    let mut world = world(three_nodes, more_partitions);
+    let mut world = cluster_with_change(three_nodes, more_partitions);
     (0..3).for_each(|index| world.crash(index));
     world.kafka_state = KafkaState::default();
 
@@ -652,7 +657,7 @@ fn crashed_nodes_get_a_spec_change_immediately() {
 
 #[test]
 fn a_single_node_restarts_without_availability_checks() {
-    let mut world = world(|_| {}, more_partitions);
+    let mut world = cluster_with_change(|_| {}, more_partitions);
     world.kafka_state = KafkaState::default();
     world.unready(0);
 
@@ -664,7 +669,7 @@ fn a_single_node_restarts_without_availability_checks() {
 
 #[test]
 fn waits_until_the_statefulset_controller_has_observed_the_template() {
-    let mut world = world(|_| {}, more_partitions);
+    let mut world = cluster_with_change(|_| {}, more_partitions);
     let update = world.plan();
     world.apply(&update);
 
@@ -676,7 +681,7 @@ fn waits_until_the_statefulset_controller_has_observed_the_template() {
 
 #[test]
 fn a_terminating_pod_is_not_deleted_again() {
-    let mut world = world(|_| {}, more_partitions);
+    let mut world = cluster_with_change(|_| {}, more_partitions);
     let update = world.plan();
     world.apply(&update);
     world.observed.pods[0].metadata.deletion_timestamp =
@@ -686,7 +691,7 @@ fn a_terminating_pod_is_not_deleted_again() {
 
 #[test]
 fn scaling_up_creates_new_nodes_without_restarting_existing_ones() {
-    let world = world(|_| {}, three_nodes);
+    let world = cluster_with_change(|_| {}, three_nodes);
     let plan = world.plan();
     assert_eq!(written_ids(&plan), [1, 2], "updating node 0 with the new nodes can wait");
     assert!(!plan.is_requested && plan.pending[&NodeId(0)].contains("number of nodes"), "{plan:?}");
@@ -694,7 +699,7 @@ fn scaling_up_creates_new_nodes_without_restarting_existing_ones() {
 
 #[test]
 fn adding_a_pool_restarts_no_node() {
-    let world = world(three_nodes, |s| {
+    let world = cluster_with_change(three_nodes, |s| {
         let mut other = s["nodePools"][0].clone();
         other["name"] = json!("other");
         other["roles"] = json!(["broker"]);
@@ -705,7 +710,7 @@ fn adding_a_pool_restarts_no_node() {
 
 #[test]
 fn an_operator_upgrade_alone_restarts_no_node() {
-    let mut world = world(three_nodes, |_| {});
+    let mut world = cluster_with_change(three_nodes, |_| {});
     world.simulate_operator_upgrade();
     let waiting = world.plan();
     assert!(waiting.nodes_to_apply.is_empty() && waiting.restart().is_none() && !waiting.is_requested);
@@ -723,7 +728,7 @@ fn an_address_change_restarts_no_node() {
         ("preferredAddressTypes", json!(["ExternalIP"])),
         ("metadata", json!({"annotations": {"a": "b"}})),
     ] {
-        let world = world(three_nodes, |s| s["listeners"][1][field] = value.clone());
+        let world = cluster_with_change(three_nodes, |s| s["listeners"][1][field] = value.clone());
         let plan = plan(&world.cluster, &world.workload, &world.observed, &world.kafka_state);
         assert_eq!((plan.restart(), plan.is_requested), (None, false), "{field}");
         assert!(plan.pending.is_empty() && plan.nodes_to_apply.len() == 3, "{field}");
@@ -732,7 +737,7 @@ fn an_address_change_restarts_no_node() {
 
 #[test]
 fn restarts_stuck_brokers_if_only_controllers_are_ready() {
-    let mut world = world(dedicated_roles, more_partitions);
+    let mut world = cluster_with_change(dedicated_roles, more_partitions);
     [0, 1].into_iter().for_each(|index| world.unready(index));
     world.kafka_state = KafkaState::default();
     assert_eq!(written_ids(&world.plan()), [0]);
@@ -740,7 +745,7 @@ fn restarts_stuck_brokers_if_only_controllers_are_ready() {
 
 #[test]
 fn restarts_stuck_controllers_if_only_brokers_are_ready() {
-    let mut world = world(dedicated_roles, more_partitions);
+    let mut world = cluster_with_change(dedicated_roles, more_partitions);
     (2..5).for_each(|index| world.unready(index));
     world.kafka_state.quorum = None;
     let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();

@@ -21,7 +21,7 @@ const KUBE_NODES: [&str; 3] = ["a", "b", "c"];
 const FAULTY_ROUNDS: usize = 60;
 
 struct Simulation {
-    world: World,
+    fixture: RolloutFixture,
     /// Each spec, validated and rendered.
     specs: Vec<(ValidatedCluster, Workload)>,
     /// The replicas of each partition.
@@ -45,7 +45,7 @@ impl Simulation {
                 s["nodePools"].as_array_mut().unwrap().push(quorum);
             }
         };
-        let world = world(shape, |_| {});
+        let fixture = cluster_with_change(shape, |_| {});
 
         let max_unavailable = 1 + rng.below(3);
         let specs = SPECS.map(|change| {
@@ -54,12 +54,12 @@ impl Simulation {
                 change(s);
                 s["rollout"] = json!({"maxUnavailable": max_unavailable});
             });
-            let validated = validated(&resource, &world.observed).unwrap();
-            let rendered = workload(&validated, &world.observed, &Addresses::default());
+            let validated = validated(&resource, &fixture.observed).unwrap();
+            let rendered = workload(&validated, &fixture.observed, &Addresses::default());
             (validated, rendered)
         });
 
-        let brokers: Vec<i32> = world.cluster.brokers().map(|n| n.id.0).collect();
+        let brokers: Vec<i32> = fixture.cluster.brokers().map(|n| n.id.0).collect();
         let replicas = (0..8).map(|_| {
             let first = rng.below(brokers.len());
             let factor = 1 + rng.below(brokers.len().min(3));
@@ -67,49 +67,49 @@ impl Simulation {
         });
         let replicas = replicas.collect();
 
-        let mut simulation = Self { world, specs: specs.into(), replicas, lagging_nodes: BTreeSet::new() };
-        for index in 0..simulation.world.cluster.nodes.len() {
-            simulation.world.bind_volume(index, kube_node(index));
-            simulation.world.observed.pods[index].spec = scheduled_on(kube_node(index));
+        let mut simulation = Self { fixture, specs: specs.into(), replicas, lagging_nodes: BTreeSet::new() };
+        for index in 0..simulation.fixture.cluster.nodes.len() {
+            simulation.fixture.bind_volume(index, kube_node(index));
+            simulation.fixture.observed.pods[index].spec = scheduled_on(kube_node(index));
         }
         simulation.drain(&[]);
         simulation
     }
 
     fn set_spec(&mut self, spec: usize) {
-        (self.world.cluster, self.world.workload) = self.specs[spec].clone();
+        (self.fixture.cluster, self.fixture.workload) = self.specs[spec].clone();
     }
 
     fn id(&self, index: usize) -> i32 {
-        self.world.cluster.nodes[index].id.0
+        self.fixture.cluster.nodes[index].id.0
     }
 
     /// Whether the node at `index` is ready and in sync.
     fn is_healthy(&self, index: usize) -> bool {
-        is_ready(&self.world.observed.pods[index]) && !self.lagging_nodes.contains(&self.id(index))
+        is_ready(&self.fixture.observed.pods[index]) && !self.lagging_nodes.contains(&self.id(index))
     }
 
     fn healthy_nodes(&self) -> BTreeSet<i32> {
-        (0..self.world.cluster.nodes.len()).filter(|i| self.is_healthy(*i)).map(|i| self.id(i)).collect()
+        (0..self.fixture.cluster.nodes.len()).filter(|i| self.is_healthy(*i)).map(|i| self.id(i)).collect()
     }
 
     /// Drains these Kubernetes nodes and uncordons all others.
     fn drain(&mut self, kube_nodes: &[&str]) {
-        self.world.observed.kube_nodes = Some(KubeNodes::draining(kube_nodes));
+        self.fixture.observed.kube_nodes = Some(KubeNodes::draining(kube_nodes));
     }
 
     fn is_draining(&self, index: usize) -> bool {
-        self.world.observed.kube_nodes.as_ref().is_some_and(|all| all.is_draining(kube_node(index)))
+        self.fixture.observed.kube_nodes.as_ref().is_some_and(|all| all.is_draining(kube_node(index)))
     }
 
     /// Simulates one eviction request of `kubectl drain`. A PDB blocks it only for a ready pod.
     fn evict(&mut self, rng: &mut TestRng) {
-        let index = rng.below(self.world.cluster.nodes.len());
+        let index = rng.below(self.fixture.cluster.nodes.len());
         let is_draining = self.is_draining(index);
-        let observed = &mut self.world.observed;
-        let name = &self.world.cluster.nodes[index].name;
+        let observed = &mut self.fixture.observed;
+        let name = &self.fixture.cluster.nodes[index].name;
         let is_evictable =
-            observed.budgets.iter().any(|budget| budget.name_any() == *name && pdb::allows_eviction(budget));
+            observed.pdbs.iter().any(|budget| budget.name_any() == *name && pdb::allows_eviction(budget));
 
         let pod = &mut observed.pods[index];
         let is_scheduled = pod.spec.is_some() && pod.metadata.deletion_timestamp.is_none();
@@ -120,19 +120,19 @@ impl Simulation {
 
     /// Recreates the pod, which is unschedulable if its Kubernetes node is being drained.
     fn recreate_pod(&mut self, index: usize) {
-        let mut new = pod(&self.world.observed.stateful_sets[index], false);
-        new.metadata.creation_timestamp = Some(Time(self.world.observed.at));
+        let mut new = pod(&self.fixture.observed.stateful_sets[index], false);
+        new.metadata.creation_timestamp = Some(Time(self.fixture.observed.at));
         match self.is_draining(index) {
             true => make_unschedulable(&mut new),
             false => new.spec = scheduled_on(kube_node(index)),
         }
-        self.world.observed.pods[index] = new;
+        self.fixture.observed.pods[index] = new;
     }
 
     /// The state that Kafka would report now.
     fn kafka_state(&self) -> KafkaState {
         let healthy = self.healthy_nodes();
-        let controllers = self.world.cluster.controllers().map(|n| n.id.0);
+        let controllers = self.fixture.cluster.controllers().map(|n| n.id.0);
         let voters: Vec<_> = controllers
             .map(|id| QuorumReplica {
                 caught_up_ms: if healthy.contains(&id) { 0 } else { -1 },
@@ -152,11 +152,11 @@ impl Simulation {
 
     /// Advances a random node: it is recreated, becomes ready, catches up or fails.
     fn step_node(&mut self, rng: &mut TestRng, has_faults: bool) {
-        let index = rng.below(self.world.cluster.nodes.len());
+        let index = rng.below(self.fixture.cluster.nodes.len());
         let id = self.id(index);
-        let set = self.world.observed.stateful_sets[index].clone();
+        let set = self.fixture.observed.stateful_sets[index].clone();
         let is_draining = self.is_draining(index);
-        let current = &mut self.world.observed.pods[index];
+        let current = &mut self.fixture.observed.pods[index];
 
         if current.metadata.deletion_timestamp.is_some() || (current.spec.is_none() && !is_draining) {
             self.recreate_pod(index);
@@ -165,13 +165,13 @@ impl Simulation {
         } else if !is_ready(current) {
             current.status = pod(&set, true).status;
             let conditions = current.status.as_mut().unwrap().conditions.as_mut().unwrap();
-            conditions[0].last_transition_time = Some(Time(self.world.observed.at));
+            conditions[0].last_transition_time = Some(Time(self.fixture.observed.at));
         } else if !self.lagging_nodes.remove(&id) && has_faults {
             match rng.below(4) {
                 0 => {
                     let before = current.clone();
-                    self.world.crash(index);
-                    let after = &mut self.world.observed.pods[index];
+                    self.fixture.crash(index);
+                    let after = &mut self.fixture.observed.pods[index];
                     (after.metadata, after.spec) = (before.metadata, before.spec);
                 }
                 1 => drop(self.lagging_nodes.insert(id)),
@@ -183,20 +183,20 @@ impl Simulation {
     /// Runs one reconciliation and returns the restarted nodes.
     fn reconcile(&mut self, rng: &mut TestRng, has_faults: bool) -> Vec<i32> {
         let mut fails = |sides| has_faults && rng.one_in(sides);
-        self.world.observed.at += SignedDuration::from_secs(2);
-        self.world.kafka_state = if fails(6) { KafkaState::default() } else { self.kafka_state() };
+        self.fixture.observed.at += SignedDuration::from_secs(2);
+        self.fixture.kafka_state = if fails(6) { KafkaState::default() } else { self.kafka_state() };
 
-        let plan = self.world.plan();
+        let plan = self.fixture.plan();
         plan.evictable.iter().for_each(|id| self.assert_safe_to_stop(id.0));
         if fails(8) {
             return Vec::new();
         }
 
-        self.world.apply(&plan);
-        let budgets = pdb::build(&self.world.cluster, &self.world.observed, &plan.evictable);
+        self.fixture.apply(&plan);
+        let budgets = pdb::build(&self.fixture.cluster, &self.fixture.observed, &plan.evictable);
         let started_restarts = plan.restarts.iter().take_while(|_| !fails(8));
         let restarted = started_restarts.map(|restart| self.stop(restart)).collect();
-        self.world.observed.budgets = budgets;
+        self.fixture.observed.pdbs = budgets;
         restarted
     }
 
@@ -205,9 +205,9 @@ impl Simulation {
             self.assert_safe_restart(restart);
         }
 
-        let pods = &mut self.world.observed.pods;
+        let pods = &mut self.fixture.observed.pods;
         let deleted = pods.iter_mut().find(|pod| pod.name_any() == restart.pod).unwrap();
-        deleted.metadata.deletion_timestamp = Some(Time(self.world.observed.at));
+        deleted.metadata.deletion_timestamp = Some(Time(self.fixture.observed.at));
         restart.node.0
     }
 
@@ -215,14 +215,14 @@ impl Simulation {
     /// meanwhile.
     fn assert_safe_restart(&self, restart: &Restart) {
         let id = restart.node.0;
-        let observed = &self.world.observed;
+        let observed = &self.fixture.observed;
         let down = observed.pods.iter().filter(|pod| !is_ready(pod)).count();
-        assert!(down < self.world.cluster.rollout.max_concurrent_restarts(), "{id} stops, {down} are down");
+        assert!(down < self.fixture.cluster.rollout.max_concurrent_restarts(), "{id} stops, {down} are down");
 
-        let nodes = self.world.cluster.nodes.iter().zip(&observed.pods);
+        let nodes = self.fixture.cluster.nodes.iter().zip(&observed.pods);
         let mut others = nodes.filter(|(node, pod)| node.id != restart.node && is_ready(pod));
         let is_evictable = |name: &str| {
-            observed.budgets.iter().any(|budget| budget.name_any() == name && pdb::allows_eviction(budget))
+            observed.pdbs.iter().any(|budget| budget.name_any() == name && pdb::allows_eviction(budget))
         };
         assert!(!others.any(|(node, _)| is_evictable(&node.name)), "{id} stops, another one may be evicted");
         self.assert_safe_to_stop(id);
@@ -241,17 +241,21 @@ impl Simulation {
             );
         }
 
-        let voters: Vec<i32> = self.world.cluster.controllers().map(|n| n.id.0).collect();
+        let voters: Vec<i32> = self.fixture.cluster.controllers().map(|n| n.id.0).collect();
         let up = voters.iter().filter(|voter| **voter != id && healthy.contains(*voter)).count();
         let is_enough = up > voters.len() / 2 || are_healthy(&mut voters.iter().copied());
         assert!(!voters.contains(&id) || is_enough, "{id} stops, {up} of {} controllers stay", voters.len());
     }
 
     fn has_converged(&self) -> bool {
-        let template = |pod: &Pod| pod.annotations().get(names::TEMPLATE).cloned();
-        let desired =
-            self.world.workload.nodes.iter().map(|n| n.stateful_set.annotations().get(names::TEMPLATE));
-        let actual = self.world.observed.pods.iter().map(template);
+        let template = |pod: &Pod| pod.annotations().get(names::TEMPLATE_DIGEST).cloned();
+        let desired = self
+            .fixture
+            .workload
+            .nodes
+            .iter()
+            .map(|n| n.stateful_set.annotations().get(names::TEMPLATE_DIGEST));
+        let actual = self.fixture.observed.pods.iter().map(template);
         actual.zip(desired).all(|(actual, desired)| actual.as_ref() == desired)
             && self.healthy_nodes().len() == self.specs[0].0.nodes.len()
     }
@@ -284,7 +288,7 @@ fn run(seed: u64) {
         if simulation.has_converged() {
             break;
         }
-        assert!(round < 500, "seed {seed}: does not converge: {:?}", simulation.world.plan());
+        assert!(round < 500, "seed {seed}: does not converge: {:?}", simulation.fixture.plan());
         simulation.step_node(&mut rng, false);
         restarted.extend(simulation.reconcile(&mut rng, false));
     }

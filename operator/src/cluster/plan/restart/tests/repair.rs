@@ -9,11 +9,11 @@ fn blocked_change(s: &mut Value) {
     s["rollout"] = json!({"approval": "manual", "windows": [{"from": "03:00", "to": "03:01"}]});
 }
 
-impl World {
+impl RolloutFixture {
     /// The template digest of each node's StatefulSet.
     fn templates(&self) -> BTreeMap<String, String> {
         let sets = self.observed.stateful_sets.iter();
-        sets.map(|set| (set.name_any(), set.annotations()[names::TEMPLATE].clone())).collect()
+        sets.map(|set| (set.name_any(), set.annotations()[names::TEMPLATE_DIGEST].clone())).collect()
     }
 
     /// Deletes a node's StatefulSet, and updates the observed state as the next reconciliation would.
@@ -22,7 +22,7 @@ impl World {
         self.observed.stateful_sets.retain(|set| set.name_any() != name);
         let maps = &self.observed.config_maps;
         let sets = &self.observed.stateful_sets;
-        self.observed.lost_sets = last_served::lost_sets("uid-demo", maps, sets);
+        self.observed.deleted_stateful_sets = last_served::deleted_stateful_sets("uid-demo", maps, sets);
     }
 
     /// The properties file that the current plan writes for the node.
@@ -37,7 +37,7 @@ impl World {
 
 #[test]
 fn recreates_a_deleted_stateful_set_unchanged_until_the_plan_is_approved() {
-    let mut world = world(three_nodes, blocked_change);
+    let mut world = cluster_with_change(three_nodes, blocked_change);
     let before = world.templates();
 
     world.delete_stateful_set(1);
@@ -51,17 +51,17 @@ fn recreates_a_deleted_stateful_set_unchanged_until_the_plan_is_approved() {
     assert_eq!(world.templates(), before);
 
     world.delete_stateful_set(1);
-    world.cluster.approved.insert(world.plan().remaining.unwrap().id);
+    world.cluster.approved_plans.insert(world.plan().remaining.unwrap().id);
     assert!(world.plan().nodes_to_apply.contains(&NodeId(1)), "it is recreated anyway");
 }
 
 #[test]
 fn recreates_a_deleted_config_map_unchanged() {
-    let mut world = world(three_nodes, blocked_change);
+    let mut world = cluster_with_change(three_nodes, blocked_change);
     world.observed.config_maps.remove(1);
     assert!(!world.configuration(1).contains("num.partitions=7"));
 
-    world.cluster.approved.insert(world.plan().remaining.unwrap().id);
+    world.cluster.approved_plans.insert(world.plan().remaining.unwrap().id);
     world.unready(1);
     world.crash(1);
     assert!(world.configuration(1).contains("num.partitions=7"));
@@ -69,9 +69,9 @@ fn recreates_a_deleted_config_map_unchanged() {
 
 #[test]
 fn reverting_a_bad_change_restores_the_node_without_the_blocked_change() {
-    let mut world = world(three_nodes, blocked_change);
+    let mut world = cluster_with_change(three_nodes, blocked_change);
     let before = world.templates();
-    let wrong = super::world(three_nodes, |s| {
+    let wrong = super::cluster_with_change(three_nodes, |s| {
         blocked_change(s);
         s["image"] = json!("missing");
     });
@@ -92,7 +92,7 @@ fn reverting_a_bad_change_restores_the_node_without_the_blocked_change() {
     let plan = world.plan();
     assert_eq!(
         (written_ids(&plan), &plan.repair),
-        (vec![], &BTreeMap::from([(NodeId(2), RepairSource::LastServed)]))
+        (vec![], &BTreeMap::from([(NodeId(2), RepairSource::LastReady)]))
     );
 
     world.apply(&plan);
@@ -104,7 +104,7 @@ fn reverting_a_bad_change_restores_the_node_without_the_blocked_change() {
 
 #[test]
 fn a_cluster_that_was_never_ready_is_fixed_without_approval() {
-    let mut world = world(three_nodes, blocked_change);
+    let mut world = cluster_with_change(three_nodes, blocked_change);
     for set in &mut world.observed.stateful_sets {
         set.annotations_mut().retain(|key, _| {
             ![names::LAST_READY_TEMPLATE, names::LAST_READY_REVISION].contains(&key.as_str())
@@ -118,7 +118,7 @@ fn a_cluster_that_was_never_ready_is_fixed_without_approval() {
 
 #[test]
 fn formats_a_replaced_disk_while_the_rollout_is_blocked() {
-    let mut world = world(three_nodes, blocked_change);
+    let mut world = cluster_with_change(three_nodes, blocked_change);
     let before = world.templates();
 
     world.cluster.nodes[1].volumes[0].directory.id = ottla_api::ids::Uuid::from_bytes([77; 16]);
@@ -140,7 +140,8 @@ fn formats_a_replaced_disk_while_the_rollout_is_blocked() {
 fn repairs_never_apply_the_blocked_change() {
     for seed in 0..10 {
         let mut rng = TestRng::new(seed);
-        let mut world = world(if rng.one_in(2) { three_nodes } else { dedicated_roles }, blocked_change);
+        let mut world =
+            cluster_with_change(if rng.one_in(2) { three_nodes } else { dedicated_roles }, blocked_change);
         let before = world.templates();
         let nodes = world.cluster.nodes.len();
 
@@ -174,7 +175,7 @@ fn repairs_never_apply_the_blocked_change() {
     }
 }
 
-impl World {
+impl RolloutFixture {
     fn crash_if_deployed(&mut self, index: usize) {
         let name = &self.cluster.nodes[index].name;
         if let Some(set) = self.observed.stateful_sets.iter().find(|set| set.name_any() == *name) {

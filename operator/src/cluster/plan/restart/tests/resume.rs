@@ -3,8 +3,8 @@
 use super::*;
 
 /// Every node has the new template and is starting.
-fn resumed(shape: impl Fn(&mut Value)) -> World {
-    let mut world = world(shape, more_partitions);
+fn resumed(shape: impl Fn(&mut Value)) -> RolloutFixture {
+    let mut world = cluster_with_change(shape, more_partitions);
     world.observed.pods.clear();
     world.apply(&world.plan());
     assert!(world.plan().restarting.is_empty(), "there are no pods");
@@ -12,7 +12,7 @@ fn resumed(shape: impl Fn(&mut Value)) -> World {
     world
 }
 
-impl World {
+impl RolloutFixture {
     /// Makes the pod at `index` ready, and returns the nodes that count as restarting instead of failed.
     fn restarting_after_ready(&mut self, index: usize) -> Vec<i32> {
         self.observed.pods[index] = pod(&self.observed.stateful_sets[index], true);
@@ -48,7 +48,7 @@ fn ready_controllers_without_a_broker_are_an_outage() {
 
 #[test]
 fn a_long_running_pod_that_terminates_for_a_restart_is_not_an_outage() {
-    let mut world = world(three_nodes, more_partitions);
+    let mut world = cluster_with_change(three_nodes, more_partitions);
     world.apply(&world.plan());
     assert_eq!(world.plan_after_ready(1, 3600).restart().unwrap().node, NodeId(1));
 
@@ -62,7 +62,7 @@ fn a_long_running_pod_that_terminates_for_a_restart_is_not_an_outage() {
 
 #[test]
 fn nodes_restart_with_new_replication_defaults_after_scaling() {
-    let mut world = world(|_| {}, three_nodes);
+    let mut world = cluster_with_change(|_| {}, three_nodes);
     world.apply(&world.plan());
     world.observed.pods.extend(world.observed.stateful_sets[1..].iter().map(|set| pod(set, true)));
     world.cluster.reassignment.previous_node_ids = [0, 1, 2].into();
@@ -78,8 +78,8 @@ fn nodes_restart_with_new_replication_defaults_after_scaling() {
 }
 
 /// A single node that still runs the previous operator release's broker image, with a spec scaled to three.
-fn scaled_after_an_upgrade(change: impl Fn(&mut Value)) -> World {
-    let mut world = world(
+fn scaled_after_an_upgrade(change: impl Fn(&mut Value)) -> RolloutFixture {
+    let mut world = cluster_with_change(
         |_| {},
         |spec| {
             three_nodes(spec);
@@ -92,7 +92,7 @@ fn scaled_after_an_upgrade(change: impl Fn(&mut Value)) -> World {
 }
 
 /// Creates the new nodes as a reconciliation would, and returns their images.
-fn add_nodes(world: &mut World) -> Vec<String> {
+fn add_nodes(world: &mut RolloutFixture) -> Vec<String> {
     let plan = world.plan();
     let no_addresses = Addresses::default();
     if let Some(running) = &plan.running_image {
@@ -120,7 +120,7 @@ fn scaling_does_not_begin_an_upgrade_that_awaits_approval() {
     let remaining = plan.remaining.unwrap();
     assert_eq!(remaining.nodes.len(), 3);
 
-    world.cluster.approved.insert(remaining.id);
+    world.cluster.approved_plans.insert(remaining.id);
     assert!(world.plan().is_requested && !world.plan().nodes_to_apply.is_empty());
 }
 

@@ -121,7 +121,7 @@ fn a_regex_matches_authorized_topics_including_new_ones() {
 
     assert_eq!(assignment_of(harness.send(with_acl(join_with_regex("a", ".*1")))).1, Some(vec![]));
     assert_eq!(harness.run_background_work(), 1);
-    let epoch = harness.group().current(&"a".into()).epoch;
+    let epoch = harness.group().current_assignment(&"a".into()).epoch;
     let HeartbeatResult { epoch, assignment, .. } = harness.send(with_acl(heartbeat("a", epoch))).unwrap();
     assert_eq!(assignment, Some(partitions_of_t(&[0])));
 
@@ -177,7 +177,10 @@ fn a_large_group_is_assigned_in_the_background_even_while_it_grows() {
         (1, 2, 3)
     );
     assert_eq!(assignment_of(harness.send(heartbeat("a", 1))).1.map(|all| all.len()), Some(6_000));
-    assert_eq!((harness.run_background_work(), harness.group().target(&"b".into()).len()), (1, 3_000));
+    assert_eq!(
+        (harness.run_background_work(), harness.group().target_assignment(&"b".into()).len()),
+        (1, 3_000)
+    );
 }
 
 #[test]

@@ -53,7 +53,7 @@ async fn watch_children<K>(
     while let Some(child) = children.next().await {
         match child.map(|object| object.namespace().zip(object.labels().get(label).cloned())) {
             Ok(Some((namespace, name))) => {
-                context.metadata.trigger_reconcile(&ClusterKey { namespace, name })
+                context.metadata.trigger_reconcile(&ClusterKey { namespace, name });
             }
             Ok(None) => {}
             Err(error) => {

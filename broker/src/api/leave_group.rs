@@ -59,7 +59,7 @@ async fn leave(
     let groups = &broker.groups;
     groups
         .submit(&request.group_id, move |shard, write_context, reply| {
-            reply.send(Ok(shard.leave(&group, &leaving, write_context)))
+            reply.send(Ok(shard.leave(&group, &leaving, write_context)));
         })
         .await
 }

@@ -147,7 +147,7 @@ async fn find<K: GatedGroupType>(
     Ok(broker
         .groups
         .submit(group, move |shard, write_context, reply| {
-            reply.send(Ok(shard.describe_modern(&id, write_context)))
+            reply.send(Ok(shard.describe_modern(&id, write_context)));
         })
         .await??)
 }

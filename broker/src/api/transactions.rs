@@ -52,7 +52,7 @@ pub(super) async fn run_with_producer_id<T: Send + 'static>(
                 Ok(result) => return Ok(result),
                 Err(TransactionRejection::Error(error)) => return Err(error),
                 Err(TransactionRejection::NeedsProducerId) => {
-                    new_producer_id = Some(fresh_producer_id(broker).await?)
+                    new_producer_id = Some(fresh_producer_id(broker).await?);
                 }
             }
         }

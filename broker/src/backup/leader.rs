@@ -144,7 +144,7 @@ async fn run_on_all_shards<T: Send + 'static>(
 ) -> Vec<T> {
     let submit = |index| {
         coordinator.submit_to_partition(index, move |shard, context, reply| {
-            reply.send(Ok(job(index, shard, context)))
+            reply.send(Ok(job(index, shard, context)));
         })
     };
     let results = join_all(coordinator.hosted_partitions().into_iter().map(submit)).await;

@@ -149,7 +149,7 @@ impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
 
             match send(&mut peer, &items).await {
                 Ok(results) => {
-                    replies.into_iter().zip(results).for_each(|(reply, result)| drop(reply.send(result)))
+                    replies.into_iter().zip(results).for_each(|(reply, result)| drop(reply.send(result)));
                 }
                 Err(error) => {
                     debug!(node, api = E::Request::KEY.name(), %error, "inter-broker request failed");

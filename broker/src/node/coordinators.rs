@@ -46,7 +46,7 @@ pub(super) fn transactions(config: &Config, markers: MarkerSender) -> Coordinato
         let written = async move { markers.write(marker, partitions).await.is_ok() };
         let report = |are_written| {
             Box::new(move |state: &mut Transactions, context: &mut _| {
-                state.on_markers(&id, are_written, context)
+                state.on_markers(&id, are_written, context);
             }) as Job<_>
         };
         written.map(report).boxed()

@@ -153,8 +153,7 @@ async fn start_broker(
     let SharedServer { storage, settings, disk, context, control, server, http, admin } = shared;
     let config = &settings.config;
     let controller = context.controller.clone();
-    let NodeStorage { locked_dirs: mut locked_dirs, identity, directories, file_systems, failures, .. } =
-        storage;
+    let NodeStorage { mut locked_dirs, identity, directories, file_systems, failures, .. } = storage;
 
     let addresses =
         listeners.iter().filter_map(|socket| Some((socket.name().clone(), socket.local_addr().ok()?)));

@@ -64,7 +64,8 @@ impl SimulatedCluster {
                 self.nodes[node_index].paused_until = self.now + 200 + random_below(&mut self.rng, 10_000);
             }
             _ => {
-                self.nodes[node_index].clock.wall_offset += random_below(&mut self.rng, 7_200_000) - 3_600_000
+                self.nodes[node_index].clock.wall_offset +=
+                    random_below(&mut self.rng, 7_200_000) - 3_600_000;
             }
         }
         Ok(())

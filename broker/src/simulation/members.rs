@@ -328,14 +328,14 @@ impl MemberSlot {
             MemberRequest::Join => {
                 let join = member.join_request(number);
                 let response = groups.submit(&self.group, move |shard, context, reply| {
-                    shard.join(&group, join, reply, context)
+                    shard.join(&group, join, reply, context);
                 });
                 return response.map(|joined| joined.map(MemberResponse::Joined)).boxed();
             }
             MemberRequest::Sync => {
                 let sync = member.sync_request();
                 let response = groups.submit(&self.group, move |shard, context, reply| {
-                    shard.sync(&group, sync, reply, context)
+                    shard.sync(&group, sync, reply, context);
                 });
                 return response.map(|synced| synced.map(MemberResponse::Synced)).boxed();
             }

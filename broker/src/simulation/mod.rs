@@ -410,7 +410,7 @@ fn every_point_of_a_backup_restores_consistently() {
 #[test]
 fn detects_injected_backup_bugs_within_200_seeds() {
     let find = |invariant, symptoms: &[&str]| {
-        assert_detected_within_200_seeds(invariant, Scenario::Backup, symptoms)
+        assert_detected_within_200_seeds(invariant, Scenario::Backup, symptoms);
     };
     find(Invariant::PauseTxnCoordinators, &["shows in", "has the offset"]);
     find(Invariant::CaptureCommittedOffsetsFirst, &["is beyond the data"]);

@@ -233,7 +233,7 @@ fn security_context(source: &Field<'_>) -> Value {
     for (key, field) in source.entries() {
         match key {
             "seccompProfile" if text_at(field.value, "/type") != "Localhost" => {
-                field.report_dropped(REPLACED)
+                field.report_dropped(REPLACED);
             }
             "seccompProfile" | "seLinuxOptions" | "appArmorProfile" | "sysctls" | "supplementalGroups" => {
                 put(&mut context, key, field.copy());

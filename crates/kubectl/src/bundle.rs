@@ -115,7 +115,7 @@ impl Redactor {
     fn redact_json(&mut self, field: &str, value: &mut Value) {
         match value {
             Value::Array(arguments) if matches!(field, "args" | "command") => {
-                self.redact_arguments(arguments)
+                self.redact_arguments(arguments);
             }
             Value::Array(items) => items.iter_mut().for_each(|item| self.redact_json(field, item)),
             Value::Object(fields) => {

@@ -192,7 +192,7 @@ async fn poll_activity(cluster: &PolledCluster, state: &mut PollState, context: 
 async fn poll_store(cluster: &PolledCluster, state: &mut PollState, context: &Context) {
     if !cluster.is_tiered {
         return context.clusters.update_stats(&cluster.key, |reading| {
-            (reading.store_health, reading.store_usage) = (None, None)
+            (reading.store_health, reading.store_usage) = (None, None);
         });
     }
 

@@ -98,7 +98,7 @@ impl World {
             match after.key.kind.as_str() {
                 SECRETS if !change.is_removed => self.check_secret(after),
                 CLUSTERS if after.is_ready() && !before.is_some_and(|old| old.is_ready()) => {
-                    self.check_ready()
+                    self.check_ready();
                 }
                 PVCS if deletes
                     && !self.is_namespace_deleted()

@@ -295,7 +295,7 @@ impl World {
                 self.watch_cache.drop_watches();
             }
             Step::StaleCache { kind, seconds } => {
-                self.watch_cache.freeze(kind, &self.kube, now + seconds * 1000)
+                self.watch_cache.freeze(kind, &self.kube, now + seconds * 1000);
             }
             Step::RejectWrites { seconds } => self.faults.api_fails_until = now + seconds * 1000,
             Step::Partition { seconds } => self.faults.partitioned_until = now + seconds * 1000,

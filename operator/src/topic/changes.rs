@@ -64,7 +64,7 @@ pub async fn apply_changes<'a>(
                 attempts.record_rejection(name, step, restore::advance(admin, topic, spec), now);
             }
             TopicStep::AddPartitions(count) => {
-                add_partitions.push(RequestEntry { name, step, payload: *count })
+                add_partitions.push(RequestEntry { name, step, payload: *count });
             }
             TopicStep::AlterConfig(changes) => alter.push(RequestEntry { name, step, payload: changes }),
         }

@@ -75,7 +75,7 @@ pub(super) fn many_groups(target: &Target) -> anyhow::Result<Measurements> {
         let name = Str::from(format!("small-{group}"));
         let members = clients.get_mut(client);
         members.into_iter().for_each(|client_members| {
-            (0..GROUP_MEMBERS).for_each(|index| client_members.join(&name, group * GROUP_MEMBERS + index))
+            (0..GROUP_MEMBERS).for_each(|index| client_members.join(&name, group * GROUP_MEMBERS + index));
         });
     }
 

@@ -56,8 +56,7 @@ pub(super) fn start_downloads(
         result.downloads.shuffle(context.correlation_id);
     }
 
-    let RemoteDownloads { reserved_bytes: mut reserved_bytes, unstarted } =
-        std::mem::take(&mut result.downloads);
+    let RemoteDownloads { mut reserved_bytes, unstarted } = std::mem::take(&mut result.downloads);
     for (index, fetch) in unstarted {
         let waits_for_records = result.responses.get(index).is_some_and(|(_, data)| {
             data.error_code == 0 && data.diverging_epoch.end_offset < 0 && data.preferred_read_replica < 0

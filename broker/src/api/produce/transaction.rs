@@ -51,7 +51,7 @@ pub(super) async fn verify(broker: &Broker, id: &Str, version: i16, batches: &mu
     if producers.iter().any(|other| *other != first) {
         let message = "all transactional batches in a request must have the same producer ID and epoch";
         batches.iter_mut().for_each(|batch| {
-            batch.accepted = Err(ProduceFailure::with_message(ErrorCode::InvalidProducerIdMapping, message))
+            batch.accepted = Err(ProduceFailure::with_message(ErrorCode::InvalidProducerIdMapping, message));
         });
         return;
     }

@@ -170,7 +170,7 @@ impl<'a> SharePoll<'a> {
                     rows.insert(*key, PartitionResult { fetched, ..PartitionResult::default() });
                 }
                 Err(error) => {
-                    drop(rows.insert(*key, PartitionResult { error, ..PartitionResult::default() }))
+                    drop(rows.insert(*key, PartitionResult { error, ..PartitionResult::default() }));
                 }
             }
         }

@@ -130,7 +130,7 @@ impl<M: StateMachine> Coordinator<M> {
             }
             Some(hosted) if hosted.is_loading() => reply.send(Err(ErrorCode::CoordinatorLoadInProgress)),
             Some(hosted) => {
-                drop(hosted.jobs.send(Box::new(|machine, context| request(machine, context, reply))))
+                drop(hosted.jobs.send(Box::new(|machine, context| request(machine, context, reply))));
             }
             None => drop(reply),
         }

@@ -97,7 +97,7 @@ impl SyncCosts {
         let window = if strategy == self.preferred { AVERAGE_WINDOW } else { 1 };
         match strategy {
             SyncStrategy::PerLog => {
-                self.per_log = Some(smoothed(self.per_log, time / count(logs).max(1), window))
+                self.per_log = Some(smoothed(self.per_log, time / count(logs).max(1), window));
             }
             SyncStrategy::FileSystem => self.file_system = Some(smoothed(self.file_system, time, window)),
         }

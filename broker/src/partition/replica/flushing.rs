@@ -119,7 +119,7 @@ impl Partition {
     ) -> Result<(), LogError> {
         let flushed = self.with_log(|log| log.complete_flush(flush, result, now)).unwrap_or(Ok(()));
         flushed.inspect_err(|error| {
-            self.directory().take_offline(&format!("{}: failed to flush: {error}", self.name))
+            self.directory().take_offline(&format!("{}: failed to flush: {error}", self.name));
         })
     }
 

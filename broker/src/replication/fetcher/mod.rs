@@ -224,7 +224,7 @@ impl Fetcher {
             match progress.state {
                 FetchState::Backoff(until) if until <= now => progress.state = FetchState::Fetching,
                 FetchState::Backoff(until) => {
-                    wake_at = Some(wake_at.map_or(until, |wake_at| wake_at.min(until)))
+                    wake_at = Some(wake_at.map_or(until, |wake_at| wake_at.min(until)));
                 }
                 _ => {}
             }

@@ -329,12 +329,12 @@ impl ReplicationSim {
                 if fetch_loop.should_abandon_fetch(now) => {}
             InFlight::Sent(FetchAction::Fetch(request)) => match leader {
                 Ok(up) => {
-                    next = InFlight::Response(test_support::fetch(&up.partitions, &up.sessions, request))
+                    next = InFlight::Response(test_support::fetch(&up.partitions, &up.sessions, request));
                 }
                 Err(error) => fetch_loop.on_fetch_response(Err(error), now),
             },
             InFlight::Response(response) => {
-                fetch_loop.on_fetch_response(if lost { Err(no_response()) } else { Ok(response) }, now)
+                fetch_loop.on_fetch_response(if lost { Err(no_response()) } else { Ok(response) }, now);
             }
             InFlight::Sent(FetchAction::Bounds(both)) => {
                 fetch_loop.on_bounds_responses(
@@ -343,7 +343,7 @@ impl ReplicationSim {
                 );
             }
             InFlight::Sent(FetchAction::Work(work) | FetchAction::Background(work)) => {
-                self.change_logs(&mut fetch_loop, work)
+                self.change_logs(&mut fetch_loop, work);
             }
             InFlight::Sent(FetchAction::Wait) | InFlight::Nothing => {}
         }

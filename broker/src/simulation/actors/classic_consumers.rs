@@ -53,7 +53,7 @@ pub(super) async fn run_member(sim: &SimHandle, slot: usize, name: Str) {
     if sim.random_below(3) > 0 {
         let leaving = [LeavingMember { member_id: id, instance_id: None }];
         let _ = call_coordinator(sim, move |shard, context, reply| {
-            reply.send(Ok(shard.leave(&GROUP.into(), &leaving, context)))
+            reply.send(Ok(shard.leave(&GROUP.into(), &leaving, context)));
         })
         .await;
     }

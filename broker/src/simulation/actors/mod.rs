@@ -146,7 +146,7 @@ impl SimHandle {
             let handled = handle(broker, here);
             handled
                 .map(move |result| {
-                    reply.send(if drops_response { Err(ErrorCode::NetworkException) } else { result })
+                    reply.send(if drops_response { Err(ErrorCode::NetworkException) } else { result });
                 })
                 .boxed_local()
         });

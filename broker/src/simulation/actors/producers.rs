@@ -87,7 +87,7 @@ impl ProducerSession {
                 // Only an epoch bump keeps a delayed batch out of the next transaction.
                 TransactionProtocol::One => written?,
                 TransactionProtocol::Two => {
-                    (this.producer, sequences) = (sim.0.ledger.borrow_mut().record_issued(next), [0; 2])
+                    (this.producer, sequences) = (sim.0.ledger.borrow_mut().record_issued(next), [0; 2]);
                 }
             }
         }

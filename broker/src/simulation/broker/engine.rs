@@ -162,7 +162,7 @@ impl Engine {
             WaitState::Signal if !jobs.finished.is_empty() || is_woken(fetcher) => {}
             WaitState::Fetch(_) if is_woken(fetcher) && fetcher.should_abandon_fetch(now) => {}
             WaitState::Disk(work, until) if until <= now => {
-                fetcher.on_work_done(self.run_log_work(work), now)
+                fetcher.on_work_done(self.run_log_work(work), now);
             }
             unchanged => *state = unchanged,
         }
@@ -285,7 +285,7 @@ impl Engine {
                 match (std::mem::take(state), reply) {
                     (_, Some(RpcResponse::Fetch(response))) => fetcher.on_fetch_response(Ok(*response), now),
                     (_, Some(RpcResponse::ListOffsets(response))) => {
-                        fetcher.on_bounds_responses(Ok(*response), now)
+                        fetcher.on_bounds_responses(Ok(*response), now);
                     }
                     (WaitState::Fetch(_), _) => fetcher.on_fetch_response(Err(disconnected), now),
                     _ => fetcher.on_bounds_responses(Err(disconnected), now),

@@ -314,7 +314,7 @@ impl PointDraft<'_> {
                 );
             }
             _ if needs_base => {
-                drop(self.full_uploads.insert(key, PendingFullUpload::new(task.epoch, sample.end)))
+                drop(self.full_uploads.insert(key, PendingFullUpload::new(task.epoch, sample.end)));
             }
             _ => self.change(key, PartitionChange::Extents(extents))?,
         }

@@ -128,7 +128,7 @@ fn escaped(text: &str) -> String {
         match character {
             '\0' => escaped.push_str(r"\00"),
             _ if "\"#+,;<=>\\".contains(character) || !inner.contains(&index) => {
-                escaped.extend(['\\', character])
+                escaped.extend(['\\', character]);
             }
             _ => escaped.push(character),
         }

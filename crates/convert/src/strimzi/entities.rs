@@ -138,7 +138,8 @@ pub fn report_new_credentials(root: &Field<'_>, cluster: Option<&Cluster>) {
         }
         _ if source.at("password").is_set() => {}
         _ => {
-            source.report_changed("the user gets a new password. To keep the old one, set password.valueFrom")
+            source
+                .report_changed("the user gets a new password. To keep the old one, set password.valueFrom");
         }
     }
 

@@ -81,7 +81,7 @@ fn authorization(source: &Field<'_>) -> Option<Value> {
                 user.report_dropped("matched no user, because Strimzi adds the prefix User: itself");
             }
             Some(name) if name.contains(';') => {
-                user.report_invalid("must be a single user, without a semicolon")
+                user.report_invalid("must be a single user, without a semicolon");
             }
             name => users.extend(name),
         }

@@ -60,7 +60,7 @@ pub fn convert(documents: &[Document], options: &Options) -> Vec<Value> {
             ),
             "Kafka" | "KafkaNodePool" => {}
             "KafkaTopic" | "KafkaUser" => {
-                resources.extend(convert_topic_or_user(document, cluster(), options))
+                resources.extend(convert_topic_or_user(document, cluster(), options));
             }
             _ => skip(document),
         }

@@ -222,7 +222,7 @@ impl<M: StateMachine> Runtime<M> {
                 self.append_batch(batch, writer.guard)?;
             } else {
                 records.for_each(|record| {
-                    self.open_batch.get_or_insert_with(|| BatchBuilder::new(0)).push(record)
+                    self.open_batch.get_or_insert_with(|| BatchBuilder::new(0)).push(record);
                 });
             }
 

@@ -56,7 +56,7 @@ impl SharePartition {
         let mut records = OffsetRangeMap::default();
         let dirty_states = OffsetRangeMap::default();
         delivery_states.iter().for_each(|span| {
-            records.set(&span.with_value(Delivery { delivery_state: span.value, lock: None }))
+            records.set(&span.with_value(Delivery { delivery_state: span.value, lock: None }));
         });
 
         let mut partition = Self { start, records, dirty_states, version: 0, stored_version: 0 };

@@ -99,7 +99,7 @@ impl Transactions {
     pub(super) fn resume_completion(&mut self, id: &Str, context: &mut WriteContext<Self>) {
         match self.by_id.get(id) {
             Some(prepared) if prepared.version == TransactionProtocol::One => {
-                self.write(id, prepared.clone(), context)
+                self.write(id, prepared.clone(), context);
             }
             _ => self.send_markers(id, context),
         }

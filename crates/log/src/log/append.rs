@@ -90,7 +90,7 @@ impl Log {
     /// See [`Log::append_as_leader`].
     pub fn append_validated(
         &mut self,
-        ValidatedBatch { prepared: mut prepared, origin }: ValidatedBatch,
+        ValidatedBatch { mut prepared, origin }: ValidatedBatch,
         epoch: LeaderEpoch,
         verification: TxnVerification,
         now: TimestampMs,

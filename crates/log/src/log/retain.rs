@@ -148,7 +148,7 @@ impl Log {
         let last = bases.last().copied().unwrap_or_default();
         match self.base_after(last) {
             Some(first_kept) if self.tiering_if_copy_enabled().is_some() => {
-                self.advance_local_start(first_kept, now)?
+                self.advance_local_start(first_kept, now)?;
             }
             Some(first_kept) => drop(self.advance_start_offset(first_kept)?),
             None => {}

@@ -412,7 +412,7 @@ impl Raft {
                 self.handle_response(from, correlation, response, now, log);
             }
             Event::Failed { from, correlation, failure } => {
-                self.handle_failure(from, correlation, failure, now)
+                self.handle_failure(from, correlation, failure, now);
             }
             Event::EpochStarted { offset } => self.on_epoch_started(offset, log),
             Event::Flushed => self.update_high_watermark(log),
@@ -492,7 +492,7 @@ impl Raft {
                 self.handle_end_epoch_response(from);
             }
             (RequestKind::UpdateVoter, Body::UpdateVoter) => {
-                self.handle_update_voter_response(response.error, now)
+                self.handle_update_voter_response(response.error, now);
             }
             (RequestKind::Fetch, Body::Fetch(fetched)) => {
                 self.handle_fetch_response(from, response.error, fetched, now, log);

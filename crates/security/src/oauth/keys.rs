@@ -98,7 +98,7 @@ impl JwksCache {
         let verify_cached =
             || self.cached.load().as_ref().map_or(Err(TokenError::UnknownKey), |keys| keys.verify(token));
         self.refresher.call_once(|| {
-            drop(tokio::spawn(Self::refresh_periodically(Arc::downgrade(self), self.refresh_interval)))
+            drop(tokio::spawn(Self::refresh_periodically(Arc::downgrade(self), self.refresh_interval)));
         });
 
         let result = verify_cached();

@@ -147,7 +147,7 @@ impl VerifiableConsumer {
         while remaining > 0 {
             match consumer.poll().await? {
                 Some(Rebalance::Assigned(partitions)) => {
-                    report_partitions("partitions_assigned", &partitions)
+                    report_partitions("partitions_assigned", &partitions);
                 }
                 Some(Rebalance::Revoked(partitions)) => report_partitions("partitions_revoked", &partitions),
                 None => {}

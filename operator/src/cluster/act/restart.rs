@@ -85,7 +85,7 @@ pub async fn restart_pods(
                 .find(|entry| entry.node == next.node.0);
             let changes = planned.map(|entry| entry.changes.as_slice()).unwrap_or_default();
             context.clusters.update(&scope.cluster.key(), |state| {
-                state.rolls.record_restart(next.node.0, &next.uid, changes, clock::now())
+                state.rolls.record_restart(next.node.0, &next.uid, changes, clock::now());
             });
             Ok(None)
         }
@@ -110,7 +110,7 @@ pub fn record_completed_restarts(cluster: &KafkaCluster, observed: &Observed, co
     };
 
     context.clusters.update(&ClusterKey::of(cluster), |state| {
-        state.rolls.observe(is_over, status.plan.is_some(), observed.at)
+        state.rolls.observe(is_over, status.plan.is_some(), observed.at);
     });
 }
 

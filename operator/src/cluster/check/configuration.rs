@@ -292,7 +292,7 @@ mod tests {
         let variable = |name: &str, value: &str| {
             let container = json!({"name": "broker", "env": [{"name": name, "value": value}]});
             validate_spec(|s| {
-                s["nodePools"][0]["podOverrides"] = json!({"spec": {"containers": [container]}})
+                s["nodePools"][0]["podOverrides"] = json!({"spec": {"containers": [container]}});
             })
         };
 

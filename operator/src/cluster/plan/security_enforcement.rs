@@ -223,7 +223,7 @@ mod tests {
             status_after(60, |_, reports| reports.all[1].audit_duration_ms = 59_000),
             status_after(60, |cluster, _| cluster.security.target = Some(Target::Trial)),
             status_after(60, |cluster, _| {
-                cluster.enforcement_modes.extend([("external.tls".to_owned(), EnforcementMode::Trial)])
+                cluster.enforcement_modes.extend([("external.tls".to_owned(), EnforcementMode::Trial)]);
             }),
         ] {
             assert_eq!(enforced(&blocked), [false; 2], "{blocked:?}");
@@ -240,7 +240,7 @@ mod tests {
                 client_id: "shop".into(),
             };
             status_after(600, |_, reports| {
-                reports.all[1].insecure_clients.push(LastSeen { violation, ago_ms })
+                reports.all[1].insecure_clients.push(LastSeen { violation, ago_ms });
             })
         };
 
@@ -266,7 +266,7 @@ mod tests {
         });
 
         let status = status_after(600, |_, reports| {
-            reports.all.iter_mut().for_each(|report| report.denials = denials.to_vec())
+            reports.all.iter_mut().for_each(|report| report.denials = denials.to_vec());
         });
         assert_eq!(enforced(&status), [true, false]);
 

@@ -121,7 +121,7 @@ impl CombinedRun {
             Action::MistypeParent if can_settle && self.repository.has_gateway => self.mistype_parent()?,
             // The plugin is expected to reject an export while the spec is not in effect.
             Action::Export if !is_lost => {
-                self.save_export().unwrap_or_else(|error| self.world.lock().log(error))
+                self.save_export().unwrap_or_else(|error| self.world.lock().log(error));
             }
             Action::LoseNamespace if can_settle || (!is_lost && self.export.is_some()) => {
                 self.lose_namespace()?;

@@ -174,7 +174,7 @@ impl Kafka {
                 );
                 for topic in &request.directories[0].topics {
                     topic.partitions.iter().for_each(|partition| {
-                        self.assign_directory(topic.topic_id, partition.partition_index)
+                        self.assign_directory(topic.topic_id, partition.partition_index);
                     });
                 }
                 AssignReplicasToDirsResponse::default()

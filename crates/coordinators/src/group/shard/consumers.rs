@@ -82,7 +82,7 @@ impl Shard {
     /// Applies the result of a group's background work.
     pub fn on_work_finished(&mut self, id: &Str, outcome: WorkResult, context: &mut WriteContext<Self>) {
         self.with_modern_group(id, context, |group: &mut ConsumerGroup, group_context| {
-            group.on_work_finished(outcome, group_context)
+            group.on_work_finished(outcome, group_context);
         });
     }
 
@@ -108,7 +108,7 @@ impl Shard {
             let settings = self.config.limits;
             let now = context.now;
             self.with_classic_group(id, context, |group, effects| {
-                group.rebalance_if_stable(&settings, now, effects)
+                group.rebalance_if_stable(&settings, now, effects);
             });
             let message = format!(
                 "Classic group {id} cannot become a consumer group yet: its assignment has the topic {topic}, \
@@ -121,7 +121,7 @@ impl Shard {
         self.consumers.get_or_create(id);
         if let Some(entries) = entries {
             self.with_modern_group(id, context, |group: &mut ConsumerGroup, group_context| {
-                group.apply_upgrade(entries, group_context)
+                group.apply_upgrade(entries, group_context);
             });
         }
         Ok(())

@@ -50,7 +50,7 @@ impl PendingReplies {
                     context.respond(self.joins.remove(&token)?, Ok(joined));
                 }
                 (ClassicResponse::Sync(synced @ Ok(_)), Some(context)) => {
-                    context.respond(self.syncs.remove(&token)?, synced)
+                    context.respond(self.syncs.remove(&token)?, synced);
                 }
                 (ClassicResponse::Join(joined), _) => self.joins.remove(&token)?.send(Ok(joined)),
                 (ClassicResponse::Sync(result), _) => self.syncs.remove(&token)?.send(result),

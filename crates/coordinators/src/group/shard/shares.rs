@@ -121,7 +121,7 @@ impl Shard {
         context: &mut WriteContext<Self>,
     ) {
         self.with_modern_group(id, context, |group: &mut ShareGroup, group_context| {
-            group.on_deleted(topics, group_context)
+            group.on_deleted(topics, group_context);
         });
     }
 }

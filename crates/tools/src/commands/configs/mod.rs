@@ -81,10 +81,10 @@ impl Configs {
         let scram_changes = changes.iter().filter(|(key, _)| scram::is_mechanism(key)).count();
         match kind.settings {
             EntitySettings::Configs(resource_kind) => {
-                client.alter_configs(&Resource(resource_kind, name.into()), &changes).await?
+                client.alter_configs(&Resource(resource_kind, name.into()), &changes).await?;
             }
             EntitySettings::Quotas(_) if scram_changes == 0 => {
-                quotas::alter(client, &self.entities, &changes).await?
+                quotas::alter(client, &self.entities, &changes).await?;
             }
             EntitySettings::Quotas(_) => {
                 ensure!(

@@ -82,7 +82,7 @@ impl UserAdmission<'_> {
                     verdicts.insert(user.qualified_name(), AdmissionDecision::AmbiguousOwner(outcome));
                 }
                 Err(outcome) => {
-                    drop(verdicts.insert(user.qualified_name(), AdmissionDecision::Rejected(outcome)))
+                    drop(verdicts.insert(user.qualified_name(), AdmissionDecision::Rejected(outcome)));
                 }
             }
         }

@@ -320,7 +320,7 @@ fn no_sequence_of_edits_allows_access_outside_the_prefix_except_to_shared_topics
                     match acl.resource_type {
                         4 => assert_eq!(acl.operation, 12, "seed {seed}"),
                         _ if first.is_some_and(|tenant| tenant.name_any() == owner) => {
-                            own_prefix_matches += 1
+                            own_prefix_matches += 1;
                         }
                         _ if is_read && owner == "red" && readers.contains_key(*name) => shared_matches += 1,
                         _ => panic!("seed {seed}: {acl:?} reaches {name}"),

@@ -157,7 +157,7 @@ impl ShardHarness {
 
     fn delete_topic(&mut self, id: u8) {
         self.run_now(|shard, context| {
-            shard.on_topics_deleted(&[("t".into(), Uuid::from_bytes([id; 16]))], context)
+            shard.on_topics_deleted(&[("t".into(), Uuid::from_bytes([id; 16]))], context);
         });
         self.replicate_all();
     }

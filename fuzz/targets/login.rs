@@ -37,7 +37,11 @@ fuzz_target!(|data: &[u8]| {
         assert!(verifier.verify_client_cert(&data.into(), &[data.into()], UnixTime::now()).is_err());
 
         let text = String::from_utf8_lossy(data);
-        drop((subject::of_certificate(data), subject::convert_legacy_format(&text), read_truststore(data, None)));
+        drop((
+            subject::of_certificate(data),
+            subject::convert_legacy_format(&text),
+            read_truststore(data, None),
+        ));
         drop((
             jaas::parse_sections(&text),
             MappingRules::parse(&text).map(|rules| rules.apply("CN=ada,O=Shop")),

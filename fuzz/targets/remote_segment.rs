@@ -59,8 +59,8 @@ fn check_metadata(mut data: &[u8]) {
 }
 
 fn check_indexes(data: &[u8]) {
-    let sparse_index = segment_bytes::thin_offset_index(data, 100);
-    assert_eq!(segment_bytes::thin_offset_index(&sparse_index, 100), sparse_index);
+    let sparse_index = segment_bytes::downsample_offset_index(data, 100);
+    assert_eq!(segment_bytes::downsample_offset_index(&sparse_index, 100), sparse_index);
 
     let [near, far] = [BASE.plus(50), Offset::MAX]
         .map(|offset| segment_bytes::position_before(&sparse_index, BASE, offset));

@@ -131,6 +131,7 @@ pub async fn large_request<R: Send + 'static>(work: impl FnOnce() -> R + Send + 
 
 /// Runs the replay of a coordinator's partition.
 ///
+/// # Errors
 /// The node is stopping, or the closure panicked.
 pub async fn replay<R: Send + 'static>(replay: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
     run(&REPLAYS, replay).await
@@ -138,6 +139,7 @@ pub async fn replay<R: Send + 'static>(replay: impl FnOnce() -> R + Send + 'stat
 
 /// Runs an assignor, or compiles or matches regular expressions.
 ///
+/// # Errors
 /// The node is stopping, or the closure panicked.
 pub async fn group_work<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
     run(&GROUP_WORK, work).await
@@ -145,6 +147,7 @@ pub async fn group_work<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'st
 
 /// Runs the decompression and decoding of a client's metrics push.
 ///
+/// # Errors
 /// The node is stopping, or the closure panicked.
 pub async fn pushed_metrics<R: Send + 'static>(read: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
     run(&PUSHED_METRICS, read).await
@@ -170,6 +173,7 @@ async fn run<R: Send + 'static>(
 
 /// Runs work for which the caller holds a permit.
 ///
+/// # Errors
 /// The node is stopping, or the closure panicked.
 pub async fn run_with_caller_permit<R: Send + 'static>(
     work: impl FnOnce() -> R + Send + 'static,
@@ -179,6 +183,7 @@ pub async fn run_with_caller_permit<R: Send + 'static>(
 
 /// Runs work that keeps `permit` until it ends, even if the caller stops waiting for it.
 ///
+/// # Errors
 /// The node is stopping, or the closure panicked.
 pub async fn run_holding_permit<R: Send + 'static>(
     permit: impl Send + 'static,

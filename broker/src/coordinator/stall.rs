@@ -11,6 +11,7 @@ use crate::partition::{Partition, STALL_TICK};
 impl<M: StateMachine> Coordinator<M> {
     /// Waits for the response to a request for the group `key`, however slow the disk is.
     ///
+    /// # Errors
     /// The error in the response, or NOT_COORDINATOR once leadership is handed over to another broker.
     pub async fn wait_for_response<T>(&self, key: &str, response: ReplyFuture<T>) -> Result<T, ErrorCode> {
         self.wait_unless(key, response, |_| false).await

@@ -19,6 +19,7 @@ pub trait ImportTier: Send + Sync {
     /// Whether uploads are allowed. They must wait for the first check that this cluster owns its bucket
     /// prefix.
     ///
+    /// # Errors
     /// Another cluster owns the bucket prefix, or the object store has failed.
     fn accepts_imports(&self) -> Result<bool, ImportError>;
 

@@ -106,6 +106,7 @@ impl Partition {
 
     /// Like [`Self::append_as_follower`], but `mode` selects whether the append may block.
     ///
+    /// # Errors
     /// Also [`FollowError::WouldBlock`] for a nonblocking append, which then has changed nothing.
     pub fn append_fetched(
         self: &Arc<Self>,

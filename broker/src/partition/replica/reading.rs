@@ -56,6 +56,7 @@ pub struct PartitionReader<'a> {
 impl PartitionReader<'_> {
     /// As [`Partition::read`].
     ///
+    /// # Errors
     /// The offset is out of range, the storage failed, the read needs disk access that `file_access` denies,
     /// or this snapshot is outdated.
     pub fn read(

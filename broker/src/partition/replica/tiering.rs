@@ -31,6 +31,7 @@ pub const MAX_REMOTE_BYTES: usize = 4 << 20;
 pub trait RemoteTier: Send + Sync {
     /// Returns downloaded records, or starts to download them.
     ///
+    /// # Errors
     /// The download is still running, or has failed.
     fn read(self: Arc<Self>, request: RemoteFetch) -> Result<RemoteSlice, PartitionError>;
 

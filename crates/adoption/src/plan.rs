@@ -196,6 +196,7 @@ impl ReversibleChange {
 impl AdoptionPlan {
     /// The plans of the adoptions in progress.
     ///
+    /// # Errors
     /// The plan Secrets cannot be listed or parsed.
     pub fn load_all(platform: &dyn Platform) -> Result<Vec<Self>> {
         let read = |secret: &Value| match secret.decoded(PLAN_KEY).map(|json| serde_json::from_str(&json)) {

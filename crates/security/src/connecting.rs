@@ -17,6 +17,7 @@ static NEXT_WARNING_AT: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::
 
 /// [`Connection::open`], with a warning if the other node can be reached but the handshake fails.
 ///
+/// # Errors
 /// See [`Connection::open`].
 pub async fn connect_to_node(address: &str, options: ConnectionOptions) -> Result<Connection, CallError> {
     let result = Connection::open(address, options).await;

@@ -46,6 +46,7 @@ pub fn sources(platform: &dyn Platform) -> Result<Vec<SourceCluster>> {
 /// Plans the adoption of `source` as the KafkaCluster `name`. The plan is usable only if there are no
 /// blockers.
 ///
+/// # Errors
 /// The cluster cannot be read, or its setup is unsupported.
 pub fn run(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Result<(AdoptionPlan, Findings)> {
     if name == source.name || platform.get(CLUSTERS, name)?.is_some() {

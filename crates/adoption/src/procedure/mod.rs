@@ -48,6 +48,7 @@ type WaitReason = Result<Option<String>>;
 impl Procedure<'_> {
     /// Adopts up to `limit` more nodes, and returns how many are left.
     ///
+    /// # Errors
     /// A step failed. A node that does not recover is rolled back first.
     pub fn adopt(&self, limit: usize) -> Result<usize> {
         self.prepare()?;

@@ -47,6 +47,7 @@ impl JaasFile {
 
     /// The login modules of the first of these sections that exists.
     ///
+    /// # Errors
     /// The file cannot be read, or has none of these sections.
     pub fn section(&self, names: &[&str]) -> Result<&[LoginModule], JaasFileError> {
         let sections = self.sections.as_ref().map_err(|reason| self.error(reason.clone()))?;

@@ -52,6 +52,7 @@ impl JavaRegex {
     /// Java's `replaceAll`, if the whole text matches. A reference to a nonexistent group is copied
     /// literally.
     ///
+    /// # Errors
     /// The backtracking limit is exceeded, or case folding could confuse a Unicode letter with an ASCII one.
     pub fn replace_if_match(&self, text: &str, replacement: &str) -> Result<Option<String>, JavaRegexError> {
         // In `(?iu)[\w.]` Rust folds the Kelvin sign and the long s into `\w`. Java does not.

@@ -26,6 +26,7 @@ enum MappingRule {
 impl MappingRules {
     /// Parses a comma-separated list of `RULE:pattern/replacement/[L|U]` and `DEFAULT`.
     ///
+    /// # Errors
     /// A rule is malformed. Kafka skips some malformed rules, which can map users to unintended principals.
     pub fn parse(text: &str) -> Result<Self, MappingRuleError> {
         let is_separator = |letter: char| letter == ',' || letter.is_whitespace();

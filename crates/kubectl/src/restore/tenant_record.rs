@@ -25,7 +25,7 @@ pub(super) fn merged(existing: &Value, exported: &Value, source_cluster_id: &str
     }
     set(&mut config_map, &["data", "users"], Value::Object(users).to_string().into());
 
-    // `grants` describes the other cluster's tenants, which never applied to the restored data.
+    // The existing `grants` belong to the other cluster's tenants and never applied to the restored data.
     if let Some(grants) = exported.pointer("/data/grants") {
         set(&mut config_map, &["data", "grants"], grants.clone());
     }

@@ -2,7 +2,7 @@
 //!
 //! Durability contract, the same for every implementation:
 //! - what was written is durable after [`DiskFile::sync`] on that file;
-//! - a name that was created, renamed or removed is durable after [`Disk::sync_dir`] on its directory;
+//! - a created, renamed or removed directory entry is durable after [`Disk::sync_dir`] on its directory;
 //! - until then a power cut may lose any part of it.
 
 mod bounded;

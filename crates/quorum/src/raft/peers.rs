@@ -41,7 +41,8 @@ pub(super) struct Peers {
     backoff_ms: i64,
 }
 
-/// The backoff doubles with each consecutive failure, at most this many times.
+/// The backoff doubles with each consecutive timeout or transport failure, at most this many times. Any
+/// response resets it, even an error response.
 const MAX_BACKOFF_SHIFT: u32 = 4;
 
 impl Peers {

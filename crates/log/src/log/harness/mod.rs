@@ -62,10 +62,11 @@ pub(super) enum Op {
         by: u16,
     },
     ApplyRetention {
-        behind: u8,
+        high_watermark_lag: u8,
     },
     Purge,
     CloseAndOpen,
+    /// Closes the log as a broker does at shutdown, when all logs share each `syncfs` call, and reopens it.
     StagedCloseAndOpen,
     KillAndOpen,
     Read {
@@ -92,7 +93,7 @@ impl Op {
             29 => Self::Roll,
             30..=31 => Self::Truncate { back: small(rng, 30) },
             32 => Self::AdvanceStart { by: small(rng, 30) },
-            33..=34 => Self::ApplyRetention { behind: byte(rng, 20) },
+            33..=34 => Self::ApplyRetention { high_watermark_lag: byte(rng, 20) },
             35 => Self::Purge,
             36 if rng.one_in(2) => Self::CloseAndOpen,
             36 => Self::StagedCloseAndOpen,
@@ -179,12 +180,12 @@ impl LogHarness {
     }
 
     fn open(&mut self, clean: bool) {
-        let full = if clean { None } else { self.recover_copy_in_full() };
+        let recovered_copy = if clean { None } else { self.recover_copy_without_resume_point() };
         let mut log = self.try_open(clean).unwrap();
         assert_eq!(log.take_lost_segments(), [""; 0], "a crash must not look like a lost segment");
         self.log = Some(log);
-        if let Some(full) = full {
-            self.compare_with_full_recovery(&full);
+        if let Some(recovered_copy) = recovered_copy {
+            self.compare_with_full_recovery(&recovered_copy);
         }
     }
 
@@ -251,8 +252,8 @@ impl LogHarness {
                 self.log_mut().advance_start_offset(to).unwrap();
                 self.checkpoints.start = self.log().start_offset();
             }
-            Op::ApplyRetention { behind } => {
-                let high_watermark = self.end().plus(-i64::from(behind));
+            Op::ApplyRetention { high_watermark_lag } => {
+                let high_watermark = self.end().plus(-i64::from(high_watermark_lag));
                 let before = self.log().start_offset();
                 self.log_mut().apply_retention(NOW, high_watermark).unwrap();
                 assert!(self.log().start_offset() <= before.max(high_watermark));
@@ -278,7 +279,10 @@ impl LogHarness {
         }
     }
 
-    /// Runs the first `steps` steps of the staged close that a broker uses for many logs.
+    /// Runs the first `steps` steps of a staged close, in which many logs share each `syncfs` call:
+    /// 1. Write buffered data and a temporary leader epoch checkpoint.
+    /// 2. Sync the file system.
+    /// 3. Rename the checkpoint into place (`publish`), and sync again.
     fn staged_close(&mut self, steps: usize) {
         let mut log = self.log.take().unwrap();
         let sync = || self.disk.open_tree(self.dir.path()).unwrap().sync().unwrap();

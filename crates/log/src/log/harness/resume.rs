@@ -82,7 +82,7 @@ impl LogHarness {
     }
 
     /// If there is a resume point, recovers a copy of the log without it.
-    pub(super) fn recover_copy_in_full(&self) -> Option<Log> {
+    pub(super) fn recover_copy_without_resume_point(&self) -> Option<Log> {
         let dir = self.path();
         let copy = FaultyDisk::in_memory();
         self.disk.len(&dir.join(RESUME_POINT)).unwrap()?;

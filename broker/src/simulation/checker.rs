@@ -43,7 +43,7 @@ struct Batch {
 pub(super) struct PartitionHistory {
     /// The batches that were seen below a high watermark, by base offset.
     committed: BTreeMap<i64, Batch>,
-    end: i64,
+    max_high_watermark: i64,
     /// The batches acknowledged to clients, by base offset: next offset and content digest.
     acked: BTreeMap<i64, (i64, u64)>,
     /// The committed ISR and ELR, or the last known leader if both are empty.
@@ -56,13 +56,13 @@ pub(super) struct PartitionHistory {
     /// The offset up to which a leader has deleted records. Records below it are not checked. A replica that
     /// has not persisted its log start offset exposes them again after a crash, and they may belong to an
     /// epoch that the leader no longer knows.
-    deleted: i64,
+    log_start_offset: i64,
     /// The offset up to which each node's log has been compared.
     compared: BTreeMap<i32, i64>,
     /// The latest leader epoch whose leader was checked.
     checked_epoch: i32,
     /// The most recently seen last stable offset, by leader epoch.
-    stable: BTreeMap<i32, Offset>,
+    last_stable_offsets: BTreeMap<i32, Offset>,
 }
 
 /// A shutdown that the controller has permitted.
@@ -78,7 +78,7 @@ pub(super) struct Checker {
     /// Whether retention deletes old records.
     has_retention: bool,
     /// Whether compaction removes markers, so that replicas of the transactional topic have different
-    /// batches. The transaction ledger then compares their visible records instead.
+    /// batches. The transaction model (`Ledger`) then compares their visible records instead.
     cleans_markers: bool,
     pub(super) counters: Counters,
     quorum_leaders: BTreeMap<i32, i32>,
@@ -166,13 +166,13 @@ impl Checker {
 
                 if let Some(before) = before {
                     self.counters.shrinks += u64::from(state.isr.len() < before.isr.len());
-                    self.counters.growths += u64::from(state.isr.len() > before.isr.len());
+                    self.counters.isr_expansions += u64::from(state.isr.len() > before.isr.len());
                     let moved = state.leader >= 0 && state.leader != before.leader;
-                    self.counters.moved_leaders += u64::from(moved);
+                    self.counters.leader_changes += u64::from(moved);
                     let is_done = before.is_reassigning() && !state.is_reassigning();
                     self.counters.reassignments += u64::from(is_done);
                     let grows = before.replicas.len() == 1 && state.replicas.len() > 1;
-                    self.counters.grown_from_one += u64::from(grows);
+                    self.counters.replication_factor_increases_from_one += u64::from(grows);
                 }
 
                 if state.leader >= 0 {
@@ -270,7 +270,7 @@ impl Checker {
     pub(super) fn record_deletion(&mut self, id: &PartitionId, before: i64) {
         let Some(history) = self.histories.get_mut(id) else { return };
         self.counters.deletions += 1;
-        history.deleted = history.deleted.max(before);
+        history.log_start_offset = history.log_start_offset.max(before);
     }
 
     /// Records that an offset commit was acknowledged.
@@ -303,7 +303,7 @@ impl Checker {
 
     /// The highest high watermark of each partition.
     pub(super) fn max_high_watermarks(&self) -> BTreeMap<PartitionId, i64> {
-        self.histories.iter().map(|(id, history)| (id.clone(), history.end)).collect()
+        self.histories.iter().map(|(id, history)| (id.clone(), history.max_high_watermark)).collect()
     }
 
     /// Checks that a restored log has exactly the committed batches in `offsets`, and that only deleted
@@ -320,13 +320,14 @@ impl Checker {
 
         let history = &self.histories[id];
         let mut next = offsets.start;
-        ensure(next <= history.deleted, || format!("{id:?} is restored only from {next} on"))?;
+        ensure(next <= history.log_start_offset, || format!("{id:?} is restored only from {next} on"))?;
 
         for batch in restored {
             let base = batch.header.base_offset;
             let epoch = batch.header.partition_leader_epoch;
             let actual = Batch { next: batch.header.next_offset(), epoch, content: digest(&batch.bytes) };
-            let is_committed = base < history.deleted || history.committed.get(&base) == Some(&actual);
+            let is_committed =
+                base < history.log_start_offset || history.committed.get(&base) == Some(&actual);
             ensure(is_committed && (base..actual.next).contains(&next), || {
                 format!("{id:?} has {actual:?} at {next}")
             })?;
@@ -356,7 +357,9 @@ impl Checker {
         }
 
         if leadership.is_leader {
-            history.check_stable(partition).map_err(|reason| format!("{id:?}: leader {node} {reason}"))?;
+            history
+                .check_last_stable_offset(partition)
+                .map_err(|reason| format!("{id:?}: leader {node} {reason}"))?;
         }
         if self.cleans_markers && &*id.0 == TXN_DATA_TOPIC {
             return Ok(());
@@ -364,18 +367,21 @@ impl Checker {
 
         let start = partition.log_start_offset().0;
         let high_watermark = partition.high_watermark().0;
-        let max_start =
-            if self.has_retention && &*id.0 != OFFSETS_TOPIC { history.end } else { history.deleted };
+        let max_start = if self.has_retention && &*id.0 != OFFSETS_TOPIC {
+            history.max_high_watermark
+        } else {
+            history.log_start_offset
+        };
         // The share coordinator prunes its own log. The share group's checks cover the remaining records.
         ensure(start <= max_start || &*id.0 == SHARE_STATE_TOPIC, || {
             format!("{id:?} on {node} begins at {start}, but may only begin at or before {max_start}")
         })?;
         if leadership.is_leader {
-            history.deleted = history.deleted.max(start);
+            history.log_start_offset = history.log_start_offset.max(start);
         }
 
         let from = history.compared.get(&node).copied().unwrap_or(0).min(high_watermark);
-        let from = from.max(start).max(history.deleted);
+        let from = from.max(start).max(history.log_start_offset);
         let mut to = from;
         if from < high_watermark {
             let log_batches = batches(partition, from, high_watermark);
@@ -442,10 +448,10 @@ impl PartitionHistory {
     ) -> Result<i64, Violation> {
         let mut position = from;
         for (base, batch) in log_batches {
-            if *base < self.deleted {
+            if *base < self.log_start_offset {
                 // A fully or partly deleted batch is not checked. The next batch starts at its end.
                 if committed {
-                    self.end = self.end.max(batch.next);
+                    self.max_high_watermark = self.max_high_watermark.max(batch.next);
                 }
                 position = batch.next;
                 continue;
@@ -455,13 +461,15 @@ impl PartitionHistory {
                 Some(known) => {
                     ensure(known == batch, || format!("has {batch:?} at {base}, elsewhere it is {known:?}"))?;
                 }
-                None if *base < self.end => return Err(format!("has a batch of its own at {base}")),
+                None if *base < self.max_high_watermark => {
+                    return Err(format!("has a batch of its own at {base}"));
+                }
                 None if committed => {
-                    let expected = self.end.max(self.deleted);
+                    let expected = self.max_high_watermark.max(self.log_start_offset);
                     ensure(*base == expected, || format!("commits {base}, others end at {expected}"))?;
                     self.check_acked(*base, batch)?;
                     self.committed.insert(*base, *batch);
-                    self.end = batch.next;
+                    self.max_high_watermark = batch.next;
                 }
                 None => self.check_acked(*base, batch)?,
             }
@@ -479,10 +487,10 @@ impl PartitionHistory {
 
     /// Checks that the last stable offset never exceeds the high watermark, or decreases within a leader
     /// epoch.
-    fn check_stable(&mut self, partition: &Partition) -> Result<(), Violation> {
+    fn check_last_stable_offset(&mut self, partition: &Partition) -> Result<(), Violation> {
         let stable = partition.last_stable_offset();
         let committed = partition.high_watermark();
-        let before = self.stable.insert(partition.leadership().epoch, stable).unwrap_or(stable);
+        let before = self.last_stable_offsets.insert(partition.leadership().epoch, stable).unwrap_or(stable);
         ensure(before <= stable && stable <= committed, || {
             format!("was stable up to {before}, is up to {stable}, and has committed {committed}")
         })
@@ -491,9 +499,11 @@ impl PartitionHistory {
     /// Checks that a new leader has every committed and every acknowledged batch.
     fn check_leader(&mut self, partition: &Partition) -> Result<(), Violation> {
         let end = partition.log_end_offset().0;
-        ensure(end >= self.end, || format!("ends at {end}, {} was committed", self.end))?;
+        ensure(end >= self.max_high_watermark, || {
+            format!("ends at {end}, {} was committed", self.max_high_watermark)
+        })?;
 
-        let log_batches = batches(partition, partition.log_start_offset().0.max(self.deleted), end);
+        let log_batches = batches(partition, partition.log_start_offset().0.max(self.log_start_offset), end);
         self.compare(0, &log_batches, false)?;
 
         let last = self.acked.last_key_value().map_or(0, |(_, (next, _))| *next);

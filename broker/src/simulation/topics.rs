@@ -79,8 +79,8 @@ pub(super) fn required_topics(settings: &Settings) -> Vec<TopicSpec> {
         ExtraTopic::Compacted => topics.push(topic(COMPACTED_TOPIC, 1, 2, COMPACTED, 10)),
     }
 
-    // Only half of the backup runs have this topic. It often has no leader, which makes restore points
-    // partial.
+    // This topic often has no leader, so restore points are often incomplete. Only half of the backup runs
+    // have it: `delays_shutdown` is unrelated, and serves as the coin flip.
     if settings.scenario == Scenario::Backup && settings.delays_shutdown {
         topics.push(topic(COMPACTED_TOPIC, 1, 2, COMPACTED, 10));
     }

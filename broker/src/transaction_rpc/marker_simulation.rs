@@ -190,6 +190,7 @@ async fn run_transactions(world: &SharedModel, markers: &MarkerSender<SharedMode
             producer_epoch: 0,
             coordinator_epoch: number,
             commit: number % 2 == 0,
+            // Markers carry 0 for every transaction version below 2.
             transaction_version: 0,
         };
         let written = timeout(Duration::from_hours(1), markers.write(marker, partitions)).await;

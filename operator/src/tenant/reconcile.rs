@@ -4,7 +4,7 @@
 use super::{
     grants::{self, Grants, PREFIX_OVERLAPS},
     status::{self, TenantStatusInputs},
-    withdrawals::RestoredWithdrawals,
+    withdrawals::RestoredRevocations,
 };
 use crate::{clock, context::Context, kafka::KafkaError, ownership, triggers::ClusterKey, write::WriteError};
 use kube::{Resource, ResourceExt};
@@ -80,7 +80,7 @@ async fn write_active_statuses(
 ) -> Result<(), TenantError> {
     let counts = context.tenants.user_counts(key);
     let unmanaged = context.tenants.unmanaged_users(key);
-    let withdrawals = RestoredWithdrawals::read(image);
+    let revocations = RestoredRevocations::read(image);
     for tenant in inputs.grants.tenants() {
         let mut observed = tenant.status.clone().unwrap_or_default();
         let users = match &counts {
@@ -94,7 +94,7 @@ async fn write_active_statuses(
             status::set_unmanaged_users(&mut observed, unmanaged.get(&tenant.name_any()));
         }
 
-        let outcome = withdrawals.outcome(tenant).unwrap_or_else(|| status::outcome(tenant, usage, inputs));
+        let outcome = revocations.outcome(tenant).unwrap_or_else(|| status::outcome(tenant, usage, inputs));
         write(tenant, &outcome, observed, context).await?;
     }
     Ok(())

@@ -40,9 +40,9 @@ struct Tombstone<'a> {
 }
 
 /// The namespaces that had lost their grant when the backup was taken, by prefix.
-pub struct RestoredWithdrawals(BTreeMap<String, BTreeSet<String>>);
+pub struct RestoredRevocations(BTreeMap<String, BTreeSet<String>>);
 
-impl RestoredWithdrawals {
+impl RestoredRevocations {
     /// Reads the tombstones. This scans every group config, so call it once for all tenants.
     pub fn read(image: &MetadataImage) -> Self {
         let mut by_prefix = BTreeMap::<_, BTreeSet<_>>::new();
@@ -86,9 +86,9 @@ impl RestoredWithdrawals {
 
 /// Removes from exported tenants the namespaces that had lost their grant when the backup was taken.
 pub fn remove_revoked_namespaces(tenants: &mut [KafkaTenant], image: &MetadataImage) {
-    let withdrawals = RestoredWithdrawals::read(image);
+    let revocations = RestoredRevocations::read(image);
     for tenant in tenants {
-        let revoked = withdrawals.revoked_namespaces(tenant);
+        let revoked = revocations.revoked_namespaces(tenant);
         tenant.spec.namespaces.retain(|namespace| !revoked.contains(namespace));
     }
 }
@@ -186,13 +186,13 @@ mod tests {
             prefix: format!("t{}.", index % 200),
             namespace: format!("n{index}"),
         };
-        let withdrawals = RestoredWithdrawals::read(&image_with_tombstones((0..2000).map(grant)));
+        let revocations = RestoredRevocations::read(&image_with_tombstones((0..2000).map(grant)));
 
         for (prefix, expected) in [("t1.", "n1 n201"), ("t2.", "n2"), ("t200.", "")] {
             let mut team = tenant("team", 0, &json!({"prefix": prefix, "namespaces": ["n1", "n2", "n201"]}));
             team.annotations_mut().insert(EXPORTED_AT.to_owned(), String::new());
-            assert_eq!(Vec::from_iter(withdrawals.revoked_namespaces(&team)).join(" "), expected);
-            assert_eq!(withdrawals.has_revocations(prefix), !expected.is_empty());
+            assert_eq!(Vec::from_iter(revocations.revoked_namespaces(&team)).join(" "), expected);
+            assert_eq!(revocations.has_revocations(prefix), !expected.is_empty());
         }
     }
 
@@ -205,7 +205,7 @@ mod tests {
             image.cluster_id = cluster_id.into();
             let mut red = tenant("red", 0, &json!({"namespaces": ["red", "jobs"]}));
             red.annotations_mut().extend(is_exported.then(|| (EXPORTED_AT.to_owned(), String::new())));
-            assert_eq!(RestoredWithdrawals::read(&image).outcome(&red).is_some(), remaining == 1);
+            assert_eq!(RestoredRevocations::read(&image).outcome(&red).is_some(), remaining == 1);
 
             remove_revoked_namespaces(std::slice::from_mut(&mut red), &image);
             assert_eq!(red.spec.namespaces, ["red", "jobs"][..remaining]);

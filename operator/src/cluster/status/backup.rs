@@ -45,6 +45,7 @@ pub async fn report(
         return Vec::new();
     }
 
+    // The backup status that the brokers last reported.
     let health = context.clusters.stats(&cluster.key(), |stats| stats.backup.clone()).flatten();
     let restore = health.as_ref().map(|health| health.restore.clone()).or_else(|| previous?.restore.clone());
     let restore = restore.unwrap_or_default();
@@ -88,8 +89,9 @@ pub async fn report(
         } else if let Some(health) = health {
             health.set_restore_points(backup);
             results.push((ConditionType::BackupCurrent, health.problem));
-            // Update an existing condition even if downgraded brokers no longer report it, so that it can
-            // clear.
+            // `BackupHealthy` covers backup maintenance: failing garbage collection or audits, clock skew and
+            // low memory. Update an existing condition even if downgraded brokers no longer report it, so
+            // that it can clear.
             let type_ = ConditionType::BackupHealthy;
             if health.reports_maintenance || conditions::find(type_, inputs.conditions()).is_some() {
                 results.push((type_, health.maintenance_problem));
@@ -114,6 +116,7 @@ pub async fn report(
     all
 }
 
+/// Reports on the final restore point, which `act::last_point` creates before the cluster hibernates.
 fn report_final_restore_point(
     point: FinalRestorePoint,
     backup: &mut ClusterBackupStatus,
@@ -139,6 +142,7 @@ fn report_final_restore_point(
     }
 }
 
+/// Whether every broker is ready and runs with the configuration for `store`.
 fn is_rolled_out(inputs: &StatusInputs<'_>, store: &AppliedStore) -> bool {
     let observed = inputs.observed;
     let store_properties = store.properties_for(StorePurpose::Backup, store.base_prefix());

@@ -1,7 +1,7 @@
 //! Decides which tenant owns a prefix when prefixes overlap, using the rules of [`crate::ownership`]. Does no
 //! I/O.
 
-use super::withdrawals::RestoredWithdrawals;
+use super::withdrawals::RestoredRevocations;
 use crate::ownership::{self, NoOwner, OwnedKind, OwnerCandidate, OwnerRecords, RenameTarget};
 use kube::ResourceExt;
 use ottla_api::{KafkaTenant, names::OWNER};
@@ -71,19 +71,19 @@ fn choose<'a>(
     }
 
     let overlapping = tenants.iter().filter(|tenant| overlap(&tenant.spec.prefix, prefix));
-    let mut candidates: Vec<_> =
+    let mut competing_tenants: Vec<_> =
         overlapping.filter(|tenant| owner_of(&tenant.spec.prefix, owners).is_none()).collect();
-    let claimants: Vec<_> =
-        candidates.iter().copied().map(|candidate| to_candidate(candidate, records)).collect();
+    let candidates: Vec<_> =
+        competing_tenants.iter().copied().map(|tenant| to_candidate(tenant, records)).collect();
 
     // Deleting a tenant revokes its users, so a recorded prefix stays reserved even if no topic or user has
     // it.
     let recorded = recorded_owner(prefix, records);
     let exists = recorded.is_some()
-        || (candidates.len() > 1
-            && candidates.iter().any(|candidate| is_used(&candidate.spec.prefix, image)));
-    let index = ownership::choose_owner(&claimants, recorded, exists)?;
-    Ok(candidates.swap_remove(index))
+        || (competing_tenants.len() > 1
+            && competing_tenants.iter().any(|tenant| is_used(&tenant.spec.prefix, image)));
+    let index = ownership::choose_owner(&candidates, recorded, exists)?;
+    Ok(competing_tenants.swap_remove(index))
 }
 
 fn update_records(
@@ -94,18 +94,20 @@ fn update_records(
 ) {
     let overlap_count =
         |prefix: &str| tenants.iter().filter(|tenant| overlap(&tenant.spec.prefix, prefix)).count();
-    let withdrawals = RestoredWithdrawals::read(image);
+    let revocations = RestoredRevocations::read(image);
     for owner in owners {
         let prefix = owner.spec.prefix.as_str();
         let is_contested = overlap_count(prefix) > 1
             || records.names().any(|recorded| recorded != prefix && overlap(recorded, prefix));
         records.set_owner(prefix, name(owner), is_contested);
 
-        // After a restore, some controllers remove revoked namespaces from the specs. They would disagree on
-        // which specs are equal, and overwrite each other's successor records.
-        let copies = tenants.iter().filter(|tenant| name(tenant) != name(owner) && tenant.spec == owner.spec);
-        let copies = copies.filter(|_| !withdrawals.has_revocations(prefix));
-        records.set_rename_target(prefix, &Vec::from_iter(copies.map(to_rename_target)));
+        // A tenant with the same spec as the owner may be a rename of it. Record none if a restored backup
+        // has revocations: only the topic and user reconcilers remove revoked namespaces from the specs, so
+        // the reconcilers would disagree on which specs are equal, and overwrite each other's rename targets.
+        let rename_targets =
+            tenants.iter().filter(|tenant| name(tenant) != name(owner) && tenant.spec == owner.spec);
+        let rename_targets = rename_targets.filter(|_| !revocations.has_revocations(prefix));
+        records.set_rename_target(prefix, &Vec::from_iter(rename_targets.map(to_rename_target)));
     }
 
     records.remove_unused(|prefix| {
@@ -172,7 +174,7 @@ fn same_prefix_message(
         format!("keep {old} for now, and first delete the other tenants that overlap it")
     } else if tenant.spec != owner.spec {
         format!("keep {old} for now, and first give this one the same spec")
-    } else if RestoredWithdrawals::read(image).has_revocations(prefix) {
+    } else if RestoredRevocations::read(image).has_revocations(prefix) {
         format!("annotate this one with {OWNER}={}, and then delete {old}", name(tenant))
     } else {
         format!("delete {old}, and this one takes over")

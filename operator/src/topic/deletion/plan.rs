@@ -3,9 +3,10 @@
 //! the user's confirmation.
 //!
 //! A topic is deleted only because its resource was deleted. Resources also disappear with their CRD, with
-//! their namespace, or all at once by mistake, and then the topics are retained. If all disappear at once,
-//! the topics stay until a user confirms the deletion or the resources return. Neither other resources nor an
-//! operator restart changes that. The same applies when more disappear than the cluster's limit allows.
+//! their namespace, or all at once by mistake, and then the topics are retained. If there are several and all
+//! disappear at once, the topics stay until a user confirms the deletion or the resources return. Neither
+//! other resources nor an operator restart changes that. The same applies when more disappear than the
+//! cluster's limit allows. Deleting the only resource does not count as all of them disappearing.
 //! A record from another `KafkaCluster` UID, as after a restore, deletes nothing.
 //! A deletion that the watch did not show needs confirmation too: the policy may have become `Retain` first.
 

@@ -1,4 +1,7 @@
 //! Tests which topics a tenant may create, change and restore.
+//!
+//! `Grants` holds a cluster's tenants and their prefixes. `Readers` lists the tenants that a topic is shared
+//! with: `granted` ones get read ACLs, and `frozen` ones keep their existing ACLs but get no new ones.
 
 use super::*;
 use crate::fixtures::{self, TestRng, parsed_topic, secured_cluster, tenant, tenant_resource};
@@ -27,8 +30,11 @@ fn image(topics: &[(&str, i32)]) -> MetadataImage {
 /// The rejection reason of each topic, or "" if it is admitted.
 fn reasons(spec: &Value, topics: &[Arc<Topic>], existing: &[(&str, i32)]) -> Vec<&'static str> {
     let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, spec)], &image(existing));
-    let claims = admit_resources(topics, Some(&grants), Some(&image(existing)), 1);
-    claims.values().map(|claim| claim.rejection.as_ref().map_or("", |rejection| rejection.reason)).collect()
+    let admissions = admit_resources(topics, Some(&grants), Some(&image(existing)), 1);
+    admissions
+        .values()
+        .map(|admission| admission.rejection.as_ref().map_or("", |rejection| rejection.reason))
+        .collect()
 }
 
 #[test]
@@ -80,12 +86,15 @@ fn properties_that_can_harm_other_tenants_must_be_listed() {
 
 #[test]
 fn the_clusters_own_namespace_wins_a_conflict_and_decides_on_readers() {
-    let local_topic = Arc::new(fixtures::topic("red.a", 0, &json!({"readers": ["blue"]})));
-    let topics = [topic("red", "red.a", 9, &json!({"readers": ["green"]})), local_topic];
+    let cluster_namespace_topic = Arc::new(fixtures::topic("red.a", 0, &json!({"readers": ["blue"]})));
+    let topics = [topic("red", "red.a", 9, &json!({"readers": ["green"]})), cluster_namespace_topic];
     let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))], &image(&[]));
-    let claims = admit_resources(&topics, Some(&grants), Some(&image(&[])), 1);
+    let admissions = admit_resources(&topics, Some(&grants), Some(&image(&[])), 1);
     let granted = [("red.a".to_owned(), ["blue".to_owned()].into())].into();
-    assert_eq!(readers(&topics, &claims, &grants, &image(&[])), Readers { granted, ..Readers::default() });
+    assert_eq!(
+        readers(&topics, &admissions, &grants, &image(&[])),
+        Readers { granted, ..Readers::default() }
+    );
 }
 
 #[test]
@@ -98,8 +107,8 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
         let rng = &mut TestRng::new(seed);
         let name =
             |rng: &mut TestRng| format!("{}{}", PREFIXES[rng.below(6)], ["", "x", "b.x"][rng.below(3)]);
-        let grant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[rng.below(6)]}));
-        let tenants: Vec<_> = [("red", 2), ("blue", 1)].map(grant).into();
+        let random_tenant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[rng.below(6)]}));
+        let tenants: Vec<_> = [("red", 2), ("blue", 1)].map(random_tenant).into();
 
         let resource = |index| {
             let mut spec = json!({"topicName": name(rng), "readers": ["green"]});
@@ -111,7 +120,7 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
         };
         let topics: Vec<_> = (0..8).map(resource).collect();
 
-        let claims = admit_resources(
+        let admissions = admit_resources(
             &topics,
             Some(&Grants::new(&secured_cluster(), tenants.clone(), &image(&[]))),
             None,
@@ -125,11 +134,15 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
                 tenants.iter().find(|tenant| unified(name).starts_with(&unified(&tenant.spec.prefix)));
             first.is_some_and(|tenant| tenant.metadata.name.as_deref() == topic.tenant_namespace())
         };
-        for (name, claim) in &claims {
-            assert!(claim.others.iter().chain([&claim.owner]).all(|topic| owns(topic, name)), "seed {seed}");
-            if let Some(restore) = claim.owner.restore.as_ref().filter(|_| claim.rejection.is_none()) {
+        for (name, admission) in &admissions {
+            assert!(
+                admission.others.iter().chain([&admission.owner]).all(|topic| owns(topic, name)),
+                "seed {seed}"
+            );
+            if let Some(restore) = admission.owner.restore.as_ref().filter(|_| admission.rejection.is_none())
+            {
                 applied += 1;
-                assert!(owns(claim.owner, restore.topic.as_deref().unwrap_or(name)), "seed {seed}");
+                assert!(owns(admission.owner, restore.topic.as_deref().unwrap_or(name)), "seed {seed}");
                 assert!(!restore.group_offsets && restore.cluster_id.is_none(), "seed {seed}");
             }
         }
@@ -146,7 +159,7 @@ fn topic_with_too_many_replicas_does_not_count_toward_the_limit() {
 
 #[test]
 fn a_failed_restore_and_an_unresolved_conflict_set_neither_replicas_nor_readers() {
-    let local_topic = |name, restore: Value| {
+    let cluster_namespace_topic = |name, restore: Value| {
         let spec = json!({"topicName": "a", "replicas": 1, "readers": ["red"], "restore": restore});
         Arc::new(fixtures::topic(name, 0, &spec))
     };
@@ -154,13 +167,13 @@ fn a_failed_restore_and_an_unresolved_conflict_set_neither_replicas_nor_readers(
     let grants = Grants::new(&secured_cluster(), Vec::new(), &image);
 
     for topics in [
-        vec![local_topic("a", json!({}))],
-        vec![local_topic("a", Value::Null), local_topic("b", Value::Null)],
+        vec![cluster_namespace_topic("a", json!({}))],
+        vec![cluster_namespace_topic("a", Value::Null), cluster_namespace_topic("b", Value::Null)],
     ] {
-        let claims = admit_resources(&topics, None, Some(&image), 1);
+        let admissions = admit_resources(&topics, None, Some(&image), 1);
         let frozen = [("a".to_owned(), ["red".to_owned()].into())].into();
-        assert_eq!(readers(&topics, &claims, &grants, &image), Readers { frozen, ..Readers::default() });
-        assert!(plan::replication_factors(&claims, &image).is_empty());
+        assert_eq!(readers(&topics, &admissions, &grants, &image), Readers { frozen, ..Readers::default() });
+        assert!(plan::replication_factors(&admissions, &image).is_empty());
     }
 }
 
@@ -174,7 +187,7 @@ fn readers_are_frozen_while_the_prefix_owner_is_ambiguous() {
         topic("green", "red.a", 0, &json!({"readers": ["green"]})),
     ];
 
-    let claims = admit_resources(&topics, Some(&grants), Some(&image), 1);
+    let admissions = admit_resources(&topics, Some(&grants), Some(&image), 1);
     let frozen = [("red.a".to_owned(), ["blue".to_owned()].into())].into();
-    assert_eq!(readers(&topics, &claims, &grants, &image), Readers { frozen, ..Readers::default() });
+    assert_eq!(readers(&topics, &admissions, &grants, &image), Readers { frozen, ..Readers::default() });
 }

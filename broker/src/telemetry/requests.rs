@@ -104,16 +104,13 @@ impl Histogram {
     }
 
     pub(super) fn add(&mut self, value: u64, now: Instant) {
-        if now.saturating_duration_since(self.window_start) >= WINDOW {
-            self.older = std::mem::take(&mut self.newer);
-            self.window_start = now;
-        }
+        self.expire(now);
 
         self.count += 1;
         *self.newer.entry(bucket(value)).or_default() += 1;
     }
 
-    /// Drops the windows that have expired without a new value. Scrapes call it, so requests pay nothing.
+    /// Drops the expired windows. Scrapes call it too, because an idle API adds no values.
     pub(super) fn expire(&mut self, now: Instant) {
         let age = now.saturating_duration_since(self.window_start);
         if age >= WINDOW * 2 {
@@ -247,6 +244,17 @@ mod tests {
             assert!(histogram.quantile(0.99) < 2.0);
             assert_eq!(histogram.count, 2);
         }
+    }
+
+    #[test]
+    fn values_expire_without_scrapes() {
+        let start = Instant::now();
+        let mut histogram = Histogram::new(start);
+
+        histogram.add(1000, start);
+        histogram.add(1, start + WINDOW * 2);
+
+        assert!(histogram.quantile(0.99) < 2.0);
     }
 
     #[test]

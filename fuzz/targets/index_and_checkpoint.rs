@@ -52,14 +52,14 @@ fuzz_target!(|data: &[u8]| {
     let _ = CleanShutdown::read(&StdDisk, &dir);
     check_checkpoint(&dir);
 
-    let clean = flags & 1 != 0;
-    let Ok(mut log) = open(&dir, clean) else { return };
-    check_reads(&log, clean);
+    let had_clean_shutdown = flags & 1 != 0;
+    let Ok(mut log) = open(&dir, had_clean_shutdown) else { return };
+    check_reads(&log, had_clean_shutdown);
 
     let start = log.start_offset();
     let end = log.end_offset();
     let epoch = log.last_epoch();
-    if clean {
+    if had_clean_shutdown {
         // A clean open skips recovery, so the assertions below do not apply.
         let _ = log.truncate_to(Offset(1), NOW);
         let _ = log.close_clean(NOW);
@@ -76,8 +76,8 @@ fuzz_target!(|data: &[u8]| {
     assert!(log.end_offset() <= middle && log.end_offset() >= start);
 });
 
-fn open(dir: &Path, clean: bool) -> Result<Log, LogError> {
-    let options = LogOpenOptions { clean, ..LogOpenOptions::default() };
+fn open(dir: &Path, had_clean_shutdown: bool) -> Result<Log, LogError> {
+    let options = LogOpenOptions { had_clean_shutdown, ..LogOpenOptions::default() };
     Log::open(dir.to_owned(), LogConfig::default(), Arc::new(StdDisk), options, NOW)
 }
 

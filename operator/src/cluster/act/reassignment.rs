@@ -87,6 +87,7 @@ pub async fn reconcile(
         ));
     }
 
+    limit_awaited_offset(&mut inputs, cluster, context).await;
     inputs.load = context.clusters.stats(&cluster.key(), |stats| stats.load.clone()).flatten();
     let mut plan = plan(&inputs);
     if !plan.has_requests() {
@@ -107,10 +108,29 @@ pub async fn reconcile(
         plan.wait_reason = Some(error.to_string());
     }
 
-    // If the request fails, the end offset is at least known to be past the observed image.
+    // Without a response, assume that the changes were written. `limit_awaited_offset` corrects that later.
     let end = context.kafka.any_broker(&cluster.key()).metadata_high_watermark().await;
     plan.status.metadata_offset = end.unwrap_or_else(|_| inputs.image.offset().saturating_add(2));
     Ok(plan)
+}
+
+/// Limits the metadata offset that the plan waits for to the high watermark. The recorded offset is too high
+/// if the last requests never arrived, and the log of an idle cluster would never reach it.
+async fn limit_awaited_offset(
+    inputs: &mut ReassignmentInputs<'_>,
+    cluster: &ValidatedCluster,
+    context: &Context,
+) {
+    let awaited = inputs.resource.status.metadata_offset;
+    if inputs.image.offset().saturating_add(1) >= awaited {
+        return;
+    }
+
+    // A new quorum leader reports -1 until it has committed a record.
+    if let Ok(high_watermark @ 0..) = context.kafka.any_broker(&cluster.key()).metadata_high_watermark().await
+    {
+        inputs.resource.status.metadata_offset = awaited.min(high_watermark);
+    }
 }
 
 /// Makes `min.insync.replicas` follow the number of brokers. Returns whether a change was due.

@@ -6,7 +6,7 @@ use super::{
         Action::{self, *},
         CombinedScenario,
         Edit::*,
-        Origin,
+        Fault, Origin,
     },
     resource::Resource::*,
     run,
@@ -66,6 +66,13 @@ fn access_revoked_during_an_adoption_stays_revoked_after_a_restore() {
 fn a_tenants_mistyped_replicas_block_neither_balancing_nor_a_scale_down() {
     let edits = [ToggleReplicasTypo, ToggleExtraBroker, ToggleBalancing].map(Commit);
     assert_passes(&on_one_node(&[&edits[..], &[Settle, Commit(ToggleExtraBroker)]].concat()));
+}
+
+#[test]
+fn a_scale_down_completes_after_its_first_requests_are_lost() {
+    let scale_up = [Commit(ToggleExtraBroker), Settle];
+    let scale_down = [Commit(ToggleExtraBroker), APPLY, Inject(Fault::Partition { seconds: 30 })];
+    assert_passes(&on_one_node(&[&scale_up[..], &scale_down].concat()));
 }
 
 #[test]

@@ -109,7 +109,7 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     /// Any I/O error.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Opens a handle that syncs everything under `dir` in one call.
+    /// Opens a `syncfs` handle, which syncs everything under `dir` in one call.
     ///
     /// # Errors
     /// Any I/O error, or `Unsupported` if such a sync would not report writeback errors.
@@ -147,7 +147,7 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     }
 }
 
-/// A directory tree that can be synced in one call.
+/// A `syncfs` handle, which syncs a whole directory tree in one call.
 pub trait DiskTree: Send + Sync + std::fmt::Debug {
     /// Makes all writes, creations, renames and removals under the directory durable. This takes one sync
     /// instead of several per file, but it also waits for all other writes to the same file system.

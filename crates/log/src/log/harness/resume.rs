@@ -96,11 +96,14 @@ impl LogHarness {
         Some(Log::open(dir, self.config.clone(), Arc::new(copy), self.open_options(false), NOW).unwrap())
     }
 
-    pub(super) fn compare_with_full_recovery(&mut self, full: &Log) {
+    pub(super) fn compare_with_full_recovery(&mut self, fully_recovered: &Log) {
         let log = self.log();
         let bounds = |log: &Log| (log.start, log.end, log.recovery_point, log.size());
-        assert_eq!((bounds(log), log.epochs.entries()), (bounds(full), full.epochs.entries()));
-        if lacks_state_of_deleted_segments(full) {
+        assert_eq!(
+            (bounds(log), log.epochs.entries()),
+            (bounds(fully_recovered), fully_recovered.epochs.entries())
+        );
+        if lacks_state_of_deleted_segments(fully_recovered) {
             // The resume point then has more state than a full recovery, so it can only be checked against
             // the model.
             return;
@@ -109,13 +112,15 @@ impl LogHarness {
         let aborted = |log: &Log| log.active_segment().unwrap().txn_index().read().unwrap();
         assert_eq!(
             (aborted(log), log.first_open_txn_offset()),
-            (aborted(full), full.first_open_txn_offset())
+            (aborted(fully_recovered), fully_recovered.first_open_txn_offset())
         );
-        assert_eq!(log.active_producers(), full.active_producers());
-        for (actual, expected) in log.producers.entries().into_iter().zip(full.producers.entries()) {
+        assert_eq!(log.active_producers(), fully_recovered.active_producers());
+        for (actual, expected) in log.producers.entries().into_iter().zip(fully_recovered.producers.entries())
+        {
             // The earlier batches of a producer from a snapshot are looked up on demand.
-            let is_partial =
-                [log, full].iter().any(|log| log.producers.has_partial_history(actual.producer_id));
+            let is_partial = [log, fully_recovered]
+                .iter()
+                .any(|log| log.producers.has_partial_history(actual.producer_id));
             assert_eq!(actual.last_batch(), expected.last_batch());
             assert!(is_partial || actual == expected, "{actual:?} differs from {expected:?}");
         }

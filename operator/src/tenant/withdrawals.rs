@@ -1,4 +1,4 @@
-//! Tracks withdrawals: revocations of a namespace's permission (its grant) to use a tenant's prefix.
+//! Tracks revocations of a namespace's permission (its grant) to use a tenant's prefix.
 //!
 //! Each revocation leaves a tombstone in Kafka. Backups include the tombstones, so after a restore, an older
 //! exported `KafkaTenant` manifest cannot grant the access again. A tombstone is a group config with its
@@ -14,7 +14,7 @@ use ottla_quorum::{
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Condition reason of an exported resource whose access was withdrawn after the export.
+/// Condition reason of an exported resource whose access was revoked after the export.
 pub const ACCESS_WITHDRAWN: &str = "AccessWithdrawn";
 
 /// The start of a tombstone's group ID, followed by `CLUSTER_ID:NAMESPACE:PREFIX`.

@@ -24,7 +24,7 @@ pub const SETTLE_PERIOD: Duration = Duration::from_secs(3);
 /// mass deletion of thousands of resources finishes sooner.
 const MAX_SETTLE_WAIT: Duration = Duration::from_secs(900);
 
-/// Annotation of a `KafkaCluster` that confirms the deletion of the topics that an event names.
+/// Annotation of a `KafkaCluster` that confirms the deletion of the topics listed in a Kubernetes Event.
 pub const CONFIRM_ANNOTATION: &str = "ottla.dev/delete-topics";
 
 /// The Kubernetes state that a deletion decision depends on.

@@ -77,10 +77,10 @@ impl RestoredRevocations {
 
     fn revoked_namespaces(&self, tenant: &KafkaTenant) -> BTreeSet<String> {
         let is_exported = tenant.annotations().contains_key(EXPORTED_AT);
-        let Some(withdrawn) = self.0.get(&tenant.spec.prefix).filter(|_| is_exported) else {
+        let Some(revoked) = self.0.get(&tenant.spec.prefix).filter(|_| is_exported) else {
             return BTreeSet::new();
         };
-        withdrawn.iter().filter(|namespace| tenant.includes(namespace)).cloned().collect()
+        revoked.iter().filter(|namespace| tenant.includes(namespace)).cloned().collect()
     }
 }
 
@@ -98,11 +98,11 @@ pub fn remove_revoked_namespaces(tenants: &mut [KafkaTenant], image: &MetadataIm
 /// # Errors
 /// Kafka does not respond.
 pub async fn record_withdrawals(
-    withdrawn: &BTreeSet<NamespaceGrant>,
+    revoked: &BTreeSet<NamespaceGrant>,
     image: &MetadataImage,
     admin: &Admin,
 ) -> Result<(), KafkaError> {
-    let mut groups: Vec<_> = withdrawn.iter().map(|grant| group(&image.cluster_id, grant)).collect();
+    let mut groups: Vec<_> = revoked.iter().map(|grant| group(&image.cluster_id, grant)).collect();
     groups.retain(|resource| image.configs.get(resource).is_none());
     write(&groups, Some(VALUE), admin).await
 }
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_exported_tenant_on_another_cluster_loses_a_withdrawn_namespace() {
+    fn only_an_exported_tenant_on_another_cluster_loses_a_revoked_namespace() {
         let grant = NamespaceGrant { prefix: "red.".to_owned(), namespace: "jobs".to_owned() };
         let mut image = image_with_tombstones([grant.clone()]);
 

@@ -47,17 +47,17 @@ pub fn admit_resources<'a>(
     image: Option<&MetadataImage>,
     default_partitions: i64,
 ) -> ResourcesByTopic<'a> {
-    let mut claims =
+    let mut admissions =
         plan::group_by_topic(topics.iter().map(AsRef::as_ref).filter(|topic| is_granted(topic, grants)));
     if let Some(image) = image {
-        owners::assign(&mut claims, image);
+        owners::assign(&mut admissions, image);
     }
 
-    let Some(grants) = grants else { return claims };
-    let resolved = claims.values_mut().filter(|claim| claim.rejection.is_none());
+    let Some(grants) = grants else { return admissions };
+    let resolved = admissions.values_mut().filter(|admission| admission.rejection.is_none());
     let mut tenant_topics: Vec<_> =
-        resolved.filter_map(|claim| Some((tenant_of(claim.owner, grants)?, claim))).collect();
-    tenant_topics.sort_by_key(|(_, claim)| claim.owner.created);
+        resolved.filter_map(|admission| Some((tenant_of(admission.owner, grants)?, admission))).collect();
+    tenant_topics.sort_by_key(|(_, admission)| admission.owner.created);
 
     let mut usages = BTreeMap::new();
     for (tenant, claim) in tenant_topics {
@@ -84,7 +84,7 @@ pub fn admit_resources<'a>(
         claim.rejection = suspension.or_else(check_policy).or_else(check_limits).map(Box::new);
     }
 
-    claims
+    admissions
 }
 
 /// The value of `num.partitions` in `spec.config`. If it is set some other way, the Kafka controller still
@@ -97,7 +97,7 @@ pub fn default_partitions(cluster: &KafkaCluster) -> i64 {
 /// Collects `spec.readers`. A conflict without an owner and a failed restore neither grant nor revoke access.
 pub fn readers(
     topics: &[Arc<Topic>],
-    claims: &ResourcesByTopic<'_>,
+    admissions: &ResourcesByTopic<'_>,
     grants: &Grants,
     image: &MetadataImage,
 ) -> Readers {
@@ -109,7 +109,7 @@ pub fn readers(
                 .tenant_namespace()
                 .is_some_and(|namespace| grants.is_owner_ambiguous_for(namespace, name));
 
-        let list = match claims.get(name).filter(|claim| claim.is_managed_by_owner(image)) {
+        let list = match admissions.get(name).filter(|admission| admission.is_managed_by_owner(image)) {
             Some(claim) if claim.owner.name == topic.name => &mut readers.granted,
             None if may_be_owner => &mut readers.frozen,
             _ => continue,

@@ -42,13 +42,13 @@ mod tests {
 
     #[test]
     fn concurrent_cleanings_stay_within_the_budget() {
-        let memory = SharedMemory::default();
+        let budget = SharedMemory::default();
         let total = CleanerBuffers { dedupe_bytes: 400, ..CleanerBuffers::default() };
-        let bytes = |index, disks| memory.with_buffers(index, disks, &total, |buffers| buffers.dedupe_bytes);
+        let bytes = |index, disks| budget.with_buffers(index, disks, &total, |buffers| buffers.dedupe_bytes);
 
         assert_eq!(bytes(0, 1), 400);
         assert_eq!(
-            memory.with_buffers(0, 2, &total, |buffers| [buffers.dedupe_bytes, bytes(1, 2), bytes(1, 2)]),
+            budget.with_buffers(0, 2, &total, |buffers| [buffers.dedupe_bytes, bytes(1, 2), bytes(1, 2)]),
             [300, 100, 100]
         );
         assert_eq!(bytes(1, 2), 300);

@@ -128,7 +128,12 @@ impl Checker {
     }
 
     /// Checks a node's quorum state. Returns its committed offset.
-    pub(super) fn check_quorum(&mut self, id: i32, quorum: &Quorum, before: i64) -> Result<i64, Violation> {
+    pub(super) fn check_quorum(
+        &mut self,
+        id: i32,
+        quorum: &Quorum,
+        previous_offset: i64,
+    ) -> Result<i64, Violation> {
         if quorum.is_leader() {
             let epoch = quorum.epoch();
             let counters = &mut self.counters;
@@ -141,10 +146,12 @@ impl Checker {
 
         let image = quorum.committed_image();
         let offset = image.offset();
-        ensure(offset >= before, || format!("node {id} went back from metadata {before} to {offset}"))?;
-        if offset > before {
+        ensure(offset >= previous_offset, || {
+            format!("node {id} went back from metadata {previous_offset} to {offset}")
+        })?;
+        if offset > previous_offset {
             let known_image = self.images.entry(offset).or_insert_with(|| image.clone());
-            ensure(known_image == image, || format!("node {id} has other metadata at {offset}"))?;
+            ensure(known_image == image, || format!("node {id} has diverging metadata at offset {offset}"))?;
             if offset > self.latest_image.offset() {
                 self.record_image(image.clone())?;
             }
@@ -161,7 +168,7 @@ impl Checker {
                 let is_unfenced = state.leader < 0
                     || image.cluster.brokers.get(&state.leader).is_some_and(|broker| !broker.fenced);
                 ensure(is_unfenced, || {
-                    format!("{}-{index} is led by {}, who is fenced", topic.name, state.leader)
+                    format!("{}-{index} is led by {}, which is fenced", topic.name, state.leader)
                 })?;
 
                 if let Some(before) = before {
@@ -179,18 +186,18 @@ impl Checker {
                     let key = (topic.name.clone(), *index, state.leader_epoch);
                     let known = *self.leaders.entry(key).or_insert(state.leader);
                     ensure(known == state.leader, || {
-                        format!("{id:?}: epoch {} is of {known} and {}", state.leader_epoch, state.leader)
+                        format!("{id:?}: epoch {} is led by {known} and {}", state.leader_epoch, state.leader)
                     })?;
                 }
 
-                let min = state.replicas.len().min(2);
+                let min_isr = state.replicas.len().min(2);
                 if let Some(stop) = self.planned_shutdown.as_ref().filter(|stop| stop.is_fault_free) {
-                    ensure(state.isr.len() >= min, || {
+                    ensure(state.isr.len() >= min_isr, || {
                         format!("{id:?} is below its min ISR while only {} is down", stop.node)
                     })?;
                 }
 
-                let has_lost = |node: i32| {
+                let has_lost_data = |node: i32| {
                     let registered = image.cluster.brokers.get(&node).map(|broker| broker.epoch);
                     registered.is_some() && registered == self.lost.get(&node).copied()
                 };
@@ -198,7 +205,7 @@ impl Checker {
                     is_exempt: &*topic.name == COMPACTED_TOPIC,
                     ..PartitionHistory::default()
                 };
-                self.histories.entry(id).or_insert_with(new).update_electable(state, has_lost);
+                self.histories.entry(id).or_insert_with(new).update_electable(state, has_lost_data);
             }
         }
 
@@ -412,7 +419,7 @@ fn batches(partition: &Partition, from: i64, to: i64) -> Vec<(i64, Batch)> {
 }
 
 impl PartitionHistory {
-    fn update_electable(&mut self, state: &PartitionImage, has_lost: impl Fn(i32) -> bool) {
+    fn update_electable(&mut self, state: &PartitionImage, has_lost_data: impl Fn(i32) -> bool) {
         let mut electable: BTreeSet<i32> = state.isr.iter().chain(&state.elr).copied().collect();
         if electable.is_empty() {
             electable.extend(&state.last_known_elr);
@@ -427,7 +434,7 @@ impl PartitionHistory {
             // The last known leader has not caught up with any replica. It is elected again only because all
             // eligible replicas came back from an unclean shutdown (KIP-966).
             let caught_up = |id: &i32| {
-                !self.electable.contains(id) && !self.last_known_leader.contains(id) && !has_lost(*id)
+                !self.electable.contains(id) && !self.last_known_leader.contains(id) && !has_lost_data(*id)
             };
             let joined: Vec<i32> = state.isr.iter().chain(&state.elr).copied().filter(caught_up).collect();
             self.intact.extend(joined);
@@ -462,7 +469,7 @@ impl PartitionHistory {
                     ensure(known == batch, || format!("has {batch:?} at {base}, elsewhere it is {known:?}"))?;
                 }
                 None if *base < self.max_high_watermark => {
-                    return Err(format!("has a batch of its own at {base}"));
+                    return Err(format!("has a diverging batch at {base}"));
                 }
                 None if committed => {
                     let expected = self.max_high_watermark.max(self.log_start_offset);
@@ -488,11 +495,12 @@ impl PartitionHistory {
     /// Checks that the last stable offset never exceeds the high watermark, or decreases within a leader
     /// epoch.
     fn check_last_stable_offset(&mut self, partition: &Partition) -> Result<(), Violation> {
-        let stable = partition.last_stable_offset();
-        let committed = partition.high_watermark();
-        let before = self.last_stable_offsets.insert(partition.leadership().epoch, stable).unwrap_or(stable);
-        ensure(before <= stable && stable <= committed, || {
-            format!("was stable up to {before}, is up to {stable}, and has committed {committed}")
+        let last_stable = partition.last_stable_offset();
+        let high_watermark = partition.high_watermark();
+        let before =
+            self.last_stable_offsets.insert(partition.leadership().epoch, last_stable).unwrap_or(last_stable);
+        ensure(before <= last_stable && last_stable <= high_watermark, || {
+            format!("was stable up to {before}, is up to {last_stable}, and has committed {high_watermark}")
         })
     }
 

@@ -27,7 +27,7 @@ impl SimulatedCluster {
         }
 
         node.set_clock(self.now);
-        let broker = node.process.as_ref().and_then(|up| up.broker.as_ref());
+        let broker = node.process.as_ref().and_then(|process| process.broker.as_ref());
         let Some(partition) = broker.and_then(|broker| broker.partitions.find(COMPACTED_TOPIC, 0)) else {
             return Ok(());
         };

@@ -50,8 +50,8 @@ impl ReplicaManager {
 }
 
 fn sync(directory: &LogDirectory, partition: &Partition) {
-    let Some(Some(names)) = partition.read_log(Log::unsynced_dir_entries) else { return };
-    match names.sync() {
+    let Some(Some(dir_entries)) = partition.read_log(Log::unsynced_dir_entries) else { return };
+    match dir_entries.sync() {
         Ok(()) => {
             partition.with_log(Log::mark_dir_entries_synced);
         }

@@ -500,7 +500,7 @@ impl PartitionHistory {
         let before =
             self.last_stable_offsets.insert(partition.leadership().epoch, last_stable).unwrap_or(last_stable);
         ensure(before <= last_stable && last_stable <= high_watermark, || {
-            format!("was stable up to {before}, is up to {last_stable}, and has committed {high_watermark}")
+            format!("moved its LSO from {before} to {last_stable}, with high watermark {high_watermark}")
         })
     }
 

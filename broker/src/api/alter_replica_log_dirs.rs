@@ -40,7 +40,7 @@ pub async fn handle(
         return response(targets, |_, _, _| ErrorCode::ClusterAuthorizationFailed);
     }
 
-    // Catch up first, so that a throttle that was just set applies from the first byte.
+    // Wait for the latest metadata, so that a throttle that was just set applies from the first byte.
     broker.catch_up().await;
 
     let broker = Arc::clone(broker);

@@ -45,8 +45,9 @@ impl ReadAhead {
         }
     }
 
-    /// Lets the reader sleep until `missing` more bytes of plaintext may have arrived. rustls must have no
-    /// buffered plaintext. Returns whether the reader must poll again, which starts the sleep's timer.
+    /// Raises `SO_RCVLOWAT`, so that the socket is not readable until `missing_bytes` more bytes of plaintext
+    /// may have arrived, or a timeout expires. rustls must have no buffered plaintext. Returns whether the
+    /// caller must poll again to start the timeout.
     pub(super) fn expect(&mut self, missing: usize) -> bool {
         let is_raised = self.low_water.raise(&self.socket, missing);
         if is_raised {
@@ -160,7 +161,7 @@ mod tests {
     const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
     /// Connects a client and a server. The server has polled once without data, as it always has before
-    /// `expect`.
+    /// `raise_low_water_mark`.
     async fn pair() -> (TcpStream, ReadAhead) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

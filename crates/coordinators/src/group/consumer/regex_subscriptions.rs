@@ -95,8 +95,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a member with this regex has partitions in its target, or may get some from an assignor that
-    /// started with its previous subscription.
+    /// Whether a member with this regex has partitions in its target assignment, or may get some from an
+    /// assignor run that started with its previous subscription.
     fn may_have_targets(&self, expression: &Str) -> bool {
         let mut members = self.members.iter().filter(|(_, member)| member.regex == *expression);
         self.target_epoch() < self.epoch() || members.any(|(id, _)| !self.target_assignment(id).is_empty())

@@ -1,4 +1,5 @@
-//! The entries that make up a group's persistent state. Each corresponds to one key in `__consumer_offsets`.
+//! The entries that make up a group's persistent state. An entry is a decoded coordinator record: one key of
+//! `__consumer_offsets` and its value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;

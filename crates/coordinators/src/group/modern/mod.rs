@@ -5,8 +5,9 @@
 //! members, topics ─▶ group epoch ─assignor─▶ target epoch ─reconcile─▶ each member's epoch
 //! ```
 //!
-//! A pure state machine. Its state is the latest [`Entry`] of each key, so replaying a compacted log yields
-//! the same group. A [`Kind`] supplies the behavior specific to each group type.
+//! A pure state machine. An [`Entry`] is a decoded coordinator record. The state is the latest entry of each
+//! key, so replaying a compacted log yields the same group. A [`ModernGroupType`] supplies the behavior
+//! specific to each group type.
 
 mod counts;
 mod entry;

@@ -48,10 +48,10 @@ impl ReadAhead {
     /// Raises `SO_RCVLOWAT`, so that the socket is not readable until `missing_bytes` more bytes of plaintext
     /// may have arrived, or a timeout expires. rustls must have no buffered plaintext. Returns whether the
     /// caller must poll again to start the timeout.
-    pub(super) fn expect(&mut self, missing: usize) -> bool {
-        let is_raised = self.low_water.raise(&self.socket, missing);
+    pub(super) fn expect(&mut self, missing_bytes: usize) -> bool {
+        let is_raised = self.low_water.raise(&self.socket, missing_bytes);
         if is_raised {
-            self.last_read_size = self.last_read_size.max(missing);
+            self.last_read_size = self.last_read_size.max(missing_bytes);
         }
         is_raised
     }

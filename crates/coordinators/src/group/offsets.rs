@@ -93,33 +93,34 @@ impl OffsetStore {
         for (group, offsets) in self.all().flatten() {
             let matching =
                 offsets.range(partitions.clone()).filter(|(_, offset)| !offset.is_of_another_topic(topic_id));
-            keys.extend(matching.map(|(index, _)| (group.clone(), index.clone())));
+            keys.extend(matching.map(|(partition, _)| (group.clone(), partition.clone())));
         }
         keys
     }
 
     /// Whether an open transaction has an offset for this partition.
-    pub fn is_unstable(&self, group: &Str, index: &NamedPartition) -> bool {
-        self.transactions_with(group, index).next().is_some()
+    pub fn is_unstable(&self, group: &Str, partition: &NamedPartition) -> bool {
+        self.transactions_with(group, partition).next().is_some()
     }
 
     /// Applies an offset commit record. `transaction` is the producer ID of a transactional commit.
     pub fn put(
         &mut self,
         group: Str,
-        index: NamedPartition,
+        partition: NamedPartition,
         offset: CommittedOffset,
         transaction: Option<i64>,
     ) -> OffsetSlot {
         self.commits += 1;
         let offset = Some(CommittedOffset { sequence: self.commits, ..offset });
-        self.set(OffsetSlot { group, index, transaction, offset })
+        self.set(OffsetSlot { group, index: partition, transaction, offset })
     }
 
     /// Applies an offset tombstone, which also removes the offset from open transactions.
-    pub fn remove(&mut self, group: Str, index: NamedPartition) -> Vec<OffsetSlot> {
-        let transactions: Vec<_> = self.transactions_with(&group, &index).map(Some).chain([None]).collect();
-        let empty = OffsetSlot { group, index, transaction: None, offset: None };
+    pub fn remove(&mut self, group: Str, partition: NamedPartition) -> Vec<OffsetSlot> {
+        let transactions: Vec<_> =
+            self.transactions_with(&group, &partition).map(Some).chain([None]).collect();
+        let empty = OffsetSlot { group, index: partition, transaction: None, offset: None };
         transactions
             .into_iter()
             .map(|transaction| self.set(OffsetSlot { transaction, ..empty.clone() }))
@@ -131,13 +132,13 @@ impl OffsetStore {
     pub fn end_transaction(&mut self, producer_id: i64, commit: bool) -> Vec<OffsetSlot> {
         let mut replaced = Vec::new();
         for (group, offsets) in self.pending.remove(&producer_id).unwrap_or_default() {
-            for (index, offset) in offsets {
+            for (partition, offset) in offsets {
                 let is_newest = self
-                    .get(&group, &index.0, index.1)
+                    .get(&group, &partition.0, partition.1)
                     .is_none_or(|current| current.sequence < offset.sequence);
                 let pending = OffsetSlot {
                     group: group.clone(),
-                    index,
+                    index: partition,
                     transaction: Some(producer_id),
                     offset: Some(offset),
                 };
@@ -175,9 +176,10 @@ impl OffsetStore {
         self.pending.values().chain([&self.committed])
     }
 
-    fn transactions_with(&self, group: &Str, index: &NamedPartition) -> impl Iterator<Item = i64> {
-        let has = |groups: &ByGroup| groups.get(group).is_some_and(|offsets| offsets.contains_key(index));
-        self.pending.iter().filter(move |(_, groups)| has(groups)).map(|(producer_id, _)| *producer_id)
+    fn transactions_with(&self, group: &Str, partition: &NamedPartition) -> impl Iterator<Item = i64> {
+        let has_offset =
+            |groups: &ByGroup| groups.get(group).is_some_and(|offsets| offsets.contains_key(partition));
+        self.pending.iter().filter(move |(_, groups)| has_offset(groups)).map(|(producer_id, _)| *producer_id)
     }
 }
 

@@ -38,13 +38,13 @@ pub struct BrokerGroupSettings<K: Kind> {
 
 impl<K: Kind> BrokerGroupSettings<K> {
     /// The settings of the broker `node_id`.
-    pub fn new(node_id: i32, config: &Membership, specific: K::Settings) -> Self {
+    pub fn new(node_id: i32, config: &Membership, type_specific: K::Settings) -> Self {
         let defaults = GroupSettings {
             session_timeout_ms: config.session_timeout_ms,
             heartbeat_interval_ms: config.heartbeat_interval_ms,
             assignment_interval_ms: config.assignment_interval_ms,
             max_size: usize::try_from(config.max_size).unwrap_or(1),
-            specific,
+            specific: type_specific,
         };
         let bounds = [config.session_timeouts, config.heartbeat_intervals, config.assignment_intervals];
         Self { node_id, defaults, bounds }

@@ -138,6 +138,7 @@ async fn publish_events(inputs: &StatusInputs<'_>, context: &Context) {
         .iter()
         .map(|message| (EventType::Normal, "ConfigurationChanged", message));
 
+    // A protection is a security setting that is rolled out in audit mode before it is enforced.
     let before = protections::previous_modes(inputs.resource);
     let stage_changes = actions
         .security

@@ -109,11 +109,11 @@ pub async fn report(
         results.extend(drill_result.map(|result| (ConditionType::DrillSucceeded, result.err())));
     }
 
-    let mut all = Vec::new();
+    let mut reported_conditions = Vec::new();
     for (type_, problem) in results {
-        all.push(reporting::report_condition(inputs.resource, type_, problem, context).await);
+        reported_conditions.push(reporting::report_condition(inputs.resource, type_, problem, context).await);
     }
-    all
+    reported_conditions
 }
 
 /// Reports on the final restore point, which `act::last_point` creates before the cluster hibernates.

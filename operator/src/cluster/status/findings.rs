@@ -85,9 +85,9 @@ impl<'a> StatusInputs<'a> {
     /// respond for a few seconds.
     pub fn ready_voters_below_majority(&self) -> Option<(usize, usize)> {
         let is_ready = |id: &&i32| self.nodes.iter().any(|node| node.id == **id && node.ready);
-        let serving = self.voters.iter().filter(is_ready).count();
+        let ready_count = self.voters.iter().filter(is_ready).count();
         let majority = self.voters.len() / 2 + 1;
-        (self.voters.len() > 1 && serving < majority).then_some((serving, majority))
+        (self.voters.len() > 1 && ready_count < majority).then_some((ready_count, majority))
     }
 
     /// The most recently written conditions.
@@ -104,13 +104,16 @@ impl<'a> StatusInputs<'a> {
         warnings.extend(actions.security.warnings.iter().cloned());
 
         let listener = |spec| listener(cluster, spec, observed, &actions.addresses);
-        let size = cluster.replication_defaults;
+        let defaults = cluster.replication_defaults;
         let is_deferred = cluster.mode == Mode::Paused
             || actions.restart.awaits_scaling
             || actions.restart.remaining.is_some();
 
         KafkaClusterStatus {
-            replication_defaults: Some(ReplicationDefaults { pending: size.pending && is_deferred, ..size }),
+            replication_defaults: Some(ReplicationDefaults {
+                pending: defaults.pending && is_deferred,
+                ..defaults
+            }),
             observed_generation: None,
             conditions: Vec::new(),
             operator: None,

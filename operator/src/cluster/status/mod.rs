@@ -139,14 +139,14 @@ async fn publish_events(inputs: &StatusInputs<'_>, context: &Context) {
         .map(|message| (EventType::Normal, "ConfigurationChanged", message));
 
     // A protection is a security setting that is rolled out in audit mode before it is enforced.
-    let before = protections::previous_modes(inputs.resource);
-    let stage_changes = actions
+    let previous_modes = protections::previous_modes(inputs.resource);
+    let mode_changes = actions
         .security
         .status
         .protections
         .iter()
-        .filter(|(name, now)| before.get(*name).is_some_and(|previous| previous != *now));
-    let stage_changes: Vec<_> = stage_changes
+        .filter(|(name, now)| previous_modes.get(*name).is_some_and(|previous| previous != *now));
+    let mode_changes: Vec<_> = mode_changes
         .map(|(name, stage)| {
             format!(
                 "security setting {name} is now in state {stage:?} (Trial only records violations, Enforced \
@@ -154,9 +154,9 @@ async fn publish_events(inputs: &StatusInputs<'_>, context: &Context) {
             )
         })
         .collect();
-    let stage_changes = stage_changes.iter().map(|message| (EventType::Normal, "ProtectionChanged", message));
+    let mode_changes = mode_changes.iter().map(|message| (EventType::Normal, "ProtectionChanged", message));
 
-    for (type_, reason, text) in ca_replaced.chain(addresses).chain(config_changes).chain(stage_changes) {
+    for (type_, reason, text) in ca_replaced.chain(addresses).chain(config_changes).chain(mode_changes) {
         report::event(context, &object, type_, reason, text.clone()).await;
     }
 }
@@ -255,10 +255,10 @@ fn listener_problem(
         return Some(("CertificateEnding", message));
     }
 
-    let uncertified = |id: &NodeId| format!("node {id} has no certificate for its new address yet");
-    let uncertified: Vec<_> =
-        inputs.actions.address_updates.awaiting_certificate.iter().map(uncertified).collect();
-    (!uncertified.is_empty()).then(|| ("CertificatePending", uncertified.join("; ")))
+    let missing_certificates = |id: &NodeId| format!("node {id} has no certificate for its new address yet");
+    let missing_certificates: Vec<_> =
+        inputs.actions.address_updates.awaiting_certificate.iter().map(missing_certificates).collect();
+    (!missing_certificates.is_empty()).then(|| ("CertificatePending", missing_certificates.join("; ")))
 }
 
 #[cfg(test)]

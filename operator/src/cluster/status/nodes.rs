@@ -171,12 +171,12 @@ fn mentioned_pvcs(text: &str, pod: &Pod) -> String {
 fn termination_message(container: &ContainerStatus) -> Option<String> {
     let now = container.state.as_ref().and_then(|s| s.terminated.as_ref());
     let before = container.last_state.as_ref().and_then(|s| s.terminated.as_ref());
-    let ended = now.or(before)?;
+    let terminated = now.or(before)?;
 
-    if ended.reason.as_deref() == Some("OOMKilled") {
+    if terminated.reason.as_deref() == Some("OOMKilled") {
         return Some("OOMKilled: the container exceeded resources.limits.memory".to_owned());
     }
-    Some(ended.message.clone().unwrap_or_else(|| format!("exit code {}", ended.exit_code)))
+    Some(terminated.message.clone().unwrap_or_else(|| format!("exit code {}", terminated.exit_code)))
 }
 
 /// The tail of a log, short enough to fit into an event together with its context.

@@ -336,7 +336,7 @@ pub async fn write(
     status.conditions = outcome.conditions(&previous.conditions, cluster.metadata.generation, clock::now());
     for condition in extra_conditions {
         match status.conditions.iter_mut().find(|existing| existing.type_ == condition.type_) {
-            Some(of_outcome) => *of_outcome = condition,
+            Some(slot) => *slot = condition,
             None => status.conditions.push(condition),
         }
     }

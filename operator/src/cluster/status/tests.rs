@@ -395,14 +395,14 @@ fn reports_a_node_whose_restart_is_blocked() {
 
 #[test]
 fn rebalancing_is_reported_with_lower_priority_than_scale_down() {
-    let fill = |actions: &mut ActionOutcome| actions.moves.status.filling = vec![3, 4];
-    let (status, outcome) = status_after(fill);
+    let add_new_brokers = |actions: &mut ActionOutcome| actions.moves.status.filling = vec![3, 4];
+    let (status, outcome) = status_after(add_new_brokers);
     assert_eq!((outcome.reason, outcome.state), ("Rebalancing", State::ReadyProgressing));
     assert_eq!(outcome.message, "rebalancing partitions onto new brokers (3, 4)");
     assert_eq!(status.reassignment.filling, [3, 4]);
 
     let (_, outcome) = status_after(|actions| {
-        fill(actions);
+        add_new_brokers(actions);
         add_leaving_node(actions, "leaves");
     });
     assert_eq!(outcome.reason, "ScalingDown");
@@ -455,8 +455,8 @@ fn keeps_only_the_tail_of_a_long_termination_message() {
 
 #[test]
 fn a_pending_listener_address_does_not_block_readiness() {
-    let balanced = |s: &mut Value| s["listeners"][1]["type"] = json!("loadbalancer");
-    let cluster = validated(&cluster(balanced), &Observed::default()).unwrap();
+    let use_load_balancer = |s: &mut Value| s["listeners"][1]["type"] = json!("loadbalancer");
+    let cluster = validated(&cluster(use_load_balancer), &Observed::default()).unwrap();
     let observed = observed(&cluster, "Bound", Some(ready()), true);
     let mut actions = action_outcome(&cluster, &observed);
 

@@ -82,13 +82,13 @@ fn paused(inputs: &StatusInputs<'_>) -> Option<Outcome> {
 /// Too many controllers have failed, and the quorum no longer responds. The first node's problem is reported
 /// as the cause. A cluster that is merely starting does not count.
 fn quorum_lost(inputs: &StatusInputs<'_>) -> Option<Outcome> {
-    let (serving, majority) =
+    let (ready_count, majority) =
         inputs.ready_voters_below_majority().filter(|_| inputs.actions.voters.is_none())?;
     let cause = volume_not_bound(inputs).or_else(|| pod_not_ready(inputs))?;
     let is_failure = cause.state == State::Degraded || cause.reason == UNSCHEDULABLE;
 
     let message = format!(
-        "{serving} of {} controllers are ready, but {majority} are needed to elect leaders and change \
+        "{ready_count} of {} controllers are ready, but {majority} are needed to elect leaders and change \
          topics: {}",
         inputs.voters.len(),
         cause.message
@@ -218,13 +218,13 @@ fn store_not_applied(inputs: &StatusInputs<'_>) -> Option<Outcome> {
 fn ready(inputs: &StatusInputs<'_>) -> Outcome {
     let restart = &inputs.actions.restart;
     let is_blocked = |rollout: &RolloutStatus| rollout.state == RolloutState::Held && rollout.node.is_some();
-    let (rest, is_held) = match &restart.blocker {
+    let (details, is_rollout_blocked) = match &restart.blocker {
         Some(blocker) => (vec![format!("the spec change is not applied yet: {blocker}")], true),
         None => (pending(inputs).collect(), restart.rollout.as_ref().is_some_and(is_blocked)),
     };
 
-    let message = [vec!["all nodes are ready".to_owned()], rest].concat().join("; ");
-    Outcome { reason: if is_held { "RolloutHeld" } else { "Ready" }, message, state: State::Ready }
+    let message = [vec!["all nodes are ready".to_owned()], details].concat().join("; ");
+    Outcome { reason: if is_rollout_blocked { "RolloutHeld" } else { "Ready" }, message, state: State::Ready }
 }
 
 /// A cluster that is recreated from retained PVCs with different nodes may wait forever for its old

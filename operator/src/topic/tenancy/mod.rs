@@ -60,8 +60,8 @@ pub fn admit_resources<'a>(
     tenant_topics.sort_by_key(|(_, admission)| admission.owner.created);
 
     let mut usages = BTreeMap::new();
-    for (tenant, claim) in tenant_topics {
-        let topic = claim.owner;
+    for (tenant, admission) in tenant_topics {
+        let topic = admission.owner;
         let prefix = &tenant.spec.prefix;
         let suspension =
             grants.suspension.clone().map(|message| SpecRejection { reason: NOT_ENFORCED, message });
@@ -74,14 +74,14 @@ pub fn admit_resources<'a>(
             let usage = usages.entry(prefix).or_insert_with(|| grants::topic_usage(image, prefix));
             let mut reserved = *usage;
             let result = reserve(additional_usage(topic, image, default_partitions), &mut reserved, tenant);
-            if claim.is_managed_by_owner(image) && !will_be_rejected(topic, image) {
+            if admission.is_managed_by_owner(image) && !will_be_rejected(topic, image) {
                 *usage = reserved;
             }
             let message = result.err()?;
             Some(SpecRejection { reason: LIMIT_EXCEEDED, message })
         };
 
-        claim.rejection = suspension.or_else(check_policy).or_else(check_limits).map(Box::new);
+        admission.rejection = suspension.or_else(check_policy).or_else(check_limits).map(Box::new);
     }
 
     admissions
@@ -110,7 +110,7 @@ pub fn readers(
                 .is_some_and(|namespace| grants.is_owner_ambiguous_for(namespace, name));
 
         let list = match admissions.get(name).filter(|admission| admission.is_managed_by_owner(image)) {
-            Some(claim) if claim.owner.name == topic.name => &mut readers.granted,
+            Some(admission) if admission.owner.name == topic.name => &mut readers.granted,
             None if may_be_owner => &mut readers.frozen,
             _ => continue,
         };

@@ -36,9 +36,10 @@ pub(crate) struct PointHeader {
     /// Identifies the writer by a nonce that was committed to the metadata log before this point was written.
     pub(crate) writer: u64,
     pub(crate) interval_ms: i64,
-    /// Why the point is partial.
+    /// Why the point is partial, which means that some partitions are behind.
     pub(crate) problem: Option<String>,
-    /// The producers whose open transaction in a partition is committed. All others are aborted.
+    /// The partition and producer ID of each open transaction that is being committed. A restore aborts all
+    /// others.
     pub(crate) committing: BTreeSet<(PartitionKey, i64)>,
     pub(crate) next_producer_id: i64,
     /// Points below this sequence number have expired.

@@ -187,7 +187,7 @@ impl Repository {
         stream::iter(sequences).map(read).buffered(CONCURRENT_READS).boxed()
     }
 
-    /// Falls back from a partial point to the last complete one, unless the choice allows it.
+    /// Falls back from a partial point to the last complete one, unless the selector allows partial points.
     async fn usable_point(
         &self,
         candidate: Catalog,

@@ -1,8 +1,8 @@
 //! The backup messages between nodes, and from tools. They are sent in a tagged field of DescribeCluster,
 //! which brokers and controllers both serve. Apache Kafka ignores the field. Add new variants at the end.
 //!
-//! A *point* is a restore point. A *pack* is a backup object with record batches. A *retention hold* suspends
-//! retention for a restored topic.
+//! A *point* is a restore point. It is *partial* if some partitions are behind, and otherwise *complete*. A
+//! *pack* is a backup object with record batches. A *retention hold* suspends retention for a restored topic.
 //!
 //! A released message never changes. A response's `details` travel in a second tagged field, which earlier
 //! releases neither send nor read.
@@ -87,9 +87,9 @@ macro_rules! requests {
 requests! {
     /// Returns the offsets of the partitions that the broker leads.
     Sample(SampleScope) -> Vec<PartitionSample>;
-    /// Returns the transaction coordinators that were paused.
+    /// Pauses the transaction coordinators, and returns those that were paused.
     Hold(PauseTransactionsRequest) -> Vec<PausedCoordinator>;
-    /// Returns the `__transaction_state` partitions whose pause had not timed out.
+    /// Resumes them, and returns the `__transaction_state` partitions whose pause had not timed out.
     Release(ResumeTransactionsRequest) -> Vec<i32>;
     /// Returns `None` for a log that the broker does not lead in that epoch.
     Epochs(EpochsRequest) -> Vec<Option<EpochHistory>>;
@@ -107,7 +107,7 @@ requests! {
     Status(StatusRequest) -> BackupStatus, with details;
     /// From the coordinator, for each point.
     Probe(ProbeRequest) -> BrokerProbe;
-    /// For the coordinator. Returns the time of the complete point.
+    /// Asks the backup coordinator to create a restore point. Returns the time of the complete point.
     TakePoint(CreateRestorePointRequest) -> TimestampMs;
     /// From a tool or the operator.
     RestoreDamagedTopic(DamagedTopicRestore) -> TopicRestored, with details;
@@ -117,7 +117,8 @@ requests! {
     ResetShareOffsets(ShareOffsetsRequest) -> Vec<String>;
     /// Returns the aborted transactional IDs for each partition of `__transaction_state` that has responded.
     AbortTransactions(AbortTransactionsRequest) -> BTreeMap<i32, Vec<String>>;
-    /// From the operator. Returns the backups that this cluster may have been meant to restore.
+    /// Sent by the operator to name the backup. Returns earlier backups in the same location that the user
+    /// may have intended to restore.
     Name(SetBackupNameRequest) -> Vec<EarlierBackup>;
 }
 
@@ -264,13 +265,13 @@ pub struct PausedCoordinator {
 /// An idempotent change of the cluster metadata.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum MetadataChange {
-    /// Sets and removes values.
+    /// Sets and removes backup state entries.
     State(Vec<StateEntry>),
     /// Binds an empty cluster to a restore plan, and raises its next producer ID to the given value.
     BeginRestore(PlanId, i64),
     /// Creates topics.
     CreateTopics(PlanId, Vec<RestoredTopic>),
-    /// Adds the encoded metadata records and the values. After this the cluster serves clients.
+    /// Adds the encoded metadata records and the state entries. After this the cluster serves clients.
     EndRestore(PlanId, Vec<Vec<u8>>, Vec<StateEntry>),
     /// Lets new replicas of these topics copy from their leader, unless a replica was added or restarted
     /// since the checksum of the topic's placement was taken.
@@ -356,7 +357,7 @@ pub enum ProblemKind {
     MissingPacks,
     /// The brokers' clocks differ, or the newest point is in the future.
     WrongClock,
-    /// Expired objects are not deleted.
+    /// Garbage collection fails to delete expired objects.
     CollectionFailing,
     /// The index will outgrow a broker's memory. The backup still works.
     LowMemory,

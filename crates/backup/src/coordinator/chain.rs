@@ -31,14 +31,15 @@ pub(super) struct Chain {
     pub(super) last_gc_catalog: Option<PointId>,
     /// Clock jumps between consecutive points, oldest first.
     pub(super) clock_jumps: Vec<TimeStep>,
-    /// Clock jumps and gaps to store once their point is published, because another coordinator's point could
-    /// win.
+    /// Clock jumps and gaps between points. They are stored only after their point is published, because
+    /// another coordinator could win the conditional write.
     pending_steps: Vec<(StepKind, TimeStep)>,
     /// The current nonce, and when it was committed.
     nonce: Option<(u64, TimestampMs)>,
     /// The store has changed, so the chain must be loaded again.
     pub(super) is_outdated: bool,
-    /// The corruption that kept the newest points from being applied. Cleared by [`Self::bridge_damage`].
+    /// The corruption that kept the newest points from being applied. Cleared by
+    /// [`Self::skip_corrupt_points`].
     corruption: Option<BackupError>,
     /// Replaying the stored points does not yield `catalog`, so it must be stored before the next point.
     pub(super) needs_catalog: bool,
@@ -143,7 +144,7 @@ impl Chain {
         }
         let image = cluster.fresh_image().await?;
         let head = self.catalog.id().sequence;
-        // During a change of the location, brokers extend two chains.
+        // While the backup location is being changed, brokers append to two chains.
         let prefix = format!("{WRITER}{:08x}.", crc32c(repository.location.name.as_bytes()));
         let writers = state::with_prefix(&image, CLUSTER, &prefix);
         let last_writer = self.catalog.header.writer.to_string();

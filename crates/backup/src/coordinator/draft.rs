@@ -122,7 +122,7 @@ impl PointDraft<'_> {
         Ok(())
     }
 
-    /// After an unclean election, the same offsets can hold other records.
+    /// Drops the extents that diverge from a new leader's log, as they can after an unclean election.
     async fn check_new_leaders(&mut self) -> Result<(), BackupError> {
         let mut by_new_leader = BTreeMap::<i32, Vec<&PartitionSample>>::new();
         for (broker, sample) in
@@ -225,7 +225,7 @@ impl PointDraft<'_> {
             .iter()
             .map(|task| match &task.work {
                 UploadWork::Tail(_) if self.repaired_by(task).is_some() => (2, 0),
-                // Few offsets can still take long if they come from another backup.
+                // Even a short range can be slow if its records must be read from another backup.
                 UploadWork::Tail(range) if self.is_restored(task.key, range) => (0, u64::MAX),
                 UploadWork::Tail(range) => (0, range.end.0.abs_diff(range.from.offsets.end.0)),
                 UploadWork::Base(range, _) => (1, u64::from(!is_needed(&task.key, range.end))),

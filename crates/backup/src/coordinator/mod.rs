@@ -69,7 +69,7 @@ pub struct BackupCoordinator {
 pub struct PublishedPoint {
     /// Its sequence number and time.
     pub id: PointId,
-    /// Why it is partial.
+    /// Why the point is partial, which means that some partitions are behind.
     pub problem: Option<String>,
     /// Whether the next point should follow without a pause.
     pub has_backlog: bool,
@@ -299,7 +299,7 @@ impl BackupCoordinator {
             self.sparse_packs = find_sparse_packs(&chain.catalog, previous.sequence);
         }
 
-        // A new coordinator continues an unfinished collection, and finds out at once if deletes fail.
+        // A new coordinator resumes an unfinished garbage collection, and so detects failing deletes at once.
         let is_first = !std::mem::replace(&mut self.has_collected, true);
         Ok((is_due || is_first).then(|| self.collection(chain)))
     }

@@ -31,6 +31,7 @@ pub(super) struct ClusterSample {
     pub(super) image: Arc<MetadataImage>,
     /// Each partition's leader ID and offsets.
     pub(super) partitions: BTreeMap<PartitionKey, (i32, PartitionSample)>,
+    /// The partition and producer ID of each transaction commit in progress.
     pub(super) committing: BTreeSet<(PartitionKey, i64)>,
     pub(super) problem: Option<String>,
     /// The brokers that responded in every round.

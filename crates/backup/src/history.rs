@@ -122,9 +122,9 @@ impl Repository {
     ///
     /// # Errors
     /// The time is outside the window or in a gap, or an object is damaged.
-    pub async fn choose(&self, choice: RestorePointSelector) -> Result<SelectedRestorePoint, BackupError> {
-        let Some(target) = choice.time else {
-            return self.usable_point(self.newest_catalog().await?, choice).await;
+    pub async fn choose(&self, selector: RestorePointSelector) -> Result<SelectedRestorePoint, BackupError> {
+        let Some(target) = selector.time else {
+            return self.usable_point(self.newest_catalog().await?, selector).await;
         };
 
         let candidate = self.closest_before(target).await?;
@@ -133,18 +133,18 @@ impl Repository {
         {
             return Err(self.outside_window(target).await?);
         }
-        self.usable_point(candidate, choice).await
+        self.usable_point(candidate, selector).await
     }
 
     /// Like [`Self::choose`], but defaults to the last point that contains the topic.
     pub(crate) async fn choose_with_topic(
         &self,
         name: &str,
-        choice: RestorePointSelector,
+        selector: RestorePointSelector,
         now: TimestampMs,
     ) -> Result<SelectedRestorePoint, BackupError> {
-        if choice.time.is_some() {
-            return self.choose(choice).await;
+        if selector.time.is_some() {
+            return self.choose(selector).await;
         }
 
         let mut candidate = self.newest_catalog().await?;
@@ -159,9 +159,9 @@ impl Repository {
             next_time = self.time_of(last.sequence.saturating_add(1)).await?.unwrap_or(now);
         }
 
-        let pause = pause_warning(&candidate, next_time);
-        let mut chosen = self.usable_point(candidate, choice).await?;
-        chosen.warnings.extend(pause);
+        let warning = pause_warning(&candidate, next_time);
+        let mut chosen = self.usable_point(candidate, selector).await?;
+        chosen.warnings.extend(warning);
         Ok(chosen)
     }
 
@@ -191,10 +191,10 @@ impl Repository {
     async fn usable_point(
         &self,
         candidate: Catalog,
-        choice: RestorePointSelector,
+        selector: RestorePointSelector,
     ) -> Result<SelectedRestorePoint, BackupError> {
-        let target = choice.time.unwrap_or(candidate.id().time);
-        let usable = if choice.allows_partial { Some(candidate.id()) } else { candidate.last_complete };
+        let target = selector.time.unwrap_or(candidate.id().time);
+        let usable = if selector.allows_partial { Some(candidate.id()) } else { candidate.last_complete };
         let Some(usable) = usable.filter(|point| point.sequence > 0) else {
             return Err(self.outside_window(target).await?);
         };

@@ -65,7 +65,7 @@ impl PointDraft<'_> {
         self.upload(tasks).await?;
 
         for (key, (_, sample)) in &self.sample.partitions {
-            if let Some(damage) = self.full_uploads.get(key).and_then(|base| base.repairs.clone()) {
+            if let Some(damage) = self.full_uploads.get(key).and_then(|upload| upload.repairs.clone()) {
                 self.record_problem(*key, &damage);
             }
             if self.catalog.partitions.get(key).map(|stored| stored.offsets().end) != Some(sample.end) {
@@ -219,7 +219,7 @@ impl PointDraft<'_> {
 
     /// Short tails go first, so that one partition's backlog delays no other. Rewrites go oldest first.
     fn prioritize(&self, tasks: &mut Vec<UploadTask>) {
-        let is_needed =
+        let is_behind =
             |key, end| self.catalog.partitions.get(key).is_some_and(|stored| stored.offsets().end < end);
         let mut ranked: Vec<_> = tasks
             .iter()
@@ -228,7 +228,7 @@ impl PointDraft<'_> {
                 // Even a short range can be slow if its records must be read from another backup.
                 UploadWork::Tail(range) if self.is_restored(task.key, range) => (0, u64::MAX),
                 UploadWork::Tail(range) => (0, range.end.0.abs_diff(range.from.offsets.end.0)),
-                UploadWork::Base(range, _) => (1, u64::from(!is_needed(&task.key, range.end))),
+                UploadWork::Base(range, _) => (1, u64::from(!is_behind(&task.key, range.end))),
                 UploadWork::Rewrite(parts) => (2, parts.last().map_or(0, |extent| extent.pack.sequence)),
             })
             .zip(0..)

@@ -319,7 +319,7 @@ impl BackupCoordinator {
         let unpublished = self
             .full_uploads
             .values()
-            .filter_map(|base| base.extents.first())
+            .filter_map(|upload| upload.extents.first())
             .map(|extent| extent.pack.sequence);
         let scope = CollectionScope {
             keep_from,

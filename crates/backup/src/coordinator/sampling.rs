@@ -2,7 +2,7 @@
 //! starts.
 //!
 //! 1. Read the log start offsets. This comes first, so that the sample reflects no later deletion.
-//! 2. Pause (*hold*) the transaction coordinators, which report the commits in progress.
+//! 2. Pause the transaction coordinators, which report the commits in progress.
 //! 3. Read the end offsets of `__consumer_offsets`, the share state, and all other partitions. Each of these
 //!    refers only to data that is sampled later.
 //! 4. Resume the coordinators, which confirm that the pause had not timed out.
@@ -69,14 +69,14 @@ async fn attempt(
 
     let starts = rounds.sample(SampleScope::All).await;
     let nonce = cluster.nonce();
-    let mut held: Vec<(i32, PausedCoordinator)> =
+    let mut paused: Vec<(i32, PausedCoordinator)> =
         rounds.broadcast(PauseTransactionsRequest { nonce, duration_ms }).await;
     let mut ends = BTreeMap::new();
     for scope in scopes {
         ends.append(&mut rounds.sample(scope).await);
     }
-    let released: Vec<(i32, i32)> = rounds.broadcast(ResumeTransactionsRequest { nonce }).await;
-    held.retain(|(broker, coordinator)| released.contains(&(*broker, coordinator.index)));
+    let resumed: Vec<(i32, i32)> = rounds.broadcast(ResumeTransactionsRequest { nonce }).await;
+    paused.retain(|(broker, coordinator)| resumed.contains(&(*broker, coordinator.index)));
     ends.retain(|key, end| {
         starts
             .get(key)
@@ -94,7 +94,7 @@ async fn attempt(
         brokers: rounds.brokers,
     };
     sample.accept_partitions(settings, &ends, &rounds.failures);
-    sample.accept_coordinators(&held);
+    sample.accept_coordinators(&paused);
     Ok(sample)
 }
 
@@ -158,13 +158,13 @@ impl ClusterSample {
         }
     }
 
-    fn accept_coordinators(&mut self, held: &[(i32, PausedCoordinator)]) {
+    fn accept_coordinators(&mut self, paused: &[(i32, PausedCoordinator)]) {
         let topics = &self.image.topics;
         for (index, state) in
             topics.by_name(TRANSACTIONS_TOPIC).into_iter().flat_map(|topic| &topic.partitions)
         {
             let leader = (state.leader, *index, state.leader_epoch);
-            let Some((_, paused_coordinator)) = held
+            let Some((_, paused_coordinator)) = paused
                 .iter()
                 .find(|(broker, coordinator)| (*broker, coordinator.index, coordinator.epoch.0) == leader)
             else {

@@ -45,7 +45,7 @@ pub struct LogRecord {
     pub is_intact: bool,
 }
 
-/// Compares the log with the producers' ledgers and the groups' deliveries.
+/// Compares the log with each producer's send history and each group's deliveries.
 #[derive(Debug)]
 pub struct LogChecker {
     run: u64,
@@ -129,7 +129,7 @@ impl Verdict {
 }
 
 impl LogChecker {
-    /// Creates a checker from the ledgers and deliveries of `run`.
+    /// Creates a checker from the send histories and deliveries of `run`.
     #[must_use]
     pub fn new(run: u64, ledgers: Vec<Ledger>, groups: Vec<Deliveries>) -> Self {
         Self {

@@ -45,6 +45,7 @@ pub struct BrokerOptions {
     /// Path of ottla-broker (default: in the same directory as this binary)
     #[arg(long, value_name = "FILE")]
     pub ottla: Option<PathBuf>,
+    // The install directory for third-party software.
     /// Directory printed by tests/setup.sh, with Apache Kafka's jars in kafka/. Required to run Apache Kafka
     #[arg(long, value_name = "DIR", default_value = "target/peers")]
     pub peers: PathBuf,

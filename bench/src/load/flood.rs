@@ -47,6 +47,7 @@ pub struct FloodOptions {
     /// Stop early after this many MB of values
     #[arg(long)]
     pub megabytes: Option<u64>,
+    // "The floor" is the `floor` subcommand, a minimal server that is used as a baseline.
     /// Assume that the topic exists with --partitions partitions. The floor needs this
     #[arg(long)]
     pub topic_exists: bool,

@@ -113,7 +113,8 @@ impl ParityDeployment {
         let machine = &self.case.machine;
         let variable = match kind {
             BrokerKind::Ottla => format!("TOKIO_WORKER_THREADS={}", machine.workers),
-            // The class archive of `tests/setup.sh` shortens the start. The JVM ignores it if it is missing.
+            // The class data sharing archive from `tests/setup.sh` speeds up JVM startup. It is ignored if
+            // missing.
             BrokerKind::Apache => {
                 let archive = options.broker_options.peers.join("kafka/broker.jsa");
                 format!("JAVA_TOOL_OPTIONS=\"-XX:SharedArchiveFile={}\"", archive.display())

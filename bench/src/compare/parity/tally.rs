@@ -21,7 +21,7 @@ impl ExpectedGuarantees {
     pub const ALL: Self = Self { no_loss: true, once_and_in_order: true, read_committed: true };
 }
 
-/// Event statistics since the last [`ClientTally::take_window`].
+/// Event statistics since the last [`ClientStats::take_window`].
 #[derive(Debug, Default)]
 pub(super) struct TallyWindow {
     pub acks: EventTimes,

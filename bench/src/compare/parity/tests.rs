@@ -14,7 +14,8 @@ use super::selection::{parse, select};
 use super::tally::{ClientTally, ExpectedGuarantees};
 use crate::compare::scratch::Scratch;
 
-/// Applies semicolon-separated events to a tally with one producer, one partition and one group.
+/// Applies semicolon-separated events to the stats of a client with one producer, one partition and one
+/// group.
 fn tally(compacted: bool, events: &str) -> ClientTally {
     let job =
         ClientJob { partitions: 1, producers: 1, groups: 1, stride: 1, compacted, ..ClientJob::default() };

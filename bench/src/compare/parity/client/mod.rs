@@ -91,7 +91,7 @@ impl ClientProcess {
         self.start_command(&format!("produce {:.0} {}", self.interval_ns(rate), u32::MAX))
     }
 
-    /// Starts to send all records that are due within `seconds`, however long that takes.
+    /// Starts to send `rate * seconds` records on a fixed schedule. All are sent, even if that takes longer.
     pub fn produce_for(&mut self, seconds: u8, rate: f64) -> anyhow::Result<()> {
         let interval_ns = self.interval_ns(rate);
         let count = (f64::from(seconds) * 1e9 / interval_ns).ceil();

@@ -131,10 +131,10 @@ impl Verdict {
 impl LogChecker {
     /// Creates a checker from the send histories and deliveries of `run`.
     #[must_use]
-    pub fn new(run: u64, ledgers: Vec<Ledger>, groups: Vec<Deliveries>) -> Self {
+    pub fn new(run: u64, send_histories: Vec<Ledger>, groups: Vec<Deliveries>) -> Self {
         Self {
             run,
-            ledgers,
+            ledgers: send_histories,
             groups,
             highest: HashMap::new(),
             counts: LogCounts::default(),
@@ -163,8 +163,8 @@ impl LogChecker {
     #[must_use]
     pub fn verdict(mut self) -> Verdict {
         let mut verdict = Verdict::default();
-        for ledger in std::mem::take(&mut self.ledgers) {
-            for (number, record) in ledger.records() {
+        for sends in std::mem::take(&mut self.ledgers) {
+            for (number, record) in sends.records() {
                 verdict.sent += 1;
                 match record.status() {
                     SendStatus::Acked(_) => verdict.acked += 1,
@@ -173,7 +173,7 @@ impl LogChecker {
                 }
                 if matches!(record.status(), SendStatus::Acked(_)) && !record.is_found() {
                     self.counts.lost += 1;
-                    let producer = ledger.producer();
+                    let producer = sends.producer();
                     let partition = record.partition();
                     self.report_violation(format!(
                         "lost: producer {producer} number {number}, acknowledged by partition {partition}"
@@ -203,7 +203,7 @@ impl LogChecker {
     }
 
     fn compare_ledger(&mut self, log_record: &LogRecord, id: RecordId) {
-        let ledger = self.ledgers.iter_mut().find(|ledger| ledger.producer() == id.producer);
+        let ledger = self.ledgers.iter_mut().find(|sends| sends.producer() == id.producer);
         let Some(record) = ledger.and_then(|ledger| ledger.get_mut(id.number)) else {
             self.counts.corrupt += 1;
             return self

@@ -16,24 +16,24 @@ struct RecordedRun {
 }
 
 fn valid_run() -> RecordedRun {
-    let mut load = RecordedRun {
+    let mut run = RecordedRun {
         ledger: Ledger::new(0),
         group: Deliveries::new("group".into(), RUN, &[100]),
         log: Vec::new(),
     };
     for number in 0..10 {
         let offset = 100 + i64::try_from(number).unwrap();
-        load.ledger.record_send(0);
-        load.ledger.record_ack(number, offset);
-        load.group.record_delivery(0, offset, id(0, number));
-        load.log.push(LogRecord { partition: 0, offset, id: Some(id(0, number)), is_intact: true });
+        run.ledger.record_send(0);
+        run.ledger.record_ack(number, offset);
+        run.group.record_delivery(0, offset, id(0, number));
+        run.log.push(LogRecord { partition: 0, offset, id: Some(id(0, number)), is_intact: true });
     }
-    load
+    run
 }
 
-fn check(load: RecordedRun) -> Verdict {
-    let mut checker = LogChecker::new(RUN, vec![load.ledger], vec![load.group]);
-    load.log.into_iter().for_each(|record| checker.check_record(record));
+fn check(run: RecordedRun) -> Verdict {
+    let mut checker = LogChecker::new(RUN, vec![run.ledger], vec![run.group]);
+    run.log.into_iter().for_each(|record| checker.check_record(record));
     checker.verdict()
 }
 
@@ -46,18 +46,18 @@ fn renumber(log: &mut [LogRecord]) {
 
 /// Removes the offsets from the acknowledgments, and makes the deliveries match the log. This isolates
 /// violations that shift later records.
-fn without_acked_offsets(mut load: RecordedRun) -> RecordedRun {
-    load.ledger = Ledger::new(0);
+fn without_acked_offsets(mut run: RecordedRun) -> RecordedRun {
+    run.ledger = Ledger::new(0);
     for number in 0..10 {
-        load.ledger.record_send(0);
-        load.ledger.record_ack(number, -1);
+        run.ledger.record_send(0);
+        run.ledger.record_ack(number, -1);
     }
 
-    load.group = Deliveries::new("group".into(), RUN, &[100]);
-    for record in &load.log {
-        load.group.record_delivery(0, record.offset, record.id.unwrap());
+    run.group = Deliveries::new("group".into(), RUN, &[100]);
+    for record in &run.log {
+        run.group.record_delivery(0, record.offset, record.id.unwrap());
     }
-    load
+    run
 }
 
 #[test]
@@ -72,10 +72,10 @@ fn a_run_without_violations_passes() {
 
 #[test]
 fn finds_a_lost_record() {
-    let mut load = valid_run();
-    load.log.remove(4);
+    let mut run = valid_run();
+    run.log.remove(4);
 
-    let verdict = check(load);
+    let verdict = check(run);
     assert!(!verdict.passed());
     assert_eq!(verdict.log, LogCounts { in_log: 9, lost: 1, ..LogCounts::default() });
     assert_eq!(verdict.groups[0].vanished, 1, "a delivered record is no longer in the log");
@@ -84,19 +84,19 @@ fn finds_a_lost_record() {
 
 #[test]
 fn finds_a_lost_tail() {
-    let mut load = valid_run();
-    load.log.truncate(7);
-    assert_eq!(check(load).log.lost, 3);
+    let mut run = valid_run();
+    run.log.truncate(7);
+    assert_eq!(check(run).log.lost, 3);
 }
 
 #[test]
 fn finds_a_duplicated_record() {
-    let mut load = valid_run();
-    let duplicate = load.log[4];
-    load.log.insert(7, duplicate);
-    renumber(&mut load.log);
+    let mut run = valid_run();
+    let duplicate = run.log[4];
+    run.log.insert(7, duplicate);
+    renumber(&mut run.log);
 
-    let verdict = check(without_acked_offsets(load));
+    let verdict = check(without_acked_offsets(run));
     assert!(!verdict.passed());
     assert_eq!(verdict.log, LogCounts { in_log: 11, duplicated: 1, ..LogCounts::default() });
     assert_eq!(verdict.groups[0].delivered, 11);
@@ -104,11 +104,11 @@ fn finds_a_duplicated_record() {
 
 #[test]
 fn finds_a_swapped_pair() {
-    let mut load = valid_run();
-    load.log.swap(4, 5);
-    renumber(&mut load.log);
+    let mut run = valid_run();
+    run.log.swap(4, 5);
+    renumber(&mut run.log);
 
-    let verdict = check(without_acked_offsets(load));
+    let verdict = check(without_acked_offsets(run));
     assert!(!verdict.passed());
     assert_eq!(verdict.log, LogCounts { in_log: 10, reordered: 1, ..LogCounts::default() });
     assert_eq!(verdict.faults, ["reordered: 0/105: producer 0 number 4 comes after number 5"]);
@@ -116,40 +116,40 @@ fn finds_a_swapped_pair() {
 
 #[test]
 fn an_acknowledgement_with_the_wrong_offset_is_misplaced() {
-    let mut load = valid_run();
-    load.ledger.record_ack(4, 105);
+    let mut run = valid_run();
+    run.ledger.record_ack(4, 105);
 
-    let verdict = check(load);
+    let verdict = check(run);
     assert!(!verdict.passed());
     assert_eq!(verdict.log, LogCounts { in_log: 10, misplaced: 1, ..LogCounts::default() });
 }
 
 #[test]
 fn a_record_in_another_partition_is_misplaced() {
-    let mut load = without_acked_offsets(valid_run());
-    load.log.iter_mut().for_each(|record| record.partition = 1);
-    assert_eq!(check(load).log.misplaced, 10);
+    let mut run = without_acked_offsets(valid_run());
+    run.log.iter_mut().for_each(|record| record.partition = 1);
+    assert_eq!(check(run).log.misplaced, 10);
 }
 
 #[test]
 fn damaged_and_never_sent_records_are_corrupt() {
-    let mut load = valid_run();
-    load.log[4].is_intact = false;
-    load.log.push(LogRecord { partition: 0, offset: 110, id: Some(id(0, 10)), is_intact: true });
-    load.log.push(LogRecord { partition: 0, offset: 111, id: Some(id(1, 0)), is_intact: true });
+    let mut run = valid_run();
+    run.log[4].is_intact = false;
+    run.log.push(LogRecord { partition: 0, offset: 110, id: Some(id(0, 10)), is_intact: true });
+    run.log.push(LogRecord { partition: 0, offset: 111, id: Some(id(1, 0)), is_intact: true });
 
-    let verdict = check(load);
+    let verdict = check(run);
     assert!(!verdict.passed());
     assert_eq!(verdict.log.corrupt, 3);
 }
 
 #[test]
 fn an_unacknowledged_record_may_appear_at_most_once() {
-    let mut load = without_acked_offsets(valid_run());
-    load.ledger.record_failure(3);
-    load.ledger.record_send(0); // number 10 stays pending, and is not in the log
+    let mut run = without_acked_offsets(valid_run());
+    run.ledger.record_failure(3);
+    run.ledger.record_send(0); // number 10 stays pending, and is not in the log
 
-    let verdict = check(load);
+    let verdict = check(run);
     assert!(verdict.passed(), "{verdict:?}");
     assert_eq!((verdict.failed, verdict.unresolved, verdict.log.unacknowledged_in_log), (1, 1, 1));
 
@@ -160,70 +160,70 @@ fn an_unacknowledged_record_may_appear_at_most_once() {
 }
 
 #[test]
-fn foreign_records_are_not_violations() {
-    let mut load = valid_run();
-    load.log.push(LogRecord { partition: 0, offset: 110, id: None, is_intact: false });
+fn records_from_other_runs_are_not_violations() {
+    let mut run = valid_run();
+    run.log.push(LogRecord { partition: 0, offset: 110, id: None, is_intact: false });
     let other = RecordId { run: RUN + 1, ..id(0, 3) };
-    load.log.push(LogRecord { partition: 0, offset: 111, id: Some(other), is_intact: true });
-    load.group.record_delivery(0, 111, other);
+    run.log.push(LogRecord { partition: 0, offset: 111, id: Some(other), is_intact: true });
+    run.group.record_delivery(0, 111, other);
 
-    let verdict = check(load);
+    let verdict = check(run);
     assert!(verdict.passed(), "{verdict:?}");
     assert_eq!((verdict.log.foreign, verdict.groups[0].delivered), (2, 10));
 }
 
 #[test]
 fn a_redelivered_offset_is_counted_separately() {
-    let mut load = valid_run();
-    load.group.record_delivery(0, 104, id(0, 4));
+    let mut run = valid_run();
+    run.group.record_delivery(0, 104, id(0, 4));
 
-    let verdict = check(load);
+    let verdict = check(run);
     assert!(verdict.passed());
     assert_eq!((verdict.groups[0].delivered, verdict.groups[0].redelivered), (10, 1));
 }
 
 #[test]
 fn finds_missed_and_changed_deliveries() {
-    let mut load = valid_run();
-    load.group = Deliveries::new("group".into(), RUN, &[100]);
+    let mut run = valid_run();
+    run.group = Deliveries::new("group".into(), RUN, &[100]);
     for number in 0..9 {
-        load.group.record_delivery(
+        run.group.record_delivery(
             0,
             100 + i64::try_from(number).unwrap(),
             id(0, if number == 2 { 99 } else { number }),
         );
     }
 
-    let verdict = check(load);
+    let verdict = check(run);
     assert!(!verdict.passed());
     assert_eq!((verdict.groups[0].missed, verdict.groups[0].changed, verdict.groups[0].vanished), (1, 1, 0));
 }
 
 #[test]
 fn an_out_of_range_offset_allocates_no_memory() {
-    let mut load = valid_run();
-    load.group.record_delivery(0, i64::MAX, id(0, 4));
-    load.group.record_delivery(7, 100, id(0, 4));
-    assert_eq!(check(load).groups[0].vanished, 2);
+    let mut run = valid_run();
+    run.group.record_delivery(0, i64::MAX, id(0, 4));
+    run.group.record_delivery(7, 100, id(0, 4));
+    assert_eq!(check(run).groups[0].vanished, 2);
 }
 
 #[test]
 fn a_run_without_acknowledgments_fails() {
-    let mut ledger = Ledger::new(0);
-    ledger.record_send(0);
-    ledger.record_failure(0);
-    assert!(!LogChecker::new(RUN, vec![ledger], Vec::new()).verdict().passed());
+    let mut sends = Ledger::new(0);
+    sends.record_send(0);
+    sends.record_failure(0);
+    assert!(!LogChecker::new(RUN, vec![sends], Vec::new()).verdict().passed());
 }
 
 #[test]
 fn counts_all_violations_but_describes_only_the_first() {
-    let mut load = valid_run();
-    load.log.clear();
+    let mut run = valid_run();
+    run.log.clear();
     for _ in 0..90 {
-        load.ledger.record_send(0);
+        run.ledger.record_send(0);
     }
-    (10..100).for_each(|number| load.ledger.record_ack(number, -1));
+    (10..100).for_each(|number| run.ledger.record_ack(number, -1));
 
-    let verdict = check(load);
+    let verdict = check(run);
     assert_eq!((verdict.log.lost, verdict.faults.len()), (100, MAX_DESCRIBED_VIOLATIONS));
 }

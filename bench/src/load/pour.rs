@@ -44,26 +44,26 @@ pub fn pour(options: &Options) -> anyhow::Result<LoadOutcome> {
         replication: options.replication,
         configs: options.topic_configs.clone(),
     })?;
-    let tally = Arc::new(Tally::new(options, usize::try_from(partitions)?));
-    let client = client(options, &tally)?;
+    let stats = Arc::new(Tally::new(options, usize::try_from(partitions)?));
+    let client = client(options, &stats)?;
     let _ = client.client().fetch_metadata(Some(&options.topic), Duration::from_secs(5));
 
-    let producer = LoadProducer { options, tally: &tally, client, partitions: partitions.unsigned_abs() };
-    let Some(schedule) = tally.schedule else { return producer.run_unthrottled() };
+    let producer = LoadProducer { options, tally: &stats, client, partitions: partitions.unsigned_abs() };
+    let Some(schedule) = stats.schedule else { return producer.run_unthrottled() };
     producer.run_at_rate(schedule);
     let _ = producer.client.flush(FLUSH_TIMEOUT);
-    tally.outcome(options)
+    stats.outcome(options)
 }
 
 type Client = ThreadedProducer<CountingContext, NoCustomPartitioner>;
 
-fn client(options: &Options, tally: &Arc<Tally>) -> anyhow::Result<Client> {
+fn client(options: &Options, stats: &Arc<Tally>) -> anyhow::Result<Client> {
     let mut config = options.target.config();
     config.set("client.id", "pour").set("enable.idempotence", "true").set("acks", "all");
     config.set("linger.ms", options.linger.to_string());
     // The queue is bounded, so that a generator that is faster than the broker waits.
     config.set("queue.buffering.max.kbytes", "65536").set("queue.buffering.max.messages", "65536");
-    if tally.schedule.is_none() {
+    if stats.schedule.is_none() {
         // With a callback per record, the generator would saturate its core before the broker does.
         config.set("delivery.report.only.error", "true").set("linger.ms", "5");
     }
@@ -72,7 +72,7 @@ fn client(options: &Options, tally: &Arc<Tally>) -> anyhow::Result<Client> {
     }
 
     let context =
-        CountingContext { tally: Arc::clone(tally), error_logger: ClientErrorLogger::new("pour".to_owned()) };
+        CountingContext { tally: Arc::clone(stats), error_logger: ClientErrorLogger::new("pour".to_owned()) };
     Client::from_config_and_context(&config, context).context("producer")
 }
 
@@ -174,14 +174,14 @@ impl LoadProducer<'_> {
         let count = schedule.records_within(Duration::from_nanos(self.tally.end));
         let (values, mut random) = self.values();
         for (number, value) in (0..count).zip(values.iter().cycle()) {
-            let due = schedule.due(number);
-            let delay =
-                (self.tally.start + Duration::from_nanos(due)).saturating_duration_since(Instant::now());
+            let send_time_ns = schedule.due(number);
+            let delay = (self.tally.start + Duration::from_nanos(send_time_ns))
+                .saturating_duration_since(Instant::now());
             if !delay.is_zero() {
                 std::thread::sleep(delay);
             }
 
-            self.tally.series.lock().record_send(0, due);
+            self.tally.series.lock().record_send(0, send_time_ns);
             self.send(value, random.below(self.partitions), number);
         }
     }

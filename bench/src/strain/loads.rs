@@ -62,14 +62,14 @@ impl StressClients {
         self.threads.push(std::thread::spawn(move || {
             let mut connection = Connection::open(address, "cold-reader")?;
             let start = Instant::now();
-            let pace = |read: u64| {
+            let throttle = |read: u64| {
                 let due = Duration::try_from_secs_f64(read as f64 / rate / 1e6).unwrap_or_default();
                 std::thread::sleep(due.saturating_sub(start.elapsed()));
             };
 
             while !stop.load(Ordering::Relaxed) {
                 evict_from_page_cache(&partition_dir)?;
-                read_to_end(&mut connection, &topic, &stop, &bytes, &pace)?;
+                read_to_end(&mut connection, &topic, &stop, &bytes, &throttle)?;
             }
             Ok(())
         }));
@@ -167,7 +167,7 @@ fn read_to_end(
     topic: &str,
     stop: &AtomicBool,
     bytes: &AtomicU64,
-    pace: &dyn Fn(u64),
+    throttle: &dyn Fn(u64),
 ) -> anyhow::Result<()> {
     let mut offset = 0;
     while !stop.load(Ordering::Relaxed) {
@@ -178,7 +178,7 @@ fn read_to_end(
 
         let Some(Records::Bytes(records)) = partition.records else { return Ok(()) };
         let read = records.len() as u64;
-        pace(bytes.fetch_add(read, Ordering::Relaxed) + read);
+        throttle(bytes.fetch_add(read, Ordering::Relaxed) + read);
         match next_offset(&records)? {
             Some(next) => offset = next,
             None => return Ok(()),

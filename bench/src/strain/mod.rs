@@ -263,12 +263,12 @@ impl Bench<'_> {
         let broker_cpu = usage::cpu_seconds(pid)?;
         let host_cpu = usage::host_cpu_seconds()?;
         let own_cpu = usage::cpu_seconds(std::process::id())?;
-        let since = Instant::now();
+        let start = Instant::now();
         let memory = MemoryPeak::start(vec![pid]);
 
         let stress = self.start_stress_clients(scenario)?;
         let outcome = self.run_producer(&format!("load-{number}"), self.options.seconds);
-        let resident = memory.finish();
+        let peak_rss = memory.finish();
         let cgroup_usage = self.limit.map(MemoryLimit::usage).transpose()?;
         let stress = stress.finish().and_then(|bytes| outcome.map(|outcome| (bytes, outcome)));
 
@@ -280,11 +280,11 @@ impl Bench<'_> {
         let host_cpu = usage::host_cpu_seconds()? - host_cpu;
         let own_cpu = usage::cpu_seconds(std::process::id())? - own_cpu;
         let other_cores =
-            (host_cpu - broker_cpu - own_cpu - outcome.cpu).max(0.0) / since.elapsed().as_secs_f64();
+            (host_cpu - broker_cpu - own_cpu - outcome.cpu).max(0.0) / start.elapsed().as_secs_f64();
         Ok(ScenarioResult {
             with: scenario,
             outcome,
-            resident,
+            resident: peak_rss,
             cpu: broker_cpu,
             others: other_cores,
             strain: stress,
@@ -303,7 +303,7 @@ impl Bench<'_> {
         let program = std::env::current_exe()?.display().to_string();
         let rate = options.rate.to_string();
         let partitions = options.partitions.to_string();
-        let length = seconds.to_string();
+        let duration = seconds.to_string();
         let ramp = (seconds / 5.0).min(3.0).to_string();
         let arguments = [
             &program,
@@ -317,7 +317,7 @@ impl Bench<'_> {
             "--partitions",
             &partitions,
             "--seconds",
-            &length,
+            &duration,
             "--ramp",
             &ramp,
             "--linger",
@@ -340,13 +340,13 @@ impl Bench<'_> {
 pub fn table(rows: &[ScenarioResult]) -> String {
     let baseline_p99 =
         rows.iter().find(|row| row.with == Scenario::Alone).map(|row| row.outcome.latency.p99_ms);
-    let limited = rows.iter().any(|row| row.group.is_some());
+    let has_memory_limit = rows.iter().any(|row| row.group.is_some());
     let mut text = String::from(
         "| other clients | p50 ms | p99 ms | ratio | p99.9 ms | MB/s | failed | RSS MB | broker's CPUs | \
          other clients' MB | CPUs used by other processes |",
     );
-    text.push_str(if limited { " group's peak MB | page cache MB | killed |\n" } else { "\n" });
-    text.push_str(&"|---".repeat(if limited { 14 } else { 11 }));
+    text.push_str(if has_memory_limit { " group's peak MB | page cache MB | killed |\n" } else { "\n" });
+    text.push_str(&"|---".repeat(if has_memory_limit { 14 } else { 11 }));
     text.push_str("|\n");
 
     for row in rows {
@@ -367,10 +367,10 @@ pub fn table(rows: &[ScenarioResult]) -> String {
             row.strain as f64 / MB,
             row.others,
         ));
-        if let Some(group) = row.group {
-            let peak = group.peak as f64 / MB;
-            let cached = group.cached as f64 / MB;
-            text.push_str(&format!(" {peak:.0} | {cached:.0} | {} |", group.kills));
+        if let Some(cgroup) = row.group {
+            let peak = cgroup.peak as f64 / MB;
+            let cached = cgroup.cached as f64 / MB;
+            text.push_str(&format!(" {peak:.0} | {cached:.0} | {} |", cgroup.kills));
         }
         text.push('\n');
     }

@@ -253,10 +253,10 @@ fn resuming_tls(identity: &Identity) -> anyhow::Result<Arc<rustls::ClientConfig>
 }
 
 fn check_healthy(admin: &mut NodeAdmin, nodes: usize) -> anyhow::Result<()> {
-    let view = admin.fetch_metadata()?;
-    ensure!(view.brokers == nodes, "{} of {nodes} brokers are available", view.brokers);
+    let metadata = admin.fetch_metadata()?;
+    ensure!(metadata.brokers == nodes, "{} of {nodes} brokers are available", metadata.brokers);
 
-    let degraded = view
+    let degraded = metadata
         .partitions
         .values()
         .filter(|partition| partition.leader < 0 || partition.isr.len() < partition.replicas.len())

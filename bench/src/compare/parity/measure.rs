@@ -169,9 +169,9 @@ impl BrokerRun<'_> {
     /// short run.
     fn peak(&mut self) -> anyhow::Result<()> {
         let start = Instant::now();
-        let length = Duration::from_secs(self.options.seconds.into());
+        let duration = Duration::from_secs(self.options.seconds.into());
         self.load.produce_unthrottled(self.record_limit(PEAK_VOLUME))?;
-        self.wait_until(|run| run.load.tally().is_done || start.elapsed() >= length)?;
+        self.wait_until(|run| run.load.tally().is_done || start.elapsed() >= duration)?;
         let finished = self.finish_load();
 
         let deliveries = self.load.tally().take_window().deliveries;
@@ -300,18 +300,18 @@ impl BrokerRun<'_> {
         self.wait_until(|run| client(run).tally().is_done).context("the producers did not finish")?;
 
         let start = Instant::now();
-        let is_stalled = |tally: &ClientTally| {
-            tally.window.deliveries.last.unwrap_or(start).max(start).elapsed() > CONSUMER_STALL_TIMEOUT
+        let is_stalled = |stats: &ClientTally| {
+            stats.window.deliveries.last.unwrap_or(start).max(start).elapsed() > CONSUMER_STALL_TIMEOUT
         };
         self.wait_until(|run| {
-            let tally = client(run).tally();
-            tally.groups_caught_up() || is_stalled(&tally)
+            let stats = client(run).tally();
+            stats.groups_caught_up() || is_stalled(&stats)
         })
         .context("the consumers did not catch up")?;
 
-        let mut tally = client(self).tally();
-        if !tally.groups_caught_up() && !self.may_have_lost_records {
-            tally.add_error(
+        let mut stats = client(self).tally();
+        if !stats.groups_caught_up() && !self.may_have_lost_records {
+            stats.add_error(
                 "delivery".to_owned(),
                 format!("a group received nothing for {CONSUMER_STALL_TIMEOUT:?}"),
             );

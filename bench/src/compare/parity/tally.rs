@@ -136,9 +136,9 @@ impl ClientTally {
     pub fn take_violations(&mut self, guarantees: ExpectedGuarantees) -> Problems {
         let aborted = self.log.iter().filter(|record| self.is_aborted(record)).count() as u64;
 
-        let ledgers = self.producers.drain(..).map(|producer| producer.ledger).collect();
+        let send_histories = self.producers.drain(..).map(|producer| producer.ledger).collect();
         let mut checker =
-            LogChecker::new(RUN, ledgers, self.groups.drain(..).map(|(group, _)| group).collect());
+            LogChecker::new(RUN, send_histories, self.groups.drain(..).map(|(group, _)| group).collect());
         for record in &self.log {
             let partition = record.partition;
             let offset = record.offset;
@@ -160,8 +160,11 @@ impl ClientTally {
         let violated = checks.into_iter().filter(|(_, count, is_guaranteed)| *count > 0 && *is_guaranteed);
         violated
             .map(|(name, count, _)| {
-                let example =
-                    verdict.faults.iter().find(|fault| fault.starts_with(name)).or(verdict.faults.last());
+                let example = verdict
+                    .faults
+                    .iter()
+                    .find(|violation| violation.starts_with(name))
+                    .or(verdict.faults.last());
                 (format!("records {name}"), Problem { count, example: example.cloned().unwrap_or_default() })
             })
             .collect()

@@ -19,14 +19,14 @@ use crate::compare::scratch::Scratch;
 fn tally(compacted: bool, events: &str) -> ClientTally {
     let job =
         ClientJob { partitions: 1, producers: 1, groups: 1, stride: 1, compacted, ..ClientJob::default() };
-    let mut tally = ClientTally::new(job);
+    let mut stats = ClientTally::new(job);
 
     for line in events.split("; ") {
         let event = ClientEvent::parse(line).unwrap();
         assert_eq!(event.to_string(), line);
-        tally.apply(event, Instant::now());
+        stats.apply(event, Instant::now());
     }
-    tally
+    stats
 }
 
 fn violations(events: &str, guarantees: ExpectedGuarantees) -> Vec<String> {
@@ -91,7 +91,7 @@ fn validation_errors_name_the_invalid_setting() {
 }
 
 #[test]
-fn only_weak_acks_with_a_fault_allow_a_loss() {
+fn only_acks_0_or_1_with_a_fault_allows_data_loss() {
     let allows = |guarantee, event, nodes| {
         let mut case = ParityCase { event, ..generate(1) };
         (case.producers.guarantee, case.cluster.nodes) = (guarantee, nodes);
@@ -251,7 +251,7 @@ fn an_isr_shrink_counts_unless_the_node_failed_or_was_reassigned() {
 }
 
 #[test]
-fn a_shifted_placement_replaces_every_leader() {
+fn a_shifted_replica_assignment_changes_every_leader() {
     assert_eq!(placement(3, 2, 3, 0), [[1, 2], [2, 3], [3, 1]]);
     assert_eq!(placement(3, 2, 3, 1), [[2, 3], [3, 1], [1, 2]]);
 }

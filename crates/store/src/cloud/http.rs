@@ -86,10 +86,10 @@ impl Connector {
             return Err(classify::response(head.status, &head.headers, &text, &secrets));
         }
 
-        let body = if let Some(Streamed(extent)) = streamed {
+        let body = if let Some(Streamed(range)) = streamed {
             // Azurite responds with 206 instead of 416 to a range that starts at the end of the object.
             if let Some(size) = object_size(&head.headers) {
-                extent.locate(size)?;
+                range.locate(size)?;
             }
             HttpResponseBody::new(body.map_err(|error| http_error(classify::transport(&error))))
         } else {

@@ -163,29 +163,29 @@ impl NumberedProducer {
     fn produce(&mut self, interval_ns: u64, count: u64) -> KafkaResult<()> {
         let start = now_ms();
         // Stagger the producers, so that they do not all send at the same time.
-        let shift = interval_ns * u64::from(self.index) / u64::from(self.job.producers);
+        let stagger_ns = interval_ns * u64::from(self.index) / u64::from(self.job.producers);
 
         for step in 0..count {
-            let due = start + ((step * interval_ns + shift) / 1_000_000).cast_signed();
-            if !self.wait_until(due)? {
+            let send_time_ms = start + ((step * interval_ns + stagger_ns) / 1_000_000).cast_signed();
+            if !self.wait_until(send_time_ms)? {
                 break;
             }
             if self.job.transactional && self.transaction_start.is_none() {
                 self.client.begin_transaction()?;
                 self.transaction_start = Some(Instant::now());
             }
-            self.send(due);
+            self.send(send_time_ms);
         }
         self.flush()
     }
 
     /// Returns false if the load was stopped.
-    fn wait_until(&mut self, due: i64) -> KafkaResult<bool> {
+    fn wait_until(&mut self, send_time_ms: i64) -> KafkaResult<bool> {
         while !IS_STOPPED.load(Ordering::Relaxed) {
             if self.transaction_start.is_some_and(|start| start.elapsed() >= TRANSACTION_LENGTH) {
                 self.flush()?;
             }
-            match u64::try_from(due - now_ms()) {
+            match u64::try_from(send_time_ms - now_ms()) {
                 Ok(0) | Err(_) => return Ok(true),
                 Ok(wait) => thread::sleep(Duration::from_millis(wait.min(20))),
             }

@@ -74,12 +74,12 @@ impl ClientProcess {
             .spawn()?;
 
         let producers = job.producers;
-        let tally = Arc::new(Mutex::new(ClientTally::new(job)));
+        let stats = Arc::new(Mutex::new(ClientTally::new(job)));
         let events = child.stdout.take().context("the client has no output")?;
-        let shared = Arc::clone(&tally);
+        let shared = Arc::clone(&stats);
         std::thread::spawn(move || collect(events, &shared));
 
-        Ok(Self { child, log, producers, tally })
+        Ok(Self { child, log, producers, tally: stats })
     }
 
     pub fn tally(&self) -> MutexGuard<'_, ClientTally> {
@@ -140,10 +140,10 @@ impl Drop for ClientProcess {
     }
 }
 
-fn collect(events: ChildStdout, tally: &Mutex<ClientTally>) {
+fn collect(events: ChildStdout, stats: &Mutex<ClientTally>) {
     for line in BufReader::with_capacity(1 << 16, events).lines().map_while(Result::ok) {
         let event = ClientEvent::parse(&line)
             .unwrap_or_else(|| ClientEvent::Error { operation: "output".to_owned(), message: line });
-        tally.lock().apply(event, Instant::now());
+        stats.lock().apply(event, Instant::now());
     }
 }

@@ -23,8 +23,8 @@ const ORDINARY_POOL_DIVISOR: u32 = 4;
 const ORDINARY_FRAME_DIVISOR: u32 = 8;
 /// Unsent responses may use this fraction of the budget, on top of the budget.
 const RESPONSES_DIVISOR: usize = 2;
-/// Each [`SmallKind`] gets this fraction on top of the budget, so that it need not wait for slow senders or
-/// for the other kind.
+/// Each [`SmallFrameKind`] gets this fraction on top of the budget, so that it need not wait for slow senders
+/// or for the other kind.
 const SMALL_POOL_DIVISOR: u32 = 8;
 /// The read-ahead buffers of TLS connections may use this fraction of the budget, on top of the budget.
 const READ_AHEAD_POOL_DIVISOR: u32 = 16;

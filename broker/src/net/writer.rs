@@ -223,6 +223,7 @@ async fn load(region: &FileRegion, ahead: usize) -> io::Result<Bytes> {
     let device = device(&region.file);
     let from = region.position;
     if cached == Err(Errno::OPNOTSUPP) {
+        // The file system does not support `RWF_NOWAIT`, so the page cache cannot be probed.
         return blocking::unprobed_read(device, move || region.read()).await;
     }
 

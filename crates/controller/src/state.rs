@@ -37,7 +37,7 @@ pub(super) type Job = Box<dyn FnOnce(&mut Controller) -> Option<CommitCallback> 
 /// Called once all records written so far are committed, or with an error if leadership is lost first.
 pub(super) type CommitCallback = Box<dyn FnOnce(Result<(), ControllerError>) + Send>;
 
-/// A callback that waits for the high watermark to reach `end` in `epoch`.
+/// A callback that waits for the high watermark to reach `end_offset` in `epoch`.
 struct PendingCommit {
     epoch: i32,
     end: i64,

@@ -37,7 +37,7 @@ enum Stage {
     InMemory(BufferedFrame),
     /// The spool file, and up to [`MAX_SMALL_FRAME`] bytes that are not written to it yet.
     Spooled(SpoolFile, Vec<u8>),
-    /// Waiting for the disk or for memory.
+    /// Being written to the spool file or read back from it, which waits for the disk or for memory.
     Moving(AbortOnDropHandle<io::Result<Stage>>),
 }
 
@@ -145,7 +145,7 @@ struct BufferedFrame {
 enum Memory {
     /// The frame, after the four bytes of its length.
     Heap(BytesMut),
-    /// Pages, and how many of their bytes are filled.
+    /// An anonymous memory mapping, and the number of bytes received into it.
     Pages(MmapMut, usize),
 }
 

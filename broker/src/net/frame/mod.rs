@@ -75,8 +75,8 @@ pub struct Frame {
 /// Memory grows with the bytes received, not with the declared length. For a frame above [`MAX_SMALL_FRAME`]
 /// bytes, the reader reads the beginning, and then waits until there is memory for the whole frame.
 ///
-/// Smaller frames wait in the pool of their [`SmallKind`]. Frames of up to [`MIN_READ_BYTES`] bytes, like
-/// heartbeats, never wait: a connection handles one at a time, and the number of connections is limited.
+/// Smaller frames wait in the pool of their [`SmallFrameKind`]. Frames of up to [`MIN_READ_BYTES`] bytes,
+/// like heartbeats, never wait: a connection handles one at a time, and the number of connections is limited.
 pub(super) struct FrameReader {
     buffer: BytesMut,
     large: Option<LargeFrame>,
@@ -207,8 +207,8 @@ impl FrameReader {
         Ok(())
     }
 
-    /// Reads toward a buffer length of `until` bytes. Allocates `capacity` bytes in total, but the OS only
-    /// commits the pages that are filled.
+    /// Reads toward a buffer length of `target_len` bytes. Allocates `capacity` bytes in total, but the OS
+    /// only commits the pages that are filled.
     async fn read(&mut self, stream: &mut Stream, until: usize, capacity: usize) -> io::Result<usize> {
         loop {
             self.readable(stream, until).await?;

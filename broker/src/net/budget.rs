@@ -92,8 +92,9 @@ impl MemoryBudget {
 
     /// A budget whose slow requests move to temporary files in `directories` when memory is short.
     pub fn with_spool(bytes: usize, directories: Option<Arc<dyn SpoolDirectories>>) -> Self {
-        let units = (bytes / BYTES_PER_PERMIT).clamp(ORDINARY_POOL_DIVISOR as usize, Semaphore::MAX_PERMITS);
-        let total = u32::try_from(units).unwrap_or(u32::MAX);
+        let permit_count =
+            (bytes / BYTES_PER_PERMIT).clamp(ORDINARY_POOL_DIVISOR as usize, Semaphore::MAX_PERMITS);
+        let total = u32::try_from(permit_count).unwrap_or(u32::MAX);
         let ordinary = total / ORDINARY_POOL_DIVISOR;
         let small = (total / SMALL_POOL_DIVISOR).max(permits_for(MAX_SMALL_FRAME));
 
@@ -119,14 +120,14 @@ impl MemoryBudget {
     /// future gives up its place in the queue.
     pub fn reserve(&self, bytes: usize) -> impl Future<Output = MemoryPermit> + Send + 'static + use<> {
         let pools = Arc::clone(&self.0);
-        let units = permits_for(bytes);
+        let permit_count = permits_for(bytes);
         async move {
             if pools.is_ordinary(bytes) {
-                return MemoryPermit { _permits: [pools.acquire_from_either(units).await, None] };
+                return MemoryPermit { _permits: [pools.acquire_from_either(permit_count).await, None] };
             }
 
-            let large = pools.acquire(&pools.large, units.min(pools.large.total)).await;
-            let excess = units.saturating_sub(pools.large.total).min(pools.ordinary_frames.total);
+            let large = pools.acquire(&pools.large, permit_count.min(pools.large.total)).await;
+            let excess = permit_count.saturating_sub(pools.large.total).min(pools.ordinary_frames.total);
             let rest = if excess > 0 { pools.acquire(&pools.ordinary_frames, excess).await } else { None };
             MemoryPermit { _permits: [large, rest] }
         }
@@ -299,28 +300,28 @@ impl Pools {
         bytes.div_ceil(BYTES_PER_PERMIT) <= (self.ordinary_frames.total / ORDINARY_FRAME_DIVISOR) as usize
     }
 
-    async fn acquire_from_either(&self, units: u32) -> Option<OwnedSemaphorePermit> {
-        let try_acquire = |pool: &Pool| Arc::clone(&pool.permits).try_acquire_many_owned(units).ok();
+    async fn acquire_from_either(&self, permit_count: u32) -> Option<OwnedSemaphorePermit> {
+        let try_acquire = |pool: &Pool| Arc::clone(&pool.permits).try_acquire_many_owned(permit_count).ok();
         if let Some(permit) = try_acquire(&self.ordinary_frames).or_else(|| try_acquire(&self.large)) {
             return Some(permit);
         }
 
         tokio::select! {
             biased;
-            permit = self.acquire(&self.ordinary_frames, units) => permit,
-            permit = self.acquire(&self.large, units) => permit,
+            permit = self.acquire(&self.ordinary_frames, permit_count) => permit,
+            permit = self.acquire(&self.large, permit_count) => permit,
         }
     }
 
-    async fn acquire(&self, pool: &Pool, units: u32) -> Option<OwnedSemaphorePermit> {
-        if let Ok(permit) = Arc::clone(&pool.permits).try_acquire_many_owned(units) {
+    async fn acquire(&self, pool: &Pool, permit_count: u32) -> Option<OwnedSemaphorePermit> {
+        if let Ok(permit) = Arc::clone(&pool.permits).try_acquire_many_owned(permit_count) {
             return Some(permit);
         }
 
         let _waiting = WaiterGuard::begin(&self.waiting);
         self.contended.notify_waiters();
-        self.warn_of_waiting(units as usize * BYTES_PER_PERMIT);
-        Arc::clone(&pool.permits).acquire_many_owned(units).await.ok()
+        self.warn_of_waiting(permit_count as usize * BYTES_PER_PERMIT);
+        Arc::clone(&pool.permits).acquire_many_owned(permit_count).await.ok()
     }
 }
 

@@ -231,8 +231,8 @@ impl Controller {
         self.now = now;
         if let Some(callback) = job(self) {
             let epoch = self.quorum.epoch();
-            let end = self.quorum.next_offset();
-            self.pending_commits.push_back(PendingCommit { epoch, end, callback });
+            let end_offset = self.quorum.next_offset();
+            self.pending_commits.push_back(PendingCommit { epoch, end: end_offset, callback });
         }
     }
 

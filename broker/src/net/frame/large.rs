@@ -51,13 +51,13 @@ impl Stage {
 
 impl LargeFrame {
     /// Starts from the bytes already read, including the length prefix. They must not be the whole frame.
-    pub(super) fn new(mut beginning: BytesMut, length: usize, permit: MemoryPermit) -> io::Result<Self> {
+    pub(super) fn new(mut initial_bytes: BytesMut, length: usize, permit: MemoryPermit) -> io::Result<Self> {
         let memory = if length < MMAP_THRESHOLD {
-            beginning.reserve((LENGTH_PREFIX_BYTES + length).saturating_sub(beginning.len()));
-            Memory::Heap(beginning)
+            initial_bytes.reserve((LENGTH_PREFIX_BYTES + length).saturating_sub(initial_bytes.len()));
+            Memory::Heap(initial_bytes)
         } else {
             let mut pages = MmapMut::map_anon(length)?;
-            let read = beginning.get(LENGTH_PREFIX_BYTES..).unwrap_or_default();
+            let read = initial_bytes.get(LENGTH_PREFIX_BYTES..).unwrap_or_default();
             pages.get_mut(..read.len()).unwrap_or_default().copy_from_slice(read);
             Memory::Pages(pages, read.len())
         };
@@ -71,9 +71,9 @@ impl LargeFrame {
         budget: &MemoryBudget,
     ) -> Result<Frame, FrameError> {
         loop {
-            let mut space = None;
+            let mut spool_space = None;
             match self.0.as_mut().ok_or(FrameError::Truncated)? {
-                Stage::InMemory(frame) => space = frame.fill(stream, budget).await?,
+                Stage::InMemory(frame) => spool_space = frame.fill(stream, budget).await?,
                 Stage::Spooled(file, chunk) => {
                     let arrived = file.written;
                     let length = file.length;
@@ -81,16 +81,16 @@ impl LargeFrame {
                     let filled = tokio::time::timeout(CHUNK_TIMEOUT, filled).await;
                     filled.map_err(|_| FrameError::Stalled { arrived, length })??;
                 }
-                Stage::Moving(moving) => {
-                    self.0 = Some(moving.await.map_err(io::Error::other)?.map_err(FrameError::Spool)?);
+                Stage::Moving(transfer) => {
+                    self.0 = Some(transfer.await.map_err(io::Error::other)?.map_err(FrameError::Spool)?);
                     continue;
                 }
             }
 
-            self.0 = match (self.0.take(), space) {
+            self.0 = match (self.0.take(), spool_space) {
                 (Some(Stage::InMemory(frame)), None) => return Ok(frame.freeze()),
-                (Some(Stage::InMemory(frame)), Some(space)) => {
-                    Some(Stage::moving(blocking::spool_io(move || Ok(frame.spool(space)))))
+                (Some(Stage::InMemory(frame)), Some(spool_space)) => {
+                    Some(Stage::moving(blocking::spool_io(move || Ok(frame.spool(spool_space)))))
                 }
                 (Some(Stage::Spooled(file, chunk)), _) => {
                     Some(Stage::moving(write_chunk(file, chunk, budget.clone())))

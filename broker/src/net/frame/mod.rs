@@ -112,19 +112,19 @@ impl FrameReader {
                 Some(length) if length > MAX_SMALL_FRAME => {
                     // A frame that will have to wait leaves its bytes in the socket.
                     let will_wait = self.reservation.is_some() || self.budget.has_large_waiters();
-                    let until =
+                    let target_len =
                         if will_wait { MIN_READ_BYTES } else { LENGTH_PREFIX_BYTES + MAX_SMALL_FRAME };
-                    if self.buffer.len() >= until {
+                    if self.buffer.len() >= target_len {
                         self.start_large_frame(length).await?;
                         continue;
                     }
 
                     let capacity = if will_wait || length >= MMAP_THRESHOLD {
-                        until
+                        target_len
                     } else {
                         LENGTH_PREFIX_BYTES + length
                     };
-                    self.read(stream, until, capacity).await?
+                    self.read(stream, target_len, capacity).await?
                 }
                 Some(length) if length > MIN_READ_BYTES && self.buffer.len() < HEADER_BYTES => {
                     self.read(stream, HEADER_BYTES, HEADER_BYTES).await?
@@ -153,16 +153,16 @@ impl FrameReader {
     }
 
     fn small_kind(&self) -> Option<SmallKind> {
-        let is = |api: ApiKey| {
+        let has_api_key = |api: ApiKey| {
             self.buffer.get(LENGTH_PREFIX_BYTES..HEADER_BYTES) == Some(&api.code().to_be_bytes()[..])
         };
 
         // JoinGroup needs no reservation: its responses wait for all members, so early members could
         // otherwise use up the memory that the last one needs.
-        if is(ApiKey::JoinGroup) {
+        if has_api_key(ApiKey::JoinGroup) {
             return None;
         }
-        Some(if is(ApiKey::Produce) { SmallKind::Produce } else { SmallKind::Other })
+        Some(if has_api_key(ApiKey::Produce) { SmallKind::Produce } else { SmallKind::Other })
     }
 
     /// Reads the rest of a frame. It holds no reservation while it waits for the client, or after it is
@@ -209,24 +209,24 @@ impl FrameReader {
 
     /// Reads toward a buffer length of `target_len` bytes. Allocates `capacity` bytes in total, but the OS
     /// only commits the pages that are filled.
-    async fn read(&mut self, stream: &mut Stream, until: usize, capacity: usize) -> io::Result<usize> {
+    async fn read(&mut self, stream: &mut Stream, target_len: usize, capacity: usize) -> io::Result<usize> {
         loop {
-            self.readable(stream, until).await?;
-            match self.try_read(stream, until, capacity) {
+            self.readable(stream, target_len).await?;
+            match self.try_read(stream, target_len, capacity) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                 other => return other,
             }
         }
     }
 
-    fn readable(&self, stream: &mut Stream, until: usize) -> impl Future<Output = io::Result<()>> {
+    fn readable(&self, stream: &mut Stream, target_len: usize) -> impl Future<Output = io::Result<()>> {
         let budget = &self.budget;
-        stream.readable_with(until.saturating_sub(self.buffer.len()), move || !budget.is_contended())
+        stream.readable_with(target_len.saturating_sub(self.buffer.len()), move || !budget.is_contended())
     }
 
-    fn try_read(&mut self, stream: &mut Stream, until: usize, capacity: usize) -> io::Result<usize> {
+    fn try_read(&mut self, stream: &mut Stream, target_len: usize, capacity: usize) -> io::Result<usize> {
         let buffered = self.buffer.len();
-        let read_limit = until.saturating_sub(buffered).max(MIN_READ_BYTES);
+        let read_limit = target_len.saturating_sub(buffered).max(MIN_READ_BYTES);
         self.buffer.reserve(capacity.saturating_sub(buffered).max(read_limit));
         stream.try_read(&mut (&mut self.buffer).limit(read_limit))
     }

@@ -10,8 +10,8 @@ use ottla_testkit::Rng;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Starts with a converged cluster that has a backup and two tenants (teams), and ends once it has converged
-/// again.
+/// A scenario starts with a converged cluster that has a backup and two tenants (teams), and ends once the
+/// cluster has converged again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CombinedScenario {
     /// Seeds the simulation's timing.
@@ -21,6 +21,7 @@ pub struct CombinedScenario {
     pub actions: Vec<Action>,
 }
 
+/// How the cluster is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
     OneNode,
@@ -46,7 +47,7 @@ pub enum Action {
     /// hibernated.
     Settle,
     Inject(Fault),
-    /// Adds a duplicate of a resource, and waits until it is rejected.
+    /// A copy-paste mistake: adds a duplicate of a resource, and waits until it is rejected.
     Paste(Resource),
     /// A faulty commit prunes all `KafkaTopic`s in this resource's namespace.
     PruneTopics(Resource),
@@ -54,7 +55,9 @@ pub enum Action {
     Undelete(Resource),
     /// Sets `parentRefs` to a nonexistent Gateway until the next `Settle`.
     MistypeParent,
+    /// Deletes a tenant's namespace, and recreates it empty.
     LoseTeamNamespace(Resource),
+    /// `kubectl ottla backup export`.
     Export,
     /// Deletes the cluster's namespace, after exporting its manifests if there is no export. The GitOps tool
     /// then stops syncing that namespace.
@@ -72,7 +75,9 @@ pub enum Action {
 pub enum Edit {
     Add(Resource),
     Remove(Resource),
+    /// Adds or removes a user's Write ACL.
     ToggleWrite(Resource),
+    /// Adds or removes another tenant in a topic's `spec.readers`.
     ToggleSharing,
     ChangeRetention(Resource),
     ToggleReplicasTypo,

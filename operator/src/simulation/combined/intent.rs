@@ -2,8 +2,8 @@
 //!
 //! The checks compare Kafka's metadata with the manifests in Git, and read none of the operator's state. A
 //! fact is one statement in the manifests, such as "this user exists". A commit can take effect after any
-//! delay, so there are two bounds: `upper` is the union of the facts of all commits since the cluster last
-//! converged, and `lower` is their intersection.
+//! delay, so there are two bounds: `allowed` is the union of the facts of all commits since the cluster last
+//! converged, and `required` is their intersection.
 
 use super::{
     repository::{Fact, Facts, OWNER_MARKER_CONFIG, RETENTION, Repository, is_effective, owner_marker},

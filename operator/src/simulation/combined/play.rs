@@ -1,4 +1,6 @@
-//! Runs the actions of a combined history (a random test scenario that mixes many features).
+//! Runs the actions of a combined history (a random test scenario that mixes many features). To settle is to
+//! wait for convergence. A `Fact` is one statement in the manifests in Git. Error messages start with the
+//! number of the violated invariant.
 
 use super::{
     history::{Action, CombinedScenario, Edit, Fault, Origin},

@@ -91,7 +91,7 @@ impl World {
             let after = &change.after;
             let before = change.before.as_ref();
             let is_deleted = change.is_removed || after.is_terminating();
-            let deletes = is_deleted && before.is_some_and(|old| !old.is_terminating());
+            let is_newly_deleted = is_deleted && before.is_some_and(|old| !old.is_terminating());
             let volume = text(&after["spec"]["volumeName"]);
 
             self.check_store_key_is_hidden(after);
@@ -100,7 +100,7 @@ impl World {
                 CLUSTERS if after.is_ready() && !before.is_some_and(|old| old.is_ready()) => {
                     self.check_ready();
                 }
-                PVCS if deletes
+                PVCS if is_newly_deleted
                     && !self.is_namespace_deleted()
                     && !self.invariants.lost_volumes.contains(volume) =>
                 {
@@ -109,7 +109,9 @@ impl World {
                         after.key
                     ));
                 }
-                PODS | STATEFUL_SETS if deletes && change.by == Actor::Operator => self.check_stop(change),
+                PODS | STATEFUL_SETS if is_newly_deleted && change.by == Actor::Operator => {
+                    self.check_stop(change)
+                }
                 // The StatefulSet of a cluster that is being adopted, which has its own invariants.
                 STATEFUL_SETS if after["metadata"]["labels"][names::NODE].is_null() => {}
                 STATEFUL_SETS if after["spec"]["replicas"] == 0 && !self.invariants.has_hibernated => {
@@ -190,12 +192,13 @@ impl World {
                 .sandboxes
                 .values()
                 .find(|sandbox| sandbox.node.as_ref().is_some_and(|node| node.1 == *other));
-            let has_set = |owner: &serde_json::Value| {
+            let stateful_set_exists = |owner: &serde_json::Value| {
                 self.kube.get(&key(STATEFUL_SETS, text(&owner["name"]))).is_some()
             };
             let pod = sandbox.and_then(|sandbox| self.kube.get(&sandbox.pod.key));
             pod.is_some_and(|pod| {
-                !pod.is_terminating() && items(&pod["metadata"]["ownerReferences"]).iter().all(has_set)
+                !pod.is_terminating()
+                    && items(&pod["metadata"]["ownerReferences"]).iter().all(stateful_set_exists)
             })
         };
 
@@ -282,9 +285,9 @@ impl World {
                 (cluster.is_ready() && !is_available)
                     .then(|| "4: Ready is True while no broker serves".to_owned()),
             );
-            let unusable = unusable_partition(kafka).filter(|_| cluster.is_ready());
+            let unwritable = unusable_partition(kafka).filter(|_| cluster.is_ready());
             problems
-                .extend(unusable.map(|partition| {
+                .extend(unwritable.map(|partition| {
                     format!("4: Ready is True while clients cannot produce to {partition}")
                 }));
             problems.extend(unenforced(&cluster, kafka));
@@ -358,8 +361,8 @@ fn outage_if_stopped(kafka: &Kafka, id: i32, remaining: &[i32]) -> Option<String
         |(topic, index, partition)| {
             let count = count_remaining(&partition.isr);
             let minimum = kafka.min_isr(&topic.name, partition);
-            let has_spare = partition.replicas.len() > minimum;
-            (has_spare && count < minimum).then(|| {
+            let exceeds_min_isr = partition.replicas.len() > minimum;
+            (exceeds_min_isr && count < minimum).then(|| {
                 format!("{}-{index} keeps {count} of the {minimum} in-sync replicas it needs", topic.name)
             })
         },

@@ -156,8 +156,8 @@ fn a_cluster_that_is_deleted_and_applied_again_keeps_its_cas() {
 fn deleted_user_certificates_are_revoked_under_an_invalid_spec_and_stay_revoked() {
     let carol = 2;
     let wait = Step::Wait { seconds: 200 };
-    let again = [Step::ToggleTypo, Step::ApplyUser(carol), Step::Reapply, wait, wait];
-    assert_passes(&[&[Step::ToggleTypo, Step::DeleteUser(carol), wait], &again[..]].concat());
+    let recreate_user = [Step::ToggleTypo, Step::ApplyUser(carol), Step::Reapply, wait, wait];
+    assert_passes(&[&[Step::ToggleTypo, Step::DeleteUser(carol), wait], &recreate_user[..]].concat());
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn a_deleted_user_is_revoked_if_a_restore_comes_first() {
 }
 
 #[test]
-fn a_user_gets_its_finalizer_back_after_a_replace() {
+fn the_user_finalizer_is_added_again_after_kubectl_replace() {
     let wait = Step::Wait { seconds: 10 };
     let crash = Step::Crash { after_writes: 0, down_seconds: 10 };
     // An operator that was down sees the deletion only because of the finalizer.
@@ -378,9 +378,9 @@ fn validated_config_change_is_applied_after_the_validating_broker_loses_its_serv
 fn a_seed_replays_exactly() {
     for seed in seeds::from_environment("OTTLA_OPERATOR_REPLAY", 0, 4) {
         let [first, second] = [(); 2].map(|()| run_with_trace(seed, &History::generate(seed), None).1);
-        let same = first.iter().zip(&second).take_while(|(a, b)| a == b).count();
-        let [first, second] =
-            [&first, &second].map(|trace| &trace[same.saturating_sub(5)..trace.len().min(same + 5)]);
+        let common_lines = first.iter().zip(&second).take_while(|(a, b)| a == b).count();
+        let [first, second] = [&first, &second]
+            .map(|trace| &trace[common_lines.saturating_sub(5)..trace.len().min(common_lines + 5)]);
         assert!(first == second, "seed {seed} diverges: {first:#?} and {second:#?}");
     }
 }

@@ -143,7 +143,9 @@ impl ScenarioDriver {
     pub fn delete_namespace(&mut self, team: &str) -> CheckResult {
         let namespace = Key::new(NAMESPACES, "", team);
         self.remove(&namespace);
-        self.harness.run_until(200, |world| ensure(world.kube.get(&namespace).is_none(), "it is terminating"))
+        self.harness.run_until(200, |world| {
+            ensure(world.kube.get(&namespace).is_none(), "the namespace is still terminating")
+        })
     }
 
     pub fn await_topics(&mut self, team: &str, count: usize) -> CheckResult {
@@ -248,9 +250,9 @@ fn without_the_tenant_crd_a_user_that_is_removed_without_its_finalizer_is_revoke
         drop(world);
 
         driver.remove(&user);
-        driver
-            .harness
-            .run_until(200, |world| ensure(!has_access(world.kafka().unwrap(), "ada"), "it keeps access"))
+        driver.harness.run_until(200, |world| {
+            ensure(!has_access(world.kafka().unwrap(), "ada"), "the user keeps access")
+        })
     });
 }
 
@@ -259,8 +261,9 @@ fn unauthorized_resources_change_nothing_even_when_they_are_deleted() {
     simulate(0, |driver| {
         driver.harness.create_namespace("green");
         let unauthorized_users = [("green", "ada"), ("red", "ada"), ("red", "blue.app")]
-            .map(|(at, name)| Key::new(USERS, at, name));
-        let topics = [("green", "orders"), ("red", "blue.a")].map(|(at, name)| Key::new(TOPICS, at, name));
+            .map(|(namespace, name)| Key::new(USERS, namespace, name));
+        let topics = [("green", "orders"), ("red", "blue.a")]
+            .map(|(namespace, name)| Key::new(TOPICS, namespace, name));
         unauthorized_users
             .iter()
             .for_each(|key| driver.put(key, "KafkaUser", user("scram-sha-512", &json!([]))));
@@ -430,7 +433,7 @@ fn certificate_is_revoked_if_its_user_is_recreated_while_the_operator_is_down() 
         driver.harness.run_until(300, |world| {
             ensure(
                 !world.kafka().unwrap().nodes.values().any(|node| node.accepts(&certificate)),
-                "it is accepted",
+                "the old certificate is still accepted",
             )
         })?;
         driver.await_ready("red")

@@ -150,9 +150,9 @@ struct Generator {
 }
 
 impl Generator {
-    fn up_to(&mut self, count: usize, draw: fn(&mut Self)) {
+    fn up_to(&mut self, count: usize, generate: fn(&mut Self)) {
         for _ in 0..self.rng.below(count + 1) {
-            draw(self);
+            generate(self);
         }
     }
 

@@ -66,9 +66,9 @@ impl CombinedRun {
         world.lock().invariants.revoked_tenant_users.extend(PRINCIPALS.map(|user| user.name().to_owned()));
 
         let mut repository = Repository::new(base_spec(history.origin, &world.lock()), history.has_gateway);
-        if let Origin::Adopted { withdraws } = history.origin {
+        if let Origin::Adopted { withdraws: revokes_access } = history.origin {
             repository.toggle(Fact::Has(RedJob));
-            if withdraws {
+            if revokes_access {
                 repository.toggle(Fact::Has(Bob));
                 repository.toggle(Fact::Writes(Ada));
             }
@@ -282,14 +282,14 @@ impl CombinedRun {
 }
 
 fn start_harness(history: &CombinedScenario) -> Harness {
-    let Origin::Adopted { withdraws } = history.origin else {
+    let Origin::Adopted { withdraws: revokes_access } = history.origin else {
         let harness = Harness::new(history.seed);
         harness.create_namespace(NAMESPACE);
         return harness;
     };
 
     adopted_from_strimzi(history.seed, |world| {
-        if withdraws {
+        if revokes_access {
             let no_acls = json!({"spec": {"authorization": {"acls": []}}});
             world.kube.patch(&key("strimzi-kafkausers", Ada.name()), Actor::User, &no_acls).unwrap();
             for kind in ["strimzi-kafkausers", SECRETS] {

@@ -49,18 +49,18 @@ impl CombinedRun {
 
     fn await_settled(&mut self) -> CheckResult {
         let mut problem = String::new();
-        let mut settled_rounds = 0;
+        let mut stable_rounds = 0;
         for round in 0..TIMEOUT_SECONDS / ROUND_SECONDS {
             self.sync(round, 0)?;
             self.apply_suggested_fixes();
             self.driver.harness.run_for(ROUND_SECONDS)?;
 
-            settled_rounds += 1;
+            stable_rounds += 1;
             if let Err(reason) = self.check_settled(&self.world.lock()) {
                 problem = reason;
-                settled_rounds = 0;
+                stable_rounds = 0;
             }
-            if settled_rounds == SETTLED_ROUNDS {
+            if stable_rounds == SETTLED_ROUNDS {
                 return Ok(());
             }
         }
@@ -87,11 +87,11 @@ impl CombinedRun {
     }
 
     fn check_settled(&self, world: &World) -> CheckResult {
-        let unsettled = |problem: String| format!("5: {problem}");
+        let not_converged = |problem: String| format!("5: {problem}");
         let kafka = world.kafka().ok_or("5: no node has started")?;
-        self.check_cluster(world, kafka).map_err(unsettled)?;
+        self.check_cluster(world, kafka).map_err(not_converged)?;
         self.expected.check_settled(&self.repository, kafka)?;
-        self.check_resources(world, kafka).map_err(unsettled)?;
+        self.check_resources(world, kafka).map_err(not_converged)?;
 
         let current_keys = world.ca_keys();
         let is_same = self.ca_keys.iter().all(|(secret, key)| current_keys.get(secret) == Some(key));

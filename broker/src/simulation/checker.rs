@@ -78,7 +78,7 @@ pub(super) struct Checker {
     /// Whether retention deletes old records.
     has_retention: bool,
     /// Whether compaction removes markers, so that replicas of the transactional topic have different
-    /// batches. The transaction model (`Ledger`) then compares their visible records instead.
+    /// batches. `TransactionModel` then compares their visible records instead.
     cleans_markers: bool,
     pub(super) counters: Counters,
     quorum_leaders: BTreeMap<i32, i32>,

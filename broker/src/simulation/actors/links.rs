@@ -59,7 +59,8 @@ pub(super) async fn write_markers(
     WriteMarkers { id, marker, partitions }: WriteMarkers,
 ) {
     tracing::info!(at = sim.0.now.get(), %id, ?marker, ?partitions, "a coordinator sends markers");
-    // Only in version 2 can a successor send markers while this coordinator is paused and still in the ISR.
+    // Only in transaction version 2 can a new coordinator send markers while this one is paused and still in
+    // the ISR.
     let may_be_slow = sim.0.scenario == Scenario::MovingCoordinator && marker.transaction_version >= 2;
     let writing = async {
         if may_be_slow && sim.fault_one_in(2) {

@@ -4,7 +4,7 @@
 //!   contents of every replica. `stable_offsets` detects a coordinator that still responds after it was
 //!   replaced.
 //! - `consumers` and `classic_consumers` share a group. `ownership` tracks the owner of each partition.
-//! - Other scenarios run the `threads` of a streams group and the `queue` of a share group instead.
+//! - Other scenarios run a streams group (`threads`) and a share group (`queue`) instead.
 //!
 //! All actors are futures. Their requests go through a `SimHandle`, which delays and drops them, and delivers
 //! some long after the sender has timed out. `links` delivers inter-broker requests to their `handlers`.

@@ -47,6 +47,7 @@ const SETTINGS: DeliverySettings = DeliverySettings {
 /// The share partition state that one leader has loaded.
 #[derive(Debug)]
 struct Leader {
+    /// The leader epoch and the state epoch.
     epochs: (i32, i32),
     records: SharePartition,
     /// The member that believes it has locked each record, and when the lock expires.

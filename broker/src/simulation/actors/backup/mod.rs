@@ -222,7 +222,7 @@ fn handle(
     let mut response = Box::pin(async move {
         match request {
             BackupRequest::Sample(scope) => SampleScope::respond(&Ok(logs.sample(scope))),
-            // A hold delays transaction completion while the restore point's offsets are sampled.
+            // Pauses transaction completion while the restore point's offsets are sampled.
             BackupRequest::Hold(PauseTransactionsRequest { nonce, duration_ms }) => {
                 PauseTransactionsRequest::respond(&Ok(leader::pause_transactions(
                     &transactions,

@@ -118,7 +118,7 @@ impl Ledger {
                 }
                 TransactionOutcome::Open | TransactionOutcome::Aborted => found_in.is_empty(),
             };
-            ensure(is_consistent, || format!("transaction {number} shows in {found_in:?}: {entry:?}"))?;
+            ensure(is_consistent, || format!("transaction {number} is visible in {found_in:?}: {entry:?}"))?;
 
             let offset = offsets.entry(entry.id.clone()).or_insert(None);
             *offset = Some(number).filter(|_| entry.has_offset && !found_in.is_empty()).or(*offset);
@@ -144,13 +144,13 @@ impl SimulatedCluster {
         }
 
         for partition in self.brokers().flat_map(|broker| broker.partitions.all()) {
-            let stable = partition.last_stable_offset();
+            let last_stable = partition.last_stable_offset();
             let end = partition.log_end_offset();
-            if stable < end
+            if last_stable < end
                 && [TXN_DATA_TOPIC, OFFSETS_TOPIC].contains(&&*partition.name().topic)
                 && partition.oldest_transaction_time().is_some()
             {
-                let after = read_raw_batches(&partition, stable, end)
+                let after = read_raw_batches(&partition, last_stable, end)
                     .into_iter()
                     .map(|batch| BatchHeader::parse(&batch).unwrap());
                 let summarize = |header: BatchHeader| {
@@ -160,8 +160,8 @@ impl SimulatedCluster {
                     after.filter(BatchHeader::is_transactional).map(summarize).take(8).collect();
                 return Some(format!("a transaction hangs in {}: {after:?}", partition.name()));
             }
-            if stable < end && *partition.name().topic == *TXN_DATA_TOPIC {
-                return Some(format!("{} is stable up to {stable} of {end}", partition.name()));
+            if last_stable < end && *partition.name().topic == *TXN_DATA_TOPIC {
+                return Some(format!("{} is stable up to {last_stable} of {end}", partition.name()));
             }
         }
 
@@ -224,7 +224,7 @@ fn read_committed(partition: &Partition) -> Result<Vec<i64>, Violation> {
             next = ottla_log::Offset(header.next_offset());
             let before = epochs.insert(header.producer_id, header.producer_epoch);
             ensure(before <= Some(header.producer_epoch), || {
-                format!("an epoch falls before {next} in {}", partition.name())
+                format!("a producer epoch decreases before {next} in {}", partition.name())
             })?;
 
             let covers = |txn: &ottla_log::AbortedTxn| {

@@ -72,8 +72,8 @@ pub(super) async fn write_markers(
     let outcome = match select(pin!(writing), pin!(sim.sleep(SLOW_MARKERS_MS))).await {
         Either::Left((outcome, _)) => outcome,
         Either::Right(((), writing)) => {
-            if let Destination::Node(at, _) = coordinator {
-                sim.0.slow_marker_node.set(Some(at));
+            if let Destination::Node(node_index, _) = coordinator {
+                sim.0.slow_marker_node.set(Some(node_index));
             }
             writing.await
         }
@@ -142,7 +142,8 @@ impl SimulatedCluster {
     }
 
     fn reaches_controller(&self, from: i32) -> bool {
-        self.active_controller().is_some_and(|at| !self.is_cut_either_way(from, self.nodes[at].id))
+        self.active_controller()
+            .is_some_and(|node_index| !self.is_cut_either_way(from, self.nodes[node_index].id))
     }
 
     pub(super) fn is_cut_either_way(&self, one: i32, other: i32) -> bool {

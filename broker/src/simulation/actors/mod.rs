@@ -142,8 +142,8 @@ impl SimHandle {
         let delay = if is_late { RESPONSE_TIMEOUT_MS + self.random_below(1_500) } else { 0 };
         let drops_response = self.fault_one_in(40);
 
-        let handler: Handler = Box::new(move |broker, here| {
-            let handled = handle(broker, here);
+        let handler: Handler = Box::new(move |broker, this_node| {
+            let handled = handle(broker, this_node);
             handled
                 .map(move |result| {
                     reply.send(if drops_response { Err(ErrorCode::NetworkException) } else { result });
@@ -257,7 +257,16 @@ impl SimulatedCluster {
             return sim.clone();
         }
 
-        let (now, faults_enabled, requests, spawned, ledger, ownership, threads, queue) = Default::default();
+        let (
+            now,
+            faults_enabled,
+            requests,
+            spawned,
+            transaction_model,
+            ownership,
+            streams_group,
+            share_group,
+        ) = Default::default();
         let rng = RefCell::new(Rng::new(self.rng.below(1 << 30) as u64));
         let sim = SimHandle(Rc::new(Shared {
             scenario: self.settings.scenario,
@@ -266,10 +275,10 @@ impl SimulatedCluster {
             rng,
             requests,
             spawned,
-            ledger,
+            ledger: transaction_model,
             ownership,
-            threads,
-            queue,
+            threads: streams_group,
+            queue: share_group,
             stale_read: RefCell::default(),
             fenced_in_epoch: Cell::default(),
             slow_marker_node: Cell::default(),
@@ -292,7 +301,9 @@ impl SimulatedCluster {
 
     fn spawn_coordinator_commands(&mut self, sim: &SimHandle) -> Result<(), Violation> {
         for (node_index, node) in self.nodes.iter_mut().enumerate() {
-            let Some(broker) = node.process.as_mut().and_then(|up| up.broker.as_mut()) else { continue };
+            let Some(broker) = node.process.as_mut().and_then(|process| process.broker.as_mut()) else {
+                continue;
+            };
             for (stop, command) in broker.groups.commands.drain(..) {
                 sim.spawn(consumers::run_group_work(
                     sim.clone(),
@@ -309,8 +320,8 @@ impl SimulatedCluster {
             }
         }
 
-        let waiting = sim.0.slow_marker_node.take();
-        waiting
+        let slow_node = sim.0.slow_marker_node.take();
+        slow_node
             .filter(|_| sim.fault_one_in(2))
             .map_or(Ok(()), |node_index| self.move_coordinator_away_and_back(node_index))
     }
@@ -353,7 +364,9 @@ impl SimulatedCluster {
         };
         let node = &mut self.nodes[node_index];
         node.set_clock(self.now);
-        let Some(broker) = node.process.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
+        let Some(broker) = node.process.as_mut().and_then(|process| process.broker.as_mut()) else {
+            return Ok(());
+        };
 
         let handled = handler(broker, Destination::Node(node_index, node.incarnation));
         let sim = sim.clone();

@@ -97,7 +97,7 @@ impl ShareGroupModel {
         let is_all_done = partitions_of(TXN_DATA_TOPIC)
             .all(|partition| self.partitions.get(&partition).is_some_and(is_done));
         (!is_all_done && !checker.is_exempt(SHARE_STATE_TOPIC))
-            .then(|| format!("{GROUP} stands at {starts:?}"))
+            .then(|| format!("{GROUP} has the start offsets {starts:?}"))
     }
 }
 
@@ -164,7 +164,7 @@ async fn consume(sim: &SimHandle, id: &Str, partition: TopicPartition) -> Option
     let kinds = [Acknowledgement::Release, Acknowledgement::Reject];
     let value =
         if sim.fault_one_in(3) { kinds[usize::from(sim.fault_one_in(5))] } else { Acknowledgement::Accept };
-    let offsets = || acquired.iter().flat_map(|span| span.first..=span.last);
+    let offsets = || acquired.iter().flat_map(|range| range.first..=range.last);
     let (epochs, update) = {
         let mut leader = leader.borrow_mut();
         let now = sim.0.now.get();
@@ -174,7 +174,7 @@ async fn consume(sim: &SimHandle, id: &Str, partition: TopicPartition) -> Option
             .records
             .acknowledge(
                 id,
-                &Vec::from_iter(acquired.iter().map(|span| span.with_value(value))),
+                &Vec::from_iter(acquired.iter().map(|range| range.with_value(value))),
                 &SETTINGS,
                 now,
             )
@@ -199,8 +199,8 @@ async fn consume(sim: &SimHandle, id: &Str, partition: TopicPartition) -> Option
     })
     .await;
 
-    let mut queue = sim.0.queue.borrow_mut();
-    let state = queue.partitions.get_mut(&partition)?;
+    let mut model = sim.0.queue.borrow_mut();
+    let state = model.partitions.get_mut(&partition)?;
     match written {
         Ok(()) => {
             leader.borrow_mut().records.on_stored(version);
@@ -221,7 +221,7 @@ fn acquire(
     leader: &mut Leader,
 ) -> Vec<OffsetRange<i16>> {
     let now = sim.0.now.get();
-    let mut queue = sim.0.queue.borrow_mut();
+    let mut model = sim.0.queue.borrow_mut();
     leader.records.expire_locks(&SETTINGS, now);
     let Some(from) = leader.records.next_offset(&SETTINGS) else { return Vec::new() };
 
@@ -238,17 +238,19 @@ fn acquire(
     let acquired = leader.records.acquire(&request, from, &batches, &SETTINGS, now);
 
     for (offset, count) in
-        acquired.iter().flat_map(|span| (span.first..=span.last).map(|offset| (offset, span.value)))
+        acquired.iter().flat_map(|range| (range.first..=range.last).map(|offset| (offset, range.value)))
     {
         let before = leader.lock_owners.insert(offset, (id.clone(), now + i64::from(SETTINGS.lock_ms)));
-        queue.check(before.is_none_or(|(_, until)| until <= now), || format!("{offset} has two holders"));
-        queue
+        model.check(before.is_none_or(|(_, until)| until <= now), || {
+            format!("{offset} is locked by two members")
+        });
+        model
             .check(count <= SETTINGS.delivery_count_limit, || format!("{offset} is delivered {count} times"));
         // A stale leader cannot know which records were accepted through its successor.
         let is_deliverable =
-            queue.partitions[&partition].accepted.get(&offset).is_none_or(|epoch| leader.epochs.0 < *epoch);
-        queue.check(is_deliverable, || format!("{offset} comes back after it was accepted"));
-        *queue.partitions.get_mut(&partition).unwrap().delivered.entry(offset).or_default() += 1;
+            model.partitions[&partition].accepted.get(&offset).is_none_or(|epoch| leader.epochs.0 < *epoch);
+        model.check(is_deliverable, || format!("{offset} is redelivered after it was accepted"));
+        *model.partitions.get_mut(&partition).unwrap().delivered.entry(offset).or_default() += 1;
     }
 
     acquired
@@ -258,8 +260,8 @@ fn acquire(
 /// load the state.
 async fn pick_leader(sim: &SimHandle, partition: TopicPartition) -> Option<Rc<RefCell<Leader>>> {
     let (epoch, known_start) = {
-        let mut queue = sim.0.queue.borrow_mut();
-        let state = queue.partitions.entry(partition).or_default();
+        let mut model = sim.0.queue.borrow_mut();
+        let state = model.partitions.entry(partition).or_default();
         let existing_leader =
             state.leaders.iter().rev().nth(usize::from(state.leaders.len() > 1 && sim.fault_one_in(3)));
         if existing_leader.is_some() && !sim.fault_one_in(20) {
@@ -275,8 +277,8 @@ async fn pick_leader(sim: &SimHandle, partition: TopicPartition) -> Option<Rc<Re
             .await
             .ok()?;
     let start = stored.start_offset.max(0);
-    let mut queue = sim.0.queue.borrow_mut();
-    queue.check(start >= known_start, || format!("the start offset falls from {known_start} to {start}"));
+    let mut model = sim.0.queue.borrow_mut();
+    model.check(start >= known_start, || format!("the start offset falls from {known_start} to {start}"));
 
     let records = SharePartition::new(start, &state_batches!(stored.state_batches));
     let leader = Rc::new(RefCell::new(Leader {
@@ -284,7 +286,7 @@ async fn pick_leader(sim: &SimHandle, partition: TopicPartition) -> Option<Rc<Re
         records,
         lock_owners: BTreeMap::new(),
     }));
-    queue.partitions.get_mut(&partition)?.leaders.push(Rc::clone(&leader));
+    model.partitions.get_mut(&partition)?.leaders.push(Rc::clone(&leader));
     Some(leader)
 }
 

@@ -104,7 +104,7 @@ impl Broker {
             CleanShutdown::remove(&**directory.disk(), directory.path())?;
         }
 
-        let mono = clock::monotonic_ms();
+        let now_ms = clock::monotonic_ms();
         let cleaner = LogCleaner::new(Arc::clone(&partitions), config.cleaner.clone());
         let groups = ShardConfig::of(config);
         let share = config.group.share.coordinator;
@@ -130,7 +130,7 @@ impl Broker {
             apply_at: None,
             work_at: None,
             cleaner,
-            clean_at: mono + 2_000,
+            clean_at: now_ms + 2_000,
             last_cleaner_state: (Offset::ZERO, None),
             notify_coordinators_at: i64::MAX,
             known_offline,
@@ -163,12 +163,12 @@ impl Broker {
 
     /// Runs the log cleaner if it is due. Returns whether a log was cleaned.
     pub(super) fn clean(&mut self) -> bool {
-        let mono = clock::monotonic_ms();
-        if self.clean_at.max(self.engine.disks.frozen_until().0) > mono {
+        let now_ms = clock::monotonic_ms();
+        if self.clean_at.max(self.engine.disks.frozen_until().0) > now_ms {
             return false;
         }
 
-        self.clean_at = mono + 2_000;
+        self.clean_at = now_ms + 2_000;
         let buffers = CleanerBuffers { dedupe_bytes: 4_000, io_bytes: 1_000, ..CleanerBuffers::default() };
         self.cleaner.clean_filthiest(0, &buffers)
     }
@@ -177,9 +177,10 @@ impl Broker {
     pub(super) fn was_truncated_below_cleaner_checkpoint(&mut self) -> bool {
         let Some(partition) = self.partitions.find(COMPACTED_TOPIC, 0) else { return false };
         let end = partition.log_end_offset();
-        let clean = partition.cleaned_up_to();
-        let (end_before, clean_before) = std::mem::replace(&mut self.last_cleaner_state, (end, clean));
-        end < end_before && clean < clean_before
+        let checkpoint = partition.cleaned_up_to();
+        let (end_before, checkpoint_before) =
+            std::mem::replace(&mut self.last_cleaner_state, (end, checkpoint));
+        end < end_before && checkpoint < checkpoint_before
     }
 
     /// Applies new metadata. The coordinators receive it after a delay, and their timers do not run until
@@ -206,11 +207,11 @@ impl Broker {
     /// Runs all work that is due. `delays` are for applying metadata, disk work and notifying the
     /// coordinators.
     pub(super) fn run_due(&mut self, newest: &Arc<MetadataImage>, delays: (i64, i64, i64)) -> BrokerOutput {
-        let mono = clock::monotonic_ms();
+        let now_ms = clock::monotonic_ms();
         if newest.offset() > self.image.offset() && self.apply_at.is_none() {
-            self.apply_at = Some((mono + delays.0).max(self.engine.disks.frozen_until().0));
+            self.apply_at = Some((now_ms + delays.0).max(self.engine.disks.frozen_until().0));
         }
-        if self.apply_at.is_some_and(|at| at <= mono) {
+        if self.apply_at.is_some_and(|at| at <= now_ms) {
             self.apply_at = None;
             self.apply(Arc::clone(newest), delays.2);
         }
@@ -218,20 +219,20 @@ impl Broker {
         if self.partitions.wait_for_free_space().now_or_never().is_some() {
             self.partitions.create_missing_replicas(&self.image, clock::now());
             self.engine.apply_image(&MetadataImage::default(), &self.image);
-            self.notify_coordinators_at = mono;
+            self.notify_coordinators_at = now_ms;
         }
 
         let requests = self.engine.run_loops(&self.image, self.epoch, delays.1);
-        if self.work_at.is_some_and(|at| at <= mono) {
+        if self.work_at.is_some_and(|at| at <= now_ms) {
             self.work_at = None;
             let work = std::mem::take(&mut *self.work.lock());
             work.into_iter().for_each(|work| work());
         }
         if self.work_at.is_none() && !self.work.lock().is_empty() {
-            self.work_at = Some(self.engine.disks.delay(Millis(mono + delays.1)).0);
+            self.work_at = Some(self.engine.disks.delay(Millis(now_ms + delays.1)).0);
         }
 
-        if self.notify_coordinators_at <= mono {
+        if self.notify_coordinators_at <= now_ms {
             self.notify_coordinators_at = i64::MAX;
             // A coordinator task may still run after its partition has changed, but before it is notified.
             self.loaded_group_partitions.extend(self.groups.run_tasks());
@@ -246,7 +247,7 @@ impl Broker {
         }
 
         self.engine.poll_wakeups();
-        BrokerOutput { requests, replies: self.complete_parked(mono) }
+        BrokerOutput { requests, replies: self.complete_parked(now_ms) }
     }
 
     /// The time at which `run_due` next has work.
@@ -289,11 +290,11 @@ impl Broker {
     }
 
     /// Retries the parked fetches that were woken or have timed out.
-    fn complete_parked(&mut self, mono: i64) -> Vec<(Caller, RpcResponse)> {
+    fn complete_parked(&mut self, now_ms: i64) -> Vec<(Caller, RpcResponse)> {
         let mut replies = Vec::new();
         for mut parked in std::mem::take(&mut self.parked) {
             let is_woken = parked.waiter.woken().now_or_never().is_some();
-            if !is_woken && parked.until > mono {
+            if !is_woken && parked.until > now_ms {
                 self.parked.push(parked);
                 continue;
             }

@@ -186,7 +186,7 @@ impl RestoredCluster {
         &self,
         expectation: &Expectation,
         compacted_samples: &[(i64, LatestRecordByKey)],
-        ledger: &Ledger,
+        transaction_model: &Ledger,
         checker: &Checker,
     ) -> Result<(), Violation> {
         for (id, (log, log_batches)) in self
@@ -216,35 +216,43 @@ impl RestoredCluster {
         }
 
         self.check_compacted_topic(&compacted_samples[expectation.first_sample..])?;
-        if are_transactions_exempt(checker) { Ok(()) } else { self.check_transactions(expectation, ledger) }
+        if are_transactions_exempt(checker) {
+            Ok(())
+        } else {
+            self.check_transactions(expectation, transaction_model)
+        }
     }
 
     /// Checks the compacted topic against its leader. The backup may have extra keys, because a replica that
     /// is compacted and then truncated loses keys.
-    fn check_compacted_topic(&self, views: &[(i64, LatestRecordByKey)]) -> Result<(), Violation> {
+    fn check_compacted_topic(&self, samples: &[(i64, LatestRecordByKey)]) -> Result<(), Violation> {
         let Some((log, log_batches)) = self.logs.get(&(COMPACTED_TOPIC.into(), 0)) else { return Ok(()) };
         let end = log.end_offset().0;
         let restored = latest_record_by_key(log_batches);
-        let views: Vec<_> = views.iter().filter(|(at, _)| *at == end).map(|(_, view)| view).collect();
+        let samples: Vec<_> = samples.iter().filter(|(at, _)| *at == end).map(|(_, view)| view).collect();
         let matches =
-            views.iter().any(|view| view.iter().all(|(key, record)| restored.get(key) == Some(record)));
-        ensure(matches, || format!("{COMPACTED_TOPIC} has {restored:?} at {end}, its leader had {views:?}"))
+            samples.iter().any(|view| view.iter().all(|(key, record)| restored.get(key) == Some(record)));
+        ensure(matches, || format!("{COMPACTED_TOPIC} has {restored:?} at {end}, its leader had {samples:?}"))
     }
 
-    fn check_transactions(&self, expectation: &Expectation, ledger: &Ledger) -> Result<(), Violation> {
+    fn check_transactions(
+        &self,
+        expectation: &Expectation,
+        transaction_model: &Ledger,
+    ) -> Result<(), Violation> {
         let mut visible = BTreeMap::<_, Vec<i64>>::new();
         for (index, (log, log_batches)) in (0..TXN_DATA_PARTITIONS)
             .filter_map(|index| Some((index, self.logs.get(&(TXN_DATA_TOPIC.into(), index))?)))
         {
             let aborted = log.aborted_transactions(log.start_offset(), log.end_offset()).unwrap();
-            for (at, batch) in log_batches
+            for (position, batch) in log_batches
                 .iter()
                 .enumerate()
                 .filter(|(_, batch)| !batch.header.is_control() && batch.header.record_count > 0)
             {
                 let producer = batch.header.producer_id;
                 let offset = batch.header.base_offset;
-                let has_marker = log_batches[at..]
+                let has_marker = log_batches[position..]
                     .iter()
                     .any(|later| later.header.is_control() && later.header.producer_id == producer);
                 ensure(has_marker, || {
@@ -260,7 +268,7 @@ impl RestoredCluster {
             }
         }
 
-        for (group, expected) in ledger.check_prefix(&visible, &expectation.transactions)? {
+        for (group, expected) in transaction_model.check_prefix(&visible, &expectation.transactions)? {
             let actual =
                 self.offsets.iter().find(|commit| *commit.group == *group).map(|commit| commit.offset);
             ensure(actual == expected, || format!("{group} has the offset {actual:?}, not {expected:?}"))?;
@@ -270,12 +278,13 @@ impl RestoredCluster {
 }
 
 fn latest_record_by_key(log_batches: &[Batch]) -> LatestRecordByKey {
-    let mut view = LatestRecordByKey::new();
+    let mut latest = LatestRecordByKey::new();
     for batch in log_batches {
         let records = batch.records().unwrap().map(Result::unwrap);
-        view.extend(records.map(|record| (record.key, (record.offset, batch.header.partition_leader_epoch))));
+        latest
+            .extend(records.map(|record| (record.key, (record.offset, batch.header.partition_leader_epoch))));
     }
-    view
+    latest
 }
 
 /// The leader's end offset and latest record per key, or `None` if the partition cannot be sampled for a

@@ -151,7 +151,7 @@ fn local_outcomes(log: &Log) -> Vec<(Bytes, bool)> {
 
 /// Each batch, and whether it has aborted records.
 fn outcomes(log_batches: Vec<Batch>, aborted: &[AbortedTxn]) -> Vec<(Bytes, bool)> {
-    let outcome = |batch: Batch| {
+    let with_flag = |batch: Batch| {
         let header = batch.header;
         let covers = |txn: &AbortedTxn| {
             txn.producer_id == header.producer_id
@@ -159,7 +159,7 @@ fn outcomes(log_batches: Vec<Batch>, aborted: &[AbortedTxn]) -> Vec<(Bytes, bool
         };
         (batch.bytes, !header.is_control() && aborted.iter().any(covers))
     };
-    log_batches.into_iter().map(outcome).collect()
+    log_batches.into_iter().map(with_flag).collect()
 }
 
 pub(super) fn read_all(log: &Log) -> Vec<Batch> {

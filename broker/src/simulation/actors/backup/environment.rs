@@ -97,10 +97,10 @@ impl SimulatedBackupEnv {
 
     /// Skews the coordinator's clock. With `is_shared`, the brokers get the same skew, so comparing clocks
     /// cannot detect it, as in a single-node cluster.
-    pub(super) fn set_clock_skew(&self, error_ms: i64, is_shared: bool) {
+    pub(super) fn set_clock_skew(&self, skew_ms: i64, is_shared: bool) {
         let mut state = self.state.lock();
-        state.coordinator_clock_error_ms = error_ms;
-        state.broker_clock_error_ms = if is_shared { error_ms } else { 0 };
+        state.coordinator_clock_error_ms = skew_ms;
+        state.broker_clock_error_ms = if is_shared { skew_ms } else { 0 };
     }
 
     pub(super) fn probe(&self) -> BrokerProbe {

@@ -64,10 +64,10 @@ pub(super) struct Backups {
 type Shared = Rc<RefCell<Backups>>;
 
 pub(super) fn start(sim: &SimHandle) -> Shared {
-    let world = Arc::new(SimulatedBackupEnv::new(sim.random_below(1 << 30).unsigned_abs()));
+    let environment = Arc::new(SimulatedBackupEnv::new(sim.random_below(1 << 30).unsigned_abs()));
     let (unchecked, checked, committed_ends, compacted_samples, failure, has_caught_up) = Default::default();
     let backups = Rc::new(RefCell::new(Backups {
-        world,
+        world: environment,
         unchecked,
         checked,
         committed_ends,
@@ -90,17 +90,17 @@ pub(super) fn start(sim: &SimHandle) -> Shared {
 }
 
 async fn coordinate(sim: SimHandle, backups: Shared, pause_ms: usize) {
-    let world = Arc::clone(&backups.borrow().world);
+    let environment = Arc::clone(&backups.borrow().world);
     let pack_bytes = 500 + sim.random_below(4_000).unsigned_abs();
     let settings =
         BackupSettings { pack_bytes, merge_count: 3, ..BackupSettings::new(INTERVAL_MS, RETENTION_MS) };
-    let mut coordinator = BackupCoordinator::new(world.faulty_repository(), settings);
+    let mut coordinator = BackupCoordinator::new(environment.faulty_repository(), settings);
     while !backups.borrow().has_caught_up {
         sim.sleep(50 + sim.random_below(pause_ms)).await;
         let expectation = Expectation::now(&sim, &backups.borrow());
         let crash = sim.sleep(if sim.fault_one_in(12) { sim.random_below(300) } else { 600_000 });
         let Either::Left((point, _)) =
-            select(pin!(coordinator.create_restore_point(&*world)), pin!(crash)).await
+            select(pin!(coordinator.create_restore_point(&*environment)), pin!(crash)).await
         else {
             continue;
         };
@@ -131,17 +131,17 @@ async fn collect_garbage(sim: SimHandle, backups: Shared, mut collection: Garbag
     }
 }
 
-async fn shift_clocks(sim: SimHandle, world: Arc<SimulatedBackupEnv>) {
+async fn shift_clocks(sim: SimHandle, environment: Arc<SimulatedBackupEnv>) {
     while sim.0.faults_enabled.get() {
-        world.set_clock_skew((sim.random_below(3) - 1) * DAY_MS, sim.random_below(2) == 0);
+        environment.set_clock_skew((sim.random_below(3) - 1) * DAY_MS, sim.random_below(2) == 0);
         sim.sleep(500 + sim.random_below(8_000)).await;
     }
-    world.set_clock_skew(0, true);
+    environment.set_clock_skew(0, true);
 }
 
-async fn lose_packs(sim: SimHandle, world: Arc<SimulatedBackupEnv>) {
+async fn lose_packs(sim: SimHandle, environment: Arc<SimulatedBackupEnv>) {
     while sim.0.faults_enabled.get() {
-        world.lose_pack(usize::try_from(sim.random_below(100)).unwrap());
+        environment.lose_pack(usize::try_from(sim.random_below(100)).unwrap());
         sim.sleep(500 + sim.random_below(8_000)).await;
     }
 }

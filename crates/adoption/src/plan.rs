@@ -130,7 +130,7 @@ pub struct AdoptionPlan {
     /// Kinds and names of the objects that the commit deletes, in order.
     #[serde(rename = "retired")]
     pub(crate) objects_to_delete: Vec<(String, String)>,
-    /// Namespaces and names of Helm's Secrets in other namespaces. The commit deletes them too.
+    /// Namespaces and names of the Helm release Secrets in other namespaces. The commit deletes them too.
     #[serde(default)]
     pub(crate) remote_helm_records: Vec<(String, String)>,
     /// Snapshot of Strimzi's users, taken at preflight.

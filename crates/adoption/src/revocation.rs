@@ -16,7 +16,7 @@ const ALLOW: i8 = 3;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 
-/// The access in Kafka that no KafkaUser declares.
+/// The ACLs and SCRAM credentials in Kafka that no KafkaUser declares.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Revocation {
     /// The ACLs to delete.

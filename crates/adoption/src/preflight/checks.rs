@@ -1,4 +1,4 @@
-//! The checks that apply to every source.
+//! Preflight checks for an adoption (in-place migration) that apply to both Strimzi and Bitnami clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 

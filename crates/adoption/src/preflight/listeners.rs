@@ -1,4 +1,4 @@
-//! Translates the client listeners, with the addresses that each broker advertises today.
+//! Translates the source cluster's client listeners, keeping the addresses that each broker advertises.
 
 use std::collections::BTreeMap;
 
@@ -230,7 +230,7 @@ fn load_balancer_annotations(service: &Value, all: &[&Value]) -> BTreeMap<String
     annotations.into_iter().map(|(key, value)| (key, value.text("").to_owned())).collect()
 }
 
-/// The sources that today's NetworkPolicies admit to a port. An empty list stands for all.
+/// The peers that the existing NetworkPolicies allow to reach a port. An empty list allows all.
 fn allowed_peers(snapshot: &SourceSnapshot, port: u16) -> Result<Vec<Peer>, String> {
     let node = &snapshot.broker;
     let covers = |rule_port: &Value| {

@@ -70,7 +70,7 @@ impl SourceNode {
         Ok(node)
     }
 
-    /// A value in effect, or "". Kafka has resolved the placeholders of config providers in it.
+    /// The effective value of a config, or "". Kafka has already resolved config provider placeholders.
     pub fn get(&self, key: &str) -> &str {
         self.effective_config.all.get(key).or(self.static_config.get(key)).map_or("", |value| value.trim())
     }

@@ -182,7 +182,8 @@ impl Procedure<'_> {
         self.patch_if_changed(kind, &node.workload, &json!({"spec": spec})).map(drop)
     }
 
-    /// A crash loop ends the wait early, because the cluster has no spare node meanwhile.
+    /// A crash loop ends the wait early, because the cluster cannot tolerate another failure while this node
+    /// is down.
     fn wait_for_new_pod(&self, node: &PlannedNode) -> Result<()> {
         let goal = format!("node {} has started", node.id);
         self.wait_until(&goal, || {

@@ -13,7 +13,7 @@ use crate::kinds::{
 use crate::plan::{CLUSTER_LABEL, CONTROLLER_PORT, REPLICATION_PORT, SourceKind};
 use crate::platform::CascadePolicy;
 
-/// Annotation of the plan's Secret: the old objects are being restored, so the plan is out of date.
+/// Annotation on the migration plan's Secret. It marks a rollback in progress, which makes the plan stale.
 const ROLLING_BACK: &str = "ottla.dev/rolling-back";
 
 impl Procedure<'_> {

@@ -27,10 +27,10 @@ pub(super) fn read(
     findings: &mut Findings,
 ) -> Result<TopicsAndUsers> {
     let cluster = plan.name();
-    let is_ours = |user: &KafkaUser| user.spec.cluster == cluster && !user.belongs_to_tenant();
+    let belongs_to_cluster = |user: &KafkaUser| user.spec.cluster == cluster && !user.belongs_to_tenant();
     let existing_users: Vec<KafkaUser> = resources::list(platform, USERS)?;
     let by_name: BTreeMap<_, _> =
-        existing_users.iter().map(|user| (user.name_any(), is_ours(user))).collect();
+        existing_users.iter().map(|user| (user.name_any(), belongs_to_cluster(user))).collect();
 
     let mut result = TopicsAndUsers::default();
     for (index, name) in plan.plain_users.keys().enumerate() {
@@ -49,7 +49,7 @@ pub(super) fn read(
 
     let conflicting_names = result.adopted_users.iter().filter(|name| by_name.get(*name) == Some(&false));
     findings.blockers.extend(conflicting_names.map(|name| name_conflict_message(USERS, name)));
-    result.existing_users = existing_users.into_iter().filter(is_ours).collect();
+    result.existing_users = existing_users.into_iter().filter(belongs_to_cluster).collect();
 
     if !result.new_users.is_empty() {
         let secrets =

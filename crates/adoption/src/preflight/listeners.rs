@@ -213,9 +213,9 @@ fn expose(listener: &mut Listener, snapshot: &SourceSnapshot, name: &str, port: 
 fn load_balancer_annotations(service: &Value, all: &[&Value]) -> BTreeMap<String, String> {
     let mut annotations = service.entries("/metadata/annotations");
     annotations.retain(|key, value| {
-        let is_specific =
+        let is_tool_annotation =
             ["helm.sh/", "kubectl.", "external-dns.", "argocd."].iter().any(|marker| key.contains(marker));
-        !is_specific && all.iter().all(|other| other.annotation(key) == value.as_str())
+        !is_tool_annotation && all.iter().all(|other| other.annotation(key) == value.as_str())
     });
 
     let ranges: Vec<_> =

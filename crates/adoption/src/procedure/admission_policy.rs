@@ -145,7 +145,7 @@ fn spec(plan: &AdoptionPlan, adopted_count: usize, is_migrating: bool) -> Value 
 }
 
 fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
-    let excludes = |(key, value): (&str, String), claims| {
+    let forbid_mounts = |(key, value): (&str, String), claims| {
         format!(
             "request.kind.kind != 'Pod' || object.metadata.?labels[?'{key}'].orValue('') != {} || \
              !object.spec.?volumes.orValue([]).exists(v, has(v.persistentVolumeClaim) && \
@@ -187,11 +187,11 @@ fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
 
     json!([
         {
-            "expression": excludes(source.pod_label(), "adopted"),
+            "expression": forbid_mounts(source.pod_label(), "adopted"),
             "message": format!("KafkaCluster {cluster} has adopted this PVC. Delete this policy only if that cluster is gone"),
         },
         {
-            "expression": excludes((CLUSTER_LABEL, cluster.to_owned()), "old"),
+            "expression": forbid_mounts((CLUSTER_LABEL, cluster.to_owned()), "old"),
             "message": format!("this PVC still belongs to {source}"),
         },
         {"expression": unchanged, "message": message},

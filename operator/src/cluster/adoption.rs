@@ -8,7 +8,7 @@ use super::{
     act::{addresses, apply, endpoints},
     build::{self, address::Addresses},
     check,
-    observe::{Observed, last_served::find_by_name, pod},
+    observe::{Observed, find_by_name, pod},
     spec::{self, Node, ValidatedCluster},
     status::reporting::{self, Interruption},
 };

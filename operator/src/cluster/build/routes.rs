@@ -10,7 +10,7 @@
 
 use super::{names, pinned};
 use crate::cluster::{
-    observe::{Observed, last_served},
+    observe::{Observed, find_by_name},
     spec::{Node, ValidatedCluster},
 };
 use ottla_api::{
@@ -70,9 +70,9 @@ fn previous_name(route: &str) -> String {
 
 /// The bootstrap name that stays in effect until the Gateway accepts the listener's new one.
 fn previous_bootstrap_host(listener: &Listener, name: &str, routes: &[TlsRoute]) -> Option<String> {
-    let current = last_served::find_by_name(routes, name);
+    let current = find_by_name(routes, name);
     let accepted = current.filter(|route| route.problem().is_none_or(|problem| problem.is_accepted));
-    let route = accepted.or_else(|| last_served::find_by_name(routes, &previous_name(name))).or(current)?;
+    let route = accepted.or_else(|| find_by_name(routes, &previous_name(name))).or(current)?;
     let desired_bootstrap = &listener.hosts.as_ref()?.bootstrap;
     route.spec.hostnames.first().filter(|host| *host != desired_bootstrap).cloned()
 }
@@ -92,11 +92,10 @@ impl ListenerParents {
         let desired: Vec<_> =
             listener.parent_refs.iter().map(|parent| parent.with_defaults(&cluster.namespace)).collect();
         let names: Vec<_> = targets(cluster, listener).map(|target| name(cluster, target)).collect();
-        let current: Vec<_> =
-            names.iter().filter_map(|name| last_served::find_by_name(existing_routes, name)).collect();
+        let current: Vec<_> = names.iter().filter_map(|name| find_by_name(existing_routes, name)).collect();
 
         let previous_routes =
-            names.iter().filter_map(|name| last_served::find_by_name(existing_routes, &previous_name(name)));
+            names.iter().filter_map(|name| find_by_name(existing_routes, &previous_name(name)));
         let removed =
             current.iter().flat_map(|route| route.parents()).filter(|parent| !desired.contains(parent));
         let previous = compatible_parents(previous_routes.flat_map(TlsRoute::parents).chain(removed));
@@ -156,7 +155,7 @@ pub fn build(
                 in_use.retain(|host| parents.is_switching || !hosts.contains(host));
                 routes.push(route(cluster, target, previous_name(&name), in_use, parents.all()));
             } else if parents.is_switching {
-                let old_parents = parents.not_covered_by(last_served::find_by_name(existing_routes, &name));
+                let old_parents = parents.not_covered_by(find_by_name(existing_routes, &name));
                 routes.push(route(cluster, target, previous_name(&name), hosts.clone(), old_parents));
             }
 
@@ -193,10 +192,7 @@ fn hosts_in_use(
             || start_address(node, listener, observed).is_some_and(|address| address.host == **host)
     };
 
-    let routes = [
-        last_served::find_by_name(existing_routes, name),
-        last_served::find_by_name(existing_routes, &previous_name(name)),
-    ];
+    let routes = [find_by_name(existing_routes, name), find_by_name(existing_routes, &previous_name(name))];
     let routed = routes.into_iter().flatten().flat_map(|route| &route.spec.hostnames);
     let hosts: BTreeSet<_> = routed.filter(is_advertised).cloned().collect();
     Vec::from_iter(hosts)
@@ -240,7 +236,7 @@ impl RouteStates {
         for (listener, node) in gateway_listeners(cluster).flat_map(|listener| targets(cluster, listener)) {
             let name = name(cluster, (listener, node));
             let problem = match applied {
-                Ok(routes) => last_served::find_by_name(routes, &name).and_then(TlsRoute::problem),
+                Ok(routes) => find_by_name(routes, &name).and_then(TlsRoute::problem),
                 Err(problem) => Some(problem.clone()),
             };
             let Some(problem) = problem else { continue };
@@ -303,8 +299,7 @@ fn describe(cause: &str, routes: &[&str]) -> String {
 
 /// The listener's address in the node's ConfigMap.
 fn start_address(node: &Node, listener: &Listener, observed: &Observed) -> Option<Address> {
-    let addresses =
-        last_served::find_by_name(&observed.config_maps, &node.name)?.data.as_ref()?.get(names::ADDRESSES)?;
+    let addresses = find_by_name(&observed.config_maps, &node.name)?.data.as_ref()?.get(names::ADDRESSES)?;
     let scheme = format!("{}://", names::kafka_listener(&listener.name));
     let (host, port) =
         addresses.split(',').find_map(|entry| entry.strip_prefix(&scheme))?.rsplit_once(':')?;

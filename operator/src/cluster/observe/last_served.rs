@@ -2,6 +2,7 @@
 //! was last ready. It is recorded on both the StatefulSet and the ConfigMap. If one of the two is deleted, it
 //! is restored from the other, without applying any pending change.
 
+use super::find_by_name;
 use k8s_openapi::{
     api::{
         apps::v1::{StatefulSet, StatefulSetSpec},
@@ -9,7 +10,7 @@ use k8s_openapi::{
     },
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
-use kube::{Resource, ResourceExt};
+use kube::ResourceExt;
 use ottla_api::names;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -145,11 +146,6 @@ pub fn newest<'a>(
             && annotations.get(names::LAST_READY_TEMPLATE) == current_template
     })
     .or(Some(first))
-}
-
-/// The object with this name.
-pub fn find_by_name<'a, K: Resource>(objects: &'a [K], name: &str) -> Option<&'a K> {
-    objects.iter().find(|object| object.meta().name.as_deref() == Some(name))
 }
 
 /// Rebuilds the StatefulSets that were deleted while their nodes' ConfigMaps still exist.

@@ -127,7 +127,7 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
 
     let topics_map_name = names::topic_record(name);
     let spec = names::last_valid_spec(name);
-    let last_valid_spec = last_served::find_by_name(&config_maps, &spec).cloned();
+    let last_valid_spec = find_by_name(&config_maps, &spec).cloned();
     let config_maps: Vec<_> =
         config_maps.into_iter().filter(|m| ![&topics_map_name, &spec].contains(&&m.name_any())).collect();
     let owner = cluster.metadata.uid.as_deref().unwrap_or_default();
@@ -212,4 +212,9 @@ where
         Some(namespace) => Api::namespaced(client.clone(), namespace),
         None => Api::all(client.clone()),
     }
+}
+
+/// The object with this name.
+pub fn find_by_name<'a, K: Resource>(objects: &'a [K], name: &str) -> Option<&'a K> {
+    objects.iter().find(|object| object.meta().name.as_deref() == Some(name))
 }

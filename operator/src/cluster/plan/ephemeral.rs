@@ -11,7 +11,7 @@
 use super::restart;
 use crate::cluster::{
     build::Workload,
-    observe::{Observed, last_served::find_by_name, pod},
+    observe::{Observed, find_by_name, pod},
     spec::{ValidatedCluster, identity},
 };
 use aws_lc_rs::digest::{SHA256, digest};

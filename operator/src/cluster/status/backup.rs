@@ -8,7 +8,7 @@ use crate::{
     cluster::{
         act,
         build::properties,
-        observe::{self, last_served::find_by_name, pod},
+        observe::{self, find_by_name, pod},
         spec::{
             Node,
             object_store::{AppliedStore, StorePurpose},

@@ -8,7 +8,7 @@
 use super::{CONTROLLERS, NodeWorkload, Workload, names, stateful_set};
 use crate::cluster::{
     observe::{
-        Observed,
+        Observed, find_by_name,
         last_served::{self, LastReadySnapshot},
         pod::is_ready,
     },
@@ -206,14 +206,14 @@ pub fn next_last_ready_annotations(
     observed: &Observed,
 ) -> Option<BTreeMap<String, String>> {
     let name = rendered.config_map.name_any();
-    let set = last_served::find_by_name(&observed.stateful_sets, &name);
-    let map = last_served::find_by_name(&observed.config_maps, &name);
+    let set = find_by_name(&observed.stateful_sets, &name);
+    let map = find_by_name(&observed.config_maps, &name);
     let deployed_digest = set.and_then(|set| set.annotations().get(names::TEMPLATE_DIGEST));
     let recorded = last_served::newest(set, map);
     let is_current = deployed_digest.is_some()
         && recorded.and_then(|annotations| annotations.get(names::LAST_READY_TEMPLATE)) == deployed_digest;
 
-    let pod = last_served::find_by_name(&observed.pods, &names::pod(&name)).filter(|pod| is_ready(pod));
+    let pod = find_by_name(&observed.pods, &names::pod(&name)).filter(|pod| is_ready(pod));
     let is_serving = deployed_digest.is_some()
         && pod.is_some_and(|pod| pod.annotations().get(names::TEMPLATE_DIGEST) == deployed_digest);
     if is_current || !is_serving {

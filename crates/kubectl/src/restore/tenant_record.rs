@@ -25,7 +25,8 @@ pub(super) fn merged(existing: &Value, exported: &Value, source_cluster_id: &str
     }
     set(&mut config_map, &["data", "users"], Value::Object(users).to_string().into());
 
-    // The existing `grants` belong to the other cluster's tenants and never applied to the restored data.
+    // `grants` lists the name prefixes assigned to each tenant namespace. The existing list describes the
+    // other cluster, so the exported one replaces it.
     if let Some(grants) = exported.pointer("/data/grants") {
         set(&mut config_map, &["data", "grants"], grants.clone());
     }

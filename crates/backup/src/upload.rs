@@ -79,7 +79,7 @@ pub(crate) enum UploadWork {
     /// New or lost records. They must be uncompacted, because compaction may depend on records after the
     /// point.
     Tail(LogRange),
-    /// A part of a compacted log, with the log's count of cleanings when the first part was read.
+    /// A part of a compacted log, with the log's compaction count when the first part was read.
     Base(LogRange, Option<u64>),
     /// Copies consecutive extents into one.
     Rewrite(Vec<Extent>),
@@ -99,6 +99,7 @@ pub(crate) struct LogRange {
 pub struct TaskOutcome {
     /// The uploaded extents. They can end early, after an error or at the request's size limit.
     pub(crate) extents: Vec<Extent>,
+    /// The log's compaction count when the full upload began.
     pub(crate) cleanings: Option<u64>,
     /// The log cleaner compacted the range before it was read, so a full upload is needed.
     pub(crate) needs_base: bool,

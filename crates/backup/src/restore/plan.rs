@@ -42,7 +42,7 @@ pub struct RestorePlan {
     pub partitions: BTreeMap<PartitionKey, PartitionPlan>,
     /// Cluster restores only: ACLs, users, quotas and configs, as encoded metadata records.
     pub records: Vec<Vec<u8>>,
-    /// Cluster restores only: higher than every producer ID that a surviving client can have.
+    /// Cluster restores only: higher than every producer ID that a client of the source cluster can have.
     pub first_producer_id: i64,
     /// Cluster restores only: access that was revoked after the point.
     pub revoked: BTreeSet<String>,
@@ -77,7 +77,7 @@ pub struct RestoredTopic {
     pub configs: BTreeMap<String, String>,
     /// The offsets of each partition.
     pub partitions: Vec<Range<Offset>>,
-    /// Above every epoch that a surviving client knows, so that the client detects the truncation.
+    /// Above every epoch that a client of the source cluster has seen, so that it detects the truncation.
     pub leader_epoch: LeaderEpoch,
     /// When its retention resumes.
     pub hold_until: TimestampMs,

@@ -1,5 +1,8 @@
 //! Golden encodings of released messages. Never change them: nodes, tools and operators of different releases
 //! must interoperate.
+//!
+//! A *pack* is a backup object with record batches, and an *extent* is one partition's part of a pack. A
+//! *tail* is an incremental upload, and a *base* is a full upload. A *hold* suspends retention.
 
 use ottla_log::LeaderEpoch;
 use ottla_wire::RawTaggedField;

@@ -205,8 +205,8 @@ impl PackWriter<'_> {
         let mut outcome = TaskOutcome::default();
         let result = match &task.work {
             UploadWork::Tail(range) => self.copy(task, range, &mut outcome).await,
-            UploadWork::Base(range, cleanings) => {
-                outcome.cleanings = *cleanings;
+            UploadWork::Base(range, compaction_count) => {
+                outcome.cleanings = *compaction_count;
                 self.copy(task, range, &mut outcome).await
             }
             UploadWork::Rewrite(parts) => {
@@ -281,14 +281,16 @@ impl PackWriter<'_> {
     ) -> Result<(), BackupError> {
         loop {
             let next = extent.offsets.end;
-            let (records, cleanings) = self.logs.read(task.key, task.epoch, next..range.end).await?;
+            let (records, compaction_count) = self.logs.read(task.key, task.epoch, next..range.end).await?;
             self.push_batches(&records, range, extent)?;
             if extent.offsets.end == next {
                 (extent.offsets.end, extent.is_compacted) = (range.end, true);
             }
 
             outcome.needs_base = match task.work {
-                UploadWork::Base(..) => *outcome.cleanings.get_or_insert(cleanings) != cleanings,
+                UploadWork::Base(..) => {
+                    *outcome.cleanings.get_or_insert(compaction_count) != compaction_count
+                }
                 _ => extent.is_compacted && is_enforced(Invariant::BackUpUncompactedOnly),
             };
             if outcome.needs_base

@@ -109,14 +109,14 @@ impl BackupFixture {
         block_on(self.repository.newest_catalog()).unwrap()
     }
 
-    fn plan(&self, choice: RestorePointSelector) -> Result<RestorePlan, BackupError> {
-        let catalog = block_on(self.repository.choose(choice))?.catalog;
+    fn plan(&self, selector: RestorePointSelector) -> Result<RestorePlan, BackupError> {
+        let catalog = block_on(self.repository.choose(selector))?.catalog;
         block_on(self.repository.plan_cluster(&catalog, RESTORE_OPTIONS))
     }
 
     #[track_caller]
-    fn restored_records(&self, choice: RestorePointSelector) -> String {
-        self.records(&self.plan(choice).unwrap())
+    fn restored_records(&self, selector: RestorePointSelector) -> String {
+        self.records(&self.plan(selector).unwrap())
     }
 
     /// The committed records of `t-0` as `offset:value`. The store and the downloaded log must agree.

@@ -11,7 +11,7 @@ pub enum SendStatus {
     Failed,
 }
 
-/// One record of a ledger.
+/// One sent record.
 #[derive(Debug, Clone, Copy)]
 pub struct Entry {
     /// The acknowledged offset, or one of the codes below.
@@ -61,7 +61,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Creates an empty ledger.
+    /// Creates an empty history.
     #[must_use]
     pub fn new(producer: u32) -> Self {
         Self { producer, entries: Vec::new() }

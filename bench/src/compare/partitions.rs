@@ -74,6 +74,7 @@ pub struct PartitionResults {
     pub few_with_many_idle: LoadResult,
     pub many_partitions: LoadResult,
     pub rss_after_load: u64,
+    /// CPU cores used by unrelated processes.
     pub other_cores: f64,
 }
 

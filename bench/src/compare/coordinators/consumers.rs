@@ -124,7 +124,7 @@ impl Members {
         label: &str,
         change: impl FnOnce(&mut Self) -> anyhow::Result<()>,
     ) -> anyhow::Result<Measurements> {
-        // Long enough for either broker to consider the group settled.
+        // Long enough for the group to stabilize on either broker.
         self.run_for(Duration::from_secs(12))?;
         self.gaps.clear();
 

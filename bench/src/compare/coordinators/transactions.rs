@@ -176,7 +176,7 @@ impl Producer {
         Ok(Self { connection, id, producer, partitions, sequence: 0 })
     }
 
-    /// Writes a batch to each partition. Each record's value starts with `due`.
+    /// Writes a batch to each partition. Each record's value starts with its scheduled send time.
     fn write(&mut self, records: u64, due: u64) -> anyhow::Result<()> {
         let value = Bytes::from([&due.to_be_bytes()[..], &[b'x'; 1_016]].concat());
         let timestamp = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?;

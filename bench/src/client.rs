@@ -219,7 +219,7 @@ pub struct Topic {
 ///
 /// Fails if a partition's offsets are still unavailable at `deadline`.
 pub fn watermarks<C: ConsumerContext>(
-    reader: &BaseConsumer<C>,
+    consumer: &BaseConsumer<C>,
     topic: &str,
     partitions: i32,
     deadline: Instant,
@@ -227,15 +227,15 @@ pub fn watermarks<C: ConsumerContext>(
     (0..partitions)
         .map(|partition| {
             loop {
-                match reader.fetch_watermarks(topic, partition, Duration::from_secs(5)) {
-                    Ok(marks) => return Ok(marks),
+                match consumer.fetch_watermarks(topic, partition, Duration::from_secs(5)) {
+                    Ok(offsets) => return Ok(offsets),
                     Err(error) if Instant::now() > deadline => {
                         return Err(error).with_context(|| format!("offsets of {topic}-{partition}"));
                     }
                     Err(_) => {
                         // librdkafka caches metadata for minutes. Once it drops a partition's leader, the
                         // partition stays "unknown" until the topic's metadata is requested again.
-                        let _ = reader.fetch_metadata(Some(topic), Duration::from_secs(5));
+                        let _ = consumer.fetch_metadata(Some(topic), Duration::from_secs(5));
                         std::thread::sleep(Duration::from_millis(50));
                     }
                 }
@@ -250,13 +250,13 @@ pub fn watermarks<C: ConsumerContext>(
 ///
 /// Returns librdkafka's error.
 pub fn assign<C: ConsumerContext>(
-    reader: &BaseConsumer<C>,
+    consumer: &BaseConsumer<C>,
     topic: &str,
-    from: impl IntoIterator<Item = (i32, i64)>,
+    start_offsets: impl IntoIterator<Item = (i32, i64)>,
 ) -> anyhow::Result<()> {
     let mut list = TopicPartitionList::new();
-    for (partition, offset) in from {
+    for (partition, offset) in start_offsets {
         list.add_partition_offset(topic, partition, Offset::Offset(offset))?;
     }
-    reader.assign(&list).context("assign")
+    consumer.assign(&list).context("assign")
 }

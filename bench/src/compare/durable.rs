@@ -144,7 +144,7 @@ impl fmt::Display for Row<'_> {
             (format!("{:.2} | {:.1}", syncs.p50, syncs.p99), format!("{:.1}", syncs.per_mib))
         });
         let cpu = load.cpu_per_gib();
-        let resident = load.resident as f64 / crate::load::MB;
+        let rss_mb = load.resident as f64 / crate::load::MB;
         let durability = self.run.durability;
         let partitions = self.partitions;
         let rate = outcome.rate;
@@ -152,7 +152,7 @@ impl fmt::Display for Row<'_> {
 
         write!(
             f,
-            "| {durability} | {partitions} | {rate:.1} | {p50:.2} | {p99:.1} | {target_cell} | {sync} | {cpu:.1} | {syncs} | {resident:.0} | {other_cores:.2} |"
+            "| {durability} | {partitions} | {rate:.1} | {p50:.2} | {p99:.1} | {target_cell} | {sync} | {cpu:.1} | {syncs} | {rss_mb:.0} | {other_cores:.2} |"
         )
     }
 }

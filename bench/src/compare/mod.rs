@@ -102,8 +102,9 @@ pub fn run(mut options: Options) -> anyhow::Result<Results> {
         for kind in [BrokerKind::Apache, BrokerKind::Ottla] {
             let name = results::name(kind);
             eprintln!("pair {pair} of {}: {name}", options.pairs);
-            let side = measure_broker(&options, kind).with_context(|| format!("pair {pair}, {name}"))?;
-            results.sides.push(side);
+            let broker_results =
+                measure_broker(&options, kind).with_context(|| format!("pair {pair}, {name}"))?;
+            results.sides.push(broker_results);
         }
         results.write(&options.output)?;
     }
@@ -112,13 +113,13 @@ pub fn run(mut options: Options) -> anyhow::Result<Results> {
 }
 
 fn measure_broker(options: &Options, kind: BrokerKind) -> anyhow::Result<Side> {
-    let mut side = Side::new(kind);
+    let mut broker_results = Side::new(kind);
     if options.nodes == 1 {
-        start_to_first_ack(options, &mut side)?;
+        start_to_first_ack(options, &mut broker_results)?;
     }
-    measure_fixed_rates(options, &mut side)?;
-    peak(options, &mut side)?;
-    Ok(side)
+    measure_fixed_rates(options, &mut broker_results)?;
+    peak(options, &mut broker_results)?;
+    Ok(broker_results)
 }
 
 /// Returns the path of this process's working directory under `directory`, after deleting any leftovers
@@ -137,8 +138,8 @@ pub fn fresh_home_dir(directory: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Stops a node that has a topic, starts it again, and measures the time until it acknowledges a record.
-fn start_to_first_ack(options: &Options, side: &mut Side) -> anyhow::Result<()> {
-    let mut bench = Bench::new(options, side.kind, &options.disk, &[], None)?;
+fn start_to_first_ack(options: &Options, broker_results: &mut Side) -> anyhow::Result<()> {
+    let mut bench = Bench::new(options, broker_results.kind, &options.disk, &[], None)?;
     bench.produce("start", 1, 1.0, 1.0, &[])?;
 
     for _ in 0..3 {
@@ -146,15 +147,15 @@ fn start_to_first_ack(options: &Options, side: &mut Side) -> anyhow::Result<()> 
         let start = Instant::now();
         bench.cluster.start(None)?;
         first_ack::wait(bench.cluster.first_address()?, "start", start + READY_TIMEOUT)?;
-        side.record(Measure::Start, start.elapsed().as_secs_f64() * 1000.0);
+        broker_results.record(Measure::Start, start.elapsed().as_secs_f64() * 1000.0);
     }
 
     bench.cluster.stop()
 }
 
 /// Runs loads at fixed rates. Each is written and then read from the page cache.
-fn measure_fixed_rates(options: &Options, side: &mut Side) -> anyhow::Result<()> {
-    let mut bench = Bench::new(options, side.kind, &options.disk, &[], None)?;
+fn measure_fixed_rates(options: &Options, broker_results: &mut Side) -> anyhow::Result<()> {
+    let mut bench = Bench::new(options, broker_results.kind, &options.disk, &[], None)?;
     let max_rate = options.rates.iter().max().copied().unwrap_or(20);
     bench.produce("warm-up", 16, f64::from(max_rate), options.warm_up / 2.0, &[])?;
     bench.consume("warm-up", f64::from(max_rate), options.warm_up)?;
@@ -166,9 +167,9 @@ fn measure_fixed_rates(options: &Options, side: &mut Side) -> anyhow::Result<()>
             let rate = *rate;
             let partitions = *partitions;
             let produced = bench.produce(&topic, partitions, f64::from(rate), options.seconds, &[])?;
-            side.record_produce(rate, partitions, &produced);
+            broker_results.record_produce(rate, partitions, &produced);
             let consumed = bench.consume(&topic, f64::from(rate), options.seconds)?;
-            side.record_consume(rate, partitions, &consumed);
+            broker_results.record_consume(rate, partitions, &consumed);
             bench.delete(&topic)?;
         }
     }
@@ -177,11 +178,16 @@ fn measure_fixed_rates(options: &Options, side: &mut Side) -> anyhow::Result<()>
 }
 
 /// Writes as fast as possible, with the broker on one CPU and the generator on the other.
-fn peak(options: &Options, side: &mut Side) -> anyhow::Result<()> {
+fn peak(options: &Options, broker_results: &mut Side) -> anyhow::Result<()> {
     let retention_checks =
         [("log.retention.check.interval.ms", "1000"), ("log.initial.task.delay.ms", "1000")];
-    let mut bench =
-        Bench::new(options, side.kind, &options.tmpfs, &retention_checks, Some((BROKER_CPU, GENERATOR_CPU)))?;
+    let mut bench = Bench::new(
+        options,
+        broker_results.kind,
+        &options.tmpfs,
+        &retention_checks,
+        Some((BROKER_CPU, GENERATOR_CPU)),
+    )?;
     let partitions = options.partitions.iter().max().copied().unwrap_or(16);
     bench.produce("warm-up", partitions, 0.0, options.warm_up / 2.0, &TMPFS_TOPIC_CONFIGS)?;
 
@@ -192,7 +198,7 @@ fn peak(options: &Options, side: &mut Side) -> anyhow::Result<()> {
     {
         let topic = format!("peak-{generator_kind:?}").to_lowercase();
         let load_run = bench.produce_unthrottled(generator_kind, &topic, partitions)?;
-        side.record_peak(generator_kind, &load_run);
+        broker_results.record_peak(generator_kind, &load_run);
         bench.delete(&topic)?;
     }
 

@@ -106,7 +106,7 @@ pub struct LoadResult {
 pub fn run(options: &Options) -> anyhow::Result<PartitionResults> {
     let mut results = PartitionResults { partitions: options.partitions, ..PartitionResults::default() };
     let start = Instant::now();
-    let busy = usage::host_cpu_seconds()?;
+    let host_cpu = usage::host_cpu_seconds()?;
     let mut own_cpu = usage::cpu_seconds(std::process::id())?;
 
     if options.seconds > 0.0 {
@@ -119,8 +119,8 @@ pub fn run(options: &Options) -> anyhow::Result<PartitionResults> {
     bench.measure_lifecycle(&mut results)?;
     own_cpu -= bench.finish()?;
 
-    let busy = usage::host_cpu_seconds()? - busy + own_cpu - usage::cpu_seconds(std::process::id())?;
-    results.other_cores = busy.max(0.0) / start.elapsed().as_secs_f64();
+    let host_cpu = usage::host_cpu_seconds()? - host_cpu + own_cpu - usage::cpu_seconds(std::process::id())?;
+    results.other_cores = host_cpu.max(0.0) / start.elapsed().as_secs_f64();
     Ok(results)
 }
 

@@ -56,13 +56,13 @@ pub(super) struct BackupActivity {
 impl Broker {
     pub fn format(
         options: &Options,
-        side: Side,
+        role: Side,
         cluster_id: &str,
         properties: &[(String, String)],
     ) -> anyhow::Result<Self> {
-        let home = Scratch::create(&options.disk, &format!("backup-{side:?}"))?;
+        let home = Scratch::create(&options.disk, &format!("backup-{role:?}"))?;
         let broker_options = BrokerOptions {
-            port: options.broker_options.port + 3 * side as u16,
+            port: options.broker_options.port + 3 * role as u16,
             ..options.broker_options.clone()
         };
         let mut cluster = Cluster::configure(
@@ -78,11 +78,11 @@ impl Broker {
 
     pub fn start(
         options: &Options,
-        side: Side,
+        role: Side,
         cpu: Option<usize>,
         properties: &[(String, String)],
     ) -> anyhow::Result<Self> {
-        let mut broker = Self::format(options, side, CLUSTER_ID, properties)?;
+        let mut broker = Self::format(options, role, CLUSTER_ID, properties)?;
         broker.cluster.start(cpu)?;
         wait_for_brokers(&mut broker.cluster)?;
         Ok(broker)
@@ -110,11 +110,11 @@ impl Bucket {
 }
 
 impl BackedUpBroker {
-    pub fn start(options: &Options, name: &str, side: Side, cpu: Option<usize>) -> anyhow::Result<Self> {
+    pub fn start(options: &Options, name: &str, role: Side, cpu: Option<usize>) -> anyhow::Result<Self> {
         let bucket = Bucket::start(options, name)?;
         let mut properties = bucket.minio.properties("ottla.backup.store.");
         properties.push(("ottla.backup.enable".to_owned(), "true".to_owned()));
-        Ok(Self { broker: Broker::start(options, side, cpu, &properties)?, bucket })
+        Ok(Self { broker: Broker::start(options, role, cpu, &properties)?, bucket })
     }
 
     /// Starts `load` just after a restore point, so that every run overlaps the same number of uploads. Then

@@ -112,10 +112,10 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
     } else {
         ("Apache Kafka", BrokerKind::Apache)
     };
-    let sides = [(kind, &baseline_options), (BrokerKind::Ottla, &options.broker_options)];
+    let brokers = [(kind, &baseline_options), (BrokerKind::Ottla, &options.broker_options)];
     let mut measurements = [Measurements::new(), Measurements::new()];
 
-    let mut nodes = sides
+    let mut nodes = brokers
         .iter()
         .map(|(kind, broker_options)| start(options, *kind, broker_options))
         .collect::<Result<Vec<_>, _>>()?;
@@ -130,7 +130,7 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
     drop(nodes);
 
     for load in &options.loads {
-        for ((kind, broker_options), measurements) in sides.into_iter().zip(&mut measurements) {
+        for ((kind, broker_options), measurements) in brokers.into_iter().zip(&mut measurements) {
             let mut fresh_node = start(options, kind, broker_options)?;
             measurements.extend(load.run_at_scale(&target(options, &mut fresh_node, 0)?)?);
         }
@@ -321,8 +321,8 @@ fn table(baseline_name: &str, [baseline, ottla]: &[Measurements; 2]) -> String {
     let mut table = format!("| | {baseline_name} | Ottla | ratio |\n|---|---|---|---|\n");
     let mut shown = Vec::new();
     for (name, _) in ottla {
-        let values = |side: &Measurements| {
-            side.iter().filter(|entry| entry.0 == *name).map(|entry| entry.1).collect::<Vec<_>>()
+        let values = |measurements: &Measurements| {
+            measurements.iter().filter(|entry| entry.0 == *name).map(|entry| entry.1).collect::<Vec<_>>()
         };
         let baseline = values(baseline);
         let ottla = values(ottla);

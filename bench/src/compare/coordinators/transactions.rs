@@ -145,9 +145,9 @@ fn p99_ms(reads: &[BatchTiming], since: impl Fn(Duration) -> Duration) -> anyhow
 }
 
 /// The scheduled time of the last write in the same transaction. No broker can expose a record before then.
-fn last_write_due(due: Duration, interval: Duration) -> Duration {
-    let into_transaction = Duration::from_nanos_u128(due.as_nanos() % interval.as_nanos());
-    due - into_transaction + interval - WRITE_INTERVAL
+fn last_write_due(scheduled_at: Duration, interval: Duration) -> Duration {
+    let into_transaction = Duration::from_nanos_u128(scheduled_at.as_nanos() % interval.as_nanos());
+    scheduled_at - into_transaction + interval - WRITE_INTERVAL
 }
 
 fn init_producer_id(connection: &mut Connection, id: &Str) -> anyhow::Result<(i64, i16)> {
@@ -177,8 +177,8 @@ impl Producer {
     }
 
     /// Writes a batch to each partition. Each record's value starts with its scheduled send time.
-    fn write(&mut self, records: u64, due: u64) -> anyhow::Result<()> {
-        let value = Bytes::from([&due.to_be_bytes()[..], &[b'x'; 1_016]].concat());
+    fn write(&mut self, records: u64, scheduled_micros: u64) -> anyhow::Result<()> {
+        let value = Bytes::from([&scheduled_micros.to_be_bytes()[..], &[b'x'; 1_016]].concat());
         let timestamp = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?;
         let mut batch = BatchBuilder::new(0)
             .producer(self.producer.0, self.producer.1, self.sequence)
@@ -258,8 +258,9 @@ impl Reader {
                     if !batch.header.is_control() {
                         let value =
                             batch.records()?.next().context("an empty batch")??.value.unwrap_or_default();
-                        let due = u64::from_be_bytes(*value.first_chunk().context("a foreign record")?);
-                        reads.push(BatchTiming { due: Duration::from_micros(due), read_at });
+                        let scheduled_micros =
+                            u64::from_be_bytes(*value.first_chunk().context("a foreign record")?);
+                        reads.push(BatchTiming { due: Duration::from_micros(scheduled_micros), read_at });
                     }
                 }
             }

@@ -117,10 +117,10 @@ impl Member {
                 }
 
                 let partition = (topic.topic_id, data.partition_index);
-                for run in acquired_ranges(data)? {
-                    count += run.end - run.start;
-                    self.received.entry(partition).or_default().push(run.clone());
-                    self.unacknowledged.entry(partition).or_default().push(run);
+                for range in acquired_ranges(data)? {
+                    count += range.end - range.start;
+                    self.received.entry(partition).or_default().push(range.clone());
+                    self.unacknowledged.entry(partition).or_default().push(range);
                 }
             }
         }
@@ -156,15 +156,15 @@ impl Member {
             to_send.entry(*partition).or_default();
         }
 
-        let accept = |run: Range<i64>| AcknowledgementBatch {
-            first_offset: run.start,
-            last_offset: run.end - 1,
+        let accept = |range: Range<i64>| AcknowledgementBatch {
+            first_offset: range.start,
+            last_offset: range.end - 1,
             acknowledge_types: vec![ACCEPT],
             ..Default::default()
         };
-        let topics = by_topic(to_send, |partition_index, runs| FetchPartition {
+        let topics = by_topic(to_send, |partition_index, ranges| FetchPartition {
             partition_index,
-            acknowledgement_batches: runs.into_iter().map(accept).collect(),
+            acknowledgement_batches: ranges.into_iter().map(accept).collect(),
             ..Default::default()
         });
         let forgotten =
@@ -194,16 +194,16 @@ impl Member {
     }
 
     fn acknowledge(&mut self, share_session_epoch: i32) -> anyhow::Result<()> {
-        let accept = |run: Range<i64>| share_acknowledge_request::AcknowledgementBatch {
-            first_offset: run.start,
-            last_offset: run.end - 1,
+        let accept = |range: Range<i64>| share_acknowledge_request::AcknowledgementBatch {
+            first_offset: range.start,
+            last_offset: range.end - 1,
             acknowledge_types: vec![ACCEPT],
             ..Default::default()
         };
-        let topics = by_topic(std::mem::take(&mut self.unacknowledged), |partition_index, runs| {
+        let topics = by_topic(std::mem::take(&mut self.unacknowledged), |partition_index, ranges| {
             AcknowledgePartition {
                 partition_index,
-                acknowledgement_batches: runs.into_iter().map(accept).collect(),
+                acknowledgement_batches: ranges.into_iter().map(accept).collect(),
                 ..Default::default()
             }
         });
@@ -226,16 +226,16 @@ impl Member {
 /// Returns the acquired offsets, with adjacent ranges merged. Checks that the response has the expected
 /// record at each of them. Batches may also contain other records.
 fn acquired_ranges(data: PartitionData) -> anyhow::Result<Vec<Range<i64>>> {
-    let mut runs = Vec::<Range<i64>>::new();
+    let mut merged = Vec::<Range<i64>>::new();
     for range in &data.acquired_records {
-        match runs.last_mut().filter(|run| run.end == range.first_offset) {
+        match merged.last_mut().filter(|previous| previous.end == range.first_offset) {
             Some(run) => run.end = range.last_offset + 1,
-            None => runs.push(range.first_offset..range.last_offset + 1),
+            None => merged.push(range.first_offset..range.last_offset + 1),
         }
     }
 
     let index = data.partition_index;
-    let mut expected_offsets = runs.clone().into_iter().flatten().peekable();
+    let mut expected_offsets = merged.clone().into_iter().flatten().peekable();
     // The last batch of a response may be truncated.
     for batch in batches(&data.records.unwrap_or_default().read()?).map_while(Result::ok) {
         for record in batch.records()? {
@@ -252,7 +252,7 @@ fn acquired_ranges(data: PartitionData) -> anyhow::Result<Vec<Range<i64>>> {
 
     match expected_offsets.next() {
         Some(offset) => anyhow::bail!("partition {index}: offset {offset} is acquired, and has no record"),
-        None => Ok(runs),
+        None => Ok(merged),
     }
 }
 

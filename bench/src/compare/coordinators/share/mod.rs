@@ -51,14 +51,14 @@ pub(super) fn queue(target: &Target) -> anyhow::Result<Measurements> {
     let records = groups.iter().map(Group::records).sum::<i64>() as f64;
     let before = client_cpu()?;
     let (seconds, cpu) = drain(target, &mut groups)?;
-    let busy = (client_cpu()? - before) / seconds;
+    let client_cpu_utilization = (client_cpu()? - before) / seconds;
 
     groups.into_iter().flat_map(|group| group.members).try_for_each(Member::close)?;
     Ok(vec![
         (format!("records a second to {MEMBERS} share consumers"), records / seconds),
         ("... CPU-µs a record".into(), cpu * 1e6 / records),
         ("... CPU-s/GiB".into(), cpu * GIB / (records * VALUE_BYTES as f64)),
-        ("... % of their own CPU that the consumers use".into(), busy * 100.0),
+        ("... % of their own CPU that the consumers use".into(), client_cpu_utilization * 100.0),
     ])
 }
 
@@ -145,8 +145,8 @@ impl Group {
 
     fn check(&self) -> anyhow::Result<()> {
         let mut all = Offsets::new();
-        for (partition, runs) in self.members.iter().flat_map(|member| &member.received) {
-            all.entry(*partition).or_default().extend_from_slice(runs);
+        for (partition, ranges) in self.members.iter().flat_map(|member| &member.received) {
+            all.entry(*partition).or_default().extend_from_slice(ranges);
         }
 
         anyhow::ensure!(
@@ -155,8 +155,8 @@ impl Group {
             all.len(),
             self.partitions
         );
-        all.into_iter().try_for_each(|((_, index), runs)| {
-            check_exactly_once(runs, self.end_offset).with_context(|| format!("partition {index}"))
+        all.into_iter().try_for_each(|((_, index), ranges)| {
+            check_exactly_once(ranges, self.end_offset).with_context(|| format!("partition {index}"))
         })
     }
 }
@@ -203,8 +203,8 @@ fn wait_until_stable(groups: &mut [Group]) -> anyhow::Result<()> {
         anyhow::ensure!(Instant::now() < deadline, "group {} did not become stable", group.name);
         std::thread::sleep(JOIN_HEARTBEAT_INTERVAL);
         for group in groups.iter_mut() {
-            let beat = if group.is_stable() { Member::heartbeat_if_due } else { Member::heartbeat };
-            group.members.iter_mut().try_for_each(beat)?;
+            let heartbeat = if group.is_stable() { Member::heartbeat_if_due } else { Member::heartbeat };
+            group.members.iter_mut().try_for_each(heartbeat)?;
         }
     }
     Ok(())
@@ -239,13 +239,13 @@ fn drain(target: &Target, groups: &mut [Group]) -> anyhow::Result<(f64, f64)> {
 }
 
 /// Fails unless the ranges cover exactly `0..end`, without overlaps.
-fn check_exactly_once(mut runs: Vec<Range<i64>>, end: i64) -> anyhow::Result<()> {
-    runs.sort_by_key(|run| run.start);
+fn check_exactly_once(mut ranges: Vec<Range<i64>>, end: i64) -> anyhow::Result<()> {
+    ranges.sort_by_key(|range| range.start);
     let mut next = 0;
-    for run in runs {
-        anyhow::ensure!(run.start <= next, "offset {next} was not delivered");
-        anyhow::ensure!(run.start == next, "offset {} was delivered twice", run.start);
-        next = run.end;
+    for range in ranges {
+        anyhow::ensure!(range.start <= next, "offset {next} was not delivered");
+        anyhow::ensure!(range.start == next, "offset {} was delivered twice", range.start);
+        next = range.end;
     }
 
     anyhow::ensure!(next == end, "only {next} of {end} records were delivered");
@@ -258,8 +258,9 @@ mod tests {
 
     #[test]
     fn a_missing_or_duplicate_record_fails_the_load() {
-        let error_for =
-            |runs: [Range<i64>; 2]| check_exactly_once(runs.into(), 9).err().map(|error| error.to_string());
+        let error_for = |ranges: [Range<i64>; 2]| {
+            check_exactly_once(ranges.into(), 9).err().map(|error| error.to_string())
+        };
         assert_eq!(error_for([4..9, 0..4]), None);
         assert_eq!(error_for([0..4, 5..9]).as_deref(), Some("offset 4 was not delivered"));
         assert_eq!(error_for([0..5, 4..8]).as_deref(), Some("offset 4 was delivered twice"));

@@ -1,6 +1,6 @@
-//! Ottla's backup and restore requests, which travel in tagged fields of DescribeCluster
-//! ([`ottla_backup::protocol`]). To take a consistent restore point, the backup briefly pauses the
-//! transaction coordinators (`Hold`, `Release`) and reads the partitions' offsets (`Sample`).
+//! Ottla's backup and restore requests, which are sent in tagged fields of DescribeCluster
+//! ([`ottla_backup::protocol`]). To create a consistent restore point, the backup briefly pauses the
+//! transaction coordinators (`Hold` pauses, `Release` resumes) and reads the partitions' offsets (`Sample`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

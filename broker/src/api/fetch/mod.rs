@@ -80,7 +80,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
     response
 }
 
-/// Charges the response's size and processing time to the client's quotas. Returns the throttle time in
+/// Records the response's size and processing time against the client's quotas. Returns the throttle time in
 /// milliseconds if a quota is exceeded.
 fn throttle(
     broker: &Broker,
@@ -164,8 +164,8 @@ fn record_consumer_metrics(broker: &Broker, fetch: &PendingFetch, result: &Fetch
     }
 }
 
-/// Reads until there are `min_bytes` or an error, or until the deadline. A response to a follower may linger
-/// slightly longer.
+/// Reads until there are `min_bytes` or an error, or until the deadline. A response to a follower may be
+/// delayed slightly longer, like a producer's batch with `linger.ms`.
 async fn poll(
     broker: &Arc<Broker>,
     context: &RequestContext,

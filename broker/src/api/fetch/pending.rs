@@ -18,10 +18,11 @@ use crate::partition::{BrokerContext, Partition, Waiter, WakeupCount};
 pub(crate) struct PendingFetch {
     pub(crate) limits: FetchLimits,
     pub(crate) session: FetchSessionContext,
-    /// The partitions to read: all of a full request, or the active ones of the session.
+    /// The partitions to read: all of a full fetch, or those of the fetch session that are not idle (caught
+    /// up and unchanged).
     pub(crate) targets: Vec<FetchTarget>,
-    /// The session's wakeups before `targets` was computed. `None` unless the session tracks changes for this
-    /// request.
+    /// The session's count of change notifications (wakeups) before `targets` was computed. `None` unless the
+    /// session tracks changes for this request.
     wakeups_before_read: Option<WakeupCount>,
     refetched_partitions: Vec<(PartitionKey, Arc<Partition>)>,
 }

@@ -1,4 +1,4 @@
-//! Reads all requested partitions once.
+//! One read pass of a fetch: reads each requested partition (a [`FetchTarget`]) once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -126,7 +126,8 @@ fn quota(broker: &Broker, context: &RequestContext) -> Option<i32> {
 pub(crate) struct FetchResult {
     /// One entry per target, in the same order.
     pub(crate) responses: Vec<(PartitionKey, PartitionData)>,
-    /// Each target's wakeup count from before it was read, or `None` if its partition was not found.
+    /// Each partition's count of change notifications (wakeups) from before it was read, or `None` if the
+    /// partition was not found.
     pub(super) wakeups: Vec<Option<WakeupCount>>,
     pub(crate) bytes: usize,
     pub(super) urgent: bool,
@@ -220,8 +221,8 @@ impl FetchResult {
     }
 }
 
-/// Reads `rows`, which are partitions with their preferred read replicas, into `result`. Stops before a
-/// partition that needs a disk outside `access`, and returns that disk.
+/// Reads `targets`, which are partitions with their preferred read replicas, into `result`. Stops before a
+/// partition that needs a disk outside `access`, and returns that disk's device number.
 pub(crate) fn read_partitions<'a>(
     result: &mut FetchResult,
     rows: impl Iterator<Item = (&'a FetchTarget, Option<i32>)>,
@@ -303,7 +304,7 @@ pub(super) fn partition_resolver<'a>(
 struct PartitionFetch<'a> {
     partition: &'a Partition,
     params: &'a PartitionFetchParams,
-    /// The fetch offset, after any emptied remote segments.
+    /// The fetch offset, advanced past remote segments that have no records left.
     offset: Offset,
     limits: &'a FetchLimits,
     preferred: Option<i32>,
@@ -319,7 +320,8 @@ impl PartitionFetch<'_> {
             response => return response,
         }
 
-        // The request or its session may have partitions on other disks, which must not wait.
+        // Skip an unresponsive disk: the request or its session may have partitions on other disks, which
+        // must not wait.
         let is_skipped = self.partition.is_disk_paused() && self.partition.context().has_several_disks();
         if result.is_full || is_skipped {
             Self { size: (0, false), ..self }.read(FileAccess::Denied)
@@ -403,7 +405,7 @@ fn with_records(read: LogRead, params: &PartitionFetchParams, isolation: Isolati
     }
 }
 
-/// Where the reader's log diverges from this one, if it does (KIP-595).
+/// Where the fetching client's log diverges from this one, if it does (KIP-595).
 pub(super) fn find_diverging_epoch(
     reader: &PartitionReader<'_>,
     params: &PartitionFetchParams,

@@ -34,7 +34,7 @@ const ADMIN_CLIENT: &str = "__admin_client";
 pub(super) struct ProduceBatches {
     acks: Option<RequiredAcks>,
     timeout: Duration,
-    /// The end of the wait for a slow disk.
+    /// When to stop waiting for a slow disk.
     pub(super) deadline: Option<Instant>,
     topics: Vec<TopicBatches>,
 }
@@ -64,7 +64,7 @@ pub(super) struct AcceptedBatch {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AppendProgress {
     Untried,
-    /// It must wait in its partition's queue.
+    /// The append would block, so the batch must wait in its partition's queue.
     Postponed,
     Done(LogAppendInfo),
 }
@@ -188,7 +188,7 @@ impl PartitionBatch {
         self.accepted.as_ref().is_ok_and(|batch| batch.progress == AppendProgress::Postponed)
     }
 
-    /// Records the outcome of an attempt to append it.
+    /// Records the outcome of an attempt to append the batch.
     pub(super) fn complete(&mut self, outcome: Result<LogAppendInfo, ProduceError>) {
         let Ok(batch) = &mut self.accepted else { return };
         match outcome {

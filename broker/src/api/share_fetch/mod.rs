@@ -141,8 +141,8 @@ fn update_session(
     Ok(())
 }
 
-/// Charges the response's bytes to the client's quota, and returns the throttle time in milliseconds. The
-/// records are sent even if the client is throttled, because they are already locked for this member.
+/// Records the response's bytes against the client's quota, and returns the throttle time in milliseconds.
+/// The records are sent even if the client is throttled, because they are already locked for this member.
 fn throttle(broker: &Broker, context: &RequestContext, rows: &PartitionResults) -> i32 {
     let bytes = rows.values().map(|row| row.fetched.records.len()).sum();
     let pause = broker.quotas.record(

@@ -46,7 +46,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
 
     let limits = FetchLimits::of(broker, context, &request);
     let deadline = limits.max_wait.map(|wait| tokio::time::Instant::now() + wait);
-    let epoch = (request.session_id, request.session_epoch);
+    let session_id_and_epoch = (request.session_id, request.session_epoch);
     let (requested, forgotten) = partitions(request);
     if limits.replica.is_some() && !broker.allows(context, Operation::ClusterAction, Resource::Cluster) {
         return replica::unauthorized_response(requested);
@@ -54,14 +54,21 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
 
     let linger = limits.replica.and_then(|_| FollowerLinger::new(&requested, tokio::time::Instant::now()));
     let sessions = &broker.fetch_sessions;
-    let partitions = broker.partitions.context();
-    let session = match sessions.begin(epoch, limits.uses_topic_ids, requested, &forgotten, Instant::now()) {
+    let broker_context = broker.partitions.context();
+    let session = match sessions.begin(
+        session_id_and_epoch,
+        limits.uses_topic_ids,
+        requested,
+        &forgotten,
+        Instant::now(),
+    ) {
         Ok(session) => session,
         Err(error) => return FetchResponse { error_code: error.code(), ..Default::default() },
     };
 
-    let find = reading::partition_resolver(broker, context, limits.replica.is_some());
-    let mut fetch = PendingFetch::new(session, limits, broker.acl_version(), partitions, find);
+    let resolve_partition = reading::partition_resolver(broker, context, limits.replica.is_some());
+    let mut fetch =
+        PendingFetch::new(session, limits, broker.acl_version(), broker_context, resolve_partition);
     let (result, handler_time) = timed(pin!(poll(broker, context, &mut fetch, deadline, linger))).await;
     if let Some(throttle_time_ms) = throttle(broker, context, &fetch.limits, &result, handler_time) {
         // Send no records, and leave the session unchanged. The client fetches again after the throttle time.
@@ -71,7 +78,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
 
     record_metrics(broker, &fetch, &result);
     let is_follower = fetch.limits.replica.is_some();
-    let (session_id, responses) = fetch.finish(sessions, result, partitions, Instant::now());
+    let (session_id, responses) = fetch.finish(sessions, result, broker_context, Instant::now());
     let mut response = build_response(broker, context, session_id, responses);
     if is_follower {
         // As in Kafka: followers get addresses from the metadata log.
@@ -96,14 +103,14 @@ fn throttle(
     let client = context.client_id.as_deref().unwrap_or_default();
     let user = &context.principal.name;
     let bytes = result.bytes + PARTITION_OVERHEAD_BYTES * result.responses.len();
-    let pause = broker.quotas.record(QuotaKind::Fetch, user, client, bytes, Instant::now());
+    let fetch_throttle = broker.quotas.record(QuotaKind::Fetch, user, client, bytes, Instant::now());
     let request_throttle_ms = context.throttle_time(&broker.quotas, handler_time);
-    if pause.is_zero() && request_throttle_ms == 0 {
+    if fetch_throttle.is_zero() && request_throttle_ms == 0 {
         return None;
     }
 
     broker.quotas.unrecord(QuotaKind::Fetch, user, client, bytes);
-    Some(context.mute.pause(pause).max(request_throttle_ms))
+    Some(context.mute.pause(fetch_throttle).max(request_throttle_ms))
 }
 
 /// Fails the whole request. Versions without a top-level error code get the error in each partition.
@@ -112,7 +119,7 @@ fn error_response(context: &RequestContext, request: FetchRequest, error: ErrorC
         return FetchResponse { error_code: error.code(), ..Default::default() };
     }
 
-    let row = |topic: FetchTopic| FetchableTopicResponse {
+    let topic_response = |topic: FetchTopic| FetchableTopicResponse {
         topic: topic.topic,
         partitions: topic
             .partitions
@@ -121,7 +128,10 @@ fn error_response(context: &RequestContext, request: FetchRequest, error: ErrorC
             .collect(),
         ..Default::default()
     };
-    FetchResponse { responses: request.topics.into_iter().map(row).collect(), ..Default::default() }
+    FetchResponse {
+        responses: request.topics.into_iter().map(topic_response).collect(),
+        ..Default::default()
+    }
 }
 
 fn record_metrics(broker: &Broker, fetch: &PendingFetch, result: &FetchResult) {
@@ -131,10 +141,10 @@ fn record_metrics(broker: &Broker, fetch: &PendingFetch, result: &FetchResult) {
 
     let is_follower = fetch.limits.replica.is_some();
     let mut responses = result.responses.iter().map(|(_, data)| data);
-    for run in fetch.targets.chunk_by(|one, next| topic(one) == topic(next)) {
+    for topic_targets in fetch.targets.chunk_by(|one, next| topic(one) == topic(next)) {
         broker.metrics.topics.record_fetch(
-            run.first().and_then(topic),
-            responses.by_ref().take(run.len()),
+            topic_targets.first().and_then(topic),
+            responses.by_ref().take(topic_targets.len()),
             is_follower,
         );
     }
@@ -216,14 +226,14 @@ async fn read_again(
     fetch: &mut PendingFetch,
     mut last: FetchResult,
 ) -> FetchResult {
-    let mut find = reading::partition_resolver(broker, context, fetch.limits.replica.is_some());
-    let Some(outdated) = fetch.stale_targets(&last, &mut find) else {
-        fetch.refresh(find);
+    let mut resolve_partition = reading::partition_resolver(broker, context, fetch.limits.replica.is_some());
+    let Some(stale) = fetch.stale_targets(&last, &mut resolve_partition) else {
+        fetch.refresh(resolve_partition);
         return disk_reads::read(broker, context, &fetch.targets, &fetch.limits).await;
     };
 
-    let newer = disk_reads::read(broker, context, &outdated.1, &fetch.limits).await;
-    fetch.merge(&mut last, outdated, newer);
+    let newer = disk_reads::read(broker, context, &stale.1, &fetch.limits).await;
+    fetch.merge(&mut last, stale, newer);
     last
 }
 

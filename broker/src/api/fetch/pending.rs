@@ -35,16 +35,17 @@ impl PendingFetch {
         limits: FetchLimits,
         acl_version: usize,
         context: &BrokerContext,
-        mut find: impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
+        mut resolve_partition: impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
     ) -> Self {
-        let target = |params: PartitionFetchParams| FetchTarget { partition: find(&params.key), params };
+        let target =
+            |params: PartitionFetchParams| FetchTarget { partition: resolve_partition(&params.key), params };
         let targets = fetch_params.into_iter().map(target).collect();
         let mut fetch =
             Self { limits, session, targets, wakeups_before_read: None, refetched_partitions: Vec::new() };
 
         if let FetchSessionContext::Incremental(session) = &fetch.session {
             session.set_reader(fetch.limits.reader(acl_version), context);
-            fetch.refresh(find);
+            fetch.refresh(resolve_partition);
         }
         if let Some(replica) = fetch.limits.replica {
             fetch.session = fetch.session.for_follower();
@@ -57,15 +58,18 @@ impl PendingFetch {
     /// Updates `targets`. Call this before each read but the first.
     pub(crate) fn refresh(
         &mut self,
-        mut find: impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
+        mut resolve_partition: impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
     ) {
         if let FetchSessionContext::Incremental(session) = &self.session
-            && let Some((since, targets)) = session.targets(self.limits.isolation, &mut find)
+            && let Some((wakeup_count, targets)) =
+                session.targets(self.limits.isolation, &mut resolve_partition)
         {
-            (self.wakeups_before_read, self.targets) = (Some(since), targets);
+            (self.wakeups_before_read, self.targets) = (Some(wakeup_count), targets);
         } else {
             self.wakeups_before_read = None;
-            self.targets.iter_mut().for_each(|target| target.partition = find(&target.params.key));
+            self.targets
+                .iter_mut()
+                .for_each(|target| target.partition = resolve_partition(&target.params.key));
         }
     }
 
@@ -74,23 +78,26 @@ impl PendingFetch {
     pub(super) fn stale_targets(
         &self,
         result: &FetchResult,
-        mut find: impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
+        mut resolve_partition: impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
     ) -> Option<(Vec<usize>, Vec<FetchTarget>)> {
-        let rows = self.targets.iter().zip(&result.responses).zip(&result.wakeups).enumerate();
-        let outdated = rows.filter_map(|(index, ((FetchTarget { params, partition }, (_, data)), since))| {
-            // These offsets can change without a wakeup.
-            let is_unchanged = |partition: &Arc<Partition>| {
-                (partition.high_watermark().0, partition.log_start_offset().0)
-                    == (data.high_watermark, data.log_start_offset)
-                    && Some(partition.wakeup_count(self.limits.isolation)) == *since
-            };
-            let is_current = is_caught_up(params, data) && partition.as_ref().is_ok_and(is_unchanged);
-            (!is_current)
-                .then(|| (index, FetchTarget { params: params.clone(), partition: find(&params.key) }))
-        });
+        let entries = self.targets.iter().zip(&result.responses).zip(&result.wakeups).enumerate();
+        let stale = entries.filter_map(
+            |(index, ((FetchTarget { params, partition }, (_, data)), wakeups_before))| {
+                // These offsets can change without a wakeup.
+                let is_unchanged = |partition: &Arc<Partition>| {
+                    (partition.high_watermark().0, partition.log_start_offset().0)
+                        == (data.high_watermark, data.log_start_offset)
+                        && Some(partition.wakeup_count(self.limits.isolation)) == *wakeups_before
+                };
+                let is_current = is_caught_up(params, data) && partition.as_ref().is_ok_and(is_unchanged);
+                (!is_current).then(|| {
+                    (index, FetchTarget { params: params.clone(), partition: resolve_partition(&params.key) })
+                })
+            },
+        );
 
         let is_full = !matches!(self.session, FetchSessionContext::Incremental(_));
-        (is_full && self.limits.replica.is_none()).then(|| outdated.unzip())
+        (is_full && self.limits.replica.is_none()).then(|| stale.unzip())
     }
 
     /// Replaces the stale partitions of `result` with those of `newer`.
@@ -121,14 +128,15 @@ impl PendingFetch {
     pub(crate) fn watch(&self, result: &FetchResult) -> (Arc<Waiter>, bool) {
         let waiter = Arc::new(Waiter::new(self.limits.min_bytes.saturating_sub(result.bytes)));
         let mut is_current = true;
-        if let (FetchSessionContext::Incremental(session), Some(since)) =
+        if let (FetchSessionContext::Incremental(session), Some(wakeup_count)) =
             (&self.session, self.wakeups_before_read)
         {
-            is_current = session.feed.watch(Arc::downgrade(&waiter), since);
+            is_current = session.feed.watch(Arc::downgrade(&waiter), wakeup_count);
         } else {
-            for (target, since) in self.targets.iter().zip(&result.wakeups) {
-                if let (Ok(partition), Some(since)) = (&target.partition, since) {
-                    is_current &= partition.watch(Arc::downgrade(&waiter), self.limits.isolation, *since);
+            for (target, wakeup_count) in self.targets.iter().zip(&result.wakeups) {
+                if let (Ok(partition), Some(wakeup_count)) = (&target.partition, wakeup_count) {
+                    is_current &=
+                        partition.watch(Arc::downgrade(&waiter), self.limits.isolation, *wakeup_count);
                 }
             }
         }
@@ -150,9 +158,9 @@ impl PendingFetch {
         }
 
         if let FetchSessionContext::Incremental(session) = &self.session {
-            let rows = self.targets.iter().zip(&result.responses);
+            let entries = self.targets.iter().zip(&result.responses);
             let at = context.now();
-            let caught_up = rows
+            let caught_up = entries
                 .filter(|(target, (_, data))| is_caught_up(&target.params, data))
                 .map(|(target, _)| target);
             session.set_idle(caught_up, |target, last_fetch| {

@@ -225,11 +225,11 @@ impl FetchResult {
 /// partition that needs a disk outside `access`, and returns that disk's device number.
 pub(crate) fn read_partitions<'a>(
     result: &mut FetchResult,
-    rows: impl Iterator<Item = (&'a FetchTarget, Option<i32>)>,
+    targets: impl Iterator<Item = (&'a FetchTarget, Option<i32>)>,
     limits: &FetchLimits,
     access: DiskAccess,
 ) -> Option<u64> {
-    for (target, preferred) in rows {
+    for (target, preferred_replica) in targets {
         let FetchTarget { params, partition: lookup } = target;
         let wakeups = lookup.as_ref().ok().map(|partition| partition.wakeup_count(limits.isolation));
         let offset = Offset(params.offset);
@@ -246,14 +246,21 @@ pub(crate) fn read_partitions<'a>(
                 (failed(index, ErrorCode::InvalidRequest), false)
             }
             Ok(partition) => {
-                let is_postponed =
+                let is_deferred =
                     is_remote && result.defers_remote_read(partition, offset, requested_bytes, limits);
-                let size = if is_postponed {
+                let read_limit = if is_deferred {
                     (0, false)
                 } else {
                     (requested_bytes.min(remaining_bytes), result.bytes == 0)
                 };
-                let fetch = PartitionFetch { partition, params, offset, limits, preferred, size };
+                let fetch = PartitionFetch {
+                    partition,
+                    params,
+                    offset,
+                    limits,
+                    preferred: preferred_replica,
+                    size: read_limit,
+                };
                 match fetch.run(result, access) {
                     Err(PartitionError::NeedsDisk) => return Some(partition.device()),
                     response => response.unwrap_or_else(|error| (failed(index, error.code()), false)),
@@ -349,13 +356,13 @@ impl PartitionFetch<'_> {
         let is_throttled = limits
             .replica
             .is_some_and(|follower| replica::is_throttled(partition.context(), partition, follower));
-        let size = if is_throttled { (0, false) } else { self.size };
+        let read_limit = if is_throttled { (0, false) } else { self.size };
         let offset = reader.fetch_start(self.offset, limits.isolation);
         if files == FileAccess::Allowed {
-            reader.prepare_read(offset, size.0);
+            reader.prepare_read(offset, read_limit.0);
         }
 
-        match reader.read(offset, size, limits.isolation, files) {
+        match reader.read(offset, read_limit, limits.isolation, files) {
             Ok(read) => {
                 let has_more = read.has_more && !is_throttled;
                 Ok((with_records(read, params, limits.isolation), has_more))

@@ -83,16 +83,16 @@ async fn serve(
 
     let poll = SharePoll::new(broker, context, &session, &settings, &request);
     let fetched = async { if request.is_renew_ack { PartitionResults::new() } else { poll.run().await } };
-    let (outcomes, mut rows) = tokio::join!(ack_results, fetched);
+    let (outcomes, mut results) = tokio::join!(ack_results, fetched);
     for (partition, outcome) in outcomes {
-        rows.entry(partition).or_default().acknowledge_error = outcome;
+        results.entry(partition).or_default().acknowledge_error = outcome;
     }
 
-    let throttle_time_ms = throttle(broker, context, &rows);
+    let throttle_time_ms = throttle(broker, context, &results);
     Ok(Response {
         throttle_time_ms,
         acquisition_lock_timeout_ms: settings.lock_ms,
-        ..response(broker, context, rows)
+        ..response(broker, context, results)
     })
 }
 
@@ -103,10 +103,11 @@ fn open_or_resume_session(
     request: &Request,
     acks: &AcknowledgedRanges,
 ) -> Result<Arc<ShareSession>, ErrorCode> {
-    let fetches = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms] != [0; 4];
+    let requests_records =
+        [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms] != [0; 4];
     let is_known_mode = matches!(request.share_acquire_mode, poll::BATCH_OPTIMIZED | poll::RECORD_LIMIT);
     match request.share_session_epoch {
-        _ if (request.is_renew_ack && fetches) || !is_known_mode => Err(ErrorCode::InvalidRequest),
+        _ if (request.is_renew_ack && requests_records) || !is_known_mode => Err(ErrorCode::InvalidRequest),
         OPENING_EPOCH if acks.values().any(|ranges| !ranges.is_empty()) => Err(ErrorCode::InvalidRequest),
         OPENING_EPOCH => broker.share_partitions.open(
             copy_str(group),
@@ -143,19 +144,19 @@ fn update_session(
 
 /// Records the response's bytes against the client's quota, and returns the throttle time in milliseconds.
 /// The records are sent even if the client is throttled, because they are already locked for this member.
-fn throttle(broker: &Broker, context: &RequestContext, rows: &PartitionResults) -> i32 {
-    let bytes = rows.values().map(|row| row.fetched.records.len()).sum();
-    let pause = broker.quotas.record(
+fn throttle(broker: &Broker, context: &RequestContext, results: &PartitionResults) -> i32 {
+    let bytes = results.values().map(|row| row.fetched.records.len()).sum();
+    let throttle_time = broker.quotas.record(
         QuotaKind::Fetch,
         &context.principal.name,
         context.client(),
         bytes,
         Instant::now(),
     );
-    context.mute.pause(pause)
+    context.mute.pause(throttle_time)
 }
 
-fn response(broker: &Broker, context: &RequestContext, rows: PartitionResults) -> Response {
+fn response(broker: &Broker, context: &RequestContext, results: PartitionResults) -> Response {
     let image = broker.committed_image();
     let mut hints = LeaderHints::new(&image, &context.listener);
     let range = |OffsetRange { first, last, value }| AcquiredRecords {
@@ -183,7 +184,7 @@ fn response(broker: &Broker, context: &RequestContext, rows: PartitionResults) -
 
     let topic =
         |(topic_id, partitions)| ShareFetchableTopicResponse { topic_id, partitions, ..Default::default() };
-    let responses = rows_by_topic(rows.into_iter().map(row)).into_iter().map(topic).collect();
+    let responses = rows_by_topic(results.into_iter().map(row)).into_iter().map(topic).collect();
 
     let node = |(node_id, HintedNode { host, port, rack })| NodeEndpoint {
         node_id,

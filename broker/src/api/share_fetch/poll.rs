@@ -82,14 +82,14 @@ impl<'a> SharePoll<'a> {
                     .min()
             });
 
-            let is_last =
+            let is_last_attempt =
                 self.is_urgent(&active) || stopping.is_cancelled() || Instant::now() >= self.deadline;
-            let mut rows = PartitionResults::new();
-            if is_last || self.has_min_bytes(&active).await {
-                rows = self.acquire(&active).await;
+            let mut results = PartitionResults::new();
+            if is_last_attempt || self.has_min_bytes(&active).await {
+                results = self.acquire(&active).await;
             }
-            if is_last || !rows.is_empty() {
-                return self.complete(rows, active);
+            if is_last_attempt || !results.is_empty() {
+                return self.complete(results, active);
             }
 
             if let Some(waiter) = waiter.replace(Arc::new(Waiter::new(1))) {
@@ -150,7 +150,7 @@ impl<'a> SharePoll<'a> {
     }
 
     async fn acquire(&self, active: &ActivePartitions) -> PartitionResults {
-        let mut rows = PartitionResults::new();
+        let mut results = PartitionResults::new();
         let mut request = self.acquire_request.clone();
         let mut bytes = 0;
         for (key, partition) in active {
@@ -167,29 +167,29 @@ impl<'a> SharePoll<'a> {
                     bytes += fetched.records.len();
                     self.broker.metrics.topics.record_share_fetch(partition.topic(), fetched.records.len());
                     partition.count_bytes_out(fetched.records.len());
-                    rows.insert(*key, PartitionResult { fetched, ..PartitionResult::default() });
+                    results.insert(*key, PartitionResult { fetched, ..PartitionResult::default() });
                 }
                 Err(error) => {
-                    drop(rows.insert(*key, PartitionResult { error, ..PartitionResult::default() }));
+                    drop(results.insert(*key, PartitionResult { error, ..PartitionResult::default() }));
                 }
             }
         }
 
-        rows
+        results
     }
 
-    fn complete(&self, mut rows: PartitionResults, active: ActivePartitions) -> PartitionResults {
+    fn complete(&self, mut results: PartitionResults, active: ActivePartitions) -> PartitionResults {
         let mut partitions = self.session.partitions.lock();
         for (key, partition) in active {
-            let error = partition.err().or(rows.get(&key).map(|row| row.error)).unwrap_or(ErrorCode::None);
+            let error = partition.err().or(results.get(&key).map(|row| row.error)).unwrap_or(ErrorCode::None);
             if error.is_error() || partitions.error_changed(&key, error) {
                 partitions.record_response(&key, error);
-                rows.entry(key).or_default().error = error;
+                results.entry(key).or_default().error = error;
             }
             partitions.try_idle(key, self.settings);
         }
 
-        rows
+        results
     }
 }
 

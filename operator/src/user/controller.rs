@@ -160,7 +160,7 @@ impl BatchController for Controller {
     const METADATA_DEBOUNCE: Duration = Duration::from_secs(2);
 
     fn all_keys(&self) -> BTreeSet<ClusterKey> {
-        // A cluster without users may have tombstones.
+        // A cluster without users may have tombstones: deleted users that are yet to be revoked.
         let clusters = self.clusters.iter().flat_map(Store::state);
         let clusters = clusters.map(|cluster| ClusterKey::of(&*cluster));
         let cached = self.caches.keys().cloned();

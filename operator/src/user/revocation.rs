@@ -280,7 +280,7 @@ pub fn lost_entry(reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> Optio
     is_lost.then(|| (task.username.clone(), entry))
 }
 
-/// Puts the results of [`lost_entry`] back into the list.
+/// Puts the results of [`entry_missing_after_restore`] back into the list.
 ///
 /// # Errors
 /// The API server does not respond or rejects the list, or the cluster lacks its clients CA.

@@ -414,7 +414,8 @@ impl UserReconciler<'_> {
     }
 
     /// Stops a deleted duplicate `KafkaUser` from removing ACLs, quotas or passwords that the real owner
-    /// needs. Its `status.made` can list them if it was applied to an empty cluster before a restore.
+    /// needs. Its `status.made` (the entries that it manages) can list them if it was applied to an empty
+    /// cluster before a restore.
     fn protect_owner_entries(
         &self,
         terminating: &[&Arc<KafkaUser>],

@@ -1,6 +1,6 @@
 //! The extra reconciliation steps for tenant users, which are `KafkaUser`s outside the cluster's namespace. A
 //! grant is a namespace's permission to use a `KafkaTenant`'s prefix. The tenant record is a ConfigMap that
-//! lists the grants and the users with access.
+//! lists the active (`granted`) and revoked (`withdrawn`) grants, and the users with access.
 //!
 //! Only users that pass `admission` are reconciled normally. Revocation never relies on a rejected or deleted
 //! resource: every recorded user without an admitted resource is revoked.
@@ -68,7 +68,7 @@ pub struct TenantUsers {
     pub referenced_names: BTreeSet<String>,
 }
 
-/// The admission verdicts by qualified name, or the reason why all tenant users must wait.
+/// The admission decisions by qualified name, or the reason why all tenant users must wait.
 type Verdicts = Result<BTreeMap<String, AdmissionDecision>, Outcome>;
 
 impl TenantUsers {
@@ -234,7 +234,7 @@ impl TenantUsers {
         Ok(None)
     }
 
-    /// Returns the admission verdicts, and stores the revocation plan and the owners for the later steps.
+    /// Returns the admission decisions, and stores the revocation plan and the owners for the later steps.
     fn decide(
         &mut self,
         view: TenantView<'_>,

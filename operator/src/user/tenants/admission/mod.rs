@@ -66,7 +66,7 @@ struct Allocation {
 type Problem = (&'static str, String);
 
 impl UserAdmission<'_> {
-    /// Returns the verdicts by qualified name, and each tenant's user count. Under a limit, users that
+    /// Returns the decisions by qualified name, and each tenant's user count. Under a limit, users that
     /// already have access take priority, followed by the oldest.
     pub fn evaluate(
         &self,
@@ -131,7 +131,7 @@ impl UserAdmission<'_> {
             .collect()
     }
 
-    /// The verdicts about the resources that do not own their user.
+    /// Rejects the resources that do not own their user name.
     fn conflicts(
         &self,
         candidates: &[(&KafkaUser, &KafkaTenant)],

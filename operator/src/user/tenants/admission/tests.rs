@@ -30,7 +30,7 @@ fn shared_with_red() -> TenantsByTopic {
     [("blue.x".to_owned(), ["red".to_owned()].into())].into()
 }
 
-/// A simulated cluster that applies each admission verdict to its metadata.
+/// A simulated cluster that applies each admission decision to its metadata.
 #[derive(Default)]
 struct Fixture {
     tenants: Vec<KafkaTenant>,
@@ -115,7 +115,7 @@ impl Fixture {
         }
     }
 
-    /// Each verdict as its reason, with `+` if the user keeps access.
+    /// Each decision as its reason, with `+` if the user keeps access.
     fn reasons(&mut self, users: &[KafkaUser]) -> Vec<String> {
         let reason = |verdict| match verdict {
             AdmissionDecision::Admitted => "+".to_owned(),

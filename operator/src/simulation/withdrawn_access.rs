@@ -31,7 +31,9 @@ fn put_writer(driver: &mut ScenarioDriver, resource: &Key, type_: &str, topics: 
 fn delete(driver: &mut ScenarioDriver, resource: &Key) -> CheckResult {
     driver.harness.world.lock().invariants.revoked_tenant_users.insert(resource.name.clone());
     driver.remove(resource);
-    driver.harness.run_until(200, |world| ensure(world.kube.get(resource).is_none(), "it is terminating"))
+    driver
+        .harness
+        .run_until(200, |world| ensure(world.kube.get(resource).is_none(), "the user is still terminating"))
 }
 
 fn export(driver: &mut ScenarioDriver) -> Result<Vec<Value>, String> {
@@ -61,7 +63,10 @@ fn certificate(driver: &ScenarioDriver, name: &str) -> String {
 
 fn await_rejected(driver: &mut ScenarioDriver, certificate: &str) -> CheckResult {
     driver.harness.run_until(300, |world| {
-        ensure(!world.kafka().unwrap().nodes.values().any(|node| node.accepts(certificate)), "it is accepted")
+        ensure(
+            !world.kafka().unwrap().nodes.values().any(|node| node.accepts(certificate)),
+            "the certificate is still accepted",
+        )
     })
 }
 
@@ -332,7 +337,10 @@ fn deleting_a_duplicate_after_recreate_and_restore_keeps_the_original_certificat
         delete(driver, &duplicate)?;
         driver.harness.run_for(150)?;
         let world = driver.harness.world.lock();
-        ensure(world.kafka().unwrap().nodes.values().all(|node| node.accepts(&owner_cert)), "it is revoked")
+        ensure(
+            world.kafka().unwrap().nodes.values().all(|node| node.accepts(&owner_cert)),
+            "the original user's certificate is revoked",
+        )
     });
 }
 
@@ -407,6 +415,9 @@ fn user_deletion_is_reapplied_on_each_restore_but_does_not_affect_a_recreated_us
         driver.harness.run_for(150)?;
 
         let world = driver.harness.world.lock();
-        ensure(world.kafka().unwrap().nodes.values().all(|node| node.accepts(&new_cert)), "it is revoked")
+        ensure(
+            world.kafka().unwrap().nodes.values().all(|node| node.accepts(&new_cert)),
+            "the new certificate is revoked",
+        )
     });
 }

@@ -39,17 +39,18 @@ pub fn skip_unchanged(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>
 
     for task in tasks.iter_mut().filter(|task| task.is_secret_check_due(reconciler.input.now)) {
         let namespace = task.user.namespace().unwrap_or_default();
-        let is_at = |name: &str, version: &Option<String>| {
+        let has_version = |name: &str, version: &Option<String>| {
             reconciler.context.secret_versions.is_at(&namespace, name, version.as_deref())
         };
         let is_unchanged = task.cached.last_check.as_ref().is_some_and(|check| {
-            let [user_secret_version, provided] = &check.versions;
+            let [user_secret_version, password_secret_version] = &check.versions;
             task.has_same_inputs(check)
                 && check.problem.is_none()
                 && check.ca_digest == with_revocation(ca_digest, reconciler, task)
                 && now < check.expires
-                && is_at(&task.user.name_any(), user_secret_version)
-                && password::source(task.user).is_none_or(|(name, _)| is_at(name, provided))
+                && has_version(&task.user.name_any(), user_secret_version)
+                && password::source(task.user)
+                    .is_none_or(|(name, _)| has_version(name, password_secret_version))
         });
 
         if let Some(check) = task.cached.last_check.as_mut().filter(|_| is_unchanged) {

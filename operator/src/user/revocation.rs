@@ -181,11 +181,11 @@ async fn is_from_discarded_ca(
     let namespace = user.spec.cluster_namespace.clone().or_else(|| user.namespace()).unwrap_or_default();
     let api = Api::<Secret>::namespaced(context.writer.client().clone(), &namespace);
     let secret = api.get_opt(&names::clients_ca_secret(&user.spec.cluster)).await?;
-    let Some(authority) = certificates::read_clients_ca(secret.as_ref(), &user.spec.cluster) else {
+    let Some(clients_ca) = certificates::read_clients_ca(secret.as_ref(), &user.spec.cluster) else {
         return Ok(false);
     };
 
-    let trusted = authority.trust_bundle();
+    let trusted = clients_ca.trust_bundle();
     Ok(certificates::split_bundle(&trusted).all(|(_, ca)| ca.subject != certificate.issuer))
 }
 

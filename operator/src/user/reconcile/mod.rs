@@ -359,14 +359,14 @@ impl UserReconciler<'_> {
             return Ok(None);
         }
 
-        let claims = self.record_owners(live, &mut cache.tenants, &existing_users).await?;
-        self.protect_owner_entries(&terminating, &claims.owners, &mut cached);
+        let user_ownership = self.record_owners(live, &mut cache.tenants, &existing_users).await?;
+        self.protect_owner_entries(&terminating, &user_ownership.owners, &mut cached);
         let (mut tasks, has_more) =
-            self.plan_tasks(&terminating, &claims.owners, &mut cached, &existing_users);
-        let waits = |task: &UserTask<'_>| {
+            self.plan_tasks(&terminating, &user_ownership.owners, &mut cached, &existing_users);
+        let awaits_revocation = |task: &UserTask<'_>| {
             unrevoked.contains(&task.username) || revocation::is_due(task.user, task.cached)
         };
-        tasks.retain(|task| task.action != UserAction::Apply || !waits(task));
+        tasks.retain(|task| task.action != UserAction::Apply || !awaits_revocation(task));
 
         look::check_secrets(self, &mut tasks).await;
         revocation::record_replaced(self, &mut tasks).await;
@@ -380,7 +380,7 @@ impl UserReconciler<'_> {
         finalizer::finish(self, &mut tasks).await;
         outdated::finish(self, &mut tasks).await;
         status::report_results(self, &mut tasks).await;
-        status::report_conflicts(self, &claims.rejected, cached).await?;
+        status::report_conflicts(self, &user_ownership.rejected, cached).await?;
 
         let requeue_after = requeue_delay(&tasks, has_more, self.input.now);
         tasks
@@ -404,13 +404,13 @@ impl UserReconciler<'_> {
 
         let mut records =
             tenants.user_owners.take().unwrap_or_else(|| OwnerRecords::read(OwnedKind::User, &self.image));
-        let claims = owners::resolve_ownership(users, &mut records, existing_users);
+        let user_ownership = owners::resolve_ownership(users, &mut records, existing_users);
         let mut referenced_names = std::mem::take(&mut tenants.referenced_names);
-        referenced_names.extend(claims.rejected.iter().map(|(user, _)| user.username()));
+        referenced_names.extend(user_ownership.rejected.iter().map(|(user, _)| user.username()));
         records.remove_unused(|name| referenced_names.contains(name) || owners::exists(name, existing_users));
 
         records.save(&self.admin).await?;
-        Ok(claims)
+        Ok(user_ownership)
     }
 
     /// Stops a deleted duplicate `KafkaUser` from removing ACLs, quotas or passwords that the real owner
@@ -473,11 +473,11 @@ impl UserReconciler<'_> {
         let mut has_more = false;
         tasks.retain(|task| {
             // A resource that takes over a username waits until the previous owner is cleaned up.
-            let waits = task.action == UserAction::Apply && being_removed.contains(&task.username);
+            let awaits_cleanup = task.action == UserAction::Apply && being_removed.contains(&task.username);
             let is_due =
                 task.action != UserAction::Apply || task.changes_kafka() || task.is_secret_check_due(now);
             due += usize::from(is_due);
-            let is_selected = !waits && (!is_due || due <= MAX_USERS_PER_RECONCILE);
+            let is_selected = !awaits_cleanup && (!is_due || due <= MAX_USERS_PER_RECONCILE);
             has_more |= !is_selected;
             is_selected
         });

@@ -79,9 +79,10 @@ impl TenantUsers {
 
     /// Whether [`Self::revoke`] has anything to do even if no user was admitted.
     pub fn has_work(&self) -> bool {
-        let has_withdrawals = self.record.as_ref().is_some_and(|record| !record.grants.withdrawn.is_empty());
+        let has_revoked_grants =
+            self.record.as_ref().is_some_and(|record| !record.grants.withdrawn.is_empty());
         let has_forbidden = self.plan.as_ref().is_some_and(|plan| !plan.forbidden_acls.is_empty());
-        has_withdrawals
+        has_revoked_grants
             || has_forbidden
             || self.pending_revocations().next().is_some()
             || !self.obsolete_tombstones.is_empty()
@@ -110,8 +111,8 @@ impl TenantUsers {
         let referenced_names = tenant_users.iter().map(|user| user.username()).collect();
         *self = Self { record, cluster_uid, referenced_names, ..Self::default() };
 
-        let verdicts = match self.evaluate_admission(input, clients_ca, context).await {
-            Ok(verdicts) => verdicts,
+        let decisions = match self.evaluate_admission(input, clients_ca, context).await {
+            Ok(decisions) => decisions,
             Err(error) => return (admitted, Err(error)),
         };
 
@@ -124,9 +125,9 @@ impl TenantUsers {
                 .record
                 .as_ref()
                 .is_some_and(|record| record.users.has_certificate(&revocation::subject(&user)));
-            let user_result = match verdicts.as_ref().map(|verdicts| verdicts.get(&name)) {
+            let user_result = match decisions.as_ref().map(|decisions| decisions.get(&name)) {
                 _ if user.metadata.deletion_timestamp.is_some() => {
-                    self.finalize_user(&user, cached, input, verdicts.as_ref().err(), context).await
+                    self.finalize_user(&user, cached, input, decisions.as_ref().err(), context).await
                 }
                 Ok(Some(AdmissionDecision::Admitted)) => {
                     cached.restriction = None;
@@ -255,11 +256,11 @@ impl TenantUsers {
         let live_users: Vec<_> =
             view.users.iter().copied().filter(|user| user.metadata.deletion_timestamp.is_none()).collect();
         let mut owners = OwnerRecords::read(OwnedKind::User, view.image);
-        let (verdicts, counts) = admission.evaluate(&live_users, &mut owners);
+        let (decisions, counts) = admission.evaluate(&live_users, &mut owners);
 
         let planner = RevocationPlanner {
             admission: &admission,
-            verdicts: &verdicts,
+            verdicts: &decisions,
             users: &view.users,
             reserved_names: &view.reserved_names,
         };
@@ -273,7 +274,7 @@ impl TenantUsers {
         self.plan = Some(plan);
         self.user_owners = Some(owners);
         self.prefix_owners = Some(view.grants.owners);
-        verdicts
+        decisions
     }
 
     /// Removes a deleted resource's finalizer once its user is revoked, or immediately if its cluster,

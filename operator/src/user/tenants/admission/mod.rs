@@ -73,22 +73,22 @@ impl UserAdmission<'_> {
         users: &[&KafkaUser],
         records: &mut OwnerRecords,
     ) -> (BTreeMap<String, AdmissionDecision>, UserCounts) {
-        let mut verdicts = BTreeMap::new();
+        let mut decisions = BTreeMap::new();
         let mut candidates = Vec::new();
         for user in users {
             match self.tenant_of(user) {
                 Ok(tenant) => candidates.push((*user, tenant)),
                 Err(outcome) if self.grants.is_owner_ambiguous(&user.common_name()) => {
-                    verdicts.insert(user.qualified_name(), AdmissionDecision::AmbiguousOwner(outcome));
+                    decisions.insert(user.qualified_name(), AdmissionDecision::AmbiguousOwner(outcome));
                 }
                 Err(outcome) => {
-                    drop(verdicts.insert(user.qualified_name(), AdmissionDecision::Rejected(outcome)));
+                    drop(decisions.insert(user.qualified_name(), AdmissionDecision::Rejected(outcome)));
                 }
             }
         }
 
-        verdicts.extend(self.conflicts(&candidates, records));
-        candidates.retain(|(user, _)| !verdicts.contains_key(&user.qualified_name()));
+        decisions.extend(self.conflicts(&candidates, records));
+        candidates.retain(|(user, _)| !decisions.contains_key(&user.qualified_name()));
         candidates.sort_by_cached_key(|(user, _)| {
             (!self.has_access(user), user.creation_timestamp(), user.qualified_name())
         });
@@ -101,18 +101,19 @@ impl UserAdmission<'_> {
 
         let mut budget = RevocationBudget::new(self.revocation_list, self.record);
         for (user, tenant) in candidates {
-            let needs_entry = revocation::is_tls(user);
-            let verdict = if needs_entry && !budget.can_reserve(&user.username(), &tenant.spec.prefix) {
-                AdmissionDecision::Rejected(revocation_quota_exceeded(tenant))
-            } else {
-                self.verdict(user, tenant, allocations.entry(tenant.name_any()).or_default())
-            };
-            if needs_entry && !matches!(verdict, AdmissionDecision::Rejected(_)) {
+            let needs_revocation_entry = revocation::is_tls(user);
+            let decision =
+                if needs_revocation_entry && !budget.can_reserve(&user.username(), &tenant.spec.prefix) {
+                    AdmissionDecision::Rejected(revocation_quota_exceeded(tenant))
+                } else {
+                    self.verdict(user, tenant, allocations.entry(tenant.name_any()).or_default())
+                };
+            if needs_revocation_entry && !matches!(decision, AdmissionDecision::Rejected(_)) {
                 budget.reserve(user.username());
             }
-            verdicts.insert(user.qualified_name(), verdict);
+            decisions.insert(user.qualified_name(), decision);
         }
-        (verdicts, allocations.into_iter().map(|(tenant, allocation)| (tenant, allocation.users)).collect())
+        (decisions, allocations.into_iter().map(|(tenant, allocation)| (tenant, allocation.users)).collect())
     }
 
     /// Whether this exact resource is recorded as having access.

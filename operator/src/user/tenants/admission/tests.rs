@@ -57,13 +57,13 @@ impl Fixture {
             revocation_list: &self.revocation_list,
         };
         let mut owners = OwnerRecords::read(OwnedKind::User, &self.image);
-        let mut verdicts = admission.evaluate(&Vec::from_iter(users), &mut owners).0;
-        let verdicts: Vec<_> =
-            users.iter().map(|user| verdicts.remove(&user.qualified_name()).unwrap()).collect();
+        let mut decisions = admission.evaluate(&Vec::from_iter(users), &mut owners).0;
+        let decisions: Vec<_> =
+            users.iter().map(|user| decisions.remove(&user.qualified_name()).unwrap()).collect();
 
         (self.record, self.image) = Default::default();
-        for (user, verdict) in users.iter().zip(&verdicts) {
-            match verdict {
+        for (user, decision) in users.iter().zip(&decisions) {
+            match decision {
                 AdmissionDecision::Admitted => self.create_user(user, UserSettings::of(user)),
                 AdmissionDecision::Restricted(Restriction { acls, quotas, .. }) => {
                     self.create_user(
@@ -80,7 +80,7 @@ impl Fixture {
                 | AdmissionDecision::Pending => {}
             }
         }
-        verdicts
+        decisions
     }
 
     fn create_user(&mut self, user: &KafkaUser, settings: UserSettings) {
@@ -117,7 +117,7 @@ impl Fixture {
 
     /// Each decision as its reason, with `+` if the user keeps access.
     fn reasons(&mut self, users: &[KafkaUser]) -> Vec<String> {
-        let reason = |verdict| match verdict {
+        let reason = |decision| match decision {
             AdmissionDecision::Admitted => "+".to_owned(),
             AdmissionDecision::Restricted(restriction) => format!("+{}", restriction.outcome.reason),
             AdmissionDecision::Rejected(outcome) | AdmissionDecision::AmbiguousOwner(outcome) => {
@@ -155,10 +155,10 @@ fn a_rejection_names_its_cause() {
             "IdempotentWrite",
         ),
     ] {
-        let verdict = Fixture::new(&json!({})).apply(&[user]).remove(0);
+        let decision = Fixture::new(&json!({})).apply(&[user]).remove(0);
         assert!(
-            matches!(&verdict, AdmissionDecision::Rejected(outcome) if outcome.message.contains(cause)),
-            "{verdict:?}"
+            matches!(&decision, AdmissionDecision::Rejected(outcome) if outcome.message.contains(cause)),
+            "{decision:?}"
         );
     }
 }
@@ -300,9 +300,9 @@ fn no_sequence_of_edits_allows_access_outside_the_prefix_except_to_shared_topics
     let mut shared_matches = 0;
     for seed in 0..3_000 {
         let rng = &mut TestRng::new(seed);
-        let grant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[rng.below(6)]}));
+        let random_tenant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[rng.below(6)]}));
         let mut fixture =
-            Fixture { tenants: [("red", 1), ("blue", 0)].map(grant).into(), ..Fixture::default() };
+            Fixture { tenants: [("red", 1), ("blue", 0)].map(random_tenant).into(), ..Fixture::default() };
         for _ in 0..6 {
             let granted = NAMES[1..].iter().filter(|_| rng.one_in(2));
             let readers: TenantsByTopic =

@@ -66,7 +66,7 @@ impl RenewalInputs<'_> {
         Ok((cluster_ca, clients_ca))
     }
 
-    /// A damaged Secret may hold the only copy of a key that clients depend on, so it is never overwritten.
+    /// A corrupt Secret may hold the only copy of a key that clients depend on, so it is never overwritten.
     fn reject_corrupt_secret(&self, name: &str) -> Result<(), IssueError> {
         let Some(damage) = self.find(name).and_then(CertificateAuthority::corruption) else { return Ok(()) };
         Err(IssueError::UnusableAuthority(format!(

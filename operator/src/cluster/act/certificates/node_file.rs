@@ -1,5 +1,5 @@
-//! Adds the listener settings from user-provided Secrets to a node's security file. If a Secret is unusable,
-//! the listener keeps its previous settings.
+//! Adds the listener settings from user-provided Secrets to a node's security file (the TLS and SASL
+//! properties in the node's Secret). If a Secret is unusable, the listener keeps its previous settings.
 
 use super::renewal::{Renewal, RenewalInputs};
 use crate::{

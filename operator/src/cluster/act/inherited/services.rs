@@ -101,7 +101,7 @@ async fn write_copies(
     writer.apply(&cluster.namespace, &[config_map], observed.config_map.as_slice()).await.map(drop)
 }
 
-/// The Services that are inherited or have the name of a copy.
+/// Reads the pre-migration Services, and any Service that has the name of a saved copy.
 async fn read_live(
     cluster: &ValidatedCluster,
     adoption: &Adoption,

@@ -35,7 +35,7 @@ pub(super) struct SlowDisks {
     successors: BTreeMap<(Uuid, TopicPartition), i32>,
     handovers: BTreeMap<Uuid, Handover>,
     barrier: Option<MetadataBarrier>,
-    /// Strips the handover confirmation from heartbeat responses, to emulate an older controller (c7c59da).
+    /// Strips the handover confirmation from heartbeat responses, to emulate an older controller.
     drops_confirmations: bool,
 }
 

@@ -68,9 +68,11 @@ impl RenewalInputs<'_> {
 
     /// A corrupt Secret may hold the only copy of a key that clients depend on, so it is never overwritten.
     fn reject_corrupt_secret(&self, name: &str) -> Result<(), IssueError> {
-        let Some(damage) = self.find(name).and_then(CertificateAuthority::corruption) else { return Ok(()) };
+        let Some(corruption) = self.find(name).and_then(CertificateAuthority::corruption) else {
+            return Ok(());
+        };
         Err(IssueError::UnusableAuthority(format!(
-            "the CA in Secret {name} is damaged: {damage}. The Secret is left unchanged. Correct it, or \
+            "the CA in Secret {name} is damaged: {corruption}. The Secret is left unchanged. Correct it, or \
              restore it from a backup. Deleting it generates a new CA, which existing clients cannot use"
         )))
     }
@@ -105,31 +107,31 @@ impl RenewalInputs<'_> {
                 .push(format!("the CA in Secret {secret} {why} and has been replaced: {CA_REPLACED_NOTICE}"));
         }
 
-        let authority =
+        let updated_ca =
             authority::apply_ca_step(before, &desired, (role.title, cluster), self.now, &mut generators.key)?;
-        if authority.has_revoked && !authority.previous_cas.is_empty() {
+        if updated_ca.has_revoked && !updated_ca.previous_cas.is_empty() {
             renewal.warnings.insert(format!(
                 "spec.security.{}.trustFormer: false has already taken effect, and does not apply to the CA that was renewed since; to end the trust in that CA, remove the field and then set it again",
                 role.field
             ));
         }
 
-        if stored.as_ref() != Some(&authority) {
+        if stored.as_ref() != Some(&updated_ca) {
             tracing::info!(cluster, secret, change = step.description(), "updating the Secret of a CA");
             renewal.secrets.extend(self.secret_if_changed(
                 secret,
                 names::labels(cluster),
                 "Opaque",
-                authority.data(),
+                updated_ca.data(),
             ));
         }
         renewal.ca_statuses.push(CaStatus {
             name: role.field.to_owned(),
-            not_after: Time(authority.current.info.not_after),
-            next_signs_at: authority.next_signs_at(&desired).map(Time),
-            trusts_former: !authority.previous_cas.is_empty(),
+            not_after: Time(updated_ca.current.info.not_after),
+            next_signs_at: updated_ca.next_signs_at(&desired).map(Time),
+            trusts_former: !updated_ca.previous_cas.is_empty(),
         });
-        Ok(authority)
+        Ok(updated_ca)
     }
 
     /// Detects a CA Secret that was replaced externally, by comparing it with the nodes' Secrets. An older

@@ -148,9 +148,10 @@ async fn renew_and_write(inputs: &RenewalInputs<'_>, context: &Context) -> Resul
         write_ca_secret(secret, inputs, context).await?;
     }
 
-    let is_first = |secret: &Secret| renewal::common_secrets(&cluster.name).contains(&secret.name_any());
-    let (first, others): (Vec<_>, Vec<_>) = others.into_iter().partition(is_first);
-    context.writer.apply(&cluster.namespace, &first, existing).await?;
+    let is_cluster_wide =
+        |secret: &Secret| renewal::common_secrets(&cluster.name).contains(&secret.name_any());
+    let (cluster_wide, others): (Vec<_>, Vec<_>) = others.into_iter().partition(is_cluster_wide);
+    context.writer.apply(&cluster.namespace, &cluster_wide, existing).await?;
     context.writer.apply(&cluster.namespace, &others, existing).await?;
     Ok(renewal)
 }
@@ -195,7 +196,7 @@ fn needs_node_reports(
 ) -> bool {
     let was_secured = before.is_some_and(|status| {
         !status.pending_nodes.is_empty()
-            || status.protections.values().any(|stage| *stage != EnforcementMode::Absent)
+            || status.protections.values().any(|mode| *mode != EnforcementMode::Absent)
     });
     let is_rotating = renewal.ca_statuses.iter().any(|ca| ca.next_signs_at.is_some() || ca.trusts_former);
     cluster.is_secured() || was_secured || is_rotating || !renewal.notices.is_empty()
@@ -203,16 +204,11 @@ fn needs_node_reports(
 
 /// The names of the user-provided Secrets that the spec references.
 fn referenced_secrets(cluster: &ValidatedCluster) -> BTreeSet<String> {
-    let authorities = [&cluster.security.cluster_ca, &cluster.security.clients_ca].into_iter().flatten();
+    let ca_specs = [&cluster.security.cluster_ca, &cluster.security.clients_ca].into_iter().flatten();
     let listener_secrets =
         cluster.listeners.iter().flat_map(SecretUsage::for_listener).map(|(_, secret)| secret);
     let adoption_secret = cluster.pending_adoption().and_then(|adoption| adoption.sasl_secret.as_ref());
-    authorities
-        .flat_map(|ca| &ca.secret_name)
-        .chain(listener_secrets)
-        .chain(adoption_secret)
-        .cloned()
-        .collect()
+    ca_specs.flat_map(|ca| &ca.secret_name).chain(listener_secrets).chain(adoption_secret).cloned().collect()
 }
 
 /// Annotates pods whose certificates are outdated. The kubelet refreshes the Secret volumes of a changed pod

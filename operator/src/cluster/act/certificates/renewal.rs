@@ -163,12 +163,12 @@ impl RenewalInputs<'_> {
         &self,
         secret: &str,
         mut desired: DesiredCertificate,
-        authority: &CertificateAuthority,
+        ca: &CertificateAuthority,
         generators: &mut Generators<'_>,
     ) -> Result<CertificateWithKey, IssueError> {
         let part = |key| self.find(secret).and_then(|secret| text(secret, key));
         let existing = part(names::CERTIFICATE_FILE).zip(part(names::KEY_FILE));
-        let why = match (desired.issue_reason(existing, authority, self.now), existing) {
+        let why = match (desired.issue_reason(existing, ca, self.now), existing) {
             (None, Some((certificate, key))) => {
                 return Ok(CertificateWithKey { certificate: certificate.to_owned(), key: key.to_owned() });
             }
@@ -185,7 +185,7 @@ impl RenewalInputs<'_> {
             cluster = self.cluster.name, secret, reason = %why,
             "issuing certificate"
         );
-        desired.issue(authority, self.now, &(generators.key)()?)
+        desired.issue(ca, self.now, &(generators.key)()?)
     }
 
     /// Builds the data of the clients' trust Secret. The Java truststore differs each time it is generated,
@@ -198,9 +198,11 @@ impl RenewalInputs<'_> {
         let existing = self.find(&names::trust_secret(&self.cluster.name));
         let [store, password] = names::TRUST_STORE_FILES;
         let has = |key| {
-            existing.is_some_and(|secret| secret.data.as_ref().is_some_and(|data| data.contains_key(key)))
+            existing.is_some_and(|store_password| {
+                store_password.data.as_ref().is_some_and(|data| data.contains_key(key))
+            })
         };
-        if let Some(data) = existing.and_then(|secret| secret.data.clone())
+        if let Some(data) = existing.and_then(|store_password| store_password.data.clone())
             && has(store)
             && has(password)
             && data.get(names::CA_FILE) == Some(&bytes(&trusted))
@@ -208,13 +210,13 @@ impl RenewalInputs<'_> {
             return Ok(data);
         }
 
-        let secret = existing
-            .and_then(|secret| text(secret, password))
+        let store_password = existing
+            .and_then(|store_password| text(store_password, password))
             .map_or_else(&mut generators.password, str::to_owned);
         let parts = [
             (names::CA_FILE, bytes(&trusted)),
-            (store, ByteString(trust_store(&trusted, &secret)?)),
-            (password, bytes(&secret)),
+            (store, ByteString(trust_store(&trusted, &store_password)?)),
+            (password, bytes(&store_password)),
         ];
         Ok(parts.map(|(key, value)| (key.to_owned(), value)).into())
     }
@@ -296,11 +298,11 @@ pub(super) fn node_secret_data(
 }
 
 /// The data of a TLS Secret: the certificate, its key and the trusted CAs.
-pub(super) fn tls_secret_data(signed: &CertificateWithKey, authority: &CertificateAuthority) -> Data {
+pub(super) fn tls_secret_data(signed: &CertificateWithKey, ca: &CertificateAuthority) -> Data {
     let parts = [
         (names::CERTIFICATE_FILE, bytes(&signed.certificate)),
         (names::KEY_FILE, bytes(&signed.key)),
-        (names::CA_FILE, bytes(&authority.trust_bundle())),
+        (names::CA_FILE, bytes(&ca.trust_bundle())),
     ];
     parts.map(|(key, value)| (key.to_owned(), value)).into()
 }

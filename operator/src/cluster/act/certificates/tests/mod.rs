@@ -198,11 +198,11 @@ fn rewrites_only_the_deleted_or_damaged_secret() {
     world.delete_secret(NODE);
     assert_eq!(written_secrets(&world.reconcile()), [NODE]);
 
-    let damage = |secret: &mut Secret, key: &str| {
+    let corrupt = |secret: &mut Secret, key: &str| {
         secret.data.as_mut().unwrap().insert(key.to_owned(), bytes("nonsense"));
     };
     for key in [names::CERTIFICATE_FILE, names::KEY_FILE, names::CA_FILE] {
-        damage(world.secret(NODE), key);
+        corrupt(world.secret(NODE), key);
         assert_eq!(written_secrets(&world.reconcile()), [NODE], "{key}");
     }
 
@@ -269,7 +269,7 @@ fn automatic_ca_rotation_never_breaks_mutual_trust() {
     let mut world = CertificateFixture::new();
     let first = world.cluster_ca().current;
     let mut signers = vec![first.certificate.clone()];
-    let mut trusted = 0;
+    let mut max_trusted_cas = 0;
     let days = (first.info.not_after.as_second() - world.now.as_second()) / DAY;
 
     // Run until a few days after the first CA has expired.
@@ -277,15 +277,15 @@ fn automatic_ca_rotation_never_breaks_mutual_trust() {
         let earlier = world.secrets.clone();
         world.reconcile_after(20 * DAY);
         world.assert_mutual_trust(&earlier);
-        let authority = world.cluster_ca();
-        if !signers.contains(&authority.current.certificate) {
-            signers.push(authority.current.certificate.clone());
+        let ca = world.cluster_ca();
+        if !signers.contains(&ca.current.certificate) {
+            signers.push(ca.current.certificate.clone());
         }
-        trusted = trusted.max(authority.trust_bundle().matches("BEGIN").count());
-        assert_eq!(world.text(NODE, names::CA_FILE), authority.trust_bundle());
+        max_trusted_cas = max_trusted_cas.max(ca.trust_bundle().matches("BEGIN").count());
+        assert_eq!(world.text(NODE, names::CA_FILE), ca.trust_bundle());
     }
 
-    assert_eq!((signers.len(), trusted), (2, 2));
+    assert_eq!((signers.len(), max_trusted_cas), (2, 2));
     assert!(!world.text(NODE, names::CA_FILE).contains(&first.certificate), "it has expired");
 }
 

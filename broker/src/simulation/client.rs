@@ -316,7 +316,7 @@ impl SimulatedCluster {
         let name = all[self.rng.below(all.len())].name().clone();
         let result = broker.move_to(&name, &path);
         self.trace.record(self.now, &[15, node.id.into()], || {
-            format!("{name} is to lie in {}: {result:?}", path.display())
+            format!("{name} is moving to {}: {result:?}", path.display())
         });
         self.checker.counters.canceled_moves += u64::from(matches!(result, Ok(true)));
         self.run_node(node_index)
@@ -522,8 +522,8 @@ impl SimulatedCluster {
         response: Option<&(PermitDecision, MetadataImage)>,
     ) -> Result<(), Violation> {
         self.client.roll = RollingRestartState::Idle;
-        let verdict = response.map(|(decision, _)| decision);
-        self.trace.record(self.now, &[9, node.into()], || format!("may {node} stop: {verdict:?}"));
+        let permit_decision = response.map(|(decision, _)| decision);
+        self.trace.record(self.now, &[9, node.into()], || format!("may {node} stop: {permit_decision:?}"));
         let Some((PermitDecision::Granted { impact, .. }, image)) = response else { return Ok(()) };
 
         self.checker.counters.permits += 1;
@@ -591,7 +591,7 @@ impl SimulatedCluster {
         let known = broker.groups.committed_offset(group, &TOPIC.into(), 0);
         ensure(known.is_none_or(|known| known.is_some_and(|known| known >= offset)), || {
             format!(
-                "{group} is told that {offset} is safe, node {} coordinates it and has {known:?}",
+                "commit {offset} of {group} was acknowledged, but its coordinator {} has {known:?}",
                 state.leader
             )
         })

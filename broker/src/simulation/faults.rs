@@ -101,7 +101,7 @@ impl SimulatedCluster {
     }
 
     /// Kills the process and closes its connections. Unsynced writes survive in the page cache.
-    pub(super) fn kill(&mut self, node_index: usize, is_silent: bool, downtime_ms: i64) {
+    pub(super) fn kill(&mut self, node_index: usize, drops_packets: bool, downtime_ms: i64) {
         let node = &mut self.nodes[node_index];
         let id = node.id;
         let now = self.now;
@@ -109,12 +109,12 @@ impl SimulatedCluster {
 
         let epoch = up.membership.epoch();
         drop(up);
-        (node.restart_at, node.is_silent, node.paused_until) = (now + downtime_ms, is_silent, 0);
+        (node.restart_at, node.is_silent, node.paused_until) = (now + downtime_ms, drops_packets, 0);
         self.checker.counters.kills += 1;
         self.trace.record(now, &[11, id.into()], || format!("node {id} is gone"));
         self.record_disruption();
 
-        if is_silent {
+        if drops_packets {
             return;
         }
         for other in 0..self.nodes.len() {
@@ -348,7 +348,7 @@ impl SimulatedCluster {
         };
         let all = self.nodes.iter().filter(|node| node.id <= self.settings.voters);
         if let Some(node) = all.clone().find(|node| !is_voter(node)) {
-            return Some(format!("node {} is no voter", node.id));
+            return Some(format!("node {} is not a voter", node.id));
         }
 
         if self.checker.latest_image.topics.iter().count() < required_topics(&self.settings).len() {
@@ -394,9 +394,9 @@ impl SimulatedCluster {
                     ends.push((partition.log_end_offset(), partition.high_watermark()));
                 }
 
-                let same = ends
-                    .iter()
-                    .all(|(end, high)| end == high && Some((end, high)) == ends.first().map(|(a, b)| (a, b)));
+                let same = ends.iter().all(|(end, high_watermark)| {
+                    end == high_watermark && Some((end, high_watermark)) == ends.first().map(|(a, b)| (a, b))
+                });
                 if !same {
                     return Some(format!("{}-{index} differs: {ends:?}", topic.name));
                 }

@@ -140,25 +140,25 @@ impl SimulatedCluster {
     fn run_member(&mut self, slot_index: usize) -> Result<(), Violation> {
         let chance = self.rng.below(100);
         let next_at = self.now + 200 + random_below(&mut self.rng, 1_500);
-        let faulty = self.faults_enabled;
+        let faults_enabled = self.faults_enabled;
         let slot = &mut self.client.members.slots[slot_index];
         slot.next_at = next_at;
         if !slot.is_occupied {
-            slot.is_occupied = faulty && chance < 40;
+            slot.is_occupied = faults_enabled && chance < 40;
             (slot.member, slot.current_request) = (Member::default(), 0);
             return Ok(());
         }
 
         let request = match &slot.member.state {
             // The member crashes without sending LeaveGroup.
-            _ if faulty && chance < 3 => {
+            _ if faults_enabled && chance < 3 => {
                 slot.is_occupied = false;
                 self.checker.counters.member_deaths += 1;
                 return Ok(());
             }
             MemberState::Unjoined => MemberRequest::Join,
             MemberState::Joined(_) => MemberRequest::Sync,
-            MemberState::Assigned if faulty && chance < 6 => MemberRequest::Leave,
+            MemberState::Assigned if faults_enabled && chance < 6 => MemberRequest::Leave,
             MemberState::Assigned if chance < 40 => {
                 let next = self.client.offsets.entry(slot.group.clone()).or_insert(0);
                 *next += 1;
@@ -465,7 +465,7 @@ impl super::checker::Checker {
         let is_leader = joined.leader == joined.member_id;
         ensure(is_leader != joined.members.is_empty(), || {
             format!(
-                "{} of {group} is told of {} members, {} leads",
+                "{} of {group} received {} members, and the leader is {}",
                 joined.member_id,
                 joined.members.len(),
                 known

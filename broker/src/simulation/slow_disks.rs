@@ -99,8 +99,8 @@ impl SlowDisks {
         partition: &Partition,
         appended: &LogAppendInfo,
     ) -> Result<(), Violation> {
-        let successor = self.successors.get(&(partition.directory().id(), partition.name().clone()));
-        let is_replaced = successor.is_some_and(|epoch| *epoch > appended.leader_epoch.0);
+        let new_leader_epoch = self.successors.get(&(partition.directory().id(), partition.name().clone()));
+        let is_replaced = new_leader_epoch.is_some_and(|epoch| *epoch > appended.leader_epoch.0);
 
         // The only replica in an ISR loses its leadership by fencing, never by a handover.
         let is_wrong = is_replaced && partition.isr().len() > 1 && partition.is_acknowledgeable(appended);

@@ -107,7 +107,7 @@ impl SimulatedCluster {
         };
 
         set_deterministic_names(true);
-        let mut world = Self {
+        let mut cluster = Self {
             nodes: (1..=nodes).map(|id| Node::new(id, &settings)).collect(),
             now: 1_000,
             settings,
@@ -123,13 +123,13 @@ impl SimulatedCluster {
             rng,
         };
 
-        for node_index in 0..world.nodes.len() {
-            let drift = if world.rng.one_in(3) { random_below(&mut world.rng, 41) - 20 } else { 0 };
-            let wall_offset = random_below(&mut world.rng, 20_000) - 10_000;
-            world.nodes[node_index].clock = NodeClock { drift, wall_offset };
-            world.start(node_index)?;
+        for node_index in 0..cluster.nodes.len() {
+            let drift = if cluster.rng.one_in(3) { random_below(&mut cluster.rng, 41) - 20 } else { 0 };
+            let wall_offset = random_below(&mut cluster.rng, 20_000) - 10_000;
+            cluster.nodes[node_index].clock = NodeClock { drift, wall_offset };
+            cluster.start(node_index)?;
         }
-        Ok(world)
+        Ok(cluster)
     }
 
     pub(super) fn run(mut self) -> Result<(Counters, u64), Violation> {
@@ -144,7 +144,8 @@ impl SimulatedCluster {
     }
 
     fn run_until_converged(&mut self) -> Result<(), Violation> {
-        let faults_end = |world: &Self| world.checker.counters.events >= MIN_EVENTS && world.now >= 20_000;
+        let faults_end =
+            |cluster: &Self| cluster.checker.counters.events >= MIN_EVENTS && cluster.now >= 20_000;
         while !faults_end(self) {
             self.step()?;
         }
@@ -300,7 +301,7 @@ impl SimulatedCluster {
 
     /// Runs the broker lifecycle: registration, heartbeats, startup and shutdown.
     fn run_lifecycle(&mut self, node_index: usize) -> Result<(), Violation> {
-        let mono = clock::monotonic_ms();
+        let now_ms = clock::monotonic_ms();
         let node = &mut self.nodes[node_index];
         let id = node.id;
         let has_disk_fault = node.has_disk_fault();
@@ -309,7 +310,7 @@ impl SimulatedCluster {
 
         let image = up.controller.handle().image();
         if up.membership.reset_if_displaced(image.broker(id).map(|broker| &**broker)) {
-            up.heartbeat_at = mono;
+            up.heartbeat_at = now_ms;
         }
         let epoch = up.membership.epoch();
         if let Some(broker) = up.broker.as_mut().filter(|_| epoch >= 0) {
@@ -329,7 +330,7 @@ impl SimulatedCluster {
                 }
             }
             up.desired.want_unfence = true;
-            up.heartbeat_at = mono;
+            up.heartbeat_at = now_ms;
             return self.check_log_locations(node_index);
         }
 
@@ -345,12 +346,12 @@ impl SimulatedCluster {
             return Ok(());
         }
 
-        if up.heartbeat_in_flight || up.heartbeat_at > mono {
+        if up.heartbeat_in_flight || up.heartbeat_at > now_ms {
             return Ok(());
         }
         let leader = up.controller.handle().watch_leadership().borrow().id;
         let Some(leader) = leader.filter(|_| !is_removed) else {
-            up.heartbeat_at = mono + if is_removed { RESTART_UNREGISTERED_MS } else { 100 };
+            up.heartbeat_at = now_ms + if is_removed { RESTART_UNREGISTERED_MS } else { 100 };
             return Ok(());
         };
 
@@ -434,7 +435,7 @@ impl SimulatedCluster {
         broker.fetch_violation.take().map_or(Ok(()), |violation| Err(format!("node {id}: {violation}")))?;
 
         if let Some(failed) = broker.failed_directories() {
-            ensure(has_disk_fault, || format!("node {id} fences a directory"))?;
+            ensure(has_disk_fault, || format!("node {id} takes a healthy directory offline"))?;
             broker.partitions.directories_failed();
             let is_fatal = failed.iter().any(|directory| directory.path() == up.config.metadata_log_dir);
             up.desired.offline_dirs.extend(failed.iter().map(|directory| directory.id()));
@@ -523,7 +524,7 @@ impl SimulatedCluster {
             Packet::Request(caller, rpc) => {
                 let numbers = [4, to.into(), caller.node.into()];
                 self.trace
-                    .record(self.now, &numbers, || format!("{} asks {to}: {}", caller.node, rpc.name()));
+                    .record(self.now, &numbers, || format!("{} sends to {to}: {}", caller.node, rpc.name()));
                 if node.process.is_none() {
                     if !node.is_silent {
                         self.send_response(node_index, caller, RpcResponse::Disconnected);
@@ -533,7 +534,7 @@ impl SimulatedCluster {
                 self.handle_request(node_index, caller, rpc);
             }
             Packet::Response(caller, reply) => {
-                self.trace.record(self.now, &[5, to.into()], || format!("{to} is answered"));
+                self.trace.record(self.now, &[5, to.into()], || format!("{to} receives a response"));
                 if caller.incarnation == node.incarnation {
                     self.handle_response(node_index, caller.call, reply, RequestFailure::Disconnected);
                 }
@@ -601,7 +602,7 @@ impl SimulatedCluster {
     fn handle_response(&mut self, node_index: usize, call: u64, reply: RpcResponse, failure: RequestFailure) {
         let Some(up) = &mut self.nodes[node_index].process else { return };
         let Some(Call { kind, .. }) = up.calls.remove(&call) else { return };
-        let mono = Millis(clock::monotonic_ms());
+        let now = Millis(clock::monotonic_ms());
         let disconnected = || PeerError("gone".into());
         let reply = Some(reply).filter(|reply| !matches!(reply, RpcResponse::Disconnected));
 
@@ -617,9 +618,9 @@ impl SimulatedCluster {
                     Some(RpcResponse::Register(response)) => Ok(*response),
                     _ => Err(disconnected()),
                 };
-                let state = up.membership.on_registration_response(result, &up.desired, mono);
+                let state = up.membership.on_registration_response(result, &up.desired, now);
                 up.heartbeat_in_flight = false;
-                up.heartbeat_at = mono.0 + if state == BrokerState::Unregistered { 100 } else { 20 };
+                up.heartbeat_at = now.0 + if state == BrokerState::Unregistered { 100 } else { 20 };
             }
             CallKind::Heartbeat(desired) => {
                 let result = match reply {
@@ -639,13 +640,13 @@ impl SimulatedCluster {
                 let has_active_peers = up.membership.has_active_peers(&up.controller.handle().image());
                 up.membership.on_heartbeat_response(
                     result,
-                    HeartbeatAttempt { desired: &desired, sent_at: mono, has_active_peers },
-                    mono,
+                    HeartbeatAttempt { desired: &desired, sent_at: now, has_active_peers },
+                    now,
                 );
                 up.heartbeat_in_flight = false;
                 let interval = std::time::Duration::from_millis(HEARTBEAT_INTERVAL_MS.unsigned_abs());
                 let pause = up.membership.next_heartbeat_delay(&up.desired, interval).as_millis();
-                up.heartbeat_at = mono.0 + i64::try_from(pause).unwrap();
+                up.heartbeat_at = now.0 + i64::try_from(pause).unwrap();
             }
             CallKind::Broker(requester) => {
                 if let Some(broker) = &mut up.broker {

@@ -69,7 +69,7 @@ impl Backups {
         &mut self,
         id: PointId,
         expectation: &Expectation,
-        ledger: &Ledger,
+        transaction_model: &Ledger,
         checker: &mut Checker,
     ) -> Result<(), Violation> {
         let no_expectation = Expectation::default();
@@ -77,7 +77,7 @@ impl Backups {
         let mut next = self.is_retained(id).then_some(id.sequence);
         while let Some(sequence) = next {
             let restored = self.restore(sequence)?;
-            let checked = restored.check(expectation, &self.compacted_samples, ledger, checker);
+            let checked = restored.check(expectation, &self.compacted_samples, transaction_model, checker);
             checked.map_err(|reason| format!("point {}: {reason}", restored.id.sequence))?;
             self.checked.insert(restored.id, restored.checksum());
             checker.counters.restored_points += 1;

@@ -143,7 +143,9 @@ impl SimulatedCluster {
     }
 
     pub(super) fn active_controller(&self) -> Option<usize> {
-        self.nodes.iter().position(|node| node.process.as_ref().is_some_and(|up| up.controller.is_active()))
+        self.nodes
+            .iter()
+            .position(|node| node.process.as_ref().is_some_and(|process| process.controller.is_active()))
     }
 
     fn create(&mut self, topic: TopicSpec) -> Result<(), Violation> {
@@ -152,10 +154,10 @@ impl SimulatedCluster {
         let Some(node_index) = self.active_controller().filter(|_| active_brokers >= 3) else {
             return Ok(());
         };
-        let Some(up) = &self.nodes[node_index].process else { return Ok(()) };
+        let Some(process) = &self.nodes[node_index].process else { return Ok(()) };
 
         let size = (topic.partitions, topic.replicas);
-        let handle = up.controller.handle().clone();
+        let handle = process.controller.handle().clone();
         let created = create_topic(handle, topic.name, size, topic.configs, Uuid::from_bytes(topic.id));
         let future = async move {
             created.await;
@@ -186,7 +188,7 @@ impl SimulatedCluster {
     pub(super) fn random_running_node(&mut self) -> Option<usize> {
         let now = self.now;
         let running = |node: &Node| {
-            node.paused_until <= now && node.process.as_ref().is_some_and(|up| up.broker.is_some())
+            node.paused_until <= now && node.process.as_ref().is_some_and(|process| process.broker.is_some())
         };
         let all: Vec<usize> = (0..self.nodes.len())
             .filter(|node_index| self.nodes.get(*node_index).is_some_and(running))
@@ -228,7 +230,7 @@ impl SimulatedCluster {
         node.set_clock(self.now);
         let id = node.id;
         let incarnation = node.incarnation;
-        let broker = node.process.as_ref().and_then(|up| up.broker.as_ref());
+        let broker = node.process.as_ref().and_then(|process| process.broker.as_ref());
         let Some(partition) = broker.and_then(|broker| broker.partitions.find(topic, index)) else {
             return Ok(());
         };
@@ -283,7 +285,9 @@ impl SimulatedCluster {
 
         let node = &self.nodes[node_index];
         node.set_clock(self.now);
-        let Some(broker) = node.process.as_ref().and_then(|up| up.broker.as_ref()) else { return Ok(()) };
+        let Some(broker) = node.process.as_ref().and_then(|process| process.broker.as_ref()) else {
+            return Ok(());
+        };
         let Some(partition) = broker.partitions.find(TOPIC, index) else { return Ok(()) };
 
         let start = partition.log_start_offset().0;
@@ -307,7 +311,9 @@ impl SimulatedCluster {
         let node = &mut self.nodes[node_index];
         node.set_clock(self.now);
         let path = node.disks[self.rng.below(node.disks.len())].path.clone();
-        let Some(broker) = node.process.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
+        let Some(broker) = node.process.as_mut().and_then(|process| process.broker.as_mut()) else {
+            return Ok(());
+        };
         let all = broker.partitions.all();
         if all.is_empty() {
             return Ok(());
@@ -329,7 +335,9 @@ impl SimulatedCluster {
         node.set_clock(self.now);
         let id = node.id;
         let incarnation = node.incarnation;
-        let Some(broker) = node.process.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
+        let Some(broker) = node.process.as_mut().and_then(|process| process.broker.as_mut()) else {
+            return Ok(());
+        };
 
         let next = self.client.offsets.entry(group.clone()).or_insert(0);
         *next += 1;
@@ -363,7 +371,9 @@ impl SimulatedCluster {
 
     /// Checks after a rejected commit that the coordinator's state matches its log.
     fn check_rejected_commit(&mut self, node_index: usize, group: &Str) -> Result<(), Violation> {
-        let Some(broker) = self.nodes[node_index].process.as_ref().and_then(|up| up.broker.as_ref()) else {
+        let Some(broker) =
+            self.nodes[node_index].process.as_ref().and_then(|process| process.broker.as_ref())
+        else {
             return Ok(());
         };
         let Some(replayed) = broker.groups.replayed_offset(group, &TOPIC.into(), 0) else { return Ok(()) };
@@ -480,15 +490,15 @@ impl SimulatedCluster {
     /// Makes a node with a new disk a voter again: removes its old replica key, then adds the new one.
     fn repair_voters(&mut self) -> Result<(), Violation> {
         let Some(node_index) = self.active_controller() else { return Ok(()) };
-        let Some(up) = &self.nodes[node_index].process else { return Ok(()) };
+        let Some(process) = &self.nodes[node_index].process else { return Ok(()) };
 
-        let voters = up.controller.quorum().status().voters;
+        let voters = process.controller.quorum().status().voters;
         let count = self.settings.voters;
         let mut controllers = self.nodes.iter().filter(|node| node.id <= count && node.process.is_some());
         let change = |node: &Node| next_voter_change(&voters, node.key(), endpoint(node.id));
         let Some(request) = controllers.find_map(change) else { return Ok(()) };
 
-        let handle = up.controller.handle().clone();
+        let handle = process.controller.handle().clone();
         let future = async move {
             AdminOutcome::Voters(match handle.quorum_request(request).await {
                 Ok(QuorumResponse::AddRaftVoter(response)) => response.error_code == 0,
@@ -507,8 +517,8 @@ impl SimulatedCluster {
 
         let Some(node_index) = self.active_controller() else { return Ok(()) };
         let id = self.nodes[self.rng.below(self.nodes.len())].id;
-        let Some(up) = &self.nodes[node_index].process else { return Ok(()) };
-        let handle = up.controller.handle().clone();
+        let Some(process) = &self.nodes[node_index].process else { return Ok(()) };
+        let handle = process.controller.handle().clone();
 
         self.client.roll = RollingRestartState::AwaitingPermit;
         let request = request_permit(handle, id);
@@ -581,7 +591,7 @@ impl SimulatedCluster {
         let Some(state) = self.checker.latest_image.partition(OFFSETS_TOPIC, 0) else { return Ok(()) };
         let newest =
             self.nodes.iter().find(|node| node.id == state.leader).and_then(|node| node.process.as_ref());
-        let Some(broker) = newest.and_then(|up| up.broker.as_ref()) else { return Ok(()) };
+        let Some(broker) = newest.and_then(|process| process.broker.as_ref()) else { return Ok(()) };
         if self.checker.is_exempt(OFFSETS_TOPIC)
             || broker.groups.leader_epoch(group) != Some(state.leader_epoch)
         {
@@ -600,7 +610,9 @@ impl SimulatedCluster {
     /// Checks that a newly loaded coordinator knows every acknowledged commit.
     pub(super) fn check_groups(&mut self, node_index: usize) -> Result<(), Violation> {
         let id = self.nodes[node_index].id;
-        let Some(broker) = self.nodes[node_index].process.as_mut().and_then(|up| up.broker.as_mut()) else {
+        let Some(broker) =
+            self.nodes[node_index].process.as_mut().and_then(|process| process.broker.as_mut())
+        else {
             return Ok(());
         };
         if broker.loaded_group_partitions.is_empty() {

@@ -105,10 +105,10 @@ impl SimulatedCluster {
         let node = &mut self.nodes[node_index];
         let id = node.id;
         let now = self.now;
-        let Some(up) = node.process.take() else { return };
+        let Some(process) = node.process.take() else { return };
 
-        let epoch = up.membership.epoch();
-        drop(up);
+        let epoch = process.membership.epoch();
+        drop(process);
         (node.restart_at, node.is_silent, node.paused_until) = (now + downtime_ms, drops_packets, 0);
         self.checker.counters.kills += 1;
         self.trace.record(now, &[11, id.into()], || format!("node {id} is gone"));
@@ -125,8 +125,8 @@ impl SimulatedCluster {
                 continue;
             }
 
-            let Some(up) = &node.process else { continue };
-            let waiting = up.calls.iter().filter(|(_, call)| call.to == id).map(|(call, _)| *call);
+            let Some(process) = &node.process else { continue };
+            let waiting = process.calls.iter().filter(|(_, call)| call.to == id).map(|(call, _)| *call);
             for call in waiting.collect::<Vec<_>>() {
                 let arrival = now + 1 + random_below(&mut self.rng, 10);
                 self.network.schedule_delivery(
@@ -245,7 +245,9 @@ impl SimulatedCluster {
 
     fn may_lose_metadata(&self) -> bool {
         let leader = self.nodes.iter().filter_map(|node| node.process.as_ref());
-        let Some(leader) = leader.map(|up| up.controller.quorum()).find(|quorum| quorum.is_active()) else {
+        let Some(leader) =
+            leader.map(|process| process.controller.quorum()).find(|quorum| quorum.is_active())
+        else {
             return false;
         };
 
@@ -290,7 +292,7 @@ impl SimulatedCluster {
 
         for node_index in 0..self.nodes.len() {
             let node = &self.nodes[node_index];
-            let broker = node.process.as_ref().and_then(|up| up.broker.as_ref());
+            let broker = node.process.as_ref().and_then(|process| process.broker.as_ref());
             let is_offline = broker
                 .is_some_and(|broker| broker.partitions.directories().iter().any(|dir| dir.is_offline()));
             if is_offline || node.disks.iter().any(LogDisk::is_broken) {
@@ -313,12 +315,12 @@ impl SimulatedCluster {
     pub(super) fn cluster_unconverged(&self) -> Option<String> {
         let mut controllers = Vec::new();
         for node in &self.nodes {
-            let Some(up) = node.process.as_ref().filter(|up| up.is_serving()) else {
-                let state = node.process.as_ref().map(|up| up.membership.state());
+            let Some(process) = node.process.as_ref().filter(|process| process.is_serving()) else {
+                let state = node.process.as_ref().map(|process| process.membership.state());
                 return Some(format!("node {} does not serve: {state:?}", node.id));
             };
-            if up.controller.is_active() {
-                controllers.push(up);
+            if process.controller.is_active() {
+                controllers.push(process);
             }
         }
         let [active] = controllers.as_slice() else {
@@ -327,7 +329,7 @@ impl SimulatedCluster {
 
         let end = active.controller.quorum().next_offset();
         for node in &self.nodes {
-            let broker = node.process.as_ref().and_then(|up| up.broker.as_ref());
+            let broker = node.process.as_ref().and_then(|process| process.broker.as_ref());
             if broker.is_some_and(|broker| !broker.engine.disks.are_settled()) {
                 return Some(format!("a handover is still pending on node {}", node.id));
             }
@@ -335,8 +337,10 @@ impl SimulatedCluster {
             if moves > 0 {
                 return Some(format!("{moves} replicas still move on node {}", node.id));
             }
-            let metadata_offset =
-                node.process.as_ref().map_or(-1, |up| up.controller.quorum().committed_image().offset());
+            let metadata_offset = node
+                .process
+                .as_ref()
+                .map_or(-1, |process| process.controller.quorum().committed_image().offset());
             if metadata_offset + 1 != end {
                 return Some(format!("node {} has metadata up to {metadata_offset} of {end}", node.id));
             }
@@ -376,7 +380,7 @@ impl SimulatedCluster {
 
                 let mut ends = Vec::new();
                 for node in self.nodes.iter().filter(|node| state.replicas.contains(&node.id)) {
-                    let broker = node.process.as_ref().and_then(|up| up.broker.as_ref());
+                    let broker = node.process.as_ref().and_then(|process| process.broker.as_ref());
                     let Some(partition) =
                         broker.and_then(|broker| broker.partitions.find(&topic.name, *index))
                     else {

@@ -35,7 +35,9 @@ impl SimulatedCluster {
         // Delay the broker's metadata update, so that it skips the intermediate leader and applies only the
         // newest image.
         self.nodes[node_index].set_clock(self.now);
-        if let Some(broker) = self.nodes[node_index].process.as_mut().and_then(|up| up.broker.as_mut()) {
+        if let Some(broker) =
+            self.nodes[node_index].process.as_mut().and_then(|process| process.broker.as_mut())
+        {
             broker.apply_at = Some(clock::monotonic_ms() + back_at - self.now + 600);
         }
 
@@ -57,10 +59,10 @@ impl SimulatedCluster {
         else {
             return Ok(());
         };
-        let Some(up) = &self.nodes[node_index].process else { return Ok(()) };
+        let Some(process) = &self.nodes[node_index].process else { return Ok(()) };
         self.trace
             .record(self.now, &[19, leader.into()], || format!("{leader} is to coordinate transactions"));
-        let elected = elect_leader(up.controller.handle().clone(), TRANSACTIONS_TOPIC, leader);
+        let elected = elect_leader(process.controller.handle().clone(), TRANSACTIONS_TOPIC, leader);
         self.send_admin_request(
             node_index,
             Box::pin(futures::FutureExt::map(elected, |()| AdminOutcome::Nothing)),

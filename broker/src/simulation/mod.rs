@@ -400,7 +400,7 @@ fn transactions_survive_a_coordinator_that_moves_away_and_back() {
 }
 
 #[test]
-fn every_restore_point_is_consistent_x() {
+fn every_point_of_a_backup_restores_consistently() {
     let total = run_seeds(Scenario::Backup, DEFAULT_SEED_COUNT / 5);
     assert!(
         total.schedules < 10 || (total.schedules..total.restored_points).contains(&total.complete_points)

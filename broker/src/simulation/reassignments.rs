@@ -77,8 +77,8 @@ impl SimulatedCluster {
         };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
 
-        let Some(up) = &self.nodes[node_index].process else { return Ok(()) };
-        let handle = up.controller.handle().clone();
+        let Some(process) = &self.nodes[node_index].process else { return Ok(()) };
+        let handle = process.controller.handle().clone();
         let future = async move {
             drop(handle.incremental_alter_configs(request).await);
             AdminOutcome::Nothing
@@ -102,8 +102,8 @@ impl SimulatedCluster {
             ReassignableTopic { name: name.into(), partitions: vec![partition], ..Default::default() };
         let request = AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() };
 
-        let Some(up) = &self.nodes[node_index].process else { return Ok(()) };
-        let handle = up.controller.handle().clone();
+        let Some(process) = &self.nodes[node_index].process else { return Ok(()) };
+        let handle = process.controller.handle().clone();
         self.record_disruption();
         let future = async move {
             drop(handle.alter_partition_reassignments(request).await);

@@ -157,7 +157,9 @@ impl SimulatedCluster {
     pub(super) fn slow_down_disk(&mut self, node_index: usize) -> Result<(), Violation> {
         let node = &mut self.nodes[node_index];
         node.set_clock(self.now);
-        let Some(broker) = node.process.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
+        let Some(broker) = node.process.as_mut().and_then(|process| process.broker.as_mut()) else {
+            return Ok(());
+        };
         if broker.engine.disks.fault.is_some() || node.paused_until > self.now {
             return Ok(());
         }
@@ -186,18 +188,18 @@ impl SimulatedCluster {
     pub(super) fn watch_disks(&mut self, node_index: usize) -> Result<(), Violation> {
         self.record_handovers(node_index);
 
-        let Some(up) = &mut self.nodes[node_index].process else { return Ok(()) };
-        let Some(broker) = up.broker.as_mut().filter(|broker| !broker.engine.disks.are_settled()) else {
+        let Some(process) = &mut self.nodes[node_index].process else { return Ok(()) };
+        let Some(broker) = process.broker.as_mut().filter(|broker| !broker.engine.disks.are_settled()) else {
             return Ok(());
         };
         broker.engine.disks.tick(&broker.partitions, clock::monotonic())?;
 
-        if up.desired.stall_report.update(broker.partitions.directories()) {
-            up.heartbeat_at = 0;
+        if process.desired.stall_report.update(broker.partitions.directories()) {
+            process.heartbeat_at = 0;
         }
         broker.engine.disks.advance_handovers(
             &broker.partitions,
-            up.desired.stall_report.version,
+            process.desired.stall_report.version,
             broker.image.offset(),
         );
 
@@ -209,7 +211,9 @@ impl SimulatedCluster {
         let id = self.nodes[node_index].id;
         let image = &self.checker.latest_image;
         let counters = &mut self.checker.counters;
-        let Some(broker) = self.nodes[node_index].process.as_mut().and_then(|up| up.broker.as_mut()) else {
+        let Some(broker) =
+            self.nodes[node_index].process.as_mut().and_then(|process| process.broker.as_mut())
+        else {
             return;
         };
         let disks = &mut broker.engine.disks;

@@ -205,11 +205,13 @@ impl SimulatedCluster {
             let node = &mut self.nodes[node_index];
             node.set_clock(self.now);
             // The cleaner may clean another log while this one's disk is broken.
-            let compacted =
-                node.process.as_ref().and_then(|up| up.broker.as_ref()?.partitions.find(COMPACTED_TOPIC, 0));
+            let compacted = node
+                .process
+                .as_ref()
+                .and_then(|process| process.broker.as_ref()?.partitions.find(COMPACTED_TOPIC, 0));
             let compacted = compacted.filter(|partition| node.is_healthy(&partition.directory()));
-            let Some(up) = &mut node.process else { return self.start(node_index) };
-            if let Some(broker) = &mut up.broker {
+            let Some(process) = &mut node.process else { return self.start(node_index) };
+            if let Some(broker) = &mut process.broker {
                 if broker.clean() {
                     self.checker.counters.cleanings += 1;
                     compacted.map_or(Ok(()), |cleaned| check_cleaned(node.id, &cleaned))?;
@@ -250,11 +252,11 @@ impl SimulatedCluster {
     pub(super) fn run_node(&mut self, node_index: usize) -> Result<(), Violation> {
         self.nodes[node_index].set_clock(self.now);
         self.expire_calls(node_index);
-        let Some(up) = &mut self.nodes[node_index].process else { return Ok(()) };
+        let Some(process) = &mut self.nodes[node_index].process else { return Ok(()) };
 
-        let mut replies = poll_inbound(&mut up.inbound);
-        let stepped = up.controller.step();
-        replies.extend(poll_inbound(&mut up.inbound));
+        let mut replies = poll_inbound(&mut process.inbound);
+        let stepped = process.controller.step();
+        replies.extend(poll_inbound(&mut process.inbound));
         if let Err(error) = stepped {
             let node = &self.nodes[node_index];
             ensure(node.has_disk_fault(), || format!("node {}: {error}", node.id))?;
@@ -282,16 +284,17 @@ impl SimulatedCluster {
         self.check_node(node_index)?;
 
         let node = &mut self.nodes[node_index];
-        if let Some(up) = &node.process {
-            let call_deadline = up.calls.values().map(|call| call.deadline).min().unwrap_or(i64::MAX);
-            node.due = node.clock.simulation_time(up.next_deadline()).max(self.now + 1).min(call_deadline);
+        if let Some(process) = &node.process {
+            let call_deadline = process.calls.values().map(|call| call.deadline).min().unwrap_or(i64::MAX);
+            node.due =
+                node.clock.simulation_time(process.next_deadline()).max(self.now + 1).min(call_deadline);
         }
         Ok(())
     }
 
     fn send_quorum_requests(&mut self, node_index: usize) {
-        let Some(up) = &mut self.nodes[node_index].process else { return };
-        for (to, correlation, request) in up.controller.take_sent() {
+        let Some(process) = &mut self.nodes[node_index].process else { return };
+        for (to, correlation, request) in process.controller.take_sent() {
             let is_snapshot = matches!(request, QuorumRequest::FetchSnapshot(_));
             self.checker.counters.snapshots += u64::from(is_snapshot);
             let kind = CallKind::Quorum { peer_id: to.id, correlation };
@@ -306,22 +309,23 @@ impl SimulatedCluster {
         let id = node.id;
         let has_disk_fault = node.has_disk_fault();
         let directories = node.log_directories();
-        let Some(up) = &mut node.process else { return Ok(()) };
+        let Some(process) = &mut node.process else { return Ok(()) };
 
-        let image = up.controller.handle().image();
-        if up.membership.reset_if_displaced(image.broker(id).map(|broker| &**broker)) {
-            up.heartbeat_at = now_ms;
+        let image = process.controller.handle().image();
+        if process.membership.reset_if_displaced(image.broker(id).map(|broker| &**broker)) {
+            process.heartbeat_at = now_ms;
         }
-        let epoch = up.membership.epoch();
-        if let Some(broker) = up.broker.as_mut().filter(|_| epoch >= 0) {
+        let epoch = process.membership.epoch();
+        if let Some(broker) = process.broker.as_mut().filter(|_| epoch >= 0) {
             broker.epoch = epoch;
         }
 
-        if up.broker.is_none() && epoch >= 0 && image.offset() >= epoch && !up.desired.want_shutdown {
-            match Broker::load(&up.config, directories, image, epoch, self.settings.scenario) {
+        if process.broker.is_none() && epoch >= 0 && image.offset() >= epoch && !process.desired.want_shutdown
+        {
+            match Broker::load(&process.config, directories, image, epoch, self.settings.scenario) {
                 Ok(broker) => {
                     self.checker.counters.resumed_moves += broker.partitions.future_replicas().len() as u64;
-                    up.broker = Some(broker);
+                    process.broker = Some(broker);
                 }
                 Err(error) => {
                     ensure(has_disk_fault, || format!("node {id} cannot load: {error}"))?;
@@ -329,40 +333,40 @@ impl SimulatedCluster {
                     return Ok(());
                 }
             }
-            up.desired.want_unfence = true;
-            up.heartbeat_at = now_ms;
+            process.desired.want_unfence = true;
+            process.heartbeat_at = now_ms;
             return self.check_log_locations(node_index);
         }
 
-        if up.membership.state() == BrokerState::MayStop {
+        if process.membership.state() == BrokerState::MayStop {
             return self.finish_shutdown(node_index);
         }
-        ensure(!matches!(up.membership.state(), BrokerState::Refused(_)), || {
+        ensure(!matches!(process.membership.state(), BrokerState::Refused(_)), || {
             format!("node {id} is refused")
         })?;
-        let is_removed = up.membership.state() == BrokerState::Removed;
-        if is_removed && self.now - *up.removed_since.get_or_insert(self.now) > RESTART_UNREGISTERED_MS {
+        let is_removed = process.membership.state() == BrokerState::Removed;
+        if is_removed && self.now - *process.removed_since.get_or_insert(self.now) > RESTART_UNREGISTERED_MS {
             self.kill(node_index, false, 100);
             return Ok(());
         }
 
-        if up.heartbeat_in_flight || up.heartbeat_at > now_ms {
+        if process.heartbeat_in_flight || process.heartbeat_at > now_ms {
             return Ok(());
         }
-        let leader = up.controller.handle().watch_leadership().borrow().id;
+        let leader = process.controller.handle().watch_leadership().borrow().id;
         let Some(leader) = leader.filter(|_| !is_removed) else {
-            up.heartbeat_at = now_ms + if is_removed { RESTART_UNREGISTERED_MS } else { 100 };
+            process.heartbeat_at = now_ms + if is_removed { RESTART_UNREGISTERED_MS } else { 100 };
             return Ok(());
         };
 
-        up.heartbeat_in_flight = true;
-        up.desired.force_stop = up.desired.want_shutdown && up.force_stop_at <= self.now;
+        process.heartbeat_in_flight = true;
+        process.desired.force_stop = process.desired.want_shutdown && process.force_stop_at <= self.now;
         let (kind, rpc) = if epoch < 0 {
-            (CallKind::Register, RpcRequest::Register(Box::new(up.membership.registration())))
+            (CallKind::Register, RpcRequest::Register(Box::new(process.membership.registration())))
         } else {
-            let offset = up.broker.as_ref().map_or(-1, |broker| broker.image.offset());
-            let heartbeat = up.membership.heartbeat(&up.desired, offset);
-            (CallKind::Heartbeat(up.desired.clone()), RpcRequest::Heartbeat(Box::new(heartbeat)))
+            let offset = process.broker.as_ref().map_or(-1, |broker| broker.image.offset());
+            let heartbeat = process.membership.heartbeat(&process.desired, offset);
+            (CallKind::Heartbeat(process.desired.clone()), RpcRequest::Heartbeat(Box::new(heartbeat)))
         };
         self.send_request(node_index, leader, kind, rpc);
         Ok(())
@@ -371,36 +375,39 @@ impl SimulatedCluster {
     /// Starts a controlled shutdown of the node's broker.
     pub(super) fn begin_shutdown(&mut self, node_index: usize) {
         let max_delay_ms = if self.settings.delays_shutdown { SHUTDOWN_TIMEOUT_MS } else { 0 };
-        let Some(up) = self.nodes[node_index].process.as_mut().filter(|up| !up.desired.want_shutdown) else {
+        let Some(process) =
+            self.nodes[node_index].process.as_mut().filter(|process| !process.desired.want_shutdown)
+        else {
             return;
         };
-        (up.desired.want_shutdown, up.heartbeat_at, up.force_stop_at) = (true, 0, self.now + max_delay_ms);
+        (process.desired.want_shutdown, process.heartbeat_at, process.force_stop_at) =
+            (true, 0, self.now + max_delay_ms);
     }
 
     /// Completes a controlled shutdown.
     fn finish_shutdown(&mut self, node_index: usize) -> Result<(), Violation> {
         let now = self.now;
         let id = self.nodes[node_index].id;
-        let Some(up) = &mut self.nodes[node_index].process else { return Ok(()) };
-        let since = *up.may_stop_since.get_or_insert(now);
-        up.heartbeat_at = clock::monotonic_ms() + 50;
+        let Some(process) = &mut self.nodes[node_index].process else { return Ok(()) };
+        let since = *process.may_stop_since.get_or_insert(now);
+        process.heartbeat_at = clock::monotonic_ms() + 50;
         let has_seen_shutdown =
-            up.broker.as_ref().is_none_or(|broker| broker.image.active_broker(id).is_none());
+            process.broker.as_ref().is_none_or(|broker| broker.image.active_broker(id).is_none());
         if !has_seen_shutdown && now - since < 1_000 {
             return Ok(());
         }
 
-        if let Some(broker) = &up.broker {
+        if let Some(broker) = &process.broker {
             broker.partitions.close(broker.epoch, 1, clock::now());
         }
-        let resigned = up.controller.resign();
+        let resigned = process.controller.resign();
         self.send_quorum_requests(node_index);
 
         let downtime_ms = 100 + random_below(&mut self.rng, 3_000);
         let node = &mut self.nodes[node_index];
         let has_disk_fault = node.has_disk_fault();
-        let Some(up) = node.process.take() else { return Ok(()) };
-        let closed = resigned.and_then(|()| up.controller.close());
+        let Some(process) = node.process.take() else { return Ok(()) };
+        let closed = resigned.and_then(|()| process.controller.close());
         (node.restart_at, node.due) = (now + downtime_ms, i64::MAX);
 
         self.checker.counters.stops += 1;
@@ -425,10 +432,10 @@ impl SimulatedCluster {
         let node = &mut self.nodes[node_index];
         let id = node.id;
         let has_disk_fault = node.has_disk_fault();
-        let Some(up) = &mut node.process else { return Ok(()) };
-        let newest = up.controller.handle().image();
-        let leader = up.controller.handle().watch_leadership().borrow().id;
-        let Some(broker) = &mut up.broker else { return Ok(()) };
+        let Some(process) = &mut node.process else { return Ok(()) };
+        let newest = process.controller.handle().image();
+        let leader = process.controller.handle().watch_leadership().borrow().id;
+        let Some(broker) = &mut process.broker else { return Ok(()) };
 
         let before = broker.image.offset();
         let out = broker.run_due(&newest, delays);
@@ -437,9 +444,9 @@ impl SimulatedCluster {
         if let Some(failed) = broker.failed_directories() {
             ensure(has_disk_fault, || format!("node {id} takes a healthy directory offline"))?;
             broker.partitions.directories_failed();
-            let is_fatal = failed.iter().any(|directory| directory.path() == up.config.metadata_log_dir);
-            up.desired.offline_dirs.extend(failed.iter().map(|directory| directory.id()));
-            up.heartbeat_at = 0;
+            let is_fatal = failed.iter().any(|directory| directory.path() == process.config.metadata_log_dir);
+            process.desired.offline_dirs.extend(failed.iter().map(|directory| directory.id()));
+            process.heartbeat_at = 0;
             if is_fatal {
                 self.kill(node_index, false, 500);
                 return Ok(());
@@ -452,7 +459,7 @@ impl SimulatedCluster {
         let leaving = |peer: &ottla_quorum::image::BrokerImage| peer.in_controlled_shutdown && !peer.fenced;
         if broker.image.offset() != before && broker.image.cluster.brokers.values().any(|peer| leaving(peer))
         {
-            up.heartbeat_at = 0;
+            process.heartbeat_at = 0;
         }
 
         replies.extend(out.replies.into_iter().map(|(caller, reply)| (caller, None, reply)));
@@ -460,7 +467,8 @@ impl SimulatedCluster {
             match to.or(leader) {
                 Some(to) => self.send_request(node_index, to, CallKind::Broker(requester), rpc),
                 None => {
-                    let broker = self.nodes[node_index].process.as_mut().and_then(|up| up.broker.as_mut());
+                    let broker =
+                        self.nodes[node_index].process.as_mut().and_then(|process| process.broker.as_mut());
                     broker.unwrap().engine.on_response(requester, None);
                 }
             }
@@ -486,10 +494,10 @@ impl SimulatedCluster {
         let node = &mut self.nodes[node_index];
         let from = node.id;
         let incarnation = node.incarnation;
-        let Some(up) = &mut node.process else { return };
-        up.next_call += 1;
-        let caller = Caller { node: from, incarnation, call: up.next_call };
-        up.calls.insert(up.next_call, Call { kind, to, deadline: self.now + rpc.timeout_ms() });
+        let Some(process) = &mut node.process else { return };
+        process.next_call += 1;
+        let caller = Caller { node: from, incarnation, call: process.next_call };
+        process.calls.insert(process.next_call, Call { kind, to, deadline: self.now + rpc.timeout_ms() });
 
         let packet = Packet::Request(caller, rpc);
         if from == to {
@@ -540,23 +548,27 @@ impl SimulatedCluster {
                 }
             }
             Packet::BrokerDown(id, epoch) => {
-                let Some(up) = &mut self.nodes[node_index].process else { return Ok(()) };
-                let handle = up.controller.handle().clone();
+                let Some(process) = &mut self.nodes[node_index].process else { return Ok(()) };
+                let handle = process.controller.handle().clone();
                 let since = clock::monotonic_ms();
                 let future = async move {
                     drop(handle.fence_dead_broker(id, epoch, since).await);
                     RpcResponse::Disconnected
                 };
                 let no_caller = Caller { node: to, incarnation: 0, call: 0 };
-                up.inbound.push(InboundRequest { caller: no_caller, vote: None, future: Box::pin(future) });
+                process.inbound.push(InboundRequest {
+                    caller: no_caller,
+                    vote: None,
+                    future: Box::pin(future),
+                });
             }
         }
         self.run_node(node_index)
     }
 
     fn handle_request(&mut self, node_index: usize, caller: Caller, rpc: RpcRequest) {
-        let Some(up) = &mut self.nodes[node_index].process else { return };
-        let handle = up.controller.handle().clone();
+        let Some(process) = &mut self.nodes[node_index].process else { return };
+        let handle = process.controller.handle().clone();
         let vote = requested_vote(&rpc);
         let future: Pin<Box<dyn Future<Output = RpcResponse> + Send>> = match rpc {
             RpcRequest::Quorum(request) => Box::pin(async move {
@@ -579,7 +591,7 @@ impl SimulatedCluster {
                 RpcResponse::AssignDirs(Box::new(handle.assign_replicas_to_dirs(*request).await))
             }),
             RpcRequest::Fetch(request) => {
-                let Some(broker) = &mut up.broker else {
+                let Some(broker) = &mut process.broker else {
                     return self.send_response(node_index, caller, RpcResponse::Disconnected);
                 };
                 if let Some(reply) = broker.handle_fetch(caller, *request) {
@@ -588,7 +600,7 @@ impl SimulatedCluster {
                 return;
             }
             RpcRequest::ListOffsets(requests) => {
-                let Some(broker) = &up.broker else {
+                let Some(broker) = &process.broker else {
                     return self.send_response(node_index, caller, RpcResponse::Disconnected);
                 };
                 let bounds = requests.map(|request| test_support::list_offsets(&broker.partitions, &request));
@@ -596,38 +608,40 @@ impl SimulatedCluster {
             }
         };
 
-        up.inbound.push(InboundRequest { caller, vote, future });
+        process.inbound.push(InboundRequest { caller, vote, future });
     }
 
     fn handle_response(&mut self, node_index: usize, call: u64, reply: RpcResponse, failure: RequestFailure) {
-        let Some(up) = &mut self.nodes[node_index].process else { return };
-        let Some(Call { kind, .. }) = up.calls.remove(&call) else { return };
+        let Some(process) = &mut self.nodes[node_index].process else { return };
+        let Some(Call { kind, .. }) = process.calls.remove(&call) else { return };
         let now = Millis(clock::monotonic_ms());
         let disconnected = || PeerError("gone".into());
         let reply = Some(reply).filter(|reply| !matches!(reply, RpcResponse::Disconnected));
 
         match kind {
-            CallKind::Quorum { peer_id: from, correlation } => up.controller.deliver_response(match reply {
-                Some(RpcResponse::Quorum(response)) => {
-                    Inbound::Response { from, correlation, response: *response }
-                }
-                _ => Inbound::Failed { from, correlation, failure },
-            }),
+            CallKind::Quorum { peer_id: from, correlation } => {
+                process.controller.deliver_response(match reply {
+                    Some(RpcResponse::Quorum(response)) => {
+                        Inbound::Response { from, correlation, response: *response }
+                    }
+                    _ => Inbound::Failed { from, correlation, failure },
+                })
+            }
             CallKind::Register => {
                 let result = match reply {
                     Some(RpcResponse::Register(response)) => Ok(*response),
                     _ => Err(disconnected()),
                 };
-                let state = up.membership.on_registration_response(result, &up.desired, now);
-                up.heartbeat_in_flight = false;
-                up.heartbeat_at = now.0 + if state == BrokerState::Unregistered { 100 } else { 20 };
+                let state = process.membership.on_registration_response(result, &process.desired, now);
+                process.heartbeat_in_flight = false;
+                process.heartbeat_at = now.0 + if state == BrokerState::Unregistered { 100 } else { 20 };
             }
             CallKind::Heartbeat(desired) => {
                 let result = match reply {
                     Some(RpcResponse::Heartbeat(response)) => Ok(*response),
                     _ => Err(disconnected()),
                 };
-                if let Some(broker) = &mut up.broker
+                if let Some(broker) = &mut process.broker
                     && let Ok(response) = &result
                 {
                     broker.engine.disks.on_heartbeat_response(
@@ -637,19 +651,20 @@ impl SimulatedCluster {
                     );
                 }
 
-                let has_active_peers = up.membership.has_active_peers(&up.controller.handle().image());
-                up.membership.on_heartbeat_response(
+                let has_active_peers =
+                    process.membership.has_active_peers(&process.controller.handle().image());
+                process.membership.on_heartbeat_response(
                     result,
                     HeartbeatAttempt { desired: &desired, sent_at: now, has_active_peers },
                     now,
                 );
-                up.heartbeat_in_flight = false;
+                process.heartbeat_in_flight = false;
                 let interval = std::time::Duration::from_millis(HEARTBEAT_INTERVAL_MS.unsigned_abs());
-                let pause = up.membership.next_heartbeat_delay(&up.desired, interval).as_millis();
-                up.heartbeat_at = now.0 + i64::try_from(pause).unwrap();
+                let pause = process.membership.next_heartbeat_delay(&process.desired, interval).as_millis();
+                process.heartbeat_at = now.0 + i64::try_from(pause).unwrap();
             }
             CallKind::Broker(requester) => {
-                if let Some(broker) = &mut up.broker {
+                if let Some(broker) = &mut process.broker {
                     broker.engine.on_response(requester, reply);
                 }
             }
@@ -658,8 +673,9 @@ impl SimulatedCluster {
 
     /// Fails the node's calls that have timed out.
     fn expire_calls(&mut self, node_index: usize) {
-        let Some(up) = &self.nodes[node_index].process else { return };
-        let expired = up.calls.iter().filter(|(_, call)| call.deadline <= self.now).map(|(call, _)| *call);
+        let Some(process) = &self.nodes[node_index].process else { return };
+        let expired =
+            process.calls.iter().filter(|(_, call)| call.deadline <= self.now).map(|(call, _)| *call);
         for call in expired.collect::<Vec<_>>() {
             self.handle_response(node_index, call, RpcResponse::Disconnected, RequestFailure::TimedOut);
         }
@@ -669,7 +685,9 @@ impl SimulatedCluster {
     /// reports.
     fn check_log_locations(&self, node_index: usize) -> Result<(), Violation> {
         let node = &self.nodes[node_index];
-        let Some(broker) = node.process.as_ref().and_then(|up| up.broker.as_ref()) else { return Ok(()) };
+        let Some(broker) = node.process.as_ref().and_then(|process| process.broker.as_ref()) else {
+            return Ok(());
+        };
         for partition in broker.partitions.all() {
             let name = partition.name();
             let directory = partition.directory();
@@ -688,19 +706,19 @@ impl SimulatedCluster {
 
     fn check_node(&mut self, node_index: usize) -> Result<(), Violation> {
         let node = &mut self.nodes[node_index];
-        let Some(up) = &mut node.process else { return Ok(()) };
-        let quorum = up.controller.quorum();
+        let Some(process) = &mut node.process else { return Ok(()) };
+        let quorum = process.controller.quorum();
         let checker = &mut self.checker;
         let end = quorum.next_offset();
-        checker.counters.truncations += u64::from(end < up.checked_offsets.1);
+        checker.counters.truncations += u64::from(end < process.checked_offsets.1);
         let before = self.trace.is_printed().then(|| checker.latest_image.clone());
-        up.checked_offsets = (checker.check_quorum(node.id, quorum, up.checked_offsets.0)?, end);
+        process.checked_offsets = (checker.check_quorum(node.id, quorum, process.checked_offsets.0)?, end);
         if let Some(before) = before.filter(|before| before.offset() < checker.latest_image.offset()) {
             print_changes(&before, &checker.latest_image);
         }
 
         let node = &self.nodes[node_index];
-        if let Some(broker) = node.process.as_ref().and_then(|up| up.broker.as_ref()) {
+        if let Some(broker) = node.process.as_ref().and_then(|process| process.broker.as_ref()) {
             let all = broker.partitions.all().into_iter();
             for partition in all.filter(|partition| node.is_healthy(&partition.directory())) {
                 checker.check_partition(node.id, &partition)?;

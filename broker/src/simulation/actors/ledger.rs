@@ -118,7 +118,7 @@ impl Ledger {
                 }
                 TransactionOutcome::Open | TransactionOutcome::Aborted => found_in.is_empty(),
             };
-            ensure(is_consistent, || format!("transaction {number} is visible in {found_in:?}: {entry:?}"))?;
+            ensure(is_consistent, || format!("transaction {number} shows in {found_in:?}: {entry:?}"))?;
 
             let offset = offsets.entry(entry.id.clone()).or_insert(None);
             *offset = Some(number).filter(|_| entry.has_offset && !found_in.is_empty()).or(*offset);

@@ -122,7 +122,8 @@ struct SimulatedCluster {
     counters: Counters,
 }
 
-/// Runs one simulation. Adding a follower changes the sequence of events, because it shares the network.
+/// Runs one simulation. `has_follower` adds a diskless observer, which changes the sequence of events because
+/// it shares the network.
 pub fn run(seed: u64, has_follower: bool) -> Result<Counters, Violation> {
     let mut world = SimulatedCluster::new(seed, has_follower)?;
     world.run_until(FAULT_PHASE_MS)?;

@@ -125,16 +125,16 @@ struct SimulatedCluster {
 /// Runs one simulation. `has_follower` adds a diskless observer, which changes the sequence of events because
 /// it shares the network.
 pub fn run(seed: u64, has_follower: bool) -> Result<Counters, Violation> {
-    let mut world = SimulatedCluster::new(seed, has_follower)?;
-    world.run_until(FAULT_PHASE_MS)?;
-    world.heal();
-    world.run_until(FAULT_PHASE_MS + RECOVERY_PHASE_MS)?;
-    world.check_converged()?;
+    let mut cluster = SimulatedCluster::new(seed, has_follower)?;
+    cluster.run_until(FAULT_PHASE_MS)?;
+    cluster.heal();
+    cluster.run_until(FAULT_PHASE_MS + RECOVERY_PHASE_MS)?;
+    cluster.check_converged()?;
 
-    world.counters.elections = world.model.elections;
-    world.counters.acked = world.model.acked_count();
-    world.counters.followed = world.follower.times_caught_up;
-    Ok(world.counters)
+    cluster.counters.elections = cluster.model.elections;
+    cluster.counters.acked = cluster.model.acked_count();
+    cluster.counters.followed = cluster.follower.times_caught_up;
+    Ok(cluster.counters)
 }
 
 fn directory(id: i32, generation: u8) -> Uuid {
@@ -149,7 +149,7 @@ fn endpoint(id: i32) -> VoterEndpoint {
 }
 
 pub fn node_of(host: &str) -> i32 {
-    host.strip_prefix("node-").and_then(|id| id.parse().ok()).expect("a node of this world")
+    host.strip_prefix("node-").and_then(|id| id.parse().ok()).expect("a simulated node's host name")
 }
 
 impl SimulatedCluster {
@@ -183,7 +183,7 @@ impl SimulatedCluster {
             }
         });
 
-        let mut world = Self {
+        let mut cluster = Self {
             nodes: nodes.collect(),
             rng,
             now: 0,
@@ -202,10 +202,10 @@ impl SimulatedCluster {
             counters: Counters::default(),
         };
 
-        for index in 0..world.nodes.len() {
-            world.start(index)?;
+        for index in 0..cluster.nodes.len() {
+            cluster.start(index)?;
         }
-        Ok(world)
+        Ok(cluster)
     }
 
     fn clock(&self) -> Now {
@@ -311,11 +311,11 @@ impl SimulatedCluster {
     fn with_quorum(
         &mut self,
         index: usize,
-        act: impl FnOnce(&mut Quorum) -> Result<(), ottla_quorum::QuorumError>,
+        action: impl FnOnce(&mut Quorum) -> Result<(), ottla_quorum::QuorumError>,
     ) -> Result<(), Violation> {
         let node = &mut self.nodes[index];
         let Some(quorum) = &mut node.quorum else { return Ok(()) };
-        act(quorum).map_err(|error| format!("node {}: {error}", node.id))?;
+        action(quorum).map_err(|error| format!("node {}: {error}", node.id))?;
         self.check_and_send(index)
     }
 
@@ -465,12 +465,12 @@ impl SimulatedCluster {
         &mut self,
         index: usize,
         vote: Option<(i32, ReplicaKey)>,
-        act: impl FnOnce(&mut Quorum) -> Result<(), ottla_quorum::QuorumError>,
+        action: impl FnOnce(&mut Quorum) -> Result<(), ottla_quorum::QuorumError>,
     ) -> Result<(), Violation> {
         let node = &mut self.nodes[index];
         let key = node.key();
         let Some(quorum) = &mut node.quorum else { return Ok(()) };
-        act(quorum).map_err(|error| format!("node {}: {error}", node.id))?;
+        action(quorum).map_err(|error| format!("node {}: {error}", node.id))?;
 
         let outbound = quorum.take_outbound();
         if let Some((epoch, candidate)) = vote
@@ -704,21 +704,24 @@ impl SimulatedCluster {
 
         let end = leader.next_offset();
         ensure(leader.high_watermark() == end, || {
-            format!("{} of {end} are committed", leader.high_watermark())
+            format!("the high watermark is {}, expected {end}", leader.high_watermark())
         })?;
 
         for (id, quorum) in quorums() {
             let offset = quorum.committed_image().offset();
-            ensure(offset + 1 == end, || format!("node {id} has {} of {end}", offset + 1))?;
+            ensure(offset + 1 == end, || format!("node {id} is at offset {}, expected {end}", offset + 1))?;
             let address = endpoint(*leader_id);
             ensure(quorum.leader_address() == Some((address.host, address.port)), || {
-                format!("node {id} would ask {:?} for node {leader_id}", quorum.leader_address())
+                format!(
+                    "node {id} has the wrong address {:?} for leader {leader_id}",
+                    quorum.leader_address()
+                )
             })?;
         }
 
         let follower = &self.follower;
         ensure(follower.due == i64::MAX || (follower.is_caught_up && follower.end() == end), || {
-            format!("the follower has {} of {end}", follower.end())
+            format!("the follower is at offset {}, expected {end}", follower.end())
         })?;
 
         let running = quorums().count();

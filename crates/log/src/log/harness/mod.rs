@@ -282,7 +282,7 @@ impl LogHarness {
     /// Runs the first `steps` steps of a staged close, in which many logs share each `syncfs` call:
     /// 1. Write buffered data and a temporary leader epoch checkpoint.
     /// 2. Sync the file system.
-    /// 3. Rename the checkpoint into place (`publish`), and sync again.
+    /// 3. Rename the checkpoint into place, and sync again.
     fn staged_close(&mut self, steps: usize) {
         let mut log = self.log.take().unwrap();
         let sync = || self.disk.open_tree(self.dir.path()).unwrap().sync().unwrap();

@@ -149,7 +149,7 @@ impl Measure {
 pub struct Side {
     /// The broker that was measured.
     pub kind: BrokerKind,
-    /// All values in measurement order. A measure can occur more than once.
+    /// All values in measurement order. A metric can occur more than once.
     pub values: Vec<(Measure, f64)>,
     /// Per-second statistics of the last fixed-rate load.
     pub rows: Vec<SecondStats>,
@@ -300,7 +300,7 @@ impl Results {
         Ok(())
     }
 
-    /// The distinct measures, in order of first occurrence.
+    /// The distinct metrics, in order of first occurrence.
     fn measures(&self) -> Vec<Measure> {
         let mut measures = Vec::new();
         for (measure, _) in self.sides.iter().flat_map(|side| &side.values) {

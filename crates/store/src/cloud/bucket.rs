@@ -66,7 +66,7 @@ impl Bucket {
             }
         };
 
-        // Parts must not use up the requests that small writes need.
+        // Add one permit per part, so that multipart uploads cannot starve small writes.
         let parts = usize::try_from(store.upload_budget_bytes as u64 / PART_BYTES).unwrap_or_default();
         Ok(Self {
             clients,
@@ -222,7 +222,7 @@ impl Bucket {
             for object in response.result.objects {
                 let modified_ms = metadata(&object).modified_ms;
                 let key = String::from(object.location);
-                // The library strips the slash from the folder marker that a web console creates.
+                // `object_store` strips the slash from the folder marker that a web console creates.
                 if key.starts_with(directory) {
                     page.offer(key, modified_ms);
                 }
@@ -241,7 +241,7 @@ impl Bucket {
 }
 
 fn metadata(object: &ObjectMeta) -> ObjectMetadata {
-    // The library reports a missing time as 1970.
+    // `object_store` reports a missing time as 1970.
     let modified_ms = Some(object.last_modified.timestamp_millis()).filter(|millis| *millis > 0);
     ObjectMetadata { size: object.size, modified_ms }
 }

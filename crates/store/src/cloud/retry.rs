@@ -1,5 +1,5 @@
-//! Retries and deadlines. The library's own retries are off, because they reuse the first signature and so
-//! fail when credentials expire or rotate.
+//! Retries and deadlines. The retries of `object_store` are disabled, because they reuse the first signature
+//! and so fail when credentials expire or rotate.
 
 use std::panic::AssertUnwindSafe;
 
@@ -28,7 +28,7 @@ impl RequestQueue {
         Self { limit: Limit::new(concurrency), timeouts, since_progress: Stopwatch::start() }
     }
 
-    /// Runs a request that is one call of the library.
+    /// Runs a request that is a single `object_store` call.
     pub(super) fn call<'a, T: Send + 'a>(
         &'a self,
         request: impl Fn() -> BoxFuture<'a, object_store::Result<T>> + Send + Sync + 'a,
@@ -56,7 +56,7 @@ impl RequestQueue {
     where
         F: Future<Output = Result<T, StoreError>>,
     {
-        // Held during the pauses too, so that a throttling store gets fewer requests.
+        // The permit is also held during backoff, so that a throttling store gets fewer requests.
         let _permit = self.admit(&progress.operation).await?;
 
         let mut last_error = None;
@@ -94,7 +94,7 @@ impl RequestQueue {
         stopwatch: &Stopwatch,
         request: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
-        // The library panics on some malformed responses, such as a bulk delete result for an unknown key.
+        // `object_store` panics on some malformed responses, such as a bulk delete result for an unknown key.
         let request = AssertUnwindSafe(request).catch_unwind();
         let request =
             request.map(|result| result.unwrap_or_else(|_| Err(unavailable("the response is malformed"))));

@@ -134,7 +134,7 @@ impl Root {
         Ok(page.finish())
     }
 
-    /// Returns the subdirectories.
+    /// Adds the directory's files to the page, and returns its subdirectories.
     fn offer_files(&self, directory: &str, page: &mut PageBuilder<'_>) -> io::Result<Vec<String>> {
         let mut subdirectories = Vec::new();
         for entry in fs::read_dir(self.0.join(directory))? {
@@ -157,7 +157,7 @@ impl Root {
     }
 
     fn delete_in(&self, parent: &Path, names: &[&str]) -> io::Result<()> {
-        // Staged files go first, so that a write in progress cannot publish the object afterward.
+        // Delete staging files first, so that a write in progress cannot recreate the object afterward.
         let staging = parent.join(STAGING);
         for entry in entries(&self.0.join(&staging))? {
             if entry.path().file_stem().is_some_and(|stem| names.iter().any(|name| stem == *name)) {

@@ -153,7 +153,7 @@ impl Series {
             });
         }
 
-        self.seconds.get_mut(second).expect("made above")
+        self.seconds.get_mut(second).expect("the bucket was added above")
     }
 }
 
@@ -216,12 +216,12 @@ pub fn nanoseconds(duration: Duration) -> u64 {
 }
 
 fn histogram(digits: u8) -> Histogram<u64> {
-    Histogram::new_with_bounds(1, MAX_LATENCY_MICROS, digits).expect("the bounds are right")
+    Histogram::new_with_bounds(1, MAX_LATENCY_MICROS, digits).expect("the bounds are valid")
 }
 
 /// A per-second histogram. It has two significant digits and grows on demand, to save memory.
 fn small_histogram() -> Histogram<u32> {
-    let mut histogram = Histogram::new(2).expect("two digits are right");
+    let mut histogram = Histogram::new(2).expect("two significant digits are valid");
     histogram.auto(true);
     histogram
 }

@@ -160,9 +160,9 @@ impl Side {
         Self { kind, values: Vec::new(), rows: Vec::new() }
     }
 
-    pub(super) fn record(&mut self, measure: Measure, value: f64) {
-        eprintln!("  {}: {value:.3}", measure.title());
-        self.values.push((measure, value));
+    pub(super) fn record(&mut self, metric: Measure, value: f64) {
+        eprintln!("  {}: {value:.3}", metric.title());
+        self.values.push((metric, value));
     }
 
     pub(super) fn record_produce(&mut self, rate: u32, partitions: u32, load: &LoadRun) {
@@ -216,15 +216,15 @@ impl Results {
         let mut table =
             "| measurement | Apache Kafka | Ottla | ratio | target | result |\n|---|---|---|---|---|---|\n"
                 .to_owned();
-        for measure in self.measures() {
-            let apache = self.values(BrokerKind::Apache, measure);
-            let ottla = self.values(BrokerKind::Ottla, measure);
+        for metric in self.measures() {
+            let apache = self.values(BrokerKind::Apache, metric);
+            let ottla = self.values(BrokerKind::Ottla, metric);
             let (Some(apache_median), Some(ottla_median)) = (median(&apache), median(&ottla)) else {
                 continue;
             };
 
             let ratio = ottla_median / apache_median;
-            let (target, met) = match measure.target(self.nodes) {
+            let (target, met) = match metric.target(self.nodes) {
                 PerformanceTarget::MaxRatio(max) => (format!("≤ {max} ×"), Some(ratio <= max)),
                 PerformanceTarget::MinRatio(min) => (format!("≥ {min} ×"), Some(ratio >= min)),
                 PerformanceTarget::MaxValue(bound) => (format!("≤ {bound}"), Some(ottla_median <= bound)),
@@ -235,7 +235,7 @@ impl Results {
             let _ = writeln!(
                 table,
                 "| {} | {} | {} | {} | {target} | {met} |",
-                measure.title(),
+                metric.title(),
                 format_with_range(apache_median, &apache),
                 format_with_range(ottla_median, &ottla),
                 format_ratio(ratio)
@@ -249,19 +249,17 @@ impl Results {
     #[must_use]
     pub fn svg(&self) -> String {
         let mut panels = Vec::new();
-        for measure in self
-            .measures()
-            .into_iter()
-            .filter(|measure| measure.target(self.nodes) != PerformanceTarget::None)
+        for metric in
+            self.measures().into_iter().filter(|metric| metric.target(self.nodes) != PerformanceTarget::None)
         {
             let line = |kind| {
-                let values = self.values(kind, measure);
+                let values = self.values(kind, metric);
                 let points =
                     values.iter().enumerate().map(|(index, value)| (index as f64 + 1.0, *value)).collect();
                 Line { name: name(kind).to_owned(), points }
             };
             let lines = vec![line(BrokerKind::Apache), line(BrokerKind::Ottla)];
-            panels.push(Panel { title: measure.title(), x: "run".to_owned(), lines, ..Panel::default() });
+            panels.push(Panel { title: metric.title(), x: "run".to_owned(), lines, ..Panel::default() });
         }
 
         panels.push(self.latency_panel());
@@ -271,7 +269,7 @@ impl Results {
     fn latency_panel(&self) -> Panel {
         let mut lines = Vec::new();
         for kind in [BrokerKind::Apache, BrokerKind::Ottla] {
-            let Some(side) = self.sides.iter().rfind(|side| side.kind == kind) else { continue };
+            let Some(side) = self.sides.iter().rfind(|run| run.kind == kind) else { continue };
             let line = |label: &str, select: fn(&SecondStats) -> f64| Line {
                 name: format!("{} {label}", name(kind)),
                 points: side.rows.iter().map(|row| (row.second as f64, select(row))).collect(),
@@ -302,22 +300,18 @@ impl Results {
 
     /// The distinct metrics, in order of first occurrence.
     fn measures(&self) -> Vec<Measure> {
-        let mut measures = Vec::new();
-        for (measure, _) in self.sides.iter().flat_map(|side| &side.values) {
-            if !measures.contains(measure) {
-                measures.push(*measure);
+        let mut metrics = Vec::new();
+        for (metric, _) in self.sides.iter().flat_map(|run| &run.values) {
+            if !metrics.contains(metric) {
+                metrics.push(*metric);
             }
         }
-        measures
+        metrics
     }
 
-    fn values(&self, kind: BrokerKind, measure: Measure) -> Vec<f64> {
-        let sides = self.sides.iter().filter(|side| side.kind == kind);
-        sides
-            .flat_map(|side| &side.values)
-            .filter(|(key, _)| *key == measure)
-            .map(|(_, value)| *value)
-            .collect()
+    fn values(&self, kind: BrokerKind, metric: Measure) -> Vec<f64> {
+        let runs = self.sides.iter().filter(|run| run.kind == kind);
+        runs.flat_map(|run| &run.values).filter(|(key, _)| *key == metric).map(|(_, value)| *value).collect()
     }
 }
 
@@ -354,11 +348,11 @@ fn format_value(value: f64) -> String {
 mod tests {
     use super::*;
 
-    fn results(apache: &[f64], ottla: &[f64], measure: Measure) -> Results {
+    fn results(apache: &[f64], ottla: &[f64], metric: Measure) -> Results {
         let mut results = Results { nodes: 1, ..Results::default() };
         for (kind, values) in [(BrokerKind::Apache, apache), (BrokerKind::Ottla, ottla)] {
             for value in values {
-                results.sides.push(Side { kind, values: vec![(measure, *value)], rows: Vec::new() });
+                results.sides.push(Side { kind, values: vec![(metric, *value)], rows: Vec::new() });
             }
         }
         results
@@ -382,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn omits_measures_that_only_one_broker_has() {
+    fn omits_metrics_that_only_one_broker_has() {
         assert_eq!(results(&[1.0], &[], Measure::Peak(Generator::Batches)).table().lines().count(), 2);
     }
 }

@@ -137,8 +137,8 @@ pub fn run(options: Options) -> anyhow::Result<Summary> {
         configs: with_unlimited_retention(&options.topic_configs),
     })?;
     let reader = options.target.standalone_consumer("audit")?;
-    let bases = watermarks(&reader, &topic, partitions, Instant::now() + seconds(options.patience))?;
-    let bases: Vec<i64> = bases.into_iter().map(|(_, next)| next).collect();
+    let start_offsets = watermarks(&reader, &topic, partitions, Instant::now() + seconds(options.patience))?;
+    let start_offsets: Vec<i64> = start_offsets.into_iter().map(|(_, next)| next).collect();
 
     let schedule = Schedule::new(options.rate / f64::from(options.producers));
     let load = Arc::new(Load {
@@ -160,21 +160,22 @@ pub fn run(options: Options) -> anyhow::Result<Summary> {
     }
 
     let groups = (0..load.options.groups)
-        .map(|group| Group::start(&load, group, &bases))
+        .map(|group| Group::start(&load, group, &start_offsets))
         .collect::<anyhow::Result<Vec<_>>>()?;
     let producers = (0..load.options.producers)
         .map(|producer| RunningProducer::start(&load, producer))
         .collect::<anyhow::Result<Vec<_>>>()?;
-    let ledgers = producers.into_iter().map(RunningProducer::finish).collect::<anyhow::Result<Vec<_>>>()?;
+    let send_histories =
+        producers.into_iter().map(RunningProducer::finish).collect::<anyhow::Result<Vec<_>>>()?;
     let gaps = load.series.lock().gaps();
 
-    let audit = Audit::new(&load, reader, &bases)?;
-    let acked = ledgers.iter().map(|ledger| ledger.acked_count()).sum::<u64>();
+    let audit = Audit::new(&load, reader, &start_offsets)?;
+    let acked = send_histories.iter().map(|sends| sends.acked_count()).sum::<u64>();
     consume::wait_for_deliveries(&groups, acked, load.step_timeout());
     load.consuming.store(false, Ordering::Relaxed);
     let deliveries = groups.into_iter().map(Group::finish).collect();
 
-    let mut checker = LogChecker::new(load.run, ledgers, deliveries);
+    let mut checker = LogChecker::new(load.run, send_histories, deliveries);
     let expired = audit.read(&load, |record| checker.check_record(record))?;
     let summary = Summary::new(&load, checker.verdict(), gaps, expired);
     if summary.good && !load.options.keep && load.options.topic.is_none() {

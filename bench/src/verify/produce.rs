@@ -168,14 +168,14 @@ impl Sender {
             let partition = i32::try_from(random.below(load.partitions.unsigned_abs())).unwrap_or(0);
             record::write(RecordId { run: load.run, producer: self.producer, number }, size, &mut value);
 
-            let due = load.schedule.due(number);
-            wait_until(load.start + Duration::from_nanos(due));
+            let send_time_ns = load.schedule.due(number);
+            wait_until(load.start + Duration::from_nanos(send_time_ns));
             if load.stop_sending.load(Ordering::Relaxed) {
                 break;
             }
 
             self.reports.ledger.lock().record_send(partition);
-            load.series.lock().record_send(partition, due);
+            load.series.lock().record_send(partition, send_time_ns);
             if let Err(error) = self.send(&value, partition, number, deadline) {
                 self.reports.record_failure(number, &error, load.now());
             }

@@ -100,12 +100,12 @@ impl Bucket {
         self.window.send(data.len(), self.writes.call(put)).await.map(drop)
     }
 
-    pub(super) async fn read(&self, key: &str, extent: Extent) -> Result<Bytes, StoreError> {
-        if extent.is_empty() {
+    pub(super) async fn read(&self, key: &str, read_range: Extent) -> Result<Bytes, StoreError> {
+        if read_range.is_empty() {
             return Ok(Bytes::new());
         }
         let path = key::parse(key)?;
-        self.download(&path, &extent).await.map(|(data, _)| data)
+        self.download(&path, &read_range).await.map(|(data, _)| data)
     }
 
     /// Reads one byte. The response to a HEAD request has no error code, so a missing bucket or a proxy's 404
@@ -122,26 +122,30 @@ impl Bucket {
         if_found(outcome.map(|(_, metadata)| metadata))
     }
 
-    async fn download(&self, path: &Path, extent: &Extent) -> Result<(Bytes, ObjectMetadata), StoreError> {
+    async fn download(
+        &self,
+        path: &Path,
+        read_range: &Extent,
+    ) -> Result<(Bytes, ObjectMetadata), StoreError> {
         let progress = self.reads.progress();
-        self.reads.run_with(&progress, || self.read_once(path, extent, &progress)).await
+        self.reads.run_with(&progress, || self.read_once(path, read_range, &progress)).await
     }
 
     async fn read_once(
         &self,
         path: &Path,
-        extent: &Extent,
+        read_range: &Extent,
         progress: &RequestProgress<'_>,
     ) -> Result<(Bytes, ObjectMetadata), StoreError> {
         let mut options = GetOptions::default();
-        options.extensions.insert(Streamed(extent.clone()));
-        if let Extent::Range(range) = extent {
+        options.extensions.insert(Streamed(read_range.clone()));
+        if let Extent::Range(range) = read_range {
             options.range = Some(range.clone().into());
         }
 
         let response = self.clients.plain.get_opts(path, options).await.map_err(classify::library)?;
         let metadata = metadata(&response.meta);
-        let (_, length) = extent.locate(metadata.size)?;
+        let (_, length) = read_range.locate(metadata.size)?;
 
         let mut data = Vec::with_capacity(length.min(MAX_RESERVED_BYTES));
         let mut body = response.into_stream();

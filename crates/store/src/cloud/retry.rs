@@ -67,8 +67,8 @@ impl RequestQueue {
                     Err(error) if retries < max_retries(&error) => last_error = Some(error),
                     outcome => return Ok(outcome),
                 }
-                let pause = self.timeouts.backoff * (1 << retries);
-                tokio::time::sleep(pause.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
+                let backoff = self.timeouts.backoff * (1 << retries);
+                tokio::time::sleep(backoff.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
                 retries += 1;
             }
         };
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_download_and_the_one_behind_it_need_one_attempt_each() {
+    async fn a_slow_download_and_a_queued_download_succeed_without_retries() {
         let queue = queue();
         let began = Instant::now();
         let slow = || download(&queue, 0, STEP_BYTES / 10);

@@ -44,7 +44,7 @@ impl Root {
     pub(super) fn write(
         &self,
         key: &str,
-        existing: Existing,
+        mode: Existing,
         fill: impl FnOnce(&mut File) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let (parent, name) = split(key)?;
@@ -57,17 +57,17 @@ impl Root {
         // NFS keeps a placeholder for a file that is removed while it is open.
         drop(file);
 
-        let published = written.and_then(|()| publish(&staged, &self.0.join(key), existing));
+        let move_result = written.and_then(|()| publish(&staged, &self.0.join(key), mode));
         // If this fails, deleting the key removes the file.
         let _ = fs::remove_file(&staged);
         self.prune(&staging);
-        published?;
+        move_result?;
 
         // Another writer may have created an ancestor and not synced it yet.
         parent.ancestors().try_for_each(|directory| self.sync(directory)).map_err(io_failure)
     }
 
-    pub(super) fn read(&self, key: &str, extent: &Extent) -> Result<Bytes, StoreError> {
+    pub(super) fn read(&self, key: &str, range: &Extent) -> Result<Bytes, StoreError> {
         key::parse(key)?;
         let missing = || failure(StoreErrorKind::NotFound, "no such file");
         let mut file = if_present(File::open(self.0.join(key))).map_err(io_failure)?.ok_or_else(missing)?;
@@ -76,7 +76,7 @@ impl Root {
             return Err(missing());
         }
 
-        let (start, length) = extent.locate(metadata.len())?;
+        let (start, length) = range.locate(metadata.len())?;
         let mut data = Vec::with_capacity(length);
         file.seek(SeekFrom::Start(start)).map_err(io_failure)?;
         if (&file).take(length as u64).read_to_end(&mut data).map_err(io_failure)? < length {
@@ -230,8 +230,8 @@ fn drop_from_page_cache(file: &File, start: u64, length: Option<NonZeroU64>) {
     let _ = rustix::fs::fadvise(file, start, length, rustix::fs::Advice::DontNeed);
 }
 
-fn publish(staged: &Path, target: &Path, existing: Existing) -> Result<(), StoreError> {
-    match existing {
+fn publish(staged: &Path, target: &Path, mode: Existing) -> Result<(), StoreError> {
+    match mode {
         Existing::Replace => fs::rename(staged, target).map_err(io_failure),
         // NFS has no rename that keeps an existing target.
         Existing::Keep => fs::hard_link(staged, target).map_err(|error| match error.kind() {

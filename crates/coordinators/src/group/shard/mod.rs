@@ -69,7 +69,7 @@ pub enum GroupUndo {
     Group(Str, Option<Box<ClassicGroup>>),
     /// A classic group wrote its record. Has a snapshot if the group can be rolled back.
     Written(Str, Option<GroupSnapshot>),
-    /// An entry of a consumer, share or streams group.
+    /// An entry (decoded coordinator record) of a consumer, share or streams group.
     Entry(Str, AnyEntry),
 }
 

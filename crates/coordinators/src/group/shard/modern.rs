@@ -1,5 +1,5 @@
-//! Consumer, share and streams groups in the shard: writes their entries, tracks their deadlines, and reads
-//! their replicated state.
+//! Modern (consumer, share and streams) groups in the shard: writes their entries (decoded coordinator
+//! records), tracks their deadlines, and reads their replicated state.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,23 +19,23 @@ const BATCH_SPLIT_THRESHOLD: usize = 500;
 
 /// Gives generic code access to the shard's groups of one type.
 pub trait ShardGroupKind: Kind {
-    /// The shard's groups of this kind.
+    /// The shard's groups of this type.
     fn groups(shard: &Shard) -> &Groups<Self>;
 
-    /// Mutable access to the shard's groups of this kind.
+    /// Mutable access to the shard's groups of this type.
     fn groups_mut(shard: &mut Shard) -> &mut Groups<Self>;
 
     /// Wraps the entry for use in a record.
     fn wrap(entry: Entry<Self>) -> AnyEntry;
 
-    /// The entry, if it is of this kind.
+    /// The entry, if it belongs to this group type.
     fn unwrap(entry: &AnyEntry) -> Option<&Entry<Self>>;
 
     /// Applies the type-specific effects of an event in group `id`.
     fn apply_effects(_: &mut Shard, _id: &Str, _: Self::Effects, _: &mut WriteContext<Shard>) {}
 }
 
-/// The groups of one kind.
+/// The groups of one type.
 #[derive(Debug)]
 pub struct Groups<K: Kind> {
     pub(super) by_id: BTreeMap<Str, Group<K>>,
@@ -107,7 +107,7 @@ impl<K: Kind> AnyGroup for Group<K> {
 }
 
 impl Shard {
-    /// The groups of one kind, by ID.
+    /// The groups of one type, by ID.
     pub fn groups_of<K: ShardGroupKind>(&self) -> impl Iterator<Item = &Group<K>> {
         K::groups(self).by_id.values()
     }
@@ -138,7 +138,7 @@ impl Shard {
         group.exists().then_some(group)
     }
 
-    /// The replicated state of all groups of a kind.
+    /// The replicated state of all groups of a type.
     pub(super) fn all_replicated_groups<K: ShardGroupKind>(
         &self,
         context: &WriteContext<Self>,
@@ -148,7 +148,7 @@ impl Shard {
         unchanged.chain(changed.iter().filter_map(|id| self.replicated_group(id, context))).collect()
     }
 
-    /// Whether a group of any kind has this ID.
+    /// Whether a group of any type has this ID.
     pub fn has_group(&self, id: &Str) -> bool {
         self.groups.contains_key(id)
             || self.consumer_or_streams_group(id).is_some()
@@ -191,7 +191,7 @@ impl Shard {
         Some(result)
     }
 
-    /// Passes an event to each group of a kind.
+    /// Passes an event to each group of a type.
     pub(super) fn for_each_group<K: ShardGroupKind>(
         &mut self,
         context: &mut WriteContext<Self>,
@@ -203,7 +203,7 @@ impl Shard {
         }
     }
 
-    /// Fences the members that have missed a deadline, in all groups of this kind.
+    /// Fences the members that have missed a deadline, in all groups of this type.
     pub(super) fn fence_overdue<K: ShardGroupKind>(&mut self, context: &mut WriteContext<Self>) {
         while let Some(id) = K::groups_mut(self).deadlines.pop_due(context.now.monotonic_ms) {
             self.with_modern_group::<K, _>(&id, context, Group::on_deadline);
@@ -252,7 +252,7 @@ impl Shard {
     }
 }
 
-/// The undo entries of this kind's unreplicated writes, oldest first.
+/// The undo entries of this group type's unreplicated writes, oldest first.
 fn unreplicated_entries<K: ShardGroupKind>(
     context: &WriteContext<Shard>,
 ) -> impl DoubleEndedIterator<Item = (&Str, &Entry<K>)> {

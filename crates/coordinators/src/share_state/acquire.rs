@@ -27,7 +27,7 @@ impl SharePartition {
         let first_available = self
             .records
             .subranges(self.start, i64::MAX)
-            .find(|span| available_delivery_count(span.value).is_some())?;
+            .find(|range| available_delivery_count(range.value).is_some())?;
         (first_available.first < self.end() || self.remaining_capacity(settings) > 0)
             .then_some(first_available.first)
     }
@@ -37,9 +37,9 @@ impl SharePartition {
         let unavailable = self
             .records
             .subranges(from, self.end())
-            .filter(|span| available_delivery_count(span.value).is_none());
-        unavailable.fold(records, |count, span| {
-            if span.first - from < count { count.saturating_add(span.size()) } else { count }
+            .filter(|range| available_delivery_count(range.value).is_none());
+        unavailable.fold(records, |count, range| {
+            if range.first - from < count { count.saturating_add(range.size()) } else { count }
         })
     }
 
@@ -56,10 +56,10 @@ impl SharePartition {
         self.archive_gaps(from, batches);
 
         let selected_ranges = self.select_records(request, batches, settings);
-        for span in &selected_ranges {
-            let delivery_state = DeliveryState { delivery_count: span.value, state: RecordState::Acquired };
+        for range in &selected_ranges {
+            let delivery_state = DeliveryState { delivery_count: range.value, state: RecordState::Acquired };
             let lock = Some((request.member.clone(), now + i64::from(settings.lock_ms)));
-            self.records.set(&span.with_value(Delivery { delivery_state, lock }));
+            self.records.set(&range.with_value(Delivery { delivery_state, lock }));
         }
 
         self.archive_gaps(from, batches);
@@ -68,7 +68,7 @@ impl SharePartition {
 
     /// The offset after the last one that has a delivery state.
     pub(super) fn end(&self) -> i64 {
-        self.records.all().last().map_or(self.start, |span| span.last.saturating_add(1))
+        self.records.all().last().map_or(self.start, |range| range.last.saturating_add(1))
     }
 
     /// How many more offsets may be in flight.
@@ -92,13 +92,13 @@ impl SharePartition {
     }
 
     fn archive_available(&mut self, first: i64, last: i64) {
-        let available_spans = self
+        let available_ranges = self
             .records
             .subranges(first.max(self.start), last)
-            .filter_map(|piece| Some(piece.with_value(available_delivery_count(piece.value)?)));
-        for span in available_spans.collect::<Vec<_>>() {
+            .filter_map(|subrange| Some(subrange.with_value(available_delivery_count(subrange.value)?)));
+        for range in available_ranges.collect::<Vec<_>>() {
             self.transition(
-                span.with_value(DeliveryState { delivery_count: span.value, state: RecordState::Archived }),
+                range.with_value(DeliveryState { delivery_count: range.value, state: RecordState::Archived }),
             );
         }
     }
@@ -119,27 +119,28 @@ impl SharePartition {
                 break;
             }
 
-            for piece in self.records.subranges(batch.first.max(self.start), batch.last) {
-                let Some(deliveries) = available_delivery_count(piece.value) else { continue };
-                let throttle = throttled_size(deliveries, batch.size(), settings);
-                let exact = request.is_exact.then(|| remaining.min(end.max(window_end) - piece.first));
-                let size = throttle.into_iter().chain(exact).fold(piece.size(), i64::min);
-                if size <= 0 || (throttle.is_some() && !selected_ranges.is_empty()) {
+            for subrange in self.records.subranges(batch.first.max(self.start), batch.last) {
+                let Some(delivery_count) = available_delivery_count(subrange.value) else { continue };
+                let redelivery_limit = throttled_size(delivery_count, batch.size(), settings);
+                let strict_limit =
+                    request.is_exact.then(|| remaining.min(end.max(window_end) - subrange.first));
+                let size = redelivery_limit.into_iter().chain(strict_limit).fold(subrange.size(), i64::min);
+                if size <= 0 || (redelivery_limit.is_some() && !selected_ranges.is_empty()) {
                     return selected_ranges;
                 }
 
-                let span = OffsetRange {
-                    first: piece.first,
-                    last: piece.first + size - 1,
-                    value: deliveries.saturating_add(1),
+                let range = OffsetRange {
+                    first: subrange.first,
+                    last: subrange.first + size - 1,
+                    value: delivery_count.saturating_add(1),
                 };
                 append(
                     &mut selected_ranges,
-                    span,
+                    range,
                     if request.is_exact { i64::MAX } else { request.range_size },
                 );
                 remaining -= size;
-                if throttle.is_some() {
+                if redelivery_limit.is_some() {
                     return selected_ranges;
                 }
             }
@@ -168,12 +169,12 @@ fn throttled_size(delivery_count: i16, batch_size: i64, settings: &DeliverySetti
     Some(if is_last { 1 } else { batch_size.checked_shr(halvings).unwrap_or(0).max(1) })
 }
 
-fn append(ranges: &mut Vec<OffsetRange<i16>>, span: OffsetRange<i16>, range_size: i64) {
+fn append(ranges: &mut Vec<OffsetRange<i16>>, new_range: OffsetRange<i16>, range_size: i64) {
     let can_extend = |range: &&mut OffsetRange<i16>| {
-        range.last + 1 == span.first && range.value == span.value && range.size() < range_size
+        range.last + 1 == new_range.first && range.value == new_range.value && range.size() < range_size
     };
     match ranges.last_mut().filter(can_extend) {
-        Some(range) => range.last = span.last,
-        None => ranges.push(span),
+        Some(range) => range.last = new_range.last,
+        None => ranges.push(new_range),
     }
 }

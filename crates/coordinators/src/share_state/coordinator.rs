@@ -52,9 +52,9 @@ impl StoredShareState {
     }
 
     pub(super) fn merge(&mut self, delivery_states: &[OffsetRange<DeliveryState>]) {
-        for span in delivery_states {
+        for range in delivery_states {
             self.delivery_states
-                .update_range(span.first, span.last, |old| old.copied().max(Some(span.value)));
+                .update_range(range.first, range.last, |old| old.copied().max(Some(range.value)));
         }
         self.delivery_states.drop_below(self.start);
     }
@@ -300,9 +300,9 @@ impl StateMachine for ShareState {
         match record {
             StateRecord::Deleted(key) => self.put(key, None),
             StateRecord::Snapshot(key, state, _) => {
-                let latest_leader =
+                let max_leader_epoch =
                     self.states.get(&key).map_or(0, |old| old.latest_leader).max(state.leader_epoch);
-                self.put(key, Some(StoredShareState { latest_leader, ..state }))
+                self.put(key, Some(StoredShareState { latest_leader: max_leader_epoch, ..state }))
             }
             StateRecord::Update(key, change) => {
                 // An update without a snapshot is ignored: its snapshot was pruned, and a newer one follows.

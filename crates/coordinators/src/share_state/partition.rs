@@ -55,8 +55,8 @@ impl SharePartition {
     pub fn new(start: i64, delivery_states: &[OffsetRange<DeliveryState>]) -> Self {
         let mut records = OffsetRangeMap::default();
         let dirty_states = OffsetRangeMap::default();
-        delivery_states.iter().for_each(|span| {
-            records.set(&span.with_value(Delivery { delivery_state: span.value, lock: None }));
+        delivery_states.iter().for_each(|range| {
+            records.set(&range.with_value(Delivery { delivery_state: range.value, lock: None }));
         });
 
         let mut partition = Self { start, records, dirty_states, version: 0, stored_version: 0 };
@@ -104,8 +104,8 @@ impl SharePartition {
             .records
             .all()
             .iter()
-            .filter(|span| span.value.delivery_state.state == RecordState::Archiving);
-        waiting.map(|span| span.with_value(span.value.delivery_state.delivery_count)).collect()
+            .filter(|range| range.value.delivery_state.state == RecordState::Archiving);
+        waiting.map(|range| range.with_value(range.value.delivery_state.delivery_count)).collect()
     }
 
     /// Archives records that have been written to the dead-letter queue.
@@ -133,7 +133,7 @@ impl SharePartition {
             .records
             .all()
             .iter()
-            .filter(|span| span.value.delivery_state.is_done())
+            .filter(|range| range.value.delivery_state.is_done())
             .map(OffsetRange::size)
             .sum();
         ShareStateUpdate {
@@ -144,7 +144,7 @@ impl SharePartition {
                 .dirty_states
                 .all()
                 .iter()
-                .map(|span| span.with_value(span.value.0))
+                .map(|range| range.with_value(range.value.0))
                 .collect(),
         }
     }
@@ -165,9 +165,10 @@ impl SharePartition {
 
     /// Advances the start offset past completed records.
     pub(super) fn advance_start(&mut self) {
-        for span in self.records.all() {
-            if span.first <= self.start && (span.last < self.start || span.value.delivery_state.is_done()) {
-                self.start = self.start.max(span.last.saturating_add(1));
+        for range in self.records.all() {
+            if range.first <= self.start && (range.last < self.start || range.value.delivery_state.is_done())
+            {
+                self.start = self.start.max(range.last.saturating_add(1));
             } else {
                 break;
             }
@@ -178,19 +179,19 @@ impl SharePartition {
     }
 
     fn locks(&self) -> impl Iterator<Item = &(Str, i64)> {
-        self.records.all().iter().filter_map(|span| span.value.lock.as_ref())
+        self.records.all().iter().filter_map(|range| range.value.lock.as_ref())
     }
 
     fn release_where(&mut self, settings: &DeliverySettings, should_release: impl Fn(&(Str, i64)) -> bool) {
         let matching =
-            self.records.all().iter().filter(|span| span.value.lock.as_ref().is_some_and(&should_release));
+            self.records.all().iter().filter(|range| range.value.lock.as_ref().is_some_and(&should_release));
         let delivery_states: Vec<_> = matching
-            .map(|span| {
-                span.with_value(state_after_release(span.value.delivery_state.delivery_count, settings))
+            .map(|range| {
+                range.with_value(state_after_release(range.value.delivery_state.delivery_count, settings))
             })
             .collect();
         if !delivery_states.is_empty() {
-            delivery_states.into_iter().for_each(|span| self.transition(span));
+            delivery_states.into_iter().for_each(|range| self.transition(range));
             self.advance_start();
         }
     }

@@ -115,7 +115,7 @@ impl Shard {
     /// Returns a copy of a group's replicated state, for describe requests.
     ///
     /// # Errors
-    /// There is no such group of this kind.
+    /// There is no such group of this type.
     pub fn describe_modern<K: ShardGroupKind>(
         &self,
         id: &Str,

@@ -49,10 +49,10 @@ impl Fixture {
         acquired.iter().map(|range| (range.first, range.last, range.value)).collect()
     }
 
-    fn acknowledge(&mut self, member: &str, spans: &[(i64, i64, Acknowledgement)]) -> Result<(), ErrorCode> {
-        let spans: Vec<_> =
-            spans.iter().map(|(first, last, value)| offset_range(*first, *last, *value)).collect();
-        self.partition.acknowledge(&member.into(), &spans, &self.settings, self.now)
+    fn acknowledge(&mut self, member: &str, ranges: &[(i64, i64, Acknowledgement)]) -> Result<(), ErrorCode> {
+        let ranges: Vec<_> =
+            ranges.iter().map(|(first, last, value)| offset_range(*first, *last, *value)).collect();
+        self.partition.acknowledge(&member.into(), &ranges, &self.settings, self.now)
     }
 }
 
@@ -179,7 +179,7 @@ fn changes_during_an_in_flight_update_are_included_in_the_next() {
     fixture.partition.on_stored(first.version);
     assert_eq!(
         Vec::from_iter(
-            fixture.partition.pending_update().delivery_states.iter().map(|span| (span.first, span.last))
+            fixture.partition.pending_update().delivery_states.iter().map(|range| (range.first, range.last))
         ),
         [(5, 5)]
     );

@@ -2,8 +2,8 @@
 //! namespace. The operator never deletes a topic that is not recorded. Each tenant namespace has its own
 //! record.
 //!
-//! A small record is one ConfigMap. A large one is sharded by topic name across [`PARTS`] more, because
-//! Kubernetes limits an object to 1 MiB, and so that adding a topic rewrites only one part.
+//! A small record is one ConfigMap. A large one is sharded by topic name across [`SHARD_COUNT`] more, because
+//! Kubernetes limits an object to 1 MiB, and so that adding a topic rewrites only one shard.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use ottla_api::ids::Uuid;
@@ -49,7 +49,7 @@ pub type Data = BTreeMap<String, String>;
 struct Topics(BTreeMap<String, String>);
 
 impl DeletionRecord {
-    /// Whether the first ConfigMap refers to further parts.
+    /// Whether the first ConfigMap refers to shards.
     pub fn has_parts(first: &ConfigMap) -> bool {
         first.data.as_ref().is_some_and(|data| data.contains_key(PART_COUNT))
     }
@@ -97,7 +97,7 @@ impl DeletionRecord {
         std::iter::once(first).chain((0..PARTS).map(|part| self.part(Some(part)).collect())).collect()
     }
 
-    /// The ConfigMap entries for one part, or for the whole record if `part` is `None`.
+    /// The ConfigMap entries for one shard, or for the whole record if `shard` is `None`.
     fn part(&self, part: Option<usize>) -> impl Iterator<Item = (String, String)> + use<> {
         let is_in_part = |name: &&String| part.is_none_or(|part| part_of(name) == part);
         let topics = self.topics.iter().filter(|(name, _)| is_in_part(name));
@@ -124,7 +124,7 @@ fn cluster_of(map: &ConfigMap) -> Option<String> {
     recorded.or_else(|| owner().map(|reference| &reference.uid)).cloned()
 }
 
-/// The part that stores a topic. The hash (FNV-1a) must never change.
+/// The shard that stores a topic. The hash (FNV-1a) must never change.
 fn part_of(name: &str) -> usize {
     let hash =
         name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));

@@ -102,7 +102,7 @@ pub struct DueTopic<'a> {
 /// The desired and actual state of a cluster's topics, before or after changes are applied.
 #[derive(Clone, Copy)]
 pub struct TopicSnapshot<'a, 'k> {
-    /// The cluster's `KafkaTopic`s, grouped by the topic name that they claim.
+    /// The cluster's `KafkaTopic`s, grouped by Kafka topic name.
     pub by_topic: &'a ResourcesByTopic<'a>,
     /// The cluster's metadata.
     pub image: &'k MetadataImage,

@@ -93,7 +93,7 @@ pub struct TopicReconciler<'a> {
     pub input: &'a TopicInput,
     /// The cluster.
     pub cluster: &'a KafkaCluster,
-    /// The cluster's `KafkaTopic`s, grouped by the topic name that they claim.
+    /// The cluster's `KafkaTopic`s, grouped by Kafka topic name.
     pub by_topic: &'a ResourcesByTopic<'a>,
     /// The admin client that applies changes.
     pub admin: Admin,

@@ -75,23 +75,23 @@ impl OwnerRecords {
 
     /// Whether this rename target is stored for a name.
     pub fn has_rename_target(&self, name: &str, target: &RenameTarget) -> bool {
-        self.stored_rename_targets.get(name).is_some_and(|successors| successors.contains(&target.0))
+        self.stored_rename_targets.get(name).is_some_and(|targets| targets.contains(&target.0))
     }
 
     /// Sets the rename target to save for a name, if the name has an owner to save and exactly one candidate.
     pub fn set_rename_target(&mut self, name: &str, candidates: &[RenameTarget]) {
-        if let [successor] = candidates
+        if let [target] = candidates
             && self.desired_owners.contains_key(name)
         {
-            self.desired_rename_targets.insert(name.to_owned(), successor.0.clone());
+            self.desired_rename_targets.insert(name.to_owned(), target.0.clone());
         }
     }
 
     /// Sets the owner to save for a name. No record is needed if no other resource ever competed for the
     /// name, except during a rename.
     pub fn set_owner(&mut self, name: &str, owner: &str, is_contested: bool) {
-        let mut successors = self.stored_rename_targets.get(name).into_iter().flatten();
-        let is_renamed = successors.any(|successor| successor.split('@').next() == Some(owner));
+        let mut targets = self.stored_rename_targets.get(name).into_iter().flatten();
+        let is_renamed = targets.any(|target| target.split('@').next() == Some(owner));
 
         if is_renamed && !is_contested {
             self.obsolete_names.insert(name.to_owned());

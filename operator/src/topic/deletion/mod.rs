@@ -76,9 +76,9 @@ pub async fn reconcile_records(
     let mut owners: BTreeMap<_, Vec<_>> =
         tenant_namespaces.map(|namespace| (Some(namespace.as_str()), Vec::new())).collect();
     owners.insert(None, Vec::new());
-    by_topic
-        .values()
-        .for_each(|claim| owners.entry(claim.owner.tenant_namespace()).or_default().push(claim.owner));
+    by_topic.values().for_each(|resources| {
+        owners.entry(resources.owner.tenant_namespace()).or_default().push(resources.owner)
+    });
     owners.keys().for_each(|namespace| _ = state.deletions.entry(namespace.map(str::to_owned)).or_default());
 
     let mut requeue_after = None;
@@ -86,9 +86,10 @@ pub async fn reconcile_records(
         state.deletions.iter_mut().filter(|entry| entry.0.is_none() || input.grants.is_some())
     {
         let tenant_namespace = namespace.as_deref();
-        let maps = RecordMaps { cluster: reconciler.cluster, tenant_namespace, context: reconciler.context };
+        let config_maps =
+            RecordMaps { cluster: reconciler.cluster, tenant_namespace, context: reconciler.context };
         let owners = owners.get(&tenant_namespace).map_or(&[][..], Vec::as_slice);
-        let records = RecordReconciler { reconciler, snapshot, maps, owners };
+        let records = RecordReconciler { reconciler, snapshot, maps: config_maps, owners };
         requeue_after = records.reconcile_record(state).await?.into_iter().chain(requeue_after).min();
     }
 
@@ -126,16 +127,16 @@ impl RecordReconciler<'_> {
     /// applied.
     fn managing_resource(&self, name: &str, record: &DeletionRecord) -> Option<&Topic> {
         let TopicSnapshot { by_topic, image, .. } = self.snapshot;
-        let claim = by_topic.get(name)?;
+        let resources = by_topic.get(name)?;
         let id = record.topics.get(name)?;
         if image.topics.by_id(id).is_none() || Bug::AnyKafkaTopicUnblocksDeletion.is_injected() {
-            return Some(claim.owner);
+            return Some(resources.owner);
         }
 
         let was_in_effect =
-            !record.awaiting_confirmation.contains(name) && adoption::is_managed(claim.owner, *id);
-        let is_in_effect = was_in_effect || self.snapshot.is_applied(name, claim.owner);
-        (is_in_effect && claim.is_managed_by_owner(image)).then_some(claim.owner)
+            !record.awaiting_confirmation.contains(name) && adoption::is_managed(resources.owner, *id);
+        let is_in_effect = was_in_effect || self.snapshot.is_applied(name, resources.owner);
+        (is_in_effect && resources.is_managed_by_owner(image)).then_some(resources.owner)
     }
 
     fn changes(&self, record: &DeletionRecord, deleted: &FinalPolicies) -> RecordChanges {

@@ -79,8 +79,8 @@ impl DeletionRecord {
             text(TOPICS).and_then(|t| serde_json::from_str(t).ok()).unwrap_or(Topics(BTreeMap::new()));
         self.topics.extend(topics.0.into_iter().filter_map(|(name, id)| Some((name, id.parse().ok()?))));
 
-        let held: Option<BTreeSet<String>> = text(HELD).and_then(|t| serde_json::from_str(t).ok());
-        self.awaiting_confirmation.extend(held.unwrap_or_default());
+        let unconfirmed: Option<BTreeSet<String>> = text(HELD).and_then(|t| serde_json::from_str(t).ok());
+        self.awaiting_confirmation.extend(unconfirmed.unwrap_or_default());
     }
 
     /// Serializes the record into the data of each ConfigMap. The topics are one JSON string instead of a key
@@ -92,23 +92,24 @@ impl DeletionRecord {
             return vec![uids.chain(self.part(None)).collect()];
         }
 
-        let part_count = (PART_COUNT.to_owned(), PARTS.to_string());
-        let first = uids.chain([part_count]).chain(self.cluster_entry()).collect();
-        std::iter::once(first).chain((0..PARTS).map(|part| self.part(Some(part)).collect())).collect()
+        let shard_count = (PART_COUNT.to_owned(), PARTS.to_string());
+        let first = uids.chain([shard_count]).chain(self.cluster_entry()).collect();
+        std::iter::once(first).chain((0..PARTS).map(|shard| self.part(Some(shard)).collect())).collect()
     }
 
     /// The ConfigMap entries for one shard, or for the whole record if `shard` is `None`.
-    fn part(&self, part: Option<usize>) -> impl Iterator<Item = (String, String)> + use<> {
-        let is_in_part = |name: &&String| part.is_none_or(|part| part_of(name) == part);
-        let topics = self.topics.iter().filter(|(name, _)| is_in_part(name));
+    fn part(&self, shard: Option<usize>) -> impl Iterator<Item = (String, String)> + use<> {
+        let is_in_shard = |name: &&String| shard.is_none_or(|shard| part_of(name) == shard);
+        let topics = self.topics.iter().filter(|(name, _)| is_in_shard(name));
         let topics = Topics(topics.map(|(name, id)| (name.clone(), id.to_string())).collect());
         let topics = serde_json::to_string(&topics).expect("a map of strings is JSON");
 
-        let held: Vec<_> = self.awaiting_confirmation.iter().filter(is_in_part).collect();
-        let held = (!held.is_empty())
-            .then(|| (HELD.to_owned(), serde_json::to_string(&held).expect("a list of strings is JSON")));
+        let unconfirmed: Vec<_> = self.awaiting_confirmation.iter().filter(is_in_shard).collect();
+        let unconfirmed = (!unconfirmed.is_empty()).then(|| {
+            (HELD.to_owned(), serde_json::to_string(&unconfirmed).expect("a list of strings is JSON"))
+        });
 
-        held.into_iter().chain([(TOPICS.to_owned(), topics)]).chain(self.cluster_entry())
+        unconfirmed.into_iter().chain([(TOPICS.to_owned(), topics)]).chain(self.cluster_entry())
     }
 
     fn cluster_entry(&self) -> Option<(String, String)> {
@@ -169,7 +170,7 @@ mod tests {
         assert!(longest < Some(10_000 * 43 / PARTS * 3 / 2), "{longest:?}");
 
         record = DeletionRecord { topics: BTreeMap::new(), ..parsed };
-        assert_eq!(maps(&record).len(), PARTS + 1, "the parts are rewritten as empty");
+        assert_eq!(maps(&record).len(), PARTS + 1, "the shards are rewritten as empty");
         assert!(
             DeletionRecord::has_parts(&maps(&record)[0])
                 && !DeletionRecord::has_parts(&maps(&record_with_topics(1))[0])
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn adding_a_topic_rewrites_only_one_part() {
+    fn adding_a_topic_rewrites_only_one_shard() {
         let before = record_with_topics(2_000);
         let mut after = record_with_topics(2_000);
         after.topics.insert("another".into(), Uuid::from_bytes([1; 16]));
@@ -188,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_restored_from_another_cluster_makes_the_cluster_unknown() {
+    fn a_shard_restored_from_another_cluster_makes_the_cluster_unknown() {
         let mut all = maps(&record_with_topics(2_000));
         all[7] = maps(&DeletionRecord { cluster_uid: Some("other".into()), ..record_with_topics(2_000) })[7]
             .clone();

@@ -127,19 +127,19 @@ impl<'a> TopicSnapshot<'a, '_> {
             }
         };
 
-        for (name, claim) in self.by_topic {
-            let (steps, outcome) = self.evaluate(name, claim.owner);
+        for (name, resources) in self.by_topic {
+            let (steps, outcome) = self.evaluate(name, resources.owner);
             let needs_status = |entry: &DueTopic<'a>, outcome| {
                 !is_status_blocked(&entry.topic.name)
                     && self.update_with_outcome(entry, outcome, Timestamp::UNIX_EPOCH).is_some()
             };
-            let owner = DueTopic { name, topic: claim.owner, steps };
+            let owner = DueTopic { name, topic: resources.owner, steps };
             if !owner.steps.is_empty() || needs_status(&owner, outcome) {
                 add(owner);
             }
 
-            let others = claim.others.iter().map(|topic| DueTopic { name, topic, steps: Vec::new() });
-            others.filter(|other| needs_status(other, claim.conflict(other.topic))).for_each(&mut add);
+            let others = resources.others.iter().map(|topic| DueTopic { name, topic, steps: Vec::new() });
+            others.filter(|other| needs_status(other, resources.conflict(other.topic))).for_each(&mut add);
         }
 
         (due, count)
@@ -147,7 +147,7 @@ impl<'a> TopicSnapshot<'a, '_> {
 
     /// Returns the changes that a topic still needs, and the outcome to report once they are applied.
     fn evaluate(&self, name: &str, owner: &Topic) -> (Vec<TopicStep>, Outcome) {
-        if let Some(rejection) = self.by_topic.get(name).and_then(|claim| claim.rejection.as_ref()) {
+        if let Some(rejection) = self.by_topic.get(name).and_then(|resources| resources.rejection.as_ref()) {
             return (Vec::new(), Outcome::degraded(rejection.reason, &rejection.message, false));
         }
 
@@ -178,9 +178,9 @@ impl<'a> TopicSnapshot<'a, '_> {
         has_response: bool,
         at: Timestamp,
     ) -> Option<StatusUpdate<'a>> {
-        let claim = self.by_topic.get(due.name)?;
-        if claim.owner.name != due.topic.name {
-            return self.update_with_outcome(due, claim.conflict(due.topic), at);
+        let resources = self.by_topic.get(due.name)?;
+        if resources.owner.name != due.topic.name {
+            return self.update_with_outcome(due, resources.conflict(due.topic), at);
         }
 
         let (steps, outcome) = self.evaluate(due.name, due.topic);
@@ -195,9 +195,9 @@ impl<'a> TopicSnapshot<'a, '_> {
     }
 
     fn is_owner(&self, due: &DueTopic<'_>) -> bool {
-        self.by_topic
-            .get(due.name)
-            .is_some_and(|claim| claim.owner.name == due.topic.name && claim.is_managed_by_owner(self.image))
+        self.by_topic.get(due.name).is_some_and(|resources| {
+            resources.owner.name == due.topic.name && resources.is_managed_by_owner(self.image)
+        })
     }
 
     fn update_with_outcome(

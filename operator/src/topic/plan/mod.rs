@@ -83,16 +83,16 @@ impl<'a> TopicResources<'a> {
 
 /// Groups resources by topic. The first is the provisional owner until `owners::assign` runs.
 pub fn group_by_topic<'a>(topics: impl Iterator<Item = &'a Topic>) -> ResourcesByTopic<'a> {
-    let mut claims = ResourcesByTopic::new();
+    let mut by_topic = ResourcesByTopic::new();
     for topic in topics {
-        match claims.entry(topic.topic_name()) {
+        match by_topic.entry(topic.topic_name()) {
             Entry::Vacant(entry) => {
                 entry.insert(TopicResources { owner: topic, others: Vec::new(), rejection: None });
             }
             Entry::Occupied(taken) => taken.into_mut().others.push(topic),
         }
     }
-    claims
+    by_topic
 }
 
 /// One change to a topic.
@@ -223,14 +223,14 @@ fn tiering_omitted() -> SpecRejection {
 
 /// The replication factors that the resources specify. The cluster reconciler applies them
 /// (`cluster::plan::reassignment`).
-pub fn replication_factors(claims: &ResourcesByTopic<'_>, image: &MetadataImage) -> ReplicationFactors {
-    let factor = |(name, claim): (&&str, &TopicResources<'_>)| {
-        Some(((*name).into(), usize::try_from(claim.owner.replicas?).ok()?))
+pub fn replication_factors(by_topic: &ResourcesByTopic<'_>, image: &MetadataImage) -> ReplicationFactors {
+    let factor = |(name, resources): (&&str, &TopicResources<'_>)| {
+        Some(((*name).into(), usize::try_from(resources.owner.replicas?).ok()?))
     };
 
-    claims
+    by_topic
         .iter()
-        .filter(|(_, claim)| claim.rejection.is_none() && claim.is_managed_by_owner(image))
+        .filter(|(_, resources)| resources.rejection.is_none() && resources.is_managed_by_owner(image))
         .filter_map(factor)
         .collect()
 }

@@ -116,7 +116,7 @@ pub struct TopicState {
 
 impl TopicState {
     /// Adds the deletions that the watch has reported, except for topics that have a resource again.
-    fn record_deletions(&mut self, deleted: &FinalPolicies, claims: &ResourcesByTopic<'_>) {
+    fn record_deletions(&mut self, deleted: &FinalPolicies, by_topic: &ResourcesByTopic<'_>) {
         for (name, policy) in deleted {
             let (namespace, name) = unqualify(name);
             let state = self.deletions.entry(namespace.map(str::to_owned)).or_default();
@@ -124,7 +124,7 @@ impl TopicState {
         }
 
         for state in self.deletions.values_mut() {
-            state.final_policies.retain(|name, _| !claims.contains_key(name.as_str()));
+            state.final_policies.retain(|name, _| !by_topic.contains_key(name.as_str()));
         }
     }
 }
@@ -164,12 +164,12 @@ pub async fn reconcile_topics(
 
     let image = input.image.clone();
     let default_partitions = tenancy::default_partitions(cluster);
-    let claims =
+    let by_topic =
         tenancy::admit_resources(&input.topics, input.grants.as_ref(), image.as_deref(), default_partitions);
     if let Some(image) = &image {
-        publish_readers_and_replicas(input, &claims, image, context);
+        publish_readers_and_replicas(input, &by_topic, image, context);
     }
-    state.record_deletions(&input.deleted, &claims);
+    state.record_deletions(&input.deleted, &by_topic);
     if context.metadata.is_too_large(&input.key) {
         report_too_large(cluster, context).await;
     }
@@ -187,7 +187,7 @@ pub async fn reconcile_topics(
     }
 
     let admin = context.kafka.any_broker(&input.key);
-    let reconciler = TopicReconciler { input, cluster, by_topic: &claims, admin, context };
+    let reconciler = TopicReconciler { input, cluster, by_topic: &by_topic, admin, context };
     reconciler.reconcile(image.ok_or(TopicReconcileError::MetadataUnavailable)?, state, progress).await?;
     write_status_batch(input, |topic| rejection(topic, input), state, progress, context).await
 }
@@ -195,18 +195,21 @@ pub async fn reconcile_topics(
 /// Passes the owners' `spec.readers` and `spec.replicas` on to the reconcilers that apply them.
 fn publish_readers_and_replicas(
     input: &TopicInput,
-    claims: &ResourcesByTopic<'_>,
+    by_topic: &ResourcesByTopic<'_>,
     image: &MetadataImage,
     context: &Context,
 ) {
     if let Some(grants) = &input.grants {
-        context.tenants.set_readers(&input.key, tenancy::readers(&input.topics, claims, grants, image));
+        context.tenants.set_readers(&input.key, tenancy::readers(&input.topics, by_topic, grants, image));
     }
 
     // Reassignments wait until the replication factors are known.
     let is_first = context.clusters.requested_replication(&input.key).is_none();
-    if context.clusters.set_requested_replication(&input.key, plan::replication_factors(claims, image))
-        && (is_first || claims.values().any(|claim| plan::replication_mismatch(claim.owner, image).is_some()))
+    if context.clusters.set_requested_replication(&input.key, plan::replication_factors(by_topic, image))
+        && (is_first
+            || by_topic
+                .values()
+                .any(|resources| plan::replication_mismatch(resources.owner, image).is_some()))
     {
         context.metadata.trigger_reconcile(&input.key);
     }

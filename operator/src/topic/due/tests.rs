@@ -1,6 +1,6 @@
 use super::*;
 use crate::{
-    cluster::plan::reassignment::world::FakeCluster,
+    cluster::plan::reassignment::cluster::FakeCluster,
     fixtures::{secured_cluster, tenant, topic},
     topic::{plan::group_by_topic, status::digest::StatusDigest},
 };
@@ -15,10 +15,10 @@ fn metadata_fixture() -> FakeCluster {
 
 fn snapshot_of<'a, 'k>(
     by_topic: &'a ResourcesByTopic<'a>,
-    world: &'k FakeCluster,
+    cluster: &'k FakeCluster,
     attempts: &'k RecentAttempts,
 ) -> TopicSnapshot<'a, 'k> {
-    TopicSnapshot { by_topic, image: &world.image, grants: None, attempts, now: NOW }
+    TopicSnapshot { by_topic, image: &cluster.image, grants: None, attempts, now: NOW }
 }
 
 fn names(due: &[DueTopic<'_>]) -> Vec<String> {
@@ -40,47 +40,47 @@ fn reason(snapshot: &TopicSnapshot<'_, '_>, due: &DueTopic<'_>, has_response: bo
 #[test]
 fn topics_beyond_the_limit_are_left_for_the_next_reconciliation() {
     let topics: Vec<_> = (0..9).map(|i| topic(&format!("topic-{i}"), 0, &json!({}))).collect();
-    let claims = group_by_topic(topics.iter());
-    let mut world = metadata_fixture();
+    let by_topic = group_by_topic(topics.iter());
+    let mut cluster = metadata_fixture();
     let attempts = RecentAttempts::default();
 
-    let (due, count) = snapshot_of(&claims, &world, &attempts).due(4, |_| false);
+    let (due, count) = snapshot_of(&by_topic, &cluster, &attempts).due(4, |_| false);
     assert_eq!(
         (names(&due), count),
         (vec!["topic-0".into(), "topic-1".into(), "topic-2".into(), "topic-3".into()], 9)
     );
 
-    (0..4).for_each(|i| world.topic(&format!("topic-{i}"), &[&[0]]));
-    let after = snapshot_of(&claims, &world, &attempts);
+    (0..4).for_each(|i| cluster.topic(&format!("topic-{i}"), &[&[0]]));
+    let after = snapshot_of(&by_topic, &cluster, &attempts);
     let updated: Vec<_> =
         topics.iter().take(4).map(|resource| with_current_status(resource, &after)).collect();
     let all: Vec<_> = updated.iter().chain(&topics[4..]).collect();
-    let claims = group_by_topic(all.into_iter());
-    let (due, count) = snapshot_of(&claims, &world, &attempts).due(4, |_| false);
+    let by_topic = group_by_topic(all.into_iter());
+    let (due, count) = snapshot_of(&by_topic, &cluster, &attempts).due(4, |_| false);
     assert_eq!((names(&due)[0].as_str(), count), ("topic-4", 5));
 }
 
 #[test]
 fn a_topic_in_sync_with_a_current_status_is_not_due() {
-    let mut world = metadata_fixture();
+    let mut cluster = metadata_fixture();
     let attempts = RecentAttempts::default();
-    world.topic("a", &[&[0]]);
+    cluster.topic("a", &[&[0]]);
     let resource = topic("a", 0, &json!({"partitions": 1}));
-    let claims = group_by_topic([&resource].into_iter());
+    let by_topic = group_by_topic([&resource].into_iter());
 
-    let before = snapshot_of(&claims, &world, &attempts);
+    let before = snapshot_of(&by_topic, &cluster, &attempts);
     let (due, _) = before.due(9, |_| false);
     assert!(due[0].steps.is_empty(), "only its status is missing");
     assert!(before.due(9, |name| name == "a").0.is_empty(), "its status writes are in backoff");
 
     let topics = [with_current_status(&resource, &before)];
     assert!(topics[0].is_applied());
-    let claims = group_by_topic(topics.iter());
-    assert_eq!(snapshot_of(&claims, &world, &attempts).due(9, |_| false).1, 0);
+    let by_topic = group_by_topic(topics.iter());
+    assert_eq!(snapshot_of(&by_topic, &cluster, &attempts).due(9, |_| false).1, 0);
 
-    world.set(ConfigResource::topic("a".into()), "retention.ms", Some("5"));
+    cluster.set(ConfigResource::topic("a".into()), "retention.ms", Some("5"));
     assert_eq!(
-        snapshot_of(&claims, &world, &attempts).due(9, |_| false).1,
+        snapshot_of(&by_topic, &cluster, &attempts).due(9, |_| false).1,
         1,
         "a manual change makes it due"
     );
@@ -88,12 +88,12 @@ fn a_topic_in_sync_with_a_current_status_is_not_due() {
 
 #[test]
 fn a_rejected_change_is_reported_and_retried_after_a_backoff() {
-    let mut world = metadata_fixture();
+    let mut cluster = metadata_fixture();
     let mut attempts = RecentAttempts::default();
-    world.topic("a", &[&[0]]);
+    cluster.topic("a", &[&[0]]);
     let resource = topic("a", 0, &json!({"partitions": 3, "config": {"retention.ms": "x"}}));
-    let claims = group_by_topic([&resource].into_iter());
-    let steps = snapshot_of(&claims, &world, &attempts).due(9, |_| false).0[0].steps.clone();
+    let by_topic = group_by_topic([&resource].into_iter());
+    let steps = snapshot_of(&by_topic, &cluster, &attempts).due(9, |_| false).0[0].steps.clone();
     let [TopicStep::AddPartitions(3), alter @ TopicStep::AlterConfig(_)] = &*steps else {
         panic!("{steps:?}")
     };
@@ -101,11 +101,11 @@ fn a_rejected_change_is_reported_and_retried_after_a_backoff() {
     let rejection = Outcome::degraded("InvalidConfig", "no", false);
     assert!(attempts.record_rejection("a", alter, rejection.clone(), NOW), "the first rejection is new");
     assert!(!attempts.record_rejection("a", alter, rejection, NOW));
-    let (due, _) = snapshot_of(&claims, &world, &attempts).due(9, |_| false);
+    let (due, _) = snapshot_of(&by_topic, &cluster, &attempts).due(9, |_| false);
     assert_eq!(due[0].steps, [TopicStep::AddPartitions(3)], "the other change is still applied");
 
     let entry = DueTopic { name: "a", topic: &resource, steps: vec![alter.clone()] };
-    let snapshot = snapshot_of(&claims, &world, &attempts);
+    let snapshot = snapshot_of(&by_topic, &cluster, &attempts);
     assert_eq!(reason(&snapshot, &entry, false), None, "adding partitions is pending");
     assert_eq!(reason(&snapshot, &entry, true), Some("InvalidConfig"));
 
@@ -115,19 +115,19 @@ fn a_rejected_change_is_reported_and_retried_after_a_backoff() {
 
 #[test]
 fn a_change_without_effect_is_not_repeated() {
-    let mut world = metadata_fixture();
+    let mut cluster = metadata_fixture();
     let mut attempts = RecentAttempts::default();
-    world.topic("a", &[&[0]]);
-    world.set(ConfigResource::topic("a".into()), "cleanup.policy", Some("compact"));
+    cluster.topic("a", &[&[0]]);
+    cluster.set(ConfigResource::topic("a".into()), "cleanup.policy", Some("compact"));
     let resource = topic("a", 0, &json!({"config": {"cleanup.policy": "compact,compact"}}));
-    let claims = group_by_topic([&resource].into_iter());
+    let by_topic = group_by_topic([&resource].into_iter());
 
-    let (due, _) = snapshot_of(&claims, &world, &attempts).due(9, |_| false);
+    let (due, _) = snapshot_of(&by_topic, &cluster, &attempts).due(9, |_| false);
     assert_eq!(due[0].steps.len(), 1);
 
-    let no_ops = snapshot_of(&claims, &world, &attempts).no_op_steps(&due[0]);
+    let no_ops = snapshot_of(&by_topic, &cluster, &attempts).no_op_steps(&due[0]);
     no_ops.iter().for_each(|step| attempts.record_no_op("a", step, NOW));
-    let snapshot = snapshot_of(&claims, &world, &attempts);
+    let snapshot = snapshot_of(&by_topic, &cluster, &attempts);
     assert!(snapshot.due(9, |_| false).0[0].steps.is_empty());
     assert_eq!(reason(&snapshot, &due[0], true), Some("Ready"));
     assert!(!attempts.has_rejections());
@@ -135,11 +135,11 @@ fn a_change_without_effect_is_not_repeated() {
 
 #[test]
 fn a_new_topic_reports_creating_until_it_appears_in_the_metadata() {
-    let world = metadata_fixture();
+    let cluster = metadata_fixture();
     let attempts = RecentAttempts::default();
     let resource = topic("a", 0, &json!({}));
-    let claims = group_by_topic([&resource].into_iter());
-    let snapshot = snapshot_of(&claims, &world, &attempts);
+    let by_topic = group_by_topic([&resource].into_iter());
+    let snapshot = snapshot_of(&by_topic, &cluster, &attempts);
 
     let (due, _) = snapshot.due(9, |_| false);
     assert_eq!(reason(&snapshot, &due[0], true), Some("Creating"));
@@ -149,22 +149,22 @@ fn a_new_topic_reports_creating_until_it_appears_in_the_metadata() {
 
 #[test]
 fn a_conflict_is_reported_only_once() {
-    let mut world = metadata_fixture();
+    let mut cluster = metadata_fixture();
     let attempts = RecentAttempts::default();
-    world.topic("a", &[&[0]]);
+    cluster.topic("a", &[&[0]]);
     let owner = topic("a", 9, &json!({}));
     let other = topic("b", 1, &json!({"topicName": "a"}));
-    let claims = group_by_topic([&owner, &other].into_iter());
+    let by_topic = group_by_topic([&owner, &other].into_iter());
 
-    let before = snapshot_of(&claims, &world, &attempts);
+    let before = snapshot_of(&by_topic, &cluster, &attempts);
     assert_eq!(names(&before.due(9, |_| false).0), ["a", "b"]);
 
     let topics = [with_current_status(&owner, &before), with_current_status(&other, &before)];
     assert!(topics[0].status_digest.has_reason("Ready") && topics[1].status_digest.has_reason("Conflict"));
     assert_eq!(topics[1].status_digest.observed_topic(), ObservedTopic::Unknown, "it does not own the topic");
 
-    let claims = group_by_topic(topics.iter());
-    assert_eq!(snapshot_of(&claims, &world, &attempts).due(9, |_| false).1, 0);
+    let by_topic = group_by_topic(topics.iter());
+    assert_eq!(snapshot_of(&by_topic, &cluster, &attempts).due(9, |_| false).1, 0);
 }
 
 #[test]
@@ -181,15 +181,15 @@ fn batches_respect_the_count_and_weight_limits() {
 
 #[test]
 fn a_reader_that_names_no_tenant_is_reported_and_the_topic_is_still_applied() {
-    let mut world = metadata_fixture();
-    world.topic("a", &[&[0]]);
+    let mut cluster = metadata_fixture();
+    cluster.topic("a", &[&[0]]);
     let attempts = RecentAttempts::default();
-    let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))], &world.image);
+    let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))], &cluster.image);
 
     for (reader, expected) in [("red", "Ready"), ("rde", UNKNOWN_READER)] {
         let resource = topic("a", 0, &json!({"readers": [reader]}));
-        let claims = group_by_topic([&resource].into_iter());
-        let snapshot = TopicSnapshot { grants: Some(&grants), ..snapshot_of(&claims, &world, &attempts) };
+        let by_topic = group_by_topic([&resource].into_iter());
+        let snapshot = TopicSnapshot { grants: Some(&grants), ..snapshot_of(&by_topic, &cluster, &attempts) };
         assert_eq!(reason(&snapshot, &snapshot.due(9, |_| false).0[0], true), Some(expected));
         assert!(snapshot.is_applied("a", &resource));
     }

@@ -162,6 +162,7 @@ impl RemoteReader<'_> {
             || self.remote.find(&self.lineage, from.plus(-1)).is_some_and(|(previous, _)| was_read(previous))
     }
 
+    /// Records the consumer's position, so that its next sequential read needs no index lookup.
     fn advance_stream(
         &self,
         segment: &RemoteSegment,

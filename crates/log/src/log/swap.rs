@@ -48,7 +48,7 @@ pub(crate) fn swap(
 }
 
 impl Log {
-    /// Computes the cleanable range. `stable` is the last stable offset.
+    /// Computes the cleanable range.
     ///
     /// # Errors
     /// When indexes cannot be read.

@@ -69,12 +69,12 @@ impl FaultyDisk {
         self.state.lock().sync_fails = fails;
     }
 
-    /// Delays the return of each file or tree sync by `time`, after its data has become durable.
+    /// Delays the return of each file sync or `syncfs` by `time`, after its data has become durable.
     pub fn set_sync_delay(&self, time: Duration) {
         self.state.lock().sync_delay = time;
     }
 
-    /// The total number of file, directory and tree syncs.
+    /// The total number of file syncs, directory syncs and `syncfs` calls.
     pub fn syncs(&self) -> u64 {
         self.state.lock().sync_count
     }
@@ -84,7 +84,7 @@ impl FaultyDisk {
         self.state.lock().bytes_read
     }
 
-    /// Runs `action` while all file and tree syncs are blocked.
+    /// Runs `action` while all file syncs and `syncfs` calls are blocked.
     pub fn with_syncs_blocked<R>(&self, action: impl FnOnce() -> R) -> R {
         let syncs = Arc::clone(&self.state.lock().sync_gate);
         let _waiting = syncs.write();

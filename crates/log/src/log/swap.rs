@@ -52,9 +52,13 @@ impl Log {
     ///
     /// # Errors
     /// When indexes cannot be read.
-    pub fn cleanable_range(&self, stable: Offset, now: TimestampMs) -> Result<CleanableRange, LogError> {
+    pub fn cleanable_range(
+        &self,
+        last_stable_offset: Offset,
+        now: TimestampMs,
+    ) -> Result<CleanableRange, LogError> {
         let first_dirty = self.cleaned_up_to().unwrap_or(self.start);
-        let first_uncleanable = self.first_uncleanable(first_dirty, stable, now)?;
+        let first_uncleanable = self.first_uncleanable(first_dirty, last_stable_offset, now)?;
         let dirty_base = self.floor_segment_base(first_dirty).unwrap_or_default();
         let bytes = |from: Offset, to: Offset| -> u64 {
             if from < to { self.segments.range(from..to).map(|(_, segment)| segment.size()).sum() } else { 0 }
@@ -74,11 +78,11 @@ impl Log {
     fn first_uncleanable(
         &self,
         first_dirty: Offset,
-        stable: Offset,
+        last_stable_offset: Offset,
         now: TimestampMs,
     ) -> Result<Offset, LogError> {
         let active = self.active_segment()?.base();
-        let mut limit = stable.min(active).min(self.recovery_point);
+        let mut limit = last_stable_offset.min(active).min(self.recovery_point);
 
         let lag = self.config.min_compaction_lag_ms;
         if lag > 0 {

@@ -69,18 +69,18 @@ impl NameChange {
         }
     }
 
-    fn apply(&self, names: &mut Names) {
+    fn apply(&self, entries: &mut Names) {
         match self {
             Self::Create(entry, inode) => {
-                names.insert(entry.clone(), Arc::clone(inode));
+                entries.insert(entry.clone(), Arc::clone(inode));
             }
             Self::Rename(from, to) => {
-                if let Some(inode) = names.remove(from) {
-                    names.insert(to.clone(), inode);
+                if let Some(inode) = entries.remove(from) {
+                    entries.insert(to.clone(), inode);
                 }
             }
             Self::Remove(entry) => {
-                names.remove(entry);
+                entries.remove(entry);
             }
         }
     }
@@ -95,16 +95,16 @@ fn parts(path: &Path) -> impl Iterator<Item = String> {
 }
 
 /// The entries of one directory.
-fn entries_of(names: &Names, dir: u64) -> impl Iterator<Item = (&Entry, &Arc<Inode>)> {
-    names.range((dir, String::new())..).take_while(move |(entry, _)| entry.0 == dir)
+fn entries_of(entries: &Names, dir: u64) -> impl Iterator<Item = (&Entry, &Arc<Inode>)> {
+    entries.range((dir, String::new())..).take_while(move |(entry, _)| entry.0 == dir)
 }
 
 /// All entries under a directory, recursively.
-fn descendants_of(names: &Names, dir: u64) -> Vec<(Entry, Arc<Inode>)> {
+fn descendants_of(entries: &Names, dir: u64) -> Vec<(Entry, Arc<Inode>)> {
     let mut descendants = Vec::new();
     let mut dirs = vec![dir];
     while let Some(dir) = dirs.pop() {
-        for (entry, inode) in entries_of(names, dir) {
+        for (entry, inode) in entries_of(entries, dir) {
             dirs.extend(inode.is_dir.then_some(inode.number));
             descendants.push((entry.clone(), Arc::clone(inode)));
         }
@@ -205,14 +205,14 @@ impl Journal {
     /// Moves to a random state that a power loss could leave.
     pub(super) fn cut_power(&mut self, seed: u64) {
         let mut rng = Rng::new(seed);
-        let mut names = self.durable_names.clone();
+        let mut entries = self.durable_names.clone();
         for change in surviving_changes(&self.name_changes, NameChange::dir, &mut rng) {
-            change.apply(&mut names);
+            change.apply(&mut entries);
         }
         // Drop the contents of lost directories.
-        let names: Names = descendants_of(&names, ROOT).into_iter().collect();
+        let entries: Names = descendants_of(&entries, ROOT).into_iter().collect();
 
-        let mut inodes: Vec<_> = names.values().filter(|inode| !inode.is_dir).cloned().collect();
+        let mut inodes: Vec<_> = entries.values().filter(|inode| !inode.is_dir).cloned().collect();
         inodes.sort_by_key(|inode| inode.number);
         inodes.dedup_by_key(|inode| inode.number);
         for inode in inodes {
@@ -224,8 +224,8 @@ impl Journal {
             }
         }
 
-        self.durable_names = names.clone();
-        self.names = names;
+        self.durable_names = entries.clone();
+        self.names = entries;
         self.name_changes.clear();
     }
 

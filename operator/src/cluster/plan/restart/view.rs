@@ -55,7 +55,7 @@ pub struct NodeView<'a> {
     pub pod: Option<&'a Pod>,
     /// The pod's rack, if rack awareness is enabled.
     pub rack: Option<&'a String>,
-    /// The difference between `rendered` and `set`.
+    /// The difference between `rendered` and `stateful_set`.
     pub change: TemplateChange,
     /// The pod's template differs from its StatefulSet's.
     pub is_outdated: bool,
@@ -130,7 +130,7 @@ impl<'a> NodeView<'a> {
         view
     }
 
-    /// An annotation of the set's template.
+    /// An annotation of the StatefulSet's pod template.
     pub fn template_annotation(&self, key: &str) -> Option<&'a String> {
         self.stateful_set?.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref()?.get(key)
     }

@@ -35,8 +35,9 @@ pub fn can_discard(
     let id = view.node.id.0;
     let image = kafka_state.image.as_ref().ok_or("the operator has not loaded the cluster's metadata")?;
     let at_risk_partition = metadata::under_replicated_partitions(image).find(|(.., partition)| {
-        let is_last = partition.isr == [id] || (partition.isr.is_empty() && partition.replicas.contains(&id));
-        is_last || (view.is_ready() && partition.isr.contains(&id))
+        let is_last_in_sync =
+            partition.isr == [id] || (partition.isr.is_empty() && partition.replicas.contains(&id));
+        is_last_in_sync || (view.is_ready() && partition.isr.contains(&id))
     });
     match at_risk_partition {
         Some((topic, index, _)) => {
@@ -93,12 +94,13 @@ fn keeps_quorum(view: &NodeView<'_>, views: &[NodeView<'_>], quorum: &Quorum) ->
 /// Whether the voter is caught up and still has its log. The voter entry of a deleted pod looks caught up for
 /// a few seconds, while the replacement pod already fetches as an observer.
 fn is_intact(voter: &QuorumReplica, quorum: &Quorum) -> bool {
-    let is_successor = |observer: &QuorumReplica| {
+    let is_replacement = |observer: &QuorumReplica| {
         observer.id == voter.id
             && observer.directory != voter.directory
             && observer.fetched_ms >= voter.fetched_ms
     };
-    quorum.leader == Some(voter.id) || (quorum.is_recent(voter) && !quorum.observers.iter().any(is_successor))
+    quorum.leader == Some(voter.id)
+        || (quorum.is_recent(voter) && !quorum.observers.iter().any(is_replacement))
 }
 
 #[cfg(test)]
@@ -162,11 +164,11 @@ mod tests {
 
     #[test]
     fn the_vote_of_a_replaced_pod_does_not_count() {
-        let successor = [replica(0, 9, 9000)];
-        let predecessor = [replica(0, 9, 1000)];
-        assert!(check_deletion(false, &successor, &[0, 1, 2]).unwrap_err().contains("controller 0"));
-        assert!(check_deletion(true, &successor, &[0, 2]).unwrap_err().contains("majority"));
-        assert_eq!(check_deletion(false, &predecessor, &[0, 1, 2]), Ok(()));
+        let replacement_pod = [replica(0, 9, 9000)];
+        let previous_pod = [replica(0, 9, 1000)];
+        assert!(check_deletion(false, &replacement_pod, &[0, 1, 2]).unwrap_err().contains("controller 0"));
+        assert!(check_deletion(true, &replacement_pod, &[0, 2]).unwrap_err().contains("majority"));
+        assert_eq!(check_deletion(false, &previous_pod, &[0, 1, 2]), Ok(()));
     }
 
     #[test]

@@ -147,12 +147,12 @@ pub fn plan(
         view.role_blocker =
             view.stateful_set.and_then(|set| roles::removal_blocker(view.node, set, kafka_state));
         // Scaling does not imply approval of an upgrade.
-        let is_resized = || {
+        let only_changes_defaults = || {
             is_scaled
                 && !plan.awaits_scaling
                 && build::differs_only_in_replication_defaults(cluster, view.node, observed)
         };
-        if view.change == TemplateChange::Implicit && (approved.is_some() || is_resized()) {
+        if view.change == TemplateChange::Implicit && (approved.is_some() || only_changes_defaults()) {
             view.change = TemplateChange::Requested;
         }
         view.skip_reason = skip_reason(cluster, view, observed, kafka_state);
@@ -315,8 +315,8 @@ fn pod_to_delete(view: &NodeView<'_>, nodes_to_apply: &BTreeSet<NodeId>) -> Opti
     let set = view.stateful_set?;
     let pod = view.pod?;
     let observed = set.status.as_ref().and_then(|s| s.observed_generation);
-    let is_known = observed == set.metadata.generation && pod.metadata.deletion_timestamp.is_none();
-    is_known.then_some(Restart {
+    let can_delete = observed == set.metadata.generation && pod.metadata.deletion_timestamp.is_none();
+    can_delete.then_some(Restart {
         node: view.node.id,
         is_running: view.is_running(),
         is_ready: view.is_ready(),
@@ -347,14 +347,14 @@ fn remaining_restarts(
         },
         at_risk: risk::impact(cluster, kafka_state, view.node),
     };
-    let lacks_restart = due.iter().any(|v| {
+    let is_manual_restart_pending = due.iter().any(|v| {
         v.change != TemplateChange::None && v.template_annotation(names::RESTART) != cluster.restart.as_ref()
     });
 
     (!due.is_empty()).then(|| PlanStatus {
         nodes: due.iter().map(planned).collect(),
         approved: cluster.approved_plans.contains(&id),
-        restart: cluster.restart.clone().filter(|_| lacks_restart),
+        restart: cluster.restart.clone().filter(|_| is_manual_restart_pending),
         id,
     })
 }

@@ -163,10 +163,10 @@ pub fn can_restart(
     // Several unready nodes may all need the change. So an unready node does not wait for another that lacks
     // the change, nor indefinitely for one that cannot become ready alone.
     let may_become_ready = |v: &NodeView<'_>| (has_ready_broker && has_leader) || !v.is_stuck(now);
-    let is_awaited = |v: &&NodeView<'_>| {
+    let must_wait_for = |v: &&NodeView<'_>| {
         view.is_ready() || (!(v.needs_new_pod() || v.may_change()) && may_become_ready(v))
     };
-    if let Some(other) = others.clone().find(|v| !v.is_ready() && is_awaited(v)) {
+    if let Some(other) = others.clone().find(|v| !v.is_ready() && must_wait_for(v)) {
         let pod = names::pod(&other.node.name);
         return Err(match other.pending_readiness_gate() {
             Some(gate) => format!("pod {pod} is waiting for its readiness gate {gate}"),
@@ -226,12 +226,12 @@ fn check_quorum_without(
     };
 
     let id = view.node.id.0;
-    let (up, majority) = quorum.majority_without(id);
+    let (caught_up_voters, majority) = quorum.majority_without(id);
     // With two controllers, any restart loses the majority. It is enough that the other one has caught up.
     let controllers = views.iter().filter(|v| v.node.is_controller()).count().max(quorum.voters.len());
-    let is_counted =
+    let counts_toward_majority =
         quorum.voters.iter().any(|v| v.id == id) && (view.is_ready() || quorum.is_voter_caught_up(id));
-    if is_counted && up < majority.min(controllers.saturating_sub(1)) {
+    if counts_toward_majority && caught_up_voters < majority.min(controllers.saturating_sub(1)) {
         return Err("too few of the other controllers have caught up to keep a majority".to_owned());
     }
     Ok(())

@@ -197,13 +197,13 @@ impl<'a> NodeView<'a> {
         }
 
         let template = &self.stateful_set?.spec.as_ref()?.template;
-        let formats = template
+        let directories_to_format = template
             .metadata
             .as_ref()
             .and_then(|metadata| metadata.annotations.as_ref()?.get(names::DIRECTORIES_TO_FORMAT));
-        let is_due =
-            self.is_set_deleted || formats != pinned::directories_to_format(template, self.node).as_ref();
-        is_due.then_some(RepairSource::Deployed)
+        let needs_repair = self.is_set_deleted
+            || directories_to_format != pinned::directories_to_format(template, self.node).as_ref();
+        needs_repair.then_some(RepairSource::Deployed)
     }
 
     /// Whether the pod is unready although its containers were ready at the kubelet's last report. Then only

@@ -155,8 +155,8 @@ fn reports_unformatted(pod: &Pod, volume: i32) -> bool {
     let states =
         pod::container(pod).into_iter().flat_map(|container| [&container.state, &container.last_state]);
     states.flatten().any(|state| {
-        let ended = state.terminated.as_ref().and_then(|t| t.message.as_ref());
-        ended.is_some_and(|message| message.contains(&expected))
+        let termination_message = state.terminated.as_ref().and_then(|t| t.message.as_ref());
+        termination_message.is_some_and(|message| message.contains(&expected))
     })
 }
 
@@ -199,8 +199,8 @@ pub fn check_rebuild(volume: &LostVolume, peers: &PeerState) -> Result<(), Rebui
             .placement
             .as_ref()
             .ok_or_else(|| transient("the operator has not loaded the cluster's metadata"))?;
-        let is_alone = |p: &&crate::kafka::PartitionPlacement| !p.isr.iter().any(|r| *r != id);
-        if let Some(partition) = placement.on(id).find(is_alone) {
+        let has_no_other_isr_member = |p: &&crate::kafka::PartitionPlacement| !p.isr.iter().any(|r| *r != id);
+        if let Some(partition) = placement.on(id).find(has_no_other_isr_member) {
             let why = format!("partition {} has no other in-sync replica", partition.name);
             return Err(RebuildBlocker::LastCopy(why));
         }
@@ -208,8 +208,8 @@ pub fn check_rebuild(volume: &LostVolume, peers: &PeerState) -> Result<(), Rebui
 
     if volume.is_controller {
         let quorum = peers.quorum.as_ref().ok_or_else(|| transient("the active controller is unknown"))?;
-        let (up, majority) = quorum.majority_without(id);
-        if quorum.leader.is_none() || up < majority {
+        let (caught_up_voters, majority) = quorum.majority_without(id);
+        if quorum.leader.is_none() || caught_up_voters < majority {
             return Err(transient("too few of the other controllers have caught up to form a majority"));
         }
     }

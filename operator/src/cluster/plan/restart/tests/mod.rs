@@ -216,10 +216,10 @@ fn an_unchanged_cluster_is_left_alone() {
 
 #[test]
 fn restarts_one_node_at_a_time_and_the_active_controller_last() {
-    for (shape, order) in
+    for (topology, order) in
         [(three_nodes as fn(&mut Value), vec![1, 2, 0]), (dedicated_roles, vec![3, 4, 2, 0, 1])]
     {
-        let mut world = cluster_with_change(shape, more_partitions);
+        let mut world = cluster_with_change(topology, more_partitions);
         let mut restarted = Vec::new();
         for _ in 0..order.len() {
             let update = world.plan();
@@ -339,12 +339,12 @@ fn restarts_stuck_voters_without_an_active_controller() {
 
 #[test]
 fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
-    let shape = |s: &mut Value| {
+    let topology = |s: &mut Value| {
         dedicated_roles(s);
         s["nodePools"][0]["replicas"] = json!(4);
         s["nodePools"][1]["replicas"] = json!(1);
     };
-    let mut world = cluster_with_change(shape, |s| {
+    let mut world = cluster_with_change(topology, |s| {
         more_partitions(s);
         s["rollout"] = json!({"maxUnavailable": 2});
     });
@@ -387,13 +387,13 @@ fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
 #[test]
 fn prefers_brokers_of_the_same_rack_for_a_batch() {
     const ZONE: &str = "topology.kubernetes.io/zone";
-    let shape = |s: &mut Value| {
+    let topology = |s: &mut Value| {
         dedicated_roles(s);
         s["nodePools"][0]["replicas"] = json!(4);
         s["nodePools"][1]["replicas"] = json!(1);
         s["rack"] = json!({"topologyKey": ZONE});
     };
-    let mut world = cluster_with_change(shape, |s| {
+    let mut world = cluster_with_change(topology, |s| {
         more_partitions(s);
         s["rollout"] = json!({"maxUnavailable": 2});
     });
@@ -414,7 +414,7 @@ fn prefers_brokers_of_the_same_rack_for_a_batch() {
 
 #[test]
 fn unaffected_brokers_do_not_count_as_canaries() {
-    let shape = |s: &mut Value| {
+    let topology = |s: &mut Value| {
         dedicated_roles(s);
         let mut other = s["nodePools"][0].clone();
         other["name"] = json!("other");
@@ -422,7 +422,7 @@ fn unaffected_brokers_do_not_count_as_canaries() {
         s["rollout"] = json!({"maxUnavailable": 2});
     };
     let mut world =
-        cluster_with_change(shape, |s| s["nodePools"][0]["config"] = json!({"num.partitions": 7}));
+        cluster_with_change(topology, |s| s["nodePools"][0]["config"] = json!({"num.partitions": 7}));
     world.kafka_state.placement = Some(Placement(Vec::new()));
 
     let update = world.plan();

@@ -34,7 +34,7 @@ impl Simulation {
     fn new(rng: &mut TestRng) -> Self {
         let nodes = 1 + rng.below(5);
         let controllers = rng.below(4);
-        let shape = |s: &mut Value| {
+        let topology = |s: &mut Value| {
             s["nodePools"][0]["replicas"] = json!(nodes);
             if controllers > 0 {
                 let mut quorum = s["nodePools"][0].clone();
@@ -45,12 +45,12 @@ impl Simulation {
                 s["nodePools"].as_array_mut().unwrap().push(quorum);
             }
         };
-        let fixture = cluster_with_change(shape, |_| {});
+        let fixture = cluster_with_change(topology, |_| {});
 
         let max_unavailable = 1 + rng.below(3);
         let specs = SPECS.map(|change| {
             let resource = cluster(|s| {
-                shape(s);
+                topology(s);
                 change(s);
                 s["rollout"] = json!({"maxUnavailable": max_unavailable});
             });
@@ -182,7 +182,7 @@ impl Simulation {
 
     /// Runs one reconciliation and returns the restarted nodes.
     fn reconcile(&mut self, rng: &mut TestRng, has_faults: bool) -> Vec<i32> {
-        let mut fails = |sides| has_faults && rng.one_in(sides);
+        let mut fails = |odds| has_faults && rng.one_in(odds);
         self.fixture.observed.at += SignedDuration::from_secs(2);
         self.fixture.kafka_state = if fails(6) { KafkaState::default() } else { self.kafka_state() };
 
@@ -293,8 +293,8 @@ fn run(seed: u64) {
         restarted.extend(simulation.reconcile(&mut rng, false));
     }
 
-    let once: BTreeSet<_> = restarted.iter().collect();
-    assert_eq!(once.len(), restarted.len(), "seed {seed}: {restarted:?}");
+    let distinct: BTreeSet<_> = restarted.iter().collect();
+    assert_eq!(distinct.len(), restarted.len(), "seed {seed}: {restarted:?}");
 }
 
 #[test]

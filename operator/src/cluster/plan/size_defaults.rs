@@ -124,29 +124,29 @@ mod tests {
     }
 
     fn cluster_with_min_isr(min_isr: &str) -> FakeCluster {
-        let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
-        world.topic(STATE, &[&[0, 1, 2]]);
-        world.topic("early", &[&[0]]);
-        world.set(ConfigResource::topic(STATE.into()), MIN_ISR, Some(min_isr));
-        world.set(ConfigResource::default_broker(), MIN_ISR, Some(min_isr));
-        world
+        let mut fixture = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
+        fixture.topic(STATE, &[&[0, 1, 2]]);
+        fixture.topic("early", &[&[0]]);
+        fixture.set(ConfigResource::topic(STATE.into()), MIN_ISR, Some(min_isr));
+        fixture.set(ConfigResource::default_broker(), MIN_ISR, Some(min_isr));
+        fixture
     }
 
-    fn changes(cluster: &ValidatedCluster, world: &FakeCluster) -> Vec<String> {
-        let all = min_isr(cluster, &world.image, true).into_iter();
+    fn changes(cluster: &ValidatedCluster, fixture: &FakeCluster) -> Vec<String> {
+        let all = min_isr(cluster, &fixture.image, true).into_iter();
         all.map(|setting| format!("{}={}", setting.resource.name, setting.value.unwrap())).collect()
     }
 
     #[test]
     fn the_minimum_is_raised_only_once_the_replicas_are_in_sync() {
         let cluster = scaled(1, 3, &json!({}));
-        let mut world = cluster_with_min_isr("1");
-        assert_eq!(changes(&cluster, &world), ["__transaction_state=2", "=2"]);
-        assert!(min_isr(&cluster, &world.image, false).is_empty());
-        assert_eq!(changes(&scaled(3, 3, &json!({})), &world), ["__transaction_state=2"]);
-        world.set_isr(STATE, 0, &[0, 1]);
-        world.topic("pair", &[&[0, 1]]);
-        assert!(changes(&cluster, &world).is_empty());
+        let mut fixture = cluster_with_min_isr("1");
+        assert_eq!(changes(&cluster, &fixture), ["__transaction_state=2", "=2"]);
+        assert!(min_isr(&cluster, &fixture.image, false).is_empty());
+        assert_eq!(changes(&scaled(3, 3, &json!({})), &fixture), ["__transaction_state=2"]);
+        fixture.set_isr(STATE, 0, &[0, 1]);
+        fixture.topic("pair", &[&[0, 1]]);
+        assert!(changes(&cluster, &fixture).is_empty());
     }
 
     #[test]

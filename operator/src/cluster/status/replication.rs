@@ -70,10 +70,10 @@ mod tests {
 
     #[test]
     fn topics_with_one_replica_are_named() {
-        let mut world = FakeCluster::new(&[(0, None), (1, None)]);
-        world.topic("orders", &[&[0, 1]]);
-        assert_eq!(message(&world.image), None);
-        world.topic("early", &[&[0, 1], &[0]]);
-        assert!(message(&world.image).unwrap().contains(": early; "));
+        let mut fixture = FakeCluster::new(&[(0, None), (1, None)]);
+        fixture.topic("orders", &[&[0, 1]]);
+        assert_eq!(message(&fixture.image), None);
+        fixture.topic("early", &[&[0, 1], &[0]]);
+        assert!(message(&fixture.image).unwrap().contains(": early; "));
     }
 }

@@ -185,53 +185,53 @@ mod tests {
 
     #[test]
     fn the_offsets_topic_has_as_many_replicas_as_the_brokers_allow() {
-        let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
-        world.topic("orders", &[&[0, 1, 2]]);
-        world.topic(OFFSETS, &[&[0], &[0]]);
-        world.offsets_factor = 3;
-        let replicas = |world: &mut FakeCluster| {
-            world.converge();
-            world.partition(OFFSETS, 1).replicas.len()
+        let mut fixture = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
+        fixture.topic("orders", &[&[0, 1, 2]]);
+        fixture.topic(OFFSETS, &[&[0], &[0]]);
+        fixture.offsets_factor = 3;
+        let replicas = |fixture: &mut FakeCluster| {
+            fixture.converge();
+            fixture.partition(OFFSETS, 1).replicas.len()
         };
 
-        world.resource.rebalance = Rebalance::Never;
-        assert_eq!(replicas(&mut world), 1);
-        world.resource.rebalance = Rebalance::Auto;
-        assert_eq!(replicas(&mut world), 3);
+        fixture.resource.rebalance = Rebalance::Never;
+        assert_eq!(replicas(&mut fixture), 1);
+        fixture.resource.rebalance = Rebalance::Auto;
+        assert_eq!(replicas(&mut fixture), 3);
 
-        world.remove_broker(2);
-        assert_eq!(replicas(&mut world), 3, "it cannot leave yet");
-        world.requested_factors = [("orders".into(), 2)].into();
-        assert_eq!(replicas(&mut world), 2);
+        fixture.remove_broker(2);
+        assert_eq!(replicas(&mut fixture), 3, "it cannot leave yet");
+        fixture.requested_factors = [("orders".into(), 2)].into();
+        assert_eq!(replicas(&mut fixture), 2);
     }
 
     #[test]
     fn the_transaction_and_share_state_topics_follow_the_broker_count() {
         for (topic, factors) in [(TRANSACTIONS, (3, 1)), (SHARE_STATE, (1, 3))] {
-            let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
-            world.topic(topic, &[&[0], &[0]]);
-            (world.transactions_factor, world.share_state_factor) = factors;
-            world.resource.rebalance = Rebalance::Auto;
-            world.converge();
-            assert_eq!(world.partition(topic, 1).replicas.len(), 3, "{topic}");
+            let mut fixture = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
+            fixture.topic(topic, &[&[0], &[0]]);
+            (fixture.transactions_factor, fixture.share_state_factor) = factors;
+            fixture.resource.rebalance = Rebalance::Auto;
+            fixture.converge();
+            assert_eq!(fixture.partition(topic, 1).replicas.len(), 3, "{topic}");
 
-            world.remove_broker(2);
-            world.converge();
-            assert_eq!(world.partition(topic, 1).replicas.len(), 2, "{topic}");
+            fixture.remove_broker(2);
+            fixture.converge();
+            assert_eq!(fixture.partition(topic, 1).replicas.len(), 2, "{topic}");
         }
     }
 
     #[test]
     fn a_new_broker_gets_no_replicas_while_clients_cannot_reach_it() {
-        let mut world = FakeCluster::new(&[(0, None)]);
-        world.topic("orders", &[&[0], &[0]]);
-        world.add_broker(1, None);
+        let mut fixture = FakeCluster::new(&[(0, None)]);
+        fixture.topic("orders", &[&[0], &[0]]);
+        fixture.add_broker(1, None);
 
         let unreachable = [(1, "edge".to_owned())].into();
-        let plan = super::super::plan(&ReassignmentInputs { unreachable, ..world.inputs() });
+        let plan = super::super::plan(&ReassignmentInputs { unreachable, ..fixture.inputs() });
         assert_eq!((plan.moves_to_start.len(), plan.status.filling), (0, vec![1]));
         assert_eq!(plan.wait_reason.unwrap(), "clients cannot reach broker 1 on listener edge yet");
-        assert_eq!(world.plan().moves_to_start.len(), 1);
+        assert_eq!(fixture.plan().moves_to_start.len(), 1);
     }
 
     #[test]
@@ -249,9 +249,9 @@ mod tests {
             has_pod: false,
             is_running: false,
         };
-        let mut world = FakeCluster::new(&[(0, None), (1, None)]);
-        world.topic("orders", &[&[0, 1]]);
-        let blocker = |world: &FakeCluster| {
+        let mut fixture = FakeCluster::new(&[(0, None), (1, None)]);
+        fixture.topic("orders", &[&[0, 1]]);
+        let blocker = |fixture: &FakeCluster| {
             let removed = std::slice::from_ref(&removed);
             ReassignmentInputs::new(
                 &cluster,
@@ -259,13 +259,13 @@ mod tests {
                 &restart,
                 removed,
                 ReplicationFactors::new(),
-                &world.image,
+                &fixture.image,
             )
             .blocker
         };
 
-        assert_eq!(blocker(&world).as_deref(), Some("a rolling restart must finish first"));
-        world.set_isr("orders", 0, &[0]);
-        assert_eq!(blocker(&world), None);
+        assert_eq!(blocker(&fixture).as_deref(), Some("a rolling restart must finish first"));
+        fixture.set_isr("orders", 0, &[0]);
+        assert_eq!(blocker(&fixture), None);
     }
 }

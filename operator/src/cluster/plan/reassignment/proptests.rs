@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 const RACKS: [Option<&str>; 3] = [Some("a"), Some("b"), Some("c")];
 
 /// Creates topics with Kafka's round-robin placement, from a random start broker.
-fn create_topics(world: &mut FakeCluster, rng: &mut TestRng, brokers: usize) {
+fn create_topics(fixture: &mut FakeCluster, rng: &mut TestRng, brokers: usize) {
     for topic in 0..=rng.below(12) {
         let start = rng.below(brokers);
         let shift = rng.below(brokers);
@@ -24,46 +24,46 @@ fn create_topics(world: &mut FakeCluster, rng: &mut TestRng, brokers: usize) {
             })
             .collect();
         let partitions: Vec<&[i32]> = partitions.iter().map(Vec::as_slice).collect();
-        world.topic(&format!("t{topic}"), &partitions);
+        fixture.topic(&format!("t{topic}"), &partitions);
     }
 }
 
 /// Runs one reconciliation, during which the operator may crash.
-fn reconcile(world: &mut FakeCluster, rng: &mut TestRng) -> ReassignmentPlan {
-    let plan = world.plan();
+fn reconcile(fixture: &mut FakeCluster, rng: &mut TestRng) -> ReassignmentPlan {
+    let plan = fixture.plan();
     let others: Vec<_> =
-        world.moving().into_iter().filter(|(topic, index)| is_user_move(world, topic, *index)).collect();
+        fixture.moving().into_iter().filter(|(topic, index)| is_user_move(fixture, topic, *index)).collect();
     assert!(
         !plan.cancel.iter().any(|partition| others.contains(partition)),
         "canceled a user's reassignment"
     );
 
     if !rng.one_in(8) {
-        world.apply(&plan);
+        fixture.apply(&plan);
         return plan;
     }
 
     // The operator wrote the status, and crashed after sending only some of the requests.
-    world.resource.status = plan.status.clone();
+    fixture.resource.status = plan.status.clone();
     let settings = rng.below(plan.config_updates.len() + 1);
     let begun = rng.below(plan.moves_to_start.len() + 1);
-    plan.config_updates.iter().take(settings).for_each(|setting| world.apply_setting(setting));
+    plan.config_updates.iter().take(settings).for_each(|setting| fixture.apply_setting(setting));
     if settings == plan.config_updates.len() {
-        plan.moves_to_start.iter().take(begun).for_each(|planned| world.start_move(planned));
+        plan.moves_to_start.iter().take(begun).for_each(|planned| fixture.start_move(planned));
     }
     plan
 }
 
-fn is_user_move(world: &FakeCluster, topic: &str, index: i32) -> bool {
-    !world.resource.status.partitions.contains(&name(topic, index))
+fn is_user_move(fixture: &FakeCluster, topic: &str, index: i32) -> bool {
+    !fixture.resource.status.partitions.contains(&name(topic, index))
 }
 
 /// Checks the invariants that must hold after every step.
-fn check_invariants(world: &FakeCluster, factors: &BTreeMap<(Str, i32), usize>) {
-    assert!(world.moving().len() <= MAX_CONCURRENT_MOVES + 1);
-    for (topic, index, partition) in world.partitions() {
+fn check_invariants(fixture: &FakeCluster, factors: &BTreeMap<(Str, i32), usize>) {
+    assert!(fixture.moving().len() <= MAX_CONCURRENT_MOVES + 1);
+    for (topic, index, partition) in fixture.partitions() {
         let original = factors[&(topic.clone(), index)];
-        let requested = world.requested_factors.get(topic).copied().unwrap_or(original);
+        let requested = fixture.requested_factors.get(topic).copied().unwrap_or(original);
         let target = target_replica_count(partition);
         assert_eq!(
             partition.replicas.iter().collect::<BTreeSet<_>>().len(),
@@ -75,8 +75,8 @@ fn check_invariants(world: &FakeCluster, factors: &BTreeMap<(Str, i32), usize>) 
     }
 }
 
-fn racks(world: &FakeCluster, brokers: &[i32]) -> usize {
-    brokers.iter().map(|id| world.image.broker(*id).unwrap().rack.clone()).collect::<BTreeSet<_>>().len()
+fn racks(fixture: &FakeCluster, brokers: &[i32]) -> usize {
+    brokers.iter().map(|id| fixture.image.broker(*id).unwrap().rack.clone()).collect::<BTreeSet<_>>().len()
 }
 
 fn run(seed: u64) {
@@ -85,114 +85,114 @@ fn run(seed: u64) {
     let rack = |id: usize| if has_racks { RACKS[id % 3] } else { None };
     let brokers = 2 + rng.below(6);
     let ids: Vec<_> = (0..brokers).map(|id| (i32::try_from(id).unwrap(), rack(id))).collect();
-    let mut world = FakeCluster::new(&ids);
-    create_topics(&mut world, &mut rng, brokers);
+    let mut fixture = FakeCluster::new(&ids);
+    create_topics(&mut fixture, &mut rng, brokers);
 
-    let factors: BTreeMap<_, _> = world
+    let factors: BTreeMap<_, _> = fixture
         .partitions()
         .map(|(topic, index, partition)| ((topic.clone(), index), partition.replicas.len()))
         .collect();
-    let spread: BTreeMap<_, _> = world
+    let spread: BTreeMap<_, _> = fixture
         .partitions()
-        .map(|(topic, index, partition)| ((topic.clone(), index), racks(&world, &partition.replicas)))
+        .map(|(topic, index, partition)| ((topic.clone(), index), racks(&fixture, &partition.replicas)))
         .collect();
 
     let user_topic = ConfigResource::topic("t0".into());
     let has_user_throttle = rng.one_in(3);
     if has_user_throttle {
-        world.set(user_topic.clone(), "leader.replication.throttled.replicas", Some("0:0"));
-        let moved = world.partition("t0", 0).replicas.clone();
+        fixture.set(user_topic.clone(), "leader.replication.throttled.replicas", Some("0:0"));
+        let moved = fixture.partition("t0", 0).replicas.clone();
         if moved.len() > 1 {
             let to = moved.iter().rev().copied().collect();
-            world.start_move(&Move { topic: "t0".into(), partition: 0, from: moved, to });
+            fixture.start_move(&Move { topic: "t0".into(), partition: 0, from: moved, to });
         }
     }
 
     let added: Vec<i32> = (brokers..brokers + rng.below(4)).map(|id| i32::try_from(id).unwrap()).collect();
-    added.iter().for_each(|id| world.add_broker(*id, rack(usize::try_from(*id).unwrap())));
+    added.iter().for_each(|id| fixture.add_broker(*id, rack(usize::try_from(*id).unwrap())));
     let removed: BTreeSet<i32> =
         (0..rng.below(3)).map(|_| i32::try_from(rng.below(brokers)).unwrap()).collect();
-    let can_remove = world.desired_brokers.len() > removed.len();
-    removed.iter().filter(|_| can_remove).for_each(|id| world.remove_broker(*id));
+    let can_remove = fixture.desired_brokers.len() > removed.len();
+    removed.iter().filter(|_| can_remove).for_each(|id| fixture.remove_broker(*id));
     let is_reverted = rng.one_in(4);
-    let topics: Vec<Str> = world.image.topics.iter().map(|topic| topic.name.clone()).collect();
+    let topics: Vec<Str> = fixture.image.topics.iter().map(|topic| topic.name.clone()).collect();
     let resized = topics.into_iter().filter(|_| rng.one_in(4)).collect::<Vec<_>>();
-    world.requested_factors =
-        resized.into_iter().map(|name| (name, 1 + rng.below(world.desired_brokers.len().min(4)))).collect();
+    fixture.requested_factors =
+        resized.into_iter().map(|name| (name, 1 + rng.below(fixture.desired_brokers.len().min(4)))).collect();
 
     let mut idle_rounds = 0;
     for step in 0.. {
-        assert!(step < 3000, "seed {seed}: does not converge: {:?}", world.plan());
-        let plan = reconcile(&mut world, &mut rng);
-        check_invariants(&world, &factors);
+        assert!(step < 3000, "seed {seed}: does not converge: {:?}", fixture.plan());
+        let plan = reconcile(&mut fixture, &mut rng);
+        check_invariants(&fixture, &factors);
 
-        for (topic, index) in world.moving() {
+        for (topic, index) in fixture.moving() {
             if rng.one_in(2) {
-                world.finish(&topic, index);
+                fixture.finish(&topic, index);
             }
         }
         if is_reverted && step == 3 {
-            let restored_brokers = std::mem::take(&mut world.leaving);
-            world.desired_brokers.extend(restored_brokers);
+            let restored_brokers = std::mem::take(&mut fixture.leaving);
+            fixture.desired_brokers.extend(restored_brokers);
         }
 
-        idle_rounds = if plan.has_requests() || !world.moving().is_empty() { 0 } else { idle_rounds + 1 };
+        idle_rounds = if plan.has_requests() || !fixture.moving().is_empty() { 0 } else { idle_rounds + 1 };
         if idle_rounds >= 3 && step > 4 {
             break;
         }
     }
 
     // If a scale-down is reverted, the replicas that have already moved stay on their new brokers.
-    check_final_state(&world, seed, &added, if is_reverted { None } else { Some(&spread) });
+    check_final_state(&fixture, seed, &added, if is_reverted { None } else { Some(&spread) });
     let is_user_config = |resource: &ConfigResource| has_user_throttle && *resource == user_topic;
     let cordoned =
-        |resource: &ConfigResource| world.leaving.iter().any(|id| *resource == ConfigResource::broker(*id));
+        |resource: &ConfigResource| fixture.leaving.iter().any(|id| *resource == ConfigResource::broker(*id));
     assert!(
-        world.image.configs.iter().all(|(resource, _)| is_user_config(resource) || cordoned(resource)),
+        fixture.image.configs.iter().all(|(resource, _)| is_user_config(resource) || cordoned(resource)),
         "seed {seed}: a config was left behind"
     );
     assert!(
-        !has_user_throttle || world.image.configs.get(&user_topic).is_some_and(|values| values.len() == 1)
+        !has_user_throttle || fixture.image.configs.get(&user_topic).is_some_and(|values| values.len() == 1)
     );
 }
 
 fn check_final_state(
-    world: &FakeCluster,
+    fixture: &FakeCluster,
     seed: u64,
     added: &[i32],
     spread: Option<&BTreeMap<(Str, i32), usize>>,
 ) {
-    let is_rejected = world.plan().rejection.is_some();
-    let remaining_brokers: Vec<i32> = world.desired_brokers.iter().copied().collect();
-    for (topic, index, partition) in world.partitions() {
-        let size = world.requested_factors.get(topic).copied().unwrap_or(partition.replicas.len());
+    let is_rejected = fixture.plan().rejection.is_some();
+    let remaining_brokers: Vec<i32> = fixture.desired_brokers.iter().copied().collect();
+    for (topic, index, partition) in fixture.partitions() {
+        let size = fixture.requested_factors.get(topic).copied().unwrap_or(partition.replicas.len());
         assert_eq!(partition.replicas.len(), size, "seed {seed}: {topic}-{index}");
         assert!(
-            is_rejected || !partition.replicas.iter().any(|id| world.leaving.contains(id)),
+            is_rejected || !partition.replicas.iter().any(|id| fixture.leaving.contains(id)),
             "seed {seed}"
         );
         let Some(spread) = spread else { continue };
         let before = spread[&(topic.clone(), index)];
-        let possible = racks(world, &remaining_brokers).min(partition.replicas.len()).min(before);
+        let possible = racks(fixture, &remaining_brokers).min(partition.replicas.len()).min(before);
         assert!(
-            racks(world, &partition.replicas) >= possible,
+            racks(fixture, &partition.replicas) >= possible,
             "seed {seed}: {topic}-{index} spans fewer racks"
         );
     }
 
-    if !world.leaving.is_empty() || racks(world, &remaining_brokers) > 1 {
+    if !fixture.leaving.is_empty() || racks(fixture, &remaining_brokers) > 1 {
         return;
     }
 
     let total = |of: fn((usize, usize)) -> usize| {
-        remaining_brokers.iter().map(|id| of(world.counts(*id))).sum::<usize>()
+        remaining_brokers.iter().map(|id| of(fixture.counts(*id))).sum::<usize>()
     };
     let replicas = total(|counts| counts.0);
     let leaders = total(|counts| counts.1);
     // Of each topic a broker may have one more than an even share.
-    let rounding_allowance = world.image.topics.iter().count();
+    let rounding_allowance = fixture.image.topics.iter().count();
     for id in added {
-        let (replica_count, leader_count) = world.counts(*id);
+        let (replica_count, leader_count) = fixture.counts(*id);
         assert!(
             (replica_count + 1) * remaining_brokers.len() >= replicas,
             "seed {seed}: {id} has {replica_count} of {replicas}"
@@ -216,26 +216,26 @@ fn adding_and_removing_brokers_keeps_the_invariants() {
 
 #[test]
 fn scaling_from_three_to_five_brokers_stays_balanced() {
-    let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
+    let mut fixture = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
     let orders = [[0, 1, 2], [1, 2, 0], [2, 0, 1], [0, 2, 1], [1, 0, 2], [2, 1, 0]];
     let partitions: Vec<&[i32]> = (0..60).map(|n| orders[n % 6].as_slice()).collect();
-    world.topic("a", &partitions);
-    world.topic("b", &partitions[..48]);
+    fixture.topic("a", &partitions);
+    fixture.topic("b", &partitions[..48]);
 
-    world.add_broker(3, None);
-    world.add_broker(4, None);
-    world.converge();
+    fixture.add_broker(3, None);
+    fixture.add_broker(4, None);
+    fixture.converge();
 
     // 324 replicas and 108 leaders on five brokers.
     for id in 0..5 {
-        let (replicas, leaders) = world.counts(id);
+        let (replicas, leaders) = fixture.counts(id);
         assert!(
             (59..=71).contains(&replicas) && (20..=23).contains(&leaders),
             "{id} has {replicas}, leads {leaders}"
         );
     }
     for topic in ["a", "b"] {
-        let partitions = &world.image.topics.by_name(topic).unwrap().partitions;
+        let partitions = &fixture.image.topics.by_name(topic).unwrap().partitions;
         let replicas = |id| partitions.values().filter(|partition| partition.replicas.contains(&id)).count();
         let most = (0..5).map(replicas).max().unwrap();
         let least = (0..5).map(replicas).min().unwrap();
@@ -244,50 +244,50 @@ fn scaling_from_three_to_five_brokers_stays_balanced() {
 }
 
 /// By topic, the difference between the brokers' highest and lowest leader counts.
-fn leader_imbalance(world: &FakeCluster, brokers: &[i32]) -> BTreeMap<Str, usize> {
+fn leader_imbalance(fixture: &FakeCluster, brokers: &[i32]) -> BTreeMap<Str, usize> {
     let imbalance = |topic: &ottla_quorum::image::TopicImage| {
         let leads = |id: &i32| topic.partitions.values().filter(|partition| partition.leader == *id).count();
         let leader_counts: Vec<_> = brokers.iter().map(leads).collect();
         leader_counts.iter().max().unwrap() - leader_counts.iter().min().unwrap()
     };
-    world.image.topics.iter().map(|topic| (topic.name.clone(), imbalance(topic))).collect()
+    fixture.image.topics.iter().map(|topic| (topic.name.clone(), imbalance(topic))).collect()
 }
 
 #[test]
 fn leaders_stay_balanced_per_topic_when_a_broker_is_added_and_removed() {
     for seed in 0..60 {
         let mut rng = TestRng::new(seed);
-        let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
-        create_topics(&mut world, &mut rng, 3);
+        let mut fixture = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
+        create_topics(&mut fixture, &mut rng, 3);
 
-        world.add_broker(3, None);
-        world.converge();
-        let uneven = leader_imbalance(&world, &[0, 1, 2, 3]);
+        fixture.add_broker(3, None);
+        fixture.converge();
+        let uneven = leader_imbalance(&fixture, &[0, 1, 2, 3]);
         assert!(uneven.values().all(|by| *by <= 1), "seed {seed}: {uneven:?}");
 
-        world.remove_broker(3);
-        world.converge();
-        world.stopped.insert(3);
-        world.converge();
-        let uneven = leader_imbalance(&world, &[0, 1, 2]);
+        fixture.remove_broker(3);
+        fixture.converge();
+        fixture.stopped.insert(3);
+        fixture.converge();
+        let uneven = leader_imbalance(&fixture, &[0, 1, 2]);
         assert!(uneven.values().all(|by| *by <= 1), "seed {seed}: {uneven:?}");
     }
 }
 
 #[test]
 fn a_new_broker_leads_its_share_of_every_topic() {
-    let mut world = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
+    let mut fixture = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
     let orders = [[0, 1, 2], [1, 2, 0], [2, 0, 1]];
     let partitions: Vec<&[i32]> = (0..50).map(|n| orders[n % 3].as_slice()).collect();
-    world.topic("__consumer_offsets", &partitions);
-    world.topic("orders", &partitions[..12]);
-    world.topic("payments", &partitions[..24]);
+    fixture.topic("__consumer_offsets", &partitions);
+    fixture.topic("orders", &partitions[..12]);
+    fixture.topic("payments", &partitions[..24]);
 
-    world.add_broker(3, None);
-    world.converge();
+    fixture.add_broker(3, None);
+    fixture.converge();
 
     for (topic, share) in [("orders", 3), ("payments", 6), ("__consumer_offsets", 12)] {
-        let partitions = &world.image.topics.by_name(topic).unwrap().partitions;
+        let partitions = &fixture.image.topics.by_name(topic).unwrap().partitions;
         let leaders = partitions.values().filter(|partition| partition.leader == 3).count();
         assert!((share..=share + 1).contains(&leaders), "{topic}: {leaders}");
     }

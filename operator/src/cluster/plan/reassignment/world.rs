@@ -36,7 +36,7 @@ pub struct FakeCluster {
 impl FakeCluster {
     /// Brokers with their racks, if any.
     pub fn new(brokers: &[(i32, Option<&str>)]) -> Self {
-        let mut world = Self {
+        let mut fixture = Self {
             image: MetadataImage::default(),
             resource: Reassignment { throttle: 1000, ..Reassignment::default() },
             desired_brokers: BTreeSet::new(),
@@ -50,8 +50,8 @@ impl FakeCluster {
             load: None,
             today: "2027-01-01".to_owned(),
         };
-        brokers.iter().for_each(|(id, rack)| world.broker(*id, *rack));
-        world
+        brokers.iter().for_each(|(id, rack)| fixture.broker(*id, *rack));
+        fixture
     }
 
     fn write(&mut self, record: impl Into<MetadataRecord>) {

@@ -64,9 +64,9 @@ impl FakeCluster {
             ..KafkaState::default()
         };
 
-        let mut world = Self { cluster, observed: Observed::default(), kafka_state };
-        world.restart();
-        world
+        let mut fixture = Self { cluster, observed: Observed::default(), kafka_state };
+        fixture.restart();
+        fixture
     }
 
     fn set_pools(&mut self, pools: Pools<'_>) {
@@ -133,18 +133,18 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
         (&[("a", BROKER, 3), ("b", BOTH, 3)], &[("a", BOTH, 3), ("b", BROKER, 3)]),
         (&[("a", BOTH, 1)], &[("a", BROKER, 1), ("b", CONTROLLER, 1)]),
     ] {
-        let mut world = FakeCluster::new(before);
-        let min_voters = world.voters().len();
-        world.set_pools(after);
-        let desired_voters: BTreeSet<i32> = world.cluster.controllers().map(|n| n.id.0).collect();
+        let mut fixture = FakeCluster::new(before);
+        let min_voters = fixture.voters().len();
+        fixture.set_pools(after);
+        let desired_voters: BTreeSet<i32> = fixture.cluster.controllers().map(|n| n.id.0).collect();
 
         let mut rounds = 0;
         loop {
-            let restarted = world.restart();
+            let restarted = fixture.restart();
             assert!(restarted.iter().filter(|name| !name.contains("-b-")).count() <= 1, "{restarted:?}");
-            let settled = world.change_voters() == quorum::QuorumPlan::UpToDate;
-            let voters = world.voters();
-            assert!(voters.iter().all(|id| world.has_role(*id, names::CONTROLLER)), "{voters:?}");
+            let settled = fixture.change_voters() == quorum::QuorumPlan::UpToDate;
+            let voters = fixture.voters();
+            assert!(voters.iter().all(|id| fixture.has_role(*id, names::CONTROLLER)), "{voters:?}");
             assert!(voters.len() >= min_voters);
             if settled && restarted.is_empty() {
                 break;
@@ -153,43 +153,44 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
             assert!(rounds < 30, "{before:?} to {after:?} does not end: {voters:?}");
         }
 
-        assert_eq!(world.voters(), desired_voters);
-        for node in &world.cluster.nodes {
-            assert_eq!(world.has_role(node.id.0, names::CONTROLLER), node.is_controller());
+        assert_eq!(fixture.voters(), desired_voters);
+        for node in &fixture.cluster.nodes {
+            assert_eq!(fixture.has_role(node.id.0, names::CONTROLLER), node.is_controller());
         }
     }
 }
 
 #[test]
 fn a_role_is_kept_until_the_cluster_no_longer_depends_on_it() {
-    let mut world = FakeCluster::new(&[("a", BOTH, 3), ("b", CONTROLLER, 1)]);
-    world.set_pools(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
-    let set = world.observed.stateful_sets[0].clone();
-    let blocker = |world: &FakeCluster| removal_blocker(&world.cluster.nodes[0], &set, &world.kafka_state);
+    let mut fixture = FakeCluster::new(&[("a", BOTH, 3), ("b", CONTROLLER, 1)]);
+    fixture.set_pools(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
+    let set = fixture.observed.stateful_sets[0].clone();
+    let blocker =
+        |fixture: &FakeCluster| removal_blocker(&fixture.cluster.nodes[0], &set, &fixture.kafka_state);
 
-    assert!(blocker(&world).unwrap().contains("removed from the voters"));
-    world.kafka_state.quorum.as_mut().unwrap().voters.remove(0);
-    assert_eq!(blocker(&world), None);
-    world.kafka_state.quorum = None;
-    assert!(blocker(&world).unwrap().contains("until the active controller is known"));
+    assert!(blocker(&fixture).unwrap().contains("removed from the voters"));
+    fixture.kafka_state.quorum.as_mut().unwrap().voters.remove(0);
+    assert_eq!(blocker(&fixture), None);
+    fixture.kafka_state.quorum = None;
+    assert!(blocker(&fixture).unwrap().contains("until the active controller is known"));
 
-    world.set_pools(&[("a", CONTROLLER, 3), ("b", BOTH, 1)]);
-    assert_eq!(blocker(&world), None);
+    fixture.set_pools(&[("a", CONTROLLER, 3), ("b", BOTH, 1)]);
+    assert_eq!(blocker(&fixture), None);
     let partition = PartitionPlacement { name: "orders-0".into(), replicas: vec![0], isr: vec![0] };
-    world.kafka_state.placement = Some(Placement(vec![partition]));
-    assert!(blocker(&world).unwrap().contains("still has a replica of partition orders-0"));
-    world.kafka_state.placement = None;
-    assert!(blocker(&world).unwrap().contains("until the operator can confirm"));
+    fixture.kafka_state.placement = Some(Placement(vec![partition]));
+    assert!(blocker(&fixture).unwrap().contains("still has a replica of partition orders-0"));
+    fixture.kafka_state.placement = None;
+    assert!(blocker(&fixture).unwrap().contains("until the operator can confirm"));
 }
 
 #[test]
 fn a_node_that_must_keep_a_role_keeps_its_template_even_while_it_is_down() {
-    let mut world = FakeCluster::new(&[("a", BOTH, 3), ("b", CONTROLLER, 1)]);
-    world.set_pools(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
-    world.observed.pods.clear();
+    let mut fixture = FakeCluster::new(&[("a", BOTH, 3), ("b", CONTROLLER, 1)]);
+    fixture.set_pools(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
+    fixture.observed.pods.clear();
 
-    let workload = workload(&world.cluster, &world.observed, &Addresses::default());
-    let plan = restart::plan(&world.cluster, &workload, &world.observed, &world.kafka_state);
+    let workload = workload(&fixture.cluster, &fixture.observed, &Addresses::default());
+    let plan = restart::plan(&fixture.cluster, &workload, &fixture.observed, &fixture.kafka_state);
     assert_eq!(
         plan.nodes_to_apply,
         BTreeSet::from([NodeId(3)]),

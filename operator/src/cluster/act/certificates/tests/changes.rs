@@ -43,56 +43,56 @@ impl CertificateFixture {
 
 #[test]
 fn a_new_ca_signs_once_nodes_trust_it_and_existing_clients_keep_working() {
-    let mut world = CertificateFixture::new();
-    world.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
-    let first = world.text(TRUST, "ca.crt");
+    let mut fixture = CertificateFixture::new();
+    fixture.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
+    let first = fixture.text(TRUST, "ca.crt");
     for desired in [json!({"generation": 1}), json!({"secretName": "mine"}), json!({})] {
-        let before = world.cluster_ca().current;
-        assert_eq!(world.set_security(json!({"clusterCa": desired})).secret_errors, BTreeSet::new());
+        let before = fixture.cluster_ca().current;
+        assert_eq!(fixture.set_security(json!({"clusterCa": desired})).secret_errors, BTreeSet::new());
         assert!(
-            world.reconcile_after(DAY).is_empty() && world.cluster_ca().current == before,
+            fixture.reconcile_after(DAY).is_empty() && fixture.cluster_ca().current == before,
             "no node has reported"
         );
 
-        world.reconcile_after_reload();
-        let current = world.cluster_ca().current;
+        fixture.reconcile_after_reload();
+        let current = fixture.cluster_ca().current;
         assert!(
-            current != before && world.is_trusted_by(&first) && world.is_trusted_by(&current.certificate)
+            current != before && fixture.is_trusted_by(&first) && fixture.is_trusted_by(&current.certificate)
         );
     }
 
-    assert!(world.set_security(json!({"clusterCa": {"trustFormer": false}})).secrets.is_empty());
-    world.reconcile_after_reload();
-    assert_eq!(world.text(NODE, "ca.crt"), world.cluster_ca().current.certificate);
+    assert!(fixture.set_security(json!({"clusterCa": {"trustFormer": false}})).secrets.is_empty());
+    fixture.reconcile_after_reload();
+    assert_eq!(fixture.text(NODE, "ca.crt"), fixture.cluster_ca().current.certificate);
 }
 
 #[test]
 fn rotation_waits_for_clients_if_the_ca_cannot_cross_sign() {
-    let mut world = CertificateFixture::new();
-    world.user_provided = vec![user_secret(IsCa::Ca(BasicConstraints::Constrained(0)), "ca", 2040)];
-    world.set_security(json!({"clusterCa": {"secretName": "mine"}}));
-    world.reconcile_after_reload();
+    let mut fixture = CertificateFixture::new();
+    fixture.user_provided = vec![user_secret(IsCa::Ca(BasicConstraints::Constrained(0)), "ca", 2040)];
+    fixture.set_security(json!({"clusterCa": {"secretName": "mine"}}));
+    fixture.reconcile_after_reload();
 
-    let status = world.set_security(json!({})).ca_statuses.remove(0);
-    assert_eq!(status.next_signs_at.unwrap().0, add_seconds(world.now, LEAD_TIME));
-    world.reconcile_after_reload();
-    assert!(world.cluster_ca().next.is_some());
+    let status = fixture.set_security(json!({})).ca_statuses.remove(0);
+    assert_eq!(status.next_signs_at.unwrap().0, add_seconds(fixture.now, LEAD_TIME));
+    fixture.reconcile_after_reload();
+    assert!(fixture.cluster_ca().next.is_some());
 
-    world.set_security(json!({"clusterCa": {"leadSeconds": 0}}));
-    world.reconcile_after_reload();
-    assert!(world.cluster_ca().next.is_none() && world.cluster_ca().cross_chain.is_empty());
+    fixture.set_security(json!({"clusterCa": {"leadSeconds": 0}}));
+    fixture.reconcile_after_reload();
+    assert!(fixture.cluster_ca().next.is_none() && fixture.cluster_ca().cross_chain.is_empty());
 }
 
 #[test]
 fn a_secret_that_cannot_sign_changes_nothing() {
-    let mut world = CertificateFixture::new();
+    let mut fixture = CertificateFixture::new();
     for (provided, why) in [
         (None, "does not exist"),
         (Some(user_secret(IsCa::NoCa, "ca", 2040)), "lacks CA:TRUE"),
         (Some(user_secret(IS_CA, "ca", 2020)), "expired or not yet valid"),
     ] {
-        world.user_provided = Vec::from_iter(provided);
-        let renewal = world.set_security(json!({"clusterCa": {"secretName": "mine"}}));
+        fixture.user_provided = Vec::from_iter(provided);
+        let renewal = fixture.set_security(json!({"clusterCa": {"secretName": "mine"}}));
         let message = renewal.secret_errors.first().unwrap();
         assert!(
             message.starts_with("spec.security.clusterCa.secretName: Secret mine") && message.contains(why),
@@ -101,25 +101,25 @@ fn a_secret_that_cannot_sign_changes_nothing() {
         assert!(renewal.secrets.is_empty());
     }
 
-    world.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
-    let both =
-        world.set_security(json!({"clusterCa": {"secretName": "mine"}, "clientsCa": {"secretName": "mine"}}));
+    fixture.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
+    let both = fixture
+        .set_security(json!({"clusterCa": {"secretName": "mine"}, "clientsCa": {"secretName": "mine"}}));
     assert!(both.secret_errors.first().unwrap().contains("could impersonate a node"));
     assert!(!written_secrets(&both).contains(&CLIENTS_CA.to_owned()));
 }
 
 #[test]
 fn a_wrong_certificate_never_replaces_a_good_one() {
-    let mut world = CertificateFixture::new();
-    world.cluster = cluster_with(2, |spec| {
+    let mut fixture = CertificateFixture::new();
+    fixture.cluster = cluster_with(2, |spec| {
         spec["listeners"][0]["tls"] = json!(true);
         spec["listeners"][0]["certificateSecret"] = json!("mine");
     });
     let good = || user_secret(IsCa::NoCa, "*.shop.svc", 2040);
-    world.user_provided = vec![good()];
-    assert_eq!(world.reconcile().secret_errors, BTreeSet::new());
-    assert!(world.text(NODE, names::SECURITY_FILE).contains("internal.ssl.keystore.key=-----BEGIN"));
-    assert_eq!(world.text(TRUST, "ca.crt").matches("BEGIN").count(), 2);
+    fixture.user_provided = vec![good()];
+    assert_eq!(fixture.reconcile().secret_errors, BTreeSet::new());
+    assert!(fixture.text(NODE, names::SECURITY_FILE).contains("internal.ssl.keystore.key=-----BEGIN"));
+    assert_eq!(fixture.text(TRUST, "ca.crt").matches("BEGIN").count(), 2);
 
     let mut other_key = good();
     other_key.data.as_mut().unwrap().extend(good().data.unwrap().remove_entry("tls.key"));
@@ -128,8 +128,8 @@ fn a_wrong_certificate_never_replaces_a_good_one() {
         (user_secret(IsCa::NoCa, "*.shop.svc", 2020), "expired or not yet valid"),
         (user_secret(IsCa::NoCa, "*.svc", 2040), "is not valid for host demo-main-0.shop.svc"),
     ] {
-        world.user_provided = vec![wrong];
-        let renewal = world.reconcile();
+        fixture.user_provided = vec![wrong];
+        let renewal = fixture.reconcile();
         assert!(renewal.secrets.is_empty() && renewal.secret_errors.first().unwrap().contains(why), "{why}");
     }
 }
@@ -137,32 +137,32 @@ fn a_wrong_certificate_never_replaces_a_good_one() {
 #[test]
 fn a_missing_user_provided_ca_is_not_replaced_by_a_generated_one() {
     for (field, secret) in [("clusterCa", CA), ("clientsCa", CLIENTS_CA)] {
-        let mut world = CertificateFixture::new();
-        world.cluster = cluster_with(2, |spec| spec["security"] = json!({field: {"secretName": "mine"}}));
-        world.delete_secret(secret);
+        let mut fixture = CertificateFixture::new();
+        fixture.cluster = cluster_with(2, |spec| spec["security"] = json!({field: {"secretName": "mine"}}));
+        fixture.delete_secret(secret);
 
-        let error = world.try_reconcile().map(|renewal| written_secrets(&renewal)).unwrap_err().to_string();
+        let error = fixture.try_reconcile().map(|renewal| written_secrets(&renewal)).unwrap_err().to_string();
         let expected = format!("spec.security.{field}.secretName: Secret mine does not exist");
         assert!(error.starts_with(&expected), "{error}");
 
-        world.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
-        world.reconcile();
-        assert_eq!(world.text(secret, "origin"), "given");
+        fixture.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
+        fixture.reconcile();
+        assert_eq!(fixture.text(secret, "origin"), "given");
     }
 }
 
 #[test]
 fn an_expired_user_provided_ca_is_not_replaced_by_a_generated_one() {
     for (field, secret) in [("clusterCa", CA), ("clientsCa", CLIENTS_CA)] {
-        let mut world = CertificateFixture::new();
-        world.secrets.clear();
-        world.user_provided = vec![user_secret(IS_CA, "ca", 2028)];
-        world.set_security(json!({field: {"secretName": "mine"}}));
-        let before = world.text(secret, "ca.crt");
+        let mut fixture = CertificateFixture::new();
+        fixture.secrets.clear();
+        fixture.user_provided = vec![user_secret(IS_CA, "ca", 2028)];
+        fixture.set_security(json!({field: {"secretName": "mine"}}));
+        let before = fixture.text(secret, "ca.crt");
 
-        world.now = "2028-01-02T00:00:00Z".parse().unwrap();
-        let result = world.try_reconcile();
-        assert_eq!(world.text(secret, "ca.crt"), before, "{field}");
+        fixture.now = "2028-01-02T00:00:00Z".parse().unwrap();
+        let result = fixture.try_reconcile();
+        assert_eq!(fixture.text(secret, "ca.crt"), before, "{field}");
         if secret == CA {
             assert!(matches!(result, Err(IssueError::UnusableAuthority(_))));
         } else {
@@ -174,10 +174,10 @@ fn an_expired_user_provided_ca_is_not_replaced_by_a_generated_one() {
             );
         }
 
-        world.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
-        world.reconcile();
-        assert_ne!(world.text(secret, "ca.crt"), before, "{field}");
-        assert_eq!(world.text(secret, "origin"), "given");
+        fixture.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
+        fixture.reconcile();
+        assert_ne!(fixture.text(secret, "ca.crt"), before, "{field}");
+        assert_eq!(fixture.text(secret, "origin"), "given");
     }
 }
 
@@ -200,32 +200,32 @@ fn signed_by(parent: &Secret, is_ca: IsCa, host: &str) -> Secret {
 
 #[test]
 fn clients_that_trust_only_the_root_trust_brokers_of_an_intermediate_ca() {
-    let mut world = CertificateFixture::new();
+    let mut fixture = CertificateFixture::new();
     let root = user_secret(IS_CA, "root", 2040);
     let trusted: String =
         crate::certificates::split_bundle(text(&root, "tls.crt").unwrap()).map(|entry| entry.0).collect();
-    world.secrets.clear();
+    fixture.secrets.clear();
 
     for name in ["first", "renewed"] {
-        world.user_provided = vec![signed_by(&root, IS_CA, name)];
+        fixture.user_provided = vec![signed_by(&root, IS_CA, name)];
         assert_eq!(
-            world.set_security(json!({"clusterCa": {"secretName": "mine"}})).secret_errors,
+            fixture.set_security(json!({"clusterCa": {"secretName": "mine"}})).secret_errors,
             BTreeSet::new()
         );
-        world.reconcile_after_reload();
-        assert!(world.is_trusted_by(&trusted), "{name}");
+        fixture.reconcile_after_reload();
+        assert!(fixture.is_trusted_by(&trusted), "{name}");
     }
 }
 
 #[test]
 fn adds_a_missing_public_root_to_the_trust_bundle_or_warns() {
-    let mut world = CertificateFixture::new();
-    world.cluster = cluster_with(2, |spec| {
+    let mut fixture = CertificateFixture::new();
+    fixture.cluster = cluster_with(2, |spec| {
         spec["listeners"][0]["tls"] = json!(true);
         spec["listeners"][0]["certificateSecret"] = json!("mine");
     });
-    world.user_provided = vec![signed_by(&user_secret(IS_CA, "private", 2040), IsCa::NoCa, "*.shop.svc")];
-    assert!(world.reconcile().warnings.first().unwrap().contains("lacks the root CA"));
+    fixture.user_provided = vec![signed_by(&user_secret(IS_CA, "private", 2040), IsCa::NoCa, "*.shop.svc")];
+    assert!(fixture.reconcile().warnings.first().unwrap().contains("lacks the root CA"));
 
     // Only the issuer's name selects the root, so any key may sign.
     let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().map(|der| crate::certificates::pem(der));
@@ -236,68 +236,68 @@ fn adds_a_missing_public_root_to_the_trust_bundle_or_warns() {
     let issuer = rcgen::Issuer::from_ca_cert_pem(&root, KeyPair::generate().unwrap()).unwrap();
     let intermediate =
         CertificateParams::default().signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
-    let chain = format!("{}{}", text(&world.user_provided[0], "tls.crt").unwrap(), intermediate.pem());
-    world.user_provided[0].data.as_mut().unwrap().insert("tls.crt".to_owned(), bytes(&chain));
-    assert!(world.reconcile().warnings.is_empty() && world.text(TRUST, "ca.crt").contains(&root));
+    let chain = format!("{}{}", text(&fixture.user_provided[0], "tls.crt").unwrap(), intermediate.pem());
+    fixture.user_provided[0].data.as_mut().unwrap().insert("tls.crt".to_owned(), bytes(&chain));
+    assert!(fixture.reconcile().warnings.is_empty() && fixture.text(TRUST, "ca.crt").contains(&root));
 }
 
 #[test]
 fn trust_former_false_does_not_apply_to_a_later_automatic_renewal() {
-    let mut world = CertificateFixture::new();
-    let trusts_former = |world: &mut CertificateFixture, spec: &Value| {
-        world.set_security(json!({"clientsCa": spec}));
-        (0..3).for_each(|_| world.reconcile_after_reload());
-        world.text(NODE, "clients-ca.crt").matches("BEGIN").count() > 1
+    let mut fixture = CertificateFixture::new();
+    let trusts_former = |fixture: &mut CertificateFixture, spec: &Value| {
+        fixture.set_security(json!({"clientsCa": spec}));
+        (0..3).for_each(|_| fixture.reconcile_after_reload());
+        fixture.text(NODE, "clients-ca.crt").matches("BEGIN").count() > 1
     };
 
     let strict = json!({"secretName": "mine", "trustFormer": false});
-    world.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
-    assert!(!trusts_former(&mut world, &strict));
+    fixture.user_provided = vec![user_secret(IS_CA, "ca", 2040)];
+    assert!(!trusts_former(&mut fixture, &strict));
 
-    world.user_provided = vec![user_secret(IS_CA, "ca", 2041)];
-    assert!(trusts_former(&mut world, &strict), "users still have certificates of the previous CA");
-    assert!(world.reconcile().warnings.first().unwrap().contains("has already taken effect"));
+    fixture.user_provided = vec![user_secret(IS_CA, "ca", 2041)];
+    assert!(trusts_former(&mut fixture, &strict), "users still have certificates of the previous CA");
+    assert!(fixture.reconcile().warnings.first().unwrap().contains("has already taken effect"));
 
-    assert!(trusts_former(&mut world, &json!({"secretName": "mine"})));
-    assert!(!trusts_former(&mut world, &strict), "it was set again");
+    assert!(trusts_former(&mut fixture, &json!({"secretName": "mine"})));
+    assert!(!trusts_former(&mut fixture, &strict), "it was set again");
     assert!(
-        !trusts_former(&mut world, &json!({"generation": 1, "trustFormer": false})),
+        !trusts_former(&mut fixture, &json!({"generation": 1, "trustFormer": false})),
         "a requested rotation"
     );
 }
 
 #[test]
 fn restoring_an_old_ca_secret_is_reported_and_keeps_the_current_ca_trusted() {
-    let mut world = CertificateFixture::new();
-    let first = world.secret(CLIENTS_CA).clone();
-    let first_ca = world.text(CLIENTS_CA, "ca.crt");
+    let mut fixture = CertificateFixture::new();
+    let first = fixture.secret(CLIENTS_CA).clone();
+    let first_ca = fixture.text(CLIENTS_CA, "ca.crt");
 
-    world.reconcile_after(DAY);
-    world.set_security(json!({"clientsCa": {"generation": 1}}));
-    world.reconcile_after_reload();
-    let second = world.secret(CLIENTS_CA).clone();
-    let second_ca = world.text(CLIENTS_CA, "ca.crt");
+    fixture.reconcile_after(DAY);
+    fixture.set_security(json!({"clientsCa": {"generation": 1}}));
+    fixture.reconcile_after_reload();
+    let second = fixture.secret(CLIENTS_CA).clone();
+    let second_ca = fixture.text(CLIENTS_CA, "ca.crt");
 
-    world.set_security(json!({"clientsCa": {"generation": 1, "trustFormer": false}}));
-    world.reconcile_after_reload();
-    assert!(world.set_security(json!({"clientsCa": {"generation": 1}})).notices.is_empty());
+    fixture.set_security(json!({"clientsCa": {"generation": 1, "trustFormer": false}}));
+    fixture.reconcile_after_reload();
+    assert!(fixture.set_security(json!({"clientsCa": {"generation": 1}})).notices.is_empty());
 
     for (copy, is_first_trusted) in [(second, false), (first, true)] {
-        *world.secret(CLIENTS_CA) = copy;
-        assert!(world.reconcile().notices[0].contains("older copy"));
-        let trusted = world.text(NODE, "clients-ca.crt");
+        *fixture.secret(CLIENTS_CA) = copy;
+        assert!(fixture.reconcile().notices[0].contains("older copy"));
+        let trusted = fixture.text(NODE, "clients-ca.crt");
         assert!(trusted.contains(&second_ca) && trusted.contains(&first_ca) == is_first_trusted);
-        assert!(world.reconcile().notices.is_empty());
+        assert!(fixture.reconcile().notices.is_empty());
     }
 }
 
 #[test]
 fn the_tools_in_a_pod_find_every_file_that_their_properties_name() {
-    let mut world = CertificateFixture::new();
-    let properties = world.text(NODE, names::CLIENT_FILE);
+    let mut fixture = CertificateFixture::new();
+    let properties = fixture.text(NODE, names::CLIENT_FILE);
     let files: Vec<_> = properties.lines().filter_map(|line| line.split_once("=/etc/ottla-admin/")).collect();
     assert_eq!(files.len(), 2);
-    assert!(files.iter().all(|(_, file)| world.text(NODE, file).contains("BEGIN CERTIFICATE")));
+    assert!(files.iter().all(|(_, file)| fixture.text(NODE, file).contains("BEGIN CERTIFICATE")));
 }
 
 #[test]
@@ -312,18 +312,18 @@ fn the_certificate_and_the_trusted_cas_of_a_listener_have_expiry_metrics() {
     let start_of = |year| Some(rcgen::date_time_ymd(year, 1, 1).unix_timestamp());
 
     for authentication in [json!({"type": "tls"}), json!({"type": "oauth", "oauth": oauth})] {
-        let mut world = CertificateFixture::new();
-        world.cluster = cluster_with(2, |spec| {
+        let mut fixture = CertificateFixture::new();
+        fixture.cluster = cluster_with(2, |spec| {
             let listener = &mut spec["listeners"][0];
             listener["tls"] = json!(true);
             listener["certificateSecret"] = json!("mine");
             listener["authentication"] = authentication.clone();
             listener["authentication"]["trustSecret"] = json!("trusted");
         });
-        world.user_provided = vec![user_secret(IsCa::NoCa, "*.shop.svc", 2040), trusted.clone()];
-        assert_eq!(world.reconcile().secret_errors, BTreeSet::new());
+        fixture.user_provided = vec![user_secret(IsCa::NoCa, "*.shop.svc", 2040), trusted.clone()];
+        assert_eq!(fixture.reconcile().secret_errors, BTreeSet::new());
 
-        let all = expiry::of("demo", &world.secrets);
+        let all = expiry::of("demo", &fixture.secrets);
         let expiries =
             ["listener", "trusted-ca"].map(|kind| all.get(&(kind, "internal".to_owned())).copied());
         assert_eq!(expiries, [start_of(2040), start_of(2028)], "{authentication}");

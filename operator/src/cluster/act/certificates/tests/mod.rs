@@ -40,7 +40,7 @@ impl CertificateFixture {
     /// A cluster after its first reconciliation.
     fn new() -> Self {
         let now = Timestamp::from_second(1_790_000_000).unwrap();
-        let mut world = Self {
+        let mut fixture = Self {
             cluster: cluster_of(2),
             secrets: Vec::new(),
             user_provided: Vec::new(),
@@ -48,8 +48,8 @@ impl CertificateFixture {
             now,
             generated_keys: 0,
         };
-        assert!(world.reconcile().notices.is_empty(), "no CA was replaced");
-        world
+        assert!(fixture.reconcile().notices.is_empty(), "no CA was replaced");
+        fixture
     }
 
     /// Runs a renewal and stores the Secrets that it writes.
@@ -150,12 +150,12 @@ fn written_secrets(renewal: &Renewal) -> Vec<String> {
 
 #[test]
 fn a_new_cluster_gets_cas_and_certificates_for_the_nodes_and_the_operator() {
-    let mut world = CertificateFixture::new();
-    let names: Vec<_> = world.secrets.iter().map(ResourceExt::name_any).collect();
+    let mut fixture = CertificateFixture::new();
+    let names: Vec<_> = fixture.secrets.iter().map(ResourceExt::name_any).collect();
     assert_eq!(names, [CA, CLIENTS_CA, TRUST, NODE, "demo-main-1-admin", OPERATOR_SECRET]);
-    assert_eq!(world.generated_keys, 5);
+    assert_eq!(fixture.generated_keys, 5);
 
-    for secret in &world.secrets {
+    for secret in &fixture.secrets {
         let owners: Vec<_> = secret.owner_references().iter().map(|owner| owner.uid.as_str()).collect();
         let is_retained = [CA, CLIENTS_CA, TRUST].contains(&&*secret.name_any());
         assert_eq!(owners, if is_retained { vec![] } else { vec!["uid-demo"] }, "the PVCs are retained");
@@ -168,73 +168,73 @@ fn a_new_cluster_gets_cas_and_certificates_for_the_nodes_and_the_operator() {
         );
     }
 
-    let info = CertificateInfo::read(&world.text(NODE, names::CERTIFICATE_FILE)).unwrap();
+    let info = CertificateInfo::read(&fixture.text(NODE, names::CERTIFICATE_FILE)).unwrap();
     for host in ["demo-main-0.shop.svc", "demo-replication-bootstrap.shop.svc"] {
         assert!(info.names.contains(host), "{host}");
     }
-    world.assert_mutual_trust(&world.secrets.clone());
+    fixture.assert_mutual_trust(&fixture.secrets.clone());
 }
 
 #[test]
 fn issues_nothing_while_no_certificate_is_due() {
-    let mut world = CertificateFixture::new();
-    assert!(world.reconcile().secrets.is_empty());
-    assert!(world.reconcile_after(59 * DAY).is_empty());
-    assert!(identity(world.secret(OPERATOR_SECRET)).is_some());
+    let mut fixture = CertificateFixture::new();
+    assert!(fixture.reconcile().secrets.is_empty());
+    assert!(fixture.reconcile_after(59 * DAY).is_empty());
+    assert!(identity(fixture.secret(OPERATOR_SECRET)).is_some());
 }
 
 #[test]
 fn renews_a_certificate_after_two_thirds_of_its_validity() {
-    let mut world = CertificateFixture::new();
-    let before = world.text(NODE, names::KEY_FILE);
-    assert_eq!(world.reconcile_after(60 * DAY + 1), [NODE, "demo-main-1-admin", OPERATOR_SECRET]);
-    assert_ne!(world.text(NODE, names::KEY_FILE), before, "with another key");
-    assert!(world.reconcile_after(59 * DAY).is_empty());
+    let mut fixture = CertificateFixture::new();
+    let before = fixture.text(NODE, names::KEY_FILE);
+    assert_eq!(fixture.reconcile_after(60 * DAY + 1), [NODE, "demo-main-1-admin", OPERATOR_SECRET]);
+    assert_ne!(fixture.text(NODE, names::KEY_FILE), before, "with another key");
+    assert!(fixture.reconcile_after(59 * DAY).is_empty());
 }
 
 #[test]
 fn rewrites_only_the_deleted_or_damaged_secret() {
-    let mut world = CertificateFixture::new();
-    world.delete_secret(NODE);
-    assert_eq!(written_secrets(&world.reconcile()), [NODE]);
+    let mut fixture = CertificateFixture::new();
+    fixture.delete_secret(NODE);
+    assert_eq!(written_secrets(&fixture.reconcile()), [NODE]);
 
     let corrupt = |secret: &mut Secret, key: &str| {
         secret.data.as_mut().unwrap().insert(key.to_owned(), bytes("nonsense"));
     };
     for key in [names::CERTIFICATE_FILE, names::KEY_FILE, names::CA_FILE] {
-        corrupt(world.secret(NODE), key);
-        assert_eq!(written_secrets(&world.reconcile()), [NODE], "{key}");
+        corrupt(fixture.secret(NODE), key);
+        assert_eq!(written_secrets(&fixture.reconcile()), [NODE], "{key}");
     }
 
-    let other = world.text("demo-main-1-admin", names::KEY_FILE);
-    world.secret(NODE).data.as_mut().unwrap().insert(names::KEY_FILE.to_owned(), bytes(&other));
-    assert_eq!(written_secrets(&world.reconcile()), [NODE], "another node's key");
-    assert!(world.reconcile().secrets.is_empty());
+    let other = fixture.text("demo-main-1-admin", names::KEY_FILE);
+    fixture.secret(NODE).data.as_mut().unwrap().insert(names::KEY_FILE.to_owned(), bytes(&other));
+    assert_eq!(written_secrets(&fixture.reconcile()), [NODE], "another node's key");
+    assert!(fixture.reconcile().secrets.is_empty());
 }
 
 #[test]
 fn reissues_a_certificate_with_the_wrong_sans_or_key_usage() {
-    let mut world = CertificateFixture::new();
-    let other = world.secret("demo-main-1-admin").data.clone();
-    world.secret(NODE).data = other;
-    assert_eq!(written_secrets(&world.reconcile()), [NODE]);
+    let mut fixture = CertificateFixture::new();
+    let other = fixture.secret("demo-main-1-admin").data.clone();
+    fixture.secret(NODE).data = other;
+    assert_eq!(written_secrets(&fixture.reconcile()), [NODE]);
 
-    let operator_data = world.secret(OPERATOR_SECRET).data.clone();
-    world.secret(NODE).data = operator_data;
-    assert_eq!(written_secrets(&world.reconcile()), [NODE]);
+    let operator_data = fixture.secret(OPERATOR_SECRET).data.clone();
+    fixture.secret(NODE).data = operator_data;
+    assert_eq!(written_secrets(&fixture.reconcile()), [NODE]);
 }
 
 #[test]
 fn replaces_a_lost_ca_reissues_all_certificates_and_reports_it() {
-    let mut world = CertificateFixture::new();
-    let before = world.cluster_ca();
-    world.delete_secret(CA);
+    let mut fixture = CertificateFixture::new();
+    let before = fixture.cluster_ca();
+    fixture.delete_secret(CA);
 
-    let renewal = world.reconcile();
+    let renewal = fixture.reconcile();
     assert_eq!(written_secrets(&renewal), [CA, TRUST, NODE, "demo-main-1-admin", OPERATOR_SECRET]);
     assert!(renewal.notices[0].contains("was lost"));
-    assert_ne!(world.cluster_ca(), before);
-    assert!(world.reconcile().secrets.is_empty());
+    assert_ne!(fixture.cluster_ca(), before);
+    assert!(fixture.reconcile().secrets.is_empty());
 }
 
 #[test]
@@ -252,60 +252,60 @@ fn a_damaged_ca_is_reported_and_left_unchanged() {
             ("next.key", &other.key, "next.crt"),
             ("old.crt", truncated, "old.crt"),
         ] {
-            let mut world = CertificateFixture::new();
-            let intact = world.secret(name).clone();
-            world.secret(name).data.as_mut().unwrap().insert(key.to_owned(), bytes(value));
-            let error = world.try_reconcile().unwrap_err().to_string();
+            let mut fixture = CertificateFixture::new();
+            let intact = fixture.secret(name).clone();
+            fixture.secret(name).data.as_mut().unwrap().insert(key.to_owned(), bytes(value));
+            let error = fixture.try_reconcile().unwrap_err().to_string();
             assert!(error.contains(&format!("Secret {name} is damaged: {reported_key} ")), "{error}");
 
-            *world.secret(name) = intact;
-            assert!(world.reconcile().secrets.is_empty());
+            *fixture.secret(name) = intact;
+            assert!(fixture.reconcile().secrets.is_empty());
         }
     }
 }
 
 #[test]
 fn automatic_ca_rotation_never_breaks_mutual_trust() {
-    let mut world = CertificateFixture::new();
-    let first = world.cluster_ca().current;
+    let mut fixture = CertificateFixture::new();
+    let first = fixture.cluster_ca().current;
     let mut signers = vec![first.certificate.clone()];
     let mut max_trusted_cas = 0;
-    let days = (first.info.not_after.as_second() - world.now.as_second()) / DAY;
+    let days = (first.info.not_after.as_second() - fixture.now.as_second()) / DAY;
 
     // Run until a few days after the first CA has expired.
     for _ in 0..=days / 20 {
-        let earlier = world.secrets.clone();
-        world.reconcile_after(20 * DAY);
-        world.assert_mutual_trust(&earlier);
-        let ca = world.cluster_ca();
+        let earlier = fixture.secrets.clone();
+        fixture.reconcile_after(20 * DAY);
+        fixture.assert_mutual_trust(&earlier);
+        let ca = fixture.cluster_ca();
         if !signers.contains(&ca.current.certificate) {
             signers.push(ca.current.certificate.clone());
         }
         max_trusted_cas = max_trusted_cas.max(ca.trust_bundle().matches("BEGIN").count());
-        assert_eq!(world.text(NODE, names::CA_FILE), ca.trust_bundle());
+        assert_eq!(fixture.text(NODE, names::CA_FILE), ca.trust_bundle());
     }
 
     assert_eq!((signers.len(), max_trusted_cas), (2, 2));
-    assert!(!world.text(NODE, names::CA_FILE).contains(&first.certificate), "it has expired");
+    assert!(!fixture.text(NODE, names::CA_FILE).contains(&first.certificate), "it has expired");
 }
 
 #[test]
 fn the_next_ca_is_trusted_long_before_it_signs() {
-    let mut world = CertificateFixture::new();
-    let first = world.cluster_ca().current;
-    world.reconcile_after(first.info.renewal_time().as_second() - world.now.as_second());
-    let next = world.cluster_ca().next.unwrap();
+    let mut fixture = CertificateFixture::new();
+    let first = fixture.cluster_ca().current;
+    fixture.reconcile_after(first.info.renewal_time().as_second() - fixture.now.as_second());
+    let next = fixture.cluster_ca().next.unwrap();
 
-    world.reconcile_after(LEAD_TIME - 10 * DAY);
-    assert_eq!(world.cluster_ca().current, first);
-    world.reconcile_after(10 * DAY);
-    assert_eq!(world.cluster_ca().current, next);
+    fixture.reconcile_after(LEAD_TIME - 10 * DAY);
+    assert_eq!(fixture.cluster_ca().current, first);
+    fixture.reconcile_after(10 * DAY);
+    assert_eq!(fixture.cluster_ca().current, next);
 }
 
 #[test]
 fn reissues_a_server_only_certificate() {
-    let mut world = CertificateFixture::new();
-    let names = CertificateInfo::read(&world.text(NODE, names::CERTIFICATE_FILE)).unwrap().names;
+    let mut fixture = CertificateFixture::new();
+    let names = CertificateInfo::read(&fixture.text(NODE, names::CERTIFICATE_FILE)).unwrap().names;
     let subject = "demo-main-0".to_owned();
     let before = DesiredCertificate {
         subject,
@@ -316,65 +316,65 @@ fn reissues_a_server_only_certificate() {
         renew_before: None,
     };
     let key = KeyPair::generate().unwrap();
-    let signed = before.issue(&world.cluster_ca(), world.now, &key).unwrap();
-    let data = world.secret(NODE).data.as_mut().unwrap();
+    let signed = before.issue(&fixture.cluster_ca(), fixture.now, &key).unwrap();
+    let data = fixture.secret(NODE).data.as_mut().unwrap();
     data.insert(names::CERTIFICATE_FILE.to_owned(), bytes(&signed.certificate));
     data.insert(names::KEY_FILE.to_owned(), bytes(&signed.key));
 
-    assert_eq!(written_secrets(&world.reconcile()), [NODE]);
+    assert_eq!(written_secrets(&fixture.reconcile()), [NODE]);
 }
 
 #[test]
 fn more_nodes_get_certificates_and_the_others_keep_theirs() {
-    let mut world = CertificateFixture::new();
-    world.cluster = cluster_of(3);
-    assert_eq!(written_secrets(&world.reconcile()), ["demo-main-2-admin"]);
+    let mut fixture = CertificateFixture::new();
+    fixture.cluster = cluster_of(3);
+    assert_eq!(written_secrets(&fixture.reconcile()), ["demo-main-2-admin"]);
 }
 
 #[test]
 fn the_trust_secret_has_all_trusted_cas_and_a_java_truststore() {
-    let mut world = CertificateFixture::new();
-    let store = world.secret(TRUST).data.clone().unwrap()["ca.p12"].clone();
-    assert_eq!(world.text(TRUST, "ca.crt"), world.cluster_ca().trust_bundle());
-    assert_eq!(world.text(TRUST, "ca.password"), "secret");
-    assert!(world.reconcile().secrets.is_empty(), "the truststore is not regenerated");
+    let mut fixture = CertificateFixture::new();
+    let store = fixture.secret(TRUST).data.clone().unwrap()["ca.p12"].clone();
+    assert_eq!(fixture.text(TRUST, "ca.crt"), fixture.cluster_ca().trust_bundle());
+    assert_eq!(fixture.text(TRUST, "ca.password"), "secret");
+    assert!(fixture.reconcile().secrets.is_empty(), "the truststore is not regenerated");
 
     // The password is kept, because users may have copied it.
-    let trust_data = world.secret(TRUST).data.as_mut().unwrap();
+    let trust_data = fixture.secret(TRUST).data.as_mut().unwrap();
     trust_data.insert("ca.password".to_owned(), bytes("chosen"));
     trust_data.remove("ca.p12");
-    assert_eq!(written_secrets(&world.reconcile()), [TRUST]);
-    assert_eq!(world.text(TRUST, "ca.password"), "chosen");
-    assert_ne!(world.secret(TRUST).data.clone().unwrap()["ca.p12"], store);
+    assert_eq!(written_secrets(&fixture.reconcile()), [TRUST]);
+    assert_eq!(fixture.text(TRUST, "ca.password"), "chosen");
+    assert_ne!(fixture.secret(TRUST).data.clone().unwrap()["ca.p12"], store);
 }
 
 #[test]
 fn node_secrets_have_the_files_that_the_listeners_need() {
-    let mut world = CertificateFixture::new();
-    let certificate = world.text(NODE, "tls.crt");
-    world.cluster = cluster_with(2, |spec| {
+    let mut fixture = CertificateFixture::new();
+    let certificate = fixture.text(NODE, "tls.crt");
+    fixture.cluster = cluster_with(2, |spec| {
         spec["listeners"][1] = json!({"name": "external", "port": 9094, "type": "internal", "tls": true});
     });
-    world.reconcile();
-    assert_ne!(world.text(NODE, "tls.crt"), certificate, "it has more SANs");
-    let both = world.text(NODE, "tls.key") + &world.text(NODE, "tls.crt");
-    assert_eq!(world.text(NODE, "tls.pem"), both);
+    fixture.reconcile();
+    assert_ne!(fixture.text(NODE, "tls.crt"), certificate, "it has more SANs");
+    let both = fixture.text(NODE, "tls.key") + &fixture.text(NODE, "tls.crt");
+    assert_eq!(fixture.text(NODE, "tls.pem"), both);
 
-    world.cluster = cluster_with(2, |spec| {
+    fixture.cluster = cluster_with(2, |spec| {
         let authentication = json!({"type": "tls"});
         spec["listeners"][1] = json!({"name": "external", "port": 9094, "type": "internal", "tls": true, "authentication": authentication});
     });
-    let certificate = world.text(NODE, "tls.crt");
-    world.reconcile();
-    assert_eq!(world.text(NODE, "tls.crt"), certificate);
-    let clients = CertificateAuthority::read(world.secret(CLIENTS_CA)).unwrap();
-    assert_eq!(world.text(NODE, "clients-ca.crt"), clients.trust_bundle());
-    assert!(world.reconcile().secrets.is_empty());
+    let certificate = fixture.text(NODE, "tls.crt");
+    fixture.reconcile();
+    assert_eq!(fixture.text(NODE, "tls.crt"), certificate);
+    let clients = CertificateAuthority::read(fixture.secret(CLIENTS_CA)).unwrap();
+    assert_eq!(fixture.text(NODE, "clients-ca.crt"), clients.trust_bundle());
+    assert!(fixture.reconcile().secrets.is_empty());
 }
 
 #[test]
 fn a_certificate_keeps_previous_sans_until_it_is_renewed() {
-    let mut world = CertificateFixture::new();
+    let mut fixture = CertificateFixture::new();
     let with_san = |name: &str| {
         let names = json!([name]);
         cluster_with(1, move |spec| {
@@ -382,15 +382,15 @@ fn a_certificate_keeps_previous_sans_until_it_is_renewed() {
             spec["listeners"][1]["alternativeNames"] = names;
         })
     };
-    let names = |world: &mut CertificateFixture, name: &str| {
-        world.cluster = with_san(name);
-        world.reconcile();
-        let names = CertificateInfo::read(&world.text(NODE, "tls.crt")).unwrap().names;
+    let names = |fixture: &mut CertificateFixture, name: &str| {
+        fixture.cluster = with_san(name);
+        fixture.reconcile();
+        let names = CertificateInfo::read(&fixture.text(NODE, "tls.crt")).unwrap().names;
         names.into_iter().filter(|san| san.ends_with("example.org")).collect::<Vec<_>>()
     };
 
-    assert_eq!(names(&mut world, "a.example.org"), ["a.example.org"]);
-    assert_eq!(names(&mut world, "b.example.org"), ["a.example.org", "b.example.org"]);
-    world.now = add_seconds(world.now, 61 * DAY);
-    assert_eq!(names(&mut world, "b.example.org"), ["b.example.org"], "until it is renewed");
+    assert_eq!(names(&mut fixture, "a.example.org"), ["a.example.org"]);
+    assert_eq!(names(&mut fixture, "b.example.org"), ["a.example.org", "b.example.org"]);
+    fixture.now = add_seconds(fixture.now, 61 * DAY);
+    assert_eq!(names(&mut fixture, "b.example.org"), ["b.example.org"], "until it is renewed");
 }

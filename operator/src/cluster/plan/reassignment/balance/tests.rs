@@ -16,37 +16,37 @@ const RACKS: [&str; 3] = ["a", "b", "c"];
 
 fn balancing_cluster(brokers: i32, has_racks: bool, settings: Value) -> FakeCluster {
     let racks = RACKS.iter().cycle().map(|rack| has_racks.then_some(*rack));
-    let mut world = FakeCluster::new(&(0..brokers).zip(racks).collect::<Vec<_>>());
-    world.resource.throttle = 50 * MIB;
-    world.resource.balance = Some(BalanceSettings::of(&serde_json::from_value(settings).unwrap()).unwrap());
+    let mut fixture = FakeCluster::new(&(0..brokers).zip(racks).collect::<Vec<_>>());
+    fixture.resource.throttle = 50 * MIB;
+    fixture.resource.balance = Some(BalanceSettings::of(&serde_json::from_value(settings).unwrap()).unwrap());
     let space = BrokerSpace { capacity: 8000 * GIB, headroom: 4000 * GIB, file_systems: 1 };
     let space = (0..brokers).map(|id| (id, space)).collect();
-    world.load = Some(Arc::new(ClusterLoad { space, ..ClusterLoad::default() }));
-    world
+    fixture.load = Some(Arc::new(ClusterLoad { space, ..ClusterLoad::default() }));
+    fixture
 }
 
-fn load(world: &mut FakeCluster) -> &mut ClusterLoad {
-    Arc::make_mut(world.load.as_mut().unwrap())
+fn load(fixture: &mut FakeCluster) -> &mut ClusterLoad {
+    Arc::make_mut(fixture.load.as_mut().unwrap())
 }
 
 /// Each partition is given as its replicas, size and produced bytes per second.
-fn topic(world: &mut FakeCluster, name: &str, partitions: &[(&[i32], u64, u64)]) {
-    world.topic(name, &partitions.iter().map(|partition| partition.0).collect::<Vec<_>>());
+fn topic(fixture: &mut FakeCluster, name: &str, partitions: &[(&[i32], u64, u64)]) {
+    fixture.topic(name, &partitions.iter().map(|partition| partition.0).collect::<Vec<_>>());
     let loads =
         partitions.iter().map(|&(_, size, rate_in)| PartitionLoad { size, rate_in, rate_out: rate_in });
-    load(world).partitions.insert(name.to_owned(), (0..).zip(loads).collect());
+    load(fixture).partitions.insert(name.to_owned(), (0..).zip(loads).collect());
 }
 
-fn status(world: &FakeCluster) -> BalanceStatus {
-    world.plan().balance.unwrap()
+fn status(fixture: &FakeCluster) -> BalanceStatus {
+    fixture.plan().balance.unwrap()
 }
 
 /// Disk usage and traffic by broker, computed from the metadata and independently of the planner.
-fn loads(world: &FakeCluster) -> [BTreeMap<i32, f64>; 2] {
+fn loads(fixture: &FakeCluster) -> [BTreeMap<i32, f64>; 2] {
     let [mut disk, mut traffic] =
-        [(); 2].map(|()| world.desired_brokers.iter().map(|id| (*id, 0.0)).collect::<BTreeMap<_, _>>());
-    for (topic, index, partition) in world.partitions() {
-        let load = world.load.as_ref().unwrap().partitions[&**topic][&index];
+        [(); 2].map(|()| fixture.desired_brokers.iter().map(|id| (*id, 0.0)).collect::<BTreeMap<_, _>>());
+    for (topic, index, partition) in fixture.partitions() {
+        let load = fixture.load.as_ref().unwrap().partitions[&**topic][&index];
         partition.replicas.iter().for_each(|id| *disk.get_mut(id).unwrap() += load.size as f64);
         *traffic.get_mut(&partition.leader).unwrap() += load.traffic() as f64;
     }
@@ -62,12 +62,12 @@ fn min_load_to_move(loads: &BTreeMap<i32, f64>) -> f64 {
 
 /// Reconciles until no more requests are planned, and returns the bytes copied. `is_killed` simulates an
 /// operator crash right after the status write.
-fn reconcile_until_idle(world: &mut FakeCluster, mut is_killed: impl FnMut() -> bool) -> u64 {
+fn reconcile_until_idle(fixture: &mut FakeCluster, mut is_killed: impl FnMut() -> bool) -> u64 {
     let mut copied = 0;
     for _ in 0..1000 {
-        let plan = world.plan();
+        let plan = fixture.plan();
         if is_killed() {
-            world.apply(&ReassignmentPlan {
+            fixture.apply(&ReassignmentPlan {
                 status: plan.status,
                 balance: plan.balance,
                 ..ReassignmentPlan::default()
@@ -77,22 +77,22 @@ fn reconcile_until_idle(world: &mut FakeCluster, mut is_killed: impl FnMut() -> 
 
         for planned_move in plan.moves_to_start.iter().filter(|planned| planned.added().next().is_some()) {
             copied +=
-                world.load.as_ref().unwrap().partitions[&*planned_move.topic][&planned_move.partition].size;
+                fixture.load.as_ref().unwrap().partitions[&*planned_move.topic][&planned_move.partition].size;
         }
 
-        world.apply(&plan);
-        world.finish_all();
+        fixture.apply(&plan);
+        fixture.finish_all();
         if !plan.has_requests() && !plan.is_in_progress {
             return copied;
         }
     }
-    panic!("balancing does not end: {:?}", status(world));
+    panic!("balancing does not end: {:?}", status(fixture));
 }
 
 /// Topics of 20 partitions with one replica per rack. Sizes and rates have a long tail, and low broker IDs
 /// get more replicas.
 fn skewed_cluster(brokers: i32, topics: usize, random: &mut fastrand::Rng) -> FakeCluster {
-    let mut world = balancing_cluster(brokers, true, json!({"mode": "auto", "maxMovedPerDay": "900Ti"}));
+    let mut fixture = balancing_cluster(brokers, true, json!({"mode": "auto", "maxMovedPerDay": "900Ti"}));
     for number in 0..topics {
         let size = (128 * MIB) << random.u32(0..7);
         let rate = 1024 << random.u32(0..9);
@@ -105,53 +105,54 @@ fn skewed_cluster(brokers: i32, topics: usize, random: &mut fastrand::Rng) -> Fa
 
         let partitions: Vec<_> = (0..20).map(|_| partition()).collect();
         let partitions: Vec<_> = partitions.iter().map(|spec| (spec.0.as_slice(), spec.1, spec.2)).collect();
-        topic(&mut world, &format!("t{number}"), &partitions);
+        topic(&mut fixture, &format!("t{number}"), &partitions);
     }
-    world
+    fixture
 }
 
-fn assert_converges(world: &mut FakeCluster, seed: u64, is_killed: impl FnMut() -> bool) {
-    let needed = min_load_to_move(&loads(world)[0]);
-    let copied = reconcile_until_idle(world, is_killed) as f64;
+fn assert_converges(fixture: &mut FakeCluster, seed: u64, is_killed: impl FnMut() -> bool) {
+    let needed = min_load_to_move(&loads(fixture)[0]);
+    let copied = reconcile_until_idle(fixture, is_killed) as f64;
     assert_eq!(
-        loads(world).map(|by_broker| min_load_to_move(&by_broker)),
+        loads(fixture).map(|by_broker| min_load_to_move(&by_broker)),
         [0.0; 2],
         "seed {seed}: {:?}",
-        status(world)
+        status(fixture)
     );
     println!("seed {seed}: copied {:.3} times the necessary bytes", copied / needed);
     assert!(copied <= 1.3 * needed, "seed {seed}: copied {copied} bytes, needed {needed}");
-    for (topic, index, partition) in world.partitions() {
+    for (topic, index, partition) in fixture.partitions() {
         let racks: BTreeSet<_> = partition.replicas.iter().map(|id| id % 3).collect();
         assert_eq!((racks.len(), partition.replicas.len()), (3, 3), "seed {seed}: {topic}-{index}");
     }
     assert!(
-        world.resource.status.is_empty() && world.image.configs.iter().all(|(_, values)| values.is_empty())
+        fixture.resource.status.is_empty()
+            && fixture.image.configs.iter().all(|(_, values)| values.is_empty())
     );
 
     let mut random = fastrand::Rng::with_seed(seed);
-    for measured in load(world).partitions.values_mut().flat_map(|topic| topic.values_mut()) {
+    for measured in load(fixture).partitions.values_mut().flat_map(|topic| topic.values_mut()) {
         (measured.size, measured.rate_out) =
             (measured.size / 100 * random.u64(99..=101), measured.rate_out / 100 * random.u64(95..=105));
     }
-    let after = world.plan();
+    let after = fixture.plan();
     assert!(!after.has_requests(), "seed {seed}: noise starts balancing again");
     assert_eq!(after.balance.unwrap().state, "Balanced", "seed {seed}");
 }
 
 #[test]
 fn thirty_brokers_with_ten_thousand_partitions_converge() {
-    let mut world = skewed_cluster(30, 500, &mut fastrand::Rng::with_seed(1));
+    let mut fixture = skewed_cluster(30, 500, &mut fastrand::Rng::with_seed(1));
     let timed = |_| {
         let start = tokio::time::Instant::now();
-        let status = status(&world);
+        let status = status(&fixture);
         assert!(status.disk_spread_percent > 50 && status.traffic_spread_percent > 50, "{status:?}");
         start.elapsed()
     };
 
     let fastest = (0..3).map(timed).min().unwrap();
     println!("a plan takes {fastest:?}");
-    assert_converges(&mut world, 1, || false);
+    assert_converges(&mut fixture, 1, || false);
     assert!(cfg!(debug_assertions) || fastest.as_secs() < 1, "{fastest:?}");
 }
 
@@ -165,9 +166,9 @@ fn balancing_converges_although_the_operator_is_killed() {
 
 /// Brokers 0 and 1 have all data, and broker 0 has all traffic.
 fn uneven_cluster(settings: Value) -> FakeCluster {
-    let mut world = balancing_cluster(3, false, settings);
-    topic(&mut world, "orders", &[(&[0, 1][..], GIB, MIB); 12]);
-    world
+    let mut fixture = balancing_cluster(3, false, settings);
+    topic(&mut fixture, "orders", &[(&[0, 1][..], GIB, MIB); 12]);
+    fixture
 }
 
 #[test]
@@ -188,72 +189,78 @@ fn a_proposal_changes_nothing_and_shows_the_load_before_and_after() {
 
 #[test]
 fn leaders_change_first_and_copies_are_throttled() {
-    let mut world = uneven_cluster(json!({"mode": "auto"}));
-    let first = world.plan();
+    let mut fixture = uneven_cluster(json!({"mode": "auto"}));
+    let first = fixture.plan();
     assert!(
         first.config_updates.is_empty() && first.moves_to_start.iter().all(|planned| planned.to == [1, 0]),
         "{first:?}"
     );
-    while world.plan().moves_to_start.iter().all(|planned| planned.added().next().is_none()) {
-        assert!(world.plan().has_requests());
-        world.apply(&world.plan());
+    while fixture.plan().moves_to_start.iter().all(|planned| planned.added().next().is_none()) {
+        assert!(fixture.plan().has_requests());
+        fixture.apply(&fixture.plan());
     }
 
-    let copying = world.plan();
+    let copying = fixture.plan();
     assert_eq!(copying.status.throttled_brokers, [0, 1, 2]);
-    world.apply(&copying);
+    fixture.apply(&copying);
 
-    let running = world.plan();
+    let running = fixture.plan();
     assert!(running.moves_to_start.is_empty() && running.cancel.is_empty() && running.is_in_progress);
     assert!(
-        running.describe(world.resource.rebalance).unwrap().contains("7 replica move(s) of 7168 MiB remain")
+        running
+            .describe(fixture.resource.rebalance)
+            .unwrap()
+            .contains("7 replica move(s) of 7168 MiB remain")
     );
 
     let cancelled = |inputs: ReassignmentInputs<'_>| super::super::plan(&inputs).cancel.len();
-    assert_eq!(cancelled(ReassignmentInputs { is_draining: true, ..world.inputs() }), 7);
+    assert_eq!(cancelled(ReassignmentInputs { is_draining: true, ..fixture.inputs() }), 7);
     assert_eq!(
-        cancelled(ReassignmentInputs { blocker: Some("a rolling restart".to_owned()), ..world.inputs() }),
+        cancelled(ReassignmentInputs { blocker: Some("a rolling restart".to_owned()), ..fixture.inputs() }),
         7
     );
 
-    let mut faster = (*world.load.clone().unwrap()).clone();
+    let mut faster = (*fixture.load.clone().unwrap()).clone();
     faster
         .partitions
         .values_mut()
         .flat_map(|topic| topic.values_mut())
         .for_each(|partition| partition.rate_in = 25 * MIB);
-    assert_eq!(cancelled(ReassignmentInputs { load: Some(Arc::new(faster)), ..world.inputs() }), 7);
+    assert_eq!(cancelled(ReassignmentInputs { load: Some(Arc::new(faster)), ..fixture.inputs() }), 7);
 
-    world.resource.balance.as_mut().unwrap().mode = BalanceMode::Propose;
-    assert_eq!(world.plan().cancel.len(), 7, "leaving the mode auto cancels the copies");
+    fixture.resource.balance.as_mut().unwrap().mode = BalanceMode::Propose;
+    assert_eq!(fixture.plan().cancel.len(), 7, "leaving the mode auto cancels the copies");
 }
 
 #[test]
 fn the_data_budget_resets_each_day() {
-    let mut world = uneven_cluster(json!({"mode": "auto", "maxMovedPerDay": "4Gi"}));
+    let mut fixture = uneven_cluster(json!({"mode": "auto", "maxMovedPerDay": "4Gi"}));
     let mut random = fastrand::Rng::with_seed(0);
     assert_eq!(
-        reconcile_until_idle(&mut world, || random.u8(0..4) > 0),
+        reconcile_until_idle(&mut fixture, || random.u8(0..4) > 0),
         4 * GIB,
         "a request that fails costs nothing"
     );
-    let waiting = status(&world);
+    let waiting = status(&fixture);
     assert!(waiting.state == "Waiting" && waiting.message.contains("4096 MiB of 4096 MiB"), "{waiting:?}");
 
-    world.today = "2027-01-02".to_owned();
-    assert_eq!(reconcile_until_idle(&mut world, || false), 3 * GIB);
-    assert_eq!(status(&world).state, "Balanced");
+    fixture.today = "2027-01-02".to_owned();
+    assert_eq!(reconcile_until_idle(&mut fixture, || false), 3 * GIB);
+    assert_eq!(status(&fixture).state, "Balanced");
 }
 
 #[test]
 fn balancing_waits_for_all_other_operations() {
     type Change = fn(&mut FakeCluster);
     let cases: [(Change, &str); 5] = [
-        (|world| world.blocker = Some("a rolling restart must finish first".to_owned()), "rolling restart"),
-        (|world| world.set_isr("orders", 3, &[0]), "orders-3 is under-replicated"),
         (
-            |world| {
-                world.start_move(&super::Move {
+            |fixture| fixture.blocker = Some("a rolling restart must finish first".to_owned()),
+            "rolling restart",
+        ),
+        (|fixture| fixture.set_isr("orders", 3, &[0]), "orders-3 is under-replicated"),
+        (
+            |fixture| {
+                fixture.start_move(&super::Move {
                     topic: "orders".into(),
                     partition: 1,
                     from: vec![],
@@ -262,14 +269,14 @@ fn balancing_waits_for_all_other_operations() {
             },
             "did not start",
         ),
-        (|world| world.requested_factors = [("orders".into(), 3)].into(), "replication factor change"),
-        (|world| load(world).space.retain(|id, _| *id != 2), "load reports from all brokers"),
+        (|fixture| fixture.requested_factors = [("orders".into(), 3)].into(), "replication factor change"),
+        (|fixture| load(fixture).space.retain(|id, _| *id != 2), "load reports from all brokers"),
     ];
 
     for (change, expected) in cases {
-        let mut world = uneven_cluster(json!({"mode": "auto"}));
-        change(&mut world);
-        let plan = world.plan();
+        let mut fixture = uneven_cluster(json!({"mode": "auto"}));
+        change(&mut fixture);
+        let plan = fixture.plan();
         assert!(
             !plan.status.balancing && plan.moves_to_start.iter().all(|planned| planned.to.len() == 3),
             "{expected}"
@@ -280,9 +287,9 @@ fn balancing_waits_for_all_other_operations() {
 
 #[test]
 fn reports_why_balancing_is_limited() {
-    let limited = |mut world: FakeCluster| {
-        assert_eq!(reconcile_until_idle(&mut world, || false), 0);
-        let status = status(&world);
+    let limited = |mut fixture: FakeCluster| {
+        assert_eq!(reconcile_until_idle(&mut fixture, || false), 0);
+        let status = status(&fixture);
         assert_eq!(status.state, "Limited");
         status.message
     };
@@ -337,18 +344,18 @@ fn disk_usage_follows_capacity_and_an_idle_cluster_is_left_alone() {
 #[test]
 fn four_replicas_in_two_racks_stay_two_and_two() {
     let racks = ["a", "a", "b", "b", "b", "b"].map(Some);
-    let mut world = FakeCluster {
+    let mut fixture = FakeCluster {
         image: FakeCluster::new(&Vec::from_iter((0..).zip(racks))).image,
         ..balancing_cluster(6, false, json!({"mode": "auto"}))
     };
-    topic(&mut world, "wide", &[(&[0, 1, 2, 3][..], GIB, 0); 12]);
-    assert!(reconcile_until_idle(&mut world, || false) > 0);
-    assert_eq!((world.counts(0).0, world.counts(1).0), (12, 12));
+    topic(&mut fixture, "wide", &[(&[0, 1, 2, 3][..], GIB, 0); 12]);
+    assert!(reconcile_until_idle(&mut fixture, || false) > 0);
+    assert_eq!((fixture.counts(0).0, fixture.counts(1).0), (12, 12));
 }
 
 #[test]
 fn more_replicas_than_brokers_do_not_block_balancing() {
-    let mut world = uneven_cluster(json!({"mode": "auto"}));
-    world.requested_factors = [("orders".into(), 33)].into();
-    assert!(world.plan().status.balancing);
+    let mut fixture = uneven_cluster(json!({"mode": "auto"}));
+    fixture.requested_factors = [("orders".into(), 33)].into();
+    assert!(fixture.plan().status.balancing);
 }

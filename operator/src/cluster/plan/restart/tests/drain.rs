@@ -51,58 +51,59 @@ impl RolloutFixture {
 
 #[test]
 fn evicts_one_node_at_a_time() {
-    let mut world = cluster_with_change(three_nodes, |_| {}).with_drain(&["a", "b", "c"], &["a", "b"]);
+    let mut fixture = cluster_with_change(three_nodes, |_| {}).with_drain(&["a", "b", "c"], &["a", "b"]);
     // Node 0 is the active controller, so it is evicted last.
-    assert_eq!(world.evictable(), [1]);
+    assert_eq!(fixture.evictable(), [1]);
     assert!(
-        world.plan().pending[&NodeId(0)].contains("will be evicted from Kubernetes node a after another pod")
+        fixture.plan().pending[&NodeId(0)]
+            .contains("will be evicted from Kubernetes node a after another pod")
     );
 
-    world.evict_without_rescheduling(1);
-    assert_eq!(world.evictable(), [0; 0]);
-    let message = &world.plan().pending[&NodeId(0)];
+    fixture.evict_without_rescheduling(1);
+    assert_eq!(fixture.evictable(), [0; 0]);
+    let message = &fixture.plan().pending[&NodeId(0)];
     assert!(message.contains("another controller (pod demo-main-1-0) is still unscheduled"), "{message}");
 }
 
 #[test]
 fn evicts_a_node_that_shares_nothing_with_an_unschedulable_one() {
     // Brokers 0 and 1, controllers 2, 3 and 4.
-    let mut world =
+    let mut fixture =
         cluster_with_change(dedicated_roles, |_| {}).with_drain(&["a", "b", "a", "b", "c"], &["b"]);
-    assert_eq!(world.evictable(), [3], "controllers go first");
+    assert_eq!(fixture.evictable(), [3], "controllers go first");
 
-    world.evict_without_rescheduling(3);
-    assert_eq!(world.evictable(), [1]);
+    fixture.evict_without_rescheduling(3);
+    assert_eq!(fixture.evictable(), [1]);
 }
 
 #[test]
 fn a_controller_that_the_quorum_needs_stays_even_if_no_broker_is_left() {
-    let mut world =
+    let mut fixture =
         cluster_with_change(dedicated_roles, |_| {}).with_drain(&["a", "a", "b", "c", "d"], &["a", "b"]);
-    world.evict_without_rescheduling(0);
-    world.evict_without_rescheduling(1);
-    assert_eq!(world.evictable(), [2]);
+    fixture.evict_without_rescheduling(0);
+    fixture.evict_without_rescheduling(1);
+    assert_eq!(fixture.evictable(), [2]);
 
-    world.kafka_state.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
-    assert_eq!(world.evictable(), [0; 0], "one of the others is behind");
+    fixture.kafka_state.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
+    assert_eq!(fixture.evictable(), [0; 0], "one of the others is behind");
 }
 
 #[test]
 fn finishes_one_drain_before_starting_another() {
-    let mut world =
+    let mut fixture =
         cluster_with_change(dedicated_roles, |_| {}).with_drain(&["a", "b", "c", "a", "b"], &["a", "b"]);
-    assert_eq!(world.evictable(), [3]);
+    assert_eq!(fixture.evictable(), [3]);
 
-    world.evict_without_rescheduling(3);
-    assert_eq!(world.evictable(), [0]);
+    fixture.evict_without_rescheduling(3);
+    assert_eq!(fixture.evictable(), [0]);
     for id in [1, 4] {
-        assert!(world.plan().pending[&NodeId(id)].contains("Kubernetes node a is being drained first"));
+        assert!(fixture.plan().pending[&NodeId(id)].contains("Kubernetes node a is being drained first"));
     }
 
-    world.evict_without_rescheduling(0);
-    assert_eq!(world.evictable(), [0; 0]);
+    fixture.evict_without_rescheduling(0);
+    assert_eq!(fixture.evictable(), [0; 0]);
     for id in [1, 4] {
-        assert!(world.plan().pending[&NodeId(id)].contains("is still unscheduled"));
+        assert!(fixture.plan().pending[&NodeId(id)].contains("is still unscheduled"));
     }
 }
 
@@ -117,18 +118,18 @@ fn allows_no_eviction_without_a_drain() {
 
 #[test]
 fn opens_no_other_pdb_while_one_is_open() {
-    let mut world = cluster_with_change(three_nodes, |_| {}).with_drain(&["a", "b", "c"], &["a", "b"]);
-    world.observed.pdbs = pdb::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(0)]));
-    assert_eq!(world.evictable(), [0], "its PDB is already open");
+    let mut fixture = cluster_with_change(three_nodes, |_| {}).with_drain(&["a", "b", "c"], &["a", "b"]);
+    fixture.observed.pdbs = pdb::build(&fixture.cluster, &fixture.observed, &BTreeSet::from([NodeId(0)]));
+    assert_eq!(fixture.evictable(), [0], "its PDB is already open");
 
-    world.unready(0);
-    assert_eq!(world.evictable(), [0; 0]);
+    fixture.unready(0);
+    assert_eq!(fixture.evictable(), [0; 0]);
 }
 
 #[test]
 fn does_not_restart_a_pod_on_a_cordoned_kubernetes_node() {
-    let world = cluster_with_change(three_nodes, more_partitions).with_drain(&["a", "b", "c"], &["b"]);
-    let plan = world.plan();
+    let fixture = cluster_with_change(three_nodes, more_partitions).with_drain(&["a", "b", "c"], &["b"]);
+    let plan = fixture.plan();
     assert!(!plan.nodes_to_apply.contains(&NodeId(1)) && plan.nodes_to_apply.contains(&NodeId(2)));
     assert!(
         plan.pending[&NodeId(1)]
@@ -138,31 +139,32 @@ fn does_not_restart_a_pod_on_a_cordoned_kubernetes_node() {
 
 #[test]
 fn a_restart_has_priority_but_waits_for_open_pdbs_to_close() {
-    let mut world = cluster_with_change(three_nodes, more_partitions).with_drain(&["a", "b", "c"], &["c"]);
-    let plan = world.plan();
-    world.apply(&plan);
+    let mut fixture = cluster_with_change(three_nodes, more_partitions).with_drain(&["a", "b", "c"], &["c"]);
+    let plan = fixture.plan();
+    fixture.apply(&plan);
 
-    world.observed.pdbs = pdb::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(2)]));
-    let plan = world.plan();
+    fixture.observed.pdbs = pdb::build(&fixture.cluster, &fixture.observed, &BTreeSet::from([NodeId(2)]));
+    let plan = fixture.plan();
     assert_eq!((plan.restart(), plan.evictable.len()), (None, 0));
     let reason = plan.rollout.unwrap().reason.unwrap();
     assert_eq!(reason, "pod demo-main-2-0 may be evicted at any moment by a drain");
 
-    world.observed.pdbs = pdb::build(&world.cluster, &world.observed, &BTreeSet::new());
-    assert!(world.plan().restart().is_some());
+    fixture.observed.pdbs = pdb::build(&fixture.cluster, &fixture.observed, &BTreeSet::new());
+    assert!(fixture.plan().restart().is_some());
 }
 
 #[test]
 fn unprotected_wait_blocks_evictions_that_would_violate_min_isr() {
     let wait = |s: &mut Value| s["rollout"] = json!({"unprotected": "wait"});
-    let mut world = cluster_with_change(dedicated_roles, wait).with_drain(&["a", "b", "a", "b", "c"], &["b"]);
+    let mut fixture =
+        cluster_with_change(dedicated_roles, wait).with_drain(&["a", "b", "a", "b", "c"], &["b"]);
     let mut metadata = Metadata::new(&[(0, None), (1, None)]);
     metadata.topic("audit", &[&[1]]);
-    world.kafka_state.image = Some(Arc::new(metadata.image));
+    fixture.kafka_state.image = Some(Arc::new(metadata.image));
 
-    assert_eq!(world.evictable(), [3]);
+    assert_eq!(fixture.evictable(), [3]);
     assert!(
-        world.plan().pending[&NodeId(1)]
+        fixture.plan().pending[&NodeId(1)]
             .contains("audit-0 would drop below min.insync.replicas without this node")
     );
 }

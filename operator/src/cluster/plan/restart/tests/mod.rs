@@ -219,41 +219,41 @@ fn restarts_one_node_at_a_time_and_the_active_controller_last() {
     for (topology, order) in
         [(three_nodes as fn(&mut Value), vec![1, 2, 0]), (dedicated_roles, vec![3, 4, 2, 0, 1])]
     {
-        let mut world = cluster_with_change(topology, more_partitions);
+        let mut fixture = cluster_with_change(topology, more_partitions);
         let mut restarted = Vec::new();
         for _ in 0..order.len() {
-            let update = world.plan();
+            let update = fixture.plan();
             assert_eq!(update.restart(), None, "first the template, then the pod");
-            world.apply(&update);
+            fixture.apply(&update);
 
-            let restart = world.plan().restart().expect("an updated node restarts");
-            let index = world.observed.pods.iter().position(|p| p.name_any() == restart.pod).unwrap();
+            let restart = fixture.plan().restart().expect("an updated node restarts");
+            let index = fixture.observed.pods.iter().position(|p| p.name_any() == restart.pod).unwrap();
             assert_eq!(restart.uid, format!("uid-{}", restart.pod));
-            restarted.push(world.cluster.nodes[index].id.0);
+            restarted.push(fixture.cluster.nodes[index].id.0);
 
             // No other node restarts until this one is ready again.
-            let set = world.observed.stateful_sets[index].clone();
-            world.observed.pods[index] = pod(&set, false);
-            let meanwhile = world.plan();
+            let set = fixture.observed.stateful_sets[index].clone();
+            fixture.observed.pods[index] = pod(&set, false);
+            let meanwhile = fixture.plan();
             assert_eq!(meanwhile.restart(), None);
             assert_eq!(meanwhile.restarting, BTreeSet::from([restart.node]), "this is not an outage");
             assert!(meanwhile.nodes_to_apply.len() <= restarted.len(), "{:?}", meanwhile.nodes_to_apply);
-            world.observed.pods[index] = pod(&set, true);
+            fixture.observed.pods[index] = pod(&set, true);
         }
 
         assert_eq!(restarted, order);
-        assert_eq!(world.plan().pending.len(), 0);
+        assert_eq!(fixture.plan().pending.len(), 0);
     }
 }
 
 #[test]
 fn reports_the_waiting_node_and_the_reason() {
-    let mut world = cluster_with_change(three_nodes, more_partitions);
-    let update = world.plan();
-    world.apply(&update);
-    world.unready(1);
+    let mut fixture = cluster_with_change(three_nodes, more_partitions);
+    let update = fixture.plan();
+    fixture.apply(&update);
+    fixture.unready(1);
 
-    let plan = world.plan();
+    let plan = fixture.plan();
     assert!(plan.is_requested && plan.restart().is_none() && written_ids(&plan) == [1]);
     assert_eq!(plan.pending.len(), 2);
     let why = "pod demo-main-1-0 is not ready";
@@ -264,77 +264,77 @@ fn reports_the_waiting_node_and_the_reason() {
 
 #[test]
 fn restarts_an_unready_node_first() {
-    let mut world = cluster_with_change(three_nodes, more_partitions);
-    world.unready(2);
-    let update = world.plan();
+    let mut fixture = cluster_with_change(three_nodes, more_partitions);
+    fixture.unready(2);
+    let update = fixture.plan();
     assert_eq!(written_ids(&update), [2]);
 
-    world.apply(&update);
-    let restart = world.plan().restart().unwrap();
+    fixture.apply(&update);
+    let restart = fixture.plan().restart().unwrap();
     assert!(restart.is_running && !restart.is_ready && restart.node == NodeId(2), "{restart:?}");
 }
 
 #[test]
 fn restarts_one_node_at_a_time_even_if_none_is_ready() {
-    let mut world = cluster_with_change(three_nodes, more_partitions);
-    (0..3).for_each(|index| world.unready(index));
-    let kafka_state = std::mem::take(&mut world.kafka_state);
+    let mut fixture = cluster_with_change(three_nodes, more_partitions);
+    (0..3).for_each(|index| fixture.unready(index));
+    let kafka_state = std::mem::take(&mut fixture.kafka_state);
 
     for (index, id) in [0, 1, 2].into_iter().enumerate() {
-        let update = world.plan();
+        let update = fixture.plan();
         assert_eq!(update.nodes_to_apply.last(), Some(&NodeId(id)), "{update:?}");
-        world.apply(&update);
-        assert_eq!(world.plan().restart().unwrap().node, NodeId(id));
-        world.unready(index);
+        fixture.apply(&update);
+        assert_eq!(fixture.plan().restart().unwrap().node, NodeId(id));
+        fixture.unready(index);
         assert_eq!(
-            (written_ids(&world.plan()).len(), world.plan().restart()),
+            (written_ids(&fixture.plan()).len(), fixture.plan().restart()),
             (index + 1, None),
             "the rollout waits"
         );
 
-        let set = world.observed.stateful_sets[index].clone();
-        world.observed.pods[index] = pod(&set, true);
-        world.kafka_state = kafka_state.clone();
+        let set = fixture.observed.stateful_sets[index].clone();
+        fixture.observed.pods[index] = pod(&set, true);
+        fixture.kafka_state = kafka_state.clone();
     }
-    assert_eq!(world.plan().remaining, None);
+    assert_eq!(fixture.plan().remaining, None);
 }
 
 #[test]
 fn stops_waiting_for_nodes_that_can_only_become_ready_together() {
-    let mut world = cluster_with_change(three_nodes, more_partitions);
-    (0..3).for_each(|index| world.unready(index));
-    world.kafka_state = KafkaState::default();
+    let mut fixture = cluster_with_change(three_nodes, more_partitions);
+    (0..3).for_each(|index| fixture.unready(index));
+    fixture.kafka_state = KafkaState::default();
     let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
 
     for id in 0..3 {
-        world.observed.at = created + SignedDuration::from_secs(61);
-        let update = world.plan();
+        fixture.observed.at = created + SignedDuration::from_secs(61);
+        let update = fixture.plan();
         assert_eq!(update.nodes_to_apply.last(), Some(&NodeId(id)), "{update:?}");
-        world.apply(&update);
+        fixture.apply(&update);
         let index = usize::try_from(id).unwrap();
-        world.unready(index);
-        world.observed.pods[index].metadata.creation_timestamp = Some(Time(created));
-        world.observed.at = created + SignedDuration::from_secs(59);
-        assert!(id == 2 || world.plan().pending[&NodeId(id + 1)].contains("is not ready"));
+        fixture.unready(index);
+        fixture.observed.pods[index].metadata.creation_timestamp = Some(Time(created));
+        fixture.observed.at = created + SignedDuration::from_secs(59);
+        assert!(id == 2 || fixture.plan().pending[&NodeId(id + 1)].contains("is not ready"));
     }
-    assert_eq!(world.plan().remaining, None);
+    assert_eq!(fixture.plan().remaining, None);
 }
 
 #[test]
 fn restarts_stuck_voters_without_an_active_controller() {
-    let mut world = cluster_with_change(three_nodes, more_partitions);
-    [1, 2].into_iter().for_each(|index| world.unready(index));
+    let mut fixture = cluster_with_change(three_nodes, more_partitions);
+    [1, 2].into_iter().for_each(|index| fixture.unready(index));
     let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
-    for pod in &mut world.observed.pods {
+    for pod in &mut fixture.observed.pods {
         pod.metadata.creation_timestamp = Some(Time(created));
     }
-    world.kafka_state.quorum = None;
-    world.kafka_state.placement.as_mut().unwrap().0[0].isr = vec![0];
+    fixture.kafka_state.quorum = None;
+    fixture.kafka_state.placement.as_mut().unwrap().0[0].isr = vec![0];
 
-    world.observed.at = created + SignedDuration::from_secs(59);
-    assert!(world.plan().nodes_to_apply.is_empty());
-    world.observed.at = created + SignedDuration::from_secs(61);
-    assert_eq!(written_ids(&world.plan()), [1]);
+    fixture.observed.at = created + SignedDuration::from_secs(59);
+    assert!(fixture.plan().nodes_to_apply.is_empty());
+    fixture.observed.at = created + SignedDuration::from_secs(61);
+    assert_eq!(written_ids(&fixture.plan()), [1]);
 }
 
 #[test]
@@ -344,42 +344,42 @@ fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
         s["nodePools"][0]["replicas"] = json!(4);
         s["nodePools"][1]["replicas"] = json!(1);
     };
-    let mut world = cluster_with_change(topology, |s| {
+    let mut fixture = cluster_with_change(topology, |s| {
         more_partitions(s);
         s["rollout"] = json!({"maxUnavailable": 2});
     });
     let pairs = [vec![0, 1], vec![2, 3]];
     let partition =
         |replicas: Vec<i32>| PartitionPlacement { name: "pairs".into(), isr: replicas.clone(), replicas };
-    world.kafka_state.placement = Some(Placement(pairs.map(partition).into()));
+    fixture.kafka_state.placement = Some(Placement(pairs.map(partition).into()));
 
-    let expect_restarts = |world: &mut RolloutFixture, together: &[usize]| {
-        let update = world.plan();
-        world.apply(&update);
-        let restarts: Vec<_> = world.plan().restarts.iter().map(|restart| restart.node.0).collect();
+    let expect_restarts = |fixture: &mut RolloutFixture, together: &[usize]| {
+        let update = fixture.plan();
+        fixture.apply(&update);
+        let restarts: Vec<_> = fixture.plan().restarts.iter().map(|restart| restart.node.0).collect();
         assert_eq!(restarts, together.iter().map(|id| i32::try_from(*id).unwrap()).collect::<Vec<_>>());
-        together.iter().for_each(|id| world.unready(*id));
+        together.iter().for_each(|id| fixture.unready(*id));
     };
-    let make_ready = |world: &mut RolloutFixture, id: usize| {
-        world.observed.pods[id] = pod(&world.observed.stateful_sets[id].clone(), true);
+    let make_ready = |fixture: &mut RolloutFixture, id: usize| {
+        fixture.observed.pods[id] = pod(&fixture.observed.stateful_sets[id].clone(), true);
     };
 
     for first in [4, 0] {
-        expect_restarts(&mut world, &[first]);
-        let meanwhile = world.plan();
+        expect_restarts(&mut fixture, &[first]);
+        let meanwhile = fixture.plan();
         assert!(
             meanwhile.restarts.is_empty() && !meanwhile.nodes_to_apply.contains(&NodeId(2)),
             "{meanwhile:?}"
         );
-        make_ready(&mut world, first);
+        make_ready(&mut fixture, first);
     }
 
-    expect_restarts(&mut world, &[1, 2]);
-    let third = world.plan();
+    expect_restarts(&mut fixture, &[1, 2]);
+    let third = fixture.plan();
     assert!(third.restarts.is_empty() && !third.nodes_to_apply.contains(&NodeId(3)), "{third:?}");
-    make_ready(&mut world, 2);
+    make_ready(&mut fixture, 2);
     assert!(
-        world.plan().nodes_to_apply.contains(&NodeId(3)),
+        fixture.plan().nodes_to_apply.contains(&NodeId(3)),
         "it shares no partition with the restarting node"
     );
 }
@@ -393,23 +393,23 @@ fn prefers_brokers_of_the_same_rack_for_a_batch() {
         s["nodePools"][1]["replicas"] = json!(1);
         s["rack"] = json!({"topologyKey": ZONE});
     };
-    let mut world = cluster_with_change(topology, |s| {
+    let mut fixture = cluster_with_change(topology, |s| {
         more_partitions(s);
         s["rollout"] = json!({"maxUnavailable": 2});
     });
-    world.kafka_state.placement = Some(Placement(Vec::new()));
+    fixture.kafka_state.placement = Some(Placement(Vec::new()));
 
     for node in [4, 0] {
-        let update = world.plan();
-        world.apply(&update);
-        world.observed.pods[node] = pod(&world.observed.stateful_sets[node].clone(), true);
+        let update = fixture.plan();
+        fixture.apply(&update);
+        fixture.observed.pods[node] = pod(&fixture.observed.stateful_sets[node].clone(), true);
     }
 
-    for (pod, rack) in world.observed.pods.iter_mut().zip(["b", "a", "b", "a"]) {
+    for (pod, rack) in fixture.observed.pods.iter_mut().zip(["b", "a", "b", "a"]) {
         let labels = [(names::BROKER, "true"), (ZONE, rack)];
         pod.labels_mut().extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
     }
-    assert_eq!(written_ids(&world.plan()), [0, 1, 3, 4]);
+    assert_eq!(written_ids(&fixture.plan()), [0, 1, 3, 4]);
 }
 
 #[test]
@@ -421,15 +421,15 @@ fn unaffected_brokers_do_not_count_as_canaries() {
         s["nodePools"].as_array_mut().unwrap().push(other);
         s["rollout"] = json!({"maxUnavailable": 2});
     };
-    let mut world =
+    let mut fixture =
         cluster_with_change(topology, |s| s["nodePools"][0]["config"] = json!({"num.partitions": 7}));
-    world.kafka_state.placement = Some(Placement(Vec::new()));
+    fixture.kafka_state.placement = Some(Placement(Vec::new()));
 
-    let update = world.plan();
-    world.apply(&update);
-    assert_eq!(world.plan().restart().unwrap().node, NodeId(0));
-    world.unready(0);
-    assert!(!world.plan().nodes_to_apply.contains(&NodeId(1)));
+    let update = fixture.plan();
+    fixture.apply(&update);
+    assert_eq!(fixture.plan().restart().unwrap().node, NodeId(0));
+    fixture.unready(0);
+    assert!(!fixture.plan().nodes_to_apply.contains(&NodeId(1)));
 }
 
 #[test]
@@ -438,20 +438,20 @@ fn a_skipped_node_does_not_block_the_others() {
         more_partitions(s);
         s["rollout"] = json!({"unprotected": "wait"});
     };
-    let mut world = cluster_with_change(three_nodes, wait);
+    let mut fixture = cluster_with_change(three_nodes, wait);
     let mut metadata = Metadata::new(&[(0, None), (1, None), (2, None)]);
     metadata.topic("audit", &[&[1]]);
-    world.kafka_state.image = Some(Arc::new(metadata.image));
+    fixture.kafka_state.image = Some(Arc::new(metadata.image));
 
     for id in [2, 0] {
-        let update = world.plan();
+        let update = fixture.plan();
         assert!(update.is_requested && update.nodes_to_apply.contains(&NodeId(id)), "{update:?}");
-        world.apply(&update);
+        fixture.apply(&update);
         let index = usize::try_from(id).unwrap();
-        world.observed.pods[index] = pod(&world.observed.stateful_sets[index].clone(), true);
+        fixture.observed.pods[index] = pod(&fixture.observed.stateful_sets[index].clone(), true);
     }
 
-    let rest = world.plan();
+    let rest = fixture.plan();
     assert!(!rest.is_requested && !rest.nodes_to_apply.contains(&NodeId(1)));
     let expected = "is not being restarted: partition audit-0 would drop below min.insync.replicas without \
         this node, and spec.rollout.unprotected is set to wait";
@@ -461,29 +461,29 @@ fn a_skipped_node_does_not_block_the_others() {
 
 #[test]
 fn the_plan_lists_the_order_changes_and_risks() {
-    let mut world = cluster_with_change(dedicated_roles, more_partitions);
-    let plan = world.plan().remaining.unwrap();
+    let mut fixture = cluster_with_change(dedicated_roles, more_partitions);
+    let plan = fixture.plan().remaining.unwrap();
     let order: Vec<_> = plan.nodes.iter().map(|planned| planned.node).collect();
     assert_eq!(order, [3, 4, 2, 0, 1]);
     assert_eq!(plan.nodes[0].changes, ["config num.partitions"]);
     assert_eq!(plan.nodes[0].at_risk, None);
 
-    world.kafka_state.quorum.as_mut().unwrap().voters.truncate(2);
-    let risk = world.plan().remaining.unwrap().nodes[1].at_risk.clone();
+    fixture.kafka_state.quorum.as_mut().unwrap().voters.truncate(2);
+    let risk = fixture.plan().remaining.unwrap().nodes[1].at_risk.clone();
     assert_eq!(risk, None, "4 does not vote");
-    let risk = world.plan().remaining.unwrap().nodes[0].at_risk.clone();
+    let risk = fixture.plan().remaining.unwrap().nodes[0].at_risk.clone();
     assert!(risk.unwrap().contains("no majority"));
 }
 
 #[test]
 fn the_plan_id_is_stable_during_a_rollout_and_depends_on_the_spec() {
-    let mut world = cluster_with_change(three_nodes, more_partitions);
-    let id = |world: &RolloutFixture| world.plan().remaining.unwrap().id;
-    let first = id(&world);
+    let mut fixture = cluster_with_change(three_nodes, more_partitions);
+    let id = |fixture: &RolloutFixture| fixture.plan().remaining.unwrap().id;
+    let first = id(&fixture);
 
-    let update = world.plan();
-    world.apply(&update);
-    assert_eq!(id(&world), first);
+    let update = fixture.plan();
+    fixture.apply(&update);
+    assert_eq!(id(&fixture), first);
     assert_ne!(
         id(&crate::cluster::plan::restart::tests::cluster_with_change(three_nodes, |s| s["image"] =
             json!("another"))),
@@ -493,16 +493,16 @@ fn the_plan_id_is_stable_during_a_rollout_and_depends_on_the_spec() {
 
 #[test]
 fn waits_until_the_previous_node_has_been_ready_for_a_while() {
-    let mut world = cluster_with_change(three_nodes, more_partitions);
+    let mut fixture = cluster_with_change(three_nodes, more_partitions);
     for settling in [-1, 0, 3] {
-        let plan = world.plan_after_ready(2, settling);
+        let plan = fixture.plan_after_ready(2, settling);
         assert!(plan.nodes_to_apply.is_empty() && plan.restart().is_none());
         assert!(plan.pending[&NodeId(1)].contains("demo-main-2-0 has been ready for less than"), "{plan:?}");
     }
 
     for settled in [4, 3600, -3600] {
         assert_eq!(
-            written_ids(&world.plan_after_ready(2, settled)),
+            written_ids(&fixture.plan_after_ready(2, settled)),
             vec![1],
             "a clock that is far off does not block"
         );
@@ -511,41 +511,41 @@ fn waits_until_the_previous_node_has_been_ready_for_a_while() {
 
 #[test]
 fn restores_preferred_leaders_before_the_next_restart() {
-    let mut world = cluster_with_change(three_nodes, more_partitions);
+    let mut fixture = cluster_with_change(three_nodes, more_partitions);
     let mut metadata = Metadata::new(&[(0, None), (1, None), (2, None)]);
     metadata.topic("orders", &[&[2, 0, 1], &[0, 1, 2], &[1, 2, 0]]);
     metadata.set_leader("orders", 0, 1);
     metadata.set_leader("orders", 1, 2);
-    world.kafka_state.image = Some(Arc::new(metadata.image));
+    fixture.kafka_state.image = Some(Arc::new(metadata.image));
 
-    let settling = world.plan_after_ready(2, 3);
+    let settling = fixture.plan_after_ready(2, 3);
     assert!(settling.elections.is_empty() && settling.needs_requeue);
 
-    let plan = world.plan_after_ready(2, 4);
+    let plan = fixture.plan_after_ready(2, 4);
     assert_eq!(plan.elections, [("orders".into(), 0)], "the preferred leader of orders-1 has not restarted");
     assert!(plan.needs_requeue && plan.nodes_to_apply.is_empty());
     assert!(plan.pending[&NodeId(1)].contains("partition orders-0 is moving back"), "{plan:?}");
-    assert_eq!(world.plan_after_ready(2, 299).elections, plan.elections, "catching up may take long");
-    let later = world.plan_after_ready(2, 300);
+    assert_eq!(fixture.plan_after_ready(2, 299).elections, plan.elections, "catching up may take long");
+    let later = fixture.plan_after_ready(2, 300);
     assert!(
         later.elections.is_empty() && !later.needs_requeue && written_ids(&later) == [1],
         "left to Kafka"
     );
 
-    world.cluster.config.insert("auto.leader.rebalance.enable".into(), "false".into());
-    assert!(world.plan_after_ready(2, 4).elections.is_empty());
+    fixture.cluster.config.insert("auto.leader.rebalance.enable".into(), "false".into());
+    assert!(fixture.plan_after_ready(2, 4).elections.is_empty());
 }
 
 #[test]
 fn waits_while_another_replica_is_out_of_sync() {
-    let mut world = cluster_with_change(three_nodes, more_partitions);
-    world.kafka_state.placement.as_mut().unwrap().0[0].isr = vec![0, 1];
-    let first = world.plan();
+    let mut fixture = cluster_with_change(three_nodes, more_partitions);
+    fixture.kafka_state.placement.as_mut().unwrap().0[0].isr = vec![0, 1];
+    let first = fixture.plan();
     assert_eq!(written_ids(&first), [2], "its own restart may fix that");
 
-    world.apply(&first);
-    world.observed.pods[2] = pod(&world.observed.stateful_sets[2].clone(), true);
-    let plan = world.plan();
+    fixture.apply(&first);
+    fixture.observed.pods[2] = pod(&fixture.observed.stateful_sets[2].clone(), true);
+    let plan = fixture.plan();
     assert_eq!(written_ids(&plan), [2]);
     assert!(plan.pending[&NodeId(1)].contains("orders-0"), "{plan:?}");
 }
@@ -553,79 +553,79 @@ fn waits_while_another_replica_is_out_of_sync() {
 #[test]
 fn waits_while_the_placement_or_quorum_is_unknown() {
     for clear in [|a: &mut KafkaState| a.placement = None, |a: &mut KafkaState| a.quorum = None] {
-        let mut world = cluster_with_change(three_nodes, more_partitions);
-        clear(&mut world.kafka_state);
-        assert!(world.plan().nodes_to_apply.is_empty());
+        let mut fixture = cluster_with_change(three_nodes, more_partitions);
+        clear(&mut fixture.kafka_state);
+        assert!(fixture.plan().nodes_to_apply.is_empty());
     }
 }
 
 #[test]
 fn does_not_restart_a_voter_that_the_quorum_needs() {
-    let mut world = cluster_with_change(three_nodes, more_partitions);
-    world.kafka_state.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
-    let plan = world.plan();
+    let mut fixture = cluster_with_change(three_nodes, more_partitions);
+    fixture.kafka_state.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
+    let plan = fixture.plan();
     assert!(plan.nodes_to_apply.is_empty() && plan.pending[&NodeId(1)].contains("controllers"), "{plan:?}");
 }
 
 #[test]
 fn restarts_one_of_two_controllers_only_if_the_other_has_caught_up() {
-    let mut world = cluster_with_change(|s| s["nodePools"][0]["replicas"] = json!(2), more_partitions);
-    assert_eq!(written_ids(&world.plan()), [1]);
+    let mut fixture = cluster_with_change(|s| s["nodePools"][0]["replicas"] = json!(2), more_partitions);
+    assert_eq!(written_ids(&fixture.plan()), [1]);
 
-    let update = world.plan();
-    world.apply(&update);
-    world.observed.pods[1] = pod(&world.observed.stateful_sets[1], true);
-    world.kafka_state.quorum.as_mut().unwrap().voters[1].caught_up_ms = -1;
-    let plan = world.plan();
+    let update = fixture.plan();
+    fixture.apply(&update);
+    fixture.observed.pods[1] = pod(&fixture.observed.stateful_sets[1], true);
+    fixture.kafka_state.quorum.as_mut().unwrap().voters[1].caught_up_ms = -1;
+    let plan = fixture.plan();
     assert!(written_ids(&plan) == [1] && plan.pending[&NodeId(0)].contains("controllers"), "{plan:?}");
 }
 
 #[test]
 fn a_pending_restart_picks_up_the_newest_spec_or_is_canceled() {
-    let mut world = cluster_with_change(three_nodes, more_partitions);
-    let update = world.plan();
-    world.apply(&update);
+    let mut fixture = cluster_with_change(three_nodes, more_partitions);
+    let update = fixture.plan();
+    fixture.apply(&update);
 
-    let change_spec = |world: &mut RolloutFixture, change: fn(&mut Value)| {
+    let change_spec = |fixture: &mut RolloutFixture, change: fn(&mut Value)| {
         let resource = cluster(|s| {
             three_nodes(s);
             change(s);
         });
-        world.cluster = validated(&resource, &world.observed).unwrap();
-        world.workload = workload(&world.cluster, &world.observed, &Addresses::default());
-        world.plan()
+        fixture.cluster = validated(&resource, &fixture.observed).unwrap();
+        fixture.workload = workload(&fixture.cluster, &fixture.observed, &Addresses::default());
+        fixture.plan()
     };
 
-    let again = change_spec(&mut world, |s| s["image"] = json!("ottla-broker:2"));
+    let again = change_spec(&mut fixture, |s| s["image"] = json!("ottla-broker:2"));
     assert_eq!((written_ids(&again), again.restart()), (vec![1], None), "the template first");
 
-    let reverted = change_spec(&mut world, |_| {});
-    world.apply(&reverted);
+    let reverted = change_spec(&mut fixture, |_| {});
+    fixture.apply(&reverted);
     assert_eq!((written_ids(&reverted), reverted.restart()), (vec![0, 1, 2], None));
-    assert_eq!(world.plan().remaining, None, "no node had to restart");
+    assert_eq!(fixture.plan().remaining, None, "no node had to restart");
 }
 
 #[test]
 fn a_broker_that_is_killed_during_another_restart_keeps_its_template() {
-    let mut world = cluster_with_change(three_nodes, more_partitions);
-    let first = world.plan();
-    world.apply(&first);
-    world.unready(1);
+    let mut fixture = cluster_with_change(three_nodes, more_partitions);
+    let first = fixture.plan();
+    fixture.apply(&first);
+    fixture.unready(1);
 
-    world.crash(2);
-    assert!(world.plan().nodes_to_apply.contains(&NodeId(2)), "it does not come up by itself");
-    world.set_container_state(2, json!({"terminated": {"exitCode": 137}}));
-    assert!(!world.plan().nodes_to_apply.contains(&NodeId(2)));
+    fixture.crash(2);
+    assert!(fixture.plan().nodes_to_apply.contains(&NodeId(2)), "it does not come up by itself");
+    fixture.set_container_state(2, json!({"terminated": {"exitCode": 137}}));
+    assert!(!fixture.plan().nodes_to_apply.contains(&NodeId(2)));
 }
 
 #[test]
 fn waits_indefinitely_for_a_readiness_gate() {
-    let mut world = cluster_with_change(three_nodes, more_partitions);
-    let update = world.plan();
-    world.apply(&update);
-    world.unready(1);
+    let mut fixture = cluster_with_change(three_nodes, more_partitions);
+    let update = fixture.plan();
+    fixture.apply(&update);
+    fixture.unready(1);
 
-    let pod = &mut world.observed.pods[1];
+    let pod = &mut fixture.observed.pods[1];
     pod.spec = serde_json::from_value(
         json!({"containers": [], "readinessGates": [{"conditionType": "balancer/target"}]}),
     )
@@ -633,9 +633,9 @@ fn waits_indefinitely_for_a_readiness_gate() {
     let conditions = pod.status.as_mut().unwrap().conditions.as_mut().unwrap();
     conditions[0].last_transition_time = Some(Time("2026-03-01T12:00:00Z".parse().unwrap()));
     conditions.push(serde_json::from_value(json!({"type": "ContainersReady", "status": "True"})).unwrap());
-    world.observed.at = "2026-03-01T12:30:00Z".parse().unwrap();
+    fixture.observed.at = "2026-03-01T12:30:00Z".parse().unwrap();
 
-    let plan = world.plan();
+    let plan = fixture.plan();
     assert!(plan.restarts.is_empty() && plan.restarting.contains(&NodeId(1)), "{plan:?}");
     assert!(
         plan.pending[&NodeId(2)].contains("demo-main-1-0 is waiting for its readiness gate balancer/target"),
@@ -645,79 +645,79 @@ fn waits_indefinitely_for_a_readiness_gate() {
 
 #[test]
 fn crashed_nodes_get_a_spec_change_immediately() {
-    let mut world = cluster_with_change(three_nodes, more_partitions);
-    (0..3).for_each(|index| world.crash(index));
-    world.kafka_state = KafkaState::default();
+    let mut fixture = cluster_with_change(three_nodes, more_partitions);
+    (0..3).for_each(|index| fixture.crash(index));
+    fixture.kafka_state = KafkaState::default();
 
-    let update = world.plan();
+    let update = fixture.plan();
     assert_eq!(written_ids(&update), [0, 1, 2], "a spec that kept all of them from starting is fixed");
-    world.apply(&update);
-    assert_eq!(world.plan().restart().unwrap().pod, "demo-main-0-0");
+    fixture.apply(&update);
+    assert_eq!(fixture.plan().restart().unwrap().pod, "demo-main-0-0");
 }
 
 #[test]
 fn a_single_node_restarts_without_availability_checks() {
-    let mut world = cluster_with_change(|_| {}, more_partitions);
-    world.kafka_state = KafkaState::default();
-    world.unready(0);
+    let mut fixture = cluster_with_change(|_| {}, more_partitions);
+    fixture.kafka_state = KafkaState::default();
+    fixture.unready(0);
 
-    let update = world.plan();
+    let update = fixture.plan();
     assert_eq!(written_ids(&update), [0]);
-    world.apply(&update);
-    assert_eq!(world.plan().restart().unwrap().pod, "demo-main-0-0");
+    fixture.apply(&update);
+    assert_eq!(fixture.plan().restart().unwrap().pod, "demo-main-0-0");
 }
 
 #[test]
 fn waits_until_the_statefulset_controller_has_observed_the_template() {
-    let mut world = cluster_with_change(|_| {}, more_partitions);
-    let update = world.plan();
-    world.apply(&update);
+    let mut fixture = cluster_with_change(|_| {}, more_partitions);
+    let update = fixture.plan();
+    fixture.apply(&update);
 
-    world.observed.stateful_sets[0].metadata.generation = Some(2);
-    assert_eq!(world.plan().restart(), None);
-    world.observed.stateful_sets[0].status.as_mut().unwrap().observed_generation = Some(2);
-    assert!(world.plan().restart().is_some());
+    fixture.observed.stateful_sets[0].metadata.generation = Some(2);
+    assert_eq!(fixture.plan().restart(), None);
+    fixture.observed.stateful_sets[0].status.as_mut().unwrap().observed_generation = Some(2);
+    assert!(fixture.plan().restart().is_some());
 }
 
 #[test]
 fn a_terminating_pod_is_not_deleted_again() {
-    let mut world = cluster_with_change(|_| {}, more_partitions);
-    let update = world.plan();
-    world.apply(&update);
-    world.observed.pods[0].metadata.deletion_timestamp =
+    let mut fixture = cluster_with_change(|_| {}, more_partitions);
+    let update = fixture.plan();
+    fixture.apply(&update);
+    fixture.observed.pods[0].metadata.deletion_timestamp =
         Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
-    assert_eq!(world.plan().restart(), None);
+    assert_eq!(fixture.plan().restart(), None);
 }
 
 #[test]
 fn scaling_up_creates_new_nodes_without_restarting_existing_ones() {
-    let world = cluster_with_change(|_| {}, three_nodes);
-    let plan = world.plan();
+    let fixture = cluster_with_change(|_| {}, three_nodes);
+    let plan = fixture.plan();
     assert_eq!(written_ids(&plan), [1, 2], "updating node 0 with the new nodes can wait");
     assert!(!plan.is_requested && plan.pending[&NodeId(0)].contains("number of nodes"), "{plan:?}");
 }
 
 #[test]
 fn adding_a_pool_restarts_no_node() {
-    let world = cluster_with_change(three_nodes, |s| {
+    let fixture = cluster_with_change(three_nodes, |s| {
         let mut other = s["nodePools"][0].clone();
         other["name"] = json!("other");
         other["roles"] = json!(["broker"]);
         s["nodePools"].as_array_mut().unwrap().push(other);
     });
-    assert!(!world.plan().is_requested);
+    assert!(!fixture.plan().is_requested);
 }
 
 #[test]
 fn an_operator_upgrade_alone_restarts_no_node() {
-    let mut world = cluster_with_change(three_nodes, |_| {});
-    world.simulate_operator_upgrade();
-    let waiting = world.plan();
+    let mut fixture = cluster_with_change(three_nodes, |_| {});
+    fixture.simulate_operator_upgrade();
+    let waiting = fixture.plan();
     assert!(waiting.nodes_to_apply.is_empty() && waiting.restart().is_none() && !waiting.is_requested);
     assert_eq!(waiting.pending.len(), 3);
 
-    world.observed.stateful_sets[1].annotations_mut().insert(names::SPEC_DIGEST.into(), "another".into());
-    assert_eq!(written_ids(&world.plan()), [1]);
+    fixture.observed.stateful_sets[1].annotations_mut().insert(names::SPEC_DIGEST.into(), "another".into());
+    assert_eq!(written_ids(&fixture.plan()), [1]);
 }
 
 #[test]
@@ -728,8 +728,8 @@ fn an_address_change_restarts_no_node() {
         ("preferredAddressTypes", json!(["ExternalIP"])),
         ("metadata", json!({"annotations": {"a": "b"}})),
     ] {
-        let world = cluster_with_change(three_nodes, |s| s["listeners"][1][field] = value.clone());
-        let plan = plan(&world.cluster, &world.workload, &world.observed, &world.kafka_state);
+        let fixture = cluster_with_change(three_nodes, |s| s["listeners"][1][field] = value.clone());
+        let plan = plan(&fixture.cluster, &fixture.workload, &fixture.observed, &fixture.kafka_state);
         assert_eq!((plan.restart(), plan.is_requested), (None, false), "{field}");
         assert!(plan.pending.is_empty() && plan.nodes_to_apply.len() == 3, "{field}");
     }
@@ -737,25 +737,29 @@ fn an_address_change_restarts_no_node() {
 
 #[test]
 fn restarts_stuck_brokers_if_only_controllers_are_ready() {
-    let mut world = cluster_with_change(dedicated_roles, more_partitions);
-    [0, 1].into_iter().for_each(|index| world.unready(index));
-    world.kafka_state = KafkaState::default();
-    assert_eq!(written_ids(&world.plan()), [0]);
+    let mut fixture = cluster_with_change(dedicated_roles, more_partitions);
+    [0, 1].into_iter().for_each(|index| fixture.unready(index));
+    fixture.kafka_state = KafkaState::default();
+    assert_eq!(written_ids(&fixture.plan()), [0]);
 }
 
 #[test]
 fn restarts_stuck_controllers_if_only_brokers_are_ready() {
-    let mut world = cluster_with_change(dedicated_roles, more_partitions);
-    (2..5).for_each(|index| world.unready(index));
-    world.kafka_state.quorum = None;
+    let mut fixture = cluster_with_change(dedicated_roles, more_partitions);
+    (2..5).for_each(|index| fixture.unready(index));
+    fixture.kafka_state.quorum = None;
     let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
-    world.observed.at = created + SignedDuration::from_secs(61);
+    fixture.observed.at = created + SignedDuration::from_secs(61);
 
     for (index, id) in [(2, 2), (3, 3), (4, 4)] {
-        world.observed.pods.iter_mut().for_each(|pod| pod.metadata.creation_timestamp = Some(Time(created)));
-        let update = world.plan();
+        fixture
+            .observed
+            .pods
+            .iter_mut()
+            .for_each(|pod| pod.metadata.creation_timestamp = Some(Time(created)));
+        let update = fixture.plan();
         assert_eq!(update.nodes_to_apply.last(), Some(&NodeId(id)), "{update:?}");
-        world.apply(&update);
-        world.unready(index);
+        fixture.apply(&update);
+        fixture.unready(index);
     }
 }

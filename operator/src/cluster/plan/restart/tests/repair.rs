@@ -37,101 +37,101 @@ impl RolloutFixture {
 
 #[test]
 fn recreates_a_deleted_stateful_set_unchanged_until_the_plan_is_approved() {
-    let mut world = cluster_with_change(three_nodes, blocked_change);
-    let before = world.templates();
+    let mut fixture = cluster_with_change(three_nodes, blocked_change);
+    let before = fixture.templates();
 
-    world.delete_stateful_set(1);
-    let plan = world.plan();
+    fixture.delete_stateful_set(1);
+    let plan = fixture.plan();
     assert_eq!(
         (written_ids(&plan), &plan.repair),
         (vec![], &BTreeMap::from([(NodeId(1), RepairSource::Deployed)]))
     );
     assert!(!plan.is_requested && plan.restarts.is_empty(), "{plan:?}");
-    world.apply(&plan);
-    assert_eq!(world.templates(), before);
+    fixture.apply(&plan);
+    assert_eq!(fixture.templates(), before);
 
-    world.delete_stateful_set(1);
-    world.cluster.approved_plans.insert(world.plan().remaining.unwrap().id);
-    assert!(world.plan().nodes_to_apply.contains(&NodeId(1)), "it is recreated anyway");
+    fixture.delete_stateful_set(1);
+    fixture.cluster.approved_plans.insert(fixture.plan().remaining.unwrap().id);
+    assert!(fixture.plan().nodes_to_apply.contains(&NodeId(1)), "it is recreated anyway");
 }
 
 #[test]
 fn recreates_a_deleted_config_map_unchanged() {
-    let mut world = cluster_with_change(three_nodes, blocked_change);
-    world.observed.config_maps.remove(1);
-    assert!(!world.configuration(1).contains("num.partitions=7"));
+    let mut fixture = cluster_with_change(three_nodes, blocked_change);
+    fixture.observed.config_maps.remove(1);
+    assert!(!fixture.configuration(1).contains("num.partitions=7"));
 
-    world.cluster.approved_plans.insert(world.plan().remaining.unwrap().id);
-    world.unready(1);
-    world.crash(1);
-    assert!(world.configuration(1).contains("num.partitions=7"));
+    fixture.cluster.approved_plans.insert(fixture.plan().remaining.unwrap().id);
+    fixture.unready(1);
+    fixture.crash(1);
+    assert!(fixture.configuration(1).contains("num.partitions=7"));
 }
 
 #[test]
 fn reverting_a_bad_change_restores_the_node_without_the_blocked_change() {
-    let mut world = cluster_with_change(three_nodes, blocked_change);
-    let before = world.templates();
+    let mut fixture = cluster_with_change(three_nodes, blocked_change);
+    let before = fixture.templates();
     let wrong = super::cluster_with_change(three_nodes, |s| {
         blocked_change(s);
         s["image"] = json!("missing");
     });
-    (world.observed.stateful_sets[2].metadata.annotations, world.observed.stateful_sets[2].spec) = {
+    (fixture.observed.stateful_sets[2].metadata.annotations, fixture.observed.stateful_sets[2].spec) = {
         let set = &wrong.workload.nodes[2].stateful_set;
         (set.metadata.annotations.clone(), set.spec.clone())
     };
 
     let is_snapshot_key = |key: &&str| [names::LAST_READY_TEMPLATE, names::LAST_READY_REVISION].contains(key);
-    let snapshot = world.observed.config_maps[2].annotations().clone();
+    let snapshot = fixture.observed.config_maps[2].annotations().clone();
     let snapshot = snapshot.into_iter().filter(|(key, _)| is_snapshot_key(&key.as_str()));
-    world.observed.stateful_sets[2].annotations_mut().extend(snapshot);
+    fixture.observed.stateful_sets[2].annotations_mut().extend(snapshot);
 
-    world.set_container_state(2, json!({"waiting": {"reason": "ContainerCreating"}}));
-    assert!(world.plan().repair.is_empty(), "it may still start");
+    fixture.set_container_state(2, json!({"waiting": {"reason": "ContainerCreating"}}));
+    assert!(fixture.plan().repair.is_empty(), "it may still start");
 
-    world.set_container_state(2, json!({"waiting": {"reason": "ImagePullBackOff"}}));
-    let plan = world.plan();
+    fixture.set_container_state(2, json!({"waiting": {"reason": "ImagePullBackOff"}}));
+    let plan = fixture.plan();
     assert_eq!(
         (written_ids(&plan), &plan.repair),
         (vec![], &BTreeMap::from([(NodeId(2), RepairSource::LastReady)]))
     );
 
-    world.apply(&plan);
-    assert_eq!(world.templates(), before);
-    assert!(!world.configuration(2).contains("num.partitions=7"));
-    let next = world.plan();
+    fixture.apply(&plan);
+    assert_eq!(fixture.templates(), before);
+    assert!(!fixture.configuration(2).contains("num.partitions=7"));
+    let next = fixture.plan();
     assert_eq!((next.restart().unwrap().node, next.repair.len()), (NodeId(2), 0));
 }
 
 #[test]
 fn a_cluster_that_was_never_ready_is_fixed_without_approval() {
-    let mut world = cluster_with_change(three_nodes, blocked_change);
-    for set in &mut world.observed.stateful_sets {
+    let mut fixture = cluster_with_change(three_nodes, blocked_change);
+    for set in &mut fixture.observed.stateful_sets {
         set.annotations_mut().retain(|key, _| {
             ![names::LAST_READY_TEMPLATE, names::LAST_READY_REVISION].contains(&key.as_str())
         });
     }
-    world.observed.config_maps.iter_mut().for_each(|map| map.metadata.annotations = None);
-    (0..3).for_each(|index| world.crash(index));
-    world.kafka_state = KafkaState::default();
-    assert_eq!(written_ids(&world.plan()), [0, 1, 2]);
+    fixture.observed.config_maps.iter_mut().for_each(|map| map.metadata.annotations = None);
+    (0..3).for_each(|index| fixture.crash(index));
+    fixture.kafka_state = KafkaState::default();
+    assert_eq!(written_ids(&fixture.plan()), [0, 1, 2]);
 }
 
 #[test]
 fn formats_a_replaced_disk_while_the_rollout_is_blocked() {
-    let mut world = cluster_with_change(three_nodes, blocked_change);
-    let before = world.templates();
+    let mut fixture = cluster_with_change(three_nodes, blocked_change);
+    let before = fixture.templates();
 
-    world.cluster.nodes[1].volumes[0].directory.id = ottla_api::ids::Uuid::from_bytes([77; 16]);
-    world.crash(1);
-    let plan = world.plan();
+    fixture.cluster.nodes[1].volumes[0].directory.id = ottla_api::ids::Uuid::from_bytes([77; 16]);
+    fixture.crash(1);
+    let plan = fixture.plan();
     assert_eq!(
         (written_ids(&plan), &plan.repair),
         (vec![], &BTreeMap::from([(NodeId(1), RepairSource::Deployed)]))
     );
 
-    world.apply(&plan);
-    assert_eq!(world.templates(), before);
-    assert_eq!(world.plan().restart().unwrap().node, NodeId(1));
+    fixture.apply(&plan);
+    assert_eq!(fixture.templates(), before);
+    assert_eq!(fixture.plan().restart().unwrap().node, NodeId(1));
 }
 
 /// Deletes objects and crashes nodes at random while a rollout is blocked. In the end all nodes must be as
@@ -140,38 +140,38 @@ fn formats_a_replaced_disk_while_the_rollout_is_blocked() {
 fn repairs_never_apply_the_blocked_change() {
     for seed in 0..10 {
         let mut rng = TestRng::new(seed);
-        let mut world =
+        let mut fixture =
             cluster_with_change(if rng.one_in(2) { three_nodes } else { dedicated_roles }, blocked_change);
-        let before = world.templates();
-        let nodes = world.cluster.nodes.len();
+        let before = fixture.templates();
+        let nodes = fixture.cluster.nodes.len();
 
         for step in 0..60 {
             let index = rng.below(nodes);
             match rng.below(5) {
                 _ if step >= 40 => {}
-                0 => world.delete_stateful_set(index),
-                1 => drop(world.observed.config_maps.pop()),
-                2 => world.crash_if_deployed(index),
+                0 => fixture.delete_stateful_set(index),
+                1 => drop(fixture.observed.config_maps.pop()),
+                2 => fixture.crash_if_deployed(index),
                 _ => {}
             }
 
-            let plan = world.plan();
+            let plan = fixture.plan();
             assert!(plan.nodes_to_apply.is_empty(), "seed {seed}: {plan:?}");
             assert!(plan.restarts.iter().all(|restart| !restart.is_ready), "seed {seed}: {plan:?}");
 
-            world.apply(&plan);
+            fixture.apply(&plan);
             for index in 0..nodes {
-                let set = world
+                let set = fixture
                     .observed
                     .stateful_sets
                     .iter()
-                    .find(|set| set.name_any() == world.cluster.nodes[index].name);
-                world.observed.pods[index] = pod(&set.unwrap().clone(), true);
+                    .find(|set| set.name_any() == fixture.cluster.nodes[index].name);
+                fixture.observed.pods[index] = pod(&set.unwrap().clone(), true);
             }
         }
 
-        assert_eq!(world.templates(), before, "seed {seed}");
-        assert_eq!(world.observed.config_maps.len(), nodes, "seed {seed}");
+        assert_eq!(fixture.templates(), before, "seed {seed}");
+        assert_eq!(fixture.observed.config_maps.len(), nodes, "seed {seed}");
     }
 }
 

@@ -40,6 +40,7 @@ pub struct BackupService {
     pub(super) point_requests: RestorePointRequests,
     /// The download progress per restore plan, for internal, other non-tiered, and tiered topics.
     pub(super) downloads: Mutex<BTreeMap<PlanId, [Arc<Mutex<DownloadProgress>>; 3]>>,
+    /// The encoded restore plans of a restore drill.
     pub(super) drill_plans: Mutex<BTreeMap<PlanId, Bytes>>,
     tasks: TaskTracker,
     pub(super) stopping: CancellationToken,
@@ -116,7 +117,7 @@ impl BackupService {
         self.run_blocking(async move { repository.record_name(&name).await }.boxed()).await?
     }
 
-    /// Handles `BackupRequest::Probe`.
+    /// Handles `BackupRequest::Probe`: reports this broker's clock and memory limit.
     pub fn probe(&self) -> BrokerProbe {
         BrokerProbe { now: clock::now(), memory_bytes: self.setup.memory_bytes }
     }

@@ -30,11 +30,12 @@ pub struct BackupSetup {
     pub(super) backup: Option<BackupSettings>,
     /// The cluster restore to run, and the number of brokers to wait for.
     pub(super) restore: Option<(ClusterRestore, usize)>,
+    /// How long retention is suspended for restored topics.
     pub(super) hold_retention_ms: i64,
     pub(super) has_tiering: bool,
     /// Whether the restore of the cluster may leave out missing or corrupt records.
     pub(super) allows_damaged: bool,
-    /// Whether this is the temporary broker of a restore drill.
+    /// Whether this is the temporary broker of a restore drill (a test restore).
     pub(super) is_drill: bool,
     pub(super) memory_bytes: Option<u64>,
 }

@@ -58,7 +58,7 @@ pub(super) fn find_topic_and_leader(
     Ok((topic.id, (state.leader, state.leader_epoch)))
 }
 
-/// The value of a response row, unless the row is missing or has an error code.
+/// The value of a partition's entry in a response, unless the entry is missing or has an error code.
 pub(super) fn row_result<T>(name: &TopicPartition, node: i32, row: Option<(i16, T)>) -> Result<T, TaskError> {
     match row {
         Some((0, value)) => Ok(value),

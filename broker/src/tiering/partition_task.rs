@@ -1,5 +1,5 @@
 //! The background task of one tiered replica. Each step starts from the current state, so the task can be
-//! stopped at any time.
+//! stopped at any time. A `Lineage` is the replica's leader epoch history and offset range.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

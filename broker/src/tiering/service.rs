@@ -180,8 +180,7 @@ impl TieredStorage {
 
     /// Applies fetched records of an internal topic, and wakes the affected partitions.
     ///
-    /// # Errors
-    /// A batch is damaged. Those before it are applied.
+    /// A batch is corrupt. Earlier batches are applied.
     pub fn consume(&self, log: StatePartition, from: Position, records: &Bytes) -> Result<(), TaskError> {
         let mut changed = BTreeSet::new();
         let applied = self.state.apply(log, from, records, &mut changed);

@@ -36,9 +36,7 @@ fn apply(controller: &mut Controller, change: &MetadataChange) -> Result<(), Bac
             return topics.iter().try_for_each(|topic| create_topic(controller, plan, topic));
         }
         MetadataChange::EndDownloads(topics) => {
-            return topics
-                .iter()
-                .try_for_each(|(name, placement)| end_download(controller, name, *placement));
+            return topics.iter().try_for_each(|(name, checksum)| end_download(controller, name, *checksum));
         }
         MetadataChange::State(entries) => entries.iter().map(StateEntry::record).collect(),
         MetadataChange::BeginRestore(plan, first_producer_id) => {
@@ -167,9 +165,9 @@ fn create_topic(
     write(controller, records)
 }
 
-fn end_download(controller: &mut Controller, name: &str, placement: u32) -> Result<(), BackupError> {
+fn end_download(controller: &mut Controller, name: &str, expected_checksum: u32) -> Result<(), BackupError> {
     let image = controller.image();
-    if image.topics.by_name(name).is_none_or(|topic| placement_checksum(image, topic) != placement) {
+    if image.topics.by_name(name).is_none_or(|topic| placement_checksum(image, topic) != expected_checksum) {
         return Ok(());
     }
 

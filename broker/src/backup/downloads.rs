@@ -102,11 +102,17 @@ impl BackupService {
 
         // The coordinators cannot load without the internal topics, so these have a download queue of their
         // own.
-        let fill = |wants_internal, progress| {
+        let run_queue = |wants_internal, progress| {
             self.download_replicas(&source, &replicas, wants_internal, progress).boxed()
         };
-        let copy = self.import_to_tiered_storage(&source, &replicas, tiered).boxed();
-        futures::future::join_all([attach.boxed(), fill(true, internal), fill(false, others), copy]).await;
+        let import = self.import_to_tiered_storage(&source, &replicas, tiered).boxed();
+        futures::future::join_all([
+            attach.boxed(),
+            run_queue(true, internal),
+            run_queue(false, others),
+            import,
+        ])
+        .await;
     }
 
     async fn download_replicas(
@@ -122,15 +128,19 @@ impl BackupService {
             return;
         }
 
-        let mut log = FailureLog::new("failed to download from the backup");
+        let mut failure_log = FailureLog::new("failed to download from the backup");
         loop {
             let mut pending: Vec<_> = replicas.lock().values().cloned().collect();
             pending.retain(|replica| is_internal(&replica.partition.name().topic) == wants_internal);
             let source = Arc::clone(source);
             let task_progress = Arc::clone(&progress);
             let pass = async move { download_all(&source, &pending, &task_progress).await };
-            report_and_back_off(&progress, &mut log, self.run_blocking(pass.boxed()).await.flatten().err())
-                .await;
+            report_and_back_off(
+                &progress,
+                &mut failure_log,
+                self.run_blocking(pass.boxed()).await.flatten().err(),
+            )
+            .await;
         }
     }
 

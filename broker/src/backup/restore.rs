@@ -42,7 +42,7 @@ impl BackupService {
             );
         }
 
-        let mut log = FailureLog::new("failed to restore the backup");
+        let mut failure_log = FailureLog::new("failed to restore the backup");
         loop {
             let image = self.image();
             let has_begun = state::get::<PlanId>(&image, CLUSTER, state::PLAN).is_some();
@@ -52,7 +52,7 @@ impl BackupService {
 
             let service = Arc::clone(self);
             match self.run_blocking(async move { service.continue_restore().await }.boxed()).await? {
-                Err(error @ BackupError::Unavailable(_)) => log.pause_after(Some(&error)).await,
+                Err(error @ BackupError::Unavailable(_)) => failure_log.pause_after(Some(&error)).await,
                 result => result?,
             }
         }

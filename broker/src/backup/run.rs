@@ -55,20 +55,20 @@ impl BackupService {
     }
 
     async fn run_coordinator_loop(&self, collections: Sender<GarbageCollection>) {
-        let mut points = RestorePointCreator::start(self, collections);
+        let mut creator = RestorePointCreator::start(self, collections);
         let mut restore_failures = FailureLog::new("failed to finish a restore");
-        let mut holds = RetentionHoldTimer::default();
+        let mut retention_holds = RetentionHoldTimer::default();
         loop {
             let image = self.wait_for_image(&|image| self.has_work(image)).await;
             let began = Instant::now();
-            let pause = match &mut points {
-                Some(points) => points.create_point().await,
+            let pause = match &mut creator {
+                Some(creator) => creator.create_point().await,
                 None => SECOND,
             };
 
             // Use the image from before the restore point, so that the restore point already references the
             // backup objects of the image's restored topics.
-            restore_failures.record(self.finish_restores(&image, &mut holds).await.as_ref().err());
+            restore_failures.record(self.finish_restores(&image, &mut retention_holds).await.as_ref().err());
             tokio::select! {
                 () = sleep_until(began + pause) => {}
                 () = self.point_requests.wait() => {}
@@ -108,7 +108,7 @@ impl BackupService {
     async fn finish_restores(
         &self,
         image: &MetadataImage,
-        holds: &mut RetentionHoldTimer,
+        retention_holds: &mut RetentionHoldTimer,
     ) -> Result<(), BackupError> {
         let downloading = state::topics_with::<PlanId>(image, state::PLAN);
         if !downloading.is_empty() {
@@ -116,7 +116,7 @@ impl BackupService {
                 downloading.iter().filter_map(|(name, _)| Some(&**image.topics.by_name(name)?)).collect();
             self.end_downloads(image, topics).await?;
         }
-        self.expire_holds(holds, Now::read()).await?;
+        self.expire_holds(retention_holds, Now::read()).await?;
 
         let unfinished =
             state::get(image, CLUSTER, state::PLAN).filter(|_| state::restored_point(image).is_none());
@@ -152,13 +152,13 @@ impl BackupService {
         }
 
         let is_complete = |topic: &&TopicImage| {
-            let has = |broker: &i32, index: &i32| {
+            let is_downloaded = |broker: &i32, index: &i32| {
                 complete.contains(&(*broker, PartitionKey::new(topic.id, *index)))
             };
             topic
                 .partitions
                 .iter()
-                .all(|(index, state)| state.replicas.iter().all(|broker| has(broker, index)))
+                .all(|(index, state)| state.replicas.iter().all(|broker| is_downloaded(broker, index)))
         };
 
         let downloaded_topics: Vec<_> = topics

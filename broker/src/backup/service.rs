@@ -50,13 +50,13 @@ impl BackupService {
     /// Starts the downloads of unfinished restores. All tasks end with `stopping`.
     pub fn start(
         setup: BackupSetup,
-        links: ClusterClients,
+        clients: ClusterClients,
         tiering: Option<Arc<dyn ImportTier>>,
         (partitions, image): (Arc<ReplicaManager>, Arc<MetadataImage>),
         (tasks, stopping): (TaskTracker, CancellationToken),
     ) -> Arc<Self> {
         let (coordinator_status, downloads) = Default::default();
-        let cluster = ClusterNodes::new(links);
+        let cluster = ClusterNodes::new(clients);
         let images = watch::Sender::new(image);
         let service = Arc::new(Self {
             setup,

@@ -48,9 +48,9 @@ pub(super) struct ClusterEnvironment {
 /// The ID of an internal topic, and the ID and the epoch of the partition's leader.
 pub(super) fn find_topic_and_leader(
     image: &MetadataImage,
-    log: StatePartition,
+    state_partition: StatePartition,
 ) -> Result<(Uuid, (i32, i32)), TaskError> {
-    let name = log.name();
+    let name = state_partition.name();
     let state = image.partition(&name.topic, name.partition).filter(|state| state.leader >= 0);
     let topic_and_state = image.topics.by_name(&name.topic).zip(state);
     let (topic, state) = topic_and_state
@@ -111,9 +111,10 @@ impl ClusterEnvironment {
     }
 
     /// Returns a position within the batch, which is consumed as a whole.
-    async fn produce(&self, log: StatePartition, batch: Bytes) -> Result<Position, TaskError> {
-        let (topic_id, (leader, _)) = find_topic_and_leader(&self.clients.controller.image(), log)?;
-        let name = log.name();
+    async fn produce(&self, state_partition: StatePartition, batch: Bytes) -> Result<Position, TaskError> {
+        let (topic_id, (leader, _)) =
+            find_topic_and_leader(&self.clients.controller.image(), state_partition)?;
+        let name = state_partition.name();
         let partition_data = vec![PartitionProduceData {
             index: name.partition,
             records: Some(batch.into()),
@@ -137,15 +138,15 @@ impl ClusterEnvironment {
     }
 
     /// The log end offset, because a new leader's high watermark can lag behind what is committed.
-    async fn committed_end(&self, log: StatePartition) -> Result<Position, TaskError> {
-        let (topic_id, leader) = find_topic_and_leader(&*self.fresh_image().await?, log)?;
-        Ok((topic_id, self.offset(leader, log.name(), LATEST).await?))
+    async fn committed_end(&self, state_partition: StatePartition) -> Result<Position, TaskError> {
+        let (topic_id, leader) = find_topic_and_leader(&*self.fresh_image().await?, state_partition)?;
+        Ok((topic_id, self.offset(leader, state_partition.name(), LATEST).await?))
     }
 
     /// Gets a position from `attempt`, and waits until this broker has consumed up to there.
     async fn retry_and_consume<F>(
         &self,
-        log: StatePartition,
+        state_partition: StatePartition,
         attempt: impl Fn() -> F,
     ) -> Result<(), TaskError>
     where
@@ -159,8 +160,8 @@ impl ClusterEnvironment {
             }
         };
         let timeout_error =
-            |_| TaskError::Unavailable(format!("this broker is still loading {}", log.name()));
-        timeout(INTERNAL_TOPIC_TIMEOUT, self.state.wait_for_position(log, position))
+            |_| TaskError::Unavailable(format!("this broker is still loading {}", state_partition.name()));
+        timeout(INTERNAL_TOPIC_TIMEOUT, self.state.wait_for_position(state_partition, position))
             .await
             .map_err(timeout_error)
     }
@@ -188,12 +189,14 @@ impl Environment for ClusterEnvironment {
         Box::pin(async move { self.clients.metadata_reader.read().await.ok_or_else(unavailable) })
     }
 
-    fn append(&self, log: StatePartition, batch: Bytes) -> TaskFuture<'_, ()> {
-        Box::pin(self.retry_and_consume(log, move || self.produce(log, batch.clone())))
+    fn append(&self, state_partition: StatePartition, batch: Bytes) -> TaskFuture<'_, ()> {
+        Box::pin(
+            self.retry_and_consume(state_partition, move || self.produce(state_partition, batch.clone())),
+        )
     }
 
-    fn catch_up(&self, log: StatePartition) -> TaskFuture<'_, ()> {
-        Box::pin(self.retry_and_consume(log, move || self.committed_end(log)))
+    fn catch_up(&self, state_partition: StatePartition) -> TaskFuture<'_, ()> {
+        Box::pin(self.retry_and_consume(state_partition, move || self.committed_end(state_partition)))
     }
 
     fn list_offset(

@@ -88,11 +88,11 @@ impl TieringRuntime {
         &self,
         config: &RemoteStorageConfig,
         partitions: Arc<ReplicaManager>,
-        links: ClusterClients,
+        clients: ClusterClients,
         stopping: CancellationToken,
     ) -> Arc<TieredStorage> {
         let cluster =
-            Arc::new(ClusterEnvironment::new(partitions.context().node_id, links, self.handle.clone()));
+            Arc::new(ClusterEnvironment::new(partitions.context().node_id, clients, self.handle.clone()));
         let environment = (Arc::clone(&cluster) as _, Arc::clone(&cluster.state));
         let storage = TieredStorage::new(environment, self.store.clone(), config, partitions);
 
@@ -145,10 +145,10 @@ impl Driver {
         for tick in 0_u64.. {
             storage.attach_new().into_iter().for_each(|tiered| drop(self.spawn(self.clone().drive(tiered))));
 
-            let leader_logs = (0..storage.config().metadata_partitions)
+            let led_partitions = (0..storage.config().metadata_partitions)
                 .map(StatePartition::Metadata)
                 .filter(|log| self.leads(*log));
-            leader_logs.for_each(|log| storage.state.subscribe(log));
+            led_partitions.for_each(|log| storage.state.subscribe(log));
             for (log, _) in storage.state.positions() {
                 loaders.entry(log).or_insert_with(|| self.spawn(self.clone().maintain(log)));
             }
@@ -178,8 +178,8 @@ impl Driver {
         }
     }
 
-    fn leads(&self, log: StatePartition) -> bool {
-        find_topic_and_leader(&self.cluster.clients.controller.image(), log)
+    fn leads(&self, state_partition: StatePartition) -> bool {
+        find_topic_and_leader(&self.cluster.clients.controller.image(), state_partition)
             .is_ok_and(|(_, (leader, _))| leader == self.storage.node_id())
     }
 
@@ -205,20 +205,26 @@ impl Driver {
     }
 
     /// Loads a partition of an internal topic, and cleans up after deleted topics.
-    async fn maintain(self, log: StatePartition) {
+    async fn maintain(self, state_partition: StatePartition) {
         let mut retry = Retry::with_max_backoff(MAX_BACKOFF);
-        let name = log.name();
-        let mut watch = CleanupWatch::default();
+        let name = state_partition.name();
+        let mut cleanup_timer = CleanupWatch::default();
 
         loop {
-            let mut result = self.storage.load(log).await;
-            if result.is_ok() && (self.leads(log) || self.is_cleanup_overdue(log, &mut watch)) {
-                result = self.storage.delete_orphans(log, &self.cluster.clients.controller.image()).await;
+            let mut result = self.storage.load(state_partition).await;
+            if result.is_ok()
+                && (self.leads(state_partition)
+                    || self.is_cleanup_overdue(state_partition, &mut cleanup_timer))
+            {
+                result = self
+                    .storage
+                    .delete_orphans(state_partition, &self.cluster.clients.controller.image())
+                    .await;
             }
 
             // Cleanup for the topic of bucket ownership claims is done and recorded by the ownership check.
-            if log != StatePartition::Claims {
-                self.storage.record_cleanup(log, &result);
+            if state_partition != StatePartition::Claims {
+                self.storage.record_cleanup(state_partition, &result);
             }
             if retry.check(&name, result).await.is_some() {
                 sleep(self.interval()).await;
@@ -226,9 +232,9 @@ impl Driver {
         }
     }
 
-    fn is_cleanup_overdue(&self, log: StatePartition, watch: &mut CleanupWatch) -> bool {
-        let bytes = self.storage.undeleted_bytes(log, &self.cluster.clients.controller.image());
-        watch.is_overdue(bytes, self.interval(), self.storage.monotonic())
+    fn is_cleanup_overdue(&self, state_partition: StatePartition, cleanup_timer: &mut CleanupWatch) -> bool {
+        let bytes = self.storage.undeleted_bytes(state_partition, &self.cluster.clients.controller.image());
+        cleanup_timer.is_overdue(bytes, self.interval(), self.storage.monotonic())
     }
 
     async fn consume(self, leader: i32) {

@@ -161,13 +161,13 @@ impl TieredStorage {
             report.remote_bytes += stats.remote.1;
         }
         // The operator removes a store only once nothing is left to delete.
-        for log in (0..self.config().metadata_partitions).map(StatePartition::Metadata) {
-            let name = log.name();
+        for state_partition in (0..self.config().metadata_partitions).map(StatePartition::Metadata) {
+            let name = state_partition.name();
             if image
                 .partition(&name.topic, name.partition)
                 .is_some_and(|state| state.leader == self.node_id())
             {
-                report.remote_bytes += self.undeleted_bytes(log, image);
+                report.remote_bytes += self.undeleted_bytes(state_partition, image);
             }
         }
         report
@@ -181,10 +181,15 @@ impl TieredStorage {
     /// Applies fetched records of an internal topic, and wakes the affected partitions.
     ///
     /// A batch is corrupt. Earlier batches are applied.
-    pub fn consume(&self, log: StatePartition, from: Position, records: &Bytes) -> Result<(), TaskError> {
+    pub fn consume(
+        &self,
+        state_partition: StatePartition,
+        from: Position,
+        records: &Bytes,
+    ) -> Result<(), TaskError> {
         let mut changed = BTreeSet::new();
-        let applied = self.state.apply(log, from, records, &mut changed);
-        if self.state.is_loaded(log) {
+        let applied = self.state.apply(state_partition, from, records, &mut changed);
+        if self.state.is_loaded(state_partition) {
             let hosted = self.hosted.lock();
             changed.iter().filter_map(|id| hosted.get(id)?.upgrade()).for_each(|tiered| tiered.wake());
         }
@@ -195,16 +200,18 @@ impl TieredStorage {
     ///
     /// # Errors
     /// Its leader or the controller is not available.
-    pub async fn load(&self, log: StatePartition) -> Result<(), TaskError> {
-        if self.state.is_loaded(log) {
+    pub async fn load(&self, state_partition: StatePartition) -> Result<(), TaskError> {
+        if self.state.is_loaded(state_partition) {
             return Ok(());
         }
 
-        self.state.subscribe(log);
-        self.environment.catch_up(log).await?;
-        self.state.set_loaded(log);
+        self.state.subscribe(state_partition);
+        self.environment.catch_up(state_partition).await?;
+        self.state.set_loaded(state_partition);
 
-        for tiered in self.hosted().iter().filter(|tiered| self.metadata_partition_of(tiered.id) == log) {
+        for tiered in
+            self.hosted().iter().filter(|tiered| self.metadata_partition_of(tiered.id) == state_partition)
+        {
             tiered.wake();
             tiered.partition.wake_consumers();
         }
@@ -230,13 +237,17 @@ impl TieredStorage {
     }
 
     /// Appends records in one batch, and waits until they are in this broker's view.
-    pub(super) async fn publish(&self, log: StatePartition, values: Vec<Bytes>) -> Result<(), TaskError> {
+    pub(super) async fn publish(
+        &self,
+        state_partition: StatePartition,
+        values: Vec<Bytes>,
+    ) -> Result<(), TaskError> {
         let mut batch = BatchBuilder::new(0);
         let timestamp = self.environment.now().0;
         values
             .into_iter()
             .for_each(|value| batch.push(Record { timestamp, value: Some(value), ..Record::default() }));
-        self.environment.append(log, batch.build()).await
+        self.environment.append(state_partition, batch.build()).await
     }
 
     /// Publishes a state transition for segments of one partition.

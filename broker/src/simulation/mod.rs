@@ -134,30 +134,37 @@ ottla_testkit::counters! {
         leader_changes,
         truncations,
         snapshots,
+        // ISR shrinks.
         shrinks,
         isr_expansions,
+        // Shutdowns that the controller approved.
         permits,
         planned_stops,
         acked,
         deletions,
         commits,
+        // Group coordinator loads.
         loads,
         refused_commits,
         generations,
         member_commits,
         member_deaths,
+        // Successful LeaveGroup requests.
         departures,
         committed_transactions,
         aborted_transactions,
         abandoned_transactions,
+        // Runs whose logs were checked against the transaction model.
         compared_ledgers,
         broker_requests,
+        // Moves of the transaction coordinator.
         handovers,
         acquired_partitions,
         group_conversions, acquired_tasks, finished_records, redeliveries,
         kills,
         power_cuts,
         pauses,
+        // Network partitions.
         cuts,
         full_disks,
         new_disks,
@@ -165,13 +172,16 @@ ottla_testkit::counters! {
         reassignments,
         replication_factor_increases_from_one,
         cleanings,
+        // Truncations below the cleaner checkpoint.
         truncations_below_clean,
         moves,
         canceled_moves,
         resumed_moves,
         broken_disks,
         stops,
+        // Dropped packets.
         lost,
+        // Duplicated packets.
         doubled,
         exempt_partitions,
         restored_points, complete_points,

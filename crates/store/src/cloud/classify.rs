@@ -44,7 +44,7 @@ pub(super) fn transport(error: &(dyn Error + 'static)) -> StoreError {
     unavailable(causes(error).map(ToString::to_string).collect::<Vec<_>>().join(": "))
 }
 
-/// Recovers the error of the connector or the credentials from the library's wrappers.
+/// Extracts the connector or credentials error that `object_store` has wrapped.
 pub(super) fn library(error: object_store::Error) -> StoreError {
     if let Some(cause) = causes(&error).find_map(|cause| cause.downcast_ref::<StoreError>()) {
         return cause.clone();

@@ -200,7 +200,7 @@ impl<T> RecordAccumulator<T> {
         chosen
     }
 
-    /// For each partition with records, its leader and when its first batch is due.
+    /// For each partition with records, its leader and when its first batch is ready to send.
     pub fn due(&self, linger: std::time::Duration) -> impl Iterator<Item = (Option<i32>, Instant)> {
         self.partitions.iter().filter_map(move |queue| {
             let first = queue.batches.front()?;

@@ -198,11 +198,11 @@ impl Consumer {
             return Ok(true);
         }
 
-        let is_resized = match &member.assignment_snapshot {
+        let partition_count_changed = match &member.assignment_snapshot {
             Some((topics, counts)) => fetch_partition_counts(&self.client, topics, false).await? != *counts,
             None => false,
         };
-        Ok(!is_resized && self.joined_topics == Some(self.topics().await?))
+        Ok(!partition_count_changed && self.joined_topics == Some(self.topics().await?))
     }
 
     async fn topics(&self) -> Result<Vec<Str>> {

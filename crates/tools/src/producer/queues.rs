@@ -64,12 +64,12 @@ impl<T> Batch<T> {
 
     fn seal(
         &mut self,
-        identity: Option<ProducerIdAndEpoch>,
+        id_and_epoch: Option<ProducerIdAndEpoch>,
         sequence: i32,
         settings: &ProducerSettings,
     ) -> anyhow::Result<()> {
-        let (id, epoch, sequence) = identity.map_or((-1, -1, -1), |(id, epoch)| (id, epoch, sequence));
-        self.producer_id_and_epoch = identity;
+        let (id, epoch, sequence) = id_and_epoch.map_or((-1, -1, -1), |(id, epoch)| (id, epoch, sequence));
+        self.producer_id_and_epoch = id_and_epoch;
 
         if let Some(builder) = self.builder.take() {
             let compress_body =
@@ -132,8 +132,8 @@ impl<T> RecordAccumulator<T> {
     }
 
     /// Sets the producer ID and epoch, and resets all sequence numbers.
-    pub fn set_producer_id_and_epoch(&mut self, identity: ProducerIdAndEpoch) {
-        self.producer_id_and_epoch = Some(identity);
+    pub fn set_producer_id_and_epoch(&mut self, id_and_epoch: ProducerIdAndEpoch) {
+        self.producer_id_and_epoch = Some(id_and_epoch);
         self.partitions.iter_mut().for_each(|queue| queue.sequence = 0);
     }
 

@@ -112,6 +112,7 @@ pub struct Verdict {
     /// The counts for each consumer group.
     pub groups: Vec<GroupCounts>,
     /// Descriptions of the first violations.
+    #[serde(rename = "faults")]
     pub faults: Vec<String>,
 }
 

@@ -206,6 +206,7 @@ pub struct Results {
     /// The cluster size.
     pub nodes: u16,
     /// The runs, in chronological order.
+    #[serde(rename = "sides")]
     pub sides: Vec<Side>,
 }
 

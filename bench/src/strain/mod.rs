@@ -104,18 +104,23 @@ pub struct Options {
 #[derive(Debug, Clone, Serialize)]
 pub struct ScenarioResult {
     /// The scenario.
+    #[serde(rename = "with")]
     pub with: Scenario,
     /// The outcome of the measured load.
     pub outcome: LoadOutcome,
     /// The broker's peak RSS, in bytes.
+    #[serde(rename = "resident")]
     pub resident: u64,
     /// CPU-seconds of the broker.
     pub cpu: f64,
     /// Cores used by processes other than the broker, the load generator and the stress clients.
+    #[serde(rename = "others")]
     pub others: f64,
     /// Bytes that the stress clients read and wrote.
+    #[serde(rename = "strain")]
     pub strain: u64,
     /// The usage of the broker's cgroup, if it has a memory limit.
+    #[serde(rename = "group")]
     pub group: Option<CgroupUsage>,
 }
 

@@ -204,8 +204,8 @@ impl LogChecker {
     }
 
     fn compare_ledger(&mut self, log_record: &LogRecord, id: RecordId) {
-        let ledger = self.ledgers.iter_mut().find(|sends| sends.producer() == id.producer);
-        let Some(record) = ledger.and_then(|ledger| ledger.get_mut(id.number)) else {
+        let sends = self.ledgers.iter_mut().find(|sends| sends.producer() == id.producer);
+        let Some(record) = sends.and_then(|sends| sends.get_mut(id.number)) else {
             self.counts.corrupt += 1;
             return self
                 .report_violation(format!("corrupt: {} was never sent", describe_record(log_record, id)));

@@ -270,10 +270,10 @@ impl Results {
     fn latency_panel(&self) -> Panel {
         let mut lines = Vec::new();
         for kind in [BrokerKind::Apache, BrokerKind::Ottla] {
-            let Some(side) = self.sides.iter().rfind(|run| run.kind == kind) else { continue };
+            let Some(last_run) = self.sides.iter().rfind(|run| run.kind == kind) else { continue };
             let line = |label: &str, select: fn(&SecondStats) -> f64| Line {
                 name: format!("{} {label}", name(kind)),
-                points: side.rows.iter().map(|row| (row.second as f64, select(row))).collect(),
+                points: last_run.rows.iter().map(|row| (row.second as f64, select(row))).collect(),
             };
             lines.extend([line("p50", |row| row.p50_ms), line("p99", |row| row.p99_ms)]);
         }

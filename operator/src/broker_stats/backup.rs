@@ -1,7 +1,8 @@
 //! Combines the brokers' reports on backup and restore, and rate-limits the resulting status updates.
 //!
-//! The coordinator is the broker that writes restore points. A retention hold suspends the retention of a
-//! restored topic, and a pack is a data object of the backup.
+//! The coordinator is the broker that writes restore points and does the backup's maintenance: garbage
+//! collection and integrity audits. A retention hold suspends the retention of a restored topic, and a pack
+//! is a data object of the backup.
 
 use crate::{clock, context::readings::BackupHealth};
 use jiff::Timestamp;

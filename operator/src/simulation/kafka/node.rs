@@ -36,6 +36,7 @@ pub struct Node {
     pub identity: Option<(Identity, Timestamp)>,
     /// The last successful handshake on the admin port, with the certificate that the node presented.
     pub last_handshake: Option<Arc<(Handshake, CertificateDer<'static>)>>,
+    /// The security config and revocation list that the node reports as applied.
     pub access: AccessReport,
     revoked: RevocationList,
     pub addresses: Addresses,

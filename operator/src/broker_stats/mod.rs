@@ -319,11 +319,11 @@ async fn orphans(
 
     let producers: Vec<_> = late.iter().map(|transaction| transaction.producer_id).collect();
     let image = context.metadata.image(&cluster.key)?;
-    let mut enlisted = Vec::new();
+    let mut transaction_partitions = Vec::new();
     for id in hanging::coordinators(&image) {
         let address = names::replication_address(cluster.brokers.get(&id)?, &cluster.key.namespace);
         let broker = context.kafka.admin(&cluster.key, &address);
-        enlisted.extend(
+        transaction_partitions.extend(
             tokio::time::timeout(REQUEST_TIMEOUT, broker.transaction_partitions(&producers))
                 .await
                 .ok()?
@@ -333,5 +333,5 @@ async fn orphans(
 
     // If a coordinator moved during the requests, its transactions may be missing from all responses.
     let latest = context.metadata.image(&cluster.key)?;
-    hanging::have_same_coordinators(&image, &latest).then(|| hanging::orphans(late, &enlisted))
+    hanging::have_same_coordinators(&image, &latest).then(|| hanging::orphans(late, &transaction_partitions))
 }

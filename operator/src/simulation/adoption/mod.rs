@@ -150,10 +150,10 @@ impl AdoptionRun {
                 false => &config.controller_listener_names[0],
             };
             let has_sasl = config.sasl.listeners.contains_key(listener);
-            let is_old = config.admin.listener.is_none();
+            let is_unmigrated = config.admin.listener.is_none();
             require(
-                is_old || has_sasl || !config.allows_plaintext_from_nodes,
-                "a node admits anonymous nodes",
+                is_unmigrated || has_sasl || !config.allows_plaintext_from_nodes,
+                "a node accepts unauthenticated connections from other nodes",
             )?;
         }
 

@@ -197,7 +197,7 @@ fn commit_removes_helm_ownership_and_release_secrets_in_any_namespace() {
     ];
     on_large_stack(|| {
         let run = AdoptionRun::new(SourceKind::Bitnami, 10);
-        let records = RELEASES.map(|(namespace, release)| {
+        let release_secrets = RELEASES.map(|(namespace, release)| {
             run.harness.borrow().create_namespace(namespace);
             let record = json!({
                 "metadata": {"labels": {"owner": "helm", "name": "old", "version": "1"}},
@@ -213,7 +213,7 @@ fn commit_removes_helm_ownership_and_release_secrets_in_any_namespace() {
         assert_eq!(annotation(STATEFUL_SETS, "old-main"), NAMESPACE);
         run.adopt_and_commit();
 
-        assert_eq!(records.map(|record| run.world.lock().kube.get(&record).is_some()), [false, true]);
+        assert_eq!(release_secrets.map(|record| run.world.lock().kube.get(&record).is_some()), [false, true]);
         for (kind, name) in
             [(SERVICES, "old-bootstrap"), (SERVICES, "old-headless"), (SECRETS, "old-passwords")]
         {

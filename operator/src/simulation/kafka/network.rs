@@ -72,22 +72,22 @@ pub async fn connect_admin(
 
     let attempt = Handshake { client, server, name, hour: unix_time().as_secs() / 3600 };
     let last = peer.with(|kafka| kafka.nodes[&peer.id].last_handshake.clone());
-    let presented = match last.filter(|cached| cached.0 == attempt) {
+    let server_cert = match last.filter(|cached| cached.0 == attempt) {
         Some(last) => Some(last.1.clone()),
-        None => attempt.perform().inspect(|presented| {
-            let last = Some(Arc::new((attempt, presented.clone())));
+        None => attempt.perform().inspect(|server_cert| {
+            let last = Some(Arc::new((attempt, server_cert.clone())));
             peer.with(|kafka| kafka.nodes.get_mut(&peer.id).unwrap().last_handshake = last);
         }),
     };
 
-    let is_authenticated = presented.is_some();
+    let is_authenticated = server_cert.is_some();
     let stream = open(&peer.clone(), move |stream| async move {
         match is_authenticated {
             true => admin_port::serve(&peer, Box::new(stream)).await,
             false => accept(&peer, true, stream).await,
         }
     });
-    Ok((stream, presented))
+    Ok((stream, server_cert))
 }
 
 /// The inputs that determine whether a TLS handshake with an admin port succeeds.

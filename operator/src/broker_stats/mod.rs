@@ -112,7 +112,7 @@ async fn lag_loop(context: &Context) {
                 (!reports.is_empty()).then(|| lag::combine(reports.into_values().collect(), is_complete));
             context
                 .clusters
-                .update_stats(&cluster.key, |reading| reading.lags = lags.map(|lags| (Instant::now(), lags)));
+                .update_stats(&cluster.key, |stats| stats.lags = lags.map(|lags| (Instant::now(), lags)));
         }
         tokio::time::sleep(LAG_POLL_INTERVAL).await;
     }
@@ -177,11 +177,11 @@ async fn poll_activity(cluster: &PolledCluster, state: &mut PollState, context: 
     let orphans = orphans(cluster, &late, context).await;
     let hanging = state.hanging_detector.detect(&late, orphans, is_complete);
 
-    let has_changed = context.clusters.update_stats(&cluster.key, |reading| {
-        reading.rates.extend(rates);
-        reading.rates.drain(..reading.rates.len().saturating_sub(MAX_RATE_SAMPLES));
-        let has_changed = hanging.is_some() && hanging != reading.hanging_transactions;
-        reading.hanging_transactions = hanging.or(reading.hanging_transactions.take());
+    let has_changed = context.clusters.update_stats(&cluster.key, |stats| {
+        stats.rates.extend(rates);
+        stats.rates.drain(..reading.rates.len().saturating_sub(MAX_RATE_SAMPLES));
+        let has_changed = hanging.is_some() && hanging != stats.hanging_transactions;
+        stats.hanging_transactions = hanging.or(stats.hanging_transactions.take());
         has_changed
     });
     if has_changed {
@@ -191,8 +191,8 @@ async fn poll_activity(cluster: &PolledCluster, state: &mut PollState, context: 
 
 async fn poll_store(cluster: &PolledCluster, state: &mut PollState, context: &Context) {
     if !cluster.is_tiered {
-        return context.clusters.update_stats(&cluster.key, |reading| {
-            (reading.store_health, reading.store_usage) = (None, None);
+        return context.clusters.update_stats(&cluster.key, |stats| {
+            (stats.store_health, stats.store_usage) = (None, None);
         });
     }
 
@@ -205,13 +205,13 @@ async fn poll_store(cluster: &PolledCluster, state: &mut PollState, context: &Co
 
     let is_unreachable = health.as_ref().is_some_and(|health| health.unreachable.is_some());
     let age = state.store_reported_at.map_or(Duration::MAX, |at| at.elapsed());
-    let old = context.clusters.update_stats(&cluster.key, |reading| {
-        reading.store_usage = health.as_ref().and_then(|health| health.usage);
-        reading.store_health.clone()
+    let old = context.clusters.update_stats(&cluster.key, |stats| {
+        stats.store_usage = health.as_ref().and_then(|health| health.usage);
+        stats.store_health.clone()
     });
 
     if let Some(new) = health.filter(|new| old.is_none_or(|old| tiering::is_due(&old, new, age))) {
-        context.clusters.update_stats(&cluster.key, |reading| reading.store_health = Some(new));
+        context.clusters.update_stats(&cluster.key, |stats| stats.store_health = Some(new));
         state.store_reported_at = Some(Instant::now());
         context.metadata.trigger_reconcile(&cluster.key);
     } else if is_unreachable
@@ -226,7 +226,7 @@ async fn poll_store(cluster: &PolledCluster, state: &mut PollState, context: &Co
 async fn poll_backup(cluster: &PolledCluster, state: &mut PollState, context: &Context) {
     let key = &cluster.key;
     let Some(interval) = cluster.backup_interval.filter(|_| !cluster.brokers.is_empty()) else {
-        return context.clusters.update_stats(key, |reading| reading.backup = None);
+        return context.clusters.update_stats(key, |stats| stats.backup = None);
     };
 
     let requests = cluster.brokers.values().map(async |name| {
@@ -235,7 +235,7 @@ async fn poll_backup(cluster: &PolledCluster, state: &mut PollState, context: &C
     });
     let reports: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
 
-    let old = context.clusters.stats(key, |reading| reading.backup.clone()).flatten();
+    let old = context.clusters.stats(key, |stats| stats.backup.clone()).flatten();
     let mut new = backup::health(&reports, old.as_ref(), interval, clock::now());
     if reports.is_empty() {
         // No broker responded. The newest restore point keeps aging, and the other values stay unchanged.
@@ -250,7 +250,7 @@ async fn poll_backup(cluster: &PolledCluster, state: &mut PollState, context: &C
 
     let age = state.backup_reported_at.map_or(Duration::MAX, |at| at.elapsed());
     let is_due = old.is_none_or(|old| backup::is_due(&old, &new, age));
-    context.clusters.update_stats(key, |reading| reading.backup = Some(new));
+    context.clusters.update_stats(key, |stats| stats.backup = Some(new));
     if is_due {
         state.backup_reported_at = Some(Instant::now());
         context.metadata.trigger_reconcile(key);
@@ -260,7 +260,7 @@ async fn poll_backup(cluster: &PolledCluster, state: &mut PollState, context: &C
 async fn poll_load(cluster: &PolledCluster, meter: &mut load::LoadMeter, context: &Context) {
     let Some(window) = cluster.load_window else {
         *meter = load::LoadMeter::default();
-        return context.clusters.update_stats(&cluster.key, |reading| reading.load = None);
+        return context.clusters.update_stats(&cluster.key, |stats| stats.load = None);
     };
     if !meter.is_due(window, Instant::now()) {
         return;
@@ -272,8 +272,8 @@ async fn poll_load(cluster: &PolledCluster, meter: &mut load::LoadMeter, context
     }
 
     let load = meter.averages(window, Instant::now());
-    if context.clusters.stats(&cluster.key, |reading| reading.load.as_deref() != load).unwrap_or(true) {
-        context.clusters.update_stats(&cluster.key, |reading| reading.load = load.cloned().map(Arc::new));
+    if context.clusters.stats(&cluster.key, |stats| stats.load.as_deref() != load).unwrap_or(true) {
+        context.clusters.update_stats(&cluster.key, |stats| stats.load = load.cloned().map(Arc::new));
         context.metadata.trigger_reconcile(&cluster.key);
     }
 }

@@ -12,34 +12,35 @@ use ottla_api::{DeletionPolicy, names::unqualify};
 use ottla_quorum::MetadataImage;
 
 /// Sets the owner of each topic. If there is no clear owner, rejects all of the topic's resources.
-pub fn assign(claims: &mut ResourcesByTopic<'_>, image: &MetadataImage) {
+pub fn assign(by_topic: &mut ResourcesByTopic<'_>, image: &MetadataImage) {
     let records = OwnerRecords::read(OwnedKind::Topic, image);
-    for (name, claim) in claims {
-        if claim.others.is_empty() && records.owner(name).is_none() {
+    for (name, resources) in by_topic {
+        if resources.others.is_empty() && records.owner(name).is_none() {
             continue;
         }
 
-        match choose(claim, &records, ExistingTopic::of(name, image).as_ref()) {
+        match choose(resources, &records, ExistingTopic::of(name, image).as_ref()) {
             Ok(owner) => {
-                claim.others = claim.all().filter(|topic| topic.name != owner.name).collect();
-                claim.owner = owner;
+                resources.others = resources.all().filter(|topic| topic.name != owner.name).collect();
+                resources.owner = owner;
             }
-            Err(problem) => claim.rejection = Some(Box::new(conflict_rejection(claim, &problem))),
+            Err(problem) => resources.rejection = Some(Box::new(conflict_rejection(resources, &problem))),
         }
     }
 }
 
 /// The owner records that must be saved in Kafka before any of these resources is applied.
-pub fn records(claims: &ResourcesByTopic<'_>, image: &MetadataImage) -> OwnerRecords {
+pub fn records(by_topic: &ResourcesByTopic<'_>, image: &MetadataImage) -> OwnerRecords {
     let exists = |name: &str| image.topics.by_name(name).is_some();
     let mut records = OwnerRecords::read(OwnedKind::Topic, image);
-    for (name, claim) in claims.iter().filter(|(_, claim)| claim.is_managed_by_owner(image)) {
+    for (name, resources) in by_topic.iter().filter(|(_, resources)| resources.is_managed_by_owner(image)) {
         // Do not record an owner for a new topic that exceeds its tenant's limits.
-        let is_contested = !claim.others.is_empty() && (claim.rejection.is_none() || exists(name));
-        records.set_owner(name, &claim.owner.name, is_contested);
+        let is_contested = !resources.others.is_empty() && (resources.rejection.is_none() || exists(name));
+        records.set_owner(name, &resources.owner.name, is_contested);
 
-        let copies = claim.others.iter().copied().filter(|other| can_take_over(claim.owner, other));
-        records.set_rename_target(name, &Vec::from_iter(copies.map(to_rename_target)));
+        let rename_targets =
+            resources.others.iter().copied().filter(|other| can_take_over(resources.owner, other));
+        records.set_rename_target(name, &Vec::from_iter(rename_targets.map(to_rename_target)));
     }
 
     records.remove_unused(exists);
@@ -61,12 +62,12 @@ fn to_rename_target(topic: &Topic) -> RenameTarget {
 }
 
 fn choose<'a>(
-    claim: &TopicResources<'a>,
+    resources: &TopicResources<'a>,
     records: &OwnerRecords,
     existing_topic: Option<&ExistingTopic>,
 ) -> Result<&'a Topic, NoOwner> {
-    let mut topics: Vec<_> = claim.all().collect();
-    let mut recorded = records.owner(claim.owner.topic_name());
+    let mut topics: Vec<_> = resources.all().collect();
+    let mut recorded = records.owner(resources.owner.topic_name());
 
     // Resources in the cluster's namespace take precedence over tenants' resources, unless their restore has
     // failed.
@@ -100,13 +101,13 @@ fn to_candidate<'a>(
 }
 
 /// All resources of the topic get the same message.
-fn conflict_rejection(claim: &TopicResources<'_>, problem: &NoOwner) -> SpecRejection {
-    let value = match claim.others.is_empty() {
-        true => &*claim.owner.name,
+fn conflict_rejection(resources: &TopicResources<'_>, problem: &NoOwner) -> SpecRejection {
+    let value = match resources.others.is_empty() {
+        true => &*resources.owner.name,
         false => "its own name (NAMESPACE/NAME in a tenant's namespace)",
     };
     SpecRejection {
         reason: CONFLICT,
-        message: problem.message(OwnedKind::Topic, claim.owner.topic_name(), value),
+        message: problem.message(OwnedKind::Topic, resources.owner.topic_name(), value),
     }
 }

@@ -56,8 +56,8 @@ pub fn advance(admin: &Admin, topic: &Topic, spec: &TopicRestoreSpec) -> Outcome
 /// Publishes events about the restores that have ended.
 pub async fn publish(reconciler: &TopicReconciler<'_>) {
     for (name, restored) in reconciler.admin.take_restored() {
-        let Some(claim) = reconciler.by_topic.get(name.as_str()) else { continue };
-        let object = claim.owner.reference(&reconciler.input.key.namespace);
+        let Some(resources) = reconciler.by_topic.get(name.as_str()) else { continue };
+        let object = resources.owner.reference(&reconciler.input.key.namespace);
         for (type_, reason, note) in events(&restored) {
             report::event(reconciler.context, &object, type_, reason, note).await;
         }

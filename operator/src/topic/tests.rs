@@ -118,9 +118,9 @@ fn a_topic_uses_about_two_kilobytes() {
     let attempts = RecentAttempts::default();
     let planning = measure(|| {
         let topics = topics.of(&key);
-        let claims = plan::group_by_topic(topics.iter().map(AsRef::as_ref));
+        let by_topic = plan::group_by_topic(topics.iter().map(AsRef::as_ref));
         let snapshot = TopicSnapshot {
-            by_topic: &claims,
+            by_topic: &by_topic,
             image: &image,
             grants: None,
             attempts: &attempts,

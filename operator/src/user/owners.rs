@@ -39,7 +39,7 @@ pub fn resolve_ownership<'a>(
         by_name.entry(user.username()).or_default().push(user);
     }
 
-    let mut claims = UserOwnership::default();
+    let mut user_ownership = UserOwnership::default();
     for (name, group) in by_name {
         let resources: Vec<&KafkaUser> = group.iter().copied().map(Arc::as_ref).collect();
         // The cluster's namespace takes precedence over a tenant's resource.
@@ -47,16 +47,16 @@ pub fn resolve_ownership<'a>(
         let owner = choose(&name, &resources, recorded, status_shows_ownership, existing_users);
         for user in group {
             match conflict(user, &owner) {
-                Some(outcome) => claims.rejected.push((Arc::as_ref(user), outcome)),
-                None => claims.owners.push(user),
+                Some(outcome) => user_ownership.rejected.push((Arc::as_ref(user), outcome)),
+                None => user_ownership.owners.push(user),
             }
         }
         if let Ok(owner) = &owner {
             records.set_owner(&name, owner, resources.len() > 1);
         }
     }
-    claims.owners.extend(tenant_users);
-    claims
+    user_ownership.owners.extend(tenant_users);
+    user_ownership
 }
 
 /// The qualified name of the resource that owns the user `name`.
@@ -126,9 +126,10 @@ mod tests {
     fn owners(users: &[KafkaUser], image: &MetadataImage) -> Vec<String> {
         let users: Vec<_> = users.iter().cloned().map(Arc::new).collect();
         let mut records = OwnerRecords::read(OwnedKind::User, image);
-        let claims = resolve_ownership(users.iter().collect(), &mut records, &ExistingUsers::new(image));
-        assert_eq!(claims.owners.len() + claims.rejected.len(), users.len());
-        claims.owners.iter().map(|user| user.name_any()).collect()
+        let user_ownership =
+            resolve_ownership(users.iter().collect(), &mut records, &ExistingUsers::new(image));
+        assert_eq!(user_ownership.owners.len() + user_ownership.rejected.len(), users.len());
+        user_ownership.owners.iter().map(|user| user.name_any()).collect()
     }
 
     #[test]

@@ -115,13 +115,13 @@ fn the_oldest_resource_owns_a_new_topic() {
         topic("other", 9, &json!({})),
     ];
 
-    let mut claims = group_by_topic(topics.iter());
-    crate::topic::owners::assign(&mut claims, &MetadataImage::default());
+    let mut by_topic = group_by_topic(topics.iter());
+    crate::topic::owners::assign(&mut by_topic, &MetadataImage::default());
 
-    let orders = &claims["orders"];
+    let orders = &by_topic["orders"];
     assert_eq!(&*orders.owner.name, "orders");
     assert_eq!(orders.others.iter().map(|t| &*t.name).collect::<Vec<_>>(), ["young", "twin"]);
-    assert!(claims["other"].others.is_empty());
+    assert!(by_topic["other"].others.is_empty());
     assert!(orders.conflict(orders.others[0]).message.contains("older KafkaTopic orders"));
 }
 

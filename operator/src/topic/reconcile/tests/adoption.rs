@@ -130,11 +130,11 @@ async fn adoption_sees_an_override_that_the_cached_metadata_lacks() {
 
     let fixture = &topic.fixture;
     let input = topic.fixture.input(0);
-    let claims = plan::group_by_topic(input.topics.iter().map(AsRef::as_ref));
+    let by_topic = plan::group_by_topic(input.topics.iter().map(AsRef::as_ref));
     let cluster = input.cluster.as_ref().unwrap();
     let context = &fixture.context;
     let admin = context.kafka.admin(&fixture.key, &topic.address);
-    let reconciler = TopicReconciler { input: &input, cluster, by_topic: &claims, admin, context };
+    let reconciler = TopicReconciler { input: &input, cluster, by_topic: &by_topic, admin, context };
 
     reconciler.reconcile(stale, &mut TopicState::default(), &mut TopicProgress::default()).await.unwrap();
     assert_eq!(topic.status()["adoptedConfig"]["retention.bytes"], "-1");

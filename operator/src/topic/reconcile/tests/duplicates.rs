@@ -125,9 +125,9 @@ async fn duplicate_replaces_a_deleted_owner_only_with_the_annotation() {
     cluster.delete(&[owner()]).await;
     assert_eq!(cluster.retention(), "-1");
 
-    let mut successor = duplicate();
-    successor["metadata"]["annotations"] = json!({OWNER: "clicks"});
-    cluster.apply(&[successor]).await;
+    let mut new_owner = duplicate();
+    new_owner["metadata"]["annotations"] = json!({OWNER: "clicks"});
+    cluster.apply(&[new_owner]).await;
     assert_eq!(cluster.retention(), "1000");
 
     cluster.recreate_namespace();

@@ -276,13 +276,13 @@ impl Fixture {
     /// immediately.
     async fn reconcile(&self, address: &str, state: &mut TopicState, at: u64) -> (usize, bool) {
         let input = self.input(at);
-        let claims = tenancy::admit_resources(&input.topics, None, input.image.as_deref(), 1);
-        state.record_deletions(&input.deleted, &claims);
+        let by_topic = tenancy::admit_resources(&input.topics, None, input.image.as_deref(), 1);
+        state.record_deletions(&input.deleted, &by_topic);
 
         let admin = self.context.kafka.admin(&self.key, address);
         let cluster = input.cluster.as_ref().unwrap();
         let reconciler =
-            TopicReconciler { input: &input, cluster, by_topic: &claims, admin, context: &self.context };
+            TopicReconciler { input: &input, cluster, by_topic: &by_topic, admin, context: &self.context };
         let image = Arc::new(lock(&self.metadata).image.clone());
         let mut progress = TopicProgress::default();
         reconciler.reconcile(image, state, &mut progress).await.unwrap();

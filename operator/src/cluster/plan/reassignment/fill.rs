@@ -144,6 +144,7 @@ fn balance_leaders(layout: &mut ReplicaLayout, new_brokers: &[i32], slots: &mut 
     moves
 }
 
+/// Applies a `LeaderPath`: a chain of preferred leader changes that shifts one leadership to a new broker.
 fn transfer_leaders(layout: &mut ReplicaLayout, path: LeaderPath, slots: &mut MoveSlots) -> Vec<Move> {
     let mut moves = Vec::new();
     for (part, leader) in path {

@@ -141,9 +141,10 @@ impl ReplicaLayout {
         ends.collect()
     }
 
-    /// Picks the broker for an additional replica of `part`, given its `existing` replicas. Among the brokers
-    /// that maximize the rack spread, it prefers the fewest replicas of the topic, then the fewest overall.
-    /// Returns `None` if there is no candidate or the best one has no free slot.
+    /// Picks the broker for an additional replica of `partition`, given its `existing` replicas. Among the
+    /// brokers that maximize the rack spread, it prefers the fewest replicas of the topic, then the fewest
+    /// overall. Returns `None` if there is no candidate or the best one has reached its limit of concurrent
+    /// moves.
     pub fn pick_target(&self, part: &PartitionLayout, existing: &[i32], slots: &MoveSlots) -> Option<i32> {
         let racks = |id: i32| self.rack_count(existing.iter().copied().chain([id]));
         let candidates = || self.eligible_brokers().filter(|id| !existing.contains(id));
@@ -169,7 +170,7 @@ impl ReplicaLayout {
         self.replicas.get(&broker).copied().unwrap_or_default()
     }
 
-    /// The number of replicas of `part`'s topic on a broker.
+    /// The number of replicas of `partition`'s topic on a broker.
     pub fn topic_replica_count(&self, part: &PartitionLayout, broker: i32) -> usize {
         self.replicas_of_topic.get(&(part.topic_number, broker)).copied().unwrap_or_default()
     }
@@ -179,12 +180,12 @@ impl ReplicaLayout {
         self.leaders.get(&broker).copied().unwrap_or_default()
     }
 
-    /// The number of partitions of `part`'s topic of which a broker is the preferred leader.
+    /// The number of partitions of `partition`'s topic of which a broker is the preferred leader.
     pub fn topic_leader_count(&self, part: &PartitionLayout, broker: i32) -> usize {
         self.leaders_of_topic.get(&(part.topic_number, broker)).copied().unwrap_or_default()
     }
 
-    /// Compares a broker's leader count in `part`'s topic with an even share.
+    /// Compares a broker's leader count in `partition`'s topic with an even share.
     pub fn compare_to_leader_share(&self, part: &PartitionLayout, broker: i32) -> Ordering {
         let partition_count = self.partition_counts.get(part.topic_number).copied().unwrap_or_default();
         (self.topic_leader_count(part, broker) * self.eligible.len()).cmp(&partition_count)

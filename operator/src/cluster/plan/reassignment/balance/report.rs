@@ -46,7 +46,7 @@ pub fn set_measuring(status: &mut BalanceStatus, settings: &BalanceSettings) {
     );
 }
 
-/// Charges the replica moves of a batch to the daily data budget.
+/// Counts the replica moves of a batch against the daily limit on moved bytes.
 pub fn record_moved_bytes(status: &mut BalanceStatus, model: &LoadModel, steps: &[BalanceStep]) {
     let requested = steps.iter().filter(|step| step.goal == Goal::Disk).filter_map(|step| {
         let partition = model.partitions.get(step.partition)?;

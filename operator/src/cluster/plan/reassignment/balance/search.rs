@@ -130,7 +130,7 @@ impl BalanceSearch {
         self.model.apply(step);
     }
 
-    /// `stuck` has the pairs of brokers between which nothing can move.
+    /// `exhausted_pairs` caches the source and target brokers between which nothing can move.
     fn next(&self, band: ToleranceBand, stuck: &mut BTreeSet<(i32, i32)>) -> Option<BalanceStep> {
         let levels = self.model.levels(band.goal);
         for source in &levels {

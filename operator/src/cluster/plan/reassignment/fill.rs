@@ -36,7 +36,7 @@ pub fn moves(layout: &mut ReplicaLayout, new_brokers: &BTreeSet<i32>, slots: &mu
     }
 
     // Leaders are balanced only after all replicas are in place.
-    if moves.is_empty() && !layout.partitions.iter().any(|part| part.is_moving) {
+    if moves.is_empty() && !layout.partitions.iter().any(|partition| partition.is_moving) {
         moves = balance_leaders(layout, &new_brokers, slots);
     }
     moves
@@ -106,23 +106,24 @@ fn find_replica(layout: &ReplicaLayout, new_brokers: &[i32], slots: &MoveSlots) 
 /// Picks the partition to move from `from` to `to`. Prefers the topic of which `from` has the largest
 /// surplus, and a partition that `from` leads if it leads more than its share of that topic.
 fn pick_partition(layout: &ReplicaLayout, among: Range<usize>, from: i32, to: i32) -> Option<usize> {
-    let surplus = |part: &PartitionLayout| {
-        layout.topic_replica_count(part, from).saturating_sub(layout.topic_replica_count(part, to))
+    let surplus = |partition: &PartitionLayout| {
+        layout.topic_replica_count(partition, from).saturating_sub(layout.topic_replica_count(partition, to))
     };
-    let is_movable = |part: &PartitionLayout| {
-        let has = |id| part.replicas.contains(&id);
-        let after = part.replicas.iter().map(|id| if *id == from { to } else { *id });
-        let keeps_racks = || layout.rack_count(after) >= layout.rack_count(part.replicas.iter().copied());
-        !part.is_moving && has(from) && !has(to) && surplus(part) > 0 && keeps_racks()
+    let is_movable = |partition: &PartitionLayout| {
+        let has = |id| partition.replicas.contains(&id);
+        let after = partition.replicas.iter().map(|id| if *id == from { to } else { *id });
+        let keeps_racks =
+            || layout.rack_count(after) >= layout.rack_count(partition.replicas.iter().copied());
+        !partition.is_moving && has(from) && !has(to) && surplus(partition) > 0 && keeps_racks()
     };
 
     let parts = among.filter_map(|index| Some((index, layout.partitions.get(index)?)));
-    let best = parts.filter(|(_, part)| is_movable(part)).min_by_key(|(_, part)| {
+    let best = parts.filter(|(_, partition)| is_movable(partition)).min_by_key(|(_, part)| {
         let leads_more = layout.topic_leader_count(part, from) >= layout.topic_leader_count(part, to) + 2
             && layout.compare_to_leader_share(part, from) == Ordering::Greater;
         (Reverse(surplus(part)), (part.preferred_leader() == Some(from)) != leads_more)
     });
-    best.map(|(part, _)| part)
+    best.map(|(index, _)| index)
 }
 
 /// Changes only the order of replicas, so no data moves.
@@ -147,11 +148,11 @@ fn balance_leaders(layout: &mut ReplicaLayout, new_brokers: &[i32], slots: &mut 
 /// Applies a `LeaderPath`: a chain of preferred leader changes that shifts one leadership to a new broker.
 fn transfer_leaders(layout: &mut ReplicaLayout, path: LeaderPath, slots: &mut MoveSlots) -> Vec<Move> {
     let mut moves = Vec::new();
-    for (part, leader) in path {
-        let Some(partition) = layout.partitions.get(part) else { continue };
+    for (index, leader) in path {
+        let Some(partition) = layout.partitions.get(index) else { continue };
         let mut replicas = partition.replicas.clone();
         set_preferred_leader(&mut replicas, leader);
-        if let Some(planned) = layout.reassign(part, replicas) {
+        if let Some(planned) = layout.reassign(index, replicas) {
             slots.reserve(&planned);
             moves.push(planned);
         }
@@ -165,14 +166,14 @@ fn find_leader_path_in_topic(
     new_brokers: &[i32],
     topic: &Range<usize>,
 ) -> Option<LeaderPath> {
-    let idle_partition = |index: usize| layout.partitions.get(index).filter(|part| !part.is_moving);
+    let idle_partition = |index: usize| layout.partitions.get(index).filter(|partition| !partition.is_moving);
     find_path_in_topic(layout, new_brokers, || {
         topic.clone().filter_map(|index| Some((index, idle_partition(index)?)))
     })
 }
 
 fn idle_partitions(layout: &ReplicaLayout) -> impl Iterator<Item = (usize, &PartitionLayout)> {
-    layout.partitions.iter().enumerate().filter(|(_, part)| !part.is_moving)
+    layout.partitions.iter().enumerate().filter(|(_, partition)| !partition.is_moving)
 }
 
 /// Finds a leadership of any topic for a new broker that leads less than an even share overall. A leadership
@@ -185,8 +186,8 @@ fn find_leader_path(layout: &ReplicaLayout, new_brokers: &[i32]) -> Option<Leade
         new_brokers.iter().copied().filter(|id| leader_count(*id) < share).collect();
     underloaded.sort_by_key(|id| leader_count(*id));
 
-    let evens_out_topic = |part: &PartitionLayout, from: i32, to: i32| {
-        layout.topic_leader_count(part, from) > layout.topic_leader_count(part, to)
+    let evens_out_topic = |partition: &PartitionLayout, from: i32, to: i32| {
+        layout.topic_leader_count(partition, from) > layout.topic_leader_count(partition, to)
     };
     underloaded.into_iter().find_map(|to| find_path(candidates(), to, leader_count, evens_out_topic))
 }

@@ -112,8 +112,8 @@ impl ReplicaLayout {
     }
 
     /// Assigns a partition to the replicas `to`, and returns the move.
-    pub fn reassign(&mut self, part: usize, to: Vec<i32>) -> Option<Move> {
-        let assignment = self.partitions.get_mut(part)?;
+    pub fn reassign(&mut self, partition_index: usize, to: Vec<i32>) -> Option<Move> {
+        let assignment = self.partitions.get_mut(partition_index)?;
         let from = std::mem::replace(&mut assignment.replicas, to.clone());
         assignment.is_moving = true;
 
@@ -145,7 +145,12 @@ impl ReplicaLayout {
     /// brokers that maximize the rack spread, it prefers the fewest replicas of the topic, then the fewest
     /// overall. Returns `None` if there is no candidate or the best one has reached its limit of concurrent
     /// moves.
-    pub fn pick_target(&self, part: &PartitionLayout, existing: &[i32], slots: &MoveSlots) -> Option<i32> {
+    pub fn pick_target(
+        &self,
+        partition: &PartitionLayout,
+        existing: &[i32],
+        slots: &MoveSlots,
+    ) -> Option<i32> {
         let racks = |id: i32| self.rack_count(existing.iter().copied().chain([id]));
         let candidates = || self.eligible_brokers().filter(|id| !existing.contains(id));
         let max_racks = candidates().map(racks).max()?;
@@ -153,8 +158,8 @@ impl ReplicaLayout {
         // Wait for a busy broker, because a substitute would permanently host too much of the topic.
         let order = |id: &i32| {
             (
-                self.topic_replica_count(part, *id),
-                self.topic_leader_count(part, *id),
+                self.topic_replica_count(partition, *id),
+                self.topic_leader_count(partition, *id),
                 self.replica_count(*id),
                 *id,
             )
@@ -171,8 +176,8 @@ impl ReplicaLayout {
     }
 
     /// The number of replicas of `partition`'s topic on a broker.
-    pub fn topic_replica_count(&self, part: &PartitionLayout, broker: i32) -> usize {
-        self.replicas_of_topic.get(&(part.topic_number, broker)).copied().unwrap_or_default()
+    pub fn topic_replica_count(&self, partition: &PartitionLayout, broker: i32) -> usize {
+        self.replicas_of_topic.get(&(partition.topic_number, broker)).copied().unwrap_or_default()
     }
 
     /// The number of partitions of which a broker is the preferred leader.
@@ -181,14 +186,14 @@ impl ReplicaLayout {
     }
 
     /// The number of partitions of `partition`'s topic of which a broker is the preferred leader.
-    pub fn topic_leader_count(&self, part: &PartitionLayout, broker: i32) -> usize {
-        self.leaders_of_topic.get(&(part.topic_number, broker)).copied().unwrap_or_default()
+    pub fn topic_leader_count(&self, partition: &PartitionLayout, broker: i32) -> usize {
+        self.leaders_of_topic.get(&(partition.topic_number, broker)).copied().unwrap_or_default()
     }
 
     /// Compares a broker's leader count in `partition`'s topic with an even share.
-    pub fn compare_to_leader_share(&self, part: &PartitionLayout, broker: i32) -> Ordering {
-        let partition_count = self.partition_counts.get(part.topic_number).copied().unwrap_or_default();
-        (self.topic_leader_count(part, broker) * self.eligible.len()).cmp(&partition_count)
+    pub fn compare_to_leader_share(&self, partition: &PartitionLayout, broker: i32) -> Ordering {
+        let partition_count = self.partition_counts.get(partition.topic_number).copied().unwrap_or_default();
+        (self.topic_leader_count(partition, broker) * self.eligible.len()).cmp(&partition_count)
     }
 
     /// An even share of the replicas, rounded up.

@@ -31,10 +31,10 @@ fn create_topics(fixture: &mut FakeCluster, rng: &mut TestRng, brokers: usize) {
 /// Runs one reconciliation, during which the operator may crash.
 fn reconcile(fixture: &mut FakeCluster, rng: &mut TestRng) -> ReassignmentPlan {
     let plan = fixture.plan();
-    let others: Vec<_> =
+    let manual_moves: Vec<_> =
         fixture.moving().into_iter().filter(|(topic, index)| is_user_move(fixture, topic, *index)).collect();
     assert!(
-        !plan.cancel.iter().any(|partition| others.contains(partition)),
+        !plan.cancel.iter().any(|partition| manual_moves.contains(partition)),
         "canceled a user's reassignment"
     );
 
@@ -45,11 +45,11 @@ fn reconcile(fixture: &mut FakeCluster, rng: &mut TestRng) -> ReassignmentPlan {
 
     // The operator wrote the status, and crashed after sending only some of the requests.
     fixture.resource.status = plan.status.clone();
-    let settings = rng.below(plan.config_updates.len() + 1);
-    let begun = rng.below(plan.moves_to_start.len() + 1);
-    plan.config_updates.iter().take(settings).for_each(|setting| fixture.apply_setting(setting));
-    if settings == plan.config_updates.len() {
-        plan.moves_to_start.iter().take(begun).for_each(|planned| fixture.start_move(planned));
+    let applied_updates = rng.below(plan.config_updates.len() + 1);
+    let started_moves = rng.below(plan.moves_to_start.len() + 1);
+    plan.config_updates.iter().take(applied_updates).for_each(|setting| fixture.apply_setting(setting));
+    if applied_updates == plan.config_updates.len() {
+        plan.moves_to_start.iter().take(started_moves).for_each(|planned| fixture.start_move(planned));
     }
     plan
 }
@@ -92,7 +92,7 @@ fn run(seed: u64) {
         .partitions()
         .map(|(topic, index, partition)| ((topic.clone(), index), partition.replicas.len()))
         .collect();
-    let spread: BTreeMap<_, _> = fixture
+    let rack_counts: BTreeMap<_, _> = fixture
         .partitions()
         .map(|(topic, index, partition)| ((topic.clone(), index), racks(&fixture, &partition.replicas)))
         .collect();
@@ -143,7 +143,7 @@ fn run(seed: u64) {
     }
 
     // If a scale-down is reverted, the replicas that have already moved stay on their new brokers.
-    check_final_state(&fixture, seed, &added, if is_reverted { None } else { Some(&spread) });
+    check_final_state(&fixture, seed, &added, if is_reverted { None } else { Some(&rack_counts) });
     let is_user_config = |resource: &ConfigResource| has_user_throttle && *resource == user_topic;
     let cordoned =
         |resource: &ConfigResource| fixture.leaving.iter().any(|id| *resource == ConfigResource::broker(*id));
@@ -160,7 +160,7 @@ fn check_final_state(
     fixture: &FakeCluster,
     seed: u64,
     added: &[i32],
-    spread: Option<&BTreeMap<(Str, i32), usize>>,
+    rack_counts: Option<&BTreeMap<(Str, i32), usize>>,
 ) {
     let is_rejected = fixture.plan().rejection.is_some();
     let remaining_brokers: Vec<i32> = fixture.desired_brokers.iter().copied().collect();
@@ -171,8 +171,8 @@ fn check_final_state(
             is_rejected || !partition.replicas.iter().any(|id| fixture.leaving.contains(id)),
             "seed {seed}"
         );
-        let Some(spread) = spread else { continue };
-        let before = spread[&(topic.clone(), index)];
+        let Some(rack_counts) = rack_counts else { continue };
+        let before = rack_counts[&(topic.clone(), index)];
         let possible = racks(fixture, &remaining_brokers).min(partition.replicas.len()).min(before);
         assert!(
             racks(fixture, &partition.replicas) >= possible,
@@ -198,7 +198,7 @@ fn check_final_state(
             "seed {seed}: {id} has {replica_count} of {replicas}"
         );
         assert!(
-            spread.is_none() || replica_count <= replicas / remaining_brokers.len() + rounding_allowance,
+            rack_counts.is_none() || replica_count <= replicas / remaining_brokers.len() + rounding_allowance,
             "seed {seed}: {id} has {replica_count} of {replicas}"
         );
         assert!(
@@ -237,9 +237,9 @@ fn scaling_from_three_to_five_brokers_stays_balanced() {
     for topic in ["a", "b"] {
         let partitions = &fixture.image.topics.by_name(topic).unwrap().partitions;
         let replicas = |id| partitions.values().filter(|partition| partition.replicas.contains(&id)).count();
-        let most = (0..5).map(replicas).max().unwrap();
-        let least = (0..5).map(replicas).min().unwrap();
-        assert!(most - least <= partitions.len() / 5, "{topic}: {least} to {most}");
+        let max = (0..5).map(replicas).max().unwrap();
+        let min = (0..5).map(replicas).min().unwrap();
+        assert!(max - min <= partitions.len() / 5, "{topic}: {min} to {max}");
     }
 }
 

@@ -122,7 +122,7 @@ fn leaves_manual_throttles_and_reassignments_alone() {
 }
 
 #[test]
-fn filling_a_new_broker_waits_for_manual_reassignments_and_unready_nodes() {
+fn rebalancing_onto_a_new_broker_waits_for_manual_reassignments_and_unready_nodes() {
     let mut fixture = FakeCluster::new(&NO_RACKS);
     fixture.topic("orders", &[&[0, 1], &[1, 2], &[2, 0], &[0, 1], &[1, 2], &[2, 0]]);
     fixture.add_broker(3, None);

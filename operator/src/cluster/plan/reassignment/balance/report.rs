@@ -21,17 +21,20 @@ fn mebibytes(bytes: impl TryInto<i64>) -> String {
 /// A new status that carries over today's moved bytes, minus the requested moves that never started.
 pub fn initial_status(inputs: &ReassignmentInputs<'_>) -> BalanceStatus {
     let todays_status = inputs.resource.balance_status.as_ref().filter(|status| status.day == inputs.today);
-    let has_started = |copy: &&RequestedCopy| {
+    let has_started = |requested_move: &&RequestedCopy| {
         inputs
             .image
-            .partition(&copy.topic, copy.partition)
-            .is_some_and(|partition| partition.replicas.contains(&copy.broker))
+            .partition(&requested_move.topic, requested_move.partition)
+            .is_some_and(|partition| partition.replicas.contains(&requested_move.broker))
     };
 
-    let failed = todays_status.iter().flat_map(|status| &status.requested).filter(|copy| !has_started(copy));
+    let failed = todays_status
+        .iter()
+        .flat_map(|status| &status.requested)
+        .filter(|requested_move| !has_started(requested_move));
     let moved_bytes = failed
-        .fold(todays_status.map_or(0, |status| status.moved_bytes), |sum, copy| {
-            sum.saturating_sub(copy.bytes)
+        .fold(todays_status.map_or(0, |status| status.moved_bytes), |sum, requested_move| {
+            sum.saturating_sub(requested_move.bytes)
         })
         .max(0);
     BalanceStatus { day: inputs.today.clone(), moved_bytes, ..BalanceStatus::default() }
@@ -63,9 +66,9 @@ pub fn record_moved_bytes(status: &mut BalanceStatus, model: &LoadModel, steps: 
 }
 
 fn copied_bytes(model: &LoadModel, steps: &[BalanceStep]) -> i64 {
-    let copies = steps.iter().filter(|step| step.goal == Goal::Disk);
+    let replica_moves = steps.iter().filter(|step| step.goal == Goal::Disk);
     signed(
-        copies
+        replica_moves
             .filter_map(|step| model.partitions.get(step.partition))
             .map(|partition| u128::from(partition.load.size))
             .sum::<u128>(),

@@ -98,10 +98,10 @@ impl BalanceSearch {
     /// Applies steps to the model until none helps.
     pub fn run(&mut self, goal: Goal) -> Vec<BalanceStep> {
         let mut steps = Vec::new();
-        let mut stuck = BTreeSet::new();
+        let mut exhausted_pairs = BTreeSet::new();
         while steps.len() < MAX_STEPS
             && self.batch.as_ref().is_none_or(|batch| batch.slots.has_free())
-            && let Some(step) = self.next(self.final_band(goal), &mut stuck)
+            && let Some(step) = self.next(self.final_band(goal), &mut exhausted_pairs)
         {
             self.apply_step(step);
             steps.push(step);
@@ -111,15 +111,15 @@ impl BalanceSearch {
 
     fn apply_step(&mut self, step: BalanceStep) {
         let Some(partition) = self.model.partitions.get(step.partition) else { return };
-        let copy = (step.goal == Goal::Disk).then_some(partition.load);
-        if let Some(load) = copy {
+        let moved_load = (step.goal == Goal::Disk).then_some(partition.load);
+        if let Some(load) = moved_load {
             *self.received.entry(step.to).or_default() += load.size;
         }
 
         if let Some(batch) = &mut self.batch {
             batch.planned_partitions.insert(step.partition);
-            batch.slots.reserve_replicas(copy.map(|_| step.to).into_iter());
-            if let Some(load) = copy {
+            batch.slots.reserve_replicas(moved_load.map(|_| step.to).into_iter());
+            if let Some(load) = moved_load {
                 batch.bytes_left_today = batch.bytes_left_today.saturating_sub(load.size);
                 for id in partition.replicas.first().into_iter().chain([&step.to]) {
                     *self.copied_rate.entry(*id).or_default() += partition.replication_rate();
@@ -131,7 +131,7 @@ impl BalanceSearch {
     }
 
     /// `exhausted_pairs` caches the source and target brokers between which nothing can move.
-    fn next(&self, band: ToleranceBand, stuck: &mut BTreeSet<(i32, i32)>) -> Option<BalanceStep> {
+    fn next(&self, band: ToleranceBand, exhausted_pairs: &mut BTreeSet<(i32, i32)>) -> Option<BalanceStep> {
         let levels = self.model.levels(band.goal);
         for source in &levels {
             let mut targets: Vec<_> =
@@ -146,13 +146,13 @@ impl BalanceSearch {
             });
 
             for target in targets {
-                if stuck.contains(&(source.id, target.id)) {
+                if exhausted_pairs.contains(&(source.id, target.id)) {
                     continue;
                 }
                 if let Some(partition) = self.best_partition(band, *source, *target) {
                     return Some(BalanceStep { goal: band.goal, partition, from: source.id, to: target.id });
                 }
-                stuck.insert((source.id, target.id));
+                exhausted_pairs.insert((source.id, target.id));
             }
         }
         None

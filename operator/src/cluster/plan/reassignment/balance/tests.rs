@@ -188,7 +188,7 @@ fn a_proposal_changes_nothing_and_shows_the_load_before_and_after() {
 }
 
 #[test]
-fn leaders_change_first_and_copies_are_throttled() {
+fn leaders_change_first_and_replica_moves_are_throttled() {
     let mut fixture = uneven_cluster(json!({"mode": "auto"}));
     let first = fixture.plan();
     assert!(
@@ -229,7 +229,7 @@ fn leaders_change_first_and_copies_are_throttled() {
     assert_eq!(cancelled(ReassignmentInputs { load: Some(Arc::new(faster)), ..fixture.inputs() }), 7);
 
     fixture.resource.balance.as_mut().unwrap().mode = BalanceMode::Propose;
-    assert_eq!(fixture.plan().cancel.len(), 7, "leaving the mode auto cancels the copies");
+    assert_eq!(fixture.plan().cancel.len(), 7, "turning off auto mode cancels the replica moves");
 }
 
 #[test]

@@ -118,7 +118,7 @@ pub enum LogAction {
         from: Offset,
         /// Zero or more batches. The last may be incomplete.
         records: Bytes,
-        /// The leader's bounds.
+        /// The leader's high watermark and log start offset.
         leader: LeaderBounds,
     },
     /// Truncate a diverged log.

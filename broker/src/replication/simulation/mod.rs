@@ -45,7 +45,7 @@ const NOW: TimestampMs = TimestampMs(1_000_000);
 mod controller;
 mod tiering;
 
-/// Event counts, which show that the schedules exercise each case.
+/// Event counts, which show that the seeds exercise each case.
 #[derive(Debug, Default, Clone, Copy)]
 struct Counters {
     acked: usize,
@@ -614,7 +614,7 @@ fn nothing_acknowledged_is_lost_and_replicas_are_equal_up_to_the_high_watermark(
     }
 }
 
-/// The number of schedules needed to detect an injected bug.
+/// The number of seeds needed to detect an injected bug.
 fn schedules_to_detect(scenario: Scenario) -> u64 {
     for seed in 0..1000 {
         if let Err(failure) = ReplicationSim::new(seed, scenario).run() {

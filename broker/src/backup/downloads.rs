@@ -84,11 +84,11 @@ impl BackupService {
 
     async fn run_plan_downloads(self: &Arc<Self>, id: &PlanId) {
         let [internal, others, tiered] = self.downloads.lock().get(id).cloned().unwrap_or_default();
-        let mut log = FailureLog::new("failed to read the restore plan");
+        let mut failure_log = FailureLog::new("failed to read the restore plan");
         let source = loop {
             match RestoreSource::load(self, id).await {
                 Ok(source) => break Arc::new(source),
-                Err(error) => report_and_back_off(&others, &mut log, Some(error)).await,
+                Err(error) => report_and_back_off(&others, &mut failure_log, Some(error)).await,
             }
         };
 

@@ -141,7 +141,7 @@ impl ReplicationSim {
             disk.make_durable();
             Node { id, dir, disk, running: None }
         };
-        let mut world = Self {
+        let mut sim = Self {
             rng,
             scenario,
             durable,
@@ -156,14 +156,14 @@ impl ReplicationSim {
         };
 
         for id in NODES {
-            world.register(id, false);
+            sim.register(id, false);
         }
         for id in NODES {
             // The initial files are durable.
-            world.load(id);
-            world.node(id).disk.make_durable();
+            sim.load(id);
+            sim.node(id).disk.make_durable();
         }
-        world
+        sim
     }
 
     fn now(&self) -> Millis {
@@ -317,14 +317,14 @@ impl ReplicationSim {
         let Some(up) = self.node(id).running.as_mut().filter(|up| !up.fetchers.is_empty()) else { return };
         let at = at % up.fetchers.len();
         let broker_epoch = up.broker_epoch;
-        let (mut fetch_loop, flight) = up.fetchers.remove(at);
+        let (mut fetch_loop, in_flight) = up.fetchers.remove(at);
 
-        let is_on_the_wire = !matches!(flight, InFlight::Nothing | InFlight::Sent(FetchAction::Work(_)));
+        let is_on_the_wire = !matches!(in_flight, InFlight::Nothing | InFlight::Sent(FetchAction::Work(_)));
         self.counters.lost_messages += usize::from(lost && is_on_the_wire);
         let leader = self.running_broker(fetch_loop.leader).filter(|_| !lost).ok_or_else(no_response);
 
         let mut next = InFlight::Nothing;
-        match flight {
+        match in_flight {
             InFlight::Sent(FetchAction::Fetch(_)) | InFlight::Response(_)
                 if fetch_loop.should_abandon_fetch(now) => {}
             InFlight::Sent(FetchAction::Fetch(request)) => match leader {
@@ -399,11 +399,11 @@ impl ReplicationSim {
 
     fn delete_records(&mut self, id: i32) {
         let index = i32::try_from(self.rng.below(2)).unwrap();
-        let back = i64::try_from(self.rng.below(40)).unwrap();
+        let retained = i64::try_from(self.rng.below(40)).unwrap();
         let Some(partition) = self.running_broker(id).and_then(|up| up.partitions.find("t", index)) else {
             return;
         };
-        let before = Offset(partition.high_watermark().0.saturating_sub(back).max(0));
+        let before = Offset(partition.high_watermark().0.saturating_sub(retained).max(0));
         self.counters.deletions += usize::from(partition.delete_records(Some(before)).is_ok());
     }
 
@@ -411,7 +411,7 @@ impl ReplicationSim {
         self.now.fetch_add(i64::try_from(self.rng.below(ms)).unwrap(), Ordering::Relaxed);
     }
 
-    fn trace(&self, what: &str) {
+    fn trace(&self, label: &str) {
         if std::env::var("OTTLA_REPLICATION_TRACE").is_err() {
             return;
         }
@@ -421,17 +421,17 @@ impl ReplicationSim {
                 let partition = node.running.as_ref()?.partitions.find("t", index)?;
                 let start = partition.log_start_offset();
                 let end = partition.log_end_offset();
-                let high = partition.high_watermark();
-                let leads = partition.leadership();
-                let role = if leads.is_leader { "L" } else { "f" };
-                Some(format!("{}{role}{}:{start}-{high}-{end}", node.id, leads.epoch))
+                let high_watermark = partition.high_watermark();
+                let leadership = partition.leadership();
+                let role = if leadership.is_leader { "L" } else { "f" };
+                Some(format!("{}{role}{}:{start}-{high_watermark}-{end}", node.id, leadership.epoch))
             };
             let logs: Vec<_> = self.nodes.iter().filter_map(log).collect();
             format!("[{} e{} isr {:?} {}]", state.leader, state.leader_epoch, state.isr, logs.join(" "))
         };
 
         let lines: Vec<_> = self.states().into_iter().map(line).collect();
-        println!("{what}: {}", lines.join(" "));
+        println!("{label}: {}", lines.join(" "));
     }
 
     fn event(&mut self) {
@@ -555,7 +555,7 @@ impl ReplicationSim {
                 return self.check();
             }
         }
-        Err(format!("not whole again: {:?}", self.states()))
+        Err(format!("the replicas did not converge: {:?}", self.states()))
     }
 
     fn is_fully_replicated(&self) -> bool {
@@ -589,12 +589,12 @@ fn nothing_acknowledged_is_lost_and_replicas_are_equal_up_to_the_high_watermark(
     let mut all = Counters::default();
     for seed in from_environment("OTTLA_REPLICATION", 0, 100) {
         let _seed_guard = SeedGuard("OTTLA_REPLICATION_SEED", seed);
-        let mut world = ReplicationSim::new(seed, Scenario::Baseline);
-        if let Err(failure) = world.run() {
+        let mut sim = ReplicationSim::new(seed, Scenario::Baseline);
+        if let Err(failure) = sim.run() {
             panic!("OTTLA_REPLICATION_SEED={seed}: {failure}");
         }
 
-        let counters = world.counters;
+        let counters = sim.counters;
         all.acked += counters.acked;
         all.elections += counters.elections;
         all.truncations += counters.truncations;
@@ -622,12 +622,12 @@ fn schedules_to_detect(scenario: Scenario) -> u64 {
             return seed + 1;
         }
     }
-    panic!("{scenario:?} is not found within 1000 schedules");
+    panic!("{scenario:?} is not found within 1000 seeds");
 }
 
 #[test]
 fn injected_bugs_are_detected() {
     for scenario in [Scenario::AckUnreplicated, Scenario::NoTruncation, Scenario::CountUnsynced] {
-        println!("{scenario:?}: {} schedules", schedules_to_detect(scenario));
+        println!("{scenario:?}: {} seeds", schedules_to_detect(scenario));
     }
 }

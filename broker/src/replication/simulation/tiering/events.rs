@@ -49,26 +49,26 @@ impl TieringSim {
     }
 
     fn inject_fault(&mut self, id: i32, replica: &Partition) {
-        let world = &mut self.cluster;
+        let cluster = &mut self.cluster;
         let partition_id = replica.name().partition;
-        self.services.state.lock().is_store_down = world.rng.one_in(8);
+        self.services.state.lock().is_store_down = cluster.rng.one_in(8);
 
-        match world.rng.below(10) {
-            0..=1 => world.move_leader(),
-            2 => world.kill(id, false),
-            3 => world.kill(id, world.durable || self.is_unclean),
-            4..=5 if self.is_unclean || world.states().iter().all(|(_, state)| state.isr.len() == 3) => {
-                world.kill(id, false);
-                world.fence(id);
-                let node = world.node(id);
+        match cluster.rng.below(10) {
+            0..=1 => cluster.move_leader(),
+            2 => cluster.kill(id, false),
+            3 => cluster.kill(id, cluster.durable || self.is_unclean),
+            4..=5 if self.is_unclean || cluster.states().iter().all(|(_, state)| state.isr.len() == 3) => {
+                cluster.kill(id, false);
+                cluster.fence(id);
+                let node = cluster.node(id);
                 node.disk = FaultyDisk::in_memory();
                 node.disk.create_dir_all(&node.dir).unwrap();
                 node.disk.make_durable();
             }
-            6..=7 if self.is_unclean && world.active(id) => {
+            6..=7 if self.is_unclean && cluster.active(id) => {
                 let topic_id = TOPIC;
                 let isr = Some(vec![id]);
-                world.commit_record(PartitionChangeRecord {
+                cluster.commit_record(PartitionChangeRecord {
                     partition_id,
                     topic_id,
                     isr,
@@ -79,9 +79,9 @@ impl TieringSim {
             }
             8 => {
                 let before = self.offset_below(replica.high_watermark().plus(1));
-                let ledger = self.ledger(replica);
+                let model = self.ledger(replica);
                 if replica.delete_records(Some(before)).is_ok() {
-                    ledger.deletable_below = ledger.deletable_below.max(before);
+                    model.deletable_below = model.deletable_below.max(before);
                 }
             }
             _ => {}
@@ -93,15 +93,15 @@ impl TieringSim {
     }
 
     pub(super) fn produce(&mut self, node: i32, leader: &Arc<Partition>) {
-        let world = &mut self.cluster;
+        let cluster = &mut self.cluster;
         let now = self.services.now();
         let mut batch = BatchBuilder::new(0);
-        world.next_value += 1;
-        let value = Bytes::from(world.next_value.to_string());
-        if world.rng.one_in(5) {
-            batch = batch.producer(world.next_value.try_into().unwrap(), 0, 0).transactional(true);
+        cluster.next_value += 1;
+        let value = Bytes::from(cluster.next_value.to_string());
+        if cluster.rng.one_in(5) {
+            batch = batch.producer(cluster.next_value.try_into().unwrap(), 0, 0).transactional(true);
         }
-        for _ in 0..=world.rng.below(3) {
+        for _ in 0..=cluster.rng.below(3) {
             batch.push(Record { timestamp: now.0, value: Some(value.clone()), ..Record::default() });
         }
 
@@ -111,7 +111,7 @@ impl TieringSim {
 
         let partition = leader.name().partition;
         let epoch = appended.leader_epoch;
-        world.pending.push(PendingAck { node, partition, epoch, end: appended.last_offset.plus(1), value });
+        cluster.pending.push(PendingAck { node, partition, epoch, end: appended.last_offset.plus(1), value });
         self.ledger(leader).add(leader, &appended, false);
     }
 

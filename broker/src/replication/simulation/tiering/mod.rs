@@ -79,7 +79,7 @@ impl TieringSim {
         (config.metadata_partitions, config.follower_skips_uploaded) = (1, rng.one_in(3));
         config.cache_bytes = [4 << 10, 1 << 20][rng.below(2)];
 
-        let (store, state, brokers, ledgers, pending_reads, counts) = Default::default();
+        let (store, state, brokers, log_models, pending_reads, counts) = Default::default();
         let faults = Some([25, 100][rng.below(2)]);
         let services = Arc::new(Services { rng: rng.into(), clock: Arc::clone(&cluster.now), store, state });
         services.state.lock().fail_one_in = faults;
@@ -89,7 +89,7 @@ impl TieringSim {
             config,
             services,
             brokers,
-            ledgers,
+            ledgers: log_models,
             pending_reads,
             is_unclean,
             retention_ms,
@@ -99,14 +99,14 @@ impl TieringSim {
         this
     }
 
-    fn count(&mut self, what: &'static str, amount: u64) {
-        *self.counts.entry(what).or_default() += amount;
+    fn count(&mut self, counter: &'static str, amount: u64) {
+        *self.counts.entry(counter).or_default() += amount;
     }
 
     fn ledger(&mut self, replica: &Partition) -> &mut Ledger {
-        let ledger = self.ledgers.entry(replica.name().partition).or_default();
-        ledger.expire(self.services.now().0 - self.retention_ms);
-        ledger
+        let model = self.ledgers.entry(replica.name().partition).or_default();
+        model.expire(self.services.now().0 - self.retention_ms);
+        model
     }
 
     fn replicas(&self) -> Vec<(i32, Arc<Partition>)> {
@@ -274,11 +274,11 @@ fn tiered_records_survive_faults_and_leave_no_orphans() {
     let mut all = BTreeMap::<_, u64>::new();
     for seed in from_environment("OTTLA_TIERING", env_number("OTTLA_TIERING_FIRST_SEED").unwrap_or(0), 60) {
         let _seed_guard = SeedGuard("OTTLA_TIERING_SEED", seed);
-        let mut world = TieringSim::new(seed);
-        if let Err(failure) = world.run() {
+        let mut sim = TieringSim::new(seed);
+        if let Err(failure) = sim.run() {
             panic!("OTTLA_TIERING_SEED={seed}: {failure}");
         }
-        world.counts.iter().for_each(|(what, count)| *all.entry(*what).or_default() += count);
+        sim.counts.iter().for_each(|(counter, count)| *all.entry(*counter).or_default() += count);
     }
 
     println!("{all:?}");
@@ -296,15 +296,15 @@ fn injected_tiered_storage_bugs_are_detected() {
 
 #[test]
 fn a_reset_to_the_leaders_log_start_offset_survives_a_crash() {
-    let TieringSim { cluster: mut world, .. } = TieringSim::new(0);
-    world.apply(2);
-    let partitions = Arc::clone(&world.running_broker(2).unwrap().partitions);
+    let TieringSim { cluster: mut cluster, .. } = TieringSim::new(0);
+    cluster.apply(2);
+    let partitions = Arc::clone(&cluster.running_broker(2).unwrap().partitions);
     partitions.find("t", 0).unwrap().reset_to_leader_range(0, Offset(10), Offset(20), super::NOW).unwrap();
     assert!(partitions.checkpoint_truncations());
-    world.kill(2, true);
-    world.load(2);
+    cluster.kill(2, true);
+    cluster.load(2);
     assert_eq!(
-        world.running_broker(2).unwrap().partitions.find("t", 0).unwrap().log_start_offset(),
+        cluster.running_broker(2).unwrap().partitions.find("t", 0).unwrap().log_start_offset(),
         Offset(10)
     );
 }

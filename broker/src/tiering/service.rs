@@ -180,6 +180,7 @@ impl TieredStorage {
 
     /// Applies fetched records of an internal topic, and wakes the affected partitions.
     ///
+    /// # Errors
     /// A batch is corrupt. Earlier batches are applied.
     pub fn consume(
         &self,

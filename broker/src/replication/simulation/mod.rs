@@ -179,10 +179,10 @@ impl ReplicationSim {
     }
 
     fn random_running_broker(&mut self) -> Option<i32> {
-        let up: Vec<i32> =
+        let running: Vec<i32> =
             self.nodes.iter().filter(|node| node.running.is_some()).map(|node| node.id).collect();
-        let at = self.rng.below(up.len());
-        up.get(at).copied()
+        let at = self.rng.below(running.len());
+        running.get(at).copied()
     }
 
     /// Starts a broker from its disk, with the current metadata.
@@ -242,9 +242,9 @@ impl ReplicationSim {
     fn kill(&mut self, id: i32, cut_power: bool) {
         let seed = self.rng.next_u64();
         let node = self.node(id);
-        let Some(up) = node.running.take() else { return };
-        up.work.lock().clear();
-        drop(up);
+        let Some(running) = node.running.take() else { return };
+        running.work.lock().clear();
+        drop(running);
 
         if cut_power {
             node.disk.cut_power(seed).expect("it has no real files");
@@ -258,13 +258,13 @@ impl ReplicationSim {
     /// Puts the newest metadata into effect.
     fn apply(&mut self, id: i32) {
         let new = Arc::new(self.controller_image.clone());
-        let Some(up) = self.node(id).running.as_mut() else { return };
-        up.partitions.apply(&up.image, &new, NOW);
+        let Some(running) = self.node(id).running.as_mut() else { return };
+        running.partitions.apply(&running.image, &new, NOW);
 
-        let started = up.supervisor.apply(&up.image, &new);
-        up.fetchers.extend(started.into_iter().map(|fetch_loop| (fetch_loop, InFlight::Nothing)));
-        up.fetchers.retain(|(fetch_loop, _)| !fetch_loop.inbox.stop.is_cancelled());
-        up.image = new;
+        let started = running.supervisor.apply(&running.image, &new);
+        running.fetchers.extend(started.into_iter().map(|fetch_loop| (fetch_loop, InFlight::Nothing)));
+        running.fetchers.retain(|(fetch_loop, _)| !fetch_loop.inbox.stop.is_cancelled());
+        running.image = new;
     }
 
     fn produce(&mut self, id: i32) {
@@ -272,7 +272,8 @@ impl ReplicationSim {
         let records = self.rng.below(3) + 1;
         self.next_value += 1;
         let value = Bytes::from(format!("{}-{}", self.next_value, "x".repeat(self.rng.below(200))));
-        let Some(partition) = self.running_broker(id).and_then(|up| up.partitions.find("t", index)) else {
+        let Some(partition) = self.running_broker(id).and_then(|running| running.partitions.find("t", index))
+        else {
             return;
         };
 
@@ -295,8 +296,9 @@ impl ReplicationSim {
 
     fn acknowledge(&mut self) {
         for pending in std::mem::take(&mut self.pending) {
-            let partition =
-                self.running_broker(pending.node).and_then(|up| up.partitions.find("t", pending.partition));
+            let partition = self
+                .running_broker(pending.node)
+                .and_then(|running| running.partitions.find("t", pending.partition));
             let Some(partition) = partition else { continue };
             match partition.wait_committed_in_epoch(pending.epoch, pending.end).now_or_never() {
                 None => self.pending.push(pending),
@@ -314,10 +316,13 @@ impl ReplicationSim {
         let lost = drops_messages && self.rng.one_in(12);
         let now = self.now();
         let at = self.rng.below(NODES.len());
-        let Some(up) = self.node(id).running.as_mut().filter(|up| !up.fetchers.is_empty()) else { return };
-        let at = at % up.fetchers.len();
-        let broker_epoch = up.broker_epoch;
-        let (mut fetch_loop, in_flight) = up.fetchers.remove(at);
+        let Some(running) = self.node(id).running.as_mut().filter(|running| !running.fetchers.is_empty())
+        else {
+            return;
+        };
+        let at = at % running.fetchers.len();
+        let broker_epoch = running.broker_epoch;
+        let (mut fetch_loop, in_flight) = running.fetchers.remove(at);
 
         let is_on_the_wire = !matches!(in_flight, InFlight::Nothing | InFlight::Sent(FetchAction::Work(_)));
         self.counters.lost_messages += usize::from(lost && is_on_the_wire);
@@ -328,8 +333,12 @@ impl ReplicationSim {
             InFlight::Sent(FetchAction::Fetch(_)) | InFlight::Response(_)
                 if fetch_loop.should_abandon_fetch(now) => {}
             InFlight::Sent(FetchAction::Fetch(request)) => match leader {
-                Ok(up) => {
-                    next = InFlight::Response(test_support::fetch(&up.partitions, &up.sessions, request));
+                Ok(running) => {
+                    next = InFlight::Response(test_support::fetch(
+                        &running.partitions,
+                        &running.sessions,
+                        request,
+                    ));
                 }
                 Err(error) => fetch_loop.on_fetch_response(Err(error), now),
             },
@@ -338,7 +347,9 @@ impl ReplicationSim {
             }
             InFlight::Sent(FetchAction::Bounds(both)) => {
                 fetch_loop.on_bounds_responses(
-                    leader.map(|up| both.map(|request| test_support::list_offsets(&up.partitions, &request))),
+                    leader.map(|running| {
+                        both.map(|request| test_support::list_offsets(&running.partitions, &request))
+                    }),
                     now,
                 );
             }
@@ -379,12 +390,12 @@ impl ReplicationSim {
     /// Delivers a broker's AlterPartition request or its response. Either may be dropped.
     fn propose(&mut self, id: i32, drops_messages: bool) {
         let now = self.now();
-        let Some(up) = self.node(id).running.as_mut() else { return };
-        if let Some(result) = up.alter_response.take() {
-            return up.proposer.handle_response(result, now);
+        let Some(running) = self.node(id).running.as_mut() else { return };
+        if let Some(result) = running.alter_response.take() {
+            return running.proposer.handle_response(result, now);
         }
 
-        let Some(request) = up.proposer.next_request(up.broker_epoch, now) else { return };
+        let Some(request) = running.proposer.next_request(running.broker_epoch, now) else { return };
         let request_lost = drops_messages && self.rng.one_in(6);
         let response_lost = drops_messages && self.rng.one_in(6);
         let response = (!request_lost).then(|| self.alter_partition(&request(3))).filter(|_| !response_lost);
@@ -392,15 +403,16 @@ impl ReplicationSim {
     }
 
     fn sync(&mut self, id: i32) {
-        let Some(up) = self.running_broker(id) else { return };
-        let work = std::mem::take(&mut *up.work.lock());
+        let Some(running) = self.running_broker(id) else { return };
+        let work = std::mem::take(&mut *running.work.lock());
         work.into_iter().for_each(|work| work());
     }
 
     fn delete_records(&mut self, id: i32) {
         let index = i32::try_from(self.rng.below(2)).unwrap();
         let retained = i64::try_from(self.rng.below(40)).unwrap();
-        let Some(partition) = self.running_broker(id).and_then(|up| up.partitions.find("t", index)) else {
+        let Some(partition) = self.running_broker(id).and_then(|running| running.partitions.find("t", index))
+        else {
             return;
         };
         let before = Offset(partition.high_watermark().0.saturating_sub(retained).max(0));

@@ -119,8 +119,8 @@ impl TieringSim {
     /// Stops the tiered storage of killed brokers, and starts that of restarted ones.
     fn sync_with_brokers(&mut self) {
         self.brokers.retain(|id, _| self.cluster.running_broker(*id).is_some());
-        for (id, up) in NODES.into_iter().filter_map(|id| Some((id, self.cluster.running_broker(id)?))) {
-            let start = || TieredBroker::start(&self.services, &self.config, Arc::clone(&up.partitions));
+        for (id, running) in NODES.into_iter().filter_map(|id| Some((id, self.cluster.running_broker(id)?))) {
+            let start = || TieredBroker::start(&self.services, &self.config, Arc::clone(&running.partitions));
             self.brokers.entry(id).or_insert_with(start);
         }
         let mut state = self.services.state.lock();

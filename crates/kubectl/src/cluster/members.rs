@@ -1,5 +1,5 @@
-//! Finds a cluster's members (KafkaTenants, KafkaTopics and KafkaUsers) that have problems, in the cluster's
-//! namespace and in its tenants' namespaces.
+//! Finds a cluster's dependent resources (KafkaTenants, KafkaTopics and KafkaUsers) that have problems, in
+//! the cluster's namespace and in its tenants' namespaces.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Selects the objects that re-create a cluster. Only `command` does I/O.
+//! Selects the objects that re-create a cluster: the KafkaCluster, its Secrets and object stores, and its
+//! members (KafkaTenants, KafkaTopics and KafkaUsers). Only `command` does I/O.
 
 pub(crate) mod command;
 mod members;

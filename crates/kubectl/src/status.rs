@@ -17,8 +17,8 @@ const MAX_LINES: usize = 5;
 const MAX_TENANTS: usize = 10;
 
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
-    let members = DependentResources::read(kubectl, cluster)?;
-    let findings = why::all_findings(kubectl, cluster, &members);
+    let dependents = DependentResources::read(kubectl, cluster)?;
+    let findings = why::all_findings(kubectl, cluster, &dependents);
     let hibernation = hibernation(cluster);
 
     let state = hibernation.unwrap_or(if findings.is_empty() {
@@ -46,8 +46,8 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         .plan
         .iter()
         .for_each(|restart_plan| print_line(format!("{}\n", format_plan(restart_plan))));
-    if !members.tenants.is_empty() {
-        print_line(format!("{}\n", format_tenants(&members.tenants)));
+    if !dependents.tenants.is_empty() {
+        print_line(format!("{}\n", format_tenants(&dependents.tenants)));
     }
 
     if hibernation.is_none() {
@@ -60,7 +60,7 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     print_tiered_storage(cluster);
     print_backup(cluster);
     cluster.status.restore.iter().for_each(print_restore);
-    why::warnings(cluster, &members).iter().for_each(|warning| print_line(format!("Warning: {warning}")));
+    why::warnings(cluster, &dependents).iter().for_each(|warning| print_line(format!("Warning: {warning}")));
     Ok(())
 }
 

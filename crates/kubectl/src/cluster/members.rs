@@ -36,21 +36,21 @@ impl DependentResources {
 
     fn read_with(cluster: &Cluster, list: List<'_>) -> anyhow::Result<Self> {
         let cluster_namespace = cluster.metadata.namespace.as_str();
-        let mut members = Self::default();
+        let mut dependents = Self::default();
 
-        let mut objects = members.list_tenants(cluster_namespace, list);
-        members.tenants = objects.iter().map(read_tenant).collect::<Result<_, _>>()?;
-        members.tenants.retain(|tenant| tenant.spec.cluster == cluster.metadata.name);
+        let mut objects = dependents.list_tenants(cluster_namespace, list);
+        dependents.tenants = objects.iter().map(read_tenant).collect::<Result<_, _>>()?;
+        dependents.tenants.retain(|tenant| tenant.spec.cluster == cluster.metadata.name);
 
-        let namespaces = members.tenants.iter().flat_map(|tenant| &tenant.spec.namespaces);
+        let namespaces = dependents.tenants.iter().flat_map(|tenant| &tenant.spec.namespaces);
         let tenant_namespaces: BTreeSet<String> =
             namespaces.filter(|namespace| *namespace != cluster_namespace).cloned().collect();
-        objects.extend(members.list_topics_and_users(cluster_namespace, &tenant_namespaces, list)?);
+        objects.extend(dependents.list_topics_and_users(cluster_namespace, &tenant_namespaces, list)?);
 
         for object in objects {
-            members.add(DependentResource::try_from(object)?, cluster, &tenant_namespaces);
+            dependents.add(DependentResource::try_from(object)?, cluster, &tenant_namespaces);
         }
-        Ok(members)
+        Ok(dependents)
     }
 
     fn list_tenants(&mut self, namespace: &str, list: List<'_>) -> Vec<Value> {
@@ -93,19 +93,20 @@ impl DependentResources {
         Ok(all)
     }
 
-    fn add(&mut self, member: DependentResource, cluster: &Cluster, tenant_namespaces: &BTreeSet<String>) {
-        if !member.needs_attention() {
+    fn add(&mut self, resource: DependentResource, cluster: &Cluster, tenant_namespaces: &BTreeSet<String>) {
+        if !resource.needs_attention() {
             return;
         }
 
-        let namespace = &member.metadata.namespace;
+        let namespace = &resource.metadata.namespace;
         let is_namespace_allowed =
             *namespace == cluster.metadata.namespace || tenant_namespaces.contains(namespace);
-        let has_no_cluster = member.conditions.iter().any(|condition| condition.reason == "ClusterNotFound");
-        if is_namespace_allowed && member.refers_to(cluster) {
-            self.unreconciled.push(member);
-        } else if member.refers_to(cluster) || (is_namespace_allowed && has_no_cluster) {
-            self.orphans.push(member);
+        let has_no_cluster =
+            resource.conditions.iter().any(|condition| condition.reason == "ClusterNotFound");
+        if is_namespace_allowed && resource.refers_to(cluster) {
+            self.unreconciled.push(resource);
+        } else if resource.refers_to(cluster) || (is_namespace_allowed && has_no_cluster) {
+            self.orphans.push(resource);
         }
     }
 }
@@ -139,7 +140,7 @@ mod tests {
         ];
 
         let cluster = Cluster::try_from(json!({"metadata": {"name": "demo", "namespace": "kafka"}})).unwrap();
-        let members = DependentResources::read_with(&cluster, &|kinds, namespace| {
+        let dependents = DependentResources::read_with(&cluster, &|kinds, namespace| {
             if let Some(error) = injected_error(kinds, namespace) {
                 anyhow::bail!("{error}");
             }
@@ -150,29 +151,29 @@ mod tests {
                 .cloned()
                 .collect())
         });
-        members.unwrap()
+        dependents.unwrap()
     }
 
-    fn names(members: &[DependentResource]) -> Vec<&str> {
-        members.iter().map(|member| member.metadata.name.as_str()).collect()
+    fn names(resources: &[DependentResource]) -> Vec<&str> {
+        resources.iter().map(|resource| resource.metadata.name.as_str()).collect()
     }
 
     #[test]
     fn tenants_and_their_resources_are_found_in_all_namespaces() {
-        let members = read(|_, _| None);
+        let dependents = read(|_, _| None);
 
-        assert_eq!(names(&members.unreconciled), ["shop", "own", "orders", "app"]);
-        assert_eq!(names(&members.orphans), ["lost", "ungranted"]);
-        assert!(members.list_warnings.is_empty());
+        assert_eq!(names(&dependents.unreconciled), ["shop", "own", "orders", "app"]);
+        assert_eq!(names(&dependents.orphans), ["lost", "ungranted"]);
+        assert!(dependents.list_warnings.is_empty());
     }
 
     #[test]
     fn forbidden_namespace_is_reported_and_others_are_still_listed() {
-        let members = read(|_, namespace| matches!(namespace, None | Some("blue")).then_some("forbidden"));
+        let dependents = read(|_, namespace| matches!(namespace, None | Some("blue")).then_some("forbidden"));
 
-        assert_eq!(names(&members.unreconciled), ["shop", "own", "orders"]);
+        assert_eq!(names(&dependents.unreconciled), ["shop", "own", "orders"]);
         assert_eq!(
-            members.list_warnings,
+            dependents.list_warnings,
             ["1 namespace(s) of tenants were not checked, such as blue: forbidden"]
         );
     }

@@ -45,9 +45,9 @@ impl Finding {
 }
 
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
-    let members = DependentResources::read(kubectl, cluster)?;
-    let problems = all_findings(kubectl, cluster, &members);
-    report(kubectl, cluster, &members, problems).into_iter().for_each(print_line);
+    let dependents = DependentResources::read(kubectl, cluster)?;
+    let problems = all_findings(kubectl, cluster, &dependents);
+    report(kubectl, cluster, &dependents, problems).into_iter().for_each(print_line);
     Ok(())
 }
 
@@ -56,11 +56,11 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
 fn report(
     kubectl: &Kubectl,
     cluster: &Cluster,
-    members: &DependentResources,
+    dependents: &DependentResources,
     mut problems: Vec<Finding>,
 ) -> Vec<String> {
     let (causes, others): (Vec<_>, Vec<_>) =
-        warnings(cluster, members).into_iter().partition(|warning| warning.starts_with(STARTED_EMPTY));
+        warnings(cluster, dependents).into_iter().partition(|warning| warning.starts_with(STARTED_EMPTY));
 
     let mut lines = Vec::from_iter(causes.iter().map(|warning| format!("Warning: {warning}")));
     if problems.is_empty() && causes.is_empty() {
@@ -69,7 +69,7 @@ fn report(
     }
 
     // A topic with a misspelled `spec.cluster` would otherwise be reported for no cluster.
-    problems.extend(member_findings(cluster, &members.orphans));
+    problems.extend(member_findings(cluster, &dependents.orphans));
     for finding in problems {
         let kubectl =
             kubectl.with_namespace(finding.namespace.as_ref().unwrap_or(&cluster.metadata.namespace));
@@ -84,10 +84,10 @@ fn report(
 }
 
 /// [`findings`], followed by pending manual tasks.
-pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, members: &DependentResources) -> Vec<Finding> {
+pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, dependents: &DependentResources) -> Vec<Finding> {
     let pending_deletions = held_topics::message(kubectl, cluster);
 
-    let mut problems = findings(cluster, &members.unreconciled);
+    let mut problems = findings(cluster, &dependents.unreconciled);
     problems
         .extend(pending_deletions.map(|message| Finding::new(CLUSTER, held_topics::REASON, &message, None)));
     problems.extend(export_finding(cluster));
@@ -95,7 +95,7 @@ pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, members: &DependentRes
 }
 
 /// Warnings that can apply even if every resource matches its spec.
-pub fn warnings(cluster: &Cluster, members: &DependentResources) -> Vec<String> {
+pub fn warnings(cluster: &Cluster, dependents: &DependentResources) -> Vec<String> {
     let mut warnings = cluster.status.warnings.clone();
     if let Some(restore) = cluster.status.restore.as_ref().filter(|restore| !restore.revoked.is_empty()) {
         warnings.push(format!(
@@ -104,7 +104,7 @@ pub fn warnings(cluster: &Cluster, members: &DependentResources) -> Vec<String> 
         ));
     }
 
-    for tenant in &members.tenants {
+    for tenant in &dependents.tenants {
         if let Some(status) = tenant.status.as_ref().filter(|status| !status.unmanaged_users.is_empty()) {
             warnings.push(format!(
                 "KafkaTenant {}: status.unmanagedUsers lists users that have access but no KafkaUser: {}",
@@ -114,7 +114,7 @@ pub fn warnings(cluster: &Cluster, members: &DependentResources) -> Vec<String> 
         }
     }
 
-    warnings.extend_from_slice(&members.list_warnings);
+    warnings.extend_from_slice(&dependents.list_warnings);
     warnings
 }
 
@@ -239,9 +239,9 @@ fn export_finding(cluster: &Cluster) -> Option<Finding> {
 }
 
 /// Groups resources with the same kind, reason and message into one finding.
-fn member_findings(cluster: &Cluster, members: &[DependentResource]) -> Vec<Finding> {
+fn member_findings(cluster: &Cluster, resources: &[DependentResource]) -> Vec<Finding> {
     let mut groups = std::collections::BTreeMap::<_, Vec<&Metadata>>::new();
-    for DependentResource { kind, metadata, conditions, .. } in members {
+    for DependentResource { kind, metadata, conditions, .. } in resources {
         let ready = conditions::find(ConditionType::Ready, conditions);
         let (reason, message) = ready
             .map_or(("NotSeen", "not reconciled by the operator yet"), |condition| {
@@ -250,15 +250,16 @@ fn member_findings(cluster: &Cluster, members: &[DependentResource]) -> Vec<Find
         groups.entry((kind.as_str(), reason, message)).or_default().push(metadata);
     }
 
-    let qualified = |member: &&Metadata| match member.namespace == cluster.metadata.namespace {
-        true => member.name.clone(),
-        false => format!("{}/{}", member.namespace, member.name),
+    let qualified = |resource: &&Metadata| match resource.namespace == cluster.metadata.namespace {
+        true => resource.name.clone(),
+        false => format!("{}/{}", resource.namespace, resource.name),
     };
     let finding = |((kind, reason, message), group): ((&str, &str, &str), Vec<&Metadata>)| {
         let names = join_truncated(&Vec::from_iter(group.iter().map(qualified)));
-        let command =
-            group.first().map(|member| format!("describe {}.ottla.dev/{}", kind.to_lowercase(), member.name));
-        let namespace = group.first().map(|member| member.namespace.clone());
+        let command = group
+            .first()
+            .map(|resource| format!("describe {}.ottla.dev/{}", kind.to_lowercase(), resource.name));
+        let namespace = group.first().map(|resource| resource.namespace.clone());
         Finding { namespace, ..Finding::new(kind, reason, &format!("{kind} {names}: {message}"), command) }
     };
     groups.into_iter().map(finding).collect()

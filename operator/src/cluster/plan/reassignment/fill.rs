@@ -117,11 +117,12 @@ fn pick_partition(layout: &ReplicaLayout, among: Range<usize>, from: i32, to: i3
         !partition.is_moving && has(from) && !has(to) && surplus(partition) > 0 && keeps_racks()
     };
 
-    let parts = among.filter_map(|index| Some((index, layout.partitions.get(index)?)));
-    let best = parts.filter(|(_, partition)| is_movable(partition)).min_by_key(|(_, part)| {
-        let leads_more = layout.topic_leader_count(part, from) >= layout.topic_leader_count(part, to) + 2
-            && layout.compare_to_leader_share(part, from) == Ordering::Greater;
-        (Reverse(surplus(part)), (part.preferred_leader() == Some(from)) != leads_more)
+    let candidates = among.filter_map(|index| Some((index, layout.partitions.get(index)?)));
+    let best = candidates.filter(|(_, partition)| is_movable(partition)).min_by_key(|(_, partition)| {
+        let leads_more = layout.topic_leader_count(partition, from)
+            >= layout.topic_leader_count(partition, to) + 2
+            && layout.compare_to_leader_share(partition, from) == Ordering::Greater;
+        (Reverse(surplus(partition)), (partition.preferred_leader() == Some(from)) != leads_more)
     });
     best.map(|(index, _)| index)
 }

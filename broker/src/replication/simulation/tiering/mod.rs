@@ -296,7 +296,7 @@ fn injected_tiered_storage_bugs_are_detected() {
 
 #[test]
 fn a_reset_to_the_leaders_log_start_offset_survives_a_crash() {
-    let TieringSim { cluster: mut cluster, .. } = TieringSim::new(0);
+    let TieringSim { mut cluster, .. } = TieringSim::new(0);
     cluster.apply(2);
     let partitions = Arc::clone(&cluster.running_broker(2).unwrap().partitions);
     partitions.find("t", 0).unwrap().reset_to_leader_range(0, Offset(10), Offset(20), super::NOW).unwrap();

@@ -189,7 +189,7 @@ impl LogDirectory {
         self.commits.changed.notify_all();
     }
 
-    /// Flushes a round. With `tree`, all partitions still in this directory share one sync.
+    /// Flushes a round. With `syncfs`, all partitions still in this directory share one sync.
     fn flush_all(&self, round: &[FlushRequest], tree: Option<&dyn DiskTree>, now: TimestampMs) {
         let partitions: Vec<_> = round.iter().map(|request| &request.partition).collect();
         // From here on, an append requests a new flush in the next round.

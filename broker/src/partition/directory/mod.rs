@@ -60,8 +60,8 @@ pub struct LogDirectory {
     partition_count: AtomicUsize,
     load_progress: Mutex<LogLoadProgress>,
     failures: Arc<Notify>,
-    /// Opened up front, because a sync reports only the write errors since the open. `None` if the platform
-    /// cannot sync a whole tree.
+    /// Opened up front, because `syncfs` reports only the write errors since the open. `None` if the platform
+    /// does not support it.
     tree: Option<Arc<dyn DiskTree>>,
     commits: GroupCommit,
     write_back: WriteBack,
@@ -159,7 +159,7 @@ impl LogDirectory {
         &self.disk
     }
 
-    /// A handle that syncs the whole directory tree at once, if the platform supports that.
+    /// A handle that syncs the whole file system at once, if the platform supports that.
     pub(in crate::partition) fn tree(&self) -> Option<&dyn DiskTree> {
         self.tree.as_deref()
     }

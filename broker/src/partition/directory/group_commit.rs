@@ -130,15 +130,15 @@ impl LogDirectory {
     }
 
     pub(in crate::partition) fn flush_together(self: &Arc<Self>, partitions: Vec<Arc<Partition>>) {
-        let ticket = Arc::new(());
+        let completion_token = Arc::new(());
         let waiting = partitions
             .into_iter()
-            .map(|partition| FlushRequest { partition, ticket: Some(Arc::clone(&ticket)) });
+            .map(|partition| FlushRequest { partition, ticket: Some(Arc::clone(&completion_token)) });
 
         let mut rounds = self.commits.rounds.lock();
         rounds.waiting.extend(waiting);
         rounds.workers += 1;
-        while Arc::strong_count(&ticket) > 1 {
+        while Arc::strong_count(&completion_token) > 1 {
             self.next_round(&mut rounds);
         }
 
@@ -179,26 +179,26 @@ impl LogDirectory {
 
         let round = rounds.begin();
         let began = clock::uptime();
-        let tree =
+        let syncfs =
             self.tree().filter(|_| rounds.costs.choose(round.len(), began) == SyncStrategy::FileSystem);
-        MutexGuard::unlocked(rounds, || self.flush_all(&round, tree, clock::now()));
+        MutexGuard::unlocked(rounds, || self.flush_all(&round, syncfs, clock::now()));
 
-        let strategy = if tree.is_some() { SyncStrategy::FileSystem } else { SyncStrategy::PerLog };
+        let strategy = if syncfs.is_some() { SyncStrategy::FileSystem } else { SyncStrategy::PerLog };
         rounds.costs.record(strategy, round.len(), clock::uptime().saturating_sub(began));
         rounds.end(round);
         self.commits.changed.notify_all();
     }
 
     /// Flushes a round. With `syncfs`, all partitions still in this directory share one sync.
-    fn flush_all(&self, round: &[FlushRequest], tree: Option<&dyn DiskTree>, now: TimestampMs) {
+    fn flush_all(&self, round: &[FlushRequest], syncfs: Option<&dyn DiskTree>, now: TimestampMs) {
         let partitions: Vec<_> = round.iter().map(|request| &request.partition).collect();
         // From here on, an append requests a new flush in the next round.
         partitions.iter().for_each(|partition| partition.clear_flush_request());
 
-        let individual = match tree {
-            Some(tree) => {
+        let individual = match syncfs {
+            Some(syncfs) => {
                 let (prepared, individual) = self.prepare_flushes(&partitions);
-                sync(tree, &prepared, now);
+                sync(syncfs, &prepared, now);
                 individual
             }
             None => partitions,
@@ -239,12 +239,12 @@ struct PreparedFlush<'a> {
 }
 
 /// Syncs the file system and completes each prepared flush.
-fn sync(tree: &dyn DiskTree, prepared: &[PreparedFlush<'_>], now: TimestampMs) {
+fn sync(syncfs: &dyn DiskTree, prepared: &[PreparedFlush<'_>], now: TimestampMs) {
     if prepared.is_empty() {
         return;
     }
 
-    let synced = tree.sync();
+    let synced = syncfs.sync();
     if let Err(error) = &synced {
         warn!(%error, "file system sync failed, possibly because of another program's file; syncing each log separately");
     }

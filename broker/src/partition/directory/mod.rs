@@ -114,9 +114,10 @@ impl LogDirectory {
         failures: Arc<Notify>,
         offline: bool,
     ) -> Self {
-        let (cordoned, partition_count, commits, write_back, write_queue, stalls) = Default::default();
-        let disk: Arc<dyn Disk> = watched_disk::WatchedDisk::new(disk, &stalls);
-        let tree = disk.open_tree(&path).ok();
+        let (cordoned, partition_count, group_commit, write_back, write_queue, stall_detector) =
+            Default::default();
+        let disk: Arc<dyn Disk> = watched_disk::WatchedDisk::new(disk, &stall_detector);
+        let syncfs_handle = disk.open_tree(&path).ok();
         let offline = offline.into();
 
         Self {
@@ -133,11 +134,11 @@ impl LogDirectory {
                 last_progress: clock::monotonic(),
             }),
             failures,
-            tree,
-            commits,
+            tree: syncfs_handle,
+            commits: group_commit,
             write_back,
             write_queue,
-            stalls,
+            stalls: stall_detector,
             is_handover_pending: AtomicBool::new(false),
             is_handover_confirmed: AtomicBool::new(false),
             has_resigned: AtomicBool::new(false),

@@ -139,7 +139,7 @@ impl Move {
         partition: Arc<Partition>,
         target: Arc<LogDirectory>,
         copy: Log,
-        clean_before: Option<Offset>,
+        initial_cleaner_offset: Option<Offset>,
         is_confirmed: bool,
     ) -> Arc<Self> {
         let metrics = CopyMetrics::default();
@@ -148,7 +148,7 @@ impl Move {
         Arc::new(Self {
             partition,
             target,
-            clean_before,
+            clean_before: initial_cleaner_offset,
             is_confirmed: is_confirmed.into(),
             is_requested: AtomicBool::new(false),
             failed: AtomicBool::new(false),

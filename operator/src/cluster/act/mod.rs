@@ -207,6 +207,7 @@ async fn apply_workload(
     apply::nodes(cluster, observed, workload, restart, context).await?;
     apply::pdbs(cluster, observed, &restart.evictable, context).await?;
 
+    // Hibernation waits until the brokers have written a final restore point to the backup.
     if !last_point::delays_hibernation(cluster, observed, resource, context).await {
         for set in plan::pause::plan(cluster, observed, &restart.nodes_to_apply) {
             context.writer.scale(&cluster.namespace, &set.name, &set.uid, set.replicas).await?;
@@ -215,7 +216,8 @@ async fn apply_workload(
     Ok(())
 }
 
-/// Takes the next step of a rolling restart, and starts the waiting pods of an ephemeral quorum.
+/// Performs the next step of a rolling restart. If the controllers have ephemeral storage, also starts the
+/// pods that are waiting for the quorum.
 async fn restart_nodes(
     scope: &restart::ActionScope<'_>,
     workload: &Workload,

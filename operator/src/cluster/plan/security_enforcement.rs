@@ -40,7 +40,8 @@ pub fn observation_seconds(cluster: &ValidatedCluster) -> i64 {
     cluster.security.quiet_seconds.unwrap_or(DEFAULT_QUIET_SECONDS)
 }
 
-/// Builds the security status, except for the CAs. The next reconciliation applies its stages to the nodes.
+/// Builds the security status, except for the CAs. The next reconciliation applies its enforcement modes to
+/// the nodes.
 pub fn plan(
     cluster: &ValidatedCluster,
     before: Option<&SecurityStatus>,

@@ -119,11 +119,11 @@ pub async fn execute(
     // Observe Kafka, and update what needs no restart.
     let mut workload = build::workload(cluster, observed, addresses);
     let leaving = leaving_nodes(cluster, observed, context);
-    let is_due = plan::restart::is_due(cluster, &workload, observed);
+    let is_restart_due = plan::restart::is_due(cluster, &workload, observed);
     let desired_addresses = addresses::compute_desired(cluster, observed, addresses);
     let (address_updates, kafka_state) = futures::join!(
         addresses::update_advertised(cluster, &desired_addresses, identity),
-        brokers::fetch_kafka_state(cluster, observed, &leaving, is_due, context),
+        brokers::fetch_kafka_state(cluster, observed, &leaving, is_restart_due, context),
     );
     let config_outcome =
         dynamic_config::reconcile(cluster, observed, resource, &kafka_state, &context.kafka).await;

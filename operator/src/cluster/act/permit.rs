@@ -262,10 +262,10 @@ fn evaluate_permit(response: &ShutdownPermit) -> Result<Option<String>, String> 
 }
 
 fn describe_impact(impact: &StopImpact) -> Option<String> {
-    let majority =
+    let quorum_impact =
         impact.loses_quorum.then(|| "the controller quorum has no majority without this node".to_owned());
     let first = impact.partitions.first();
-    majority.or_else(|| {
+    quorum_impact.or_else(|| {
         first.map(|partition| {
             format!("partition {partition} would drop below min.insync.replicas without this node")
         })
@@ -341,8 +341,8 @@ mod tests {
             // An unready voter may be the reason why there is no quorum.
             let mut observed = observed.clone();
             observed.pods[0].status = None;
-            let itself = StopCheck::UnreadyVoter("demo-main-0".to_owned());
-            assert_eq!(select_check(&cluster, &observed, &kafka_state, NodeId(0)), itself);
+            let unready_voter = StopCheck::UnreadyVoter("demo-main-0".to_owned());
+            assert_eq!(select_check(&cluster, &observed, &kafka_state, NodeId(0)), unready_voter);
 
             // Node 7 is a broker without the controller role.
             assert_eq!(select_check(&cluster, &observed, &kafka_state, NodeId(7)), StopCheck::NotNeeded);

@@ -100,14 +100,15 @@ fn general_blocker(
     now: Timestamp,
 ) -> Option<&'static str> {
     let period_seconds = observation_seconds(cluster);
-    let have_watched =
+    let have_observed_full_period =
         reports.all.iter().all(|report| report.audit_duration_ms / 1000 >= period_seconds.unsigned_abs());
     if !reports.are_complete(cluster) {
         Some(
             "not enforced yet: waiting for all nodes to apply it in permissive mode and report the clients \
              that it would reject",
         )
-    } else if !have_watched || since.is_none_or(|since| now < add_seconds(since, period_seconds)) {
+    } else if !have_observed_full_period || since.is_none_or(|since| now < add_seconds(since, period_seconds))
+    {
         Some("waiting for the observation period (spec.security.quietSeconds) to pass on all nodes")
     } else if cluster.security.target != Some(Target::Closed) {
         Some("no client would be rejected; set spec.security.target: closed to enforce it")
@@ -125,8 +126,8 @@ struct Violations<'a> {
 
 impl<'a> Violations<'a> {
     fn of(cluster: &ValidatedCluster, reports: &'a SecurityReports) -> Self {
-        let is_relevant = |protection: &str, ago_ms: u64| {
-            cluster.has_enforcement_mode(protection, EnforcementMode::Trial)
+        let is_relevant = |setting: &str, ago_ms: u64| {
+            cluster.has_enforcement_mode(setting, EnforcementMode::Trial)
                 && ago_ms / 1000 < observation_seconds(cluster).unsigned_abs()
         };
         let clients = reports.all.iter().flat_map(|report| &report.insecure_clients);

@@ -34,7 +34,7 @@ pub fn is_scaling_complete(
 ) -> bool {
     let moves = &cluster.reassignment;
     let nodes = &cluster.nodes;
-    let is_filling = moves.rebalance == Rebalance::Auto && !moves.status.filling.is_empty();
+    let is_rebalancing = moves.rebalance == Rebalance::Auto && !moves.status.filling.is_empty();
     let is_voter = |id: i32| {
         kafka_state.quorum.as_ref().is_some_and(|quorum| quorum.voters.iter().any(|voter| voter.id == id))
     };
@@ -42,7 +42,7 @@ pub fn is_scaling_complete(
     nodes.iter().map(|node| &node.id.0).eq(&moves.previous_node_ids)
         && observed.stateful_sets.iter().all(|set| nodes.iter().any(|node| node.name == set.name_any()))
         && (nodes.len() == 1 || cluster.controllers().all(|node| is_voter(node.id.0)))
-        && !is_filling
+        && !is_rebalancing
         && moves.status.partitions.is_empty()
 }
 
@@ -52,22 +52,23 @@ pub fn min_isr(
     image: &MetadataImage,
     is_scaling_complete: bool,
 ) -> Vec<ConfigUpdate> {
-    let size = cluster.replication_defaults;
-    let (from, to) = match size.brokers {
+    let defaults = cluster.replication_defaults;
+    let (from, to) = match defaults.brokers {
         3 if is_scaling_complete => ("1", "2"),
-        ..3 if size.pending => ("2", "1"),
+        ..3 if defaults.pending => ("2", "1"),
         _ => return Vec::new(),
     };
 
-    let is_chosen = |key: &str| is_set_in_spec(cluster, key);
+    let is_user_set = |key: &str| is_set_in_spec(cluster, key);
     // With the higher minimum, the partition must still tolerate the loss of a broker.
-    let has_spare =
+    let tolerates_failure =
         |partition: &PartitionImage| to == "1" || (partition.isr.len() >= 3 && !partition.is_reassigning());
 
     let mut resources = Vec::new();
     for (name, keys) in INTERNAL {
-        let topic = image.topics.by_name(name).filter(|_| !keys.iter().any(|key| is_chosen(key)));
-        let topic = topic.filter(|topic| topic.partitions.values().all(|partition| has_spare(partition)));
+        let topic = image.topics.by_name(name).filter(|_| !keys.iter().any(|key| is_user_set(key)));
+        let topic =
+            topic.filter(|topic| topic.partitions.values().all(|partition| tolerates_failure(partition)));
         resources.extend(topic.map(|topic| ConfigResource::topic(topic.name.clone())));
     }
 
@@ -76,9 +77,9 @@ pub fn min_isr(
     let inheriting =
         image.topics.iter().filter(|topic| !image.configs.topic(&topic.name).contains_key(MIN_ISR));
     let mut partitions = inheriting.flat_map(|topic| topic.partitions.values());
-    if size.pending
-        && !is_chosen(MIN_ISR)
-        && partitions.all(|partition| partition.replicas.len() == 1 || has_spare(partition))
+    if defaults.pending
+        && !is_user_set(MIN_ISR)
+        && partitions.all(|partition| partition.replicas.len() == 1 || tolerates_failure(partition))
     {
         resources.push(ConfigResource::default_broker());
     }
@@ -165,7 +166,7 @@ mod tests {
         );
         assert!(
             changes(&scaled(2, 2, &json!({})), &cluster_with_min_isr("2")).is_empty(),
-            "it was set by hand"
+            "it was set manually"
         );
         let user_config = json!({MIN_ISR: 1, TRANSACTIONS_MIN_ISR: 1});
         assert!(changes(&scaled(1, 3, &user_config), &cluster_with_min_isr("1")).is_empty());

@@ -59,8 +59,8 @@ pub async fn run(context: Arc<Context>, clusters: Vec<Store<GuardedCluster>>, st
         }
 
         let now = Instant::now();
-        let guarded: Vec<_> = clusters.iter().flat_map(Store::state).collect();
-        let all = guarded.iter().filter_map(|c| c.0.as_ref().ok()).flat_map(brokers);
+        let cached_clusters: Vec<_> = clusters.iter().flat_map(Store::state).collect();
+        let all = cached_clusters.iter().filter_map(|c| c.0.as_ref().ok()).flat_map(brokers);
         let mut due = Vec::new();
         let mut new_poll_times = HashMap::new();
         for node in all {

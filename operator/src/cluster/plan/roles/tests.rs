@@ -126,7 +126,7 @@ impl FakeCluster {
 
 /// Every voter runs as a controller at all times, and the number of voters never drops below the initial one.
 #[test]
-fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
+fn voters_move_to_other_nodes_and_are_always_controllers() {
     for (before, after) in [
         (&[("a", BOTH, 3)][..], &[("a", BROKER, 3), ("b", CONTROLLER, 3)][..]),
         (&[("a", BROKER, 3), ("b", CONTROLLER, 3)], &[("a", BOTH, 3), ("b", CONTROLLER, 3)]),

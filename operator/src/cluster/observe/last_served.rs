@@ -1,6 +1,6 @@
-//! The last-served (last known good) revision of each node: the pod template and configuration with which it
-//! was last ready. It is recorded on both the StatefulSet and the ConfigMap. If one of the two is deleted, it
-//! is restored from the other, without applying any pending change.
+//! The last known good revision of each node: the pod template and configuration with which it was last
+//! ready. It is recorded on both the StatefulSet and the ConfigMap. If one of the two is deleted, it is
+//! restored from the other, without applying any pending change.
 
 use super::find_by_name;
 use k8s_openapi::{
@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// An object's annotations are limited to 256 KiB in total. A node with a larger record is recreated from the
-/// current spec instead.
+/// An object's annotations are limited to 256 KiB in total. A node with a larger snapshot is recreated from
+/// the current spec instead.
 pub const MAX_SNAPSHOT_BYTES: usize = 128 << 10;
 /// The annotations that identify the inputs from which a StatefulSet was rendered.
 const INPUT_ANNOTATIONS: [&str; 3] = [names::TEMPLATE_DIGEST, names::CONTENT_DIGEST, names::SPEC_DIGEST];

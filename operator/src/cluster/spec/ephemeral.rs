@@ -200,8 +200,8 @@ mod tests {
         let after = observed_running(&cluster);
         let volume = serde_json::json!(after.pods[0])["spec"]["volumes"][0].clone();
         assert_eq!(volume, serde_json::json!({"name": "data-0", "emptyDir": {"sizeLimit": "2Gi"}}));
-        let request =
+        let spec_digest =
             |observed: &Observed| observed.stateful_sets[0].annotations()[names::SPEC_DIGEST].clone();
-        assert!(after.pvcs.is_empty() && request(&before) != request(&after));
+        assert!(after.pvcs.is_empty() && spec_digest(&before) != spec_digest(&after));
     }
 }

@@ -213,9 +213,9 @@ impl ClusterIdentity {
         for pod in pods.iter().filter(|p| has_formatted(p)) {
             let id = pod.labels().get(names::NODE).and_then(|v| v.parse().ok()).map(NodeId);
             let Some(node) = id.and_then(|id| self.nodes.get_mut(&id)) else { continue };
-            let formats =
+            let ids_to_format =
                 pod.annotations().get(names::DIRECTORIES_TO_FORMAT).map(String::as_str).unwrap_or_default();
-            let is_listed = |d: &&mut Directory| formats.split(',').any(|id| id == d.id.to_string());
+            let is_listed = |d: &&mut Directory| ids_to_format.split(',').any(|id| id == d.id.to_string());
             node.directories.values_mut().filter(is_listed).for_each(|d| d.formatted = true);
         }
     }
@@ -255,8 +255,8 @@ fn find_initial_voters(
 pub fn has_formatted(pod: &Pod) -> bool {
     let statuses = pod.status.as_ref().and_then(|s| s.init_container_statuses.as_ref());
     statuses.into_iter().flatten().filter(|s| s.name == names::FORMAT_CONTAINER).any(|s| {
-        let ended = s.state.as_ref().and_then(|s| s.terminated.as_ref());
-        ended.is_some_and(|t| t.exit_code == 0)
+        let terminated = s.state.as_ref().and_then(|s| s.terminated.as_ref());
+        terminated.is_some_and(|t| t.exit_code == 0)
     })
 }
 

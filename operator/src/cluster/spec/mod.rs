@@ -268,7 +268,7 @@ impl ValidatedCluster {
 
     /// Whether the spec enables any security setting.
     pub fn is_secured(&self) -> bool {
-        self.enforcement_modes.values().any(|stage| *stage != EnforcementMode::Absent)
+        self.enforcement_modes.values().any(|mode| *mode != EnforcementMode::Absent)
     }
 
     /// The cluster's namespace and name.

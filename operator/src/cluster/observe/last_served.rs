@@ -26,11 +26,12 @@ const INPUT_ANNOTATIONS: [&str; 3] = [names::TEMPLATE_DIGEST, names::CONTENT_DIG
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LastReadySnapshot {
     /// The annotations that identify the StatefulSet's inputs.
+    #[serde(rename = "marks")]
     marks: BTreeMap<String, String>,
     /// The StatefulSet's spec without the format step, which runs only once.
     set: StatefulSetSpec,
     /// Pod template fields that are unknown to this release.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "newer", default, skip_serializing_if = "Option::is_none")]
     newer: Option<Value>,
     /// The ConfigMap's data.
     config: BTreeMap<String, String>,

@@ -57,7 +57,7 @@ async fn record_intent(context: &Context, task: &mut UserTask<'_>) -> Result<(),
     finalizer::add_finalizer(task.user, task.cached, context).await?;
 
     let managed = task.managed_during_changes();
-    if task.changes_kafka() && task.cached.status.made != managed {
+    if task.changes_kafka() && (task.cached.status.made != managed || task.cached.is_status_uncertain) {
         let username = Some(task.username.clone());
         let mut status = KafkaUserStatus { made: managed, username, ..task.cached.status.clone() };
         if status.conditions.is_empty() {
@@ -294,7 +294,7 @@ async fn write_if_changed(
     events: &AtomicUsize,
 ) -> Result<(), WriteError> {
     cached.is_reported = true;
-    if cached.status == status {
+    if cached.status == status && !cached.is_status_uncertain {
         return Ok(());
     }
 
@@ -316,8 +316,11 @@ async fn write(
     status: KafkaUserStatus,
 ) -> Result<(), WriteError> {
     let namespace = user.namespace().unwrap_or_default();
+    cached.is_status_uncertain = true;
     context.writer.status::<KafkaUser>(&namespace, &user.name_any(), &status).await?;
+
     cached.status = status;
+    cached.is_status_uncertain = false;
     Ok(())
 }
 

@@ -40,6 +40,8 @@ pub struct CachedUser {
     pub uid: Option<String>,
     /// The status as last written, or as first read. It can be newer than the watch's copy.
     pub status: KafkaUserStatus,
+    /// The last status write failed or was interrupted. It may have been applied, so `status` may be stale.
+    pub is_status_uncertain: bool,
     /// Whether the resource has the finalizer.
     pub has_finalizer: bool,
     /// The resource version from which `has_finalizer` was last read.

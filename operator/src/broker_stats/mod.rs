@@ -179,7 +179,7 @@ async fn poll_activity(cluster: &PolledCluster, state: &mut PollState, context: 
 
     let has_changed = context.clusters.update_stats(&cluster.key, |stats| {
         stats.rates.extend(rates);
-        stats.rates.drain(..reading.rates.len().saturating_sub(MAX_RATE_SAMPLES));
+        stats.rates.drain(..stats.rates.len().saturating_sub(MAX_RATE_SAMPLES));
         let has_changed = hanging.is_some() && hanging != stats.hanging_transactions;
         stats.hanging_transactions = hanging.or(stats.hanging_transactions.take());
         has_changed

@@ -1,6 +1,6 @@
 use super::*;
 use crate::{
-    cluster::plan::reassignment::cluster::FakeCluster,
+    cluster::plan::reassignment::world::FakeCluster,
     fixtures::{secured_cluster, tenant, topic},
     topic::{plan::group_by_topic, status::digest::StatusDigest},
 };

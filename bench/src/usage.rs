@@ -40,7 +40,7 @@ pub fn host_cpu_seconds() -> anyhow::Result<f64> {
 /// # Errors
 ///
 /// Fails if the process does not exist.
-pub fn resident(pid: u32) -> anyhow::Result<u64> {
+pub fn rss_bytes(pid: u32) -> anyhow::Result<u64> {
     let status =
         std::fs::read_to_string(format!("/proc/{pid}/status")).with_context(|| format!("process {pid}"))?;
     bytes_of(&status, "VmRSS:").with_context(|| format!("/proc/{pid}/status: no VmRSS"))
@@ -75,7 +75,7 @@ impl MemoryPeak {
         let thread_stopped = Arc::clone(&stopped);
         let thread = std::thread::spawn(move || {
             while !thread_stopped.load(Ordering::Relaxed) {
-                let total = pids.iter().map(|pid| resident(*pid).unwrap_or(0)).sum();
+                let total = pids.iter().map(|pid| rss_bytes(*pid).unwrap_or(0)).sum();
                 thread_peak.fetch_max(total, Ordering::Relaxed);
                 std::thread::sleep(SAMPLE_INTERVAL);
             }
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn reports_the_usage_of_this_process() {
         let pid = std::process::id();
-        assert!(resident(pid).unwrap() > 100_000);
+        assert!(rss_bytes(pid).unwrap() > 100_000);
         assert!(cpu_seconds(pid).unwrap() <= host_cpu_seconds().unwrap());
 
         let peak = MemoryPeak::start(vec![pid]);

@@ -308,7 +308,7 @@ async fn a_forwarded_request_counts_against_the_quota_of_its_client() {
     let limit = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
     let wrapped = controller.client.call(&envelope(&limit, 1, "admin"), 0).await;
     assert_eq!(unwrap_envelope::<AlterClientQuotasRequest>(wrapped, 1).entries[0].error_code, 0);
-    controller.node.node.broker().catch_up().await;
+    controller.node.node.broker().wait_for_latest_metadata().await;
 
     let mut outcomes = Vec::new();
     for (name, client) in [("a", "greedy"), ("b", "greedy"), ("c", "greedy"), ("d", "modest")] {

@@ -267,7 +267,7 @@ async fn begin_slow_move(dir: &Path, overrides: &[(&str, &str)]) -> (Node, Clien
     set_configs(&mut client, BROKER, "", &[(RATE, "1000")]).await;
     let target = move_target(dir, 0);
     // Wait until the broker has applied the throttle.
-    tokio::time::timeout(TEST_TIMEOUT, node.broker().catch_up()).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, node.broker().wait_for_latest_metadata()).await.unwrap();
     assert_eq!(move_replica(&mut client, path(dir, target), "t", 0).await, ErrorCode::None);
     (node, client, target)
 }

@@ -12,7 +12,7 @@ async fn version_0_omits_offline_replicas() {
     let mut client = Client::connect(controller.address("PLAINTEXT").unwrap()).await;
     client.create_topic_on("t", &[1, 2]).await;
     broker.stop().await;
-    controller.broker().catch_up().await;
+    controller.broker().wait_for_latest_metadata().await;
 
     for (version, topics, error, replicas) in
         [(0, Some(Vec::new()), ErrorCode::ReplicaNotAvailable, &[1][..]), (1, None, ErrorCode::None, &[1, 2])]

@@ -13,7 +13,7 @@ pub enum SendStatus {
 
 /// One sent record.
 #[derive(Debug, Clone, Copy)]
-pub struct Entry {
+pub struct SentRecord {
     /// The acknowledged offset, or one of the codes below.
     offset: i64,
     partition: i32,
@@ -24,7 +24,7 @@ const ACKED_WITHOUT_OFFSET: i64 = -1;
 const PENDING: i64 = -2;
 const FAILED: i64 = -3;
 
-impl Entry {
+impl SentRecord {
     /// The record's send status.
     #[must_use]
     pub fn status(&self) -> SendStatus {
@@ -55,12 +55,12 @@ impl Entry {
 
 /// The records of one producer, by number.
 #[derive(Debug)]
-pub struct Ledger {
+pub struct SendHistory {
     producer: u32,
-    entries: Vec<Entry>,
+    entries: Vec<SentRecord>,
 }
 
-impl Ledger {
+impl SendHistory {
     /// Creates an empty history.
     #[must_use]
     pub fn new(producer: u32) -> Self {
@@ -75,7 +75,7 @@ impl Ledger {
 
     /// Adds a pending entry for the next record number. Call this before sending the record.
     pub fn record_send(&mut self, partition: i32) {
-        self.entries.push(Entry { offset: PENDING, partition, found: false });
+        self.entries.push(SentRecord { offset: PENDING, partition, found: false });
     }
 
     /// Marks a record as acknowledged. A negative offset means that the broker returned none.
@@ -92,7 +92,7 @@ impl Ledger {
         }
     }
 
-    pub(super) fn get_mut(&mut self, number: u64) -> Option<&mut Entry> {
+    pub(super) fn get_mut(&mut self, number: u64) -> Option<&mut SentRecord> {
         self.entries.get_mut(usize::try_from(number).ok()?)
     }
 
@@ -103,7 +103,7 @@ impl Ledger {
     }
 
     /// All records by number.
-    pub fn records(&self) -> impl Iterator<Item = (usize, &Entry)> {
+    pub fn records(&self) -> impl Iterator<Item = (usize, &SentRecord)> {
         self.entries.iter().enumerate()
     }
 }

@@ -26,7 +26,7 @@ use std::collections::HashMap;
 use serde::Serialize;
 
 pub use self::deliveries::Deliveries;
-pub use self::ledger::{Ledger, SendStatus};
+pub use self::ledger::{SendHistory, SendStatus};
 use crate::record::RecordId;
 
 /// Further violations are counted, but not described.
@@ -49,10 +49,10 @@ pub struct LogRecord {
 #[derive(Debug)]
 pub struct LogChecker {
     run: u64,
-    ledgers: Vec<Ledger>,
+    send_histories: Vec<SendHistory>,
     groups: Vec<Deliveries>,
     /// The highest number so far, by producer and partition.
-    highest: HashMap<(u32, i32), u64>,
+    highest_numbers: HashMap<(u32, i32), u64>,
     counts: LogCounts,
     violations: Vec<String>,
 }
@@ -113,7 +113,7 @@ pub struct Verdict {
     pub groups: Vec<GroupCounts>,
     /// Descriptions of the first violations.
     #[serde(rename = "faults")]
-    pub faults: Vec<String>,
+    pub violations: Vec<String>,
 }
 
 impl Verdict {
@@ -132,12 +132,12 @@ impl Verdict {
 impl LogChecker {
     /// Creates a checker from the send histories and deliveries of `run`.
     #[must_use]
-    pub fn new(run: u64, send_histories: Vec<Ledger>, groups: Vec<Deliveries>) -> Self {
+    pub fn new(run: u64, send_histories: Vec<SendHistory>, groups: Vec<Deliveries>) -> Self {
         Self {
             run,
-            ledgers: send_histories,
+            send_histories,
             groups,
-            highest: HashMap::new(),
+            highest_numbers: HashMap::new(),
             counts: LogCounts::default(),
             violations: Vec::new(),
         }
@@ -146,7 +146,7 @@ impl LogChecker {
     /// Checks the next record of the log. Offsets must ascend within each partition.
     pub fn check_record(&mut self, log_record: LogRecord) {
         let id_in_run = log_record.id.filter(|id| id.run == self.run);
-        self.compare_groups(&log_record, id_in_run);
+        self.compare_with_deliveries(&log_record, id_in_run);
         let Some(id) = id_in_run else {
             self.counts.foreign += 1;
             return;
@@ -157,14 +157,14 @@ impl LogChecker {
             self.counts.corrupt += 1;
             self.report_violation(format!("corrupt: {} is damaged", describe_record(&log_record, id)));
         }
-        self.compare_ledger(&log_record, id);
+        self.compare_with_sends(&log_record, id);
     }
 
     /// Finishes the check. Call this after the last record.
     #[must_use]
     pub fn verdict(mut self) -> Verdict {
         let mut verdict = Verdict::default();
-        for sends in std::mem::take(&mut self.ledgers) {
+        for sends in std::mem::take(&mut self.send_histories) {
             for (number, record) in sends.records() {
                 verdict.sent += 1;
                 match record.status() {
@@ -194,17 +194,17 @@ impl LogChecker {
             verdict.groups.push(counts);
         }
 
-        Verdict { log: self.counts, faults: self.violations, ..verdict }
+        Verdict { log: self.counts, violations: self.violations, ..verdict }
     }
 
-    fn compare_groups(&mut self, log_record: &LogRecord, id_in_run: Option<RecordId>) {
+    fn compare_with_deliveries(&mut self, log_record: &LogRecord, id_in_run: Option<RecordId>) {
         for group in &mut self.groups {
             group.compare_with_log(log_record.partition, log_record.offset, id_in_run);
         }
     }
 
-    fn compare_ledger(&mut self, log_record: &LogRecord, id: RecordId) {
-        let sends = self.ledgers.iter_mut().find(|sends| sends.producer() == id.producer);
+    fn compare_with_sends(&mut self, log_record: &LogRecord, id: RecordId) {
+        let sends = self.send_histories.iter_mut().find(|sends| sends.producer() == id.producer);
         let Some(record) = sends.and_then(|sends| sends.get_mut(id.number)) else {
             self.counts.corrupt += 1;
             return self
@@ -245,7 +245,7 @@ impl LogChecker {
     }
 
     fn compare_order(&mut self, log_record: &LogRecord, id: RecordId) {
-        let highest = self.highest.entry((id.producer, log_record.partition)).or_insert(id.number);
+        let highest = self.highest_numbers.entry((id.producer, log_record.partition)).or_insert(id.number);
         let previous = *highest;
         *highest = previous.max(id.number);
 

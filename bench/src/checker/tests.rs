@@ -10,21 +10,21 @@ fn id(producer: u32, number: u64) -> RecordId {
 
 /// Ten records from one producer, all acknowledged at their actual offsets and delivered to one group.
 struct RecordedRun {
-    ledger: Ledger,
+    sends: SendHistory,
     group: Deliveries,
     log: Vec<LogRecord>,
 }
 
 fn valid_run() -> RecordedRun {
     let mut run = RecordedRun {
-        ledger: Ledger::new(0),
+        sends: SendHistory::new(0),
         group: Deliveries::new("group".into(), RUN, &[100]),
         log: Vec::new(),
     };
     for number in 0..10 {
         let offset = 100 + i64::try_from(number).unwrap();
-        run.ledger.record_send(0);
-        run.ledger.record_ack(number, offset);
+        run.sends.record_send(0);
+        run.sends.record_ack(number, offset);
         run.group.record_delivery(0, offset, id(0, number));
         run.log.push(LogRecord { partition: 0, offset, id: Some(id(0, number)), is_intact: true });
     }
@@ -32,7 +32,7 @@ fn valid_run() -> RecordedRun {
 }
 
 fn check(run: RecordedRun) -> Verdict {
-    let mut checker = LogChecker::new(RUN, vec![run.ledger], vec![run.group]);
+    let mut checker = LogChecker::new(RUN, vec![run.sends], vec![run.group]);
     run.log.into_iter().for_each(|record| checker.check_record(record));
     checker.verdict()
 }
@@ -47,10 +47,10 @@ fn renumber(log: &mut [LogRecord]) {
 /// Removes the offsets from the acknowledgments, and makes the deliveries match the log. This isolates
 /// violations that shift later records.
 fn without_acked_offsets(mut run: RecordedRun) -> RecordedRun {
-    run.ledger = Ledger::new(0);
+    run.sends = SendHistory::new(0);
     for number in 0..10 {
-        run.ledger.record_send(0);
-        run.ledger.record_ack(number, -1);
+        run.sends.record_send(0);
+        run.sends.record_ack(number, -1);
     }
 
     run.group = Deliveries::new("group".into(), RUN, &[100]);
@@ -67,7 +67,7 @@ fn a_run_without_violations_passes() {
     assert_eq!((verdict.sent, verdict.acked, verdict.log.in_log), (10, 10, 10));
     let group = &verdict.groups[0];
     assert_eq!((group.delivered, group.redelivered, group.missed), (10, 0, 0));
-    assert_eq!(verdict.faults, Vec::<String>::new());
+    assert_eq!(verdict.violations, Vec::<String>::new());
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn finds_a_lost_record() {
     assert!(!verdict.passed());
     assert_eq!(verdict.log, LogCounts { in_log: 9, lost: 1, ..LogCounts::default() });
     assert_eq!(verdict.groups[0].vanished, 1, "a delivered record is no longer in the log");
-    assert_eq!(verdict.faults[0], "lost: producer 0 number 4, acknowledged by partition 0");
+    assert_eq!(verdict.violations[0], "lost: producer 0 number 4, acknowledged by partition 0");
 }
 
 #[test]
@@ -111,13 +111,13 @@ fn finds_a_swapped_pair() {
     let verdict = check(without_acked_offsets(run));
     assert!(!verdict.passed());
     assert_eq!(verdict.log, LogCounts { in_log: 10, reordered: 1, ..LogCounts::default() });
-    assert_eq!(verdict.faults, ["reordered: 0/105: producer 0 number 4 comes after number 5"]);
+    assert_eq!(verdict.violations, ["reordered: 0/105: producer 0 number 4 comes after number 5"]);
 }
 
 #[test]
 fn an_acknowledgement_with_the_wrong_offset_is_misplaced() {
     let mut run = valid_run();
-    run.ledger.record_ack(4, 105);
+    run.sends.record_ack(4, 105);
 
     let verdict = check(run);
     assert!(!verdict.passed());
@@ -146,15 +146,15 @@ fn damaged_and_never_sent_records_are_corrupt() {
 #[test]
 fn an_unacknowledged_record_may_appear_at_most_once() {
     let mut run = without_acked_offsets(valid_run());
-    run.ledger.record_failure(3);
-    run.ledger.record_send(0); // number 10 stays pending, and is not in the log
+    run.sends.record_failure(3);
+    run.sends.record_send(0); // number 10 stays pending, and is not in the log
 
     let verdict = check(run);
     assert!(verdict.passed(), "{verdict:?}");
     assert_eq!((verdict.failed, verdict.unresolved, verdict.log.unacknowledged_in_log), (1, 1, 1));
 
     let mut twice = without_acked_offsets(self::valid_run());
-    twice.ledger.record_failure(9);
+    twice.sends.record_failure(9);
     twice.log.push(LogRecord { offset: 110, ..twice.log[9] });
     assert_eq!(check(twice).log.duplicated, 1);
 }
@@ -209,7 +209,7 @@ fn an_out_of_range_offset_allocates_no_memory() {
 
 #[test]
 fn a_run_without_acknowledgments_fails() {
-    let mut sends = Ledger::new(0);
+    let mut sends = SendHistory::new(0);
     sends.record_send(0);
     sends.record_failure(0);
     assert!(!LogChecker::new(RUN, vec![sends], Vec::new()).verdict().passed());
@@ -220,10 +220,10 @@ fn counts_all_violations_but_describes_only_the_first() {
     let mut run = valid_run();
     run.log.clear();
     for _ in 0..90 {
-        run.ledger.record_send(0);
+        run.sends.record_send(0);
     }
-    (10..100).for_each(|number| run.ledger.record_ack(number, -1));
+    (10..100).for_each(|number| run.sends.record_ack(number, -1));
 
     let verdict = check(run);
-    assert_eq!((verdict.log.lost, verdict.faults.len()), (100, MAX_DESCRIBED_VIOLATIONS));
+    assert_eq!((verdict.log.lost, verdict.violations.len()), (100, MAX_DESCRIBED_VIOLATIONS));
 }

@@ -144,7 +144,7 @@ impl fmt::Display for Row<'_> {
             (format!("{:.2} | {:.1}", syncs.p50, syncs.p99), format!("{:.1}", syncs.per_mib))
         });
         let cpu = load.cpu_per_gib();
-        let rss_mb = load.resident as f64 / crate::load::MB;
+        let rss_mb = load.peak_rss as f64 / crate::load::MB;
         let durability = self.run.durability;
         let partitions = self.partitions;
         let rate = outcome.rate;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use ottla_wire::messages::ApiVersionsRequest;
 
-use super::scratch::Identity;
+use super::scratch::TlsIdentity;
 use super::{READY_TIMEOUT, child_command};
 use crate::connection::Connection;
 
@@ -17,7 +17,7 @@ impl FloorProcess {
     /// Starts `ottla-bench floor` with `extra_arguments`, and waits until it responds.
     pub fn start(
         port: u16,
-        identity: &Identity,
+        identity: &TlsIdentity,
         extra_arguments: &[String],
         cpu: Option<usize>,
     ) -> anyhow::Result<Self> {

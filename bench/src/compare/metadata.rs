@@ -129,7 +129,7 @@ fn measure(options: &Options, topics: u32) -> anyhow::Result<Sample> {
 
     Ok(Sample {
         cpu_micros: (usage::cpu_seconds(pid)? - cpu) * 1e6 / f64::from(changes),
-        rss_mb: usage::resident(pid)? as f64 / 1e6,
+        rss_mb: usage::rss_bytes(pid)? as f64 / 1e6,
         max_latency_ms: max_latency.as_secs_f64() * 1e3,
     })
 }

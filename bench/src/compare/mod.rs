@@ -31,8 +31,8 @@ pub use self::cluster::Cluster;
 pub use self::node::{BrokerKind, BrokerOptions, Node, NodeSlot, child_command};
 use self::phase::LoadRun;
 pub use self::phase::wait_for_exit;
-use self::results::{Generator, Side};
-pub use self::results::{Measure, Results};
+pub use self::results::{BenchMetric, Results};
+use self::results::{BrokerResults, Generator};
 
 /// Bytes per GiB.
 const GIB: f64 = 1_073_741_824.0;
@@ -97,14 +97,14 @@ pub fn run(mut options: Options) -> anyhow::Result<Results> {
     }
     std::fs::create_dir_all(&options.output)?;
 
-    let mut results = Results { nodes: options.nodes, sides: Vec::new() };
+    let mut results = Results { nodes: options.nodes, runs: Vec::new() };
     for pair in 1..=options.pairs {
         for kind in [BrokerKind::Apache, BrokerKind::Ottla] {
             let name = results::name(kind);
             eprintln!("pair {pair} of {}: {name}", options.pairs);
             let broker_results =
                 measure_broker(&options, kind).with_context(|| format!("pair {pair}, {name}"))?;
-            results.sides.push(broker_results);
+            results.runs.push(broker_results);
         }
         results.write(&options.output)?;
     }
@@ -112,13 +112,13 @@ pub fn run(mut options: Options) -> anyhow::Result<Results> {
     Ok(results)
 }
 
-fn measure_broker(options: &Options, kind: BrokerKind) -> anyhow::Result<Side> {
-    let mut broker_results = Side::new(kind);
+fn measure_broker(options: &Options, kind: BrokerKind) -> anyhow::Result<BrokerResults> {
+    let mut broker_results = BrokerResults::new(kind);
     if options.nodes == 1 {
         start_to_first_ack(options, &mut broker_results)?;
     }
     measure_fixed_rates(options, &mut broker_results)?;
-    peak(options, &mut broker_results)?;
+    measure_peak(options, &mut broker_results)?;
     Ok(broker_results)
 }
 
@@ -138,7 +138,7 @@ pub fn fresh_home_dir(directory: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Stops a node that has a topic, starts it again, and measures the time until it acknowledges a record.
-fn start_to_first_ack(options: &Options, broker_results: &mut Side) -> anyhow::Result<()> {
+fn start_to_first_ack(options: &Options, broker_results: &mut BrokerResults) -> anyhow::Result<()> {
     let mut bench = Bench::new(options, broker_results.kind, &options.disk, &[], None)?;
     bench.produce("start", 1, 1.0, 1.0, &[])?;
 
@@ -147,14 +147,14 @@ fn start_to_first_ack(options: &Options, broker_results: &mut Side) -> anyhow::R
         let start = Instant::now();
         bench.cluster.start(None)?;
         first_ack::wait(bench.cluster.first_address()?, "start", start + READY_TIMEOUT)?;
-        broker_results.record(Measure::Start, start.elapsed().as_secs_f64() * 1000.0);
+        broker_results.record(BenchMetric::Start, start.elapsed().as_secs_f64() * 1000.0);
     }
 
     bench.cluster.stop()
 }
 
 /// Runs loads at fixed rates. Each is written and then read from the page cache.
-fn measure_fixed_rates(options: &Options, broker_results: &mut Side) -> anyhow::Result<()> {
+fn measure_fixed_rates(options: &Options, broker_results: &mut BrokerResults) -> anyhow::Result<()> {
     let mut bench = Bench::new(options, broker_results.kind, &options.disk, &[], None)?;
     let max_rate = options.rates.iter().max().copied().unwrap_or(20);
     bench.produce("warm-up", 16, f64::from(max_rate), options.warm_up / 2.0, &[])?;
@@ -178,7 +178,7 @@ fn measure_fixed_rates(options: &Options, broker_results: &mut Side) -> anyhow::
 }
 
 /// Writes as fast as possible, with the broker on one CPU and the generator on the other.
-fn peak(options: &Options, broker_results: &mut Side) -> anyhow::Result<()> {
+fn measure_peak(options: &Options, broker_results: &mut BrokerResults) -> anyhow::Result<()> {
     let retention_checks =
         [("log.retention.check.interval.ms", "1000"), ("log.initial.task.delay.ms", "1000")];
     let mut bench = Bench::new(

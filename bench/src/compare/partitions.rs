@@ -63,7 +63,7 @@ pub struct PartitionResults {
     pub partitions: u32,
     pub create: StepTime,
     pub produce: StepTime,
-    pub resident: u64,
+    pub rss: u64,
     pub descriptors: usize,
     pub stop: f64,
     pub clean_start: StepTime,
@@ -153,7 +153,7 @@ impl<'a> Bench<'a> {
     fn measure_lifecycle(&mut self, results: &mut PartitionResults) -> anyhow::Result<()> {
         results.create = self.create_topics("many", self.options.topics, self.options.partitions)?;
         results.produce = self.produce_to_all()?;
-        (results.resident, results.descriptors) = self.resource_usage()?;
+        (results.rss, results.descriptors) = self.resource_usage()?;
 
         if self.options.seconds > 0.0 {
             results.few_with_many_idle = self.run_load("few", self.options.few)?;
@@ -232,21 +232,21 @@ impl<'a> Bench<'a> {
     }
 
     fn start_to_first_ack(&mut self) -> anyhow::Result<StepTime> {
-        let timer = StepTimer { since: Instant::now(), cpu: 0.0 };
+        let timer = StepTimer { start: Instant::now(), cpu: 0.0 };
         self.node.start(None)?;
-        first_ack::wait(self.node.address(), "start-0", timer.since + STEP_TIMEOUT)?;
+        first_ack::wait(self.node.address(), "start-0", timer.start + STEP_TIMEOUT)?;
         timer.elapsed(self)
     }
 
     fn start_timer(&mut self) -> anyhow::Result<StepTimer> {
-        Ok(StepTimer { cpu: usage::cpu_seconds(self.node.pid()?)?, since: Instant::now() })
+        Ok(StepTimer { cpu: usage::cpu_seconds(self.node.pid()?)?, start: Instant::now() })
     }
 
     /// The broker's RSS and its number of open file descriptors.
     fn resource_usage(&mut self) -> anyhow::Result<(u64, usize)> {
         let pid = self.node.pid()?;
         let open_files = std::fs::read_dir(format!("/proc/{pid}/fd"))?.count();
-        Ok((usage::resident(pid)?, open_files))
+        Ok((usage::rss_bytes(pid)?, open_files))
     }
 
     /// Runs the load on a topic, creating the topic if necessary.
@@ -297,13 +297,13 @@ impl<'a> Bench<'a> {
 
 /// A step that is still being measured.
 struct StepTimer {
-    since: Instant,
+    start: Instant,
     cpu: f64,
 }
 
 impl StepTimer {
     fn elapsed(&self, bench: &mut Bench<'_>) -> anyhow::Result<StepTime> {
-        let seconds = self.since.elapsed().as_secs_f64();
+        let seconds = self.start.elapsed().as_secs_f64();
         Ok(StepTime { seconds, cpu: usage::cpu_seconds(bench.node.pid()?)? - self.cpu })
     }
 }
@@ -352,7 +352,7 @@ impl fmt::Display for PartitionResults {
         writeln!(f, "| {} partitions | result |\n|---|---|", self.partitions)?;
         writeln!(f, "| create, one request, s | {} |", self.create)?;
         writeln!(f, "| write one 1 KiB record to each partition, s | {} |", self.produce)?;
-        writeln!(f, "| ... RSS afterwards, MB | {:.0} |", mb(self.resident))?;
+        writeln!(f, "| ... RSS afterwards, MB | {:.0} |", mb(self.rss))?;
         writeln!(f, "| ... file descriptors afterwards | {} |", self.descriptors)?;
 
         for load in [&self.few_partitions, &self.few_with_many_idle, &self.many_partitions] {

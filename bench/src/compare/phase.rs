@@ -19,7 +19,7 @@ pub(super) struct LoadRun {
     /// CPU-seconds of all brokers.
     pub(super) cpu: f64,
     /// The peak of the brokers' combined RSS, in bytes.
-    pub(super) resident: u64,
+    pub(super) peak_rss: u64,
     /// The average number of cores used by processes other than the brokers and the generator.
     pub(super) other_cores: f64,
 }
@@ -61,7 +61,7 @@ impl LoadRun {
         let output_file = output_dir.join(format!("load-{}.json", std::process::id()));
         let child = child_command(&command, cpu)?.stdout(File::create(&output_file)?).spawn()?;
         let exit = wait_for_exit(child, Duration::try_from_secs_f64(timeout_seconds)?);
-        let resident = memory.finish();
+        let peak_rss = memory.finish();
         exit.with_context(|| command.join(" "))?;
         let broker_cpu = usage::total_cpu_seconds(pids)? - broker_cpu;
         let host_cpu = usage::host_cpu_seconds()? - host_cpu;
@@ -69,7 +69,7 @@ impl LoadRun {
         let outcome: LoadOutcome = serde_json::from_slice(&std::fs::read(&output_file)?)?;
         let _ = std::fs::remove_file(&output_file);
         let other_cores = (host_cpu - broker_cpu - outcome.cpu).max(0.0) / since.elapsed().as_secs_f64();
-        Ok(Self { outcome, cpu: broker_cpu, resident, other_cores })
+        Ok(Self { outcome, cpu: broker_cpu, peak_rss, other_cores })
     }
 
     /// CPU-seconds of all brokers for each GiB.

@@ -16,7 +16,7 @@ use crate::series::SecondStats;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "`title` describes each variant")]
-pub enum Measure {
+pub enum BenchMetric {
     Start,
     Peak(Generator),
     PeakCpu(Generator),
@@ -94,7 +94,7 @@ enum PerformanceTarget {
     None,
 }
 
-impl Measure {
+impl BenchMetric {
     fn title(self) -> String {
         let with_load = |label: &str, rate, partitions| {
             let s = if partitions == 1 { "" } else { "s" };
@@ -146,49 +146,49 @@ impl Measure {
 
 /// The results of one run of either Apache Kafka or Ottla.
 #[derive(Debug, Clone, Serialize)]
-pub struct Side {
+pub struct BrokerResults {
     /// The broker that was measured.
     pub kind: BrokerKind,
     /// All values in measurement order. A metric can occur more than once.
-    pub values: Vec<(Measure, f64)>,
+    pub values: Vec<(BenchMetric, f64)>,
     /// Per-second statistics of the last fixed-rate load.
     pub rows: Vec<SecondStats>,
 }
 
-impl Side {
+impl BrokerResults {
     pub(super) fn new(kind: BrokerKind) -> Self {
         Self { kind, values: Vec::new(), rows: Vec::new() }
     }
 
-    pub(super) fn record(&mut self, metric: Measure, value: f64) {
+    pub(super) fn record(&mut self, metric: BenchMetric, value: f64) {
         eprintln!("  {}: {value:.3}", metric.title());
         self.values.push((metric, value));
     }
 
     pub(super) fn record_produce(&mut self, rate: u32, partitions: u32, load: &LoadRun) {
         let latency = &load.outcome.latency;
-        self.record(Measure::ProduceCpu { rate, partitions }, load.cpu_per_gib());
-        self.record(Measure::ProduceP50 { rate, partitions }, latency.p50_ms);
-        self.record(Measure::ProduceP99 { rate, partitions }, latency.p99_ms);
-        self.record(Measure::ProduceP999 { rate, partitions }, latency.p999_ms);
-        self.record(Measure::ProduceMemory { rate, partitions }, load.resident as f64 / MB);
-        self.record(Measure::ProduceRate { rate, partitions }, load.outcome.rate);
-        self.record(Measure::Others, load.other_cores);
+        self.record(BenchMetric::ProduceCpu { rate, partitions }, load.cpu_per_gib());
+        self.record(BenchMetric::ProduceP50 { rate, partitions }, latency.p50_ms);
+        self.record(BenchMetric::ProduceP99 { rate, partitions }, latency.p99_ms);
+        self.record(BenchMetric::ProduceP999 { rate, partitions }, latency.p999_ms);
+        self.record(BenchMetric::ProduceMemory { rate, partitions }, load.peak_rss as f64 / MB);
+        self.record(BenchMetric::ProduceRate { rate, partitions }, load.outcome.rate);
+        self.record(BenchMetric::Others, load.other_cores);
         self.rows.clone_from(&load.outcome.rows);
     }
 
     pub(super) fn record_consume(&mut self, rate: u32, partitions: u32, load: &LoadRun) {
-        self.record(Measure::ConsumeCpu { rate, partitions }, load.cpu_per_gib());
-        self.record(Measure::ConsumeMemory { rate, partitions }, load.resident as f64 / MB);
-        self.record(Measure::ConsumeRate { rate, partitions }, load.outcome.rate);
-        self.record(Measure::Others, load.other_cores);
+        self.record(BenchMetric::ConsumeCpu { rate, partitions }, load.cpu_per_gib());
+        self.record(BenchMetric::ConsumeMemory { rate, partitions }, load.peak_rss as f64 / MB);
+        self.record(BenchMetric::ConsumeRate { rate, partitions }, load.outcome.rate);
+        self.record(BenchMetric::Others, load.other_cores);
     }
 
     pub(super) fn record_peak(&mut self, generator: Generator, load: &LoadRun) {
-        self.record(Measure::Peak(generator), load.outcome.rate);
-        self.record(Measure::PeakCpu(generator), load.cpu_per_gib());
-        self.record(Measure::PeakMemory(generator), load.resident as f64 / MB);
-        self.record(Measure::Others, load.other_cores);
+        self.record(BenchMetric::Peak(generator), load.outcome.rate);
+        self.record(BenchMetric::PeakCpu(generator), load.cpu_per_gib());
+        self.record(BenchMetric::PeakMemory(generator), load.peak_rss as f64 / MB);
+        self.record(BenchMetric::Others, load.other_cores);
     }
 }
 
@@ -207,7 +207,7 @@ pub struct Results {
     pub nodes: u16,
     /// The runs, in chronological order.
     #[serde(rename = "sides")]
-    pub sides: Vec<Side>,
+    pub runs: Vec<BrokerResults>,
 }
 
 impl Results {
@@ -217,7 +217,7 @@ impl Results {
         let mut table =
             "| measurement | Apache Kafka | Ottla | ratio | target | result |\n|---|---|---|---|---|---|\n"
                 .to_owned();
-        for metric in self.measures() {
+        for metric in self.metrics() {
             let apache = self.values(BrokerKind::Apache, metric);
             let ottla = self.values(BrokerKind::Ottla, metric);
             let (Some(apache_median), Some(ottla_median)) = (median(&apache), median(&ottla)) else {
@@ -251,7 +251,7 @@ impl Results {
     pub fn svg(&self) -> String {
         let mut panels = Vec::new();
         for metric in
-            self.measures().into_iter().filter(|metric| metric.target(self.nodes) != PerformanceTarget::None)
+            self.metrics().into_iter().filter(|metric| metric.target(self.nodes) != PerformanceTarget::None)
         {
             let line = |kind| {
                 let values = self.values(kind, metric);
@@ -270,7 +270,7 @@ impl Results {
     fn latency_panel(&self) -> Panel {
         let mut lines = Vec::new();
         for kind in [BrokerKind::Apache, BrokerKind::Ottla] {
-            let Some(last_run) = self.sides.iter().rfind(|run| run.kind == kind) else { continue };
+            let Some(last_run) = self.runs.iter().rfind(|run| run.kind == kind) else { continue };
             let line = |label: &str, select: fn(&SecondStats) -> f64| Line {
                 name: format!("{} {label}", name(kind)),
                 points: last_run.rows.iter().map(|row| (row.second as f64, select(row))).collect(),
@@ -300,9 +300,9 @@ impl Results {
     }
 
     /// The distinct metrics, in order of first occurrence.
-    fn measures(&self) -> Vec<Measure> {
+    fn metrics(&self) -> Vec<BenchMetric> {
         let mut metrics = Vec::new();
-        for (metric, _) in self.sides.iter().flat_map(|run| &run.values) {
+        for (metric, _) in self.runs.iter().flat_map(|run| &run.values) {
             if !metrics.contains(metric) {
                 metrics.push(*metric);
             }
@@ -310,8 +310,8 @@ impl Results {
         metrics
     }
 
-    fn values(&self, kind: BrokerKind, metric: Measure) -> Vec<f64> {
-        let runs = self.sides.iter().filter(|run| run.kind == kind);
+    fn values(&self, kind: BrokerKind, metric: BenchMetric) -> Vec<f64> {
+        let runs = self.runs.iter().filter(|run| run.kind == kind);
         runs.flat_map(|run| &run.values).filter(|(key, _)| *key == metric).map(|(_, value)| *value).collect()
     }
 }
@@ -349,11 +349,11 @@ fn format_value(value: f64) -> String {
 mod tests {
     use super::*;
 
-    fn results(apache: &[f64], ottla: &[f64], metric: Measure) -> Results {
+    fn results(apache: &[f64], ottla: &[f64], metric: BenchMetric) -> Results {
         let mut results = Results { nodes: 1, ..Results::default() };
         for (kind, values) in [(BrokerKind::Apache, apache), (BrokerKind::Ottla, ottla)] {
             for value in values {
-                results.sides.push(Side { kind, values: vec![(metric, *value)], rows: Vec::new() });
+                results.runs.push(BrokerResults { kind, values: vec![(metric, *value)], rows: Vec::new() });
             }
         }
         results
@@ -368,16 +368,18 @@ mod tests {
 
     #[test]
     fn the_table_reports_whether_targets_are_met() {
-        let p99 = Measure::ProduceP99 { rate: 20, partitions: 1 };
+        let p99 = BenchMetric::ProduceP99 { rate: 20, partitions: 1 };
         let table = results(&[10.0, 30.0, 20.0], &[8.0, 10.0, 9.0], p99).table();
         assert!(table.contains("| produce: p99 ms, 20 MB/s, 1 partition | 20.0 (10.0–30.0) | 9.00 (8.00–10.0) | 0.45 | ≤ 0.6 × | met |"), "{table}");
         assert!(results(&[10.0], &[9.0], p99).table().contains("**not met**"));
-        assert!(results(&[100.0], &[151.0], Measure::Peak(Generator::Batches)).table().contains("| met |"));
-        assert!(results(&[2000.0], &[61.0], Measure::Start).table().contains("**not met**"));
+        assert!(
+            results(&[100.0], &[151.0], BenchMetric::Peak(Generator::Batches)).table().contains("| met |")
+        );
+        assert!(results(&[2000.0], &[61.0], BenchMetric::Start).table().contains("**not met**"));
     }
 
     #[test]
     fn omits_metrics_that_only_one_broker_has() {
-        assert_eq!(results(&[1.0], &[], Measure::Peak(Generator::Batches)).table().lines().count(), 2);
+        assert_eq!(results(&[1.0], &[], BenchMetric::Peak(Generator::Batches)).table().lines().count(), 2);
     }
 }

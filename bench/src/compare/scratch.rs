@@ -7,15 +7,15 @@ use anyhow::Context as _;
 use crate::client::Target;
 
 /// A directory that is deleted on drop.
-pub(crate) struct Scratch(PathBuf);
+pub(crate) struct ScratchDir(PathBuf);
 
 /// The PEM files of one self-signed certificate that nodes and clients share.
-pub(crate) struct Identity {
+pub(crate) struct TlsIdentity {
     pub keystore: String,
     truststore: String,
 }
 
-impl Scratch {
+impl ScratchDir {
     pub fn create(parent: &Path, name: &str) -> anyhow::Result<Self> {
         let path = std::path::absolute(parent)?.join(format!("ottla-bench-{}-{name}", std::process::id()));
         // A killed run with the same process ID may have left it behind.
@@ -33,14 +33,14 @@ impl Scratch {
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
-impl Identity {
-    pub fn create(directory: &Scratch) -> anyhow::Result<Self> {
+impl TlsIdentity {
+    pub fn create(directory: &ScratchDir) -> anyhow::Result<Self> {
         let keystore = directory.file("keystore.pem");
         let truststore = directory.file("truststore.pem");
         let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
@@ -50,7 +50,7 @@ impl Identity {
     }
 
     /// The keystore and truststore properties for a broker or a command line tool.
-    pub fn stores(&self) -> [(&str, &str); 4] {
+    pub fn keystore_properties(&self) -> [(&str, &str); 4] {
         [
             ("ssl.keystore.type", "PEM"),
             ("ssl.keystore.location", &self.keystore),
@@ -66,7 +66,7 @@ impl Identity {
             ("listener.security.protocol.map", "SSL:SSL,CONTROLLER:SSL"),
             ("ssl.client.auth", "required"),
         ];
-        [&listeners[..], &self.stores()].concat()
+        [&listeners[..], &self.keystore_properties()].concat()
     }
 
     pub fn target(&self, bootstrap: String) -> Target {

@@ -7,23 +7,23 @@ use ottla_wire::messages::produce_request::{PartitionProduceData, TopicProduceDa
 
 use super::*;
 use crate::client::Target;
-use crate::compare::scratch::{Identity, Scratch};
+use crate::compare::scratch::{ScratchDir, TlsIdentity};
 use crate::connection::Connection;
 
 /// Nodes 0 to 2, and node 3 as a reader that stores what it receives.
 struct Fixture {
-    scratch: Scratch,
+    scratch: ScratchDir,
     leader: Target,
 }
 
-fn scratch(name: &str) -> Scratch {
-    Scratch::create(&std::env::temp_dir(), name).unwrap()
+fn scratch(name: &str) -> ScratchDir {
+    ScratchDir::create(&std::env::temp_dir(), name).unwrap()
 }
 
 impl Fixture {
     fn start(name: &str, partitions: [i32; 4]) -> Self {
         let scratch = scratch(name);
-        let identity = Identity::create(&scratch).unwrap();
+        let identity = TlsIdentity::create(&scratch).unwrap();
         let mut listeners = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         listeners.sort_by_key(|listener| listener.local_addr().unwrap());
         let ports = listeners.each_ref().map(|listener| listener.local_addr().unwrap().port());

@@ -201,7 +201,7 @@ fn records_per_batch(options: &FloodOptions) -> u64 {
 struct PrebuiltRequest {
     file: File,
     frame_len: usize,
-    copy: usize,
+    next_copy: usize,
     header: BatchHeader,
     body_crc: u32,
     body_len: usize,
@@ -242,19 +242,19 @@ impl PrebuiltRequest {
         for _ in 0..=MAX_IN_FLIGHT {
             file.write_all(&frame)?;
         }
-        Ok(Self { file, frame_len: frame.len(), copy: 0, header, body_crc, body_len })
+        Ok(Self { file, frame_len: frame.len(), next_copy: 0, header, body_crc, body_len })
     }
 
     /// Sends the next request.
     fn send(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
         self.header.seal_with_body_crc(self.body_crc, self.body_len);
-        let end = (self.copy + 1) * self.frame_len;
+        let end = (self.next_copy + 1) * self.frame_len;
         let header = u64::try_from(end - self.body_len - HEADER_LEN)?;
         self.file.write_all_at(&self.header.to_bytes(), header)?;
 
         let next = i64::from(self.header.base_sequence) + i64::from(self.header.record_count);
         self.header.base_sequence = i32::try_from(next % (i64::from(i32::MAX) + 1)).unwrap_or(0);
-        self.copy = (self.copy + 1) % (MAX_IN_FLIGHT + 1);
+        self.next_copy = (self.next_copy + 1) % (MAX_IN_FLIGHT + 1);
         connection.send_file(&self.file, u64::try_from(end - self.frame_len)?, self.frame_len)
     }
 }

@@ -44,11 +44,11 @@ pub fn pour(options: &Options) -> anyhow::Result<LoadOutcome> {
         replication: options.replication,
         configs: options.topic_configs.clone(),
     })?;
-    let stats = Arc::new(Tally::new(options, usize::try_from(partitions)?));
+    let stats = Arc::new(ProduceStats::new(options, usize::try_from(partitions)?));
     let client = client(options, &stats)?;
     let _ = client.client().fetch_metadata(Some(&options.topic), Duration::from_secs(5));
 
-    let producer = LoadProducer { options, tally: &stats, client, partitions: partitions.unsigned_abs() };
+    let producer = LoadProducer { options, stats: &stats, client, partitions: partitions.unsigned_abs() };
     let Some(schedule) = stats.schedule else { return producer.run_unthrottled() };
     producer.run_at_rate(schedule);
     let _ = producer.client.flush(FLUSH_TIMEOUT);
@@ -57,7 +57,7 @@ pub fn pour(options: &Options) -> anyhow::Result<LoadOutcome> {
 
 type Client = ThreadedProducer<CountingContext, NoCustomPartitioner>;
 
-fn client(options: &Options, stats: &Arc<Tally>) -> anyhow::Result<Client> {
+fn client(options: &Options, stats: &Arc<ProduceStats>) -> anyhow::Result<Client> {
     let mut config = options.target.config();
     config.set("client.id", "pour").set("enable.idempotence", "true").set("acks", "all");
     config.set("linger.ms", options.linger.to_string());
@@ -72,37 +72,37 @@ fn client(options: &Options, stats: &Arc<Tally>) -> anyhow::Result<Client> {
     }
 
     let context =
-        CountingContext { tally: Arc::clone(stats), error_logger: ClientErrorLogger::new("pour".to_owned()) };
+        CountingContext { stats: Arc::clone(stats), error_logger: ClientErrorLogger::new("pour".to_owned()) };
     Client::from_config_and_context(&config, context).context("producer")
 }
 
 /// Counts acknowledged and failed records.
-struct Tally {
+struct ProduceStats {
     start: Instant,
     schedule: Option<Schedule>,
-    ramp: u64,
-    size: u64,
+    ramp_up_end_ns: u64,
+    record_bytes: u64,
     series: Mutex<Series>,
     acked: AtomicU64,
     /// Records acknowledged between the end of the ramp-up and the end of sending.
     acked_in_window: AtomicU64,
     failed: AtomicU64,
-    end: u64,
+    end_ns: u64,
 }
 
-impl Tally {
+impl ProduceStats {
     fn new(options: &Options, partitions: usize) -> Self {
         let seconds = |count: f64| Duration::try_from_secs_f64(count).unwrap_or_default();
         Self {
             start: Instant::now() + START_DELAY,
             schedule: options.records_per_second().map(Schedule::new),
-            ramp: nanoseconds(seconds(options.ramp)),
-            size: u64::from(options.size),
+            ramp_up_end_ns: nanoseconds(seconds(options.ramp)),
+            record_bytes: u64::from(options.size),
             series: Mutex::new(Series::new(partitions, seconds(options.ramp))),
             acked: AtomicU64::new(0),
             acked_in_window: AtomicU64::new(0),
             failed: AtomicU64::new(0),
-            end: nanoseconds(seconds(options.seconds)),
+            end_ns: nanoseconds(seconds(options.seconds)),
         }
     }
 
@@ -113,7 +113,7 @@ impl Tally {
     fn record_ack(&self, partition: i32, number: u64) {
         let now = self.now();
         self.acked.fetch_add(1, Ordering::Relaxed);
-        if (self.ramp..self.end).contains(&now) {
+        if (self.ramp_up_end_ns..self.end_ns).contains(&now) {
             self.acked_in_window.fetch_add(1, Ordering::Relaxed);
         }
         if let Some(schedule) = self.schedule {
@@ -124,10 +124,10 @@ impl Tally {
     fn outcome(&self, options: &Options) -> anyhow::Result<LoadOutcome> {
         let series = self.series.lock();
         let records = self.acked.load(Ordering::Relaxed);
-        let window_bytes = self.acked_in_window.load(Ordering::Relaxed) * self.size;
+        let window_bytes = self.acked_in_window.load(Ordering::Relaxed) * self.record_bytes;
         Ok(LoadOutcome {
             records,
-            bytes: records * self.size,
+            bytes: records * self.record_bytes,
             failed: self.failed.load(Ordering::Relaxed),
             rate: window_bytes as f64 / (options.seconds - options.ramp).max(0.001) / MB,
             cpu: usage::cpu_seconds(std::process::id())?,
@@ -138,7 +138,7 @@ impl Tally {
 }
 
 struct CountingContext {
-    tally: Arc<Tally>,
+    stats: Arc<ProduceStats>,
     error_logger: ClientErrorLogger,
 }
 
@@ -153,9 +153,9 @@ impl ProducerContext for CountingContext {
 
     fn delivery(&self, result: &DeliveryResult<'_>, number: usize) {
         match result {
-            Ok(message) => self.tally.record_ack(message.partition(), number as u64),
+            Ok(message) => self.stats.record_ack(message.partition(), number as u64),
             Err((error, _)) => {
-                self.tally.failed.fetch_add(1, Ordering::Relaxed);
+                self.stats.failed.fetch_add(1, Ordering::Relaxed);
                 self.error_logger.log_error(&error.to_string());
             }
         }
@@ -164,24 +164,24 @@ impl ProducerContext for CountingContext {
 
 struct LoadProducer<'a> {
     options: &'a Options,
-    tally: &'a Tally,
+    stats: &'a ProduceStats,
     client: Client,
     partitions: u32,
 }
 
 impl LoadProducer<'_> {
     fn run_at_rate(&self, schedule: Schedule) {
-        let count = schedule.records_within(Duration::from_nanos(self.tally.end));
+        let count = schedule.records_within(Duration::from_nanos(self.stats.end_ns));
         let (values, mut random) = self.values();
         for (number, value) in (0..count).zip(values.iter().cycle()) {
             let send_time_ns = schedule.due(number);
-            let delay = (self.tally.start + Duration::from_nanos(send_time_ns))
+            let delay = (self.stats.start + Duration::from_nanos(send_time_ns))
                 .saturating_duration_since(Instant::now());
             if !delay.is_zero() {
                 std::thread::sleep(delay);
             }
 
-            self.tally.series.lock().record_send(0, send_time_ns);
+            self.stats.series.lock().record_send(0, send_time_ns);
             self.send(value, random.below(self.partitions), number);
         }
     }
@@ -195,24 +195,24 @@ impl LoadProducer<'_> {
         let mut window_start = None;
         for (number, value) in (0..).zip(values.iter().cycle()) {
             if number % 64 == 0 {
-                let now = self.tally.now();
-                if window_start.is_none() && now >= self.tally.ramp {
+                let now = self.stats.now();
+                if window_start.is_none() && now >= self.stats.ramp_up_end_ns {
                     window_start = Some((Instant::now(), self.end_offset_sum(&reader)?));
                 }
-                if now >= self.tally.end {
+                if now >= self.stats.end_ns {
                     break;
                 }
             }
             self.send(value, random.below(self.partitions), number);
         }
 
-        let (since, before) = window_start.unwrap_or((self.tally.start, first));
+        let (since, before) = window_start.unwrap_or((self.stats.start, first));
         let seconds = since.elapsed().as_secs_f64().max(0.001);
-        let rate = ((self.end_offset_sum(&reader)? - before) * self.tally.size) as f64 / seconds / MB;
+        let rate = ((self.end_offset_sum(&reader)? - before) * self.stats.record_bytes) as f64 / seconds / MB;
 
         self.client.flush(FLUSH_TIMEOUT).context("the last acknowledgements")?;
-        self.tally.acked.store(self.end_offset_sum(&reader)? - first, Ordering::Relaxed);
-        Ok(LoadOutcome { rate, ..self.tally.outcome(self.options)? })
+        self.stats.acked.store(self.end_offset_sum(&reader)? - first, Ordering::Relaxed);
+        Ok(LoadOutcome { rate, ..self.stats.outcome(self.options)? })
     }
 
     /// The number of records ever appended to the topic.
@@ -247,7 +247,7 @@ impl LoadProducer<'_> {
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 Err((error, _)) => {
-                    self.tally.failed.fetch_add(1, Ordering::Relaxed);
+                    self.stats.failed.fetch_add(1, Ordering::Relaxed);
                     return self.client.context().error_logger.log_error(&error.to_string());
                 }
             }

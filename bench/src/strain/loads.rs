@@ -96,7 +96,7 @@ impl StressClients {
 
     /// Adds producers of 100 MB requests. They all send their first request at once, and then continue at a
     /// combined `rate` MB/s.
-    pub(super) fn large_frames(
+    pub(super) fn large_request_producers(
         mut self,
         address: SocketAddr,
         topic: &str,
@@ -134,7 +134,7 @@ impl StressClients {
     }
 
     /// Adds connections that each make one request and then stay idle.
-    pub(super) fn idle(mut self, address: SocketAddr, count: usize) -> anyhow::Result<Self> {
+    pub(super) fn idle_connections(mut self, address: SocketAddr, count: usize) -> anyhow::Result<Self> {
         for _ in 0..count {
             let mut connection = Connection::open(address, "idle")?;
             connection.call(&ApiVersionsRequest::default(), 0)?;

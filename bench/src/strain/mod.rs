@@ -1,4 +1,4 @@
-//! The `strain` subcommand: runs a fixed-rate load, alone and alongside clients that stress the broker.
+//! The `stress_bytes` subcommand: runs a fixed-rate load, alone and alongside clients that stress the broker.
 //! Measures their effect on the load's latency and on the broker's memory usage.
 
 mod loads;
@@ -105,23 +105,23 @@ pub struct Options {
 pub struct ScenarioResult {
     /// The scenario.
     #[serde(rename = "with")]
-    pub with: Scenario,
+    pub scenario: Scenario,
     /// The outcome of the measured load.
     pub outcome: LoadOutcome,
     /// The broker's peak RSS, in bytes.
     #[serde(rename = "resident")]
-    pub resident: u64,
+    pub peak_rss: u64,
     /// CPU-seconds of the broker.
     pub cpu: f64,
     /// Cores used by processes other than the broker, the load generator and the stress clients.
     #[serde(rename = "others")]
-    pub others: f64,
+    pub other_process_cores: f64,
     /// Bytes that the stress clients read and wrote.
     #[serde(rename = "strain")]
-    pub strain: u64,
+    pub stress_bytes: u64,
     /// The usage of the broker's cgroup, if it has a memory limit.
     #[serde(rename = "group")]
-    pub group: Option<CgroupUsage>,
+    pub cgroup_usage: Option<CgroupUsage>,
 }
 
 /// Runs the load once per scenario.
@@ -253,11 +253,15 @@ impl Bench<'_> {
             clients = clients.slow_consumers(address, COLD_TOPIC, self.options.slow)?;
         }
         if includes(Scenario::Idle) {
-            clients = clients.idle(address, self.options.idle)?;
+            clients = clients.idle_connections(address, self.options.idle)?;
         }
         if includes(Scenario::LargeFrames) {
-            clients =
-                clients.large_frames(address, LARGE_TOPIC, self.options.large, self.options.large_rate)?;
+            clients = clients.large_request_producers(
+                address,
+                LARGE_TOPIC,
+                self.options.large,
+                self.options.large_rate,
+            )?;
         }
 
         Ok(clients)
@@ -287,13 +291,13 @@ impl Bench<'_> {
         let other_cores =
             (host_cpu - broker_cpu - own_cpu - outcome.cpu).max(0.0) / start.elapsed().as_secs_f64();
         Ok(ScenarioResult {
-            with: scenario,
+            scenario,
             outcome,
-            resident: peak_rss,
+            peak_rss,
             cpu: broker_cpu,
-            others: other_cores,
-            strain: stress,
-            group: cgroup_usage,
+            other_process_cores: other_cores,
+            stress_bytes: stress,
+            cgroup_usage,
         })
     }
 
@@ -344,8 +348,8 @@ impl Bench<'_> {
 #[must_use]
 pub fn table(rows: &[ScenarioResult]) -> String {
     let baseline_p99 =
-        rows.iter().find(|row| row.with == Scenario::Alone).map(|row| row.outcome.latency.p99_ms);
-    let has_memory_limit = rows.iter().any(|row| row.group.is_some());
+        rows.iter().find(|row| row.scenario == Scenario::Alone).map(|row| row.outcome.latency.p99_ms);
+    let has_memory_limit = rows.iter().any(|row| row.cgroup_usage.is_some());
     let mut text = String::from(
         "| other clients | p50 ms | p99 ms | ratio | p99.9 ms | MB/s | failed | RSS MB | broker's CPUs | \
          other clients' MB | CPUs used by other processes |",
@@ -359,7 +363,7 @@ pub fn table(rows: &[ScenarioResult]) -> String {
         let seconds = row.outcome.rows.len().max(1) as f64;
         text.push_str(&format!(
             "| {} | {:.2} | {:.2} | {} | {:.2} | {:.1} | {} | {:.1} | {:.2} | {:.0} | {:.2} |",
-            name(row.with),
+            name(row.scenario),
             latency.p50_ms,
             latency.p99_ms,
             baseline_p99
@@ -367,12 +371,12 @@ pub fn table(rows: &[ScenarioResult]) -> String {
             latency.p999_ms,
             row.outcome.rate,
             row.outcome.failed,
-            row.resident as f64 / MB,
+            row.peak_rss as f64 / MB,
             row.cpu / seconds,
-            row.strain as f64 / MB,
-            row.others,
+            row.stress_bytes as f64 / MB,
+            row.other_process_cores,
         ));
-        if let Some(cgroup) = row.group {
+        if let Some(cgroup) = row.cgroup_usage {
             let peak = cgroup.peak as f64 / MB;
             let cached = cgroup.cached as f64 / MB;
             text.push_str(&format!(" {peak:.0} | {cached:.0} | {} |", cgroup.kills));

@@ -6,7 +6,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message as _;
 
-use super::Load;
+use super::RunContext;
 use crate::checker::LogRecord;
 use crate::client::{ClientErrorLogger, assign, watermarks};
 use crate::record;
@@ -23,7 +23,7 @@ pub(super) struct Audit {
 impl Audit {
     /// Covers the offsets from `bases` to the current end offsets.
     pub(super) fn new(
-        load: &Load,
+        load: &RunContext,
         reader: BaseConsumer<ClientErrorLogger>,
         bases: &[i64],
     ) -> anyhow::Result<Self> {
@@ -46,7 +46,11 @@ impl Audit {
     /// # Errors
     ///
     /// Fails if the step timeout expires before the end is reached.
-    pub(super) fn read(mut self, load: &Load, mut on_record: impl FnMut(LogRecord)) -> anyhow::Result<u64> {
+    pub(super) fn read(
+        mut self,
+        load: &RunContext,
+        mut on_record: impl FnMut(LogRecord),
+    ) -> anyhow::Result<u64> {
         let from = (0..).zip(&self.remaining).map(|(partition, (next, _))| (partition, *next));
         assign(&self.reader, &load.topic, from)?;
 

@@ -11,7 +11,7 @@ use rdkafka::config::FromClientConfigAndContext as _;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::message::{BorrowedMessage, Message as _};
 
-use super::Load;
+use super::RunContext;
 use crate::checker::Deliveries;
 use crate::client::ClientErrorLogger;
 use crate::record;
@@ -26,7 +26,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub(super) fn start(load: &Arc<Load>, index: u32, bases: &[i64]) -> anyhow::Result<Self> {
+    pub(super) fn start(load: &Arc<RunContext>, index: u32, bases: &[i64]) -> anyhow::Result<Self> {
         let name = format!("verify-{}-{index}", load.run);
         let deliveries = Arc::new(Mutex::new(Deliveries::new(name.clone(), load.run, bases)));
 
@@ -45,7 +45,7 @@ impl Group {
     }
 
     /// Joins the consumer threads and returns the group's deliveries. The threads exit once
-    /// [`Load::consuming`] is cleared.
+    /// [`RunContext::consuming`] is cleared.
     pub(super) fn finish(self) -> Deliveries {
         for thread in self.threads {
             let _ = thread.join();
@@ -83,7 +83,11 @@ pub(super) fn wait_for_deliveries(groups: &[Group], acked: u64, timeout: Duratio
     }
 }
 
-fn client(load: &Arc<Load>, group: &str, consumer: u32) -> anyhow::Result<BaseConsumer<ClientErrorLogger>> {
+fn client(
+    load: &Arc<RunContext>,
+    group: &str,
+    consumer: u32,
+) -> anyhow::Result<BaseConsumer<ClientErrorLogger>> {
     let mut config = load.options.target.config();
     config.set("group.id", group).set("client.id", format!("{group}-{consumer}"));
     config.set("auto.offset.reset", "earliest").set("auto.commit.interval.ms", "1000");
@@ -98,7 +102,7 @@ fn client(load: &Arc<Load>, group: &str, consumer: u32) -> anyhow::Result<BaseCo
 }
 
 struct Member {
-    load: Arc<Load>,
+    load: Arc<RunContext>,
     deliveries: Arc<Mutex<Deliveries>>,
     group: String,
     consumer: u32,

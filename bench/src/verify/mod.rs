@@ -89,7 +89,7 @@ pub struct Options {
 }
 
 /// State shared by all threads of a run.
-struct Load {
+struct RunContext {
     options: Options,
     run: u64,
     topic: String,
@@ -106,7 +106,7 @@ struct Load {
     epoch_bumps: AtomicU64,
 }
 
-impl Load {
+impl RunContext {
     /// Nanoseconds since the start.
     fn now(&self) -> u64 {
         crate::series::nanoseconds(self.start.elapsed())
@@ -141,7 +141,7 @@ pub fn run(options: Options) -> anyhow::Result<Summary> {
     let start_offsets: Vec<i64> = start_offsets.into_iter().map(|(_, next)| next).collect();
 
     let schedule = Schedule::new(options.rate / f64::from(options.producers));
-    let load = Arc::new(Load {
+    let load = Arc::new(RunContext {
         run: seed,
         topic,
         partitions,
@@ -198,7 +198,7 @@ fn seed_from_clock() -> u64 {
     u64::try_from(now.as_millis()).unwrap_or(0)
 }
 
-fn stop_on_stdin_eof(load: &Arc<Load>) {
+fn stop_on_stdin_eof(load: &Arc<RunContext>) {
     let load = Arc::clone(load);
     std::thread::spawn(move || {
         let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
@@ -207,7 +207,7 @@ fn stop_on_stdin_eof(load: &Arc<Load>) {
 }
 
 /// Exits the process if the run exceeds all its timeouts, so that callers never hang.
-fn start_watchdog(load: &Arc<Load>) {
+fn start_watchdog(load: &Arc<RunContext>) {
     let timeout = seconds(load.options.seconds) + load.step_timeout() * 4 + Duration::from_secs(30);
     std::thread::spawn(move || {
         std::thread::sleep(timeout);

@@ -16,8 +16,8 @@ use rdkafka::producer::{BaseRecord, NoCustomPartitioner, Producer as _, Producer
 use rdkafka::statistics::Statistics;
 use rdkafka::types::RDKafkaErrorCode;
 
-use super::{Load, seconds};
-use crate::checker::Ledger;
+use super::{RunContext, seconds};
+use crate::checker::SendHistory;
 use crate::client::ClientErrorLogger;
 use crate::record::{self, Random, RecordId};
 
@@ -28,8 +28,8 @@ pub(super) struct RunningProducer {
 
 /// State shared between librdkafka's callbacks and the sender thread.
 struct DeliveryReports {
-    load: Arc<Load>,
-    ledger: Mutex<Ledger>,
+    load: Arc<RunContext>,
+    sends: Mutex<SendHistory>,
     error_logger: ClientErrorLogger,
     /// Logs failed records. It has a separate limit, so that connection errors cannot suppress them.
     failure_logger: ClientErrorLogger,
@@ -71,7 +71,7 @@ impl ProducerContext for ReportingContext {
 
         match result {
             Ok(message) => {
-                reports.ledger.lock().record_ack(number, message.offset());
+                reports.sends.lock().record_ack(number, message.offset());
                 reports.load.series.lock().record_ack(
                     message.partition(),
                     reports.load.schedule.due(number),
@@ -94,16 +94,16 @@ impl DeliveryReports {
 
     fn record_failure(&self, number: u64, error: &KafkaError, now: u64) {
         self.failure_logger.log_error(&format!("record {number} failed: {error}"));
-        self.ledger.lock().record_failure(number);
+        self.sends.lock().record_failure(number);
         self.load.series.lock().record_failure(now);
     }
 }
 
 impl RunningProducer {
-    pub(super) fn start(load: &Arc<Load>, producer: u32) -> anyhow::Result<Self> {
+    pub(super) fn start(load: &Arc<RunContext>, producer: u32) -> anyhow::Result<Self> {
         let reports = Arc::new(DeliveryReports {
             load: Arc::clone(load),
-            ledger: Mutex::new(Ledger::new(producer)),
+            sends: Mutex::new(SendHistory::new(producer)),
             error_logger: ClientErrorLogger::new(format!("producer {producer}")),
             failure_logger: ClientErrorLogger::new(format!("producer {producer}")),
             epochs: Mutex::default(),
@@ -119,14 +119,14 @@ impl RunningProducer {
     }
 
     /// Waits until every record is acknowledged or has failed, or until the run's deadline.
-    pub(super) fn finish(self) -> anyhow::Result<Ledger> {
+    pub(super) fn finish(self) -> anyhow::Result<SendHistory> {
         self.thread.join().map_err(|_| anyhow::anyhow!("a producer's thread panicked"))?;
-        let producer = self.reports.ledger.lock().producer();
-        Ok(std::mem::replace(&mut *self.reports.ledger.lock(), Ledger::new(producer)))
+        let producer = self.reports.sends.lock().producer();
+        Ok(std::mem::replace(&mut *self.reports.sends.lock(), SendHistory::new(producer)))
     }
 }
 
-fn client(load: &Arc<Load>, reports: &Arc<DeliveryReports>, producer: u32) -> anyhow::Result<Client> {
+fn client(load: &Arc<RunContext>, reports: &Arc<DeliveryReports>, producer: u32) -> anyhow::Result<Client> {
     // `--patience` is the timeout of each final step, in seconds.
     let timeout = load.options.patience + load.options.seconds;
     let mut config = load.options.target.config();
@@ -174,7 +174,7 @@ impl Sender {
                 break;
             }
 
-            self.reports.ledger.lock().record_send(partition);
+            self.reports.sends.lock().record_send(partition);
             load.series.lock().record_send(partition, send_time_ns);
             if let Err(error) = self.send(&value, partition, number, deadline) {
                 self.reports.record_failure(number, &error, load.now());

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use serde::Serialize;
 
-use super::Load;
+use super::RunContext;
 use crate::checker::Verdict;
 use crate::plot::{self, Line, Panel};
 use crate::series::{LongestGaps, Percentiles, SecondStats};
@@ -37,7 +37,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    pub(super) fn new(load: &Load, verdict: Verdict, longest_gap: LongestGaps, expired: u64) -> Self {
+    pub(super) fn new(load: &RunContext, verdict: Verdict, longest_gap: LongestGaps, expired: u64) -> Self {
         let series = load.series.lock();
         Self {
             good: verdict.passed()

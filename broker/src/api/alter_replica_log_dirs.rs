@@ -41,7 +41,7 @@ pub async fn handle(
     }
 
     // Wait for the latest metadata, so that a throttle that was just set applies from the first byte.
-    broker.catch_up().await;
+    broker.wait_for_latest_metadata().await;
 
     let broker = Arc::clone(broker);
     let start_moves = move || {

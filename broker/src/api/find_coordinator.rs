@@ -104,7 +104,7 @@ async fn leader<M: StateMachine>(
     if broker.image().topics.by_name(M::TOPIC).is_none() {
         let created = create_internal_topic(M::TOPIC, &broker.config, broker.channel.clone()).await;
         created.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
-        broker.catch_up().await;
+        broker.wait_for_latest_metadata().await;
     }
 
     let image = broker.image();

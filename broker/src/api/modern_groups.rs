@@ -6,7 +6,7 @@ use futures::future::join_all;
 use ottla_coordinators::group::consumer::Consumer;
 use ottla_coordinators::group::modern::{Group, GroupError};
 use ottla_coordinators::group::record::copy_str;
-use ottla_coordinators::group::shard::ShardGroupKind;
+use ottla_coordinators::group::shard::ShardGroupType;
 use ottla_coordinators::group::share::Share;
 use ottla_coordinators::group::streams::Streams;
 use ottla_quorum::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
@@ -18,7 +18,7 @@ use super::{RequestContext, duplicates};
 use crate::broker::Broker;
 
 /// A group type that can be disabled.
-pub(super) trait GatedGroupType: ShardGroupKind {
+pub(super) trait GatedGroupType: ShardGroupType {
     /// Whether the cluster's features and this broker's `group.coordinator.rebalance.protocols` allow it.
     fn is_enabled(broker: &Broker) -> bool;
 }

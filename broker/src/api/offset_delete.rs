@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinators::group::offsets::NamedPartition;
+use ottla_coordinators::group::offsets::TopicNamePartition;
 use ottla_coordinators::group::record::copy_str;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
@@ -61,7 +61,7 @@ fn validate_partitions(
     broker: &Broker,
     context: &RequestContext,
     request: &OffsetDeleteRequest,
-) -> (Vec<OffsetDeleteResponseTopic>, Vec<NamedPartition>) {
+) -> (Vec<OffsetDeleteResponseTopic>, Vec<TopicNamePartition>) {
     let image = broker.image();
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut accepted = Vec::new();

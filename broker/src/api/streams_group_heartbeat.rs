@@ -207,7 +207,7 @@ fn response(result: StreamsHeartbeatResult, creation_error: Option<&str>, versio
     });
     let is_supported =
         |status: &StreamsStatus| version >= TAGS_FROM || !matches!(status, StreamsStatus::MissingTags(_));
-    let settings = result.settings.map(|group| group.specific);
+    let settings = result.settings.map(|group| group.type_specific);
 
     Response {
         member_id: result.common.member_id,

@@ -31,7 +31,7 @@ pub(super) type Replicas = Mutex<BTreeMap<PartitionKey, Arc<RestoringReplica>>>;
 #[derive(Default)]
 pub(super) struct DownloadProgress {
     pub(super) remaining_bytes: u64,
-    pub(super) problem: Option<BackupError>,
+    pub(super) last_error: Option<BackupError>,
 }
 
 impl BackupService {
@@ -95,7 +95,7 @@ impl BackupService {
         let replicas = Replicas::default();
         let attach = async {
             loop {
-                self.attach(&source, &replicas);
+                self.attach_readers(&source, &replicas);
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
@@ -145,7 +145,7 @@ impl BackupService {
     }
 
     /// Attaches a backup reader to each local replica that is still restoring, and drops the other readers.
-    fn attach(&self, source: &Arc<RestoreSource>, replicas: &Replicas) {
+    fn attach_readers(&self, source: &Arc<RestoreSource>, replicas: &Replicas) {
         let logs = self.logs();
         let mut replicas = replicas.lock();
         let hosted = source.plan.partitions.keys().filter_map(|key| logs.find(*key));
@@ -178,8 +178,8 @@ pub(super) async fn report_and_back_off(
     log: &mut FailureLog,
     error: Option<BackupError>,
 ) {
-    progress.lock().problem.clone_from(&error);
-    log.pause_after(error.as_ref()).await;
+    progress.lock().last_error.clone_from(&error);
+    log.record_and_back_off(error.as_ref()).await;
 }
 
 /// Returns the first error. A failing replica does not stop the others, but an object store error does.

@@ -58,8 +58,8 @@ impl BackupService {
         }
 
         let (reply, outcome) = oneshot::channel();
-        self.point_requests.waiting.lock().push(reply);
-        self.point_requests.arrived.notify_one();
+        self.restore_point_requests.waiting.lock().push(reply);
+        self.restore_point_requests.arrived.notify_one();
 
         match timeout(UPLOAD_TIMEOUT, self.stopping.run_until_cancelled(outcome)).await {
             Ok(Some(Ok(outcome))) => outcome,
@@ -71,7 +71,7 @@ impl BackupService {
     /// Whether the deletion of this topic should wait for a final restore point.
     pub fn needs_final_restore_point(&self, topic: &str) -> bool {
         self.setup.backup.as_ref().is_some_and(|settings| !(settings.excludes)(topic))
-            && self.point_requests.timed_out.lock().is_none_or(|at| at.elapsed() >= TIMEOUT_BACKOFF)
+            && self.restore_point_requests.timed_out.lock().is_none_or(|at| at.elapsed() >= TIMEOUT_BACKOFF)
     }
 
     /// Waits up to `limit` for a final restore point, if backup is enabled. A failure is only logged.
@@ -85,7 +85,7 @@ impl BackupService {
             Ok(Err(error)) => error,
             Err(_) => {
                 if limit >= LAST_POINT_TIMEOUT {
-                    *self.point_requests.timed_out.lock() = Some(Instant::now());
+                    *self.restore_point_requests.timed_out.lock() = Some(Instant::now());
                 }
                 BackupError::Unavailable(format!("timed out after {} ms", limit.as_millis()))
             }

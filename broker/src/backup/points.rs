@@ -52,7 +52,7 @@ impl<'a> RestorePointCreator<'a> {
     /// Attempts to create a restore point. Returns the time from this attempt to the next.
     pub(super) async fn create_point(&mut self) -> Duration {
         // A request that arrives after offset sampling has begun must wait for the next restore point.
-        self.waiting.append(&mut self.service.point_requests.take());
+        self.waiting.append(&mut self.service.restore_point_requests.take());
         self.waiting.retain(|waiter| !waiter.is_closed());
         self.audits.finish(&mut self.coordinator);
 

@@ -52,7 +52,9 @@ impl BackupService {
 
             let service = Arc::clone(self);
             match self.run_blocking(async move { service.continue_restore().await }.boxed()).await? {
-                Err(error @ BackupError::Unavailable(_)) => failure_log.pause_after(Some(&error)).await,
+                Err(error @ BackupError::Unavailable(_)) => {
+                    failure_log.record_and_back_off(Some(&error)).await
+                }
                 result => result?,
             }
         }
@@ -193,7 +195,7 @@ impl BackupService {
     fn restore_options(&self, allows_damaged: bool) -> RestoreOptions {
         RestoreOptions {
             now: self.cluster.now(),
-            retention_hold_ms: self.setup.hold_retention_ms,
+            retention_hold_ms: self.setup.retention_hold_ms,
             allows_damaged,
         }
     }

@@ -30,7 +30,7 @@ const WARN_AFTER: Duration = Duration::from_secs(10);
 impl BackupService {
     /// Runs the backup coordinator whenever this broker has that role. The broker must be accepting
     /// connections.
-    pub fn coordinate(self: &Arc<Self>) {
+    pub fn start_coordinator(self: &Arc<Self>) {
         let service = Arc::clone(self);
         self.spawn(Box::pin(async move {
             loop {
@@ -49,7 +49,7 @@ impl BackupService {
                 }
 
                 *service.coordinator_status.lock() = CoordinatorStatus::default();
-                drop(service.point_requests.take());
+                drop(service.restore_point_requests.take());
             }
         }));
     }
@@ -71,7 +71,7 @@ impl BackupService {
             restore_failures.record(self.finish_restores(&image, &mut retention_holds).await.as_ref().err());
             tokio::select! {
                 () = sleep_until(began + pause) => {}
-                () = self.point_requests.wait() => {}
+                () = self.restore_point_requests.wait() => {}
             }
         }
     }
@@ -101,7 +101,7 @@ impl BackupService {
         }
         let mut log = FailureLog::new("failed to mark the backup in ottla.restore.store.* as outdated");
         while let Err(error) = source.record_descendant(&own_backup).await {
-            log.pause_after(Some(&error)).await;
+            log.record_and_back_off(Some(&error)).await;
         }
     }
 
@@ -177,28 +177,28 @@ impl BackupService {
 /// Logs a repeated failure once per minute.
 pub(super) struct FailureLog {
     message: &'static str,
-    since: Option<Instant>,
-    logged: Option<Instant>,
+    failing_since: Option<Instant>,
+    last_logged_at: Option<Instant>,
 }
 
 impl FailureLog {
     pub(super) fn new(message: &'static str) -> Self {
-        Self { message, since: None, logged: None }
+        Self { message, failing_since: None, last_logged_at: None }
     }
 
     /// Returns how long the task has been failing.
     pub(super) fn record(&mut self, error: Option<&BackupError>) -> Duration {
         let Some(error) = error else {
-            self.since = None;
+            self.failing_since = None;
             return Duration::ZERO;
         };
 
-        let failing_for = self.since.get_or_insert_with(Instant::now).elapsed();
+        let failing_for = self.failing_since.get_or_insert_with(Instant::now).elapsed();
         let is_transient = matches!(error, BackupError::Unavailable(_)) && failing_for < WARN_AFTER;
-        if is_transient || self.logged.is_some_and(|at| at.elapsed() < 60 * SECOND) {
+        if is_transient || self.last_logged_at.is_some_and(|at| at.elapsed() < 60 * SECOND) {
             debug!(%error, "{}; retrying", self.message);
         } else {
-            self.logged = Some(Instant::now());
+            self.last_logged_at = Some(Instant::now());
             warn!(%error, "{}; retrying", self.message);
         }
 
@@ -206,7 +206,7 @@ impl FailureLog {
     }
 
     /// Records the outcome and backs off. The delay grows with the duration of the failure.
-    pub(super) async fn pause_after(&mut self, error: Option<&BackupError>) {
+    pub(super) async fn record_and_back_off(&mut self, error: Option<&BackupError>) {
         sleep(self.record(error).clamp(SECOND / 5, 30 * SECOND)).await;
     }
 }

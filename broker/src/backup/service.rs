@@ -37,7 +37,7 @@ pub struct BackupService {
     pub(super) images: watch::Sender<Arc<MetadataImage>>,
     /// The coordinator's part of the status.
     pub(super) coordinator_status: Mutex<CoordinatorStatus>,
-    pub(super) point_requests: RestorePointRequests,
+    pub(super) restore_point_requests: RestorePointRequests,
     /// The download progress per restore plan, for internal, other non-tiered, and tiered topics.
     pub(super) downloads: Mutex<BTreeMap<PlanId, [Arc<Mutex<DownloadProgress>>; 3]>>,
     /// The encoded restore plans of a restore drill.
@@ -65,7 +65,7 @@ impl BackupService {
             tiering,
             images,
             coordinator_status,
-            point_requests: RestorePointRequests::default(),
+            restore_point_requests: RestorePointRequests::default(),
             downloads,
             drill_plans: Mutex::default(),
             tasks,
@@ -148,7 +148,7 @@ impl BackupService {
             download_problem: downloads
                 .values()
                 .flatten()
-                .find_map(|progress| progress.lock().problem.clone()),
+                .find_map(|progress| progress.lock().last_error.clone()),
             ..status
         }
     }

@@ -31,7 +31,7 @@ pub struct BackupSetup {
     /// The cluster restore to run, and the number of brokers to wait for.
     pub(super) restore: Option<(ClusterRestore, usize)>,
     /// How long retention is suspended for restored topics.
-    pub(super) hold_retention_ms: i64,
+    pub(super) retention_hold_ms: i64,
     pub(super) has_tiering: bool,
     /// Whether the restore of the cluster may leave out missing or corrupt records.
     pub(super) allows_damaged: bool,
@@ -55,7 +55,7 @@ impl BackupSetup {
             restore_location: None,
             backup: config.backup.is_enabled.then(|| backup_settings(config)).transpose()?,
             restore: cluster_restore(config)?,
-            hold_retention_ms: config.restore.hold_retention_ms,
+            retention_hold_ms: config.restore.hold_retention_ms,
             has_tiering: config.remote_storage.is_enabled,
             allows_damaged: config.restore.allows_damaged,
             is_drill: config.restore.is_test_restore,

@@ -31,9 +31,9 @@ const FREE_SPACE_DIVISOR: u64 = 4;
 struct PartitionImport<'a> {
     replica: &'a RestoringReplica,
     plan: &'a PartitionPlan,
-    tiered: Arc<dyn ImportTarget>,
+    target: Arc<dyn ImportTarget>,
     epoch: LeaderEpoch,
-    missing: Range<Offset>,
+    missing_offsets: Range<Offset>,
 }
 
 struct StagedChunk<'a> {
@@ -81,7 +81,7 @@ impl BackupService {
             if has_advanced {
                 // One failing partition must not slow down the others.
                 log.record(problem.as_ref());
-                progress.lock().problem = problem;
+                progress.lock().last_error = problem;
             } else {
                 report_and_back_off(&progress, &mut log, problem).await;
             }
@@ -124,9 +124,9 @@ impl<'a> PartitionImport<'a> {
         let epoch = LeaderEpoch(replica.partition.leadership().epoch);
         replica.partition.check_leader(epoch.0).ok()?;
 
-        let tiered = tiering.target(&replica.partition)?;
-        let missing = tiered.offsets_to_import().filter(|range| !range.is_empty())?;
-        Some(Self { replica, plan: replica.plan()?, tiered, epoch, missing })
+        let target = tiering.target(&replica.partition)?;
+        let missing_offsets = target.offsets_to_import().filter(|range| !range.is_empty())?;
+        Some(Self { replica, plan: replica.plan()?, target, epoch, missing_offsets })
     }
 
     /// The disk space limit of a round. It bypasses the producers' space accounting, which detects deleted
@@ -156,7 +156,7 @@ impl<'a> CopyRound<'a> {
             && let Some(copy) = queue.pop_front()
         {
             let limit = copy.round_bytes();
-            let chunk = copy.plan.newest_chunk(&copy.missing, limit.min(MAX_CHUNK_BYTES));
+            let chunk = copy.plan.newest_chunk(&copy.missing_offsets, limit.min(MAX_CHUNK_BYTES));
             let total = reserved_bytes.saturating_add(chunk.bytes);
             if !chunks.is_empty() && total > limit {
                 queue.push_front(copy);
@@ -216,9 +216,9 @@ impl StagedChunk<'_> {
 
     async fn upload(self) -> Result<(), ImportError> {
         let Self { copy, chunk, prefix } = self;
-        let is_oldest = chunk.offsets.start <= copy.missing.start;
+        let is_oldest = chunk.offsets.start <= copy.missing_offsets.start;
         let chunk = ImportChunk { records: prefix, end: chunk.offsets.end, is_oldest };
-        copy.tiered.import(copy.epoch, chunk).await
+        copy.target.import(copy.epoch, chunk).await
     }
 }
 

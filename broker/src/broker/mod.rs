@@ -156,7 +156,7 @@ impl Broker {
     }
 
     /// Waits until this broker has applied all currently committed metadata.
-    pub async fn catch_up(&self) {
+    pub async fn wait_for_latest_metadata(&self) {
         let target = self.controller.image().offset();
         let mut applied = self.applied_metadata.offsets();
         // Fails only when this broker is gone.

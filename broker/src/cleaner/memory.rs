@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 
 /// The thread groups whose shared half of the budget is in use.
 #[derive(Debug, Default)]
-pub(super) struct SharedMemory(Mutex<BTreeSet<usize>>);
+pub(super) struct DedupeBufferBudget(Mutex<BTreeSet<usize>>);
 
-impl SharedMemory {
+impl DedupeBufferBudget {
     /// Runs `clean` with the part of `total` that thread `index` gets.
     pub(super) fn with_buffers<R>(
         &self,
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn concurrent_cleanings_stay_within_the_budget() {
-        let budget = SharedMemory::default();
+        let budget = DedupeBufferBudget::default();
         let total = CleanerBuffers { dedupe_bytes: 400, ..CleanerBuffers::default() };
         let bytes = |index, disks| budget.with_buffers(index, disks, &total, |buffers| buffers.dedupe_bytes);
 

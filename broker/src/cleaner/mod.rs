@@ -47,7 +47,7 @@ pub struct LogCleaner {
     exiting_threads: Mutex<Vec<JoinHandle<()>>>,
     /// Thread `index` serves disk `index % disks.len()`.
     disks: Vec<Disk>,
-    memory: memory::SharedMemory,
+    memory: memory::DedupeBufferBudget,
 }
 
 /// A file system with log directories.
@@ -82,7 +82,7 @@ impl LogCleaner {
             last_runs: Mutex::default(),
             exiting_threads: Mutex::default(),
             disks,
-            memory: memory::SharedMemory::default(),
+            memory: memory::DedupeBufferBudget::default(),
         })
     }
 

@@ -31,7 +31,7 @@ const READ_AHEAD_POOL_DIVISOR: u32 = 16;
 
 /// Selects the pool of a small frame.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum SmallKind {
+pub(super) enum SmallFrameKind {
     /// A slow disk can fill this pool.
     Produce,
     /// Long polls can fill this pool.
@@ -57,7 +57,7 @@ struct Pools {
     waiting: AtomicUsize,
     small_producers_waiting: AtomicUsize,
     contended: Notify,
-    responses: AtomicUsize,
+    unsent_bytes: AtomicUsize,
     responses_limit: usize,
     responses_over_limit: Notify,
     requests_warning: LogRateLimiter,
@@ -108,7 +108,7 @@ impl MemoryBudget {
             waiting: AtomicUsize::new(0),
             small_producers_waiting: AtomicUsize::new(0),
             contended: Notify::new(),
-            responses: AtomicUsize::new(0),
+            unsent_bytes: AtomicUsize::new(0),
             responses_limit: bytes / RESPONSES_DIVISOR,
             responses_over_limit: Notify::new(),
             requests_warning: LogRateLimiter::default(),
@@ -137,15 +137,15 @@ impl MemoryBudget {
     ///
     /// If the frame's own pool is full, it borrows from the large pool. It never uses the ordinary pool, so
     /// that a follower's long fetch request does not wait for producers that a slow disk has blocked.
-    pub(super) fn try_reserve_small(&self, kind: SmallKind, bytes: usize) -> Option<MemoryPermit> {
+    pub(super) fn try_reserve_small(&self, kind: SmallFrameKind, bytes: usize) -> Option<MemoryPermit> {
         self.0.small(kind).try_reserve(bytes).or_else(|| self.0.large.try_reserve(bytes))
     }
 
     /// Waits for memory after [`Self::try_reserve_small`] has failed.
-    pub(super) async fn wait_for_small(&self, kind: SmallKind, bytes: usize) -> MemoryPermit {
-        let _waiting =
-            matches!(kind, SmallKind::Produce).then(|| WaiterGuard::begin(&self.0.small_producers_waiting));
-        self.0.warn_of_waiting(bytes);
+    pub(super) async fn wait_for_small(&self, kind: SmallFrameKind, bytes: usize) -> MemoryPermit {
+        let _waiting = matches!(kind, SmallFrameKind::Produce)
+            .then(|| WaiterGuard::begin(&self.0.small_producers_waiting));
+        self.0.warn_memory_exhausted(bytes);
 
         let acquire = |pool: &Pool| Arc::clone(&pool.permits).acquire_many_owned(permits_for(bytes));
         let permit = tokio::select! {
@@ -226,7 +226,7 @@ impl MemoryBudget {
 
     /// Counts `bytes` as unsent until the returned guard is dropped.
     pub(super) fn track_unsent(&self, bytes: usize) -> UnsentBytes {
-        let total = self.0.responses.fetch_add(bytes, Ordering::AcqRel).saturating_add(bytes);
+        let total = self.0.unsent_bytes.fetch_add(bytes, Ordering::AcqRel).saturating_add(bytes);
         if total > self.0.responses_limit {
             self.0.responses_over_limit.notify_waiters();
         }
@@ -235,7 +235,7 @@ impl MemoryBudget {
 
     /// The total size of all unsent responses.
     pub fn unsent_bytes(&self) -> usize {
-        self.0.responses.load(Ordering::Acquire)
+        self.0.unsent_bytes.load(Ordering::Acquire)
     }
 }
 
@@ -245,7 +245,8 @@ impl UnsentBytes {
         tokio::time::sleep(grace).await;
         loop {
             let over_limit = self.pools.responses_over_limit.notified();
-            if self.bytes > 0 && self.pools.responses.load(Ordering::Acquire) > self.pools.responses_limit {
+            if self.bytes > 0 && self.pools.unsent_bytes.load(Ordering::Acquire) > self.pools.responses_limit
+            {
                 return;
             }
             over_limit.await;
@@ -255,7 +256,7 @@ impl UnsentBytes {
 
 impl Drop for UnsentBytes {
     fn drop(&mut self) {
-        self.pools.responses.fetch_sub(self.bytes, Ordering::AcqRel);
+        self.pools.unsent_bytes.fetch_sub(self.bytes, Ordering::AcqRel);
     }
 }
 
@@ -279,14 +280,14 @@ fn permits_for(bytes: usize) -> u32 {
 }
 
 impl Pools {
-    fn small(&self, kind: SmallKind) -> &Pool {
+    fn small(&self, kind: SmallFrameKind) -> &Pool {
         match kind {
-            SmallKind::Produce => &self.small_produce,
-            SmallKind::Other => &self.small_other,
+            SmallFrameKind::Produce => &self.small_produce,
+            SmallFrameKind::Other => &self.small_other,
         }
     }
 
-    fn warn_of_waiting(&self, request_bytes: usize) {
+    fn warn_memory_exhausted(&self, request_bytes: usize) {
         if self.requests_warning.allows() {
             warn!(
                 request_bytes,
@@ -320,7 +321,7 @@ impl Pools {
 
         let _waiting = WaiterGuard::begin(&self.waiting);
         self.contended.notify_waiters();
-        self.warn_of_waiting(permit_count as usize * BYTES_PER_PERMIT);
+        self.warn_memory_exhausted(permit_count as usize * BYTES_PER_PERMIT);
         Arc::clone(&pool.permits).acquire_many_owned(permit_count).await.ok()
     }
 }
@@ -378,10 +379,11 @@ mod tests {
     fn small_frames_borrow_from_the_large_pool_but_not_the_ordinary_pool() {
         let budget = MemoryBudget::new(128 * MIB);
         let mut held: Vec<_> =
-            std::iter::from_fn(|| budget.try_reserve_small(SmallKind::Produce, MAX_SMALL_FRAME)).collect();
+            std::iter::from_fn(|| budget.try_reserve_small(SmallFrameKind::Produce, MAX_SMALL_FRAME))
+                .collect();
         assert_eq!(budget.used(), (16 + 96) * MIB);
 
-        let mut waiting = Box::pin(budget.wait_for_small(SmallKind::Produce, MAX_SMALL_FRAME));
+        let mut waiting = Box::pin(budget.wait_for_small(SmallFrameKind::Produce, MAX_SMALL_FRAME));
         assert!(waiting.as_mut().now_or_never().is_none());
         assert!(budget.reserve(MIB).now_or_never().is_some());
 

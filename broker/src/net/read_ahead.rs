@@ -48,7 +48,7 @@ impl ReadAhead {
     /// Raises `SO_RCVLOWAT`, so that the socket is not readable until `missing_bytes` more bytes of plaintext
     /// may have arrived, or a timeout expires. rustls must have no buffered plaintext. Returns whether the
     /// caller must poll again to start the timeout.
-    pub(super) fn expect(&mut self, missing_bytes: usize) -> bool {
+    pub(super) fn raise_low_water_mark(&mut self, missing_bytes: usize) -> bool {
         let is_raised = self.low_water.raise(&self.socket, missing_bytes);
         if is_raised {
             self.last_read_size = self.last_read_size.max(missing_bytes);
@@ -211,7 +211,7 @@ mod tests {
     #[tokio::test]
     async fn the_socket_is_not_readable_until_the_expected_bytes_arrive() {
         let (mut client, mut server) = pair().await;
-        assert!(server.expect(5_000));
+        assert!(server.raise_low_water_mark(5_000));
         client.write_all(&[0; 4_999]).await.unwrap();
         assert!(timeout(Duration::from_millis(100), server.socket.readable()).await.is_err());
 
@@ -221,18 +221,18 @@ mod tests {
 
         client.write_all(&[7]).await.unwrap();
         assert_eq!(timeout(TEST_TIMEOUT, server.read_u8()).await.unwrap().unwrap(), 7);
-        assert!(server.expect(5_000));
+        assert!(server.raise_low_water_mark(5_000));
     }
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn a_timeout_delivers_partial_data_and_starts_a_backoff() {
         let (mut client, mut server) = pair().await;
-        assert!(server.expect(5_000));
+        assert!(server.raise_low_water_mark(5_000));
         client.write_all(&[7]).await.unwrap();
         assert_eq!(timeout(TEST_TIMEOUT, server.read_u8()).await.unwrap().unwrap(), 7);
 
-        assert!(!server.expect(4_999));
-        assert!((0..1_000).any(|_| server.expect(4_999)));
+        assert!(!server.raise_low_water_mark(4_999));
+        assert!((0..1_000).any(|_| server.raise_low_water_mark(4_999)));
     }
 }

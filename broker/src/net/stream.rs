@@ -53,7 +53,7 @@ impl Stream {
                 let filled = poll_fn(|context| {
                     stream.get_mut().0.is_enabled = may_read_ahead();
                     let filled = match poll_plain_text(stream, context) {
-                        Poll::Pending if stream.get_mut().0.expect(missing) => {
+                        Poll::Pending if stream.get_mut().0.raise_low_water_mark(missing) => {
                             poll_plain_text(stream, context)
                         }
                         filled => filled,

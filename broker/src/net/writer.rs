@@ -50,13 +50,20 @@ pub(super) struct ResponseWriter {
     /// How many of the gathered bytes were copied from regions.
     copied: usize,
     gathered: VecDeque<Bytes>,
-    size: usize,
+    gathered_bytes: usize,
 }
 
 impl ResponseWriter {
     /// A write fails if the client reads nothing for `stall_timeout`.
     pub(super) fn new(stall_timeout: Duration, budget: MemoryBudget) -> Self {
-        Self { stall_timeout, budget, unsent_bytes: 0, copied: 0, gathered: VecDeque::new(), size: 0 }
+        Self {
+            stall_timeout,
+            budget,
+            unsent_bytes: 0,
+            copied: 0,
+            gathered: VecDeque::new(),
+            gathered_bytes: 0,
+        }
     }
 
     /// Sends the length and then `parts`, and returns the number of bytes sent. `queued_bytes` is the memory
@@ -84,7 +91,7 @@ impl ResponseWriter {
                     self.send_region(stream, region).await?;
                 }
             }
-            if self.size >= self.budget.response_chunk_size() || self.gathered.len() >= MAX_SLICES {
+            if self.gathered_bytes >= self.budget.response_chunk_size() || self.gathered.len() >= MAX_SLICES {
                 self.flush(stream, false).await?;
             }
         }
@@ -95,7 +102,7 @@ impl ResponseWriter {
 
     fn gather(&mut self, bytes: Bytes) {
         if !bytes.is_empty() {
-            self.size += bytes.len();
+            self.gathered_bytes += bytes.len();
             self.gathered.push_back(bytes);
         }
     }
@@ -104,7 +111,7 @@ impl ResponseWriter {
     async fn copy_region(&mut self, stream: &mut Stream, mut region: FileRegion) -> io::Result<()> {
         let mut remaining = region.len;
         while remaining > 0 {
-            let chunk_remaining = self.budget.response_chunk_size().saturating_sub(self.size);
+            let chunk_remaining = self.budget.response_chunk_size().saturating_sub(self.gathered_bytes);
             if chunk_remaining == 0 {
                 self.flush(stream, true).await?;
                 continue;
@@ -135,7 +142,7 @@ impl ResponseWriter {
             }
         }
 
-        (self.size, self.copied) = (0, 0);
+        (self.gathered_bytes, self.copied) = (0, 0);
         Ok(())
     }
 

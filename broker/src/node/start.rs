@@ -222,22 +222,22 @@ async fn start_broker(
     admin_service.set_broker(&node.broker);
     node.spawn_background(failures, file_systems);
     node.spawn_controller_tasks(settings);
-    node.broker.catch_up().await;
+    node.broker.wait_for_latest_metadata().await;
 
     // Listen before the broker is unfenced: other brokers send clients here as soon as it is.
     let listen = |bound_socket: BoundSocket| bound_socket.listen_on(node.control.acceptor());
     let listeners = listeners.into_iter().map(listen).collect::<Result<_, _>>()?;
     node.broker.lifecycle.unfence().await;
-    node.broker.catch_up().await;
+    node.broker.wait_for_latest_metadata().await;
 
     if let Err(error) = node.broker.backup.restore_cluster().await {
         cancel_on_error.disarm();
         return Ok((node, Some(error)));
     }
-    node.broker.catch_up().await;
+    node.broker.wait_for_latest_metadata().await;
 
     node.serve(listeners);
-    node.broker.backup.coordinate();
+    node.broker.backup.start_coordinator();
     node.broker.cleaner.start()?;
     node.broker.ready.store(true, Ordering::Release);
     cancel_on_error.disarm();

@@ -61,8 +61,8 @@ pub(crate) enum FetchAction {
     /// [`FetchLoop::on_fetch_response`]. While waiting, check [`FetchLoop::should_abandon_fetch`] at each
     /// assignment change and at the deadline.
     Fetch(FetchRequest),
-    /// Send the requests for the latest and earliest offsets, and call [`FetchLoop::on_bounds_responses`].
-    Bounds([ListOffsetsRequest; 2]),
+    /// Send the requests for the latest and earliest offsets, and call [`FetchLoop::on_list_offsets_responses`].
+    ListOffsets([ListOffsetsRequest; 2]),
     /// Run this, and call [`FetchLoop::on_work_done`].
     Work(LogWork),
     /// Start this on another thread and continue. Once it has finished, call [`FetchLoop::on_work_done`]
@@ -175,14 +175,14 @@ impl FetchLoop {
         }
     }
 
-    /// Handles the responses to [`FetchAction::Bounds`].
-    pub(crate) fn on_bounds_responses(
+    /// Handles the responses to [`FetchAction::ListOffsets`].
+    pub(crate) fn on_list_offsets_responses(
         &mut self,
         result: Result<[ListOffsetsResponse; 2], PeerError>,
         now: Millis,
     ) {
         if let Some([latest, earliest]) = self.track_connectivity(result, now) {
-            self.stage = Stage::Apply(self.fetcher.on_bounds_responses(&latest, &earliest, now));
+            self.stage = Stage::Apply(self.fetcher.on_list_offsets_responses(&latest, &earliest, now));
         }
     }
 
@@ -253,7 +253,7 @@ impl FetchLoop {
                 request.max_wait_ms = request.max_wait_ms.min(self.background_jobs.max_wait_ms(now));
                 FetchAction::Fetch(request)
             }
-            FetcherStep::Bounds { latest, earliest } => FetchAction::Bounds([latest, earliest]),
+            FetcherStep::ListOffsets { latest, earliest } => FetchAction::ListOffsets([latest, earliest]),
             FetcherStep::Wait(until) => {
                 // `replica.fetch.backoff.ms` may be 0. The driver must sleep nevertheless.
                 self.deadline = until.map(|until| until.max(now.plus(1)));

@@ -14,7 +14,7 @@ use tracing::{debug, warn};
 use crate::partition::{BrokerContext, IsrProposal, Partition, ProposalOutcome};
 
 /// From this version on the members of an ISR come with their broker epochs (KIP-903).
-const BROKER_EPOCHS_FROM: i16 = 3;
+const MIN_VERSION_WITH_BROKER_EPOCHS: i16 = 3;
 const RETRY_BACKOFF_MS: i64 = 50;
 
 type PartitionProposal = (Arc<Partition>, IsrProposal);
@@ -118,7 +118,7 @@ fn request(
             partition_epoch: proposal.partition_epoch,
             ..Default::default()
         };
-        if version >= BROKER_EPOCHS_FROM {
+        if version >= MIN_VERSION_WITH_BROKER_EPOCHS {
             data.new_isr_with_epochs = proposal.isr.iter().map(member).collect();
         } else {
             data.new_isr = proposal.isr.iter().map(|(id, _)| *id).collect();

@@ -83,7 +83,7 @@ async fn fetch(mut fetch_loop: FetchLoop, mut peer: impl Peer, broker_epoch: Arc
     let mut background: JoinSet<Option<FetchPositions>> = JoinSet::new();
     loop {
         while let Some(finished) = background.try_join_next() {
-            report(&mut fetch_loop, finished.ok().flatten());
+            report_positions(&mut fetch_loop, finished.ok().flatten());
         }
 
         match fetch_loop.next_action(broker_epoch.load(Ordering::Acquire), clock::monotonic()) {
@@ -100,28 +100,28 @@ async fn fetch(mut fetch_loop: FetchLoop, mut peer: impl Peer, broker_epoch: Arc
                     }
                 }
             }
-            FetchAction::Bounds([latest, earliest]) => {
+            FetchAction::ListOffsets([latest, earliest]) => {
                 let responses = async { Ok([peer.call(|_| latest).await?, peer.call(|_| earliest).await?]) };
-                fetch_loop.on_bounds_responses(responses.await, clock::monotonic());
+                fetch_loop.on_list_offsets_responses(responses.await, clock::monotonic());
             }
-            FetchAction::Work(work) => change_logs(&mut fetch_loop, work).await,
+            FetchAction::Work(work) => run_log_work(&mut fetch_loop, work).await,
             FetchAction::Background(work) => drop(background.spawn(in_background(&fetch_loop, work))),
             FetchAction::Wait => tokio::select! {
-                Some(finished) = background.join_next() => report(&mut fetch_loop, finished.ok().flatten()),
+                Some(finished) = background.join_next() => report_positions(&mut fetch_loop, finished.ok().flatten()),
                 () = timer::wait(fetch_loop.inbox.notified(), fetch_loop.next_deadline()) => {}
             },
         }
     }
 }
 
-async fn change_logs(fetch_loop: &mut FetchLoop, work: LogWork) {
+async fn run_log_work(fetch_loop: &mut FetchLoop, work: LogWork) {
     let positions = if work.may_block(&fetch_loop.partitions) {
         let partitions = Arc::clone(&fetch_loop.partitions);
         tokio::task::spawn_blocking(move || work.run(&partitions, clock::now())).await
     } else {
         Ok(fetch_loop.partitions.context().run_appends(|| work.run(&fetch_loop.partitions, clock::now())))
     };
-    report(fetch_loop, positions.ok());
+    report_positions(fetch_loop, positions.ok());
 }
 
 fn in_background(
@@ -141,7 +141,7 @@ fn in_background(
     }
 }
 
-fn report(fetch_loop: &mut FetchLoop, positions: Option<FetchPositions>) {
+fn report_positions(fetch_loop: &mut FetchLoop, positions: Option<FetchPositions>) {
     match positions {
         Some(positions) => fetch_loop.on_work_done(positions, clock::monotonic()),
         None => error!(

@@ -33,9 +33,9 @@ pub(super) type PartitionId = (Str, i32);
 /// A batch's next offset, leader epoch and content digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Batch {
-    next: i64,
+    next_offset: i64,
     epoch: i32,
-    content: u64,
+    digest: u64,
 }
 
 /// The known history of one partition.
@@ -58,7 +58,7 @@ pub(super) struct PartitionHistory {
     /// epoch that the leader no longer knows.
     log_start_offset: i64,
     /// The offset up to which each node's log has been compared.
-    compared: BTreeMap<i32, i64>,
+    compared_up_to: BTreeMap<i32, i64>,
     /// The latest leader epoch whose leader was checked.
     checked_epoch: i32,
     /// The most recently seen last stable offset, by leader epoch.
@@ -89,12 +89,12 @@ pub(super) struct Checker {
     leaders: BTreeMap<(Str, i32, i32), i32>,
     pub(super) histories: BTreeMap<PartitionId, PartitionHistory>,
     /// Each group's highest acknowledged offset commit for partition 0 of the main test topic.
-    pub(super) groups: BTreeMap<Str, i64>,
+    pub(super) group_offsets: BTreeMap<Str, i64>,
     pub(super) generations: Generations,
     pub(super) planned_shutdown: Option<PlannedShutdown>,
     /// The brokers that lost data, each with its broker epoch at the time. Until such a broker registers
     /// again, a leader that adds it to the ISR does not know about the loss.
-    lost: BTreeMap<i32, i64>,
+    data_loss_epochs: BTreeMap<i32, i64>,
 }
 
 fn digest(batch: &[u8]) -> u64 {
@@ -110,8 +110,8 @@ fn digest(batch: &[u8]) -> u64 {
 
 impl Checker {
     pub(super) fn new(settings: &Settings) -> Self {
-        let Settings { durable, has_retention, cleans_markers, .. } = *settings;
-        Self { durable, has_retention, cleans_markers, ..Self::default() }
+        let Settings { fsyncs_before_ack, has_retention, cleans_markers, .. } = *settings;
+        Self { durable: fsyncs_before_ack, has_retention, cleans_markers, ..Self::default() }
     }
 
     /// Checks that a voter grants at most one vote per epoch.
@@ -199,7 +199,7 @@ impl Checker {
 
                 let has_lost_data = |node: i32| {
                     let registered = image.cluster.brokers.get(&node).map(|broker| broker.epoch);
-                    registered.is_some() && registered == self.lost.get(&node).copied()
+                    registered.is_some() && registered == self.data_loss_epochs.get(&node).copied()
                 };
                 let new = || PartitionHistory {
                     is_exempt: &*topic.name == COMPACTED_TOPIC,
@@ -220,7 +220,7 @@ impl Checker {
                 history.is_exempt = true;
                 self.counters.exempt_partitions += 1;
                 if &*id.0 == OFFSETS_TOPIC {
-                    self.groups.clear();
+                    self.group_offsets.clear();
                 }
             }
         }
@@ -243,7 +243,7 @@ impl Checker {
     /// Records that the node has lost data of the `affected` partitions.
     pub(super) fn record_data_loss(&mut self, node: i32, affected: impl Fn(&PartitionId) -> bool) {
         if let Some(broker) = self.latest_image.cluster.brokers.get(&node) {
-            self.lost.insert(node, broker.epoch);
+            self.data_loss_epochs.insert(node, broker.epoch);
         }
 
         for (_, history) in self.histories.iter_mut().filter(|(id, _)| affected(id)) {
@@ -255,14 +255,14 @@ impl Checker {
     /// Records that a replica has moved to another directory, so that its log is compared again.
     pub(super) fn record_move(&mut self, node: i32, name: &TopicPartition) {
         if let Some(history) = self.histories.get_mut(&(name.topic.clone(), name.partition)) {
-            history.compared.remove(&node);
+            history.compared_up_to.remove(&node);
         }
     }
 
     /// Records that the node has restarted, so that all of its logs are compared again.
     pub(super) fn record_start(&mut self, node: i32) {
         for history in self.histories.values_mut() {
-            history.compared.remove(&node);
+            history.compared_up_to.remove(&node);
         }
     }
 
@@ -284,7 +284,7 @@ impl Checker {
     pub(super) fn record_commit(&mut self, group: Str, offset: i64) {
         self.counters.commits += 1;
         if !self.is_exempt(OFFSETS_TOPIC) {
-            let known = self.groups.entry(group).or_insert(offset);
+            let known = self.group_offsets.entry(group).or_insert(offset);
             *known = (*known).max(offset);
         }
     }
@@ -332,13 +332,14 @@ impl Checker {
         for batch in restored {
             let base = batch.header.base_offset;
             let epoch = batch.header.partition_leader_epoch;
-            let actual = Batch { next: batch.header.next_offset(), epoch, content: digest(&batch.bytes) };
+            let actual =
+                Batch { next_offset: batch.header.next_offset(), epoch, digest: digest(&batch.bytes) };
             let is_committed =
                 base < history.log_start_offset || history.committed.get(&base) == Some(&actual);
-            ensure(is_committed && (base..actual.next).contains(&next), || {
+            ensure(is_committed && (base..actual.next_offset).contains(&next), || {
                 format!("{id:?} has {actual:?} at {next}")
             })?;
-            next = actual.next;
+            next = actual.next_offset;
         }
 
         ensure(next == offsets.end, || format!("{id:?} is restored up to {next} of {offsets:?}"))
@@ -387,7 +388,7 @@ impl Checker {
             history.log_start_offset = history.log_start_offset.max(start);
         }
 
-        let from = history.compared.get(&node).copied().unwrap_or(0).min(high_watermark);
+        let from = history.compared_up_to.get(&node).copied().unwrap_or(0).min(high_watermark);
         let from = from.max(start).max(history.log_start_offset);
         let mut to = from;
         if from < high_watermark {
@@ -396,7 +397,7 @@ impl Checker {
                 .compare(from, &log_batches, true)
                 .map_err(|reason| format!("{id:?} on {node}: {reason}"))?;
         }
-        history.compared.insert(node, to);
+        history.compared_up_to.insert(node, to);
 
         let leads = leadership.is_leader && newest == Some((node, leadership.epoch));
         if leads && history.checked_epoch < leadership.epoch {
@@ -413,7 +414,7 @@ fn batches(partition: &Partition, from: i64, to: i64) -> Vec<(i64, Batch)> {
         let header = BatchHeader::parse(bytes).unwrap();
         let epoch = header.partition_leader_epoch;
         let content = digest(bytes);
-        (header.base_offset, Batch { next: header.next_offset(), epoch, content })
+        (header.base_offset, Batch { next_offset: header.next_offset(), epoch, digest: content })
     };
     read_raw_batches(partition, Offset(from), Offset(to)).iter().map(batch).collect()
 }
@@ -458,9 +459,9 @@ impl PartitionHistory {
             if *base < self.log_start_offset {
                 // A fully or partly deleted batch is not checked. The next batch starts at its end.
                 if committed {
-                    self.max_high_watermark = self.max_high_watermark.max(batch.next);
+                    self.max_high_watermark = self.max_high_watermark.max(batch.next_offset);
                 }
-                position = batch.next;
+                position = batch.next_offset;
                 continue;
             }
 
@@ -476,19 +477,19 @@ impl PartitionHistory {
                     ensure(*base == expected, || format!("commits {base}, others end at {expected}"))?;
                     self.check_acked(*base, batch)?;
                     self.committed.insert(*base, *batch);
-                    self.max_high_watermark = batch.next;
+                    self.max_high_watermark = batch.next_offset;
                 }
                 None => self.check_acked(*base, batch)?,
             }
-            position = batch.next;
+            position = batch.next_offset;
         }
         Ok(position)
     }
 
     fn check_acked(&self, base: i64, batch: &Batch) -> Result<(), Violation> {
-        let mut acked = self.acked.range(base..batch.next);
-        let same =
-            acked.all(|(at, (next, content))| (*at, *next, *content) == (base, batch.next, batch.content));
+        let mut acked = self.acked.range(base..batch.next_offset);
+        let same = acked
+            .all(|(at, (next, content))| (*at, *next, *content) == (base, batch.next_offset, batch.digest));
         ensure(same, || format!("has {batch:?} at {base}, something else was acknowledged there"))
     }
 

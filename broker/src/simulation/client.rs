@@ -54,10 +54,10 @@ struct PendingProduce {
     node: i32,
     incarnation: u64,
     id: PartitionId,
-    base: i64,
-    next: i64,
+    base_offset: i64,
+    next_offset: i64,
     batch: Bytes,
-    until: i64,
+    deadline: i64,
     sent_after_faults: bool,
     future: Pin<Box<dyn Future<Output = Result<(), ProduceError>> + Send>>,
 }
@@ -78,9 +78,9 @@ struct PendingAdminRequest {
 
 pub(super) enum AdminOutcome {
     Nothing,
-    Voters(bool),
+    VotersChanged(bool),
     /// The controller's response to a node's request for permission to shut down.
-    Permit(i32, Option<Box<(PermitDecision, MetadataImage)>>),
+    ShutdownPermit(i32, Option<Box<(PermitDecision, MetadataImage)>>),
 }
 
 /// The state of a rolling restart.
@@ -108,7 +108,7 @@ impl SimulatedCluster {
 
         let is_missing = |topic: &TopicSpec| self.checker.latest_image.topics.by_name(topic.name).is_none();
         if let Some(missing) = required_topics(&self.settings).into_iter().find(is_missing) {
-            return self.create(missing);
+            return self.send_create_topic(missing);
         }
 
         self.run_members()?;
@@ -148,7 +148,7 @@ impl SimulatedCluster {
             .position(|node| node.process.as_ref().is_some_and(|process| process.controller.is_active()))
     }
 
-    fn create(&mut self, topic: TopicSpec) -> Result<(), Violation> {
+    fn send_create_topic(&mut self, topic: TopicSpec) -> Result<(), Violation> {
         let active_brokers =
             self.checker.latest_image.cluster.brokers.values().filter(|broker| broker.is_active()).count();
         let Some(node_index) = self.active_controller().filter(|_| active_brokers >= 3) else {
@@ -251,23 +251,23 @@ impl SimulatedCluster {
         let Ok(appended) = appended else { return Ok(()) };
         broker.map_or(Ok(()), |broker| broker.engine.disks.check_append(&partition, &appended))?;
 
-        let base = appended.base_offset.0;
-        let next = appended.last_offset.0 + 1;
+        let base_offset = appended.base_offset.0;
+        let next_offset = appended.last_offset.0 + 1;
         let name = (Str::from(topic), index);
         if self.settings.scenario == Scenario::AckUnreplicated {
-            self.checker.record_ack(&name, base, next, &batch);
+            self.checker.record_ack(&name, base_offset, next_offset, &batch);
             self.client.acked_partitions.extend((!self.faults_enabled).then_some(index));
         } else {
             let epoch = appended.leader_epoch;
-            let future = async move { partition.wait_committed_in_epoch(epoch, Offset(next)).await };
+            let future = async move { partition.wait_committed_in_epoch(epoch, Offset(next_offset)).await };
             self.client.pending.push(PendingProduce {
                 node: id,
                 incarnation,
                 id: name,
-                base,
-                next,
+                base_offset,
+                next_offset,
                 batch,
-                until: self.now + PRODUCE_TIMEOUT_MS,
+                deadline: self.now + PRODUCE_TIMEOUT_MS,
                 sent_after_faults: !self.faults_enabled,
                 future: Box::pin(future),
             });
@@ -394,8 +394,8 @@ impl SimulatedCluster {
 
         let mut next = 0;
         while let Some(pending) = self.client.pending.get_mut(next) {
-            let lost =
-                pending.until < now || (pending.node == id && (pending.incarnation != incarnation || !is_up));
+            let lost = pending.deadline < now
+                || (pending.node == id && (pending.incarnation != incarnation || !is_up));
             if !lost && pending.node != id {
                 next += 1;
                 continue;
@@ -412,9 +412,10 @@ impl SimulatedCluster {
 
             let done = self.client.pending.swap_remove(next);
             if outcome.is_ok() {
-                self.trace
-                    .record(now, &[8, id.into(), done.base], || format!("{:?} acked {}", done.id, done.base));
-                self.checker.record_ack(&done.id, done.base, done.next, &done.batch);
+                self.trace.record(now, &[8, id.into(), done.base_offset], || {
+                    format!("{:?} acked {}", done.id, done.base_offset)
+                });
+                self.checker.record_ack(&done.id, done.base_offset, done.next_offset, &done.batch);
                 let is_written = done.sent_after_faults && &*done.id.0 == TOPIC;
                 self.client.acked_partitions.extend(is_written.then_some(done.id.1));
             }
@@ -479,11 +480,13 @@ impl SimulatedCluster {
     fn on_admin_outcome(&mut self, outcome: AdminOutcome) -> Result<(), Violation> {
         match outcome {
             AdminOutcome::Nothing => Ok(()),
-            AdminOutcome::Voters(changed) => {
+            AdminOutcome::VotersChanged(changed) => {
                 self.checker.counters.voter_changes += u64::from(changed);
                 Ok(())
             }
-            AdminOutcome::Permit(node, response) => self.on_permit_response(node, response.as_deref()),
+            AdminOutcome::ShutdownPermit(node, response) => {
+                self.on_permit_response(node, response.as_deref())
+            }
         }
     }
 
@@ -500,7 +503,7 @@ impl SimulatedCluster {
 
         let handle = process.controller.handle().clone();
         let future = async move {
-            AdminOutcome::Voters(match handle.quorum_request(request).await {
+            AdminOutcome::VotersChanged(match handle.quorum_request(request).await {
                 Ok(QuorumResponse::AddRaftVoter(response)) => response.error_code == 0,
                 Ok(QuorumResponse::RemoveRaftVoter(response)) => response.error_code == 0,
                 _ => false,
@@ -522,7 +525,7 @@ impl SimulatedCluster {
 
         self.client.roll = RollingRestartState::AwaitingPermit;
         let request = request_permit(handle, id);
-        let future = async move { AdminOutcome::Permit(id, request.await.map(Box::new)) };
+        let future = async move { AdminOutcome::ShutdownPermit(id, request.await.map(Box::new)) };
         self.send_admin_request(node_index, Box::pin(future))
     }
 
@@ -625,7 +628,7 @@ impl SimulatedCluster {
             return Ok(());
         }
 
-        for (group, offset) in &self.checker.groups {
+        for (group, offset) in &self.checker.group_offsets {
             let known = broker.groups.committed_offset(group, &TOPIC.into(), 0);
             ensure(known.is_none_or(|known| known.is_some_and(|known| known >= *offset)), || {
                 format!("node {id} coordinates {group} and has {known:?}, {offset} was acknowledged")

@@ -109,7 +109,7 @@ impl SimulatedCluster {
 
         let epoch = process.membership.epoch();
         drop(process);
-        (node.restart_at, node.is_silent, node.paused_until) = (now + downtime_ms, drops_packets, 0);
+        (node.restart_at, node.drops_packets, node.paused_until) = (now + downtime_ms, drops_packets, 0);
         self.checker.counters.kills += 1;
         self.trace.record(now, &[11, id.into()], || format!("node {id} is gone"));
         self.record_disruption();
@@ -144,7 +144,8 @@ impl SimulatedCluster {
 
     fn cut_power(&mut self, node_index: usize, downtime_ms: i64) {
         let id = self.nodes[node_index].id;
-        if !self.settings.durable && self.checker.would_exempt(id, |_| true) && !self.rng.one_in(30) {
+        if !self.settings.fsyncs_before_ack && self.checker.would_exempt(id, |_| true) && !self.rng.one_in(30)
+        {
             return;
         }
 
@@ -158,7 +159,7 @@ impl SimulatedCluster {
 
     /// Cuts the power to all nodes, but only with durable acknowledgements, where that must not lose data.
     fn cut_all_power(&mut self) {
-        if !self.settings.durable {
+        if !self.settings.fsyncs_before_ack {
             return;
         }
         for node_index in 0..self.nodes.len() {
@@ -237,13 +238,15 @@ impl SimulatedCluster {
     fn replace_random_disks(&mut self, node_index: usize) {
         let count = self.nodes[node_index].disks.len();
         let replaced: Vec<usize> = (0..count).filter(|_| !self.rng.one_in(3)).collect();
-        if replaced.contains(&0) && !self.may_lose_metadata() || self.nodes[node_index].has_disk_fault() {
+        if replaced.contains(&0) && !self.can_replace_metadata_disk()
+            || self.nodes[node_index].has_disk_fault()
+        {
             return;
         }
         self.replace_disks_if_safe(node_index, &replaced);
     }
 
-    fn may_lose_metadata(&self) -> bool {
+    fn can_replace_metadata_disk(&self) -> bool {
         let leader = self.nodes.iter().filter_map(|node| node.process.as_ref());
         let Some(leader) =
             leader.map(|process| process.controller.quorum()).find(|quorum| quorum.is_active())
@@ -253,7 +256,10 @@ impl SimulatedCluster {
 
         let status = leader.status();
         let is_voter = |node: &super::node::Node| {
-            status.voters.iter().any(|voter| (voter.id, voter.directory_id) == (node.id, node.directory()))
+            status
+                .voters
+                .iter()
+                .any(|voter| (voter.id, voter.directory_id) == (node.id, node.metadata_directory_id()))
         };
         let all_vote = self.nodes.iter().all(|node| node.id > self.settings.voters || is_voter(node));
         all_vote && status.high_watermark == status.log_end_offset
@@ -330,7 +336,7 @@ impl SimulatedCluster {
         let end = active.controller.quorum().next_offset();
         for node in &self.nodes {
             let broker = node.process.as_ref().and_then(|process| process.broker.as_ref());
-            if broker.is_some_and(|broker| !broker.engine.disks.are_settled()) {
+            if broker.is_some_and(|broker| !broker.engine.disks.have_recovered()) {
                 return Some(format!("a handover is still pending on node {}", node.id));
             }
             let moves = broker.map_or(0, |broker| broker.partitions.future_replicas().len());
@@ -348,7 +354,9 @@ impl SimulatedCluster {
 
         let voters = active.controller.quorum().status().voters;
         let is_voter = |node: &&super::node::Node| {
-            voters.iter().any(|voter| (voter.id, voter.directory_id) == (node.id, node.directory()))
+            voters
+                .iter()
+                .any(|voter| (voter.id, voter.directory_id) == (node.id, node.metadata_directory_id()))
         };
         let all = self.nodes.iter().filter(|node| node.id <= self.settings.voters);
         if let Some(node) = all.clone().find(|node| !is_voter(node)) {

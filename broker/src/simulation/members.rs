@@ -81,7 +81,7 @@ struct PendingRequest {
     incarnation: u64,
     /// The coordinator's leader epoch.
     leader_epoch: i32,
-    until: i64,
+    deadline: i64,
     request: MemberRequest,
     response: BoxFuture<'static, Result<MemberResponse, ErrorCode>>,
 }
@@ -204,14 +204,14 @@ impl SimulatedCluster {
 
         let id = node.id;
         let incarnation = node.incarnation;
-        let until = now + RESPONSE_TIMEOUT_MS;
+        let deadline = now + RESPONSE_TIMEOUT_MS;
         members.pending.push(PendingRequest {
             slot: slot_index,
             number,
             node: id,
             incarnation,
             leader_epoch,
-            until,
+            deadline,
             request,
             response,
         });
@@ -226,7 +226,7 @@ impl SimulatedCluster {
 
         let mut next = 0;
         while let Some(pending) = self.client.members.pending.get_mut(next) {
-            let is_lost = pending.until < self.now
+            let is_lost = pending.deadline < self.now
                 || (pending.node == id && (pending.incarnation != incarnation || !is_up));
             let response = match is_lost {
                 true => None,

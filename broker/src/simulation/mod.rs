@@ -107,7 +107,7 @@ enum ExtraTopic {
 #[derive(Debug, Clone, Copy)]
 struct Settings {
     voters: i32,
-    durable: bool,
+    fsyncs_before_ack: bool,
     elr: bool,
     /// Whether retention deletes old records.
     has_retention: bool,

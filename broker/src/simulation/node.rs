@@ -39,7 +39,7 @@ pub(super) struct Node {
     pub(super) process: Option<NodeProcess>,
     pub(super) restart_at: i64,
     /// While the node is down, requests to it time out instead of failing immediately.
-    pub(super) is_silent: bool,
+    pub(super) drops_packets: bool,
     pub(super) paused_until: i64,
     pub(super) disk_full_until: i64,
     /// The node's next deadline, in simulation ms.
@@ -72,7 +72,7 @@ pub(super) struct NodeProcess {
     pub(super) next_call: u64,
     pub(super) inbound: Vec<InboundRequest>,
     /// When the controller allowed the shutdown, in simulation ms.
-    pub(super) may_stop_since: Option<i64>,
+    pub(super) shutdown_allowed_at: Option<i64>,
     /// When the broker lost its registration.
     pub(super) removed_since: Option<i64>,
     /// The committed offset and the end offset of the metadata log at the last check.
@@ -86,7 +86,7 @@ pub(super) struct InboundRequest {
     pub(super) future: Pin<Box<dyn Future<Output = RpcResponse> + Send>>,
 }
 
-fn directory(id: i32, disk_index: usize, generation: u8) -> Uuid {
+fn make_directory_id(id: i32, disk_index: usize, generation: u8) -> Uuid {
     let mut bytes = [generation; 16];
     bytes[0] = u8::try_from(id).unwrap();
     bytes[14] = u8::try_from(disk_index).unwrap();
@@ -111,7 +111,7 @@ impl Node {
             incarnation: 0,
             process: None,
             restart_at: 0,
-            is_silent: false,
+            drops_packets: false,
             paused_until: 0,
             disk_full_until: 0,
             due: 0,
@@ -121,11 +121,11 @@ impl Node {
     }
 
     pub(super) fn key(&self) -> ReplicaKey {
-        ReplicaKey::new(self.id, self.directory())
+        ReplicaKey::new(self.id, self.metadata_directory_id())
     }
 
     /// The ID of the metadata log directory.
-    pub(super) fn directory(&self) -> Uuid {
+    pub(super) fn metadata_directory_id(&self) -> Uuid {
         self.disks[0].id
     }
 
@@ -144,7 +144,7 @@ impl Node {
     pub(super) fn replace_disk(&mut self, settings: &Settings, disk_index: usize) {
         let disk = &mut self.disks[disk_index];
         disk.generation += 1;
-        disk.id = directory(self.id, disk_index, disk.generation);
+        disk.id = make_directory_id(self.id, disk_index, disk.generation);
         disk.broken_until = 0;
         self.format(settings, disk_index, false);
     }
@@ -169,7 +169,7 @@ impl Node {
         bootstrap::write(&disk, &root, &records, 1).unwrap();
 
         if first && self.id <= settings.voters {
-            let voter = |id| Voter::standalone(id, directory(id, 0, 1), vec![endpoint(id)]);
+            let voter = |id| Voter::standalone(id, make_directory_id(id, 0, 1), vec![endpoint(id)]);
             let voters = (1..=settings.voters).fold(VoterSet::default(), |set, id| set.with(voter(id)));
             bootstrap::write_initial_voters(&disk, &root, &voters, 1).unwrap();
         }
@@ -191,8 +191,11 @@ impl Node {
         incarnation[0] = u8::try_from(self.id).unwrap();
         incarnation[8..].copy_from_slice(&self.incarnation.to_be_bytes());
         let incarnation_id = Uuid::from_bytes(incarnation);
-        let identity =
-            ControllerIdentity { cluster_id: CLUSTER.into(), directory_id: self.directory(), incarnation_id };
+        let identity = ControllerIdentity {
+            cluster_id: CLUSTER.into(),
+            directory_id: self.metadata_directory_id(),
+            incarnation_id,
+        };
 
         let previous_epoch = self.previous_epoch().map_err(|error| error.to_string())?;
         let registration = BrokerRegistration {
@@ -223,11 +226,11 @@ impl Node {
             calls: BTreeMap::new(),
             next_call: 0,
             inbound: Vec::new(),
-            may_stop_since: None,
+            shutdown_allowed_at: None,
             removed_since: None,
             checked_offsets,
         });
-        (self.due, self.is_silent) = (now, false);
+        (self.due, self.drops_packets) = (now, false);
         Ok(())
     }
 
@@ -277,7 +280,7 @@ impl Node {
             listeners += &format!(",CONTROLLER://node-{id}:9093");
         }
 
-        let durable = settings.durable && settings.scenario != super::Scenario::CountUnsynced;
+        let durable = settings.fsyncs_before_ack && settings.scenario != super::Scenario::CountUnsynced;
         let overrides = [
             ("process.roles", if is_voter { "broker,controller" } else { "broker" }),
             ("node.id", &*id),
@@ -320,7 +323,7 @@ impl LogDisk {
         } else {
             format!("/node-{id}-{disk_index}")
         });
-        let id = directory(id, disk_index, 1);
+        let id = make_directory_id(id, disk_index, 1);
         Self { disk: FaultyDisk::in_memory(), path, id, generation: 1, broken_until: 0 }
     }
 

@@ -32,7 +32,7 @@ pub(super) struct SlowDisks {
     /// The partitions from `stalled_leaders` whose ISR the broker has since left.
     handed_over: BTreeSet<TopicPartition>,
     /// The latest epoch of another leader while the partition's directory was stalled.
-    successors: BTreeMap<(Uuid, TopicPartition), i32>,
+    new_leader_epochs: BTreeMap<(Uuid, TopicPartition), i32>,
     handovers: BTreeMap<Uuid, Handover>,
     barrier: Option<MetadataBarrier>,
     /// Strips the handover confirmation from heartbeat responses, to emulate an older controller.
@@ -89,7 +89,7 @@ impl SlowDisks {
         self.fault.as_ref().map(|fault| fault.next_tick)
     }
 
-    pub(super) fn are_settled(&self) -> bool {
+    pub(super) fn have_recovered(&self) -> bool {
         self.fault.is_none() && self.handovers.values().all(|handover| *handover == Handover::Settled)
     }
 
@@ -99,7 +99,8 @@ impl SlowDisks {
         partition: &Partition,
         appended: &LogAppendInfo,
     ) -> Result<(), Violation> {
-        let new_leader_epoch = self.successors.get(&(partition.directory().id(), partition.name().clone()));
+        let new_leader_epoch =
+            self.new_leader_epochs.get(&(partition.directory().id(), partition.name().clone()));
         let is_replaced = new_leader_epoch.is_some_and(|epoch| *epoch > appended.leader_epoch.0);
 
         // The only replica in an ISR loses its leadership by fencing, never by a handover.
@@ -189,7 +190,8 @@ impl SimulatedCluster {
         self.record_handovers(node_index);
 
         let Some(process) = &mut self.nodes[node_index].process else { return Ok(()) };
-        let Some(broker) = process.broker.as_mut().filter(|broker| !broker.engine.disks.are_settled()) else {
+        let Some(broker) = process.broker.as_mut().filter(|broker| !broker.engine.disks.have_recovered())
+        else {
             return Ok(());
         };
         broker.engine.disks.tick(&broker.partitions, clock::monotonic())?;
@@ -217,13 +219,16 @@ impl SimulatedCluster {
             return;
         };
         let disks = &mut broker.engine.disks;
-        counters.fetches_during_slow_work += std::mem::take(&mut broker.engine.fetches_during_slow_work);
+        counters.fetches_during_slow_work +=
+            std::mem::take(&mut broker.engine.fetches_during_background_work);
 
         for partition in broker.partitions.all() {
             let name = partition.name();
             let Some(state) = image.partition(&name.topic, name.partition) else { continue };
             if state.leader != id && partition.directory().is_stalled() {
-                disks.successors.insert((partition.directory().id(), name.clone()), state.leader_epoch);
+                disks
+                    .new_leader_epochs
+                    .insert((partition.directory().id(), name.clone()), state.leader_epoch);
             }
 
             let was_leader = disks.stalled_leaders.remove(name);

@@ -24,7 +24,8 @@ const TXN_DATA_TOPIC_ID: u8 = 11;
 
 const SHORT_RETENTION: &[(&str, &str)] = &[("retention.ms", "20000")];
 /// Compacted like the real offsets topic, but never cleaned, so that its batches can be compared.
-const OFFSETS: &[(&str, &str)] = &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "1")];
+const INTERNAL_TOPIC_CONFIGS: &[(&str, &str)] =
+    &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "1")];
 const COMPACTED: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
     ("min.cleanable.dirty.ratio", "0"),
@@ -61,8 +62,10 @@ pub(super) fn required_topics(settings: &Settings) -> Vec<TopicSpec> {
         id: [id; 16],
     };
 
-    let mut topics =
-        vec![topic(TOPIC, PARTITIONS, 3, retention, TOPIC_ID), topic(OFFSETS_TOPIC, 1, 3, OFFSETS, 8)];
+    let mut topics = vec![
+        topic(TOPIC, PARTITIONS, 3, retention, TOPIC_ID),
+        topic(OFFSETS_TOPIC, 1, 3, INTERNAL_TOPIC_CONFIGS, 8),
+    ];
     match settings.extra_topic {
         ExtraTopic::Nothing => {}
         ExtraTopic::Transactions => topics.extend([
@@ -73,7 +76,7 @@ pub(super) fn required_topics(settings: &Settings) -> Vec<TopicSpec> {
                 if settings.cleans_markers { AGGRESSIVE_COMPACTION } else { UNLIMITED_RETENTION },
                 TXN_DATA_TOPIC_ID,
             ),
-            topic(TRANSACTIONS_TOPIC, 1, 3, OFFSETS, 12),
+            topic(TRANSACTIONS_TOPIC, 1, 3, INTERNAL_TOPIC_CONFIGS, 12),
         ]),
         ExtraTopic::Growing => topics.push(topic(GROWING_TOPIC, 1, 1, &[], 9)),
         ExtraTopic::Compacted => topics.push(topic(COMPACTED_TOPIC, 1, 2, COMPACTED, 10)),

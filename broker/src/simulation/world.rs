@@ -73,7 +73,7 @@ impl SimulatedCluster {
         let stalls = scenario == Scenario::StalledQuorum;
         let is_large = stalls || scenario == Scenario::LargeCluster;
         let nodes = if is_large { 30 } else { 3 + i32::from(rng.one_in(3)) };
-        let durable = scenario == Scenario::CountUnsynced || rng.one_in(2);
+        let fsyncs_before_ack = scenario == Scenario::CountUnsynced || rng.one_in(2);
         let elr = !rng.one_in(3) || scenario == Scenario::IgnoreAddingReplicas;
         let has_retention = rng.one_in(3);
         let directories = 1 + rng.below(3).min(1) + usize::from(rng.one_in(4));
@@ -95,7 +95,7 @@ impl SimulatedCluster {
 
         let settings = Settings {
             voters: 3,
-            durable,
+            fsyncs_before_ack,
             elr,
             has_retention,
             delays_shutdown,
@@ -389,7 +389,7 @@ impl SimulatedCluster {
         let now = self.now;
         let id = self.nodes[node_index].id;
         let Some(process) = &mut self.nodes[node_index].process else { return Ok(()) };
-        let since = *process.may_stop_since.get_or_insert(now);
+        let since = *process.shutdown_allowed_at.get_or_insert(now);
         process.heartbeat_at = clock::monotonic_ms() + 50;
         let has_seen_shutdown =
             process.broker.as_ref().is_none_or(|broker| broker.image.active_broker(id).is_none());
@@ -534,7 +534,7 @@ impl SimulatedCluster {
                 self.trace
                     .record(self.now, &numbers, || format!("{} sends to {to}: {}", caller.node, rpc.name()));
                 if node.process.is_none() {
-                    if !node.is_silent {
+                    if !node.drops_packets {
                         self.send_response(node_index, caller, RpcResponse::Disconnected);
                     }
                     return Ok(());

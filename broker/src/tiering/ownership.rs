@@ -59,7 +59,7 @@ struct OwnershipStatus {
     /// The error that kept the last check from completing.
     blocking_error: Option<String>,
     /// The newest claim's sequence number, and when this broker first saw it.
-    head: Option<(u64, Millis)>,
+    newest_claim: Option<(u64, Millis)>,
     /// A sequence number and its committed nonce. Retries reuse the nonce, so that an outage does not fill
     /// the topic.
     prepared_nonce: Option<(u64, Uuid)>,
@@ -230,7 +230,7 @@ impl TieredStorage {
         let ownership = &self.ownership;
         let mut claims = self.verified_claims().await?;
         let newest = claims.last().copied();
-        let seen = ownership.status.lock().head;
+        let seen = ownership.status.lock().newest_claim;
         let is_stale = seen.is_some_and(|(head, since)| Some(head) == newest && now.since(since) >= RENEW_MS);
         if newest.is_none() && !self.is_takeover_configured(0) {
             self.check_unclaimed_location().await?;
@@ -255,7 +255,7 @@ impl TieredStorage {
         self.record_cleanup(StatePartition::Claims, &deleted);
 
         let head = claims.last().map(|head| seen.filter(|(seen, _)| seen == head).unwrap_or((*head, now)));
-        ownership.status.lock().head = head;
+        ownership.status.lock().newest_claim = head;
         Ok(())
     }
 

@@ -48,7 +48,7 @@ pub struct TieredPartition {
     pub(super) woken: Notify,
     needs_bootstrap: AtomicBool,
     /// The newest remote segment seen while tiering was disabled, and when it was last seen in that state.
-    disabled: Mutex<Option<(Uuid, Millis)>>,
+    last_seen_disabled: Mutex<Option<(Uuid, Millis)>>,
 }
 
 impl TieredPartition {
@@ -68,7 +68,7 @@ impl TieredPartition {
             oversized_read: AtomicUsize::new(0),
             woken: Notify::new(),
             needs_bootstrap: AtomicBool::new(false),
-            disabled: Mutex::default(),
+            last_seen_disabled: Mutex::default(),
         }
     }
 
@@ -131,7 +131,7 @@ impl TieredPartition {
     pub(super) fn may_be_deleted(&self, remote: &RemoteLog) -> bool {
         let is_tiered = self.partition.is_tiered();
         let now = self.storage.monotonic();
-        let mut disabled = self.disabled.lock();
+        let mut disabled = self.last_seen_disabled.lock();
         if is_tiered != Some(true) {
             *disabled = remote.finished().next_back().map(|segment| (segment.id, now));
         }
@@ -157,7 +157,7 @@ impl TieredPartition {
         }
 
         let blocked =
-            if is_leader { 0 } else { self.blocked_bytes(&lineage, remote.as_deref(), uploaded_end)? };
+            if is_leader { 0 } else { self.undeletable_bytes(&lineage, remote.as_deref(), uploaded_end)? };
         let now = self.storage.monotonic();
         self.health.lock().set_blocked(blocked, now);
 
@@ -167,7 +167,7 @@ impl TieredPartition {
 
     /// The local bytes below the leader's newest upload that this follower may not delete yet. If the remote
     /// metadata is not loaded, all closed segments count.
-    fn blocked_bytes(
+    fn undeletable_bytes(
         &self,
         lineage: &Lineage,
         remote: Option<&RemoteLog>,

@@ -98,7 +98,7 @@ pub(super) struct PendingReads {
     /// The expected bytes of the running reads.
     running_bytes: AtomicUsize,
     readers: ConcurrencyLimit,
-    searchers: ConcurrencyLimit,
+    timestamp_lookups: ConcurrencyLimit,
     memory: Arc<Semaphore>,
     budget: usize,
 }
@@ -112,7 +112,7 @@ impl PendingReads {
             running: AtomicUsize::new(0),
             running_bytes: AtomicUsize::new(0),
             readers: ConcurrencyLimit::default(),
-            searchers: ConcurrencyLimit::default(),
+            timestamp_lookups: ConcurrencyLimit::default(),
             memory: Arc::new(Semaphore::new(budget)),
             budget,
         }
@@ -321,7 +321,10 @@ impl TieredPartition {
     async fn complete_read(self: Arc<Self>, key: ReadKey, fetch: RemoteFetch, expected_bytes: usize) {
         let reads = &self.storage.reads;
         self.counters.add(TieringCounter::FetchRequests, 1);
-        let state = self.download(fetch).await.unwrap_or_else(|error| ReadState::Failed(self.report(error)));
+        let state = self
+            .download(fetch)
+            .await
+            .unwrap_or_else(|error| ReadState::Failed(self.record_read_error(error)));
 
         reads.running_bytes.fetch_sub(expected_bytes, Ordering::Relaxed);
         reads.states.lock().insert(key, (state, self.storage.monotonic().plus(RESULT_TTL_MS)));
@@ -393,9 +396,13 @@ impl TieredPartition {
 
         environment.spawn(Box::pin(async move {
             let search = async {
-                let _permit =
-                    self.storage.reads.searchers.acquire(|| self.storage.config().reader_threads).await;
-                self.reader()?.find_timestamp(at).await.map_err(|error| self.report(error.into()))
+                let _permit = self
+                    .storage
+                    .reads
+                    .timestamp_lookups
+                    .acquire(|| self.storage.config().reader_threads)
+                    .await;
+                self.reader()?.find_timestamp(at).await.map_err(|error| self.record_read_error(error.into()))
             };
             let Either::Left((outcome, _)) = select(pin!(search), pin!(sender.closed())).await else {
                 return;
@@ -419,7 +426,7 @@ impl TieredPartition {
         })
     }
 
-    fn report(&self, error: TaskError) -> PartitionError {
+    fn record_read_error(&self, error: TaskError) -> PartitionError {
         let client_error = match &error {
             TaskError::Partition(error) => return error.clone(),
             TaskError::Remote(TieringError::Expired(offset)) => {

@@ -143,14 +143,17 @@ impl Driver {
         let mut consumers = BTreeMap::<_, JoinHandle<_>>::new();
         let mut loaders = BTreeMap::new();
         for tick in 0_u64.. {
-            storage.attach_new().into_iter().for_each(|tiered| drop(self.spawn(self.clone().drive(tiered))));
+            storage
+                .attach_new()
+                .into_iter()
+                .for_each(|tiered| drop(self.spawn(self.clone().run_partition_task(tiered))));
 
             let led_partitions = (0..storage.config().metadata_partitions)
                 .map(StatePartition::Metadata)
                 .filter(|log| self.leads(*log));
             led_partitions.for_each(|log| storage.state.subscribe(log));
             for (log, _) in storage.state.positions() {
-                loaders.entry(log).or_insert_with(|| self.spawn(self.clone().maintain(log)));
+                loaders.entry(log).or_insert_with(|| self.spawn(self.clone().load_and_clean_up(log)));
             }
 
             consumers.retain(|_, task| !task.is_finished());
@@ -171,7 +174,7 @@ impl Driver {
         loop {
             let exist = self.cluster.ensure_topics(&self.storage.config()).await;
             let exist = exist.inspect_err(|error| self.storage.ownership.record_blocking_error(error));
-            if retry.check(&"the internal topics", exist).await == Some(true) {
+            if retry.ok_or_back_off(&"the internal topics", exist).await == Some(true) {
                 return;
             }
             sleep(TICK / 4).await;
@@ -195,7 +198,7 @@ impl Driver {
 
         loop {
             if retry
-                .check(&"the object store", self.storage.check_ownership(&cluster_id).await)
+                .ok_or_back_off(&"the object store", self.storage.check_ownership(&cluster_id).await)
                 .await
                 .is_some()
             {
@@ -205,7 +208,7 @@ impl Driver {
     }
 
     /// Loads a partition of an internal topic, and cleans up after deleted topics.
-    async fn maintain(self, state_partition: StatePartition) {
+    async fn load_and_clean_up(self, state_partition: StatePartition) {
         let mut retry = Retry::with_max_backoff(MAX_BACKOFF);
         let name = state_partition.name();
         let mut cleanup_timer = CleanupWatch::default();
@@ -226,7 +229,7 @@ impl Driver {
             if state_partition != StatePartition::Claims {
                 self.storage.record_cleanup(state_partition, &result);
             }
-            if retry.check(&name, result).await.is_some() {
+            if retry.ok_or_back_off(&name, result).await.is_some() {
                 sleep(self.interval()).await;
             }
         }
@@ -248,7 +251,7 @@ impl Driver {
             }
 
             retry
-                .check(
+                .ok_or_back_off(
                     &"the internal topics",
                     self.cluster.consume(&self.storage, &mut peer, &assignments).await,
                 )
@@ -256,7 +259,7 @@ impl Driver {
         }
     }
 
-    async fn drive(self, tiered: Arc<TieredPartition>) {
+    async fn run_partition_task(self, tiered: Arc<TieredPartition>) {
         let mut retry = Retry::with_max_backoff(self.interval().clamp(SECOND, MAX_BACKOFF));
         loop {
             let mut step = pin!(tiered.step());
@@ -268,7 +271,7 @@ impl Driver {
                 }
             };
 
-            let pause = match retry.check(tiered.partition.name(), result).await {
+            let pause = match retry.ok_or_back_off(tiered.partition.name(), result).await {
                 None | Some(NextStep::Now) => continue,
                 Some(NextStep::Soon) => self.interval().min(SECOND),
                 Some(NextStep::Later) => self.interval(),
@@ -291,7 +294,11 @@ impl Retry {
         Self { max_backoff, failing_since: None, logged: None }
     }
 
-    async fn check<T>(&mut self, subject: &(dyn Display + Sync), result: Result<T, TaskError>) -> Option<T> {
+    async fn ok_or_back_off<T>(
+        &mut self,
+        subject: &(dyn Display + Sync),
+        result: Result<T, TaskError>,
+    ) -> Option<T> {
         let Err(error) = result else {
             self.failing_since = None;
             return result.ok();

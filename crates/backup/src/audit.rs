@@ -22,11 +22,11 @@ pub struct Audit {
     /// In ascending order.
     packs: Vec<PackId>,
     /// The maximum number of list requests.
-    pages: usize,
+    max_pages: usize,
     /// The sequence numbers from the last catalog to the newest point.
     point_sequences: Range<u64>,
     /// Extents that may be corrupt. They are downloaded, because a listing does not show corruption.
-    suspects: Vec<Extent>,
+    suspect_extents: Vec<Extent>,
 }
 
 /// The result of an [`Audit`], for the coordinator.
@@ -35,7 +35,7 @@ pub struct AuditReport {
     pub(crate) missing_packs: Vec<PackId>,
     /// The packs and positions of the suspects that are intact.
     pub(crate) verified: Vec<(PackId, u64)>,
-    pub(crate) lacks_point: bool,
+    pub(crate) has_missing_point: bool,
     /// The last checked pack, unless the pass has ended.
     pub(crate) cursor: Option<PackId>,
 }
@@ -46,12 +46,12 @@ impl Audit {
         newest: &Catalog,
         last_catalog: u64,
         after: PackId,
-        pages: usize,
-        suspects: Vec<Extent>,
+        max_pages: usize,
+        suspect_extents: Vec<Extent>,
     ) -> Self {
         // Select one more pack than this step can list, so that running out of packs marks the end of the
         // pass.
-        let count = pages * PAGE_KEYS + 1;
+        let count = max_pages * PAGE_KEYS + 1;
         let mut packs = BTreeSet::new();
         for pack in newest.packs().filter(|pack| *pack > after) {
             if packs.len() < count {
@@ -64,9 +64,9 @@ impl Audit {
         Self {
             repository,
             packs: packs.into_iter().collect(),
-            pages,
+            max_pages,
             point_sequences: last_catalog..newest.id().sequence,
-            suspects,
+            suspect_extents,
         }
     }
 
@@ -75,9 +75,9 @@ impl Audit {
     /// # Errors
     /// The store failed.
     pub async fn run(self) -> Result<AuditReport, BackupError> {
-        let (checked, mut missing_packs) = self.repository.find_unlisted(&self.packs, self.pages).await?;
+        let (checked, mut missing_packs) = self.repository.find_unlisted(&self.packs, self.max_pages).await?;
         let mut verified = Vec::new();
-        for extent in &self.suspects {
+        for extent in &self.suspect_extents {
             match self.repository.read_extent(extent).await {
                 Ok(_) => verified.push((extent.pack, extent.position)),
                 Err(BackupError::Damaged(_)) => missing_packs.push(extent.pack),
@@ -87,16 +87,16 @@ impl Audit {
         missing_packs.sort_unstable();
         missing_packs.dedup();
 
-        if checked < self.packs.len() || checked > self.pages * PAGE_KEYS {
+        if checked < self.packs.len() || checked > self.max_pages * PAGE_KEYS {
             let cursor = self.packs.get(checked.saturating_sub(1)).copied();
-            return Ok(AuditReport { missing_packs, verified, lacks_point: false, cursor });
+            return Ok(AuditReport { missing_packs, verified, has_missing_point: false, cursor });
         }
 
-        let lacks_point = self.lacks_point().await?;
-        Ok(AuditReport { missing_packs, verified, lacks_point, cursor: None })
+        let has_missing_point = self.has_missing_point().await?;
+        Ok(AuditReport { missing_packs, verified, has_missing_point, cursor: None })
     }
 
-    async fn lacks_point(&self) -> Result<bool, BackupError> {
+    async fn has_missing_point(&self) -> Result<bool, BackupError> {
         let mut last = self.point_sequences.start;
         while last < self.point_sequences.end {
             let page = self.repository.points_after(last).await?;

@@ -18,7 +18,7 @@ use crate::timeline::{ChainPosition, StepKind};
 
 /// The object with the last pack that an unfinished collection has handled.
 const CURSOR: &str = "collection";
-const PAGES_PER_CURSOR: u32 = 16;
+const PAGES_PER_CHECKPOINT: u32 = 16;
 
 /// One garbage collection. It may run while later points are created.
 ///
@@ -86,7 +86,7 @@ impl GarbageCollection {
             Phase::Catalogs { from } => self.delete_catalogs(from).await?,
             Phase::ReadPlans => self.read_plans().await?,
             Phase::Points { after } => self.delete_points(after).await?,
-            Phase::Steps { kind, from } => self.delete_steps(kind, from).await?,
+            Phase::Steps { kind, from } => self.delete_jumps_or_gaps(kind, from).await?,
             Phase::ReadCursor => self.read_cursor().await?,
             Phase::Packs { after, pages } => self.delete_packs(after, pages).await?,
             Phase::DeleteCursor => {
@@ -131,7 +131,7 @@ impl GarbageCollection {
 
     async fn read_plans(&mut self) -> Result<Phase, BackupError> {
         let repository = &self.repository;
-        for nonce in repository.plans().await? {
+        for nonce in repository.restore_plan_ids().await? {
             // A restore that has just ended has deleted its plan.
             if let Some(plan) = repository.read_if_present::<RestorePlan>(&repository.plan_key(nonce)).await?
             {
@@ -161,7 +161,7 @@ impl GarbageCollection {
         })
     }
 
-    async fn delete_steps(&self, kind: StepKind, from: u64) -> Result<Phase, BackupError> {
+    async fn delete_jumps_or_gaps(&self, kind: StepKind, from: u64) -> Result<Phase, BackupError> {
         let mut page = self.repository.steps_from(kind, from).await?;
         page.end_at(|step| step.to > self.oldest);
 
@@ -198,7 +198,7 @@ impl GarbageCollection {
         self.delete(&keys).await?;
 
         let Some(after) = page.continues_after() else { return Ok(Phase::DeleteCursor) };
-        let pages = (pages + 1) % PAGES_PER_CURSOR;
+        let pages = (pages + 1) % PAGES_PER_CHECKPOINT;
         if pages == 0 {
             self.repository.write(&self.repository.key(CURSOR), encode(&after)).await?;
         }

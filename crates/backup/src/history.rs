@@ -128,10 +128,10 @@ impl Repository {
         };
 
         let candidate = self.closest_before(target).await?;
-        if behind_ms(candidate.id(), target) > candidate.header.interval_ms
+        if lag_ms(candidate.id(), target) > candidate.header.interval_ms
             && self.is_newest(candidate.id()).await?
         {
-            return Err(self.outside_window(target).await?);
+            return Err(self.outside_window_error(target).await?);
         }
         self.usable_point(candidate, selector).await
     }
@@ -159,7 +159,7 @@ impl Repository {
             next_time = self.time_of(last.sequence.saturating_add(1)).await?.unwrap_or(now);
         }
 
-        let warning = pause_warning(&candidate, next_time);
+        let warning = gap_warning(&candidate, next_time);
         let mut chosen = self.usable_point(candidate, selector).await?;
         chosen.warnings.extend(warning);
         Ok(chosen)
@@ -196,18 +196,14 @@ impl Repository {
         let target = selector.time.unwrap_or(candidate.id().time);
         let usable = if selector.allows_partial { Some(candidate.id()) } else { candidate.last_complete };
         let Some(usable) = usable.filter(|point| point.sequence > 0) else {
-            return Err(self.outside_window(target).await?);
+            return Err(self.outside_window_error(target).await?);
         };
-        if behind_ms(usable, target)
-            > MAX_FALLBACK_MS.max(max_point_interval_ms(candidate.header.interval_ms))
-        {
+        if lag_ms(usable, target) > MAX_FALLBACK_MS.max(max_point_interval_ms(candidate.header.interval_ms)) {
             return Err(gap_error(&candidate, usable, target));
         }
 
-        let warnings = partial_warning(&candidate, usable)
-            .into_iter()
-            .chain(pause_warning(&candidate, target))
-            .collect();
+        let warnings =
+            partial_warning(&candidate, usable).into_iter().chain(gap_warning(&candidate, target)).collect();
         if usable == candidate.id() {
             return Ok(SelectedRestorePoint { catalog: candidate, warnings });
         }
@@ -218,7 +214,7 @@ impl Repository {
     async fn retained_state(&self, point: PointId) -> Result<Catalog, BackupError> {
         match self.state_at(point.sequence).await? {
             Some(catalog) => Ok(catalog),
-            None => Err(self.outside_window(point.time).await?),
+            None => Err(self.outside_window_error(point.time).await?),
         }
     }
 
@@ -242,14 +238,14 @@ impl Repository {
         }
 
         let is_ambiguous = second_closest.sequence > 0
-            && behind_ms(second_closest, target) < closest.header.interval_ms.saturating_mul(2);
+            && lag_ms(second_closest, target) < closest.header.interval_ms.saturating_mul(2);
         if is_ambiguous && closest.id().time != target {
             return Err(ambiguous_time_error(target, closest.id(), second_closest));
         }
         Ok(closest)
     }
 
-    async fn outside_window(&self, target: TimestampMs) -> Result<BackupError, BackupError> {
+    async fn outside_window_error(&self, target: TimestampMs) -> Result<BackupError, BackupError> {
         let newest = self.newest_catalog().await?;
         let id = &self.cluster_id;
         Ok(BackupError::Refused(match self.window_start(&newest).await?.zip(newest.last_complete) {
@@ -314,7 +310,7 @@ impl Repository {
     }
 }
 
-fn behind_ms(point: PointId, target: TimestampMs) -> i64 {
+fn lag_ms(point: PointId, target: TimestampMs) -> i64 {
     target.0.saturating_sub(point.time.0)
 }
 
@@ -333,8 +329,8 @@ fn partial_warning(candidate: &Catalog, used: PointId) -> Option<String> {
     })
 }
 
-fn pause_warning(candidate: &Catalog, until: TimestampMs) -> Option<String> {
-    (behind_ms(candidate.id(), until) > max_point_interval_ms(candidate.header.interval_ms)).then(|| {
+fn gap_warning(candidate: &Catalog, until: TimestampMs) -> Option<String> {
+    (lag_ms(candidate.id(), until) > max_point_interval_ms(candidate.header.interval_ms)).then(|| {
         let [from, until] = [candidate.id().time, until].map(time::format);
         format!("the backup has a gap from {from} to {until}, so records from that time are not restored")
     })

@@ -23,7 +23,7 @@ impl Repository {
 
         // The names are part of the keys, so that one listing returns the names of all clusters.
         let directory = format!("{}backups/names/", self.location.prefix);
-        let entries = BTreeSet::from_iter(self.location.names(&directory).await?);
+        let entries = BTreeSet::from_iter(self.location.list_names(&directory).await?);
         let own_entry = format!("{}.{name}", self.cluster_id);
         if !entries.contains(&own_entry) {
             self.write(&format!("{directory}{own_entry}"), encode(&())).await?;

@@ -84,7 +84,7 @@ impl BackupLocation {
     /// # Errors
     /// The store failed.
     pub async fn clusters(&self) -> Result<Vec<String>, BackupError> {
-        let mut names = self.names(&self.cluster_key("")).await?;
+        let mut names = self.list_names(&self.cluster_key("")).await?;
         // File managers leave files such as .DS_Store in a copy.
         names.retain(|name| !name.is_empty() && !name.starts_with('.'));
         Ok(names)
@@ -116,7 +116,7 @@ impl BackupLocation {
         format!("{}backups/clusters/{cluster_id}", self.prefix)
     }
 
-    pub(crate) async fn names(&self, directory: &str) -> Result<Vec<String>, BackupError> {
+    pub(crate) async fn list_names(&self, directory: &str) -> Result<Vec<String>, BackupError> {
         let keys = self.store.list(directory).await?;
         Ok(keys.iter().filter_map(|key| key.strip_prefix(directory)).map(str::to_owned).collect())
     }
@@ -180,17 +180,17 @@ impl Repository {
     ///
     /// # Errors
     /// The store failed.
-    pub async fn plans(&self) -> Result<Vec<u64>, BackupError> {
+    pub async fn restore_plan_ids(&self) -> Result<Vec<u64>, BackupError> {
         Ok(self
-            .names("restores/")
+            .list_names("restores/")
             .await?
             .iter()
             .filter_map(|name| u64::from_str_radix(name, 16).ok())
             .collect())
     }
 
-    pub(crate) async fn names(&self, directory: &str) -> Result<Vec<String>, BackupError> {
-        self.location.names(&self.key(directory)).await
+    pub(crate) async fn list_names(&self, directory: &str) -> Result<Vec<String>, BackupError> {
+        self.location.list_names(&self.key(directory)).await
     }
 
     pub(crate) async fn read<T: DeserializeOwned>(&self, key: &str) -> Result<T, BackupError> {
@@ -277,7 +277,7 @@ impl Repository {
     }
 
     /// Runs a transfer on another thread, if a spawner is configured.
-    pub(crate) fn detach<T: Send + 'static>(
+    pub(crate) fn spawn_transfer<T: Send + 'static>(
         &self,
         transfer: BoxFuture<'static, Result<T, BackupError>>,
     ) -> BoxFuture<'static, Result<T, BackupError>> {

@@ -79,7 +79,9 @@ impl LostRange {
     /// range.
     pub fn entry(&self, image: &MetadataImage, topic_id: Uuid) -> Option<StateEntry> {
         let mut start = self.offsets.start;
-        for existing in lost_in(image, &self.topic, topic_id).into_iter().filter(|range| range.reaches(self))
+        for existing in lost_ranges_of_topic(image, &self.topic, topic_id)
+            .into_iter()
+            .filter(|range| range.overlaps_or_adjoins(self))
         {
             if existing.offsets.end >= self.offsets.end {
                 return None;
@@ -97,7 +99,7 @@ impl LostRange {
     pub fn merged(mut ranges: Vec<Self>) -> Vec<Self> {
         ranges.sort_by_cached_key(|range| (range.topic.clone(), range.partition, range.offsets.start));
         ranges.dedup_by(|next, previous| {
-            let joins = previous.reaches(next);
+            let joins = previous.overlaps_or_adjoins(next);
             if joins {
                 previous.offsets.end = previous.offsets.end.max(next.offsets.end);
             }
@@ -106,7 +108,7 @@ impl LostRange {
         ranges
     }
 
-    fn reaches(&self, next: &Self) -> bool {
+    fn overlaps_or_adjoins(&self, next: &Self) -> bool {
         self.topic == next.topic
             && self.partition == next.partition
             && (self.offsets.start..=self.offsets.end).contains(&next.offsets.start)
@@ -259,10 +261,10 @@ pub fn restored_offsets(image: &MetadataImage, topic: &str, index: i32) -> Optio
 /// The records that restores have left out of the existing topics.
 pub fn lost_ranges(image: &MetadataImage) -> Vec<LostRange> {
     let topics = topics_with_notes(image).into_iter().filter_map(|id| image.topics.by_id(&id));
-    LostRange::merged(topics.flat_map(|topic| lost_in(image, &topic.name, topic.id)).collect())
+    LostRange::merged(topics.flat_map(|topic| lost_ranges_of_topic(image, &topic.name, topic.id)).collect())
 }
 
-fn lost_in(image: &MetadataImage, topic: &str, topic_id: Uuid) -> Vec<LostRange> {
+fn lost_ranges_of_topic(image: &MetadataImage, topic: &str, topic_id: Uuid) -> Vec<LostRange> {
     let parse = |(key, end): (&str, &str)| {
         let (partition, start) = key.split_once('.')?;
         let offsets = Offset(start.parse().ok()?)..Offset(end.parse().ok()?);

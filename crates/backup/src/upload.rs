@@ -262,7 +262,7 @@ impl PackWriter<'_> {
                 return filled;
             }
             let next = extent.next_empty();
-            outcome.extents.push(self.place(std::mem::replace(&mut extent, next), position));
+            outcome.extents.push(self.seal_extent(std::mem::replace(&mut extent, next), position));
             if self.is_past_deadline(class) {
                 break;
             }
@@ -370,10 +370,10 @@ impl PackWriter<'_> {
             self.buffer.extend_from_slice(&content);
             merged.merge(part);
         }
-        Ok(Some(self.place(merged, position)))
+        Ok(Some(self.seal_extent(merged, position)))
     }
 
-    fn place(&mut self, extent: Extent, position: usize) -> Extent {
+    fn seal_extent(&mut self, extent: Extent, position: usize) -> Extent {
         self.written += extent.bytes;
         let crc = crc32c(self.buffer.get(position..).unwrap_or_default());
         Extent { pack: self.pack, position: position as u64, crc, ..extent }
@@ -392,7 +392,7 @@ impl PackWriter<'_> {
         let content = Bytes::from(std::mem::take(&mut self.buffer));
         let key = repository.pack_key(self.pack);
         let put = async move { Ok(repository.store().put(&key, content).await?) };
-        self.puts.push(self.repository.detach(put.boxed()));
+        self.puts.push(self.repository.spawn_transfer(put.boxed()));
 
         self.sizes.push((self.pack, size));
         self.pack.nonce = self.pack.nonce.wrapping_add(1);

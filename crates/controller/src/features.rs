@@ -118,7 +118,7 @@ impl Controller {
         let response = self.write(decision)?;
 
         if upgrades_kraft && !is_rejected && !request.validate_only {
-            self.upgrade_voters()?;
+            self.upgrade_kraft_version()?;
             tracing::info!("upgraded to a dynamic controller quorum: kraft.version is now {level}");
         }
         Ok(response)

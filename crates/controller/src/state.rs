@@ -40,7 +40,7 @@ pub(super) type CommitCallback = Box<dyn FnOnce(Result<(), ControllerError>) + S
 /// A callback that waits for the high watermark to reach `end_offset` in `epoch`.
 struct PendingCommit {
     epoch: i32,
-    end: i64,
+    end_offset: i64,
     callback: CommitCallback,
 }
 
@@ -135,7 +135,7 @@ impl Controller {
     }
 
     /// Writes the configured voters to the log, see [`Quorum::upgrade_kraft_version`].
-    pub(super) fn upgrade_voters(&mut self) -> Result<(), QuorumError> {
+    pub(super) fn upgrade_kraft_version(&mut self) -> Result<(), QuorumError> {
         self.quorum.upgrade_kraft_version(self.quorum_time(self.now))
     }
 
@@ -232,7 +232,7 @@ impl Controller {
         if let Some(callback) = job(self) {
             let epoch = self.quorum.epoch();
             let end_offset = self.quorum.next_offset();
-            self.pending_commits.push_back(PendingCommit { epoch, end: end_offset, callback });
+            self.pending_commits.push_back(PendingCommit { epoch, end_offset, callback });
         }
     }
 
@@ -307,7 +307,7 @@ impl Controller {
 
         while let Some(first) = self.pending_commits.front() {
             let lost_leadership = !is_leader || first.epoch != epoch;
-            if !lost_leadership && first.end > committed {
+            if !lost_leadership && first.end_offset > committed {
                 return;
             }
 

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use ottla_api::names;
 use serde_json::Value;
 
-use super::cluster::{Cluster, MEMBERS};
+use super::cluster::{Cluster, TOPIC_AND_USER_KINDS};
 use super::kubectl::Kubectl;
 use super::terminal::print_line;
 
@@ -63,7 +63,7 @@ fn collect_objects(kubectl: &Kubectl, cluster: &Cluster, redactor: &mut Redactor
     let selector = cluster.selector();
     let queries: [(&str, &[&str]); 5] = [
         ("cluster.json", &["get", &reference]),
-        ("topics-and-users.json", &["get", MEMBERS]),
+        ("topics-and-users.json", &["get", TOPIC_AND_USER_KINDS]),
         ("objects.json", &["get", OWNED_KINDS, &selector]),
         ("events.json", &["get", "events"]),
         ("kubernetes.json", &["version"]),

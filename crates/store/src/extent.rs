@@ -6,19 +6,19 @@ use crate::error::failure;
 use crate::{StoreError, StoreErrorKind};
 
 #[derive(Debug, Clone)]
-pub(crate) enum Extent {
+pub(crate) enum ReadRange {
     Whole { max_bytes: usize },
     Range(Range<u64>),
 }
 
-impl Extent {
+impl ReadRange {
     /// HTTP cannot express an empty range, so no backend accesses the object for one.
     pub(crate) fn is_empty(&self) -> bool {
         matches!(self, Self::Range(range) if range.is_empty())
     }
 
     /// The position and length to read in an object of `size` bytes.
-    pub(crate) fn locate(&self, size: u64) -> Result<(u64, usize), StoreError> {
+    pub(crate) fn resolve_bounds(&self, size: u64) -> Result<(u64, usize), StoreError> {
         let corrupt = |expected: String| {
             failure(StoreErrorKind::Corrupt, format!("the object has {size} bytes, expected {expected}"))
         };

@@ -47,9 +47,9 @@ impl Timeouts {
 
 /// A FIFO semaphore for requests or bytes.
 #[derive(Debug)]
-pub(crate) struct Limit(Arc<Semaphore>);
+pub(crate) struct FifoSemaphore(Arc<Semaphore>);
 
-impl Limit {
+impl FifoSemaphore {
     pub(crate) fn new(capacity: usize) -> Self {
         Self(Arc::new(Semaphore::new(capacity)))
     }

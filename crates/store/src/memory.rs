@@ -8,7 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::error::failure;
-use crate::extent::Extent;
+use crate::extent::ReadRange;
 use crate::page::PageBuilder;
 use crate::{
     ObjectMetadata, ObjectPage, Store, StoreError, StoreErrorKind, StoreFuture, UploadSource, source,
@@ -36,7 +36,7 @@ impl MemoryStore {
         self.modified_ms.lock().get(key).copied()
     }
 
-    async fn read(&self, key: &str, extent: Extent) -> Result<Bytes, StoreError> {
+    async fn read(&self, key: &str, extent: ReadRange) -> Result<Bytes, StoreError> {
         if extent.is_empty() {
             return Ok(Bytes::new());
         }
@@ -46,7 +46,7 @@ impl MemoryStore {
         let data = objects.get(key).ok_or_else(|| failed(StoreErrorKind::NotFound, "no such object"))?;
 
         let (start, length) =
-            extent.locate(data.len() as u64).map_err(|error| failed(error.kind, &error.message))?;
+            extent.resolve_bounds(data.len() as u64).map_err(|error| failed(error.kind, &error.message))?;
         let start = usize::try_from(start).expect("the position is within the data");
         Ok(data.slice(start..start + length))
     }
@@ -79,11 +79,11 @@ impl Store for MemoryStore {
     }
 
     fn get<'a>(&'a self, key: &'a str, max_bytes: usize) -> StoreFuture<'a, Bytes> {
-        Box::pin(self.read(key, Extent::Whole { max_bytes }))
+        Box::pin(self.read(key, ReadRange::Whole { max_bytes }))
     }
 
     fn get_range<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
-        Box::pin(self.read(key, Extent::Range(range)))
+        Box::pin(self.read(key, ReadRange::Range(range)))
     }
 
     fn delete<'a>(&'a self, keys: &'a [String]) -> StoreFuture<'a, ()> {

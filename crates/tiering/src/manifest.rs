@@ -61,7 +61,7 @@ impl IndexRange {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Document {
+struct ManifestJson {
     version: Option<String>,
     chunk_index: Option<ChunkIndex>,
     segment_indexes: Option<IndexRanges>,
@@ -84,7 +84,7 @@ impl Manifest {
     /// # Errors
     /// The manifest is corrupt or not supported.
     pub fn parse(raw: &[u8]) -> Result<Self, String> {
-        let document: Document =
+        let document: ManifestJson =
             serde_json::from_slice(raw).map_err(|error| format!("invalid manifest: {error}"))?;
         if document.encryption.is_some() {
             return Err(

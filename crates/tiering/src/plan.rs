@@ -96,7 +96,7 @@ impl LeaderView {
         let mut start = self.remote.first_offset(&self.lineage);
         let retention_bytes = u64::try_from(self.config.retention_bytes).ok().filter(|_| self.config.delete);
         let mut excess = self.total_size().saturating_sub(retention_bytes.unwrap_or(u64::MAX));
-        for (segment, end, size) in self.distinct() {
+        for (segment, end, size) in self.deduplicated_segments() {
             let exceeds_retention = self.is_too_old(segment) || (excess > 0 && excess >= size);
             let skips_local = segment.offsets.start > start.max(self.lineage.local_start);
             if !exceeds_retention || skips_local || end > self.high_watermark {
@@ -110,8 +110,9 @@ impl LeaderView {
     /// The bytes that count toward `retention.bytes`. No offset counts twice.
     #[must_use]
     pub fn total_size(&self) -> u64 {
-        let (remote, end) =
-            self.distinct().fold((0, Offset::ZERO), |(all, _), (_, end, size)| (all + size, end));
+        let (remote, end) = self
+            .deduplicated_segments()
+            .fold((0, Offset::ZERO), |(all, _), (_, end, size)| (all + size, end));
         remote
             + self
                 .pending
@@ -152,7 +153,7 @@ impl LeaderView {
 
     /// The usable segments that cover offsets beyond the earlier segments. Yields each segment, its usable
     /// end offset, and its size prorated to the offsets that it adds.
-    fn distinct(&self) -> impl Iterator<Item = (&RemoteSegment, Offset, u64)> {
+    fn deduplicated_segments(&self) -> impl Iterator<Item = (&RemoteSegment, Offset, u64)> {
         let mut covered = self.lineage.start;
         self.remote.usable(&self.lineage).filter_map(move |(segment, end)| {
             let added = u128::try_from(end.0 - covered.max(segment.offsets.start).0)

@@ -4,7 +4,7 @@
 //! collection and integrity audits. A retention hold suspends the retention of a restored topic, and a pack
 //! is a data object of the backup.
 
-use crate::{clock, context::readings::BackupHealth};
+use crate::{clock, context::stats::BackupHealth};
 use jiff::Timestamp;
 use ottla_api::cluster::{RestoreStatus, RetentionHoldStatus};
 use ottla_backup::{

@@ -3,7 +3,7 @@
 
 use super::REQUEST_TIMEOUT;
 use crate::{
-    context::{Context, readings::EarlierBackups},
+    context::{Context, stats::EarlierBackups},
     triggers::ClusterKey,
 };
 use ottla_backup::{BackupError, protocol::EarlierBackup};

@@ -1,6 +1,6 @@
 //! Computes consumer lag from the coordinators' committed offsets and the leaders' end offsets.
 
-use crate::context::readings::{Lag, Lags};
+use crate::context::stats::{Lag, Lags};
 use ottla_client::admin::{CommittedOffsets, OffsetsReport};
 use std::collections::BTreeMap;
 

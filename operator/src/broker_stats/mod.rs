@@ -69,10 +69,10 @@ struct PollState {
 
 /// Polls while this instance holds the Lease, until `stop` is cancelled.
 pub async fn run(context: Arc<Context>, stop: CancellationToken) {
-    stop.run_until_cancelled(join(activity_loop(&context), lag_loop(&context))).await;
+    stop.run_until_cancelled(join(stats_loop(&context), lag_loop(&context))).await;
 }
 
-async fn activity_loop(context: &Context) {
+async fn stats_loop(context: &Context) {
     let mut states: HashMap<ClusterKey, PollState> = HashMap::new();
     loop {
         let polls = clusters(context).into_iter().map(|cluster| {
@@ -174,7 +174,7 @@ async fn poll_activity(cluster: &PolledCluster, state: &mut PollState, context: 
     let rates = state.counters.advance(&reports, clock::now());
     let late: BTreeSet<_> =
         reports.into_values().flat_map(|activity: ActivityReport| activity.late_transactions).collect();
-    let orphans = orphans(cluster, &late, context).await;
+    let orphans = orphaned_transactions(cluster, &late, context).await;
     let hanging = state.hanging_detector.detect(&late, orphans, is_complete);
 
     let has_changed = context.clusters.update_stats(&cluster.key, |stats| {
@@ -308,7 +308,7 @@ async fn query_brokers<T>(
 }
 
 /// The late transactions that no coordinator will complete. `None` unless all coordinators respond.
-async fn orphans(
+async fn orphaned_transactions(
     cluster: &PolledCluster,
     late: &BTreeSet<LateTransaction>,
     context: &Context,

@@ -1,6 +1,6 @@
 //! Derives a cluster's traffic rates from its brokers' counters.
 
-use crate::context::readings::Rates;
+use crate::context::stats::Rates;
 use jiff::Timestamp;
 use ottla_client::admin::ActivityReport;
 use std::collections::BTreeMap;

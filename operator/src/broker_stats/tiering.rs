@@ -1,6 +1,6 @@
 //! Combines the brokers' reports on the object store, and limits how often they change the status.
 
-use crate::context::readings::StoreHealth;
+use crate::context::stats::StoreHealth;
 use ottla_api::{cluster::StoreUsage, names};
 use ottla_client::admin::{StoreState, TieringReport};
 use std::{collections::BTreeMap, time::Duration};

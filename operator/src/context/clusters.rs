@@ -1,8 +1,7 @@
 //! The operator's in-memory state of each cluster.
 
 use super::{
-    outages::Outages, problem_timers::ProblemTimers, readings::ClusterStats, rolls::Rolls,
-    tenants::TenantAccess,
+    outages::Outages, problem_timers::ProblemTimers, rolls::Rolls, stats::ClusterStats, tenants::TenantAccess,
 };
 use crate::triggers::ClusterKey;
 use ottla_api::{GuardedCluster, KafkaCluster};

@@ -6,10 +6,10 @@ mod clusters;
 pub mod load;
 mod outages;
 mod problem_timers;
-pub mod readings;
 pub mod report;
 pub mod rolls;
 mod secret_versions;
+pub mod stats;
 pub mod tenants;
 
 pub use backoff::{Backoff, BackoffKey};

@@ -50,11 +50,11 @@ pub struct QuorumReplica {
 impl Quorum {
     /// Whether a replica is the leader or has recently caught up with it.
     pub fn has_caught_up(&self, replica: &QuorumReplica) -> bool {
-        Some(replica.id) == self.leader || self.is_recent(replica)
+        Some(replica.id) == self.leader || self.recently_reached_log_end(replica)
     }
 
     /// Whether a replica has recently reached the leader's log end.
-    pub fn is_recent(&self, replica: &QuorumReplica) -> bool {
+    pub fn recently_reached_log_end(&self, replica: &QuorumReplica) -> bool {
         // The latest timestamp is the leader's current time, because the leader reports itself as caught up.
         let all = self.voters.iter().chain(&self.observers);
         let now_ms = all.map(|member| member.caught_up_ms.max(member.fetched_ms)).max().unwrap_or(-1);
@@ -67,7 +67,7 @@ impl Quorum {
     }
 
     /// Returns the number of caught-up voters other than `id`, and the size of a majority.
-    pub fn majority_without(&self, id: i32) -> (usize, usize) {
+    pub fn other_caught_up_voters_and_majority(&self, id: i32) -> (usize, usize) {
         let others = self.voters.iter().filter(|voter| voter.id != id);
         (others.filter(|voter| self.has_caught_up(voter)).count(), self.voters.len() / 2 + 1)
     }

@@ -81,7 +81,11 @@ fn a_new_user_of_a_tenant_or_a_deleted_tenant_outdates_the_export() {
         driver.export()?;
         await_export_state(driver, "Exported")?;
 
-        driver.put(&tenant_resource(USERS, TEAMS[0], "new"), "KafkaUser", user("scram-sha-512", &json!([])));
+        driver.apply_resource(
+            &tenant_resource(USERS, TEAMS[0], "new"),
+            "KafkaUser",
+            user("scram-sha-512", &json!([])),
+        );
         await_export_state(driver, "ExportOutdated")?;
         driver.export()?;
         await_export_state(driver, "Exported")?;

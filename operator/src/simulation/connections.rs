@@ -57,13 +57,13 @@ fn a_plaintext_broker_is_changed_only_if_it_reports_the_cluster_id() {
             let mut driver = ready_cluster(false);
             restart_operator(&mut driver, source);
             replace_certificate(&driver, None);
-            with_kafka(&driver, |kafka| kafka.described_id = Some("another-cluster"));
+            with_kafka(&driver, |kafka| kafka.cluster_id_override = Some("another-cluster"));
             driver.run_step(Step::ApplyTopic(0)).unwrap();
             driver.apply();
             assert_ne!(plaintext_requests_in_a_minute(&mut driver), 0, "{source:?}");
             assert_eq!(partitions(&driver.harness.world.lock()), 1, "{source:?}");
 
-            with_kafka(&driver, |kafka| kafka.described_id = None);
+            with_kafka(&driver, |kafka| kafka.cluster_id_override = None);
             let has_grown = |world: &World| ensure(partitions(world) == 2, "the topic has not grown");
             assert_eq!(driver.harness.run_until(RESYNC_SECONDS, has_grown), Ok(()), "{source:?}");
         });

@@ -63,7 +63,7 @@ impl ScenarioDriver {
         let mut rejected = Spec { has_typo: true, ..self.desired.spec.clone() };
         rejected.static_value += 1;
         rejected.dynamic_value += 1;
-        self.desired.rejected = Some(rejected);
+        self.desired.invalid_spec = Some(rejected);
         Ok(())
     }
 
@@ -101,7 +101,7 @@ fn check_rejected(world: &World) -> CheckResult {
 
 impl DesiredResources {
     fn check_cluster(&self, world: &World, kafka: &Kafka) -> CheckResult {
-        match self.rejected {
+        match self.invalid_spec {
             None => check_ready(world, CLUSTERS, CLUSTER)?,
             Some(_) => check_rejected(world)?,
         }
@@ -183,7 +183,8 @@ fn check_user(world: &World, kafka: &Kafka, name: &str) -> CheckResult {
         stored.is_some_and(|credential| Mechanism::Sha512.matches(credential, password))
     });
     let certificate = certificates::text(&secret, "user.crt");
-    let is_accepted = certificate.is_none_or(|pem| kafka.nodes.values().all(|node| node.accepts(pem)));
+    let is_accepted =
+        certificate.is_none_or(|pem| kafka.nodes.values().all(|node| node.accepts_certificate(pem)));
 
     ensure(can_log_in && is_accepted && has_access(kafka, name), format!("user {name} has no access"))
 }

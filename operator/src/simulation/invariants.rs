@@ -50,8 +50,8 @@ pub struct InvariantState {
     pub revoked_certificates: BTreeSet<String>,
     /// The ID of the new cluster that started after all volumes were lost.
     replacement_cluster_id: Option<String>,
-    checked_version: usize,
-    available_at: Option<Ms>,
+    checked_change_count: usize,
+    last_available_at: Option<Ms>,
     /// When each current problem was first seen.
     problems: BTreeMap<String, Ms>,
 }
@@ -84,8 +84,8 @@ impl World {
     }
 
     pub fn check_changes(&mut self) {
-        let changes = self.kube.changes[self.invariants.checked_version..].to_vec();
-        self.invariants.checked_version = self.kube.changes.len();
+        let changes = self.kube.changes[self.invariants.checked_change_count..].to_vec();
+        self.invariants.checked_change_count = self.kube.changes.len();
 
         for change in changes.iter().filter(|change| change.after.key.namespace == NAMESPACE) {
             let after = &change.after;
@@ -159,7 +159,7 @@ impl World {
 
     fn check_ready(&mut self) {
         let is_available = self.kafka().is_some_and(is_available);
-        if !is_available && self.invariants.available_at.is_none_or(|at| self.now > at + MAX_STALENESS) {
+        if !is_available && self.invariants.last_available_at.is_none_or(|at| self.now > at + MAX_STALENESS) {
             self.record_violation("4: Ready becomes True while no broker serves".to_owned());
         }
     }
@@ -273,7 +273,7 @@ impl World {
     pub fn check_state(&mut self) {
         let is_available = self.kafka().is_some_and(is_available);
         if is_available {
-            self.invariants.available_at = Some(self.now);
+            self.invariants.last_available_at = Some(self.now);
         }
         if !self.now.is_multiple_of(5000) {
             return;
@@ -285,12 +285,12 @@ impl World {
                 (cluster.is_ready() && !is_available)
                     .then(|| "4: Ready is True while no broker serves".to_owned()),
             );
-            let unwritable = unusable_partition(kafka).filter(|_| cluster.is_ready());
+            let unwritable = unwritable_partition(kafka).filter(|_| cluster.is_ready());
             problems
                 .extend(unwritable.map(|partition| {
                     format!("4: Ready is True while clients cannot produce to {partition}")
                 }));
-            problems.extend(unenforced(&cluster, kafka));
+            problems.extend(find_unenforced_security_setting(&cluster, kafka));
 
             let is_gone =
                 |name: &&String| self.kube.get(&key(USERS, name)).is_none_or(|user| user.is_terminating());
@@ -302,7 +302,10 @@ impl World {
                 .filter(|name| is_available && has_access(kafka, name));
             problems.extend(users_with_access.map(|name| format!("3: the deleted user {name} keeps access")));
             let accepts = |id: &i32| {
-                self.invariants.revoked_certificates.iter().any(|pem| kafka.nodes[id].accepts(pem))
+                self.invariants
+                    .revoked_certificates
+                    .iter()
+                    .any(|pem| kafka.nodes[id].accepts_certificate(pem))
             };
             let accepting = kafka.serving_brokers().filter(accepts);
             problems
@@ -370,7 +373,7 @@ fn outage_if_stopped(kafka: &Kafka, id: i32, remaining: &[i32]) -> Option<String
 }
 
 /// A partition that rejects `acks=all`: its leader does not serve, or too few in-sync replicas do.
-fn unusable_partition(kafka: &Kafka) -> Option<String> {
+fn unwritable_partition(kafka: &Kafka) -> Option<String> {
     let serving: Vec<_> = kafka.serving_brokers().collect();
     let (topic, index, _) = kafka.partitions().find(|(topic, _, partition)| {
         let in_sync = partition.isr.iter().filter(|id| serving.contains(id)).count();
@@ -395,7 +398,7 @@ pub fn has_access(kafka: &Kafka, name: &str) -> bool {
             .any(|acl| acl.permission_type == ALLOW && principals.iter().any(|p| **p == *acl.principal))
 }
 
-fn unenforced(cluster: &Object, kafka: &Kafka) -> Option<String> {
+fn find_unenforced_security_setting(cluster: &Object, kafka: &Kafka) -> Option<String> {
     let security = &cluster["status"]["security"];
     let is_pending = |id: i32| items(&security["pendingNodes"]).iter().any(|pending| *pending == id);
     let mut enforced = security["protections"].as_object()?.iter().filter(|(_, stage)| *stage == "Enforced");

@@ -23,7 +23,7 @@ const JUMP_DAYS: u64 = 25;
 pub struct DesiredResources {
     pub spec: Spec,
     /// An invalid spec that is applied instead, while `spec` must stay in effect.
-    pub rejected: Option<Spec>,
+    pub invalid_spec: Option<Spec>,
     /// Partitions, by topic.
     pub topics: BTreeMap<&'static str, usize>,
     pub users: BTreeSet<&'static str>,
@@ -39,7 +39,7 @@ impl ScenarioDriver {
     pub fn new(seed: u64, history: &History) -> Self {
         let desired = DesiredResources {
             spec: Spec { replicas: history.replicas, is_secured: history.is_secured, ..Spec::default() },
-            rejected: None,
+            invalid_spec: None,
             store: None,
             topics: TOPIC_NAMES.map(|name| (name, 1)).into(),
             users: USER_NAMES.into_iter().filter(|_| history.is_secured).collect(),
@@ -78,7 +78,7 @@ impl ScenarioDriver {
         let topics =
             self.desired.topics.iter().map(|(name, count)| (key(TOPICS, name), manifests::topic(*count)));
         let users = self.desired.users.iter().map(|name| (key(USERS, name), manifests::user(name)));
-        let spec = self.desired.rejected.as_ref().unwrap_or(&self.desired.spec);
+        let spec = self.desired.invalid_spec.as_ref().unwrap_or(&self.desired.spec);
 
         self.desired.store.iter().for_each(|store| store.apply(&mut world));
         if spec.has_backup {
@@ -104,10 +104,10 @@ impl ScenarioDriver {
             Step::Wait { seconds } => return self.harness.run_for(seconds),
             Step::Age { days } => return self.advance_days(days),
             Step::Store(step) => return self.run_store_step(step),
-            Step::Settle => return self.settle(),
-            Step::Reapply => return self.reapply(),
-            Step::ReapplyWithoutUser(index) => return self.reapply_without(USER_NAMES[index]),
-            Step::RestoreWithoutTopic(index) => return self.restore_without(TOPIC_NAMES[index]),
+            Step::Settle => return self.converge_unless_blocked(),
+            Step::Reapply => return self.delete_cluster_for_reapply(),
+            Step::ReapplyWithoutUser(index) => return self.reapply_without_user(USER_NAMES[index]),
+            Step::RestoreWithoutTopic(index) => return self.restore_without_topic(TOPIC_NAMES[index]),
             Step::Crash { down_seconds, .. } => self.harness.downtime = down_seconds * 1000,
             _ => {}
         }
@@ -127,7 +127,7 @@ impl ScenarioDriver {
         })
     }
 
-    fn settle(&mut self) -> CheckResult {
+    fn converge_unless_blocked(&mut self) -> CheckResult {
         self.end_faults()?;
         self.repair_store();
         let spec = &self.desired.spec;
@@ -147,7 +147,7 @@ impl ScenarioDriver {
         Ok(())
     }
 
-    fn reapply(&mut self) -> CheckResult {
+    fn delete_cluster_for_reapply(&mut self) -> CheckResult {
         let seconds = {
             let mut world = self.harness.world.lock();
             world.kube.delete(&key(CLUSTERS, CLUSTER), Actor::User).unwrap();
@@ -157,8 +157,8 @@ impl ScenarioDriver {
         self.harness.run_for(seconds)
     }
 
-    fn reapply_without(&mut self, omitted: &str) -> CheckResult {
-        self.reapply()?;
+    fn reapply_without_user(&mut self, omitted: &str) -> CheckResult {
+        self.delete_cluster_for_reapply()?;
         for name in self.desired.users.clone() {
             self.harness.world.lock().delete_user(name);
         }
@@ -166,7 +166,7 @@ impl ScenarioDriver {
         self.harness.run_for(10)
     }
 
-    fn restore_without(&mut self, omitted: &str) -> CheckResult {
+    fn restore_without_topic(&mut self, omitted: &str) -> CheckResult {
         // A backup of a cluster whose volumes are being replaced would not match the volumes.
         self.end_faults()?;
         self.harness.run_for(30)?;
@@ -188,7 +188,7 @@ impl ScenarioDriver {
         self.desired.topics.remove(omitted);
         for object in backup.iter().filter(|object| object.key != key(TOPICS, omitted)) {
             // Like Velero, this skips an object that exists already.
-            drop(world.lock().kube.create(&object.key, restored(object), Actor::User));
+            drop(world.lock().kube.create(&object.key, restored_manifest(object), Actor::User));
             let seconds = if object.key.kind.starts_with("kafka") { world.lock().random(0, 10) } else { 0 };
             self.harness.run_for(seconds)?;
         }
@@ -200,7 +200,7 @@ pub fn ensure(condition: bool, problem: impl Into<String>) -> CheckResult {
     if condition { Ok(()) } else { Err(problem.into()) }
 }
 
-fn restored(object: &Object) -> Value {
+fn restored_manifest(object: &Object) -> Value {
     let mut copy = Value::clone(object);
     copy.as_object_mut().unwrap().remove("status");
     copy["metadata"]
@@ -335,7 +335,7 @@ impl World {
         let id = i32::try_from(node).unwrap();
         for kafka in self.clusters.values_mut() {
             kafka.drop_from_isrs(id);
-            kafka.lost_epochs.extend(kafka.image.broker(id).map(|broker| broker.epoch));
+            kafka.lost_volume_epochs.extend(kafka.image.broker(id).map(|broker| broker.epoch));
         }
 
         self.volumes.insert(volume.clone(), Volume::Empty);

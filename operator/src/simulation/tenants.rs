@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 pub const TEAMS: [&str; 2] = ["red", "blue"];
 /// Each team's users. The second authenticates with a certificate.
-pub const APPS: [&str; 2] = ["app", "job"];
+pub const TEAM_USERS: [&str; 2] = ["app", "job"];
 pub const TEAM_TOPICS: [&str; 3] = ["a", "b", "c"];
 
 /// Runs a script once both teams have their topics and users.
@@ -45,16 +45,16 @@ pub fn acl(pattern: &str, topic: &str, operation: &str) -> Value {
     json!({"resource": {"type": "topic", "patternType": pattern, "name": topic}, "operations": [operation]})
 }
 
-pub fn team_topics(world: &World, team: &str) -> usize {
+pub fn team_topic_count(world: &World, team: &str) -> usize {
     world.kafka().unwrap().image.topics.with_prefix(&format!("{team}.")).count()
 }
 
-pub fn acls_on(world: &World, name: &str) -> usize {
+pub fn acl_count(world: &World, name: &str) -> usize {
     world.kafka().unwrap().image.security.acls.values().filter(|acl| *acl.resource_name == *name).count()
 }
 
 impl ScenarioDriver {
-    pub fn put(&self, key: &Key, kind: &str, mut spec: Value) {
+    pub fn apply_resource(&self, key: &Key, kind: &str, mut spec: Value) {
         spec["cluster"] = json!(CLUSTER);
         if key.namespace != NAMESPACE {
             spec["clusterNamespace"] = json!(NAMESPACE);
@@ -71,7 +71,7 @@ impl ScenarioDriver {
 
     pub fn apply_tenant(&self, team: &str, limits: &Value) {
         let spec = json!({"namespaces": [team], "prefix": format!("{team}."), "limits": limits});
-        self.put(&key(TENANTS, team), "KafkaTenant", spec);
+        self.apply_resource(&key(TENANTS, team), "KafkaTenant", spec);
     }
 
     pub fn apply_tenant_resources(&self, team: &str) {
@@ -80,11 +80,11 @@ impl ScenarioDriver {
         }
 
         for name in TEAM_TOPICS {
-            self.put(&tenant_resource(TOPICS, team, name), "KafkaTopic", json!({"partitions": 1}));
+            self.apply_resource(&tenant_resource(TOPICS, team, name), "KafkaTopic", json!({"partitions": 1}));
         }
         let acls = json!([acl("prefix", &format!("{team}."), "Write")]);
-        for (name, type_) in APPS.into_iter().zip(["scram-sha-512", "tls"]) {
-            self.put(&tenant_resource(USERS, team, name), "KafkaUser", user(type_, &acls));
+        for (name, type_) in TEAM_USERS.into_iter().zip(["scram-sha-512", "tls"]) {
+            self.apply_resource(&tenant_resource(USERS, team, name), "KafkaUser", user(type_, &acls));
         }
     }
 
@@ -99,7 +99,7 @@ impl ScenarioDriver {
 
     pub fn await_ready(&mut self, team: &str) -> CheckResult {
         let topics = TEAM_TOPICS.map(|name| tenant_resource(TOPICS, team, name));
-        let users = APPS.map(|name| tenant_resource(USERS, team, name));
+        let users = TEAM_USERS.map(|name| tenant_resource(USERS, team, name));
         let tenant = key(TENANTS, team);
         topics
             .iter()
@@ -110,12 +110,15 @@ impl ScenarioDriver {
         self.harness.run_until(200, |world| {
             let kafka = world.kafka().unwrap();
             ensure(
-                APPS.iter().all(|app| has_access(kafka, &format!("{team}.{app}"))),
+                TEAM_USERS.iter().all(|app| has_access(kafka, &format!("{team}.{app}"))),
                 "a user has no access",
             )?;
-            let certificate = secret_text(world, &tenant_resource(SECRETS, team, APPS[1]), "user.crt")
+            let certificate = secret_text(world, &tenant_resource(SECRETS, team, TEAM_USERS[1]), "user.crt")
                 .ok_or("no Secret")?;
-            ensure(kafka.nodes.values().all(|node| node.accepts(&certificate)), "the certificate is rejected")
+            ensure(
+                kafka.nodes.values().all(|node| node.accepts_certificate(&certificate)),
+                "the certificate is rejected",
+            )
         })
     }
 
@@ -123,19 +126,19 @@ impl ScenarioDriver {
     /// certificate.
     pub fn expect_revocation(&self, team: &str) -> Option<String> {
         let mut world = self.harness.world.lock();
-        world.invariants.revoked_tenant_users.extend(APPS.map(|app| format!("{team}.{app}")));
-        secret_text(&world, &tenant_resource(SECRETS, team, APPS[1]), "user.crt")
+        world.invariants.revoked_tenant_users.extend(TEAM_USERS.map(|app| format!("{team}.{app}")));
+        secret_text(&world, &tenant_resource(SECRETS, team, TEAM_USERS[1]), "user.crt")
     }
 
     pub fn await_revoked(&mut self, team: &str, certificate: Option<&str>) -> CheckResult {
         self.harness.run_until(300, |world| {
             let kafka = world.kafka().unwrap();
             ensure(
-                !APPS.iter().any(|app| has_access(kafka, &format!("{team}.{app}"))),
+                !TEAM_USERS.iter().any(|app| has_access(kafka, &format!("{team}.{app}"))),
                 "a user keeps access",
             )?;
             let is_accepted =
-                certificate.is_some_and(|pem| kafka.nodes.values().any(|node| node.accepts(pem)));
+                certificate.is_some_and(|pem| kafka.nodes.values().any(|node| node.accepts_certificate(pem)));
             ensure(!is_accepted, "the certificate is still accepted")
         })
     }
@@ -151,7 +154,7 @@ impl ScenarioDriver {
     pub fn await_topics(&mut self, team: &str, count: usize) -> CheckResult {
         self.harness.run_for(20)?;
         self.harness
-            .run_until(60, |world| ensure(team_topics(world, team) == count, "wrong number of topics"))
+            .run_until(60, |world| ensure(team_topic_count(world, team) == count, "wrong number of topics"))
     }
 }
 
@@ -225,7 +228,7 @@ fn a_user_that_is_removed_without_its_finalizer_while_the_operator_is_down_is_re
         driver.run_step(Step::Crash { after_writes: 0, down_seconds: 10 })?;
         driver.harness.run_for(1)?;
 
-        for user in APPS.map(|name| tenant_resource(USERS, "red", name)) {
+        for user in TEAM_USERS.map(|name| tenant_resource(USERS, "red", name)) {
             let patch = json!({"metadata": {"finalizers": null}});
             driver.harness.world.lock().kube.patch(&user, Actor::User, &patch).unwrap();
             driver.remove(&user);
@@ -266,8 +269,8 @@ fn unauthorized_resources_change_nothing_even_when_they_are_deleted() {
             .map(|(namespace, name)| Key::new(TOPICS, namespace, name));
         unauthorized_users
             .iter()
-            .for_each(|key| driver.put(key, "KafkaUser", user("scram-sha-512", &json!([]))));
-        topics.iter().for_each(|key| driver.put(key, "KafkaTopic", json!({"partitions": 9})));
+            .for_each(|key| driver.apply_resource(key, "KafkaUser", user("scram-sha-512", &json!([]))));
+        topics.iter().for_each(|key| driver.apply_resource(key, "KafkaTopic", json!({"partitions": 9})));
 
         for key in unauthorized_users.iter().chain(&topics) {
             driver.await_reason_of(key, "NotPermitted")?;
@@ -293,17 +296,17 @@ fn a_reader_has_its_acl_only_while_the_owner_lists_it() {
         let reader = tenant_resource(USERS, "red", "app");
         let topic = tenant_resource(TOPICS, "blue", "a");
         let acls = json!([acl("prefix", "red.", "Write"), acl("literal", "blue.a", "Read")]);
-        driver.put(&reader, "KafkaUser", user("scram-sha-512", &acls));
+        driver.apply_resource(&reader, "KafkaUser", user("scram-sha-512", &acls));
 
         for (readers, reason, count) in
             [(json!([]), "NotPermitted", 0), (json!(["red"]), "Ready", 1)].iter().cycle().take(3)
         {
-            driver.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": readers}));
+            driver.apply_resource(&topic, "KafkaTopic", json!({"partitions": 1, "readers": readers}));
             driver.await_reason_of(&reader, reason)?;
             driver.run_step(Step::Crash { after_writes: 0, down_seconds: 1 })?;
             driver.harness.run_for(40)?;
             let world = driver.harness.world.lock();
-            ensure((acls_on(&world, "blue.a"), acls_on(&world, "red.")) == (*count, 2), "wrong ACLs")?;
+            ensure((acl_count(&world, "blue.a"), acl_count(&world, "red.")) == (*count, 2), "wrong ACLs")?;
         }
         Ok(())
     });
@@ -315,8 +318,12 @@ fn lowered_limits_reach_the_controller_and_delete_nothing() {
         driver.apply_tenant("red", &json!({"topics": 1, "partitions": 1, "users": 1}));
         driver.await_reason_of(&key(TENANTS, "red"), "LimitExceeded")?;
 
-        driver.put(&tenant_resource(TOPICS, "red", "d"), "KafkaTopic", json!({}));
-        driver.put(&tenant_resource(USERS, "red", "more"), "KafkaUser", user("scram-sha-512", &json!([])));
+        driver.apply_resource(&tenant_resource(TOPICS, "red", "d"), "KafkaTopic", json!({}));
+        driver.apply_resource(
+            &tenant_resource(USERS, "red", "more"),
+            "KafkaUser",
+            user("scram-sha-512", &json!([])),
+        );
         driver.await_reason_of(&tenant_resource(TOPICS, "red", "d"), "LimitExceeded")?;
         driver.await_reason_of(&tenant_resource(USERS, "red", "more"), "LimitExceeded")?;
         driver.await_topics("red", 3)?;
@@ -353,8 +360,8 @@ fn random_round(driver: &mut ScenarioDriver, rng: &mut Rng) -> CheckResult {
     let certificate = driver.expect_revocation(team);
     match rng.below(4) {
         0 => driver.delete_namespace(team)?,
-        1 => APPS.iter().for_each(|name| driver.remove(&tenant_resource(USERS, team, name))),
-        2 => driver.put(
+        1 => TEAM_USERS.iter().for_each(|name| driver.remove(&tenant_resource(USERS, team, name))),
+        2 => driver.apply_resource(
             &key(TENANTS, team),
             "KafkaTenant",
             json!({"namespaces": [], "prefix": format!("{team}.")}),
@@ -397,9 +404,15 @@ fn a_reader_loses_its_acl_although_its_secret_keeps_it_from_being_reconciled() {
     simulate(0, |driver| {
         let reader = tenant_resource(USERS, "red", "app");
         let topic = tenant_resource(TOPICS, "blue", "a");
-        driver.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": ["red"]}));
-        driver.put(&reader, "KafkaUser", user("scram-sha-512", &json!([acl("literal", "blue.a", "Read")])));
-        driver.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 1, "the ACL is missing"))?;
+        driver.apply_resource(&topic, "KafkaTopic", json!({"partitions": 1, "readers": ["red"]}));
+        driver.apply_resource(
+            &reader,
+            "KafkaUser",
+            user("scram-sha-512", &json!([acl("literal", "blue.a", "Read")])),
+        );
+        driver
+            .harness
+            .run_until(200, |world| ensure(acl_count(world, "blue.a") == 1, "the ACL is missing"))?;
         driver.await_reason_of(&reader, "Ready")?;
 
         let unlabeled = json!({"metadata": {"labels": null, "ownerReferences": null}});
@@ -412,8 +425,8 @@ fn a_reader_loses_its_acl_although_its_secret_keeps_it_from_being_reconciled() {
             .unwrap();
         driver.await_reason_of(&reader, "NameTaken")?;
 
-        driver.put(&topic, "KafkaTopic", json!({"partitions": 1}));
-        driver.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 0, "the ACL stays"))
+        driver.apply_resource(&topic, "KafkaTopic", json!({"partitions": 1}));
+        driver.harness.run_until(200, |world| ensure(acl_count(world, "blue.a") == 0, "the ACL stays"))
     });
 }
 
@@ -424,7 +437,7 @@ fn certificate_is_revoked_if_its_user_is_recreated_while_the_operator_is_down() 
         driver.run_step(Step::Crash { after_writes: 0, down_seconds: 30 })?;
         driver.harness.run_for(1)?;
 
-        let user = tenant_resource(USERS, "red", APPS[1]);
+        let user = tenant_resource(USERS, "red", TEAM_USERS[1]);
         let patch = json!({"metadata": {"finalizers": null}});
         driver.harness.world.lock().kube.patch(&user, Actor::User, &patch).unwrap();
         driver.remove(&user);
@@ -432,7 +445,7 @@ fn certificate_is_revoked_if_its_user_is_recreated_while_the_operator_is_down() 
 
         driver.harness.run_until(300, |world| {
             ensure(
-                !world.kafka().unwrap().nodes.values().any(|node| node.accepts(&certificate)),
+                !world.kafka().unwrap().nodes.values().any(|node| node.accepts_certificate(&certificate)),
                 "the old certificate is still accepted",
             )
         })?;
@@ -453,7 +466,9 @@ fn restored_users_without_resources_keep_access_until_the_tenant_is_deleted() {
         let config_map = key(CONFIG_MAPS, &ottla_api::names::tenant_user_record(CLUSTER));
         let users = text(&world.kube.get(&config_map).unwrap()["data"]["users"]).replace(&uid, "\"lost\"");
         world.kube.patch(&config_map, Actor::User, &json!({"data": {"users": users}})).unwrap();
-        for user in TEAMS.into_iter().flat_map(|team| APPS.map(|name| tenant_resource(USERS, team, name))) {
+        for user in
+            TEAMS.into_iter().flat_map(|team| TEAM_USERS.map(|name| tenant_resource(USERS, team, name)))
+        {
             world.kube.patch(&user, Actor::User, &json!({"metadata": {"finalizers": null}})).unwrap();
             drop(world.kube.delete(&user, Actor::User));
         }

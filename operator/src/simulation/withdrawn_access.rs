@@ -9,7 +9,7 @@ use super::{
     kafka::Operation,
     manifests::key,
     play::{ScenarioDriver, ensure},
-    tenants::{acl, acls_on, secret_text, simulate, tenant_resource, user},
+    tenants::{acl, acl_count, secret_text, simulate, tenant_resource, user},
 };
 use crate::ids;
 use ottla_api::user::EXPORTED_AT;
@@ -22,13 +22,18 @@ const SCRAM: &str = "scram-sha-512";
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 
-fn put_writer(driver: &mut ScenarioDriver, resource: &Key, type_: &str, topics: &[&str]) -> CheckResult {
+fn apply_user_with_write_acls(
+    driver: &mut ScenarioDriver,
+    resource: &Key,
+    type_: &str,
+    topics: &[&str],
+) -> CheckResult {
     let acls: Vec<_> = topics.iter().map(|topic| acl("literal", topic, "Write")).collect();
-    driver.put(resource, "KafkaUser", user(type_, &json!(acls)));
+    driver.apply_resource(resource, "KafkaUser", user(type_, &json!(acls)));
     driver.await_reason_of(resource, "Ready")
 }
 
-fn delete(driver: &mut ScenarioDriver, resource: &Key) -> CheckResult {
+fn delete_user(driver: &mut ScenarioDriver, resource: &Key) -> CheckResult {
     driver.harness.world.lock().invariants.revoked_tenant_users.insert(resource.name.clone());
     driver.remove(resource);
     driver
@@ -64,7 +69,7 @@ fn certificate(driver: &ScenarioDriver, name: &str) -> String {
 fn await_rejected(driver: &mut ScenarioDriver, certificate: &str) -> CheckResult {
     driver.harness.run_until(300, |world| {
         ensure(
-            !world.kafka().unwrap().nodes.values().any(|node| node.accepts(certificate)),
+            !world.kafka().unwrap().nodes.values().any(|node| node.accepts_certificate(certificate)),
             "the certificate is still accepted",
         )
     })
@@ -109,13 +114,13 @@ fn write_acl(name: &str, permission_type: i8, topic: &str) -> AccessControlEntry
 fn users_that_are_deleted_during_an_outage_lose_their_passwords_and_certificates() {
     simulate(0, |driver| {
         let items = export(driver)?;
-        put_writer(driver, &tenant_resource(USERS, "red", "new-app"), SCRAM, &["red.a"])?;
-        put_writer(driver, &tenant_resource(USERS, "red", "new-job"), "tls", &["red.a"])?;
+        apply_user_with_write_acls(driver, &tenant_resource(USERS, "red", "new-app"), SCRAM, &["red.a"])?;
+        apply_user_with_write_acls(driver, &tenant_resource(USERS, "red", "new-job"), "tls", &["red.a"])?;
         let certificates = ["job", "new-job"].map(|name| certificate(driver, name));
 
         driver.lose_namespace()?;
         let names = ["app", "job", "new-app", "new-job"];
-        names.iter().try_for_each(|name| delete(driver, &tenant_resource(USERS, "red", name)))?;
+        names.iter().try_for_each(|name| delete_user(driver, &tenant_resource(USERS, "red", name)))?;
         restore(driver, &items)?;
 
         names.iter().try_for_each(|name| await_access(driver, &format!("red.{name}"), false))?;
@@ -127,7 +132,7 @@ fn users_that_are_deleted_during_an_outage_lose_their_passwords_and_certificates
 fn users_of_a_lost_tenant_namespace_are_listed_and_revoked_on_tenant_deletion() {
     simulate(0, |driver| {
         let items = export(driver)?;
-        put_writer(driver, &tenant_resource(USERS, "red", "new"), "tls", &["red.a"])?;
+        apply_user_with_write_acls(driver, &tenant_resource(USERS, "red", "new"), "tls", &["red.a"])?;
         let new_cert = certificate(driver, "new");
 
         driver.lose_namespace()?;
@@ -148,7 +153,7 @@ fn a_certificate_that_was_revoked_after_the_export_stays_revoked() {
         simulate(0, |driver| {
             let items = export(driver)?;
             let leaked = certificate(driver, "job");
-            delete(driver, &tenant_resource(USERS, "red", "job"))?;
+            delete_user(driver, &tenant_resource(USERS, "red", "job"))?;
             if is_replaced {
                 driver.apply_tenant_resources("red");
                 driver.await_ready("red")?;
@@ -185,12 +190,12 @@ fn old_export_restores_a_deleted_tenant_only_after_confirmation() {
 fn an_old_export_restores_neither_a_deleted_user_nor_a_removed_acl() {
     simulate(0, |driver| {
         let [deleted, narrowed] = ["deleted", "narrowed"].map(|name| key(USERS, name));
-        put_writer(driver, &deleted, SCRAM, &["a"])?;
-        put_writer(driver, &narrowed, "tls", &["a", "b"])?;
+        apply_user_with_write_acls(driver, &deleted, SCRAM, &["a"])?;
+        apply_user_with_write_acls(driver, &narrowed, "tls", &["a", "b"])?;
         let items = export(driver)?;
         driver.harness.run_for(2)?;
-        delete(driver, &deleted)?;
-        put_writer(driver, &narrowed, "tls", &["a"])?;
+        delete_user(driver, &deleted)?;
+        apply_user_with_write_acls(driver, &narrowed, "tls", &["a"])?;
 
         driver.lose_namespace()?;
         restore(driver, &items)?;
@@ -205,8 +210,8 @@ fn an_old_export_restores_neither_a_deleted_user_nor_a_removed_acl() {
         confirm_restored_access(driver, &deleted);
         await_access(driver, "deleted", true)?;
         // Once a resource's spec has matched the restored state, later edits are applied again.
-        put_writer(driver, &narrowed, "tls", &["a"])?;
-        put_writer(driver, &narrowed, "tls", &["a", "c"])?;
+        apply_user_with_write_acls(driver, &narrowed, "tls", &["a"])?;
+        apply_user_with_write_acls(driver, &narrowed, "tls", &["a", "c"])?;
         ensure(may_write(driver, "CN=narrowed", "c"), "the new ACL is missing")
     });
 }
@@ -217,18 +222,18 @@ fn duplicate_user_stays_rejected_after_a_restore_and_after_the_original_is_delet
         let [owner, duplicate] = ["owner", "a-copy"].map(|name| key(USERS, name));
         let mut spec = user(SCRAM, &json!([acl("literal", "b", "Write")]));
         spec["userName"] = json!("owner");
-        put_writer(driver, &owner, SCRAM, &["a"])?;
-        driver.put(&duplicate, "KafkaUser", spec.clone());
+        apply_user_with_write_acls(driver, &owner, SCRAM, &["a"])?;
+        driver.apply_resource(&duplicate, "KafkaUser", spec.clone());
         driver.await_reason_of(&duplicate, "Conflict")?;
         let items = export(driver)?;
 
         driver.lose_namespace()?;
-        driver.put(&duplicate, "KafkaUser", spec);
+        driver.apply_resource(&duplicate, "KafkaUser", spec);
         restore(driver, &items)?;
         driver.await_reason_of(&owner, "Ready")?;
         ensure(!may_write(driver, "owner", "b"), "the duplicate is in effect")?;
 
-        delete(driver, &owner)?;
+        delete_user(driver, &owner)?;
         driver.harness.run_for(90)?;
         driver.await_reason_of(&duplicate, "Conflict")?;
         await_access(driver, "owner", false)
@@ -238,7 +243,7 @@ fn duplicate_user_stays_rejected_after_a_restore_and_after_the_original_is_delet
 #[test]
 fn tenant_deletion_revokes_unmanaged_users_but_not_users_of_the_cluster_namespace() {
     simulate(0, |driver| {
-        put_writer(driver, &key(USERS, "red.monitor"), SCRAM, &["a"])?;
+        apply_user_with_write_acls(driver, &key(USERS, "red.monitor"), SCRAM, &["a"])?;
         append_out_of_band(driver, write_acl("red.manual", ALLOW, "a"));
         append_out_of_band(driver, write_acl("red.manual", DENY, "denied"));
         await_unmanaged(driver, &json!(["red.manual"]))?;
@@ -246,7 +251,7 @@ fn tenant_deletion_revokes_unmanaged_users_but_not_users_of_the_cluster_namespac
         driver.expect_revocation("red");
         driver.remove(&key(TENANTS, "red"));
         await_access(driver, "red.manual", false)?;
-        ensure(acls_on(&driver.harness.world.lock(), "denied") == 1, "the deny ACL is gone")?;
+        ensure(acl_count(&driver.harness.world.lock(), "denied") == 1, "the deny ACL is gone")?;
         ensure(may_write(driver, "red.monitor", "a"), "the owner's user was revoked")
     });
 }
@@ -280,7 +285,7 @@ fn deleting_an_acl_outside_the_prefix_is_reported() {
     simulate(0, |driver| {
         append_out_of_band(driver, write_acl("red.app", ALLOW, "outside"));
         driver.harness.run_until(200, |world| {
-            ensure(acls_on(world, "outside") == 0, "the ACL stays")?;
+            ensure(acl_count(world, "outside") == 0, "the ACL stays")?;
             ensure(world.trace.iter().any(|line| line.contains("AclRemoved")), "there is no event")
         })
     });
@@ -293,19 +298,19 @@ fn reader_created_after_the_export_loses_its_acl_on_a_topic_that_is_no_longer_sh
         let topic = tenant_resource(TOPICS, "blue", "a");
         let reader = tenant_resource(USERS, "red", "reader");
         let spec = user(SCRAM, &json!([acl("literal", "blue.a", "Read")]));
-        driver.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": ["red"]}));
-        driver.put(&reader, "KafkaUser", spec.clone());
+        driver.apply_resource(&topic, "KafkaTopic", json!({"partitions": 1, "readers": ["red"]}));
+        driver.apply_resource(&reader, "KafkaUser", spec.clone());
         driver.await_reason_of(&reader, "Ready")?;
 
         driver.lose_namespace()?;
         driver.delete_namespace("red")?;
-        driver.put(&topic, "KafkaTopic", json!({"partitions": 1}));
+        driver.apply_resource(&topic, "KafkaTopic", json!({"partitions": 1}));
         restore(driver, &items)?;
-        ensure(acls_on(&driver.harness.world.lock(), "blue.a") == 1, "the backup lacks the ACL")?;
+        ensure(acl_count(&driver.harness.world.lock(), "blue.a") == 1, "the backup lacks the ACL")?;
 
         driver.harness.create_namespace("red");
-        driver.put(&reader, "KafkaUser", spec);
-        driver.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 0, "the ACL stays"))
+        driver.apply_resource(&reader, "KafkaUser", spec);
+        driver.harness.run_until(200, |world| ensure(acl_count(world, "blue.a") == 0, "the ACL stays"))
     });
 }
 
@@ -315,8 +320,8 @@ fn deleting_a_duplicate_after_recreate_and_restore_keeps_the_original_certificat
         let [owner, duplicate] = ["owner", "a-copy"].map(|name| key(USERS, name));
         let mut spec = user("tls", &json!([acl("literal", "b", "Write")]));
         spec["userName"] = json!("owner");
-        put_writer(driver, &owner, "tls", &["a"])?;
-        driver.put(&duplicate, "KafkaUser", spec.clone());
+        apply_user_with_write_acls(driver, &owner, "tls", &["a"])?;
+        driver.apply_resource(&duplicate, "KafkaUser", spec.clone());
         driver.await_reason_of(&duplicate, "Conflict")?;
         driver.enable_backup()?;
         let exported = driver.export()?;
@@ -324,7 +329,7 @@ fn deleting_a_duplicate_after_recreate_and_restore_keeps_the_original_certificat
             secret_text(&driver.harness.world.lock(), &key(SECRETS, "owner"), "user.crt").unwrap();
 
         driver.lose_namespace()?;
-        driver.put(&duplicate, "KafkaUser", spec);
+        driver.apply_resource(&duplicate, "KafkaUser", spec);
         driver.converge()?;
         driver.await_reason_of(&duplicate, "Ready")?;
 
@@ -334,11 +339,11 @@ fn deleting_a_duplicate_after_recreate_and_restore_keeps_the_original_certificat
         driver.await_reason_of(&owner, "Ready")?;
         driver.await_reason_of(&duplicate, "Conflict")?;
 
-        delete(driver, &duplicate)?;
+        delete_user(driver, &duplicate)?;
         driver.harness.run_for(150)?;
         let world = driver.harness.world.lock();
         ensure(
-            world.kafka().unwrap().nodes.values().all(|node| node.accepts(&owner_cert)),
+            world.kafka().unwrap().nodes.values().all(|node| node.accepts_certificate(&owner_cert)),
             "the original user's certificate is revoked",
         )
     });
@@ -351,7 +356,7 @@ fn deleted_user_certificate_stays_revoked_after_cluster_is_recreated_and_restore
             driver.enable_backup()?;
             let exported = driver.export()?;
             let leaked = certificate(driver, "job");
-            delete(driver, &tenant_resource(USERS, "red", "job"))?;
+            delete_user(driver, &tenant_resource(USERS, "red", "job"))?;
 
             driver.lose_namespace()?;
             driver.converge()?;
@@ -396,7 +401,7 @@ fn user_deletion_is_reapplied_on_each_restore_but_does_not_affect_a_recreated_us
         let job = tenant_resource(USERS, "red", "job");
         let items = export(driver)?;
         driver.lose_namespace()?;
-        delete(driver, &job)?;
+        delete_user(driver, &job)?;
         restore(driver, &items)?;
         await_access(driver, "red.job", false)?;
 
@@ -416,7 +421,7 @@ fn user_deletion_is_reapplied_on_each_restore_but_does_not_affect_a_recreated_us
 
         let world = driver.harness.world.lock();
         ensure(
-            world.kafka().unwrap().nodes.values().all(|node| node.accepts(&new_cert)),
+            world.kafka().unwrap().nodes.values().all(|node| node.accepts_certificate(&new_cert)),
             "the new certificate is revoked",
         )
     });

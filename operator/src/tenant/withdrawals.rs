@@ -97,7 +97,7 @@ pub fn remove_revoked_namespaces(tenants: &mut [KafkaTenant], image: &MetadataIm
 ///
 /// # Errors
 /// Kafka does not respond.
-pub async fn record_withdrawals(
+pub async fn write_tombstones(
     revoked: &BTreeSet<NamespaceGrant>,
     image: &MetadataImage,
     admin: &Admin,

@@ -88,7 +88,7 @@ pub async fn finalize_without_cluster(
     for user in deleted() {
         if let Some(cached) = cached
             .get_mut(&user.qualified_name())
-            .filter(|entry| entry.has_finalizer && !revocation::is_due(user, entry))
+            .filter(|entry| entry.has_finalizer && !revocation::is_pending(user, entry))
         {
             tombstone::write(user, &cached.status, &owners, context).await?;
             delete_secret(user, context).await?;
@@ -101,7 +101,7 @@ pub async fn finalize_without_cluster(
 /// Completes deletions and renames after the cleanup in Kafka, and deletes Secrets that are no longer needed.
 pub async fn finish(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
     for task in
-        tasks.iter_mut().filter(|task| task.is_active() && !revocation::is_due(task.user, task.cached))
+        tasks.iter_mut().filter(|task| task.is_active() && !revocation::is_pending(task.user, task.cached))
     {
         let is_deleted = task.action == UserAction::Delete && task.cached.has_finalizer;
         let needs_no_secret = task.action == UserAction::Apply && task.credential_type().is_none();

@@ -62,7 +62,8 @@ impl RemovedUsers {
         }
 
         let input = input.with_users(self.0.values().map(|(user, _)| Arc::clone(user)).collect());
-        let revocation_result = revocation::record(&input, self.cached_users(), &mut None, context).await;
+        let revocation_result =
+            revocation::revoke_pending(&input, self.cached_users(), &mut None, context).await;
         let tombstone_result =
             finalizer::finalize_without_cluster(&input, &mut self.cached_users(), context).await;
 

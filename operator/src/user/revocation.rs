@@ -71,7 +71,7 @@ pub fn subject(user: &KafkaUser) -> String {
 }
 
 /// Whether the user may have certificates that are yet to be revoked.
-pub fn is_due(user: &KafkaUser, cached: &CachedUser) -> bool {
+pub fn is_pending(user: &KafkaUser, cached: &CachedUser) -> bool {
     let status = &cached.status;
     // A tenant can put any certificate into its Secret, and must not be able to fill the list that way.
     if user.belongs_to_tenant() && !cached.has_recorded_certificate {
@@ -93,14 +93,14 @@ pub fn is_due(user: &KafkaUser, cached: &CachedUser) -> bool {
 ///
 /// # Errors
 /// The API server does not respond or rejects the list, or the cluster lacks its clients CA.
-pub async fn record(
+pub async fn revoke_pending(
     input: &UserInput,
     mut cached: HashMap<String, &mut CachedUser>,
     ca: &mut Option<Secret>,
     context: &Context,
 ) -> Result<Option<Duration>, UserReconcileError> {
     let all = input.users.iter().filter_map(|user| Some((&**user, cached.remove(&user.qualified_name())?)));
-    let mut due: Vec<_> = all.filter(|(user, cached)| is_due(user, cached)).collect();
+    let mut due: Vec<_> = all.filter(|(user, cached)| is_pending(user, cached)).collect();
     let is_deleted = |user: &KafkaUser| user.metadata.deletion_timestamp.is_some();
     if due.iter().any(|candidate| is_deleted(candidate.0))
         && finalizer::is_crd_or_namespace_terminating(&input.key.namespace, context).await?
@@ -134,7 +134,7 @@ pub async fn record(
         to_revoke.into_iter().for_each(|(user, cached, ..)| cached.revocation_checked = Some(version(user)));
     }
 
-    Ok(due.iter().any(|(user, cached)| is_due(user, cached)).then_some(REQUEUE_DELAY))
+    Ok(due.iter().any(|(user, cached)| is_pending(user, cached)).then_some(REQUEUE_DELAY))
 }
 
 async fn check(
@@ -222,7 +222,7 @@ async fn revoke(
 
     let has_cluster =
         input.cluster.as_ref().is_some_and(|cluster| cluster.metadata.deletion_timestamp.is_none());
-    let rejected = match store(&input.key, entries, context).await {
+    let rejected = match add_to_list(&input.key, entries, context).await {
         // The CA was deleted with the cluster.
         Err(UserReconcileError::NoClientsCa) if !has_cluster => return Ok(()),
         result => result?,
@@ -261,18 +261,22 @@ pub async fn revoke_subjects(
         };
         subjects.into_iter().map(entry).collect()
     };
-    store_or_report(reconciler, entries).await
+    add_to_list_or_report_full(reconciler, entries).await
 }
 
 /// The value of `status.certificatesRevokedBefore`. A tenant's resource can outlive the revocation list.
-pub fn time_for_status(reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> Option<String> {
+pub fn revoked_before_for_status(reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> Option<String> {
     let seconds = reconciler.revocation_list.valid_from(&task.username)?;
     let time = Timestamp::from_second(seconds).ok()?;
-    (task.user.belongs_to_tenant() && lost_entry(reconciler, task).is_none()).then(|| time.to_string())
+    (task.user.belongs_to_tenant() && entry_missing_after_restore(reconciler, task).is_none())
+        .then(|| time.to_string())
 }
 
 /// The revocation that a user's status records, if a restored revocation list lacks it.
-pub fn lost_entry(reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> Option<(String, Revocation)> {
+pub fn entry_missing_after_restore(
+    reconciler: &UserReconciler<'_>,
+    task: &UserTask<'_>,
+) -> Option<(String, Revocation)> {
     let time: Timestamp = task.cached.status.certificates_revoked_before.as_ref()?.parse().ok()?;
     let entry = Revocation { issued_before: time.as_second(), expires: time.as_second() + CA_VALIDITY };
     let is_lost = is_tls(task.user)
@@ -291,14 +295,14 @@ pub async fn restore_entries(
     if entries.is_empty() {
         return Ok(());
     }
-    store_or_report(reconciler, |_| entries).await
+    add_to_list_or_report_full(reconciler, |_| entries).await
 }
 
-async fn store_or_report(
+async fn add_to_list_or_report_full(
     reconciler: &UserReconciler<'_>,
     entries: impl FnOnce(&RevocationList) -> Vec<(String, Revocation)>,
 ) -> Result<(), UserReconcileError> {
-    for subject in store(&reconciler.input.key, entries, reconciler.context).await? {
+    for subject in add_to_list(&reconciler.input.key, entries, reconciler.context).await? {
         let Some(cluster) = &reconciler.input.cluster else { continue };
         report_list_full(&subject, &cluster.object_ref(&()), &reconciler.input.key.name, reconciler.context)
             .await;
@@ -321,7 +325,7 @@ async fn report_list_full(subject: &str, object: &ObjectReference, cluster: &str
 
 /// Records the expiry of certificates that outlive their replacement, as after `validityDays` was lowered. A
 /// later revocation then lasts long enough.
-pub async fn record_replaced(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
+pub async fn record_replaced_expiry(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>]) {
     let entry = |task: &UserTask<'_>| {
         let expires =
             task.replaced_not_after.filter(|not_after| Some(*not_after) > task.not_after)?.as_second();
@@ -330,7 +334,7 @@ pub async fn record_replaced(reconciler: &UserReconciler<'_>, tasks: &mut [UserT
     let entries: Vec<_> = tasks.iter().filter_map(entry).collect();
 
     if !entries.is_empty()
-        && let Err(error) = store(&reconciler.input.key, |_| entries, reconciler.context).await
+        && let Err(error) = add_to_list(&reconciler.input.key, |_| entries, reconciler.context).await
     {
         let message = error.to_string();
         for task in tasks.iter_mut().filter(|task| entry(task).is_some()) {
@@ -340,7 +344,7 @@ pub async fn record_replaced(reconciler: &UserReconciler<'_>, tasks: &mut [UserT
 }
 
 /// Adds entries to the stored list. Returns the subjects that exceed its size limit.
-async fn store(
+async fn add_to_list(
     cluster: &ClusterKey,
     entries: impl FnOnce(&RevocationList) -> Vec<(String, Revocation)>,
     context: &Context,

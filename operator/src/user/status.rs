@@ -89,7 +89,7 @@ pub async fn report_results(reconciler: &UserReconciler<'_>, tasks: &mut [UserTa
         }
 
         let mut status = task.status(&outcome, secret, clock::now());
-        if let Some(time) = revocation::time_for_status(reconciler, task) {
+        if let Some(time) = revocation::revoked_before_for_status(reconciler, task) {
             status.certificates_revoked_before = Some(time);
         }
         if let Err(error) =

@@ -45,7 +45,7 @@ pub struct CachedUser {
     /// Whether the resource has the finalizer.
     pub has_finalizer: bool,
     /// The resource version from which `has_finalizer` was last read.
-    version: Option<String>,
+    resource_version: Option<String>,
     /// The resource no longer exists: it was deleted while it lacked the finalizer.
     pub is_removed: bool,
     /// The current reconciliation has reported an outcome for it.
@@ -160,7 +160,7 @@ impl CachedUser {
             uid: user.uid(),
             status: user.status.clone().unwrap_or_default(),
             has_finalizer: has_finalizer(user),
-            version: user.resource_version(),
+            resource_version: user.resource_version(),
             ..Self::default()
         }
     }
@@ -174,14 +174,14 @@ impl CachedUser {
     pub fn observe_finalizer(&mut self, user: &KafkaUser) {
         // An unchanged version may predate the operator's own write.
         let is_tracked = user.metadata.deletion_timestamp.is_none() || user.belongs_to_tenant();
-        if self.version != user.metadata.resource_version && is_tracked {
-            (self.has_finalizer, self.version) = (has_finalizer(user), user.resource_version());
+        if self.resource_version != user.metadata.resource_version && is_tracked {
+            (self.has_finalizer, self.resource_version) = (has_finalizer(user), user.resource_version());
         }
     }
 
     /// A tenant's resource owns its user's passwords and allow ACLs, even those that it did not create.
     /// Otherwise a tenant could keep an ACL by re-creating the resource without its finalizer.
-    fn apply_tenancy(&mut self, desired: &mut UserSettings, mut current: UserSettings) {
+    fn apply_tenant_rules(&mut self, desired: &mut UserSettings, mut current: UserSettings) {
         current.acls.retain(|entry| entry.permission != acl::DENY);
         current.quotas.clear();
 
@@ -245,7 +245,7 @@ impl<'a> UserTask<'a> {
             add_credentials(&mut cached.status.made.passwords, &client_listeners.credentials);
         }
         if action == UserAction::Apply && user.belongs_to_tenant() {
-            cached.apply_tenancy(&mut desired, existing_users.settings_of(&username));
+            cached.apply_tenant_rules(&mut desired, existing_users.settings_of(&username));
         }
 
         let withheld_acls = match action {

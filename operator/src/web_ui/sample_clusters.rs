@@ -4,7 +4,7 @@ use crate::{
     cluster::plan::reassignment::world::FakeCluster,
     context::{
         Context,
-        readings::{DeployedNode, Disk, Lag, Lags, Rates},
+        stats::{DeployedNode, Disk, Lag, Lags, Rates},
     },
     fixtures::{SecretStore, cluster_json},
     telemetry::Expiries,

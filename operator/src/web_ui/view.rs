@@ -4,8 +4,8 @@ use crate::{
     clock,
     context::{
         Context,
-        readings::{ClusterStats, DeployedNode, Disk, Lags, Rates},
         rolls::Roll,
+        stats::{ClusterStats, DeployedNode, Disk, Lags, Rates},
     },
     metadata,
     triggers::ClusterKey,

@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 
 use super::Options;
 use crate::compare::node::CLUSTER_ID;
-use crate::compare::scratch::Scratch;
+use crate::compare::scratch::ScratchDir;
 use crate::compare::store::minio::{KEY_PREFIX, Minio};
 use crate::compare::store::{as_str_pairs, wait_for, wait_for_brokers};
 use crate::compare::{BrokerKind, BrokerOptions, Cluster, Node, READY_TIMEOUT};
@@ -22,7 +22,7 @@ const METRICS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Selects the ports and the directory, so that the two compared brokers can run at the same time.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Side {
+pub(super) enum ComparisonRole {
     Measured,
     Baseline,
 }
@@ -30,7 +30,7 @@ pub(super) enum Side {
 /// A cluster of one node.
 pub(super) struct Broker {
     pub cluster: Cluster,
-    pub home: Scratch,
+    pub home: ScratchDir,
 }
 
 /// A MinIO server that stores one backup.
@@ -50,17 +50,17 @@ pub(super) struct BackupActivity {
     pub restore_points: usize,
     pub restore_points_under_load: usize,
     pub puts: u64,
-    pub uploaded_per_byte: f64,
+    pub upload_amplification: f64,
 }
 
 impl Broker {
     pub fn format(
         options: &Options,
-        role: Side,
+        role: ComparisonRole,
         cluster_id: &str,
         properties: &[(String, String)],
     ) -> anyhow::Result<Self> {
-        let home = Scratch::create(&options.disk, &format!("backup-{role:?}"))?;
+        let home = ScratchDir::create(&options.disk, &format!("backup-{role:?}"))?;
         let broker_options = BrokerOptions {
             port: options.broker_options.port + 3 * role as u16,
             ..options.broker_options.clone()
@@ -78,7 +78,7 @@ impl Broker {
 
     pub fn start(
         options: &Options,
-        role: Side,
+        role: ComparisonRole,
         cpu: Option<usize>,
         properties: &[(String, String)],
     ) -> anyhow::Result<Self> {
@@ -95,7 +95,7 @@ impl Broker {
 
 impl Bucket {
     fn start(options: &Options, name: &str) -> anyhow::Result<Self> {
-        let home = Scratch::create(&options.tmpfs, &format!("minio-{name}"))?;
+        let home = ScratchDir::create(&options.tmpfs, &format!("minio-{name}"))?;
         let minio = Minio::start(&options.broker_options, home, options.store_priority)?;
         minio.proxy.set_delay(options.delay_ms);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -110,7 +110,12 @@ impl Bucket {
 }
 
 impl BackedUpBroker {
-    pub fn start(options: &Options, name: &str, role: Side, cpu: Option<usize>) -> anyhow::Result<Self> {
+    pub fn start(
+        options: &Options,
+        name: &str,
+        role: ComparisonRole,
+        cpu: Option<usize>,
+    ) -> anyhow::Result<Self> {
         let bucket = Bucket::start(options, name)?;
         let mut properties = bucket.minio.properties("ottla.backup.store.");
         properties.push(("ottla.backup.enable".to_owned(), "true".to_owned()));
@@ -148,7 +153,7 @@ impl BackedUpBroker {
                 restore_points,
                 restore_points_under_load,
                 puts,
-                uploaded_per_byte: uploaded / bytes,
+                upload_amplification: uploaded / bytes,
             },
         ))
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::deployment::{BackedUpBroker, BackupActivity, Broker, Side};
+use super::deployment::{BackedUpBroker, BackupActivity, Broker, ComparisonRole};
 use super::{INTERVAL_SECONDS, Options, RECORD_BYTES};
 use crate::compare::BROKER_CPU;
 use crate::compare::coordinators::transactions::unthrottled_transaction_rate;
@@ -32,7 +32,7 @@ pub(super) fn latency(options: &Options, report: &mut Report) -> anyhow::Result<
         report.pair("latency: broker CPU s", sides.map(|phase| phase.cpu));
         report.pair("latency: cores of the store and other processes", sides.map(|phase| phase.other_cores));
         report.value("latency: points under load", work.restore_points_under_load as f64);
-        report.value("latency: bytes uploaded per byte produced", work.uploaded_per_byte);
+        report.value("latency: bytes uploaded per byte produced", work.upload_amplification);
         warn_if_behind(options, "latency", &work, report);
     }
     Ok(())
@@ -48,7 +48,7 @@ pub(super) fn transactions(options: &Options, report: &mut Report) -> anyhow::Re
             let (with_backup, work) = backed_up.run(|broker| commit(options, broker))?;
             report.pair("transactions: per second, with backup / without", [with_backup, without_backup]);
             report.value("transactions: points under load", work.restore_points_under_load as f64);
-            report.value("transactions: bytes uploaded per byte produced", work.uploaded_per_byte);
+            report.value("transactions: bytes uploaded per byte produced", work.upload_amplification);
             warn_if_behind(options, "transactions", &work, report);
         }
         Ok(())
@@ -59,8 +59,8 @@ pub(super) fn transactions(options: &Options, report: &mut Report) -> anyhow::Re
 }
 
 fn start(options: &Options, cpu: Option<usize>) -> anyhow::Result<(BackedUpBroker, Broker)> {
-    let backed_up = BackedUpBroker::start(options, "overhead", Side::Measured, cpu)?;
-    let baseline = Broker::start(options, Side::Baseline, cpu, &[])?;
+    let backed_up = BackedUpBroker::start(options, "overhead", ComparisonRole::Measured, cpu)?;
+    let baseline = Broker::start(options, ComparisonRole::Baseline, cpu, &[])?;
     for broker in [&backed_up.broker, &baseline] {
         create_topic(broker.cluster.first_address()?, TOPIC, PARTITIONS)?;
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use ottla_wire::batch::{BatchBuilder, Record};
 
-use super::deployment::{BackedUpBroker, Broker, Side};
+use super::deployment::{BackedUpBroker, Broker, ComparisonRole};
 use super::{Options, RECORD_BYTES};
 use crate::compare::coordinators::{TOPIC, create_topic, produce_to};
 use crate::compare::store::join;
@@ -18,8 +18,8 @@ use crate::load::MB;
 const FEW_PARTITIONS: u16 = 100;
 
 pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
-    let mut many = start(options, "many", Side::Measured, options.partitions)?;
-    let mut few = start(options, "few", Side::Baseline, FEW_PARTITIONS.into())?;
+    let mut many = start(options, "many", ComparisonRole::Measured, options.partitions)?;
+    let mut few = start(options, "few", ComparisonRole::Baseline, FEW_PARTITIONS.into())?;
     let bytes = f64::from(options.puts_rate) * MB * f64::from(options.seconds);
     let run = |side: &mut BackedUpBroker, partitions| {
         side.run(|broker| produce(options, broker, partitions, bytes))
@@ -35,7 +35,7 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
         let work = sides.each_ref().map(|side| &side.1);
         report.pair("puts: PUTs, many partitions / 100", work.map(|side| side.puts as f64));
         report.pair("puts: points", work.map(|side| side.restore_points as f64));
-        report.pair("puts: bytes uploaded per byte produced", work.map(|side| side.uploaded_per_byte));
+        report.pair("puts: bytes uploaded per byte produced", work.map(|side| side.upload_amplification));
         report.pair("puts: MB/s produced", rates);
 
         if rates.iter().any(|rate| *rate < 0.95 * f64::from(options.puts_rate)) {
@@ -46,7 +46,12 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
 }
 
 /// Writes to every partition once, so that creating their files is not measured.
-fn start(options: &Options, name: &str, side: Side, partitions: i32) -> anyhow::Result<BackedUpBroker> {
+fn start(
+    options: &Options,
+    name: &str,
+    side: ComparisonRole,
+    partitions: i32,
+) -> anyhow::Result<BackedUpBroker> {
     let mut backed_up = BackedUpBroker::start(options, name, side, None)?;
     create_topic(backed_up.broker.cluster.first_address()?, TOPIC, partitions)?;
     produce(options, &backed_up.broker, partitions, f64::from(partitions) * f64::from(RECORD_BYTES))?;

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::Options;
-use super::deployment::{BackedUpBroker, Broker, Bucket, Side};
+use super::deployment::{BackedUpBroker, Broker, Bucket, ComparisonRole};
 use crate::compare::store::partition::{Partition, directory, segments};
 use crate::compare::store::reader::{CheckingReader, FETCH_BYTES};
 use crate::compare::store::report::Report;
@@ -56,7 +56,7 @@ pub(super) fn download(options: &Options, backup: &StoredBackup, report: &mut Re
 
 impl StoredBackup {
     pub fn write(options: &Options, name: &str, megabytes: u32) -> anyhow::Result<Self> {
-        let mut source = BackedUpBroker::start(options, name, Side::Measured, None)?;
+        let mut source = BackedUpBroker::start(options, name, ComparisonRole::Measured, None)?;
         source.bucket.minio.proxy.set_delay(0);
 
         let partition = Partition::write(&mut source.broker.cluster, TOPIC, megabytes, SEGMENT_BYTES)?;
@@ -79,7 +79,7 @@ impl StoredBackup {
 
         let mut properties = minio.properties("ottla.restore.store.");
         properties.push(("ottla.restore.brokers".to_owned(), "1".to_owned()));
-        let mut broker = Broker::format(options, Side::Measured, NEW_CLUSTER_ID, &properties)?;
+        let mut broker = Broker::format(options, ComparisonRole::Measured, NEW_CLUSTER_ID, &properties)?;
         let node = broker.node()?;
         let partition =
             Partition { topic: TOPIC.into(), leader: node.address(), directory: directory(node, TOPIC) };

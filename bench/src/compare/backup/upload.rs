@@ -5,7 +5,7 @@ use std::time::Instant;
 use anyhow::ensure;
 
 use super::Options;
-use super::deployment::{BackedUpBroker, Side};
+use super::deployment::{BackedUpBroker, ComparisonRole};
 use crate::compare::store::partition::{Partition, segments};
 use crate::compare::store::report::Report;
 use crate::compare::store::wait_for;
@@ -27,7 +27,7 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
 /// Returns the MB/s at which the backlog is uploaded after the producer finishes, including the pauses
 /// between restore points.
 fn rate(options: &Options) -> anyhow::Result<f64> {
-    let mut source = BackedUpBroker::start(options, "upload", Side::Measured, None)?;
+    let mut source = BackedUpBroker::start(options, "upload", ComparisonRole::Measured, None)?;
     source.bucket.minio.proxy.set_upload_rate(CONNECTION_BYTES_PER_SECOND);
     let partition =
         Partition::write(&mut source.broker.cluster, "backlog", options.upload_mb, SEGMENT_BYTES)?;

@@ -87,7 +87,7 @@ pub(super) fn many_groups(target: &Target) -> anyhow::Result<Measurements> {
         measurements.push((format!("CPU-s while {label} {phase} for {PHASE_DURATION:?}"), cpu));
     }
 
-    measurements.push((format!("RSS MB with {label}"), target.resident_mb()?));
+    measurements.push((format!("RSS MB with {label}"), target.rss_mb()?));
     Ok(measurements)
 }
 
@@ -108,13 +108,20 @@ struct Members {
     members: BTreeMap<usize, Member>,
     heartbeats_due: BTreeSet<(Instant, usize)>,
     unassigned_since: BTreeMap<i32, Instant>,
-    gaps: Vec<Duration>,
+    unassigned_durations: Vec<Duration>,
 }
 
 impl Members {
     fn new(target: &Target, topic: &'static str) -> anyhow::Result<Self> {
-        let (members, heartbeats_due, unassigned_since, gaps) = Default::default();
-        Ok(Self { connection: target.connect()?, topic, members, heartbeats_due, unassigned_since, gaps })
+        let (members, heartbeats_due, unassigned_since, unassigned_durations) = Default::default();
+        Ok(Self {
+            connection: target.connect()?,
+            topic,
+            members,
+            heartbeats_due,
+            unassigned_since,
+            unassigned_durations,
+        })
     }
 
     /// Applies `change`. Measures the time until the assignment is balanced, and how long partitions have no
@@ -126,16 +133,19 @@ impl Members {
     ) -> anyhow::Result<Measurements> {
         // Long enough for the group to stabilize on either broker.
         self.run_for(Duration::from_secs(12))?;
-        self.gaps.clear();
+        self.unassigned_durations.clear();
 
         let start = Instant::now();
         change(self)?;
         self.run_until_balanced()?;
 
-        let longest = self.gaps.iter().max().copied().unwrap_or_default();
+        let longest = self.unassigned_durations.iter().max().copied().unwrap_or_default();
         Ok(vec![
             (format!("{label}: s until all are stable"), start.elapsed().as_secs_f64()),
-            (format!("{label}: partition-seconds unread"), self.gaps.iter().sum::<Duration>().as_secs_f64()),
+            (
+                format!("{label}: partition-seconds unread"),
+                self.unassigned_durations.iter().sum::<Duration>().as_secs_f64(),
+            ),
             (format!("{label}: longest gap of a partition, s"), longest.as_secs_f64()),
         ])
     }
@@ -203,7 +213,7 @@ impl Members {
             let unowned_since = partitions
                 .difference(&member.partitions)
                 .filter_map(|partition| self.unassigned_since.remove(partition));
-            self.gaps.extend(unowned_since.map(|since| now - since));
+            self.unassigned_durations.extend(unowned_since.map(|since| now - since));
             member.assignment_reported = partitions == member.partitions;
             (member.topic_id, member.partitions) = (topic.topic_id, partitions);
         }

@@ -86,7 +86,7 @@ pub(super) fn memory(target: &Target) -> anyhow::Result<Measurements> {
         Ok(())
     })?;
 
-    Ok(vec![(format!("RSS MB with {GROUPS} groups"), target.resident_mb()?)])
+    Ok(vec![(format!("RSS MB with {GROUPS} groups"), target.rss_mb()?)])
 }
 
 fn rebalance(group: &Str, members: &mut [(Connection, Str)], subscription: u32) -> anyhow::Result<()> {

@@ -268,8 +268,8 @@ impl Target {
         call_with_retry(&mut self.connect()?, &request, 3, |response| response.error_code).map(drop)
     }
 
-    fn resident_mb(&self) -> anyhow::Result<f64> {
-        Ok(usage::resident(self.pid)? as f64 / crate::load::MB)
+    fn rss_mb(&self) -> anyhow::Result<f64> {
+        Ok(usage::rss_bytes(self.pid)? as f64 / crate::load::MB)
     }
 
     /// Runs each client on its own thread. Returns their results, the elapsed seconds and the broker's

@@ -19,7 +19,7 @@ const OFFERED_COMMITS_PER_SECOND: u64 = 8_000;
 /// The rate of the latency workload in KiB/s. It writes once per `WRITE_INTERVAL`.
 const RATE: u64 = 19_200;
 const WRITE_INTERVAL: Duration = Duration::from_millis(10);
-const IDS: usize = 100_000;
+const IDLE_TRANSACTIONAL_IDS: usize = 100_000;
 
 /// Runs the workloads with commits every 10 and 100 ms, on 1 and 16 partitions.
 pub(super) fn run_workloads(target: &Target) -> anyhow::Result<Measurements> {
@@ -33,7 +33,7 @@ pub(super) fn run_workloads(target: &Target) -> anyhow::Result<Measurements> {
             .push((format!("transactions a second: {name}"), peak_rate(target, interval, partitions)?));
 
         let (reads, cpu) = run_fixed_rate(target, interval, partitions)?;
-        let last_write = |due: Duration| last_write_due(due, interval);
+        let last_write = |due: Duration| last_write_time(due, interval);
         measurements.extend([
             (format!("... at 20 MB/s, p99 ms to a reader: {name}"), p99_ms(&reads, |due| due)?),
             (format!("... of these, after the last write: {name}"), p99_ms(&reads, last_write)?),
@@ -50,12 +50,12 @@ pub(super) fn memory(target: &Target) -> anyhow::Result<Measurements> {
 
     target.run_concurrently((0..16).collect(), |client| {
         let mut connection = target.connect()?;
-        (client..IDS).step_by(16).try_for_each(|index| {
+        (client..IDLE_TRANSACTIONAL_IDS).step_by(16).try_for_each(|index| {
             init_producer_id(&mut connection, &format!("idle-{index}").into()).map(drop)
         })
     })?;
 
-    Ok(vec![(format!("RSS MB with {IDS} transactional ids"), target.resident_mb()?)])
+    Ok(vec![(format!("RSS MB with {IDLE_TRANSACTIONAL_IDS} transactional ids"), target.rss_mb()?)])
 }
 
 /// Measures transactions per second with enough producers to saturate the broker. Each transaction writes a 1
@@ -132,20 +132,20 @@ fn run_fixed_rate(
 /// When a batch was scheduled and when it was read, both relative to the start of the load.
 #[derive(Clone, Copy)]
 struct BatchTiming {
-    due: Duration,
+    scheduled_at: Duration,
     read_at: Duration,
 }
 
 /// `since` maps a batch's scheduled time to the start of its latency measurement.
 fn p99_ms(reads: &[BatchTiming], since: impl Fn(Duration) -> Duration) -> anyhow::Result<f64> {
     let mut latencies: Vec<_> =
-        reads.iter().map(|read| read.read_at.saturating_sub(since(read.due))).collect();
+        reads.iter().map(|read| read.read_at.saturating_sub(since(read.scheduled_at))).collect();
     latencies.sort();
     Ok(latencies.get(latencies.len() * 99 / 100).context("nothing was read")?.as_secs_f64() * 1e3)
 }
 
 /// The scheduled time of the last write in the same transaction. No broker can expose a record before then.
-fn last_write_due(scheduled_at: Duration, interval: Duration) -> Duration {
+fn last_write_time(scheduled_at: Duration, interval: Duration) -> Duration {
     let into_transaction = Duration::from_nanos_u128(scheduled_at.as_nanos() % interval.as_nanos());
     scheduled_at - into_transaction + interval - WRITE_INTERVAL
 }
@@ -260,7 +260,10 @@ impl Reader {
                             batch.records()?.next().context("an empty batch")??.value.unwrap_or_default();
                         let scheduled_micros =
                             u64::from_be_bytes(*value.first_chunk().context("a foreign record")?);
-                        reads.push(BatchTiming { due: Duration::from_micros(scheduled_micros), read_at });
+                        reads.push(BatchTiming {
+                            scheduled_at: Duration::from_micros(scheduled_micros),
+                            read_at,
+                        });
                     }
                 }
             }
@@ -299,7 +302,7 @@ mod tests {
     #[test]
     fn a_record_waits_for_the_last_write_of_its_own_transaction() {
         let last = |due, interval| {
-            last_write_due(Duration::from_millis(due), Duration::from_millis(interval)).as_millis()
+            last_write_time(Duration::from_millis(due), Duration::from_millis(interval)).as_millis()
         };
         assert_eq!([0, 10, 90, 100, 190].map(|due| last(due, 100)), [90, 90, 90, 190, 190]);
         assert_eq!([0, 10, 90].map(|due| last(due, 10)), [0, 10, 90]);

@@ -10,7 +10,7 @@ use ottla_wire::{Records, Str};
 
 use super::admin::NodeAdmin;
 use super::deadline::RunDeadline;
-use super::outcome::Problem;
+use super::outcome::ErrorSummary;
 use crate::connection::Connection;
 use crate::requests::{FETCH_VERSION, fetch};
 
@@ -63,7 +63,7 @@ impl ExtraConnections {
     }
 
     /// Reads the responses, and checks that the other connections still work.
-    pub fn resume(&mut self, deadline: RunDeadline) -> anyhow::Result<Option<Problem>> {
+    pub fn resume(&mut self, deadline: RunDeadline) -> anyhow::Result<Option<ErrorSummary>> {
         let mut failures = None;
         for (index, connection) in self.0.iter_mut().enumerate() {
             deadline.check()?;
@@ -74,8 +74,9 @@ impl ExtraConnections {
             };
 
             if let Err(error) = result {
-                failures.get_or_insert_with(|| Problem { count: 0, example: format!("{error:#}") }).count +=
-                    1;
+                failures
+                    .get_or_insert_with(|| ErrorSummary { count: 0, example: format!("{error:#}") })
+                    .count += 1;
             }
         }
         Ok(failures)

@@ -16,7 +16,7 @@ use super::client::protocol::ClientProperties;
 use super::deadline::RunDeadline;
 use super::machine::{DelayedNetwork, LoopDisk, NodeLimits, is_cgroup_v2};
 use crate::compare::durable::strace_wrapper;
-use crate::compare::scratch::{Identity, Scratch};
+use crate::compare::scratch::{ScratchDir, TlsIdentity};
 use crate::compare::{BrokerKind, Node, NodeSlot};
 
 /// Fewer internal partitions and shorter timeouts than the defaults, to suit a short run.
@@ -33,10 +33,10 @@ pub(super) struct ParityDeployment {
     case: ParityCase,
     pub hosts: Vec<NodeHost>,
     network: DelayedNetwork,
-    identity: Option<Identity>,
+    tls_identity: Option<TlsIdentity>,
     tls: Option<Arc<rustls::ClientConfig>>,
     logs: PathBuf,
-    directory: Scratch,
+    directory: ScratchDir,
 }
 
 /// The fields are in the order in which they must be dropped.
@@ -63,14 +63,14 @@ impl ParityDeployment {
         options: &Options,
         logs: &Path,
     ) -> anyhow::Result<Self> {
-        let directory = Scratch::create(&options.disk, "parity")?;
-        let identity = case.cluster.tls.then(|| Identity::create(&directory)).transpose()?;
-        let tls = identity.as_ref().map(resuming_tls).transpose()?;
+        let directory = ScratchDir::create(&options.disk, "parity")?;
+        let tls_identity = case.cluster.tls.then(|| TlsIdentity::create(&directory)).transpose()?;
+        let tls = tls_identity.as_ref().map(tls_config_with_resumption).transpose()?;
         let network = DelayedNetwork::new(Duration::from_millis(case.machine.network_delay_ms.into()))?;
 
         let hosts = Vec::new();
         let logs = logs.to_owned();
-        let mut deployment = Self { case: case.clone(), hosts, network, identity, tls, logs, directory };
+        let mut deployment = Self { case: case.clone(), hosts, network, tls_identity, tls, logs, directory };
         for index in 0..case.cluster.nodes {
             let host =
                 deployment.create_host(kind, options, NodeSlot { index, nodes: case.cluster.nodes })?;
@@ -99,7 +99,7 @@ impl ParityDeployment {
         let listener = format!("{}://{advertised}", if self.case.cluster.tls { "SSL" } else { "PLAINTEXT" });
         let mut properties =
             [&SETTINGS[..], &[("log.dirs", &directories), ("advertised.listeners", &listener)]].concat();
-        properties.extend(self.identity.iter().flat_map(Identity::broker_properties));
+        properties.extend(self.tls_identity.iter().flat_map(TlsIdentity::broker_properties));
         let node = Node::configure(kind, path("home"), &options.broker_options, slot, &properties)?;
 
         let mut limits = NodeLimits::new(slot.index);
@@ -230,13 +230,14 @@ impl ParityDeployment {
         let servers: Vec<_> = self.hosts.iter().map(|host| host.advertised.to_string()).collect();
         let mut properties = ClientProperties::from([("bootstrap.servers".to_owned(), servers.join(","))]);
 
-        match (&self.identity, library) {
+        match (&self.tls_identity, library) {
             (None, _) => {}
             (Some(identity), ClientLibrary::Librdkafka) => {
                 properties.extend(identity.target(String::new()).settings);
             }
             (Some(identity), ClientLibrary::Java) => {
-                let settings = identity.stores().into_iter().chain([("security.protocol", "SSL")]);
+                let settings =
+                    identity.keystore_properties().into_iter().chain([("security.protocol", "SSL")]);
                 properties.extend(settings.map(|(key, value)| (key.to_owned(), value.to_owned())));
             }
         }
@@ -246,7 +247,7 @@ impl ParityDeployment {
 
 /// Enables TLS session resumption, because thousands of full handshakes would take Apache Kafka most of the
 /// time limit.
-fn resuming_tls(identity: &Identity) -> anyhow::Result<Arc<rustls::ClientConfig>> {
+fn tls_config_with_resumption(identity: &TlsIdentity) -> anyhow::Result<Arc<rustls::ClientConfig>> {
     let mut config = identity.target(String::new()).tls()?.context("the identity has no CA")?;
     Arc::make_mut(&mut config).resumption = rustls::client::Resumption::default();
     Ok(config)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::admin::{ClusterView, NodeAdmin};
-use super::outcome::Problem;
+use super::outcome::ErrorSummary;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
@@ -17,7 +17,7 @@ pub(super) struct IsrWatch(Arc<Mutex<IsrHistory>>);
 pub(super) struct IsrHistory {
     last: ClusterView,
     pub faulty_nodes: Vec<i32>,
-    pub shrinks: Option<Problem>,
+    pub shrinks: Option<ErrorSummary>,
 }
 
 impl IsrWatch {
@@ -41,7 +41,7 @@ impl IsrWatch {
     }
 
     /// Returns the unexpected shrinks since the last call, and clears the list of faulty nodes.
-    pub fn take_shrinks(&self) -> Option<Problem> {
+    pub fn take_shrinks(&self) -> Option<ErrorSummary> {
         let mut history = self.0.lock();
         history.faulty_nodes.clear();
         history.shrinks.take()
@@ -57,7 +57,7 @@ impl IsrHistory {
 
             for node in removed.filter(|node| !self.faulty_nodes.contains(node)) {
                 let example = format!("node {node} left the ISR of {topic}-{index}");
-                self.shrinks.get_or_insert(Problem { count: 0, example }).count += 1;
+                self.shrinks.get_or_insert(ErrorSummary { count: 0, example }).count += 1;
             }
         }
         self.last = view;

@@ -17,8 +17,8 @@ use super::deadline::RunDeadline;
 use super::deployment::ParityDeployment;
 use super::isr_watch::IsrWatch;
 use super::machine::LoopDisk;
-use super::outcome::{BrokerOutcome, ParityMetric, Problem};
-use super::tally::{ClientTally, ExpectedGuarantees};
+use super::outcome::{BrokerOutcome, ErrorSummary, ParityMetric};
+use super::tally::{ClientStats, ExpectedGuarantees};
 use crate::compare::BrokerKind;
 
 /// Records per second.
@@ -98,7 +98,7 @@ impl AttemptContext<'_> {
         if let Err(error) = run.deployment.check_running() {
             run.outcome
                 .violations
-                .insert("crash".to_owned(), Problem { count: 1, example: error.to_string() });
+                .insert("crash".to_owned(), ErrorSummary { count: 1, example: error.to_string() });
         }
         Ok(run.outcome)
     }
@@ -115,13 +115,13 @@ impl BrokerRun<'_> {
         self.deployment.throttle()?;
 
         if measures_throughput {
-            self.step("peak", Self::peak)?;
-            self.step("half load", Self::half_load)?;
+            self.step("peak", Self::measure_peak)?;
+            self.step("half load", Self::measure_half_load)?;
         }
         if self.case.event != ClusterEvent::None {
-            self.step("event", Self::event)?;
+            self.step("event", Self::run_cluster_event)?;
         }
-        self.step("backlog", Self::backlog)?;
+        self.step("backlog", Self::measure_backlog_read)?;
         self.step("check", Self::check_records)
     }
 
@@ -129,13 +129,13 @@ impl BrokerRun<'_> {
     /// had the same kind of error in the same step.
     fn step(&mut self, name: &str, action: fn(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
         let start = Instant::now();
-        self.load.tally().take_window();
-        self.bystander.tally().take_window();
+        self.load.stats().take_window();
+        self.bystander.stats().take_window();
 
         let result = action(self).with_context(|| name.to_owned());
 
         for (role, client) in [("load", &self.load), ("bystander", &self.bystander)] {
-            for (operation, problem) in std::mem::take(&mut client.tally().errors) {
+            for (operation, problem) in std::mem::take(&mut client.stats().errors) {
                 self.outcome.problems.insert(format!("{operation} errors ({role}, {name})"), problem);
             }
         }
@@ -147,10 +147,10 @@ impl BrokerRun<'_> {
     fn connect(&mut self) -> anyhow::Result<()> {
         // Reading the empty topic ends when every leader serves its partitions.
         self.load.read_topic()?;
-        self.wait_until(|run| run.load.tally().is_done)?;
+        self.wait_until(|run| run.load.stats().is_done)?;
 
         self.bystander.produce_at(BYSTANDER_RATE)?;
-        self.wait_until(|run| run.bystander.tally().window.deliveries.count > 0)?;
+        self.wait_until(|run| run.bystander.stats().window.deliveries.count > 0)?;
 
         self.connections =
             ExtraConnections::open(self.deployment.admin(1)?, self.case.cluster.connections, self.deadline)?;
@@ -167,14 +167,14 @@ impl BrokerRun<'_> {
 
     /// Measures peak throughput up to the last delivery, because buffering would inflate the result of a
     /// short run.
-    fn peak(&mut self) -> anyhow::Result<()> {
+    fn measure_peak(&mut self) -> anyhow::Result<()> {
         let start = Instant::now();
         let duration = Duration::from_secs(self.options.seconds.into());
         self.load.produce_unthrottled(self.record_limit(PEAK_VOLUME))?;
-        self.wait_until(|run| run.load.tally().is_done || start.elapsed() >= duration)?;
+        self.wait_until(|run| run.load.stats().is_done || start.elapsed() >= duration)?;
         let finished = self.finish_load();
 
-        let deliveries = self.load.tally().take_window().deliveries;
+        let deliveries = self.load.stats().take_window().deliveries;
         let records = deliveries.count / u64::from(self.case.consumers.groups);
         let peak = (records > 0).then(|| self.mb_per_s(records, start.elapsed()));
         self.record(ParityMetric::Peak, peak);
@@ -187,24 +187,24 @@ impl BrokerRun<'_> {
         Ok(())
     }
 
-    fn half_load(&mut self) -> anyhow::Result<()> {
+    fn measure_half_load(&mut self) -> anyhow::Result<()> {
         // Flush the peak step's dirty pages, which would penalize the broker that wrote more.
         self.deployment.disks().try_for_each(LoopDisk::sync)?;
         self.bystander_p99()?;
-        self.load.tally().take_window();
+        self.load.stats().take_window();
 
         self.load.produce_for(self.options.seconds, self.half_rate())?;
         self.wait_for_consumers(|run| &run.load)?;
 
         let bystander = self.bystander_p99()?;
-        let load = self.load.tally().take_window();
+        let load = self.load.stats().take_window();
         self.record(ParityMetric::ProduceP99, load.acks.p99_ms());
         self.record(ParityMetric::EndToEndP99, load.deliveries.p99_ms());
         self.record(ParityMetric::BystanderP99, bystander);
         Ok(())
     }
 
-    fn event(&mut self) -> anyhow::Result<()> {
+    fn run_cluster_event(&mut self) -> anyhow::Result<()> {
         self.load.produce_at(self.half_rate().min(self.record_limit(EVENT_RATE).into()))?;
         self.deadline.sleep(1)?;
         self.may_have_lost_records = self.case.allows_loss();
@@ -214,7 +214,7 @@ impl BrokerRun<'_> {
         self.finish_load()?;
         self.bystander_p99()?;
 
-        let acks = self.load.tally().take_window().acks;
+        let acks = self.load.stats().take_window().acks;
         let outage = match self.case.event {
             // Requests to the paused broker always wait for the full pause, so measure the longest gap
             // between acknowledgments instead of the maximum latency.
@@ -225,7 +225,7 @@ impl BrokerRun<'_> {
         Ok(())
     }
 
-    fn backlog(&mut self) -> anyhow::Result<()> {
+    fn measure_backlog_read(&mut self) -> anyhow::Result<()> {
         if self.case.consumers.cold_backlog {
             self.deployment.disks().try_for_each(|disk| disk.evict(LOAD_TOPIC))?;
             self.bystander_p99()?;
@@ -233,9 +233,9 @@ impl BrokerRun<'_> {
 
         let start = Instant::now();
         self.load.read_topic()?;
-        let finished = self.wait_until(|run| run.load.tally().is_done);
+        let finished = self.wait_until(|run| run.load.stats().is_done);
 
-        let reads = self.load.tally().take_window().reads;
+        let reads = self.load.stats().take_window().reads;
         // Without the peak step, the backlog is so small that connection setup would dominate the result.
         if self.reference_peak.is_some() {
             self.record(
@@ -252,11 +252,11 @@ impl BrokerRun<'_> {
         self.bystander.stop()?;
         self.wait_for_consumers(|run| &run.bystander)?;
         self.bystander.read_topic()?;
-        self.wait_until(|run| run.bystander.tally().is_done)?;
+        self.wait_until(|run| run.bystander.stats().is_done)?;
 
         let guarantees = ExpectedGuarantees {
             no_loss: !self.case.allows_loss(),
-            once_and_in_order: self.case.producers.guarantee >= DeliveryGuarantee::Idempotent,
+            idempotent: self.case.producers.guarantee >= DeliveryGuarantee::Idempotent,
             read_committed: self.case.consumers.read_committed,
         };
         self.check_client("load", |run| &run.load, guarantees)?;
@@ -269,10 +269,10 @@ impl BrokerRun<'_> {
         client: fn(&Self) -> &ClientProcess,
         guarantees: ExpectedGuarantees,
     ) -> anyhow::Result<()> {
-        client(self).tally().expect_all_log_records();
+        client(self).stats().expect_all_log_records();
         self.wait_for_consumers(client)?;
 
-        let violations = client(self).tally().take_violations(guarantees);
+        let violations = client(self).stats().take_violations(guarantees);
         self.outcome
             .violations
             .extend(violations.into_iter().map(|(kind, problem)| (format!("{kind} ({role})"), problem)));
@@ -283,7 +283,7 @@ impl BrokerRun<'_> {
     fn bystander_p99(&mut self) -> anyhow::Result<Option<f64>> {
         self.bystander.stop()?;
         self.wait_for_consumers(|run| &run.bystander)?;
-        let window = self.bystander.tally().take_window();
+        let window = self.bystander.stats().take_window();
 
         self.bystander.produce_at(BYSTANDER_RATE)?;
         Ok(window.deliveries.p99_ms())
@@ -297,19 +297,19 @@ impl BrokerRun<'_> {
     /// Waits until the consumers catch up or stall. A stall does not abort the run, so that the final check
     /// can report the cause.
     fn wait_for_consumers(&mut self, client: fn(&Self) -> &ClientProcess) -> anyhow::Result<()> {
-        self.wait_until(|run| client(run).tally().is_done).context("the producers did not finish")?;
+        self.wait_until(|run| client(run).stats().is_done).context("the producers did not finish")?;
 
         let start = Instant::now();
-        let is_stalled = |stats: &ClientTally| {
+        let is_stalled = |stats: &ClientStats| {
             stats.window.deliveries.last.unwrap_or(start).max(start).elapsed() > CONSUMER_STALL_TIMEOUT
         };
         self.wait_until(|run| {
-            let stats = client(run).tally();
+            let stats = client(run).stats();
             stats.groups_caught_up() || is_stalled(&stats)
         })
         .context("the consumers did not catch up")?;
 
-        let mut stats = client(self).tally();
+        let mut stats = client(self).stats();
         if !stats.groups_caught_up() && !self.may_have_lost_records {
             stats.add_error(
                 "delivery".to_owned(),
@@ -348,7 +348,7 @@ impl BrokerRun<'_> {
         self.outcome.metrics.extend(value.map(|value| (metric, value)));
     }
 
-    fn record_problem(&mut self, kind: String, problem: Option<Problem>) {
+    fn record_problem(&mut self, kind: String, problem: Option<ErrorSummary>) {
         self.outcome.problems.extend(problem.map(|problem| (kind, problem)));
     }
 

@@ -37,7 +37,7 @@ use self::deadline::{RunDeadline, catch_interrupts, check_interrupt};
 use self::measure::AttemptContext;
 use self::outcome::{CaseResult, CaseVerdict, ParityAttempt, ParityMetric};
 use self::results::ResultDirectory;
-use super::scratch::Scratch;
+use super::scratch::ScratchDir;
 use super::{BrokerKind, BrokerOptions};
 
 /// What to run.
@@ -115,7 +115,7 @@ fn run_cases(cases: Vec<(String, ParityCase)>, options: &Options) -> anyhow::Res
     let build = hash_ottla_binary(&options.broker_options)?;
     let durations = (options.warm_up, options.seconds);
     let results = ResultDirectory::open(&options.output)?;
-    let classes = Scratch::create(&options.disk, "parity-client")?;
+    let classes = ScratchDir::create(&options.disk, "parity-client")?;
     let clients = ClientLauncher::compile(&options.broker_options.peers.join("kafka"), classes.path())?;
 
     let mut failed = Vec::new();

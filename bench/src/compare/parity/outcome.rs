@@ -19,10 +19,10 @@ const ERROR_FACTOR: u64 = 10;
 const MAX_ATTEMPTS: usize = 3;
 
 /// Error counts, keyed by a label such as `commit errors (bystander, event)`.
-pub(super) type Problems = BTreeMap<String, Problem>;
+pub(super) type ErrorSummaries = BTreeMap<String, ErrorSummary>;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Problem {
+pub(super) struct ErrorSummary {
     pub count: u64,
     pub example: String,
 }
@@ -45,9 +45,9 @@ pub(super) enum ParityMetric {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct BrokerOutcome {
     pub metrics: BTreeMap<ParityMetric, f64>,
-    pub problems: Problems,
+    pub problems: ErrorSummaries,
     /// Delivery guarantee violations and broker crashes.
-    pub violations: Problems,
+    pub violations: ErrorSummaries,
     /// Why the run ended early.
     pub failure: Option<String>,
     /// Each step's name and duration in seconds.
@@ -138,7 +138,7 @@ impl ParityAttempt {
         failure.into_iter().chain(problems).chain(metrics).collect()
     }
 
-    fn violations(&self) -> impl Iterator<Item = (&String, &Problem)> {
+    fn violations(&self) -> impl Iterator<Item = (&String, &ErrorSummary)> {
         above_tolerance(&self.ottla.violations, &self.apache.violations)
     }
 
@@ -153,9 +153,9 @@ impl ParityAttempt {
 }
 
 fn above_tolerance<'a>(
-    ottla: &'a Problems,
-    apache: &Problems,
-) -> impl Iterator<Item = (&'a String, &'a Problem)> {
+    ottla: &'a ErrorSummaries,
+    apache: &ErrorSummaries,
+) -> impl Iterator<Item = (&'a String, &'a ErrorSummary)> {
     ottla.iter().filter(|(kind, problem)| {
         problem.count > apache.get(*kind).map_or(0, |baseline| baseline.count * ERROR_FACTOR)
     })

@@ -5,25 +5,25 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use super::client::protocol::{ClientEvent, ClientJob, FlushOutcome, RUN, RecordLocation};
-use super::outcome::{Problem, Problems};
-use crate::checker::{Deliveries, Ledger, LogChecker, LogRecord};
+use super::outcome::{ErrorSummaries, ErrorSummary};
+use crate::checker::{Deliveries, LogChecker, LogRecord, SendHistory};
 use crate::record::RecordId;
 
 /// The delivery guarantees that follow from a client's configuration.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ExpectedGuarantees {
     pub no_loss: bool,
-    pub once_and_in_order: bool,
+    pub idempotent: bool,
     pub read_committed: bool,
 }
 
 impl ExpectedGuarantees {
-    pub const ALL: Self = Self { no_loss: true, once_and_in_order: true, read_committed: true };
+    pub const ALL: Self = Self { no_loss: true, idempotent: true, read_committed: true };
 }
 
 /// Event statistics since the last [`ClientStats::take_window`].
 #[derive(Debug, Default)]
-pub(super) struct TallyWindow {
+pub(super) struct StatsWindow {
     pub acks: EventTimes,
     pub deliveries: EventTimes,
     pub reads: EventTimes,
@@ -37,22 +37,22 @@ pub(super) struct EventTimes {
     latencies_ms: BTreeMap<u64, u64>,
 }
 
-pub(super) struct ClientTally {
+pub(super) struct ClientStats {
     job: ClientJob,
-    producers: Vec<ProducerTally>,
+    producers: Vec<ProducerStats>,
     groups: Vec<(Deliveries, Positions)>,
     /// How far every group has to read.
     expected: Positions,
     log: Vec<RecordLocation>,
-    pub window: TallyWindow,
+    pub window: StatsWindow,
     /// By operation.
-    pub errors: Problems,
+    pub errors: ErrorSummaries,
     /// Whether the last command has ended.
     pub is_done: bool,
 }
 
-struct ProducerTally {
-    ledger: Ledger,
+struct ProducerStats {
+    sends: SendHistory,
     flushed: u64,
     /// Acknowledged records that do not count as written until the next flush or transaction commit.
     unflushed: Vec<RecordLocation>,
@@ -63,14 +63,14 @@ struct ProducerTally {
 #[derive(Clone)]
 struct Positions(Vec<Vec<(Option<u64>, i64)>>);
 
-impl ClientTally {
+impl ClientStats {
     pub fn new(job: ClientJob) -> Self {
         let partitions = job.partitions as usize;
         let expected = Positions(vec![vec![(None, -1); partitions]; job.producers as usize]);
         let group =
             |index: u32| (Deliveries::new(index.to_string(), RUN, &vec![0; partitions]), expected.clone());
-        let producer = |index| ProducerTally {
-            ledger: Ledger::new(index),
+        let producer = |index| ProducerStats {
+            sends: SendHistory::new(index),
             flushed: 0,
             unflushed: Vec::new(),
             aborted: Vec::new(),
@@ -81,8 +81,8 @@ impl ClientTally {
             groups: (0..job.groups).map(group).collect(),
             expected,
             log: Vec::new(),
-            window: TallyWindow::default(),
-            errors: Problems::new(),
+            window: StatsWindow::default(),
+            errors: ErrorSummaries::new(),
             is_done: true,
             job,
         }
@@ -113,10 +113,10 @@ impl ClientTally {
     }
 
     pub fn add_error(&mut self, operation: String, example: String) {
-        self.errors.entry(operation).or_insert(Problem { count: 0, example }).count += 1;
+        self.errors.entry(operation).or_insert(ErrorSummary { count: 0, example }).count += 1;
     }
 
-    pub fn take_window(&mut self) -> TallyWindow {
+    pub fn take_window(&mut self) -> StatsWindow {
         std::mem::take(&mut self.window)
     }
 
@@ -133,10 +133,10 @@ impl ClientTally {
     }
 
     /// Compares the log with the acknowledgments and deliveries, and clears them.
-    pub fn take_violations(&mut self, guarantees: ExpectedGuarantees) -> Problems {
+    pub fn take_violations(&mut self, guarantees: ExpectedGuarantees) -> ErrorSummaries {
         let aborted = self.log.iter().filter(|record| self.is_aborted(record)).count() as u64;
 
-        let send_histories = self.producers.drain(..).map(|producer| producer.ledger).collect();
+        let send_histories = self.producers.drain(..).map(|producer| producer.sends).collect();
         let mut checker =
             LogChecker::new(RUN, send_histories, self.groups.drain(..).map(|(group, _)| group).collect());
         for record in &self.log {
@@ -150,9 +150,9 @@ impl ClientTally {
             verdict.groups.iter().map(|group| group.missed + group.vanished + group.changed).sum();
         let checks = [
             ("lost", verdict.log.lost, guarantees.no_loss),
-            ("duplicated", verdict.log.duplicated, guarantees.once_and_in_order),
-            ("reordered", verdict.log.reordered, guarantees.once_and_in_order),
-            ("misplaced", verdict.log.misplaced, guarantees.once_and_in_order),
+            ("duplicated", verdict.log.duplicated, guarantees.idempotent),
+            ("reordered", verdict.log.reordered, guarantees.idempotent),
+            ("misplaced", verdict.log.misplaced, guarantees.idempotent),
             ("corrupt", verdict.log.corrupt, true),
             ("aborted but visible", aborted, guarantees.read_committed),
             ("misdelivered", misdelivered, true),
@@ -161,11 +161,14 @@ impl ClientTally {
         violated
             .map(|(name, count, _)| {
                 let example = verdict
-                    .faults
+                    .violations
                     .iter()
                     .find(|violation| violation.starts_with(name))
-                    .or(verdict.faults.last());
-                (format!("records {name}"), Problem { count, example: example.cloned().unwrap_or_default() })
+                    .or(verdict.violations.last());
+                (
+                    format!("records {name}"),
+                    ErrorSummary { count, example: example.cloned().unwrap_or_default() },
+                )
             })
             .collect()
     }
@@ -182,13 +185,13 @@ impl ClientTally {
     fn record_flush(&mut self, index: u32, count: u64, outcome: FlushOutcome) {
         let Some(producer) = self.producers.get_mut(index as usize) else { return };
         let numbers = std::mem::replace(&mut producer.flushed, count)..count;
-        numbers.clone().for_each(|number| producer.ledger.record_send(self.job.partition_of(index, number)));
+        numbers.clone().for_each(|number| producer.sends.record_send(self.job.partition_of(index, number)));
 
         let acked = std::mem::take(&mut producer.unflushed);
         match outcome {
             FlushOutcome::Committed => {
                 for record in acked.iter().filter(|record| !self.job.shares_key(record.number)) {
-                    producer.ledger.record_ack(record.number, record.offset);
+                    producer.sends.record_ack(record.number, record.offset);
                     self.expected.advance(record);
                 }
             }

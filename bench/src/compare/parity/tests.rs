@@ -8,18 +8,18 @@ use super::client::protocol::{ClientEvent, ClientJob};
 use super::generate::generate;
 use super::isr_watch::IsrHistory;
 use super::machine::DelayedNetwork;
-use super::outcome::{CaseResult, CaseVerdict, ParityAttempt, ParityMetric, Problem};
+use super::outcome::{CaseResult, CaseVerdict, ErrorSummary, ParityAttempt, ParityMetric};
 use super::results::ResultDirectory;
 use super::selection::{parse, select};
-use super::tally::{ClientTally, ExpectedGuarantees};
-use crate::compare::scratch::Scratch;
+use super::tally::{ClientStats, ExpectedGuarantees};
+use crate::compare::scratch::ScratchDir;
 
 /// Applies semicolon-separated events to the stats of a client with one producer, one partition and one
 /// group.
-fn tally(compacted: bool, events: &str) -> ClientTally {
+fn stats_after(compacted: bool, events: &str) -> ClientStats {
     let job =
         ClientJob { partitions: 1, producers: 1, groups: 1, stride: 1, compacted, ..ClientJob::default() };
-    let mut stats = ClientTally::new(job);
+    let mut stats = ClientStats::new(job);
 
     for line in events.split("; ") {
         let event = ClientEvent::parse(line).unwrap();
@@ -30,7 +30,7 @@ fn tally(compacted: bool, events: &str) -> ClientTally {
 }
 
 fn violations(events: &str, guarantees: ExpectedGuarantees) -> Vec<String> {
-    tally(false, events).take_violations(guarantees).into_keys().collect()
+    stats_after(false, events).take_violations(guarantees).into_keys().collect()
 }
 
 fn attempt(metric: ParityMetric, apache: f64, ottla: f64) -> ParityAttempt {
@@ -108,7 +108,7 @@ fn only_acks_0_or_1_with_a_fault_allows_data_loss() {
 
 #[test]
 fn a_violation_counts_only_if_the_settings_forbid_it() {
-    let none = ExpectedGuarantees { no_loss: false, once_and_in_order: false, read_committed: false };
+    let none = ExpectedGuarantees { no_loss: false, idempotent: false, read_committed: false };
     let scenarios = [
         ("lost", "acked 0 0 0 0 1; flushed 0 1 Committed"),
         ("aborted but visible", "acked 0 0 0 0 1; flushed 0 1 Aborted; delivered 0 0 0 0 0 1; read 0 0 0 0"),
@@ -133,7 +133,7 @@ fn a_violation_counts_only_if_the_settings_forbid_it() {
 #[test]
 fn compaction_may_remove_only_records_that_share_a_key() {
     let events = "acked 0 2 0 2 1; acked 0 3 0 3 1; flushed 0 4 Committed; delivered 0 0 2 0 2 1";
-    let violations = tally(true, events).take_violations(ExpectedGuarantees::ALL);
+    let violations = stats_after(true, events).take_violations(ExpectedGuarantees::ALL);
 
     assert_eq!((violations.len(), violations["records lost"].count), (1, 1));
 }
@@ -142,15 +142,15 @@ fn compaction_may_remove_only_records_that_share_a_key() {
 fn groups_catch_up_with_the_last_acknowledged_record() {
     let events = "acked 0 0 0 -1 1; acked 0 1 0 -1 1; flushed 0 2 Committed; delivered 0 0 0 0 0 1";
 
-    assert!(!tally(false, events).groups_caught_up());
-    assert!(tally(false, &format!("{events}; delivered 0 0 1 0 1 1")).groups_caught_up());
+    assert!(!stats_after(false, events).groups_caught_up());
+    assert!(stats_after(false, &format!("{events}; delivered 0 0 1 0 1 1")).groups_caught_up());
 }
 
 #[test]
 fn the_p99_ignores_the_slowest_percent() {
     let events: Vec<_> = (1..=200).map(|latency| format!("acked 0 0 0 0 {latency}")).collect();
 
-    assert_eq!(tally(false, &events.join("; ")).window.acks.p99_ms(), Some(198.0));
+    assert_eq!(stats_after(false, &events.join("; ")).window.acks.p99_ms(), Some(198.0));
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn metrics_just_beyond_their_thresholds_are_regressions() {
 
 #[test]
 fn errors_are_regressions_unless_apache_kafka_has_a_similar_count() {
-    let problem = |kind: &str| (kind.to_owned(), Problem { count: 2, example: "timeout".into() });
+    let problem = |kind: &str| (kind.to_owned(), ErrorSummary { count: 2, example: "timeout".into() });
     let mut attempt = ParityAttempt::default();
     attempt.apache.problems.extend([problem("commit errors")]);
     attempt.ottla.problems.extend([problem("commit errors"), problem("produce errors")]);
@@ -186,7 +186,7 @@ fn a_lost_record_fails_the_case_without_a_retry() {
     result.attempts[0]
         .ottla
         .violations
-        .insert("records lost".into(), Problem { count: 1, example: String::new() });
+        .insert("records lost".into(), ErrorSummary { count: 1, example: String::new() });
 
     assert_eq!(result.verdict(), CaseVerdict::Worse);
 }
@@ -224,7 +224,7 @@ fn a_run_that_ends_early_does_not_pass() {
 
 #[test]
 fn a_run_resumes_only_with_the_same_build_and_case() {
-    let directory = Scratch::create(&std::env::temp_dir(), "parity-results").unwrap();
+    let directory = ScratchDir::create(&std::env::temp_dir(), "parity-results").unwrap();
     let results = ResultDirectory::open(directory.path()).unwrap();
     results.save(&result(&[50.0, 150.0])).unwrap();
 
@@ -247,7 +247,10 @@ fn an_isr_shrink_counts_unless_the_node_failed_or_was_reassigned() {
         history.observe(ClusterView { brokers: 4, partitions });
     }
 
-    assert_eq!(history.shrinks, Some(Problem { count: 1, example: "node 3 left the ISR of t-0".into() }));
+    assert_eq!(
+        history.shrinks,
+        Some(ErrorSummary { count: 1, example: "node 3 left the ISR of t-0".into() })
+    );
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::{Options, SystemUnderTest};
 use crate::client::Target;
 use crate::compare::floor_process::FloorProcess;
 use crate::compare::phase::LoadRun;
-use crate::compare::scratch::{Identity, Scratch};
+use crate::compare::scratch::{ScratchDir, TlsIdentity};
 use crate::compare::{BROKER_CPU, BrokerKind, BrokerOptions, GENERATOR_CPU, Node, NodeSlot, READY_TIMEOUT};
 use crate::load::MB;
 use crate::usage;
@@ -29,11 +29,11 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(5);
 struct Measurement<'a> {
     options: &'a Options,
     load: Load,
-    scratch: Scratch,
+    scratch: ScratchDir,
 }
 
 pub(super) fn run(system: SystemUnderTest<'_>, load: Load, options: &Options) -> anyhow::Result<Sample> {
-    let measurement = Measurement { options, load, scratch: Scratch::create(&options.tmpfs, "peak")? };
+    let measurement = Measurement { options, load, scratch: ScratchDir::create(&options.tmpfs, "peak")? };
     // A tmpfs can be larger than the free memory. The factor covers the warm-up and the record headers.
     let free = measurement.free_bytes()?.min(usage::available_memory()?) / 1_000_000;
     let needed = 2 * u64::from(options.megabytes);
@@ -53,7 +53,7 @@ pub(super) fn run(system: SystemUnderTest<'_>, load: Load, options: &Options) ->
         broker_cores: load_run.cpu / seconds,
         client_cores: load_run.outcome.cpu / seconds,
         other_cores: load_run.other_cores,
-        rss_mb: load_run.resident as f64 / MB,
+        rss_mb: load_run.peak_rss as f64 / MB,
         seconds,
     })
 }
@@ -61,7 +61,7 @@ pub(super) fn run(system: SystemUnderTest<'_>, load: Load, options: &Options) ->
 impl Measurement<'_> {
     fn measure_ottla(&self) -> anyhow::Result<LoadRun> {
         let options = self.options;
-        let identity = Identity::create(&self.scratch)?;
+        let identity = TlsIdentity::create(&self.scratch)?;
         let ottla = options.broker.as_deref().map(std::path::absolute).transpose()?;
         let broker_options = BrokerOptions { ottla, peers: Default::default(), port: options.port };
         let mut target = identity.target(format!("127.0.0.1:{}", options.port));
@@ -108,7 +108,7 @@ impl Measurement<'_> {
 
     fn measure_floor(&self) -> anyhow::Result<LoadRun> {
         let port = self.options.port;
-        let identity = Identity::create(&self.scratch)?;
+        let identity = TlsIdentity::create(&self.scratch)?;
         let mut arguments = vec![
             format!("--directory={}", self.scratch.file("node")),
             format!("--partitions={}", self.load.partitions),

@@ -25,7 +25,7 @@ impl ExternalBroker {
     /// Validates the address and process IDs before any measurement starts.
     pub fn check(&self, options: &Options) -> anyhow::Result<()> {
         for &pid in &self.pids {
-            ensure!(usage::resident(pid).is_ok(), "process {pid} is not running on this machine");
+            ensure!(usage::rss_bytes(pid).is_ok(), "process {pid} is not running on this machine");
         }
 
         let target = self.target(options);

@@ -11,7 +11,7 @@ use ottla_wire::messages::MetadataRequest;
 use super::tool::Tool;
 use crate::client::Target;
 use crate::compare::floor_process::FloorProcess;
-use crate::compare::scratch::{Identity, Scratch};
+use crate::compare::scratch::{ScratchDir, TlsIdentity};
 use crate::compare::{BrokerKind, BrokerOptions, Cluster};
 use crate::connection::Connection;
 
@@ -33,7 +33,7 @@ pub(super) enum Server {
     Broker {
         kind: BrokerKind,
         broker_options: BrokerOptions,
-        formatted: Scratch,
+        formatted: ScratchDir,
     },
     Floor {
         port: u16,
@@ -44,7 +44,7 @@ pub(super) enum Server {
 pub(super) struct Deployment {
     nodes: Nodes,
     pub target: Target,
-    directory: Scratch,
+    directory: ScratchDir,
 }
 
 enum Nodes {
@@ -59,10 +59,10 @@ enum Nodes {
 impl Deployment {
     /// Starts the nodes and creates the topic.
     pub fn start(server: &Server, partitions: u32, client: &Path, disk: &Path) -> anyhow::Result<Self> {
-        let directory = Scratch::create(disk, "production")?;
+        let directory = ScratchDir::create(disk, "production")?;
         std::os::unix::fs::symlink(client, directory.file("ottla-tools"))?;
-        let identity = Identity::create(&directory)?;
-        let lines = identity.stores().map(|(key, value)| format!("{key}={value}\n")).concat();
+        let identity = TlsIdentity::create(&directory)?;
+        let lines = identity.keystore_properties().map(|(key, value)| format!("{key}={value}\n")).concat();
         std::fs::write(directory.file("client.properties"), format!("security.protocol=SSL\n{lines}"))?;
 
         match server {
@@ -163,7 +163,7 @@ impl Deployment {
 
 /// Formats the log directories on first use and copies them for later clusters, which saves Apache Kafka
 /// three JVM starts each time.
-fn format_once(cluster: &mut Cluster, formatted: &Scratch) -> anyhow::Result<()> {
+fn format_once(cluster: &mut Cluster, formatted: &ScratchDir) -> anyhow::Result<()> {
     for (index, node) in cluster.nodes().enumerate() {
         let saved = formatted.path().join(index.to_string());
         let data = node.home().join("data");
@@ -182,8 +182,8 @@ fn format_once(cluster: &mut Cluster, formatted: &Scratch) -> anyhow::Result<()>
 fn start_floor(
     first_port: u16,
     partitions: u32,
-    identity: &Identity,
-    home: &Scratch,
+    identity: &TlsIdentity,
+    home: &ScratchDir,
 ) -> anyhow::Result<Nodes> {
     let ports = first_port..first_port + NODES;
     let reader = FloorProcess::start(ports.end, identity, &[], None)?;

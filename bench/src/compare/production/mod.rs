@@ -21,7 +21,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use self::deployment::{Deployment, Server};
 use self::load::{Load, Rate};
 use self::report::{Contender, Report};
-use super::scratch::Scratch;
+use super::scratch::ScratchDir;
 use super::{BrokerKind, BrokerOptions};
 
 const LOADS: &str = "10x1,1000x1,10000x1,5000xidle,100x10,100xpeak,1000x1-sessionless";
@@ -134,7 +134,7 @@ fn measure_all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
 
 fn contenders(options: &Options, current: BrokerOptions) -> anyhow::Result<Vec<(Contender, Server)>> {
     let broker = |contender: Contender, kind, broker_options| {
-        let formatted = Scratch::create(&options.disk, &format!("{contender:?}"))?;
+        let formatted = ScratchDir::create(&options.disk, &format!("{contender:?}"))?;
         anyhow::Ok((contender, Server::Broker { kind, broker_options, formatted }))
     };
 

@@ -18,7 +18,7 @@ const CLIENTS: usize = 5000;
 /// The rate of the fixed-rate loads, in MB/s.
 const RATE: u32 = 20;
 /// A `flood` load with the Java producer's default `batch.size`.
-const SMALL_FLOOD: &str = "flood --batch=16384";
+const SMALL_BATCH_LOAD: &str = "flood --batch=16384";
 
 /// What to run.
 #[derive(Debug, Clone, clap::Args)]
@@ -89,7 +89,7 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
 fn compare_tls(options: &Options, table: &mut Table) -> anyhow::Result<()> {
     let mut ottla = Server::with_tls(BrokerKind::Ottla, options, 0)?;
     let mut apache = Server::with_tls(BrokerKind::Apache, options, 1)?;
-    for (load, rate) in [("flood", 0), (SMALL_FLOOD, 0), ("pour", RATE)] {
+    for (load, rate) in [("flood", 0), (SMALL_BATCH_LOAD, 0), ("pour", RATE)] {
         apache.run_load(load, Listener::Tls, rate, options.warm_up / 3.0)?;
     }
 
@@ -103,7 +103,7 @@ fn compare_tls(options: &Options, table: &mut Table) -> anyhow::Result<()> {
 
         let steady = run_both("pour", RATE)?;
         let peak = run_both("flood", 0)?.map(|result| result.outcome.rate);
-        let small = run_both(SMALL_FLOOD, 0)?.map(|result| result.outcome.rate);
+        let small = run_both(SMALL_BATCH_LOAD, 0)?.map(|result| result.outcome.rate);
         table.record_fixed_rate("TLS, Ottla / Apache", &steady);
         table.record("TLS, Ottla / Apache: peak, MB/s", peak);
         table.record("TLS, Ottla / Apache: peak in batches of 16 KiB, MB/s", small);
@@ -168,7 +168,7 @@ impl Table {
             &format!("{title}: p99, ms"),
             runs.each_ref().map(|result| result.outcome.latency.p99_ms),
         );
-        self.record(&format!("{title}: RSS, MB"), runs.each_ref().map(|result| result.resident as f64 / 1e6));
+        self.record(&format!("{title}: RSS, MB"), runs.each_ref().map(|result| result.peak_rss as f64 / 1e6));
     }
 
     fn to_markdown(&self) -> String {

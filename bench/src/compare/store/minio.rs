@@ -11,7 +11,7 @@ use ottla_store::{Store, StoreConfig};
 
 use super::proxy::DelayProxy;
 use super::wait_for;
-use crate::compare::scratch::Scratch;
+use crate::compare::scratch::ScratchDir;
 use crate::compare::{BrokerOptions, READY_TIMEOUT, child_command};
 use crate::load::Priority;
 
@@ -24,11 +24,15 @@ const SECRET: &str = "ottla-secret";
 pub(crate) struct Minio {
     pub proxy: DelayProxy,
     process: Child,
-    home: Scratch,
+    home: ScratchDir,
 }
 
 impl Minio {
-    pub fn start(broker_options: &BrokerOptions, home: Scratch, priority: Priority) -> anyhow::Result<Self> {
+    pub fn start(
+        broker_options: &BrokerOptions,
+        home: ScratchDir,
+        priority: Priority,
+    ) -> anyhow::Result<Self> {
         std::fs::create_dir_all(home.path().join("data").join(BUCKET))?;
         let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         let proxy = DelayProxy::start(address, priority)?;

@@ -8,7 +8,7 @@ use anyhow::ensure;
 
 use super::Options;
 use super::deployment::start_cluster;
-use crate::compare::scratch::Scratch;
+use crate::compare::scratch::ScratchDir;
 use crate::compare::store::partition::{Partition, SEGMENT_BYTES};
 use crate::compare::store::reader::{CheckingReader, FETCH_BYTES};
 use crate::compare::store::report::Report;
@@ -31,7 +31,7 @@ const SETTLE_TIME: Duration = Duration::from_millis(700);
 
 struct FileSystemDeployment {
     cluster: Cluster,
-    _home: Scratch,
+    _home: ScratchDir,
 }
 
 /// CPU seconds per GiB.
@@ -61,7 +61,7 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
 
 impl FileSystemDeployment {
     fn start(mut options: Options, kind: BrokerKind) -> anyhow::Result<Self> {
-        let home = Scratch::create(&options.disk, &format!("{kind:?}"))?;
+        let home = ScratchDir::create(&options.disk, &format!("{kind:?}"))?;
         let root = home.file("store");
         let cache = home.file("cache");
         [&root, &cache].into_iter().try_for_each(std::fs::create_dir)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use super::Options;
-use crate::compare::scratch::Scratch;
+use crate::compare::scratch::ScratchDir;
 use crate::compare::store::minio::Minio;
 use crate::compare::store::partition::{Partition, SEGMENT_BYTES};
 use crate::compare::store::proxy::Traffic;
@@ -19,7 +19,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 pub(super) struct MinioDeployment {
     pub cluster: Cluster,
     pub minio: Minio,
-    pub home: Scratch,
+    pub home: ScratchDir,
 }
 
 /// One node with a partition whose closed segments are only in the store.
@@ -33,9 +33,12 @@ pub(super) struct TieredFixture {
 
 impl MinioDeployment {
     pub fn start(options: &Options, nodes: u16) -> anyhow::Result<Self> {
-        let minio =
-            Minio::start(&options.broker_options, Scratch::create(&options.tmpfs, "minio")?, Priority::Idle)?;
-        let home = Scratch::create(&options.disk, "tiering")?;
+        let minio = Minio::start(
+            &options.broker_options,
+            ScratchDir::create(&options.tmpfs, "minio")?,
+            Priority::Idle,
+        )?;
+        let home = ScratchDir::create(&options.disk, "tiering")?;
         let store = minio.properties("rsm.config.");
         let cluster = start_cluster(options, BrokerKind::Ottla, &home, nodes, &as_str_pairs(&store))?;
         Ok(Self { cluster, minio, home })
@@ -105,7 +108,7 @@ pub(super) fn in_parallel<'a, T: Send>(
 pub(super) fn start_cluster(
     options: &Options,
     kind: BrokerKind,
-    home: &Scratch,
+    home: &ScratchDir,
     nodes: u16,
     store: &[(&str, &str)],
 ) -> anyhow::Result<Cluster> {

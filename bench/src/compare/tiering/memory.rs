@@ -20,7 +20,7 @@ pub(super) fn measure(
     let limit_mb = options.cache_bytes() as f64 / MB + ALLOWANCE_MB;
     for _ in 0..options.pairs {
         let pid = fixture.deployment.restart()?;
-        let idle = usage::resident(pid)? as f64 / MB;
+        let idle = usage::rss_bytes(pid)? as f64 / MB;
         let mut probe = CheckingReader::open(&fixture.partition, 1)?;
         wait_for("the remote log metadata", || Ok(probe.fetch(&mut 0).is_ok()))?;
         fixture.take_traffic(0)?;

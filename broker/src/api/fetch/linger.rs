@@ -37,7 +37,8 @@ impl FollowerLinger {
     pub(super) fn until(&self, result: &FetchResult, now: Instant) -> Option<Instant> {
         let is_unlisted_with_records =
             |(key, data): &(PartitionKey, PartitionData)| has_records(data) && !self.listed.contains(key);
-        let may_linger = now < self.until && !result.urgent && result.bytes < FULL_RESPONSE_BYTES;
+        let may_linger =
+            now < self.until && !result.respond_immediately && result.bytes < FULL_RESPONSE_BYTES;
         (may_linger && result.responses.iter().any(is_unlisted_with_records)).then_some(self.until)
     }
 }
@@ -108,7 +109,7 @@ mod tests {
         assert_eq!(linger.until(&read_result(&[(2, FULL_RESPONSE_BYTES)]), now), None);
 
         let mut failed = read_result(&[(2, 100)]);
-        failed.urgent = true;
+        failed.respond_immediately = true;
         assert_eq!(linger.until(&failed, now), None);
     }
 }

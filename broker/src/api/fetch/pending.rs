@@ -107,7 +107,8 @@ impl PendingFetch {
         (positions, targets): (Vec<usize>, Vec<FetchTarget>),
         newer: FetchResult,
     ) {
-        (result.bytes, result.urgent, result.remote_bytes) = (newer.bytes, newer.urgent, newer.remote_bytes);
+        (result.bytes, result.respond_immediately, result.remote_bytes) =
+            (newer.bytes, newer.respond_immediately, newer.remote_bytes);
         replace_at(&mut self.targets, &positions, targets);
         replace_at(&mut result.responses, &positions, newer.responses);
         replace_at(&mut result.wakeups, &positions, newer.wakeups);

@@ -59,8 +59,8 @@ pub(crate) struct FetchLimits {
 impl FetchLimits {
     pub(super) fn of(broker: &Broker, context: &RequestContext, request: &FetchRequest) -> Self {
         let cap = broker.config.fetch.max_bytes;
-        let quota =
-            quota(broker, context).filter(|_| FetchingReplica::of(context.api_version, request).is_none());
+        let quota = max_bytes_by_quota(broker, context)
+            .filter(|_| FetchingReplica::of(context.api_version, request).is_none());
         let mut limits =
             Self::capped_at(quota.map_or(cap, |quota| quota.min(cap)), context.api_version, request);
 
@@ -115,7 +115,7 @@ impl FetchLimits {
 }
 
 /// The largest response that the client's quota allows, in bytes.
-fn quota(broker: &Broker, context: &RequestContext) -> Option<i32> {
+fn max_bytes_by_quota(broker: &Broker, context: &RequestContext) -> Option<i32> {
     let client = context.client_id.as_deref().unwrap_or_default();
     let largest = broker.quotas.max_bytes_in_window(QuotaKind::Fetch, &context.principal.name, client)?;
     Some(i32::try_from(largest).unwrap_or(i32::MAX))
@@ -130,13 +130,13 @@ pub(crate) struct FetchResult {
     /// partition was not found.
     pub(super) wakeups: Vec<Option<WakeupCount>>,
     pub(crate) bytes: usize,
-    pub(super) urgent: bool,
+    pub(super) respond_immediately: bool,
     /// The bytes from tiered storage, if any partition is read from there.
     pub(super) remote_bytes: Option<usize>,
     pub(super) downloads: RemoteDownloads,
     /// The response size limit has cut a read short, so no more files are searched for batches that might
     /// fit.
-    is_full: bool,
+    reached_max_bytes: bool,
 }
 
 /// One partition's response, and whether a limit excluded readable records from it.
@@ -158,12 +158,12 @@ impl FetchResult {
             |target: &FetchTarget| (target.params.key.clone(), failed(target.params.key.partition, error));
         let responses = targets.iter().map(response).collect();
         let wakeups = vec![None; targets.len()];
-        Self { responses, wakeups, urgent: true, ..Self::default() }
+        Self { responses, wakeups, respond_immediately: true, ..Self::default() }
     }
 
     /// Whether to respond now, because there are enough bytes or something urgent, such as an error.
     pub(crate) fn should_respond(&self, limits: &FetchLimits) -> bool {
-        self.urgent || self.bytes >= limits.min_bytes
+        self.respond_immediately || self.bytes >= limits.min_bytes
     }
 
     /// How many more bytes a partition may add.
@@ -210,7 +210,7 @@ impl FetchResult {
             .map(ErrorCode::code)
             .contains(&data.error_code)
             && target.partition.as_ref().is_ok_and(is_slow);
-        self.urgent |= (data.error_code != 0 && !may_recover)
+        self.respond_immediately |= (data.error_code != 0 && !may_recover)
             || (is_remote && bytes > 0)
             // Waiting for `min_bytes` would throttle a client with a backlog.
             || (has_more && self.bytes > 0)
@@ -253,14 +253,8 @@ pub(crate) fn read_partitions<'a>(
                 } else {
                     (requested_bytes.min(remaining_bytes), result.bytes == 0)
                 };
-                let fetch = PartitionFetch {
-                    partition,
-                    params,
-                    offset,
-                    limits,
-                    preferred: preferred_replica,
-                    size: read_limit,
-                };
+                let fetch =
+                    PartitionFetch { partition, params, offset, limits, preferred_replica, read_limit };
                 match fetch.run(result, access) {
                     Err(PartitionError::NeedsDisk) => return Some(partition.device()),
                     response => response.unwrap_or_else(|error| (failed(index, error.code()), false)),
@@ -273,7 +267,7 @@ pub(crate) fn read_partitions<'a>(
         let hit_response_limit = response.1 && remaining_bytes <= requested_bytes;
         result.wakeups.push(wakeups);
         result.add(target, response, is_remote);
-        result.is_full |= hit_response_limit && result.bytes > 0;
+        result.reached_max_bytes |= hit_response_limit && result.bytes > 0;
     }
     None
 }
@@ -314,9 +308,9 @@ struct PartitionFetch<'a> {
     /// The fetch offset, advanced past remote segments that have no records left.
     offset: Offset,
     limits: &'a FetchLimits,
-    preferred: Option<i32>,
+    preferred_replica: Option<i32>,
     /// The byte limit, and whether a first batch that exceeds it is returned anyway.
-    size: (usize, bool),
+    read_limit: (usize, bool),
 }
 
 impl PartitionFetch<'_> {
@@ -330,8 +324,8 @@ impl PartitionFetch<'_> {
         // Skip an unresponsive disk: the request or its session may have partitions on other disks, which
         // must not wait.
         let is_skipped = self.partition.is_disk_paused() && self.partition.context().has_several_disks();
-        if result.is_full || is_skipped {
-            Self { size: (0, false), ..self }.read(FileAccess::Denied)
+        if result.reached_max_bytes || is_skipped {
+            Self { read_limit: (0, false), ..self }.read(FileAccess::Denied)
         } else if access == DiskAccess::Device(self.partition.device()) {
             self.partition.retry_outdated(|| self.read(FileAccess::Allowed))
         } else {
@@ -341,11 +335,11 @@ impl PartitionFetch<'_> {
 
     fn read(self, files: FileAccess) -> Result<PartitionResult, PartitionError> {
         let Self { partition, params, limits, .. } = self;
-        check(partition, params, limits)?;
+        check_can_serve(partition, params, limits)?;
         let reader = partition.reader()?;
         let empty = || offsets_only(partition, &reader, params);
 
-        if let Some(replica) = self.preferred {
+        if let Some(replica) = self.preferred_replica {
             return Ok((PartitionData { preferred_read_replica: replica, ..empty() }, false));
         }
         if let Some((epoch, end)) = find_diverging_epoch(&reader, params)? {
@@ -356,7 +350,7 @@ impl PartitionFetch<'_> {
         let is_throttled = limits
             .replica
             .is_some_and(|follower| replica::is_throttled(partition.context(), partition, follower));
-        let read_limit = if is_throttled { (0, false) } else { self.size };
+        let read_limit = if is_throttled { (0, false) } else { self.read_limit };
         let offset = reader.fetch_start(self.offset, limits.isolation);
         if files == FileAccess::Allowed {
             reader.prepare_read(offset, read_limit.0);
@@ -379,7 +373,7 @@ impl PartitionFetch<'_> {
 }
 
 /// Checks that this broker may serve the fetch for this partition.
-fn check(
+fn check_can_serve(
     partition: &Partition,
     params: &PartitionFetchParams,
     limits: &FetchLimits,

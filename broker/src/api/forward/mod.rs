@@ -109,7 +109,7 @@ async fn attempt<R: ControllerApi>(
     if broker.controller.is_active() {
         let response = R::handle_on_controller(&broker.node, context, request.clone()).await;
         if R::CHANGES_METADATA {
-            broker.catch_up().await;
+            broker.wait_for_latest_metadata().await;
         }
         return Ok(response);
     }

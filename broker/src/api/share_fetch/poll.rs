@@ -50,7 +50,7 @@ impl<'a> SharePoll<'a> {
         let acquire_request = AcquireRequest {
             member: session.member.clone(),
             records: request.max_records.into(),
-            is_exact: request.share_acquire_mode == RECORD_LIMIT,
+            is_strict_limit: request.share_acquire_mode == RECORD_LIMIT,
             range_size: request.batch_size.into(),
         };
         let min_bytes = size(request.min_bytes).min(max_bytes);
@@ -82,8 +82,9 @@ impl<'a> SharePoll<'a> {
                     .min()
             });
 
-            let is_last_attempt =
-                self.is_urgent(&active) || stopping.is_cancelled() || Instant::now() >= self.deadline;
+            let is_last_attempt = self.must_respond_immediately(&active)
+                || stopping.is_cancelled()
+                || Instant::now() >= self.deadline;
             let mut results = PartitionResults::new();
             if is_last_attempt || self.has_min_bytes(&active).await {
                 results = self.acquire(&active).await;
@@ -129,7 +130,7 @@ impl<'a> SharePoll<'a> {
     }
 
     /// Whether waiting would be pointless, or would delay a new error.
-    fn is_urgent(&self, active: &ActivePartitions) -> bool {
+    fn must_respond_immediately(&self, active: &ActivePartitions) -> bool {
         let partitions = self.session.partitions.lock();
         let is_empty = hosted_partitions(active).next().is_none() && !partitions.has_idle();
         let has_new_error = active

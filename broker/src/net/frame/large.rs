@@ -38,14 +38,14 @@ enum Stage {
     /// The spool file, and up to [`MAX_SMALL_FRAME`] bytes that are not written to it yet.
     Spooled(SpoolFile, Vec<u8>),
     /// Being written to the spool file or read back from it, which waits for the disk or for memory.
-    Moving(AbortOnDropHandle<io::Result<Stage>>),
+    Transferring(AbortOnDropHandle<io::Result<Stage>>),
 }
 
 impl Stage {
     /// Runs the step as a task, so that a connection that is busy with a response does not block other disk
     /// I/O.
-    fn moving(step: impl Future<Output = io::Result<Self>> + Send + 'static) -> Self {
-        Self::Moving(AbortOnDropHandle::new(tokio::spawn(step)))
+    fn spawn_transfer(step: impl Future<Output = io::Result<Self>> + Send + 'static) -> Self {
+        Self::Transferring(AbortOnDropHandle::new(tokio::spawn(step)))
     }
 }
 
@@ -59,7 +59,7 @@ impl LargeFrame {
             let mut pages = MmapMut::map_anon(length)?;
             let read = initial_bytes.get(LENGTH_PREFIX_BYTES..).unwrap_or_default();
             pages.get_mut(..read.len()).unwrap_or_default().copy_from_slice(read);
-            Memory::Pages(pages, read.len())
+            Memory::Mmap(pages, read.len())
         };
         Ok(Self(Some(Stage::InMemory(BufferedFrame::new(memory, length, permit)))))
     }
@@ -81,7 +81,7 @@ impl LargeFrame {
                     let filled = tokio::time::timeout(CHUNK_TIMEOUT, filled).await;
                     filled.map_err(|_| FrameError::Stalled { arrived, length })??;
                 }
-                Stage::Moving(transfer) => {
+                Stage::Transferring(transfer) => {
                     self.0 = Some(transfer.await.map_err(io::Error::other)?.map_err(FrameError::Spool)?);
                     continue;
                 }
@@ -90,10 +90,10 @@ impl LargeFrame {
             self.0 = match (self.0.take(), spool_space) {
                 (Some(Stage::InMemory(frame)), None) => return Ok(frame.freeze()),
                 (Some(Stage::InMemory(frame)), Some(spool_space)) => {
-                    Some(Stage::moving(blocking::spool_io(move || Ok(frame.spool(spool_space)))))
+                    Some(Stage::spawn_transfer(blocking::spool_io(move || Ok(frame.spool(spool_space)))))
                 }
                 (Some(Stage::Spooled(file, chunk)), _) => {
-                    Some(Stage::moving(write_chunk(file, chunk, budget.clone())))
+                    Some(Stage::spawn_transfer(write_chunk(file, chunk, budget.clone())))
                 }
                 (other, _) => other,
             };
@@ -126,7 +126,7 @@ async fn write_chunk(mut file: SpoolFile, chunk: Vec<u8>, budget: MemoryBudget) 
     let load = move || {
         let mut pages = MmapMut::map_anon(length)?;
         file.read(&mut pages)?;
-        Ok(Stage::InMemory(BufferedFrame::new(Memory::Pages(pages, length), length, permit)))
+        Ok(Stage::InMemory(BufferedFrame::new(Memory::Mmap(pages, length), length, permit)))
     };
     blocking::spool_io(load).await
 }
@@ -146,7 +146,7 @@ enum Memory {
     /// The frame, after the four bytes of its length.
     Heap(BytesMut),
     /// An anonymous memory mapping, and the number of bytes received into it.
-    Pages(MmapMut, usize),
+    Mmap(MmapMut, usize),
 }
 
 impl BufferedFrame {
@@ -159,7 +159,7 @@ impl BufferedFrame {
     fn received_bytes(&self) -> &[u8] {
         let arrived = match &self.memory {
             Memory::Heap(bytes) => bytes.get(LENGTH_PREFIX_BYTES..),
-            Memory::Pages(pages, filled) => pages.get(..*filled),
+            Memory::Mmap(pages, filled) => pages.get(..*filled),
         };
         arrived.unwrap_or_default()
     }
@@ -189,7 +189,7 @@ impl BufferedFrame {
                     let length = self.length;
                     tokio::select! {
                         ready = stream.readable(length - arrived) => ready?,
-                        Some(space) = wait_for_eviction(&mut self.rate, arrived, length, budget) => return Ok(Some(space)),
+                        Some(space) = wait_until_spool_needed(&mut self.rate, arrived, length, budget) => return Ok(Some(space)),
                         () = self.window.stalled(budget) => {
                             let space = self.rate.as_ref().and_then(|_| budget.reserve_spool_space(length));
                             return space.map(Some).ok_or(FrameError::Stalled { arrived, length });
@@ -207,7 +207,7 @@ impl BufferedFrame {
         let missing = self.length - self.received_bytes().len();
         match &mut self.memory {
             Memory::Heap(bytes) => stream.try_read(&mut bytes.limit(missing)),
-            Memory::Pages(pages, filled) => {
+            Memory::Mmap(pages, filled) => {
                 let read = stream.try_read(&mut pages.get_mut(*filled..).unwrap_or_default())?;
                 *filled += read;
                 Ok(read)
@@ -236,14 +236,14 @@ impl BufferedFrame {
     fn freeze(self) -> Frame {
         let bytes = match self.memory {
             Memory::Heap(bytes) => bytes.freeze().split_off(LENGTH_PREFIX_BYTES),
-            Memory::Pages(pages, _) => Bytes::from_owner(pages),
+            Memory::Mmap(pages, _) => Bytes::from_owner(pages),
         };
         Frame { bytes, received_at: std::time::Instant::now(), permit: Some(self.permit) }
     }
 }
 
 /// Returns once a frame is slow, others wait for memory, and there is disk space for it.
-async fn wait_for_eviction(
+async fn wait_until_spool_needed(
     rate: &mut Option<ArrivalRate>,
     arrived: usize,
     length: usize,

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use ottla_wire::ApiKey;
 
 use self::large::LargeFrame;
-use super::budget::{MAX_SMALL_FRAME, MemoryBudget, MemoryPermit, SmallKind};
+use super::budget::{MAX_SMALL_FRAME, MemoryBudget, MemoryPermit, SmallFrameKind};
 use super::stream::Stream;
 
 /// The minimum size of a read, in bytes.
@@ -152,7 +152,7 @@ impl FrameReader {
         }
     }
 
-    fn small_kind(&self) -> Option<SmallKind> {
+    fn small_kind(&self) -> Option<SmallFrameKind> {
         let has_api_key = |api: ApiKey| {
             self.buffer.get(LENGTH_PREFIX_BYTES..HEADER_BYTES) == Some(&api.code().to_be_bytes()[..])
         };
@@ -162,7 +162,7 @@ impl FrameReader {
         if has_api_key(ApiKey::JoinGroup) {
             return None;
         }
-        Some(if has_api_key(ApiKey::Produce) { SmallKind::Produce } else { SmallKind::Other })
+        Some(if has_api_key(ApiKey::Produce) { SmallFrameKind::Produce } else { SmallFrameKind::Other })
     }
 
     /// Reads the rest of a frame. It holds no reservation while it waits for the client, or after it is

@@ -44,7 +44,7 @@ async fn is_pending(frame: impl Future<Output = Frame>) -> bool {
 }
 
 /// A budget in which frames of `kind` have room for only one more of [`SIZE`] bytes.
-fn nearly_full_budget(kind: SmallKind) -> (MemoryBudget, Vec<MemoryPermit>) {
+fn nearly_full_budget(kind: SmallFrameKind) -> (MemoryBudget, Vec<MemoryPermit>) {
     let budget = MemoryBudget::new(8 * BUDGET);
     let mut permits: Vec<_> = std::iter::from_fn(|| budget.try_reserve_small(kind, SIZE)).collect();
     permits.pop();
@@ -53,7 +53,7 @@ fn nearly_full_budget(kind: SmallKind) -> (MemoryBudget, Vec<MemoryPermit>) {
 
 #[tokio::test]
 async fn a_small_fetch_request_waits_in_its_socket_and_delays_no_producer_or_heartbeat() {
-    let (budget, _permits) = nearly_full_budget(SmallKind::Other);
+    let (budget, _permits) = nearly_full_budget(SmallFrameKind::Other);
     let fetch = request(ApiKey::Fetch, SIZE);
     let first = Peer::sending(&budget, &fetch).await.frame().await;
     let mut second = Peer::sending(&budget, &fetch).await;
@@ -77,7 +77,7 @@ async fn a_small_fetch_request_waits_in_its_socket_and_delays_no_producer_or_hea
 
 #[tokio::test]
 async fn a_small_produce_request_waits_in_its_socket_and_delays_no_other_api() {
-    let (budget, permits) = nearly_full_budget(SmallKind::Produce);
+    let (budget, permits) = nearly_full_budget(SmallFrameKind::Produce);
     let produce = request(ApiKey::Produce, SIZE);
     let first = Peer::sending(&budget, &produce).await.frame().await;
     let mut second = Peer::sending(&budget, &produce).await;

@@ -54,7 +54,7 @@ struct Rounds {
 struct FlushRequest {
     partition: Arc<Partition>,
     /// Shared with the follower's fetcher, which blocks until this is dropped.
-    ticket: Option<Arc<()>>,
+    completion_token: Option<Arc<()>>,
 }
 
 /// Flushes the partitions that acknowledge only flushed records, and blocks until done. A failed flush takes
@@ -92,7 +92,8 @@ impl Rounds {
             return !self.waiting.is_empty();
         }
 
-        let is_urgent = |request: &FlushRequest| request.ticket.is_some() && self.can_flush(request);
+        let is_urgent =
+            |request: &FlushRequest| request.completion_token.is_some() && self.can_flush(request);
         self.running < MAX_CONCURRENT_ROUNDS
             && self.costs.are_syncs_slow()
             && self.waiting.iter().any(is_urgent)
@@ -124,18 +125,19 @@ impl Rounds {
 impl LogDirectory {
     /// Queues the partition for the next round. It must already be marked as having a flush pending.
     pub(in crate::partition) fn flush_soon(self: &Arc<Self>, partition: Arc<Partition>) {
-        let mut rounds = self.commits.rounds.lock();
-        rounds.waiting.push(FlushRequest { partition, ticket: None });
+        let mut rounds = self.group_commit.rounds.lock();
+        rounds.waiting.push(FlushRequest { partition, completion_token: None });
         self.schedule_next_round(&mut rounds);
     }
 
     pub(in crate::partition) fn flush_together(self: &Arc<Self>, partitions: Vec<Arc<Partition>>) {
         let completion_token = Arc::new(());
-        let waiting = partitions
-            .into_iter()
-            .map(|partition| FlushRequest { partition, ticket: Some(Arc::clone(&completion_token)) });
+        let waiting = partitions.into_iter().map(|partition| FlushRequest {
+            partition,
+            completion_token: Some(Arc::clone(&completion_token)),
+        });
 
-        let mut rounds = self.commits.rounds.lock();
+        let mut rounds = self.group_commit.rounds.lock();
         rounds.waiting.extend(waiting);
         rounds.workers += 1;
         while Arc::strong_count(&completion_token) > 1 {
@@ -153,7 +155,7 @@ impl LogDirectory {
             return;
         }
         if rounds.workers > rounds.running {
-            self.commits.changed.notify_one();
+            self.group_commit.changed.notify_one();
             return;
         }
 
@@ -164,7 +166,7 @@ impl LogDirectory {
     }
 
     fn flush_waiting(&self) {
-        let mut rounds = self.commits.rounds.lock();
+        let mut rounds = self.group_commit.rounds.lock();
         while !rounds.waiting.is_empty() {
             self.next_round(&mut rounds);
         }
@@ -174,19 +176,20 @@ impl LogDirectory {
     /// Runs a round, or waits until one may begin or has ended.
     fn next_round(&self, rounds: &mut MutexGuard<'_, Rounds>) {
         if !rounds.may_begin() {
-            return self.commits.changed.wait(rounds);
+            return self.group_commit.changed.wait(rounds);
         }
 
         let round = rounds.begin();
         let began = clock::uptime();
-        let syncfs =
-            self.tree().filter(|_| rounds.costs.choose(round.len(), began) == SyncStrategy::FileSystem);
+        let syncfs = self
+            .syncfs_handle()
+            .filter(|_| rounds.costs.choose(round.len(), began) == SyncStrategy::FileSystem);
         MutexGuard::unlocked(rounds, || self.flush_all(&round, syncfs, clock::now()));
 
         let strategy = if syncfs.is_some() { SyncStrategy::FileSystem } else { SyncStrategy::PerLog };
         rounds.costs.record(strategy, round.len(), clock::uptime().saturating_sub(began));
         rounds.end(round);
-        self.commits.changed.notify_all();
+        self.group_commit.changed.notify_all();
     }
 
     /// Flushes a round. With `syncfs`, all partitions still in this directory share one sync.

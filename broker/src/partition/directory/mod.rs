@@ -62,11 +62,11 @@ pub struct LogDirectory {
     failures: Arc<Notify>,
     /// Opened up front, because `syncfs` reports only the write errors since the open. `None` if the platform
     /// does not support it.
-    tree: Option<Arc<dyn DiskTree>>,
-    commits: GroupCommit,
+    syncfs_handle: Option<Arc<dyn DiskTree>>,
+    group_commit: GroupCommit,
     write_back: WriteBack,
     write_queue: WriteQueue,
-    stalls: Arc<StallDetector>,
+    stall_detector: Arc<StallDetector>,
     is_handover_pending: AtomicBool,
     is_handover_confirmed: AtomicBool,
     has_resigned: AtomicBool,
@@ -134,11 +134,11 @@ impl LogDirectory {
                 last_progress: clock::monotonic(),
             }),
             failures,
-            tree: syncfs_handle,
-            commits: group_commit,
+            syncfs_handle,
+            group_commit,
             write_back,
             write_queue,
-            stalls: stall_detector,
+            stall_detector,
             is_handover_pending: AtomicBool::new(false),
             is_handover_confirmed: AtomicBool::new(false),
             has_resigned: AtomicBool::new(false),
@@ -161,8 +161,8 @@ impl LogDirectory {
     }
 
     /// A handle that syncs the whole file system at once, if the platform supports that.
-    pub(in crate::partition) fn tree(&self) -> Option<&dyn DiskTree> {
-        self.tree.as_deref()
+    pub(in crate::partition) fn syncfs_handle(&self) -> Option<&dyn DiskTree> {
+        self.syncfs_handle.as_deref()
     }
 
     /// The file system that contains the directory, which tracks free space.
@@ -226,17 +226,17 @@ impl LogDirectory {
 
     /// Tracks whether its disk completes writes.
     pub fn stall_detector(&self) -> &StallDetector {
-        &self.stalls
+        &self.stall_detector
     }
 
     /// Whether its disk is [`DiskState::Paused`] or worse.
     pub fn is_paused(&self) -> bool {
-        self.stalls.state() >= DiskState::Paused
+        self.stall_detector.state() >= DiskState::Paused
     }
 
     /// Whether its disk is [`DiskState::Stalled`].
     pub fn is_stalled(&self) -> bool {
-        self.stalls.state() == DiskState::Stalled
+        self.stall_detector.state() == DiskState::Stalled
     }
 
     /// Whether a leadership [`Handover`] is in progress, so that its partitions may have other leaders by

@@ -133,7 +133,7 @@ fn commit_staged(
     threads: usize,
     now: TimestampMs,
 ) {
-    let Some(tree) = directory.tree() else {
+    let Some(tree) = directory.syncfs_handle() else {
         in_parallel(staged, threads, |(partition, log)| finish(&partition, log.close_clean(now), unclean));
         return;
     };
@@ -143,7 +143,7 @@ fn commit_staged(
 
     let mut replaced = false;
     for (partition, log) in staged {
-        match log.publish() {
+        match log.finish_close() {
             Ok(any) => replaced |= any,
             Err(error) => unclean.record_failure(&partition, &error),
         }

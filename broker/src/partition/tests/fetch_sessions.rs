@@ -39,7 +39,7 @@ impl Scenario {
         Self { fixture, partition, rng, producer: (0, 0), sessions: FetchSessionCache::new(1, seed), request }
     }
 
-    fn change(&mut self) {
+    fn apply_random_change(&mut self) {
         let partition = &self.partition;
         let now = clock::now();
         let (producer_id, sequence) = self.producer;
@@ -83,7 +83,7 @@ impl Scenario {
 
     /// One request, with a change before it, one during its poll and one before its response.
     fn fetch(&mut self) -> Result<(), String> {
-        self.change();
+        self.apply_random_change();
         let partition = Arc::clone(&self.partition);
         let find = |_: &PartitionKey| Ok(Arc::clone(&partition));
         self.request.isolation_level ^= i8::from(self.rng.one_in(20));
@@ -93,7 +93,7 @@ impl Scenario {
         let mut result = fetch.read();
         if !fetch.pending.is_complete(&result) {
             let (waiter, _) = fetch.pending.watch(&result);
-            self.change();
+            self.apply_random_change();
             fetch.pending.refresh(find);
             result = fetch.read();
             if result.bytes > 0 && waiter.woken().now_or_never().is_none() {
@@ -108,7 +108,7 @@ impl Scenario {
         self.request.topics =
             if advances_offset { topics_at(next.0, partition.leadership().epoch) } else { Vec::new() };
 
-        self.change();
+        self.apply_random_change();
         self.request.session_id = fetch.finish(&self.sessions, result).session_id;
         self.request.session_epoch += 1;
         Ok(())

@@ -81,8 +81,8 @@ pub enum FetcherStep {
     /// Send this request, [adapted](requests::adapt_to_version) to the version. Then call
     /// [`Fetcher::on_fetch_response`] or [`Fetcher::on_request_failed`].
     Fetch(FetchRequest),
-    /// Send both requests. Then call [`Fetcher::on_bounds_responses`] or [`Fetcher::on_request_failed`].
-    Bounds {
+    /// Send both requests. Then call [`Fetcher::on_list_offsets_responses`] or [`Fetcher::on_request_failed`].
+    ListOffsets {
         /// Requests the log end offsets.
         latest: ListOffsetsRequest,
         /// Requests the log start offsets.
@@ -234,7 +234,7 @@ impl Fetcher {
         let dirty = || self.dirty.iter().filter_map(|key| self.partitions.get(key));
         let out_of_range = dirty().filter(is_out_of_range).map(|partition| &partition.assignment);
         if let Some((latest, earliest)) = requests::bounds(&self.settings, out_of_range) {
-            return FetcherStep::Bounds { latest, earliest };
+            return FetcherStep::ListOffsets { latest, earliest };
         }
 
         if dirty().filter(|partition| partition.next_params().is_none()).count() == self.partitions.len() {
@@ -338,7 +338,7 @@ impl Fetcher {
     }
 
     /// Turns the ListOffsets responses into commands for the partitions that are out of range.
-    pub fn on_bounds_responses(
+    pub fn on_list_offsets_responses(
         &mut self,
         latest: &ListOffsetsResponse,
         earliest: &ListOffsetsResponse,

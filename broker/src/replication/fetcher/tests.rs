@@ -145,12 +145,14 @@ fn an_out_of_range_error_causes_list_offsets_requests() {
     expect_fetch(fetcher.step(Millis(0)));
     fetcher.on_fetch_response(response(5, vec![failed(0, ErrorCode::OffsetOutOfRange)]), Millis(1));
 
-    let FetcherStep::Bounds { latest, earliest } = fetcher.step(Millis(2)) else { panic!("bounds first") };
+    let FetcherStep::ListOffsets { latest, earliest } = fetcher.step(Millis(2)) else {
+        panic!("bounds first")
+    };
     assert_eq!((latest.replica_id, latest.topics[0].partitions.len()), (9, 1));
     assert_eq!(latest.topics[0].partitions[0].current_leader_epoch, 3);
     assert_eq!(earliest.topics[0].partitions[0].timestamp, -2);
 
-    let commands = fetcher.on_bounds_responses(&offset_response(30), &offset_response(20), Millis(3));
+    let commands = fetcher.on_list_offsets_responses(&offset_response(30), &offset_response(20), Millis(3));
     assert_eq!(commands[0].action, LogAction::ResetToRange { start: Offset(20), end: Offset(30) });
 
     fetcher.complete_command(&commands[0], Some(at(20)), Millis(4));
@@ -163,7 +165,7 @@ fn an_offset_reset_without_progress_backs_off() {
     expect_fetch(fetcher.step(Millis(0)));
     fetcher.on_fetch_response(response(5, vec![failed(0, ErrorCode::OffsetOutOfRange)]), Millis(1));
 
-    let commands = fetcher.on_bounds_responses(&offset_response(30), &offset_response(0), Millis(3));
+    let commands = fetcher.on_list_offsets_responses(&offset_response(30), &offset_response(0), Millis(3));
     fetcher.complete_command(&commands[0], Some(at(10)), Millis(4));
     assert_eq!(fetcher.step(Millis(5)), FetcherStep::Wait(Some(Millis(1004))));
 }

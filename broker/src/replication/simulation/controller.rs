@@ -120,8 +120,8 @@ impl ReplicationSim {
             if error == ErrorCode::None {
                 let isr: Vec<i32> = data.new_isr_with_epochs.iter().map(|member| member.broker_id).collect();
                 let grows = isr.len() > state.isr.len();
-                self.counters.expansions += usize::from(grows);
-                self.counters.shrinks += usize::from(!grows);
+                self.counters.isr_expansions += usize::from(grows);
+                self.counters.isr_shrinks += usize::from(!grows);
                 let partition_id = data.partition_index;
                 let topic_id = TOPIC;
                 let isr = Some(isr);

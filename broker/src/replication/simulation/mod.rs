@@ -51,8 +51,8 @@ struct Counters {
     acked: usize,
     elections: usize,
     truncations: usize,
-    shrinks: usize,
-    expansions: usize,
+    isr_shrinks: usize,
+    isr_expansions: usize,
     kills: usize,
     lost_messages: usize,
     offset_resets: usize,
@@ -98,7 +98,7 @@ struct PendingAck {
 struct ReplicationSim {
     rng: Rng,
     scenario: Scenario,
-    durable: bool,
+    fsyncs_before_ack: bool,
     now: Arc<AtomicI64>,
     controller_image: MetadataImage,
     nodes: Vec<Node>,
@@ -114,7 +114,7 @@ type Failure = String;
 impl ReplicationSim {
     fn new(seed: u64, scenario: Scenario) -> Self {
         let mut rng = Rng::new(seed);
-        let durable = scenario == Scenario::CountUnsynced || rng.one_in(2);
+        let fsyncs_before_ack = scenario == Scenario::CountUnsynced || rng.one_in(2);
 
         let mut controller_image = MetadataImage::empty("cluster".into());
         let topic = TopicRecord { name: "t".into(), topic_id: TOPIC, ..Default::default() };
@@ -144,7 +144,7 @@ impl ReplicationSim {
         let mut sim = Self {
             rng,
             scenario,
-            durable,
+            fsyncs_before_ack,
             now: Arc::new(AtomicI64::new(1000)),
             controller_image,
             nodes: NODES.map(node).into(),
@@ -160,7 +160,7 @@ impl ReplicationSim {
         }
         for id in NODES {
             // The initial files are durable.
-            sim.load(id);
+            sim.start_broker(id);
             sim.node(id).disk.make_durable();
         }
         sim
@@ -186,9 +186,9 @@ impl ReplicationSim {
     }
 
     /// Starts a broker from its disk, with the current metadata.
-    fn load(&mut self, id: i32) {
+    fn start_broker(&mut self, id: i32) {
         // The injected bug acknowledges unflushed records, which the disks can lose.
-        let durable = self.durable && self.scenario != Scenario::CountUnsynced;
+        let durable = self.fsyncs_before_ack && self.scenario != Scenario::CountUnsynced;
         let clock = Arc::clone(&self.now);
         let image = Arc::new(self.controller_image.clone());
         let broker_epoch = image.cluster.brokers[&id].epoch;
@@ -256,7 +256,7 @@ impl ReplicationSim {
     // Broker actions.
 
     /// Puts the newest metadata into effect.
-    fn apply(&mut self, id: i32) {
+    fn apply_metadata(&mut self, id: i32) {
         let new = Arc::new(self.controller_image.clone());
         let Some(running) = self.node(id).running.as_mut() else { return };
         running.partitions.apply(&running.image, &new, NOW);
@@ -345,8 +345,8 @@ impl ReplicationSim {
             InFlight::Response(response) => {
                 fetch_loop.on_fetch_response(if lost { Err(no_response()) } else { Ok(response) }, now);
             }
-            InFlight::Sent(FetchAction::Bounds(both)) => {
-                fetch_loop.on_bounds_responses(
+            InFlight::Sent(FetchAction::ListOffsets(both)) => {
+                fetch_loop.on_list_offsets_responses(
                     leader.map(|running| {
                         both.map(|request| test_support::list_offsets(&running.partitions, &request))
                     }),
@@ -354,7 +354,7 @@ impl ReplicationSim {
                 );
             }
             InFlight::Sent(FetchAction::Work(work) | FetchAction::Background(work)) => {
-                self.change_logs(&mut fetch_loop, work);
+                self.run_log_work(&mut fetch_loop, work);
             }
             InFlight::Sent(FetchAction::Wait) | InFlight::Nothing => {}
         }
@@ -362,8 +362,8 @@ impl ReplicationSim {
         while matches!(next, InFlight::Nothing) {
             match fetch_loop.next_action(broker_epoch, now) {
                 // Sometimes let other events run between a response and its log work.
-                FetchAction::Work(work) if !self.rng.one_in(4) => self.change_logs(&mut fetch_loop, work),
-                FetchAction::Background(work) => self.change_logs(&mut fetch_loop, work),
+                FetchAction::Work(work) if !self.rng.one_in(4) => self.run_log_work(&mut fetch_loop, work),
+                FetchAction::Background(work) => self.run_log_work(&mut fetch_loop, work),
                 FetchAction::Wait => break,
                 output => next = InFlight::Sent(output),
             }
@@ -372,7 +372,7 @@ impl ReplicationSim {
         self.node(id).running.as_mut().unwrap().fetchers.insert(at, (fetch_loop, next));
     }
 
-    fn change_logs(&mut self, fetch_loop: &mut FetchLoop, work: LogWork) {
+    fn run_log_work(&mut self, fetch_loop: &mut FetchLoop, work: LogWork) {
         self.counters.truncations +=
             test_support::count_deferred(&work, |action| matches!(action, LogAction::Truncate { .. }));
         self.counters.offset_resets +=
@@ -388,7 +388,7 @@ impl ReplicationSim {
     }
 
     /// Delivers a broker's AlterPartition request or its response. Either may be dropped.
-    fn propose(&mut self, id: i32, drops_messages: bool) {
+    fn step_isr_proposal(&mut self, id: i32, drops_messages: bool) {
         let now = self.now();
         let Some(running) = self.node(id).running.as_mut() else { return };
         if let Some(result) = running.alter_response.take() {
@@ -402,7 +402,7 @@ impl ReplicationSim {
         self.node(id).running.as_mut().unwrap().alter_response = Some(response.ok_or_else(no_response));
     }
 
-    fn sync(&mut self, id: i32) {
+    fn run_disk_work(&mut self, id: i32) {
         let Some(running) = self.running_broker(id) else { return };
         let work = std::mem::take(&mut *running.work.lock());
         work.into_iter().for_each(|work| work());
@@ -419,7 +419,7 @@ impl ReplicationSim {
         self.counters.deletions += usize::from(partition.delete_records(Some(before)).is_ok());
     }
 
-    fn pass_time(&mut self, ms: usize) {
+    fn advance_clock(&mut self, ms: usize) {
         self.now.fetch_add(i64::try_from(self.rng.below(ms)).unwrap(), Ordering::Relaxed);
     }
 
@@ -446,7 +446,7 @@ impl ReplicationSim {
         println!("{label}: {}", lines.join(" "));
     }
 
-    fn event(&mut self) {
+    fn run_random_event(&mut self) {
         let Some(id) = self.random_running_broker() else { return self.restart_broker() };
         let kind = self.rng.below(100);
         self.trace(&format!("broker {id}, {kind}"));
@@ -454,15 +454,15 @@ impl ReplicationSim {
         match kind {
             0..=24 => self.produce(id),
             25..=63 => self.fetch(id, true),
-            64..=71 => self.sync(id),
-            72..=79 => self.apply(id),
-            80..=85 => self.propose(id, true),
+            64..=71 => self.run_disk_work(id),
+            72..=79 => self.apply_metadata(id),
+            80..=85 => self.step_isr_proposal(id, true),
             86..=87 => self.node(id).running.as_ref().unwrap().partitions.shrink_isrs(),
-            88..=90 => self.pass_time(6_000),
+            88..=90 => self.advance_clock(6_000),
             91 => self.move_leader(),
             92 => {
                 if self.rng.one_in(2) {
-                    let cut_power = self.durable && self.rng.one_in(2);
+                    let cut_power = self.fsyncs_before_ack && self.rng.one_in(2);
                     self.kill(id, cut_power);
                 }
             }
@@ -472,7 +472,7 @@ impl ReplicationSim {
             _ => {
                 // Kill all brokers at once.
                 if self.rng.one_in(10) {
-                    let cut_power = self.durable;
+                    let cut_power = self.fsyncs_before_ack;
                     NODES.into_iter().for_each(|id| self.kill(id, cut_power));
                 }
             }
@@ -486,7 +486,7 @@ impl ReplicationSim {
         if let Some(id) = down.get(at).copied() {
             self.fence(id);
             self.register(id, true);
-            self.load(id);
+            self.start_broker(id);
         }
 
         for id in NODES {
@@ -553,16 +553,16 @@ impl ReplicationSim {
             self.restart_broker();
             self.fence_dead_brokers();
             for id in NODES {
-                self.apply(id);
+                self.apply_metadata(id);
                 (0..9).for_each(|_| self.fetch(id, false));
-                self.sync(id);
-                self.propose(id, false);
+                self.run_disk_work(id);
+                self.step_isr_proposal(id, false);
             }
 
             self.acknowledge();
             self.trace("heal");
             self.check()?;
-            self.pass_time(500);
+            self.advance_clock(500);
             if self.is_fully_replicated() {
                 return self.check();
             }
@@ -584,7 +584,7 @@ impl ReplicationSim {
 
     fn run(&mut self) -> Result<(), Failure> {
         for event in 0..EVENTS {
-            self.event();
+            self.run_random_event();
             self.acknowledge();
             self.check().map_err(|failure| format!("event {event}: {failure}"))?;
         }
@@ -610,8 +610,8 @@ fn nothing_acknowledged_is_lost_and_replicas_are_equal_up_to_the_high_watermark(
         all.acked += counters.acked;
         all.elections += counters.elections;
         all.truncations += counters.truncations;
-        all.shrinks += counters.shrinks;
-        all.expansions += counters.expansions;
+        all.isr_shrinks += counters.isr_shrinks;
+        all.isr_expansions += counters.isr_expansions;
         all.kills += counters.kills;
         all.lost_messages += counters.lost_messages;
         all.offset_resets += counters.offset_resets;
@@ -620,14 +620,15 @@ fn nothing_acknowledged_is_lost_and_replicas_are_equal_up_to_the_high_watermark(
 
     println!("{all:?}");
     if std::env::var("OTTLA_REPLICATION_SEED").is_err() {
-        let counts = [all.acked, all.elections, all.truncations, all.shrinks, all.expansions, all.kills];
+        let counts =
+            [all.acked, all.elections, all.truncations, all.isr_shrinks, all.isr_expansions, all.kills];
         assert!(counts.into_iter().all(|count| count > 0), "{all:?}");
         assert!(all.lost_messages > 0 && all.deletions > 0, "{all:?}");
     }
 }
 
 /// The number of seeds needed to detect an injected bug.
-fn schedules_to_detect(scenario: Scenario) -> u64 {
+fn seeds_to_detect(scenario: Scenario) -> u64 {
     for seed in 0..1000 {
         if let Err(failure) = ReplicationSim::new(seed, scenario).run() {
             println!("{scenario:?}: seed {seed}: {failure}");
@@ -640,6 +641,6 @@ fn schedules_to_detect(scenario: Scenario) -> u64 {
 #[test]
 fn injected_bugs_are_detected() {
     for scenario in [Scenario::AckUnreplicated, Scenario::NoTruncation, Scenario::CountUnsynced] {
-        println!("{scenario:?}: {} seeds", schedules_to_detect(scenario));
+        println!("{scenario:?}: {} seeds", seeds_to_detect(scenario));
     }
 }

@@ -62,7 +62,7 @@ impl Follower {
                 FetchAction::Background(work) => self.jobs.push(work),
                 FetchAction::Fetch(request) => return Some(request),
                 FetchAction::Wait => return None,
-                FetchAction::Bounds(_) => panic!("no offset is out of range"),
+                FetchAction::ListOffsets(_) => panic!("no offset is out of range"),
             }
         }
     }

@@ -26,52 +26,53 @@ pub(super) enum TransactionOutcome {
 
 /// A transaction. Its number is both the value of its records and the offset that it commits.
 #[derive(Debug)]
-pub(super) struct Entry {
-    id: Str,
+pub(super) struct ModeledTransaction {
+    transactional_id: Str,
     pub(super) outcome: TransactionOutcome,
     pub(super) partitions: BTreeSet<i32>,
     pub(super) has_offset: bool,
 }
 
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct TransactionModel {
     /// The number of producers that are still running.
-    pub(super) producers: usize,
-    entries: Vec<Entry>,
-    producer_ids: i64,
-    issued: BTreeSet<Producer>,
+    pub(super) running_producers: usize,
+    transactions: Vec<ModeledTransaction>,
+    last_producer_id: i64,
+    issued_producers: BTreeSet<Producer>,
     issued_twice: Option<Producer>,
 }
 
-impl Ledger {
+impl TransactionModel {
     pub(super) fn fresh_producer_id(&mut self) -> i64 {
-        self.producer_ids += 1;
-        self.producer_ids
+        self.last_producer_id += 1;
+        self.last_producer_id
     }
 
     pub(super) fn record_issued(&mut self, producer: Producer) -> Producer {
-        if !self.issued.insert(producer) {
+        if !self.issued_producers.insert(producer) {
             self.issued_twice = Some(producer);
         }
         producer
     }
 
     pub(super) fn begin(&mut self, id: &Str) -> i64 {
-        self.entries.push(Entry {
-            id: id.clone(),
+        self.transactions.push(ModeledTransaction {
+            transactional_id: id.clone(),
             outcome: TransactionOutcome::Open,
             partitions: BTreeSet::new(),
             has_offset: false,
         });
-        i64::try_from(self.entries.len()).unwrap() - 1
+        i64::try_from(self.transactions.len()).unwrap() - 1
     }
 
-    pub(super) fn entry_mut(&mut self, number: i64) -> &mut Entry {
-        &mut self.entries[usize::try_from(number).unwrap()]
+    pub(super) fn transaction_mut(&mut self, number: i64) -> &mut ModeledTransaction {
+        &mut self.transactions[usize::try_from(number).unwrap()]
     }
 
     pub(super) fn report(&self, checker: &mut Checker) -> Result<(), Violation> {
-        let count = |outcome| self.entries.iter().filter(|entry| entry.outcome == outcome).count() as u64;
+        let count =
+            |outcome| self.transactions.iter().filter(|entry| entry.outcome == outcome).count() as u64;
         let counters = &mut checker.counters;
         (counters.committed_transactions, counters.aborted_transactions) =
             (count(TransactionOutcome::Committed), count(TransactionOutcome::Aborted));
@@ -85,7 +86,7 @@ impl Ledger {
     /// The transactions whose commit was acknowledged.
     pub(super) fn committed(&self) -> Vec<i64> {
         (0..)
-            .zip(&self.entries)
+            .zip(&self.transactions)
             .filter(|(_, entry)| entry.outcome == TransactionOutcome::Committed)
             .map(|(number, _)| number)
             .collect()
@@ -105,7 +106,7 @@ impl Ledger {
         required: &[i64],
     ) -> Result<BTreeMap<Str, Option<i64>>, Violation> {
         let mut offsets = BTreeMap::new();
-        for (number, entry) in (0..).zip(&self.entries) {
+        for (number, entry) in (0..).zip(&self.transactions) {
             let found_in = visible
                 .iter()
                 .flat_map(|(index, all)| all.iter().filter(|value| **value == number).map(|_| *index));
@@ -120,7 +121,7 @@ impl Ledger {
             };
             ensure(is_consistent, || format!("transaction {number} shows in {found_in:?}: {entry:?}"))?;
 
-            let offset = offsets.entry(entry.id.clone()).or_insert(None);
+            let offset = offsets.entry(entry.transactional_id.clone()).or_insert(None);
             *offset = Some(number).filter(|_| entry.has_offset && !found_in.is_empty()).or(*offset);
         }
         Ok(offsets)
@@ -139,7 +140,7 @@ impl SimulatedCluster {
     /// Returns the reason if transactions have not all completed after the faults have ended.
     pub(in crate::simulation) fn transactions_unconverged(&self) -> Option<String> {
         let sim = self.client.actors.sim.as_ref().filter(|_| !are_transactions_exempt(&self.checker))?;
-        if sim.0.ledger.borrow().producers > 0 || !sim.0.requests.borrow().is_empty() {
+        if sim.0.transaction_model.borrow().running_producers > 0 || !sim.0.requests.borrow().is_empty() {
             return Some("producers still run".to_owned());
         }
 
@@ -192,7 +193,7 @@ impl SimulatedCluster {
             }
         }
 
-        for (group, expected) in sim.0.ledger.borrow().check(&visible)? {
+        for (group, expected) in sim.0.transaction_model.borrow().check(&visible)? {
             let actual = self
                 .brokers()
                 .find_map(|broker| broker.groups.committed_offset(&group, &TXN_DATA_TOPIC.into(), 0));

@@ -29,7 +29,7 @@ use futures::FutureExt as _;
 use futures::future::{Either, LocalBoxFuture, poll_fn, select};
 use ottla_coordinators::group::consumer::Consumer;
 use ottla_coordinators::group::modern::Group;
-use ottla_coordinators::group::shard::{Shard, ShardGroupKind};
+use ottla_coordinators::group::shard::{Shard, ShardGroupType};
 use ottla_coordinators::group::share::Share;
 use ottla_coordinators::group::streams::Streams;
 use ottla_coordinators::placement::OFFSETS_TOPIC;
@@ -42,7 +42,7 @@ use super::checker::{Violation, ensure};
 use super::senders::EncodedRequest;
 use super::world::{SimulatedCluster, random_below};
 use super::{Scenario, coordinator::poll_once};
-use ledger::Ledger;
+use ledger::TransactionModel;
 use links::SenderRuntime;
 use ownership::{GROUP, Ownership};
 
@@ -78,10 +78,10 @@ struct Shared {
     rng: RefCell<Rng>,
     requests: RefCell<Vec<(i64, Destination, Handler)>>,
     spawned: RefCell<Vec<LocalBoxFuture<'static, ()>>>,
-    ledger: RefCell<Ledger>,
+    transaction_model: RefCell<TransactionModel>,
     ownership: RefCell<Ownership>,
-    threads: RefCell<threads::StreamsGroupModel>,
-    queue: RefCell<queue::ShareGroupModel>,
+    streams_group: RefCell<threads::StreamsGroupModel>,
+    share_group: RefCell<queue::ShareGroupModel>,
     stale_read: RefCell<Option<String>>,
     /// The leader epoch that a transaction coordinator knew when its marker was rejected.
     fenced_in_epoch: Cell<Option<i32>>,
@@ -201,13 +201,13 @@ impl SimulatedCluster {
             if due.is_empty() && sim.0.spawned.borrow().is_empty() {
                 let is_exempt = self.checker.is_exempt(OFFSETS_TOPIC);
                 sim.0.ownership.borrow().report(&mut self.checker, is_exempt)?;
-                sim.0.threads.borrow().report(&mut self.checker, is_exempt)?;
-                sim.0.queue.borrow().report(&mut self.checker, is_exempt)?;
+                sim.0.streams_group.borrow().report(&mut self.checker, is_exempt)?;
+                sim.0.share_group.borrow().report(&mut self.checker, is_exempt)?;
 
                 self.check_coordinator_not_fenced(&sim)?;
                 let stale_read = sim.0.stale_read.take();
                 ensure(is_exempt || stale_read.is_none(), || stale_read.unwrap_or_default())?;
-                return sim.0.ledger.borrow_mut().report(&mut self.checker);
+                return sim.0.transaction_model.borrow_mut().report(&mut self.checker);
             }
 
             for (_, to, handler) in due {
@@ -230,16 +230,16 @@ impl SimulatedCluster {
         })?;
         let reason = actors
             .0
-            .threads
+            .streams_group
             .borrow()
             .unconverged()
-            .or_else(|| actors.0.queue.borrow().unconverged(&self.checker));
+            .or_else(|| actors.0.share_group.borrow().unconverged(&self.checker));
         reason
             .or_else(|| self.differs_from_replay::<Streams>())
             .or_else(|| self.differs_from_replay::<Share>())
     }
 
-    fn differs_from_replay<K: ShardGroupKind>(&self) -> Option<String> {
+    fn differs_from_replay<K: ShardGroupType>(&self) -> Option<String> {
         let entries = |shard: &Shard| Vec::from_iter(shard.groups_of::<K>().map(Group::entries));
         let both = |broker: &Broker| {
             Some((entries(broker.groups.state_machine(GROUP)?), entries(&broker.groups.replay(GROUP)?)))
@@ -275,10 +275,10 @@ impl SimulatedCluster {
             rng,
             requests,
             spawned,
-            ledger: transaction_model,
+            transaction_model,
             ownership,
-            threads: streams_group,
-            queue: share_group,
+            streams_group,
+            share_group,
             stale_read: RefCell::default(),
             fenced_in_epoch: Cell::default(),
             slow_marker_node: Cell::default(),

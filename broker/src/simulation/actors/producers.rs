@@ -35,14 +35,14 @@ pub(super) fn start(sim: &SimHandle) {
     ] {
         let sim = sim.clone();
         let id = Str::from(id);
-        sim.0.ledger.borrow_mut().producers += 1;
+        sim.0.transaction_model.borrow_mut().running_producers += 1;
 
         sim.clone().spawn(async move {
             while sim.0.faults_enabled.get() {
                 sim.sleep(50 + sim.random_below(max_pause_ms)).await;
                 let _ = ProducerSession::run(&sim, &id, version).await;
             }
-            sim.0.ledger.borrow_mut().producers -= 1;
+            sim.0.transaction_model.borrow_mut().running_producers -= 1;
         });
     }
 }
@@ -59,7 +59,7 @@ struct ProducerSession {
 impl ProducerSession {
     /// Writes transactions until the producer is fenced, cannot determine an outcome, or crashes.
     async fn run(sim: &SimHandle, id: &Str, version: TransactionProtocol) -> Result<(), ErrorCode> {
-        let new_producer_id = sim.0.ledger.borrow_mut().fresh_producer_id();
+        let new_producer_id = sim.0.transaction_model.borrow_mut().fresh_producer_id();
         let init = move |state: &mut Transactions, id: &Str, context: &mut _| {
             state.init_producer_id(id, TIMEOUT_MS, None, Some(new_producer_id), context)
         };
@@ -67,11 +67,11 @@ impl ProducerSession {
 
         let mut this = Self { sim: sim.clone(), id: id.clone(), version, producer };
         let mut sequences = [0; 2];
-        sim.0.ledger.borrow_mut().record_issued(producer);
+        sim.0.transaction_model.borrow_mut().record_issued(producer);
 
         while sim.0.faults_enabled.get() {
             sim.sleep(sim.random_below(200)).await;
-            let number = sim.0.ledger.borrow_mut().begin(id);
+            let number = sim.0.transaction_model.borrow_mut().begin(id);
             let written = this.write(number, &mut sequences).await;
             tracing::info!(at = sim.0.now.get(), %id, number, ?written, "a transaction is written");
 
@@ -87,7 +87,8 @@ impl ProducerSession {
                 // Only an epoch bump keeps a delayed batch out of the next transaction.
                 TransactionProtocol::One => written?,
                 TransactionProtocol::Two => {
-                    (this.producer, sequences) = (sim.0.ledger.borrow_mut().record_issued(next), [0; 2]);
+                    (this.producer, sequences) =
+                        (sim.0.transaction_model.borrow_mut().record_issued(next), [0; 2]);
                 }
             }
         }
@@ -110,23 +111,24 @@ impl ProducerSession {
             batch.push(Record { timestamp: clock::now().0, key: value.clone(), value, ..Record::default() });
 
             self.send((TXN_DATA_TOPIC.into(), index), *sequence, Payload::Batch(batch.build())).await?;
-            self.sim.0.ledger.borrow_mut().entry_mut(number).partitions.insert(index);
+            self.sim.0.transaction_model.borrow_mut().transaction_mut(number).partitions.insert(index);
             *sequence += 1;
         }
 
         if self.sim.fault_one_in(10) {
-            self.add((DELETED_TOPIC.into(), 0)).await?;
+            self.add_partition((DELETED_TOPIC.into(), 0)).await?;
         }
 
         if self.sim.random_below(2) == 0 {
             self.send((OFFSETS_TOPIC.into(), 0), NO_SEQUENCE, Payload::Offset(number)).await?;
-            self.sim.0.ledger.borrow_mut().entry_mut(number).has_offset = true;
+            self.sim.0.transaction_model.borrow_mut().transaction_mut(number).has_offset = true;
         }
         Ok(())
     }
 
     async fn end(&self, number: i64, commit: bool) -> Result<Producer, ErrorCode> {
-        let set_outcome = |outcome| self.sim.0.ledger.borrow_mut().entry_mut(number).outcome = outcome;
+        let set_outcome =
+            |outcome| self.sim.0.transaction_model.borrow_mut().transaction_mut(number).outcome = outcome;
         set_outcome(if commit { TransactionOutcome::Unknown } else { TransactionOutcome::Open });
 
         let producer = self.producer;
@@ -147,7 +149,7 @@ impl ProducerSession {
     /// transaction.
     async fn send(&self, partition: (Str, i32), sequence: i32, payload: Payload) -> Result<(), ErrorCode> {
         if self.version == TransactionProtocol::One {
-            self.add(partition.clone()).await?;
+            self.add_partition(partition.clone()).await?;
         }
 
         // Offset commits have no sequence number. In version 1, a delayed first attempt would become part of
@@ -195,7 +197,7 @@ impl ProducerSession {
         self.sim.call(to, true, serve).await
     }
 
-    async fn add(&self, partition: (Str, i32)) -> Result<(), ErrorCode> {
+    async fn add_partition(&self, partition: (Str, i32)) -> Result<(), ErrorCode> {
         let producer = self.producer;
         let version = self.version;
         let add = move |state: &mut Transactions, id: &Str, context: &mut WriteContext<Transactions>| {

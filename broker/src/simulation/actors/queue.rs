@@ -60,8 +60,8 @@ struct PartitionState {
     leaders: Vec<Rc<RefCell<Leader>>>,
     epoch: i32,
     /// The highest start offset of an acknowledged state write.
-    stored_start: i64,
-    delivered: BTreeMap<i64, u64>,
+    persisted_start_offset: i64,
+    delivery_counts: BTreeMap<i64, u64>,
     /// For each accepted record, the leader epoch in which the acceptance was confirmed.
     accepted: BTreeMap<i64, i32>,
 }
@@ -79,8 +79,8 @@ impl ShareGroupModel {
 
     pub(super) fn report(&self, checker: &mut Checker, is_exempt: bool) -> Result<(), Violation> {
         checker.counters.finished_records =
-            self.partitions.values().map(|state| state.stored_start.unsigned_abs()).sum();
-        let counts = self.partitions.values().flat_map(|state| state.delivered.values());
+            self.partitions.values().map(|state| state.persisted_start_offset.unsigned_abs()).sum();
+        let counts = self.partitions.values().flat_map(|state| state.delivery_counts.values());
         checker.counters.redeliveries = counts.map(|count| count - 1).sum();
 
         let is_exempt = is_exempt || checker.is_exempt(SHARE_STATE_TOPIC);
@@ -91,9 +91,9 @@ impl ShareGroupModel {
     /// delivered at least once.
     pub(super) fn unconverged(&self, checker: &Checker) -> Option<String> {
         let is_done = |state: &PartitionState| {
-            state.stored_start == RECORDS && (0..RECORDS).eq(state.delivered.keys().copied())
+            state.persisted_start_offset == RECORDS && (0..RECORDS).eq(state.delivery_counts.keys().copied())
         };
-        let starts: Vec<_> = self.partitions.values().map(|state| state.stored_start).collect();
+        let starts: Vec<_> = self.partitions.values().map(|state| state.persisted_start_offset).collect();
         let is_all_done = partitions_of(TXN_DATA_TOPIC)
             .all(|partition| self.partitions.get(&partition).is_some_and(is_done));
         (!is_all_done && !checker.is_exempt(SHARE_STATE_TOPIC))
@@ -183,7 +183,7 @@ async fn consume(sim: &SimHandle, id: &Str, partition: TopicPartition) -> Option
         for offset in offsets().filter(|offset| *offset >= start) {
             let owns_lock = leader.lock_owners.remove(&offset).is_some_and(|(holder, _)| holder == *id);
             sim.0
-                .queue
+                .share_group
                 .borrow_mut()
                 .check(owns_lock, || format!("{id} acknowledges {offset}, which it does not hold"));
         }
@@ -199,12 +199,12 @@ async fn consume(sim: &SimHandle, id: &Str, partition: TopicPartition) -> Option
     })
     .await;
 
-    let mut model = sim.0.queue.borrow_mut();
+    let mut model = sim.0.share_group.borrow_mut();
     let state = model.partitions.get_mut(&partition)?;
     match written {
         Ok(()) => {
             leader.borrow_mut().records.on_stored(version);
-            state.stored_start = state.stored_start.max(start);
+            state.persisted_start_offset = state.persisted_start_offset.max(start);
             state.accepted.extend(
                 offsets().filter(|_| value == Acknowledgement::Accept).map(|offset| (offset, epochs.0)),
             );
@@ -221,7 +221,7 @@ fn acquire(
     leader: &mut Leader,
 ) -> Vec<OffsetRange<i16>> {
     let now = sim.0.now.get();
-    let mut model = sim.0.queue.borrow_mut();
+    let mut model = sim.0.share_group.borrow_mut();
     leader.records.expire_locks(&SETTINGS, now);
     let Some(from) = leader.records.next_offset(&SETTINGS) else { return Vec::new() };
 
@@ -232,7 +232,7 @@ fn acquire(
     let request = AcquireRequest {
         member: id.clone(),
         records: 1 + sim.random_below(8),
-        is_exact: sim.random_below(2) == 0,
+        is_strict_limit: sim.random_below(2) == 0,
         range_size: 5,
     };
     let acquired = leader.records.acquire(&request, from, &batches, &SETTINGS, now);
@@ -250,7 +250,7 @@ fn acquire(
         let is_deliverable =
             model.partitions[&partition].accepted.get(&offset).is_none_or(|epoch| leader.epochs.0 < *epoch);
         model.check(is_deliverable, || format!("{offset} is redelivered after it was accepted"));
-        *model.partitions.get_mut(&partition).unwrap().delivered.entry(offset).or_default() += 1;
+        *model.partitions.get_mut(&partition).unwrap().delivery_counts.entry(offset).or_default() += 1;
     }
 
     acquired
@@ -260,7 +260,7 @@ fn acquire(
 /// load the state.
 async fn pick_leader(sim: &SimHandle, partition: TopicPartition) -> Option<Rc<RefCell<Leader>>> {
     let (epoch, known_start) = {
-        let mut model = sim.0.queue.borrow_mut();
+        let mut model = sim.0.share_group.borrow_mut();
         let state = model.partitions.entry(partition).or_default();
         let existing_leader =
             state.leaders.iter().rev().nth(usize::from(state.leaders.len() > 1 && sim.fault_one_in(3)));
@@ -269,7 +269,7 @@ async fn pick_leader(sim: &SimHandle, partition: TopicPartition) -> Option<Rc<Re
         }
 
         state.epoch += 1;
-        (state.epoch, state.stored_start)
+        (state.epoch, state.persisted_start_offset)
     };
 
     let stored =
@@ -277,7 +277,7 @@ async fn pick_leader(sim: &SimHandle, partition: TopicPartition) -> Option<Rc<Re
             .await
             .ok()?;
     let start = stored.start_offset.max(0);
-    let mut model = sim.0.queue.borrow_mut();
+    let mut model = sim.0.share_group.borrow_mut();
     model.check(start >= known_start, || format!("the start offset falls from {known_start} to {start}"));
 
     let records = SharePartition::new(start, &state_batches!(stored.state_batches));

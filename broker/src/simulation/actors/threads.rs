@@ -101,9 +101,9 @@ pub(super) fn start(sim: &SimHandle) {
             for incarnation in 0.. {
                 sim.sleep(sim.random_below(3_000)).await;
                 let id = Str::from(format!("thread-{slot}-{incarnation}"));
-                sim.0.threads.borrow_mut().slots.insert(slot, (id.clone(), BTreeMap::new()));
+                sim.0.streams_group.borrow_mut().slots.insert(slot, (id.clone(), BTreeMap::new()));
                 run_thread(&sim, slot, id).await;
-                sim.0.threads.borrow_mut().slots.remove(&slot);
+                sim.0.streams_group.borrow_mut().slots.remove(&slot);
             }
         });
     }
@@ -112,7 +112,7 @@ pub(super) fn start(sim: &SimHandle) {
 async fn run_thread(sim: &SimHandle, slot: usize, id: Str) {
     let mut epoch = JOIN_EPOCH;
     let mut pending_assignment = None;
-    let threads = &sim.0.threads;
+    let threads = &sim.0.streams_group;
 
     while !sim.fault_one_in(25) {
         match heartbeat(sim, slot, &id, epoch).await {
@@ -161,7 +161,7 @@ async fn heartbeat(
         instance_id: (slot % 2 == 1).then(|| format!("instance-{slot}").into()),
         rebalance_timeout_ms: Some(5_000),
         topology: (epoch == JOIN_EPOCH).then(topology),
-        owned: Some(sim.0.threads.borrow().owned(slot)),
+        owned: Some(sim.0.streams_group.borrow().owned(slot)),
         process_id: Some(format!("process-{}", slot / 2).into()),
         ..StreamsHeartbeat::default()
     };

@@ -36,10 +36,10 @@ pub(in crate::simulation) struct Engine {
     assigner: (DirAssignmentReporter, WaitState),
     is_image_new: bool,
     background_tasks: Vec<RunningTask>,
-    requests: u64,
+    next_request_number: u64,
     scenario: Scenario,
     pub(in crate::simulation) truncations: u64,
-    pub(in crate::simulation) fetches_during_slow_work: u64,
+    pub(in crate::simulation) fetches_during_background_work: u64,
     pub(in crate::simulation) disks: SlowDisks,
 }
 
@@ -55,7 +55,7 @@ struct Jobs {
 #[derive(Default)]
 enum WaitState {
     #[default]
-    Nothing,
+    Ready,
     /// A wakeup, or the loop's deadline.
     Signal,
     /// The response to the fetch with this number. The fetcher may abandon it.
@@ -90,17 +90,17 @@ impl Engine {
             partitions: Arc::clone(partitions),
             supervisor: FetcherSupervisor::new(config, Arc::clone(partitions)),
             fetchers: Vec::new(),
-            proposer: (IsrProposer::new(Arc::clone(partitions.context())), WaitState::Nothing),
-            assigner: (DirAssignmentReporter::default(), WaitState::Nothing),
+            proposer: (IsrProposer::new(Arc::clone(partitions.context())), WaitState::Ready),
+            assigner: (DirAssignmentReporter::default(), WaitState::Ready),
             is_image_new: false,
             background_tasks: BackgroundTask::all(partitions, file_systems, now)
                 .into_iter()
                 .map(running)
                 .collect(),
-            requests: 0,
+            next_request_number: 0,
             scenario,
             truncations: 0,
-            fetches_during_slow_work: 0,
+            fetches_during_background_work: 0,
             disks: SlowDisks::default(),
         };
 
@@ -111,8 +111,7 @@ impl Engine {
     /// Updates the loops after the replica manager has applied new metadata.
     pub(super) fn apply_image(&mut self, old: &MetadataImage, new: &MetadataImage) {
         let started = self.supervisor.apply(old, new);
-        self.fetchers
-            .extend(started.into_iter().map(|fetcher| (fetcher, WaitState::Nothing, Jobs::default())));
+        self.fetchers.extend(started.into_iter().map(|fetcher| (fetcher, WaitState::Ready, Jobs::default())));
         self.is_image_new = true;
     }
 
@@ -140,8 +139,8 @@ impl Engine {
             }
         }
 
-        requests.extend(self.propose(epoch, now));
-        requests.extend(self.assign(image, epoch, now));
+        requests.extend(self.run_isr_proposer(epoch, now));
+        requests.extend(self.run_dir_assigner(image, epoch, now));
         requests
     }
 
@@ -158,7 +157,7 @@ impl Engine {
 
         let is_woken = |fetcher: &FetchLoop| is_woken(fetcher.inbox.notified(), fetcher.next_deadline(), now);
         match std::mem::take(state) {
-            WaitState::Nothing => {}
+            WaitState::Ready => {}
             WaitState::Signal if !jobs.finished.is_empty() || is_woken(fetcher) => {}
             WaitState::Fetch(_) if is_woken(fetcher) && fetcher.should_abandon_fetch(now) => {}
             WaitState::Disk(work, until) if until <= now => {
@@ -166,7 +165,7 @@ impl Engine {
             }
             unchanged => *state = unchanged,
         }
-        matches!(state, WaitState::Nothing)
+        matches!(state, WaitState::Ready)
     }
 
     fn run_log_work(&mut self, work: LogWork) -> FetchPositions {
@@ -189,10 +188,10 @@ impl Engine {
         requests: &mut Vec<OutgoingRequest>,
     ) -> WaitState {
         let now = clock::monotonic();
-        let number = self.requests;
+        let number = self.next_request_number;
         let (rpc, state) = match fetcher.next_action(epoch, now) {
             FetchAction::Fetch(request) => (RpcRequest::Fetch(Box::new(request)), WaitState::Fetch(number)),
-            FetchAction::Bounds(offset_requests) => {
+            FetchAction::ListOffsets(offset_requests) => {
                 (RpcRequest::ListOffsets(Box::new(offset_requests)), WaitState::Response(number))
             }
             FetchAction::Work(work) if work.may_block(&self.partitions) => {
@@ -206,21 +205,21 @@ impl Engine {
                     if self.scenario == Scenario::SlowDisks { disk_latency * disk_latency } else { 0 };
                 jobs.running
                     .push((work, self.disks.delay_in(fetcher.directory.as_ref(), now.plus(duration_ms))));
-                return WaitState::Nothing;
+                return WaitState::Ready;
             }
             FetchAction::Wait => return WaitState::Signal,
         };
 
-        self.requests += 1;
-        self.fetches_during_slow_work += u64::from(!jobs.running.is_empty());
+        self.next_request_number += 1;
+        self.fetches_during_background_work += u64::from(!jobs.running.is_empty());
         requests.push((Some(fetcher.leader), Requester::Fetcher(number), rpc));
         state
     }
 
-    fn propose(&mut self, epoch: i64, now: Millis) -> Option<OutgoingRequest> {
+    fn run_isr_proposer(&mut self, epoch: i64, now: Millis) -> Option<OutgoingRequest> {
         let (proposer, state) = &mut self.proposer;
         match state {
-            WaitState::Nothing => {}
+            WaitState::Ready => {}
             WaitState::Signal
                 if is_woken(
                     self.partitions.context().proposals.submitted(),
@@ -236,10 +235,15 @@ impl Engine {
         Some((None, Requester::Proposer, RpcRequest::AlterPartition(Box::new(request(3)))))
     }
 
-    fn assign(&mut self, image: &MetadataImage, epoch: i64, now: Millis) -> Option<OutgoingRequest> {
+    fn run_dir_assigner(
+        &mut self,
+        image: &MetadataImage,
+        epoch: i64,
+        now: Millis,
+    ) -> Option<OutgoingRequest> {
         let (assigner, state) = &mut self.assigner;
         match (&state, assigner.next_deadline()) {
-            (WaitState::Nothing, _) => {}
+            (WaitState::Ready, _) => {}
             (WaitState::Signal, Some(deadline)) if deadline <= now => {}
             (WaitState::Signal, None)
                 if self.is_image_new || is_woken(self.partitions.assignments_changed(), None, now) => {}
@@ -264,7 +268,7 @@ impl Engine {
                     Err(disconnected)
                 };
                 self.proposer.0.handle_response(result, now);
-                self.proposer.1 = WaitState::Nothing;
+                self.proposer.1 = WaitState::Ready;
             }
             Requester::Assigner => {
                 let result = if let Some(RpcResponse::AssignDirs(response)) = reply {
@@ -285,10 +289,10 @@ impl Engine {
                 match (std::mem::take(state), reply) {
                     (_, Some(RpcResponse::Fetch(response))) => fetcher.on_fetch_response(Ok(*response), now),
                     (_, Some(RpcResponse::ListOffsets(response))) => {
-                        fetcher.on_bounds_responses(Ok(*response), now);
+                        fetcher.on_list_offsets_responses(Ok(*response), now);
                     }
                     (WaitState::Fetch(_), _) => fetcher.on_fetch_response(Err(disconnected), now),
-                    _ => fetcher.on_bounds_responses(Err(disconnected), now),
+                    _ => fetcher.on_list_offsets_responses(Err(disconnected), now),
                 }
             }
         }
@@ -336,7 +340,7 @@ impl Engine {
     /// The earliest deadline of any loop, in monotonic ms.
     pub(super) fn next_deadline(&self) -> i64 {
         let deadline_of = |state: &WaitState, deadline| match state {
-            WaitState::Nothing => Some(Millis(0)),
+            WaitState::Ready => Some(Millis(0)),
             WaitState::Signal | WaitState::Fetch(_) => deadline,
             WaitState::Response(_) | WaitState::Stopped => None,
             WaitState::Disk(_, until) => Some(*until),

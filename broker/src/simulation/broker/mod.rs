@@ -62,7 +62,7 @@ pub(super) struct Broker {
     /// The compacted log's end offset and cleaner checkpoint at the last check.
     last_cleaner_state: (Offset, Option<Offset>),
     notify_coordinators_at: i64,
-    known_offline: usize,
+    known_offline_dirs: usize,
     pub(super) loaded_group_partitions: Vec<i32>,
 }
 
@@ -96,7 +96,7 @@ impl Broker {
             .with_background(move |work| queue.lock().push(work))
             .single_threaded(MOVE_CHUNK_BYTES);
 
-        let known_offline = directories.iter().filter(|directory| directory.is_offline()).count();
+        let known_offline_dirs = directories.iter().filter(|directory| directory.is_offline()).count();
         let now = clock::now();
         let partitions =
             ReplicaManager::load_in(Arc::new(context), Arc::clone(config), directories, &image, now)?;
@@ -133,7 +133,7 @@ impl Broker {
             clean_at: now_ms + 2_000,
             last_cleaner_state: (Offset::ZERO, None),
             notify_coordinators_at: i64::MAX,
-            known_offline,
+            known_offline_dirs,
             loaded_group_partitions: Vec::new(),
         };
 
@@ -147,7 +147,7 @@ impl Broker {
     pub(super) fn failed_directories(&mut self) -> Option<Vec<Arc<LogDirectory>>> {
         let all = self.partitions.directories().iter();
         let failed: Vec<_> = all.filter(|directory| directory.is_offline()).cloned().collect();
-        let has_new_failure = std::mem::replace(&mut self.known_offline, failed.len()) < failed.len();
+        let has_new_failure = std::mem::replace(&mut self.known_offline_dirs, failed.len()) < failed.len();
         has_new_failure.then_some(failed)
     }
 

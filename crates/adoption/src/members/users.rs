@@ -136,7 +136,7 @@ fn check_credentials(
             .extend(secret_problem(user, secrets).map(|problem| format!("KafkaUser/{name}: {problem}")));
 
         if let Some(password) = plan.plain_users.get(&user.username()) {
-            if !is_usable(password) {
+            if !is_valid_password(password) {
                 let user = user.username();
                 findings
                     .blockers
@@ -164,7 +164,7 @@ fn secret_problem(user: &KafkaUser, secrets: &SecretsByName) -> Option<String> {
 
     let source = &authentication.password.as_ref()?.value_from.secret_key_ref;
     let problem = match secrets.get(&source.name).and_then(|secret| secret.decoded(&source.key)) {
-        Some(password) if is_usable(&password) => return None,
+        Some(password) if is_valid_password(&password) => return None,
         Some(_) => "is not one line of text: check for a trailing newline",
         None => "does not exist: create it, or delete the user",
     };
@@ -178,7 +178,7 @@ fn lacks_password(user: &KafkaUser, secrets: &SecretsByName) -> bool {
         && secrets.get(&user.name_any()).and_then(|secret| secret.decoded("password")).is_none()
 }
 
-fn is_usable(password: &str) -> bool {
+fn is_valid_password(password: &str) -> bool {
     !password.is_empty() && !password.contains(char::is_control)
 }
 

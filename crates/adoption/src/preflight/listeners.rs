@@ -39,14 +39,14 @@ pub(super) fn translate_all(snapshot: &SourceSnapshot, findings: &mut Findings) 
 }
 
 fn listener(snapshot: &SourceSnapshot, name: &str, port: u16, findings: &mut Findings) -> Listener {
-    let mut listener = internal(name, port);
+    let mut listener = internal_listener(name, port);
     listener.tls = snapshot.broker.protocol(name).ends_with("SSL");
     let results = [
         check_name_and_port(&listener),
         authentication(&snapshot.broker, name).map(|auth| listener.authentication = auth),
         certificate(snapshot, port).map(|secret| listener.certificate_secret = secret),
         allowed_peers(snapshot, port).map(|peers| listener.allow_from = peers),
-        expose(&mut listener, snapshot, name, port),
+        set_type_and_addresses(&mut listener, snapshot, name, port),
     ];
     let problems = results.into_iter().filter_map(Result::err);
     findings.blockers.extend(problems.map(|why| format!("listener {name} {why}")));
@@ -63,7 +63,7 @@ fn listener(snapshot: &SourceSnapshot, name: &str, port: u16, findings: &mut Fin
     listener
 }
 
-fn internal(name: &str, port: u16) -> Listener {
+fn internal_listener(name: &str, port: u16) -> Listener {
     Listener {
         name: name.to_lowercase(),
         port: port.into(),
@@ -155,7 +155,12 @@ fn certificate(snapshot: &SourceSnapshot, port: u16) -> Result<Option<String>, S
     Ok(custom_cert.at("/secretName").as_str().map(str::to_owned))
 }
 
-fn expose(listener: &mut Listener, snapshot: &SourceSnapshot, name: &str, port: u16) -> Result<(), String> {
+fn set_type_and_addresses(
+    listener: &mut Listener,
+    snapshot: &SourceSnapshot,
+    name: &str,
+    port: u16,
+) -> Result<(), String> {
     let service_of = |node| {
         services::of_node(snapshot, node)
             .find(|service| services::port_targeting(service, node, port).is_some())
@@ -266,7 +271,7 @@ mod tests {
 
     #[test]
     fn a_name_or_port_that_the_crd_rejects_is_explained() {
-        let check = |name: &str, port| check_name_and_port(&internal(name, port));
+        let check = |name: &str, port| check_name_and_port(&internal_listener(name, port));
         assert_eq!(check("CLIENT", 9092), Ok(()));
         assert_eq!(check("EXTERNALTLS1-9094", 9094), Ok(()));
         for name in ["SASL_CLIENT", "EXTERNALCLIENT", "MY-APPS", "1ST"] {

@@ -169,7 +169,7 @@ impl SourceNode {
 
     fn volume(&self, platform: &dyn Platform, id: i32, directory: &str) -> Result<SourceVolume> {
         let pod = self.pod.name();
-        let Some((pvc, path)) = self.location(directory) else {
+        let Some((pvc, path)) = self.pvc_and_path(directory) else {
             return fail_precondition(format!(
                 "pod {pod}: {directory} is not a directory on a PVC: {USE_MIRRORMAKER}"
             ));
@@ -200,7 +200,7 @@ impl SourceNode {
     }
 
     /// The PVC of a directory, and its path there.
-    fn location(&self, directory: &str) -> Option<(&str, String)> {
+    fn pvc_and_path(&self, directory: &str) -> Option<(&str, String)> {
         let with_relative_path = |mount| {
             Some((
                 mount,

@@ -15,7 +15,7 @@ use crate::json::{Fields, merged, without_nulls};
 use crate::kinds::PVCS;
 use crate::plan::{CLUSTER_LABEL, ReversibleChange, never_prune_patch, operator_labels};
 
-const SCHEDULING: [&str; 6] = [
+const SCHEDULING_FIELDS: [&str; 6] = [
     "affinity",
     "imagePullSecrets",
     "nodeSelector",
@@ -84,9 +84,9 @@ fn node_pool(snapshot: &SourceSnapshot, node: &SourceNode, replicas: i32) -> Nod
 /// The old scheduling rules, and the UID and GID that own the data files.
 fn pod_spec(snapshot: &SourceSnapshot, node: &SourceNode) -> Value {
     let mut fields = node.pod.entries("/spec");
-    fields.retain(|key, _| SCHEDULING.contains(&key.as_str()));
+    fields.retain(|key, _| SCHEDULING_FIELDS.contains(&key.as_str()));
     let mut spec = Value::from(fields);
-    retarget(&mut spec, &snapshot.name, &snapshot.nodes);
+    rewrite_selectors(&mut spec, &snapshot.name, &snapshot.nodes);
 
     // New pods must also avoid the old ones that are left.
     for (key, old) in node.pod.entries("/spec/affinity/podAntiAffinity") {
@@ -110,16 +110,16 @@ fn pod_spec(snapshot: &SourceSnapshot, node: &SourceNode) -> Value {
 }
 
 /// Rewrites label selectors that match the old pods to match the new pods.
-fn retarget(value: &mut Value, cluster: &str, nodes: &[SourceNode]) {
+fn rewrite_selectors(value: &mut Value, cluster: &str, nodes: &[SourceNode]) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(|item| retarget(item, cluster, nodes)),
+        Value::Array(items) => items.iter_mut().for_each(|item| rewrite_selectors(item, cluster, nodes)),
         Value::Object(fields) => {
             for (key, field) in fields {
                 let selected =
                     nodes.iter().filter(|node| key == "labelSelector" && matches(field, &node.pod));
                 let pools: BTreeSet<_> = selected.map(|node| &node.pool).collect();
                 if pools.is_empty() {
-                    retarget(field, cluster, nodes);
+                    rewrite_selectors(field, cluster, nodes);
                 } else {
                     let term = json!({"key": names::POOL, "operator": "In", "values": pools});
                     *field = json!({"matchLabels": {CLUSTER_LABEL: cluster}, "matchExpressions": [term]});

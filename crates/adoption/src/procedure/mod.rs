@@ -77,7 +77,7 @@ impl Procedure<'_> {
                 self.plan.nodes.iter().rev().filter(|node| progress.state(node) != AdoptedNodeState::Source);
             migrated_nodes.into_iter().try_for_each(|node| self.roll_back_node(node))?;
         }
-        self.restore()
+        self.finish_rollback()
     }
 
     /// Polls until `check` returns `None`. Failed requests are retried.

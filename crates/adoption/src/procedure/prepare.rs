@@ -116,7 +116,7 @@ impl Procedure<'_> {
             .collect()
     }
 
-    pub(super) fn restore(&self) -> Result<()> {
+    pub(super) fn finish_rollback(&self) -> Result<()> {
         let plan = self.plan;
         if self.progress_if_created()?.is_none() && !self.is_rolling_back()? {
             self.restart_old_pods()?;

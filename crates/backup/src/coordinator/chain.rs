@@ -33,7 +33,7 @@ pub(super) struct Chain {
     pub(super) clock_jumps: Vec<TimeStep>,
     /// Clock jumps and gaps between points. They are stored only after their point is published, because
     /// another coordinator could win the conditional write.
-    pending_steps: Vec<(StepKind, TimeStep)>,
+    pending_jumps_and_gaps: Vec<(StepKind, TimeStep)>,
     /// The current nonce, and when it was committed.
     nonce: Option<(u64, TimestampMs)>,
     /// The store has changed, so the chain must be loaded again.
@@ -66,7 +66,7 @@ impl Chain {
             last_catalog,
             last_gc_catalog: last_catalog,
             clock_jumps: repository.steps(StepKind::Jump).await?,
-            pending_steps: Vec::new(),
+            pending_jumps_and_gaps: Vec::new(),
             nonce: None,
             is_outdated: false,
         };
@@ -85,7 +85,7 @@ impl Chain {
 
     /// Continues a corrupt chain with an empty, partial point. Its conditional write fences any coordinator
     /// that still has the lost state in memory, so the catalog can safely revert to the salvaged state.
-    pub(super) async fn bridge_damage(
+    pub(super) async fn skip_corrupt_points(
         &mut self,
         cluster: &dyn BackupCluster,
         repository: &Repository,
@@ -116,7 +116,7 @@ impl Chain {
             && point.header.problem.is_none()
             && gap.duration_ms() > max_point_interval_ms(settings.interval_ms)
         {
-            self.pending_steps.push((StepKind::Gap, gap));
+            self.pending_jumps_and_gaps.push((StepKind::Gap, gap));
         }
 
         self.catalog.finish(point);
@@ -126,7 +126,7 @@ impl Chain {
     fn record_jump(&mut self, step: TimeStep, settings: &BackupSettings) {
         if step.is_jump(settings.interval_ms, settings.retention_ms) {
             self.clock_jumps.push(step);
-            self.pending_steps.push((StepKind::Jump, step));
+            self.pending_jumps_and_gaps.push((StepKind::Jump, step));
         }
     }
 
@@ -196,9 +196,9 @@ impl Chain {
         }
         self.unpublished = None;
 
-        while let Some((kind, step)) = self.pending_steps.last().copied() {
+        while let Some((kind, step)) = self.pending_jumps_and_gaps.last().copied() {
             repository.record_step(kind, step).await?;
-            self.pending_steps.pop();
+            self.pending_jumps_and_gaps.pop();
         }
         Ok(())
     }

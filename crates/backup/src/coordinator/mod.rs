@@ -61,8 +61,8 @@ pub struct BackupCoordinator {
     /// The packs and positions of the extents in `lost_ranges` that the audit has found intact.
     verified_extents: BTreeSet<(PackId, u64)>,
     /// The store has lost a point since the last catalog.
-    lacks_point: bool,
-    has_collected: bool,
+    has_missing_point: bool,
+    has_started_gc: bool,
 }
 
 /// A published restore point.
@@ -93,8 +93,8 @@ impl BackupCoordinator {
             missing_packs: BTreeSet::new(),
             lost_ranges: Vec::new(),
             verified_extents: BTreeSet::new(),
-            lacks_point: false,
-            has_collected: false,
+            has_missing_point: false,
+            has_started_gc: false,
         }
     }
 
@@ -136,12 +136,12 @@ impl BackupCoordinator {
             chain.last_catalog?.sequence,
             self.audit_cursor,
             pages,
-            self.suspects(&chain.catalog),
+            self.suspect_extents(&chain.catalog),
         ))
     }
 
     /// The next unchecked extents that overlap offsets skipped by a restore.
-    fn suspects(&self, catalog: &Catalog) -> Vec<Extent> {
+    fn suspect_extents(&self, catalog: &Catalog) -> Vec<Extent> {
         let overlapping = self.lost_ranges.iter().filter_map(|lost| {
             let key = catalog.topics.get(&lost.topic)?.key(lost.partition);
             let extents = &catalog.partitions.get(&key)?.extents;
@@ -160,7 +160,7 @@ impl BackupCoordinator {
     /// Schedules the objects that an audit found missing for re-upload with the next points.
     pub fn repair(&mut self, report: AuditReport) {
         self.audit_cursor = report.cursor.unwrap_or_default();
-        self.lacks_point |= report.lacks_point;
+        self.has_missing_point |= report.has_missing_point;
         self.missing_packs.extend(report.missing_packs);
         self.verified_extents.extend(report.verified);
     }
@@ -182,7 +182,7 @@ impl BackupCoordinator {
             }
         };
 
-        let result = self.extend(&mut chain, cluster).await;
+        let result = self.append_point(&mut chain, cluster).await;
         if chain.unpublished.is_none() && !chain.is_outdated {
             let oldest = chain.catalog.first_complete.max(chain.oldest_catalog);
             self.restore_window =
@@ -193,12 +193,12 @@ impl BackupCoordinator {
         result
     }
 
-    async fn extend(
+    async fn append_point(
         &mut self,
         chain: &mut Chain,
         cluster: &dyn BackupCluster,
     ) -> Result<PublishedPoint, BackupError> {
-        chain.bridge_damage(cluster, &self.repository, &self.settings).await?;
+        chain.skip_corrupt_points(cluster, &self.repository, &self.settings).await?;
         chain.publish(&self.repository).await?;
         // The restore window starts at the first catalog.
         if chain.needs_catalog || (chain.last_catalog.is_none() && chain.catalog.id().sequence > 0) {
@@ -289,9 +289,9 @@ impl BackupCoordinator {
         // With many active partitions, the points would soon take longer to load than the catalog.
         let replay_bytes =
             id.sequence.saturating_sub(chain.last_catalog.unwrap_or(id).sequence) * point_bytes;
-        if is_due || self.lacks_point || replay_bytes > self.index_bytes.max(self.settings.pack_bytes) {
+        if is_due || self.has_missing_point || replay_bytes > self.index_bytes.max(self.settings.pack_bytes) {
             chain.write_catalog(&self.repository).await?;
-            self.lacks_point = false;
+            self.has_missing_point = false;
         }
 
         if is_due {
@@ -300,11 +300,11 @@ impl BackupCoordinator {
         }
 
         // A new coordinator resumes an unfinished garbage collection, and so detects failing deletes at once.
-        let is_first = !std::mem::replace(&mut self.has_collected, true);
-        Ok((is_due || is_first).then(|| self.collection(chain)))
+        let is_first = !std::mem::replace(&mut self.has_started_gc, true);
+        Ok((is_due || is_first).then(|| self.plan_garbage_collection(chain)))
     }
 
-    fn collection(&self, chain: &Chain) -> GarbageCollection {
+    fn plan_garbage_collection(&self, chain: &Chain) -> GarbageCollection {
         let newest = chain.catalog.id();
         let mut keep_from = retention_start(
             newest,

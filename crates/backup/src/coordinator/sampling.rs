@@ -43,15 +43,15 @@ pub(super) async fn sample(
     settings: &BackupSettings,
 ) -> Result<ClusterSample, BackupError> {
     let [first, second] = PAUSES_MS;
-    let sample = attempt(cluster, settings, &*cluster.fresh_image().await?, first).await?;
+    let sample = try_sample(cluster, settings, &*cluster.fresh_image().await?, first).await?;
     if sample.problem.is_none() {
         Ok(sample)
     } else {
-        attempt(cluster, settings, &sample.image, second).await
+        try_sample(cluster, settings, &sample.image, second).await
     }
 }
 
-async fn attempt(
+async fn try_sample(
     cluster: &dyn BackupCluster,
     settings: &BackupSettings,
     image: &MetadataImage,

@@ -79,8 +79,11 @@ pub async fn download(
         remaining.push(if count == 0 { finish(target, index).map(|()| 0) } else { Ok(count) });
     }
 
-    let start = |window| repository.detach(read_window(repository.clone(), window));
-    let mut windows = stream::iter(windows(requests(ranges))).map(start).buffered(CONCURRENT_WINDOWS).boxed();
+    let start = |window| repository.spawn_transfer(read_window(repository.clone(), window));
+    let mut windows = stream::iter(group_into_windows(plan_requests(ranges)))
+        .map(start)
+        .buffered(CONCURRENT_WINDOWS)
+        .boxed();
     while let Some(window) = windows.next().await {
         for (index, offset, content) in window? {
             let Some(state) = remaining.get_mut(index) else { continue };
@@ -111,7 +114,7 @@ pub async fn download(
 }
 
 /// Orders the extents as they were uploaded, except where a partition needs one earlier.
-fn requests(ranges: &[(&PartitionPlan, Range<Offset>)]) -> Vec<PackRead> {
+fn plan_requests(ranges: &[(&PartitionPlan, Range<Offset>)]) -> Vec<PackRead> {
     let mut ordered = Vec::new();
     for (index, (plan, range)) in ranges.iter().enumerate() {
         let mut rank = (PackId { sequence: u64::MAX, nonce: 0 }, 0);
@@ -143,7 +146,7 @@ fn requests(ranges: &[(&PartitionPlan, Range<Offset>)]) -> Vec<PackRead> {
     requests
 }
 
-fn windows(requests: Vec<PackRead>) -> Vec<Vec<PackRead>> {
+fn group_into_windows(requests: Vec<PackRead>) -> Vec<Vec<PackRead>> {
     let mut windows = Vec::<Vec<_>>::new();
     let mut bytes = 0_u64;
     for request in requests {

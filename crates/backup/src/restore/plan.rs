@@ -113,7 +113,10 @@ impl RestorePlan {
     }
 
     /// Formats the first 20 partition names for a message.
-    pub(super) fn name_partitions<'a>(&self, mut keys: impl Iterator<Item = &'a PartitionKey>) -> String {
+    pub(super) fn format_partition_names<'a>(
+        &self,
+        mut keys: impl Iterator<Item = &'a PartitionKey>,
+    ) -> String {
         let name = |key: &PartitionKey| {
             let topic = self.topics.iter().find(|topic| topic.id == *key.topic_id().as_bytes());
             format!("{}-{}", topic.map_or("", |topic| &topic.name), key.index)
@@ -125,7 +128,7 @@ impl RestorePlan {
 
     fn aborted_transactions_warning(&self) -> Option<String> {
         let affected = self.partitions.iter().filter(|(_, partition)| !partition.added.aborted.is_empty());
-        let names = self.name_partitions(affected.map(|(key, _)| key));
+        let names = self.format_partition_names(affected.map(|(key, _)| key));
         (!names.is_empty()).then(|| {
             format!(
                 "the transactions that were open at the restore point are aborted in {names}, even if they \

@@ -97,7 +97,7 @@ impl Repository {
             }
         }
 
-        let descendants = self.names(DESCENDANTS).await?;
+        let descendants = self.list_names(DESCENDANTS).await?;
         let Some(id) = descendants.iter().find(|name| !name.is_empty() && !name.starts_with('.')) else {
             return Ok(());
         };

@@ -69,7 +69,7 @@ pub async fn verify(
     match failures.next() {
         None => Ok(total),
         Some((key, BackupError::Damaged(cause))) => {
-            let affected = plan.name_partitions([key].into_iter().chain(failures.map(|(key, _)| key)));
+            let affected = plan.format_partition_names([key].into_iter().chain(failures.map(|(key, _)| key)));
             Err(BackupError::Damaged(format!("{cause}. Damaged partitions: {affected}")))
         }
         Some((_, error)) => Err(error),

@@ -12,7 +12,7 @@ fn a_wrong_clock_expires_nothing_and_leaves_no_trace_after_the_retention() {
         let mut backup = BackupFixture::new(1, settings());
         let before = backup.append_and_create_point("a");
         backup.log().start = Offset(1);
-        backup.idle(2);
+        backup.create_points(2);
 
         backup.state().now.0 += error_ms;
         backup.restart();
@@ -28,7 +28,7 @@ fn a_wrong_clock_expires_nothing_and_leaves_no_trace_after_the_retention() {
             assert_eq!(backup.restored_records(RestorePointSelector { time, ..NEWEST }), records);
         }
 
-        backup.idle(12);
+        backup.create_points(12);
         assert_fails(backup.plan(at(before)), &["is outside the backup"]);
         assert!(block_on(backup.repository.steps(StepKind::Jump)).unwrap().is_empty());
         assert!(block_on(backup.repository.gaps()).unwrap().is_empty());
@@ -45,7 +45,7 @@ fn the_next_coordinator_records_a_clock_jump_that_was_not_stored() {
 
     *backup.store.denied.lock() = None;
     backup.restart();
-    backup.idle(2);
+    backup.create_points(2);
     assert_eq!(backup.restored_records(at(first)), "0:a");
 }
 
@@ -53,7 +53,7 @@ fn the_next_coordinator_records_a_clock_jump_that_was_not_stored() {
 fn an_ambiguous_restore_time_is_rejected() {
     let mut backup = BackupFixture::new(1, BackupSettings { retention_ms: MONTH_MS, ..settings() });
     let first = backup.append_and_create_point("a");
-    backup.idle(20);
+    backup.create_points(20);
     backup.state().now.0 = first.time.0 - INTERVAL_MS + 100;
     let second = backup.append_and_create_point("b");
 

@@ -45,7 +45,7 @@ pub struct ClusterState {
     /// Uploads reach their time limit after this many reads.
     pub reads_left: Option<usize>,
     logs: BTreeMap<i32, FakeLog>,
-    nonces: u64,
+    nonce_counter: u64,
     /// The time that the reads of the last upload took.
     pub upload_ms: i64,
 }
@@ -67,7 +67,7 @@ pub struct FakeLog {
     pub restored_end: Offset,
     end: Offset,
     epochs: EpochHistory,
-    cleanings: u64,
+    compaction_count: u64,
 }
 
 pub fn key(index: i32) -> PartitionKey {
@@ -90,9 +90,9 @@ impl FakeLog {
     }
 
     /// Removes records as the cleaner does.
-    pub fn clean(&mut self, offsets: Range<i64>) {
+    pub fn compact(&mut self, offsets: Range<i64>) {
         self.batches.retain(|offset, _| !offsets.contains(&offset.0));
-        self.cleanings += 1;
+        self.compaction_count += 1;
     }
 
     pub fn truncate(&mut self, end: i64) {
@@ -206,9 +206,9 @@ impl BackupCluster for FakeCluster {
 
     fn nonce(&self) -> u64 {
         let mut state = self.state.lock();
-        state.nonces += 1;
+        state.nonce_counter += 1;
         // Leave a gap, because an upload increments its nonce for each object.
-        state.nonces << 16
+        state.nonce_counter << 16
     }
 
     fn fresh_image(&self) -> BackupFuture<'_, Arc<MetadataImage>> {
@@ -256,7 +256,7 @@ impl LeaderLogs for FakeCluster {
             return Box::pin(ready(Err(BackupError::unavailable("the disk failed"))));
         }
         let batches: Vec<_> = log.batches.range(offsets).take(8).map(|(_, batch)| batch.as_slice()).collect();
-        Box::pin(ready(Ok((Bytes::from(batches.concat()), log.cleanings))))
+        Box::pin(ready(Ok((Bytes::from(batches.concat()), log.compaction_count))))
     }
 
     /// Does nothing: the limit on the log cleaner can expire, so a backup must not depend on it.

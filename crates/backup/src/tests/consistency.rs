@@ -31,7 +31,7 @@ fn compaction_between_offset_sampling_and_upload_loses_no_key() {
             before: |request| matches!(request, BackupRequest::Upload(_)),
             run: |log| {
                 log.end_transaction(1, true);
-                log.clean(0..1);
+                log.compact(0..1);
             },
         });
 
@@ -106,7 +106,7 @@ fn a_clone_with_outdated_metadata_is_fenced() {
     let mut backup = BackupFixture::new(1, settings());
     backup.append_and_create_point("a");
     let copy = backup.state().image.clone();
-    backup.idle(15);
+    backup.create_points(15);
     let current = std::mem::replace(&mut backup.state().image, copy);
     let puts = *backup.store.puts.lock();
     backup.coordinator = BackupCoordinator::new(backup.repository.clone(), settings());

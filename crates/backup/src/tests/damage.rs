@@ -112,7 +112,7 @@ fn damage_that_a_merge_finds_is_reported_and_repaired() {
     backup.append_and_create_point("k=new");
 
     backup.store.flip(&first_pack(&backup), 0);
-    backup.log().clean(0..1);
+    backup.log().compact(0..1);
 
     assert!(backup.try_create_point().unwrap().problem.unwrap().contains("fails its checksum"));
     backup.try_create_point().unwrap();

@@ -102,7 +102,7 @@ fn transactions_around_a_lost_pack_keep_their_outcome() {
 
     let read = |offset: Offset| {
         let records = target.log.read(offset, 1, Offset::MAX, true).unwrap().records.read().unwrap();
-        committed(offset, &records, &target.log.aborted_transactions(offset, offset.plus(1)).unwrap())
+        committed_record(offset, &records, &target.log.aborted_transactions(offset, offset.plus(1)).unwrap())
     };
     assert_eq!((0..10).map(Offset).filter_map(read).collect::<Vec<_>>(), ["0:committed", "7:next"]);
     let (_, lost) = block_on(partition.read_past_corruption(&backup.repository, Offset(4))).unwrap();
@@ -219,7 +219,7 @@ fn a_missing_pack_of_a_compacted_log_is_replaced_by_a_new_copy() {
     let mut backup = BackupFixture::new(1, settings());
     backup.log().append("k=old");
     backup.append_and_create_point("k=new");
-    backup.log().clean(0..1);
+    backup.log().compact(0..1);
     remove_pack(&backup, 0);
 
     audit_pass(&mut backup);
@@ -269,7 +269,7 @@ fn a_damaged_point_does_not_let_a_clone_take_over() {
     let mut backup = BackupFixture::new(1, BackupSettings { retention_ms: 3_600_000, ..settings() });
     let [_, missing] = ["a", "b"].map(|value| backup.append_and_create_point(value));
     let cloned = backup.state().image.clone();
-    backup.idle(30);
+    backup.create_points(30);
     backup.store.remove(&backup.repository.point_key(missing.sequence));
 
     backup.state().image = cloned;
@@ -305,7 +305,7 @@ fn gc_from_a_repaired_catalog_keeps_the_packs_of_a_recovered_state() {
     backup.restart();
     backup.create_point();
     backup.store.flip(&catalog_key, 12);
-    backup.idle(6);
+    backup.create_points(6);
     assert_eq!(block_on(backup.repository.oldest_catalog()), Ok(Some(skipped)));
 
     let salvaged = block_on(backup.repository.state_at(head.sequence + 1)).unwrap().unwrap();
@@ -313,7 +313,7 @@ fn gc_from_a_repaired_catalog_keeps_the_packs_of_a_recovered_state() {
     assert_eq!(packs.len(), 1);
     assert_eq!(block_on(backup.repository.find_missing(&packs)), Ok(Vec::new()));
 
-    backup.idle(6);
+    backup.create_points(6);
     assert_eq!(block_on(backup.repository.find_missing(&packs)).unwrap(), packs);
     assert!(backup.newest_catalog().late_packs.is_empty());
 }
@@ -344,7 +344,7 @@ fn a_corrupt_extent_skipped_by_a_restore_is_removed_from_the_backup() {
     let mut backup = BackupFixture::new(1, settings());
     backup.append_and_create_point("a");
     backup.store.flip(&backup.repository.pack_key(backup.newest_catalog().packs().next().unwrap()), 65);
-    backup.log().clean(0..1);
+    backup.log().compact(0..1);
     record_loss(&mut backup, &lost(0, 1));
     backup.append_and_create_point("b");
 

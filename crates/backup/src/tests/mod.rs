@@ -77,7 +77,7 @@ impl BackupFixture {
     fn try_create_point(&mut self) -> Result<PublishedPoint, BackupError> {
         self.state().now.0 += INTERVAL_MS;
         let mut point = block_on(self.coordinator.create_restore_point(&self.cluster))?;
-        point.garbage_collection.take().map_or(Ok(()), |collection| block_on(collect(collection)))?;
+        point.garbage_collection.take().map_or(Ok(()), |collection| block_on(collect_garbage(collection)))?;
         Ok(point)
     }
 
@@ -94,7 +94,7 @@ impl BackupFixture {
         self.create_point()
     }
 
-    fn idle(&mut self, points: usize) {
+    fn create_points(&mut self, points: usize) {
         for _ in 0..points {
             self.create_point();
         }
@@ -137,9 +137,9 @@ impl BackupFixture {
         let mut local = Vec::new();
         for offset in (plan.offsets.start.0..plan.offsets.end.0).map(Offset) {
             let slice = block_on(plan.read(&self.repository, offset, None)).unwrap();
-            remote.extend(committed(offset, &slice.batches, &slice.aborted));
+            remote.extend(committed_record(offset, &slice.batches, &slice.aborted));
             let records = log.read(offset, 1, Offset::MAX, true).unwrap().records.read().unwrap();
-            local.extend(committed(
+            local.extend(committed_record(
                 offset,
                 &records,
                 &log.aborted_transactions(offset, offset.plus(1)).unwrap(),
@@ -151,7 +151,7 @@ impl BackupFixture {
     }
 }
 
-async fn collect(mut collection: GarbageCollection) -> Result<(), BackupError> {
+async fn collect_garbage(mut collection: GarbageCollection) -> Result<(), BackupError> {
     while !collection.is_finished() {
         collection.step().await?;
     }
@@ -159,7 +159,7 @@ async fn collect(mut collection: GarbageCollection) -> Result<(), BackupError> {
 }
 
 /// The record at this offset, if a `read_committed` consumer gets it.
-fn committed(offset: Offset, records: &Bytes, aborted: &[AbortedTxn]) -> Option<String> {
+fn committed_record(offset: Offset, records: &Bytes, aborted: &[AbortedTxn]) -> Option<String> {
     let batch = batches(records).next()?.unwrap();
     let is_aborted = aborted.iter().any(|transaction| {
         transaction.producer_id == batch.header.producer_id && transaction.first_offset <= offset

@@ -20,7 +20,7 @@ fn gc_deletes_orphans_and_keeps_the_packs_of_a_stored_plan() {
     block_on(repository.store().put(&failed_upload, Bytes::from_static(b"x"))).unwrap();
     backup.log().start = Offset(2);
     backup.append_and_create_point("live");
-    backup.idle(20);
+    backup.create_points(20);
 
     let stored_packs =
         || BTreeSet::from_iter(block_on(repository.packs_after(PackId::default())).unwrap().items);
@@ -30,7 +30,7 @@ fn gc_deletes_orphans_and_keeps_the_packs_of_a_stored_plan() {
     assert_fails(block_on(repository.store_plan(8, &plan)), &["has just expired"]);
 
     block_on(repository.delete_plan(7)).unwrap();
-    backup.idle(2);
+    backup.create_points(2);
     assert_eq!(stored_packs(), live);
     assert_eq!(block_on(repository.points_after(0)).unwrap().items, (17..=25).collect::<Vec<u64>>());
     let oldest = block_on(repository.oldest_catalog()).unwrap().unwrap();
@@ -68,7 +68,7 @@ fn merges_bound_the_number_of_extents() {
                 0,
                 "merges read from the log while it has the records"
             );
-            backup.log().clean(0..50);
+            backup.log().compact(0..50);
         }
     }
 
@@ -85,8 +85,8 @@ fn the_backup_of_a_compacted_log_shrinks_with_it() {
     backup.log().is_compacted = true;
     (0..40).for_each(|_| backup.log().append("k=old"));
     let before = backup.append_and_create_point("k=new");
-    backup.log().clean(0..40);
-    backup.idle(2);
+    backup.log().compact(0..40);
+    backup.create_points(2);
     assert_eq!(backup.restored_records(NEWEST), "40:k=new");
     assert_eq!(backup.restored_records(at(before)).matches("k=old").count(), 40);
 }
@@ -122,7 +122,7 @@ fn a_record_removed_by_compaction_is_eventually_deleted_from_the_store() {
     backup.log().is_compacted = true;
     backup.append_and_create_point("k=secret");
     backup.append_and_create_point("k=new");
-    backup.log().clean(0..1);
+    backup.log().compact(0..1);
 
     let is_stored = |backup: &BackupFixture| {
         backup
@@ -135,7 +135,7 @@ fn a_record_removed_by_compaction_is_eventually_deleted_from_the_store() {
     };
     assert!(is_stored(&backup));
 
-    backup.idle(30);
+    backup.create_points(30);
     assert!(!is_stored(&backup));
     assert_eq!(backup.restored_records(NEWEST), "1:k=new");
 }
@@ -145,7 +145,7 @@ fn gc_tolerates_a_restore_plan_that_is_deleted_concurrently() {
     let mut backup = BackupFixture::new(1, settings());
     *backup.store.stale_listing.lock() = Some(backup.repository.plan_key(7));
     let expired = backup.append_and_create_point("a");
-    backup.idle(20);
+    backup.create_points(20);
     assert_fails(backup.plan(at(expired)), &["is outside the backup"]);
 }
 

@@ -26,7 +26,7 @@ async fn restore_until_first_fetch(repository: &Repository, choice: RestorePoint
     let plan = repository.load_plan(7).await.unwrap();
     let partition = &plan.partitions[&key(0)];
     let slice = partition.read(repository, partition.offsets.start, None).await.unwrap();
-    assert!(committed(partition.offsets.start, &slice.batches, &slice.aborted).is_some());
+    assert!(committed_record(partition.offsets.start, &slice.batches, &slice.aborted).is_some());
 }
 
 /// A garbage collection that keeps everything from `hours` after the first catalog.
@@ -65,7 +65,8 @@ fn a_restore_costs_the_same_with_ten_times_the_packs() {
 fn a_collection_costs_the_same_with_ten_times_the_packs() {
     let costs = SIZES.map(|packs| {
         let (store, repository) = GeneratedStore::open(packs, LIVE_PACKS, POINTS_PER_HOUR);
-        let cost = store.measure(async { collect(collection(&store, &repository, 2)).await.unwrap() });
+        let cost =
+            store.measure(async { collect_garbage(collection(&store, &repository, 2)).await.unwrap() });
         assert_eq!(*store.deleted_packs.lock(), 7200);
         cost
     });
@@ -82,7 +83,7 @@ fn a_large_collection_takes_small_steps_and_resumes_after_a_restart() {
         assert!(cost.requests <= 3, "{cost:?}");
     }
 
-    store.measure(async { collect(collection(&store, &repository, 11)).await.unwrap() });
+    store.measure(async { collect_garbage(collection(&store, &repository, 11)).await.unwrap() });
     assert_eq!(*store.deleted_packs.lock(), 72_000);
 }
 
@@ -103,7 +104,8 @@ fn peak_memory_stays_within_the_estimate_of_the_low_memory_warning() {
     for live_packs in [LIVE_PACKS, 10 * LIVE_PACKS] {
         let (store, repository) = GeneratedStore::open(1_000_000, live_packs, POINTS_PER_HOUR);
         let index_bytes = store.catalog(store.points).index_bytes();
-        let collected = store.measure(async { collect(collection(&store, &repository, 15)).await.unwrap() });
+        let collected =
+            store.measure(async { collect_garbage(collection(&store, &repository, 15)).await.unwrap() });
         let restored = store.measure(restore_until_first_fetch(&repository, NEWEST));
 
         println!("{live_packs} extents, {index_bytes} bytes: restore {restored:?}, collection {collected:?}");

@@ -8,7 +8,7 @@ use ottla_wire::Uuid;
 use super::Str;
 
 /// Topic and partition.
-pub type NamedPartition = (Str, i32);
+pub type TopicNamePartition = (Str, i32);
 
 /// The offset that a group has committed for a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,18 +38,18 @@ impl CommittedOffset {
 
 /// A key of the store with its new or previous value. Used to apply and to undo changes.
 #[derive(Debug, Clone)]
-pub struct OffsetSlot {
+pub struct OffsetUpdate {
     /// The group.
     pub group: Str,
     /// Topic and partition.
-    pub index: NamedPartition,
+    pub partition: TopicNamePartition,
     /// The producer ID, if the offset is part of an open transaction.
     pub transaction: Option<i64>,
     /// The offset.
     pub offset: Option<CommittedOffset>,
 }
 
-type ByGroup = BTreeMap<Str, BTreeMap<NamedPartition, CommittedOffset>>;
+type ByGroup = BTreeMap<Str, BTreeMap<TopicNamePartition, CommittedOffset>>;
 
 /// Offsets by group, topic and partition. Each update returns the previous value, so that it can be undone.
 #[derive(Debug, Clone, Default)]
@@ -67,12 +67,12 @@ impl OffsetStore {
     }
 
     /// All offsets that a group has committed.
-    pub fn of_group(&self, group: &Str) -> impl Iterator<Item = (&NamedPartition, &CommittedOffset)> {
+    pub fn of_group(&self, group: &Str) -> impl Iterator<Item = (&TopicNamePartition, &CommittedOffset)> {
         self.committed.get(group).into_iter().flatten()
     }
 
     /// The partitions for which a group has offsets, including pending transactional offsets.
-    pub fn partitions_of(&self, group: &Str) -> BTreeSet<NamedPartition> {
+    pub fn partitions_of(&self, group: &Str) -> BTreeSet<TopicNamePartition> {
         self.all().filter_map(|groups| groups.get(group)).flat_map(BTreeMap::keys).cloned().collect()
     }
 
@@ -87,7 +87,7 @@ impl OffsetStore {
     }
 
     /// The groups and partitions with offsets for a topic, including pending transactional offsets.
-    pub fn of_topic(&self, topic: &Str, topic_id: Uuid) -> BTreeSet<(Str, NamedPartition)> {
+    pub fn of_topic(&self, topic: &Str, topic_id: Uuid) -> BTreeSet<(Str, TopicNamePartition)> {
         let partitions = (topic.clone(), i32::MIN)..=(topic.clone(), i32::MAX);
         let mut keys = BTreeSet::new();
         for (group, offsets) in self.all().flatten() {
@@ -99,7 +99,7 @@ impl OffsetStore {
     }
 
     /// Whether an open transaction has an offset for this partition.
-    pub fn is_unstable(&self, group: &Str, partition: &NamedPartition) -> bool {
+    pub fn is_unstable(&self, group: &Str, partition: &TopicNamePartition) -> bool {
         self.transactions_with(group, partition).next().is_some()
     }
 
@@ -107,44 +107,44 @@ impl OffsetStore {
     pub fn put(
         &mut self,
         group: Str,
-        partition: NamedPartition,
+        partition: TopicNamePartition,
         offset: CommittedOffset,
         transaction: Option<i64>,
-    ) -> OffsetSlot {
+    ) -> OffsetUpdate {
         self.commits += 1;
         let offset = Some(CommittedOffset { sequence: self.commits, ..offset });
-        self.set(OffsetSlot { group, index: partition, transaction, offset })
+        self.set(OffsetUpdate { group, partition, transaction, offset })
     }
 
     /// Applies an offset tombstone, which also removes the offset from open transactions.
-    pub fn remove(&mut self, group: Str, partition: NamedPartition) -> Vec<OffsetSlot> {
+    pub fn remove(&mut self, group: Str, partition: TopicNamePartition) -> Vec<OffsetUpdate> {
         let transactions: Vec<_> =
             self.transactions_with(&group, &partition).map(Some).chain([None]).collect();
-        let empty = OffsetSlot { group, index: partition, transaction: None, offset: None };
+        let empty = OffsetUpdate { group, partition, transaction: None, offset: None };
         transactions
             .into_iter()
-            .map(|transaction| self.set(OffsetSlot { transaction, ..empty.clone() }))
+            .map(|transaction| self.set(OffsetUpdate { transaction, ..empty.clone() }))
             .collect()
     }
 
     /// Applies a transaction marker. On commit, the transaction's offsets take effect unless newer offsets
     /// exist.
-    pub fn end_transaction(&mut self, producer_id: i64, commit: bool) -> Vec<OffsetSlot> {
+    pub fn end_transaction(&mut self, producer_id: i64, commit: bool) -> Vec<OffsetUpdate> {
         let mut replaced = Vec::new();
         for (group, offsets) in self.pending.remove(&producer_id).unwrap_or_default() {
             for (partition, offset) in offsets {
                 let is_newest = self
                     .get(&group, &partition.0, partition.1)
                     .is_none_or(|current| current.sequence < offset.sequence);
-                let pending = OffsetSlot {
+                let pending = OffsetUpdate {
                     group: group.clone(),
-                    index: partition,
+                    partition,
                     transaction: Some(producer_id),
                     offset: Some(offset),
                 };
                 replaced.extend(
                     (commit && is_newest)
-                        .then(|| self.set(OffsetSlot { transaction: None, ..pending.clone() })),
+                        .then(|| self.set(OffsetUpdate { transaction: None, ..pending.clone() })),
                 );
                 replaced.push(pending);
             }
@@ -153,7 +153,7 @@ impl OffsetStore {
     }
 
     /// Sets or removes one offset, and returns the previous value.
-    pub fn set(&mut self, new: OffsetSlot) -> OffsetSlot {
+    pub fn set(&mut self, new: OffsetUpdate) -> OffsetUpdate {
         let groups = match new.transaction {
             Some(producer_id) => self.pending.entry(producer_id).or_default(),
             None => &mut self.committed,
@@ -161,22 +161,22 @@ impl OffsetStore {
 
         let offsets = groups.entry(new.group.clone()).or_default();
         let offset = match new.offset {
-            Some(offset) => offsets.insert(new.index.clone(), offset),
-            None => offsets.remove(&new.index),
+            Some(offset) => offsets.insert(new.partition.clone(), offset),
+            None => offsets.remove(&new.partition),
         };
 
         if offsets.is_empty() {
             groups.remove(&new.group);
             self.pending.retain(|_, groups| !groups.is_empty());
         }
-        OffsetSlot { offset, ..new }
+        OffsetUpdate { offset, ..new }
     }
 
     fn all(&self) -> impl Iterator<Item = &ByGroup> {
         self.pending.values().chain([&self.committed])
     }
 
-    fn transactions_with(&self, group: &Str, partition: &NamedPartition) -> impl Iterator<Item = i64> {
+    fn transactions_with(&self, group: &Str, partition: &TopicNamePartition) -> impl Iterator<Item = i64> {
         let has_offset =
             |groups: &ByGroup| groups.get(group).is_some_and(|offsets| offsets.contains_key(partition));
         self.pending.iter().filter(move |(_, groups)| has_offset(groups)).map(|(producer_id, _)| *producer_id)

@@ -16,7 +16,7 @@ pub struct AcquireRequest {
     /// The approximate number of records to acquire.
     pub records: i64,
     /// Treat `records` as a strict limit, even if that splits a batch (KIP-1206).
-    pub is_exact: bool,
+    pub is_strict_limit: bool,
     /// Each acquired range ends with the first batch that brings it to this size.
     pub range_size: i64,
 }
@@ -123,7 +123,7 @@ impl SharePartition {
                 let Some(delivery_count) = available_delivery_count(subrange.value) else { continue };
                 let redelivery_limit = throttled_size(delivery_count, batch.size(), settings);
                 let strict_limit =
-                    request.is_exact.then(|| remaining.min(end.max(window_end) - subrange.first));
+                    request.is_strict_limit.then(|| remaining.min(end.max(window_end) - subrange.first));
                 let size = redelivery_limit.into_iter().chain(strict_limit).fold(subrange.size(), i64::min);
                 if size <= 0 || (redelivery_limit.is_some() && !selected_ranges.is_empty()) {
                     return selected_ranges;
@@ -137,7 +137,7 @@ impl SharePartition {
                 append(
                     &mut selected_ranges,
                     range,
-                    if request.is_exact { i64::MAX } else { request.range_size },
+                    if request.is_strict_limit { i64::MAX } else { request.range_size },
                 );
                 remaining -= size;
                 if redelivery_limit.is_some() {

@@ -35,7 +35,7 @@ pub struct StoredShareState {
     pub(super) delivery_states: OffsetRangeMap<DeliveryState>,
     pub(super) snapshot_epoch: i32,
     /// The highest leader epoch seen, which fences earlier leaders. It survives reinitialization.
-    pub(super) latest_leader: i32,
+    pub(super) max_leader_epoch: i32,
     /// Updates since the last snapshot.
     pub(super) updates: i32,
 }
@@ -215,7 +215,7 @@ impl ShareState {
     fn for_leader(&self, key: &SharePartitionKey, leader_epoch: i32) -> Result<&StoredShareState, ErrorCode> {
         let state = self.states.get(key).filter(|_| leader_epoch >= 0).ok_or(ErrorCode::InvalidRequest)?;
         check(
-            state.latest_leader <= leader_epoch || !is_enforced(Invariant::FenceShareLeader),
+            state.max_leader_epoch <= leader_epoch || !is_enforced(Invariant::FenceShareLeader),
             ErrorCode::FencedLeaderEpoch,
         )?;
         Ok(state)
@@ -301,15 +301,15 @@ impl StateMachine for ShareState {
             StateRecord::Deleted(key) => self.put(key, None),
             StateRecord::Snapshot(key, state, _) => {
                 let max_leader_epoch =
-                    self.states.get(&key).map_or(0, |old| old.latest_leader).max(state.leader_epoch);
-                self.put(key, Some(StoredShareState { latest_leader: max_leader_epoch, ..state }))
+                    self.states.get(&key).map_or(0, |old| old.max_leader_epoch).max(state.leader_epoch);
+                self.put(key, Some(StoredShareState { max_leader_epoch, ..state }))
             }
             StateRecord::Update(key, change) => {
                 // An update without a snapshot is ignored: its snapshot was pruned, and a newer one follows.
                 let state = self.states.get(&key).cloned().map(|mut state| {
                     state.start = if change.start == UNSET_START_OFFSET { state.start } else { change.start };
                     state.leader_epoch = state.leader_epoch.max(change.leader_epoch);
-                    state.latest_leader = state.latest_leader.max(change.leader_epoch);
+                    state.max_leader_epoch = state.max_leader_epoch.max(change.leader_epoch);
                     (state.completed, state.updates) = (change.completed, state.updates.saturating_add(1));
                     state.merge(change.delivery_states());
                     state

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use ottla_api::KafkaTenant;
 use serde_json::Value;
 
-use super::{Cluster, DependentResource, MEMBERS, read_tenant};
+use super::{Cluster, DependentResource, TOPIC_AND_USER_KINDS, read_tenant};
 use crate::kubectl::Kubectl;
 
 const TENANTS: &str = "kafkatenants.ottla.dev";
@@ -71,15 +71,15 @@ impl DependentResources {
     ) -> anyhow::Result<Vec<Value>> {
         // A single list request covers all tenants, but needs cluster-wide RBAC permissions.
         if !tenant_namespaces.is_empty()
-            && let Ok(all) = list(MEMBERS, None)
+            && let Ok(all) = list(TOPIC_AND_USER_KINDS, None)
         {
             return Ok(all);
         }
 
-        let mut all = list(MEMBERS, Some(cluster_namespace))?;
+        let mut all = list(TOPIC_AND_USER_KINDS, Some(cluster_namespace))?;
         let mut errors = Vec::new();
         for namespace in tenant_namespaces {
-            match list(MEMBERS, Some(namespace.as_str())) {
+            match list(TOPIC_AND_USER_KINDS, Some(namespace.as_str())) {
                 Ok(objects) => all.extend(objects),
                 Err(error) => errors.push(format!("{namespace}: {error:#}")),
             }

@@ -22,7 +22,7 @@ use super::lenient;
 
 const CLUSTERS: &str = "kafkaclusters.ottla.dev";
 /// The kinds that refer to a cluster through `spec.cluster`.
-pub const MEMBERS: &str = "kafkatopics.ottla.dev,kafkausers.ottla.dev";
+pub const TOPIC_AND_USER_KINDS: &str = "kafkatopics.ottla.dev,kafkausers.ottla.dev";
 
 /// The metadata that every stored object has.
 #[derive(Debug, Default, Deserialize)]

@@ -13,7 +13,7 @@ use ottla_api::user::EXPORTED_AT;
 use serde_json::{Value, json};
 
 use super::{members, plan, to_portable};
-use crate::cluster::{Cluster, MEMBERS};
+use crate::cluster::{Cluster, TOPIC_AND_USER_KINDS};
 use crate::kubectl::Kubectl;
 use crate::object::{TENANT, kind, remove};
 
@@ -66,7 +66,7 @@ impl Export {
 /// Prints the cluster, its topics, users and tenants, for version control.
 pub fn print_manifests(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     let resource = kubectl.get(&cluster.reference())?.context("the cluster has been deleted")?;
-    let mut objects: Vec<Value> = kubectl.list(&[MEMBERS])?;
+    let mut objects: Vec<Value> = kubectl.list(&[TOPIC_AND_USER_KINDS])?;
     objects.extend(tenants(kubectl)?);
 
     let mut warnings = Vec::new();
@@ -82,7 +82,7 @@ pub fn print_manifests(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<(
 pub fn read_objects(kubectl: &Kubectl, cluster: &str) -> anyhow::Result<Vec<Value>> {
     // List users before Secrets, so that no exported user lacks its Secret.
     let mut objects: Vec<Value> =
-        kubectl.list(&[&format!("{MEMBERS},kafkaobjectstores.ottla.dev,secrets")])?;
+        kubectl.list(&[&format!("{TOPIC_AND_USER_KINDS},kafkaobjectstores.ottla.dev,secrets")])?;
     objects.extend(tenants(kubectl)?);
 
     // Without tenants, an export must not need a permission on ConfigMaps.

@@ -69,7 +69,7 @@ fn report(
     }
 
     // A topic with a misspelled `spec.cluster` would otherwise be reported for no cluster.
-    problems.extend(member_findings(cluster, &dependents.orphans));
+    problems.extend(dependent_findings(cluster, &dependents.orphans));
     for finding in problems {
         let kubectl =
             kubectl.with_namespace(finding.namespace.as_ref().unwrap_or(&cluster.metadata.namespace));
@@ -159,7 +159,7 @@ pub fn findings(cluster: &Cluster, unreconciled: &[DependentResource]) -> Vec<Fi
     problems.extend(
         (!security_blockers.is_empty()).then(|| Finding::new(CLUSTER, "Closing", &security_blockers, None)),
     );
-    problems.extend(member_findings(cluster, unreconciled));
+    problems.extend(dependent_findings(cluster, unreconciled));
     problems
 }
 
@@ -239,7 +239,7 @@ fn export_finding(cluster: &Cluster) -> Option<Finding> {
 }
 
 /// Groups resources with the same kind, reason and message into one finding.
-fn member_findings(cluster: &Cluster, resources: &[DependentResource]) -> Vec<Finding> {
+fn dependent_findings(cluster: &Cluster, resources: &[DependentResource]) -> Vec<Finding> {
     let mut groups = std::collections::BTreeMap::<_, Vec<&Metadata>>::new();
     for DependentResource { kind, metadata, conditions, .. } in resources {
         let ready = conditions::find(ConditionType::Ready, conditions);

@@ -87,7 +87,7 @@ fn groups_topics_with_the_same_problem_into_one_finding() {
     let topics: Vec<DependentResource> = serde_json::from_value((0..7).map(topic).collect()).unwrap();
     let demo = cluster(&json!({}), &json!({}));
 
-    let headlines = Vec::from_iter(member_findings(&demo, &topics).iter().map(Finding::headline));
+    let headlines = Vec::from_iter(dependent_findings(&demo, &topics).iter().map(Finding::headline));
     assert_eq!(headlines, ["ClusterNotReady: KafkaTopic t0, t1, t2, t3, t4 and 2 more: it starts"]);
 }
 
@@ -124,7 +124,7 @@ fn reports_a_secondary_reason_as_a_separate_finding() {
 fn a_resource_of_a_tenant_is_named_and_described_in_its_namespace() {
     let user = json!({"kind": "KafkaUser", "metadata": {"name": "app", "namespace": "red"}});
     let all =
-        member_findings(&cluster(&json!({}), &json!({})), &[DependentResource::try_from(user).unwrap()]);
+        dependent_findings(&cluster(&json!({}), &json!({})), &[DependentResource::try_from(user).unwrap()]);
 
     assert!(all[0].headline().starts_with("NotSeen: KafkaUser red/app: "));
     assert_eq!(all[0].namespace.as_deref(), Some("red"));

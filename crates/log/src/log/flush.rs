@@ -268,7 +268,7 @@ impl Log {
     ///
     /// # Errors
     /// When a file cannot be renamed.
-    pub fn publish(mut self) -> Result<bool, LogError> {
+    pub fn finish_close(mut self) -> Result<bool, LogError> {
         self.epochs.publish()
     }
 

@@ -218,7 +218,7 @@ impl Raft {
 
         let Role::Prospective(ballot) = &self.role else { return false };
         if now >= ballot.deadline {
-            self.lost_ballots = self.lost_ballots.saturating_add(1);
+            self.failed_elections = self.failed_elections.saturating_add(1);
             // The other voters may still reach the leader, so try to follow it again.
             match self.leader.clone() {
                 Some(leader) if self.endpoint_of(&leader).is_some() => {
@@ -255,7 +255,7 @@ impl Raft {
 
         let Role::Candidate(ballot) = &self.role else { return false };
         if now >= ballot.deadline {
-            self.lost_ballots = self.lost_ballots.saturating_add(1);
+            self.failed_elections = self.failed_elections.saturating_add(1);
             let deadline = now.saturating_add(self.ballot_timeout());
             self.role = if self.can_start_election() {
                 Role::Prospective(Ballot::new(self.config.local.id, deadline))

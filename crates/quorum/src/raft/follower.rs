@@ -81,7 +81,7 @@ impl Raft {
             return;
         }
 
-        self.lost_ballots = 0;
+        self.failed_elections = 0;
         state.fetch_deadline = fetch_deadline;
         state.has_fetched = true;
 

@@ -83,7 +83,7 @@ impl Raft {
         };
         if end > start {
             leader_state.is_active = true;
-            self.lost_ballots = 0;
+            self.failed_elections = 0;
             self.advance_high_watermark(end);
         }
     }

@@ -272,7 +272,7 @@ pub struct Raft {
     is_stopping: bool,
     /// The number of ballots, including pre-votes, that timed out since this node last fetched from a leader
     /// or was the active leader.
-    lost_ballots: u32,
+    failed_elections: u32,
     /// The time of the last event.
     now: i64,
     out: Vec<Command>,
@@ -315,7 +315,7 @@ impl Raft {
             peers,
             random,
             is_stopping: false,
-            lost_ballots: 0,
+            failed_elections: 0,
             now,
             out: Vec::new(),
         };
@@ -708,7 +708,7 @@ impl Raft {
     /// it grows to eight times the election timeout, because the other voters may be starved of CPU. The
     /// interval between ballots does not grow, so a restarted node can take part immediately.
     fn ballot_timeout(&mut self) -> i64 {
-        self.election_timeout() << self.lost_ballots.min(MAX_BALLOT_BACKOFF_SHIFT)
+        self.election_timeout() << self.failed_elections.min(MAX_BALLOT_BACKOFF_SHIFT)
     }
 
     /// Whether a request is addressed to this replica. A request without a voter key always is.

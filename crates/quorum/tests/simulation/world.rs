@@ -137,7 +137,7 @@ pub fn run(seed: u64, has_follower: bool) -> Result<Counters, Violation> {
     Ok(cluster.counters)
 }
 
-fn directory(id: i32, generation: u8) -> Uuid {
+fn new_directory_id(id: i32, generation: u8) -> Uuid {
     let mut bytes = [generation; 16];
     bytes[0] = u8::try_from(id).expect("few nodes");
     bytes[15] = 7;
@@ -163,7 +163,7 @@ impl SimulatedCluster {
         let ids = 1..=count + observers;
 
         let voters = (1..=count).fold(VoterSet::default(), |set, id| {
-            let directory = if is_static { Uuid::ZERO } else { directory(id, 1) };
+            let directory = if is_static { Uuid::ZERO } else { new_directory_id(id, 1) };
             set.with(Voter::standalone(id, directory, vec![endpoint(id)]))
         });
         let nodes = ids.map(|id| {
@@ -171,8 +171,8 @@ impl SimulatedCluster {
             let initial_voters = (!is_static && id <= count).then_some(&voters);
             Node {
                 id,
-                directory_id: directory(id, 1),
-                disk: format(&root, initial_voters),
+                directory_id: new_directory_id(id, 1),
+                disk: format_disk(&root, initial_voters),
                 root,
                 has_static_voters: is_static,
                 quorum: None,
@@ -445,7 +445,7 @@ impl SimulatedCluster {
             Packet::Request { from, known_as, correlation, request } => {
                 let caller = Caller::Node { id: from, known_as, correlation };
                 let vote = requested_vote(&request);
-                let token = self.token(index, caller);
+                let token = self.register_request(index, caller);
                 self.with_vote(index, vote, |quorum| {
                     quorum.receive(Inbound::Request { token, request }, clock)
                 })
@@ -491,7 +491,7 @@ impl SimulatedCluster {
         self.check_and_send(index)
     }
 
-    fn token(&mut self, index: usize, caller: Caller) -> RequestToken {
+    fn register_request(&mut self, index: usize, caller: Caller) -> RequestToken {
         let node = &mut self.nodes[index];
         node.next_token += 1;
         node.pending_requests.insert(node.next_token, caller);
@@ -554,7 +554,7 @@ impl SimulatedCluster {
         let Some(request) = self.nodes.iter().find_map(change) else { return Ok(()) };
 
         let clock = self.clock();
-        let token = self.token(index, Caller::Administrator);
+        let token = self.register_request(index, Caller::Administrator);
         self.with_quorum(index, |quorum| quorum.receive(Inbound::Request { token, request }, clock))
     }
 
@@ -672,9 +672,9 @@ impl SimulatedCluster {
         let generation = u8::try_from(self.counters.new_disks + 1).unwrap_or(99);
         let node = &mut self.nodes[index];
         node.quorum = None;
-        node.directory_id = directory(node.id, generation);
+        node.directory_id = new_directory_id(node.id, generation);
         node.root = node.root.with_file_name(format!("node-{}-{generation}", node.id));
-        node.disk = format(&node.root, None);
+        node.disk = format_disk(&node.root, None);
         node.has_static_voters = false;
         node.restart_at = self.now + 100;
         Ok(())
@@ -741,7 +741,7 @@ impl SimulatedCluster {
     }
 }
 
-fn format(root: &std::path::Path, voters: Option<&VoterSet>) -> FaultyDisk {
+fn format_disk(root: &std::path::Path, voters: Option<&VoterSet>) -> FaultyDisk {
     let disk = FaultyDisk::in_memory();
     disk.create_dir_all(root).expect("created");
     bootstrap::write(&disk, root, &Bootstrap::default(), START_TIME_MS).expect("written");

@@ -14,7 +14,7 @@ use super::http::Connector;
 use super::{classify, retry};
 use crate::config::azure::{AzureConfig, AzureCredentials, KEY, SAS};
 use crate::config::identity::{AzureIdentity, process_environment};
-use crate::config::{CloudConfig, Secret, invalid, unusable};
+use crate::config::{CloudConfig, Secret, client_build_error, invalid};
 use crate::error::denied;
 use crate::{StoreConfigError, StoreError};
 
@@ -50,7 +50,7 @@ pub(super) fn client(
     let builder = builder.with_credentials(Arc::clone(&credentials)).with_http_connector(http.clone());
     let container_url = format!("{}/{}", cloud.endpoint, cloud.bucket);
     let deleter = BlobDeleter { container_url, account: azure.account.clone(), credentials, http };
-    Ok((builder.build().map_err(unusable)?, deleter))
+    Ok((builder.build().map_err(client_build_error)?, deleter))
 }
 
 impl BlobDeleter {
@@ -58,10 +58,10 @@ impl BlobDeleter {
         let url = format!("{}/{}", self.container_url, percent_encode(path.as_ref()));
         let request = hyper::Request::delete(url).header(CONTENT_LENGTH, 0).body(HttpRequestBody::empty());
         let mut request = request.map_err(|error| classify::transport(&error))?;
-        let credential = self.credentials.get_credential().await.map_err(classify::library)?;
+        let credential = self.credentials.get_credential().await.map_err(classify::object_store_error)?;
         AzureAuthorizer::new(&credential, &self.account)
             .try_authorize(&mut request)
-            .map_err(classify::library)?;
+            .map_err(classify::object_store_error)?;
         self.http.send(request).await.map(drop)
     }
 }
@@ -79,7 +79,7 @@ fn identity(
         .with_client_id(identity.client_id)
         .with_tenant_id(identity.tenant_id)
         .with_federated_token_file(identity.token_file);
-    Ok(delegate(builder.build().map_err(unusable)?.credentials()))
+    Ok(delegate(builder.build().map_err(client_build_error)?.credentials()))
 }
 
 fn from_secret(

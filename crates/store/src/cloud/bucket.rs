@@ -9,15 +9,17 @@ use object_store::path::Path;
 use object_store::{Attribute, Attributes, GetOptions, ObjectMeta, PutMode, PutOptions};
 
 use super::clients::Clients;
-use super::http::{Connector, Streamed};
+use super::http::{Connector, StreamedRead};
 use super::progress::RequestProgress;
 use super::retry::RequestQueue;
 use super::window::SendWindow;
 use super::{azure, classify, gcs, s3};
 use crate::config::{CloudConfig, Service};
 use crate::error::{if_found, unavailable};
-use crate::extent::Extent;
-use crate::limits::{CONCURRENT_READS, CONCURRENT_WRITES, Limit, PART_BYTES, Timeouts, run_with_timeout};
+use crate::extent::ReadRange;
+use crate::limits::{
+    CONCURRENT_READS, CONCURRENT_WRITES, FifoSemaphore, PART_BYTES, Timeouts, run_with_timeout,
+};
 use crate::page::PageBuilder;
 use crate::{ObjectMetadata, ObjectPage, StoreConfig, StoreConfigError, StoreError, StoreErrorKind, key};
 
@@ -29,7 +31,7 @@ pub(super) struct Bucket {
     pub(super) attributes: Attributes,
     pub(super) timeouts: Timeouts,
     pub(super) upload_budget_bytes: usize,
-    pub(super) upload_buffers: Limit,
+    pub(super) upload_buffers: FifoSemaphore,
     pub(super) window: SendWindow,
     pub(super) writes: RequestQueue,
     reads: RequestQueue,
@@ -73,7 +75,7 @@ impl Bucket {
             attributes,
             timeouts,
             upload_budget_bytes: store.upload_budget_bytes,
-            upload_buffers: Limit::new(store.upload_budget_bytes),
+            upload_buffers: FifoSemaphore::new(store.upload_budget_bytes),
             window: SendWindow::new(store.upload_budget_bytes, timeouts),
             writes: RequestQueue::new(CONCURRENT_WRITES + parts, timeouts),
             reads: RequestQueue::new(CONCURRENT_READS, timeouts),
@@ -100,7 +102,7 @@ impl Bucket {
         self.window.send(data.len(), self.writes.call(put)).await.map(drop)
     }
 
-    pub(super) async fn read(&self, key: &str, read_range: Extent) -> Result<Bytes, StoreError> {
+    pub(super) async fn read(&self, key: &str, read_range: ReadRange) -> Result<Bytes, StoreError> {
         if read_range.is_empty() {
             return Ok(Bytes::new());
         }
@@ -112,8 +114,8 @@ impl Bucket {
     /// would be mistaken for a missing object.
     pub(super) async fn stat(&self, key: &str) -> Result<Option<ObjectMetadata>, StoreError> {
         let path = key::parse(key)?;
-        let first_byte = Extent::Range(0..1);
-        let empty_object = Extent::Whole { max_bytes: 0 };
+        let first_byte = ReadRange::Range(0..1);
+        let empty_object = ReadRange::Whole { max_bytes: 0 };
 
         let mut outcome = self.download(&path, &first_byte).await;
         if outcome.as_ref().is_err_and(|error| error.kind == StoreErrorKind::Corrupt) {
@@ -125,7 +127,7 @@ impl Bucket {
     async fn download(
         &self,
         path: &Path,
-        read_range: &Extent,
+        read_range: &ReadRange,
     ) -> Result<(Bytes, ObjectMetadata), StoreError> {
         let progress = self.reads.progress();
         self.reads.run_with(&progress, || self.read_once(path, read_range, &progress)).await
@@ -134,23 +136,24 @@ impl Bucket {
     async fn read_once(
         &self,
         path: &Path,
-        read_range: &Extent,
+        read_range: &ReadRange,
         progress: &RequestProgress<'_>,
     ) -> Result<(Bytes, ObjectMetadata), StoreError> {
         let mut options = GetOptions::default();
-        options.extensions.insert(Streamed(read_range.clone()));
-        if let Extent::Range(range) = read_range {
+        options.extensions.insert(StreamedRead(read_range.clone()));
+        if let ReadRange::Range(range) = read_range {
             options.range = Some(range.clone().into());
         }
 
-        let response = self.clients.plain.get_opts(path, options).await.map_err(classify::library)?;
+        let response =
+            self.clients.plain.get_opts(path, options).await.map_err(classify::object_store_error)?;
         let metadata = metadata(&response.meta);
-        let (_, length) = read_range.locate(metadata.size)?;
+        let (_, length) = read_range.resolve_bounds(metadata.size)?;
 
         let mut data = Vec::with_capacity(length.min(MAX_RESERVED_BYTES));
         let mut body = response.into_stream();
         while data.len() <= length
-            && let Some(chunk) = body.try_next().await.map_err(classify::library)?
+            && let Some(chunk) = body.try_next().await.map_err(classify::object_store_error)?
         {
             progress.received(data.len(), data.len() + chunk.len());
             data.extend_from_slice(&chunk);
@@ -181,7 +184,7 @@ impl Bucket {
 
         let mut outcomes = self.clients.plain.delete_stream(stream::iter(paths).map(Ok).boxed());
         while let Some(outcome) = outcomes.next().await {
-            if_found(outcome.map_err(classify::library))?;
+            if_found(outcome.map_err(classify::object_store_error))?;
         }
         Ok(())
     }

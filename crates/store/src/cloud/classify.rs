@@ -45,7 +45,7 @@ pub(super) fn transport(error: &(dyn Error + 'static)) -> StoreError {
 }
 
 /// Extracts the connector or credentials error that `object_store` has wrapped.
-pub(super) fn library(error: object_store::Error) -> StoreError {
+pub(super) fn object_store_error(error: object_store::Error) -> StoreError {
     if let Some(cause) = causes(&error).find_map(|cause| cause.downcast_ref::<StoreError>()) {
         return cause.clone();
     }

@@ -30,10 +30,9 @@ where
 
 /// Wraps a provider of the library, so that its failures are not mistaken for those of the store.
 pub(super) fn delegate<C: 'static>(inner: &Provider<C>) -> Provider<C> {
-    provider(
-        Arc::clone(inner),
-        |inner| async move { inner.get_credential().await.map_err(classify::library) },
-    )
+    provider(Arc::clone(inner), |inner| async move {
+        inner.get_credential().await.map_err(classify::object_store_error)
+    })
 }
 
 /// A provider that always fails, for a workload identity that the platform did not inject. It lets the broker

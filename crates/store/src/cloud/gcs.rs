@@ -12,7 +12,7 @@ use super::credentials::{Provider, provider, read, single_line};
 use super::http::Connector;
 use super::{classify, retry};
 use crate::config::gcs::{GcsCredentials, JSON};
-use crate::config::{CloudConfig, Secret, invalid, unusable};
+use crate::config::{CloudConfig, Secret, client_build_error, invalid};
 use crate::error::denied;
 use crate::{StoreConfigError, StoreError};
 
@@ -64,7 +64,7 @@ pub(super) fn client(
         }
     };
 
-    builder.with_credentials(credentials).build().map_err(unusable)
+    builder.with_credentials(credentials).build().map_err(client_build_error)
 }
 
 impl JsonCredentials {
@@ -75,7 +75,7 @@ impl JsonCredentials {
             Some((last, provider)) if last == text => provider,
             _ => self.parse(&text)?,
         };
-        parsed.insert((text, provider)).1.get_credential().await.map_err(classify::library)
+        parsed.insert((text, provider)).1.get_credential().await.map_err(classify::object_store_error)
     }
 
     fn parse(&self, text: &str) -> Result<Provider<GcpCredential>, StoreError> {

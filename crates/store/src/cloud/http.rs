@@ -23,21 +23,21 @@ use super::dialer::Dialer;
 use super::error_detail::SentSecrets;
 use super::{classify, tls};
 use crate::config::proxy::ProxyConfig;
-use crate::config::{CloudConfig, unusable};
+use crate::config::{CloudConfig, client_build_error};
 use crate::error::unavailable;
-use crate::extent::Extent;
+use crate::extent::ReadRange;
 use crate::{StoreConfigError, StoreError};
 
 /// S3 closes idle connections after about 20 seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Each connection can keep a read buffer of this size.
 const BUFFER_BYTES: usize = 128 << 10;
-const MAX_DOCUMENT_BYTES: usize = 16 << 20;
+const MAX_BUFFERED_BODY_BYTES: usize = 16 << 20;
 const MAX_ERROR_BYTES: usize = 64 << 10;
 
 /// Marks a read of an object. Its caller streams the response and limits its size.
 #[derive(Debug, Clone)]
-pub(super) struct Streamed(pub(super) Extent);
+pub(super) struct StreamedRead(pub(super) ReadRange);
 
 #[derive(Debug, Clone)]
 pub(super) struct Connector {
@@ -65,7 +65,7 @@ impl Connector {
             .pool_idle_timeout(IDLE_TIMEOUT)
             .http1_max_buf_size(BUFFER_BYTES)
             .build(https.enable_http1().wrap_connector(Dialer { proxy: proxy.clone() }));
-        Ok(Self { client, origin: url.parse().map_err(unusable)?, tls, proxy })
+        Ok(Self { client, origin: url.parse().map_err(client_build_error)?, tls, proxy })
     }
 
     /// Sends a request once. Any status other than 2xx is an error.
@@ -73,7 +73,7 @@ impl Connector {
         check_origin(&self.origin, request.uri())?;
         let agent = HeaderValue::from_static(concat!("ottla/", env!("CARGO_PKG_VERSION")));
         request.headers_mut().entry(USER_AGENT).or_insert(agent);
-        let streamed = request.extensions_mut().remove::<Streamed>();
+        let streamed = request.extensions_mut().remove::<StreamedRead>();
         let secrets = SentSecrets::of(request.uri(), request.headers());
 
         let response = self.client.request(request).await.map_err(|error| {
@@ -86,14 +86,14 @@ impl Connector {
             return Err(classify::response(head.status, &head.headers, &text, &secrets));
         }
 
-        let body = if let Some(Streamed(range)) = streamed {
+        let body = if let Some(StreamedRead(range)) = streamed {
             // Azurite responds with 206 instead of 416 to a range that starts at the end of the object.
             if let Some(size) = object_size(&head.headers) {
-                range.locate(size)?;
+                range.resolve_bounds(size)?;
             }
             HttpResponseBody::new(body.map_err(|error| http_error(classify::transport(&error))))
         } else {
-            let body = Limited::new(body, MAX_DOCUMENT_BYTES).collect().await;
+            let body = Limited::new(body, MAX_BUFFERED_BODY_BYTES).collect().await;
             body.map_err(|error| classify::transport(&*error))?.to_bytes().into()
         };
         Ok(HttpResponse::from_parts(head, body))

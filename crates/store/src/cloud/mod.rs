@@ -29,7 +29,7 @@ use object_store::PutMode;
 
 use crate::config::CloudConfig;
 use crate::error::{describe, name_deletion};
-use crate::extent::Extent;
+use crate::extent::ReadRange;
 use crate::{
     ObjectMetadata, ObjectPage, Store, StoreConfig, StoreConfigError, StoreError, StoreFuture, UploadSource,
 };
@@ -74,11 +74,11 @@ impl Store for CloudStore {
     }
 
     fn get<'a>(&'a self, key: &'a str, max_bytes: usize) -> StoreFuture<'a, Bytes> {
-        self.with_error_context("read", key, self.bucket.read(key, Extent::Whole { max_bytes }))
+        self.with_error_context("read", key, self.bucket.read(key, ReadRange::Whole { max_bytes }))
     }
 
     fn get_range<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
-        self.with_error_context("read", key, self.bucket.read(key, Extent::Range(range)))
+        self.with_error_context("read", key, self.bucket.read(key, ReadRange::Range(range)))
     }
 
     fn delete<'a>(&'a self, keys: &'a [String]) -> StoreFuture<'a, ()> {

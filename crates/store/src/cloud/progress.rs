@@ -10,7 +10,7 @@ use crate::StoreError;
 use crate::limits::timed_out;
 
 /// The minimum that counts as progress, so that a trickle of bytes cannot keep a request alive for days.
-pub(super) const STEP_BYTES: usize = 64 << 10;
+pub(super) const MIN_PROGRESS_BYTES: usize = 64 << 10;
 
 /// The time from which a timeout counts.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ impl Stopwatch {
         *self.0.lock() = Instant::now();
     }
 
-    pub(super) fn discount(&self, time: Duration) {
+    pub(super) fn subtract(&self, time: Duration) {
         *self.0.lock() += time;
     }
 }
@@ -48,8 +48,8 @@ impl<'a> RequestProgress<'a> {
 
     /// The response body has grown from `before` to `after` bytes.
     pub(super) fn received(&self, before: usize, after: usize) {
-        if before / STEP_BYTES < after / STEP_BYTES {
-            self.operation.discount(self.attempt.elapsed());
+        if before / MIN_PROGRESS_BYTES < after / MIN_PROGRESS_BYTES {
+            self.operation.subtract(self.attempt.elapsed());
             self.attempt.restart();
             self.queue.restart();
         }
@@ -57,7 +57,7 @@ impl<'a> RequestProgress<'a> {
 }
 
 /// Runs `work`, and fails once the time without progress reaches `limit`.
-pub(super) async fn unless_stalled<T>(
+pub(super) async fn with_stall_timeout<T>(
     limit: Duration,
     stalled_for: impl Fn() -> Duration,
     work: impl Future<Output = Result<T, StoreError>>,

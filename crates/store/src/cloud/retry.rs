@@ -9,15 +9,15 @@ use object_store::RetryConfig;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::classify;
-use super::progress::{RequestProgress, Stopwatch, unless_stalled};
+use super::progress::{RequestProgress, Stopwatch, with_stall_timeout};
 use crate::error::{failure, unavailable};
-use crate::limits::{Limit, Timeouts};
+use crate::limits::{FifoSemaphore, Timeouts};
 use crate::{StoreError, StoreErrorKind, StoreFuture};
 
 /// Runs one class of requests, either reads or writes.
 #[derive(Debug)]
 pub(super) struct RequestQueue {
-    limit: Limit,
+    limit: FifoSemaphore,
     timeouts: Timeouts,
     /// The time since any request last made progress.
     since_progress: Stopwatch,
@@ -25,7 +25,7 @@ pub(super) struct RequestQueue {
 
 impl RequestQueue {
     pub(super) fn new(concurrency: usize, timeouts: Timeouts) -> Self {
-        Self { limit: Limit::new(concurrency), timeouts, since_progress: Stopwatch::start() }
+        Self { limit: FifoSemaphore::new(concurrency), timeouts, since_progress: Stopwatch::start() }
     }
 
     /// Runs a request that is a single `object_store` call.
@@ -33,7 +33,7 @@ impl RequestQueue {
         &'a self,
         request: impl Fn() -> BoxFuture<'a, object_store::Result<T>> + Send + Sync + 'a,
     ) -> StoreFuture<'a, T> {
-        Box::pin(self.run(move || request().map_err(classify::library)))
+        Box::pin(self.run(move || request().map_err(classify::object_store_error)))
     }
 
     pub(super) async fn run<T, F>(&self, request: impl Fn() -> F) -> Result<T, StoreError>
@@ -57,7 +57,7 @@ impl RequestQueue {
         F: Future<Output = Result<T, StoreError>>,
     {
         // The permit is also held during backoff, so that a throttling store gets fewer requests.
-        let _permit = self.admit(&progress.operation).await?;
+        let _permit = self.acquire_permit(&progress.operation).await?;
 
         let mut last_error = None;
         let attempts = async {
@@ -73,7 +73,7 @@ impl RequestQueue {
             }
         };
         let outcome =
-            unless_stalled(self.timeouts.operation, || progress.operation.elapsed(), attempts).await;
+            with_stall_timeout(self.timeouts.operation, || progress.operation.elapsed(), attempts).await;
         outcome.map_err(|timeout| match last_error {
             Some(last_error) => failure(last_error.kind, format!("{timeout} (last error: {last_error})")),
             None => timeout,
@@ -81,11 +81,11 @@ impl RequestQueue {
     }
 
     /// Waits for a permit. Time queued behind requests that make progress does not count toward the timeout.
-    async fn admit(&self, operation: &Stopwatch) -> Result<OwnedSemaphorePermit, StoreError> {
+    async fn acquire_permit(&self, operation: &Stopwatch) -> Result<OwnedSemaphorePermit, StoreError> {
         let stalled_for = || operation.elapsed().min(self.since_progress.elapsed());
-        let permit = unless_stalled(self.timeouts.operation, stalled_for, self.limit.acquire(1)).await?;
+        let permit = with_stall_timeout(self.timeouts.operation, stalled_for, self.limit.acquire(1)).await?;
 
-        operation.discount(operation.elapsed().saturating_sub(stalled_for()));
+        operation.subtract(operation.elapsed().saturating_sub(stalled_for()));
         Ok(permit)
     }
 
@@ -100,7 +100,7 @@ impl RequestQueue {
             request.map(|result| result.unwrap_or_else(|_| Err(unavailable("the response is malformed"))));
 
         stopwatch.restart();
-        unless_stalled(self.timeouts.attempt, || stopwatch.elapsed(), request).await
+        with_stall_timeout(self.timeouts.attempt, || stopwatch.elapsed(), request).await
     }
 }
 
@@ -124,7 +124,7 @@ mod tests {
 
     use tokio::time::{Instant, sleep};
 
-    use super::super::progress::STEP_BYTES;
+    use super::super::progress::MIN_PROGRESS_BYTES;
     use super::{RequestQueue, StoreError, Timeouts};
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -151,7 +151,7 @@ mod tests {
     async fn a_slow_download_and_a_queued_download_succeed_without_retries() {
         let queue = queue();
         let began = Instant::now();
-        let slow = || download(&queue, 0, STEP_BYTES / 10);
+        let slow = || download(&queue, 0, MIN_PROGRESS_BYTES / 10);
 
         futures::future::try_join(slow(), slow()).await.unwrap();
         assert_eq!(began.elapsed().as_secs(), 200);
@@ -159,7 +159,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_download_that_hangs_or_trickles_gets_no_extra_time() {
-        for (burst, rate) in [(0, 0), (10 * STEP_BYTES, 0), (0, 100)] {
+        for (burst, rate) in [(0, 0), (10 * MIN_PROGRESS_BYTES, 0), (0, 100)] {
             let began = Instant::now();
             let error = download(&queue(), burst, rate).await.unwrap_err();
 

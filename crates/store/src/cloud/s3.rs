@@ -11,7 +11,7 @@ use super::http::Connector;
 use super::retry;
 use crate::config::identity::{AwsIdentity, process_environment};
 use crate::config::s3::{S3Config, S3Credentials};
-use crate::config::{CloudConfig, Secret, unusable};
+use crate::config::{CloudConfig, Secret, client_build_error};
 use crate::error::denied;
 use crate::{StoreConfigError, StoreError};
 
@@ -38,12 +38,12 @@ pub(super) fn clients(
     };
 
     let plain = builder.with_credentials(credentials).with_http_connector(http);
-    let writer = with_encryption(plain.clone(), s3).map_err(unusable)?;
+    let writer = with_encryption(plain.clone(), s3).map_err(client_build_error)?;
     let checksum_writer = writer.clone().with_checksum_algorithm(Checksum::SHA256);
     Ok(Clients {
-        plain: Arc::new(plain.build().map_err(unusable)?),
-        writer: Arc::new(writer.build().map_err(unusable)?),
-        checksum_writer: Arc::new(checksum_writer.build().map_err(unusable)?),
+        plain: Arc::new(plain.build().map_err(client_build_error)?),
+        writer: Arc::new(writer.build().map_err(client_build_error)?),
+        checksum_writer: Arc::new(checksum_writer.build().map_err(client_build_error)?),
         sends_checksums: AtomicBool::new(s3.checksum),
     })
 }
@@ -75,7 +75,7 @@ fn identity(
             .with_config(Key::ContainerCredentialsFullUri, identity.endpoint)
             .with_config(Key::ContainerAuthorizationTokenFile, identity.token_file),
     };
-    Ok(delegate(builder.build().map_err(unusable)?.credentials()))
+    Ok(delegate(builder.build().map_err(client_build_error)?.credentials()))
 }
 
 async fn load_keys(keys: Arc<(Secret, Secret, Option<Secret>)>) -> Result<Arc<AwsCredential>, StoreError> {

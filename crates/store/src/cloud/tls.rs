@@ -17,7 +17,7 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStor
 
 use super::credentials::read_text;
 use crate::StoreConfigError;
-use crate::config::{CA_FILE, invalid, unusable};
+use crate::config::{CA_FILE, client_build_error, invalid};
 
 #[derive(Debug)]
 struct StoreVerifier {
@@ -37,13 +37,13 @@ pub(super) fn client_config(ca_file: Option<&Path>) -> Result<ClientConfig, Stor
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let web = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
     let verifier = StoreVerifier {
-        web: web.build().map_err(unusable)?,
+        web: web.build().map_err(client_build_error)?,
         kafka: ServerVerifier { truststore, checks_host: true },
     };
 
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .map_err(unusable)?;
+        .map_err(client_build_error)?;
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }
 

@@ -172,7 +172,7 @@ pub(crate) fn invalid(key: &str, problem: impl Display) -> StoreConfigError {
 }
 
 /// Reports an error from building a client.
-pub(crate) fn unusable(error: impl Display) -> StoreConfigError {
+pub(crate) fn client_build_error(error: impl Display) -> StoreConfigError {
     invalid(BACKEND, format!("cannot be used with these properties: {error}"))
 }
 

@@ -16,7 +16,7 @@ use std::time::UNIX_EPOCH;
 use bytes::Bytes;
 
 use crate::error::{failure, unavailable};
-use crate::extent::Extent;
+use crate::extent::ReadRange;
 use crate::key::{self, STAGING};
 use crate::page::PageBuilder;
 use crate::{ListedObject, ObjectMetadata, ObjectPage, StoreError, StoreErrorKind};
@@ -28,7 +28,7 @@ pub(super) struct Root(pub(super) Arc<Path>);
 
 /// The effect of a write on an object with the same key.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Existing {
+pub(super) enum OverwriteMode {
     Replace,
     Keep,
 }
@@ -44,20 +44,20 @@ impl Root {
     pub(super) fn write(
         &self,
         key: &str,
-        mode: Existing,
+        mode: OverwriteMode,
         fill: impl FnOnce(&mut File) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let (parent, name) = split(key)?;
         self.check()?;
 
         let staging = parent.join(STAGING);
-        let (staged, mut file) = self.stage(&staging, name).map_err(io_failure)?;
+        let (staged, mut file) = self.create_staging_file(&staging, name).map_err(io_failure)?;
         let written = fill(&mut file).and_then(|()| file.sync_all().map_err(io_failure));
         drop_from_page_cache(&file, 0, None);
         // NFS keeps a placeholder for a file that is removed while it is open.
         drop(file);
 
-        let move_result = written.and_then(|()| publish(&staged, &self.0.join(key), mode));
+        let move_result = written.and_then(|()| move_into_place(&staged, &self.0.join(key), mode));
         // If this fails, deleting the key removes the file.
         let _ = fs::remove_file(&staged);
         self.prune(&staging);
@@ -67,7 +67,7 @@ impl Root {
         parent.ancestors().try_for_each(|directory| self.sync(directory)).map_err(io_failure)
     }
 
-    pub(super) fn read(&self, key: &str, range: &Extent) -> Result<Bytes, StoreError> {
+    pub(super) fn read(&self, key: &str, range: &ReadRange) -> Result<Bytes, StoreError> {
         key::parse(key)?;
         let missing = || failure(StoreErrorKind::NotFound, "no such file");
         let mut file = if_present(File::open(self.0.join(key))).map_err(io_failure)?.ok_or_else(missing)?;
@@ -76,7 +76,7 @@ impl Root {
             return Err(missing());
         }
 
-        let (start, length) = range.locate(metadata.len())?;
+        let (start, length) = range.resolve_bounds(metadata.len())?;
         let mut data = Vec::with_capacity(length);
         file.seek(SeekFrom::Start(start)).map_err(io_failure)?;
         if (&file).take(length as u64).read_to_end(&mut data).map_err(io_failure)? < length {
@@ -128,14 +128,15 @@ impl Root {
         let mut pending = BTreeSet::from([directory.to_owned()]);
         while let Some(directory) = pending.pop_first() {
             if page.needs(&directory) {
-                pending.extend(if_present(self.offer_files(&directory, &mut page))?.unwrap_or_default());
+                pending
+                    .extend(if_present(self.add_files_to_page(&directory, &mut page))?.unwrap_or_default());
             }
         }
         Ok(page.finish())
     }
 
     /// Adds the directory's files to the page, and returns its subdirectories.
-    fn offer_files(&self, directory: &str, page: &mut PageBuilder<'_>) -> io::Result<Vec<String>> {
+    fn add_files_to_page(&self, directory: &str, page: &mut PageBuilder<'_>) -> io::Result<Vec<String>> {
         let mut subdirectories = Vec::new();
         for entry in fs::read_dir(self.0.join(directory))? {
             let entry = entry?;
@@ -175,7 +176,7 @@ impl Root {
         Ok(())
     }
 
-    fn stage(&self, staging: &Path, name: &str) -> io::Result<(PathBuf, File)> {
+    fn create_staging_file(&self, staging: &Path, name: &str) -> io::Result<(PathBuf, File)> {
         for _ in 0..STAGING_ATTEMPTS {
             let path = self.0.join(staging).join(format!("{name}.{:016x}", fastrand::u64(..)));
             match self.create_directories(staging).and_then(|()| File::create_new(&path)) {
@@ -230,11 +231,11 @@ fn drop_from_page_cache(file: &File, start: u64, length: Option<NonZeroU64>) {
     let _ = rustix::fs::fadvise(file, start, length, rustix::fs::Advice::DontNeed);
 }
 
-fn publish(staged: &Path, target: &Path, mode: Existing) -> Result<(), StoreError> {
+fn move_into_place(staged: &Path, target: &Path, mode: OverwriteMode) -> Result<(), StoreError> {
     match mode {
-        Existing::Replace => fs::rename(staged, target).map_err(io_failure),
+        OverwriteMode::Replace => fs::rename(staged, target).map_err(io_failure),
         // NFS has no rename that keeps an existing target.
-        Existing::Keep => fs::hard_link(staged, target).map_err(|error| match error.kind() {
+        OverwriteMode::Keep => fs::hard_link(staged, target).map_err(|error| match error.kind() {
             ErrorKind::AlreadyExists => failure(StoreErrorKind::AlreadyExists, "the file already exists"),
             _ => io_failure(error),
         }),

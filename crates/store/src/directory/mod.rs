@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use files::{Existing, Root, io_failure};
+use files::{OverwriteMode, Root, io_failure};
 
 use crate::error::{describe, name_deletion, unavailable};
-use crate::extent::Extent;
-use crate::limits::{self, CONCURRENT_READS, CONCURRENT_WRITES, Limit, Timeouts};
+use crate::extent::ReadRange;
+use crate::limits::{self, CONCURRENT_READS, CONCURRENT_WRITES, FifoSemaphore, Timeouts};
 use crate::page::PageBuilder;
 use crate::{ObjectMetadata, ObjectPage, Store, StoreConfig, StoreError, StoreFuture, UploadSource, source};
 
@@ -28,8 +28,8 @@ pub(crate) struct DirectoryStore {
     location: String,
     timeouts: Timeouts,
     upload_budget_bytes: usize,
-    reads: Limit,
-    writes: Limit,
+    reads: FifoSemaphore,
+    writes: FifoSemaphore,
 }
 
 impl DirectoryStore {
@@ -39,8 +39,8 @@ impl DirectoryStore {
             location: config.backend.location(),
             timeouts: config.timeouts,
             upload_budget_bytes: config.upload_budget_bytes,
-            reads: Limit::new(CONCURRENT_READS),
-            writes: Limit::new(CONCURRENT_WRITES),
+            reads: FifoSemaphore::new(CONCURRENT_READS),
+            writes: FifoSemaphore::new(CONCURRENT_WRITES),
         }
     }
 
@@ -48,7 +48,7 @@ impl DirectoryStore {
         &self,
         verb: &str,
         key: &str,
-        limit: &Limit,
+        limit: &FifoSemaphore,
         timeout: Duration,
         work: impl FnOnce(&Root, &str) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
@@ -72,13 +72,13 @@ impl DirectoryStore {
             .map_err(|error| describe(&error, verb, &self.location, key))
     }
 
-    fn write<'a>(&'a self, key: &'a str, data: Bytes, existing: Existing) -> StoreFuture<'a, ()> {
+    fn write<'a>(&'a self, key: &'a str, data: Bytes, existing: OverwriteMode) -> StoreFuture<'a, ()> {
         Box::pin(self.run("write", key, &self.writes, self.timeouts.operation, move |root, key| {
             root.write(key, existing, |file| file.write_all(&data).map_err(io_failure))
         }))
     }
 
-    async fn read(&self, key: &str, extent: Extent) -> Result<Bytes, StoreError> {
+    async fn read(&self, key: &str, extent: ReadRange) -> Result<Bytes, StoreError> {
         if extent.is_empty() {
             return Ok(Bytes::new());
         }
@@ -89,11 +89,11 @@ impl DirectoryStore {
 
 impl Store for DirectoryStore {
     fn put<'a>(&'a self, key: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
-        self.write(key, data, Existing::Replace)
+        self.write(key, data, OverwriteMode::Replace)
     }
 
     fn create<'a>(&'a self, key: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
-        self.write(key, data, Existing::Keep)
+        self.write(key, data, OverwriteMode::Keep)
     }
 
     fn upload<'a>(&'a self, key: &'a str, source: Arc<dyn UploadSource>) -> StoreFuture<'a, ()> {
@@ -101,7 +101,7 @@ impl Store for DirectoryStore {
             let size = source.size();
             let (caller, _waiting) = tokio::sync::oneshot::channel::<()>();
             let copy = move |root: &Root, key: &str| {
-                root.write(key, Existing::Replace, |file| {
+                root.write(key, OverwriteMode::Replace, |file| {
                     source::parts(size, CHUNK_BYTES).try_for_each(|range| {
                         file.write_all(&source::read(&*source, range)?).map_err(io_failure)?;
                         if caller.is_closed() { Err(unavailable("canceled")) } else { Ok(()) }
@@ -114,11 +114,11 @@ impl Store for DirectoryStore {
     }
 
     fn get<'a>(&'a self, key: &'a str, max_bytes: usize) -> StoreFuture<'a, Bytes> {
-        Box::pin(self.read(key, Extent::Whole { max_bytes }))
+        Box::pin(self.read(key, ReadRange::Whole { max_bytes }))
     }
 
     fn get_range<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
-        Box::pin(self.read(key, Extent::Range(range)))
+        Box::pin(self.read(key, ReadRange::Range(range)))
     }
 
     fn delete<'a>(&'a self, keys: &'a [String]) -> StoreFuture<'a, ()> {

@@ -39,7 +39,7 @@ pub type SendOutcome = Result<(usize, i64), Str>;
 pub struct Producer<T> {
     client: Client,
     topic: Str,
-    queues: RecordAccumulator<T>,
+    accumulator: RecordAccumulator<T>,
     connections: BTreeMap<i32, BrokerConnection<T>>,
     /// Batches to retry, in send order.
     failed: Vec<Batch<T>>,
@@ -62,7 +62,7 @@ impl<T> Producer<T> {
         client.api_timeout = settings.max_block;
 
         let needs_producer_id = settings.is_idempotent;
-        let queues =
+        let accumulator =
             RecordAccumulator::new(settings, usize::try_from(crate::java::now()).unwrap_or_default());
         let connections = BTreeMap::new();
         let failed = Vec::new();
@@ -70,7 +70,7 @@ impl<T> Producer<T> {
         let mut producer = Self {
             client,
             topic: topic.into(),
-            queues,
+            accumulator,
             connections,
             failed,
             delivered,
@@ -88,21 +88,21 @@ impl<T> Producer<T> {
     /// Queues a record. Waits while `buffer.memory` is full.
     pub async fn send(&mut self, record: Record<'_>, tag: T, now: Instant) -> anyhow::Result<()> {
         let size = record.size();
-        let ProducerSettings { max_request_size, buffer_memory, .. } = self.queues.settings;
+        let ProducerSettings { max_request_size, buffer_memory, .. } = self.accumulator.settings;
         if size > max_request_size.min(buffer_memory) {
             let reason = format!("a record of {size} bytes is larger than max.request.size or buffer.memory");
             self.delivered.push((tag, Err(reason.into())));
             return Ok(());
         }
 
-        while self.queues.buffered_bytes() + size > buffer_memory {
+        while self.accumulator.buffered_bytes() + size > buffer_memory {
             self.flush_step().await?;
         }
 
         if let Some(transaction) = &mut self.transaction {
             transaction.started_at.get_or_insert(now);
         }
-        let has_closed_batch = self.queues.push(record, tag, now);
+        let has_closed_batch = self.accumulator.push(record, tag, now);
 
         if now >= self.polled_at + RESPONSE_POLL_INTERVAL {
             self.polled_at = now;
@@ -124,7 +124,7 @@ impl<T> Producer<T> {
 
     /// One step of [`Producer::flush`]. Returns false if no records were pending.
     pub async fn drain(&mut self) -> anyhow::Result<bool> {
-        if self.queues.buffered_bytes() == 0 {
+        if self.accumulator.buffered_bytes() == 0 {
             return Ok(false);
         }
         self.flush_step().await.map(|()| true)
@@ -165,9 +165,9 @@ impl<T> Producer<T> {
     /// Sends without lingering, and waits for progress.
     async fn flush_step(&mut self) -> anyhow::Result<()> {
         self.is_flushing = true;
-        let buffered = self.queues.buffered_bytes();
+        let buffered = self.accumulator.buffered_bytes();
         self.dispatch().await?;
-        if self.queues.buffered_bytes() == buffered {
+        if self.accumulator.buffered_bytes() == buffered {
             self.wait().await;
         }
         self.is_flushing = false;
@@ -175,13 +175,13 @@ impl<T> Producer<T> {
     }
 
     /// The brokers that can accept a request, each with the time at which a batch for it is ready.
-    fn due(&self) -> impl Iterator<Item = (i32, Instant)> {
-        let ProducerSettings { linger, max_in_flight, .. } = self.queues.settings;
+    fn ready_times(&self) -> impl Iterator<Item = (i32, Instant)> {
+        let ProducerSettings { linger, max_in_flight, .. } = self.accumulator.settings;
         let can_send = move |id: &i32| {
             !self.is_recovering()
                 && self.connections.get(id).is_none_or(|connection| connection.can_send(max_in_flight))
         };
-        let due = self.queues.due(if self.is_flushing { Duration::ZERO } else { linger });
+        let due = self.accumulator.ready_times(if self.is_flushing { Duration::ZERO } else { linger });
         due.filter_map(move |(leader, at)| Some((leader.filter(can_send)?, at)))
     }
 
@@ -190,9 +190,9 @@ impl<T> Producer<T> {
     }
 
     /// The time of the next metadata refresh.
-    fn refresh_due(&self) -> Instant {
-        let lacks_leader = self.queues.due(Duration::ZERO).any(|(leader, _)| leader.is_none());
-        let age = if lacks_leader { self.client.backoff } else { self.queues.settings.metadata_max_age };
+    fn next_refresh_at(&self) -> Instant {
+        let lacks_leader = self.accumulator.ready_times(Duration::ZERO).any(|(leader, _)| leader.is_none());
+        let age = if lacks_leader { self.client.backoff } else { self.accumulator.settings.metadata_max_age };
         self.refreshed_at.map_or(self.polled_at, |at| at + age)
     }
 
@@ -201,11 +201,11 @@ impl<T> Producer<T> {
         let is_drained = self.is_recovering() && self.connections.values().all(BrokerConnection::is_idle);
         if is_drained {
             sleep(self.client.backoff).await;
-            self.queues.requeue(std::mem::take(&mut self.failed));
+            self.accumulator.requeue(std::mem::take(&mut self.failed));
         }
 
-        if is_drained || (!self.is_recovering() && self.refresh_due() <= Instant::now()) {
-            for batch in self.queues.remove_expired(Instant::now()) {
+        if is_drained || (!self.is_recovering() && self.next_refresh_at() <= Instant::now()) {
+            for batch in self.accumulator.remove_expired(Instant::now()) {
                 self.fail_batch(batch, "delivery.timeout.ms expired".to_owned());
             }
             self.refresh().await?;
@@ -213,8 +213,8 @@ impl<T> Producer<T> {
 
         let now = Instant::now();
         loop {
-            let Some((broker, _)) = self.due().find(|(_, at)| *at <= now) else { return Ok(()) };
-            let mut batches = self.queues.drain_for_leader(broker)?;
+            let Some((broker, _)) = self.ready_times().find(|(_, at)| *at <= now) else { return Ok(()) };
+            let mut batches = self.accumulator.drain_for_leader(broker)?;
             match self.submit(broker, &mut batches).await {
                 Ok(()) => batches.into_iter().for_each(|batch| self.complete_batch(batch, &Ok(-1))),
                 Err(error) => self.close(broker, batches, &error),
@@ -240,7 +240,7 @@ impl<T> Producer<T> {
             ..Default::default()
         }];
 
-        let acks = self.queues.settings.acks;
+        let acks = self.accumulator.settings.acks;
         let timeout_ms = self.client.timeout_ms();
         let transactional_id = self.transaction.as_ref().map(|transaction| transaction.id.clone());
         connection
@@ -257,7 +257,7 @@ impl<T> Producer<T> {
         let is_idle = self.connections.values().all(BrokerConnection::is_idle);
         let due = match self.is_recovering() {
             true => is_idle.then(Instant::now),
-            false => self.due().map(|(_, at)| at).chain([self.refresh_due()]).min(),
+            false => self.ready_times().map(|(_, at)| at).chain([self.next_refresh_at()]).min(),
         };
 
         let busy = self.connections.iter_mut().filter(|(_, connection)| !connection.is_idle());
@@ -314,7 +314,7 @@ impl<T> Producer<T> {
     }
 
     fn retry_or_fail(&mut self, batch: Batch<T>, error: &ClientError) {
-        let ProducerSettings { retries, delivery_timeout, .. } = self.queues.settings;
+        let ProducerSettings { retries, delivery_timeout, .. } = self.accumulator.settings;
         if error.is_retriable() && batch.attempts <= retries && batch.created_at.elapsed() < delivery_timeout
         {
             self.failed.push(batch);
@@ -326,7 +326,7 @@ impl<T> Producer<T> {
     }
 
     fn fail_batch(&mut self, batch: Batch<T>, reason: String) {
-        self.needs_producer_id |= self.queues.settings.is_idempotent && batch.attempts > 0;
+        self.needs_producer_id |= self.accumulator.settings.is_idempotent && batch.attempts > 0;
         if let Some(transaction) = &mut self.transaction {
             transaction.failure.get_or_insert_with(|| reason.clone());
         }
@@ -334,7 +334,7 @@ impl<T> Producer<T> {
     }
 
     fn complete_batch(&mut self, batch: Batch<T>, base_offset: &Result<i64, Str>) {
-        self.queues.release(&batch);
+        self.accumulator.release(&batch);
         let outcome = |nth| {
             base_offset.clone().map(|base_offset| {
                 (batch.partition, if base_offset < 0 { -1 } else { base_offset.saturating_add(nth) })
@@ -353,7 +353,8 @@ impl<T> Producer<T> {
             Ok(metadata.ok_or(ServerError::of(ErrorCode::LeaderNotAvailable))?)
         };
         let topic = client.retry(fetch_topic).await?;
-        self.queues.set_leaders(&Vec::from_iter(topic.partitions.values().map(|partition| partition.leader)));
+        self.accumulator
+            .set_leaders(&Vec::from_iter(topic.partitions.values().map(|partition| partition.leader)));
         self.refreshed_at = Some(Instant::now());
 
         if self.needs_producer_id && self.connections.values().all(BrokerConnection::is_idle) {
@@ -373,7 +374,7 @@ impl<T> Producer<T> {
                 Ok(check(response.error_code, None)
                     .map(|()| (response.producer_id, response.producer_epoch))?)
             };
-            self.queues.set_producer_id_and_epoch(client.retry(init_producer_id).await?);
+            self.accumulator.set_producer_id_and_epoch(client.retry(init_producer_id).await?);
             self.needs_producer_id = false;
         }
         Ok(())

@@ -201,7 +201,7 @@ impl<T> RecordAccumulator<T> {
     }
 
     /// For each partition with records, its leader and when its first batch is ready to send.
-    pub fn due(&self, linger: std::time::Duration) -> impl Iterator<Item = (Option<i32>, Instant)> {
+    pub fn ready_times(&self, linger: std::time::Duration) -> impl Iterator<Item = (Option<i32>, Instant)> {
         self.partitions.iter().filter_map(move |queue| {
             let first = queue.batches.front()?;
             let is_closed =
@@ -307,7 +307,7 @@ mod tests {
     fn records_without_a_key_avoid_a_partition_without_a_leader() {
         let queues = queues(&[Some(1), None, Some(2)], 4);
         assert_eq!(
-            queues.due(std::time::Duration::ZERO).map(|entry| entry.0).collect::<Vec<_>>(),
+            queues.ready_times(std::time::Duration::ZERO).map(|entry| entry.0).collect::<Vec<_>>(),
             [Some(1), Some(2)]
         );
     }

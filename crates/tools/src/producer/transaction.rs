@@ -37,14 +37,14 @@ impl<T> Producer<T> {
     /// Initializes the transactional ID, fencing its previous producer. Call this before the first record.
     pub async fn init_transactions(&mut self, id: &str, timeout_ms: i32) -> anyhow::Result<()> {
         ensure!(
-            self.queues.settings.is_idempotent,
+            self.accumulator.settings.is_idempotent,
             "transactions need an idempotent producer: set enable.idempotence=true and acks=all"
         );
 
         let id = Str::from(id);
         let producer_id_and_epoch = self.client.init_producer_id(&id, timeout_ms).await?;
-        self.queues.settings.is_transactional = true;
-        self.queues.set_producer_id_and_epoch(producer_id_and_epoch);
+        self.accumulator.settings.is_transactional = true;
+        self.accumulator.set_producer_id_and_epoch(producer_id_and_epoch);
         self.transaction = Some(Transaction { id, failure: None, producer_id_and_epoch, started_at: None });
         Ok(())
     }
@@ -62,7 +62,7 @@ impl<T> Producer<T> {
 
         transaction.producer_id_and_epoch =
             self.client.commit_transaction(&transaction.id, transaction.producer_id_and_epoch).await?;
-        self.queues.set_producer_id_and_epoch(transaction.producer_id_and_epoch);
+        self.accumulator.set_producer_id_and_epoch(transaction.producer_id_and_epoch);
         Ok(())
     }
 }

@@ -9,7 +9,7 @@ use crate::{
         plan::pause,
         spec::ValidatedCluster,
     },
-    context::{Context, readings::FinalRestorePoint},
+    context::{Context, stats::FinalRestorePoint},
     kafka::Admin,
 };
 use futures::future::join_all;

@@ -265,7 +265,7 @@ async fn choose_spec(
     rejected: Option<Invalid>,
     observed: &Observed,
     context: &Context,
-) -> Result<(Candidate, Option<(Rejection, Interruption)>), Interruption> {
+) -> Result<(ResolvedSpec, Option<(Rejection, Interruption)>), Interruption> {
     let current = match rejected {
         None => prepare_spec(cluster, SpecSource::Current, observed, context).await,
         Some(cause) => Err(cause.into()),
@@ -287,7 +287,7 @@ async fn last_valid_spec(
     observed: &Observed,
     cause: &Interruption,
     context: &Context,
-) -> Option<(Candidate, Rejection)> {
+) -> Option<(ResolvedSpec, Rejection)> {
     if Bug::CertificateLoadedLate.is_injected() || Bug::InvalidSpecStopsRenewal.is_injected() {
         return None;
     }
@@ -295,7 +295,7 @@ async fn last_valid_spec(
     let (reason, message) = cause.rejection()?;
     let last = spec_record::read(cluster, observed, context).await.ok()??;
     let candidate = prepare_spec(&last, SpecSource::LastValid, observed, context).await.ok()?;
-    Some((candidate, Rejection { reason, message, last_valid: last.metadata.generation }))
+    Some((candidate, Rejection { reason, message, last_valid_generation: last.metadata.generation }))
 }
 
 /// Checks a spec against the operator's policy, which may have changed since the spec was last applied.
@@ -313,7 +313,7 @@ enum SpecSource {
 }
 
 /// A validated spec whose object stores are resolved, but not recorded yet.
-struct Candidate {
+struct ResolvedSpec {
     desired: ValidatedCluster,
     /// The object store differs from the one in the status.
     is_new_store: bool,
@@ -327,7 +327,7 @@ async fn prepare_spec(
     source: SpecSource,
     observed: &Observed,
     context: &Context,
-) -> Result<Candidate, Interruption> {
+) -> Result<ResolvedSpec, Interruption> {
     check_policy(cluster, context)?;
 
     // Publishes an event for each skipped node ID. All later steps need the IDs.
@@ -354,11 +354,11 @@ async fn resolve_stores(
     mut desired: ValidatedCluster,
     observed: &Observed,
     context: &Context,
-) -> Result<Candidate, Interruption> {
+) -> Result<ResolvedSpec, Interruption> {
     let is_new_store = resolve::object_store::resolve(&mut desired, cluster, observed, context).await??;
     let is_new_backup =
         Box::pin(resolve::backup::resolve(&mut desired, cluster, observed, context)).await??;
-    Ok(Candidate { desired, is_new_store, is_new_backup })
+    Ok(ResolvedSpec { desired, is_new_store, is_new_backup })
 }
 
 /// Checks new properties against the types that a running broker reports.
@@ -416,7 +416,7 @@ async fn apply_network_policies(
 /// Writes changed object store and backup settings to the status, before any node gets them.
 async fn record_stores(
     cluster: &KafkaCluster,
-    candidate: &Candidate,
+    candidate: &ResolvedSpec,
     context: &Context,
 ) -> Result<(), Interruption> {
     if candidate.is_new_store {

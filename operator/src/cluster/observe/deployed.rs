@@ -1,7 +1,7 @@
 //! The image and roles of each node, for the web UI.
 
 use super::Observed;
-use crate::context::readings::DeployedNode;
+use crate::context::stats::DeployedNode;
 use k8s_openapi::{api::core::v1::PodSpec, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use ottla_api::{cluster::Role, names};
 use std::collections::BTreeMap;

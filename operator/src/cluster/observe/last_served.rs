@@ -27,12 +27,12 @@ const INPUT_ANNOTATIONS: [&str; 3] = [names::TEMPLATE_DIGEST, names::CONTENT_DIG
 pub struct LastReadySnapshot {
     /// The annotations that identify the StatefulSet's inputs.
     #[serde(rename = "marks")]
-    marks: BTreeMap<String, String>,
+    input_annotations: BTreeMap<String, String>,
     /// The StatefulSet's spec without the format step, which runs only once.
     set: StatefulSetSpec,
     /// Pod template fields that are unknown to this release.
     #[serde(rename = "newer", default, skip_serializing_if = "Option::is_none")]
-    newer: Option<Value>,
+    unknown_fields: Option<Value>,
     /// The ConfigMap's data.
     config: BTreeMap<String, String>,
 }
@@ -46,16 +46,16 @@ impl LastReadySnapshot {
         spec.replicas = Some(1);
 
         Some(Self {
-            marks: INPUT_ANNOTATIONS.into_iter().filter_map(annotation).collect(),
+            input_annotations: INPUT_ANNOTATIONS.into_iter().filter_map(annotation).collect(),
             set: spec,
-            newer: None,
+            unknown_fields: None,
             config: config.clone(),
         })
     }
 
     /// Adds the pod template fields that are unknown to this release.
     pub fn with_unknown_fields(self, unknown_fields: Option<Value>) -> Self {
-        Self { newer: unknown_fields, ..self }
+        Self { unknown_fields, ..self }
     }
 
     /// Reads the snapshot from an object's annotations.
@@ -65,7 +65,7 @@ impl LastReadySnapshot {
 
     /// Pod template fields that are unknown to this release.
     pub fn unknown_fields(&self) -> Option<&Value> {
-        self.newer.as_ref()
+        self.unknown_fields.as_ref()
     }
 
     /// The ConfigMap's data.
@@ -77,7 +77,7 @@ impl LastReadySnapshot {
     /// node.
     pub fn stateful_set(&self, metadata: &ObjectMeta) -> StatefulSet {
         let mut metadata = sibling_metadata(metadata);
-        metadata.annotations.get_or_insert_default().extend(self.marks.clone());
+        metadata.annotations.get_or_insert_default().extend(self.input_annotations.clone());
         StatefulSet { metadata, spec: Some(self.set.clone()), status: None }
     }
 

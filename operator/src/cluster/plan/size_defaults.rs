@@ -128,8 +128,8 @@ mod tests {
         let mut fixture = FakeCluster::new(&[(0, None), (1, None), (2, None)]);
         fixture.topic(STATE, &[&[0, 1, 2]]);
         fixture.topic("early", &[&[0]]);
-        fixture.set(ConfigResource::topic(STATE.into()), MIN_ISR, Some(min_isr));
-        fixture.set(ConfigResource::default_broker(), MIN_ISR, Some(min_isr));
+        fixture.set_config(ConfigResource::topic(STATE.into()), MIN_ISR, Some(min_isr));
+        fixture.set_config(ConfigResource::default_broker(), MIN_ISR, Some(min_isr));
         fixture
     }
 

@@ -158,8 +158,14 @@ pub fn resolve(
     let backup = backup
         .map(|requested| requested.map(|backup| with_shared_store(backup, cluster, resource, &applied)));
     let mut effective = AppliedBackup {
-        backup: choose(cluster, "spec.backup", backup, applied.backup.as_ref(), needs_backup)?,
-        restore: choose(cluster, "spec.restore", restore, applied.restore.as_ref(), needs_restore)?,
+        backup: effective_settings(cluster, "spec.backup", backup, applied.backup.as_ref(), needs_backup)?,
+        restore: effective_settings(
+            cluster,
+            "spec.restore",
+            restore,
+            applied.restore.as_ref(),
+            needs_restore,
+        )?,
         restore_brokers: 0,
     };
 
@@ -234,7 +240,7 @@ fn with_shared_store(
     backup
 }
 
-fn choose<T: Clone>(
+fn effective_settings<T: Clone>(
     cluster: &mut ValidatedCluster,
     field: &str,
     requested: Requested<T>,

@@ -39,7 +39,7 @@ pub(super) fn check(cluster: &KafkaCluster, observed: &Observed) -> Result<(), I
     if let Some(pool) = cluster.spec.node_pools.iter().find(|pool| pool.storage.is_ephemeral()) {
         check_pools(&cluster.spec)?;
         check_features(&cluster.spec, pool)?;
-        check_claims(cluster, observed, pool)?;
+        check_leftover_pvcs(cluster, observed, pool)?;
     }
     check_running_nodes(cluster, observed)
 }
@@ -54,7 +54,7 @@ fn has_ephemeral(spec: &KafkaClusterSpec, role: Role) -> bool {
 
 fn check_pools(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
     for pool in &spec.node_pools {
-        let size = source(pool).and_then(|empty_dir| empty_dir.size_limit);
+        let size = empty_dir_source(pool).and_then(|empty_dir| empty_dir.size_limit);
         if size.is_some_and(|size| quantity::bytes(&size).is_none_or(|bytes| bytes == 0)) {
             return invalid(&pool.name, "size", "must be a size greater than zero, such as 2Gi".to_owned());
         }
@@ -92,7 +92,7 @@ fn check_features(spec: &KafkaClusterSpec, pool: &NodePool) -> Result<(), Invali
 }
 
 /// Rejects PVCs left by an earlier cluster or a removed pool, which the CRD's validation rules cannot see.
-fn check_claims(cluster: &KafkaCluster, observed: &Observed, pool: &NodePool) -> Result<(), Invalid> {
+fn check_leftover_pvcs(cluster: &KafkaCluster, observed: &Observed, pool: &NodePool) -> Result<(), Invalid> {
     let is_persistent = |name: &str| {
         cluster.spec.node_pools.iter().any(|pool| pool.name == name && !pool.storage.is_ephemeral())
     };
@@ -151,7 +151,7 @@ pub(super) fn cluster_id(nodes: &[Node], observed: &Observed) -> Option<ClusterI
     pods.find_map(|pod| pod.annotations().get(names::CLUSTER_ID)?.parse().ok())
 }
 
-pub(super) fn source(pool: &NodePool) -> Option<EmptyDirVolumeSource> {
+pub(super) fn empty_dir_source(pool: &NodePool) -> Option<EmptyDirVolumeSource> {
     let size_limit = pool.storage.size.clone().map(Quantity);
     pool.storage.is_ephemeral().then_some(EmptyDirVolumeSource { size_limit, medium: None })
 }

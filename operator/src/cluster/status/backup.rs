@@ -16,8 +16,8 @@ use crate::{
     },
     context::{
         Context,
-        readings::{BackupHealth, FinalRestorePoint},
         report::event,
+        stats::{BackupHealth, FinalRestorePoint},
     },
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;

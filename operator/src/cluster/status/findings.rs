@@ -46,13 +46,13 @@ pub struct Rejection {
     /// The field and the problem.
     pub message: String,
     /// The generation that is reconciled instead.
-    pub last_valid: Option<i64>,
+    pub last_valid_generation: Option<i64>,
 }
 
 impl Rejection {
     /// The outcome to report, given that of the last valid spec.
     pub(super) fn outcome(&self, last: &Outcome) -> Outcome {
-        let generation = self.last_valid.unwrap_or_default();
+        let generation = self.last_valid_generation.unwrap_or_default();
         let mut message =
             format!("{}; the last valid spec (generation {generation}) stays in effect", self.message);
         if last.state != State::Ready {

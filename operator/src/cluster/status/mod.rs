@@ -87,7 +87,7 @@ pub async fn publish(
     if let Some(rejection) = &inputs.rejection {
         extra_conditions
             .iter_mut()
-            .for_each(|condition| condition.observed_generation = rejection.last_valid);
+            .for_each(|condition| condition.observed_generation = rejection.last_valid_generation);
     }
 
     extra_conditions.push(volumes.condition);

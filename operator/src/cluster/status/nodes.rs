@@ -15,14 +15,14 @@ pub const UNSCHEDULABLE: &str = "PodUnschedulable";
 /// Reports the first unbound PVC that will not become bound without intervention.
 pub fn volume_not_bound(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let Observed { pvcs, storage_classes, .. } = inputs.observed;
-    started(inputs).find_map(|node| pvc_problem(node, pvcs, storage_classes.as_ref()))
+    nodes_expected_to_run(inputs).find_map(|node| pvc_problem(node, pvcs, storage_classes.as_ref()))
 }
 
 /// Reports the first node that is not ready, and how many others are not. Nodes that are down for a rolling
 /// restart are skipped, because the others keep serving.
 pub fn pod_not_ready(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let restarting = &inputs.actions.restart.restarting;
-    let others = started(inputs).filter(|node| !restarting.contains(&node.id));
+    let others = nodes_expected_to_run(inputs).filter(|node| !restarting.contains(&node.id));
     let mut problems = others.filter_map(|node| pod_problem(node, inputs.observed));
 
     let mut first = problems.next()?;
@@ -35,7 +35,7 @@ pub fn pod_not_ready(inputs: &StatusInputs<'_>) -> Option<Outcome> {
 }
 
 /// All nodes except the new brokers whose TLSRoute is not accepted yet.
-fn started<'a>(inputs: &'a StatusInputs<'_>) -> impl Iterator<Item = &'a Node> {
+fn nodes_expected_to_run<'a>(inputs: &'a StatusInputs<'_>) -> impl Iterator<Item = &'a Node> {
     inputs
         .cluster
         .nodes
@@ -135,16 +135,16 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
     }
 
     Some(
-        failure(pod)
-            .or_else(|| unscheduled(pod, node, &observed.pvcs))
-            .or_else(|| unbound(pod, node, &observed.pvcs))
+        container_failure(pod)
+            .or_else(|| scheduling_problem(pod, node, &observed.pvcs))
+            .or_else(|| pending_volume_problem(pod, node, &observed.pvcs))
             .or_else(|| stuck_in_creation(&name, observed))
             .unwrap_or_else(|| Outcome::progressing("PodStarting", format!("pod {name} is not ready yet"))),
     )
 }
 
 /// Reports a container that keeps failing to start.
-fn failure(pod: &Pod) -> Option<Outcome> {
+fn container_failure(pod: &Pod) -> Option<Outcome> {
     let (container, reason) = pod::failing(pod)?;
     let waiting_message = container.state.as_ref().and_then(|state| state.waiting.as_ref()?.message.clone());
     let cause = termination_message(container).or(waiting_message).unwrap_or_default();
@@ -188,7 +188,7 @@ pub fn last_lines(text: &str) -> String {
     text.get(start..).unwrap_or_default().to_owned()
 }
 
-fn unscheduled(pod: &Pod, node: &Node, claims: &[PersistentVolumeClaim]) -> Option<Outcome> {
+fn scheduling_problem(pod: &Pod, node: &Node, claims: &[PersistentVolumeClaim]) -> Option<Outcome> {
     let scheduled = pod::condition(pod, "PodScheduled").filter(|condition| condition.status == "False")?;
     let cause = scheduled.message.clone().unwrap_or_default();
 
@@ -199,7 +199,7 @@ fn unscheduled(pod: &Pod, node: &Node, claims: &[PersistentVolumeClaim]) -> Opti
 }
 
 /// Reports a scheduled pod that waits for its volume.
-fn unbound(pod: &Pod, node: &Node, claims: &[PersistentVolumeClaim]) -> Option<Outcome> {
+fn pending_volume_problem(pod: &Pod, node: &Node, claims: &[PersistentVolumeClaim]) -> Option<Outcome> {
     let claim = pending_pvc(node, claims)?;
     Some(Outcome::progressing("ClaimPending", format!("pod {}: {claim}", pod.name_any())))
 }

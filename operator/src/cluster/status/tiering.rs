@@ -5,7 +5,7 @@ use super::{StatusInputs, reporting};
 use crate::{
     clock,
     cluster::spec::{configuration, tiering::ENABLE},
-    context::{Context, readings::StoreHealth, report},
+    context::{Context, report, stats::StoreHealth},
     metadata,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;

@@ -5,7 +5,7 @@
 use super::{expansion, requested_size};
 use crate::{
     cluster::spec::{configuration, quantity},
-    context::{Context, readings::Disk, report},
+    context::{Context, report, stats::Disk},
     kafka::LogDirectory,
     triggers::ClusterKey,
 };
@@ -108,7 +108,7 @@ async fn poll_broker(
     };
 
     let key = ClusterKey::of(cluster);
-    let reserve = reserve(cluster, pool, node);
+    let reserve = reserved_bytes(cluster, pool, node);
     let mut next_poll = MAX_INTERVAL;
     context.clusters.update_stats(&key, |stats| stats.disks.insert(node.id, disks(&directories, reserve)));
 
@@ -152,7 +152,7 @@ fn disks(directories: &[LogDirectory], reserve: Option<u64>) -> Vec<Disk> {
 }
 
 /// The bytes that a broker reserves on each file system, if the spec sets them.
-fn reserve(cluster: &KafkaCluster, pool: &NodePool, node: &NodeStatus) -> Option<u64> {
+fn reserved_bytes(cluster: &KafkaCluster, pool: &NodePool, node: &NodeStatus) -> Option<u64> {
     const KEY: &str = "ottla.disk.reserve.bytes";
     let node_value =
         configuration::overrides(cluster, pool, NodeId(node.id)).ok()?.remove(KEY).map(|entry| entry.value);
@@ -332,7 +332,7 @@ mod tests {
         let node = |id: i32| {
             serde_json::from_value(json!({"id": id, "name": "x", "pool": "main", "ready": true})).unwrap()
         };
-        let reserve_of = |id| reserve(&spec, &spec.spec.node_pools[0], &node(id));
+        let reserve_of = |id| reserved_bytes(&spec, &spec.spec.node_pools[0], &node(id));
         assert_eq!((reserve_of(0), reserve_of(1)), (Some(7), Some(9)));
 
         let states = ClusterStates::default();

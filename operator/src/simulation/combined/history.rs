@@ -110,9 +110,9 @@ impl CombinedScenario {
 
         let mut generator = Generator { rng, has_gateway, absent: [RedNew].into(), actions: Vec::new() };
         generator.random_activity();
-        generator.up_to(3, Generator::random_activity);
+        generator.repeat_up_to(3, Generator::random_activity);
         for _ in 0..disasters {
-            generator.disaster();
+            generator.disaster_recovery();
         }
         Self { seed, origin, has_gateway, actions: generator.actions }
     }
@@ -150,19 +150,19 @@ struct Generator {
 }
 
 impl Generator {
-    fn up_to(&mut self, count: usize, generate: fn(&mut Self)) {
+    fn repeat_up_to(&mut self, count: usize, generate: fn(&mut Self)) {
         for _ in 0..self.rng.below(count + 1) {
             generate(self);
         }
     }
 
-    fn one_of(&mut self, actions: &[Action]) {
+    fn push_one_of(&mut self, actions: &[Action]) {
         self.actions.push(pick(&mut self.rng, actions));
     }
 
     fn random_activity(&mut self) {
         match self.rng.below(24) {
-            0..=4 => self.one_of(&[Ads, LedgerCopy, RedACopy, AdaCopy].map(Action::Paste)),
+            0..=4 => self.push_one_of(&[Ads, LedgerCopy, RedACopy, AdaCopy].map(Action::Paste)),
             5 | 6 => self.accidental_prune(),
             7 => self.undelete(),
             8 => self.hibernation(),
@@ -172,33 +172,33 @@ impl Generator {
         }
     }
 
-    fn disaster(&mut self) {
+    fn disaster_recovery(&mut self) {
         self.actions.push(Action::Export);
-        self.up_to(2, Self::random_activity);
-        self.one_of(&[Action::Settle, Action::Settle, Action::Wait(1)]);
+        self.repeat_up_to(2, Self::random_activity);
+        self.push_one_of(&[Action::Settle, Action::Settle, Action::Wait(1)]);
         self.maybe_fault();
         self.actions.push(Action::LoseNamespace);
-        self.up_to(2, Self::change);
+        self.repeat_up_to(2, Self::change);
 
         if self.rng.one_in(4) {
             self.actions.push(Action::ResumeGitOps);
             self.apply();
-            self.one_of(&[2, 30].map(Action::Wait));
-            self.up_to(1, Self::change);
+            self.push_one_of(&[2, 30].map(Action::Wait));
+            self.repeat_up_to(1, Self::change);
         }
 
         self.maybe_fault();
-        self.one_of(&[Action::Restore, Action::Restore, Action::RestoreByCreate]);
-        self.one_of(&[0, 5, 30].map(Action::Wait));
+        self.push_one_of(&[Action::Restore, Action::Restore, Action::RestoreByCreate]);
+        self.push_one_of(&[0, 5, 30].map(Action::Wait));
         self.apply();
-        self.up_to(2, Self::random_activity);
+        self.repeat_up_to(2, Self::random_activity);
     }
 
     /// A change to tenants, topics or users, which is also possible while the cluster is down.
     fn change(&mut self) {
         self.maybe_fault();
         if self.rng.one_in(10) {
-            self.one_of(&[Red, Red, Blue].map(Action::LoseTeamNamespace));
+            self.push_one_of(&[Red, Red, Blue].map(Action::LoseTeamNamespace));
         }
 
         for _ in 0..=self.rng.below(2) {
@@ -206,7 +206,7 @@ impl Generator {
             self.actions.push(Action::Commit(edit));
         }
         self.apply();
-        self.one_of(&[Action::Wait(0), Action::Wait(1), Action::Wait(10), Action::Settle]);
+        self.push_one_of(&[Action::Wait(0), Action::Wait(1), Action::Wait(10), Action::Settle]);
     }
 
     /// Never removes a topic or user that can have a duplicate, because the duplicate could then legitimately
@@ -240,7 +240,7 @@ impl Generator {
         self.absent.extend(topics);
 
         if self.rng.one_in(2) {
-            self.one_of(&topics.map(Action::Undelete));
+            self.push_one_of(&topics.map(Action::Undelete));
         }
     }
 
@@ -252,8 +252,8 @@ impl Generator {
     fn hibernation(&mut self) {
         self.actions.push(Action::Commit(Edit::ToggleHibernation));
         self.apply();
-        self.one_of(&[2, 20].map(Action::Wait));
-        self.up_to(1, Self::change);
+        self.push_one_of(&[2, 20].map(Action::Wait));
+        self.repeat_up_to(1, Self::change);
 
         if self.rng.one_in(2) {
             self.actions.push(Action::Commit(Edit::ToggleHibernation));
@@ -277,7 +277,7 @@ impl Generator {
 
     fn apply(&mut self) {
         let order = self.rng.next_u64() % 100;
-        self.one_of(&[0, 0, 1, 4].map(|pause| Action::Apply { order, pause }));
+        self.push_one_of(&[0, 0, 1, 4].map(|pause| Action::Apply { order, pause }));
     }
 
     fn maybe_fault(&mut self) {

@@ -33,8 +33,8 @@ enum Permission {
 
 #[derive(Clone, Default)]
 pub struct ExpectedState {
-    upper: Facts,
-    lower: Facts,
+    allowed: Facts,
+    required: Facts,
     /// The allowed `retention.ms` values of each topic: those that its owning KafkaTopic has declared.
     retentions: BTreeMap<Resource, BTreeSet<String>>,
     /// Users and tenants whose revocation may be recorded in neither the backup nor a surviving resource.
@@ -50,17 +50,17 @@ pub struct ExpectedState {
 impl ExpectedState {
     /// Widens the bounds for a commit.
     pub fn commit(&mut self, repository: &Repository) {
-        self.upper.extend(&repository.facts);
-        self.lower.retain(|fact| repository.facts.contains(fact));
+        self.allowed.extend(&repository.facts);
+        self.required.retain(|fact| repository.facts.contains(fact));
         for topic in TOPIC_OWNERS {
             self.retentions.entry(topic).or_default().insert(repository.retention(topic));
         }
     }
 
     /// Narrows the bounds to the last commit, once that is in effect and backed up.
-    pub fn settle(&mut self, repository: &Repository, kafka: &Kafka) {
-        self.upper.clone_from(&repository.facts);
-        self.lower.clone_from(&repository.facts);
+    pub fn on_converged(&mut self, repository: &Repository, kafka: &Kafka) {
+        self.allowed.clone_from(&repository.facts);
+        self.required.clone_from(&repository.facts);
         self.is_recovering = false;
         self.stable_password = password_hash(kafka, Ada).cloned();
 
@@ -84,8 +84,8 @@ impl ExpectedState {
         }
     }
 
-    pub fn lose_tenant_namespace(&mut self, tenant: Resource) {
-        self.lower.retain(|fact| fact.resource().tenant() != Some(tenant));
+    pub fn on_tenant_namespace_lost(&mut self, tenant: Resource) {
+        self.required.retain(|fact| fact.resource().tenant() != Some(tenant));
         if self.is_recovering {
             self.unrecorded_revocations
                 .extend(PRINCIPALS.into_iter().filter(|user| user.tenant() == Some(tenant)));
@@ -93,25 +93,26 @@ impl ExpectedState {
     }
 
     /// `exported` is the expected state at the time of the manifest export that will be restored.
-    pub fn lose_cluster_namespace(&mut self, exported: &Self) {
+    pub fn on_cluster_namespace_lost(&mut self, exported: &Self) {
         self.is_recovering = true;
 
         // The export replaces the resources of this namespace, and may contain partly applied changes.
-        let in_flight = &exported.upper - &exported.lower;
-        self.lower.retain(|fact| fact.resource().tenant().is_some() || exported.lower.contains(fact));
-        self.lower.retain(|fact| !in_flight.contains(fact));
-        self.upper.extend(in_flight.iter().filter(|fact| fact.resource().kind() == TENANTS));
+        let in_flight = &exported.allowed - &exported.required;
+        self.required.retain(|fact| fact.resource().tenant().is_some() || exported.required.contains(fact));
+        self.required.retain(|fact| !in_flight.contains(fact));
+        self.allowed.extend(in_flight.iter().filter(|fact| fact.resource().kind() == TENANTS));
         for topic in [Ledger, Orders] {
             self.retentions.entry(topic).or_default().extend(exported.retentions[&topic].iter().cloned());
         }
 
         // The newest restore point may lack recent changes. The access of non-tenant users is tracked in
         // their status.
-        self.unrecorded_revocations.extend(self.upper.difference(&self.lower).map(|fact| fact.resource()));
+        self.unrecorded_revocations
+            .extend(self.allowed.difference(&self.required).map(|fact| fact.resource()));
         self.unrecorded_revocations.extend([Ada, Bob]);
 
         // A cross-tenant read ACL depends on two tenants, which are deleted and recreated one at a time.
-        self.lower.remove(&Fact::Shared);
+        self.required.remove(&Fact::Shared);
     }
 
     /// GitOps recreates the cluster empty. Revocations applied to it are lost when the restore replaces it.
@@ -134,7 +135,7 @@ impl ExpectedState {
     }
 
     /// Checks the invariants that must hold once the last commit is in effect.
-    pub fn check_settled(&self, repository: &Repository, kafka: &Kafka) -> CheckResult {
+    pub fn check_converged(&self, repository: &Repository, kafka: &Kafka) -> CheckResult {
         let facts = &repository.facts;
         let must_be_revoked = |permission: &Permission| {
             let is_unshared = permission.user() == BlueReader && is_effective(BlueReader, facts);
@@ -155,12 +156,12 @@ impl ExpectedState {
     }
 
     fn check_access(&self, kafka: &Kafka) -> CheckResult {
-        if let Some(gained) = Permission::undeclared(&self.upper, kafka)
+        if let Some(gained) = Permission::undeclared(&self.allowed, kafka)
             .find(|permission| !self.stale_permissions.contains(permission))
         {
             return Err(format!("8: access widens: {gained}"));
         }
-        Permission::first_missing(&self.lower, kafka)
+        Permission::first_missing(&self.required, kafka)
             .map_or(Ok(()), |permission| Err(format!("8: access is lost: {permission}")))
     }
 
@@ -226,13 +227,13 @@ impl Permission {
     fn undeclared(facts: &Facts, kafka: &Kafka) -> impl Iterator<Item = Self> {
         Self::all()
             .into_iter()
-            .filter(move |permission| !permission.follows_from(facts) && permission.is_granted(kafka))
+            .filter(move |permission| !permission.is_declared_in(facts) && permission.is_granted(kafka))
     }
 
     fn first_missing(facts: &Facts, kafka: &Kafka) -> Option<Self> {
         // A user with a forbidden ACL keeps its password, but a new one gets none.
         let is_expected = |permission: &Self| {
-            permission.follows_from(facts) && (permission.user() != BlueReader || is_shared(facts))
+            permission.is_declared_in(facts) && (permission.user() != BlueReader || is_shared(facts))
         };
         Self::all().into_iter().find(|permission| is_expected(permission) && !permission.is_granted(kafka))
     }
@@ -243,7 +244,7 @@ impl Permission {
         }
     }
 
-    fn follows_from(self, facts: &Facts) -> bool {
+    fn is_declared_in(self, facts: &Facts) -> bool {
         let user = self.user();
         if !is_effective(user, facts) {
             return false;

@@ -119,8 +119,10 @@ impl CombinedRun {
             Action::Settle if can_settle => self.settle()?,
             Action::Paste(copy) if can_settle => self.add_duplicate(copy)?,
             Action::PruneTopics(topic) if can_settle => self.prune_topics(topic.tenant())?,
-            Action::Undelete(topic) if can_settle => self.undelete(topic)?,
-            Action::MistypeParent if can_settle && self.repository.has_gateway => self.mistype_parent()?,
+            Action::Undelete(topic) if can_settle => self.restore_deleted_topic(topic)?,
+            Action::MistypeParent if can_settle && self.repository.has_gateway => {
+                self.set_invalid_parent_ref()?
+            }
             // The plugin is expected to reject an export while the spec is not in effect.
             Action::Export if !is_lost => {
                 self.save_export().unwrap_or_else(|error| self.world.lock().log(error));
@@ -144,7 +146,7 @@ impl CombinedRun {
             Edit::ToggleWrite(user) => repository.toggle(Fact::Writes(user)),
             Edit::ToggleSharing => repository.toggle(Fact::Shared),
             Edit::ChangeRetention(topic) => *repository.retention_edits.entry(topic).or_default() += 1,
-            Edit::ToggleReplicasTypo => repository.has_replicas_typo ^= true,
+            Edit::ToggleReplicasTypo => repository.has_invalid_replication_factor ^= true,
             Edit::ToggleExtraBroker => repository.has_extra_broker ^= true,
             Edit::ToggleBalancing => repository.is_balancing ^= true,
             Edit::ToggleHibernation => repository.is_hibernated ^= true,
@@ -184,7 +186,7 @@ impl CombinedRun {
         self.settle()
     }
 
-    fn undelete(&mut self, topic: Resource) -> CheckResult {
+    fn restore_deleted_topic(&mut self, topic: Resource) -> CheckResult {
         if self.repository.has(topic) || topic.tenant().is_some_and(|tenant| !self.repository.has(tenant)) {
             return Ok(());
         }
@@ -209,9 +211,9 @@ impl CombinedRun {
         self.driver.harness.run_for(2)
     }
 
-    fn mistype_parent(&mut self) -> CheckResult {
+    fn set_invalid_parent_ref(&mut self) -> CheckResult {
         self.settle()?;
-        self.repository.has_parent_typo = true;
+        self.repository.has_invalid_parent_ref = true;
         self.sync(0, 0)?;
 
         for _ in 0..15 {
@@ -225,7 +227,7 @@ impl CombinedRun {
     }
 
     fn lose_tenant_namespace(&mut self, tenant: Resource) -> CheckResult {
-        self.expected.lose_tenant_namespace(tenant);
+        self.expected.on_tenant_namespace_lost(tenant);
         self.publish_expected_state();
 
         self.driver.delete_namespace(tenant.name())?;
@@ -251,7 +253,7 @@ impl CombinedRun {
         self.repository.base_spec.as_object_mut().unwrap().remove("restore");
         self.repository.is_hibernated = false;
 
-        self.expected.lose_cluster_namespace(&export.expected);
+        self.expected.on_cluster_namespace_lost(&export.expected);
         self.publish_expected_state();
         self.phase = Phase::Lost;
         self.driver.lose_namespace_now()

@@ -32,11 +32,11 @@ pub struct Repository {
     pub facts: Facts,
     pub retention_edits: BTreeMap<Resource, u64>,
     /// [`BlueA`] asks for more replicas than there are brokers.
-    pub has_replicas_typo: bool,
+    pub has_invalid_replication_factor: bool,
     /// The cluster's spec, before the settings below are applied to it.
     pub base_spec: Value,
     pub has_gateway: bool,
-    pub has_parent_typo: bool,
+    pub has_invalid_parent_ref: bool,
     pub has_extra_broker: bool,
     pub is_balancing: bool,
     pub is_hibernated: bool,
@@ -89,7 +89,7 @@ impl Repository {
         (hours * HOUR_MS).to_string()
     }
 
-    pub fn brokers(&self) -> usize {
+    pub fn broker_count(&self) -> usize {
         let main = self.base_spec["nodePools"][0]["replicas"].as_u64().unwrap();
         usize::try_from(main).unwrap() + usize::from(self.has_extra_broker)
     }
@@ -105,11 +105,11 @@ impl Repository {
 
         let extra = json!({"name": "extra", "roles": ["broker"], "replicas": u8::from(self.has_extra_broker),
             "storage": {"deletionPolicy": "Retain", "volumes": [{"id": 0, "size": "5Gi"}]}});
-        put_by_name(&mut spec["nodePools"], extra);
+        upsert_by_name(&mut spec["nodePools"], extra);
 
         if self.has_gateway {
-            let parent = if self.has_parent_typo { "egde" } else { "edge" };
-            put_by_name(&mut spec["listeners"], manifests::gateway_listener(GATEWAY_DOMAIN, &[parent]));
+            let parent = if self.has_invalid_parent_ref { "egde" } else { "edge" };
+            upsert_by_name(&mut spec["listeners"], manifests::gateway_listener(GATEWAY_DOMAIN, &[parent]));
         }
         manifests::resource("KafkaCluster", &spec)
     }
@@ -137,7 +137,7 @@ impl Repository {
         if topic == RedA && self.facts.contains(&Fact::Shared) {
             spec["readers"] = json!([Blue.name()]);
         }
-        if topic == BlueA && self.has_replicas_typo {
+        if topic == BlueA && self.has_invalid_replication_factor {
             spec["replicas"] = json!(11);
         }
         spec
@@ -167,7 +167,7 @@ fn tenant_spec(tenant: Resource) -> Value {
     json!({"namespaces": [tenant.name()], "prefix": prefix})
 }
 
-fn put_by_name(list: &mut Value, item: Value) {
+fn upsert_by_name(list: &mut Value, item: Value) {
     let list = list.as_array_mut().unwrap();
     list.retain(|existing| existing["name"] != item["name"]);
     list.push(item);

@@ -28,16 +28,16 @@ use serde_json::json;
 const TIMEOUT_SECONDS: u64 = 900;
 const ROUND_SECONDS: u64 = 3;
 /// Consecutive passing rounds required. Together they exceed the operator's topic deletion delay.
-const SETTLED_ROUNDS: usize = 2;
+const STABLE_ROUNDS: usize = 2;
 
 impl CombinedRun {
     pub fn settle(&mut self) -> CheckResult {
         self.driver.end_faults()?;
-        self.repository.has_parent_typo = false;
-        self.await_settled()?;
+        self.repository.has_invalid_parent_ref = false;
+        self.await_converged()?;
 
         let mut world = self.world.lock();
-        self.expected.settle(&self.repository, world.kafka().unwrap());
+        self.expected.on_converged(&self.repository, world.kafka().unwrap());
         for topic in TOPIC_OWNERS.into_iter().filter(|topic| is_effective(*topic, &self.repository.facts)) {
             world.invariants.deleted_topics.remove(topic.name());
         }
@@ -47,7 +47,7 @@ impl CombinedRun {
         Ok(())
     }
 
-    fn await_settled(&mut self) -> CheckResult {
+    fn await_converged(&mut self) -> CheckResult {
         let mut problem = String::new();
         let mut stable_rounds = 0;
         for round in 0..TIMEOUT_SECONDS / ROUND_SECONDS {
@@ -56,11 +56,11 @@ impl CombinedRun {
             self.driver.harness.run_for(ROUND_SECONDS)?;
 
             stable_rounds += 1;
-            if let Err(reason) = self.check_settled(&self.world.lock()) {
+            if let Err(reason) = self.check_converged(&self.world.lock()) {
                 problem = reason;
                 stable_rounds = 0;
             }
-            if stable_rounds == SETTLED_ROUNDS {
+            if stable_rounds == STABLE_ROUNDS {
                 return Ok(());
             }
         }
@@ -86,11 +86,11 @@ impl CombinedRun {
         }
     }
 
-    fn check_settled(&self, world: &World) -> CheckResult {
+    fn check_converged(&self, world: &World) -> CheckResult {
         let not_converged = |problem: String| format!("5: {problem}");
         let kafka = world.kafka().ok_or("5: no node has started")?;
         self.check_cluster(world, kafka).map_err(not_converged)?;
-        self.expected.check_settled(&self.repository, kafka)?;
+        self.expected.check_converged(&self.repository, kafka)?;
         self.check_resources(world, kafka).map_err(not_converged)?;
 
         let current_keys = world.ca_keys();
@@ -118,7 +118,7 @@ impl CombinedRun {
 
         let counts = [kafka.serving_brokers().count(), kafka.image.cluster.brokers.len()];
         ensure(
-            counts == [self.repository.brokers(); 2],
+            counts == [self.repository.broker_count(); 2],
             format!("serving and registered brokers are {counts:?}"),
         )
     }
@@ -136,7 +136,7 @@ impl CombinedRun {
         }
 
         let unmanaged = |user: &Resource| !self.repository.has(*user) && has_access(kafka, user.name());
-        PRINCIPALS.into_iter().filter(unmanaged).try_for_each(|user| check_listed(world, user))
+        PRINCIPALS.into_iter().filter(unmanaged).try_for_each(|user| check_listed_as_unmanaged(world, user))
     }
 
     fn check_status(&self, world: &World, resource: Resource) -> CheckResult {
@@ -152,7 +152,9 @@ impl CombinedRun {
         match resource {
             _ if !is_effective(resource, facts) => &["Conflict", "PrefixOverlaps", "NotPermitted"],
             Resource::BlueReader if !is_shared(facts) => &["NotPermitted"],
-            Resource::BlueA if self.repository.has_replicas_typo => &["InvalidReplicationFactor"],
+            Resource::BlueA if self.repository.has_invalid_replication_factor => {
+                &["InvalidReplicationFactor"]
+            }
             Resource::RedA if is_shared(facts) && !self.repository.has(Resource::Blue) => &["UnknownReader"],
             _ => &["Ready"],
         }
@@ -178,7 +180,7 @@ fn check_password(world: &World, kafka: &Kafka, user: Resource) -> CheckResult {
 }
 
 /// A tenant lists the principals under its prefix that have no resource.
-fn check_listed(world: &World, user: Resource) -> CheckResult {
+fn check_listed_as_unmanaged(world: &World, user: Resource) -> CheckResult {
     let Some(tenant) = user.tenant().and_then(|tenant| world.kube.get(&tenant.key())) else { return Ok(()) };
     let is_listed =
         items(&tenant["status"]["unmanagedUsers"]).iter().any(|entry| text(entry).ends_with(user.name()));

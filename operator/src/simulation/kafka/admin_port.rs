@@ -22,7 +22,7 @@ pub async fn serve(peer: &Peer, stream: Box<dyn Stream>) -> io::Result<()> {
     stream.read_exact(&mut body).await?;
     let [method, path, ..] = head.split(' ').collect::<Vec<_>>()[..] else { return Ok(()) };
 
-    peer.transmit().await;
+    peer.network_delay().await;
     let now = peer.world.lock().now;
     let (status, json) = peer.with(|kafka| kafka.handle_admin(peer.id, (method, path), &body, now));
     if method != "GET" {
@@ -31,7 +31,7 @@ pub async fn serve(peer: &Peer, stream: Box<dyn Stream>) -> io::Result<()> {
             .operator_wrote(format!("{method} {path} {}: {json}", String::from_utf8_lossy(&body)));
     }
 
-    peer.transmit().await;
+    peer.network_delay().await;
     let json = json.to_string();
     let response = format!("HTTP/1.1 {status} \r\ncontent-length: {}\r\n\r\n{json}", json.len());
     stream.write_all(response.as_bytes()).await?;

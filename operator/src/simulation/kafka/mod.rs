@@ -53,14 +53,14 @@ pub struct Kafka {
     /// The running processes.
     pub nodes: BTreeMap<i32, Node>,
     /// The epochs of registrations whose volume is lost. They join no new ISR: see `World::lose_volume`.
-    pub lost_epochs: Vec<i64>,
+    pub lost_volume_epochs: Vec<i64>,
     permits: permits::Permits,
     pub object_store: object_store::ObjectStore,
     backup: backup::Backup,
     /// Requests that arrived without TLS, including rejected ones.
     pub plaintext_requests: usize,
     /// Overrides the ID in DescribeCluster responses, as if a Service selected another cluster's brokers.
-    pub described_id: Option<&'static str>,
+    pub cluster_id_override: Option<&'static str>,
 }
 
 impl Kafka {
@@ -72,12 +72,12 @@ impl Kafka {
             voters: None,
             leader: None,
             nodes: BTreeMap::new(),
-            lost_epochs: Vec::new(),
+            lost_volume_epochs: Vec::new(),
             permits: permits::Permits::default(),
             object_store: object_store::ObjectStore::default(),
             backup: backup::Backup::default(),
             plaintext_requests: 0,
-            described_id: None,
+            cluster_id_override: None,
         };
         kafka.append_control(ControlRecord::kraft_version(1));
         kafka.append(feature_level(MetadataVersion::FEATURE, MetadataVersion::LATEST.level()).record);
@@ -121,7 +121,10 @@ impl Kafka {
                 .map(|broker| broker.id)
                 .collect();
             // The session times out after a few seconds.
-            dead_brokers.into_iter().filter(|_| rng.one_in(4)).for_each(|id| self.change_broker(id, 1, 0));
+            dead_brokers
+                .into_iter()
+                .filter(|_| rng.one_in(4))
+                .for_each(|id| self.change_registration(id, 1, 0));
 
             if !self.awaits_restore() {
                 self.create_internal_topics(rng);
@@ -192,10 +195,10 @@ impl Kafka {
         match registration.map(|broker| (broker.fenced, broker.in_controlled_shutdown)) {
             _ if !node.config.roles.broker => {}
             None if node.stopping_since.is_none() && node.epoch.is_none() => self.register(id, true),
-            Some((false, false)) if node.stopping_since.is_some() => self.change_broker(id, 0, 1),
-            Some((false, true)) => self.change_broker(id, 1, 0),
+            Some((false, false)) if node.stopping_since.is_some() => self.change_registration(id, 0, 1),
+            Some((false, true)) => self.change_registration(id, 1, 0),
             Some((true, false)) if now >= node.recovered_at => {
-                self.change_broker(id, -1, 0);
+                self.change_registration(id, -1, 0);
                 self.nodes.get_mut(&id).unwrap().is_ready = !self.awaits_restore();
             }
             _ => {}
@@ -228,7 +231,7 @@ impl Kafka {
         self.append(record);
     }
 
-    fn change_broker(&mut self, broker_id: i32, fenced: i8, in_controlled_shutdown: i8) {
+    fn change_registration(&mut self, broker_id: i32, fenced: i8, in_controlled_shutdown: i8) {
         let broker_epoch = self.image.broker(broker_id).unwrap().epoch;
         self.append(BrokerRegistrationChangeRecord {
             broker_id,

@@ -24,7 +24,7 @@ use tokio_rustls::{
 };
 
 /// The first byte of a TLS handshake.
-const HELLO: u8 = 0x16;
+const TLS_HANDSHAKE: u8 = 0x16;
 
 /// The node at the other end of a connection.
 #[derive(Clone)]
@@ -40,12 +40,12 @@ impl Peer {
     }
 
     /// Delays a message, for as long as the operator is partitioned from the nodes.
-    pub async fn transmit(&self) {
-        transmit(&self.world).await;
+    pub async fn network_delay(&self) {
+        network_delay(&self.world).await;
     }
 }
 
-async fn transmit(world: &SharedWorld) {
+async fn network_delay(world: &SharedWorld) {
     let delay = {
         let mut world = world.lock();
         world.faults.partitioned_until.saturating_sub(world.now) + world.random(1, 4)
@@ -133,7 +133,7 @@ fn deliver(from: &mut Connection, to: &mut Connection) -> Option<()> {
 
 /// The node at an address, and whether that is its admin port.
 async fn resolve(world: SharedWorld, address: &str) -> io::Result<(Peer, bool)> {
-    transmit(&world).await;
+    network_delay(&world).await;
     let (host, port) = address.rsplit_once(':').unwrap();
     let port = port.parse().unwrap();
     let (cluster, id) = world.lock().route(host, port).ok_or(ErrorKind::ConnectionRefused)?;
@@ -163,7 +163,7 @@ async fn accept(peer: &Peer, is_admin: bool, mut stream: DuplexStream) -> io::Re
     let first = stream.read_u8().await?;
     let (read, write) = tokio::io::split(stream);
     let stream = tokio::io::join(Cursor::new([first]).chain(read), write);
-    if first != HELLO {
+    if first != TLS_HANDSHAKE {
         return if is_admin { Ok(()) } else { requests::serve(peer, Box::new(stream), false).await };
     }
 

@@ -27,7 +27,7 @@ pub struct Node {
     pub id: i32,
     pub directory: Uuid,
     /// The configuration at start, without the security file.
-    initial: Config,
+    initial_config: Config,
     pub config: Config,
     secret: Option<Arc<Object>>,
     /// The mounted key for the object store.
@@ -38,7 +38,7 @@ pub struct Node {
     pub last_handshake: Option<Arc<(Handshake, CertificateDer<'static>)>>,
     /// The security config and revocation list that the node reports as applied.
     pub access: AccessReport,
-    revoked: RevocationList,
+    revocation_list: RevocationList,
     pub addresses: Addresses,
     /// The broker epoch, once it has registered.
     pub epoch: Option<i64>,
@@ -72,14 +72,14 @@ impl Node {
             addresses: Addresses(
                 bound.filter(|name| !config.controller_listener_names.contains(name)).map(address).collect(),
             ),
-            initial: config.clone(),
+            initial_config: config.clone(),
             config,
             secret: None,
             store_key: None,
             identity: None,
             last_handshake: None,
             access: AccessReport::default(),
-            revoked: RevocationList::default(),
+            revocation_list: RevocationList::default(),
             epoch: None,
             started: now,
             started_at: timestamp(0),
@@ -110,11 +110,12 @@ impl Node {
 
         let mut revocations = self.access.revocations.clone().unwrap_or_default();
         if let Some(list) = text(&secret, REVOCATION_FILE) {
-            (self.revoked, revocations) = (RevocationList::parse(list).0, fingerprint(list.as_bytes()));
+            (self.revocation_list, revocations) =
+                (RevocationList::parse(list).0, fingerprint(list.as_bytes()));
         }
 
         let security = file(names::SECURITY_FILE).as_bytes();
-        match self.initial.with_security(security, &NoConfigs) {
+        match self.initial_config.with_security(security, &NoConfigs) {
             Ok(config) => {
                 self.config = config;
                 self.access = AccessReport {
@@ -128,12 +129,12 @@ impl Node {
     }
 
     /// Whether a user's certificate is neither expired nor in the node's revocation list.
-    pub fn accepts(&self, certificate: &str) -> bool {
+    pub fn accepts_certificate(&self, certificate: &str) -> bool {
         let (_, pem) = x509_parser::pem::parse_x509_pem(certificate.as_bytes()).unwrap();
         let issuer = fingerprint(pem.parse_x509().unwrap().issuer().as_raw());
         let cert_info = CertificateInfo::from_der(&pem.contents).unwrap();
         clock::now() < cert_info.not_after
-            && !self.revoked.revokes(&issuer, &cert_info.subject, cert_info.not_before.as_second())
+            && !self.revocation_list.revokes(&issuer, &cert_info.subject, cert_info.not_before.as_second())
     }
 
     /// Whether the node enforces a security setting, named as in `status.security.protections`.

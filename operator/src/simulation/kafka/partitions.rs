@@ -68,7 +68,9 @@ impl Kafka {
     /// Adds a partition. Fenced brokers are used only if there are too few others.
     pub(super) fn add_partition(&mut self, topic_id: Uuid, partition_id: i32, count: usize, rng: &mut Rng) {
         let is_active = |id: &i32| {
-            self.image.active_broker(*id).is_some_and(|broker| !self.lost_epochs.contains(&broker.epoch))
+            self.image
+                .active_broker(*id)
+                .is_some_and(|broker| !self.lost_volume_epochs.contains(&broker.epoch))
         };
         let mut replicas: Vec<_> = self.image.cluster.brokers.keys().copied().collect();
         let first = rng.below(replicas.len());
@@ -114,7 +116,7 @@ impl Kafka {
                 .filter(|(_, _, next)| next != partition)
         };
         let changed: Vec<_> = self.partitions().filter_map(next).collect();
-        changed.into_iter().for_each(|(topic, index, next)| self.put(topic, index, next));
+        changed.into_iter().for_each(|(topic, index, next)| self.append_partition(topic, index, next));
     }
 
     fn next_state(&self, partition: &PartitionImage, now: Ms, rng: &mut Rng) -> PartitionImage {
@@ -189,7 +191,7 @@ impl Kafka {
             next.leader = -1;
         }
 
-        self.put(self.image.topics.by_name(topic).unwrap().id, index, next);
+        self.append_partition(self.image.topics.by_name(topic).unwrap().id, index, next);
         Ok(())
     }
 
@@ -201,7 +203,7 @@ impl Kafka {
             && self.image.active_broker(leader).is_some()
         {
             let next = PartitionImage { leader, ..(**partition).clone() };
-            self.put(self.image.topics.by_name(topic).unwrap().id, index, next);
+            self.append_partition(self.image.topics.by_name(topic).unwrap().id, index, next);
         }
     }
 
@@ -222,7 +224,7 @@ impl Kafka {
     /// Moves a lost replica to its broker's current directory.
     pub(super) fn assign_directory(&mut self, topic: Uuid, index: i32) {
         let partition = PartitionImage::clone(&self.image.topics.by_id(&topic).unwrap().partitions[&index]);
-        self.put(topic, index, partition);
+        self.append_partition(topic, index, partition);
     }
 
     /// A broker's directory has failed, or it has come back with an empty one.
@@ -233,11 +235,11 @@ impl Kafka {
         {
             next.isr.retain(|replica| *replica != id);
             next.leader = if next.leader == id { -1 } else { next.leader };
-            self.put(topic, index, next);
+            self.append_partition(topic, index, next);
         }
     }
 
-    fn put(&mut self, topic: Uuid, index: i32, mut partition: PartitionImage) {
+    fn append_partition(&mut self, topic: Uuid, index: i32, mut partition: PartitionImage) {
         partition.directories = vec![directory_id::MIGRATING; partition.replicas.len()];
         partition.partition_epoch += 1;
         self.append(partition.to_record(topic, index, MetadataVersion::LATEST));

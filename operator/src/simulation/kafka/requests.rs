@@ -66,7 +66,7 @@ pub async fn serve(peer: &Peer, mut stream: Box<dyn Stream>, is_tls: bool) -> io
         if key == ApiKey::Fetch {
             await_records(peer, &frame.decode()).await;
         }
-        peer.transmit().await;
+        peer.network_delay().await;
         let response = peer.world.lock().handle(peer, key, &frame);
         let Some(response) = response else {
             // No controller is active, so the request times out.
@@ -108,7 +108,7 @@ impl World {
                 message!(MetadataResponse { cluster_id: Some(kafka.image.cluster_id.clone()) })
             }),
             ApiKey::DescribeCluster => frame.respond(|_: DescribeClusterRequest| {
-                let id = kafka.described_id.map_or_else(|| kafka.image.cluster_id.clone(), Into::into);
+                let id = kafka.cluster_id_override.map_or_else(|| kafka.image.cluster_id.clone(), Into::into);
                 message!(DescribeClusterResponse { cluster_id: id })
             }),
             ApiKey::DescribeConfigs => frame.respond(|request| kafka.describe_configs(request)),

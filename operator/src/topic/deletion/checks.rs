@@ -60,7 +60,7 @@ pub async fn deletion_context(
         crd_uid: crd.flatten(),
         is_namespace_gone: tenant == Some(None),
         namespace_uid: tenant.flatten(),
-        confirmed: cluster.annotations().get(plan::CONFIRM_ANNOTATION).cloned(),
+        confirmation_token: cluster.annotations().get(plan::CONFIRM_ANNOTATION).cloned(),
         max_unconfirmed: limit.map(|max| usize::try_from(max).unwrap_or_default()),
         ..DeletionContext::default()
     })

@@ -89,7 +89,7 @@ pub async fn reconcile_records(
         let config_maps =
             RecordMaps { cluster: reconciler.cluster, tenant_namespace, context: reconciler.context };
         let owners = owners.get(&tenant_namespace).map_or(&[][..], Vec::as_slice);
-        let records = RecordReconciler { reconciler, snapshot, maps: config_maps, owners };
+        let records = RecordReconciler { reconciler, snapshot, config_maps, owners };
         requeue_after = records.reconcile_record(state).await?.into_iter().chain(requeue_after).min();
     }
 
@@ -105,7 +105,7 @@ pub async fn reconcile_records(
 struct RecordReconciler<'a> {
     reconciler: &'a TopicReconciler<'a>,
     snapshot: TopicSnapshot<'a, 'a>,
-    maps: RecordMaps<'a>,
+    config_maps: RecordMaps<'a>,
     /// The namespace's resources that own their topic.
     owners: &'a [&'a Topic],
 }
@@ -141,7 +141,7 @@ impl RecordReconciler<'_> {
 
     fn changes(&self, record: &DeletionRecord, deleted: &FinalPolicies) -> RecordChanges {
         let image = self.snapshot.image;
-        let namespace = self.maps.tenant_namespace;
+        let namespace = self.config_maps.tenant_namespace;
         let mut changes = RecordChanges::default();
 
         for name in record.topics.keys() {
@@ -175,10 +175,10 @@ impl RecordReconciler<'_> {
     ) -> Result<Option<Duration>, TopicReconcileError> {
         let TopicReconciler { input, cluster, by_topic, context, .. } = *self.reconciler;
         state.confirmed.topics.retain(|name| !by_topic.contains_key(name.as_str()));
-        let may_have_new_namespace = state.record.is_none() && self.maps.tenant_namespace.is_some();
+        let may_have_new_namespace = state.record.is_none() && self.config_maps.tenant_namespace.is_some();
         let before = match state.record.take() {
             Some(record) => record,
-            None => self.maps.read().await?,
+            None => self.config_maps.read().await?,
         };
 
         // Reset the timer of a recreated resource, in case it is deleted again.
@@ -210,7 +210,7 @@ impl RecordReconciler<'_> {
             plan::decide(&record, &managed_topics, &deletion_context, &mut state.missing_since, input.now);
         decision.block_referenced(|name| by_topic.contains_key(name));
         state.confirmed = ConfirmedDeletion {
-            value: deletion_context.confirmed.clone(),
+            value: deletion_context.confirmation_token.clone(),
             topics: decision.confirmed.clone(),
         };
 
@@ -218,7 +218,7 @@ impl RecordReconciler<'_> {
             true => record.clone_from(&before),
             false => update(&mut record, changes.add, &deletion_context, &decision),
         }
-        self.maps.save(&before, &record).await?;
+        self.config_maps.save(&before, &record).await?;
 
         if !decision.untrack.is_empty() {
             report_retained(cluster, &decision.untrack, context).await;
@@ -238,8 +238,8 @@ impl RecordReconciler<'_> {
         state: &DeletionState,
     ) -> Result<DeletionContext, TopicReconcileError> {
         let mut deletion_context =
-            checks::deletion_context(self.reconciler, self.maps.tenant_namespace).await?;
-        if state.confirmed.value == deletion_context.confirmed {
+            checks::deletion_context(self.reconciler, self.config_maps.tenant_namespace).await?;
+        if state.confirmed.value == deletion_context.confirmation_token {
             deletion_context.already_confirmed.clone_from(&state.confirmed.topics);
         }
 
@@ -276,7 +276,9 @@ impl RecordReconciler<'_> {
         if input.has_unreadable || (input.grants.is_none() && has_pending_resource()) {
             return Ok(None);
         }
-        if !checks::verify_resources_deleted(reconciler, self.maps.tenant_namespace, record, &names).await? {
+        if !checks::verify_resources_deleted(reconciler, self.config_maps.tenant_namespace, record, &names)
+            .await?
+        {
             return Ok(Some(SETTLE_PERIOD));
         }
 
@@ -289,7 +291,7 @@ impl RecordReconciler<'_> {
             }
         }
 
-        self.maps.save(&before, record).await?;
+        self.config_maps.save(&before, record).await?;
         result?;
         Ok((decision.delete.len() > due.len()).then_some(Duration::ZERO))
     }

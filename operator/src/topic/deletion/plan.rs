@@ -41,7 +41,7 @@ pub struct DeletionContext {
     /// The cluster's namespace, the cluster or the CRD is terminating or gone.
     pub terminating: bool,
     /// The value of the cluster's confirmation annotation.
-    pub confirmed: Option<String>,
+    pub confirmation_token: Option<String>,
     /// Topics that this same annotation confirmed in an earlier decision.
     pub already_confirmed: BTreeSet<String>,
     /// Topics whose resources are gone without a delete event, so that their last policy is unknown.
@@ -196,7 +196,7 @@ fn plan_after_settling(
 /// Deletes the `deletable` topics, and also the `held` ones if exactly that set is confirmed.
 fn plan_with_confirmation(held: Topics, mut deletable: Topics, context: &DeletionContext) -> DeletionPlan {
     let confirmation = (!held.is_empty()).then(|| confirmation(&held));
-    if confirmation.is_some() && context.confirmed == confirmation {
+    if confirmation.is_some() && context.confirmation_token == confirmation {
         let confirmed = held.keys().cloned().collect();
         deletable.extend(held);
         return DeletionPlan { delete: deletable, confirmed, ..DeletionPlan::default() };
@@ -292,7 +292,7 @@ mod tests {
         let held = settled_plan(&record, &name_set(&[]), &stable_context());
         assert!(held.delete.is_empty());
 
-        let confirmed = DeletionContext { confirmed: held.confirmation, ..stable_context() };
+        let confirmed = DeletionContext { confirmation_token: held.confirmation, ..stable_context() };
         assert_eq!(settled_plan(&record, &name_set(&[]), &confirmed).delete.len(), 3);
 
         let fewer = DeletionRecord { topics: record.topics.clone().into_iter().take(2).collect(), ..record };
@@ -324,7 +324,7 @@ mod tests {
         assert_eq!(decision.delete.keys().collect::<Vec<_>>(), ["new"], "its own resource was deleted");
         assert_eq!(decision.hold, name_set(&["a", "b", "c"]));
 
-        let confirmed = DeletionContext { confirmed: decision.confirmation, ..stable_context() };
+        let confirmed = DeletionContext { confirmation_token: decision.confirmation, ..stable_context() };
         assert_eq!(settled_plan(&record, &name_set(&["new"]), &confirmed).delete.len(), 3);
     }
 

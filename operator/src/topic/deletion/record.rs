@@ -14,11 +14,11 @@ const CLUSTER: &str = "cluster";
 const CRD: &str = "definition";
 const NAMESPACE: &str = "namespace";
 const TOPICS: &str = "topics";
-const HELD: &str = "held";
-const PART_COUNT: &str = "parts";
+const AWAITING_CONFIRMATION: &str = "held";
+const SHARDS: &str = "parts";
 
 /// Number of ConfigMaps in a sharded record, in addition to the first.
-pub const PARTS: usize = 16;
+pub const SHARD_COUNT: usize = 16;
 /// A record with more topics is sharded.
 const MAX_UNSHARDED_TOPICS: usize = 500;
 
@@ -50,8 +50,8 @@ struct Topics(BTreeMap<String, String>);
 
 impl DeletionRecord {
     /// Whether the first ConfigMap refers to shards.
-    pub fn has_parts(first: &ConfigMap) -> bool {
-        first.data.as_ref().is_some_and(|data| data.contains_key(PART_COUNT))
+    pub fn has_shards(first: &ConfigMap) -> bool {
+        first.data.as_ref().is_some_and(|data| data.contains_key(SHARDS))
     }
 
     /// Parses a record from its ConfigMaps, starting with the first. Malformed entries are skipped, so their
@@ -60,7 +60,7 @@ impl DeletionRecord {
         let mut record = Self::default();
         for (index, map) in maps.into_iter().enumerate() {
             if index == 0 {
-                record.is_sharded = Self::has_parts(map);
+                record.is_sharded = Self::has_shards(map);
                 record.crd_uid = map.data.as_ref().and_then(|data| data.get(CRD)).cloned();
                 record.namespace_uid = map.data.as_ref().and_then(|data| data.get(NAMESPACE)).cloned();
                 record.cluster_uid = cluster_of(map);
@@ -79,7 +79,8 @@ impl DeletionRecord {
             text(TOPICS).and_then(|t| serde_json::from_str(t).ok()).unwrap_or(Topics(BTreeMap::new()));
         self.topics.extend(topics.0.into_iter().filter_map(|(name, id)| Some((name, id.parse().ok()?))));
 
-        let unconfirmed: Option<BTreeSet<String>> = text(HELD).and_then(|t| serde_json::from_str(t).ok());
+        let unconfirmed: Option<BTreeSet<String>> =
+            text(AWAITING_CONFIRMATION).and_then(|t| serde_json::from_str(t).ok());
         self.awaiting_confirmation.extend(unconfirmed.unwrap_or_default());
     }
 
@@ -89,24 +90,29 @@ impl DeletionRecord {
         let uids = [(CRD, &self.crd_uid), (NAMESPACE, &self.namespace_uid)];
         let uids = uids.into_iter().filter_map(|(key, uid)| Some((key.to_owned(), uid.clone()?)));
         if !self.is_sharded && self.topics.len() <= MAX_UNSHARDED_TOPICS {
-            return vec![uids.chain(self.part(None)).collect()];
+            return vec![uids.chain(self.shard_entries(None)).collect()];
         }
 
-        let shard_count = (PART_COUNT.to_owned(), PARTS.to_string());
+        let shard_count = (SHARDS.to_owned(), SHARD_COUNT.to_string());
         let first = uids.chain([shard_count]).chain(self.cluster_entry()).collect();
-        std::iter::once(first).chain((0..PARTS).map(|shard| self.part(Some(shard)).collect())).collect()
+        std::iter::once(first)
+            .chain((0..SHARD_COUNT).map(|shard| self.shard_entries(Some(shard)).collect()))
+            .collect()
     }
 
     /// The ConfigMap entries for one shard, or for the whole record if `shard` is `None`.
-    fn part(&self, shard: Option<usize>) -> impl Iterator<Item = (String, String)> + use<> {
-        let is_in_shard = |name: &&String| shard.is_none_or(|shard| part_of(name) == shard);
+    fn shard_entries(&self, shard: Option<usize>) -> impl Iterator<Item = (String, String)> + use<> {
+        let is_in_shard = |name: &&String| shard.is_none_or(|shard| shard_of(name) == shard);
         let topics = self.topics.iter().filter(|(name, _)| is_in_shard(name));
         let topics = Topics(topics.map(|(name, id)| (name.clone(), id.to_string())).collect());
         let topics = serde_json::to_string(&topics).expect("a map of strings is JSON");
 
         let unconfirmed: Vec<_> = self.awaiting_confirmation.iter().filter(is_in_shard).collect();
         let unconfirmed = (!unconfirmed.is_empty()).then(|| {
-            (HELD.to_owned(), serde_json::to_string(&unconfirmed).expect("a list of strings is JSON"))
+            (
+                AWAITING_CONFIRMATION.to_owned(),
+                serde_json::to_string(&unconfirmed).expect("a list of strings is JSON"),
+            )
         });
 
         unconfirmed.into_iter().chain([(TOPICS.to_owned(), topics)]).chain(self.cluster_entry())
@@ -126,10 +132,10 @@ fn cluster_of(map: &ConfigMap) -> Option<String> {
 }
 
 /// The shard that stores a topic. The hash (FNV-1a) must never change.
-fn part_of(name: &str) -> usize {
+fn shard_of(name: &str) -> usize {
     let hash =
         name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    usize::try_from(hash).unwrap_or_default() % PARTS
+    usize::try_from(hash).unwrap_or_default() % SHARD_COUNT
 }
 
 #[cfg(test)]
@@ -167,13 +173,13 @@ mod tests {
         let parsed = DeletionRecord::read(&maps(&record));
         assert_eq!(parsed, DeletionRecord { is_sharded: true, ..record.clone() });
         let longest = maps(&record)[1..].iter().map(|map| map.data.as_ref().unwrap()["topics"].len()).max();
-        assert!(longest < Some(10_000 * 43 / PARTS * 3 / 2), "{longest:?}");
+        assert!(longest < Some(10_000 * 43 / SHARD_COUNT * 3 / 2), "{longest:?}");
 
         record = DeletionRecord { topics: BTreeMap::new(), ..parsed };
-        assert_eq!(maps(&record).len(), PARTS + 1, "the shards are rewritten as empty");
+        assert_eq!(maps(&record).len(), SHARD_COUNT + 1, "the shards are rewritten as empty");
         assert!(
-            DeletionRecord::has_parts(&maps(&record)[0])
-                && !DeletionRecord::has_parts(&maps(&record_with_topics(1))[0])
+            DeletionRecord::has_shards(&maps(&record)[0])
+                && !DeletionRecord::has_shards(&maps(&record_with_topics(1))[0])
         );
     }
 

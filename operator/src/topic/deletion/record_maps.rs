@@ -1,7 +1,7 @@
 //! Reads and writes the ConfigMaps that store a [`DeletionRecord`], the list of topics to delete with their
 //! `KafkaTopic`s.
 
-use super::record::{Data, DeletionRecord, PARTS};
+use super::record::{Data, DeletionRecord, SHARD_COUNT};
 use crate::{context::Context, write::WriteError};
 use k8s_openapi::{api::core::v1::ConfigMap, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::{Api, Resource, ResourceExt};
@@ -21,8 +21,8 @@ impl RecordMaps<'_> {
         let api: Api<ConfigMap> = Api::namespaced(self.context.writer.client().clone(), &namespace);
 
         let mut maps = Vec::from_iter(api.get_opt(&self.name(0)).await?);
-        if maps.first().is_some_and(DeletionRecord::has_parts) {
-            for index in 1..=PARTS {
+        if maps.first().is_some_and(DeletionRecord::has_shards) {
+            for index in 1..=SHARD_COUNT {
                 maps.extend(api.get_opt(&self.name(index)).await?);
             }
         }

@@ -78,7 +78,7 @@ fn a_topic_in_sync_with_a_current_status_is_not_due() {
     let by_topic = group_by_topic(topics.iter());
     assert_eq!(snapshot_of(&by_topic, &cluster, &attempts).due(9, |_| false).1, 0);
 
-    cluster.set(ConfigResource::topic("a".into()), "retention.ms", Some("5"));
+    cluster.set_config(ConfigResource::topic("a".into()), "retention.ms", Some("5"));
     assert_eq!(
         snapshot_of(&by_topic, &cluster, &attempts).due(9, |_| false).1,
         1,
@@ -118,7 +118,7 @@ fn a_change_without_effect_is_not_repeated() {
     let mut cluster = metadata_fixture();
     let mut attempts = RecentAttempts::default();
     cluster.topic("a", &[&[0]]);
-    cluster.set(ConfigResource::topic("a".into()), "cleanup.policy", Some("compact"));
+    cluster.set_config(ConfigResource::topic("a".into()), "cleanup.policy", Some("compact"));
     let resource = topic("a", 0, &json!({"config": {"cleanup.policy": "compact,compact"}}));
     let by_topic = group_by_topic([&resource].into_iter());
 

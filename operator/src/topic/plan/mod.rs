@@ -54,12 +54,12 @@ impl<'a> TopicResources<'a> {
         let is_taken = self.owner.restore.is_some()
             && ExistingTopic::of(self.owner.topic_name(), image)
                 .is_some_and(|existing| restore::is_name_taken(self.owner, &existing));
-        self.unresolved().is_none() && !is_taken
+        self.unresolved_conflict().is_none() && !is_taken
     }
 
     /// The condition of one of the other resources.
     pub fn conflict(&self, other: &Topic) -> Outcome {
-        if let Some(rejection) = self.unresolved() {
+        if let Some(rejection) = self.unresolved_conflict() {
             return Outcome::degraded(CONFLICT, &rejection.message, false);
         }
 
@@ -76,7 +76,7 @@ impl<'a> TopicResources<'a> {
         Outcome::degraded(CONFLICT, message, false)
     }
 
-    fn unresolved(&self) -> Option<&SpecRejection> {
+    fn unresolved_conflict(&self) -> Option<&SpecRejection> {
         self.rejection.as_deref().filter(|rejection| rejection.reason == CONFLICT)
     }
 }

@@ -6,11 +6,11 @@ use super::{
     changes,
     confirm::wait_for_propagation,
     credentials::client_listeners::{self, ClientListeners},
-    finalizer, look, outdated,
+    finalizer, outdated,
     owners::{self, UserOwnership},
     plan::{ExistingUsers, UserSettings},
     removed::RemovedUsers,
-    revocation,
+    revocation, secret_sync,
     status::{self, report_outcome},
     tenants::TenantUsers,
     tombstone,
@@ -153,18 +153,19 @@ impl UserCache {
         Ok(self.tombstones.get_or_insert_default())
     }
 
-    async fn revoke(
+    async fn revoke_certificates(
         &mut self,
         input: &UserInput,
         context: &Context,
     ) -> Result<Option<Duration>, UserReconcileError> {
         let mut ca = self.clients_ca.take();
-        let result = revocation::record(input, self.users.refresh(&input.users), &mut ca, context).await;
+        let result =
+            revocation::revoke_pending(input, self.users.refresh(&input.users), &mut ca, context).await;
         self.clients_ca = ca;
         result
     }
 
-    async fn record_removed(
+    async fn write_tombstones(
         &mut self,
         input: &UserInput,
         context: &Context,
@@ -215,7 +216,7 @@ pub async fn reconcile_cluster(
     cache.users.0.values_mut().for_each(|entry| entry.is_reported = false);
 
     // A failure in these steps blocks only its own users.
-    let tombstone_result = cache.record_removed(input, context).await;
+    let tombstone_result = cache.write_tombstones(input, context).await;
     let users = input.users.iter().filter(|user| !cache.removed.contains(&user.qualified_name()));
     let input = &input.with_users(users.cloned().collect());
     cache.users.keep_only(&input.users);
@@ -226,7 +227,7 @@ pub async fn reconcile_cluster(
 
     let finalizer_result =
         finalizer::restore_finalizers(&input.users, cache.users.refresh(&input.users), context).await;
-    let revocation_result = cache.revoke(input, context).await;
+    let revocation_result = cache.revoke_certificates(input, context).await;
     let requeue_after = reconcile_users(input, cache, context).await?;
 
     tombstone_result.and(admission_result).and(finalizer_result)?;
@@ -275,7 +276,7 @@ async fn reconcile_users(
 
     let admin = context.kafka.any_broker(&input.key);
     let client_listeners = client_listeners::read(cluster, &mut cache.trust_secret, context).await?;
-    let signer = signer(input, &mut cache.clients_ca, context).await?;
+    let signer = load_clients_ca(input, &mut cache.clients_ca, context).await?;
     let revocation_list = certificates::revocation::read(cache.clients_ca.as_ref());
     let image = image.ok_or(UserReconcileError::MetadataUnavailable)?;
 
@@ -285,7 +286,7 @@ async fn reconcile_users(
     Ok(reconciler.reconcile(cache).await?.into_iter().chain(poll_delay).min())
 }
 
-async fn signer(
+async fn load_clients_ca(
     input: &UserInput,
     secret: &mut Option<Secret>,
     context: &Context,
@@ -364,18 +365,18 @@ impl UserReconciler<'_> {
         let (mut tasks, has_more) =
             self.plan_tasks(&terminating, &user_ownership.owners, &mut cached, &existing_users);
         let awaits_revocation = |task: &UserTask<'_>| {
-            unrevoked.contains(&task.username) || revocation::is_due(task.user, task.cached)
+            unrevoked.contains(&task.username) || revocation::is_pending(task.user, task.cached)
         };
         tasks.retain(|task| task.action != UserAction::Apply || !awaits_revocation(task));
 
-        look::check_secrets(self, &mut tasks).await;
-        revocation::record_replaced(self, &mut tasks).await;
+        secret_sync::check_secrets(self, &mut tasks).await;
+        revocation::record_replaced_expiry(self, &mut tasks).await;
         cache.tenants.record_users(self, &mut tasks).await;
         status::record_intents(self, &mut tasks).await;
 
         changes::apply_changes(&self.admin, &mut tasks, self.input.now).await;
         wait_for_propagation(self, &tasks).await;
-        look::write_secrets(self, &mut tasks).await;
+        secret_sync::write_secrets(self, &mut tasks).await;
 
         finalizer::finish(self, &mut tasks).await;
         outdated::finish(self, &mut tasks).await;
@@ -462,7 +463,7 @@ impl UserReconciler<'_> {
                 ))
             })
             .collect();
-        look::skip_unchanged(self, &mut tasks);
+        secret_sync::skip_unchanged(self, &mut tasks);
 
         let being_removed: BTreeSet<_> = tasks
             .iter()

@@ -69,7 +69,7 @@ pub struct TenantUsers {
 }
 
 /// The admission decisions by qualified name, or the reason why all tenant users must wait.
-type Verdicts = Result<BTreeMap<String, AdmissionDecision>, Outcome>;
+type AdmissionDecisions = Result<BTreeMap<String, AdmissionDecision>, Outcome>;
 
 impl TenantUsers {
     /// Whether no record is cached.
@@ -157,13 +157,13 @@ impl TenantUsers {
         input: &UserInput,
         clients_ca: &mut Option<Secret>,
         context: &Context,
-    ) -> Result<Verdicts, UserReconcileError> {
+    ) -> Result<AdmissionDecisions, UserReconcileError> {
         let key = &input.key;
         let Some(cluster) = input.live_cluster() else { return Ok(Err(key.not_found_for_member())) };
         let Some(tenants) = context.tenants.for_cluster(key) else {
             return Ok(Err(grants::tenants_unknown(key)));
         };
-        if self.record(key, context).await?.is_empty()
+        if self.load_record(key, context).await?.is_empty()
             && tenants.is_empty()
             && self.referenced_names.is_empty()
         {
@@ -188,7 +188,7 @@ impl TenantUsers {
             Err(error) => return Err(error),
         }
 
-        let record = self.record(key, context).await?;
+        let record = self.load_record(key, context).await?;
         let revocation_list = view.revocation_list(&record.users, clients_ca, context).await?;
         Ok(Ok(self.decide(view, &revocation_list, context)))
     }
@@ -204,7 +204,7 @@ impl TenantUsers {
         self.record.take_if(|record| !record.is_empty() && record.grants.cluster != view.cluster_uid);
 
         let key = view.key;
-        let record = self.record(key, context).await?;
+        let record = self.load_record(key, context).await?;
         let grants = view.next_grants(&record.grants);
         if grants == record.grants || (grants.is_empty() && record.is_empty()) {
             return Ok(None);
@@ -231,7 +231,7 @@ impl TenantUsers {
         if !Bug::RestoredUserForgotten.is_injected() {
             view.recovery(&record.grants).run(&mut users, &unchecked, key, context).await?;
         }
-        self.update(key, |record| *record = TenantRecord { users, grants }, context).await?;
+        self.update_record(key, |record| *record = TenantRecord { users, grants }, context).await?;
         Ok(None)
     }
 
@@ -302,7 +302,7 @@ impl TenantUsers {
                     .filter(|entry| entry.resource == name)
                     .for_each(|entry| entry.deleted = true);
             };
-            self.update(&input.key, mark, context).await?;
+            self.update_record(&input.key, mark, context).await?;
         }
         if finalizer::is_crd_or_namespace_terminating(&user.namespace().unwrap_or_default(), context).await? {
             return finalizer::remove_finalizer(user, cached, context).await;
@@ -343,7 +343,7 @@ impl TenantUsers {
         {
             let old = self.record.as_ref().and_then(|record| record.users.0.get(&task.username));
             if old.is_none_or(|entry| entry.cluster != cluster) {
-                missing_revocations.extend(revocation::lost_entry(reconciler, task));
+                missing_revocations.extend(revocation::entry_missing_after_restore(reconciler, task));
             }
             let new = RecordedUser {
                 resource: task.user.qualified_name(),
@@ -367,7 +367,7 @@ impl TenantUsers {
         };
         let mut result = revocation::restore_entries(reconciler, missing_revocations).await;
         if result.is_ok() {
-            result = self.update(&reconciler.input.key, add, reconciler.context).await;
+            result = self.update_record(&reconciler.input.key, add, reconciler.context).await;
         }
         if let Err(error) = result {
             for task in tasks.iter_mut().filter(|task| changed.contains_key(&task.username)) {
@@ -389,7 +389,7 @@ impl TenantUsers {
         let context = reconciler.context;
         let Some((plan, record)) = self.plan.as_ref().zip(self.record.as_ref()) else { return Ok(false) };
         // Delete forbidden ACLs here, because a tenant could block its user's normal reconciliation.
-        delete_forbidden(reconciler, &plan.forbidden_acls).await?;
+        delete_forbidden_acls(reconciler, &plan.forbidden_acls).await?;
         withdrawals::delete_tombstones(&self.obsolete_tombstones, &reconciler.admin).await?;
 
         // Grants and resources also disappear with the cluster's namespace or the CRD.
@@ -401,8 +401,7 @@ impl TenantUsers {
             return Ok(false);
         }
 
-        withdrawals::record_withdrawals(&record.grants.withdrawn, &reconciler.image, &reconciler.admin)
-            .await?;
+        withdrawals::write_tombstones(&record.grants.withdrawn, &reconciler.image, &reconciler.admin).await?;
         if !plan.users_to_revoke.is_empty() {
             let batch = plan.users_to_revoke.iter().take(BATCH_SIZE).cloned().collect();
             return self.revoke_users(batch, reconciler, existing_users).await;
@@ -415,7 +414,7 @@ impl TenantUsers {
             record.grants.withdrawn.clear();
             record.grants.revoked_prefixes.clear();
         };
-        self.update(key, finish, context).await.map(|()| true)
+        self.update_record(key, finish, context).await.map(|()| true)
     }
 
     /// Removes ACLs, passwords, quotas, certificates and tokens. Returns whether any user was fully revoked.
@@ -426,7 +425,7 @@ impl TenantUsers {
         existing_users: &ExistingUsers<'_>,
     ) -> Result<bool, UserReconcileError> {
         let key = &reconciler.input.key;
-        let record = &self.record(key, reconciler.context).await?.users;
+        let record = &self.load_record(key, reconciler.context).await?.users;
         // Revoke the certificates of unrecorded users first, because only their ACLs reveal the subjects.
         // Their expiry is unknown.
         let subjects: Vec<_> = batch
@@ -446,28 +445,36 @@ impl TenantUsers {
 
         let unfinished = tokens::expire(reconciler, &names).await?;
         names.retain(|name| !unfinished.contains(name));
-        self.update(key, |record| record.users.0.retain(|name, _| !names.contains(name)), reconciler.context)
-            .await?;
+        self.update_record(
+            key,
+            |record| record.users.0.retain(|name, _| !names.contains(name)),
+            reconciler.context,
+        )
+        .await?;
         for name in &names {
             tracing::info!(user = name, cluster = key.name, "revoked the access of a tenant's user");
         }
         failure.map_or(Ok(!names.is_empty()), Err)
     }
 
-    async fn record(&mut self, key: &ClusterKey, context: &Context) -> Result<&TenantRecord, kube::Error> {
+    async fn load_record(
+        &mut self,
+        key: &ClusterKey,
+        context: &Context,
+    ) -> Result<&TenantRecord, kube::Error> {
         if self.record.is_none() {
             self.record = Some(TenantRecord::read(&RecordLocation::of_cluster(key), context).await?);
         }
         Ok(self.record.get_or_insert_default())
     }
 
-    async fn update(
+    async fn update_record(
         &mut self,
         key: &ClusterKey,
         change: impl FnOnce(&mut TenantRecord),
         context: &Context,
     ) -> Result<(), UserReconcileError> {
-        let mut record = self.record(key, context).await?.clone();
+        let mut record = self.load_record(key, context).await?.clone();
         change(&mut record);
         // A write can succeed without a response, so the record is read again after a failure.
         if self.record.take().as_ref() != Some(&record) {
@@ -500,7 +507,7 @@ fn placeholder_user(
     Arc::new(tombstone::deleted_user(&key.name, name, settings.to_managed()))
 }
 
-async fn delete_forbidden(
+async fn delete_forbidden_acls(
     reconciler: &UserReconciler<'_>,
     forbidden: &[ForbiddenAcls],
 ) -> Result<(), UserReconcileError> {

@@ -25,7 +25,7 @@ const VERSION: i16 = 2;
 const MAX_RECORDS: i32 = 500;
 const ACCEPT: i8 = 1;
 /// The epoch that leaves a group, or closes a session.
-const LAST_EPOCH: i32 = -1;
+const FINAL_EPOCH: i32 = -1;
 
 /// A topic ID and a partition index.
 pub(super) type Partition = (Uuid, i32);
@@ -141,10 +141,10 @@ impl Member {
     /// Closes the share session and leaves the group.
     pub(super) fn close(mut self) -> anyhow::Result<()> {
         if self.session_epoch > 0 {
-            self.acknowledge(LAST_EPOCH)?;
+            self.acknowledge(FINAL_EPOCH)?;
         }
 
-        self.epoch = LAST_EPOCH;
+        self.epoch = FINAL_EPOCH;
         self.heartbeat()
     }
 

@@ -80,7 +80,7 @@ pub(super) fn many_groups(target: &Target) -> anyhow::Result<Measurements> {
     let total = i32::from(TOPICS) * TOPIC_PARTITIONS;
     let per_group = groups.first().map_or(0, |first| first.partitions);
     let description = format!("{GROUPS} share groups, each on {per_group} of {total} partitions");
-    Ok(vec![(format!("RSS MB with {description}"), target.resident_mb()?)])
+    Ok(vec![(format!("RSS MB with {description}"), target.rss_mb()?)])
 }
 
 struct Group {

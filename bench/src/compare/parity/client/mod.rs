@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 use self::protocol::{ClientEvent, ClientJob};
 use super::case::ClientLibrary;
 use super::machine::execute;
-use super::tally::ClientTally;
+use super::tally::ClientStats;
 use crate::compare::child_command;
 
 /// Builds the command line for each client library.
@@ -55,7 +55,7 @@ pub(super) struct ClientProcess {
     child: Child,
     log: PathBuf,
     producers: u32,
-    tally: Arc<Mutex<ClientTally>>,
+    stats: Arc<Mutex<ClientStats>>,
 }
 
 impl ClientProcess {
@@ -74,16 +74,16 @@ impl ClientProcess {
             .spawn()?;
 
         let producers = job.producers;
-        let stats = Arc::new(Mutex::new(ClientTally::new(job)));
+        let stats = Arc::new(Mutex::new(ClientStats::new(job)));
         let events = child.stdout.take().context("the client has no output")?;
         let shared = Arc::clone(&stats);
         std::thread::spawn(move || collect(events, &shared));
 
-        Ok(Self { child, log, producers, tally: stats })
+        Ok(Self { child, log, producers, stats })
     }
 
-    pub fn tally(&self) -> MutexGuard<'_, ClientTally> {
-        self.tally.lock()
+    pub fn stats(&self) -> MutexGuard<'_, ClientStats> {
+        self.stats.lock()
     }
 
     /// Starts to send `rate` records per second, until [`Self::stop`].
@@ -123,7 +123,7 @@ impl ClientProcess {
     }
 
     fn start_command(&mut self, command: &str) -> anyhow::Result<()> {
-        self.tally().is_done = false;
+        self.stats().is_done = false;
         self.send(command)
     }
 
@@ -140,7 +140,7 @@ impl Drop for ClientProcess {
     }
 }
 
-fn collect(events: ChildStdout, stats: &Mutex<ClientTally>) {
+fn collect(events: ChildStdout, stats: &Mutex<ClientStats>) {
     for line in BufReader::with_capacity(1 << 16, events).lines().map_while(Result::ok) {
         let event = ClientEvent::parse(&line)
             .unwrap_or_else(|| ClientEvent::Error { operation: "output".to_owned(), message: line });

@@ -30,7 +30,7 @@ impl ReplicaManager {
         path: &str,
         now: TimestampMs,
     ) -> Result<(), MoveError> {
-        let _one_at_a_time = self.moves.altering.lock();
+        let _one_at_a_time = self.moves.request_lock.lock();
         if future_name(name, &"0".repeat(32)).len() > MAX_NAME_LEN {
             return Err(MoveError::NameTooLong);
         }

@@ -86,7 +86,7 @@ pub(super) struct Moves {
     /// Partitions whose copy was found at startup and left untouched.
     preserved: HashSet<TopicPartition>,
     /// Serializes requests to start or cancel moves.
-    altering: Mutex<()>,
+    request_lock: Mutex<()>,
     /// Signals that a move may be able to make progress.
     pub(super) changed: watch::Sender<()>,
     /// Signals that directory assignments need reporting to the controller.
@@ -100,7 +100,7 @@ pub(super) struct Move {
     partition: Arc<Partition>,
     target: Arc<LogDirectory>,
     /// The original's cleaner offset before the first batch was copied. No cleaning begins during a move.
-    clean_before: Option<Offset>,
+    initial_cleaner_offset: Option<Offset>,
     /// Whether the metadata assigns the partition to the target.
     is_confirmed: AtomicBool,
     /// Whether the target should be reported to the controller.
@@ -148,7 +148,7 @@ impl Move {
         Arc::new(Self {
             partition,
             target,
-            clean_before: initial_cleaner_offset,
+            initial_cleaner_offset,
             is_confirmed: is_confirmed.into(),
             is_requested: AtomicBool::new(false),
             failed: AtomicBool::new(false),

@@ -120,7 +120,7 @@ fn prepare(
     }
     copy.inherit_state_from(original).map_err(StepError::Target)?;
     // A cleaning that finished during the move did not compact the records that were already copied.
-    copy.set_cleaned_up_to(moving.clean_before.min(original.cleaned_up_to()));
+    copy.set_cleaned_up_to(moving.initial_cleaner_offset.min(original.cleaned_up_to()));
     Ok(true)
 }
 

@@ -15,7 +15,7 @@ use super::TieringSim;
 use crate::partition::{Isolation, Partition, PartitionError, RequiredAcks};
 
 impl TieringSim {
-    pub(super) fn event(&mut self) -> Result<(), Failure> {
+    pub(super) fn run_random_event(&mut self) -> Result<(), Failure> {
         let Some(id) = self.cluster.random_running_broker() else {
             self.cluster.restart_broker();
             return Ok(());
@@ -34,11 +34,11 @@ impl TieringSim {
             85..=119 => self.brokers[&id].run(&mut self.cluster.rng, 40),
             120..=127 => self.read_remote_offset(id, &replica)?,
             128..=137 => partitions.retain(self.services.now()),
-            138..=147 => self.cluster.sync(id),
-            148..=159 => self.cluster.apply(id),
-            160..=171 => self.cluster.propose(id, true),
+            138..=147 => self.cluster.run_disk_work(id),
+            148..=159 => self.cluster.apply_metadata(id),
+            160..=171 => self.cluster.step_isr_proposal(id, true),
             172..=173 => partitions.shrink_isrs(),
-            174..=183 => self.cluster.pass_time(3_000),
+            174..=183 => self.cluster.advance_clock(3_000),
             184..=187 => self.cluster.fence_dead_brokers(),
             188..=192 => self.cluster.restart_broker(),
             193 => drop(partitions.checkpoint_all()),
@@ -56,8 +56,11 @@ impl TieringSim {
         match cluster.rng.below(10) {
             0..=1 => cluster.move_leader(),
             2 => cluster.kill(id, false),
-            3 => cluster.kill(id, cluster.durable || self.is_unclean),
-            4..=5 if self.is_unclean || cluster.states().iter().all(|(_, state)| state.isr.len() == 3) => {
+            3 => cluster.kill(id, cluster.fsyncs_before_ack || self.has_unclean_elections),
+            4..=5
+                if self.has_unclean_elections
+                    || cluster.states().iter().all(|(_, state)| state.isr.len() == 3) =>
+            {
                 cluster.kill(id, false);
                 cluster.fence(id);
                 let node = cluster.node(id);
@@ -65,7 +68,7 @@ impl TieringSim {
                 node.disk.create_dir_all(&node.dir).unwrap();
                 node.disk.make_durable();
             }
-            6..=7 if self.is_unclean && cluster.active(id) => {
+            6..=7 if self.has_unclean_elections && cluster.active(id) => {
                 let topic_id = TOPIC;
                 let isr = Some(vec![id]);
                 cluster.commit_record(PartitionChangeRecord {
@@ -78,8 +81,8 @@ impl TieringSim {
                 self.count("unclean elections", 1);
             }
             8 => {
-                let before = self.offset_below(replica.high_watermark().plus(1));
-                let model = self.ledger(replica);
+                let before = self.random_offset_below(replica.high_watermark().plus(1));
+                let model = self.log_model(replica);
                 if replica.delete_records(Some(before)).is_ok() {
                     model.deletable_below = model.deletable_below.max(before);
                 }
@@ -88,7 +91,7 @@ impl TieringSim {
         }
     }
 
-    fn offset_below(&mut self, end: Offset) -> Offset {
+    fn random_offset_below(&mut self, end: Offset) -> Offset {
         Offset(self.cluster.rng.below(end.0.max(1).try_into().unwrap()).try_into().unwrap())
     }
 
@@ -112,7 +115,7 @@ impl TieringSim {
         let partition = leader.name().partition;
         let epoch = appended.leader_epoch;
         cluster.pending.push(PendingAck { node, partition, epoch, end: appended.last_offset.plus(1), value });
-        self.ledger(leader).add(leader, &appended, false);
+        self.log_model(leader).add(leader, &appended, false);
     }
 
     pub(super) fn end_transaction(&mut self, leader: &Arc<Partition>) {
@@ -125,14 +128,14 @@ impl TieringSim {
             .iter()
             .flat_map(|(_, replica)| replica.active_producers().unwrap())
             .find(|producer| producer.txn_start.is_some());
-        let oldest = self.ledger(leader).open_transactions(leader).pop();
+        let oldest = self.log_model(leader).open_transactions(leader).pop();
         let Some(producer_id) = oldest.or(open_producer.map(|producer| producer.producer_id)) else { return };
 
         let commit = self.cluster.rng.one_in(2);
         let marker =
             Marker { producer_id, producer_epoch: 0, coordinator_epoch: 0, commit, transaction_version: 1 };
         if let Ok(appended) = leader.append_marker(marker, self.services.now()) {
-            self.ledger(leader).add(leader, &appended, !commit);
+            self.log_model(leader).add(leader, &appended, !commit);
         }
     }
 
@@ -142,7 +145,7 @@ impl TieringSim {
         let offset = self
             .pending_reads
             .remove(&key)
-            .unwrap_or_else(|| self.offset_below(replica.local_start_offset()));
+            .unwrap_or_else(|| self.random_offset_below(replica.local_start_offset()));
         if self.read(id, replica, offset)?.is_none() && replica.is_remote(offset) {
             self.pending_reads.insert(key, offset);
         }
@@ -170,10 +173,10 @@ impl TieringSim {
                     "remote reads with aborts",
                     (replica.is_remote(offset) && !read.aborted.is_empty()).into(),
                 );
-                return self.ledger(replica).check_read(replica, offset, &read).map(Some);
+                return self.log_model(replica).check_read(replica, offset, &read).map(Some);
             }
             Err(PartitionError::OffsetOutOfRange(_))
-                if (self.ledger(replica).deletable_below..replica.log_end_offset()).contains(&offset) =>
+                if (self.log_model(replica).deletable_below..replica.log_end_offset()).contains(&offset) =>
             {
                 return Err(format!("broker {id} says that {offset} is out of range"));
             }

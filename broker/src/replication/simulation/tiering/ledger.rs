@@ -21,7 +21,7 @@ pub(super) struct Entry {
 }
 
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct LogModel {
     entries: BTreeMap<BatchId, Entry>,
     /// Retention or DeleteRecords may have removed the records below this offset.
     pub deletable_below: Offset,
@@ -31,7 +31,7 @@ fn ending_at(partition: &Partition, end: Offset) -> Option<BatchId> {
     Some((end, partition.epoch_at(end.plus(-1))?))
 }
 
-impl Ledger {
+impl LogModel {
     pub(super) fn add(&mut self, leader: &Partition, appended: &LogAppendInfo, is_abort: bool) {
         let base = appended.base_offset;
         let end = appended.last_offset.plus(1);

@@ -26,7 +26,7 @@ use ottla_tiering::plan::LATE_WRITES_MS;
 use ottla_wire::records::metadata::{ConfigRecord, RemoveTopicRecord};
 
 use self::broker::TieredBroker;
-use self::ledger::Ledger;
+use self::ledger::LogModel;
 use self::services::Services;
 use super::{Failure, NODES, ReplicationSim, TOPIC};
 use crate::config::{Config, RemoteStorageConfig};
@@ -41,10 +41,10 @@ struct TieringSim {
     config: RemoteStorageConfig,
     services: Arc<Services>,
     brokers: BTreeMap<i32, TieredBroker>,
-    ledgers: BTreeMap<i32, Ledger>,
+    log_models: BTreeMap<i32, LogModel>,
     /// The offsets that consumers wait for, by broker and partition.
     pending_reads: BTreeMap<(i32, i32), Offset>,
-    is_unclean: bool,
+    has_unclean_elections: bool,
     retention_ms: i64,
     counts: BTreeMap<&'static str, u64>,
 }
@@ -53,14 +53,14 @@ impl TieringSim {
     fn new(seed: u64) -> Self {
         let mut cluster = ReplicationSim::new(seed, Scenario::Baseline);
         let mut rng = Rng::new(!seed);
-        let is_unclean = rng.one_in(2);
+        let has_unclean_elections = rng.one_in(2);
         let retention_ms = [15_000, 40_000, i64::MAX][rng.below(3)];
 
         for (name, value) in [
             ("remote.storage.enable", "true"),
             ("retention.ms", &retention_ms.to_string()),
             ("local.retention.ms", ["1000", "6000"][rng.below(2)]),
-            ("min.insync.replicas", if is_unclean { "1" } else { "2" }),
+            ("min.insync.replicas", if has_unclean_elections { "1" } else { "2" }),
             ("segment.ms", "3000"),
         ] {
             let resource_type = resource_type::TOPIC;
@@ -89,9 +89,9 @@ impl TieringSim {
             config,
             services,
             brokers,
-            ledgers: log_models,
+            log_models,
             pending_reads,
-            is_unclean,
+            has_unclean_elections,
             retention_ms,
             counts,
         };
@@ -103,8 +103,8 @@ impl TieringSim {
         *self.counts.entry(counter).or_default() += amount;
     }
 
-    fn ledger(&mut self, replica: &Partition) -> &mut Ledger {
-        let model = self.ledgers.entry(replica.name().partition).or_default();
+    fn log_model(&mut self, replica: &Partition) -> &mut LogModel {
+        let model = self.log_models.entry(replica.name().partition).or_default();
         model.expire(self.services.now().0 - self.retention_ms);
         model
     }
@@ -135,7 +135,7 @@ impl TieringSim {
             let mut state = services.state.lock();
             let objects = services.store.objects.lock();
             let remote = state.remote.entry(replica.name().partition).or_default();
-            let checked = self.ledger(&replica).check_stored(&replica, remote, &objects);
+            let checked = self.log_model(&replica).check_stored(&replica, remote, &objects);
             checked.map_err(|failure| format!("{} on broker {id}: {failure}", replica.name()))?;
             if self.brokers[&id].storage.is_fenced() {
                 return Err(format!("broker {id} wrongly believes that another cluster owns its prefix"));
@@ -160,15 +160,15 @@ impl TieringSim {
             }
             self.sync_with_brokers();
             for (id, broker) in &self.brokers {
-                self.cluster.apply(*id);
+                self.cluster.apply_metadata(*id);
                 (0..9).for_each(|_| self.cluster.fetch(*id, false));
-                self.cluster.sync(*id);
-                self.cluster.propose(*id, false);
+                self.cluster.run_disk_work(*id);
+                self.cluster.step_isr_proposal(*id, false);
                 broker.run(&mut self.cluster.rng, 60);
                 broker.partitions.retain(self.services.now());
             }
             self.replicas().iter().for_each(|(_, replica)| self.end_transaction(replica));
-            self.cluster.pass_time(500);
+            self.cluster.advance_clock(500);
         }
 
         let replicas = self.replicas();
@@ -199,13 +199,14 @@ impl TieringSim {
         let index = replica.name().partition;
         let start = replica.log_start_offset().0;
         let last = self
-            .ledger(replica)
+            .log_model(replica)
             .expected_log(replica)
             .map(|entry| entry.batch.records().unwrap().last().unwrap().unwrap());
         let stored: BTreeMap<_, _> = last.map(|record| (record.offset, record.value.unwrap())).collect();
 
-        let start = start.max(self.ledger(replica).deletable_below.0);
-        let mut acked = self.cluster.acked.range((index, start)..(index + 1, 0)).filter(|_| !self.is_unclean);
+        let start = start.max(self.log_model(replica).deletable_below.0);
+        let mut acked =
+            self.cluster.acked.range((index, start)..(index + 1, 0)).filter(|_| !self.has_unclean_elections);
         let lost = acked.find(|((_, offset), value)| stored.get(offset) != Some(value));
         lost.map_or(Ok(()), |(at, _)| Err(format!("broker {id} lacks the acknowledged record {at:?}")))
     }
@@ -219,7 +220,7 @@ impl TieringSim {
             .remote
             .values()
             .flat_map(|log| log.all())
-            .filter(|segment| segment.was_finished || self.is_unclean);
+            .filter(|segment| segment.was_finished || self.has_unclean_elections);
         let keys = segments.map(|segment| SegmentKeys::of("", segment).unwrap());
         let known: BTreeSet<_> = keys.flat_map(|keys| [keys.log, keys.indexes, keys.manifest]).collect();
         objects.keys().all(|key| key.starts_with("ottla-claims/") || known.contains(key))
@@ -236,7 +237,7 @@ impl TieringSim {
 
     fn run(&mut self) -> Result<(), Failure> {
         for event in 0..EVENTS {
-            let result = self.event();
+            let result = self.run_random_event();
             self.cluster.acknowledge();
             self.sync_with_brokers();
             result
@@ -297,12 +298,12 @@ fn injected_tiered_storage_bugs_are_detected() {
 #[test]
 fn a_reset_to_the_leaders_log_start_offset_survives_a_crash() {
     let TieringSim { mut cluster, .. } = TieringSim::new(0);
-    cluster.apply(2);
+    cluster.apply_metadata(2);
     let partitions = Arc::clone(&cluster.running_broker(2).unwrap().partitions);
     partitions.find("t", 0).unwrap().reset_to_leader_range(0, Offset(10), Offset(20), super::NOW).unwrap();
     assert!(partitions.checkpoint_truncations());
     cluster.kill(2, true);
-    cluster.load(2);
+    cluster.start_broker(2);
     assert_eq!(
         cluster.running_broker(2).unwrap().partitions.find("t", 0).unwrap().log_start_offset(),
         Offset(10)
@@ -315,14 +316,14 @@ fn segments_that_were_deleted_before_their_upload_leave_no_gap_after_a_crash() {
     let partitions = Arc::clone(&tiered.brokers[&1].partitions);
     let leader = partitions.find("t", 0).unwrap();
     for _ in 0..3 {
-        NODES.into_iter().for_each(|id| tiered.cluster.apply(id));
+        NODES.into_iter().for_each(|id| tiered.cluster.apply_metadata(id));
         tiered.produce(1, &leader);
         tiered.cluster.now.fetch_add(4000, Ordering::Relaxed);
     }
 
     for id in NODES.repeat(20) {
         tiered.cluster.fetch(id, false);
-        tiered.cluster.sync(id);
+        tiered.cluster.run_disk_work(id);
     }
 
     let segments = leader.segment_count();
@@ -331,7 +332,7 @@ fn segments_that_were_deleted_before_their_upload_leave_no_gap_after_a_crash() {
     assert!(leader.segment_count() < segments);
 
     tiered.cluster.kill(1, false);
-    tiered.cluster.load(1);
+    tiered.cluster.start_broker(1);
     assert_eq!(
         tiered.cluster.running_broker(1).unwrap().partitions.find("t", 0).unwrap().log_start_offset(),
         start

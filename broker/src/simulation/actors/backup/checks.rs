@@ -18,7 +18,7 @@ use ottla_wire::Uuid;
 use ottla_wire::batch::{Batch, batches, crc32c};
 
 use super::super::SimHandle;
-use super::super::ledger::{Ledger, are_transactions_exempt};
+use super::super::ledger::{TransactionModel, are_transactions_exempt};
 use super::downloads::{check_faulty_downloads, read_all};
 use super::environment::DAY_MS;
 use super::losses::check_damaged_restore;
@@ -52,9 +52,9 @@ struct RestoredCluster {
 
 impl Expectation {
     pub(super) fn now(sim: &SimHandle, backups: &Backups) -> Self {
-        let transactions = sim.0.ledger.borrow().committed();
+        let transactions = sim.0.transaction_model.borrow().committed();
         Self {
-            end_offsets: backups.committed_ends.clone(),
+            end_offsets: backups.high_watermarks.clone(),
             transactions,
             first_sample: backups.compacted_samples.len(),
             faults_stopped: !sim.0.faults_enabled.get(),
@@ -69,7 +69,7 @@ impl Backups {
         &mut self,
         id: PointId,
         expectation: &Expectation,
-        transaction_model: &Ledger,
+        transaction_model: &TransactionModel,
         checker: &mut Checker,
     ) -> Result<(), Violation> {
         let no_expectation = Expectation::default();
@@ -111,9 +111,9 @@ impl Backups {
     /// Restores from a copy of the store that still has all packs. If packs were lost, also checks that a
     /// restore from the damaged store misses only their records.
     fn restore(&self, sequence: u64) -> Result<RestoredCluster, Violation> {
-        let intact = self.world.repository_with_lost_packs();
-        let damaged = intact.is_some().then(|| self.world.repository());
-        let repository = intact.unwrap_or_else(|| self.world.repository());
+        let intact = self.environment.repository_with_lost_packs();
+        let damaged = intact.is_some().then(|| self.environment.repository());
+        let repository = intact.unwrap_or_else(|| self.environment.repository());
 
         let restore = async {
             let id = repository
@@ -186,7 +186,7 @@ impl RestoredCluster {
         &self,
         expectation: &Expectation,
         compacted_samples: &[(i64, LatestRecordByKey)],
-        transaction_model: &Ledger,
+        transaction_model: &TransactionModel,
         checker: &Checker,
     ) -> Result<(), Violation> {
         for (id, (log, log_batches)) in self
@@ -238,7 +238,7 @@ impl RestoredCluster {
     fn check_transactions(
         &self,
         expectation: &Expectation,
-        transaction_model: &Ledger,
+        transaction_model: &TransactionModel,
     ) -> Result<(), Violation> {
         let mut visible = BTreeMap::<_, Vec<i64>>::new();
         for (index, (log, log_batches)) in (0..TXN_DATA_PARTITIONS)

@@ -60,8 +60,8 @@ pub(super) async fn check_faulty_downloads(
     }
 
     let log = replica.restore().await?;
-    let actual = if replica.chunk_bytes.is_some() { replica.tiered_outcomes() } else { local_outcomes(&log) };
-    let expected = local_outcomes(intact);
+    let actual = if replica.chunk_bytes.is_some() { replica.tiered_batches() } else { local_batches(&log) };
+    let expected = local_batches(intact);
     if actual == expected {
         return Ok(());
     }
@@ -136,21 +136,21 @@ impl FaultyReplica<'_> {
         download(self.repository, &ranges, prefix).await?.into_iter().collect()
     }
 
-    fn tiered_outcomes(&self) -> Vec<(Bytes, bool)> {
+    fn tiered_batches(&self) -> Vec<(Bytes, bool)> {
         let all = self.remote_segments.values().flat_map(|(content, _)| batches(content)).map(Result::unwrap);
         let retained = all.filter(|batch| batch.header.next_offset() > self.plan.offsets.start.0).collect();
         let aborted: Vec<_> =
             self.remote_segments.values().flat_map(|(_, aborted)| aborted).copied().collect();
-        outcomes(retained, &aborted)
+        flag_aborted(retained, &aborted)
     }
 }
 
-fn local_outcomes(log: &Log) -> Vec<(Bytes, bool)> {
-    outcomes(read_all(log), &log.aborted_transactions(log.start_offset(), log.end_offset()).unwrap())
+fn local_batches(log: &Log) -> Vec<(Bytes, bool)> {
+    flag_aborted(read_all(log), &log.aborted_transactions(log.start_offset(), log.end_offset()).unwrap())
 }
 
 /// Each batch, and whether it has aborted records.
-fn outcomes(log_batches: Vec<Batch>, aborted: &[AbortedTxn]) -> Vec<(Bytes, bool)> {
+fn flag_aborted(log_batches: Vec<Batch>, aborted: &[AbortedTxn]) -> Vec<(Bytes, bool)> {
     let with_flag = |batch: Batch| {
         let header = batch.header;
         let covers = |txn: &AbortedTxn| {

@@ -39,11 +39,11 @@ pub(super) struct SimulatedBackupEnv {
 struct State {
     now: i64,
     faults_enabled: bool,
-    entries: Vec<StateEntry>,
-    image_readers: Vec<oneshot::Sender<MetadataImage>>,
+    backup_state_entries: Vec<StateEntry>,
+    pending_metadata_reads: Vec<oneshot::Sender<MetadataImage>>,
     pending_requests: Vec<PendingRequest>,
-    coordinator_clock_error_ms: i64,
-    broker_clock_error_ms: i64,
+    coordinator_clock_skew_ms: i64,
+    broker_clock_skew_ms: i64,
     /// The packs that the store has lost.
     lost_packs: BTreeMap<String, Bytes>,
 }
@@ -54,7 +54,7 @@ impl SimulatedBackupEnv {
     }
 
     /// Completes pending metadata reads, and returns the queued requests to brokers.
-    pub(super) fn exchange(
+    pub(super) fn advance(
         &self,
         now: i64,
         faults_enabled: bool,
@@ -62,9 +62,9 @@ impl SimulatedBackupEnv {
     ) -> Vec<PendingRequest> {
         let mut state = self.state.lock();
         (state.now, state.faults_enabled) = (now, faults_enabled);
-        for reader in std::mem::take(&mut state.image_readers) {
+        for reader in std::mem::take(&mut state.pending_metadata_reads) {
             let mut image = latest_image.clone();
-            state.entries.iter().for_each(|entry| image.apply(&entry.record()).unwrap());
+            state.backup_state_entries.iter().for_each(|entry| image.apply(&entry.record()).unwrap());
             drop(reader.send(image));
         }
         std::mem::take(&mut state.pending_requests)
@@ -99,14 +99,14 @@ impl SimulatedBackupEnv {
     /// cannot detect it, as in a single-node cluster.
     pub(super) fn set_clock_skew(&self, skew_ms: i64, is_shared: bool) {
         let mut state = self.state.lock();
-        state.coordinator_clock_error_ms = skew_ms;
-        state.broker_clock_error_ms = if is_shared { skew_ms } else { 0 };
+        state.coordinator_clock_skew_ms = skew_ms;
+        state.broker_clock_skew_ms = if is_shared { skew_ms } else { 0 };
     }
 
     pub(super) fn probe(&self) -> BrokerProbe {
         let state = self.state.lock();
         BrokerProbe {
-            now: TimestampMs(CLOCK_ORIGIN_MS + state.now + state.broker_clock_error_ms),
+            now: TimestampMs(CLOCK_ORIGIN_MS + state.now + state.broker_clock_skew_ms),
             memory_bytes: None,
         }
     }
@@ -137,7 +137,7 @@ fn repository(store: Arc<dyn Store>) -> Repository {
 impl BackupCluster for SimulatedBackupEnv {
     fn now(&self) -> TimestampMs {
         let state = self.state.lock();
-        TimestampMs(CLOCK_ORIGIN_MS + state.now + state.coordinator_clock_error_ms)
+        TimestampMs(CLOCK_ORIGIN_MS + state.now + state.coordinator_clock_skew_ms)
     }
 
     fn nonce(&self) -> u64 {
@@ -146,7 +146,7 @@ impl BackupCluster for SimulatedBackupEnv {
 
     fn fresh_image(&self) -> BackupFuture<'_, Arc<MetadataImage>> {
         let (reader, image) = oneshot::channel();
-        self.state.lock().image_readers.push(reader);
+        self.state.lock().pending_metadata_reads.push(reader);
         image.map(|image| Ok(Arc::new(image.unwrap()))).boxed()
     }
 
@@ -162,7 +162,7 @@ impl BackupCluster for SimulatedBackupEnv {
 
     fn commit_change(&self, change: MetadataChange) -> BackupFuture<'_, ()> {
         let MetadataChange::State(entries) = change else { panic!("a backup does not send {change:?}") };
-        self.state.lock().entries.extend(entries);
+        self.state.lock().backup_state_entries.extend(entries);
         ready(Ok(())).boxed()
     }
 }

@@ -48,12 +48,12 @@ const RETENTION_MS: i64 = 12_000;
 const READER_GROUP: &str = "readers";
 
 pub(super) struct Backups {
-    world: Arc<SimulatedBackupEnv>,
+    environment: Arc<SimulatedBackupEnv>,
     /// Published restore points that have not been checked yet.
     unchecked: Vec<(PointId, Expectation)>,
     /// The checksum of the restored data of each checked restore point.
     checked: BTreeMap<PointId, u32>,
-    committed_ends: BTreeMap<PartitionId, i64>,
+    high_watermarks: BTreeMap<PartitionId, i64>,
     /// The compacted topic at each sample, with its high watermark.
     compacted_samples: Vec<(i64, LatestRecordByKey)>,
     failure: Option<BackupError>,
@@ -65,32 +65,32 @@ type Shared = Rc<RefCell<Backups>>;
 
 pub(super) fn start(sim: &SimHandle) -> Shared {
     let environment = Arc::new(SimulatedBackupEnv::new(sim.random_below(1 << 30).unsigned_abs()));
-    let (unchecked, checked, committed_ends, compacted_samples, failure, has_caught_up) = Default::default();
+    let (unchecked, checked, high_watermarks, compacted_samples, failure, has_caught_up) = Default::default();
     let backups = Rc::new(RefCell::new(Backups {
-        world: environment,
+        environment,
         unchecked,
         checked,
-        committed_ends,
+        high_watermarks,
         compacted_samples,
         failure,
         has_caught_up,
     }));
 
-    sim.spawn(coordinate(sim.clone(), Rc::clone(&backups), 700));
-    sim.spawn(coordinate(sim.clone(), Rc::clone(&backups), 15_000));
+    sim.spawn(run_coordinator(sim.clone(), Rc::clone(&backups), 700));
+    sim.spawn(run_coordinator(sim.clone(), Rc::clone(&backups), 15_000));
     (0..PARTITIONS).for_each(|index| sim.spawn(commit_high_watermarks(sim.clone(), index)));
     if sim.random_below(3) == 0 {
-        sim.spawn(shift_clocks(sim.clone(), Arc::clone(&backups.borrow().world)));
+        sim.spawn(shift_clocks(sim.clone(), Arc::clone(&backups.borrow().environment)));
     }
     if sim.random_below(3) == 0 {
-        sim.spawn(lose_packs(sim.clone(), Arc::clone(&backups.borrow().world)));
+        sim.spawn(lose_packs(sim.clone(), Arc::clone(&backups.borrow().environment)));
     }
 
     backups
 }
 
-async fn coordinate(sim: SimHandle, backups: Shared, pause_ms: usize) {
-    let environment = Arc::clone(&backups.borrow().world);
+async fn run_coordinator(sim: SimHandle, backups: Shared, pause_ms: usize) {
+    let environment = Arc::clone(&backups.borrow().environment);
     let pack_bytes = 500 + sim.random_below(4_000).unsigned_abs();
     let settings =
         BackupSettings { pack_bytes, merge_count: 3, ..BackupSettings::new(INTERVAL_MS, RETENTION_MS) };
@@ -216,8 +216,8 @@ fn handle(
         pause: || ready(()).boxed(),
     };
     let transactions = Arc::clone(&broker.transactions.coordinator);
-    let repository = backups.borrow().world.faulty_repository();
-    let probe = backups.borrow().world.probe();
+    let repository = backups.borrow().environment.faulty_repository();
+    let probe = backups.borrow().environment.probe();
 
     let mut response = Box::pin(async move {
         match request {
@@ -255,10 +255,10 @@ impl SimulatedCluster {
     pub(super) fn serve_backups(&mut self, sim: &SimHandle) -> Result<(), Violation> {
         let Some(shared) = self.client.actors.backups.clone() else { return Ok(()) };
         let mut backups = shared.borrow_mut();
-        backups.committed_ends = self.checker.max_high_watermarks();
+        backups.high_watermarks = self.checker.max_high_watermarks();
 
         for (id, request, reply) in
-            backups.world.exchange(self.now, self.faults_enabled, &self.checker.latest_image)
+            backups.environment.advance(self.now, self.faults_enabled, &self.checker.latest_image)
         {
             let task_sim = sim.clone();
             let shared = Rc::clone(&shared);
@@ -273,7 +273,7 @@ impl SimulatedCluster {
 
         backups.failure.take().map_or(Ok(()), |failure| Err(format!("the backup fails: {failure}")))?;
         for (id, expectation) in std::mem::take(&mut backups.unchecked) {
-            backups.check_up_to(id, &expectation, &sim.0.ledger.borrow(), &mut self.checker)?;
+            backups.check_up_to(id, &expectation, &sim.0.transaction_model.borrow(), &mut self.checker)?;
         }
         Ok(())
     }

@@ -133,7 +133,7 @@ impl ConsumerGroup {
             let static_id =
                 member.instance_id.as_ref().and_then(|instance_id| self.static_members.get(instance_id));
             let member_id = static_id.filter(|_| member.member_id.is_empty()).unwrap_or(&member.member_id);
-            let lookup = self.identify(MemberRef { member_id, instance_id: member.instance_id.as_ref() });
+            let lookup = self.find_member(MemberRef { member_id, instance_id: member.instance_id.as_ref() });
             lookup.map(|_| member_id.clone()).map_err(|error| error.0)
         };
         let lookup: Vec<_> = leaving.iter().map(find).collect();
@@ -162,7 +162,8 @@ impl ConsumerGroup {
         request: &JoinRequest,
         context: &GroupContext<'_>,
     ) -> Result<(), ErrorCode> {
-        if !context.settings.specific.allows_upgrade && !context.settings.specific.allows_downgrade {
+        if !context.settings.type_specific.allows_upgrade && !context.settings.type_specific.allows_downgrade
+        {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
 
@@ -174,14 +175,14 @@ impl ConsumerGroup {
         }
 
         if from.instance_id.is_some() && !request.member_id.is_empty() {
-            self.identify(from).map_err(|error| error.0)?;
+            self.find_member(from).map_err(|error| error.0)?;
         }
         Ok(())
     }
 
     /// Validates a classic member and its generation. Returns the protocol from its JoinGroup response.
     fn check_classic(&self, from: MemberRef<'_>, generation: i32) -> Result<&Protocol, ErrorCode> {
-        let member = self.identify(from).map_err(|error| error.0)?;
+        let member = self.find_member(from).map_err(|error| error.0)?;
         let protocol = member.classic.as_ref().and_then(|classic| classic.protocols.first());
         let protocol = protocol.ok_or(ErrorCode::UnknownMemberId)?;
 

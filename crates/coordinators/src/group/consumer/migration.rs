@@ -38,7 +38,7 @@ pub fn build_upgrade_entries(
             format!("Classic group {} cannot become a consumer group: {message}.", group.id()),
         )
     };
-    if !settings.specific.allows_upgrade {
+    if !settings.type_specific.allows_upgrade {
         return Err(reject("group.consumer.migration.policy forbids it while the group has members"));
     } else if !group.is_consumer() {
         return Err(reject("its members do not use the consumer protocol type"));
@@ -75,8 +75,8 @@ pub fn build_upgrade_entries(
 
         entries.extend([
             Entry::Member(id.clone(), Some(Arc::new(member))),
-            Entry::Target(id.clone(), Some(Arc::new(assigned))),
-            Entry::Current(id, Some(Arc::new(current))),
+            Entry::TargetAssignment(id.clone(), Some(Arc::new(assigned))),
+            Entry::CurrentAssignment(id, Some(Arc::new(current))),
         ]);
     }
 
@@ -177,7 +177,7 @@ impl ConsumerGroup {
 
     fn downgraded_snapshot(&self, leaving: &[Str], context: &GroupContext<'_>) -> Option<GroupSnapshot> {
         let remaining = || self.members.iter().filter(|(id, _)| !leaving.contains(id));
-        if !context.settings.specific.allows_downgrade
+        if !context.settings.type_specific.allows_downgrade
             || remaining().any(|(_, member)| member.classic.is_none())
         {
             return None;
@@ -185,7 +185,7 @@ impl ConsumerGroup {
 
         let (first, member) = remaining()
             .next()
-            .filter(|_| remaining().count() <= context.settings.specific.classic_max_size)?;
+            .filter(|_| remaining().count() <= context.settings.type_specific.classic_max_size)?;
         let selected = &member
             .classic
             .as_ref()?

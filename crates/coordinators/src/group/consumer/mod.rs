@@ -28,7 +28,9 @@ pub use work::{BackgroundWork, MayDescribe, WorkResult};
 
 use super::Str;
 use super::classic::GroupSnapshot;
-use super::modern::{self, Counts, DynamicGroupConfigs, Group, Kind, MemberInfo, TopicPartition, put};
+use super::modern::{
+    self, Counts, DynamicGroupConfigs, Group, MemberInfo, ModernGroupType, TopicPartition, put,
+};
 use work::WorkTracker;
 
 /// Marker type for consumer groups.
@@ -74,7 +76,7 @@ pub struct ConsumerEffects {
     pub downgraded_group: Option<GroupSnapshot>,
 }
 
-impl Kind for Consumer {
+impl ModernGroupType for Consumer {
     const NAME: &str = "consumer";
     type Unit = TopicPartition;
     type Member = ConsumerMember;
@@ -101,7 +103,7 @@ impl Kind for Consumer {
     }
 
     fn may_consume(group: &ConsumerGroup, topic: &Str) -> bool {
-        let ConsumerState { subscribed_names, resolved_regexes, .. } = &group.type_state;
+        let ConsumerState { subscribed_names, resolved_regexes, .. } = &group.type_specific;
         subscribed_names.contains(topic)
             || resolved_regexes.values().any(|regex| regex.topics.contains(topic))
     }
@@ -165,8 +167,8 @@ impl Kind for Consumer {
 
     fn remove_unused_entries(group: &mut ConsumerGroup, context: &mut GroupContext<'_>) {
         group.drop_unused_regexes(context);
-        if group.type_state.has_partition_metadata {
-            group.write(Entry::Specific(ConsumerEntry::PartitionMetadata(false)), context);
+        if group.type_specific.has_partition_metadata {
+            group.write(Entry::TypeSpecific(ConsumerEntry::PartitionMetadata(false)), context);
         }
     }
 

@@ -66,7 +66,7 @@ impl ConsumerGroup {
         let is_current_owner =
             current.assigned.contains_key(partition) || current.revoking.contains_key(partition);
         is_current_owner
-            || !self.type_state.owner_counts.contains(partition)
+            || !self.type_specific.owner_counts.contains(partition)
             || !is_enforced(Invariant::AwaitRelease)
     }
 
@@ -76,7 +76,7 @@ impl ConsumerGroup {
         };
         member.topics.contains(&topic.name)
             || self
-                .type_state
+                .type_specific
                 .resolved_regexes
                 .get(&member.regex)
                 .is_some_and(|regex| regex.topics.contains(&topic.name))

@@ -40,20 +40,20 @@ pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
     let group_id = group.clone();
     match entry {
         Entry::Epoch(value) => encode_pair(&EpochKey { group_id }, value.as_ref().map(epoch_value)),
-        Entry::Specific(ConsumerEntry::PartitionMetadata(exists)) => {
+        Entry::TypeSpecific(ConsumerEntry::PartitionMetadata(exists)) => {
             encode_pair(&SizesKey { group_id }, exists.then(SizesValue::default))
         }
         Entry::Member(id, value) => {
             encode_pair(&MemberKey { group_id, member_id: id.clone() }, value.as_deref().map(member_value))
         }
         Entry::TargetEpoch(value) => encode_pair(&TargetEpochKey { group_id }, value.map(target_epoch_value)),
-        Entry::Target(id, value) => {
+        Entry::TargetAssignment(id, value) => {
             encode_pair(&TargetKey { group_id, member_id: id.clone() }, value.as_deref().map(target_value))
         }
-        Entry::Current(id, value) => {
+        Entry::CurrentAssignment(id, value) => {
             encode_pair(&CurrentKey { group_id, member_id: id.clone() }, value.as_deref().map(current_value))
         }
-        Entry::Specific(ConsumerEntry::Regex(regex, value)) => {
+        Entry::TypeSpecific(ConsumerEntry::Regex(regex, value)) => {
             let key = ExpressionKey { group_id, regular_expression: regex.clone() };
             encode_pair(&key, value.as_deref().map(regex_value))
         }
@@ -72,7 +72,7 @@ pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str
         }
         SizesKey::API_KEY => (
             decode_key::<SizesKey>(key)?.group_id,
-            Entry::Specific(ConsumerEntry::PartitionMetadata(value.is_some())),
+            Entry::TypeSpecific(ConsumerEntry::PartitionMetadata(value.is_some())),
         ),
         TargetEpochKey::API_KEY => (
             decode_key::<TargetEpochKey>(key)?.group_id,
@@ -84,19 +84,25 @@ pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str
         }
         TargetKey::API_KEY => {
             let TargetKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Target(copy_str(&member_id), decode_with(value, target)?.map(Arc::new)))
+            (
+                group_id,
+                Entry::TargetAssignment(copy_str(&member_id), decode_with(value, target)?.map(Arc::new)),
+            )
         }
         CurrentKey::API_KEY => {
             let CurrentKey { group_id, member_id } = decode_key(key)?;
             (
                 group_id,
-                Entry::Current(copy_str(&member_id), decode_with(value, current_assignment)?.map(Arc::new)),
+                Entry::CurrentAssignment(
+                    copy_str(&member_id),
+                    decode_with(value, current_assignment)?.map(Arc::new),
+                ),
             )
         }
         ExpressionKey::API_KEY => {
             let ExpressionKey { group_id, regular_expression } = decode_key(key)?;
             let resolved = decode_with(value, resolved_regex)?.map(Arc::new);
-            (group_id, Entry::Specific(ConsumerEntry::Regex(copy_str(&regular_expression), resolved)))
+            (group_id, Entry::TypeSpecific(ConsumerEntry::Regex(copy_str(&regular_expression), resolved)))
         }
         _ => return Ok(None),
     };

@@ -35,32 +35,32 @@ impl ConsumerGroup {
         may_describe: Option<MayDescribe>,
         context: &mut GroupContext<'_>,
     ) {
-        if self.type_state.subscribed_regexes.keys().next().is_none()
-            || self.type_state.background.resolving.is_running(context.now)
+        if self.type_specific.subscribed_regexes.keys().next().is_none()
+            || self.type_specific.background.resolving.is_running(context.now)
         {
             return;
         }
 
         let is_outdated = |(topics, resolved_at): &(TopicsImageRef, i64)| {
             let interval_ms = if topics.matches(context.image) {
-                context.settings.specific.regex_refresh_ms.into()
+                context.settings.type_specific.regex_refresh_ms.into()
             } else {
                 MIN_REFRESH_INTERVAL_MS
             };
             context.now.monotonic_ms - resolved_at >= interval_ms
         };
         let has_new = self
-            .type_state
+            .type_specific
             .subscribed_regexes
             .keys()
-            .any(|regex| !self.type_state.resolved_regexes.contains_key(regex));
+            .any(|regex| !self.type_specific.resolved_regexes.contains_key(regex));
         if has_new
-            || self.type_state.background.resolving.has_timed_out(context.now)
-            || self.type_state.background.last_resolution.as_ref().is_none_or(is_outdated)
+            || self.type_specific.background.resolving.has_timed_out(context.now)
+            || self.type_specific.background.last_resolution.as_ref().is_none_or(is_outdated)
         {
-            self.type_state.background.last_resolution =
-                Some((context.image.into(), self.type_state.background.resolving.begin(context.now)));
-            let expressions = self.type_state.subscribed_regexes.keys().cloned().collect();
+            self.type_specific.background.last_resolution =
+                Some((context.image.into(), self.type_specific.background.resolving.begin(context.now)));
+            let expressions = self.type_specific.subscribed_regexes.keys().cloned().collect();
             let image = context.image.clone().into();
             context.effects.work.push(BackgroundWork::Resolve {
                 started_at: context.now,
@@ -78,17 +78,18 @@ impl ConsumerGroup {
         context: &mut GroupContext<'_>,
     ) {
         let mut has_changed = false;
-        let last_resolution = self.type_state.background.last_resolution.take();
+        let last_resolution = self.type_specific.background.last_resolution.take();
         for (regex, new) in resolved {
-            let old = self.type_state.resolved_regexes.get(&regex).map(|old| &old.topics);
-            if self.type_state.subscribed_regexes.contains(&regex) && old != Some(&new.topics) {
+            let old = self.type_specific.resolved_regexes.get(&regex).map(|old| &old.topics);
+            if self.type_specific.subscribed_regexes.contains(&regex) && old != Some(&new.topics) {
                 // A new regex without matches needs an epoch bump only if its members may still have
                 // partitions.
-                has_changed |= old.is_some() || !new.topics.is_empty() || self.may_have_targets(&regex);
-                self.write(Entry::Specific(ConsumerEntry::Regex(regex, Some(Arc::new(new)))), context);
+                has_changed |=
+                    old.is_some() || !new.topics.is_empty() || self.may_have_target_assignment(&regex);
+                self.write(Entry::TypeSpecific(ConsumerEntry::Regex(regex, Some(Arc::new(new)))), context);
             }
         }
-        self.type_state.background.last_resolution = last_resolution;
+        self.type_specific.background.last_resolution = last_resolution;
 
         if has_changed {
             self.bump_epoch(context);
@@ -97,19 +98,19 @@ impl ConsumerGroup {
 
     /// Whether a member with this regex has partitions in its target assignment, or may get some from an
     /// assignor run that started with its previous subscription.
-    fn may_have_targets(&self, expression: &Str) -> bool {
+    fn may_have_target_assignment(&self, expression: &Str) -> bool {
         let mut members = self.members.iter().filter(|(_, member)| member.regex == *expression);
         self.target_epoch() < self.epoch() || members.any(|(id, _)| !self.target_assignment(id).is_empty())
     }
 
     pub(super) fn drop_unused_regexes(&mut self, context: &mut GroupContext<'_>) {
         let unused = self
-            .type_state
+            .type_specific
             .resolved_regexes
             .keys()
-            .filter(|regex| !self.type_state.subscribed_regexes.contains(regex));
+            .filter(|regex| !self.type_specific.subscribed_regexes.contains(regex));
         for regex in unused.cloned().collect::<Vec<_>>() {
-            self.write(Entry::Specific(ConsumerEntry::Regex(regex, None)), context);
+            self.write(Entry::TypeSpecific(ConsumerEntry::Regex(regex, None)), context);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::assignor::{AssignmentSpec, Assignor, MemberSpec};
 use super::{BackgroundWork, Consumer, ConsumerGroup, ConsumerMember, ConsumerSettings, Entry, GroupContext};
 use crate::group::Str;
-use crate::group::modern::{Kind as _, Partitions};
+use crate::group::modern::{ModernGroupType as _, Partitions};
 
 /// Up to this many partitions and subscriptions, the assignor runs inline. That takes about a millisecond,
 /// and saves the member a heartbeat.
@@ -16,7 +16,7 @@ impl ConsumerGroup {
     /// The assignor that most members prefer. Ties are broken by the order in the broker config.
     pub fn assignor(&self, settings: &ConsumerSettings) -> Assignor {
         let votes =
-            |assignor: &Assignor| self.type_state.assignor_votes.get(&Str::from_static(assignor.name()));
+            |assignor: &Assignor| self.type_specific.assignor_votes.get(&Str::from_static(assignor.name()));
         settings.assignors().rev().max_by_key(votes).unwrap_or(Assignor::Uniform)
     }
 
@@ -34,17 +34,18 @@ impl ConsumerGroup {
         };
 
         let old = self.members.get(id).cloned().unwrap_or_default();
-        let assignor = self.assignor(&context.settings.specific);
+        let assignor = self.assignor(&context.settings.type_specific);
         self.write(Entry::Member(id.clone(), Some(Arc::clone(&new))), context);
         self.drop_unused_regexes(context);
 
         let topics_changed = old.topics != new.topics;
         let regex_changed = old.regex != new.regex;
         // A new regex bumps the epoch only once it is resolved.
-        let is_resolved = new.regex.is_empty() || self.type_state.resolved_regexes.contains_key(&new.regex);
+        let is_resolved =
+            new.regex.is_empty() || self.type_specific.resolved_regexes.contains_key(&new.regex);
         if topics_changed
             || (regex_changed && is_resolved)
-            || assignor != self.assignor(&context.settings.specific)
+            || assignor != self.assignor(&context.settings.type_specific)
         {
             self.bump_epoch(context);
         } else {
@@ -62,13 +63,13 @@ impl ConsumerGroup {
 
     /// Runs or schedules the assignor, if it is due and not already running.
     pub(super) fn assign_if_due(&mut self, context: &mut GroupContext<'_>) {
-        if !self.is_assignor_due(context) || self.type_state.background.assigning.is_running(context.now) {
+        if !self.is_assignor_due(context) || self.type_specific.background.assigning.is_running(context.now) {
             return;
         }
 
         let spec = self.spec(context);
-        if context.settings.specific.offloads_assignor && self.size(context) > INLINE_SIZE {
-            let started_at = self.type_state.background.assigning.begin(context.now);
+        if context.settings.type_specific.offloads_assignor && self.size(context) > INLINE_SIZE {
+            let started_at = self.type_specific.background.assigning.begin(context.now);
             context.effects.work.push(BackgroundWork::Assign { started_at, epoch: self.epoch(), spec });
         } else {
             self.set_target(self.epoch(), spec.assign(), context);
@@ -95,12 +96,12 @@ impl ConsumerGroup {
         let member_spec = |(id, member): (&Str, &Arc<ConsumerMember>)| MemberSpec {
             id: id.clone(),
             member: Arc::clone(member),
-            regex_matches: self.type_state.resolved_regexes.get(&member.regex).cloned(),
+            regex_matches: self.type_specific.resolved_regexes.get(&member.regex).cloned(),
             previous: self.target_assignment(id),
         };
         let members = self.members.iter().map(member_spec).collect();
         AssignmentSpec {
-            assignor: self.assignor(&context.settings.specific),
+            assignor: self.assignor(&context.settings.type_specific),
             members,
             topics: Arc::clone(&context.image.topics),
         }
@@ -108,7 +109,7 @@ impl ConsumerGroup {
 
     /// Estimates the cost of running the assignor.
     fn size(&self, context: &GroupContext<'_>) -> usize {
-        let topics = Consumer::topics(&self.type_state);
+        let topics = Consumer::topics(&self.type_specific);
         let existing_topics = topics.iter().filter_map(|name| context.image.topics.by_name(name));
         existing_topics.map(|topic| topic.partitions.len() + self.members.len()).sum()
     }

@@ -74,12 +74,12 @@ impl ConsumerGroup {
     pub fn on_work_finished(&mut self, outcome: WorkResult, context: &mut GroupContext<'_>) {
         match outcome {
             WorkResult::Assigned(started_at, epoch, targets)
-                if self.type_state.background.assigning.end(started_at) =>
+                if self.type_specific.background.assigning.end(started_at) =>
             {
                 self.on_assigned(epoch, targets, context);
             }
             WorkResult::Resolved(started_at, resolved)
-                if self.type_state.background.resolving.end(started_at) =>
+                if self.type_specific.background.resolving.end(started_at) =>
             {
                 self.on_regexes_resolved(resolved, context);
             }

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use ottla_common::clock::Now;
 
-use super::{CurrentAssignment, Group, GroupContext, Kind, TopicsImageRef};
+use super::{CurrentAssignment, Group, GroupContext, ModernGroupType, TopicsImageRef};
 use crate::group::Str;
 
 /// A key and its value. A value of `None` is a tombstone.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Entry<K: Kind> {
+pub enum Entry<K: ModernGroupType> {
     /// The group's epoch.
     Epoch(Option<GroupEpoch<K::EpochInputs>>),
     /// A member.
@@ -20,11 +20,11 @@ pub enum Entry<K: Kind> {
     /// The epoch of the target assignment.
     TargetEpoch(Option<TargetEpoch>),
     /// A member's target assignment.
-    Target(Str, Option<Arc<BTreeSet<K::Unit>>>),
+    TargetAssignment(Str, Option<Arc<BTreeSet<K::Unit>>>),
     /// A member's current assignment.
-    Current(Str, Option<Arc<CurrentAssignment<K::Unit>>>),
+    CurrentAssignment(Str, Option<Arc<CurrentAssignment<K::Unit>>>),
     /// An entry specific to the group type.
-    Specific(K::Entry),
+    TypeSpecific(K::Entry),
 }
 
 /// The group epoch, and the inputs that it was based on.
@@ -47,7 +47,7 @@ pub struct TargetEpoch {
     pub timestamp_ms: i64,
 }
 
-impl<K: Kind> Group<K> {
+impl<K: ModernGroupType> Group<K> {
     /// Applies an entry, for a request or during replay. Returns the entry that undoes it.
     pub fn apply(&mut self, entry: Entry<K>, now: Now) -> Entry<K> {
         match entry {
@@ -57,23 +57,25 @@ impl<K: Kind> Group<K> {
             }
             Entry::Member(id, new) => {
                 let old = put(&mut self.members, &id, new.clone());
-                K::on_member_changed(&mut self.type_state, &id, old.as_deref(), new.as_deref());
+                K::on_member_changed(&mut self.type_specific, &id, old.as_deref(), new.as_deref());
                 self.update_instance_index(&id, old.as_deref(), new.as_deref());
                 self.update_session_timer(&id, old.is_none(), now);
                 Entry::Member(id, old)
             }
             Entry::TargetEpoch(new) => Entry::TargetEpoch(replace(&mut self.target_epoch, new)),
-            Entry::Target(id, new) => Entry::Target(id.clone(), put(&mut self.targets, &id, new)),
-            Entry::Current(id, new) => {
+            Entry::TargetAssignment(id, new) => {
+                Entry::TargetAssignment(id.clone(), put(&mut self.targets, &id, new))
+            }
+            Entry::CurrentAssignment(id, new) => {
                 let old = put(&mut self.assignments, &id, new.clone());
                 let none = CurrentAssignment::default();
                 let before = old.as_deref().unwrap_or(&none);
                 let after = new.as_deref().unwrap_or(&none);
-                K::on_assignment_changed(&mut self.type_state, &id, before, after);
+                K::on_assignment_changed(&mut self.type_specific, &id, before, after);
                 self.update_revocation_timer(&id, now);
-                Entry::Current(id, old)
+                Entry::CurrentAssignment(id, old)
             }
-            Entry::Specific(new) => Entry::Specific(K::apply(&mut self.type_state, new)),
+            Entry::TypeSpecific(new) => Entry::TypeSpecific(K::apply(&mut self.type_specific, new)),
         }
     }
 
@@ -81,7 +83,10 @@ impl<K: Kind> Group<K> {
     pub fn exists(&self) -> bool {
         let has_members =
             !(self.members.is_empty() && self.targets.is_empty() && self.assignments.is_empty());
-        has_members || self.epoch.is_some() || self.target_epoch.is_some() || K::has_entries(&self.type_state)
+        has_members
+            || self.epoch.is_some()
+            || self.target_epoch.is_some()
+            || K::has_entries(&self.type_specific)
     }
 
     /// Returns all entries of the group.
@@ -101,8 +106,8 @@ impl<K: Kind> Group<K> {
 
     /// Writes a member's tombstones, in the order that Apache Kafka requires on load.
     pub(super) fn remove_member(&mut self, id: &Str, context: &mut GroupContext<'_, K>) {
-        self.write(Entry::Current(id.clone(), None), context);
-        self.write(Entry::Target(id.clone(), None), context);
+        self.write(Entry::CurrentAssignment(id.clone(), None), context);
+        self.write(Entry::TargetAssignment(id.clone(), None), context);
         self.write(Entry::Member(id.clone(), None), context);
     }
 
@@ -120,16 +125,16 @@ impl<K: Kind> Group<K> {
         context: &mut GroupContext<'_, K>,
     ) {
         if next != *self.current_assignment(id) {
-            self.write(Entry::Current(id.clone(), Some(Arc::new(next))), context);
+            self.write(Entry::CurrentAssignment(id.clone(), Some(Arc::new(next))), context);
         }
     }
 
     /// The tombstones of all entries, in the order that Apache Kafka requires on load.
     fn tombstones(&self) -> Vec<Entry<K>> {
-        let currents = self.members.keys().map(|id| Entry::Current(id.clone(), None));
-        let targets = self.members.keys().map(|id| Entry::Target(id.clone(), None));
+        let currents = self.members.keys().map(|id| Entry::CurrentAssignment(id.clone(), None));
+        let targets = self.members.keys().map(|id| Entry::TargetAssignment(id.clone(), None));
         let members = self.members.keys().map(|id| Entry::Member(id.clone(), None));
-        let specific = K::tombstones(&self.type_state).into_iter().map(Entry::Specific);
+        let specific = K::tombstones(&self.type_specific).into_iter().map(Entry::TypeSpecific);
 
         let all = currents.chain(targets).chain([Entry::TargetEpoch(None)]).chain(members).chain(specific);
         all.chain([Entry::Epoch(None)]).collect()

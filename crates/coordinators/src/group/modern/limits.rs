@@ -8,12 +8,12 @@ use ottla_config::{Bounds, Membership};
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::{ConfigResource, resource_type};
 
-use super::Kind;
+use super::ModernGroupType;
 use crate::group::Str;
 
 /// The effective settings of a group. The property names are prefixed with the group type.
 #[derive(Debug, Clone)]
-pub struct GroupSettings<K: Kind> {
+pub struct GroupSettings<K: ModernGroupType> {
     /// `session.timeout.ms`.
     pub session_timeout_ms: i32,
     /// `heartbeat.interval.ms`.
@@ -23,12 +23,12 @@ pub struct GroupSettings<K: Kind> {
     /// `max.size`.
     pub max_size: usize,
     /// Settings specific to the group type.
-    pub specific: K::Settings,
+    pub type_specific: K::Settings,
 }
 
 /// The static broker settings for one group type.
 #[derive(Debug, Clone)]
-pub struct BrokerGroupSettings<K: Kind> {
+pub struct BrokerGroupSettings<K: ModernGroupType> {
     node_id: i32,
     /// The settings of a group without overrides.
     pub defaults: GroupSettings<K>,
@@ -36,7 +36,7 @@ pub struct BrokerGroupSettings<K: Kind> {
     bounds: [Bounds; 3],
 }
 
-impl<K: Kind> BrokerGroupSettings<K> {
+impl<K: ModernGroupType> BrokerGroupSettings<K> {
     /// The settings of the broker `node_id`.
     pub fn new(node_id: i32, config: &Membership, type_specific: K::Settings) -> Self {
         let defaults = GroupSettings {
@@ -44,7 +44,7 @@ impl<K: Kind> BrokerGroupSettings<K> {
             heartbeat_interval_ms: config.heartbeat_interval_ms,
             assignment_interval_ms: config.assignment_interval_ms,
             max_size: usize::try_from(config.max_size).unwrap_or(1),
-            specific: type_specific,
+            type_specific,
         };
         let bounds = [config.session_timeouts, config.heartbeat_intervals, config.assignment_intervals];
         Self { node_id, defaults, bounds }
@@ -68,7 +68,7 @@ impl<K: Kind> BrokerGroupSettings<K> {
             heartbeats,
             &mut settings.heartbeat_interval_ms,
         );
-        K::configure(&mut settings.specific, &configs);
+        K::configure(&mut settings.type_specific, &configs);
         settings
     }
 }

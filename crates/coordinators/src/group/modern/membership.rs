@@ -7,7 +7,7 @@ use ottla_wire::ErrorCode;
 
 use super::{
     AssignmentEpochs, CurrentAssignment, Entry, Group, GroupContext, GroupError, GroupSettings, JOIN_EPOCH,
-    Kind, LEAVE_EPOCH, MemberState, STATIC_LEAVE_EPOCH,
+    LEAVE_EPOCH, MemberState, ModernGroupType, STATIC_LEAVE_EPOCH,
 };
 use crate::group::Str;
 use crate::group::classic::MemberRef;
@@ -34,7 +34,7 @@ pub struct HeartbeatResult<U> {
     pub assignment: Option<BTreeSet<U>>,
 }
 
-impl<K: Kind> Group<K> {
+impl<K: ModernGroupType> Group<K> {
     /// Validates a join, heartbeat or leave, given the epoch and the owned partitions or tasks in the
     /// request.
     pub(in crate::group) fn check_member(
@@ -45,20 +45,20 @@ impl<K: Kind> Group<K> {
         settings: &GroupSettings<K>,
     ) -> Result<(), GroupError> {
         if epoch < JOIN_EPOCH {
-            return self.identify(from).map(drop);
+            return self.find_member(from).map(drop);
         }
 
         self.check_capacity(from, settings)?;
         if epoch == JOIN_EPOCH {
-            return self.check_released(from);
+            return self.check_instance_id_released(from);
         }
 
-        self.identify(from)?;
+        self.find_member(from)?;
         self.check_epoch(from.member_id, epoch, owned)
     }
 
     /// Looks up the member that sent a request, and checks its instance ID.
-    pub(in crate::group) fn identify(&self, from: MemberRef<'_>) -> Result<&Arc<K::Member>, GroupError> {
+    pub(in crate::group) fn find_member(&self, from: MemberRef<'_>) -> Result<&Arc<K::Member>, GroupError> {
         let MemberRef { member_id, instance_id } = from;
         let unknown = |message: String| GroupError(ErrorCode::UnknownMemberId, message);
         if let Some(instance_id) = instance_id {
@@ -116,8 +116,8 @@ impl<K: Kind> Group<K> {
 
         self.remove_member(&old, context);
         self.write(Entry::Member(from.member_id.clone(), member), context);
-        self.write(Entry::Target(from.member_id.clone(), Some(target)), context);
-        self.write(Entry::Current(from.member_id.clone(), Some(Arc::new(current))), context);
+        self.write(Entry::TargetAssignment(from.member_id.clone(), Some(target)), context);
+        self.write(Entry::CurrentAssignment(from.member_id.clone(), Some(Arc::new(current))), context);
     }
 
     /// Handles a heartbeat with a negative epoch.
@@ -192,7 +192,7 @@ impl<K: Kind> Group<K> {
 
     /// An instance ID can be reused only after its member has left. Classic members are exempt, because they
     /// never announce that they leave.
-    fn check_released(&self, from: MemberRef<'_>) -> Result<(), GroupError> {
+    fn check_instance_id_released(&self, from: MemberRef<'_>) -> Result<(), GroupError> {
         let Some((instance_id, owner)) =
             from.instance_id.and_then(|id| self.static_members.get_key_value(id))
         else {

@@ -48,7 +48,7 @@ use super::timers::Timers;
 const FIRST_EPOCH: i32 = 1;
 
 /// A group type: consumer, share or streams.
-pub trait Kind: Debug + Clone + Default + PartialEq + Send + 'static {
+pub trait ModernGroupType: Debug + Clone + Default + PartialEq + Send + 'static {
     /// The type's name in Kafka's protocol and configs.
     const NAME: &str;
     /// The unit of assignment: a partition or a task.
@@ -120,14 +120,14 @@ pub trait Kind: Debug + Clone + Default + PartialEq + Send + 'static {
 
 /// One group. See the module's documentation.
 #[derive(Debug, Clone)]
-pub struct Group<K: Kind> {
+pub struct Group<K: ModernGroupType> {
     pub(super) id: Str,
     pub(super) epoch: Option<GroupEpoch<K::EpochInputs>>,
     target_epoch: Option<TargetEpoch>,
     pub(super) members: BTreeMap<Str, Arc<K::Member>>,
     targets: BTreeMap<Str, Arc<BTreeSet<K::Unit>>>,
     assignments: BTreeMap<Str, Arc<CurrentAssignment<K::Unit>>>,
-    pub(super) type_state: K::State,
+    pub(super) type_specific: K::State,
     // The remaining fields are not persisted.
     pub(super) static_members: BTreeMap<Str, Str>,
     timers: Timers<(Str, MemberTimer)>,
@@ -171,7 +171,7 @@ impl GroupState {
 pub struct GroupError(pub ErrorCode, pub String);
 
 /// The inputs and outputs of one event in a group.
-pub struct GroupContext<'a, K: Kind> {
+pub struct GroupContext<'a, K: ModernGroupType> {
     /// The metadata.
     pub image: &'a MetadataImage,
     /// The group's settings.
@@ -184,10 +184,10 @@ pub struct GroupContext<'a, K: Kind> {
     pub effects: K::Effects,
 }
 
-impl<K: Kind> Group<K> {
+impl<K: ModernGroupType> Group<K> {
     /// A group without entries.
     pub fn new(id: Str, session_timeout_ms: i32) -> Self {
-        let (epoch, target_epoch, members, targets, assignments, type_state) = Default::default();
+        let (epoch, target_epoch, members, targets, assignments, type_specific) = Default::default();
         let (static_members, timers, changed_at, hashed_topics) = Default::default();
         Self {
             id,
@@ -196,7 +196,7 @@ impl<K: Kind> Group<K> {
             members,
             targets,
             assignments,
-            type_state,
+            type_specific,
             static_members,
             timers,
             session_timeout_ms,

@@ -3,10 +3,10 @@
 use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_wire::ErrorCode;
 
-use super::{Group, Kind, MemberInfo};
+use super::{Group, MemberInfo, ModernGroupType};
 use crate::group::Str;
 
-impl<K: Kind> Group<K> {
+impl<K: ModernGroupType> Group<K> {
     /// Validates an offset commit. A stale epoch is accepted for partitions that the member has owned
     /// continuously since that epoch (KIP-1251). `None` in `partitions` is a partition that no member can
     /// own. A non-member may commit while the group is empty.

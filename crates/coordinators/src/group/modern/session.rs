@@ -2,7 +2,7 @@
 
 use ottla_common::clock::Now;
 
-use super::{Entry, Group, GroupContext, Kind, TargetEpoch};
+use super::{Entry, Group, GroupContext, ModernGroupType, TargetEpoch};
 use crate::group::Str;
 
 /// An action that a member must complete before a deadline.
@@ -17,7 +17,7 @@ pub(in crate::group) enum MemberTimer {
     Sync,
 }
 
-impl<K: Kind> Group<K> {
+impl<K: ModernGroupType> Group<K> {
     /// The earliest monotonic deadline at which [`Group::on_deadline`] must be called.
     pub fn next_deadline(&self) -> Option<i64> {
         self.timers.next()

@@ -6,10 +6,10 @@ use std::sync::{Arc, Weak};
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::TopicsImage;
 
-use super::{Entry, Group, GroupContext, GroupEpoch, Kind, TargetEpoch, metadata_hash};
+use super::{Entry, Group, GroupContext, GroupEpoch, ModernGroupType, TargetEpoch, metadata_hash};
 use crate::group::Str;
 
-impl<K: Kind> Group<K> {
+impl<K: ModernGroupType> Group<K> {
     /// Whether the metadata of the group's topics has changed since the last epoch bump.
     pub(in crate::group) fn topic_metadata_changed(&mut self, image: &MetadataImage) -> bool {
         if self.hashed_topics.matches(image) {
@@ -17,7 +17,7 @@ impl<K: Kind> Group<K> {
         }
 
         let stored_hash = self.epoch.as_ref().map_or(0, |epoch| epoch.metadata_hash);
-        let differs = metadata_hash(K::topics(&self.type_state), image) != stored_hash;
+        let differs = metadata_hash(K::topics(&self.type_specific), image) != stored_hash;
         if !differs {
             self.hashed_topics = image.into();
         }
@@ -38,7 +38,7 @@ impl<K: Kind> Group<K> {
     ) {
         K::remove_unused_entries(self, context);
 
-        let metadata_hash = metadata_hash(K::topics(&self.type_state), context.image);
+        let metadata_hash = metadata_hash(K::topics(&self.type_specific), context.image);
         let epoch = GroupEpoch { epoch: self.epoch().saturating_add(1), metadata_hash, inputs };
         self.write(Entry::Epoch(Some(epoch)), context);
         self.hashed_topics = context.image.into();
@@ -61,7 +61,7 @@ impl<K: Kind> Group<K> {
     ) {
         for (id, target) in targets {
             if self.members.contains_key(&id) && self.targets.get(&id).is_none_or(|old| **old != target) {
-                self.write(Entry::Target(id, Some(Arc::new(target))), context);
+                self.write(Entry::TargetAssignment(id, Some(Arc::new(target))), context);
             }
         }
 

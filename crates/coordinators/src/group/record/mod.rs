@@ -12,7 +12,7 @@ use super::Str;
 use super::classic::{GroupSnapshot, MemberSnapshot};
 use super::consumer::{self, Consumer};
 use super::modern::Entry;
-use super::offsets::{CommittedOffset, NamedPartition};
+use super::offsets::{CommittedOffset, TopicNamePartition};
 use super::share::{self, Share};
 use super::streams::{self, Streams};
 use crate::record::{KeyValue, RecordError, decode_key, decode_value};
@@ -46,7 +46,7 @@ pub enum GroupRecord {
         /// The group's ID.
         group: Str,
         /// Topic and partition.
-        index: NamedPartition,
+        index: TopicNamePartition,
         /// The offset, or `None` for a tombstone.
         offset: Option<CommittedOffset>,
     },

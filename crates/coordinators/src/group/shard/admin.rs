@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ottla_wire::ErrorCode;
 
-use super::{GroupUndo, Shard, ShardGroupKind};
+use super::{GroupUndo, Shard, ShardGroupType};
 use crate::group::Str;
 use crate::group::classic::{ClassicGroup, ClassicGroupState, Member};
 use crate::group::consumer::Consumer;
 use crate::group::modern::Group;
-use crate::group::offsets::NamedPartition;
+use crate::group::offsets::TopicNamePartition;
 use crate::group::share::Share;
 use crate::group::streams::Streams;
 use crate::runtime::WriteContext;
@@ -71,7 +71,7 @@ impl Shard {
     /// Handles ListGroups.
     pub fn list(&self, filter: &ListFilter, context: &WriteContext<Self>) -> Vec<ListedGroup> {
         let replicated = replicated_groups(context);
-        let unchanged = self.groups.values().filter(|group| !replicated.contains_key(group.id()));
+        let unchanged = self.classic_groups.values().filter(|group| !replicated.contains_key(group.id()));
         let classic = unchanged.chain(replicated.values().flatten().copied()).map(|group| ListedGroup {
             id: group.id().clone(),
             protocol_type: group.protocol_type().cloned(),
@@ -92,7 +92,7 @@ impl Shard {
         classic.chain(modern.into_iter().flatten()).filter(matches_filter).collect()
     }
 
-    fn list_modern<K: ShardGroupKind>(&self, context: &WriteContext<Self>) -> Vec<ListedGroup> {
+    fn list_modern<K: ShardGroupType>(&self, context: &WriteContext<Self>) -> Vec<ListedGroup> {
         let to_listing = |group: &Group<K>| ListedGroup {
             id: group.id().clone(),
             protocol_type: Some(Str::from_static(K::NAME)),
@@ -104,7 +104,7 @@ impl Shard {
 
     /// Handles DescribeGroups for one group; `None` if there is no such classic group.
     pub fn describe(&self, id: &Str, context: &WriteContext<Self>) -> Option<DescribedGroup> {
-        let group = replicated_groups(context).remove(id).unwrap_or_else(|| self.groups.get(id))?;
+        let group = replicated_groups(context).remove(id).unwrap_or_else(|| self.classic_groups.get(id))?;
         // During a rebalance, the next protocol is not known yet.
         let protocol_name = group.protocol_name().filter(|_| group.state() == ClassicGroupState::Stable);
         let describe_member = |member: &Member| DescribedMember {
@@ -130,10 +130,11 @@ impl Shard {
     /// # Errors
     /// There is no such group, or it has members.
     pub fn delete(&mut self, id: &Str, context: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
-        let is_empty = self.groups.get(id).map(|group| group.state() == ClassicGroupState::Empty);
+        let is_empty = self.classic_groups.get(id).map(|group| group.state() == ClassicGroupState::Empty);
         let is_empty = is_empty.or_else(|| Some(self.consumer_or_streams_group(id)?.size() == 0));
-        let is_empty = is_empty
-            .or_else(|| self.shares.get(id).map(|group| group.members().is_empty() && !group.has_states()));
+        let is_empty = is_empty.or_else(|| {
+            self.shares.get(id).map(|group| group.members().is_empty() && !group.has_share_state())
+        });
         if !is_empty.ok_or(ErrorCode::GroupIdNotFound)? {
             return Err(ErrorCode::NonEmptyGroup);
         }
@@ -151,10 +152,10 @@ impl Shard {
     pub fn delete_offsets(
         &mut self,
         id: &Str,
-        partitions: &[NamedPartition],
+        partitions: &[TopicNamePartition],
         context: &mut WriteContext<Self>,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
-        let classic = self.groups.get(id);
+        let classic = self.classic_groups.get(id);
         let modern = self.consumer_or_streams_group(id);
         if classic.is_none() && modern.is_none() {
             return Err(ErrorCode::GroupIdNotFound);
@@ -163,7 +164,7 @@ impl Shard {
             return Err(ErrorCode::NonEmptyGroup);
         }
 
-        let is_subscribed = |(topic, _): &NamedPartition| {
+        let is_subscribed = |(topic, _): &TopicNamePartition| {
             classic.is_some_and(|group| group.may_consume(topic))
                 || modern.is_some_and(|group| group.may_consume(topic))
         };

@@ -3,7 +3,7 @@
 use ottla_wire::ErrorCode;
 
 use super::Shard;
-use super::modern::{Groups, ShardGroupKind};
+use super::modern::{Groups, ShardGroupType};
 use crate::group::Str;
 use crate::group::classic::ClassicGroupState;
 use crate::group::consumer::{
@@ -14,7 +14,7 @@ use crate::group::modern::{Entry, GroupError, HeartbeatResult, JOIN_EPOCH, LEAVE
 use crate::group::record::{AnyEntry, GroupRecord};
 use crate::runtime::WriteContext;
 
-impl ShardGroupKind for Consumer {
+impl ShardGroupType for Consumer {
     fn groups(shard: &Shard) -> &Groups<Self> {
         &shard.consumers
     }
@@ -61,7 +61,7 @@ impl Shard {
     ) -> Result<HeartbeatResult<TopicPartition>, GroupError> {
         self.check_member_after_restore::<Consumer>(id, request.epoch, context)?;
         if self.consumers.get(id).is_none() {
-            if request.epoch == JOIN_EPOCH && (self.groups.contains_key(id) || !self.has_group(id)) {
+            if request.epoch == JOIN_EPOCH && (self.classic_groups.contains_key(id) || !self.has_group(id)) {
                 self.create_consumer_group(id, &request, context)?;
             } else if request.epoch > LEAVE_EPOCH && !self.has_group(id) {
                 return Err(GroupError(
@@ -95,7 +95,7 @@ impl Shard {
         context: &mut WriteContext<Self>,
     ) -> Result<(), GroupError> {
         let settings = self.consumers.settings.for_group(id, &context.image());
-        let classic = self.groups.get(id).filter(|group| group.state() != ClassicGroupState::Empty);
+        let classic = self.classic_groups.get(id).filter(|group| group.state() != ClassicGroupState::Empty);
         let entries =
             classic.map(|group| build_upgrade_entries(group, &settings, &context.image())).transpose()?;
 

@@ -7,7 +7,7 @@ use ottla_wire::Uuid;
 use super::Shard;
 use crate::group::Str;
 use crate::group::consumer::ConsumerGroup;
-use crate::group::offsets::{CommittedOffset, NamedPartition};
+use crate::group::offsets::{CommittedOffset, TopicNamePartition};
 use crate::group::record::GroupRecord;
 use crate::group::share::ShareGroup;
 use crate::group::streams::StreamsGroup;
@@ -31,7 +31,7 @@ impl Shard {
 
     /// Removes expired offsets and unused groups. If the append fails, the next sweep retries.
     pub(super) fn expire_offsets_and_groups(&mut self, context: &mut WriteContext<Self>) {
-        let classic = self.groups.values().map(|group| {
+        let classic = self.classic_groups.values().map(|group| {
             let start = |topic: &Str, committed_at| {
                 group.retention_start(committed_at).filter(|_| !group.may_consume(topic))
             };
@@ -54,7 +54,7 @@ impl Shard {
     pub(super) fn remove_offsets(
         &mut self,
         group: &Str,
-        offsets: impl IntoIterator<Item = NamedPartition>,
+        offsets: impl IntoIterator<Item = TopicNamePartition>,
         context: &mut WriteContext<Self>,
     ) {
         for index in offsets {
@@ -81,8 +81,8 @@ impl Shard {
         id: &Str,
         start: impl Fn(&Str, i64) -> Option<i64>,
         now: Now,
-    ) -> Vec<NamedPartition> {
-        let is_expired = |(index, offset): &(&NamedPartition, &CommittedOffset)| {
+    ) -> Vec<TopicNamePartition> {
+        let is_expired = |(index, offset): &(&TopicNamePartition, &CommittedOffset)| {
             let expiry_time = |start: i64| start.saturating_add(self.config.offsets_retention_ms);
             let start = start(&index.0, offset.commit_timestamp_ms);
             start.is_some_and(|start| now.wall_ms >= offset.expire_timestamp_ms.unwrap_or(expiry_time(start)))

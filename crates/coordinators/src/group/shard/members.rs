@@ -75,7 +75,7 @@ impl Shard {
         let join_error = if !limits.allows_session(join.session_timeout_ms) {
             Some(ErrorCode::InvalidSessionTimeout)
         } else {
-            (!join.member_id.is_empty() && !self.groups.contains_key(id) && !is_consumer_group)
+            (!join.member_id.is_empty() && !self.classic_groups.contains_key(id) && !is_consumer_group)
                 .then_some(ErrorCode::UnknownMemberId)
         };
         let is_incompatible = self.shares.get(id).is_some()
@@ -114,7 +114,7 @@ impl Shard {
         reply: Reply<SyncResponse>,
         context: &mut WriteContext<Self>,
     ) {
-        if !self.groups.contains_key(id) {
+        if !self.classic_groups.contains_key(id) {
             let synced = self.with_modern_group(id, context, |group: &mut ConsumerGroup, group_context| {
                 group.sync(sync, group_context)
             });
@@ -177,13 +177,13 @@ impl Shard {
         event: impl FnOnce(&mut ClassicGroup, &mut GroupEffects) -> R,
     ) -> Option<R> {
         let mut effects = GroupEffects::default();
-        let group = self.groups.get_mut(id)?;
+        let group = self.classic_groups.get_mut(id)?;
         let result = event(group, &mut effects);
 
         self.deadlines.set(id, group.next_deadline());
         if let Some(write) = &mut effects.write {
             let record = GroupRecord::Group { group: id.clone(), snapshot: Some(group.snapshot()) };
-            context.write_applied(&record, vec![GroupUndo::Written(id.clone(), write.rollback.take())]);
+            context.write_applied(&record, vec![GroupUndo::ClassicWrite(id.clone(), write.rollback.take())]);
         }
         self.pending_replies.send_responses(effects, Some(context));
         Some(result)
@@ -199,7 +199,7 @@ impl Shard {
 
         let limits = self.config.limits;
         let mut effects = GroupEffects::default();
-        let Some(group) = self.groups.get_mut(&id) else { return };
+        let Some(group) = self.classic_groups.get_mut(&id) else { return };
         if is_rollback {
             group.on_loaded(&limits, now, &mut effects);
         } else {

@@ -26,7 +26,7 @@ use ottla_wire::EncodeError;
 pub use admin::{DescribedGroup, DescribedMember, ListFilter, ListedGroup};
 pub use config::ShardConfig;
 pub use expiry::deleted_topics;
-pub use modern::ShardGroupKind;
+pub use modern::ShardGroupType;
 pub use requests::{
     CommitOffsets, CommitPartition, FetchOffsets, FetchOffsetsTopic, FetchedOffset, FetchedTopic,
     GroupProgress,
@@ -35,7 +35,7 @@ pub use requests::{
 use super::Str;
 use super::classic::{ClassicGroup, GroupSnapshot};
 use super::consumer::{BackgroundWork, Consumer};
-use super::offsets::{CommittedOffset, OffsetSlot, OffsetStore};
+use super::offsets::{CommittedOffset, OffsetStore, OffsetUpdate};
 use super::record::{AnyEntry, GroupRecord};
 use super::share::Share;
 use super::streams::Streams;
@@ -49,7 +49,7 @@ use modern::Groups;
 #[derive(Debug)]
 pub struct Shard {
     config: ShardConfig,
-    groups: BTreeMap<Str, ClassicGroup>,
+    classic_groups: BTreeMap<Str, ClassicGroup>,
     consumers: Groups<Consumer>,
     shares: Groups<Share>,
     streams: Groups<Streams>,
@@ -57,18 +57,18 @@ pub struct Shard {
     pending_replies: members::PendingReplies,
     deadlines: Timers<Str>,
 
-    next_sweep: i64,
+    next_retention_check_ms: i64,
 }
 
 /// The previous value of something that a record changed, used to undo the record.
 #[derive(Debug)]
 pub enum GroupUndo {
     /// An offset.
-    Offset(OffsetSlot),
+    Offset(OffsetUpdate),
     /// A whole group, or its absence.
     Group(Str, Option<Box<ClassicGroup>>),
     /// A classic group wrote its record. Has a snapshot if the group can be rolled back.
-    Written(Str, Option<GroupSnapshot>),
+    ClassicWrite(Str, Option<GroupSnapshot>),
     /// An entry (decoded coordinator record) of a consumer, share or streams group.
     Entry(Str, AnyEntry),
 }
@@ -76,7 +76,7 @@ pub enum GroupUndo {
 impl Shard {
     /// The classic groups, by ID.
     pub fn groups(&self) -> impl Iterator<Item = &ClassicGroup> {
-        self.groups.values()
+        self.classic_groups.values()
     }
 
     /// The offset that a group has committed for a partition, replicated or not.
@@ -89,8 +89,8 @@ impl Shard {
     fn replace_group(&mut self, id: Str, group: Option<ClassicGroup>) -> GroupUndo {
         self.deadlines.set(&id, group.as_ref().and_then(ClassicGroup::next_deadline));
         let previous = match group {
-            Some(group) => self.groups.insert(id.clone(), group),
-            None => self.groups.remove(&id),
+            Some(group) => self.classic_groups.insert(id.clone(), group),
+            None => self.classic_groups.remove(&id),
         };
         previous
             .iter()
@@ -115,14 +115,14 @@ impl StateMachine for Shard {
 
     fn new(config: ShardConfig, now: Now) -> Self {
         Self {
-            groups: BTreeMap::new(),
+            classic_groups: BTreeMap::new(),
             consumers: Groups::new(config.consumer.clone()),
             shares: Groups::new(config.share.clone()),
             streams: Groups::new(config.streams.clone()),
             offsets: OffsetStore::default(),
             pending_replies: members::PendingReplies::default(),
             deadlines: Timers::default(),
-            next_sweep: now.monotonic_ms + config.retention_check_interval_ms,
+            next_retention_check_ms: now.monotonic_ms + config.retention_check_interval_ms,
             config,
         }
     }
@@ -140,7 +140,7 @@ impl StateMachine for Shard {
     }
 
     fn apply(&mut self, record: GroupRecord, transaction: Option<i64>, now: Now) -> Vec<GroupUndo> {
-        let changes = |replaced: Vec<OffsetSlot>| replaced.into_iter().map(GroupUndo::Offset).collect();
+        let changes = |replaced: Vec<OffsetUpdate>| replaced.into_iter().map(GroupUndo::Offset).collect();
         match record {
             GroupRecord::Offset { group, index, offset: Some(offset) } => {
                 let created = self.ensure_group(&group, now);
@@ -164,7 +164,7 @@ impl StateMachine for Shard {
             match change {
                 GroupUndo::Offset(replaced) => drop(self.offsets.set(replaced)),
                 GroupUndo::Group(id, previous) => drop(self.replace_group(id, previous.map(|group| *group))),
-                GroupUndo::Written(id, before) => self.undo_group_write(id, before, now),
+                GroupUndo::ClassicWrite(id, before) => self.undo_group_write(id, before, now),
                 GroupUndo::Entry(id, earlier) => drop(self.apply_entry(id, earlier, now)),
             }
         }
@@ -178,11 +178,11 @@ impl StateMachine for Shard {
 
         // A group at generation 0 exists only to store offsets.
         let offsets = &self.offsets;
-        self.groups.retain(|id, group| group.generation() != 0 || offsets.has_any(id));
+        self.classic_groups.retain(|id, group| group.generation() != 0 || offsets.has_any(id));
 
         let limits = self.config.limits;
         let now = context.now;
-        for id in self.groups.keys().cloned().collect::<Vec<_>>() {
+        for id in self.classic_groups.keys().cloned().collect::<Vec<_>>() {
             self.with_classic_group(&id, context, |group, effects| group.on_loaded(&limits, now, effects));
             context.allow_batch_split();
         }
@@ -195,7 +195,7 @@ impl StateMachine for Shard {
     fn next_deadline(&self) -> i64 {
         let all =
             [&self.deadlines, &self.consumers.deadlines, &self.shares.deadlines, &self.streams.deadlines];
-        all.into_iter().filter_map(Timers::next).fold(self.next_sweep, i64::min)
+        all.into_iter().filter_map(Timers::next).fold(self.next_retention_check_ms, i64::min)
     }
 
     fn on_deadline(&mut self, context: &mut WriteContext<Self>) {
@@ -206,12 +206,12 @@ impl StateMachine for Shard {
             context.allow_batch_split();
         }
 
-        self.fence_overdue::<Consumer>(context);
-        self.fence_overdue::<Share>(context);
-        self.fence_overdue::<Streams>(context);
+        self.fence_timed_out_members::<Consumer>(context);
+        self.fence_timed_out_members::<Share>(context);
+        self.fence_timed_out_members::<Streams>(context);
 
-        if now.monotonic_ms >= self.next_sweep {
-            self.next_sweep = now.monotonic_ms + self.config.retention_check_interval_ms;
+        if now.monotonic_ms >= self.next_retention_check_ms {
+            self.next_retention_check_ms = now.monotonic_ms + self.config.retention_check_interval_ms;
             self.expire_offsets_and_groups(context);
         }
     }

@@ -9,7 +9,7 @@ use ottla_wire::ErrorCode;
 
 use super::{GroupUndo, Shard};
 use crate::group::Str;
-use crate::group::modern::{BrokerGroupSettings, Entry, Group, GroupContext, GroupError, Kind};
+use crate::group::modern::{BrokerGroupSettings, Entry, Group, GroupContext, GroupError, ModernGroupType};
 use crate::group::record::{AnyEntry, GroupRecord};
 use crate::group::timers::Timers;
 use crate::runtime::WriteContext;
@@ -18,7 +18,7 @@ use crate::runtime::WriteContext;
 const BATCH_SPLIT_THRESHOLD: usize = 500;
 
 /// Gives generic code access to the shard's groups of one type.
-pub trait ShardGroupKind: Kind {
+pub trait ShardGroupType: ModernGroupType {
     /// The shard's groups of this type.
     fn groups(shard: &Shard) -> &Groups<Self>;
 
@@ -37,13 +37,13 @@ pub trait ShardGroupKind: Kind {
 
 /// The groups of one type.
 #[derive(Debug)]
-pub struct Groups<K: Kind> {
+pub struct Groups<K: ModernGroupType> {
     pub(super) by_id: BTreeMap<Str, Group<K>>,
     pub(super) deadlines: Timers<Str>,
     pub(super) settings: BrokerGroupSettings<K>,
 }
 
-impl<K: Kind> Groups<K> {
+impl<K: ModernGroupType> Groups<K> {
     pub(super) fn new(settings: BrokerGroupSettings<K>) -> Self {
         Self { by_id: BTreeMap::new(), deadlines: Timers::default(), settings }
     }
@@ -62,11 +62,11 @@ impl<K: Kind> Groups<K> {
         self.by_id.entry(id.clone()).or_insert(empty)
     }
 
-    fn all(&self) -> impl Iterator<Item = &dyn AnyGroup> {
+    fn iter_dyn(&self) -> impl Iterator<Item = &dyn AnyGroup> {
         self.by_id.values().map(|group| group as _)
     }
 
-    fn any(&self, id: &Str) -> Option<&dyn AnyGroup> {
+    fn get_dyn(&self, id: &Str) -> Option<&dyn AnyGroup> {
         self.get(id).map(|group| group as _)
     }
 
@@ -88,7 +88,7 @@ pub(super) trait AnyGroup {
     fn check_fetch(&self, member_id: Option<&Str>, epoch: i32) -> Result<(), ErrorCode>;
 }
 
-impl<K: Kind> AnyGroup for Group<K> {
+impl<K: ModernGroupType> AnyGroup for Group<K> {
     fn id(&self) -> &Str {
         self.id()
     }
@@ -108,7 +108,7 @@ impl<K: Kind> AnyGroup for Group<K> {
 
 impl Shard {
     /// The groups of one type, by ID.
-    pub fn groups_of<K: ShardGroupKind>(&self) -> impl Iterator<Item = &Group<K>> {
+    pub fn groups_of<K: ShardGroupType>(&self) -> impl Iterator<Item = &Group<K>> {
         K::groups(self).by_id.values()
     }
 
@@ -116,7 +116,7 @@ impl Shard {
     ///
     /// # Errors
     /// There is no such group of this type.
-    pub fn describe_modern<K: ShardGroupKind>(
+    pub fn describe_modern<K: ShardGroupType>(
         &self,
         id: &Str,
         context: &WriteContext<Self>,
@@ -125,7 +125,7 @@ impl Shard {
     }
 
     /// Returns a group with its unreplicated entries rolled back.
-    pub fn replicated_group<K: ShardGroupKind>(
+    pub fn replicated_group<K: ShardGroupType>(
         &self,
         id: &Str,
         context: &WriteContext<Self>,
@@ -139,7 +139,7 @@ impl Shard {
     }
 
     /// The replicated state of all groups of a type.
-    pub(super) fn all_replicated_groups<K: ShardGroupKind>(
+    pub(super) fn all_replicated_groups<K: ShardGroupType>(
         &self,
         context: &WriteContext<Self>,
     ) -> Vec<Cow<'_, Group<K>>> {
@@ -150,22 +150,22 @@ impl Shard {
 
     /// Whether a group of any type has this ID.
     pub fn has_group(&self, id: &Str) -> bool {
-        self.groups.contains_key(id)
+        self.classic_groups.contains_key(id)
             || self.consumer_or_streams_group(id).is_some()
             || self.shares.get(id).is_some()
     }
 
     /// The consumer or streams group with this ID. Unlike share groups, these commit offsets.
     pub(super) fn consumer_or_streams_group(&self, id: &Str) -> Option<&dyn AnyGroup> {
-        self.consumers.any(id).or_else(|| self.streams.any(id))
+        self.consumers.get_dyn(id).or_else(|| self.streams.get_dyn(id))
     }
 
     pub(super) fn consumer_and_streams_groups(&self) -> impl Iterator<Item = &dyn AnyGroup> {
-        self.consumers.all().chain(self.streams.all())
+        self.consumers.iter_dyn().chain(self.streams.iter_dyn())
     }
 
     /// Passes an event to a group, then updates its deadline, writes its entries and applies its effects.
-    pub(super) fn with_modern_group<K: ShardGroupKind, R>(
+    pub(super) fn with_modern_group<K: ShardGroupType, R>(
         &mut self,
         id: &Str,
         context: &mut WriteContext<Self>,
@@ -192,7 +192,7 @@ impl Shard {
     }
 
     /// Passes an event to each group of a type.
-    pub(super) fn for_each_group<K: ShardGroupKind>(
+    pub(super) fn for_each_group<K: ShardGroupType>(
         &mut self,
         context: &mut WriteContext<Self>,
         event: fn(&mut Group<K>, &mut GroupContext<'_, K>),
@@ -204,7 +204,7 @@ impl Shard {
     }
 
     /// Fences the members that have missed a deadline, in all groups of this type.
-    pub(super) fn fence_overdue<K: ShardGroupKind>(&mut self, context: &mut WriteContext<Self>) {
+    pub(super) fn fence_timed_out_members<K: ShardGroupType>(&mut self, context: &mut WriteContext<Self>) {
         while let Some(id) = K::groups_mut(self).deadlines.pop_due(context.now.monotonic_ms) {
             self.with_modern_group::<K, _>(&id, context, Group::on_deadline);
             context.allow_batch_split();
@@ -222,7 +222,7 @@ impl Shard {
 
     /// A cluster restored from a backup has no group members. Clients that are still running get
     /// `UNKNOWN_MEMBER_ID`, because `GROUP_ID_NOT_FOUND` would be fatal to them.
-    pub(super) fn check_member_after_restore<K: ShardGroupKind>(
+    pub(super) fn check_member_after_restore<K: ShardGroupType>(
         &self,
         id: &Str,
         epoch: i32,
@@ -234,26 +234,26 @@ impl Shard {
         Ok(())
     }
 
-    pub(super) fn group_not_found<K: Kind>(&self, id: &Str) -> GroupError {
+    pub(super) fn group_not_found<K: ModernGroupType>(&self, id: &Str) -> GroupError {
         let reason =
             if self.has_group(id) { format!("is not a {} group", K::NAME) } else { "not found".to_owned() };
         GroupError(ErrorCode::GroupIdNotFound, format!("Group {id} {reason}."))
     }
 
     /// Applies an entry. Its group replaces a classic group that was created only to store offsets.
-    fn apply_to<K: ShardGroupKind>(&mut self, id: Str, entry: Entry<K>, now: Now) -> Vec<GroupUndo> {
+    fn apply_to<K: ShardGroupType>(&mut self, id: Str, entry: Entry<K>, now: Now) -> Vec<GroupUndo> {
         let groups = K::groups_mut(self);
         let undo = groups.get_or_create(&id).apply(entry, now);
         groups.refresh(&id);
 
-        let displaces = groups.get(&id).is_some() && self.groups.contains_key(&id);
+        let displaces = groups.get(&id).is_some() && self.classic_groups.contains_key(&id);
         let displaced = displaces.then(|| self.replace_group(id.clone(), None));
         displaced.into_iter().chain([GroupUndo::Entry(id, K::wrap(undo))]).collect()
     }
 }
 
 /// The undo entries of this group type's unreplicated writes, oldest first.
-fn unreplicated_entries<K: ShardGroupKind>(
+fn unreplicated_entries<K: ShardGroupType>(
     context: &WriteContext<Shard>,
 ) -> impl DoubleEndedIterator<Item = (&Str, &Entry<K>)> {
     context.unreplicated().flatten().filter_map(|change| match change {
@@ -262,11 +262,12 @@ fn unreplicated_entries<K: ShardGroupKind>(
     })
 }
 
-fn write<K: ShardGroupKind>(id: &Str, entries: Vec<(Entry<K>, Entry<K>)>, context: &mut WriteContext<Shard>) {
+fn write<K: ShardGroupType>(id: &Str, entries: Vec<(Entry<K>, Entry<K>)>, context: &mut WriteContext<Shard>) {
     // Only target assignments may be split across batches: a partial write of them cannot give a partition
     // two owners.
-    let is_target =
-        |(entry, _): &(_, _)| matches!(entry, &Entry::Target(_, Some(_)) | &Entry::TargetEpoch(Some(_)));
+    let is_target = |(entry, _): &(_, _)| {
+        matches!(entry, &Entry::TargetAssignment(_, Some(_)) | &Entry::TargetEpoch(Some(_)))
+    };
     let is_large = entries.len() > BATCH_SPLIT_THRESHOLD && entries.iter().all(is_target);
 
     for (entry, undo) in entries {

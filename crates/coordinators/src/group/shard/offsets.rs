@@ -10,13 +10,13 @@ use super::{
 };
 use crate::group::Str;
 use crate::group::classic::MemberRef;
-use crate::group::modern::{Group, Kind};
-use crate::group::offsets::{CommittedOffset, NamedPartition};
+use crate::group::modern::{Group, ModernGroupType};
+use crate::group::offsets::{CommittedOffset, TopicNamePartition};
 use crate::group::record::GroupRecord;
 use crate::runtime::{Reply, WriteContext};
 
 /// The last replicated values of a group's offsets that have unreplicated changes.
-type ReplicatedOffsets<'a> = BTreeMap<&'a NamedPartition, Option<&'a CommittedOffset>>;
+type ReplicatedOffsets<'a> = BTreeMap<&'a TopicNamePartition, Option<&'a CommittedOffset>>;
 
 impl Shard {
     /// Handles OffsetCommit and TxnOffsetCommit. Returns the outcome for each partition.
@@ -76,7 +76,7 @@ impl Shard {
                 && replaced.group == fetch.group
                 && replaced.transaction.is_none()
             {
-                replicated.entry(&replaced.index).or_insert(replaced.offset.as_ref());
+                replicated.entry(&replaced.partition).or_insert(replaced.offset.as_ref());
             }
         }
 
@@ -99,7 +99,7 @@ impl Shard {
                 .collect(),
         };
 
-        let classic = self.groups.iter().map(|(id, group)| (id, group.members().len()));
+        let classic = self.classic_groups.iter().map(|(id, group)| (id, group.members().len()));
         let consumer_and_streams = self.consumer_and_streams_groups().map(|group| (group.id(), group.size()));
         let shares = self.shares.by_id.iter().map(|(id, group)| (id, group.members().len()));
         classic.chain(consumer_and_streams).chain(shares).map(progress).collect()
@@ -194,7 +194,7 @@ impl Shard {
 }
 
 /// `unit_of` maps a partition to the partition or task that a member must own to commit for it.
-fn check_member<K: Kind>(
+fn check_member<K: ModernGroupType>(
     group: &Group<K>,
     commit: &CommitOffsets,
     is_transactional: bool,

@@ -3,7 +3,7 @@
 use ottla_wire::Uuid;
 
 use crate::group::Str;
-use crate::group::offsets::{CommittedOffset, NamedPartition};
+use crate::group::offsets::{CommittedOffset, TopicNamePartition};
 
 /// OffsetCommit for topics that exist.
 #[derive(Debug)]
@@ -95,5 +95,5 @@ pub struct GroupProgress {
     /// The number of members.
     pub members: usize,
     /// The committed offsets.
-    pub offsets: Vec<(NamedPartition, i64)>,
+    pub offsets: Vec<(TopicNamePartition, i64)>,
 }

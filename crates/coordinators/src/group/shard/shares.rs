@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_wire::{ErrorCode, Uuid};
 
 use super::Shard;
-use super::modern::{Groups, ShardGroupKind};
+use super::modern::{Groups, ShardGroupType};
 use crate::group::Str;
 use crate::group::modern::{Entry, GroupError, HeartbeatResult, JOIN_EPOCH, Partitions, TopicPartition};
 use crate::group::record::AnyEntry;
 use crate::group::share::{Share, ShareGroup, ShareHeartbeat, ShareInitialization};
 use crate::runtime::WriteContext;
 
-impl ShardGroupKind for Share {
+impl ShardGroupType for Share {
     fn groups(shard: &Shard) -> &Groups<Self> {
         &shard.shares
     }

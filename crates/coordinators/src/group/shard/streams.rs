@@ -1,7 +1,7 @@
 //! Streams groups in the shard.
 
 use super::Shard;
-use super::modern::{Groups, ShardGroupKind};
+use super::modern::{Groups, ShardGroupType};
 use crate::group::Str;
 use crate::group::classic::ClassicGroupState;
 use crate::group::modern::{Entry, GroupError, JOIN_EPOCH};
@@ -9,7 +9,7 @@ use crate::group::record::AnyEntry;
 use crate::group::streams::{Streams, StreamsGroup, StreamsHeartbeat, StreamsHeartbeatResult};
 use crate::runtime::WriteContext;
 
-impl ShardGroupKind for Streams {
+impl ShardGroupType for Streams {
     fn groups(shard: &Shard) -> &Groups<Self> {
         &shard.streams
     }
@@ -42,7 +42,7 @@ impl Shard {
         self.check_member_after_restore::<Streams>(id, request.epoch, context)?;
 
         let is_empty_classic_group =
-            || self.groups.get(id).is_some_and(|group| group.state() == ClassicGroupState::Empty);
+            || self.classic_groups.get(id).is_some_and(|group| group.state() == ClassicGroupState::Empty);
         if request.epoch == JOIN_EPOCH && (!self.has_group(id) || is_empty_classic_group()) {
             let image = context.image();
             self.streams.empty(id).validate_heartbeat(

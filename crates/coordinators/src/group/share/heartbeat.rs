@@ -61,7 +61,7 @@ impl ShareGroup {
         let before = self.current_assignment(&id);
         let is_full = request.topics.is_some();
         let has_resubscribed = self.subscribe(request, context);
-        let is_fully_assigned = self.type_state.fully_assigned_topics.matches(context.image)
+        let is_fully_assigned = self.type_specific.fully_assigned_topics.matches(context.image)
             && self.hashed_topics.matches(context.image);
         let topics_changed = has_resubscribed || self.topic_metadata_changed(context.image);
         if topics_changed || (!is_fully_assigned && self.has_unassigned_partitions(context)) {
@@ -106,7 +106,7 @@ impl ShareGroup {
         }
 
         let mut unassigned =
-            self.assignable_partitions(self.type_state.subscribed_names.keys(), context.image);
+            self.assignable_partitions(self.type_specific.subscribed_names.keys(), context.image);
         for target in self.members.keys().map(|id| self.target_assignment(id)) {
             unassigned.retain(|partition| !target.contains(partition));
         }

@@ -16,7 +16,7 @@ pub use heartbeat::ShareHeartbeat;
 pub use states::{ShareInitialization, StatePartitions};
 
 use super::Str;
-use super::modern::{self, Counts, Group, GroupState, Kind, MemberInfo, TopicPartition};
+use super::modern::{self, Counts, Group, GroupState, MemberInfo, ModernGroupType, TopicPartition};
 
 /// The name of the only assignor.
 pub const ASSIGNOR: &str = "simple";
@@ -60,7 +60,7 @@ pub struct ShareGroupState {
     pending_init_epochs: BTreeMap<TopicPartition, i32>,
 }
 
-impl Kind for Share {
+impl ModernGroupType for Share {
     const NAME: &str = "share";
     type Unit = TopicPartition;
     type Member = ShareMember;
@@ -79,7 +79,7 @@ impl Kind for Share {
     }
 
     fn may_consume(group: &ShareGroup, topic: &Str) -> bool {
-        group.type_state.subscribed_names.contains(topic)
+        group.type_specific.subscribed_names.contains(topic)
     }
 
     fn apply(state: &mut ShareGroupState, states: Self::Entry) -> Self::Entry {

@@ -42,13 +42,15 @@ pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
             encode_pair(&MemberKey { group_id, member_id: id.clone() }, value.as_deref().map(member_value))
         }
         Entry::TargetEpoch(value) => encode_pair(&TargetEpochKey { group_id }, value.map(target_epoch_value)),
-        Entry::Target(id, value) => {
+        Entry::TargetAssignment(id, value) => {
             encode_pair(&TargetKey { group_id, member_id: id.clone() }, value.as_deref().map(target_value))
         }
-        Entry::Current(id, value) => {
+        Entry::CurrentAssignment(id, value) => {
             encode_pair(&CurrentKey { group_id, member_id: id.clone() }, value.as_deref().map(current_value))
         }
-        Entry::Specific(value) => encode_pair(&StatesKey { group_id }, value.as_deref().map(states_value)),
+        Entry::TypeSpecific(value) => {
+            encode_pair(&StatesKey { group_id }, value.as_deref().map(states_value))
+        }
     }
 }
 
@@ -64,7 +66,7 @@ pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str
         }
         StatesKey::API_KEY => (
             decode_key::<StatesKey>(key)?.group_id,
-            Entry::Specific(decode_with(value, states)?.map(Arc::new)),
+            Entry::TypeSpecific(decode_with(value, states)?.map(Arc::new)),
         ),
         TargetEpochKey::API_KEY => (
             decode_key::<TargetEpochKey>(key)?.group_id,
@@ -76,13 +78,19 @@ pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str
         }
         TargetKey::API_KEY => {
             let TargetKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Target(copy_str(&member_id), decode_with(value, target)?.map(Arc::new)))
+            (
+                group_id,
+                Entry::TargetAssignment(copy_str(&member_id), decode_with(value, target)?.map(Arc::new)),
+            )
         }
         CurrentKey::API_KEY => {
             let CurrentKey { group_id, member_id } = decode_key(key)?;
             (
                 group_id,
-                Entry::Current(copy_str(&member_id), decode_with(value, current_assignment)?.map(Arc::new)),
+                Entry::CurrentAssignment(
+                    copy_str(&member_id),
+                    decode_with(value, current_assignment)?.map(Arc::new),
+                ),
             )
         }
         _ => return Ok(None),

@@ -41,7 +41,7 @@ pub struct ShareInitialization {
 impl ShareGroup {
     /// The partitions whose share state is initialized.
     pub fn initialized_partitions(&self) -> Partitions {
-        let topics = self.type_state.states.iter().flat_map(|states| &states.initialized);
+        let topics = self.type_specific.states.iter().flat_map(|states| &states.initialized);
         topics.flat_map(|(id, (_, partitions))| partitions.iter().map(|index| (*id, *index))).collect()
     }
 
@@ -58,13 +58,13 @@ impl ShareGroup {
             *epoch == request.state_epoch && request.start_offsets.contains_key(key)
         };
         let completed_partitions: Vec<_> =
-            self.type_state.pending_init_epochs.extract_if(.., is_completed).map(|(key, _)| key).collect();
+            self.type_specific.pending_init_epochs.extract_if(.., is_completed).map(|(key, _)| key).collect();
         if !completed_partitions.is_empty() {
-            self.type_state.next_init_at =
+            self.type_specific.next_init_at =
                 (!succeeded).then_some(context.now.monotonic_ms + RETRY_BACKOFF_MS);
         }
 
-        let mut states = self.states();
+        let mut states = self.state_partitions();
         for (id, partition) in completed_partitions.iter().filter(|_| succeeded) {
             // A partition that is no longer initializing was deleted in the meantime.
             if let Some((name, pending_partitions)) = states.initializing.get_mut(id)
@@ -75,7 +75,7 @@ impl ShareGroup {
         }
 
         states.initializing.retain(|_, (_, partitions)| !partitions.is_empty());
-        self.store(states, context);
+        self.write_state_partitions(states, context);
         completed_partitions.len() == request.start_offsets.len()
     }
 
@@ -107,7 +107,7 @@ impl ShareGroup {
     ) -> Result<Partitions, ErrorCode> {
         self.check_empty()?;
 
-        let mut states = self.states();
+        let mut states = self.state_partitions();
         let is_selected = |id: &Uuid| only.is_none_or(|ids| ids.contains(id));
         for topics in [&mut states.initializing, &mut states.initialized] {
             states
@@ -123,33 +123,33 @@ impl ShareGroup {
         let partitions =
             topics.flat_map(|topic| topic.partitions.keys().map(|index| (topic.id, *index))).collect();
 
-        self.store(states, context);
+        self.write_state_partitions(states, context);
         Ok(partitions)
     }
 
     /// Records that the share state of these topics has been deleted.
     pub fn on_deleted(&mut self, topics: &BTreeSet<Uuid>, context: &mut GroupContext<'_>) {
-        let mut states = self.states();
+        let mut states = self.state_partitions();
         states.deleting.retain(|id, _| !topics.contains(id));
-        if let Some(last_init) = &mut self.type_state.last_init {
+        if let Some(last_init) = &mut self.type_specific.last_init {
             last_init.start_offsets.retain(|(id, _), _| !topics.contains(id));
         }
-        self.store(states, context);
+        self.write_state_partitions(states, context);
     }
 
     /// Removes topics that no longer exist. The share coordinators delete their state independently.
     pub fn forget_deleted_topics(&mut self, context: &mut GroupContext<'_>) {
-        let mut states = self.states();
+        let mut states = self.state_partitions();
         let exists = |id: &Uuid| context.image.topics.by_id(id).is_some();
         states.initializing.retain(|id, _| exists(id));
         states.initialized.retain(|id, _| exists(id));
         states.deleting.retain(|id, _| exists(id));
-        self.store(states, context);
+        self.write_state_partitions(states, context);
     }
 
     /// Whether any partition is initializing or initialized.
-    pub fn has_states(&self) -> bool {
-        self.type_state
+    pub fn has_share_state(&self) -> bool {
+        self.type_specific
             .states
             .as_ref()
             .is_some_and(|states| !(states.initializing.is_empty() && states.initialized.is_empty()))
@@ -162,8 +162,8 @@ impl ShareGroup {
         image: &MetadataImage,
     ) -> Partitions {
         let topics = names.filter_map(|name| image.topics.by_name(name));
-        let initialized_topics =
-            topics.filter_map(|topic| self.type_state.states.as_ref()?.initialized.get_key_value(&topic.id));
+        let initialized_topics = topics
+            .filter_map(|topic| self.type_specific.states.as_ref()?.initialized.get_key_value(&topic.id));
         initialized_topics
             .flat_map(|(id, (_, partitions))| partitions.iter().map(|index| (*id, *index)))
             .collect()
@@ -174,10 +174,10 @@ impl ShareGroup {
         &mut self,
         context: &mut GroupContext<'_>,
     ) -> Option<ShareInitialization> {
-        let states = self.type_state.states.clone().unwrap_or_default();
+        let states = self.type_specific.states.clone().unwrap_or_default();
         let mut start_offsets = BTreeMap::new();
         for topic in
-            self.type_state.subscribed_names.keys().filter_map(|name| context.image.topics.by_name(name))
+            self.type_specific.subscribed_names.keys().filter_map(|name| context.image.topics.by_name(name))
         {
             let initialized_partitions = states.initialized.get(&topic.id).map(|(_, partitions)| partitions);
             // A partition added to a topic that is already in use starts at 0, so that the group skips no
@@ -191,10 +191,10 @@ impl ShareGroup {
         }
 
         if start_offsets.is_empty() {
-            self.type_state.fully_assigned_topics = context.image.into();
+            self.type_specific.fully_assigned_topics = context.image.into();
             return None;
         }
-        if self.type_state.next_init_at.is_some_and(|until| context.now.monotonic_ms < until) {
+        if self.type_specific.next_init_at.is_some_and(|until| context.now.monotonic_ms < until) {
             return None;
         }
 
@@ -204,15 +204,15 @@ impl ShareGroup {
             self.bump_epoch(context);
         }
 
-        self.type_state.next_init_at = Some(context.now.monotonic_ms + INITIALIZE_TIMEOUT_MS);
+        self.type_specific.next_init_at = Some(context.now.monotonic_ms + INITIALIZE_TIMEOUT_MS);
         Some(self.begin_initialization(start_offsets, context))
     }
 
     /// Whether the share coordinator could confuse a reset at the current epoch with an earlier request: one
     /// with the same start offset, or one that may still arrive. Otherwise the epoch stays, as in Kafka.
     fn needs_new_epoch(&self, start_offsets: &BTreeMap<TopicPartition, i64>) -> bool {
-        let Some(states) = &self.type_state.states else { return false };
-        let Some(last_init) = &self.type_state.last_init else {
+        let Some(states) = &self.type_specific.states else { return false };
+        let Some(last_init) = &self.type_specific.last_init else {
             return **states != StatePartitions::default();
         };
 
@@ -233,22 +233,23 @@ impl ShareGroup {
         start_offsets: BTreeMap<TopicPartition, i64>,
         context: &mut GroupContext<'_>,
     ) -> ShareInitialization {
-        let mut states = self.states();
+        let mut states = self.state_partitions();
         for partition in start_offsets.keys() {
             if let Some(topic) = context.image.topics.by_id(&partition.0) {
                 add(&mut states.initializing, *partition, &topic.name);
                 states.deleting.remove(&topic.id);
             }
         }
-        self.store(states, context);
+        self.write_state_partitions(states, context);
 
         let state_epoch = self.epoch();
-        self.type_state.pending_init_epochs.extend(start_offsets.keys().map(|key| (*key, state_epoch)));
+        self.type_specific.pending_init_epochs.extend(start_offsets.keys().map(|key| (*key, state_epoch)));
 
-        let earlier = self.type_state.last_init.take().filter(|init| init.state_epoch == state_epoch);
+        let earlier = self.type_specific.last_init.take().filter(|init| init.state_epoch == state_epoch);
         let mut merged_offsets = earlier.map(|init| init.start_offsets).unwrap_or_default();
         merged_offsets.extend(&start_offsets);
-        self.type_state.last_init = Some(ShareInitialization { state_epoch, start_offsets: merged_offsets });
+        self.type_specific.last_init =
+            Some(ShareInitialization { state_epoch, start_offsets: merged_offsets });
         ShareInitialization { state_epoch, start_offsets }
     }
 
@@ -256,13 +257,13 @@ impl ShareGroup {
         if self.members.is_empty() { Ok(()) } else { Err(ErrorCode::NonEmptyGroup) }
     }
 
-    fn states(&self) -> StatePartitions {
-        self.type_state.states.as_deref().cloned().unwrap_or_default()
+    fn state_partitions(&self) -> StatePartitions {
+        self.type_specific.states.as_deref().cloned().unwrap_or_default()
     }
 
-    fn store(&mut self, states: StatePartitions, context: &mut GroupContext<'_>) {
-        if states != *self.type_state.states.clone().unwrap_or_default() {
-            self.write(Entry::Specific(Some(Arc::new(states))), context);
+    fn write_state_partitions(&mut self, states: StatePartitions, context: &mut GroupContext<'_>) {
+        if states != *self.type_specific.states.clone().unwrap_or_default() {
+            self.write(Entry::TypeSpecific(Some(Arc::new(states))), context);
         }
     }
 }

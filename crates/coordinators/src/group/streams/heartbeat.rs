@@ -133,7 +133,7 @@ impl StreamsGroup {
             ));
         }
 
-        let resolved_topology = match &self.type_state.resolved_topology {
+        let resolved_topology = match &self.type_specific.resolved_topology {
             Some((topics, resolved_topology)) if topics.matches(image) => Arc::clone(resolved_topology),
             _ => Arc::new(ResolvedTopology::resolve(topology, image)?),
         };
@@ -159,13 +159,13 @@ impl StreamsGroup {
     ) -> StreamsHeartbeatResult {
         let id = request.member_id.clone();
         if self.members.is_empty() {
-            self.type_state.shut_down_by = None;
-            self.type_state.delayed_until =
-                Some(context.now.monotonic_ms + i64::from(context.settings.specific.initial_delay_ms));
+            self.type_specific.shut_down_by = None;
+            self.type_specific.delayed_until =
+                Some(context.now.monotonic_ms + i64::from(context.settings.type_specific.initial_delay_ms));
         }
 
         if request.requests_shutdown {
-            self.type_state.shut_down_by.get_or_insert_with(|| id.clone());
+            self.type_specific.shut_down_by.get_or_insert_with(|| id.clone());
         }
 
         if request.epoch < JOIN_EPOCH {
@@ -194,7 +194,7 @@ impl StreamsGroup {
 
         let mut common = self.complete_heartbeat(&id, &before, needs_tasks, context);
         if common.epoch != before.epoch && common.assignment.is_some() {
-            self.type_state.tasks_sent_at_epoch.insert(id.clone(), common.epoch);
+            self.type_specific.tasks_sent_at_epoch.insert(id.clone(), common.epoch);
         }
         if matches!(resolved_topology.problem, Some(TopicProblem::MissingSources(_))) {
             // The client gives up after two intervals.
@@ -204,14 +204,14 @@ impl StreamsGroup {
         if before.assigned != self.current_assignment(&id).assigned
             && self.members.get(&id).is_some_and(|member| member.endpoint.is_some())
         {
-            self.type_state.endpoints_epoch = self.type_state.endpoints_epoch.wrapping_add(1);
+            self.type_specific.endpoints_epoch = self.type_specific.endpoints_epoch.wrapping_add(1);
         }
 
-        let endpoints_epoch = self.type_state.endpoints_epoch;
+        let endpoints_epoch = self.type_specific.endpoints_epoch;
         StreamsHeartbeatResult {
             common,
             settings: Some(context.settings.clone()),
-            statuses: self.statuses(&id, resolved_topology, &context.settings.specific),
+            statuses: self.statuses(&id, resolved_topology, &context.settings.type_specific),
             endpoints_epoch,
             endpoints: (request.endpoints_epoch != endpoints_epoch)
                 .then(|| self.partitions_by_endpoint(context.image)),
@@ -225,7 +225,7 @@ impl StreamsGroup {
     fn needs_tasks(&self, request: &StreamsHeartbeat) -> bool {
         let current = self.current_assignment(&request.member_id);
         let has_received = self
-            .type_state
+            .type_specific
             .tasks_sent_at_epoch
             .get(&request.member_id)
             .is_some_and(|epoch| *epoch <= request.epoch);
@@ -264,19 +264,19 @@ impl StreamsGroup {
         }
 
         if self.topology().is_none() {
-            self.write(Entry::Specific(request.topology.take()), context);
+            self.write(Entry::TypeSpecific(request.topology.take()), context);
         }
-        self.type_state.resolved_topology = Some((context.image.into(), Arc::clone(resolved_topology)));
+        self.type_specific.resolved_topology = Some((context.image.into(), Arc::clone(resolved_topology)));
 
         if request.offsets.is_some() || request.end_offsets.is_some() {
-            let progress = Arc::make_mut(self.type_state.progress.entry(id).or_default());
+            let progress = Arc::make_mut(self.type_specific.progress.entry(id).or_default());
             progress.offsets =
                 request.offsets.take().unwrap_or_else(|| std::mem::take(&mut progress.offsets));
             progress.end_offsets =
                 request.end_offsets.take().unwrap_or_else(|| std::mem::take(&mut progress.end_offsets));
         }
 
-        let inputs = self.epoch_inputs(resolved_topology, &context.settings.specific);
+        let inputs = self.epoch_inputs(resolved_topology, &context.settings.type_specific);
         if needs_rebalance
             || self.epoch.as_ref().is_none_or(|epoch| epoch.inputs != inputs)
             || self.topic_metadata_changed(context.image)
@@ -307,12 +307,12 @@ impl StreamsGroup {
     }
 
     fn assign_if_due(&mut self, resolved_topology: &ResolvedTopology, context: &mut GroupContext<'_>) {
-        self.type_state.delayed_until.take_if(|until| *until <= context.now.monotonic_ms);
-        if self.type_state.delayed_until.is_some() || !self.is_assignor_due(context) {
+        self.type_specific.delayed_until.take_if(|until| *until <= context.now.monotonic_ms);
+        if self.type_specific.delayed_until.is_some() || !self.is_assignor_due(context) {
             return;
         }
 
-        let settings = &context.settings.specific;
+        let settings = &context.settings.type_specific;
         let topology = self.topology();
         let tasks = resolved_topology.tasks.iter().flat_map(|(id, size)| {
             let has_state = topology
@@ -348,7 +348,7 @@ impl StreamsGroup {
             topology_epoch.filter(|epoch| member.topology_epoch < *epoch).map(StreamsStatus::StaleTopology),
             (self.target_epoch() < self.epoch()).then_some(StreamsStatus::Delayed),
             resolved_topology.problem.clone().map(StreamsStatus::Topics),
-            self.type_state.shut_down_by.clone().map(StreamsStatus::Shutdown),
+            self.type_specific.shut_down_by.clone().map(StreamsStatus::Shutdown),
             (!missing_tags.is_empty()).then_some(StreamsStatus::MissingTags(missing_tags)),
         ];
         all.into_iter().flatten().collect()

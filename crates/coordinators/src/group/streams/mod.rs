@@ -26,7 +26,9 @@ pub use sizes::{ResolvedTopology, TopicProblem};
 pub use topology::{Subtopology, TopicInfo, Topology};
 
 use super::Str;
-use super::modern::{self, DynamicGroupConfigs, Group, GroupState, Kind, MemberInfo, TopicsImageRef};
+use super::modern::{
+    self, DynamicGroupConfigs, Group, GroupState, MemberInfo, ModernGroupType, TopicsImageRef,
+};
 
 /// The name of the only assignor.
 pub const ASSIGNOR: &str = "sticky";
@@ -113,7 +115,7 @@ impl StreamsSettings {
     }
 }
 
-impl Kind for Streams {
+impl ModernGroupType for Streams {
     const NAME: &str = "streams";
     type Unit = Task;
     type Member = StreamsMember;
@@ -204,17 +206,17 @@ impl Kind for Streams {
 impl StreamsGroup {
     /// The group's topology.
     pub fn topology(&self) -> Option<&Arc<Topology>> {
-        self.type_state.topology.as_ref()
+        self.type_specific.topology.as_ref()
     }
 
     /// The topology as resolved by the last heartbeat.
     pub fn resolved_topology(&self) -> Option<&ResolvedTopology> {
-        self.type_state.resolved_topology.as_ref().map(|(_, topology)| &**topology)
+        self.type_specific.resolved_topology.as_ref().map(|(_, topology)| &**topology)
     }
 
     /// The restoration progress that a member last reported to this coordinator.
     pub fn progress(&self, member_id: &Str) -> Arc<ChangelogProgress> {
-        self.type_state.progress.get(member_id).cloned().unwrap_or_default()
+        self.type_specific.progress.get(member_id).cloned().unwrap_or_default()
     }
 
     /// The active task that reads a partition.

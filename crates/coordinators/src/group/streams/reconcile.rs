@@ -100,7 +100,7 @@ impl StreamsGroup {
     /// members, or if another member of the same process owns it in any role.
     fn is_task_available(&self, id: &Str, task: &Task) -> bool {
         let process = |member: &Str| self.members.get(member).map(|metadata| &metadata.process_id);
-        let owners = self.type_state.owners.range((task.in_role(TaskRole::Active), Str::default())..);
+        let owners = self.type_specific.owners.range((task.in_role(TaskRole::Active), Str::default())..);
         let mut others = owners.take_while(|(owned, _)| owned.id == task.id).filter(|(_, owner)| owner != id);
         let conflicts = |(owned, owner): &(Task, Str)| {
             (owned.role == TaskRole::Active && task.role == TaskRole::Active) || process(owner) == process(id)

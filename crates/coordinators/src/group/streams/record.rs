@@ -40,13 +40,13 @@ pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
             encode_pair(&MemberKey { group_id, member_id: id.clone() }, value.as_deref().map(member_value))
         }
         Entry::TargetEpoch(value) => encode_pair(&TargetEpochKey { group_id }, value.map(target_epoch_value)),
-        Entry::Target(id, value) => {
+        Entry::TargetAssignment(id, value) => {
             encode_pair(&TargetKey { group_id, member_id: id.clone() }, value.as_deref().map(target_value))
         }
-        Entry::Current(id, value) => {
+        Entry::CurrentAssignment(id, value) => {
             encode_pair(&CurrentKey { group_id, member_id: id.clone() }, value.as_deref().map(current_value))
         }
-        Entry::Specific(value) => {
+        Entry::TypeSpecific(value) => {
             encode_pair(&TopologyKey { group_id }, value.as_ref().map(|topology| topology.value().clone()))
         }
     }
@@ -63,7 +63,7 @@ pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str
             (decode_key::<EpochKey>(key)?.group_id, Entry::Epoch(decode_with(value, epoch)?))
         }
         TopologyKey::API_KEY => {
-            (decode_key::<TopologyKey>(key)?.group_id, Entry::Specific(decode_with(value, topology)?))
+            (decode_key::<TopologyKey>(key)?.group_id, Entry::TypeSpecific(decode_with(value, topology)?))
         }
         TargetEpochKey::API_KEY => (
             decode_key::<TargetEpochKey>(key)?.group_id,
@@ -75,13 +75,19 @@ pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str
         }
         TargetKey::API_KEY => {
             let TargetKey { group_id, member_id } = decode_key(key)?;
-            (group_id, Entry::Target(copy_str(&member_id), decode_with(value, target)?.map(Arc::new)))
+            (
+                group_id,
+                Entry::TargetAssignment(copy_str(&member_id), decode_with(value, target)?.map(Arc::new)),
+            )
         }
         CurrentKey::API_KEY => {
             let CurrentKey { group_id, member_id } = decode_key(key)?;
             (
                 group_id,
-                Entry::Current(copy_str(&member_id), decode_with(value, current_assignment)?.map(Arc::new)),
+                Entry::CurrentAssignment(
+                    copy_str(&member_id),
+                    decode_with(value, current_assignment)?.map(Arc::new),
+                ),
             )
         }
         _ => return Ok(None),

@@ -41,7 +41,7 @@ impl Fixture {
         let request = AcquireRequest {
             member: member.into(),
             records: records.abs(),
-            is_exact: records < 0,
+            is_strict_limit: records < 0,
             range_size: 500,
         };
         let batches: Vec<_> = self.log.iter().filter(|batch| batch.last >= from).copied().collect();

@@ -293,7 +293,7 @@ impl LogHarness {
         if steps > 1 {
             sync();
         }
-        if steps > 2 && log.publish().unwrap() {
+        if steps > 2 && log.finish_close().unwrap() {
             sync();
         }
     }

@@ -134,7 +134,7 @@ impl Disk for FaultyDisk {
         self.track_external_dir(&mut state.journal, Some(dir));
         let dir = state.journal.lookup(dir)?.number;
         state.sync_count += 1;
-        state.journal.sync_names(|changed| changed == dir);
+        state.journal.sync_dir_entries(|changed| changed == dir);
         Ok(())
     }
 

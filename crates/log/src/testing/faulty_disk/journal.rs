@@ -12,15 +12,15 @@ use crate::testing::crash::{Change, content_after_crash, surviving_changes};
 
 #[derive(Debug, Default)]
 pub(super) struct Journal {
-    names: Names,
-    durable_names: Names,
-    name_changes: Vec<NameChange>,
+    entries: DirEntries,
+    durable_entries: DirEntries,
+    entry_changes: Vec<EntryChange>,
     inode_count: u64,
 }
 
 /// All directory entries, keyed by the directory's inode number and the name. A renamed directory keeps its
 /// number, and therefore its entries.
-type Names = BTreeMap<Entry, Arc<Inode>>;
+type DirEntries = BTreeMap<Entry, Arc<Inode>>;
 type Entry = (u64, String);
 
 /// The inode number of the root directory.
@@ -56,20 +56,20 @@ impl Content {
 }
 
 #[derive(Clone, Debug)]
-enum NameChange {
+enum EntryChange {
     Create(Entry, Arc<Inode>),
     Rename(Entry, Entry),
     Remove(Entry),
 }
 
-impl NameChange {
+impl EntryChange {
     fn dir(&self) -> u64 {
         match self {
             Self::Create(entry, _) | Self::Rename(entry, _) | Self::Remove(entry) => entry.0,
         }
     }
 
-    fn apply(&self, entries: &mut Names) {
+    fn apply(&self, entries: &mut DirEntries) {
         match self {
             Self::Create(entry, inode) => {
                 entries.insert(entry.clone(), Arc::clone(inode));
@@ -95,12 +95,12 @@ fn parts(path: &Path) -> impl Iterator<Item = String> {
 }
 
 /// The entries of one directory.
-fn entries_of(entries: &Names, dir: u64) -> impl Iterator<Item = (&Entry, &Arc<Inode>)> {
+fn entries_of(entries: &DirEntries, dir: u64) -> impl Iterator<Item = (&Entry, &Arc<Inode>)> {
     entries.range((dir, String::new())..).take_while(move |(entry, _)| entry.0 == dir)
 }
 
 /// All entries under a directory, recursively.
-fn descendants_of(entries: &Names, dir: u64) -> Vec<(Entry, Arc<Inode>)> {
+fn descendants_of(entries: &DirEntries, dir: u64) -> Vec<(Entry, Arc<Inode>)> {
     let mut descendants = Vec::new();
     let mut dirs = vec![dir];
     while let Some(dir) = dirs.pop() {
@@ -114,11 +114,11 @@ fn descendants_of(entries: &Names, dir: u64) -> Vec<(Entry, Arc<Inode>)> {
 
 impl Journal {
     pub(super) fn lookup(&self, path: &Path) -> io::Result<Arc<Inode>> {
-        self.names.get(&self.entry(path)?).cloned().ok_or_else(|| ErrorKind::NotFound.into())
+        self.entries.get(&self.entry(path)?).cloned().ok_or_else(|| ErrorKind::NotFound.into())
     }
 
     pub(super) fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        Ok(entries_of(&self.names, self.lookup(dir)?.number).map(|((_, name), _)| name.clone()).collect())
+        Ok(entries_of(&self.entries, self.lookup(dir)?.number).map(|((_, name), _)| name.clone()).collect())
     }
 
     /// All paths under a directory, with parents before their children.
@@ -142,20 +142,20 @@ impl Journal {
         let mut parent = ROOT;
         for part in parts(dir) {
             let entry = (parent, part);
-            let known = self.names.get(&entry).map(|inode| inode.number);
+            let known = self.entries.get(&entry).map(|inode| inode.number);
             parent = known.unwrap_or_else(|| self.create(entry, true, is_durable).number);
         }
     }
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         self.lookup(from)?;
-        self.record_change(NameChange::Rename(self.entry(from)?, self.entry(to)?));
+        self.record_change(EntryChange::Rename(self.entry(from)?, self.entry(to)?));
         Ok(())
     }
 
     pub(super) fn remove_file(&mut self, path: &Path) {
         if let Ok(entry) = self.lookup(path).and_then(|_| self.entry(path)) {
-            self.record_change(NameChange::Remove(entry));
+            self.record_change(EntryChange::Remove(entry));
         }
     }
 
@@ -163,54 +163,56 @@ impl Journal {
     pub(super) fn remove_dir(&mut self, dir: &Path) {
         let Ok(inode) = self.lookup(dir) else { return };
         let mut removed: BTreeSet<u64> =
-            descendants_of(&self.names, inode.number).iter().map(|child| child.1.number).collect();
+            descendants_of(&self.entries, inode.number).iter().map(|child| child.1.number).collect();
         removed.insert(inode.number);
 
         let is_retained = |entry: &Entry, inode: &Arc<Inode>| {
             !removed.contains(&entry.0) && !removed.contains(&inode.number)
         };
-        self.names.retain(|entry, inode| is_retained(entry, inode));
-        self.durable_names.retain(|entry, inode| is_retained(entry, inode));
-        self.name_changes.retain(|change| match change {
-            NameChange::Create(entry, inode) => is_retained(entry, inode),
+        self.entries.retain(|entry, inode| is_retained(entry, inode));
+        self.durable_entries.retain(|entry, inode| is_retained(entry, inode));
+        self.entry_changes.retain(|change| match change {
+            EntryChange::Create(entry, inode) => is_retained(entry, inode),
             other => !removed.contains(&other.dir()),
         });
     }
 
     /// Makes the pending changes durable in the directories that match `within`.
-    pub(super) fn sync_names(&mut self, within: impl Fn(u64) -> bool) {
-        for change in std::mem::take(&mut self.name_changes) {
+    pub(super) fn sync_dir_entries(&mut self, within: impl Fn(u64) -> bool) {
+        for change in std::mem::take(&mut self.entry_changes) {
             if within(change.dir()) {
-                change.apply(&mut self.durable_names);
+                change.apply(&mut self.durable_entries);
             } else {
-                self.name_changes.push(change);
+                self.entry_changes.push(change);
             }
         }
     }
 
     /// Makes a directory and everything under it durable.
     pub(super) fn sync_tree(&mut self, dir: u64) {
-        let all = descendants_of(&self.names, dir);
+        let all = descendants_of(&self.entries, dir);
         all.iter().for_each(|(_, inode)| inode.content.lock().sync());
-        self.sync_names(|changed| changed == dir || all.iter().any(|(_, inode)| inode.number == changed));
+        self.sync_dir_entries(|changed| {
+            changed == dir || all.iter().any(|(_, inode)| inode.number == changed)
+        });
     }
 
     /// Makes the current state durable.
     pub(super) fn make_durable(&mut self) {
-        self.names.values().for_each(|inode| inode.content.lock().sync());
-        self.durable_names = self.names.clone();
-        self.name_changes.clear();
+        self.entries.values().for_each(|inode| inode.content.lock().sync());
+        self.durable_entries = self.entries.clone();
+        self.entry_changes.clear();
     }
 
     /// Moves to a random state that a power loss could leave.
     pub(super) fn cut_power(&mut self, seed: u64) {
         let mut rng = Rng::new(seed);
-        let mut entries = self.durable_names.clone();
-        for change in surviving_changes(&self.name_changes, NameChange::dir, &mut rng) {
+        let mut entries = self.durable_entries.clone();
+        for change in surviving_changes(&self.entry_changes, EntryChange::dir, &mut rng) {
             change.apply(&mut entries);
         }
         // Drop the contents of lost directories.
-        let entries: Names = descendants_of(&entries, ROOT).into_iter().collect();
+        let entries: DirEntries = descendants_of(&entries, ROOT).into_iter().collect();
 
         let mut inodes: Vec<_> = entries.values().filter(|inode| !inode.is_dir).cloned().collect();
         inodes.sort_by_key(|inode| inode.number);
@@ -224,9 +226,9 @@ impl Journal {
             }
         }
 
-        self.durable_names = entries.clone();
-        self.names = entries;
-        self.name_changes.clear();
+        self.durable_entries = entries.clone();
+        self.entries = entries;
+        self.entry_changes.clear();
     }
 
     /// Resolves a path to its parent's inode number and its file name.
@@ -236,8 +238,12 @@ impl Journal {
 
         let mut dir = ROOT;
         for part in parts {
-            dir =
-                self.names.get(&(dir, part)).filter(|inode| inode.is_dir).ok_or(ErrorKind::NotFound)?.number;
+            dir = self
+                .entries
+                .get(&(dir, part))
+                .filter(|inode| inode.is_dir)
+                .ok_or(ErrorKind::NotFound)?
+                .number;
         }
         Ok((dir, name))
     }
@@ -246,18 +252,18 @@ impl Journal {
         self.inode_count += 1;
         let inode = Arc::new(Inode { number: self.inode_count, is_dir, content: Mutex::default() });
 
-        let change = NameChange::Create(entry, Arc::clone(&inode));
+        let change = EntryChange::Create(entry, Arc::clone(&inode));
         if is_durable {
-            change.apply(&mut self.names);
-            change.apply(&mut self.durable_names);
+            change.apply(&mut self.entries);
+            change.apply(&mut self.durable_entries);
         } else {
             self.record_change(change);
         }
         inode
     }
 
-    fn record_change(&mut self, change: NameChange) {
-        change.apply(&mut self.names);
-        self.name_changes.push(change);
+    fn record_change(&mut self, change: EntryChange) {
+        change.apply(&mut self.entries);
+        self.entry_changes.push(change);
     }
 }

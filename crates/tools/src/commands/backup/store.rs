@@ -135,7 +135,8 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
     let id = repository.cluster_id();
     let oldest = repository.window_start(&catalog).await?.map(time::format);
     let newest = catalog.last_complete.map(|point| time::format(point.time));
-    let plans: Vec<_> = repository.plans().await?.into_iter().map(|plan| repository.plan_key(plan)).collect();
+    let plans: Vec<_> =
+        repository.restore_plan_ids().await?.into_iter().map(|plan| repository.plan_key(plan)).collect();
     let gaps = repository.gaps().await?;
     let resets = repository.clock_resets().await?;
     let deleted = catalog.deleted.iter().map(|topic| (&topic.name, time::format(topic.last_point.time)));

@@ -24,7 +24,7 @@ struct CaRole<'a> {
     secret: &'a str,
     /// A Secret that is created together with the CA. If both are missing, the CA is new rather than lost.
     companion_secret: &'a str,
-    is_for_users: bool,
+    is_clients_ca: bool,
 }
 
 impl RenewalInputs<'_> {
@@ -45,11 +45,11 @@ impl RenewalInputs<'_> {
             title: "Ottla admin CA",
             secret: cluster_ca,
             companion_secret: operator,
-            is_for_users: false,
+            is_clients_ca: false,
         };
         let cluster_ca = self.reconcile_ca(
             &role,
-            self.find(clients_ca).and_then(CertificateAuthority::read).as_ref(),
+            self.existing_secret(clients_ca).and_then(CertificateAuthority::read).as_ref(),
             generators,
             renewal,
         )?;
@@ -60,7 +60,7 @@ impl RenewalInputs<'_> {
             title: "Ottla clients CA",
             secret: clients_ca,
             companion_secret: trust,
-            is_for_users: true,
+            is_clients_ca: true,
         };
         let clients_ca = self.reconcile_ca(&role, Some(&cluster_ca), generators, renewal)?;
         Ok((cluster_ca, clients_ca))
@@ -68,7 +68,7 @@ impl RenewalInputs<'_> {
 
     /// A corrupt Secret may hold the only copy of a key that clients depend on, so it is never overwritten.
     fn reject_corrupt_secret(&self, name: &str) -> Result<(), IssueError> {
-        let Some(corruption) = self.find(name).and_then(CertificateAuthority::corruption) else {
+        let Some(corruption) = self.existing_secret(name).and_then(CertificateAuthority::corruption) else {
             return Ok(());
         };
         Err(IssueError::UnusableAuthority(format!(
@@ -88,19 +88,19 @@ impl RenewalInputs<'_> {
         let cluster = &self.cluster.name;
         let secret = role.secret;
         let spec = role.spec.cloned().unwrap_or_default();
-        let stored = self.find(secret).and_then(CertificateAuthority::read);
+        let stored = self.existing_secret(secret).and_then(CertificateAuthority::read);
         let before = stored.clone().map(|ca| self.handle_replaced_secret(role, ca, renewal));
         let provided = self.user_provided_ca(role, before.as_ref(), other, renewal)?;
         let desired = DesiredCa {
             spec,
             user_provided: provided,
-            is_clients_ca: role.is_for_users,
+            is_clients_ca: role.is_clients_ca,
             nodes_up_to_date: self.nodes_up_to_date,
         };
 
         let step = authority::next_ca_step(before.as_ref(), &desired, self.now);
         if let CaStep::Generate(why) = step
-            && self.find(role.companion_secret).is_some()
+            && self.existing_secret(role.companion_secret).is_some()
         {
             renewal
                 .notices
@@ -143,12 +143,12 @@ impl RenewalInputs<'_> {
         mut stored: CertificateAuthority,
         renewal: &mut Renewal,
     ) -> CertificateAuthority {
-        let key = if role.is_for_users { names::CLIENTS_CA_FILE } else { names::CA_FILE };
+        let key = if role.is_clients_ca { names::CLIENTS_CA_FILE } else { names::CA_FILE };
         let bundles: Vec<_> = self
             .cluster
             .nodes
             .iter()
-            .filter_map(|node| text(self.find(&names::node_secret(&node.name))?, key))
+            .filter_map(|node| text(self.existing_secret(&names::node_secret(&node.name))?, key))
             .collect();
         // A bundle begins with the CA that signs.
         let in_use: Vec<_> = bundles.iter().filter_map(|bundle| split_bundle(bundle).next()).collect();
@@ -193,7 +193,7 @@ impl RenewalInputs<'_> {
         };
 
         let field = format!("spec.security.{}.secretName", role.field);
-        if stored.is_some_and(|ca| role.is_for_users || self.now < ca.current.info.not_after) {
+        if stored.is_some_and(|ca| role.is_clients_ca || self.now < ca.current.info.not_after) {
             renewal.reject_secret(&field, name, &why);
             return Ok(None);
         }
@@ -219,12 +219,12 @@ impl RenewalInputs<'_> {
             .chain(operator_certificate_spec().names);
         let provided = user_provided::read_ca(
             self.provided_secret(secret)?,
-            names.filter(|_| !role.is_for_users).collect(),
+            names.filter(|_| !role.is_clients_ca).collect(),
             self.now,
         )?;
 
         let (cluster_ca, clients_ca) = match other {
-            Some(other) if role.is_for_users => (other, &provided),
+            Some(other) if role.is_clients_ca => (other, &provided),
             Some(other) => (&provided, other),
             None => return Ok(provided),
         };

@@ -168,7 +168,7 @@ async fn write_ca_secret(
 ) -> Result<(), WriteError> {
     let namespace = &inputs.cluster.namespace;
     let name = secret.name_any();
-    if inputs.find(&name).is_none() {
+    if inputs.existing_secret(&name).is_none() {
         return context.writer.apply_new(namespace, secret).await;
     }
 

@@ -67,11 +67,12 @@ impl RenewalInputs<'_> {
         clients_ca: &CertificateAuthority,
         renewal: &mut Renewal,
     ) -> SecurityFile {
-        let before =
-            self.find(&names::node_secret(&node.name)).and_then(|secret| text(secret, names::SECURITY_FILE));
+        let before = self
+            .existing_secret(&names::node_secret(&node.name))
+            .and_then(|secret| text(secret, names::SECURITY_FILE));
         let before = SecurityFile::read(before.unwrap_or_default());
         let mut file = SecurityFile::of(self.cluster, node);
-        file.keep_removed_listeners(&before, |listener| self.may_bind(node, listener));
+        file.keep_removed_listeners(&before, |listener| self.may_have_listener(node, listener));
 
         if let Some(secret) =
             self.cluster.pending_adoption().and_then(|adoption| adoption.sasl_secret.as_ref())
@@ -173,7 +174,7 @@ impl RenewalInputs<'_> {
 
     /// Whether the node has the listener or may start with it. Only a ready pod without its port rules that
     /// out.
-    fn may_bind(&self, node: &Node, listener: &str) -> bool {
+    fn may_have_listener(&self, node: &Node, listener: &str) -> bool {
         self.pod(node).filter(|pod| pod::is_ready(pod)).and_then(|pod| pod.spec.as_ref()).is_none_or(|spec| {
             let mut ports = spec.containers.iter().flat_map(|container| container.ports.iter().flatten());
             ports.any(|port| port.name == Some(names::container_port(listener)))

@@ -137,7 +137,7 @@ impl RenewalInputs<'_> {
             self.ensure_certificate(&secret, operator_certificate_spec(), &cluster_ca, generators)?;
         let updated =
             self.secret_if_changed(&secret, names::labels(name), TLS, tls_secret_data(&signed, &cluster_ca));
-        renewal.operator = updated.as_ref().or(self.find(&secret)).cloned();
+        renewal.operator = updated.as_ref().or(self.existing_secret(&secret)).cloned();
         renewal.secrets.extend(updated);
         Ok(renewal)
     }
@@ -166,7 +166,7 @@ impl RenewalInputs<'_> {
         ca: &CertificateAuthority,
         generators: &mut Generators<'_>,
     ) -> Result<CertificateWithKey, IssueError> {
-        let part = |key| self.find(secret).and_then(|secret| text(secret, key));
+        let part = |key| self.existing_secret(secret).and_then(|secret| text(secret, key));
         let existing = part(names::CERTIFICATE_FILE).zip(part(names::KEY_FILE));
         let why = match (desired.issue_reason(existing, ca, self.now), existing) {
             (None, Some((certificate, key))) => {
@@ -195,7 +195,7 @@ impl RenewalInputs<'_> {
         trusted: String,
         generators: &mut Generators<'_>,
     ) -> Result<Data, IssueError> {
-        let existing = self.find(&names::trust_secret(&self.cluster.name));
+        let existing = self.existing_secret(&names::trust_secret(&self.cluster.name));
         let [store, password] = names::TRUST_STORE_FILES;
         let has = |key| {
             existing.is_some_and(|store_password| {
@@ -225,7 +225,7 @@ impl RenewalInputs<'_> {
         self.user_provided.iter().find(|secret| secret.name_any() == name).ok_or(UnusableSecret::Missing)
     }
 
-    pub(super) fn find(&self, name: &str) -> Option<&Secret> {
+    pub(super) fn existing_secret(&self, name: &str) -> Option<&Secret> {
         self.existing.iter().find(|secret| secret.name_any() == name)
     }
 
@@ -238,7 +238,7 @@ impl RenewalInputs<'_> {
         type_: &str,
         data: Data,
     ) -> Option<Secret> {
-        let existing = self.find(name).and_then(|secret| secret.data.as_ref());
+        let existing = self.existing_secret(name).and_then(|secret| secret.data.as_ref());
         let is_same = |key: &str| existing.is_some_and(|existing| existing.get(key) == data.get(key));
         let has_all = data.keys().map(String::as_str).chain(OPTIONAL_KEYS).all(is_same);
 

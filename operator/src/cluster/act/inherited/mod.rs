@@ -42,9 +42,10 @@ pub(super) async fn reconcile(
         warnings.extend(
             Box::pin(services::maintain(cluster, adoption, &observed.inherited, &context.writer)).await?,
         );
-        warnings.extend(warn_if_rejected(Box::pin(update_trust(cluster, adoption, context)).await)?);
+        warnings
+            .extend(warn_if_rejected(Box::pin(update_strimzi_ca_secret(cluster, adoption, context)).await)?);
     }
-    warnings.extend(Box::pin(apply_aliases(cluster, observed, addresses, context)).await?);
+    warnings.extend(Box::pin(apply_dns_aliases(cluster, observed, addresses, context)).await?);
     Ok(warnings)
 }
 
@@ -62,7 +63,7 @@ fn is_adopted_by(object: &impl ResourceExt, cluster: &ValidatedCluster) -> bool 
     object.annotations().get(names::ADOPTED_BY) == Some(&cluster.name)
 }
 
-async fn apply_aliases(
+async fn apply_dns_aliases(
     cluster: &ValidatedCluster,
     observed: &Observed,
     addresses: &Addresses,
@@ -142,7 +143,7 @@ async fn apply_aliases(
 
 /// Copies the cluster CA's certificates into Strimzi's Secret, under its old truststore password.
 /// Creates the Secret again if it was deleted.
-async fn update_trust(
+async fn update_strimzi_ca_secret(
     cluster: &ValidatedCluster,
     adoption: &Adoption,
     context: &Context,

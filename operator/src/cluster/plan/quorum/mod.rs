@@ -99,8 +99,9 @@ impl<'a> QuorumView<'a> {
     /// The voter's old entry, if the node has rejoined with a different directory.
     fn replaced(&self, id: i32) -> Option<&'a QuorumReplica> {
         let voter = self.voter(id)?;
-        let has_rejoined =
-            |o: &&QuorumReplica| o.id == id && o.directory != voter.directory && self.quorum.is_recent(o);
+        let has_rejoined = |o: &&QuorumReplica| {
+            o.id == id && o.directory != voter.directory && self.quorum.recently_reached_log_end(o)
+        };
         self.quorum.observers.iter().find(has_rejoined).map(|_| voter)
     }
 

@@ -132,8 +132,8 @@ fn static_voters_are_left_alone() {
 
 #[test]
 fn the_majority_for_a_restart_excludes_the_restarting_node() {
-    assert_eq!(quorum(&[(0, 0), (1, 0), (2, 0)], &[]).majority_without(0), (2, 2));
-    assert_eq!(quorum(&[(0, 0), (1, 60_000), (2, 0)], &[]).majority_without(2), (1, 2));
+    assert_eq!(quorum(&[(0, 0), (1, 0), (2, 0)], &[]).other_caught_up_voters_and_majority(0), (2, 2));
+    assert_eq!(quorum(&[(0, 0), (1, 60_000), (2, 0)], &[]).other_caught_up_voters_and_majority(2), (1, 2));
 }
 
 /// For every combination of current, desired and running nodes out of five: the steps reach the desired

@@ -44,19 +44,19 @@ pub fn moves(layout: &mut ReplicaLayout, new_brokers: &BTreeSet<i32>, slots: &mu
 
 /// A move of one replica between two brokers.
 struct ReplicaMove {
-    part: usize,
+    partition_index: usize,
     from: i32,
     to: i32,
 }
 
 fn move_replica(
     layout: &mut ReplicaLayout,
-    ReplicaMove { part, from, to }: ReplicaMove,
+    ReplicaMove { partition_index, from, to }: ReplicaMove,
     slots: &mut MoveSlots,
 ) -> Option<Move> {
-    let partition = layout.partitions.get(part)?;
+    let partition = layout.partitions.get(partition_index)?;
     let replicas = partition.replicas.iter().map(|id| if *id == from { to } else { *id }).collect();
-    let planned = layout.reassign(part, replicas)?;
+    let planned = layout.reassign(partition_index, replicas)?;
     slots.reserve(&planned);
     Some(planned)
 }
@@ -79,7 +79,7 @@ fn find_replica_in_topic(
     let mut candidates =
         sources.into_iter().filter(|from| count(to) < share || layout.share_a_rack(*from, to));
     candidates.find_map(|from| {
-        Some(ReplicaMove { part: pick_partition(layout, topic.clone(), from, to)?, from, to })
+        Some(ReplicaMove { partition_index: pick_partition(layout, topic.clone(), from, to)?, from, to })
     })
 }
 
@@ -99,7 +99,11 @@ fn find_replica(layout: &ReplicaLayout, new_brokers: &[i32], slots: &MoveSlots) 
     };
     let mut candidates = pairs.filter(is_imbalanced);
     candidates.find_map(|(from, to)| {
-        Some(ReplicaMove { part: pick_partition(layout, 0..layout.partitions.len(), from, to)?, from, to })
+        Some(ReplicaMove {
+            partition_index: pick_partition(layout, 0..layout.partitions.len(), from, to)?,
+            from,
+            to,
+        })
     })
 }
 

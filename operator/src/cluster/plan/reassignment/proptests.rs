@@ -31,8 +31,11 @@ fn create_topics(fixture: &mut FakeCluster, rng: &mut TestRng, brokers: usize) {
 /// Runs one reconciliation, during which the operator may crash.
 fn reconcile(fixture: &mut FakeCluster, rng: &mut TestRng) -> ReassignmentPlan {
     let plan = fixture.plan();
-    let manual_moves: Vec<_> =
-        fixture.moving().into_iter().filter(|(topic, index)| is_user_move(fixture, topic, *index)).collect();
+    let manual_moves: Vec<_> = fixture
+        .reassigning_partitions()
+        .into_iter()
+        .filter(|(topic, index)| is_user_move(fixture, topic, *index))
+        .collect();
     assert!(
         !plan.cancel.iter().any(|partition| manual_moves.contains(partition)),
         "canceled a user's reassignment"
@@ -60,7 +63,7 @@ fn is_user_move(fixture: &FakeCluster, topic: &str, index: i32) -> bool {
 
 /// Checks the invariants that must hold after every step.
 fn check_invariants(fixture: &FakeCluster, factors: &BTreeMap<(Str, i32), usize>) {
-    assert!(fixture.moving().len() <= MAX_CONCURRENT_MOVES + 1);
+    assert!(fixture.reassigning_partitions().len() <= MAX_CONCURRENT_MOVES + 1);
     for (topic, index, partition) in fixture.partitions() {
         let original = factors[&(topic.clone(), index)];
         let requested = fixture.requested_factors.get(topic).copied().unwrap_or(original);
@@ -100,7 +103,7 @@ fn run(seed: u64) {
     let user_topic = ConfigResource::topic("t0".into());
     let has_user_throttle = rng.one_in(3);
     if has_user_throttle {
-        fixture.set(user_topic.clone(), "leader.replication.throttled.replicas", Some("0:0"));
+        fixture.set_config(user_topic.clone(), "leader.replication.throttled.replicas", Some("0:0"));
         let moved = fixture.partition("t0", 0).replicas.clone();
         if moved.len() > 1 {
             let to = moved.iter().rev().copied().collect();
@@ -126,7 +129,7 @@ fn run(seed: u64) {
         let plan = reconcile(&mut fixture, &mut rng);
         check_invariants(&fixture, &factors);
 
-        for (topic, index) in fixture.moving() {
+        for (topic, index) in fixture.reassigning_partitions() {
             if rng.one_in(2) {
                 fixture.finish(&topic, index);
             }
@@ -136,7 +139,11 @@ fn run(seed: u64) {
             fixture.desired_brokers.extend(restored_brokers);
         }
 
-        idle_rounds = if plan.has_requests() || !fixture.moving().is_empty() { 0 } else { idle_rounds + 1 };
+        idle_rounds = if plan.has_requests() || !fixture.reassigning_partitions().is_empty() {
+            0
+        } else {
+            idle_rounds + 1
+        };
         if idle_rounds >= 3 && step > 4 {
             break;
         }
@@ -185,14 +192,14 @@ fn check_final_state(
     }
 
     let total = |of: fn((usize, usize)) -> usize| {
-        remaining_brokers.iter().map(|id| of(fixture.counts(*id))).sum::<usize>()
+        remaining_brokers.iter().map(|id| of(fixture.replica_and_leader_counts(*id))).sum::<usize>()
     };
     let replicas = total(|counts| counts.0);
     let leaders = total(|counts| counts.1);
     // Of each topic a broker may have one more than an even share.
     let rounding_allowance = fixture.image.topics.iter().count();
     for id in added {
-        let (replica_count, leader_count) = fixture.counts(*id);
+        let (replica_count, leader_count) = fixture.replica_and_leader_counts(*id);
         assert!(
             (replica_count + 1) * remaining_brokers.len() >= replicas,
             "seed {seed}: {id} has {replica_count} of {replicas}"
@@ -228,7 +235,7 @@ fn scaling_from_three_to_five_brokers_stays_balanced() {
 
     // 324 replicas and 108 leaders on five brokers.
     for id in 0..5 {
-        let (replicas, leaders) = fixture.counts(id);
+        let (replicas, leaders) = fixture.replica_and_leader_counts(id);
         assert!(
             (59..=71).contains(&replicas) && (20..=23).contains(&leaders),
             "{id} has {replicas}, leads {leaders}"

@@ -40,7 +40,7 @@ fn cordons_throttles_and_drains_a_removed_broker_and_then_cleans_up() {
     fixture.apply(&plan);
     assert_eq!(fixture.plan().moves_to_start, [], "ongoing moves finish first");
     fixture.converge();
-    assert_eq!(fixture.counts(3).0, 0);
+    assert_eq!(fixture.replica_and_leader_counts(3).0, 0);
     assert_eq!(fixture.image.configs.topic("orders").len(), 0);
     assert_eq!(fixture.image.configs.broker(3).len(), 1, "cordoned as long as it runs");
     assert!(fixture.plan().has_settings_on(3));
@@ -75,7 +75,7 @@ fn cancels_reassignments_when_a_scale_down_is_reverted() {
 
     fixture.remove_broker(3);
     fixture.apply(&fixture.plan());
-    assert_eq!(fixture.moving().len(), 2);
+    assert_eq!(fixture.reassigning_partitions().len(), 2);
 
     (fixture.desired_brokers, fixture.leaving) = ((0..4).collect(), BTreeSet::new());
     let plan = fixture.plan();
@@ -98,8 +98,8 @@ fn leaves_manual_throttles_and_reassignments_alone() {
     fixture.topic("mine", &[&[0, 1]]);
     fixture.topic("orders", &[&[3, 0]]);
     let orders = ConfigResource::topic("orders".into());
-    fixture.set(ConfigResource::broker(0), RATE, Some("77"));
-    fixture.set(orders.clone(), "follower.replication.throttled.replicas", Some("*"));
+    fixture.set_config(ConfigResource::broker(0), RATE, Some("77"));
+    fixture.set_config(orders.clone(), "follower.replication.throttled.replicas", Some("*"));
     let moved = Move { topic: "mine".into(), partition: 0, from: vec![0, 1], to: vec![0, 3] };
     fixture.start_move(&moved);
     fixture.remove_broker(3);
@@ -115,7 +115,7 @@ fn leaves_manual_throttles_and_reassignments_alone() {
 
     fixture.stopped.insert(3);
     fixture.converge();
-    assert_eq!(fixture.counts(3).0, 0, "the manually moved replica is drained too");
+    assert_eq!(fixture.replica_and_leader_counts(3).0, 0, "the manually moved replica is drained too");
     assert_eq!(fixture.image.configs.broker(0).get(RATE).map(|rate| &**rate), Some("77"));
     assert_eq!(fixture.image.configs.topic("orders").len(), 1);
     assert_eq!(fixture.image.configs.iter().count(), 2);
@@ -143,7 +143,7 @@ fn rebalancing_onto_a_new_broker_waits_for_manual_reassignments_and_unready_node
 
     fixture.finish_all();
     fixture.converge();
-    assert_eq!(fixture.counts(3).0, 3);
+    assert_eq!(fixture.replica_and_leader_counts(3).0, 3);
     assert_eq!(fixture.resource.status, ReassignmentStatus::default());
 }
 
@@ -154,11 +154,14 @@ fn a_new_broker_stays_empty_while_rebalance_is_never() {
     fixture.add_broker(3, None);
     fixture.resource.rebalance = Rebalance::Never;
     assert_eq!(fixture.converge(), 0);
-    assert_eq!((fixture.counts(3), fixture.plan().describe(Rebalance::Never)), ((0, 0), None));
+    assert_eq!(
+        (fixture.replica_and_leader_counts(3), fixture.plan().describe(Rebalance::Never)),
+        ((0, 0), None)
+    );
 
     fixture.resource.rebalance = Rebalance::Auto;
     fixture.converge();
-    assert_eq!(fixture.counts(3), (2, 2));
+    assert_eq!(fixture.replica_and_leader_counts(3), (2, 2));
 }
 
 #[test]
@@ -210,7 +213,7 @@ fn lowering_the_replication_factor_unblocks_a_scale_down() {
     );
 
     fixture.converge();
-    assert_eq!(fixture.counts(2), (0, 0));
+    assert_eq!(fixture.replica_and_leader_counts(2), (0, 0));
 }
 
 #[test]
@@ -268,7 +271,7 @@ fn an_infeasible_replication_factor_does_not_block_a_scale_down() {
         assert_eq!(fixture.plan().rejection, None);
 
         fixture.converge();
-        assert_eq!(fixture.counts(2), (0, 0));
+        assert_eq!(fixture.replica_and_leader_counts(2), (0, 0));
         assert!(fixture.partitions().all(|(.., partition)| partition.replicas.len() == 1));
     }
 }

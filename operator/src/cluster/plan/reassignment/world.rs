@@ -99,7 +99,7 @@ impl FakeCluster {
         }
     }
 
-    pub fn set(&mut self, resource: ConfigResource, key: &str, value: Option<&str>) {
+    pub fn set_config(&mut self, resource: ConfigResource, key: &str, value: Option<&str>) {
         self.write(ConfigRecord {
             resource_type: resource.resource_type,
             resource_name: resource.name,
@@ -146,7 +146,7 @@ impl FakeCluster {
     }
 
     pub fn apply_setting(&mut self, setting: &ConfigUpdate) {
-        self.set(setting.resource.clone(), setting.key, setting.value.as_deref());
+        self.set_config(setting.resource.clone(), setting.key, setting.value.as_deref());
     }
 
     pub fn start_move(&mut self, planned: &Move) {
@@ -182,7 +182,7 @@ impl FakeCluster {
     }
 
     pub fn finish_all(&mut self) {
-        self.moving().into_iter().for_each(|(topic, index)| self.finish(&topic, index));
+        self.reassigning_partitions().into_iter().for_each(|(topic, index)| self.finish(&topic, index));
     }
 
     fn end_reassignment(&mut self, topic: &str, index: i32, replicas: Vec<i32>, isr: Vec<i32>) {
@@ -229,13 +229,13 @@ impl FakeCluster {
         })
     }
 
-    pub fn moving(&self) -> Vec<(Str, i32)> {
+    pub fn reassigning_partitions(&self) -> Vec<(Str, i32)> {
         let moving = self.partitions().filter(|(_, _, partition)| partition.is_reassigning());
         moving.map(|(topic, index, _)| (topic.clone(), index)).collect()
     }
 
     /// A broker's replica count and preferred leader count.
-    pub fn counts(&self, broker: i32) -> (usize, usize) {
+    pub fn replica_and_leader_counts(&self, broker: i32) -> (usize, usize) {
         let replicas =
             self.partitions().filter(|(_, _, partition)| partition.replicas.contains(&broker)).count();
         (

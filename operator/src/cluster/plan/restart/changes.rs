@@ -16,7 +16,11 @@ const MAX_LISTED: usize = 10;
 ///
 /// The API server fills in defaults, so a field that is present but not rendered does not count as a change.
 /// As a result, a removed field may not be listed.
-pub fn of_set(existing: &StatefulSet, map: Option<&ConfigMap>, rendered: &NodeWorkload) -> Vec<String> {
+pub fn of_stateful_set(
+    existing: &StatefulSet,
+    map: Option<&ConfigMap>,
+    rendered: &NodeWorkload,
+) -> Vec<String> {
     let mut changes = diff_properties(map, &rendered.config_map);
     if let Some(existing) = &existing.spec {
         changes.extend(diff_templates(&existing.template, rendered));
@@ -166,7 +170,7 @@ mod tests {
         // Simulate a default that the API server fills in.
         let mut set = old[0].stateful_set.clone();
         set.spec.as_mut().unwrap().template.spec.as_mut().unwrap().restart_policy = Some("Always".to_owned());
-        of_set(&set, Some(&old[0].config_map), &new[0])
+        of_stateful_set(&set, Some(&old[0].config_map), &new[0])
     }
 
     #[test]

@@ -4,7 +4,7 @@
 
 use super::{
     RestartPlan, ephemeral, risk,
-    selection::{can_restart, order},
+    selection::{can_restart, restart_order},
     view::NodeView,
 };
 use crate::{
@@ -51,7 +51,7 @@ pub fn plan_evictions(
 
     if observed.kube_nodes.is_none() && cluster.has_ephemeral_brokers() {
         // Drains cannot be detected, so one PDB covers all pods. It opens only if every pod is safe to evict.
-        let is_rebuildable = |v| ephemeral::can_discard(v, views, kafka_state).is_ok();
+        let is_rebuildable = |v| ephemeral::can_discard_storage(v, views, kafka_state).is_ok();
         if views.iter().all(|v| {
             v.is_ready() && is_rebuildable(v) && risk::blocking_impact(cluster, kafka_state, v.node).is_none()
         }) {
@@ -62,7 +62,7 @@ pub fn plan_evictions(
 
     let mut to_evict: Vec<_> =
         views.iter().filter_map(|v| Some((v, draining_kube_node(v, observed)?))).collect();
-    to_evict.sort_by_key(|(v, _)| order(v, kafka_state));
+    to_evict.sort_by_key(|(v, _)| restart_order(v, kafka_state));
     let state = DrainState::of(views, &to_evict, observed);
     let is_waiting = !to_evict.is_empty();
 

@@ -14,7 +14,7 @@ use kube::ResourceExt;
 use ottla_api::names;
 
 /// Checks that the other nodes can rebuild this one. The error is the reason to wait.
-pub fn can_discard(
+pub fn can_discard_storage(
     view: &NodeView<'_>,
     views: &[NodeView<'_>],
     kafka_state: &KafkaState,
@@ -48,7 +48,11 @@ pub fn can_discard(
 }
 
 /// Describes the data loss that restarting the node would cause, and that waiting cannot avoid.
-pub fn loss(cluster: &ValidatedCluster, kafka_state: &KafkaState, node: &Node) -> Option<String> {
+pub fn unavoidable_data_loss(
+    cluster: &ValidatedCluster,
+    kafka_state: &KafkaState,
+    node: &Node,
+) -> Option<String> {
     node.ephemeral.as_ref()?;
     if cluster.nodes.len() == 1 {
         return Some("the restart deletes all data: the only node has ephemeral storage".to_owned());
@@ -100,7 +104,7 @@ fn is_intact(voter: &QuorumReplica, quorum: &Quorum) -> bool {
             && observer.fetched_ms >= voter.fetched_ms
     };
     quorum.leader == Some(voter.id)
-        || (quorum.is_recent(voter) && !quorum.observers.iter().any(is_replacement))
+        || (quorum.recently_reached_log_end(voter) && !quorum.observers.iter().any(is_replacement))
 }
 
 #[cfg(test)]
@@ -159,7 +163,11 @@ mod tests {
             vec![replica(0, 1, 5000), replica(1, 2, 9000), replica(2, 3, 9000)].split_off(first_voter);
         let quorum = Some(Quorum { leader: Some(2), voters, observers: observers.to_vec() });
         let views = views(&cluster, &workload, &observed);
-        can_discard(&views[1], &views, &KafkaState { quorum, placement: None, image: Some(image.into()) })
+        can_discard_storage(
+            &views[1],
+            &views,
+            &KafkaState { quorum, placement: None, image: Some(image.into()) },
+        )
     }
 
     #[test]

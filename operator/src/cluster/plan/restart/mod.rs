@@ -42,7 +42,7 @@ use ottla_api::{
     rollout::{PlanStatus, PlannedRestart, RolloutState, RolloutStatus},
 };
 use ottla_wire::Str;
-use selection::{RestartBatch, can_restart, next_to_restart, order};
+use selection::{RestartBatch, can_restart, next_to_restart, restart_order};
 use std::collections::{BTreeMap, BTreeSet};
 use view::{NodeView, TemplateChange, views};
 
@@ -265,14 +265,14 @@ fn advance_rollout(
 ) -> Option<(NodeId, Option<String>)> {
     let may_proceed = plan.blocker.is_none();
     let batch = RestartBatch { views, may_proceed, kafka_state, max_concurrent, now };
-    let joining = batch.joining_ongoing();
+    let joining = batch.additions_to_current_batch();
     if let Some(first) = joining.first() {
         joining.iter().for_each(|view| advance_node(plan, view));
         return Some((first.node.id, None));
     }
 
     let mut stopped = views.iter().filter(|v| v.needs_new_pod() && !v.is_running());
-    if let Some(down) = stopped.find(|v| ephemeral::can_discard(v, views, kafka_state).is_ok()) {
+    if let Some(down) = stopped.find(|v| ephemeral::can_discard_storage(v, views, kafka_state).is_ok()) {
         plan.restarts.extend(pod_to_delete(down, &plan.nodes_to_apply));
         return Some((down.node.id, None));
     }
@@ -291,7 +291,7 @@ fn advance_rollout(
     }
 
     advance_node(plan, next);
-    batch.along_with(next).into_iter().for_each(|view| advance_node(plan, view));
+    batch.batched_with(next).into_iter().for_each(|view| advance_node(plan, view));
     Some((id, None))
 }
 
@@ -336,14 +336,14 @@ fn remaining_restarts(
 ) -> Option<PlanStatus> {
     let mut due: Vec<_> =
         views.iter().filter(|v| v.needs_new_pod() || v.change != TemplateChange::None).collect();
-    due.sort_by_key(|v| order(v, kafka_state));
+    due.sort_by_key(|v| restart_order(v, kafka_state));
 
     let planned = |view: &&NodeView<'_>| PlannedRestart {
         node: view.node.id.0,
         changes: match (view.change, view.stateful_set, view.pod) {
             (TemplateChange::None, _, Some(pod)) if view.is_outdated => changes::of_pod(pod, view.rendered),
             (TemplateChange::None, ..) | (_, None, _) => Vec::new(),
-            (_, Some(set), _) => changes::of_set(set, view.config_map, view.rendered),
+            (_, Some(set), _) => changes::of_stateful_set(set, view.config_map, view.rendered),
         },
         at_risk: risk::impact(cluster, kafka_state, view.node),
     };

@@ -15,7 +15,7 @@ const MIN_ISR: &str = "min.insync.replicas";
 
 /// Describes the impact for users, or returns `None` if there is no known impact.
 pub fn impact(cluster: &ValidatedCluster, kafka_state: &KafkaState, node: &Node) -> Option<String> {
-    if let Some(loss) = super::ephemeral::loss(cluster, kafka_state, node) {
+    if let Some(loss) = super::ephemeral::unavoidable_data_loss(cluster, kafka_state, node) {
         return Some(loss);
     }
     if cluster.nodes.len() == 1 {

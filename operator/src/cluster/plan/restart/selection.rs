@@ -17,7 +17,7 @@ pub const MIN_READY: SignedDuration = SignedDuration::from_secs(4);
 /// The restart order. Unready or lagging nodes come first, because a restart may fix them and they block the
 /// others. Then come nodes whose template is already updated, then controllers with the active one last, then
 /// brokers.
-pub fn order(view: &NodeView<'_>, kafka_state: &KafkaState) -> impl Ord + use<> {
+pub fn restart_order(view: &NodeView<'_>, kafka_state: &KafkaState) -> impl Ord + use<> {
     let id = view.node.id;
     let leader = kafka_state.quorum.as_ref().and_then(|q| q.leader);
     (
@@ -65,7 +65,7 @@ fn due_for_restart<'a, 'b>(
     };
 
     let mut due: Vec<_> = views.iter().filter(is_due).collect();
-    due.sort_by_key(|v| order(v, kafka_state));
+    due.sort_by_key(|v| restart_order(v, kafka_state));
     due
 }
 
@@ -83,27 +83,27 @@ pub struct RestartBatch<'a, 'b> {
 impl<'a, 'b> RestartBatch<'a, 'b> {
     /// The brokers that may join the restarts in progress. Empty if any node is stuck, or is down for another
     /// reason than a restart.
-    pub fn joining_ongoing(&self) -> Vec<&'b NodeView<'a>> {
+    pub fn additions_to_current_batch(&self) -> Vec<&'b NodeView<'a>> {
         let now = self.now;
         let down: Vec<_> = self.views.iter().filter(|v| !v.is_ready() || v.is_newly_ready(now)).collect();
         let has_begun = |v: &NodeView<'_>| {
             v.is_terminating(now) || (v.pod.is_some() && v.is_up_to_date() && !v.is_stuck(now))
         };
         match !down.is_empty() && down.iter().all(|v| is_dedicated_broker(v) && has_begun(v)) {
-            true => self.joining(down),
+            true => self.select_additions(down),
             false => Vec::new(),
         }
     }
 
     /// The brokers that may restart together with `first`, which is the next node.
-    pub fn along_with(&self, first: &'b NodeView<'a>) -> Vec<&'b NodeView<'a>> {
-        if self.may_join(first) { self.joining(vec![first]) } else { Vec::new() }
+    pub fn batched_with(&self, first: &'b NodeView<'a>) -> Vec<&'b NodeView<'a>> {
+        if self.may_join(first) { self.select_additions(vec![first]) } else { Vec::new() }
     }
 
     /// Selects brokers that share no partition with the nodes that are `down`, nor with each other. Prefers
     /// the same rack, because replicas are spread over racks. Selects none without an active controller to
     /// approve the shutdowns.
-    fn joining(&self, down: Vec<&'b NodeView<'a>>) -> Vec<&'b NodeView<'a>> {
+    fn select_additions(&self, down: Vec<&'b NodeView<'a>>) -> Vec<&'b NodeView<'a>> {
         let has_leader = self.kafka_state.quorum.as_ref().is_some_and(|quorum| quorum.leader.is_some());
         let placement = self.kafka_state.placement.as_ref().filter(|_| has_leader);
         let Some(placement) = placement else { return Vec::new() };
@@ -179,7 +179,7 @@ pub fn can_restart(
         return Err(format!("pod {pod} has been ready for less than {} s", MIN_READY.as_secs()));
     }
 
-    ephemeral::can_discard(view, views, kafka_state)?;
+    ephemeral::can_discard_storage(view, views, kafka_state)?;
     if !has_ready_broker && !view.is_ready() {
         // No broker is ready, so there is no availability to protect and no broker to query.
         return Ok(());
@@ -226,7 +226,7 @@ fn check_quorum_without(
     };
 
     let id = view.node.id.0;
-    let (caught_up_voters, majority) = quorum.majority_without(id);
+    let (caught_up_voters, majority) = quorum.other_caught_up_voters_and_majority(id);
     // With two controllers, any restart loses the majority. It is enough that the other one has caught up.
     let controllers = views.iter().filter(|v| v.node.is_controller()).count().max(quorum.voters.len());
     let counts_toward_majority =

@@ -122,7 +122,7 @@ impl<'a> NodeView<'a> {
         let pod_template = pod.map(|p| p.annotations().get(names::TEMPLATE_DIGEST));
         view.is_outdated =
             template.is_some() && pod_template.is_some_and(|pod_template| pod_template != template);
-        view.is_outdated |= !view.is_running() && view.lacks_formatting();
+        view.is_outdated |= !view.is_running() && view.lacks_format_step();
 
         let requested = pod.and_then(|p| p.annotations().get(names::RESTART));
         view.has_restart_annotation =
@@ -258,7 +258,7 @@ impl<'a> NodeView<'a> {
     }
 
     /// Whether a directory must be formatted, but the pod was created without that step.
-    fn lacks_formatting(&self) -> bool {
+    fn lacks_format_step(&self) -> bool {
         let ids_to_format = self.template_annotation(names::DIRECTORIES_TO_FORMAT);
         ids_to_format.is_some()
             && self

@@ -270,7 +270,7 @@ fn resolve_nodes(
                 pool: pool.name.clone(),
                 roles: pool.roles.clone(),
                 deletion_policy: pool.storage.deletion_policy,
-                ephemeral: ephemeral::source(pool),
+                ephemeral: ephemeral::empty_dir_source(pool),
                 pvc_metadata,
                 resources: resources(cluster, pool)?,
                 pods: pods::resolve(cluster, pool)?,

@@ -124,7 +124,7 @@ fn offline_partitions(inputs: &StatusInputs<'_>, image: &MetadataImage) -> Curre
     for topic in image.topics.iter() {
         for (index, partition) in topic.partitions.iter().filter(|(_, partition)| partition.leader < 0) {
             count += 1;
-            let brokers = candidates(partition);
+            let brokers = leader_candidates(partition);
             if let Some(key) = offline_key(&brokers, &down) {
                 examples.entry(key).or_insert_with(|| {
                     format!("{}-{index} needs one of the brokers {brokers:?}", topic.name)
@@ -161,7 +161,7 @@ fn without_metadata(inputs: &StatusInputs<'_>) -> Option<(OutageKey, String)> {
 }
 
 /// The brokers that the partition's next leader has to come from.
-fn candidates(partition: &PartitionImage) -> Vec<i32> {
+fn leader_candidates(partition: &PartitionImage) -> Vec<i32> {
     let isr_and_elr = [partition.isr.as_slice(), partition.elr.as_slice()].concat();
     if isr_and_elr.is_empty() { partition.replicas.clone() } else { isr_and_elr }
 }

@@ -49,7 +49,7 @@ const ORDER: [OutcomeCheck; 16] = [
 /// The outcome of a reconciliation. If no other outcome applies, the cluster is ready.
 pub fn outcome(inputs: &StatusInputs<'_>) -> Outcome {
     let outcome = ORDER.iter().find_map(|check| check(inputs)).unwrap_or_else(|| ready(inputs));
-    let hint = former_controllers(inputs).or_else(|| ephemeral::hint(inputs));
+    let hint = missing_controllers_hint(inputs).or_else(|| ephemeral::hint(inputs));
     match hint.filter(|_| outcome.state == State::Progressing) {
         Some(hint) => Outcome { message: format!("{}; {hint}", outcome.message), ..outcome },
         None => outcome,
@@ -151,7 +151,7 @@ fn restarting(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let restart = &inputs.actions.restart;
     let starting = restart.restarting.iter().filter(|id| !restart.pending.contains_key(id));
     let starting = starting.map(|id| format!("node {id} is starting with the new spec"));
-    let message = || starting.chain(pending(inputs)).collect::<Vec<_>>().join("; ");
+    let message = || starting.chain(pending_restart_reasons(inputs)).collect::<Vec<_>>().join("; ");
 
     let is_in_progress = restart.is_requested || !restart.restarting.is_empty();
     is_in_progress.then(|| progressing("Restarting", message()))
@@ -173,9 +173,9 @@ fn defaults_pending(inputs: &StatusInputs<'_>) -> Option<Outcome> {
 }
 
 /// The reason why each pending node has not restarted yet.
-fn pending(inputs: &StatusInputs<'_>) -> impl Iterator<Item = String> {
+fn pending_restart_reasons(inputs: &StatusInputs<'_>) -> impl Iterator<Item = String> {
     let pending = |(id, reason): (&NodeId, &String)| format!("node {id} {reason}");
-    inputs.actions.restart.pending.iter().map(pending)
+    inputs.actions.restart.pending.iter().map(pending_restart_reasons)
 }
 
 /// A new cluster is not ready until its dynamic config has been applied once, so that no topic is created
@@ -220,7 +220,7 @@ fn ready(inputs: &StatusInputs<'_>) -> Outcome {
     let is_blocked = |rollout: &RolloutStatus| rollout.state == RolloutState::Held && rollout.node.is_some();
     let (details, is_rollout_blocked) = match &restart.blocker {
         Some(blocker) => (vec![format!("the spec change is not applied yet: {blocker}")], true),
-        None => (pending(inputs).collect(), restart.rollout.as_ref().is_some_and(is_blocked)),
+        None => (pending_restart_reasons(inputs).collect(), restart.rollout.as_ref().is_some_and(is_blocked)),
     };
 
     let message = [vec!["all nodes are ready".to_owned()], details].concat().join("; ");
@@ -229,7 +229,7 @@ fn ready(inputs: &StatusInputs<'_>) -> Outcome {
 
 /// A cluster that is recreated from retained PVCs with different nodes may wait forever for its old
 /// controllers. This hint names them while no voter is known.
-fn former_controllers(inputs: &StatusInputs<'_>) -> Option<String> {
+fn missing_controllers_hint(inputs: &StatusInputs<'_>) -> Option<String> {
     let cluster = inputs.cluster;
     let is_initial_voter = |claim: &&PersistentVolumeClaim| {
         claim.annotations().get(names::IS_INITIAL_VOTER).is_some_and(|value| value == "true")

@@ -133,7 +133,7 @@ pub fn find_lost(volumes: &[ExistingVolume<'_>]) -> Vec<LostVolume> {
     };
 
     let candidates =
-        volumes.iter().filter(|v| v.pvc.metadata.deletion_timestamp.is_none() || is_half_rebuilt(v));
+        volumes.iter().filter(|v| v.pvc.metadata.deletion_timestamp.is_none() || is_rebuild_interrupted(v));
     candidates.filter_map(as_lost).collect()
 }
 
@@ -143,7 +143,7 @@ fn phase<'a>(volume: &ExistingVolume<'a>) -> Option<&'a str> {
 
 /// A rebuild deletes the PVC and then the pod. If it is interrupted in between, the pod keeps the PVC from
 /// being removed. A pod that is not scheduled does not.
-fn is_half_rebuilt(volume: &ExistingVolume<'_>) -> bool {
+fn is_rebuild_interrupted(volume: &ExistingVolume<'_>) -> bool {
     let is_scheduled = |pod: &Pod| pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some());
     let blocks = |pod: &Pod| is_scheduled(pod) && !pod::is_ready(pod) && !pod::is_terminating(pod);
     phase(volume) == Some("Lost") && volume.is_mounted() && volume.pod.is_some_and(blocks)
@@ -208,7 +208,7 @@ pub fn check_rebuild(volume: &LostVolume, peers: &PeerState) -> Result<(), Rebui
 
     if volume.is_controller {
         let quorum = peers.quorum.as_ref().ok_or_else(|| transient("the active controller is unknown"))?;
-        let (caught_up_voters, majority) = quorum.majority_without(id);
+        let (caught_up_voters, majority) = quorum.other_caught_up_voters_and_majority(id);
         if quorum.leader.is_none() || caught_up_voters < majority {
             return Err(transient("too few of the other controllers have caught up to form a majority"));
         }
@@ -340,7 +340,7 @@ fn deleted_pvc_problems(volumes: &[ExistingVolume<'_>]) -> Vec<VolumeNotice> {
         VolumeNotice::warning("ClaimDeleted", message)
     };
 
-    deleted.filter(|v| !is_half_rebuilt(v)).map(to_problem).collect()
+    deleted.filter(|v| !is_rebuild_interrupted(v)).map(to_problem).collect()
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ impl AdoptionFixture {
     }
 
     fn set(&self, key: &str, value: Option<&str>) {
-        lock(&self.fixture.metadata).set(ConfigResource::topic(NAME.into()), key, value);
+        lock(&self.fixture.metadata).set_config(ConfigResource::topic(NAME.into()), key, value);
     }
 
     /// Applies the resource with the status that the API server has. The operator restarts before it

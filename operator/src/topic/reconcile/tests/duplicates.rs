@@ -32,7 +32,7 @@ impl ConflictFixture {
     async fn unmanaged() -> Self {
         let (fixture, address) = Fixture::new(0).await;
         lock(&fixture.metadata).topic(TOPIC, &[&[0]]);
-        lock(&fixture.metadata).set(ConfigResource::topic(TOPIC.into()), "retention.ms", Some("-1"));
+        lock(&fixture.metadata).set_config(ConfigResource::topic(TOPIC.into()), "retention.ms", Some("-1"));
         Self { fixture, address, state: TopicState::default(), now: 0 }
     }
 

@@ -228,7 +228,7 @@ impl Fixture {
                             resource_type: entry.resource_type,
                             name: entry.resource_name.clone(),
                         };
-                        world.set(resource, &config.name, config.value.as_deref());
+                        world.set_config(resource, &config.name, config.value.as_deref());
                     }
                     let error = if is_invalid { ErrorCode::InvalidConfig } else { ErrorCode::None };
                     responses.push(AlterConfigsResourceResponse {

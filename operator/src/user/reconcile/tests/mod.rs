@@ -406,7 +406,8 @@ impl Fixture {
             is_internal: true,
         };
 
-        let remaining = cache.revoke(&input, &self.context).await.unwrap_or(Some(REJECTION_BACKOFF));
+        let remaining =
+            cache.revoke_certificates(&input, &self.context).await.unwrap_or(Some(REJECTION_BACKOFF));
         let reconciler = UserReconciler {
             input: &input,
             admin: self.context.kafka.admin(&key_of_demo(), address),

@@ -106,7 +106,7 @@ impl UserAdmission<'_> {
                 if needs_revocation_entry && !budget.can_reserve(&user.username(), &tenant.spec.prefix) {
                     AdmissionDecision::Rejected(revocation_quota_exceeded(tenant))
                 } else {
-                    self.verdict(user, tenant, allocations.entry(tenant.name_any()).or_default())
+                    self.decide(user, tenant, allocations.entry(tenant.name_any()).or_default())
                 };
             if needs_revocation_entry && !matches!(decision, AdmissionDecision::Rejected(_)) {
                 budget.reserve(user.username());
@@ -192,7 +192,7 @@ impl UserAdmission<'_> {
         Err(Outcome::degraded(NOT_PERMITTED, message, false))
     }
 
-    fn verdict(
+    fn decide(
         &self,
         user: &KafkaUser,
         tenant: &KafkaTenant,

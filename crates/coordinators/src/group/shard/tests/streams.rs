@@ -185,7 +185,7 @@ fn responses_reflect_the_configured_tags_lag_and_interval() {
     let mut harness = shard(&[(&broker_keys[0], "zone"), (&broker_keys[1], "5"), (&broker_keys[2], "20000")]);
     let reported_settings = |harness: &mut ShardHarness| {
         let response = harness.streams_heartbeat(thread_heartbeat("a", 0, &[])).unwrap();
-        let streams_settings = response.settings.unwrap().specific;
+        let streams_settings = response.settings.unwrap().type_specific;
         (
             response.statuses,
             streams_settings.acceptable_recovery_lag,

@@ -47,7 +47,7 @@ pub struct PartitionModel {
     pub replicas: Vec<i32>,
     pub load: PartitionLoad,
     /// Whether the partition must not move, because its topic is excluded or internal.
-    pub is_fixed: bool,
+    pub is_excluded: bool,
 }
 
 impl PartitionModel {
@@ -79,13 +79,13 @@ impl BrokerModel {
 
 /// A broker's load and its fair share of the total.
 #[derive(Clone, Copy, Debug)]
-pub struct LoadLevel {
+pub struct LoadAndShare {
     pub id: i32,
     pub load: f64,
     pub share: f64,
 }
 
-impl LoadLevel {
+impl LoadAndShare {
     pub fn ratio(self) -> f64 {
         self.load / self.share
     }
@@ -129,14 +129,14 @@ impl LoadModel {
 
         for topic in inputs.image.topics.iter() {
             let loads = load.partitions.get(&*topic.name);
-            let is_fixed = settings.excludes(&topic.name);
+            let is_excluded = settings.excludes(&topic.name);
             for (index, partition) in &topic.partitions {
                 model.partitions.push(PartitionModel {
                     topic: topic.name.clone(),
                     index: *index,
                     replicas: target_replicas(partition),
                     load: loads.and_then(|loads| loads.get(index)).copied().unwrap_or_default(),
-                    is_fixed,
+                    is_excluded,
                 });
                 model.update_broker_loads(model.partitions.len() - 1, true);
             }
@@ -187,11 +187,14 @@ impl LoadModel {
     }
 
     /// The most loaded broker comes first.
-    pub fn levels(&self, goal: Goal) -> Vec<LoadLevel> {
+    pub fn loads_and_shares(&self, goal: Goal) -> Vec<LoadAndShare> {
         let (total, weights) = self.totals(goal);
         let share = |weight: u64| (total as f64 * weight as f64 / weights as f64).max(1.0);
-        let level =
-            |(id, load, weight): (i32, u64, u64)| LoadLevel { id, load: load as f64, share: share(weight) };
+        let level = |(id, load, weight): (i32, u64, u64)| LoadAndShare {
+            id,
+            load: load as f64,
+            share: share(weight),
+        };
         let mut levels: Vec<_> = self.loads(goal).map(level).collect();
         levels.sort_by(|one, other| other.ratio().total_cmp(&one.ratio()));
         levels

@@ -110,10 +110,14 @@ pub fn describe(
         capacity_bytes: signed(old.space.capacity),
     });
     status.brokers = brokers.collect();
-    status.steps = steps.iter().take(MAX_LISTED_STEPS).filter_map(|planned| step(before, planned)).collect();
+    status.steps =
+        steps.iter().take(MAX_LISTED_STEPS).filter_map(|planned| describe_step(before, planned)).collect();
 }
 
-fn step(model: &LoadModel, BalanceStep { goal, partition, from, to }: &BalanceStep) -> Option<String> {
+fn describe_step(
+    model: &LoadModel,
+    BalanceStep { goal, partition, from, to }: &BalanceStep,
+) -> Option<String> {
     let partition = model.partitions.get(*partition)?;
     let name = name(&partition.topic, partition.index);
     Some(match goal {
@@ -162,7 +166,7 @@ fn specific_cause(
     settings: &BalanceSettings,
     throttle: u64,
 ) -> Option<String> {
-    let levels = model.levels(goal);
+    let levels = model.loads_and_shares(goal);
     let fullest = levels.first()?;
     let emptiest = levels.last()?;
     let hosted =

@@ -6,7 +6,7 @@
 
 use super::{
     super::slots::MoveSlots,
-    model::{BalanceStep, Goal, LoadLevel, LoadModel, PartitionModel},
+    model::{BalanceStep, Goal, LoadAndShare, LoadModel, PartitionModel},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,9 +39,9 @@ pub struct BalanceSearch {
     /// well above it.
     max_rate: u64,
     /// The bytes that each broker gets.
-    received: BTreeMap<i32, u64>,
+    incoming_bytes: BTreeMap<i32, u64>,
     /// The replication rate of the partitions that each broker sends or gets in this batch.
-    copied_rate: BTreeMap<i32, u64>,
+    replication_rates: BTreeMap<i32, u64>,
 }
 
 /// How far loads may differ from their shares.
@@ -52,21 +52,21 @@ struct ToleranceBand {
 }
 
 impl ToleranceBand {
-    fn slack(self, level: LoadLevel) -> f64 {
+    fn slack(self, level: LoadAndShare) -> f64 {
         (level.share * self.width).max(self.goal.min_imbalance())
     }
 
-    fn excess(self, level: LoadLevel) -> f64 {
+    fn excess(self, level: LoadAndShare) -> f64 {
         level.load - level.share - self.slack(level)
     }
 
-    fn deficit(self, level: LoadLevel) -> f64 {
+    fn deficit(self, level: LoadAndShare) -> f64 {
         level.share - self.slack(level) - level.load
     }
 
     /// Whether load should move from `source` to `target`. The minimum gap avoids useless moves among brokers
     /// that are all underloaded because of one dominant partition elsewhere.
-    fn needs_step(self, source: LoadLevel, target: LoadLevel) -> bool {
+    fn needs_step(self, source: LoadAndShare, target: LoadAndShare) -> bool {
         let gap = (source.ratio() - target.ratio()) * target.share;
         (self.excess(source) > 0.0 || self.deficit(target) > 0.0) && gap > self.slack(target) / 2.0
     }
@@ -74,19 +74,22 @@ impl ToleranceBand {
 
 impl BalanceSearch {
     pub fn new(model: LoadModel, tolerance: f64, throttle: u64) -> Self {
-        let (received, copied_rate) = Default::default();
-        Self { model, batch: None, tolerance, max_rate: throttle / 2, received, copied_rate }
+        let (incoming_bytes, replication_rates) = Default::default();
+        Self { model, batch: None, tolerance, max_rate: throttle / 2, incoming_bytes, replication_rates }
     }
 
     /// Whether all brokers are within the tolerance.
     pub fn is_balanced(&self, goal: Goal) -> bool {
         let band = ToleranceBand { goal, width: self.tolerance };
-        self.model.levels(goal).iter().all(|level| band.excess(*level) <= 0.0 && band.deficit(*level) <= 0.0)
+        self.model
+            .loads_and_shares(goal)
+            .iter()
+            .all(|level| band.excess(*level) <= 0.0 && band.deficit(*level) <= 0.0)
     }
 
     /// Whether a step would help a broker that is beyond the tolerance.
     pub fn needs_balancing(&self, goal: Goal) -> bool {
-        self.next(ToleranceBand { goal, width: self.tolerance }, &mut BTreeSet::new()).is_some()
+        self.next_step(ToleranceBand { goal, width: self.tolerance }, &mut BTreeSet::new()).is_some()
     }
 
     /// The band at which balancing stops. It is narrower than the tolerance, so that noise does not trigger
@@ -101,7 +104,7 @@ impl BalanceSearch {
         let mut exhausted_pairs = BTreeSet::new();
         while steps.len() < MAX_STEPS
             && self.batch.as_ref().is_none_or(|batch| batch.slots.has_free())
-            && let Some(step) = self.next(self.final_band(goal), &mut exhausted_pairs)
+            && let Some(step) = self.next_step(self.final_band(goal), &mut exhausted_pairs)
         {
             self.apply_step(step);
             steps.push(step);
@@ -113,7 +116,7 @@ impl BalanceSearch {
         let Some(partition) = self.model.partitions.get(step.partition) else { return };
         let moved_load = (step.goal == Goal::Disk).then_some(partition.load);
         if let Some(load) = moved_load {
-            *self.received.entry(step.to).or_default() += load.size;
+            *self.incoming_bytes.entry(step.to).or_default() += load.size;
         }
 
         if let Some(batch) = &mut self.batch {
@@ -122,7 +125,7 @@ impl BalanceSearch {
             if let Some(load) = moved_load {
                 batch.bytes_left_today = batch.bytes_left_today.saturating_sub(load.size);
                 for id in partition.replicas.first().into_iter().chain([&step.to]) {
-                    *self.copied_rate.entry(*id).or_default() += partition.replication_rate();
+                    *self.replication_rates.entry(*id).or_default() += partition.replication_rate();
                 }
             }
         }
@@ -131,8 +134,12 @@ impl BalanceSearch {
     }
 
     /// `exhausted_pairs` caches the source and target brokers between which nothing can move.
-    fn next(&self, band: ToleranceBand, exhausted_pairs: &mut BTreeSet<(i32, i32)>) -> Option<BalanceStep> {
-        let levels = self.model.levels(band.goal);
+    fn next_step(
+        &self,
+        band: ToleranceBand,
+        exhausted_pairs: &mut BTreeSet<(i32, i32)>,
+    ) -> Option<BalanceStep> {
+        let levels = self.model.loads_and_shares(band.goal);
         for source in &levels {
             let mut targets: Vec<_> =
                 levels.iter().rev().filter(|level| band.needs_step(*source, **level)).collect();
@@ -160,7 +167,12 @@ impl BalanceSearch {
 
     /// The partition whose load best matches the imbalance between the two brokers. Prefers followers to
     /// leaders.
-    fn best_partition(&self, band: ToleranceBand, source: LoadLevel, target: LoadLevel) -> Option<usize> {
+    fn best_partition(
+        &self,
+        band: ToleranceBand,
+        source: LoadAndShare,
+        target: LoadAndShare,
+    ) -> Option<usize> {
         let equalizing_load = (source.ratio() - target.ratio()) / (1.0 / source.share + 1.0 / target.share);
         let needs = [band.excess(source), band.deficit(target)];
         let ideal = needs.into_iter().filter(|need| *need > 0.0).fold(equalizing_load, f64::min);
@@ -176,14 +188,14 @@ impl BalanceSearch {
             let is_leader = partition.replicas.first() == Some(&source.id);
             let cost = (is_leader, (weight - ideal).abs());
             let is_movable = || {
-                !partition.is_fixed
+                !partition.is_excluded
                     && self.batch.as_ref().is_none_or(|batch| !batch.planned_partitions.contains(index))
             };
             let is_possible = || match band.goal {
                 Goal::Traffic => is_leader && partition.replicas.contains(&target.id),
                 Goal::Disk => {
                     (!is_leader || partition.load.traffic() as f64 <= spare_traffic)
-                        && self.can_copy(partition, source.id, target.id)
+                        && self.can_move_replica(partition, source.id, target.id)
                 }
             };
 
@@ -202,19 +214,20 @@ impl BalanceSearch {
     /// The traffic that can go from one broker to the other without unbalancing either.
     fn spare_traffic(&self, from: i32, to: i32) -> f64 {
         let band = self.final_band(Goal::Traffic);
-        let levels = self.model.levels(Goal::Traffic);
+        let levels = self.model.loads_and_shares(Goal::Traffic);
         let source = levels.iter().find(|level| level.id == from).map_or(0.0, |level| -band.deficit(*level));
         let target = levels.iter().find(|level| level.id == to).map_or(0.0, |level| -band.excess(*level));
         source.min(target).max(IDLE_BYTES_PER_SECOND as f64)
     }
 
-    fn can_copy(&self, partition: &PartitionModel, from: i32, to: i32) -> bool {
+    fn can_move_replica(&self, partition: &PartitionModel, from: i32, to: i32) -> bool {
         let Some(space) = self.model.brokers.get(&to).map(|broker| broker.space) else { return false };
 
         let load = partition.load;
-        let received = self.received.get(&to).copied().unwrap_or_default();
-        let keeps_up =
-            |id: &i32| self.copied_rate.get(id).unwrap_or(&0) + partition.replication_rate() <= self.max_rate;
+        let received = self.incoming_bytes.get(&to).copied().unwrap_or_default();
+        let keeps_up = |id: &i32| {
+            self.replication_rates.get(id).unwrap_or(&0) + partition.replication_rate() <= self.max_rate
+        };
         let fits = match &self.batch {
             Some(batch) => {
                 received + load.size <= space.headroom

@@ -334,7 +334,7 @@ fn disk_usage_follows_capacity_and_an_idle_cluster_is_left_alone() {
     topic(&mut uneven, "two", &[(&[1][..], GIB, 0); 20]);
     load(&mut uneven).space.get_mut(&1).unwrap().capacity *= 3;
     reconcile_until_idle(&mut uneven, || false);
-    assert_eq!(uneven.counts(0).0, 11);
+    assert_eq!(uneven.replica_and_leader_counts(0).0, 11);
 
     let mut idle = balancing_cluster(3, false, json!({"mode": "auto"}));
     topic(&mut idle, "small", &[(&[0, 1][..], MIB, 100); 12]);
@@ -350,7 +350,7 @@ fn four_replicas_in_two_racks_stay_two_and_two() {
     };
     topic(&mut fixture, "wide", &[(&[0, 1, 2, 3][..], GIB, 0); 12]);
     assert!(reconcile_until_idle(&mut fixture, || false) > 0);
-    assert_eq!((fixture.counts(0).0, fixture.counts(1).0), (12, 12));
+    assert_eq!((fixture.replica_and_leader_counts(0).0, fixture.replica_and_leader_counts(1).0), (12, 12));
 }
 
 #[test]

@@ -67,7 +67,7 @@ fn an_annotated_pod_restarts_even_if_the_rollout_is_paused() {
     assert_eq!(plan.restart().unwrap().node, NodeId(1));
     assert!(plan.nodes_to_apply.is_empty(), "the template is unchanged");
 
-    fixture.unready(2);
+    fixture.make_unready(2);
     fixture.observed.pods[1].annotations_mut().insert(names::RESTART.into(), "now".into());
     assert_eq!(fixture.plan().restart(), None, "not while another node is down");
 }

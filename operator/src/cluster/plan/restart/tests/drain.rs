@@ -39,7 +39,7 @@ impl RolloutFixture {
     /// Simulates a pod that was just evicted and is unschedulable. Kafka still reports it as in sync.
     fn evict_without_rescheduling(&mut self, index: usize) {
         let kube_node = self.observed.pods[index].spec.take().unwrap().node_name.unwrap();
-        self.unready(index);
+        self.make_unready(index);
         make_unschedulable(&mut self.observed.pods[index]);
         self.bind_volume(index, &kube_node);
     }
@@ -122,7 +122,7 @@ fn opens_no_other_pdb_while_one_is_open() {
     fixture.observed.pdbs = pdb::build(&fixture.cluster, &fixture.observed, &BTreeSet::from([NodeId(0)]));
     assert_eq!(fixture.evictable(), [0], "its PDB is already open");
 
-    fixture.unready(0);
+    fixture.make_unready(0);
     assert_eq!(fixture.evictable(), [0; 0]);
 }
 

@@ -178,7 +178,7 @@ impl RolloutFixture {
         }
     }
 
-    fn unready(&mut self, index: usize) {
+    fn make_unready(&mut self, index: usize) {
         let set = self.observed.stateful_sets[index].clone();
         self.observed.pods[index] = pod(&set, false);
     }
@@ -189,7 +189,7 @@ impl RolloutFixture {
     }
 
     fn set_container_state(&mut self, index: usize, state: Value) {
-        self.unready(index);
+        self.make_unready(index);
         let status = self.observed.pods[index].status.as_mut().unwrap();
         let containers = status.container_statuses.as_mut().unwrap();
         containers[0].state = serde_json::from_value(state).unwrap();
@@ -251,7 +251,7 @@ fn reports_the_waiting_node_and_the_reason() {
     let mut fixture = cluster_with_change(three_nodes, more_partitions);
     let update = fixture.plan();
     fixture.apply(&update);
-    fixture.unready(1);
+    fixture.make_unready(1);
 
     let plan = fixture.plan();
     assert!(plan.is_requested && plan.restart().is_none() && written_ids(&plan) == [1]);
@@ -265,7 +265,7 @@ fn reports_the_waiting_node_and_the_reason() {
 #[test]
 fn restarts_an_unready_node_first() {
     let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    fixture.unready(2);
+    fixture.make_unready(2);
     let update = fixture.plan();
     assert_eq!(written_ids(&update), [2]);
 
@@ -277,7 +277,7 @@ fn restarts_an_unready_node_first() {
 #[test]
 fn restarts_one_node_at_a_time_even_if_none_is_ready() {
     let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    (0..3).for_each(|index| fixture.unready(index));
+    (0..3).for_each(|index| fixture.make_unready(index));
     let kafka_state = std::mem::take(&mut fixture.kafka_state);
 
     for (index, id) in [0, 1, 2].into_iter().enumerate() {
@@ -285,7 +285,7 @@ fn restarts_one_node_at_a_time_even_if_none_is_ready() {
         assert_eq!(update.nodes_to_apply.last(), Some(&NodeId(id)), "{update:?}");
         fixture.apply(&update);
         assert_eq!(fixture.plan().restart().unwrap().node, NodeId(id));
-        fixture.unready(index);
+        fixture.make_unready(index);
         assert_eq!(
             (written_ids(&fixture.plan()).len(), fixture.plan().restart()),
             (index + 1, None),
@@ -302,7 +302,7 @@ fn restarts_one_node_at_a_time_even_if_none_is_ready() {
 #[test]
 fn stops_waiting_for_nodes_that_can_only_become_ready_together() {
     let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    (0..3).for_each(|index| fixture.unready(index));
+    (0..3).for_each(|index| fixture.make_unready(index));
     fixture.kafka_state = KafkaState::default();
     let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
 
@@ -312,7 +312,7 @@ fn stops_waiting_for_nodes_that_can_only_become_ready_together() {
         assert_eq!(update.nodes_to_apply.last(), Some(&NodeId(id)), "{update:?}");
         fixture.apply(&update);
         let index = usize::try_from(id).unwrap();
-        fixture.unready(index);
+        fixture.make_unready(index);
         fixture.observed.pods[index].metadata.creation_timestamp = Some(Time(created));
         fixture.observed.at = created + SignedDuration::from_secs(59);
         assert!(id == 2 || fixture.plan().pending[&NodeId(id + 1)].contains("is not ready"));
@@ -323,7 +323,7 @@ fn stops_waiting_for_nodes_that_can_only_become_ready_together() {
 #[test]
 fn restarts_stuck_voters_without_an_active_controller() {
     let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    [1, 2].into_iter().for_each(|index| fixture.unready(index));
+    [1, 2].into_iter().for_each(|index| fixture.make_unready(index));
     let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
     for pod in &mut fixture.observed.pods {
         pod.metadata.creation_timestamp = Some(Time(created));
@@ -358,7 +358,7 @@ fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
         fixture.apply(&update);
         let restarts: Vec<_> = fixture.plan().restarts.iter().map(|restart| restart.node.0).collect();
         assert_eq!(restarts, together.iter().map(|id| i32::try_from(*id).unwrap()).collect::<Vec<_>>());
-        together.iter().for_each(|id| fixture.unready(*id));
+        together.iter().for_each(|id| fixture.make_unready(*id));
     };
     let make_ready = |fixture: &mut RolloutFixture, id: usize| {
         fixture.observed.pods[id] = pod(&fixture.observed.stateful_sets[id].clone(), true);
@@ -428,7 +428,7 @@ fn unaffected_brokers_do_not_count_as_canaries() {
     let update = fixture.plan();
     fixture.apply(&update);
     assert_eq!(fixture.plan().restart().unwrap().node, NodeId(0));
-    fixture.unready(0);
+    fixture.make_unready(0);
     assert!(!fixture.plan().nodes_to_apply.contains(&NodeId(1)));
 }
 
@@ -610,7 +610,7 @@ fn a_broker_that_is_killed_during_another_restart_keeps_its_template() {
     let mut fixture = cluster_with_change(three_nodes, more_partitions);
     let first = fixture.plan();
     fixture.apply(&first);
-    fixture.unready(1);
+    fixture.make_unready(1);
 
     fixture.crash(2);
     assert!(fixture.plan().nodes_to_apply.contains(&NodeId(2)), "it does not come up by itself");
@@ -623,7 +623,7 @@ fn waits_indefinitely_for_a_readiness_gate() {
     let mut fixture = cluster_with_change(three_nodes, more_partitions);
     let update = fixture.plan();
     fixture.apply(&update);
-    fixture.unready(1);
+    fixture.make_unready(1);
 
     let pod = &mut fixture.observed.pods[1];
     pod.spec = serde_json::from_value(
@@ -659,7 +659,7 @@ fn crashed_nodes_get_a_spec_change_immediately() {
 fn a_single_node_restarts_without_availability_checks() {
     let mut fixture = cluster_with_change(|_| {}, more_partitions);
     fixture.kafka_state = KafkaState::default();
-    fixture.unready(0);
+    fixture.make_unready(0);
 
     let update = fixture.plan();
     assert_eq!(written_ids(&update), [0]);
@@ -738,7 +738,7 @@ fn an_address_change_restarts_no_node() {
 #[test]
 fn restarts_stuck_brokers_if_only_controllers_are_ready() {
     let mut fixture = cluster_with_change(dedicated_roles, more_partitions);
-    [0, 1].into_iter().for_each(|index| fixture.unready(index));
+    [0, 1].into_iter().for_each(|index| fixture.make_unready(index));
     fixture.kafka_state = KafkaState::default();
     assert_eq!(written_ids(&fixture.plan()), [0]);
 }
@@ -746,7 +746,7 @@ fn restarts_stuck_brokers_if_only_controllers_are_ready() {
 #[test]
 fn restarts_stuck_controllers_if_only_brokers_are_ready() {
     let mut fixture = cluster_with_change(dedicated_roles, more_partitions);
-    (2..5).for_each(|index| fixture.unready(index));
+    (2..5).for_each(|index| fixture.make_unready(index));
     fixture.kafka_state.quorum = None;
     let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
     fixture.observed.at = created + SignedDuration::from_secs(61);
@@ -760,6 +760,6 @@ fn restarts_stuck_controllers_if_only_brokers_are_ready() {
         let update = fixture.plan();
         assert_eq!(update.nodes_to_apply.last(), Some(&NodeId(id)), "{update:?}");
         fixture.apply(&update);
-        fixture.unready(index);
+        fixture.make_unready(index);
     }
 }

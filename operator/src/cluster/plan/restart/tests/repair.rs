@@ -62,7 +62,7 @@ fn recreates_a_deleted_config_map_unchanged() {
     assert!(!fixture.configuration(1).contains("num.partitions=7"));
 
     fixture.cluster.approved_plans.insert(fixture.plan().remaining.unwrap().id);
-    fixture.unready(1);
+    fixture.make_unready(1);
     fixture.crash(1);
     assert!(fixture.configuration(1).contains("num.partitions=7"));
 }

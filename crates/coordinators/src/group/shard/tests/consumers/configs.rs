@@ -106,7 +106,7 @@ fn the_first_configured_assignor_is_the_default() {
         let mut harness = shard(&[("group.consumer.assignors", configured)]);
         harness.send(ConsumerHeartbeat { assignor: None, ..join_heartbeat("a") }).unwrap();
         assert_eq!(
-            harness.group().assignor(&harness.machine().config.consumer.defaults.specific).name(),
+            harness.group().assignor(&harness.machine().config.consumer.defaults.type_specific).name(),
             expected
         );
     }

@@ -29,6 +29,8 @@ use ottla_api::{
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+/// The released name of this module in `RUST_LOG` filters.
+const LOG_TARGET: &str = "ottla_operator::user::look";
 /// Limit on the users whose Secrets are read or written concurrently.
 const CONCURRENCY: usize = 8;
 
@@ -46,7 +48,7 @@ pub fn skip_unchanged(reconciler: &UserReconciler<'_>, tasks: &mut [UserTask<'_>
             let [user_secret_version, password_secret_version] = &check.versions;
             task.has_same_inputs(check)
                 && check.problem.is_none()
-                && check.ca_digest == with_revocation(ca_digest, reconciler, task)
+                && check.ca_digest == digest_with_revocation(ca_digest, reconciler, task)
                 && now < check.expires
                 && has_version(&task.user.name_any(), user_secret_version)
                 && password::source(task.user)
@@ -66,7 +68,7 @@ fn digest(signer: Option<&CertificateAuthority>) -> u64 {
 }
 
 /// Extends the digest of the CA by the user's entry in the revocation list.
-fn with_revocation(ca_digest: u64, reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> u64 {
+fn digest_with_revocation(ca_digest: u64, reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> u64 {
     ca_digest ^ reconciler.revocation_list.valid_from(&task.username).unwrap_or(0).unsigned_abs()
 }
 
@@ -112,7 +114,7 @@ async fn check_user_secrets(reconciler: &UserReconciler<'_>, task: &mut UserTask
         salts: task.salts(),
         versions: secrets.versions(),
         at: reconciler.input.now,
-        ca_digest: with_revocation(digest(reconciler.signer.as_ref()), reconciler, task),
+        ca_digest: digest_with_revocation(digest(reconciler.signer.as_ref()), reconciler, task),
         // Recheck daily, in case the watch is stuck.
         expires: add_seconds(now, DAY),
         problem: None,
@@ -245,6 +247,7 @@ async fn ensure_certificate(
     };
 
     tracing::info!(
+        target: LOG_TARGET,
         user = task.username, cluster = reconciler.input.key.name, reason = %issue_reason,
         "issuing a KafkaUser's certificate"
     );

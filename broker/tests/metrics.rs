@@ -181,7 +181,7 @@ async fn controllers_export_cluster_metrics_and_leaders_export_isr_changes() {
     assert_eq!(sample(&format!("{controllers}_activecontrollercount")), [Some(1.0), None]);
     assert_eq!(sample(&format!("{controllers}_activebrokercount")), [Some(2.0), None]);
     assert_eq!(sample(&format!("{controllers}_preferredreplicaimbalancecount")), [Some(1.0), None]);
-    assert_eq!(sample("kafka_server_raftmetrics_current_leader"), [Some(1.0), None]);
+    assert_eq!(sample("kafka_server_raftmetrics_current_leader"), [Some(1.0), Some(1.0)]);
     let expected = |id: i32| Some(if id == leader { 1.0 } else { 0.0 });
     assert_eq!(sample("kafka_server_replicamanager_isrexpands_total"), [expected(1), expected(2)]);
     assert_eq!(sample("kafka_server_replicamanager_isrshrinks_total"), [Some(0.0), Some(0.0)]);

@@ -16,14 +16,15 @@ TABLE = "tools/docs/metrics.toml"
 INTRODUCTION = """
 Brokers, controllers and the operator serve Prometheus metrics over HTTP at `/metrics`. Kafka nodes use port 9404 (`ottla.http.listener`),
 and the operator uses port 8080. There is no JMX, and you need no JMX exporter or Kafka exporter.
-Most `kafka_*` names follow the usual JMX exporter rules, so that existing Grafana dashboards work.
+Most `kafka_*` names follow the usual JMX exporter rules, but not every metric of Kafka exists.
+[Use Strimzi's Grafana dashboards](../operations/strimzi-dashboards.md) lists the gaps in those dashboards.
 
 A metric with labels appears once it has a series. A histogram has the usual `_bucket`, `_sum` and `_count` series.
 The `kafka_server_brokertopicmetrics_*` metrics of local traffic also have a series without `topic`, the sum over all topics.
 See also [Alerts](../operations/alerts.md), and [Client metrics](../operations/client-metrics.md) for the `kafka_client_*` metrics that clients push.
 """
 NAME, HELP = r'"([a-z][a-z0-9_]*)"', r'"([A-Z0-9][^"\n]*)"'
-FULL_NAME = r"(?:kafka|ottla)_[a-z0-9_]*[a-z0-9]"
+FULL_NAME = r"(?:(?:kafka|ottla)_[a-z0-9_]*[a-z0-9]|process_open_fds)"
 NOT_HELP = {"Metric pushed by clients (KIP-714)"}  # the clients name these metrics
 
 

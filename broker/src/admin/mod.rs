@@ -28,7 +28,8 @@ use crate::broker::NodeContext;
 
 use metrics::{
     BackupCollector, BrokerCollector, ClientMetricsCollector, ControllerCollector, GroupCollector,
-    SecurityCollector, ShareGroupLag, TieringCollector,
+    ProcessCollector, QuorumCollector, ReplicaCollector, SecurityCollector, ShareGroupLag, TieringCollector,
+    WorkerCollector,
 };
 
 pub use handlers::AdminService;
@@ -56,7 +57,9 @@ impl Admin {
         }
         registry.register_collector(Box::new(GroupCollector(Arc::downgrade(broker))));
         registry.register_collector(Box::new(ClientMetricsCollector(Arc::downgrade(broker))));
-        registry.register_collector(Box::new(SecurityCollector(Arc::clone(&broker.node))));
+        registry.register_collector(Box::new(ReplicaCollector(Arc::downgrade(broker))));
+        registry.register_collector(Box::new(WorkerCollector::new(&Handle::current())));
+        register_node_collectors(&mut registry, &broker.node);
         if broker.config.roles.controller {
             registry.register_collector(Box::new(ControllerCollector(Arc::clone(&broker.node))));
         }
@@ -69,7 +72,7 @@ impl Admin {
     pub fn for_controller(node: &Arc<NodeContext>) -> Self {
         let leader = node.controller.watch_leadership();
         let mut registry = node.metrics.registry();
-        registry.register_collector(Box::new(SecurityCollector(Arc::clone(node))));
+        register_node_collectors(&mut registry, node);
         registry.register_collector(Box::new(ControllerCollector(Arc::clone(node))));
 
         Self {
@@ -78,6 +81,13 @@ impl Admin {
             workers: Handle::current(),
         }
     }
+}
+
+/// Registers the metrics that nodes of every role have.
+fn register_node_collectors(registry: &mut Registry, node: &Arc<NodeContext>) {
+    registry.register_collector(Box::new(SecurityCollector(Arc::clone(node))));
+    registry.register_collector(Box::new(QuorumCollector(node.controller.clone())));
+    registry.register_collector(Box::new(ProcessCollector::started_now()));
 }
 
 /// Set once the node has started. Until then the process is live but not ready.

@@ -54,7 +54,11 @@ impl TopicMetrics {
         let labels = [Some(&TopicLabel::ALL), Some(&topic_label).filter(|_| exists)];
 
         for label in labels.into_iter().flatten() {
-            self.produce_requests.get_or_create(label).inc();
+            // Failures start at 0 with the topic's first request, so that rates show the first failure.
+            if self.produce_requests.get_or_create(label).inc() == 0 {
+                drop(self.failed_produce_requests.get_or_create(label));
+            }
+
             match outcome {
                 Ok(appended) if !appended.duplicate => {
                     let records = u64::try_from(appended.record_count).unwrap_or(0);
@@ -88,8 +92,8 @@ impl TopicMetrics {
 
         let topic_label = topic.map(|topic| TopicLabel { topic: Some(topic.to_owned()) });
         for label in [Some(&TopicLabel::ALL), topic_label.as_ref()].into_iter().flatten() {
-            self.fetch_requests.get_or_create(label).inc_by(total);
-            if failed > 0 {
+            let is_first = self.fetch_requests.get_or_create(label).inc_by(total) == 0;
+            if failed > 0 || is_first {
                 self.failed_fetch_requests.get_or_create(label).inc_by(failed);
             }
             if failed < total && !is_follower {

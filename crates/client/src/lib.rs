@@ -40,7 +40,7 @@ pub use credentials::{Mechanism, SaslCredentials};
 pub use encryption::{ConnectionTls, describe_io_error};
 use environment::Stream;
 pub use hash::ScramHash;
-pub use pipeline::InFlightRequest;
+pub use pipeline::{ConnectionTraffic, InFlightRequest};
 pub use rustls::ClientConfig;
 
 /// The settings of a connection.
@@ -149,6 +149,7 @@ pub struct Connection {
     /// The time at which SASL reauthentication is due.
     reauthenticate_at: Option<Instant>,
     is_encrypted: bool,
+    traffic: ConnectionTraffic,
 }
 
 impl Connection {
@@ -196,6 +197,7 @@ impl Connection {
             unread,
             reauthenticate_at: None,
             is_encrypted: false,
+            traffic: ConnectionTraffic::default(),
         };
 
         let response = connection.send_with_version(&ApiVersionsRequest::default(), 0).await?;

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::marker::PhantomData;
+use std::ops::AddAssign;
 
 use bytes::{Buf, Bytes, BytesMut};
 use ottla_wire::messages::ResponseHeader;
@@ -26,7 +27,34 @@ pub struct InFlightRequest<R> {
     request: PhantomData<fn(R)>,
 }
 
+/// The complete frames that a connection has sent and received. Sizes exclude the overhead of TLS.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ConnectionTraffic {
+    /// Requests sent.
+    pub requests: u64,
+    /// Responses received.
+    pub responses: u64,
+    /// Size of the requests.
+    pub sent_bytes: u64,
+    /// Size of the responses.
+    pub received_bytes: u64,
+}
+
+impl AddAssign for ConnectionTraffic {
+    fn add_assign(&mut self, other: Self) {
+        self.requests += other.requests;
+        self.responses += other.responses;
+        self.sent_bytes += other.sent_bytes;
+        self.received_bytes += other.received_bytes;
+    }
+}
+
 impl Connection {
+    /// Returns the traffic since the last call.
+    pub fn take_traffic(&mut self) -> ConnectionTraffic {
+        std::mem::take(&mut self.traffic)
+    }
+
     /// Sends a request without waiting for the response, which [`Connection::receive`] reads. The caller is
     /// responsible for [reauthentication](Connection::reauthenticate_if_due).
     ///
@@ -63,6 +91,9 @@ impl Connection {
         let deadline = Instant::now() + self.options.timeout;
         let written = timeout_at(deadline, self.write_frame(&body)).await;
         crate::into_call_result(&self.address, written.ok())?;
+
+        self.traffic.requests += 1;
+        self.traffic.sent_bytes += (LENGTH_PREFIX_BYTES + body.len()) as u64;
         Ok(InFlightRequest { correlation_id: self.correlation_id, version, deadline, request: PhantomData })
     }
 
@@ -98,6 +129,8 @@ impl Connection {
             self.unread = BytesMut::new();
         }
 
+        self.traffic.responses += 1;
+        self.traffic.received_bytes += (LENGTH_PREFIX_BYTES + frame.len()) as u64;
         Ok(frame)
     }
 

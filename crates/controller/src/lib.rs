@@ -28,6 +28,7 @@ mod features;
 #[expect(clippy::disallowed_methods, reason = "waits for the controller thread")]
 mod handle;
 mod metadata;
+mod metrics;
 mod mutation_quota;
 #[expect(clippy::disallowed_methods, reason = "connections to other voters")]
 mod network;
@@ -61,6 +62,7 @@ pub use error::{ControllerError, TopicError};
 pub use failure_detector::on_heartbeat_connection_closed;
 pub use failure_detector::probe_brokers_on_failover;
 pub use handle::ControllerHandle;
+pub use metrics::RaftMetrics;
 pub use mutation_quota::{MutationLimit, QuotaExceeded};
 pub use settings::{ControllerIdentity, ControllerSettings};
 pub use state::Controller;

@@ -2,16 +2,19 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
 use ottla_client::{CallError, Connection, ConnectionOptions, address};
 use ottla_quorum::{CorrelationId, Destination, Inbound, QuorumRequest, QuorumResponse, RequestFailure};
 use ottla_security::connect_to_node;
 use ottla_wire::ErrorCode;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tracing::{debug, warn};
 
+use crate::metrics::MetricsRecorder;
 use crate::task::{Message, NetworkChannel};
 
 /// A queued request.
@@ -28,12 +31,18 @@ pub(super) struct Network {
     messages: Sender<Message>,
     nodes: HashMap<i32, UnboundedSender<PendingRequest>>,
     in_flight: usize,
+    metrics: Arc<Mutex<MetricsRecorder>>,
 }
 
 impl Network {
     /// `runtime` runs the connections.
-    pub(super) fn new(runtime: Handle, options: ConnectionOptions, messages: Sender<Message>) -> Self {
-        Self { runtime, options, messages, nodes: HashMap::new(), in_flight: 0 }
+    pub(super) fn new(
+        runtime: Handle,
+        options: ConnectionOptions,
+        messages: Sender<Message>,
+        metrics: Arc<Mutex<MetricsRecorder>>,
+    ) -> Self {
+        Self { runtime, options, messages, nodes: HashMap::new(), in_flight: 0, metrics }
     }
 }
 
@@ -42,10 +51,15 @@ impl NetworkChannel for Network {
         let runtime = &self.runtime;
         let options = &self.options;
         let messages = &self.messages;
+        let metrics = &self.metrics;
         let node = self.nodes.entry(to.id).or_insert_with(|| {
             let (requests, receiver) = unbounded_channel();
-            let node =
-                PeerConnection { options: options.clone(), connection: None, cluster_id_mismatch: false };
+            let node = PeerConnection {
+                options: options.clone(),
+                connection: None,
+                cluster_id_mismatch: false,
+                metrics: Arc::clone(metrics),
+            };
             runtime.spawn(node.run(receiver, messages.clone()));
             requests
         });
@@ -68,6 +82,7 @@ struct PeerConnection {
     options: ConnectionOptions,
     connection: Option<(String, Connection)>,
     cluster_id_mismatch: bool,
+    metrics: Arc<Mutex<MetricsRecorder>>,
 }
 
 impl PeerConnection {
@@ -125,6 +140,7 @@ impl PeerConnection {
         let (_, connection) = self.connection.insert((address, connection));
 
         let result = exchange(connection, request).await;
+        self.metrics.lock().traffic += connection.take_traffic();
         if result.as_ref().err().is_some_and(|error| !error.is_connection_reusable()) {
             self.connection = None;
         }

@@ -14,9 +14,11 @@ use ottla_quorum::{
     QuorumResponse, RequestToken,
 };
 use ottla_wire::Str;
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::ControllerError;
+use crate::metrics::MetricsRecorder;
 use crate::state::{Controller, Job};
 
 /// The maximum number of messages per sync.
@@ -55,12 +57,13 @@ pub struct Leadership {
     pub is_active_here: bool,
 }
 
-/// Publishes the image and the leader.
+/// Publishes the image, the leader and the metrics.
 pub(super) struct Publisher {
     pub(super) current: Arc<ArcSwap<MetadataImage>>,
     pub(super) stale_security: Arc<ArcSwapOption<SecurityImage>>,
     pub(super) changes: watch::Sender<Arc<MetadataImage>>,
     pub(super) leadership: watch::Sender<Leadership>,
+    pub(super) metrics: Arc<Mutex<MetricsRecorder>>,
 }
 
 impl Publisher {
@@ -120,6 +123,7 @@ impl<N: NetworkChannel> ControllerTask<N> {
         let next_retention_check_ms = clock::monotonic_ms() + HOUSEKEEPING_MS;
         let mut task =
             Self { controller, publisher, network, callers, next_token: 0, next_retention_check_ms };
+        task.record_metrics(clock::monotonic_ms());
         task.publish();
         task
     }
@@ -165,11 +169,20 @@ impl<N: NetworkChannel> ControllerTask<N> {
         first: Option<Message>,
         messages: &Receiver<Message>,
     ) -> Result<Option<StopCallback>, QuorumError> {
+        let start_ms = clock::monotonic_ms();
         let stop_request = first.map_or(Ok(None), |first| self.process_batch(first, messages))?;
         self.timed(|task| task.controller.tick(now()))?;
+
+        self.record_metrics(start_ms);
         self.publish();
         self.timed(Self::run_housekeeping);
         Ok(stop_request)
+    }
+
+    fn record_metrics(&self, start_ms: i64) {
+        let quorum = &self.controller.quorum;
+        let metrics = quorum.metrics();
+        self.publisher.metrics.lock().record(metrics, quorum.is_leader(), start_ms, clock::monotonic_ms());
     }
 
     /// How long to wait for messages.

@@ -8,7 +8,7 @@ use ottla_wire::batch::{Batch, BatchError, Compression};
 use crate::control::ControlRecord;
 use crate::failed_leaders::RestartedLeaders;
 use crate::features::KRaftVersion;
-use crate::image::{ApplyError, MetadataImage, Provenance};
+use crate::image::{ApplyError, LeaderRecoveryState, MetadataImage, Provenance};
 use crate::record::{MetadataRecord, RecordError, VersionedRecord};
 use crate::voters::VoterSet;
 
@@ -92,6 +92,7 @@ pub struct Replay {
     transaction: Option<Transaction>,
     voters: Option<VoterSet>,
     restarted_leaders: RestartedLeaders,
+    unclean_elections: u64,
     last: Provenance,
 }
 
@@ -104,6 +105,7 @@ impl Replay {
             transaction: None,
             voters,
             restarted_leaders: RestartedLeaders::default(),
+            unclean_elections: 0,
         }
     }
 
@@ -120,6 +122,11 @@ impl Replay {
     /// The brokers that failed while leading partitions and have since restarted.
     pub fn restarted_leaders(&self) -> &RestartedLeaders {
         &self.restarted_leaders
+    }
+
+    /// The unclean leader elections among the replayed records.
+    pub(crate) fn unclean_elections(&self) -> u64 {
+        self.unclean_elections
     }
 
     /// Sets the voter set that was just appended, which implies `kraft.version` 1.
@@ -207,6 +214,7 @@ impl Replay {
             record => {
                 let image =
                     self.transaction.as_mut().map_or(&mut self.image, |transaction| &mut transaction.image);
+                self.unclean_elections += u64::from(is_unclean_election(record, image));
                 let applied = self.restarted_leaders.apply(record, image);
                 applied.map_err(|cause| ReplayError::Apply { offset, cause })?;
             }
@@ -236,4 +244,23 @@ impl Replay {
         }
         Ok(())
     }
+}
+
+/// Whether `record`, which `image` does not include yet, elects a leader that may lack acknowledged records.
+fn is_unclean_election(record: &MetadataRecord, image: &MetadataImage) -> bool {
+    let MetadataRecord::PartitionChange(change) = record else { return false };
+    if change.leader < 0 {
+        return false;
+    }
+    if change.leader_recovery_state == LeaderRecoveryState::Recovering.value() {
+        return true;
+    }
+
+    // The record omits the state if the previous unclean leader failed before it had recovered.
+    let topic = image.topics.by_id(&change.topic_id);
+    topic.and_then(|topic| topic.partitions.get(&change.partition_id)).is_some_and(|partition| {
+        partition.leader_recovery_state == LeaderRecoveryState::Recovering
+            && !partition.isr.contains(&change.leader)
+            && !partition.elr.contains(&change.leader)
+    })
 }

@@ -23,9 +23,9 @@ const RUNNING: i64 = 3;
 pub struct BrokerCollector(pub Weak<Broker>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct PartitionLabel {
-    topic: String,
-    partition: i32,
+pub(super) struct PartitionLabel {
+    pub(super) topic: String,
+    pub(super) partition: i32,
 }
 
 impl Collector for BrokerCollector {

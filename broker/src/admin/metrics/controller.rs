@@ -1,5 +1,4 @@
-//! Cluster and quorum metrics, reported by active and standby controllers (`ControllerMetadataMetrics`,
-//! KIP-595).
+//! Cluster metrics, reported by active and standby controllers (`ControllerMetadataMetrics`).
 
 use std::fmt::Error;
 use std::sync::Arc;
@@ -7,6 +6,7 @@ use std::sync::Arc;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::broker::{GaugeSample, gauge_value};
@@ -18,11 +18,15 @@ pub struct ControllerCollector(pub Arc<NodeContext>);
 
 impl Collector for ControllerCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        for (name, help, value) in metadata(&self.0).into_iter().chain(quorum(&self.0)) {
+        for (name, help, value) in metadata(&self.0) {
             let family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             ConstGauge::new(value).encode(family)?;
         }
-        Ok(())
+
+        let name = "kafka_controller_controllerstats_uncleanleaderelections";
+        let help = "Unclean leader elections, which can lose records; every running controller counts each";
+        let family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        ConstCounter::new(self.0.controller.metrics().quorum.unclean_elections).encode(family)
     }
 }
 
@@ -66,23 +70,6 @@ fn metadata(node: &NodeContext) -> Vec<GaugeSample> {
             "kafka_controller_kafkacontroller_lastappliedrecordoffset",
             "Offset of the last metadata record that this controller applied",
             image.offset(),
-        ),
-    ]
-}
-
-fn quorum(node: &NodeContext) -> Vec<GaugeSample> {
-    let leader = node.controller.watch_leadership();
-    let leader = leader.borrow();
-    vec![
-        (
-            "kafka_server_raftmetrics_current_leader",
-            "Node ID of the quorum leader, or -1 if unknown",
-            i64::from(leader.id.unwrap_or(-1)),
-        ),
-        (
-            "kafka_server_raftmetrics_current_epoch",
-            "Current leader epoch of the metadata quorum",
-            i64::from(leader.epoch),
         ),
     ]
 }

@@ -26,10 +26,12 @@ use ottla_wire::messages::{
     UpdateFeaturesResponse,
 };
 use ottla_wire::{ErrorCode, Str, Uuid};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
 use crate::configs::{legacy_alter, quotas};
+use crate::metrics::{MetricsRecorder, RaftMetrics};
 use crate::mutation_quota::{MutationLimit, QuotaExceeded};
 use crate::network::Network;
 use crate::quorum::describe;
@@ -47,6 +49,7 @@ pub struct ControllerHandle {
     stale_security: Arc<ArcSwapOption<SecurityImage>>,
     changes: watch::Receiver<Arc<MetadataImage>>,
     leadership: watch::Receiver<Leadership>,
+    metrics: Arc<Mutex<MetricsRecorder>>,
     links: InterNodeSettings,
 }
 
@@ -80,7 +83,7 @@ impl ControllerHandle {
         handle.links = settings.links.clone();
 
         let controller = Controller::new(quorum, settings, now())?;
-        let network = Network::new(runtime, options, handle.jobs.clone());
+        let network = Network::new(runtime, options, handle.jobs.clone(), Arc::clone(&handle.metrics));
         let task = ControllerTask::start(controller, publisher, network);
         thread::Builder::new()
             .name("controller".to_owned())
@@ -102,16 +105,26 @@ impl ControllerHandle {
         let (sender, changes) = watch::channel(empty);
         let (leaders, leadership) = watch::channel(Leadership::default());
         let stale_security = Arc::default();
+        let metrics = Arc::default();
         let publisher = Publisher {
             stale_security: Arc::clone(&stale_security),
             current: Arc::clone(&current),
             changes: sender,
             leadership: leaders,
+            metrics: Arc::clone(&metrics),
         };
 
         let (jobs, messages) = channel();
         (
-            Self { jobs, current, stale_security, changes, leadership, links: InterNodeSettings::default() },
+            Self {
+                jobs,
+                current,
+                stale_security,
+                changes,
+                leadership,
+                metrics,
+                links: InterNodeSettings::default(),
+            },
             publisher,
             messages,
         )
@@ -153,6 +166,11 @@ impl ControllerHandle {
     /// Subscribes to the quorum's leadership.
     pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
+    }
+
+    /// The quorum's metrics. Does not wait for the controller thread.
+    pub fn metrics(&self) -> RaftMetrics {
+        self.metrics.lock().read(now().monotonic)
     }
 
     /// Whether this node is the active controller.

@@ -72,6 +72,8 @@ impl Quorum {
             self.active_epoch = self.raft.epoch();
             self.activate(now.wall)?;
         }
+
+        self.count_unclean_elections();
         Ok(())
     }
 

@@ -109,6 +109,7 @@ impl Quorum {
         };
 
         self.bytes_since_snapshot = self.bytes_since_snapshot.saturating_add(size);
+        self.counters.appended_records += self.next_offset() - appended.base_offset.0;
         Ok(appended.base_offset.0)
     }
 

@@ -14,6 +14,7 @@
 
 mod drive;
 mod lead;
+mod metrics;
 mod open;
 mod replicate;
 mod retention;
@@ -45,6 +46,7 @@ use crate::record::RecordError;
 use crate::replay::{Replay, ReplayError};
 use crate::snapshot::{SnapshotError, SnapshotId};
 use crate::voters::{VoterEndpoint, VoterSet};
+pub use metrics::QuorumMetrics;
 pub use open::ValidatedLog;
 pub use status::{QuorumStatus, ReplicaStatus};
 
@@ -320,6 +322,7 @@ pub struct Quorum {
     outbound: Vec<Outbound>,
     now: Now,
     failed: Option<String>,
+    counters: metrics::QuorumCounters,
 }
 
 impl Quorum {

@@ -149,6 +149,7 @@ impl Quorum {
             outbound: Vec::new(),
             now,
             failed: None,
+            counters: super::metrics::QuorumCounters::default(),
             config,
         };
 

@@ -56,6 +56,7 @@ impl Quorum {
         };
 
         // Even after a failed append, some of the batches may be in the log.
+        self.counters.fetched_records += self.next_offset() - previous_end;
         self.flush(now)?;
 
         let mut events = Vec::new();

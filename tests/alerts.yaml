@@ -312,3 +312,34 @@ tests:
         exp_samples:
           - {labels: '{alertname="OttlaBackupUnhealthy",ottla_cluster="denied"}', value: 1}
           - {labels: '{alertname="OttlaRestorePointInFuture",ottla_cluster="ahead"}', value: 1}
+
+  - name: an unclean election fires one alert, which a restart or a gap in the scrapes does not repeat
+    interval: 1m
+    input_series:
+      - {series: 'kafka_controller_controllerstats_uncleanleaderelections_total{namespace="a",ottla_cluster="b",pod="b-0"}', values: 0x59 1x39 0x100}
+      - {series: 'ottla_node_start_timestamp_seconds{namespace="a",ottla_cluster="b",pod="b-0"}', values: 0x99 6000x100}
+      - {series: 'kafka_controller_controllerstats_uncleanleaderelections_total{namespace="a",ottla_cluster="b",pod="b-1"}', values: 0x59 1x39 _x60 1x40}
+      - {series: 'ottla_node_start_timestamp_seconds{namespace="a",ottla_cluster="b",pod="b-1"}', values: 0x99 _x60 0x40}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: OttlaUncleanLeaderElection}
+      - {eval_time: 59m, alertname: OttlaUncleanLeaderElection}
+      - eval_time: 61m
+        alertname: OttlaUncleanLeaderElection
+        exp_alerts: &unclean
+          - exp_labels: {severity: critical, namespace: a, ottla_cluster: b}
+            exp_annotations:
+              summary: KafkaCluster a/b had an unclean leader election
+              description: Acknowledged records may be lost. Find out which brokers failed, and check the topics that they led.
+              runbook_url: docs/operations/alerts.md#ottlauncleanleaderelection
+      - {eval_time: 91m, alertname: OttlaUncleanLeaderElection}
+      - {eval_time: 105m, alertname: OttlaUncleanLeaderElection}
+      - {eval_time: 165m, alertname: OttlaUncleanLeaderElection}
+
+  - name: an unclean election before a controller's first scrape
+    interval: 1m
+    input_series:
+      - {series: 'kafka_controller_controllerstats_uncleanleaderelections_total{namespace="a",ottla_cluster="b",pod="b-0"}', values: _x60 3x60}
+      - {series: 'ottla_node_start_timestamp_seconds{namespace="a",ottla_cluster="b",pod="b-0"}', values: _x60 3590x60}
+    alert_rule_test:
+      - {eval_time: 61m, alertname: OttlaUncleanLeaderElection, exp_alerts: *unclean}
+      - {eval_time: 91m, alertname: OttlaUncleanLeaderElection}

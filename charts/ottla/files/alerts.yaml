@@ -174,6 +174,18 @@ groups:
           description: >-
             These partitions have no leader, so clients cannot produce to or consume from them. Bring back the brokers that were last in sync.
           runbook_url: docs/operations/alerts.md#ottlapartitionsoffline
+      - alert: OttlaUncleanLeaderElection # after an outage, the election can precede the first scrape, which increase() misses
+        expr: |
+          max by (cluster, namespace, ottla_cluster) (
+            increase(kafka_controller_controllerstats_uncleanleaderelections_total[30m]) > 0
+            or (kafka_controller_controllerstats_uncleanleaderelections_total > 0 and time() - ottla_node_start_timestamp_seconds < 1800))
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            KafkaCluster {{ $labels.namespace }}/{{ $labels.ottla_cluster }} had an unclean leader election
+          description: >-
+            Acknowledged records may be lost. Find out which brokers failed, and check the topics that they led.
+          runbook_url: docs/operations/alerts.md#ottlauncleanleaderelection
       - alert: OttlaPartitionsUnderMinIsr
         expr: sum by (cluster, namespace, ottla_cluster) (kafka_server_replicamanager_underminisrpartitioncount) > 0
         for: 2m

@@ -61,6 +61,8 @@ monitoring:
   dashboards: false
   # Put the Kafka cluster's name in the label `cluster` as well as in `ottla_cluster`. Set this to false if you use `cluster` for the Kubernetes cluster.
   clusterLabel: true
+  # Add the labels that Strimzi's Grafana dashboards select by to the nodes' metrics. Needs `monitoring.podMonitors`.
+  strimziLabels: false
   # Namespaces that each get their own PodMonitor and PrometheusRule for Kafka nodes.
   # List the namespaces of your clusters if Prometheus ignores namespace selectors, as OpenShift's user workload monitoring does.
   namespaces: []

@@ -76,6 +76,18 @@ def test_the_label_cluster_can_be_left_to_others():
     assert variables(off) == [["datasource", "kubernetes", "namespace", "cluster"]] * 2
 
 
+def test_strimzis_labels_are_added_in_every_namespace():
+    options = "--set=monitoring.strimziLabels=true,monitoring.clusterLabel=false,monitoring.namespaces={shop,billing}"
+    monitors = [it for it in of_kind("PodMonitor", *MONITORED, options) if it["metadata"]["name"] == "ottla-nodes"]
+    assert len(monitors) == 2
+
+    for monitor in monitors:
+        (endpoint,) = monitor["spec"]["podMetricsEndpoints"]
+        labels = [rule["targetLabel"] for rule in endpoint["relabelings"]]
+        assert labels == ["ottla_cluster", "strimzi_io_cluster", "strimzi_io_name", "kubernetes_pod_name"]
+        assert [rule["regex"] for rule in endpoint["metricRelabelings"]] == ["process_open_fds"]
+
+
 def test_where_prometheus_looks_beside_its_monitors_alone_each_namespace_has_its_own():
     def found(kind, *options):
         return {(it["metadata"]["namespace"], it["metadata"]["name"]): it["spec"] for it in of_kind(kind, *MONITORED, *options)}

@@ -53,6 +53,14 @@ spec:
         {{- if $hasCluster }}
         - {sourceLabels: [__meta_kubernetes_pod_label_ottla_dev_cluster], targetLabel: cluster}
         {{- end }}
+      {{- if $.Values.monitoring.strimziLabels }}
+        - {sourceLabels: [ottla_cluster], targetLabel: strimzi_io_cluster}
+        - {sourceLabels: [ottla_cluster], targetLabel: strimzi_io_name, replacement: "${1}-kafka"}
+        - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: kubernetes_pod_name}
+      metricRelabelings:
+        # The dashboards select only this metric by container. All others keep the container's real name.
+        - {sourceLabels: [__name__], regex: process_open_fds, targetLabel: container, replacement: kafka}
+      {{- end }}
 {{- end }}
 {{- end }}
 {{- if .alerts }}

@@ -8,6 +8,10 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// The positions of user, nice, system, irq, softirq and steal in `/proc/stat`.
+const BUSY_FIELDS: [usize; 6] = [0, 1, 2, 5, 6, 7];
+/// The positions of idle and iowait.
+const IDLE_FIELDS: [usize; 2] = [3, 4];
 
 /// The total user and system CPU-seconds of a process, including all its threads.
 ///
@@ -32,7 +36,21 @@ pub(crate) fn total_cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
 /// Fails if `/proc/stat` cannot be read.
 pub fn host_cpu_seconds() -> anyhow::Result<f64> {
     let stat = std::fs::read_to_string("/proc/stat").context("/proc/stat")?;
-    parse_busy_ticks(&stat).map(seconds).context("/proc/stat: no line for all CPUs")
+    parse_host_ticks(&stat, &BUSY_FIELDS).map(seconds).context("/proc/stat: no line for all CPUs")
+}
+
+/// The host's idle CPU-seconds since boot, including the time spent waiting for I/O.
+pub(crate) fn host_idle_seconds() -> anyhow::Result<f64> {
+    let stat = std::fs::read_to_string("/proc/stat").context("/proc/stat")?;
+    parse_host_ticks(&stat, &IDLE_FIELDS).map(seconds).context("/proc/stat: no line for all CPUs")
+}
+
+/// The CPU-seconds of a JVM's live JIT compiler threads. It is 0 for other processes.
+pub(crate) fn jit_cpu_seconds(pid: u32) -> anyhow::Result<f64> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).with_context(|| format!("process {pid}"))?;
+    let stats =
+        threads.flatten().filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
+    Ok(seconds(stats.filter_map(|stat| parse_jit_ticks(&stat)).sum()))
 }
 
 /// A process's RSS in bytes, including mapped file pages.
@@ -104,8 +122,13 @@ fn parse_process_ticks(stat: &str) -> Option<u64> {
     Some(fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?)
 }
 
-/// Sums user, nice, system, irq, softirq and steal from the aggregate `cpu` line.
-fn parse_busy_ticks(stat: &str) -> Option<u64> {
+/// Linux truncates thread names such as `C2 CompilerThread0` to 15 bytes.
+fn parse_jit_ticks(stat: &str) -> Option<u64> {
+    parse_process_ticks(stat).filter(|_| stat.contains(" CompilerThre)"))
+}
+
+/// Sums some fields of the aggregate `cpu` line.
+fn parse_host_ticks(stat: &str, positions: &[usize]) -> Option<u64> {
     let fields: Vec<u64> = stat
         .lines()
         .next()?
@@ -113,7 +136,7 @@ fn parse_busy_ticks(stat: &str) -> Option<u64> {
         .split_ascii_whitespace()
         .map_while(|field| field.parse().ok())
         .collect();
-    [0, 1, 2, 5, 6, 7].into_iter().map(|field| fields.get(field).copied()).sum()
+    positions.iter().map(|position| fields.get(*position).copied()).sum()
 }
 
 fn seconds(ticks: u64) -> f64 {
@@ -133,7 +156,15 @@ mod tests {
 
     #[test]
     fn idle_and_iowait_are_not_busy() {
-        assert_eq!(parse_busy_ticks("cpu  1 2 3 1000 1000 4 5 6 0 0\ncpu0 9 9 9"), Some(21));
+        let stat = "cpu  1 2 3 1000 500 4 5 6 0 0\ncpu0 9 9 9";
+        assert_eq!(parse_host_ticks(stat, &BUSY_FIELDS), Some(21));
+        assert_eq!(parse_host_ticks(stat, &IDLE_FIELDS), Some(1500));
+    }
+
+    #[test]
+    fn only_compiler_threads_count_as_jit() {
+        let ticks = |name: &str| parse_jit_ticks(&format!("77 ({name}) S 1 77 77 0 -1 0 1 2 3 4 150 25 8"));
+        assert_eq!(["C1 CompilerThre", "C2 CompilerThre", "java"].map(ticks), [Some(175), Some(175), None]);
     }
 
     #[test]

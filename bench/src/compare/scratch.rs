@@ -12,7 +12,7 @@ pub(crate) struct ScratchDir(PathBuf);
 /// The PEM files of one self-signed certificate that nodes and clients share.
 pub(crate) struct TlsIdentity {
     pub keystore: String,
-    truststore: String,
+    pub truststore: String,
 }
 
 impl ScratchDir {
@@ -26,6 +26,12 @@ impl ScratchDir {
 
     pub fn path(&self) -> &Path {
         &self.0
+    }
+
+    /// The space that is available on the directory's file system.
+    pub fn free_bytes(&self) -> anyhow::Result<u64> {
+        let stats = rustix::fs::statvfs(self.path())?;
+        Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
     }
 
     pub fn file(&self, name: &str) -> String {

@@ -35,7 +35,7 @@ struct Measurement<'a> {
 pub(super) fn run(system: SystemUnderTest<'_>, load: Load, options: &Options) -> anyhow::Result<Sample> {
     let measurement = Measurement { options, load, scratch: ScratchDir::create(&options.tmpfs, "peak")? };
     // A tmpfs can be larger than the free memory. The factor covers the warm-up and the record headers.
-    let free = measurement.free_bytes()?.min(usage::available_memory()?) / 1_000_000;
+    let free = measurement.scratch.free_bytes()?.min(usage::available_memory()?) / 1_000_000;
     let needed = 2 * u64::from(options.megabytes);
     let tmpfs = options.tmpfs.display();
     ensure!(free >= needed, "{tmpfs} has room for {free} MB and needs {needed}; lower --megabytes");
@@ -125,7 +125,7 @@ impl Measurement<'_> {
     }
 
     fn measure_external(&self, external_broker: &ExternalBroker) -> anyhow::Result<LoadRun> {
-        let free = self.free_bytes()?;
+        let free = self.scratch.free_bytes()?;
         let load_run = self.measure_broker(&external_broker.target(self.options), &external_broker.pids)?;
         ensure!(
             load_run.cpu > load_run.outcome.cpu * MIN_CPU_FRACTION,
@@ -135,7 +135,7 @@ impl Measurement<'_> {
 
         // Wait for the background deletion, which would otherwise take CPU time from the next measurement.
         let deadline = Instant::now() + DELETION_TIMEOUT;
-        while free.saturating_sub(self.free_bytes()?) > load_run.outcome.bytes / 50 {
+        while free.saturating_sub(self.scratch.free_bytes()?) > load_run.outcome.bytes / 50 {
             if Instant::now() > deadline {
                 eprintln!("  the topic's files still exist {DELETION_TIMEOUT:?} after its deletion");
                 break;
@@ -183,10 +183,5 @@ impl Measurement<'_> {
 
     fn retention(&self) -> Option<&'static str> {
         (!self.options.no_retention).then_some(RETENTION_BYTES)
-    }
-
-    fn free_bytes(&self) -> anyhow::Result<u64> {
-        let stats = rustix::fs::statvfs(self.scratch.path())?;
-        Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
     }
 }

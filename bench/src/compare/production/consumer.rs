@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 
-use super::deployment::{Deployment, TIMEOUT, TOPIC};
+use super::deployment::{Deployment, TIMEOUT};
 use super::load::Load;
 use super::tool::{Tool, check_consumed, consumed_count};
 use crate::client::{ClientErrorLogger, Target};
@@ -34,12 +34,13 @@ struct Progress {
 }
 
 impl Consumer {
-    /// Starts a consumer of `records` records, and waits until it is reading.
+    /// Starts a consumer of `records` records, and waits until it is reading. The group is named after the
+    /// topic, so it continues where the previous consumer of that topic stopped.
     pub fn start(deployment: &Deployment, load: Load, records: u64) -> anyhow::Result<Self> {
         if deployment.is_floor() {
             Ok(Self::Floor)
         } else if load.sessionless {
-            let consumer = Librdkafka::start(&deployment.target)?;
+            let consumer = Librdkafka::start(&deployment.target, &deployment.topic())?;
             consumer.wait_for(load.partitions.into())?;
             Ok(Self::Sessionless(consumer))
         } else {
@@ -58,12 +59,12 @@ impl Consumer {
 }
 
 impl Librdkafka {
-    fn start(target: &Target) -> anyhow::Result<Self> {
+    fn start(target: &Target, topic: &str) -> anyhow::Result<Self> {
         let mut config = target.config();
-        config.set("group.id", "sessionless").set("auto.offset.reset", "earliest");
+        config.set("group.id", topic).set("auto.offset.reset", "earliest");
         let client: BaseConsumer<_> =
             config.create_with_context(ClientErrorLogger::new("consumer".to_owned()))?;
-        client.subscribe(&[TOPIC])?;
+        client.subscribe(&[topic])?;
 
         let progress = Arc::new(Progress::default());
         let shared = Arc::clone(&progress);
@@ -98,7 +99,9 @@ impl Drop for Librdkafka {
 fn start_tool(deployment: &Deployment, records: u64) -> anyhow::Result<Tool> {
     // The tool reports only when records arrive, so a longer interval could hide the first ones.
     let progress = "--show-detailed-stats --reporting-interval=1";
-    let arguments = format!("--num-records={records} --timeout={} {progress}", TIMEOUT.as_millis());
+    let group = deployment.topic();
+    let arguments =
+        format!("--group={group} --num-records={records} --timeout={} {progress}", TIMEOUT.as_millis());
     let mut consumer = deployment.tool("kafka-consumer-perf-test", &arguments)?;
 
     let deadline = Instant::now() + TIMEOUT;

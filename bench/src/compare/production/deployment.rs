@@ -12,6 +12,7 @@ use super::tool::Tool;
 use crate::client::Target;
 use crate::compare::floor_process::FloorProcess;
 use crate::compare::scratch::{ScratchDir, TlsIdentity};
+use crate::compare::store::wait_for;
 use crate::compare::{BrokerKind, BrokerOptions, Cluster};
 use crate::connection::Connection;
 
@@ -20,8 +21,11 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
 /// Apache Kafka rejects a request that creates 10,000 partitions.
 const PARTITIONS_PER_REQUEST: u32 = 5000;
 const NODES: u16 = 3;
-pub(super) const TOPIC: &str = "load";
-const SETTINGS: [(&str, &str); 3] = [
+pub(super) const PORTS_PER_CLUSTER: u16 = 3 * NODES;
+/// The disk space that a load must leave free.
+const RESERVED_BYTES: u64 = 1_000_000_000;
+const SETTINGS: [(&str, &str); 4] = [
+    ("log.segment.delete.delay.ms", "1000"),
     ("min.insync.replicas", "2"),
     ("offsets.topic.num.partitions", "3"),
     ("group.initial.rebalance.delay.ms", "0"),
@@ -44,6 +48,9 @@ pub(super) enum Server {
 pub(super) struct Deployment {
     nodes: Nodes,
     pub target: Target,
+    /// Numbers the topics, so that a new topic shares no name with a deleted one.
+    topic_number: u32,
+    identity: TlsIdentity,
     directory: ScratchDir,
 }
 
@@ -53,19 +60,24 @@ enum Nodes {
     Floor {
         nodes: Vec<FloorProcess>,
         reader: FloorProcess,
+        first_port: u16,
     },
 }
 
 impl Deployment {
-    /// Starts the nodes and creates the topic.
-    pub fn start(server: &Server, partitions: u32, client: &Path, disk: &Path) -> anyhow::Result<Self> {
-        let directory = ScratchDir::create(disk, "production")?;
+    /// Starts a deployment without a topic.
+    pub fn start(server: &Server, client: &Path, disk: &Path) -> anyhow::Result<Self> {
+        let first_port = match server {
+            Server::Broker { broker_options, .. } => broker_options.port,
+            Server::Floor { port } => *port,
+        };
+        let directory = ScratchDir::create(disk, &format!("production-{first_port}"))?;
         std::os::unix::fs::symlink(client, directory.file("ottla-tools"))?;
         let identity = TlsIdentity::create(&directory)?;
         let lines = identity.keystore_properties().map(|(key, value)| format!("{key}={value}\n")).concat();
         std::fs::write(directory.file("client.properties"), format!("security.protocol=SSL\n{lines}"))?;
 
-        match server {
+        let (nodes, bootstrap) = match server {
             Server::Broker { kind, broker_options, formatted } => {
                 let properties = [&SETTINGS[..], &identity.broker_properties()].concat();
                 let home = directory.path().join("node");
@@ -73,16 +85,30 @@ impl Deployment {
                 format_once(&mut cluster, formatted)?;
                 cluster.start(None)?;
 
-                let target = identity.target(cluster.bootstrap());
-                let mut deployment = Self { nodes: Nodes::Brokers(cluster), target, directory };
-                deployment.create_topic(partitions)?;
-                Ok(deployment)
+                let bootstrap = cluster.bootstrap();
+                (Nodes::Brokers(cluster), bootstrap)
             }
-            Server::Floor { port } => {
-                let nodes = start_floor(*port, partitions, &identity, &directory)?;
-                Ok(Self { nodes, target: identity.target(format!("127.0.0.1:{port}")), directory })
+            Server::Floor { .. } => {
+                let reader = FloorProcess::start(first_port + NODES, &identity, &[], None)?;
+                (Nodes::Floor { nodes: Vec::new(), reader, first_port }, format!("127.0.0.1:{first_port}"))
             }
-        }
+        };
+        Ok(Self { nodes, target: identity.target(bootstrap), topic_number: 0, identity, directory })
+    }
+
+    pub fn topic(&self) -> String {
+        format!("load{}", self.topic_number)
+    }
+
+    /// Fails unless the disk has room for all replicas of this many bytes.
+    pub fn check_space(&self, bytes: u64) -> anyhow::Result<()> {
+        let needed_mb = (bytes * u64::from(NODES) + RESERVED_BYTES) / 1_000_000;
+        let free_mb = self.directory.free_bytes()? / 1_000_000;
+        ensure!(
+            needed_mb <= free_mb,
+            "the load needs {needed_mb} MB on --disk, but {free_mb} MB are free; lower --seconds or --peak-mb"
+        );
+        Ok(())
     }
 
     pub fn is_floor(&self) -> bool {
@@ -93,7 +119,7 @@ impl Deployment {
     pub fn pids(&mut self) -> anyhow::Result<Vec<u32>> {
         match &mut self.nodes {
             Nodes::Brokers(cluster) => cluster.pids(),
-            Nodes::Floor { nodes, reader } => {
+            Nodes::Floor { nodes, reader, .. } => {
                 reader.pid()?;
                 nodes.iter_mut().map(FloorProcess::pid).collect()
             }
@@ -107,14 +133,20 @@ impl Deployment {
             name.to_owned(),
             format!("--bootstrap-server={}", self.target.bootstrap),
             format!("--command-config={}", self.directory.file("client.properties")),
-            format!("--topic={TOPIC}"),
+            format!("--topic={}", self.topic()),
         ];
         command.extend(arguments.split_whitespace().map(str::to_owned));
         Tool::spawn(&command, &self.directory.path().join(format!("{name}.log")))
     }
 
     /// Creates the topic and waits until all ISRs are full.
-    fn create_topic(&mut self, partitions: u32) -> anyhow::Result<()> {
+    pub fn create_topic(&mut self, partitions: u32) -> anyhow::Result<()> {
+        self.topic_number += 1;
+        // The floor has no topics, so its nodes start and stop with their partitions.
+        if let Nodes::Floor { nodes, first_port, .. } = &mut self.nodes {
+            *nodes = start_floor(*first_port, partitions, &self.identity, &self.directory)?;
+            return Ok(());
+        }
         self.wait_for_isrs(0)?;
 
         let mut count = 0;
@@ -124,6 +156,27 @@ impl Deployment {
             let mut tool = self.tool("kafka-topics", &format!("{action} --partitions={count}"))?;
             tool.finish(TIMEOUT).context("creating the topic")?;
             self.wait_for_isrs(count)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the topic and waits until its files are gone, so that no measurement includes their removal.
+    pub fn delete_topic(&mut self) -> anyhow::Result<()> {
+        let log_dirs: Vec<_> = match &mut self.nodes {
+            Nodes::Brokers(cluster) => cluster.nodes().map(|node| node.home().join("data")).collect(),
+            Nodes::Floor { nodes, .. } => {
+                nodes.clear();
+                return Ok(std::fs::remove_dir_all(self.directory.file("floor"))?);
+            }
+        };
+        self.tool("kafka-topics", "--delete")?.finish(TIMEOUT).context("deleting the topic")?;
+
+        let prefix = format!("{}-", self.topic());
+        for log_dir in &log_dirs {
+            wait_for("the removal of the topic's files", || {
+                let mut entries = std::fs::read_dir(log_dir)?.flatten();
+                Ok(!entries.any(|entry| entry.file_name().to_string_lossy().starts_with(&prefix)))
+            })?;
         }
         Ok(())
     }
@@ -184,17 +237,16 @@ fn start_floor(
     partitions: u32,
     identity: &TlsIdentity,
     home: &ScratchDir,
-) -> anyhow::Result<Nodes> {
+) -> anyhow::Result<Vec<FloorProcess>> {
     let ports = first_port..first_port + NODES;
-    let reader = FloorProcess::start(ports.end, identity, &[], None)?;
     let nodes = ports.clone().map(|port| {
         let mut arguments = vec![
-            format!("--directory={}", home.file(&port.to_string())),
+            format!("--directory={}", home.file(&format!("floor/{port}"))),
             format!("--partitions={partitions}"),
             format!("--reader={}", ports.end),
         ];
         arguments.extend(ports.clone().filter(|peer| *peer != port).map(|peer| format!("--copies={peer}")));
         FloorProcess::start(port, identity, &arguments, None)
     });
-    Ok(Nodes::Floor { nodes: nodes.collect::<anyhow::Result<_>>()?, reader })
+    nodes.collect()
 }

@@ -1,40 +1,46 @@
-//! The steps of one measurement.
+//! The steps of one measurement, and the warnings about its validity.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context as _;
 
 use super::Options;
-use super::consumer::Consumer;
-use super::deployment::{Deployment, TIMEOUT};
+use super::deployment::Deployment;
 use super::load::{Load, Rate};
+use super::meter::{Usage, with_usage};
 use super::report::{Metric, Sample};
-use super::tool::ProducerSummary;
+use super::round::{self, RECORD_BYTES, Round, fixed_rate, prime, records_in};
+use super::warm_up::WarmUp;
 use crate::compare::GIB;
 use crate::load::MB;
-use crate::usage::{MemoryPeak, total_cpu_seconds};
 
-const RECORD_BYTES: u64 = 1024;
+/// A waiting cluster that uses more cores causes a warning.
+pub(super) const MAX_WAITING_CORES: f64 = 0.1;
+/// With fewer idle cores, the machine counts as saturated.
+const MIN_IDLE_CORES: f64 = 0.5;
 /// A producer below this fraction of its rate causes a warning.
 const MIN_RATE: f64 = 0.95;
 /// A consumer that finishes later than this after the producer causes a warning.
 const MAX_LAG: Duration = Duration::from_secs(2);
+/// An idle cluster uses too few clock ticks to show whether it is steady.
+const IDLE_WARM_UP_SECONDS: u16 = 30;
 
-pub(super) fn run(deployment: &mut Deployment, load: Load, options: &Options) -> anyhow::Result<Sample> {
-    let records = |mb: u16| (u64::from(mb) * 1_000_000).div_ceil(RECORD_BYTES);
-    let mut sample = match load.rate {
-        Rate::Idle => measure_idle(deployment, load.partitions, options),
-        Rate::Peak => measure_under_load(deployment, load, None, [records(options.peak_mb); 2]),
-        Rate::Fixed(mb) => {
-            let seconds = [u64::from(options.warm_up), u64::from(options.seconds) + 1];
-            measure_under_load(
-                deployment,
-                load,
-                Some(records(mb)),
-                seconds.map(|duration| duration * records(mb)),
-            )
-        }
-    }?;
+/// Measures on a new topic. `waiting` has the processes of another cluster that is running without load.
+pub(super) fn run(
+    deployment: &mut Deployment,
+    load: Load,
+    warm_up: &mut WarmUp,
+    waiting: &[u32],
+    options: &Options,
+) -> anyhow::Result<Sample> {
+    deployment.create_topic(load.partitions)?;
+    let mut sample = if load.rate == Rate::Idle {
+        measure_idle(deployment, load.partitions, waiting, options)?
+    } else {
+        warm_up.run(deployment, load, options).context("warm-up")?;
+        let round = round::run(deployment, load, measured_records(load, warm_up, options), waiting)?;
+        load_sample(load, &round, warm_up, options)
+    };
 
     if let Err(error) = deployment.check_isrs(load.partitions) {
         sample.warnings.push(format!("after the measurement: {error:#}"));
@@ -42,92 +48,104 @@ pub(super) fn run(deployment: &mut Deployment, load: Load, options: &Options) ->
     Ok(sample)
 }
 
-fn measure_idle(deployment: &mut Deployment, partitions: u32, options: &Options) -> anyhow::Result<Sample> {
+fn measure_idle(
+    deployment: &mut Deployment,
+    partitions: u32,
+    waiting: &[u32],
+    options: &Options,
+) -> anyhow::Result<Sample> {
     prime(deployment, partitions)?;
-    std::thread::sleep(Duration::from_secs(options.warm_up.into()));
-    let ((), cpu, rss) = with_usage(deployment, |_| {
+    std::thread::sleep(Duration::from_secs(options.warm_up.unwrap_or(IDLE_WARM_UP_SECONDS).into()));
+
+    let ((), usage) = with_usage(deployment, waiting, |_| {
         std::thread::sleep(Duration::from_secs(options.seconds.into()));
         Ok(())
     })?;
-    let values = [(Metric::Cores, cpu / f64::from(options.seconds)), (Metric::RssMb, rss)];
-    Ok(Sample { values: values.into(), warnings: Vec::new() })
+    Ok(usage_sample(Rate::Idle, &usage))
 }
 
-/// `rate` is in records per second, and `warm_up` and `measured` are record counts.
-fn measure_under_load(
-    deployment: &mut Deployment,
-    load: Load,
-    rate: Option<u64>,
-    [warm_up, measured]: [u64; 2],
-) -> anyhow::Result<Sample> {
-    prime(deployment, load.partitions)?;
-    let total = u64::from(load.partitions) + warm_up + measured;
-    let mut consumer = Consumer::start(deployment, load, total)?;
-    produce(deployment, warm_up, rate, "").context("warm-up")?;
+fn measured_records(load: Load, warm_up: &WarmUp, options: &Options) -> u64 {
+    let seconds = u64::from(options.seconds);
+    match (fixed_rate(load), options.peak_mb) {
+        (Some(rate), _) => rate * (seconds + 1),
+        (None, Some(megabytes)) => records_in(megabytes),
+        // The producer takes a count, not a duration. The margin allows for a faster run.
+        (None, None) => warm_up.peak_rate() * seconds * 6 / 5,
+    }
+}
 
-    let ((produced, lag), cpu, rss) = with_usage(deployment, |deployment| {
-        // The first second includes the TLS handshakes, which would determine the p99 of a short run.
-        let produced =
-            produce(deployment, measured, rate, &format!("--warmup-records={}", rate.unwrap_or(0)))?;
-        let end = Instant::now();
-        consumer.finish(total)?;
-        Ok((produced, end.elapsed()))
-    })?;
-
+fn load_sample(load: Load, round: &Round, warm_up: &WarmUp, options: &Options) -> Sample {
+    let Round { records, produced, lag, usage } = round;
     let achieved_rate = produced.records_per_second * RECORD_BYTES as f64 / MB;
-    let mut warnings = Vec::new();
-    if rate.is_some_and(|rate| produced.records_per_second < rate as f64 * MIN_RATE) {
+    let Sample { mut values, mut warnings } = usage_sample(load.rate, usage);
+    values.extend([
+        (Metric::CpuSecondsPerGib, usage.cpu_seconds() * GIB / (records * RECORD_BYTES) as f64),
+        (Metric::MbPerSecond, achieved_rate),
+        (Metric::P99Ms, produced.p99_ms),
+        (Metric::WarmUpSeconds, warm_up.seconds()),
+        (Metric::MeasuredSeconds, usage.seconds),
+    ]);
+
+    if fixed_rate(load).is_some_and(|rate| produced.records_per_second < rate as f64 * MIN_RATE) {
         warnings.push(format!("the producer reached only {achieved_rate:.2} MB/s"));
     }
-    if lag > MAX_LAG {
+    if *lag > MAX_LAG {
         warnings.push(format!("the consumer finished {lag:.1?} after the producer"));
     }
 
-    let values = [
-        (Metric::CpuSecondsPerGib, cpu * GIB / (measured * RECORD_BYTES) as f64),
-        (Metric::MbPerSecond, achieved_rate),
-        (Metric::P99Ms, produced.p99_ms),
-        (Metric::RssMb, rss),
+    let is_timed = load.rate != Rate::Peak || options.peak_mb.is_none();
+    if is_timed && options.warm_up.is_none() && !warm_up.is_steady() {
+        warnings
+            .push(format!("CPU use was not steady after {:.0} s; raise --max-warm-up", warm_up.seconds()));
+    }
+    if is_timed && usage.seconds < f64::from(options.seconds) {
+        warnings.push(format!("the measurement took only {:.1} s", usage.seconds));
+    }
+    Sample { values, warnings }
+}
+
+fn usage_sample(rate: Rate, usage: &Usage) -> Sample {
+    let Usage { node_cores, jit_cores, waiting_cores, idle_cores, peak_rss_mb, .. } = *usage;
+    let values = vec![
+        (Metric::Cores, node_cores),
+        (Metric::RssMb, peak_rss_mb),
+        (Metric::IdleCores, idle_cores),
+        (Metric::JitCores, jit_cores),
+        (Metric::WaitingCores, waiting_cores),
     ];
-    Ok(Sample { values: values.into(), warnings })
+
+    let mut warnings = Vec::new();
+    if rate != Rate::Peak && idle_cores < MIN_IDLE_CORES {
+        warnings.push(format!("saturated, with {idle_cores:.2} cores idle; compare CPU at a lighter load"));
+    }
+    if rate == Rate::Peak && idle_cores >= MIN_IDLE_CORES {
+        warnings.push(format!("{idle_cores:.2} cores were idle; the disk or a client may limit the peak"));
+    }
+    if usage.is_compiling() {
+        warnings.push(format!("JIT compilers used {jit_cores:.2} of the nodes' {node_cores:.2} cores"));
+    }
+    if waiting_cores > MAX_WAITING_CORES {
+        warnings.push(format!("the waiting cluster used {waiting_cores:.2} cores; omit --reuse-apache"));
+    }
+    Sample { values, warnings }
 }
 
-/// Writes a record to each partition. A new partition has a full ISR before its logs exist, so only an
-/// acknowledgment shows that it is ready. `batch.size=1` makes the sticky partitioner switch partitions after
-/// each record.
-fn prime(deployment: &mut Deployment, partitions: u32) -> anyhow::Result<()> {
-    produce(deployment, partitions.into(), None, "--command-property batch.size=1").context("first write")?;
-    deployment.wait_for_isrs(partitions)
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// The tool's defaults are Java's: `acks=all`, idempotence, `batch.size=16384` and `linger.ms=5`.
-fn produce(
-    deployment: &Deployment,
-    records: u64,
-    rate: Option<u64>,
-    extra_arguments: &str,
-) -> anyhow::Result<ProducerSummary> {
-    let throughput = rate.map_or_else(|| "-1".to_owned(), |rate| rate.to_string());
-    let arguments = format!(
-        "--num-records={records} --record-size={RECORD_BYTES} --throughput={throughput} {extra_arguments}"
-    );
-    // Allows half of a fixed rate, or about 5 MB/s at peak.
-    let timeout = TIMEOUT + Duration::from_secs(2 * records / rate.unwrap_or(10_000));
-    let mut producer = deployment.tool("kafka-producer-perf-test", &arguments)?;
-    ProducerSummary::parse(&producer.finish(timeout).context("producer")?, records)
-}
+    #[test]
+    fn conditions_that_distort_a_comparison_are_flagged() {
+        let warnings = |rate, usage: Usage| usage_sample(rate, &usage).warnings.concat();
+        let fixed = Rate::Fixed(10);
+        let light = Usage { node_cores: 1.0, idle_cores: 0.5, ..Usage::default() };
+        let saturated = Usage { idle_cores: 0.4, ..light };
 
-/// Returns the result of `step`, and the nodes' CPU seconds and peak RSS in MB during it.
-fn with_usage<T>(
-    deployment: &mut Deployment,
-    step: impl FnOnce(&Deployment) -> anyhow::Result<T>,
-) -> anyhow::Result<(T, f64, f64)> {
-    let before = total_cpu_seconds(&deployment.pids()?)?;
-    let memory = MemoryPeak::start(deployment.pids()?);
-    let result = step(deployment);
-    let after = deployment.pids().and_then(|pids| total_cpu_seconds(&pids));
-    let rss = memory.finish() as f64 / MB;
-    // A node's exit is reported first, because it explains a client's failure.
-    let cpu = after? - before;
-    Ok((result?, cpu, rss))
+        assert_eq!(warnings(fixed, light), "");
+        assert_eq!(warnings(Rate::Peak, saturated), "");
+        assert!(warnings(fixed, saturated).contains("saturated"));
+        assert!(warnings(Rate::Peak, light).contains("limit the peak"));
+        assert!(warnings(fixed, Usage { jit_cores: 0.1, ..light }).contains("JIT"));
+        assert!(warnings(fixed, Usage { waiting_cores: 0.2, ..light }).contains("waiting"));
+    }
 }

@@ -1,15 +1,19 @@
 //! Measures a production-like cluster: three nodes, three replicas, mTLS and one consumer group.
 //!
 //! The contenders (systems under test) are Ottla and, optionally, Apache Kafka, an earlier Ottla build and
-//! the floor, a minimal baseline server. `--pairs` is the number of rounds, each of which measures every
-//! contender. Every measurement uses a new cluster and the same client binary.
+//! the floor, a minimal baseline server. Each of the `--pairs` measures every contender. Every measurement
+//! uses a new topic and the same client binary.
 
 mod consumer;
 mod deployment;
 mod load;
 mod measure;
+mod meter;
 mod report;
+mod round;
+mod runner;
 mod tool;
+mod warm_up;
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -18,13 +22,14 @@ use anyhow::Context as _;
 use clap::value_parser;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use self::deployment::{Deployment, Server};
+use self::deployment::{PORTS_PER_CLUSTER, Server};
 use self::load::{Load, Rate};
 use self::report::{Contender, Report};
+use self::runner::Runner;
 use super::scratch::ScratchDir;
 use super::{BrokerKind, BrokerOptions};
 
-const LOADS: &str = "10x1,1000x1,10000x1,5000xidle,100x10,100xpeak,1000x1-sessionless";
+const LOADS: &str = "10x1,1000x1,10000x1,5000xidle,100x10,100x10-batched,100xpeak,1000x1-sessionless";
 
 /// What to run.
 #[derive(Debug, Clone, clap::Args)]
@@ -35,6 +40,9 @@ pub struct Options {
     /// Also measure Apache Kafka, from the directory printed by tests/setup.sh
     #[arg(long, value_name = "DIR")]
     peers: Option<PathBuf>,
+    /// Keep one Apache Kafka cluster running on nine more ports, so that its JVMs stay warm
+    #[arg(long, requires = "peers")]
+    reuse_apache: bool,
     /// Also measure this earlier ottla-broker
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
@@ -47,8 +55,8 @@ pub struct Options {
     /// Measure nothing, and write one report from these production.json files
     #[arg(long, value_name = "FILE", num_args = 1..)]
     merge: Vec<PathBuf>,
-    /// Loads as PARTITIONSxRATE, where RATE is a number of MB/s, idle or peak. With the suffix -sessionless,
-    /// the consumer is librdkafka
+    /// Loads as PARTITIONSxRATE, where RATE is a number of MB/s, idle or peak. With the suffix -batched,
+    /// batches have up to 256 KiB. With -sessionless, the consumer is librdkafka
     #[arg(long, value_delimiter = ',', default_value = LOADS)]
     #[arg(default_value_if("quick", "true", "10x1,100x1,100xpeak"))]
     loads: Vec<Load>,
@@ -56,18 +64,21 @@ pub struct Options {
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..))]
     #[arg(default_value_if("quick", "true", "1"))]
     pairs: u16,
-    /// Seconds of warm-up before each fixed-rate or idle measurement
-    #[arg(long, default_value_t = 30, value_parser = value_parser!(u16).range(1..))]
+    /// Seconds of warm-up (default: until CPU use is steady, or 30 for an idle load)
+    #[arg(long, value_parser = value_parser!(u16).range(1..))]
     #[arg(default_value_if("quick", "true", "1"))]
-    warm_up: u16,
-    /// Seconds of each fixed-rate or idle measurement
-    #[arg(long, default_value_t = 15, value_parser = value_parser!(u16).range(1..))]
+    warm_up: Option<u16>,
+    /// Maximum seconds that a cluster runs a load until its CPU use is steady
+    #[arg(long, default_value_t = 300, value_parser = value_parser!(u16).range(1..))]
+    max_warm_up: u16,
+    /// Seconds of each measurement
+    #[arg(long, default_value_t = 30, value_parser = value_parser!(u16).range(1..))]
     #[arg(default_value_if("quick", "true", "2"))]
     seconds: u16,
-    /// MB that a peak load writes, once as warm-up and once measured
-    #[arg(long, default_value_t = 400, value_parser = value_parser!(u16).range(1..))]
+    /// MB that a peak load writes, once as warm-up and once measured (default: enough for --seconds)
+    #[arg(long, value_parser = value_parser!(u16).range(1..))]
     #[arg(default_value_if("quick", "true", "20"))]
-    peak_mb: u16,
+    peak_mb: Option<u16>,
     /// First of nine ports on 127.0.0.1
     #[arg(long, default_value_t = 23_100, value_parser = value_parser!(u16).range(1..=65_527))]
     port: u16,
@@ -79,7 +90,7 @@ pub struct Options {
     output: PathBuf,
 }
 
-/// Runs all rounds, writes the results after each load, and prints the final table.
+/// Runs all pairs, writes the results after each load, and prints the final table.
 ///
 /// # Errors
 ///
@@ -111,18 +122,17 @@ fn measure_all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
 
-    for round in 1..=options.pairs {
+    let mut runner = Runner::new(options, &client);
+    for pair in 1..=options.pairs {
         for &load in &options.loads {
             for (contender, server) in &contenders {
                 if *contender == Contender::Floor && (load.rate == Rate::Idle || load.sessionless) {
                     continue;
                 }
 
-                eprintln!("pair {round} of {}: {load}, {}", options.pairs, contender.name());
+                eprintln!("pair {pair} of {}: {load}, {}", options.pairs, contender.name());
                 let start = Instant::now();
-                let sample = Deployment::start(server, load.partitions, &client, &options.disk)
-                    .and_then(|mut deployment| measure::run(&mut deployment, load, options));
-                report.add(round, load, *contender, sample);
+                report.add(pair, load, *contender, runner.measure(*contender, server, load));
                 eprintln!("  took {:.1?}", start.elapsed());
             }
             report.write(&options.output)?;
@@ -140,7 +150,10 @@ fn contenders(options: &Options, current: BrokerOptions) -> anyhow::Result<Vec<(
 
     let mut all = vec![broker(Contender::Ottla, BrokerKind::Ottla, current.clone())?];
     if let Some(kafka_install_dir) = &options.peers {
-        let broker_options = BrokerOptions { peers: resolve(kafka_install_dir)?, ..current.clone() };
+        let offset = if options.reuse_apache { PORTS_PER_CLUSTER } else { 0 };
+        options.port.checked_add(offset + PORTS_PER_CLUSTER - 1).context("too few ports; lower --port")?;
+        let port = options.port + offset;
+        let broker_options = BrokerOptions { peers: resolve(kafka_install_dir)?, port, ..current.clone() };
         all.push(broker(Contender::Apache, BrokerKind::Apache, broker_options)?);
     }
     if let Some(earlier_binary) = &options.before {

@@ -35,6 +35,11 @@ pub(super) enum Metric {
     MbPerSecond,
     P99Ms,
     RssMb,
+    IdleCores,
+    JitCores,
+    WaitingCores,
+    WarmUpSeconds,
+    MeasuredSeconds,
 }
 
 /// The result of one measurement.
@@ -87,6 +92,11 @@ impl Metric {
             Self::MbPerSecond => "MB/s reached",
             Self::P99Ms => "p99 ms",
             Self::RssMb => "RSS MB",
+            Self::IdleCores => "idle cores of the machine",
+            Self::JitCores => "cores of the JIT compilers",
+            Self::WaitingCores => "cores of the waiting Apache Kafka",
+            Self::WarmUpSeconds => "warm-up s",
+            Self::MeasuredSeconds => "measured s",
         }
     }
 
@@ -94,7 +104,7 @@ impl Metric {
         let median = median(values)?;
         let (min, max) = range(values);
         // An idle cluster uses only hundredths of a core.
-        Some(if self == Self::Cores {
+        Some(if matches!(self, Self::Cores | Self::JitCores | Self::WaitingCores) {
             format!("{median:.3} ({min:.3}–{max:.3})")
         } else {
             format_with_range(median, values)
@@ -104,10 +114,10 @@ impl Metric {
 
 impl Report {
     /// Records a result and prints it as progress.
-    pub fn add(&mut self, round: u16, load: Load, contender: Contender, sample: anyhow::Result<Sample>) {
+    pub fn add(&mut self, pair: u16, load: Load, contender: Contender, sample: anyhow::Result<Sample>) {
         let log_and_label = |text: String| {
             eprintln!("  {text}");
-            format!("{}, {load}, pair {round}: {text}", contender.name())
+            format!("{}, {load}, pair {pair}: {text}", contender.name())
         };
 
         match sample {
@@ -236,7 +246,10 @@ impl Report {
 
     fn cpu_by_partitions(&self, contender: Contender) -> Vec<(f64, f64)> {
         let rows = self.rows.iter().filter(|((load, metric), _)| {
-            load.rate == Rate::Fixed(1) && !load.sessionless && *metric == Metric::CpuSecondsPerGib
+            load.rate == Rate::Fixed(1)
+                && !load.sessionless
+                && !load.batched
+                && *metric == Metric::CpuSecondsPerGib
         });
         rows.filter_map(|((load, _), row)| Some((load.partitions.into(), median(row.get(&contender)?)?)))
             .collect()
@@ -249,7 +262,7 @@ impl Report {
     /// The median CPU at 1 MB/s by partition count, relative to 10 partitions.
     fn scaling(&self, contender: Contender) -> BTreeMap<u32, f64> {
         let cpu = |partitions| {
-            let load = Load { sessionless: false, partitions, rate: Rate::Fixed(1) };
+            let load = Load { sessionless: false, batched: false, partitions, rate: Rate::Fixed(1) };
             median(self.rows.get(&(load, Metric::CpuSecondsPerGib))?.get(&contender)?)
         };
         let counts = self.rows.keys().map(|(load, _)| load.partitions).filter(|count| *count != 10);
@@ -305,7 +318,11 @@ mod tests {
     #[test]
     fn merged_samples_are_pooled_and_only_comparable_loads_are_plotted() {
         let mut merged = report(&[(Ottla, "1000x1", 90.0), (Ottla, "10x1", 100.0), (Ottla, "10x10", 5.0)]);
-        let other = report(&[(Ottla, "10x1", 300.0), (Ottla, "1000x1-sessionless", 900.0)]);
+        let other = report(&[
+            (Ottla, "10x1", 300.0),
+            (Ottla, "1000x1-sessionless", 900.0),
+            (Ottla, "10x1-batched", 9.0),
+        ]);
         merged.merge(&other.json().to_string()).unwrap();
         assert_eq!(merged.cpu_by_partitions(Ottla), [(10.0, 200.0), (1000.0, 90.0)]);
         assert!(merged.check().is_ok());

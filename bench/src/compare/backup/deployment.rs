@@ -13,7 +13,7 @@ use tokio::runtime::Runtime;
 use super::Options;
 use crate::compare::node::CLUSTER_ID;
 use crate::compare::scratch::ScratchDir;
-use crate::compare::store::minio::{KEY_PREFIX, Minio};
+use crate::compare::store::server::{KEY_PREFIX, StoreServer};
 use crate::compare::store::{as_str_pairs, wait_for, wait_for_brokers};
 use crate::compare::{BrokerKind, BrokerOptions, Cluster, Node, READY_TIMEOUT};
 
@@ -33,11 +33,11 @@ pub(super) struct Broker {
     pub home: ScratchDir,
 }
 
-/// A MinIO server that stores one backup.
+/// An object store with one backup.
 pub(super) struct Bucket {
     pub client: Arc<dyn Store>,
     pub runtime: Runtime,
-    pub minio: Minio,
+    pub store: StoreServer,
 }
 
 pub(super) struct BackedUpBroker {
@@ -95,11 +95,11 @@ impl Broker {
 
 impl Bucket {
     fn start(options: &Options, name: &str) -> anyhow::Result<Self> {
-        let home = ScratchDir::create(&options.tmpfs, &format!("minio-{name}"))?;
-        let minio = Minio::start(&options.broker_options, home, options.store_priority)?;
-        minio.proxy.set_delay(options.delay_ms);
+        let home = ScratchDir::create(&options.tmpfs, &format!("store-{name}"))?;
+        let store = StoreServer::start(options.store, &options.broker_options, home, options.store_priority)?;
+        store.endpoint.set_delay(options.delay_ms);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { client: minio.client()?, runtime, minio })
+        Ok(Self { client: store.client()?, runtime, store })
     }
 
     /// The keys in one directory of the backup.
@@ -117,7 +117,7 @@ impl BackedUpBroker {
         cpu: Option<usize>,
     ) -> anyhow::Result<Self> {
         let bucket = Bucket::start(options, name)?;
-        let mut properties = bucket.minio.properties("ottla.backup.store.");
+        let mut properties = bucket.store.properties("ottla.backup.store.");
         properties.push(("ottla.backup.enable".to_owned(), "true".to_owned()));
         Ok(Self { broker: Broker::start(options, role, cpu, &properties)?, bucket })
     }
@@ -131,13 +131,13 @@ impl BackedUpBroker {
         let newest = self.newest_restore_point()?;
         self.wait_for_restore_point_after(newest)?;
         let before = self.bucket.list("points")?.len();
-        self.bucket.minio.proxy.take_traffic();
+        self.bucket.store.endpoint.take_traffic();
 
         let (result, bytes) = load(&mut self.broker)?;
         let restore_points_under_load = self.bucket.list("points")?.len() - before;
         self.wait_until_backed_up()?;
 
-        let traffic = self.bucket.minio.proxy.take_traffic();
+        let traffic = self.bucket.store.endpoint.take_traffic();
         let restore_points = self.bucket.list("points")?.len() - before;
         let puts = traffic.puts;
         let uploaded = traffic.uploaded as f64;

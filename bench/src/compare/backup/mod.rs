@@ -13,6 +13,7 @@ use clap::value_parser;
 
 use super::BrokerOptions;
 use super::store::report::Report;
+use super::store::server::StoreKind;
 use crate::load::Priority;
 
 /// The default of `ottla.backup.interval.ms`.
@@ -32,7 +33,12 @@ pub struct Options {
         value_delimiter = ',',
         default_value = "latency,transactions,puts,upload,recovery,download"
     )]
+    #[arg(default_value_if("store", "discard", "latency"))]
+    #[arg(default_value_if("store", "discard-tls", "latency"))]
     measures: Vec<Measure>,
+    /// The object store. A discarding store supports only the latency measure
+    #[arg(long, value_enum, default_value = "minio")]
+    store: StoreKind,
     /// Number of alternating pairs
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u16).range(1..))]
     pairs: u16,
@@ -42,7 +48,7 @@ pub struct Options {
     /// Milliseconds added to every store request
     #[arg(long, default_value_t = 50)]
     delay_ms: u16,
-    /// CPU scheduling priority of MinIO and its proxy
+    /// CPU scheduling priority of the store
     #[arg(long, value_enum, default_value = "idle")]
     store_priority: Priority,
     /// Seconds of each measured load. Use a multiple of the backup interval, 5 seconds
@@ -102,6 +108,11 @@ enum Measure {
 ///
 /// Fails if any benchmark fails, after running the remaining ones.
 pub fn run(mut options: Options) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        options.store == StoreKind::Minio || matches!(options.measures.as_slice(), [Measure::Latency]),
+        "a discarding store supports only --measures latency; use --store minio for the others"
+    );
+
     if options.quick {
         (options.pairs, options.seconds, options.producers) = (1, INTERVAL_SECONDS, 1);
         (options.latency_rate, options.puts_rate, options.partitions, options.backup_mb) = (1, 1, 300, 5);
@@ -110,7 +121,8 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
 
     let options = &options;
     let mut cached_backup = None;
-    Report::collect(&options.output, "backup", &options.measures, |measure, report| {
+    let name = options.store.report_name("backup");
+    Report::collect(&options.output, &name, &options.measures, |measure, report| {
         let measure = match measure {
             Measure::Latency => return overhead::latency(options, report),
             Measure::Transactions => return overhead::transactions(options, report),

@@ -57,34 +57,34 @@ pub(super) fn download(options: &Options, backup: &StoredBackup, report: &mut Re
 impl StoredBackup {
     pub fn write(options: &Options, name: &str, megabytes: u32) -> anyhow::Result<Self> {
         let mut source = BackedUpBroker::start(options, name, ComparisonRole::Measured, None)?;
-        source.bucket.minio.proxy.set_delay(0);
+        source.bucket.store.endpoint.set_delay(0);
 
         let partition = Partition::write(&mut source.broker.cluster, TOPIC, megabytes, SEGMENT_BYTES)?;
         source.wait_until_backed_up()?;
 
         let log_bytes: u64 = segments(&partition.directory)?.values().sum();
-        let uploaded = source.bucket.minio.proxy.take_traffic().uploaded;
+        let uploaded = source.bucket.store.endpoint.take_traffic().uploaded;
         ensure!(uploaded >= log_bytes, "the log has {log_bytes} bytes, but only {uploaded} were uploaded");
 
-        source.bucket.minio.proxy.set_delay(options.delay_ms);
+        source.bucket.store.endpoint.set_delay(options.delay_ms);
         Ok(Self { end_offset: partition.end_offset()?, log_bytes, bucket: source.bucket })
     }
 
     /// Starts a restoring broker on an empty disk. Returns the broker, the partition that it will restore,
     /// and the start time.
     fn restore(&self, options: &Options) -> anyhow::Result<(Broker, Partition, Instant)> {
-        let Bucket { client, runtime, minio } = &self.bucket;
+        let Bucket { client, runtime, store } = &self.bucket;
         // Delete the restore plan that the previous, killed broker left in the bucket.
         runtime.block_on(client.delete(&self.bucket.list("restores")?))?;
 
-        let mut properties = minio.properties("ottla.restore.store.");
+        let mut properties = store.properties("ottla.restore.store.");
         properties.push(("ottla.restore.brokers".to_owned(), "1".to_owned()));
         let mut broker = Broker::format(options, ComparisonRole::Measured, NEW_CLUSTER_ID, &properties)?;
         let node = broker.node()?;
         let partition =
             Partition { topic: TOPIC.into(), leader: node.address(), directory: directory(node, TOPIC) };
 
-        minio.proxy.take_traffic();
+        store.endpoint.take_traffic();
         let start = Instant::now();
         node.start(None)?;
         Ok((broker, partition, start))
@@ -129,7 +129,7 @@ impl StoredBackup {
         let began = time_of("the download to start", &mut || staging.exists() || is_complete())?;
         ensure!(!is_complete(), "the download was too short to time; raise --backup-mb");
         let received = time_of("the store to send the log", &mut || {
-            bytes += self.bucket.minio.proxy.take_traffic().downloaded;
+            bytes += self.bucket.store.endpoint.take_traffic().downloaded;
             bytes >= self.log_bytes
         })?;
         let synced = time_of("the restored segments", &mut || is_complete() && !staging.exists())?;

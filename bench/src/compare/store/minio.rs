@@ -1,41 +1,31 @@
-//! Runs MinIO on loopback behind a proxy that adds latency, to emulate a remote object store.
+//! Runs MinIO on loopback.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::process::Child;
-use std::sync::Arc;
 
 use anyhow::ensure;
-use ottla_store::{Store, StoreConfig};
 
-use super::proxy::DelayProxy;
-use super::wait_for;
+use super::{BUCKET, SECRET, USER, wait_for};
 use crate::compare::scratch::ScratchDir;
 use crate::compare::{BrokerOptions, READY_TIMEOUT, child_command};
 use crate::load::Priority;
 
-pub(crate) const KEY_PREFIX: &str = "bench/";
-const BUCKET: &str = "kafka";
-const USER: &str = "ottla";
-const SECRET: &str = "ottla-secret";
-
-/// The server is killed and its objects are deleted on drop.
-pub(crate) struct Minio {
-    pub proxy: DelayProxy,
+/// The server is killed on drop.
+pub(super) struct Minio {
+    pub address: SocketAddr,
     process: Child,
-    home: ScratchDir,
 }
 
 impl Minio {
     pub fn start(
         broker_options: &BrokerOptions,
-        home: ScratchDir,
+        home: &ScratchDir,
         priority: Priority,
     ) -> anyhow::Result<Self> {
         std::fs::create_dir_all(home.path().join("data").join(BUCKET))?;
         let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
-        let proxy = DelayProxy::start(address, priority)?;
 
         let log = File::create(home.file("log"))?;
         let wrapper = match priority {
@@ -55,31 +45,13 @@ impl Minio {
             .stderr(log)
             .spawn()?;
 
-        let mut minio = Self { proxy, process, home };
+        let mut minio = Self { address, process };
         wait_for("MinIO", || {
-            let log = minio.home.file("log");
+            let log = home.file("log");
             ensure!(minio.process.try_wait()?.is_none(), "it exited:\n{}", std::fs::read_to_string(log)?);
             Ok(is_healthy(address).unwrap_or(false))
         })?;
         Ok(minio)
-    }
-
-    /// A client that uses the proxy.
-    pub fn client(&self) -> anyhow::Result<Arc<dyn Store>> {
-        Ok(ottla_store::open(&StoreConfig::parse(&self.properties("").into_iter().collect())?)?)
-    }
-
-    /// The object store properties for connecting through the proxy, with `prefix` prepended to each key.
-    pub fn properties(&self, prefix: &str) -> Vec<(String, String)> {
-        let properties = [
-            ("key.prefix", KEY_PREFIX),
-            ("storage.backend.class", "s3"),
-            ("storage.s3.bucket.name", BUCKET),
-            ("storage.s3.endpoint.url", &format!("http://{}", self.proxy.address)),
-            ("storage.aws.access.key.id", USER),
-            ("storage.aws.secret.access.key", SECRET),
-        ];
-        properties.map(|(key, value)| (format!("{prefix}{key}"), value.to_owned())).into()
     }
 }
 

@@ -1,10 +1,13 @@
 //! Helpers for the tiered storage and backup benchmarks: an object store, test data and a report.
 
-pub(super) mod minio;
+pub(super) mod backlog;
+mod discard;
+pub(super) mod endpoint;
+mod minio;
 pub(super) mod partition;
-pub(super) mod proxy;
 pub(super) mod reader;
 pub(super) mod report;
+pub(super) mod server;
 
 use std::time::{Duration, Instant};
 
@@ -14,6 +17,11 @@ use ottla_wire::messages::MetadataRequest;
 use super::Cluster;
 use crate::connection::Connection;
 
+/// The topic whose remote segments consumers read.
+pub(super) const HISTORY_TOPIC: &str = "history";
+const BUCKET: &str = "kafka";
+const USER: &str = "ottla";
+const SECRET: &str = "ottla-secret";
 /// The limit for one step, such as an upload or a read.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 

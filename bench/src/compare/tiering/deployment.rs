@@ -6,42 +6,43 @@ use anyhow::{Context as _, ensure};
 
 use super::Options;
 use crate::compare::scratch::ScratchDir;
-use crate::compare::store::minio::Minio;
+use crate::compare::store::endpoint::Traffic;
 use crate::compare::store::partition::{Partition, SEGMENT_BYTES};
-use crate::compare::store::proxy::Traffic;
-use crate::compare::store::{as_str_pairs, join, wait_for_brokers};
+use crate::compare::store::server::StoreServer;
+use crate::compare::store::{HISTORY_TOPIC, as_str_pairs, join, wait_for_brokers};
 use crate::compare::{BrokerKind, Cluster};
 use crate::load::Priority;
 
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// Ottla's nodes and their store.
-pub(super) struct MinioDeployment {
+pub(super) struct TieredDeployment {
     pub cluster: Cluster,
-    pub minio: Minio,
+    pub store: StoreServer,
     pub home: ScratchDir,
 }
 
 /// One node with a partition whose closed segments are only in the store.
 pub(super) struct TieredFixture {
-    pub deployment: MinioDeployment,
+    pub deployment: TieredDeployment,
     pub partition: Partition,
     /// The first offset on the broker's disk.
     pub local_start: i64,
     cache_bytes: u64,
 }
 
-impl MinioDeployment {
+impl TieredDeployment {
     pub fn start(options: &Options, nodes: u16) -> anyhow::Result<Self> {
-        let minio = Minio::start(
+        let store = StoreServer::start(
+            options.store,
             &options.broker_options,
-            ScratchDir::create(&options.tmpfs, "minio")?,
+            ScratchDir::create(&options.tmpfs, "store")?,
             Priority::Idle,
         )?;
         let home = ScratchDir::create(&options.disk, "tiering")?;
-        let store = minio.properties("rsm.config.");
-        let cluster = start_cluster(options, BrokerKind::Ottla, &home, nodes, &as_str_pairs(&store))?;
-        Ok(Self { cluster, minio, home })
+        let properties = store.properties("rsm.config.");
+        let cluster = start_cluster(options, BrokerKind::Ottla, &home, nodes, &as_str_pairs(&properties))?;
+        Ok(Self { cluster, store, home })
     }
 
     /// Restarts the broker to clear its cache and reset its heap. Returns the new PID.
@@ -70,19 +71,19 @@ impl MinioDeployment {
 
 impl TieredFixture {
     pub fn write(options: &Options) -> anyhow::Result<Self> {
-        let mut deployment = MinioDeployment::start(options, 1)?;
+        let mut deployment = TieredDeployment::start(options, 1)?;
         let partition =
-            Partition::write(&mut deployment.cluster, "history", options.history_mb, SEGMENT_BYTES)?;
+            Partition::write(&mut deployment.cluster, HISTORY_TOPIC, options.history_mb, SEGMENT_BYTES)?;
         partition.upload()?;
         let local_start = partition.retain_locally(1)?;
-        deployment.minio.proxy.set_delay(options.delay_ms);
+        deployment.store.endpoint.set_delay(options.delay_ms);
         Ok(Self { deployment, partition, local_start, cache_bytes: options.cache_bytes() })
     }
 
     /// The object store traffic since the previous call. Fails if downloads plus the cache size are less than
     /// `bytes_read`.
     pub fn take_traffic(&self, bytes_read: u64) -> anyhow::Result<Traffic> {
-        let traffic @ Traffic { downloaded, .. } = self.deployment.minio.proxy.take_traffic();
+        let traffic @ Traffic { downloaded, .. } = self.deployment.store.endpoint.take_traffic();
         ensure!(
             downloaded + self.cache_bytes >= bytes_read,
             "read {bytes_read} bytes, but the store sent only {downloaded}"

@@ -31,6 +31,10 @@ pub(super) fn measure(
     let mut offset = 0;
     let fixture = &*fixture;
     let rate = f64::from(options.reader_rate);
+    let title = match options.reader_rate {
+        0 => "latency: p99 ms, tiered / untiered",
+        _ => "latency: p99 ms, tiered with a reader / untiered",
+    };
 
     for pair in 0..options.pairs {
         let untiered = produce(options, fixture, &pids, &format!("untiered-{pair}"), UNTIERED)?;
@@ -48,10 +52,7 @@ pub(super) fn measure(
         let read_rate = read as f64 / MB / start.elapsed().as_secs_f64();
         let uploaded = fixture.take_traffic(read)?.uploaded as f64 / tiered.outcome.bytes as f64;
         let sides = [&tiered, &untiered];
-        report.pair(
-            "latency: p99 ms, tiered with a reader / untiered",
-            sides.map(|side| side.outcome.latency.p99_ms),
-        );
+        report.pair(title, sides.map(|side| side.outcome.latency.p99_ms));
         report.pair("latency: p50 ms", sides.map(|side| side.outcome.latency.p50_ms));
         report.pair("latency: broker CPU s", sides.map(|side| side.cpu));
         report.value("latency: cores of the store, the reader and other processes", tiered.other_cores);
@@ -98,7 +99,7 @@ fn read_paced(
     let start = Instant::now();
     let mut bytes = 0;
 
-    while !stop.load(Ordering::Relaxed) {
+    while rate > 0.0 && !stop.load(Ordering::Relaxed) {
         bytes += reader.fetch(offset)?;
         *offset %= fixture.local_start;
         let due = Duration::try_from_secs_f64(bytes as f64 / MB / rate)?;

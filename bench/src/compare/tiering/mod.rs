@@ -18,6 +18,7 @@ use self::deployment::TieredFixture;
 use super::BrokerOptions;
 use crate::client::parse_key_value;
 use crate::compare::store::report::Report;
+use crate::compare::store::server::StoreKind;
 
 /// What to run.
 #[derive(Debug, Clone, clap::Args)]
@@ -31,7 +32,12 @@ pub struct Options {
         value_delimiter = ',',
         default_value = "read,latency,memory,replay,upload,replica,cpu"
     )]
+    #[arg(default_value_if("store", "discard", "latency"))]
+    #[arg(default_value_if("store", "discard-tls", "latency"))]
     measures: Vec<Measure>,
+    /// The object store. A discarding store supports only the latency measure
+    #[arg(long, value_enum, default_value = "minio")]
+    store: StoreKind,
     /// Number of alternating pairs
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u16).range(1..))]
     pairs: u16,
@@ -50,8 +56,8 @@ pub struct Options {
     /// latency: seconds of each measurement, after a ramp of 2 seconds
     #[arg(long, default_value_t = 7, value_parser = value_parser!(u16).range(4..))]
     seconds: u16,
-    /// latency: rate of the historical reader, in MB/s
-    #[arg(long, default_value_t = 100, value_parser = value_parser!(u16).range(1..))]
+    /// latency: rate of the historical reader, in MB/s. With 0, only the uploads run
+    #[arg(long, default_value_t = 100)]
     reader_rate: u16,
     /// memory: number of remote readers
     #[arg(long, default_value_t = 100, value_parser = value_parser!(u16).range(1..=500))]
@@ -115,6 +121,11 @@ enum Measure {
 ///
 /// Fails if any benchmark fails, after running the remaining ones.
 pub fn run(mut options: Options) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        options.store == StoreKind::Minio || matches!(options.measures.as_slice(), [Measure::Latency]),
+        "a discarding store supports only --measures latency; use --store minio for the others"
+    );
+
     if options.quick {
         (options.pairs, options.seconds, options.warm_up_rounds) = (1, 4, 0);
         (options.history_mb, options.replica_mb, options.cpu_mb) = (300, 300, 150);
@@ -122,7 +133,8 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
     }
 
     let mut fixture = None;
-    Report::collect(&options.output, "tiering", &options.measures, |measure, report| {
+    let name = options.store.report_name("tiering");
+    Report::collect(&options.output, &name, &options.measures, |measure, report| {
         measure.run(&options, &mut fixture, report)
     })
 }

@@ -9,7 +9,7 @@ use ottla_wire::batch::batches;
 use ottla_wire::messages::FetchRequest;
 
 use super::Options;
-use super::deployment::{MinioDeployment, in_parallel};
+use super::deployment::{TieredDeployment, in_parallel};
 use crate::compare::store::partition::Partition;
 use crate::compare::store::reader::FETCH_BYTES;
 use crate::compare::store::report::Report;
@@ -41,13 +41,13 @@ struct Replay {
 }
 
 pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
-    let mut deployment = MinioDeployment::start(options, 1)?;
+    let mut deployment = TieredDeployment::start(options, 1)?;
     let partitions = deployment.write_segments("replay", PARTITIONS, options.replay_mb)?;
     in_parallel(&partitions, Partition::upload)?;
     let positions = in_parallel(&partitions, |partition| {
         Ok(Position { partition, offset: 0, local_start: partition.retain_locally(1)?, had_records: false })
     })?;
-    deployment.minio.proxy.set_delay(options.delay_ms);
+    deployment.store.endpoint.set_delay(options.delay_ms);
 
     let cache_mb = options.cache_bytes() as f64 / MB;
     let actual_and_limit = |run: &Replay| [run.downloaded_mb, ALLOWED_RATIO * run.consumed_mb + cache_mb];
@@ -72,13 +72,13 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
 
 /// Consumes up to `max_mb` from a broker with an empty cache.
 fn replay(
-    deployment: &mut MinioDeployment,
+    deployment: &mut TieredDeployment,
     mut positions: Vec<Position<'_>>,
     mb_per_second: f64,
     max_mb: f64,
 ) -> anyhow::Result<Replay> {
     deployment.restart()?;
-    deployment.minio.proxy.take_traffic();
+    deployment.store.endpoint.take_traffic();
     let mut connection = positions.first().context("there are no partitions")?.partition.connect()?;
 
     let start = Instant::now();
@@ -102,7 +102,7 @@ fn replay(
     let seconds = start.elapsed().as_secs_f64();
 
     std::thread::sleep(SETTLE_TIME);
-    let downloaded_mb = deployment.minio.proxy.take_traffic().downloaded as f64 / MB;
+    let downloaded_mb = deployment.store.endpoint.take_traffic().downloaded as f64 / MB;
     ensure!(downloaded_mb >= consumed_mb, "read {consumed_mb} MB, but the store sent only {downloaded_mb}");
     Ok(Replay { consumed_mb, downloaded_mb, seconds })
 }

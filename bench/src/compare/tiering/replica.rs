@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 
 use super::Options;
-use super::deployment::MinioDeployment;
+use super::deployment::TieredDeployment;
 use crate::compare::Node;
 use crate::compare::store::partition::{Partition, directory, segments};
 use crate::compare::store::report::Report;
@@ -20,7 +20,7 @@ struct CatchUp {
 }
 
 pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
-    let mut deployment = MinioDeployment::start(options, 2)?;
+    let mut deployment = TieredDeployment::start(options, 2)?;
     let cluster = &mut deployment.cluster;
 
     // Each segment is 1% of the partition, so the local retention leaves between 4.5% and 5.5%.
@@ -30,7 +30,7 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
     tiered.retain_locally(segment_bytes * 9 / 2)?;
     let untiered = Partition::write(cluster, "untiered", options.replica_mb, segment_bytes)?;
 
-    deployment.minio.proxy.set_delay(options.delay_ms);
+    deployment.store.endpoint.set_delay(options.delay_ms);
     let follower = cluster.nodes().nth(1).context("the cluster has no second node")?;
     for _ in 0..options.pairs {
         let sides = [&catch_up(&tiered, follower)?, &catch_up(&untiered, follower)?];

@@ -10,9 +10,9 @@ use ottla_store::Store;
 use super::Options;
 use super::deployment::TieredFixture;
 use crate::compare::GIB;
-use crate::compare::store::minio::KEY_PREFIX;
 use crate::compare::store::reader::{CheckingReader, FETCH_BYTES};
 use crate::compare::store::report::Report;
+use crate::compare::store::server::KEY_PREFIX;
 use crate::load::MB;
 use crate::usage;
 
@@ -36,7 +36,7 @@ pub(super) fn measure(
     report: &mut Report,
 ) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let store = fixture.deployment.minio.client()?;
+    let store = fixture.deployment.store.client()?;
     let ranges = runtime.block_on(ranges(&*store, &fixture.partition.topic))?;
     let mut reader = CheckingReader::open(&fixture.partition, FETCH_BYTES)?;
 

@@ -5,39 +5,35 @@ use std::time::Instant;
 use anyhow::ensure;
 
 use super::Options;
-use super::deployment::{MinioDeployment, in_parallel};
+use super::deployment::{TieredDeployment, in_parallel};
+use crate::compare::store::backlog::{self, CONNECTION_BYTES_PER_SECOND};
 use crate::compare::store::partition::Partition;
 use crate::compare::store::report::Report;
 use crate::load::MB;
 
 const PARTITIONS: usize = 10;
-const CONNECTION_BYTES_PER_SECOND: u64 = 5_000_000;
-const TARGET_MB_PER_SECOND: f64 = 60.0;
 
 pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
-    for _ in 0..options.pairs {
-        report.pair("upload: MB/s at 5 MB/s per connection / target", [rate(options)?, TARGET_MB_PER_SECOND]);
-    }
-    Ok(())
+    backlog::compare_with_target(options.pairs, report, || rate(options))
 }
 
 /// Measures the upload rate in MB/s, with a new broker and an empty store.
 fn rate(options: &Options) -> anyhow::Result<f64> {
-    let mut deployment = MinioDeployment::start(options, 1)?;
+    let mut deployment = TieredDeployment::start(options, 1)?;
     // Warm up: the first upload also waits for the internal topics and the bucket prefix ownership check.
     in_parallel(&deployment.write_segments("first", 1, 2)?, Partition::upload)?;
     let partitions = deployment.write_segments("upload", PARTITIONS, options.upload_mb)?;
 
-    let proxy = &deployment.minio.proxy;
-    proxy.set_delay(options.delay_ms);
-    proxy.set_upload_rate(CONNECTION_BYTES_PER_SECOND);
-    proxy.take_traffic();
+    let endpoint = &deployment.store.endpoint;
+    endpoint.set_delay(options.delay_ms);
+    endpoint.set_upload_rate(CONNECTION_BYTES_PER_SECOND);
+    endpoint.take_traffic();
 
     let start = Instant::now();
     let bytes: u64 = in_parallel(&partitions, Partition::upload)?.into_iter().sum();
     let seconds = start.elapsed().as_secs_f64();
 
-    let received = proxy.take_traffic().uploaded;
+    let received = endpoint.take_traffic().uploaded;
     ensure!(received >= bytes, "uploaded {bytes} bytes, but the store received only {received}");
     Ok(bytes as f64 / MB / seconds)
 }

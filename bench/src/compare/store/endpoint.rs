@@ -1,6 +1,4 @@
-//! A loopback proxy that delays every HTTP/1.1 request and counts the traffic.
-//!
-//! Store clients do not pipeline, so the first bytes after a response start a request.
+//! A store's loopback address, where every HTTP/1.1 request is delayed and the traffic is counted.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -12,15 +10,15 @@ use parking_lot::Mutex;
 
 use crate::load::Priority;
 
-const BUFFER_BYTES: usize = 256 << 10;
+pub(super) const BUFFER_BYTES: usize = 256 << 10;
 
-/// The proxy stops listening when dropped.
-pub(crate) struct DelayProxy {
+/// The endpoint stops listening when dropped.
+pub(crate) struct Endpoint {
     pub address: SocketAddr,
-    state: Arc<Mutex<ProxyState>>,
+    state: Arc<Mutex<EndpointState>>,
 }
 
-/// Byte counts include HTTP headers.
+/// The byte counts of a proxy include HTTP headers.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Traffic {
     pub requests: u64,
@@ -30,37 +28,46 @@ pub(crate) struct Traffic {
 }
 
 #[derive(Default)]
-struct ProxyState {
-    delay: Duration,
+pub(super) struct EndpointState {
+    pub delay: Duration,
     upload_rate: Option<u64>,
-    traffic: Traffic,
+    pub traffic: Traffic,
     is_stopped: bool,
 }
 
-impl DelayProxy {
-    /// Starts without a delay, so that the set-up of a measurement is fast.
-    pub fn start(server: SocketAddr, priority: Priority) -> anyhow::Result<Self> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let proxy = Self { address: listener.local_addr()?, state: Arc::default() };
+impl Endpoint {
+    /// Forwards all connections to `server`.
+    pub(super) fn proxy(server: SocketAddr, priority: Priority) -> anyhow::Result<Self> {
+        Self::listen(priority, move |client, state| drop(relay(&client, server, state)))
+    }
 
-        let state = Arc::clone(&proxy.state);
+    /// Runs `serve` on a thread per connection. Starts without a delay, so that the setup is fast.
+    pub(super) fn listen(
+        priority: Priority,
+        serve: impl Fn(TcpStream, &Mutex<EndpointState>) + Clone + Send + 'static,
+    ) -> anyhow::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let endpoint = Self { address: listener.local_addr()?, state: Arc::default() };
+
+        let state = Arc::clone(&endpoint.state);
         let (sender, started) = mpsc::channel();
         std::thread::spawn(move || {
             let _ = sender.send(priority.apply());
             for client in listener.incoming().map_while(Result::ok).take_while(|_| !state.lock().is_stopped) {
                 let state = Arc::clone(&state);
-                std::thread::spawn(move || serve(&client, server, &state));
+                let serve = serve.clone();
+                std::thread::spawn(move || serve(client, &state));
             }
         });
 
-        started.recv()?.map(|()| proxy)
+        started.recv()?.map(|()| endpoint)
     }
 
     pub fn set_delay(&self, milliseconds: u16) {
         self.state.lock().delay = Duration::from_millis(milliseconds.into());
     }
 
-    /// Limits the upload bandwidth of each connection.
+    /// Limits the upload bandwidth of each connection to a proxy.
     pub fn set_upload_rate(&self, bytes_per_second: u64) {
         self.state.lock().upload_rate = Some(bytes_per_second.max(1));
     }
@@ -71,7 +78,7 @@ impl DelayProxy {
     }
 }
 
-impl Drop for DelayProxy {
+impl Drop for Endpoint {
     fn drop(&mut self) {
         self.state.lock().is_stopped = true;
         // This wakes the listening thread.
@@ -79,7 +86,8 @@ impl Drop for DelayProxy {
     }
 }
 
-fn serve(client: &TcpStream, server: SocketAddr, state: &Mutex<ProxyState>) -> io::Result<()> {
+/// Store clients do not pipeline, so the first bytes after a response start a request.
+fn relay(client: &TcpStream, server: SocketAddr, state: &Mutex<EndpointState>) -> io::Result<()> {
     let server = TcpStream::connect(server)?;
     let response_seen = AtomicBool::new(true);
     client.set_nodelay(true)?;
@@ -132,7 +140,7 @@ mod tests {
     #[test]
     fn each_request_on_a_connection_is_delayed_and_counted_once() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let proxy = DelayProxy::start(listener.local_addr().unwrap(), Priority::Normal).unwrap();
+        let proxy = Endpoint::proxy(listener.local_addr().unwrap(), Priority::Normal).unwrap();
         std::thread::spawn(move || {
             let (mut socket, _) = listener.accept().unwrap();
             while socket.read_exact(&mut vec![0; 1_000_000]).is_ok() {

@@ -10,8 +10,6 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use serde::Serialize;
 
-use crate::cgroup::MemoryLimit;
-
 /// How long a broker may take to stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The JVM flags that `kafka-server-start` and `kafka-run-class` set.
@@ -229,25 +227,11 @@ impl Node {
     ///
     /// Fails if the process cannot be spawned.
     pub fn start(&mut self, cpu: Option<usize>) -> anyhow::Result<()> {
-        self.start_with_memory_limit(cpu, None)
-    }
-
-    /// Like [`Node::start`], with an optional memory limit.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the process cannot be spawned.
-    pub fn start_with_memory_limit(
-        &mut self,
-        cpu: Option<usize>,
-        limit: Option<&MemoryLimit>,
-    ) -> anyhow::Result<()> {
         let mut command = self.broker_options.server_command(self.kind, &self.home)?;
         if let Some(files) = self.open_file_limit {
             command.splice(0..0, ["prlimit".to_owned(), format!("--nofile={files}:{files}")]);
         }
         command.splice(0..0, self.wrapper.iter().cloned());
-        let command = limit.map_or_else(|| command.clone(), |limit| limit.wrap_command(&command));
 
         let log = File::options().create(true).append(true).open(self.home.join("log"))?;
         let mut command = child_command(&command, cpu)?;

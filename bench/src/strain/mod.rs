@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 
 use self::loads::StressClients;
-use crate::cgroup::{CgroupUsage, MemoryLimit};
+use crate::cgroup::{CgroupUsage, NodeLimits};
 use crate::client::{Target, Topic};
 use crate::compare::{
     BrokerKind, BrokerOptions, Node, NodeSlot, child_command, fresh_home_dir, wait_for_exit,
@@ -132,7 +132,10 @@ pub struct ScenarioResult {
 pub fn run(options: &Options) -> anyhow::Result<Vec<ScenarioResult>> {
     raise_open_file_limit();
     let kind = if options.apache { BrokerKind::Apache } else { BrokerKind::Ottla };
-    let limit = options.memory.map(|mib| MemoryLimit::new(mib << 20)).transpose()?;
+    let mut limit: Option<NodeLimits> = None;
+    if let Some(mib) = options.memory {
+        limit.insert(NodeLimits::new(0)).limit_memory(mib << 20)?;
+    }
     let properties = [
         ("log.retention.check.interval.ms", "1000"),
         ("log.initial.task.delay.ms", "1000"),
@@ -146,7 +149,8 @@ pub fn run(options: &Options) -> anyhow::Result<Vec<ScenarioResult>> {
         NodeSlot::STANDALONE,
         &properties,
     )?;
-    node.start_with_memory_limit(None, limit.as_ref())?;
+    node.set_wrapper(limit.as_ref().map(NodeLimits::wrapper).unwrap_or_default());
+    node.start(None)?;
     let mut bench = Bench { options, node, limit: limit.as_ref() };
     bench.prepare()?;
 
@@ -171,7 +175,7 @@ fn raise_open_file_limit() {
 struct Bench<'a> {
     options: &'a Options,
     node: Node,
-    limit: Option<&'a MemoryLimit>,
+    limit: Option<&'a NodeLimits>,
 }
 
 impl Bench<'_> {
@@ -278,7 +282,7 @@ impl Bench<'_> {
         let stress = self.start_stress_clients(scenario)?;
         let outcome = self.run_producer(&format!("load-{number}"), self.options.seconds);
         let peak_rss = memory.finish();
-        let cgroup_usage = self.limit.map(MemoryLimit::usage).transpose()?;
+        let cgroup_usage = self.limit.map(NodeLimits::memory_usage).transpose()?;
         let stress = stress.finish().and_then(|bytes| outcome.map(|outcome| (bytes, outcome)));
 
         // If the broker has exited, report that instead of the resulting client errors.

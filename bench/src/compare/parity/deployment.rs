@@ -14,7 +14,8 @@ use super::case::{ClientLibrary, ParityCase};
 use super::client::jobs::{BYSTANDER_PARTITIONS, BYSTANDER_TOPIC, LOAD_TOPIC, max_batch_bytes};
 use super::client::protocol::ClientProperties;
 use super::deadline::RunDeadline;
-use super::machine::{DelayedNetwork, LoopDisk, NodeLimits, is_cgroup_v2};
+use super::machine::{DelayedNetwork, LoopDisk};
+use crate::cgroup::{NodeLimits, is_cgroup_v2};
 use crate::compare::durable::strace_wrapper;
 use crate::compare::scratch::{ScratchDir, TlsIdentity};
 use crate::compare::{BrokerKind, Node, NodeSlot};
@@ -149,7 +150,13 @@ impl ParityDeployment {
                 host.limits.limit_cpu(millicores)?;
             }
             if let Some(speed) = machine.disk_speed {
-                host.disks.iter().try_for_each(|disk| host.limits.limit_disk(&disk.device, speed))?;
+                host.disks.iter().try_for_each(|disk| {
+                    host.limits.limit_disk(
+                        &disk.device,
+                        speed.iops.into(),
+                        u64::from(speed.mb_per_s) * 1_000_000,
+                    )
+                })?;
             }
             host.limits.add(host.node.pid()?)?;
         }

@@ -8,7 +8,8 @@ use std::process::Command;
 
 use rustix::fs::{Advice, fadvise, major, minor, syncfs};
 
-use super::{execute, write_kernel_setting};
+use super::execute;
+use crate::cgroup::write_kernel_setting;
 
 /// The image is sparse.
 const SIZE: u64 = 32 << 30;

@@ -1,16 +1,13 @@
-//! Emulates a node's host: its disks, resource limits and network.
+//! Emulates a node's host: its disks and network.
 
 mod disk;
-mod limits;
 mod network;
 
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
 pub(super) use self::disk::LoopDisk;
-pub(super) use self::limits::{NodeLimits, is_cgroup_v2};
 pub(super) use self::network::DelayedNetwork;
 
 /// Runs a command to completion and returns its stdout.
@@ -24,10 +21,4 @@ pub(super) fn execute(command: &mut Command) -> anyhow::Result<String> {
         String::from_utf8_lossy(&output.stderr).trim()
     );
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
-}
-
-/// Writes a value to a sysfs or cgroup file.
-fn write_kernel_setting(file: &Path, value: impl ToString) -> anyhow::Result<()> {
-    let value = value.to_string();
-    std::fs::write(file, &value).with_context(|| format!("cannot write {value:?} to {}", file.display()))
 }

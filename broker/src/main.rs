@@ -192,6 +192,7 @@ async fn start(config: Config, loggers: Arc<Loggers>) -> anyhow::Result<Node> {
 fn start_logging() -> Arc<Loggers> {
     let directives = std::env::var("OTTLA_LOG").unwrap_or_default();
     let (configured, ignored) = initial_levels::parse(&directives);
+    let configured = initial_levels::with_fixed_audit_level(configured);
     let initial = Loggers::new(&configured, Box::new(|_| ())).targets();
     let (filter, handle) = reload::Layer::new(initial);
 

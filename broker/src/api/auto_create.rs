@@ -10,7 +10,7 @@ use ottla_wire::messages::create_topics_request::CreatableTopic;
 use ottla_wire::{ErrorCode, Str};
 use tracing::{debug, info};
 
-use super::{RequestContext, forward};
+use super::{RequestContext, audit, forward};
 use crate::broker::Broker;
 use crate::coordinator::internal_topic;
 use crate::quota::Mute;
@@ -55,6 +55,7 @@ async fn create_allowed(
     let topics = names.iter().map(|name| creatable(&broker, name)).collect();
     let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
     let response = forward::handle(&broker, &context, request).await;
+    audit::log_auto_created(&broker.node, &context, &response);
 
     let has_created_topics = |image: &MetadataImage| {
         let mut created = response.topics.iter().filter(|topic| topic.error_code == 0);

@@ -16,6 +16,7 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{ApiKey, Decoder, ErrorCode};
 
+use super::audit::{Audited, PendingAudit};
 use super::call::Call;
 use super::forward::ControllerApi;
 use super::{
@@ -69,9 +70,9 @@ macro_rules! controller_apis {
         })+
 
         /// Starts handling a request to one of the [`CONTROLLER_APIS`].
-        pub(crate) fn dispatch<'a>(node: &'a NodeContext, call: Call, body: Decoder) -> Result<ControllerFuture<'a>, FatalRequestError> {
+        pub(crate) fn dispatch<'a>(node: &'a NodeContext, call: Call, body: Decoder, sender: Sender) -> Result<ControllerFuture<'a>, FatalRequestError> {
             match call.api {
-                $(ApiKey::$api => start_handler::<$request>(node, call, body),)+
+                $(ApiKey::$api => start_handler::<$request>(node, call, body, sender),)+
                 other => Err(FatalRequestError::UnknownApi(other.code())),
             }
         }
@@ -231,15 +232,28 @@ pub(crate) struct ControllerOutcome {
     pub(crate) response: Response,
 }
 
-fn start_handler<R: ControllerApi>(
+/// The peer from which a controller listener has received a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sender {
+    /// The client itself (KIP-919).
+    Client,
+    /// A broker, which writes the audit lines for its client.
+    ForwardingBroker,
+}
+
+fn start_handler<R: ControllerApi + Audited>(
     node: &NodeContext,
     call: Call,
     body: Decoder,
+    sender: Sender,
 ) -> Result<ControllerFuture<'_>, FatalRequestError> {
     let request = call.decode::<R>(body)?;
     Ok(Box::pin(async move {
+        let audit = (sender == Sender::Client).then(|| PendingAudit::begin(node, &call.context, &request));
         let (mut response, handler_time) =
             timed(pin!(R::handle_on_controller(node, &call.context, request))).await;
+        audit.into_iter().for_each(|audit| audit.finish(&response));
+
         let throttle_ms = call.context.throttle_time(&node.quotas, handler_time);
         if let Some(time) = R::throttle_time(&mut response) {
             *time = throttle_ms.max(*time);

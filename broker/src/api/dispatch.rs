@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_wire::{ApiKey, Decoder, messages};
 
 use super::FatalRequestError;
+use super::audit::PendingAudit;
 use super::call::Call;
 use super::open::ParsedFrame;
 use crate::broker::Broker;
@@ -38,9 +39,11 @@ macro_rules! apis {
                 $(ApiKey::$api => {
                     let request = call.decode::<messages::$request>(body)?;
                     Ok(Box::pin(async move {
+                        let audit = PendingAudit::begin(&broker.node, &call.context, &request);
                         #[allow(unused_mut, reason = "a response without a throttle time is not modified")]
                         let (mut response, spent) =
                             timed(pin!(super::$module::handle(&broker, &call.context, request $(, $extra)?))).await;
+                        audit.finish(&response);
                         throttled!(call, broker, response, spent, $($how)?);
                         call.encode(&response).map(HandlerOutcome::Now)
                     }))

@@ -3,6 +3,7 @@
 //! `controller_apis` and `forward`).
 
 // Request decoding and routing.
+mod audit;
 mod authentication;
 mod call;
 pub(crate) mod controller_apis;

@@ -14,7 +14,7 @@ use ottla_wire::messages::create_topics_request::{CreatableTopic, CreatableTopic
 use ottla_wire::{ErrorCode, Str};
 
 use super::modern_groups::{GroupApiError, authorize_topics};
-use super::{RequestContext, forward};
+use super::{RequestContext, audit, forward};
 use crate::broker::Broker;
 use crate::partition::is_internal;
 use crate::quota::Mute;
@@ -92,7 +92,10 @@ pub(super) fn create(
 async fn send_create_topics(broker: Arc<Broker>, context: RequestContext, topics: Vec<TopicInfo>) {
     let topics = topics.into_iter().map(creatable).collect();
     let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
-    for topic in forward::handle(&broker, &context, request).await.topics {
+    let response = forward::handle(&broker, &context, request).await;
+    audit::log_auto_created(&broker.node, &context, &response);
+
+    for topic in response.topics {
         let has_failed =
             ![ErrorCode::None.code(), ErrorCode::TopicAlreadyExists.code()].contains(&topic.error_code);
         let reason = || {

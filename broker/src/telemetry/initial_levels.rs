@@ -32,6 +32,16 @@ pub fn parse(text: &str) -> (Targets, Vec<&str>) {
     (levels, invalid)
 }
 
+/// Gives the audit log a level of its own, so that it does not follow later changes of the root logger.
+pub fn with_fixed_audit_level(levels: Targets) -> Targets {
+    if levels.iter().any(|(target, _)| target == loggers::AUDIT) {
+        return levels;
+    }
+
+    let root = levels.default_level().unwrap_or(LevelFilter::INFO);
+    levels.with_target(loggers::AUDIT, root.min(LevelFilter::INFO))
+}
+
 fn level(name: &str) -> Option<LevelFilter> {
     name.parse().ok().or_else(|| loggers::level(&name.to_ascii_uppercase()))
 }
@@ -59,5 +69,17 @@ mod tests {
     fn an_invalid_entry_is_reported_and_the_others_apply() {
         let expected = ("ottla_log=debug".parse().unwrap(), vec!["warning", "ottla_quorum=loud"]);
         assert_eq!(parse("warning,ottla_log=debug,ottla_quorum=loud"), expected);
+    }
+
+    #[test]
+    fn only_the_initial_levels_turn_off_the_audit_log() {
+        for (text, is_on) in
+            [("", true), ("warn,ottla_audit=info", true), ("warn", false), ("ottla_audit=off", false)]
+        {
+            let levels = loggers::Loggers::new(&with_fixed_audit_level(parse(text).0), Box::new(|_| ()));
+            levels.set([(loggers::ROOT.to_owned(), Some(LevelFilter::OFF))]);
+
+            assert_eq!(levels.targets().would_enable(loggers::AUDIT, &tracing::Level::INFO), is_on, "{text}");
+        }
     }
 }

@@ -6,7 +6,7 @@ use ottla_wire::messages::{EnvelopeRequest, EnvelopeResponse};
 use ottla_wire::{ApiKey, Decoder, ErrorCode, decode_request_header};
 use tracing::warn;
 
-use crate::api::controller_apis::{self, CONTROLLER_APIS, ControllerOutcome};
+use crate::api::controller_apis::{self, CONTROLLER_APIS, ControllerOutcome, Sender};
 use crate::api::{Call, envelope};
 use crate::broker::NodeContext;
 
@@ -25,7 +25,7 @@ pub(super) async fn handle(node: &NodeContext, call: &Call, request: EnvelopeReq
         Ok(unwrapped) => unwrapped,
         Err(code) => return error_response(code),
     };
-    let handler = match controller_apis::dispatch(node, inner, body) {
+    let handler = match controller_apis::dispatch(node, inner, body, Sender::ForwardingBroker) {
         Ok(handler) => handler,
         Err(reason) => {
             warn!(%reason, "failed to decode a forwarded request; \

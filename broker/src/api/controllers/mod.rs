@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, warn};
 
-use crate::api::controller_apis::{self, CONTROLLER_APIS};
+use crate::api::controller_apis::{self, CONTROLLER_APIS, Sender};
 use crate::api::{
     Call, FatalRequestError, ParsedFrame, api_versions, delegation_tokens, describe_acls, describe_cluster,
     describe_configs,
@@ -234,7 +234,7 @@ fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<HandlerFut
             }))
         }
         api if CONTROLLER_APIS.contains(&api) => Ok(Box::pin(async move {
-            let outcome = controller_apis::dispatch(&node, call, body)?.await?;
+            let outcome = controller_apis::dispatch(&node, call, body, Sender::Client)?.await?;
             Ok(HandlerOutcome::Now(outcome.response))
         })),
         _ => inter_node::route(node, call, body),

@@ -16,6 +16,9 @@ use tracing_subscriber::filter::Targets;
 /// The root logger.
 pub const ROOT: &str = "root";
 
+/// The target of the audit log. Its level is fixed at startup, so that no request can turn it off.
+pub const AUDIT: &str = "ottla_audit";
+
 /// All other loggers, including former names.
 const LOGGERS: &[&str] = &[
     "ottla_broker",

@@ -1,0 +1,134 @@
+//! Audit lines for changes to groups and their offsets.
+
+use ottla_wire::messages::{
+    AlterShareGroupOffsetsRequest, DeleteGroupsRequest, DeleteShareGroupOffsetsRequest, LeaveGroupRequest,
+    OffsetCommitRequest, OffsetDeleteRequest,
+};
+use tracing::{Level, enabled};
+
+use super::{AuditWriter, Audited, Results, is_admin_client, is_java_admin_client};
+use crate::broker::NodeContext;
+use crate::request::RequestContext;
+use crate::telemetry::loggers::AUDIT;
+
+impl Audited for DeleteGroupsRequest {
+    fn report(&self, response: &Self::Response, log: &mut AuditWriter<'_>) {
+        let results =
+            Results::new(response.results.iter().map(|result| (&result.group_id, result.error_code)));
+
+        for group in &self.groups_names {
+            log.change("Group", group, "", results.of(&group));
+        }
+    }
+}
+
+impl Audited for OffsetCommitRequest {
+    /// An offset reset is the same request as each commit of a consumer that assigns its own partitions.
+    fn is_change(&self, _: &NodeContext, context: &RequestContext) -> bool {
+        self.generation_id_or_member_epoch < 0
+            && (is_admin_client(context) || enabled!(target: AUDIT, Level::DEBUG))
+    }
+
+    fn report(&self, response: &Self::Response, log: &mut AuditWriter<'_>) {
+        let codes = response.topics.iter().flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(move |result| ((&topic.name, topic.topic_id, result.partition_index), result.error_code))
+        });
+        let results = Results::new(codes);
+
+        for topic in &self.topics {
+            let name =
+                if topic.name.is_empty() { log.topic_name(topic.topic_id) } else { topic.name.clone() };
+            for partition in &topic.partitions {
+                let index = partition.partition_index;
+                let offset = partition.committed_offset;
+                let code = results.of(&(&topic.name, topic.topic_id, index));
+                log.change(
+                    "Group",
+                    &self.group_id,
+                    format_args!("topic={name}, partition={index}, offset={offset}"),
+                    code,
+                );
+            }
+        }
+    }
+}
+
+impl Audited for OffsetDeleteRequest {
+    fn report(&self, response: &Self::Response, log: &mut AuditWriter<'_>) {
+        let codes = response.topics.iter().flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(move |result| ((&topic.name, result.partition_index), result.error_code))
+        });
+        let results = Results::new(codes).with_request_error(response.error_code);
+
+        for topic in &self.topics {
+            let name = &topic.name;
+            for partition in &topic.partitions {
+                let index = partition.partition_index;
+                let code = results.of(&(name, index));
+                log.change("Group", &self.group_id, format_args!("topic={name}, partition={index}"), code);
+            }
+        }
+    }
+}
+
+impl Audited for AlterShareGroupOffsetsRequest {
+    fn report(&self, response: &Self::Response, log: &mut AuditWriter<'_>) {
+        let codes = response.responses.iter().flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(move |result| ((&topic.topic_name, result.partition_index), result.error_code))
+        });
+        let results = Results::new(codes).with_request_error(response.error_code);
+
+        for topic in &self.topics {
+            let name = &topic.topic_name;
+            for partition in &topic.partitions {
+                let index = partition.partition_index;
+                let offset = partition.start_offset;
+                let code = results.of(&(name, index));
+                log.change(
+                    "Group",
+                    &self.group_id,
+                    format_args!("topic={name}, partition={index}, offset={offset}"),
+                    code,
+                );
+            }
+        }
+    }
+}
+
+impl Audited for DeleteShareGroupOffsetsRequest {
+    fn report(&self, response: &Self::Response, log: &mut AuditWriter<'_>) {
+        let results =
+            Results::new(response.responses.iter().map(|result| (&result.topic_name, result.error_code)))
+                .with_request_error(response.error_code);
+
+        for name in self.topics.iter().map(|topic| &topic.topic_name) {
+            log.change("Group", &self.group_id, format_args!("topic={name}"), results.of(&name));
+        }
+    }
+}
+
+impl Audited for LeaveGroupRequest {
+    /// A consumer that leaves by itself always sends its member ID.
+    fn is_change(&self, _: &NodeContext, context: &RequestContext) -> bool {
+        is_java_admin_client(context) || self.members.iter().any(|member| member.member_id.is_empty())
+    }
+
+    fn report(&self, response: &Self::Response, log: &mut AuditWriter<'_>) {
+        let codes = response.members.iter().map(|result| result.error_code);
+        let results = Results::new(codes.enumerate()).with_request_error(response.error_code);
+
+        for (index, member) in self.members.iter().enumerate() {
+            let id = member.group_instance_id.as_ref().unwrap_or(&member.member_id);
+            log.change("Group", &self.group_id, format_args!("member={id}"), results.of(&index));
+        }
+    }
+}

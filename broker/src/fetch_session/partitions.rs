@@ -5,6 +5,7 @@
 //! missed.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Weak};
 
 use ottla_common::clock::Millis;
@@ -17,7 +18,7 @@ use crate::partition::{ChangeFeed, Isolation, LastFetchTime, Partition, Subscrip
 pub(super) const RECHECK_BATCH_SIZE: usize = 128;
 
 /// Identifies a partition in a fetch request: by topic name up to version 12, by topic ID from version 13.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Eq)]
 pub struct PartitionKey {
     /// The topic name, or empty if the request uses IDs.
     pub topic: Str,
@@ -27,7 +28,25 @@ pub struct PartitionKey {
     pub partition: i32,
 }
 
+impl PartialEq for PartitionKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.partition == other.partition && self.is_in_topic(other.topic_id, &other.topic)
+    }
+}
+
+impl Hash for PartitionKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (&self.topic, self.topic_id, self.partition).hash(state);
+    }
+}
+
 impl PartitionKey {
+    /// Whether the key has this topic ID and this name.
+    pub fn is_in_topic(&self, id: Uuid, name: &str) -> bool {
+        // An empty string points to unmapped memory, for which glibc's AVX-512 `memcmp` is very slow.
+        self.topic_id == id && self.topic.len() == name.len() && (name.is_empty() || *self.topic == *name)
+    }
+
     /// A copy that does not keep the request's buffer alive.
     fn owned(&self) -> Self {
         Self { topic: Str::from(&*self.topic), ..*self }

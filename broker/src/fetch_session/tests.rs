@@ -203,3 +203,16 @@ fn idle_partitions_are_rechecked_in_round_robin_batches() {
 
     assert_eq!(read_at(31, 1).len(), 300, "the ACLs have changed");
 }
+
+#[test]
+fn keys_differ_by_name_id_or_index() {
+    let named = |topic: &str| PartitionKey { topic: Str::from(topic), ..key(0) };
+    let with_id = |byte| PartitionKey { topic_id: Uuid::from_bytes([byte; 16]), ..named("") };
+    let keys = || [key(0), key(1), named("u"), named("tt"), named(""), with_id(1), with_id(2)];
+
+    for (row, one) in keys().iter().enumerate() {
+        for (column, other) in keys().iter().enumerate() {
+            assert_eq!(one == other, row == column, "{one:?} and {other:?}");
+        }
+    }
+}

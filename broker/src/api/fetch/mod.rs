@@ -296,7 +296,8 @@ fn build_response(
     let image = broker.committed_image();
     let mut hints = LeaderHints::new(&image, &context.listener);
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
-    for (key, mut data) in partitions {
+    let mut remaining = partitions.into_iter();
+    while let Some((key, mut data)) = remaining.next() {
         if context.api_version >= LEADER_HINTS_VERSION && is_leadership_error(data.error_code) {
             let name = topic_name(&image, &key);
             let (leader, epoch) = hints.leader(&name, key.partition);
@@ -305,15 +306,18 @@ fn build_response(
         }
 
         match responses.last_mut() {
-            Some(last) if last.topic == key.topic && last.topic_id == key.topic_id => {
+            Some(last) if key.is_in_topic(last.topic_id, &last.topic) => {
                 last.partitions.push(data);
             }
-            _ => responses.push(FetchableTopicResponse {
-                topic: key.topic,
-                topic_id: key.topic_id,
-                partitions: vec![data],
-                ..Default::default()
-            }),
+            _ => {
+                // The entries are large, so growing the list would copy a lot.
+                let PartitionKey { topic, topic_id, .. } = key;
+                let following =
+                    remaining.as_slice().iter().take_while(|(next, _)| next.is_in_topic(topic_id, &topic));
+                let mut partitions = Vec::with_capacity(1 + following.count());
+                partitions.push(data);
+                responses.push(FetchableTopicResponse { topic, topic_id, partitions, ..Default::default() });
+            }
         }
     }
 

@@ -291,7 +291,7 @@ pub(super) fn partition_resolver<'a>(
 
     let mut last: Option<(Uuid, Str, Result<Str, ErrorCode>)> = None;
     move |key| {
-        last.take_if(|(id, name, _)| *id != key.topic_id || *name != key.topic);
+        last.take_if(|(id, name, _)| !key.is_in_topic(*id, name));
         let (.., topic) = last.get_or_insert_with(|| (key.topic_id, key.topic.clone(), authorized_name(key)));
         let partition = broker.find_partition(topic.as_ref().map_err(|error| *error)?, key.partition)?;
         // A recreated topic's partitions appear before the metadata image with its new ID is published.
@@ -333,9 +333,24 @@ impl PartitionFetch<'_> {
         }
     }
 
+    /// The shortcut for a consumer that needs no records, no redirect and no check for divergence.
+    fn read_caught_up(self) -> Option<LogRead> {
+        if self.limits.replica.is_some()
+            || self.preferred_replica.is_some()
+            || self.params.last_fetched_epoch >= 0
+        {
+            return None;
+        }
+        self.partition.read_caught_up(self.offset)
+    }
+
     fn read(self, files: FileAccess) -> Result<PartitionResult, PartitionError> {
         let Self { partition, params, limits, .. } = self;
         check_can_serve(partition, params, limits)?;
+        if let Some(read) = self.read_caught_up() {
+            return Ok((with_records(read, params, limits.isolation), false));
+        }
+
         let reader = partition.reader()?;
         let empty = || offsets_only(partition, &reader, params);
 

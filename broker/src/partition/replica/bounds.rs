@@ -127,6 +127,14 @@ impl Bounds {
         ReadBounds::new(high_watermark, log.first_unstable_offset(high_watermark))
     }
 
+    /// Whether `offset` is within the log, and is certainly both the high watermark and the last stable offset.
+    pub(super) fn is_stable_end(&self, offset: Offset) -> bool {
+        offset == self.high_watermark()
+            && (self.log_start()..=self.log_end()).contains(&offset)
+            && self.last_marker.load(Ordering::Acquire) < offset.0
+            && self.first_open_txn_offset.load(Ordering::Acquire) >= offset.0
+    }
+
     /// The lowest log start offset of all live replicas, if known.
     pub(super) fn low_watermark(&self) -> Option<Offset> {
         Some(Offset(self.low_watermark.load(Ordering::Acquire))).filter(|low| low.0 != UNKNOWN)

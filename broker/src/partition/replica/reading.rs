@@ -206,6 +206,25 @@ impl Partition {
         })
     }
 
+    /// The empty result for a consumer that has caught up at `offset`, or `None` if it needs [`Self::reader`].
+    /// The caller must have passed [`Self::check_replica`].
+    ///
+    /// A fetch without a session reads every idle partition, and a snapshot costs several cache misses.
+    pub fn read_caught_up(&self, offset: Offset) -> Option<LogRead> {
+        // The view's lock keeps the bounds consistent with each other and with the sessions' notifications.
+        let log_start_offset =
+            self.inspect(|_| self.bounds.is_stable_end(offset).then(|| self.bounds.log_start())).flatten()?;
+
+        Some(LogRead {
+            records: Records::default(),
+            high_watermark: offset,
+            last_stable_offset: offset,
+            log_start_offset,
+            aborted: Vec::new(),
+            has_more: false,
+        })
+    }
+
     /// Takes a snapshot for reading. This never waits for a writer's I/O.
     ///
     /// # Errors

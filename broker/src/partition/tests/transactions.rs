@@ -287,3 +287,48 @@ fn a_follower_fetches_an_open_transaction_again_if_another_leader_may_have_remov
     follow(data(1, 0, 0));
     assert_eq!(follow(plain(9)), (10, 1), "the transaction is refetched only once");
 }
+
+/// The offsets at which the shortcut for caught-up consumers applies. Checks it against a read of the log.
+fn caught_up_offsets(partition: &Partition) -> Vec<i64> {
+    let applies = |offset: &i64| {
+        let Some(shortcut) = partition.read_caught_up(Offset(*offset)) else { return false };
+        for isolation in [Isolation::ReadUncommitted, Isolation::ReadCommitted] {
+            let read = partition.read(Offset(*offset), 1 << 20, isolation, true).unwrap();
+            assert_eq!(format!("{shortcut:?}"), format!("{read:?}"));
+        }
+        true
+    };
+    (-1..5).filter(applies).collect()
+}
+
+#[test]
+fn the_caught_up_shortcut_applies_only_at_a_stable_high_watermark() {
+    let mut fixture = Fixture::new(1, &[]);
+    let partition = replicated(&mut fixture);
+    let replicate_to = |offset| {
+        let fetch = FollowerFetch {
+            replica: OTHER,
+            broker_epoch: NO_BROKER_EPOCH,
+            offset: Offset(offset),
+            log_start: Offset::ZERO,
+            at: partition.context().now(),
+        };
+        partition.record_follower_fetch(&fetch, partition.leadership().epoch);
+        assert_eq!(partition.high_watermark(), Offset(offset));
+    };
+
+    begin(&partition);
+    assert_eq!(caught_up_offsets(&partition), [0]);
+
+    replicate_to(1);
+    assert!(caught_up_offsets(&partition).is_empty(), "the transaction is open");
+
+    partition.append_marker(abort(0, 1), NOW).unwrap();
+    assert!(caught_up_offsets(&partition).is_empty(), "its marker is not replicated");
+
+    replicate_to(2);
+    assert_eq!(caught_up_offsets(&partition), [2]);
+
+    drop(partition.close());
+    assert!(caught_up_offsets(&partition).is_empty(), "the partition is closed");
+}

@@ -28,7 +28,8 @@ macro_rules! fixed_width {
     ($($name:ident: $type:ty;)*) => {
         $(/// Writes a big-endian number.
         pub fn $name(&mut self, value: $type) {
-            self.buffer.put_slice(&value.to_be_bytes());
+            // Unlike `put_slice`, this is inlined, which saves a call to `memcpy`.
+            self.buffer.extend_from_slice(&value.to_be_bytes());
         })*
     };
 }

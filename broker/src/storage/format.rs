@@ -326,13 +326,16 @@ fn voters(options: &FormatOptions<'_>, directory_id: Uuid) -> Result<InitialVote
 fn initial_voters(config: &Config, list: &str, fallback_id: Uuid) -> Result<InitialVoters, String> {
     let listener = config.controller_listener_names.first().map(ToString::to_string).unwrap_or_default();
     let mut set = VoterSet::default();
-    for entry in list.split(',').map(str::trim) {
+    for entry in list.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
         let voter = initial_voter(entry, &listener)
             .ok_or_else(|| format!("{entry:?} is not of the form ID@HOST:PORT:DIRECTORY"))?;
         if set.get(voter.id).is_some() || set.iter().any(|other| other.directory_id == voter.directory_id) {
             return Err(format!("{entry:?} has the same node ID or directory ID as another entry"));
         }
         set = set.with(voter);
+    }
+    if set.iter().next().is_none() {
+        return Err("the list is empty: name each controller as ID@HOST:PORT:DIRECTORY".to_owned());
     }
 
     let listed_directory_id = set.get(config.node_id).map(|voter| voter.directory_id);

@@ -110,7 +110,7 @@ fn random_salt() -> Result<Vec<u8>, String> {
 /// Parses fields of the form `a=b,c="d,e"`.
 fn fields(text: &str) -> Option<BTreeMap<String, String>> {
     let mut fields = BTreeMap::new();
-    let mut rest = text.trim();
+    let mut rest = text.trim().trim_end_matches(',');
     while !rest.is_empty() {
         let (name, after) = rest.split_once('=')?;
         let (value, after) = match after.trim_start().strip_prefix('"') {

@@ -145,6 +145,8 @@ fn validates_the_initial_controller_options() {
 
     let initial = |list: &'static str| run(DYNAMIC, &|args| args.initial_controllers = Some(list.into()));
     assert!(initial("1@localhost:9093").contains("ID@HOST:PORT:DIRECTORY"));
+    assert!(initial(",").contains("the list is empty"));
+    assert!(initial(",2@a:1:JEXY6aqzQY-32P5TStzaFg,,").contains("(node 1) is missing from the list"));
     assert!(initial("2@localhost:9093:JEXY6aqzQY-32P5TStzaFg").contains("(node 1) is missing from the list"));
     assert!(
         initial("1@a:1:JEXY6aqzQY-32P5TStzaFg,2@b:1:JEXY6aqzQY-32P5TStzaFg").contains("as another entry")

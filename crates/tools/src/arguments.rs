@@ -49,6 +49,7 @@ pub fn parse_args(command: Command, args: &[OsString]) -> Result<(ArgMatches, Ou
     let mut long_options = Vec::new();
     collect_long_names(&command, &mut long_options);
     let args: Vec<_> = args.iter().map(|word| with_two_dashes(word, &long_options)).collect();
+    let args = trim_lists(&command, args);
 
     let matches = command.try_get_matches_from_mut([OsString::new()].into_iter().chain(args.iter().cloned()));
     let matches = matches.map_err(|error| match removed_option_hint(&args, &long_options) {
@@ -106,6 +107,26 @@ fn with_two_dashes(arg: &OsString, long_options: &[String]) -> OsString {
     longer
         .filter(|longer| long_options.iter().any(|option| option == name_of(longer)))
         .map_or_else(|| arg.clone(), Into::into)
+}
+
+/// Removes trailing commas from the values of list options, as Java's `String.split` does. An option with an
+/// empty list is dropped.
+fn trim_lists(command: &Command, args: Vec<OsString>) -> Vec<OsString> {
+    let lists = command.get_arguments().filter(|argument| argument.get_value_delimiter().is_some());
+    let names: Vec<_> = lists.filter_map(Arg::get_long).map(|name| format!("--{name}")).collect();
+    let is_list = |name: &str| names.iter().any(|known| known == name);
+
+    let mut trimmed = Vec::<OsString>::new();
+    for word in args {
+        let follows_list = trimmed.last().and_then(|last| last.to_str()).is_some_and(is_list);
+        match word.to_str().map(|text| text.trim_end_matches(',')) {
+            Some("") if follows_list => drop(trimmed.pop()),
+            Some(text) if text.strip_suffix('=').is_some_and(is_list) => {}
+            Some(text) if follows_list || is_list(name_of(text)) => trimmed.push(text.into()),
+            _ => trimmed.push(word),
+        }
+    }
+    trimmed
 }
 
 fn name_of(word: &str) -> &str {
@@ -204,5 +225,19 @@ mod tests {
     fn suggests_the_replacement_for_a_removed_option() {
         let error = parse_line("--zookeeper localhost:2181").unwrap_err();
         assert!(error.contains("--zookeeper was removed: use --bootstrap-server"), "{error}");
+    }
+
+    #[test]
+    fn only_list_options_lose_trailing_commas() {
+        let command = Command::new("tool").arg(Arg::new("ids").long("ids").value_delimiter(','));
+        let words = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
+
+        for (line, expected) in [
+            ("--ids 1, --separator ,", "--ids 1 --separator ,"),
+            ("--ids=1,,2,, --name=a,", "--ids=1,,2 --name=a,"),
+            ("--ids , --ids= --all", "--all"),
+        ] {
+            assert_eq!(trim_lists(&command, words(line)), words(expected));
+        }
     }
 }

@@ -80,6 +80,15 @@ pub fn topic_pattern(text: &str) -> Result<JavaRegex, UsageError> {
     pattern(text.replace(',', "|").replace(' ', "").trim_matches(['"', '\'']))
 }
 
+/// Removes the separators after the last item of a list, which `String.split` ignores. A list of only
+/// separators is kept, so that it is not mistaken for an absent option.
+pub fn trim_list(text: &str, separator: char) -> &str {
+    match text.trim_end_matches(separator) {
+        "" => text,
+        items => items,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -87,7 +87,10 @@ impl ClientMetrics {
         );
 
         let name = self.name.unwrap_or_else(random_name);
-        let list = |items: Vec<String>| (!items.is_empty()).then(|| items.join(","));
+        let list = |values: Vec<String>| {
+            let items = values.iter().flat_map(|value| value.split(',')).filter(|item| !item.is_empty());
+            (!values.is_empty()).then(|| items.collect::<Vec<_>>().join(","))
+        };
         let values = [self.interval, list(self.selectors), list(self.metrics)];
         let specified = KEYS.into_iter().zip(values).filter(|(_, value)| self.delete || value.is_some());
         let changes: Vec<_> =

@@ -14,6 +14,7 @@ use serde_json::json;
 use super::Tool;
 use crate::arguments::{NodeConnectionArgs, ensure_usage};
 use crate::client::{Client, ConfigChange, Resource};
+use crate::java;
 use crate::output::Output;
 use crate::properties::Properties;
 use entities::{Entities, EntitySettings, EntityType};
@@ -113,7 +114,8 @@ impl Configs {
         if let Some(text) = &self.add_config {
             added.0.extend(parse_pairs(text)?);
         }
-        let deleted = self.delete_config.iter().map(|key| (key.trim().to_owned(), None));
+        let deleted =
+            self.delete_config.iter().filter(|key| !key.is_empty()).map(|key| (key.trim().to_owned(), None));
         let changes: Vec<_> =
             deleted.chain(added.0.into_iter().map(|(key, value)| (key, Some(value)))).collect();
 
@@ -145,7 +147,7 @@ fn parse_pairs(text: &str) -> anyhow::Result<Vec<(String, String)>> {
         None => bail!("--add-config: expected KEY=VALUE, or KEY=[ONE,TWO] for a value with commas"),
     };
 
-    text.split_terminator(ends_pair).map(pair).collect()
+    java::trim_list(text, ',').split_terminator(ends_pair).map(pair).collect()
 }
 
 #[cfg(test)]

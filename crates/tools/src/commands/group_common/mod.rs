@@ -15,6 +15,7 @@ use serde_json::json;
 
 use crate::arguments::{UsageError, ensure_usage};
 use crate::client::{Client, ClientError};
+use crate::java;
 use crate::output::{Output, row, width};
 use crate::partition::TopicPartition;
 pub use plan::Offsets;
@@ -209,7 +210,8 @@ pub fn parse_choices(
     choices: &'static str,
 ) -> Result<Vec<&'static str>, UsageError> {
     let find = |word: &str| choices.split(' ').find(|choice| choice.eq_ignore_ascii_case(word.trim()));
-    let selected: Option<_> = text.unwrap_or_default().split_terminator(',').map(find).collect();
+    let selected: Option<_> =
+        java::trim_list(text.unwrap_or_default(), ',').split_terminator(',').map(find).collect();
     selected.ok_or_else(|| UsageError(format!("{option} accepts one or more of {choices}")))
 }
 
@@ -224,7 +226,7 @@ async fn resolve_partitions(client: &Client, text: &str) -> anyhow::Result<Vec<T
             .collect());
     };
 
-    let parsed: Result<_, _> = numbers
+    let parsed: Result<_, _> = java::trim_list(numbers, ',')
         .split(',')
         .map(|number| number.parse().map(|index| TopicPartition::new(&topic.into(), index)))
         .collect();

@@ -211,8 +211,10 @@ impl Topics {
     /// assign them.
     fn assignment(&self) -> anyhow::Result<Vec<Vec<i32>>> {
         let text = self.replica_assignment.as_deref().unwrap_or_default();
-        let brokers = |partition: &str| partition.split(':').map(|id| id.trim().parse()).collect();
-        let parsed: Result<_, _> = text.split_terminator(',').map(brokers).collect();
+        let brokers = |partition: &str| {
+            java::trim_list(partition, ':').split(':').map(|id| id.trim().parse()).collect()
+        };
+        let parsed: Result<_, _> = java::trim_list(text, ',').split_terminator(',').map(brokers).collect();
         parsed.or_else(|_| bail!("--replica-assignment {text}: expected broker IDs, such as 1:2,2:3"))
     }
 

@@ -93,7 +93,8 @@ impl ShareGroups {
         let current: Offsets =
             starts.iter().filter_map(|(partition, start)| Some((partition.clone(), start.offset?))).collect();
         let partitions = options.partitions_to_reset(client, starts.into_keys().collect()).await?;
-        let offsets = options.plan_reset(client, group, &partitions, &current, out).await?;
+        let file = options.read_reset_file(std::slice::from_ref(group))?;
+        let offsets = options.plan_reset(client, group, file.as_ref(), &partitions, &current, out).await?;
 
         if options.reset.execute && !offsets.is_empty() {
             client.alter_share_offsets(group, &offsets).await?;

@@ -92,6 +92,8 @@ impl ConsumerGroups {
 
     async fn reset(&self, client: &Client, groups: &[Str], out: Output) -> anyhow::Result<()> {
         let options = &self.actions;
+        let file = options.read_reset_file(groups)?;
+
         let mut plans = Vec::new();
         for group in groups {
             let state = ignore_not_found(client.group(group).await)?.map(|group| group.state);
@@ -102,7 +104,8 @@ impl ConsumerGroups {
 
             let current = fetch_committed(client, group).await?;
             let partitions = options.partitions_to_reset(client, current.keys().cloned().collect()).await?;
-            let offsets = options.plan_reset(client, group, &partitions, &current, out).await?;
+            let offsets =
+                options.plan_reset(client, group, file.as_ref(), &partitions, &current, out).await?;
             options.commit(client, group, &offsets).await?;
             plans.push((group, offsets));
         }

@@ -18,7 +18,7 @@ use crate::client::{Client, ClientError};
 use crate::java;
 use crate::output::{Output, row, width};
 use crate::partition::TopicPartition;
-pub use plan::Offsets;
+pub use plan::{Offsets, ResetFile};
 pub use reset::is_active;
 
 /// The group type that a tool manages.

@@ -8,7 +8,7 @@ use ottla_wire::Str;
 use ottla_wire::messages::OffsetCommitRequest;
 use serde_json::json;
 
-use super::plan::{self, Offsets};
+use super::plan::{self, Offsets, ResetFile};
 use super::{GroupKind, GroupOptions, report_error, resolve_partitions};
 use crate::arguments::{UsageError, ensure_usage};
 use crate::client::{Client, EARLIEST, LATEST};
@@ -93,20 +93,32 @@ impl GroupOptions {
         Ok(partitions)
     }
 
+    /// Reads `--from-file`, if it is set, and reports the rows that are not applied to `groups`.
+    pub fn read_reset_file(&self, groups: &[Str]) -> anyhow::Result<Option<ResetFile>> {
+        let Some(path) = &self.reset.from_file else { return Ok(None) };
+
+        let file = plan::read(&properties::read_text(path)?, groups, self.group.len() == 1)?;
+        for (number, reason) in &file.skipped {
+            eprintln!("line {number} of --from-file is skipped: {reason}");
+        }
+        Ok(Some(file))
+    }
+
     /// Computes a group's new offsets from its `current` offsets.
     pub async fn plan_reset(
         &self,
         client: &Client,
         group: &Str,
+        file: Option<&ResetFile>,
         partitions: &[TopicPartition],
         current: &Offsets,
         out: Output,
     ) -> anyhow::Result<Offsets> {
-        let Some(path) = &self.reset.from_file else {
+        let Some(file) = file else {
             return self.reset.offsets(client, partitions, current, out).await;
         };
 
-        let planned = plan::read(&properties::read_text(path)?, group, self.group.len() == 1)?;
+        let planned = file.offsets.get(group).cloned().unwrap_or_default();
         if planned.is_empty() {
             report_error(out, format!("No reset plan for group {group} found."))?;
         }

@@ -12,7 +12,8 @@ use serde_json::json;
 
 use super::Tool;
 use super::group_common::{
-    GroupKind, GroupOptions, Offsets, delete, fetch_committed, ignore_not_found, is_active, report_error,
+    GroupKind, GroupOptions, Offsets, ResetFile, delete, fetch_committed, ignore_not_found, is_active,
+    report_error,
 };
 use crate::arguments::{BrokerConnectionArgs, ensure_usage};
 use crate::client::{Client, Result, check};
@@ -196,6 +197,8 @@ impl StreamsGroups {
     }
 
     async fn reset(&self, client: &Client, groups: &[Str], out: Output) -> anyhow::Result<()> {
+        let file = self.actions.read_reset_file(groups)?;
+
         let mut plans = Vec::new();
         for id in groups {
             let group = ignore_not_found(describe_group(client, id, false).await)?;
@@ -204,7 +207,7 @@ impl StreamsGroups {
                 continue;
             }
 
-            plans.push((id, self.reset_offsets(client, id, out).await?));
+            plans.push((id, self.reset_offsets(client, id, file.as_ref(), out).await?));
 
             let topics = match group {
                 Some(group) if self.delete_all_internal_topics => internal_topics(&group, out),
@@ -223,7 +226,13 @@ impl StreamsGroups {
         Ok(())
     }
 
-    async fn reset_offsets(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<Offsets> {
+    async fn reset_offsets(
+        &self,
+        client: &Client,
+        group: &Str,
+        file: Option<&ResetFile>,
+        out: Output,
+    ) -> anyhow::Result<Offsets> {
         let options = &self.actions;
         let current = fetch_committed(client, group).await?;
         let all = if options.reset.all_topics {
@@ -239,7 +248,7 @@ impl StreamsGroups {
             partitions.clear();
         }
 
-        let offsets = options.plan_reset(client, group, &partitions, &current, out).await?;
+        let offsets = options.plan_reset(client, group, file, &partitions, &current, out).await?;
         options.commit(client, group, &offsets).await?;
         Ok(offsets)
     }

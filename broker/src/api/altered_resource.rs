@@ -13,7 +13,7 @@ use tracing::warn;
 use super::RequestContext;
 use crate::broker::NodeContext;
 use crate::config::keys::{self, Scope, Status};
-use crate::config::{Config, has_duplicates, is_dynamic_security_key};
+use crate::config::{Config, has_duplicates, is_dynamic_security_key, jaas};
 use crate::net::ConnectionLimits;
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
@@ -77,6 +77,12 @@ pub(super) async fn check_listener_configs(
         warn!(
             "{key} has no effect: this broker has no such listener. Check its name, and write it in lower case"
         );
+    }
+
+    let changed = new_configs.iter().filter(|(key, _)| is_changed(key));
+    let warnings: Vec<_> = changed.flat_map(|(key, value)| jaas::property_warnings(key, value)).collect();
+    for warning in warnings {
+        warn!("{warning}");
     }
 
     let node = old_configs.keys().chain(new_configs.keys()).any(is_changed).then(|| Arc::clone(node))?;

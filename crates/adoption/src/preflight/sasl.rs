@@ -45,6 +45,7 @@ pub(super) fn security_properties(snapshot: &SourceSnapshot, findings: &mut Find
     for node in &snapshot.nodes {
         let is_login = |key: &str| key.ends_with(".sasl.jaas.config") || key.starts_with("sasl.mechanism.");
         for (key, value) in node.static_config.iter().filter(|(key, _)| is_login(key)) {
+            findings.warnings.extend(jaas::property_warnings(key, value));
             if properties.insert(key.clone(), value.clone()).is_some_and(|other| other != *value) {
                 findings.blockers.insert(format!("{key} differs between nodes: restart them with one value"));
             }

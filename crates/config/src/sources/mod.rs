@@ -15,6 +15,7 @@ use self::providers::Providers;
 use crate::error::{ConfigError, ConfigErrors, Origin};
 use crate::security::key_checks;
 use crate::storage::remote_storage;
+use crate::syntax::jaas;
 use crate::{JaasFile, Settings};
 
 /// Where a node's configuration comes from.
@@ -63,6 +64,10 @@ impl Settings {
         key_checks::resolve_listener_names(&mut settings);
         let jvm_options = environment::variable(&sources.environment, "KAFKA_OPTS");
         settings.jaas_file = jvm_options.and_then(JaasFile::from_jvm_options).map(Arc::new);
+
+        warnings
+            .extend(settings.iter().flat_map(|(key, setting)| jaas::property_warnings(key, &setting.value)));
+        warnings.extend(settings.jaas_file.iter().flat_map(|file| file.warnings()));
         Ok(settings)
     }
 

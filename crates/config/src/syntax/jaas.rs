@@ -11,6 +11,32 @@ pub struct LoginModule {
     pub class: String,
     /// Options by name.
     pub options: BTreeMap<String, String>,
+    /// The names of the options that Java reads differently.
+    ambiguous_options: Vec<String>,
+}
+
+impl LoginModule {
+    /// One warning for each option that Java reads differently. It reveals nothing of the value. `source`
+    /// names the property or file.
+    pub fn warnings(&self, source: &str) -> Vec<String> {
+        let warning = |name: &String| {
+            format!(
+                "{source}: Java reads the option {name:?} differently, so a login with the same text can \
+                 fail. It contains a line break, or a backslash before a, b, f, v or 0 to 7, which Ottla \
+                 drops. To keep Ottla's value, remove that backslash or escape the line break"
+            )
+        };
+        self.ambiguous_options.iter().map(warning).collect()
+    }
+}
+
+/// The [warnings](LoginModule::warnings) for a property, if it is a valid `sasl.jaas.config`.
+pub fn property_warnings(key: &str, value: &str) -> Vec<String> {
+    if !key.ends_with("sasl.jaas.config") {
+        return Vec::new();
+    }
+
+    parse(value).map(|module| module.warnings(key)).unwrap_or_default()
 }
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
@@ -20,7 +46,7 @@ const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 /// # Errors
 /// The text is not exactly one valid entry. The message never includes a value, which could be a password.
 pub fn parse(text: &str) -> Result<LoginModule, String> {
-    let mut tokens = Tokenizer { rest: text.chars().peekable() };
+    let mut tokens = Tokenizer { rest: text.chars().peekable(), differs_from_java: false };
     let module = module(&mut tokens)?;
     if tokens.peek().is_some() {
         return Err("names more than one login module: keep only one".to_owned());
@@ -33,7 +59,7 @@ pub fn parse(text: &str) -> Result<LoginModule, String> {
 /// # Errors
 /// As [`parse`].
 pub fn parse_sections(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, String> {
-    let mut tokens = Tokenizer { rest: text.chars().peekable() };
+    let mut tokens = Tokenizer { rest: text.chars().peekable(), differs_from_java: false };
     let mut sections = BTreeMap::new();
     while tokens.peek().is_some() {
         let name =
@@ -62,22 +88,29 @@ fn module(tokens: &mut Tokenizer<'_>) -> Result<LoginModule, String> {
     }
 
     let mut options = BTreeMap::new();
+    let mut ambiguous_options = Vec::new();
+    tokens.differs_from_java = false;
     while let Some(name) = tokens.word()? {
         if !tokens.consume('=') {
             return Err(format!("option {name} has no value: use {name}=\"...\""));
         }
         let value = tokens.word()?.ok_or_else(|| format!("option {name} has no value"))?;
+        if std::mem::take(&mut tokens.differs_from_java) {
+            ambiguous_options.push(name.clone());
+        }
         options.insert(name, value);
     }
 
     if !tokens.consume(';') {
         return Err("must end with a semicolon".to_owned());
     }
-    Ok(LoginModule { class, options })
+    Ok(LoginModule { class, options, ambiguous_options })
 }
 
 struct Tokenizer<'a> {
     rest: Peekable<Chars<'a>>,
+    /// Set by a quoted word that Java's `StreamTokenizer` reads differently.
+    differs_from_java: bool,
 }
 
 impl Tokenizer<'_> {
@@ -134,10 +167,17 @@ impl Tokenizer<'_> {
         }
     }
 
-    /// Consumes up to the closing quote, handling Java's escapes.
+    /// Consumes up to the closing quote. Only some of Java's escapes are applied, because adding the others
+    /// would change existing passwords.
     fn quoted(&mut self, quote: char) -> Result<String, String> {
         let mut word = String::new();
         while let Some(next) = self.rest.next() {
+            // In Java, a line break ends the word.
+            self.differs_from_java |= matches!(
+                (next, self.rest.peek().copied()),
+                ('\n' | '\r', _) | ('\\', Some('a' | 'b' | 'f' | 'v' | '0'..='7'))
+            );
+
             match next {
                 _ if next == quote => return Ok(word),
                 '\\' => word.push(match self.rest.next() {
@@ -188,6 +228,28 @@ mod tests {
         ] {
             let error = parse(text).unwrap_err();
             assert!(error.contains(expected) && !error.contains("secret"), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn warns_where_java_reads_another_value() {
+        for (text, value, differs) in [
+            (r"\a", "a", true),
+            (r"\b", "b", true),
+            (r"\f", "f", true),
+            (r"\v", "v", true),
+            (r"\0", "0", true),
+            (r"\101", "101", true),
+            ("\n", "\n", true),
+            (r"\\b", r"\b", false),
+            (r"\n\t\r\8\u", "\n\t\r8u", false),
+        ] {
+            let module = parse(&format!("M required password=\"secret{text}\" username=\"ada\";")).unwrap();
+            let warnings = module.warnings("key");
+
+            assert_eq!(module.options["password"], format!("secret{value}"));
+            assert_eq!(warnings.len(), usize::from(differs), "{text}");
+            assert!(!warnings.concat().contains("secret"));
         }
     }
 }

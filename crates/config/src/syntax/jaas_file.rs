@@ -75,6 +75,16 @@ impl JaasFile {
         })
     }
 
+    /// The [warnings](LoginModule::warnings) of all sections.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (name, modules) in self.sections.iter().flatten() {
+            let source = format!("section {name} of the JAAS file {}", self.path);
+            warnings.extend(modules.iter().flat_map(|module| module.warnings(&source)));
+        }
+        warnings
+    }
+
     fn error(&self, reason: String) -> JaasFileError {
         JaasFileError { path: self.path.clone(), reason }
     }

@@ -45,7 +45,12 @@ fn sasl_credentials(properties: &Properties) -> Result<SaslCredentials> {
     let mechanism = properties.choice("sasl.mechanism", &mechanisms)?;
 
     let invalid = |reason: String| PropertyError::value("sasl.jaas.config", reason);
-    let mut options = login_module(properties).map_err(invalid)?.options;
+    let module = login_module(properties).map_err(invalid)?;
+    for warning in module.warnings("the JAAS configuration") {
+        eprintln!("WARN: {warning}");
+    }
+
+    let mut options = module.options;
     let is_token = options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let mut option =
         |name: &str| options.remove(name).ok_or_else(|| invalid(format!("is missing {name}=\"...\"")));

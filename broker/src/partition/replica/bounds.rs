@@ -127,7 +127,7 @@ impl Bounds {
         ReadBounds::new(high_watermark, log.first_unstable_offset(high_watermark))
     }
 
-    /// Whether `offset` is within the log, and is certainly both the high watermark and the last stable offset.
+    /// Whether `offset` is in the log, and is certainly both the high watermark and the last stable offset.
     pub(super) fn is_stable_end(&self, offset: Offset) -> bool {
         offset == self.high_watermark()
             && (self.log_start()..=self.log_end()).contains(&offset)

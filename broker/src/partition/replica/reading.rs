@@ -206,7 +206,7 @@ impl Partition {
         })
     }
 
-    /// The empty result for a consumer that has caught up at `offset`, or `None` if it needs [`Self::reader`].
+    /// The empty result for a caught-up consumer at `offset`, or `None` if it needs [`Self::reader`].
     /// The caller must have passed [`Self::check_replica`].
     ///
     /// A fetch without a session reads every idle partition, and a snapshot costs several cache misses.

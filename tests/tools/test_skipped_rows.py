@@ -16,3 +16,13 @@ def test_a_row_of_another_group_is_reported(tmp_path):
     reset = ours("consumer-groups", server, "--reset-offsets", "--group", "g", "--from-file", plan, "--execute")
     assert reset.status == 0 and "line 3 of --from-file is skipped" in reset.stderr and "line 1" not in reset.stderr, reset
     assert groups.offsets(node.bootstrap, "g") == {("t", 0): 0}
+
+
+def test_a_file_with_both_formats_changes_nothing(tmp_path):
+    node = first_node(tmp_path / "node", {"offsets.topic.num.partitions": "1"}).start()
+    server, plan = f"--bootstrap-server={node.bootstrap}", tmp_path / "plan.csv"
+    said("topics", server, "--create", "--topic", "t", "--partitions", "2")
+    plan.write_text("t,0,35\nt,1,1,200\n")
+    reset = ours("consumer-groups", server, "--reset-offsets", "--group", "g", "--from-file", plan, "--execute")
+    assert reset.status == 1 and "lines 1 and 2 of --from-file" in reset.stdout + reset.stderr, reset
+    assert said("consumer-groups", server, "--list").strip() == ""

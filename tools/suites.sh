@@ -2,7 +2,7 @@
 # lint.sh uses only the list of suites.
 
 # readme comes last: its `make up` replaces the release images, and its `make down` may stop Docker.
-all_suites=(lint docs rust blackbox differential cluster tools web_ui docker e2e install readme)
+all_suites=(lint docs rust blackbox differential cluster tools web_ui soak docker e2e install readme)
 
 parts() { seq --format "$1-%g-of-$2" "$2"; } # NAME COUNT
 

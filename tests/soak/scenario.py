@@ -1,0 +1,164 @@
+"""The phases of a run: faults under load, a rolling restart, and the loss and restore of the namespace."""
+
+import contextlib
+import functools
+import math
+import time
+from argparse import Namespace
+from datetime import datetime
+
+import access
+import convergence
+import deployment
+import faults
+import kube
+import levels
+import processes
+import schedule
+from churn import INTERVAL_SECONDS, Churn
+from deployment import NAME
+from plugin import ottla
+from settings import SHARE_GROUP
+from workloads import ROUND_SECONDS, Workloads
+
+SAMPLE_SECONDS = 10
+# The backup's interval of five seconds, plus one upload on a busy machine.
+MAX_POINT_AGE_SECONDS = 30
+# A point gets its time after the brokers have reported their offsets, so it lacks the writes in between.
+POINT_DURATION_SECONDS = 2
+# By then a group has committed what it has read, even if a share group's record lock had to expire first.
+COMMIT_SECONDS = 60
+
+
+class Scenario:
+    def __init__(self, options: Namespace, workloads: Workloads, churn: Churn):
+        self.options = options
+        self.workloads = workloads
+        self.churn = churn
+        self.recorder = workloads.recorder
+        self.results = workloads.recorder.results
+        self.spared = schedule.spared_node(options.seed)
+        self.export = str(workloads.private / "export.json")
+        self.incarnations = processes.incarnations()
+
+    def run(self) -> None:
+        convergence.until_stable(self.workloads)
+        self.workloads.as_admin("share_from_earliest", SHARE_GROUP)
+        self.recorder.started = time.time()
+
+        with self.recorder.repeating("sample", SAMPLE_SECONDS, lambda _: processes.sample(self.recorder)):
+            with self.workloads.java():
+                with self.librdkafka_load():
+                    with self.sabotage():
+                        self.check("the start")
+                        self.inject_faults()
+                    self.rolling_restart()
+                deleted_at = self.delete_namespace()
+
+            self.resume(self.restore(deleted_at))
+
+        journal = self.workloads.journal
+        self.recorder.count("Records and transactions acknowledged to Java", sum(bool(it.acked) for it in journal.writes()))
+        self.recorder.count("Transactions that failed", journal.failed_transactions)
+
+    @contextlib.contextmanager
+    def librdkafka_load(self):
+        verify = functools.partial(self.workloads.verify, self.options.seed)
+        with self.recorder.repeating("ottla-verify round", ROUND_SECONDS, verify, overlap=True):
+            with self.recorder.repeating("temporary application", INTERVAL_SECONDS, self.churn.cycle):
+                yield
+
+    def sabotage(self):
+        """Damages the cluster itself. The checks do not know about it."""
+        if self.options.sabotage == "leak":
+            return self.workloads.leak(f"{NAME}-main-{self.spared}.{kube.NAMESPACE}.svc", 9093, self.options.minutes * 60)
+
+        if self.options.sabotage == "lose-record":
+            self.workloads.audit()
+            kube.until("a record is deleted", lambda: self.workloads.as_admin("delete_first_record", "blue.jobs") == 1)
+        return contextlib.nullcontext()
+
+    def inject_faults(self) -> None:
+        seconds = self.options.minutes * 60
+        for step in schedule.draw(self.options.seed, seconds, self.options.spacing):
+            self.recorder.sleep_until(step.at)
+            self.check_restarts()
+            faults.inject(step, self.workloads)
+            self.check(str(step), faults.restarted_by(step))
+
+        self.recorder.sleep_until(seconds)
+        self.check_restarts()
+
+        # The restart and the restore are still worth testing after a leak.
+        self.results.levels = levels.measure(self.results.series, self.spared, self.recorder.now())
+        for problem in filter(None, (level.problem for level in self.results.levels)):
+            self.recorder.log(problem)
+            self.results.problems.append(problem)
+
+    def check(self, after: str, restarted=()) -> None:
+        with self.recorder.span("checks", f"convergence and checks after {after}"):
+            convergence.until_stable(self.workloads)
+            self.workloads.audit()
+            access.check_tenants(self.workloads)
+            self.churn.check_deleted_users()
+            convergence.until_backed_up()
+            self.check_restarts(restarted)
+        self.recorder.check()
+
+    def check_restarts(self, expected=()) -> None:
+        """Finds a crash or an OOM kill, which the cluster would otherwise hide by recovering."""
+        before = self.incarnations
+        self.incarnations = processes.incarnations()
+        unexpected = [name for name in before if name not in expected and self.incarnations.get(name) != before[name]]
+        assert not unexpected, f"restarted without a fault: {unexpected}"
+
+    def rolling_restart(self) -> None:
+        deployment.save_diagnostics(self.workloads.output / "before-restart")
+        with self.recorder.span("rolling restart"):
+            pods = kube.uids(NAME)
+            kube.kubectl("annotate", "kafkacluster", NAME, "ottla.dev/restart=1")
+            kube.until_restarted(NAME, pods, 600)
+        self.check("the rolling restart", self.incarnations.keys() - {"operator"})
+
+    def delete_namespace(self) -> float:
+        """Returns when the deletion began. The Java clients keep writing through it."""
+        convergence.until_conditions(convergence.HEALTHY)
+        convergence.until_resources_ready()
+        ottla(NAME, "backup", "export", self.export)
+        deployment.save_diagnostics(self.workloads.output / "before-deletion")
+        self.check("the export")
+
+        with self.recorder.span("namespace deletion"):
+            deleted_at = time.time()
+            deployment.delete_namespaces(kube.NAMESPACE)
+        return deleted_at
+
+    def restore(self, deleted_at: float) -> float:
+        """Returns the recovery point that the cluster states."""
+        with self.recorder.span("restore"):
+            deployment.create_namespace(kube.NAMESPACE)
+            ottla(NAME, "restore", "cluster", self.export)
+            convergence.until_conditions({"Restored": "True"})
+            convergence.until_resources_ready()
+            convergence.until_stable(self.workloads)
+
+        point = datetime.fromisoformat(convergence.status()["restore"]["point"]).timestamp()
+        age = max(0, math.ceil(deleted_at - point))
+        self.recorder.count("Seconds from the recovery point to the deletion", age)
+        assert age <= MAX_POINT_AGE_SECONDS, f"the recovery point is {age} s older than the deletion of the namespace"
+
+        self.workloads.read_journal().roll_back(point - POINT_DURATION_SECONDS)
+        self.workloads.check_topics(until=math.inf, retention_stopped=point + MAX_POINT_AGE_SECONDS)
+        return point
+
+    def resume(self, point: float) -> None:
+        """All clients work with their old credentials, and the groups continue from their restored offsets."""
+        committed = [it for it in self.workloads.journal.writes() if it.last_read and it.last_read < point - COMMIT_SECONDS]
+        with self.workloads.java():
+            unused_round = math.ceil(self.recorder.now() / ROUND_SECONDS)
+            self.workloads.verify(self.options.seed, unused_round, seconds=30)
+            self.check("the restore", self.incarnations.keys() - {"operator"})
+
+        repeated = sum(write.last_read > point for write in committed)
+        assert not repeated, f"the restored groups read {repeated} writes again that they had committed before the point"
+        convergence.until_conditions(convergence.HEALTHY)

@@ -87,7 +87,7 @@ resources:
     memory: 48Mi
   # Resource limits of the operator.
   limits:
-    # Memory limit of the operator. The default is enough for 30,000 topics with a KafkaTopic each, across all clusters: see docs/operations/operator.md.
+    # Memory limit of the operator. The default is enough for 30,000 topics with a KafkaTopic each, across all clusters: see docs/operations/operator-resources.md.
     memory: 128Mi
 
 # Annotations on the operator's pods.

@@ -50,6 +50,8 @@ COPY . .
 FROM source AS build
 # `quick` compiles sooner, for `make up`. `dist` is an alias of `release`.
 ARG PROFILE=release
+# For `--version`, because the context has no .git: --build-arg OTTLA_COMMIT=$(tools/commit.sh)
+ARG OTTLA_COMMIT
 RUN if [ "$PROFILE" = dist ]; then PROFILE=release; fi && \
     cargo build --profile "$PROFILE" --locked --bin ottla-broker --bin ottla-operator --bin ottla-tools && \
     for binary in ottla-broker ottla-operator ottla-tools; do \
@@ -89,6 +91,7 @@ CMD ["ottla-desk"]
 FROM source AS build-verify
 # For librdkafka.
 RUN apt-get update && apt-get install -y --no-install-recommends g++ make libssl-dev pkg-config
+ARG OTTLA_COMMIT
 RUN cargo build --release --locked --bin ottla-verify && \
     tools/stage-image.sh /image/ottla-verify target/release/ottla-verify
 

@@ -35,6 +35,7 @@ for name in "${names[@]}"; do
     context=$staged/$name suffix=-local
     install -m 644 LICENSE "$context/"
   fi
-  docker build --quiet --build-arg "PROFILE=$profile" --file Dockerfile --target "$name$suffix" --tag "ottla-$name:$version" "$context" >/dev/null
+  docker build --quiet --build-arg "PROFILE=$profile" --build-arg OTTLA_COMMIT \
+    --file Dockerfile --target "$name$suffix" --tag "ottla-$name:$version" "$context" >/dev/null
   echo "built the image ottla-$name:$version"
 done

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use clap::Parser as _;
+use clap::{CommandFactory as _, FromArgMatches as _};
 use ottla_broker::cli::{self, Action, Cli};
 use ottla_broker::config::{Config, Sources};
 use ottla_broker::signals::StopSignals;
@@ -25,6 +25,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, fmt, reload};
 
+const VERSION: &str = ottla_version::with_commit!();
 /// The limit of the blocking pool. Each kind of work has a lower limit of its own, so the threads that wait
 /// for a stalled disk do not fill the pool. Threads start on demand and end when idle.
 const BLOCKING_THREADS: usize = 2048;
@@ -38,11 +39,14 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 const LOCK_RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 fn main() -> ExitCode {
-    if let Some(exit_code) = ottla_tools::run_as_called() {
+    if let Some(exit_code) = ottla_tools::run_as_called(VERSION) {
         return exit_code;
     }
 
-    let result = match Cli::parse().action(cli::environment(), cli::host_name()) {
+    let matches = Cli::command().version(VERSION).get_matches();
+    let args = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+
+    let result = match args.action(cli::environment(), cli::host_name()) {
         Action::Serve(sources) => serve(&sources),
         Action::Format(args, sources) => format(&args, &sources),
         Action::RandomUuid => random_uuid().context("random-uuid").map(|id| println!("{id}")),

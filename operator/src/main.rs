@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use tracing_subscriber::EnvFilter;
 
 #[derive(Parser)]
-#[command(version, about = "Kubernetes operator for Ottla, a Kafka broker")]
+#[command(version = ottla_version::with_commit!(), about = "Kubernetes operator for Ottla, a Kafka broker")]
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,

@@ -1,13 +1,14 @@
 """Containers, networks and volumes of these tests. All their names begin with NAME."""
 
-import os
 import shlex
 import subprocess
 import time
 from pathlib import Path
 
+from version import IMAGE_TAG, SOURCE_VERSION
+
 ROOT = Path(__file__).parents[2]
-VERSION = os.environ.get("OTTLA_VERSION", "0.1.0")
+VERSION = IMAGE_TAG
 BROKER, DESK = f"ottla-broker:{VERSION}", f"ottla-desk:{VERSION}"
 NAME = "ottla-desk-test"
 HERE = "localhost:9092"  # the port that people publish
@@ -96,7 +97,7 @@ class Compose:
     """A file of examples/compose, with the images under test."""
 
     def __init__(self, example: str, home: Path, program: list[str]):
-        text = (ROOT / f"examples/compose/{example}.yaml").read_text().replace(":0.1.0", f":{VERSION}")
+        text = (ROOT / f"examples/compose/{example}.yaml").read_text().replace(f":{SOURCE_VERSION}", f":{VERSION}")
         (home / "docker-compose.yml").write_text(text.replace("container_name: broker", f"container_name: {NAME}"))
         self.home, self.words = home, [*program, "--project-name", NAME]
 

@@ -10,10 +10,12 @@ from pathlib import Path
 
 import httpx
 from apiserver import Api
+from version import IMAGE_TAG
 
 ROOT = Path(__file__).parent.parent.parent
-VERSION = os.environ.get("OTTLA_VERSION", "0.1.0")
-NAMESPACE = "-".join(["e2e", *filter(None, [os.environ.get("PYTEST_XDIST_WORKER")])])  # one for each process of pytest-xdist
+VERSION = IMAGE_TAG
+BASE = os.environ.get("OTTLA_E2E_NAMESPACE", "e2e")
+NAMESPACE = "-".join([BASE, *filter(None, [os.environ.get("PYTEST_XDIST_WORKER")])])  # one for each process of pytest-xdist
 CLUSTER = os.environ.get("OTTLA_E2E_CLUSTER", "ottla-e2e")
 KEPT = {"demo"}  # clusters that several tests share
 NODE_PORT, BROKER_PORT = 32192, 32193  # mapped to this machine by `make up`

@@ -3,6 +3,7 @@
 import kube
 import pytest
 from tutorials import follow
+from version import SOURCE_VERSION
 
 pytestmark = pytest.mark.full
 
@@ -35,7 +36,7 @@ def test_there_is_no_shell(demo):
 def test_the_tutorial_for_a_container(tmp_path):
     name = f"{kube.CLUSTER}-tutorial"
     try:
-        follow(["container"], tmp_path, 23100, {}, {"my-broker": name, "ottla-broker:0.1.0": f"ottla-broker:{kube.VERSION}"})
+        follow(["container"], tmp_path, 23100, {}, {"my-broker": name, f":{SOURCE_VERSION}": f":{kube.VERSION}"})
     finally:
         kube.run("docker", "rm", "--force", name)
         kube.run("docker", "volume", "rm", "--force", f"{name}-data")

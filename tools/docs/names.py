@@ -63,6 +63,7 @@ def check_annotations(repository: Repository) -> Iterator[str]:
 
 def check_environment(repository: Repository) -> Iterator[str]:
     rust = repository.rust("broker/", "crates/", "operator/")
+    rust.pop("crates/version/src/lib.rs", None)  # runs in the compiler
     scripts = {it: repository.read(it) for it in repository.files if it.startswith(("docker/", "charts/ottla/templates/"))}
     known = find(f'"({VARIABLE})"', rust) | find(rf"\b({VARIABLE})\b", scripts)
     documented = {it for it in pages.read(repository, ENVIRONMENT).table_keys() if re.fullmatch(VARIABLE, it)}

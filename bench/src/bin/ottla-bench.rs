@@ -11,7 +11,7 @@ use ottla_bench::{compare, floor, load, strain, targets};
 
 /// Benchmarks Apache Kafka and Ottla alternately on this machine and prints medians and ratios.
 #[derive(Debug, Parser)]
-#[command(version)]
+#[command(name = "ottla-bench", version = ottla_version::with_commit!())]
 struct Cli {
     #[command(subcommand)]
     command: Command,

@@ -10,7 +10,7 @@ use ottla_bench::verify::{self, Options};
 /// groups. Reports lost, duplicated, reordered and failed records, latencies, and the longest gap between
 /// acknowledgments.
 #[derive(Debug, Parser)]
-#[command(version)]
+#[command(name = "ottla-verify", version = ottla_version::with_commit!())]
 struct Cli {
     #[command(flatten)]
     options: Options,

@@ -23,7 +23,7 @@ pub(crate) struct StallResponse {
     /// The version of the report in that heartbeat.
     pub(crate) report_version: u64,
     /// The metadata offset that includes the resulting leader changes. `None` does not mean that there are
-    /// none: controllers of release c7c59da move leadership without confirming it.
+    /// none: controllers of release 0.1.2 move leadership without confirming it.
     pub(crate) confirmed_offset: Option<i64>,
 }
 

@@ -27,7 +27,7 @@ mod why;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use backup::RestoreCommand;
 use cluster::Cluster;
@@ -87,9 +87,12 @@ enum Command {
     Manifests,
 }
 
-/// Parses the command line and runs the command.
-pub fn run() -> ExitCode {
-    match run_command(Cli::parse()) {
+/// Parses the command line and runs the command. `--version` prints `version`.
+pub fn run(version: &'static str) -> ExitCode {
+    let matches = Cli::command().version(version).get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+
+    match run_command(cli) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("kubectl ottla: {error:#}");

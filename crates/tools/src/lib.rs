@@ -25,13 +25,15 @@ use output::Output;
 
 /// Runs the tool that the executable name selects. Returns `None` if that name is neither a tool nor
 /// `ottla-tools`.
-pub fn run_as_called() -> Option<ExitCode> {
+pub fn run_as_called(version: &str) -> Option<ExitCode> {
     let executable = std::env::args_os().next()?;
-    (tool_named(&executable).is_some() || Path::new(&executable).ends_with("ottla-tools")).then(run)
+    (tool_named(&executable).is_some() || Path::new(&executable).ends_with("ottla-tools"))
+        .then(|| run(version))
 }
 
-/// Runs the tool that the executable name or the first argument selects.
-pub fn run() -> ExitCode {
+/// Runs the tool that the executable name or the first argument selects. Without a tool, `--version` prints
+/// `version`.
+pub fn run(version: &str) -> ExitCode {
     let args: Vec<OsString> = std::env::args_os().collect();
     let selected = (0..2).find_map(|index| Some((tool_named(args.get(index)?)?, args.get(index + 1..)?)));
     if let Some(((name, run), arguments)) = selected {
@@ -39,7 +41,7 @@ pub fn run() -> ExitCode {
     }
 
     match args.get(1).and_then(|arg| arg.to_str()) {
-        Some("--version" | "-V") => Output::Text.text(concat!("ottla-tools ", env!("CARGO_PKG_VERSION"))),
+        Some("--version" | "-V") => Output::Text.text(format!("ottla-tools {version}")),
         Some("--list") => TOOLS.iter().for_each(|(name, _)| Output::Text.text(name)),
         Some("--help" | "-h") => Output::Text.text(usage()),
         _ => {

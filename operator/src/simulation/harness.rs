@@ -162,6 +162,8 @@ fn start(world: &SharedWorld) -> Process {
     let options = run::Options {
         identity: "operator".to_owned(),
         namespace: Some("ottla-system".to_owned()),
+        // Fixed, so that revision hashes and seeded histories do not change with the version.
+        broker_image: "ottla-broker:0.1.0".to_owned(),
         ..run::Options::parse_from_defaults()
     };
 

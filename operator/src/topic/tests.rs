@@ -1,4 +1,4 @@
-//! Memory usage per topic. It is documented in docs/operations/operator.md, and the chart's memory limit is
+//! Memory usage per topic. See docs/operations/operator-resources.md. The chart's memory limit is
 //! based on it.
 
 use super::{

@@ -27,7 +27,7 @@ pub fn common_name(certificate: &[u8]) -> Option<String> {
     certificate.subject().iter_common_name().next()?.as_str().ok().map(str::to_owned)
 }
 
-/// Converts a distinguished name from the format of release bebfa6a to the current format. Returns `None` if
+/// Converts a distinguished name from the format of release 0.1.1 to the current format. Returns `None` if
 /// it is unchanged or not a distinguished name.
 pub fn convert_legacy_format(name: &str) -> Option<String> {
     let mut result = String::new();

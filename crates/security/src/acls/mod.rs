@@ -21,7 +21,7 @@ const LITERAL: i8 = 3;
 pub(super) const PREFIXED: i8 = 4;
 const DENY: i8 = 2;
 pub(super) const ALLOW: i8 = 3;
-/// The escapes that Java writes in a certificate subject and the old Ottla release bebfa6a did not, with
+/// The escapes that Java writes in a certificate subject and the old Ottla release 0.1.1 did not, with
 /// their replacements.
 const NEW_ESCAPES: [(&str, &str); 5] =
     [(r"\=", "="), (r"\#", "#"), (r"\ ", " "), ("\\\r", "\r"), (r"\00", "\0")];
@@ -38,7 +38,7 @@ struct TypeIndex {
     /// ALLOW entries by principal.
     grants: HashMap<Principal, Patterns<Entry>>,
     /// DENY entries. The keys are normalized by [`without_new_escapes`], so that ACLs written for the
-    /// certificate subject format of the old Ottla release bebfa6a still match.
+    /// certificate subject format of the old Ottla release 0.1.1 still match.
     denials: HashMap<Principal, Patterns<Entry>>,
     /// Entries for `User:*`.
     any_user: Patterns<Entry>,

@@ -120,7 +120,7 @@ mod tests {
     };
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-    /// A PVC as created by the release of commit 7d90623.
+    /// A PVC as created by release 0.1.0.
     fn legacy_pvc() -> PersistentVolumeClaim {
         let mut claim = fixtures::initial_pvcs(&fixtures::cluster(|_| {})).remove(0);
         claim.annotations_mut().retain(|key, _| key.starts_with("ottla.dev/"));

@@ -24,7 +24,7 @@ const GRANTS: &str = "grants";
 pub struct TenantRecord {
     /// The users that have access.
     pub users: TenantUserRecord,
-    /// The prefixes that each namespace may use. Empty in a record written by release c7c59da.
+    /// The prefixes that each namespace may use. Empty in a record written by release 0.1.2.
     pub grants: GrantRecord,
 }
 

@@ -1,7 +1,7 @@
 //! Copies the revocation list to the nodes' Secrets, and reports the brokers that do not enforce it. Copying
 //! does not need the spec.
 //!
-//! The list is a file of its own, because release bebfa6a rejects a security file with an unknown property.
+//! The list is a file of its own, because release 0.1.1 rejects a security file with an unknown property.
 
 use super::reports::NodeResponses;
 use crate::{

@@ -175,7 +175,7 @@ fn defaults_pending(inputs: &StatusInputs<'_>) -> Option<Outcome> {
 /// The reason why each pending node has not restarted yet.
 fn pending_restart_reasons(inputs: &StatusInputs<'_>) -> impl Iterator<Item = String> {
     let pending = |(id, reason): (&NodeId, &String)| format!("node {id} {reason}");
-    inputs.actions.restart.pending.iter().map(pending_restart_reasons)
+    inputs.actions.restart.pending.iter().map(pending)
 }
 
 /// A new cluster is not ready until its dynamic config has been applied once, so that no topic is created

@@ -6,7 +6,9 @@
 # make check      rustfmt, clippy and the unit tests; needs only Rust and a C compiler
 # make test       the linters and the fast tier of the tests; CI runs this
 # make test-full  all tests, except the shards that have passed on this commit (SUITE=e2e: one suite; CONTRIBUTING.md lists them)
+# make shards     lists the shards of make test-full
 # make conformance  Apache Kafka's integration tests against the broker (SUITE=core, clients or tools)
+# make soak       all features together on kind, under load and faults (MINUTES=60 SEED=1; docs/soak.md)
 # make lint       the linters alone
 # make docs       the manual as a website with search, in target/docs
 # make reference  regenerates the pages of docs/reference from the CRDs, the chart, the source and the binaries
@@ -15,7 +17,10 @@
 # make bench-targets  checks the times that make test-full recorded on this commit (BENCH=--require-all: none may be missing)
 # make parity     searches for loads under which Ottla is worse than Apache Kafka (CASES=1-40; bench/parity.md)
 # make images     the images, from the binaries that cargo builds
-# make release    the images as archives, with bills of materials and the manifest for krew (docs/releases.md)
+# make release    the images as archives, with bills of materials, the chart and the kubectl plugin (docs/releases.md)
+# make publish    pushes and signs what make release wrote (REGISTRY=host/path COSIGN_KEY=file)
+# make advisories checks the dependencies against the RustSec database, which it downloads
+# make fuzz-build compiles the fuzz targets, without instrumentation
 # make clean      removes what the above leave in this directory
 
 TARGET  := $(or $(CARGO_TARGET_DIR),target)
@@ -29,7 +34,7 @@ RELEASE_IMAGES := broker desk operator tools
 # Includes the toolchains that tools/prerequisites.sh installs.
 export PATH := $(shell bash -c '. tools/toolchains.sh && echo "$$PATH"')
 
-.PHONY: up down run check test test-full conformance bench bench-single bench-targets parity lint docs reference images release clean
+.PHONY: up down run check test test-full shards conformance soak bench bench-single bench-targets parity lint docs reference images release publish advisories fuzz-build clean
 
 up:
 	@kind/up.sh "$(TARGET)" $(VERSION) "$(CLUSTER)" "$(PORT)" "$(KIND_PATCHES)"
@@ -52,10 +57,16 @@ test:
 test-full:
 	TARGET="$(TARGET)" VERSION=$(VERSION) tools/test.sh full "$(SUITE)"
 
+shards:
+	@tier=full bash -c '. tools/suites.sh && printf "%s\n" $$(for suite in "$${all_suites[@]}"; do shards_of $$suite; done)'
+
 conformance:
 	tools/prerequisites.sh test
 	cargo build --release --locked --bin ottla-broker
 	tests/conformance/run.sh $(TARGET)/release/ottla-broker $(TARGET)/conformance "$(SUITE)"
+
+soak:
+	tests/soak/run.sh "$(TARGET)" $(VERSION) $(MINUTES:%=--minutes=%) $(SEED:%=--seed=%) $(SPACING:%=--spacing=%) $(SABOTAGE:%=--sabotage=%)
 
 bench: BENCH_COMMAND = production --floor
 bench-single: BENCH_COMMAND = run
@@ -93,12 +104,24 @@ images:
 	kind/engine.sh
 	tools/images.sh $(TARGET) $(VERSION)
 
+# OTTLA_COMMIT recompiles binaries that an earlier commit has built, so that all report this one.
 release:
 	tools/prerequisites.sh images
 	kind/engine.sh
-	OTTLA_PROFILE=release tools/images.sh $(TARGET) $(VERSION) $(RELEASE_IMAGES)
+	OTTLA_COMMIT=$$(tools/commit.sh) OTTLA_PROFILE=release tools/images.sh $(TARGET) $(VERSION) $(RELEASE_IMAGES)
 	tools/check-image-size.sh $(RELEASE_IMAGES:%=ottla-%:$(VERSION))
 	tools/release.py $(VERSION) $(TARGET)/ottla-$(VERSION)
+
+publish:
+	tools/publish.sh $(VERSION) "$(TARGET)/ottla-$(VERSION)"
+
+advisories:
+	tools/prerequisites.sh build
+	bash -c '. tools/checks.sh && cargo_deny check advisories'
+
+fuzz-build:
+	tools/prerequisites.sh fuzz
+	cargo build --locked --manifest-path fuzz/Cargo.toml --target-dir "$(TARGET)/fuzz"
 
 clean:
 	cargo clean

@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 """release.py VERSION DIRECTORY [NAME...]: writes what a release publishes, from the images ottla-NAME:VERSION.
 
-Each image becomes an archive for `docker load`, with a bill of materials in CycloneDX. The image `tools` also gives kubectl's plugin
-and its manifest for krew. No file says when or where it was made, so the same binaries give the same bytes.
-RELEASE_URL: where the files will lie.
+Each image becomes an archive for `docker load`, with OCI labels, license texts and a bill of materials in CycloneDX.
+The image `tools` also gives kubectl's plugin and its manifest for krew, and `operator` gives the Helm chart.
+No file says when or where it was made, so the same binaries give the same bytes.
+RELEASE_URL: where the files will be served. SOURCE_URL: the repository, for the labels.
 """
 
 import gzip
@@ -11,6 +12,7 @@ import hashlib
 import io
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -18,8 +20,17 @@ import tarfile
 import tomllib
 from pathlib import Path
 
+import licenses
+
 ROOT = Path(__file__).parent.parent
 PACKAGES = {"broker": "ottla-broker", "desk": "ottla-broker", "operator": "ottla-operator", "tools": "ottla-kubectl"}
+DESCRIPTIONS = {
+    "broker": "A Kafka broker",
+    "desk": "A Kafka broker with a shell, for development",
+    "operator": "The Kubernetes operator for Ottla",
+    "tools": "Kafka's command line tools",
+}
+THIRD_PARTY = "THIRD-PARTY-LICENSES"
 KEPT_CONFIG = ("User", "ExposedPorts", "Env", "Entrypoint", "Cmd", "WorkingDir")
 Entries = dict[str, tuple[tarfile.TarInfo, bytes]]
 
@@ -64,32 +75,51 @@ def saved(image: str) -> tuple[dict, Entries]:
     return json.loads(parts[manifest["Config"]][1]), files
 
 
-def image_archive(image: str, built: dict, files: Entries) -> bytes:
+def oci_labels(name: str, version: str) -> dict[str, str]:
+    values = {
+        "title": f"ottla-{name}",
+        "description": DESCRIPTIONS[name],
+        "version": version,
+        "revision": output("tools/commit.sh").decode().strip(),
+        "licenses": "Apache-2.0",
+        "source": os.environ.get("SOURCE_URL"),
+    }
+    return {f"org.opencontainers.image.{key}": value for key, value in values.items() if value}
+
+
+def image_archive(image: str, built: dict, labels: dict[str, str], files: Entries) -> bytes:
     layer = packed(files)
     config = {
         "architecture": built["architecture"],
         "os": built["os"],
         "created": "1970-01-01T00:00:00Z",
-        "config": {key: built["config"][key] for key in KEPT_CONFIG if built["config"].get(key)},
+        "config": {key: built["config"][key] for key in KEPT_CONFIG if built["config"].get(key)} | {"Labels": labels},
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{sha256(layer)}"]},
     }
     manifest = [{"Config": "config.json", "RepoTags": [image], "Layers": ["layer.tar"]}]
     return packed(plain({"manifest.json": as_json(manifest), "config.json": as_json(config), "layer.tar": layer}))
 
 
-def crates(package: str) -> list[dict]:
+def rustc() -> dict[str, str]:
+    return dict(line.split(": ") for line in output("rustc", "-vV").decode().splitlines()[1:])
+
+
+def linked_crates(package: str) -> list[dict]:
     """All that the package is compiled from. Macros and build scripts leave no code of their own in it."""
-    rustc = dict(line.split(": ") for line in output("rustc", "-vV").decode().splitlines()[1:])
-    metadata = json.loads(output("cargo", "metadata", "--locked", "--format-version=1", f"--filter-platform={rustc['host']}"))
+    metadata = json.loads(output("cargo", "metadata", "--locked", "--format-version=1", f"--filter-platform={rustc()['host']}"))
     known = {it["id"]: it for it in metadata["packages"] if "proc-macro" not in it["targets"][0]["kind"]}
     needs = {it["id"]: it["deps"] for it in metadata["resolve"]["nodes"]}
-    locked = {(it["name"], it["version"]): it for it in tomllib.loads((ROOT / "Cargo.lock").read_text())["package"]}
     reached = [id for id, it in known.items() if it["name"] == package]
     for id in reached:
         linked = [it["pkg"] for it in needs[id] if any(use["kind"] is None for use in it["dep_kinds"])]
         reached += [it for it in linked if it in known and it not in reached]
-    standard = {"type": "library", "name": "rust-std", "version": rustc["release"]}
-    return [standard, *(crate(known[id], locked[known[id]["name"], known[id]["version"]]) for id in reached)]
+    return [known[id] for id in reached]
+
+
+def crate_components(crates: list[dict]) -> list[dict]:
+    locked = {(it["name"], it["version"]): it for it in tomllib.loads((ROOT / "Cargo.lock").read_text())["package"]}
+    standard = {"type": "library", "name": "rust-std", "version": rustc()["release"]}
+    return [standard, *(crate(package, locked[package["name"], package["version"]]) for package in crates)]
 
 
 def crate(package: dict, locked: dict) -> dict:
@@ -123,13 +153,21 @@ def debian_packages(programs: dict[str, bytes]) -> list[dict]:
     ]
 
 
-def bill_of_materials(name: str, version: str, files: Entries) -> bytes:
-    programs = {path: data for path, (_, data) in files.items() if data.startswith(b"\x7fELF")}
+def license_texts(crates: list[dict], system_packages: list[dict]) -> bytes:
+    if not system_packages:
+        print(f"warning: {THIRD_PARTY} lacks the system libraries. Build a release on Debian to include them.", file=sys.stderr)
+
+    notices = [notice for package in crates if package["source"] for notice in licenses.of_crate(package)]
+    notices += [notice for package in system_packages for notice in licenses.of_debian_package(package["name"])]
+    return licenses.document(notices)
+
+
+def bill_of_materials(name: str, version: str, libraries: list[dict], programs: dict[str, bytes]) -> bytes:
     hashed = [
         {"type": "file", "name": f"/{path}", "hashes": [{"alg": "SHA-256", "content": sha256(data)}]}
         for path, data in programs.items()
     ]
-    components = [*crates(PACKAGES[name]), *debian_packages(programs), *hashed]
+    components = [*libraries, *hashed]
     return as_json(
         {
             "bomFormat": "CycloneDX",
@@ -144,23 +182,50 @@ def bill_of_materials(name: str, version: str, files: Entries) -> bytes:
 def plugin(version: str, architecture: str, files: Entries) -> dict[str, bytes]:
     """The archive for krew, and its manifest."""
     name = f"kubectl-ottla-{version}-linux-{architecture}.tar.gz"
-    contents = {"kubectl-ottla": files["usr/bin/ottla-tools"], "LICENSE": files["LICENSE"], "NOTICE": files["NOTICE"]}
+    contents = {"kubectl-ottla": files["usr/bin/ottla-tools"]} | {
+        file: files[file] for file in ("LICENSE", "NOTICE", THIRD_PARTY)
+    }
     archive = gzip.compress(packed(contents), 6, mtime=0)
     url = os.environ.get("RELEASE_URL", "https://releases.invalid").rstrip("/")
     values = {"version": version, "architecture": architecture, "uri": f"{url}/{name}", "sha256": sha256(archive)}
     return {name: archive, "ottla.yaml": (ROOT / "tools/krew.yaml").read_text().format(**values).encode()}
 
 
+def chart(version: str) -> bytes:
+    """Like `helm package`, which would record the time."""
+    charts = ROOT / "charts"
+    files = {str(file.relative_to(charts)): file.read_bytes() for file in charts.glob("ottla/**/*") if file.is_file()}
+
+    metadata = re.sub(r"^(version|appVersion): .*", rf"\1: {version}", files["ottla/Chart.yaml"].decode(), flags=re.M)
+    return gzip.compress(packed(plain(files | {"ottla/Chart.yaml": metadata.encode()})), 6, mtime=0)
+
+
+def artifacts(name: str, version: str) -> dict[str, bytes]:
+    image = f"ottla-{name}:{version}"
+    config, files = saved(image)
+
+    programs = {path: data for path, (_, data) in files.items() if data.startswith(b"\x7fELF")}
+    crates = linked_crates(PACKAGES[name])
+    system_packages = debian_packages(programs)
+    files |= plain({THIRD_PARTY: license_texts(crates, system_packages)})
+
+    stem = f"ottla-{name}-{version}-linux-{config['architecture']}"
+    written = {
+        f"{stem}.tar": image_archive(image, config, oci_labels(name, version), files),
+        f"{stem}.cdx.json": bill_of_materials(name, version, crate_components(crates) + system_packages, programs),
+    }
+    if name == "tools":
+        written |= plugin(version, config["architecture"], files)
+    if name == "operator":
+        written[f"ottla-{version}.tgz"] = chart(version)
+    return written
+
+
 def main(version: str, directory: str, *names: str) -> None:
     written = {}
     for name in names or PACKAGES:
-        image = f"ottla-{name}:{version}"
-        config, files = saved(image)
-        stem = f"ottla-{name}-{version}-linux-{config['architecture']}"
-        written[f"{stem}.tar"] = image_archive(image, config, files)
-        written[f"{stem}.cdx.json"] = bill_of_materials(name, version, files)
-        if name == "tools":
-            written |= plugin(version, config["architecture"], files)
+        written |= artifacts(name, version)
+
     sums = "".join(f"{sha256(data)}  {name}\n" for name, data in sorted(written.items()))
     Path(directory).mkdir(parents=True, exist_ok=True)
     for name, data in (written | {"SHA256SUMS": sums.encode()}).items():

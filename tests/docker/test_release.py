@@ -45,14 +45,15 @@ def test_two_builds_give_the_same_files_and_these_work(tmp_path):
 
     (bill,) = files.glob("*.cdx.json")
     listed = {it["name"] for it in json.loads(bill.read_text())["components"]}
-    assert listed >= {"ottla-wire", "tokio", "aws-lc-sys", "/usr/bin/ottla-tools"}
+    assert listed >= {"ottla-wire", "tokio", "aws-lc-sys", "kube", "/usr/bin/ottla-tools"}
     assert "libc6" in listed or not shutil.which("dpkg-query")
-    assert not listed & {"proptest", "kube", "serde_derive"}
+    assert not listed & {"proptest", "ottla-operator", "rdkafka", "serde_derive"}
 
     (platform,) = yaml.safe_load(first["ottla.yaml"])["spec"]["platforms"]
     archive = files / platform["uri"].rpartition("/")[2]
     assert platform["sha256"] == hashlib.sha256(archive.read_bytes()).hexdigest()
     with tarfile.open(archive) as tar:
         assert tar.extractfile("NOTICE").read() == (ROOT / "NOTICE").read_bytes() and "LICENSE" in tar.getnames()
+        assert b"Tokio Contributors" in tar.extractfile("THIRD-PARTY-LICENSES").read()
         tar.extract(platform["bin"], tmp_path)
     assert "reset-offsets" in run(tmp_path / platform["bin"], "--help")

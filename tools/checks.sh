@@ -19,5 +19,11 @@ check() { # NAME COMMAND...: a command that runs tests also leaves NAME.xml (pyt
 
 summary() { python3 tools/summary.py "$RESULTS"; }
 
+cargo_deny() {
+  local tools=${XDG_CACHE_HOME:-$HOME/.cache}/ottla/tools
+  tools/install-tool.sh cargo-deny 0.19.0 "$tools" || return
+  PATH=$tools/bin:$PATH cargo deny "$@"
+}
+
 # Binaries and tests in one invocation, so that each dependency is compiled once.
 build() { cargo build --release --locked --workspace --bins --tests "$@"; }

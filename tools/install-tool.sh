@@ -8,7 +8,6 @@ name=$1 version=$2 directory=$3
 
 [[ $("$directory/bin/$name" --version 2>/dev/null) != "$name "?(v)"$version" ]] || exit 0
 rm -rf "$directory"
-command -v micromamba >/dev/null &&
-  micromamba create --quiet --yes --prefix "$directory" --override-channels --channel conda-forge "$name=$version" && exit
+from_conda_forge "$name=$version" "$directory" && exit
 CARGO_TARGET_DIR=$directory/target CARGO_PROFILE_DEV_DEBUG=0 kind/retry.sh cargo install --debug --quiet --locked "$name@$version" --root "$directory"
 rm -rf "$directory/target"

@@ -36,15 +36,20 @@ unit_test_files() { # the convention is in CONTRIBUTING.md
   [ -z "$wrong" ] || { echo "$wrong"; return 1; }
 }
 
-dependencies() { # licences, sources and banned crates; advisories need a database that is not in a package registry
-  local tools=${XDG_CACHE_HOME:-$HOME/.cache}/ottla/tools
-  tools/install-tool.sh cargo-deny 0.19.0 "$tools" || return
-  PATH=$tools/bin:$PATH cargo deny --log-level error check bans licenses sources
+dependencies() { cargo_deny --log-level error check bans licenses sources; } # `make advisories` needs more than a package registry
+
+workflows() { # without the optional linters, so that the result is the same on every machine
+  local version=1.7.12 directory
+  directory=${XDG_CACHE_HOME:-$HOME/.cache}/ottla/actionlint-$version
+  [ -x "$directory/bin/actionlint" ] || from_conda_forge "actionlint=$version" "$directory" ||
+    GOBIN=$directory/bin kind/retry.sh go install "github.com/rhysd/actionlint/cmd/actionlint@v$version" || return
+  "$directory/bin/actionlint" -shellcheck= -pyflakes=
 }
 
 doc() { RUSTDOCFLAGS=$warnings cargo doc --release --locked --workspace --no-deps --quiet; }
 built() { build --quiet && "$CARGO_TARGET_DIR/release/$1" "${@:2}"; }
 crds() { built ottla-operator crds --check crds charts/ottla/files/crds; }
+crd_compatibility() { "$(tests/setup.sh)/venv/bin/python" tools/crd_compatibility.py; }
 generated() { built ottla-wire-generator generate --check; }
 docs_tool() { build --quiet && "$(tests/setup.sh)/venv/bin/python" "tools/docs/$1.py" "$CARGO_TARGET_DIR/release" "${@:2}"; }
 
@@ -79,11 +84,14 @@ check "Python types" python_types
 check "Java" tests/conformance/run.sh --compile
 check "Java client of make parity" parity_client
 check "license files" license_files
+check "version" tools/version.py
+check "workflows" workflows
 check "alerts" alerts
 check "clippy" cargo clippy --release --locked --workspace --all-targets --quiet -- "$warnings"
 check "documentation" doc
 check "generated code" generated
 check "CRDs" crds
+check "CRD compatibility" crd_compatibility
 check "manual" docs_tool check
 check "reference pages" docs_tool reference --check
 [ "${1:-}" = --no-summary ] || summary

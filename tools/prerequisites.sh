@@ -1,5 +1,5 @@
 #!/bin/bash
-# prerequisites.sh build|check|docs|engine|images|up|lint|test|parity: checks that this machine has what the make target needs.
+# prerequisites.sh build|check|docs|fuzz|engine|images|up|lint|test|parity: checks that this machine has what the make target needs.
 # On Debian it installs what is missing. On other systems, or with OTTLA_INSTALL=0, it lists what to install and fails.
 # Runs on macOS's bash 3.2, too.
 set -eo pipefail
@@ -37,6 +37,8 @@ for_build() { for_rust cargo has_rust; }
 for_check() { for_rust "cargo, clippy and rustfmt" has_rust_linters; }
 
 for_docs() { has micromamba || for_build; } # to install mdBook
+
+for_fuzz() { for_build; need "a C++ compiler" g++ has c++; } # for libFuzzer
 
 for_load_generator() { # bench/ compiles librdkafka
   need "a C++ compiler and make" "g++ make" has c++ make
@@ -125,7 +127,7 @@ check_privileges() {
 
 list_missing() { echo "prerequisites: $1" >&2; printf '  - %s\n' "${missing[@]}" >&2; }
 
-case $goal in build | check | docs | engine | images | up | lint | test | parity) ;; *) fail "usage: $0 build|check|docs|engine|images|up|lint|test|parity" ;; esac
+case $goal in build | check | docs | fuzz | engine | images | up | lint | test | parity) ;; *) fail "usage: $0 build|check|docs|fuzz|engine|images|up|lint|test|parity" ;; esac
 check_privileges
 "for_$goal"
 [ ${#missing[@]} != 0 ] || exit 0

@@ -31,6 +31,10 @@ rust_warnings() {
   fi
 }
 
+from_conda_forge() { # PACKAGE DIRECTORY
+  command -v micromamba >/dev/null && micromamba create --quiet --yes --prefix "$2" --override-channels --channel conda-forge "$1"
+}
+
 install_rust() {
   if ! command -v rustup >/dev/null; then
     # Debian 12 has no rustup package, but it keeps a current Rust for its web browsers.

@@ -1,0 +1,43 @@
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  release:
+    runs-on: ubuntu-24.04
+    environment: release # docs/releases.md lists its variables and secrets
+    permissions:
+      contents: write
+    env:
+      REGISTRY: ${{ vars.REGISTRY }}
+      SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}
+      RELEASE_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Check that the tag is the version, and that REGISTRY is set
+        run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml && test -n "$REGISTRY"
+      - uses: ./.github/actions/make
+        with:
+          arguments: release
+      - uses: sigstore/cosign-installer@v3
+        with:
+          cosign-release: v2.6.0
+      - run: docker login "${REGISTRY%%/*}" --username "$USERNAME" --password-stdin <<<"$PASSWORD"
+        env:
+          USERNAME: ${{ secrets.REGISTRY_USERNAME }}
+          PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
+      - run: make publish COSIGN_KEY=env://COSIGN_PRIVATE_KEY
+        env:
+          COSIGN_PRIVATE_KEY: ${{ secrets.COSIGN_PRIVATE_KEY }}
+          COSIGN_PASSWORD: ${{ secrets.COSIGN_PASSWORD }}
+          TRANSPARENCY_LOG: ${{ vars.TRANSPARENCY_LOG }}
+      - run: gh release create "$GITHUB_REF_NAME" --draft --notes "See CHANGELOG.md." "target/ottla-${GITHUB_REF_NAME#v}"/*
+        env:
+          GH_TOKEN: ${{ github.token }}

@@ -2,7 +2,7 @@
 //! series, so that sums over the cluster are correct and followers add no series.
 
 use std::fmt::Error;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use ottla_quorum::image::{MetadataImage, NO_LEADER, PartitionImage};
 use prometheus_client::collector::Collector;
@@ -13,6 +13,9 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use super::broker::{PartitionLabel, gauge_value};
 use crate::broker::Broker;
 use crate::partition::Leadership;
+
+/// Without a limit, an outage would make one surviving broker hold the whole cluster's series in memory.
+const MAX_OFFLINE_PARTITIONS: usize = 10_000;
 
 /// Collects a broker's share of the cluster's topics and partitions, or nothing once the broker is dropped.
 #[derive(Debug)]
@@ -60,7 +63,7 @@ impl Collector for ReplicaCollector {
             |state: &PartitionImage| state.leader == id || (state.leader == NO_LEADER && first == Some(id));
 
         encode_leaders(&broker, &mut encoder)?;
-        encode_partitions(&image, is_reported, &mut encoder)?;
+        encode_gauges(&METADATA_GAUGES, &reported_partitions(&image, is_reported), &mut encoder)?;
         encode_topics(&image, is_reported, &mut encoder)?;
         encode_broker_info(&broker, &image, &mut encoder)
     }
@@ -79,19 +82,22 @@ fn encode_leaders(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Resul
     encode_gauges(&LEADER_GAUGES, &leaders, encoder)
 }
 
-fn encode_partitions(
+fn reported_partitions(
     image: &MetadataImage,
     is_reported: impl Fn(&PartitionImage) -> bool,
-    encoder: &mut DescriptorEncoder<'_>,
-) -> Result<(), Error> {
+) -> Vec<(PartitionLabel, &Arc<PartitionImage>)> {
     let mut partitions = Vec::new();
+    let mut offline = 0;
     for topic in image.topics.iter() {
         for (&partition, state) in topic.partitions.iter().filter(|(_, state)| is_reported(state)) {
-            partitions.push((PartitionLabel { topic: topic.name.to_string(), partition }, state));
+            let is_offline = state.leader == NO_LEADER;
+            offline += usize::from(is_offline);
+            if !is_offline || offline <= MAX_OFFLINE_PARTITIONS {
+                partitions.push((PartitionLabel { topic: topic.name.to_string(), partition }, state));
+            }
         }
     }
-
-    encode_gauges(&METADATA_GAUGES, &partitions, encoder)
+    partitions
 }
 
 fn encode_gauges<T>(
@@ -141,4 +147,28 @@ fn encode_broker_info(
     let labels = [("id", id.to_string()), ("address", ottla_client::address(&endpoint.host, endpoint.port))];
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
     ConstGauge::new(1_i64).encode(family.encode_family(&labels)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_quorum::MetadataRecord;
+    use ottla_wire::records::metadata::{PartitionRecord, TopicRecord};
+
+    use super::*;
+
+    #[test]
+    fn only_offline_partitions_are_limited() {
+        let mut image = MetadataImage::default();
+        let topic = TopicRecord { name: "t".into(), ..Default::default() };
+        image.apply(&MetadataRecord::Topic(topic)).unwrap();
+        for partition_id in 0..24_000 {
+            let leader = if partition_id < 12_000 { NO_LEADER } else { 1 };
+            let record = PartitionRecord { partition_id, leader, replicas: vec![1], ..Default::default() };
+            image.apply(&MetadataRecord::Partition(record)).unwrap();
+        }
+
+        let reported = reported_partitions(&image, |_| true);
+        let count = |leader: i32| reported.iter().filter(|(_, state)| state.leader == leader).count();
+        assert_eq!((count(NO_LEADER), count(1)), (MAX_OFFLINE_PARTITIONS, 12_000));
+    }
 }

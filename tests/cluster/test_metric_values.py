@@ -86,6 +86,18 @@ def test_a_partition_loses_its_replicas_and_gets_an_unclean_leader(cluster):
     expect(cluster, {"kafka_controller_kafkacontroller_globaltopiccount": [2, 2, 2], UNCLEAN: [0, 1, 1]})
 
 
+def test_the_crash_of_a_sole_replica_is_no_unclean_election(cluster):
+    cluster.create("single", [[11]])
+
+    cluster.kill(11)
+    cluster.until("an offline partition", lambda: cluster.leaders("single") == {0: -1})
+    cluster.restart(11)
+    cluster.until("the replica leads again", lambda: cluster.leaders("single") == {0: 11})
+
+    cluster.create("later", [[11]])
+    expect(cluster, {"kafka_controller_kafkacontroller_globaltopiccount": [3, 3, 3], UNCLEAN: [0, 0, 0]})
+
+
 def test_the_quorum_replicates_a_large_topic(cluster):
     before = scrape(cluster, 11)
     cluster.create("large", [[12]] * 60)

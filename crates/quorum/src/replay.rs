@@ -252,15 +252,19 @@ fn is_unclean_election(record: &MetadataRecord, image: &MetadataImage) -> bool {
     if change.leader < 0 {
         return false;
     }
-    if change.leader_recovery_state == LeaderRecoveryState::Recovering.value() {
-        return true;
+
+    let topic = image.topics.by_id(&change.topic_id);
+    let Some(partition) = topic.and_then(|topic| topic.partitions.get(&change.partition_id)) else {
+        return false;
+    };
+    // With ELR, a sole replica returns from every crash as an unclean leader, but no other had more records.
+    if partition.replicas == [change.leader] {
+        return false;
     }
 
     // The record omits the state if the previous unclean leader failed before it had recovered.
-    let topic = image.topics.by_id(&change.topic_id);
-    topic.and_then(|topic| topic.partitions.get(&change.partition_id)).is_some_and(|partition| {
-        partition.leader_recovery_state == LeaderRecoveryState::Recovering
+    change.leader_recovery_state == LeaderRecoveryState::Recovering.value()
+        || (partition.leader_recovery_state == LeaderRecoveryState::Recovering
             && !partition.isr.contains(&change.leader)
-            && !partition.elr.contains(&change.leader)
-    })
+            && !partition.elr.contains(&change.leader))
 }

@@ -150,6 +150,24 @@ impl Admin {
         let partition = partition
             .ok_or(CallError::Protocol("the DescribeQuorum response lacks the metadata partition"))?;
         KafkaError::check(partition.error_code, partition.error_message.as_ref())?;
-        Ok(partition.high_watermark)
+        known_high_watermark(partition.high_watermark)
+    }
+}
+
+/// A new quorum leader reports -1 until it has committed a record. Any stale image has reached that offset.
+fn known_high_watermark(reported: i64) -> Result<i64, KafkaError> {
+    if reported < 0 {
+        return Err(CallError::Protocol("the new quorum leader has no high watermark yet").into());
+    }
+    Ok(reported)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_high_watermark_is_an_error() {
+        assert_eq!([-1, 0, 7].map(|offset| known_high_watermark(offset).ok()), [None, Some(0), Some(7)]);
     }
 }

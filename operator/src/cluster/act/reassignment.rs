@@ -126,9 +126,7 @@ async fn limit_awaited_offset(
         return;
     }
 
-    // A new quorum leader reports -1 until it has committed a record.
-    if let Ok(high_watermark @ 0..) = context.kafka.any_broker(&cluster.key()).metadata_high_watermark().await
-    {
+    if let Ok(high_watermark) = context.kafka.any_broker(&cluster.key()).metadata_high_watermark().await {
         inputs.resource.status.metadata_offset = awaited.min(high_watermark);
     }
 }

@@ -31,13 +31,18 @@ def test_commas_at_the_end_of_a_list_are_ignored(tmp_path, end):
         assert said(tool, server, *options, items + end) == said(tool, server, *options, items), line
 
 
-@pytest.mark.parametrize("source", ["property", "file"])
-def test_a_password_that_java_reads_differently_works_with_a_warning(tmp_path, monkeypatch, source):
+def sasl_node(tmp_path):
     node = first_node(tmp_path / "node")
     address = f"127.0.0.1:{free_port()}"
     node.properties["listeners"] += f",SASL_PLAINTEXT://{address}"
     node.properties["listener.security.protocol.map"] = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT"
     node.properties["sasl.enabled.mechanisms"] = "PLAIN"
+    return node, address
+
+
+@pytest.mark.parametrize("source", ["property", "file"])
+def test_a_password_that_java_reads_differently_works_with_a_warning(tmp_path, monkeypatch, source):
+    node, address = sasl_node(tmp_path)
     if source == "property":
         node.properties["listener.name.sasl_plaintext.plain.sasl.jaas.config"] = rf'{MODULE} user_ada="hunter\\b";'
     else:
@@ -55,3 +60,20 @@ def test_a_password_that_java_reads_differently_works_with_a_warning(tmp_path, m
 
     log = node.log.read_text()
     assert 'Java reads the option "user_ada"' in log and "hunter" not in log
+
+
+def test_a_dynamic_password_that_java_reads_differently_has_a_warning(tmp_path):
+    key = "listener.name.sasl_plaintext.plain.sasl.jaas.config"
+    node, _ = sasl_node(tmp_path)
+    node.properties[key] = f'{MODULE} user_ada="hunter";'
+    node.start()
+
+    change = tmp_path / "change.properties"
+    broker = [f"--bootstrap-server={node.bootstrap}", f"--broker={node.properties['node.id']}"]
+    for password, warnings in [("hunterb", 0), (r"hunter\\b", 1)]:
+        change.write_text(f'{key}={MODULE} user_ada="{password}";\n')
+        said("configs", *broker, "--alter", "--add-config-file", change)
+
+        log = node.log.read_text()
+        assert "hunter" not in log
+        assert log.count('Java reads the option "user_ada"') == warnings

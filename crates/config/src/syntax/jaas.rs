@@ -84,17 +84,18 @@ fn module(tokens: &mut Tokenizer<'_>) -> Result<LoginModule, String> {
     let class = tokens.word()?.ok_or("is empty: it must name a login module")?;
     let flag = tokens.word()?.unwrap_or_default();
     if !FLAGS.iter().any(|known| known.eq_ignore_ascii_case(&flag)) {
-        return Err(format!("the control flag after {class} must be required"));
+        return Err("the control flag after the login module's class must be required".to_owned());
     }
 
     let mut options = BTreeMap::new();
     let mut ambiguous_options = Vec::new();
     tokens.differs_from_java = false;
     while let Some(name) = tokens.word()? {
-        if !tokens.consume('=') {
-            return Err(format!("option {name} has no value: use {name}=\"...\""));
-        }
-        let value = tokens.word()?.ok_or_else(|| format!("option {name} has no value"))?;
+        // The name stays out of the message, because it can be the rest of a badly quoted password.
+        let value = if tokens.consume('=') { tokens.word()? } else { None };
+        let value = value.ok_or_else(|| {
+            format!("option {} has no value: use NAME=\"VALUE\", and check the quotes", options.len() + 1)
+        })?;
         if std::mem::take(&mut tokens.differs_from_java) {
             ambiguous_options.push(name.clone());
         }
@@ -224,6 +225,9 @@ mod tests {
             (&format!("{PLAIN} required user_ada=\"secret\""), "end with a semicolon"),
             (&format!("{PLAIN} required user_ada=\"secret;"), "never closed"),
             (&format!("{PLAIN} required user_ada;"), "has no value"),
+            (&format!("{PLAIN} required user_ada=my secret;"), "option 2 has no value"),
+            (&format!("{PLAIN} required user_ada=my secret=;"), "option 2 has no value"),
+            ("secret", "must be required"),
             (&format!("{PLAIN} required; {PLAIN} required;"), "more than one"),
         ] {
             let error = parse(text).unwrap_err();

@@ -13,8 +13,8 @@ use ottla_broker::cli::{self, Action, Cli};
 use ottla_broker::config::{Config, Sources};
 use ottla_broker::signals::StopSignals;
 use ottla_broker::storage::FormatArgs;
-use ottla_broker::telemetry::initial_levels;
 use ottla_broker::telemetry::loggers::Loggers;
+use ottla_broker::telemetry::{SingleLine, initial_levels};
 use ottla_broker::{admin, node, storage};
 use ottla_common::clock;
 use ottla_common::random_uuid;
@@ -201,7 +201,8 @@ fn start_logging() -> Arc<Loggers> {
     let (filter, handle) = reload::Layer::new(initial);
 
     let json = std::env::var("OTTLA_LOG_FORMAT").is_ok_and(|format| format == "json");
-    let plain = fmt::layer().with_ansi(std::io::stdout().is_terminal());
+    let plain =
+        fmt::layer().with_ansi(std::io::stdout().is_terminal()).with_writer(|| SingleLine(std::io::stdout()));
     let lines = if json { fmt::layer().json().boxed() } else { plain.boxed() };
     tracing_subscriber::registry().with(filter).with(lines).init();
 

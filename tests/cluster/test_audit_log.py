@@ -15,6 +15,7 @@ CONTROLLER, BROKER = 1, 11
 SECRET = "hunter2-hunter2"
 TOPIC_CONFIG, BROKER_CONFIG, LOGGER_CONFIG = 2, 4, 8
 TOPIC, CLUSTER, LITERAL, DENY, ALLOW, ALL, DELETE = 2, 4, 3, 2, 3, 2, 6
+ANY, ALTER = 1, 7
 OFFSETS = {
     "group_id": "g",
     "generation_id_or_member_epoch": -1,
@@ -143,3 +144,57 @@ def test_failures_are_limited_and_hide_no_change(audited):
 def test_the_root_logger_does_not_turn_it_off(audited):
     lines = audited.audit("IncrementalAlterConfigs", 1, config(LOGGER_CONFIG, str(BROKER), "root", "FATAL"))
     assert lines == [(f"BrokerLogger:{BROKER}", "set root=FATAL", "SUCCESS")]
+
+
+@pytest.mark.parametrize("node", [BROKER, CONTROLLER])
+def test_each_deleted_acl_and_each_denied_filter_is_logged(audited, node):
+    match_any = {"pattern_type_filter": ANY, "operation": ANY, "permission_type": ANY}
+    match_any |= dict.fromkeys(["resource_name_filter", "principal_filter", "host_filter"])
+    request = {"filters": [match_any | {"resource_type_filter": TOPIC}]}
+    audited.audit("CreateAcls", 3, {"creations": [acl(TOPIC, "a", ALLOW, ALL), acl(TOPIC, "b", DENY, DELETE)]}, node)
+
+    assert sorted(audited.audit("DeleteAcls", 3, request, node)) == [
+        ("Topic:LITERAL:a", "ALLOW ALL for User:* from *", "SUCCESS"),
+        ("Topic:LITERAL:b", "DENY DELETE for User:* from *", "SUCCESS"),
+    ]
+    assert audited.audit("DeleteAcls", 3, request, node) == []
+
+    acls = [acl(CLUSTER, "kafka-cluster", ALLOW, ALL), acl(CLUSTER, "kafka-cluster", DENY, ALTER)]
+    audited.audit("CreateAcls", 3, {"creations": acls}, node)
+    lines = audited.audit("DeleteAcls", 3, request, node)
+    assert lines == [("Topic:ANY:ANY", "ANY ANY for ANY from ANY", "CLUSTER_AUTHORIZATION_FAILED")]
+
+
+@pytest.mark.parametrize("node", [BROKER, CONTROLLER])
+def test_each_reassigned_partition_has_its_own_result(audited, node):
+    audited.create("moved", [[BROKER]] * 3)
+    partitions = [{"partition_index": index, "replicas": replicas} for index, replicas in enumerate([[BROKER], [99], None])]
+    request = {"timeout_ms": 30_000, "topics": [{"name": "moved", "partitions": partitions}]}
+
+    assert audited.audit("AlterPartitionReassignments", 0, request, node) == [
+        ("Topic:moved", f"partition=0, replicas=[{BROKER}]", "SUCCESS"),
+        ("Topic:moved", "partition=1, replicas=[99]", "INVALID_REPLICA_ASSIGNMENT"),
+        ("Topic:moved", "partition=2, cancel", "NO_REASSIGNMENT_IN_PROGRESS"),
+    ]
+
+
+def test_a_long_value_does_not_hide_the_next_config(audited):
+    replicas = ",".join(f"{index}:{BROKER}" for index in range(1000))
+    request = config(TOPIC_CONFIG, "t", "leader.replication.throttled.replicas", replicas)
+    request["resources"][0]["configs"].append({"name": "retention.ms", "value": "1"})
+
+    assert audited.audit("IncrementalAlterConfigs", 1, request)[1:] == [("Topic:t", "set retention.ms=1", "SUCCESS")]
+
+
+def test_a_name_in_another_message_does_not_start_a_line(audited):
+    audited.audit("IncrementalAlterConfigs", 1, config(BROKER_CONFIG, str(BROKER), "first\nsecond", "1"))
+
+    logs = "".join(node.log.read_text() for node in audited.nodes.values())
+    assert "second has no effect" in logs and "\nsecond" not in logs
+
+
+def test_repeated_changes_are_limited(audited):
+    acls = [acl(TOPIC, name, ALLOW, ALL) for name in ["a"] * 500 + ["b"]]
+    lines = audited.audit("CreateAcls", 3, {"creations": acls})
+
+    assert [resource for resource, *_ in lines] == ["Topic:LITERAL:a"] * 101 + ["Topic:LITERAL:b", ""]

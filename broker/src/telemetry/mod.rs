@@ -10,6 +10,7 @@ pub mod loggers;
 mod network;
 #[expect(clippy::disallowed_methods, reason = "measures how long requests take")]
 mod requests;
+mod single_line;
 mod topics;
 #[expect(clippy::disallowed_methods, reason = "measures how long verifications take")]
 mod verifications;
@@ -19,6 +20,7 @@ use prometheus_client::registry::Registry;
 pub use locality::LocalityMetrics;
 pub use network::{ConnectionGauge, NetworkMetrics};
 pub use requests::{RequestMetrics, RequestTiming};
+pub use single_line::SingleLine;
 pub use topics::TopicMetrics;
 pub use verifications::VerificationMetrics;
 

@@ -26,7 +26,7 @@ impl Audited for AlterConfigsRequest {
             let name = &resource.resource_name;
             let changes =
                 resource.configs.iter().map(|config| assignment(kind, &config.name, config.value.as_deref()));
-            log.change(kind_name(kind), name, joined(changes), results.of(&(kind, name)));
+            log.changes(kind_name(kind), name, changes, results.of(&(kind, name)));
         }
     }
 }
@@ -51,7 +51,7 @@ impl Audited for IncrementalAlterConfigsRequest {
                 let operation = operation_name(config.config_operation);
                 format!("{operation} {}", assignment(kind, &config.name, config.value.as_deref()))
             });
-            log.change(kind_name(kind), name, joined(changes), results.of(&(kind, name)));
+            log.changes(kind_name(kind), name, changes, results.of(&(kind, name)));
         }
     }
 }
@@ -74,7 +74,7 @@ impl Audited for AlterClientQuotasRequest {
                 true => format!("delete {}", change.key),
                 false => format!("set {}={}", change.key, change.value),
             });
-            log.change("Quota", &name, joined(changes), results.of(&name));
+            log.changes("Quota", &name, changes, results.of(&name));
         }
     }
 }

@@ -6,7 +6,7 @@ use ottla_wire::messages::{
 };
 use tracing::{Level, enabled};
 
-use super::{AuditWriter, Audited, Results, is_admin_client, is_java_admin_client};
+use super::{AuditWriter, Audited, Results, is_admin_client, is_java_admin_client, topic_key};
 use crate::broker::NodeContext;
 use crate::request::RequestContext;
 use crate::telemetry::loggers::AUDIT;
@@ -31,10 +31,9 @@ impl Audited for OffsetCommitRequest {
 
     fn report(&self, response: &Self::Response, log: &mut AuditWriter<'_>) {
         let codes = response.topics.iter().flat_map(|topic| {
-            topic
-                .partitions
-                .iter()
-                .map(move |result| ((&topic.name, topic.topic_id, result.partition_index), result.error_code))
+            topic.partitions.iter().map(move |result| {
+                ((topic_key(&topic.name), topic.topic_id, result.partition_index), result.error_code)
+            })
         });
         let results = Results::new(codes);
 
@@ -44,7 +43,7 @@ impl Audited for OffsetCommitRequest {
             for partition in &topic.partitions {
                 let index = partition.partition_index;
                 let offset = partition.committed_offset;
-                let code = results.of(&(&topic.name, topic.topic_id, index));
+                let code = results.of(&(topic_key(&topic.name), topic.topic_id, index));
                 log.change(
                     "Group",
                     &self.group_id,
@@ -62,7 +61,7 @@ impl Audited for OffsetDeleteRequest {
             topic
                 .partitions
                 .iter()
-                .map(move |result| ((&topic.name, result.partition_index), result.error_code))
+                .map(move |result| ((topic_key(&topic.name), result.partition_index), result.error_code))
         });
         let results = Results::new(codes).with_request_error(response.error_code);
 
@@ -70,7 +69,7 @@ impl Audited for OffsetDeleteRequest {
             let name = &topic.name;
             for partition in &topic.partitions {
                 let index = partition.partition_index;
-                let code = results.of(&(name, index));
+                let code = results.of(&(topic_key(name), index));
                 log.change("Group", &self.group_id, format_args!("topic={name}, partition={index}"), code);
             }
         }
@@ -80,10 +79,9 @@ impl Audited for OffsetDeleteRequest {
 impl Audited for AlterShareGroupOffsetsRequest {
     fn report(&self, response: &Self::Response, log: &mut AuditWriter<'_>) {
         let codes = response.responses.iter().flat_map(|topic| {
-            topic
-                .partitions
-                .iter()
-                .map(move |result| ((&topic.topic_name, result.partition_index), result.error_code))
+            topic.partitions.iter().map(move |result| {
+                ((topic_key(&topic.topic_name), result.partition_index), result.error_code)
+            })
         });
         let results = Results::new(codes).with_request_error(response.error_code);
 
@@ -92,7 +90,7 @@ impl Audited for AlterShareGroupOffsetsRequest {
             for partition in &topic.partitions {
                 let index = partition.partition_index;
                 let offset = partition.start_offset;
-                let code = results.of(&(name, index));
+                let code = results.of(&(topic_key(name), index));
                 log.change(
                     "Group",
                     &self.group_id,

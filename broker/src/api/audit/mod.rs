@@ -22,6 +22,7 @@ use std::hash::Hash;
 use ottla_security::{Operation, Resource};
 use ottla_wire::Request;
 
+use crate::blocking;
 use crate::broker::NodeContext;
 use crate::request::RequestContext;
 pub(super) use topics::log_auto_created;
@@ -54,7 +55,8 @@ impl<'a, R: Audited> PendingAudit<'a, R> {
     pub(super) fn finish(mut self, response: &R::Response) {
         if let Some(pending) = self.0.take() {
             let (request, mut log) = *pending;
-            request.report(response, &mut log);
+            // A request can have many thousands of lines, and standard output can be slow.
+            blocking::in_place(move || request.report(response, &mut log));
         }
     }
 }
@@ -100,6 +102,12 @@ impl<K: Eq + Hash> Results<K> {
     }
 }
 
+/// Shortens a name that is too long for a topic, because the key is hashed once for each partition.
+fn topic_key(name: &str) -> &[u8] {
+    const MAX_BYTES: usize = 256;
+    name.as_bytes().get(..MAX_BYTES).unwrap_or(name.as_bytes())
+}
+
 /// Whether the client has the default ID of Java's admin client or of Ottla's tools. Nothing else tells some
 /// administrative requests from the routine requests of consumers and producers.
 fn is_admin_client(context: &RequestContext) -> bool {
@@ -127,6 +135,11 @@ fn joined(items: impl Iterator<Item = String>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_invalid_topic_names_are_shortened() {
+        assert_eq!([249, 32_000].map(|length| topic_key(&"t".repeat(length)).len()), [249, 256]);
+    }
 
     #[test]
     fn a_failed_duplicate_does_not_hide_a_change() {

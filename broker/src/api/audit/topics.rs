@@ -10,7 +10,7 @@ use ottla_wire::messages::{
 };
 
 use super::configs::assignment;
-use super::{AuditWriter, Audited, Results, joined};
+use super::{AuditWriter, Audited, Results, topic_key};
 use crate::broker::NodeContext;
 use crate::request::RequestContext;
 
@@ -44,8 +44,8 @@ impl Audited for CreateTopicsRequest {
                 .configs
                 .iter()
                 .map(|config| assignment(resource_type::TOPIC, &config.name, config.value.as_deref()));
-            let details = joined([size].into_iter().chain(configs));
-            log.change("Topic", &topic.name, details, results.of(&&*topic.name));
+            let details = [size].into_iter().chain(configs);
+            log.changes("Topic", &topic.name, details, results.of(&&*topic.name));
         }
     }
 }
@@ -88,7 +88,7 @@ impl Audited for DeleteRecordsRequest {
             topic
                 .partitions
                 .iter()
-                .map(move |result| ((&topic.name, result.partition_index), result.error_code))
+                .map(move |result| ((topic_key(&topic.name), result.partition_index), result.error_code))
         });
         let results = Results::new(codes);
 
@@ -96,7 +96,7 @@ impl Audited for DeleteRecordsRequest {
             for partition in &topic.partitions {
                 let index = partition.partition_index;
                 let details = format!("partition={index}, offset={}", partition.offset);
-                log.change("Topic", &topic.name, details, results.of(&(&topic.name, index)));
+                log.change("Topic", &topic.name, details, results.of(&(topic_key(&topic.name), index)));
             }
         }
     }
@@ -108,7 +108,7 @@ impl Audited for AlterPartitionReassignmentsRequest {
             topic
                 .partitions
                 .iter()
-                .map(move |result| ((&topic.name, result.partition_index), result.error_code))
+                .map(move |result| ((topic_key(&topic.name), result.partition_index), result.error_code))
         });
         let results = Results::new(codes).with_request_error(response.error_code);
 
@@ -119,7 +119,7 @@ impl Audited for AlterPartitionReassignmentsRequest {
                     Some(replicas) => format!("partition={index}, replicas={replicas:?}"),
                     None => format!("partition={index}, cancel"),
                 };
-                log.change("Topic", &topic.name, details, results.of(&(&topic.name, index)));
+                log.change("Topic", &topic.name, details, results.of(&(topic_key(&topic.name), index)));
             }
         }
     }
@@ -128,10 +128,9 @@ impl Audited for AlterPartitionReassignmentsRequest {
 impl Audited for AlterReplicaLogDirsRequest {
     fn report(&self, response: &Self::Response, log: &mut AuditWriter<'_>) {
         let codes = response.results.iter().flat_map(|topic| {
-            topic
-                .partitions
-                .iter()
-                .map(move |result| ((&topic.topic_name, result.partition_index), result.error_code))
+            topic.partitions.iter().map(move |result| {
+                ((topic_key(&topic.topic_name), result.partition_index), result.error_code)
+            })
         });
         let results = Results::new(codes);
 
@@ -139,7 +138,7 @@ impl Audited for AlterReplicaLogDirsRequest {
             let path = &directory.path;
             for topic in &directory.topics {
                 for &index in &topic.partitions {
-                    let code = results.of(&(&topic.name, index));
+                    let code = results.of(&(topic_key(&topic.name), index));
                     log.change("Topic", &topic.name, format_args!("partition={index}, path={path}"), code);
                 }
             }

@@ -2,7 +2,7 @@
 
 use ottla_wire::messages::{InitProducerIdRequest, WriteTxnMarkersRequest};
 
-use super::{AuditWriter, Audited, Results, is_admin_client, is_from_broker};
+use super::{AuditWriter, Audited, Results, is_admin_client, is_from_broker, topic_key};
 use crate::broker::NodeContext;
 use crate::request::RequestContext;
 
@@ -28,10 +28,9 @@ impl Audited for WriteTxnMarkersRequest {
             .iter()
             .flat_map(|marker| marker.topics.iter().map(move |topic| (marker.producer_id, topic)));
         let results = Results::new(topics.flat_map(|(producer, topic)| {
-            topic
-                .partitions
-                .iter()
-                .map(move |result| ((producer, &topic.name, result.partition_index), result.error_code))
+            topic.partitions.iter().map(move |result| {
+                ((producer, topic_key(&topic.name), result.partition_index), result.error_code)
+            })
         }));
 
         for marker in &self.markers {
@@ -40,7 +39,12 @@ impl Audited for WriteTxnMarkersRequest {
             for topic in &marker.topics {
                 for &index in &topic.partition_indexes {
                     let details = format!("partition={index}, producer={producer}, {action}");
-                    log.change("Topic", &topic.name, details, results.of(&(producer, &topic.name, index)));
+                    log.change(
+                        "Topic",
+                        &topic.name,
+                        details,
+                        results.of(&(producer, topic_key(&topic.name), index)),
+                    );
                 }
             }
         }

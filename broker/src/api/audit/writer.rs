@@ -1,6 +1,8 @@
 //! Formats and limits the audit lines of one request.
 
+use std::collections::HashSet;
 use std::fmt::Display;
+use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
 use ottla_quorum::MetadataImage;
@@ -14,8 +16,8 @@ use crate::telemetry::loggers::AUDIT;
 pub(super) const SUCCESS: &str = "SUCCESS";
 const UNKNOWN: &str = "UNKNOWN";
 
-/// A client needs no permission to fail, so further failures in a request are only counted.
-const MAX_FAILURE_LINES: usize = 100;
+/// A client needs no permission to fail or to repeat itself, so further such lines are only counted.
+const MAX_LIMITED_LINES: usize = 100;
 const MAX_FIELD_CHARS: usize = 2048;
 
 /// Writes the audit lines of one request.
@@ -26,12 +28,22 @@ pub(in crate::api) struct AuditWriter<'a> {
     pub(super) image: Arc<MetadataImage>,
     /// Whether the handler ended without a response.
     pub(super) is_canceled: bool,
-    failures: usize,
+    /// The number of failed and repeated changes.
+    limited: usize,
+    /// The hashes of the successful changes.
+    successes: HashSet<u64>,
 }
 
 impl<'a> AuditWriter<'a> {
     pub(super) fn new(node: &'a NodeContext, context: &'a RequestContext) -> Self {
-        Self { node, context, image: node.controller.image(), is_canceled: false, failures: 0 }
+        Self {
+            node,
+            context,
+            image: node.controller.image(),
+            is_canceled: false,
+            limited: 0,
+            successes: HashSet::new(),
+        }
     }
 
     /// Logs a change to the resource `kind:name`. `code` is its error code, if the response has one.
@@ -50,6 +62,31 @@ impl<'a> AuditWriter<'a> {
         self.change_with_result(kind, name, details, result);
     }
 
+    /// Logs several changes to one resource, on as many lines as they need, so that truncating a long value
+    /// does not hide the changes after it.
+    pub(super) fn changes(
+        &mut self,
+        kind: &str,
+        name: &str,
+        items: impl Iterator<Item = String>,
+        code: Option<i16>,
+    ) {
+        const SEPARATOR: &str = ", ";
+
+        let mut details = String::new();
+        for item in items {
+            if !details.is_empty() && details.len() + SEPARATOR.len() + item.len() > MAX_FIELD_CHARS {
+                self.change(kind, name, std::mem::take(&mut details), code);
+            }
+            if !details.is_empty() {
+                details.push_str(SEPARATOR);
+            }
+            details.push_str(&item);
+        }
+
+        self.change(kind, name, details, code);
+    }
+
     /// As [`Self::change`], for a result that need not be a Kafka error.
     pub(super) fn change_with_result(
         &mut self,
@@ -59,11 +96,19 @@ impl<'a> AuditWriter<'a> {
         result: &str,
     ) {
         let result = if self.is_canceled { UNKNOWN } else { result };
-        self.failures += usize::from(result != SUCCESS);
+        let is_new =
+            result == SUCCESS && self.record_success(&format!("{kind}:{name}"), &details.to_string());
+        self.limited += usize::from(!is_new);
 
-        if result == SUCCESS || self.failures <= MAX_FAILURE_LINES {
+        if is_new || self.limited <= MAX_LIMITED_LINES {
             self.write(format_args!("{kind}:{name}"), details, result);
         }
+    }
+
+    /// Returns whether this is the first such change in the request.
+    fn record_success(&mut self, resource: &str, details: &str) -> bool {
+        let hash = self.successes.hasher().hash_one((resource, details));
+        self.successes.insert(hash)
     }
 
     /// The name of a topic, or its ID if there is no such topic.
@@ -91,9 +136,13 @@ impl<'a> AuditWriter<'a> {
 
 impl Drop for AuditWriter<'_> {
     fn drop(&mut self) {
-        let omitted = self.failures.saturating_sub(MAX_FAILURE_LINES);
+        let omitted = self.limited.saturating_sub(MAX_LIMITED_LINES);
         if omitted > 0 {
-            self.write("", format_args!("{omitted} more changes failed or have no result"), "OMITTED");
+            self.write(
+                "",
+                format_args!("{omitted} more changes failed, are repeated or have no result"),
+                "OMITTED",
+            );
         }
     }
 }

@@ -187,10 +187,12 @@ def test_a_long_value_does_not_hide_the_next_config(audited):
 
 
 def test_a_name_in_another_message_does_not_start_a_line(audited):
-    audited.audit("IncrementalAlterConfigs", 1, config(BROKER_CONFIG, str(BROKER), "first\nsecond", "1"))
+    key = "listener.name.first\nsecond.ssl.keystore.type"
+    audited.audit("IncrementalAlterConfigs", 1, config(BROKER_CONFIG, str(BROKER), key, "PEM"))
 
     logs = "".join(node.log.read_text() for node in audited.nodes.values())
-    assert "second has no effect" in logs and "\nsecond" not in logs
+    assert "second.ssl.keystore.type has no effect" in logs
+    assert "\nsecond" not in logs
 
 
 def test_repeated_changes_are_limited(audited):

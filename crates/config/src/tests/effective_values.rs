@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use super::{load, prerequisites, render};
+use super::key_coverage::{prerequisites, render};
+use super::load;
 use crate::keys::{self, Key, Scope, Status, Visibility};
 use crate::value::{Type, Value};
 use crate::*;

@@ -16,21 +16,22 @@
 mod change;
 mod election;
 mod follower;
+mod interface;
 mod leader;
 pub mod message;
 mod peers;
 mod role;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod upgrade;
 
-use bytes::Bytes;
-use ottla_wire::{ErrorCode, Str};
+use ottla_wire::ErrorCode;
 
 use crate::features::KRaftVersion;
 use crate::quorum_state::ElectionState;
-use crate::snapshot::SnapshotId;
 use crate::voters::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
+pub use interface::{Command, Event, LogView};
 use message::{
     CorrelationId, Destination, FetchReply, Leader, Reply, ReplyBody, Request, RequestFailure, RequestToken,
     Response,
@@ -38,221 +39,11 @@ use message::{
 use peers::{Peers, RequestKind};
 use role::Unattached;
 pub use role::{Ballot, FollowerState, LeaderState, ReplicaProgress, Resigned, Role};
+pub use settings::{RaftConfig, Timeouts};
 pub use upgrade::UpgradeError;
-
-/// Timeouts in ms. The defaults are Kafka's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timeouts {
-    /// `controller.quorum.election.timeout.ms`. Each actual timeout is randomized between one and two times
-    /// this value.
-    pub election_ms: i64,
-    /// `controller.quorum.fetch.timeout.ms`: a follower considers the leader dead after this long without a
-    /// successful fetch. A leader resigns if a majority has not fetched for 1.5 times as long.
-    pub fetch_ms: i64,
-    /// `controller.quorum.election.backoff.max.ms`: maximum backoff after a lost election.
-    pub election_backoff_max_ms: i64,
-    /// `controller.quorum.request.timeout.ms`: maximum wait for a response.
-    pub request_ms: i64,
-    /// `controller.quorum.retry.backoff.ms`: backoff after a failed request. It doubles with each failure, up
-    /// to a factor of 16.
-    pub retry_backoff_ms: i64,
-    /// The `max_wait_ms` of a follower's fetch requests.
-    pub fetch_wait_ms: i32,
-    /// After a disconnect, a follower considers the leader dead unless it responds within this time. Kafka
-    /// only has the fetch timeout. The shorter one is safe because an election requires a successful
-    /// pre-vote.
-    pub disconnected_ms: i64,
-}
-
-impl Default for Timeouts {
-    fn default() -> Self {
-        Self {
-            election_ms: 1000,
-            fetch_ms: 2000,
-            election_backoff_max_ms: 1000,
-            request_ms: 2000,
-            retry_backoff_ms: 20,
-            fetch_wait_ms: 500,
-            disconnected_ms: 100,
-        }
-    }
-}
-
-/// A node's identity and Raft settings.
-#[derive(Clone, Debug)]
-pub struct RaftConfig {
-    /// This node as a voter.
-    pub local: Voter,
-    /// Name of the controller listener.
-    pub listener: Str,
-    /// Hosts and ports for leader discovery.
-    pub bootstrap_servers: Vec<(Str, u16)>,
-    /// Election and request timeouts.
-    pub timeouts: Timeouts,
-    /// Seed for randomized timeouts. It should differ between nodes.
-    pub seed: u64,
-}
 
 /// The timeout of a ballot (one voting round) doubles with each lost ballot, at most this many times.
 const MAX_BALLOT_BACKOFF_SHIFT: u32 = 3;
-
-/// The state machine's read-only view of the log.
-pub trait LogView {
-    /// The log start offset.
-    fn start_offset(&self) -> i64;
-    /// Offset of the next record.
-    fn end_offset(&self) -> i64;
-    /// All records below this offset are durable.
-    fn flushed_end(&self) -> i64;
-    /// Epoch of the last record. For an empty log, the latest snapshot's epoch, or else 0.
-    fn last_epoch(&self) -> i32;
-    /// The largest epoch at or below `epoch`, with its end offset. If `epoch` is newer than the log, this is
-    /// the log's last epoch.
-    fn end_offset_for_epoch(&self, epoch: i32) -> (i32, i64);
-    /// Oldest snapshot.
-    fn earliest_snapshot(&self) -> Option<SnapshotId>;
-    /// Newest snapshot.
-    fn latest_snapshot(&self) -> Option<SnapshotId>;
-}
-
-/// An input to the state machine.
-#[derive(Clone, Debug)]
-pub enum Event {
-    /// Time has passed.
-    Tick,
-    /// A request has arrived.
-    Request {
-        /// Returned with the reply.
-        token: RequestToken,
-        /// The request.
-        request: Request,
-    },
-    /// The response to a [`Command::Send`].
-    Response {
-        /// Node ID of the request's destination.
-        from: i32,
-        /// The request's correlation ID.
-        correlation: CorrelationId,
-        /// The response.
-        response: Response,
-    },
-    /// A request failed without a response.
-    Failed {
-        /// Node ID of the request's destination.
-        from: i32,
-        /// The request's correlation ID.
-        correlation: CorrelationId,
-        /// The cause of the failure.
-        failure: RequestFailure,
-    },
-    /// [`Command::AppendLeaderChange`] is done.
-    EpochStarted {
-        /// Offset of the record.
-        offset: i64,
-    },
-    /// The leader has flushed its log.
-    Flushed,
-    /// [`Command::AppendFetched`] or [`Command::TruncateTo`] is done, and the log is flushed.
-    LogChanged {
-        /// The leader's high watermark, or -1 if unknown.
-        high_watermark: i64,
-    },
-    /// [`Command::WriteSnapshot`] is done, and more chunks remain.
-    SnapshotChunkWritten,
-    /// The snapshot is complete, and the log now starts at its end offset.
-    SnapshotInstalled(SnapshotId),
-    /// The fetched data is invalid or could not be stored.
-    ApplyFailed,
-    /// An append or a truncation has changed the latest voter set.
-    VotersChanged {
-        /// The voters.
-        voters: VoterSet,
-        /// Level of `kraft.version` at the log's end.
-        version: KRaftVersion,
-    },
-    /// [`Command::AppendVoters`] is done.
-    VotersAppended {
-        /// Offset of the record; `None` if it could not be appended.
-        offset: Option<i64>,
-    },
-    /// [`Raft::voters_for_log`] and `kraft.version` 1 are appended and flushed. Follows the corresponding
-    /// [`Event::VotersChanged`].
-    Upgraded {
-        /// Offset of the first of the records.
-        offset: i64,
-    },
-    /// The node is shutting down. It resigns leadership and starts no more elections.
-    Resign,
-}
-
-/// An action for the caller to execute, in order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
-    /// Write `quorum-state` durably.
-    Persist(ElectionState),
-    /// The node has lost leadership: discard the uncommitted images.
-    StopLeading,
-    /// Make the log durable.
-    Flush,
-    /// The node has become leader: append the epoch's first record and flush, then report
-    /// [`Event::EpochStarted`].
-    AppendLeaderChange {
-        /// The new epoch.
-        epoch: i32,
-        /// The voters that granted their vote.
-        granting: Vec<i32>,
-    },
-    /// Append the voters and flush, then report [`Event::VotersAppended`].
-    AppendVoters(VoterSet),
-    /// Remove the records at and after `offset`, then report [`Event::LogChanged`].
-    TruncateTo {
-        /// New end of the log.
-        offset: i64,
-    },
-    /// Append the fetched records and flush, then report [`Event::LogChanged`].
-    AppendFetched {
-        /// Record batches, not yet validated.
-        records: Bytes,
-        /// Passed back in the event.
-        high_watermark: i64,
-    },
-    /// Write a snapshot chunk. After the last chunk, validate and install the snapshot, and reset the log to
-    /// its end offset. Then report [`Event::SnapshotChunkWritten`], [`Event::SnapshotInstalled`] or
-    /// [`Event::ApplyFailed`].
-    WriteSnapshot {
-        /// The snapshot.
-        id: SnapshotId,
-        /// Byte position of the chunk.
-        position: i64,
-        /// The chunk.
-        bytes: Bytes,
-        /// Whether this is the last chunk.
-        is_last: bool,
-    },
-    /// Everything below the offset is committed.
-    Commit {
-        /// The high watermark.
-        high_watermark: i64,
-    },
-    /// Send a request.
-    Send {
-        /// The recipient.
-        to: Destination,
-        /// Must be passed back with the response.
-        correlation: CorrelationId,
-        /// The request.
-        request: Request,
-    },
-    /// Reply to a request.
-    Reply {
-        /// The request's token.
-        token: RequestToken,
-        /// The reply.
-        reply: Reply,
-    },
-    /// Stop permanently, because an invariant was violated.
-    Halt(String),
-}
 
 /// The state of one node.
 #[derive(Clone, Debug)]

@@ -3,10 +3,12 @@
 mod starved;
 mod upgrade;
 
+use bytes::Bytes;
 use ottla_wire::Uuid;
 
 use super::message::{BeginEpoch, EndEpoch, Fetch, FetchData, ResponseBody, Vote};
 use super::*;
+use crate::snapshot::SnapshotId;
 
 const ELECTION_MS: i64 = 1000;
 

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
+
 use super::{FakeLog, raft_with_seed, sent_requests};
 use crate::raft::message::{FetchData, Response, ResponseBody};
 use crate::raft::*;

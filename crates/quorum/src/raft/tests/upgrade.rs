@@ -1,6 +1,7 @@
 //! The upgrade to `kraft.version` 1: static voters report their directory IDs, and the leader appends the
 //! set.
 
+use bytes::Bytes;
 use ottla_wire::{Str, Uuid};
 
 use super::{FakeLog, config, deliver, dir, fetch, key, only_reply, sent_requests, voter, win_election};

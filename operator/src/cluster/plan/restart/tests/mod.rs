@@ -17,9 +17,12 @@ use std::sync::Arc;
 
 mod approval;
 mod drain;
+mod parallel_restarts;
 mod proptests;
 mod repair;
 mod resume;
+mod unready_nodes;
+mod waiting;
 
 /// A cluster's spec, rendered workload, observed objects and Kafka state.
 struct RolloutFixture {
@@ -263,176 +266,6 @@ fn reports_the_waiting_node_and_the_reason() {
 }
 
 #[test]
-fn restarts_an_unready_node_first() {
-    let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    fixture.make_unready(2);
-    let update = fixture.plan();
-    assert_eq!(written_ids(&update), [2]);
-
-    fixture.apply(&update);
-    let restart = fixture.plan().restart().unwrap();
-    assert!(restart.is_running && !restart.is_ready && restart.node == NodeId(2), "{restart:?}");
-}
-
-#[test]
-fn restarts_one_node_at_a_time_even_if_none_is_ready() {
-    let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    (0..3).for_each(|index| fixture.make_unready(index));
-    let kafka_state = std::mem::take(&mut fixture.kafka_state);
-
-    for (index, id) in [0, 1, 2].into_iter().enumerate() {
-        let update = fixture.plan();
-        assert_eq!(update.nodes_to_apply.last(), Some(&NodeId(id)), "{update:?}");
-        fixture.apply(&update);
-        assert_eq!(fixture.plan().restart().unwrap().node, NodeId(id));
-        fixture.make_unready(index);
-        assert_eq!(
-            (written_ids(&fixture.plan()).len(), fixture.plan().restart()),
-            (index + 1, None),
-            "the rollout waits"
-        );
-
-        let set = fixture.observed.stateful_sets[index].clone();
-        fixture.observed.pods[index] = pod(&set, true);
-        fixture.kafka_state = kafka_state.clone();
-    }
-    assert_eq!(fixture.plan().remaining, None);
-}
-
-#[test]
-fn stops_waiting_for_nodes_that_can_only_become_ready_together() {
-    let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    (0..3).for_each(|index| fixture.make_unready(index));
-    fixture.kafka_state = KafkaState::default();
-    let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
-
-    for id in 0..3 {
-        fixture.observed.at = created + SignedDuration::from_secs(61);
-        let update = fixture.plan();
-        assert_eq!(update.nodes_to_apply.last(), Some(&NodeId(id)), "{update:?}");
-        fixture.apply(&update);
-        let index = usize::try_from(id).unwrap();
-        fixture.make_unready(index);
-        fixture.observed.pods[index].metadata.creation_timestamp = Some(Time(created));
-        fixture.observed.at = created + SignedDuration::from_secs(59);
-        assert!(id == 2 || fixture.plan().pending[&NodeId(id + 1)].contains("is not ready"));
-    }
-    assert_eq!(fixture.plan().remaining, None);
-}
-
-#[test]
-fn restarts_stuck_voters_without_an_active_controller() {
-    let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    [1, 2].into_iter().for_each(|index| fixture.make_unready(index));
-    let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
-    for pod in &mut fixture.observed.pods {
-        pod.metadata.creation_timestamp = Some(Time(created));
-    }
-    fixture.kafka_state.quorum = None;
-    fixture.kafka_state.placement.as_mut().unwrap().0[0].isr = vec![0];
-
-    fixture.observed.at = created + SignedDuration::from_secs(59);
-    assert!(fixture.plan().nodes_to_apply.is_empty());
-    fixture.observed.at = created + SignedDuration::from_secs(61);
-    assert_eq!(written_ids(&fixture.plan()), [1]);
-}
-
-#[test]
-fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
-    let topology = |s: &mut Value| {
-        dedicated_roles(s);
-        s["nodePools"][0]["replicas"] = json!(4);
-        s["nodePools"][1]["replicas"] = json!(1);
-    };
-    let mut fixture = cluster_with_change(topology, |s| {
-        more_partitions(s);
-        s["rollout"] = json!({"maxUnavailable": 2});
-    });
-    let pairs = [vec![0, 1], vec![2, 3]];
-    let partition =
-        |replicas: Vec<i32>| PartitionPlacement { name: "pairs".into(), isr: replicas.clone(), replicas };
-    fixture.kafka_state.placement = Some(Placement(pairs.map(partition).into()));
-
-    let expect_restarts = |fixture: &mut RolloutFixture, together: &[usize]| {
-        let update = fixture.plan();
-        fixture.apply(&update);
-        let restarts: Vec<_> = fixture.plan().restarts.iter().map(|restart| restart.node.0).collect();
-        assert_eq!(restarts, together.iter().map(|id| i32::try_from(*id).unwrap()).collect::<Vec<_>>());
-        together.iter().for_each(|id| fixture.make_unready(*id));
-    };
-    let make_ready = |fixture: &mut RolloutFixture, id: usize| {
-        fixture.observed.pods[id] = pod(&fixture.observed.stateful_sets[id].clone(), true);
-    };
-
-    for first in [4, 0] {
-        expect_restarts(&mut fixture, &[first]);
-        let meanwhile = fixture.plan();
-        assert!(
-            meanwhile.restarts.is_empty() && !meanwhile.nodes_to_apply.contains(&NodeId(2)),
-            "{meanwhile:?}"
-        );
-        make_ready(&mut fixture, first);
-    }
-
-    expect_restarts(&mut fixture, &[1, 2]);
-    let third = fixture.plan();
-    assert!(third.restarts.is_empty() && !third.nodes_to_apply.contains(&NodeId(3)), "{third:?}");
-    make_ready(&mut fixture, 2);
-    assert!(
-        fixture.plan().nodes_to_apply.contains(&NodeId(3)),
-        "it shares no partition with the restarting node"
-    );
-}
-
-#[test]
-fn prefers_brokers_of_the_same_rack_for_a_batch() {
-    const ZONE: &str = "topology.kubernetes.io/zone";
-    let topology = |s: &mut Value| {
-        dedicated_roles(s);
-        s["nodePools"][0]["replicas"] = json!(4);
-        s["nodePools"][1]["replicas"] = json!(1);
-        s["rack"] = json!({"topologyKey": ZONE});
-    };
-    let mut fixture = cluster_with_change(topology, |s| {
-        more_partitions(s);
-        s["rollout"] = json!({"maxUnavailable": 2});
-    });
-    fixture.kafka_state.placement = Some(Placement(Vec::new()));
-
-    for node in [4, 0] {
-        let update = fixture.plan();
-        fixture.apply(&update);
-        fixture.observed.pods[node] = pod(&fixture.observed.stateful_sets[node].clone(), true);
-    }
-
-    for (pod, rack) in fixture.observed.pods.iter_mut().zip(["b", "a", "b", "a"]) {
-        let labels = [(names::BROKER, "true"), (ZONE, rack)];
-        pod.labels_mut().extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    }
-    assert_eq!(written_ids(&fixture.plan()), [0, 1, 3, 4]);
-}
-
-#[test]
-fn unaffected_brokers_do_not_count_as_canaries() {
-    let topology = |s: &mut Value| {
-        dedicated_roles(s);
-        let mut other = s["nodePools"][0].clone();
-        other["name"] = json!("other");
-        s["nodePools"].as_array_mut().unwrap().push(other);
-        s["rollout"] = json!({"maxUnavailable": 2});
-    };
-    let mut fixture =
-        cluster_with_change(topology, |s| s["nodePools"][0]["config"] = json!({"num.partitions": 7}));
-    fixture.kafka_state.placement = Some(Placement(Vec::new()));
-
-    let update = fixture.plan();
-    fixture.apply(&update);
-    assert_eq!(fixture.plan().restart().unwrap().node, NodeId(0));
-    fixture.make_unready(0);
-    assert!(!fixture.plan().nodes_to_apply.contains(&NodeId(1)));
-}
-
-#[test]
 fn a_skipped_node_does_not_block_the_others() {
     let wait = |s: &mut Value| {
         more_partitions(s);
@@ -492,95 +325,6 @@ fn the_plan_id_is_stable_during_a_rollout_and_depends_on_the_spec() {
 }
 
 #[test]
-fn waits_until_the_previous_node_has_been_ready_for_a_while() {
-    let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    for settling in [-1, 0, 3] {
-        let plan = fixture.plan_after_ready(2, settling);
-        assert!(plan.nodes_to_apply.is_empty() && plan.restart().is_none());
-        assert!(plan.pending[&NodeId(1)].contains("demo-main-2-0 has been ready for less than"), "{plan:?}");
-    }
-
-    for settled in [4, 3600, -3600] {
-        assert_eq!(
-            written_ids(&fixture.plan_after_ready(2, settled)),
-            vec![1],
-            "a clock that is far off does not block"
-        );
-    }
-}
-
-#[test]
-fn restores_preferred_leaders_before_the_next_restart() {
-    let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    let mut metadata = Metadata::new(&[(0, None), (1, None), (2, None)]);
-    metadata.topic("orders", &[&[2, 0, 1], &[0, 1, 2], &[1, 2, 0]]);
-    metadata.set_leader("orders", 0, 1);
-    metadata.set_leader("orders", 1, 2);
-    fixture.kafka_state.image = Some(Arc::new(metadata.image));
-
-    let settling = fixture.plan_after_ready(2, 3);
-    assert!(settling.elections.is_empty() && settling.needs_requeue);
-
-    let plan = fixture.plan_after_ready(2, 4);
-    assert_eq!(plan.elections, [("orders".into(), 0)], "the preferred leader of orders-1 has not restarted");
-    assert!(plan.needs_requeue && plan.nodes_to_apply.is_empty());
-    assert!(plan.pending[&NodeId(1)].contains("partition orders-0 is moving back"), "{plan:?}");
-    assert_eq!(fixture.plan_after_ready(2, 299).elections, plan.elections, "catching up may take long");
-    let later = fixture.plan_after_ready(2, 300);
-    assert!(
-        later.elections.is_empty() && !later.needs_requeue && written_ids(&later) == [1],
-        "left to Kafka"
-    );
-
-    fixture.cluster.config.insert("auto.leader.rebalance.enable".into(), "false".into());
-    assert!(fixture.plan_after_ready(2, 4).elections.is_empty());
-}
-
-#[test]
-fn waits_while_another_replica_is_out_of_sync() {
-    let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    fixture.kafka_state.placement.as_mut().unwrap().0[0].isr = vec![0, 1];
-    let first = fixture.plan();
-    assert_eq!(written_ids(&first), [2], "its own restart may fix that");
-
-    fixture.apply(&first);
-    fixture.observed.pods[2] = pod(&fixture.observed.stateful_sets[2].clone(), true);
-    let plan = fixture.plan();
-    assert_eq!(written_ids(&plan), [2]);
-    assert!(plan.pending[&NodeId(1)].contains("orders-0"), "{plan:?}");
-}
-
-#[test]
-fn waits_while_the_placement_or_quorum_is_unknown() {
-    for clear in [|a: &mut KafkaState| a.placement = None, |a: &mut KafkaState| a.quorum = None] {
-        let mut fixture = cluster_with_change(three_nodes, more_partitions);
-        clear(&mut fixture.kafka_state);
-        assert!(fixture.plan().nodes_to_apply.is_empty());
-    }
-}
-
-#[test]
-fn does_not_restart_a_voter_that_the_quorum_needs() {
-    let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    fixture.kafka_state.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
-    let plan = fixture.plan();
-    assert!(plan.nodes_to_apply.is_empty() && plan.pending[&NodeId(1)].contains("controllers"), "{plan:?}");
-}
-
-#[test]
-fn restarts_one_of_two_controllers_only_if_the_other_has_caught_up() {
-    let mut fixture = cluster_with_change(|s| s["nodePools"][0]["replicas"] = json!(2), more_partitions);
-    assert_eq!(written_ids(&fixture.plan()), [1]);
-
-    let update = fixture.plan();
-    fixture.apply(&update);
-    fixture.observed.pods[1] = pod(&fixture.observed.stateful_sets[1], true);
-    fixture.kafka_state.quorum.as_mut().unwrap().voters[1].caught_up_ms = -1;
-    let plan = fixture.plan();
-    assert!(written_ids(&plan) == [1] && plan.pending[&NodeId(0)].contains("controllers"), "{plan:?}");
-}
-
-#[test]
 fn a_pending_restart_picks_up_the_newest_spec_or_is_canceled() {
     let mut fixture = cluster_with_change(three_nodes, more_partitions);
     let update = fixture.plan();
@@ -619,43 +363,6 @@ fn a_broker_that_is_killed_during_another_restart_keeps_its_template() {
 }
 
 #[test]
-fn waits_indefinitely_for_a_readiness_gate() {
-    let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    let update = fixture.plan();
-    fixture.apply(&update);
-    fixture.make_unready(1);
-
-    let pod = &mut fixture.observed.pods[1];
-    pod.spec = serde_json::from_value(
-        json!({"containers": [], "readinessGates": [{"conditionType": "balancer/target"}]}),
-    )
-    .unwrap();
-    let conditions = pod.status.as_mut().unwrap().conditions.as_mut().unwrap();
-    conditions[0].last_transition_time = Some(Time("2026-03-01T12:00:00Z".parse().unwrap()));
-    conditions.push(serde_json::from_value(json!({"type": "ContainersReady", "status": "True"})).unwrap());
-    fixture.observed.at = "2026-03-01T12:30:00Z".parse().unwrap();
-
-    let plan = fixture.plan();
-    assert!(plan.restarts.is_empty() && plan.restarting.contains(&NodeId(1)), "{plan:?}");
-    assert!(
-        plan.pending[&NodeId(2)].contains("demo-main-1-0 is waiting for its readiness gate balancer/target"),
-        "{plan:?}"
-    );
-}
-
-#[test]
-fn crashed_nodes_get_a_spec_change_immediately() {
-    let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    (0..3).for_each(|index| fixture.crash(index));
-    fixture.kafka_state = KafkaState::default();
-
-    let update = fixture.plan();
-    assert_eq!(written_ids(&update), [0, 1, 2], "a spec that kept all of them from starting is fixed");
-    fixture.apply(&update);
-    assert_eq!(fixture.plan().restart().unwrap().pod, "demo-main-0-0");
-}
-
-#[test]
 fn a_single_node_restarts_without_availability_checks() {
     let mut fixture = cluster_with_change(|_| {}, more_partitions);
     fixture.kafka_state = KafkaState::default();
@@ -665,28 +372,6 @@ fn a_single_node_restarts_without_availability_checks() {
     assert_eq!(written_ids(&update), [0]);
     fixture.apply(&update);
     assert_eq!(fixture.plan().restart().unwrap().pod, "demo-main-0-0");
-}
-
-#[test]
-fn waits_until_the_statefulset_controller_has_observed_the_template() {
-    let mut fixture = cluster_with_change(|_| {}, more_partitions);
-    let update = fixture.plan();
-    fixture.apply(&update);
-
-    fixture.observed.stateful_sets[0].metadata.generation = Some(2);
-    assert_eq!(fixture.plan().restart(), None);
-    fixture.observed.stateful_sets[0].status.as_mut().unwrap().observed_generation = Some(2);
-    assert!(fixture.plan().restart().is_some());
-}
-
-#[test]
-fn a_terminating_pod_is_not_deleted_again() {
-    let mut fixture = cluster_with_change(|_| {}, more_partitions);
-    let update = fixture.plan();
-    fixture.apply(&update);
-    fixture.observed.pods[0].metadata.deletion_timestamp =
-        Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
-    assert_eq!(fixture.plan().restart(), None);
 }
 
 #[test]
@@ -732,34 +417,5 @@ fn an_address_change_restarts_no_node() {
         let plan = plan(&fixture.cluster, &fixture.workload, &fixture.observed, &fixture.kafka_state);
         assert_eq!((plan.restart(), plan.is_requested), (None, false), "{field}");
         assert!(plan.pending.is_empty() && plan.nodes_to_apply.len() == 3, "{field}");
-    }
-}
-
-#[test]
-fn restarts_stuck_brokers_if_only_controllers_are_ready() {
-    let mut fixture = cluster_with_change(dedicated_roles, more_partitions);
-    [0, 1].into_iter().for_each(|index| fixture.make_unready(index));
-    fixture.kafka_state = KafkaState::default();
-    assert_eq!(written_ids(&fixture.plan()), [0]);
-}
-
-#[test]
-fn restarts_stuck_controllers_if_only_brokers_are_ready() {
-    let mut fixture = cluster_with_change(dedicated_roles, more_partitions);
-    (2..5).for_each(|index| fixture.make_unready(index));
-    fixture.kafka_state.quorum = None;
-    let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
-    fixture.observed.at = created + SignedDuration::from_secs(61);
-
-    for (index, id) in [(2, 2), (3, 3), (4, 4)] {
-        fixture
-            .observed
-            .pods
-            .iter_mut()
-            .for_each(|pod| pod.metadata.creation_timestamp = Some(Time(created)));
-        let update = fixture.plan();
-        assert_eq!(update.nodes_to_apply.last(), Some(&NodeId(id)), "{update:?}");
-        fixture.apply(&update);
-        fixture.make_unready(index);
     }
 }

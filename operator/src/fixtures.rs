@@ -145,6 +145,7 @@ pub fn context(client: Client) -> Context {
         kafka: Pool::new(leadership, Arc::clone(&metrics)),
         metadata: Metadata::new(Arc::clone(&metrics)),
         kube_nodes: kube_nodes::watch(&client, CancellationToken::new()).0,
+        cluster_cache: metrics.clusters.clone(),
         clusters: clusters.clone(),
         lag_requested: tokio::sync::Notify::new(),
         secret_versions: crate::context::SecretVersions::default(),

@@ -138,6 +138,7 @@ where
         kafka: Pool::new(leadership.clone(), Arc::clone(&metrics)),
         metadata: Metadata::new(Arc::clone(&metrics)),
         kube_nodes,
+        cluster_cache: metrics.clusters.clone(),
         clusters: clusters.clone(),
         lag_requested: tokio::sync::Notify::new(),
         secret_versions: SecretVersions::default(),
@@ -212,7 +213,7 @@ async fn controllers(
         clusters.push(store);
         cluster_controllers.push(run);
     }
-    context.metrics.clusters.set_stores(clusters.clone());
+    context.cluster_cache.set_stores(clusters.clone());
 
     let watches = Watches::new(client.clone(), scopes.iter().map(|scope| scope.map(str::to_owned)).collect());
     let topics = topic::controller::run(

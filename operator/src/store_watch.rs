@@ -38,8 +38,7 @@ async fn watch_children<K>(
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + Send + 'static,
 {
     while !context
-        .metrics
-        .clusters
+        .cluster_cache
         .all()
         .iter()
         .any(|guarded| guarded.0.as_ref().is_ok_and(|cluster| is_needed(&cluster.spec)))
@@ -82,7 +81,7 @@ async fn watch(context: &Context, scope: Option<&str>) {
 
 /// The clusters in `scope` that refer to a store, each with the store's name.
 fn references(context: &Context, scope: Option<&str>) -> Vec<(ClusterKey, String)> {
-    let all = context.metrics.clusters.all();
+    let all = context.cluster_cache.all();
     let clusters = all.iter().filter_map(|guarded| guarded.0.as_ref().ok());
     clusters
         .flat_map(|cluster| {

@@ -95,9 +95,20 @@ async fn stats_loop(context: &Context) {
         });
         states = join_all(polls).await.into_iter().collect();
 
-        context.clusters.retain_stats(|key| states.contains_key(key));
+        clear_unpolled_stats(context, &states);
         context.sweep_deleted_clusters();
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Drops the stale results of clusters that were skipped, because this instance does not hold the Lease or
+/// knows no valid spec.
+fn clear_unpolled_stats(context: &Context, polled: &HashMap<ClusterKey, PollState>) {
+    for cluster in context.cluster_cache.all() {
+        let key = ClusterKey::of(&*cluster);
+        if !polled.contains_key(&key) {
+            context.clusters.clear_stats(&key);
+        }
     }
 }
 
@@ -125,7 +136,7 @@ fn clusters(context: &Context) -> Vec<PolledCluster> {
 
     // Include clusters with an invalid spec. A skipped cluster would lose its cached poll results, including
     // the final restore point of a hibernated cluster.
-    let all = context.metrics.clusters.all();
+    let all = context.cluster_cache.all();
     all.iter()
         .filter_map(|cluster| context.clusters.parsed_or_last_valid(cluster))
         .map(|cluster| polled_cluster(&cluster))

@@ -6,23 +6,47 @@ use parking_lot::Mutex;
 use std::{collections::HashMap, fmt, time::Duration};
 use tokio::time::Instant;
 
+/// The kind of resource whose reconciliation is retried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum BackoffKind {
+    /// `KafkaCluster`.
+    Cluster,
+    /// `KafkaTopic`.
+    Topic,
+    /// `KafkaUser`.
+    User,
+    /// `KafkaTenant`.
+    Tenant,
+}
+
+impl BackoffKind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Cluster => "KafkaCluster",
+            Self::Topic => "KafkaTopic",
+            Self::User => "KafkaUser",
+            Self::Tenant => "KafkaTenant",
+        }
+    }
+}
+
 /// Identifies the reconciliation of one kind of resource for one cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct BackoffKey {
-    kind: &'static str,
+    kind: BackoffKind,
     cluster: ClusterKey,
 }
 
 impl BackoffKey {
     /// The key for the resources of `kind` that belong to `cluster`.
-    pub fn new(kind: &'static str, cluster: &ClusterKey) -> Self {
+    pub fn new(kind: BackoffKind, cluster: &ClusterKey) -> Self {
         Self { kind, cluster: cluster.clone() }
     }
 }
 
 impl fmt::Display for BackoffKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/{}", self.kind, self.cluster.namespace, self.cluster.name)
+        write!(f, "{}/{}/{}", self.kind.name(), self.cluster.namespace, self.cluster.name)
     }
 }
 
@@ -76,7 +100,7 @@ impl Backoff {
     /// cluster, so their entries stay while they are being retried.
     pub(super) fn retain_clusters(&self, exists: impl Fn(&ClusterKey) -> bool) {
         self.0.lock().retain(|key, failures| {
-            let is_retried = key.kind != "KafkaCluster" && failures.latest.elapsed() < Self::MAX_IDLE;
+            let is_retried = key.kind != BackoffKind::Cluster && failures.latest.elapsed() < Self::MAX_IDLE;
             is_retried || exists(&key.cluster)
         });
     }
@@ -94,7 +118,10 @@ mod tests {
     use super::*;
 
     fn key(name: &str) -> BackoffKey {
-        BackoffKey::new("KafkaTopic", &ClusterKey { namespace: "shop".to_owned(), name: name.to_owned() })
+        BackoffKey::new(
+            BackoffKind::Topic,
+            &ClusterKey { namespace: "shop".to_owned(), name: name.to_owned() },
+        )
     }
 
     #[tokio::test(start_paused = true)]

@@ -101,15 +101,9 @@ impl ClusterStates {
         self.update(key, |state| change(state.stats.get_or_insert_with(ClusterStats::default)))
     }
 
-    /// Drops the poll results of every cluster that `keep` rejects, including results stored after the
-    /// cluster was deleted.
-    pub fn retain_stats(&self, keep: impl Fn(&ClusterKey) -> bool) {
-        self.0.lock().retain(|key, state| {
-            if !keep(key) {
-                state.stats = None;
-            }
-            !state.is_empty()
-        });
+    /// Drops the cached results of a cluster's broker polls.
+    pub fn clear_stats(&self, key: &ClusterKey) {
+        self.update(key, |state| state.stats = None);
     }
 
     /// The replication factors that a cluster's `KafkaTopic`s request. `None` until they are reconciled.
@@ -184,7 +178,7 @@ mod tests {
         assert!(states.0.lock().is_empty());
 
         states.update_stats(&deleted, |reading| reading.load = None);
-        states.retain_stats(|_| false);
+        states.clear_stats(&deleted);
         assert!(states.0.lock().is_empty());
     }
 
@@ -195,7 +189,7 @@ mod tests {
         states.set_volume_full(&demo, "data-0", true);
         states.update_stats(&demo, |reading| reading.load = None);
 
-        states.retain_stats(|_| false);
+        states.clear_stats(&demo);
         states.remove(&key("other"));
 
         assert!(states.stats(&demo, ClusterStats::clone).is_none());

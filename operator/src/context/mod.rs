@@ -12,7 +12,7 @@ mod secret_versions;
 pub mod stats;
 pub mod tenants;
 
-pub use backoff::{Backoff, BackoffKey};
+pub use backoff::{Backoff, BackoffKey, BackoffKind};
 pub use clusters::{ClusterState, ClusterStates, ReplicationFactors};
 pub use outages::{OutageKey, Outages};
 pub use problem_timers::ProblemTimers;
@@ -25,7 +25,7 @@ use crate::{
     kafka::Pool,
     kube_nodes,
     metadata::Metadata,
-    telemetry::Metrics,
+    telemetry::{KafkaClusters, Metrics},
     triggers::{ClusterKey, Triggers},
     write::Writer,
 };
@@ -73,6 +73,8 @@ pub struct Context {
     pub metadata: Metadata,
     /// The watch of Kubernetes nodes.
     pub kube_nodes: kube_nodes::KubeNodeWatch,
+    /// The watch caches of the managed clusters, shared with the metrics.
+    pub cluster_cache: KafkaClusters,
     /// The in-memory state of each cluster.
     pub clusters: ClusterStates,
     /// Notified when the web UI shows consumer lag. Brokers are only asked for it then.
@@ -103,7 +105,7 @@ impl Context {
     /// This need not wait for the caches to sync: a cluster gets state only once it is cached, and a relist
     /// replaces a cache atomically.
     pub fn sweep_deleted_clusters(&self) {
-        let exists = |key: &ClusterKey| self.metrics.clusters.contains(&key.namespace, &key.name);
+        let exists = |key: &ClusterKey| self.cluster_cache.contains(&key.namespace, &key.name);
         self.clusters.retain(exists);
         self.backoff.retain_clusters(exists);
     }
@@ -133,12 +135,12 @@ mod tests {
     async fn add_state(context: &Context, key: &ClusterKey) {
         context.clusters.set_requested_replication(key, ReplicationFactors::new());
         context.clusters.set_volume_full(key, "data-0", true);
-        context.backoff.failed(&BackoffKey::new("KafkaCluster", key));
+        context.backoff.failed(&BackoffKey::new(BackoffKind::Cluster, key));
         tokio::time::advance(Duration::from_secs(1)).await;
     }
 
     fn has_state_and_backoff(context: &Context, key: &ClusterKey) -> (bool, bool) {
-        let failing_for = context.backoff.failing_for(&BackoffKey::new("KafkaCluster", key));
+        let failing_for = context.backoff.failing_for(&BackoffKey::new(BackoffKind::Cluster, key));
         (context.clusters.read(key, |_| ()).is_some(), !failing_for.is_zero())
     }
 
@@ -148,7 +150,7 @@ mod tests {
         let cluster: GuardedCluster = serde_json::from_value(fixtures::cluster_json(|_| {})).unwrap();
         let key = ClusterKey::of(&cluster);
         let (store, mut writer) = reflector::store::<GuardedCluster>();
-        context.metrics.clusters.set_stores(vec![store]);
+        context.cluster_cache.set_stores(vec![store]);
         writer.apply_watcher_event(&Event::Apply(cluster.clone()));
         add_state(&context, &key).await;
 

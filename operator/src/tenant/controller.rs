@@ -5,7 +5,7 @@ use crate::{
     batch::{BatchController, BatchLoop},
     cluster::observe::api,
     context::{
-        BackoffKey, Context, RECONCILE_DEADLINE, report,
+        BackoffKey, BackoffKind, Context, RECONCILE_DEADLINE, report,
         tenants::{GuardedTenant, cluster_of},
     },
     triggers::ClusterKey,
@@ -137,7 +137,7 @@ impl TenantController {
         let cluster = cluster.and_then(|guarded| context.clusters.parsed_or_last_valid(&guarded));
 
         let start = Instant::now();
-        let backoff_key = BackoffKey::new("KafkaTenant", &key);
+        let backoff_key = BackoffKey::new(BackoffKind::Tenant, &key);
         let result = tokio::time::timeout(
             RECONCILE_DEADLINE,
             reconcile(&key, cluster, &self.watched_namespaces, context),

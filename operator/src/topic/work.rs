@@ -5,7 +5,7 @@ use super::{
     reconcile::{self, TopicInput, TopicProgress, TopicReconcileError, TopicState},
 };
 use crate::{
-    context::{BackoffKey, Context, RECONCILE_DEADLINE},
+    context::{BackoffKey, BackoffKind, Context, RECONCILE_DEADLINE},
     triggers::ClusterKey,
     write::REPORT_AFTER,
 };
@@ -50,7 +50,7 @@ pub async fn run_reconcile(
         .await
         .unwrap_or(Err(TopicReconcileError::Deadline));
 
-    let backoff_key = BackoffKey::new("KafkaTopic", &key);
+    let backoff_key = BackoffKey::new(BackoffKind::Topic, &key);
     let (label, requeue_after) = match &result {
         Ok(()) => {
             context.backoff.succeeded(&backoff_key);

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     batch::{self, BatchController, BatchLoop, Sources},
-    context::{BackoffKey, Context, RECONCILE_DEADLINE, report},
+    context::{BackoffKey, BackoffKind, Context, RECONCILE_DEADLINE, report},
     lease::Leadership,
     triggers::{ClusterKey, Triggers},
     write::REPORT_AFTER,
@@ -241,7 +241,7 @@ async fn run_reconcile(input: UserInput, mut cache: UserCache, context: Arc<Cont
         .await
         .unwrap_or(Err(UserReconcileError::Deadline));
 
-    let backoff_key = BackoffKey::new("KafkaUser", &key);
+    let backoff_key = BackoffKey::new(BackoffKind::User, &key);
     let (label, requeue_after) = match result {
         Ok(requeue_after) => {
             context.backoff.succeeded(&backoff_key);

@@ -105,7 +105,7 @@ fn views(context: &Context, peer: SocketAddr, is_selected: impl Fn(&ClusterKey) 
         is_selected(&key).then(|| ClusterView::new(key, cluster, context))
     };
 
-    let mut all: Vec<_> = context.metrics.clusters.all().iter().filter_map(|cluster| view(cluster)).collect();
+    let mut all: Vec<_> = context.cluster_cache.all().iter().filter_map(|cluster| view(cluster)).collect();
     if !access::is_local(peer) {
         all.iter_mut().for_each(access::redact);
     }

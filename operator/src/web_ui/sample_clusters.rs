@@ -42,7 +42,7 @@ pub fn context() -> Context {
     for cluster in running.into_iter().chain([resource(&key("staging", "new"), |_| {}), unreadable]) {
         writer.apply_watcher_event(&Event::Apply(serde_json::from_value::<GuardedCluster>(cluster).unwrap()));
     }
-    context.metrics.clusters.set_stores(vec![reader]);
+    context.cluster_cache.set_stores(vec![reader]);
     context
 }
 

@@ -126,7 +126,10 @@ async fn a_cluster_has_its_active_controller_offline_partitions_and_single_repli
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_not_observed_has_the_roles_of_its_pool() {
     let context = samples();
-    context.clusters.retain_stats(|_| false);
+    for cluster in context.cluster_cache.all() {
+        context.clusters.clear_stats(&crate::triggers::ClusterKey::of(&*cluster));
+    }
+
     let cluster = fetch_json(&context, DEGRADED, LOCAL[0]).await;
     assert_eq!(cluster["nodes"]["0"], json!({"image": null, "roles": ["broker", "controller"]}));
 }

@@ -162,7 +162,7 @@ async fn publish_events(inputs: &StatusInputs<'_>, context: &Context) {
 }
 
 fn resync(context: &Context) -> Duration {
-    let clusters = u32::try_from(context.metrics.clusters.all().len()).unwrap_or(u32::MAX);
+    let clusters = u32::try_from(context.cluster_cache.all().len()).unwrap_or(u32::MAX);
     (RESYNC_PER_CLUSTER * clusters).clamp(RESYNC, MAX_RESYNC)
 }
 

@@ -8,7 +8,7 @@ use crate::{
         spec::Invalid,
     },
     context::{
-        BackoffKey, Context, RECONCILE_DEADLINE,
+        BackoffKey, BackoffKind, Context, RECONCILE_DEADLINE,
         report::{self, ReportError},
     },
     kafka::KafkaError,
@@ -159,7 +159,7 @@ pub async fn report_interruption(
 
 /// The key under which the backoff counts this object's failures.
 pub fn backoff_key<K: Resource<DynamicType = ()>>(object: &K) -> BackoffKey {
-    BackoffKey::new("KafkaCluster", &ClusterKey::of(object))
+    BackoffKey::new(BackoffKind::Cluster, &ClusterKey::of(object))
 }
 
 /// Reports a spec that cannot be applied.

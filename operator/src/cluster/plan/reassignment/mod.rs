@@ -90,8 +90,7 @@ impl ReassignmentPlan {
 
         let new: Vec<_> = self.status.filling.iter().map(ToString::to_string).collect();
         if new.is_empty() || rebalance == Rebalance::Never {
-            let count = self.status.partitions.len();
-            return (count > 0).then(|| format!("changing the replication factor of {count} partition(s)"));
+            return self.describe_recorded_partitions();
         }
 
         let new = format!("rebalancing partitions onto new brokers ({})", new.join(", "));
@@ -100,6 +99,21 @@ impl ReassignmentPlan {
             (None, 0) => new,
             (None, count) => format!("{new}; {count} partition(s) moving"),
         })
+    }
+
+    /// Elections and cancellations can outlast the operation that caused them, so they are named separately.
+    fn describe_recorded_partitions(&self) -> Option<String> {
+        let recorded = self.status.partitions.len();
+        let is_moving = !self.moves_to_start.is_empty() || recorded > self.cancel.len() + self.elect.len();
+        let (action, count) = if is_moving {
+            ("changing the replication factor", recorded)
+        } else if self.cancel.is_empty() {
+            ("electing the preferred leader", self.elect.len())
+        } else {
+            ("canceling the reassignment", self.cancel.len())
+        };
+
+        (count > 0).then(|| format!("{action} of {count} partition(s)"))
     }
 }
 

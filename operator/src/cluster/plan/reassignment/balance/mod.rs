@@ -76,7 +76,7 @@ pub fn plan(
 
     let in_progress = if was_active { ongoing.active.as_slice() } else { &[] };
     report::describe(&mut status, (&model, &proposal.model), &steps, in_progress);
-    let blocker = find_blocker(inputs, ongoing, is_scaling || is_electing);
+    let blocker = find_blocker(inputs, ongoing, is_electing, is_scaling);
     if !is_running && !steps.is_empty() && settings.mode == BalanceMode::Auto && blocker.is_none() {
         plan.moves_to_start = batch(search(), &goals, settings, &mut status);
         plan.is_active = !plan.moves_to_start.is_empty();
@@ -97,13 +97,17 @@ pub fn plan(
 fn find_blocker(
     inputs: &ReassignmentInputs<'_>,
     ongoing: &OngoingMoves,
-    is_scaling_or_electing: bool,
+    is_electing: bool,
+    is_scaling: bool,
 ) -> Option<String> {
     let draining = || inputs.is_draining.then(|| "a Kubernetes node is being drained".to_owned());
     let scaling = || {
-        let is_moving = is_scaling_or_electing || !ongoing.active.is_empty() || !ongoing.obsolete.is_empty();
+        let is_moving = is_scaling || !ongoing.active.is_empty();
         is_moving.then(|| "scaling or a replication factor change must finish first".to_owned())
     };
+    let canceling =
+        || (!ongoing.obsolete.is_empty()).then(|| "earlier reassignments are being canceled".to_owned());
+    let electing = || is_electing.then(|| "a preferred leader election must finish first".to_owned());
     let unreachable = || {
         let (id, listener) = inputs.unreachable.first_key_value()?;
         Some(format!("clients cannot reach broker {id} on listener {listener}"))
@@ -126,6 +130,8 @@ fn find_blocker(
         .wait_reason()
         .or_else(draining)
         .or_else(scaling)
+        .or_else(canceling)
+        .or_else(electing)
         .or_else(unreachable)
         .or_else(external_move)
         .or_else(under_replicated)

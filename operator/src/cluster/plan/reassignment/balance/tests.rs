@@ -233,6 +233,39 @@ fn leaders_change_first_and_replica_moves_are_throttled() {
 }
 
 #[test]
+fn a_pending_election_is_not_reported_as_scaling() {
+    let mut fixture = uneven_cluster(json!({"mode": "auto"}));
+    fixture.apply(&fixture.plan());
+
+    // A node drain interrupts the balancing, and the election request fails.
+    let interrupted = super::super::plan(&ReassignmentInputs { is_draining: true, ..fixture.inputs() });
+    fixture.apply(&ReassignmentPlan { elect: Vec::new(), ..interrupted });
+
+    let plan = fixture.plan();
+    assert!(!plan.elect.is_empty() && plan.moves_to_start.is_empty(), "{plan:?}");
+    assert_eq!(status(&fixture).message, "a preferred leader election must finish first");
+    assert!(plan.describe(fixture.resource.rebalance).unwrap().starts_with("electing the preferred leader"));
+}
+
+#[test]
+fn a_pending_cancellation_is_not_reported_as_scaling() {
+    let mut fixture = uneven_cluster(json!({"mode": "auto"}));
+    fixture.start_move(&super::Move {
+        topic: "orders".into(),
+        partition: 1,
+        from: vec![0, 1],
+        to: vec![0, 2],
+    });
+    fixture.resource.status.partitions = vec!["orders-1".to_owned()];
+
+    assert_eq!(status(&fixture).message, "earlier reassignments are being canceled");
+    assert_eq!(
+        fixture.plan().describe(fixture.resource.rebalance).unwrap(),
+        "canceling the reassignment of 1 partition(s)"
+    );
+}
+
+#[test]
 fn the_data_budget_resets_each_day() {
     let mut fixture = uneven_cluster(json!({"mode": "auto", "maxMovedPerDay": "4Gi"}));
     let mut random = fastrand::Rng::with_seed(0);

@@ -1,13 +1,16 @@
-//! Finds anchor holders: top-level keys that exist only to define YAML anchors. The parser hides anchors, so
-//! this module scans the raw text.
+//! Finds anchor holders: keys that exist only to define YAML anchors. The parser hides anchors, so this
+//! module scans the raw text.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::sensitive::is_sensitive;
 
-/// For each document of a file, the block-style top-level keys whose values are all anchored and referenced
-/// by an alias.
-pub fn holder_keys(text: &str) -> Vec<BTreeSet<&str>> {
+/// Limits the recursion. The Kafka chart's values are at most this many keys deep in an umbrella chart.
+const MAX_PARENTS: usize = 4;
+
+/// For each document of a file, the paths of the block-style keys whose values are all anchored and
+/// referenced by an alias.
+pub fn holder_keys(text: &str) -> Vec<BTreeSet<Vec<&str>>> {
     // Comments and directives before the first `---` are not a document.
     let lines = text.lines().map(without_comment).filter(|line| !line.is_empty() && !line.starts_with('%'));
     let lines = Vec::from_iter(lines);
@@ -19,20 +22,44 @@ fn starts_document(line: &str) -> bool {
     line.split([' ', '\t']).next() == Some("---")
 }
 
-fn document_holder_keys<'a>(lines: &[&'a str]) -> BTreeSet<&'a str> {
+fn document_holder_keys<'a>(lines: &[&'a str]) -> BTreeSet<Vec<&'a str>> {
     let aliases: BTreeSet<_> =
         lines.iter().flat_map(|line| line.split('*').skip(1)).map(leading_name).collect();
 
+    mapping_holder_keys(lines, &[], &aliases)
+}
+
+fn mapping_holder_keys<'a>(
+    lines: &[&'a str],
+    parents: &[&'a str],
+    aliases: &BTreeSet<&str>,
+) -> BTreeSet<Vec<&'a str>> {
+    let depth = lines.first().copied().map_or(0, line_depth);
+    let mut blocks = BTreeMap::new();
+    for block in lines.chunk_by(|_, next| line_depth(next) > depth) {
+        // With duplicate keys, the last value wins.
+        blocks.insert(block_key(block), block);
+    }
+
     let mut holders = BTreeSet::new();
-    for block in lines.chunk_by(|_, next| next.starts_with(' ') || next.starts_with("- ")) {
-        if is_holder(block, &aliases) {
-            holders.insert(top_level_key(block));
-        } else {
-            // With duplicate keys, the last value wins.
-            holders.remove(top_level_key(block));
+    for (key, block) in blocks {
+        let mut path = parents.to_vec();
+        path.push(key);
+
+        if path.len() <= MAX_PARENTS {
+            holders.extend(mapping_holder_keys(block.get(1..).unwrap_or_default(), &path, aliases));
+        }
+        if is_holder(block, aliases) {
+            holders.insert(path);
         }
     }
     holders
+}
+
+/// A list item counts as one deeper than its indentation, which can be the same as its key's.
+fn line_depth(line: &str) -> usize {
+    let content = line.trim_start();
+    line.len() - content.len() + usize::from(content.starts_with("- "))
 }
 
 fn is_holder(block: &[&str], aliases: &BTreeSet<&str>) -> bool {
@@ -40,23 +67,22 @@ fn is_holder(block: &[&str], aliases: &BTreeSet<&str>) -> bool {
         .is_some_and(|anchors| !anchors.is_empty() && anchors.iter().all(|anchor| aliases.contains(anchor)))
 }
 
-fn top_level_key<'a>(block: &[&'a str]) -> &'a str {
+fn block_key<'a>(block: &[&'a str]) -> &'a str {
     let line = block.first().copied().unwrap_or_default();
-    line.split(':').next().unwrap_or_default().trim_matches(['"', '\''])
+    line.trim_start().split(':').next().unwrap_or_default().trim_matches(['"', '\''])
 }
 
 /// The outermost anchors in a block. `None` if any value is not under an anchor, or if a key on the path to
 /// an anchor may be a security or retention setting.
 fn covering_anchors<'a>(block: &[&'a str]) -> Option<Vec<&'a str>> {
     // Real settings can have anchors too, but their keys never start with these prefixes.
-    let is_extension = ["x-", ".", "_"].into_iter().any(|prefix| top_level_key(block).starts_with(prefix));
+    let is_extension = ["x-", ".", "_"].into_iter().any(|prefix| block_key(block).starts_with(prefix));
 
     let mut anchors = Vec::new();
     let mut anchor_depth = usize::MAX;
     for &line in block {
-        // A list can have the same indentation as its key.
         let content = line.trim_start();
-        let depth = line.len() - content.len() + usize::from(content.starts_with("- "));
+        let depth = line_depth(line);
         if depth > anchor_depth {
             continue;
         }
@@ -114,7 +140,8 @@ mod tests {
             ("defaults:\n  one: &a 1\n  two:\n    password: b", false),
         ] {
             let text = format!("{block}\nother: [*a, *tls]\n");
-            assert_eq!(holder_keys(&text)[0].len(), usize::from(is_holder), "{block}");
+            let top_level = holder_keys(&text)[0].iter().filter(|path| path.len() == 1).count();
+            assert_eq!(top_level, usize::from(is_holder), "{block}");
         }
     }
 }

@@ -22,8 +22,10 @@ pub struct Document {
     pub consumed: RefCell<BTreeSet<String>>,
     /// Paths of the mappings and lists whose children were accessed.
     pub visited: RefCell<BTreeSet<String>>,
-    /// Paths of the top-level keys that only hold YAML anchors.
-    pub anchor_holders: BTreeSet<String>,
+    /// The keys that only hold YAML anchors, each preceded by its parent keys.
+    pub anchor_holders: BTreeSet<Vec<String>>,
+    /// Paths of the anchor holders that may be dropped without `--allow-drop`.
+    pub droppable_holders: RefCell<BTreeSet<String>>,
 }
 
 impl Document {
@@ -36,7 +38,13 @@ impl Document {
             consumed: RefCell::default(),
             visited: RefCell::default(),
             anchor_holders: BTreeSet::new(),
+            droppable_holders: RefCell::default(),
         }
+    }
+
+    /// Whether these nested keys lead to a value.
+    pub fn defines(&self, keys: &[impl AsRef<str>]) -> bool {
+        keys.iter().try_fold(&self.value, |value, key| value.get(key.as_ref())).is_some()
     }
 
     pub fn kind(&self) -> &str {

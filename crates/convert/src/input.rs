@@ -51,13 +51,13 @@ pub(crate) fn parse(input: &Input) -> Result<Vec<Document>, ConvertError> {
     Ok(documents)
 }
 
-/// Marks the top-level keys that only define YAML anchors. Applies to chart values only: Helm ignores unknown
+/// Marks the keys that only define YAML anchors. Applies to chart values only: Helm ignores unknown
 /// keys, but Kubernetes does not.
-fn mark_anchor_holders(holders: &BTreeSet<&str>, documents: &mut [Document]) {
+fn mark_anchor_holders(holders: &BTreeSet<Vec<&str>>, documents: &mut [Document]) {
     for document in documents.iter_mut().filter(|document| document.kind().is_empty()) {
-        let keys = document.value.as_object().into_iter().flat_map(Map::keys);
+        let defined = holders.iter().filter(|keys| document.defines(keys.as_slice()));
         document.anchor_holders =
-            keys.filter(|key| holders.contains(key.as_str())).map(|key| child_path("", key)).collect();
+            defined.map(|keys| keys.iter().copied().map(str::to_owned).collect()).collect();
     }
 }
 

@@ -8,6 +8,8 @@ use crate::value::is_blank;
 
 const SENSITIVE_LEFTOVER: &str = "this security or retention setting is unknown or has no equivalent. Check \
     its spelling and position, or configure it in the output as docs/operations/convert.md describes";
+const ANCHOR_HINT: &str = "If the key only holds YAML anchors, remove the unused ones, and move the rest to a \
+    top-level key that starts with x-";
 
 impl Document {
     /// Reports the whole document as not converted.
@@ -54,10 +56,12 @@ impl Document {
             field.entries().iter().for_each(|(_, child)| self.report_leftovers(child, message));
         } else if is_visited && field.value.is_array() {
             field.items().iter().for_each(|item| self.report_leftovers(item, message));
-        } else if self.anchor_holders.contains(&field.path) {
+        } else if self.droppable_holders.borrow().contains(&field.path) {
             field.report(Outcome::Dropped, "only holds YAML anchors, which are read where they are used");
         } else if is_values && is_off(field.value) || !has_sensitive_setting() {
             field.report(Outcome::Dropped, message.unwrap_or("unknown, unused or without an equivalent"));
+        } else if is_values && message.is_none() {
+            field.report(Outcome::Unsupported, &format!("{SENSITIVE_LEFTOVER}. {ANCHOR_HINT}"));
         } else {
             field.report(Outcome::Unsupported, message.unwrap_or(SENSITIVE_LEFTOVER));
         }

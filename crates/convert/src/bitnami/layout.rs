@@ -56,8 +56,11 @@ pub struct Chart<'a> {
 
 impl<'a> Chart<'a> {
     pub fn new(document: &'a Document, version: Option<u32>) -> Self {
+        let chart_keys = location(&document.value, MAX_NESTING).unwrap_or_default();
+        document.droppable_holders.replace(droppable_holders(document, &chart_keys));
+
         let mut values = document.root();
-        for key in location(&document.value, MAX_NESTING).unwrap_or_default() {
+        for key in chart_keys {
             // Misplaced Kafka settings are not dropped here. They are reported later as unconverted fields.
             let kafka_keys = [key, "global", "sasl", "listeners", "extraConfig", "overrideConfiguration"];
             for (_, sibling) in values.entries().iter().filter(|(name, _)| !kafka_keys.contains(name)) {
@@ -185,17 +188,22 @@ pub fn merge(documents: Vec<Document>) -> Result<Option<Document>, ConvertError>
 }
 
 /// The keys that contain nothing but YAML anchors in every document that defines them.
-fn merged_anchor_holders(earlier: &Document, later: &Document) -> BTreeSet<String> {
+fn merged_anchor_holders(earlier: &Document, later: &Document) -> BTreeSet<Vec<String>> {
     let mut holders = &earlier.anchor_holders | &later.anchor_holders;
     for document in [earlier, later] {
-        for (key, _) in document.value.as_object().into_iter().flatten() {
-            let path = child_path("", key);
-            if !document.anchor_holders.contains(&path) {
-                holders.remove(&path);
-            }
-        }
+        holders.retain(|keys| document.anchor_holders.contains(keys) || !document.defines(keys.as_slice()));
     }
     holders
+}
+
+/// The paths of the anchor holders at or above the top level of the chart's values. A deeper key may be a
+/// real setting.
+fn droppable_holders(document: &Document, chart_keys: &[&str]) -> BTreeSet<String> {
+    let droppable = document.anchor_holders.iter().filter(|keys| {
+        let shared = keys.iter().zip(chart_keys).take_while(|(key, parent)| key.as_str() == **parent).count();
+        keys.len() == shared + 1
+    });
+    droppable.map(|keys| keys.iter().fold(String::new(), |path, key| child_path(&path, key))).collect()
 }
 
 /// The key path of the Kafka chart's values. It is empty unless the file is for an umbrella chart.

@@ -229,6 +229,43 @@ fn a_key_that_only_holds_anchors_is_dropped() {
 }
 
 #[test]
+fn an_anchor_holder_under_an_umbrella_key_is_dropped() {
+    let mut values = "x-topic:\n  retention.ms: &day 86400000\n\
+                      provisioning: {enabled: true, topics: [{name: orders, config: {retention.ms: *day}}]}"
+        .to_owned();
+    let mut path = "x-topic".to_owned();
+
+    for parent in ["kafka", "messaging", "platform", "company"] {
+        values = format!("{parent}:\n  {}", values.replace('\n', "\n  "));
+        path = format!("{parent}.{path}");
+
+        let conversion = converted(&values);
+        assert!(has_finding(&conversion, Outcome::Dropped, &path) && conversion.yaml().contains("86400000"));
+        convert_with_allow_drop(&values.replace("*day", "5"), &path);
+    }
+}
+
+#[test]
+fn a_nested_anchor_holder_that_may_be_a_setting_is_rejected_with_a_hint() {
+    let values = |block: &str| file(format!("kafka:\n  kraft: {{enabled: true}}\n  {block}"));
+    let holder = "defaults: &a {tls: true}\n  unrelated: *a";
+
+    for (files, path) in [
+        (vec![values(&format!("controller:\n    {holder}"))], "kafka.controller.defaults"),
+        (vec![values(holder), values("defaults: {sasl: true}")], "kafka.defaults"),
+    ] {
+        let conversion = try_convert(&files).unwrap();
+        assert!(has_finding(&conversion, Outcome::Unsupported, path), "{}", conversion.report());
+        assert!(
+            conversion
+                .findings
+                .iter()
+                .any(|finding| finding.path == path && finding.message.contains("YAML anchors"))
+        );
+    }
+}
+
+#[test]
 fn a_used_anchor_does_not_exempt_a_sensitive_setting() {
     let values = |block: &str| format!("{block}\nkraft: {{enabled: true}}\nunrelated: *a");
 

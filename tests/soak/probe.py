@@ -8,7 +8,7 @@ import os
 import sys
 import time
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
 TIMEOUT = 180
@@ -108,10 +108,20 @@ def attempt(settings: dict, operation: str, topic: str) -> str:
         record = client.poll(0.1)
         if operation == "read" and record is not None:
             note(record.error())
+        elif operation == "read" and (error := metadata_error(client, topic)):
+            note(error)
         if decided := [it for it in OUTCOMES.values() if it in outcomes]:
             return decided[0]
 
     return outcomes[-1]
+
+
+def metadata_error(consumer: Consumer, topic: str) -> KafkaError | None:
+    """A consumer that may not look up its partition's leader waits without reporting an error."""
+    try:
+        return consumer.list_topics(topic, timeout=1).topics[topic].error
+    except KafkaException as failure:
+        return failure.args[0]
 
 
 def share_from_earliest(settings: dict, group: str) -> None:

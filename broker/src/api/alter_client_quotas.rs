@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_controller::{TopicError, client_quotas_error};
+use ottla_controller::{ApiError, client_quotas_error};
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use ottla_wire::{ErrorCode, Str};
@@ -19,7 +19,7 @@ pub(crate) async fn handle_on_controller(
 ) -> AlterClientQuotasResponse {
     if !node.allows(context, Operation::AlterConfigs, Resource::Cluster) {
         let code = ErrorCode::ClusterAuthorizationFailed;
-        return client_quotas_error(&request, &TopicError::from(code));
+        return client_quotas_error(&request, &ApiError::from(code));
     }
 
     let unknown = unknown_hosts(&request).await;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_controller::{TopicError, alter_configs_result};
+use ottla_controller::{ApiError, alter_configs_result};
 use ottla_wire::messages::alter_configs_request::AlterConfigsResource;
 use ottla_wire::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
@@ -45,7 +45,7 @@ async fn validate_locally(
     node: &Arc<NodeContext>,
     context: &RequestContext,
     resource: &AlterConfigsResource,
-) -> Option<TopicError> {
+) -> Option<ApiError> {
     let id = (resource.resource_type, &*resource.resource_name);
     let values = || resource.configs.iter().filter_map(|config| Some((&config.name, config.value.as_ref()?)));
     let new_configs = || values().map(|(key, value)| (key.clone(), value.clone())).collect();

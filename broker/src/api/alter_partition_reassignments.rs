@@ -1,6 +1,6 @@
 //! AlterPartitionReassignments (45): the active controller moves replicas to other brokers (KIP-455).
 
-use ottla_controller::{TopicError, error_responses};
+use ottla_controller::{ApiError, error_responses};
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
@@ -19,6 +19,6 @@ pub(crate) async fn handle_on_controller(
     }
 
     let code = ErrorCode::ClusterAuthorizationFailed;
-    let error = TopicError::from(code);
+    let error = ApiError::from(code);
     error_responses::alter_partition_reassignments(&request, &error)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ottla_controller::{Controller, ControllerResult, TopicError};
+use ottla_controller::{ApiError, Controller, ControllerResult};
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_security::sasl::{MAX_SCRAM_ITERATIONS, MIN_SCRAM_ITERATIONS, ScramCredential, scram_mechanism};
 use ottla_security::{Operation, Resource};
@@ -27,7 +27,7 @@ pub(crate) async fn handle_on_controller(
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
-        return error_response(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
+        return error_response(&request, &ApiError::from(ErrorCode::ClusterAuthorizationFailed));
     }
 
     let job = |controller: &mut Controller, request: &AlterUserScramCredentialsRequest| {
@@ -51,7 +51,7 @@ fn alter(
     for (user, outcome) in deletions.chain(upsertions) {
         let duplicate_error = || {
             let message = "A user credential cannot be altered twice in the same request";
-            Err(TopicError::new(ErrorCode::DuplicateResource, message))
+            Err(ApiError::new(ErrorCode::DuplicateResource, message))
         };
         outcomes.entry(user.clone()).and_modify(|existing| *existing = duplicate_error()).or_insert(outcome);
     }
@@ -66,34 +66,34 @@ fn alter(
 }
 
 /// Validates the metadata version, the user name and the mechanism's code, and returns the mechanism.
-fn check(image: &MetadataImage, user: &str, mechanism: i8) -> Result<Mechanism, TopicError> {
+fn check(image: &MetadataImage, user: &str, mechanism: i8) -> Result<Mechanism, ApiError> {
     if !image.metadata_version().is_some_and(|level| level.has_scram()) {
         let message = "The current metadata.version does not support SCRAM";
-        return Err(TopicError::new(ErrorCode::UnsupportedVersion, message));
+        return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
     }
     if user.is_empty() {
-        return Err(TopicError::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
+        return Err(ApiError::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
     }
 
     scram_mechanism(mechanism)
-        .ok_or_else(|| TopicError::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))
+        .ok_or_else(|| ApiError::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))
 }
 
-fn remove(image: &MetadataImage, user: &Str, mechanism: i8) -> Result<MetadataRecord, TopicError> {
+fn remove(image: &MetadataImage, user: &Str, mechanism: i8) -> Result<MetadataRecord, ApiError> {
     check(image, user, mechanism)?;
     if !image.security.scram.contains_key(&(mechanism, user.clone())) {
         let message = "Attempt to delete a user credential that does not exist";
-        return Err(TopicError::new(ErrorCode::ResourceNotFound, message));
+        return Err(ApiError::new(ErrorCode::ResourceNotFound, message));
     }
 
     Ok(RemoveUserScramCredentialRecord { name: user.clone(), mechanism, ..Default::default() }.into())
 }
 
-fn upsert(image: &MetadataImage, upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, TopicError> {
+fn upsert(image: &MetadataImage, upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, ApiError> {
     let mechanism = check(image, &upsertion.name, upsertion.mechanism)?;
     if !ITERATIONS.contains(&upsertion.iterations) {
         let what = if upsertion.iterations < *ITERATIONS.start() { "few" } else { "many" };
-        return Err(TopicError::new(ErrorCode::UnacceptableCredential, format!("Too {what} iterations")));
+        return Err(ApiError::new(ErrorCode::UnacceptableCredential, format!("Too {what} iterations")));
     }
 
     let salt = upsertion.salt.to_vec();
@@ -115,7 +115,7 @@ fn upsert(image: &MetadataImage, upsertion: &ScramCredentialUpsertion) -> Result
     .into())
 }
 
-fn result(user: Str, error: Option<&TopicError>) -> AlterUserScramCredentialsResult {
+fn result(user: Str, error: Option<&ApiError>) -> AlterUserScramCredentialsResult {
     AlterUserScramCredentialsResult {
         user,
         error_code: error.map_or(0, |error| error.code.code()),
@@ -126,7 +126,7 @@ fn result(user: Str, error: Option<&TopicError>) -> AlterUserScramCredentialsRes
 
 pub(crate) fn error_response(
     request: &AlterUserScramCredentialsRequest,
-    error: &TopicError,
+    error: &ApiError,
 ) -> AlterUserScramCredentialsResponse {
     let deleted = request.deletions.iter().map(|deletion| &deletion.name);
     let users: std::collections::BTreeSet<_> =

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_controller::TopicError;
+use ottla_controller::ApiError;
 use ottla_quorum::image::resource_type;
 use ottla_security::{Operation, Resource};
 use ottla_wire::{ErrorCode, Str};
@@ -26,7 +26,7 @@ pub(super) async fn check_resource<'a>(
     context: &RequestContext,
     (resource_type, name): (i8, &str),
     mut configs: impl Iterator<Item = (&'a Str, &'a Option<Str>)>,
-) -> Option<TopicError> {
+) -> Option<ApiError> {
     // Resources other than topics and groups require permission on the cluster.
     let (target, code) = match resource_type {
         resource_type::TOPIC => (Resource::Topic(name), ErrorCode::TopicAuthorizationFailed),
@@ -34,13 +34,13 @@ pub(super) async fn check_resource<'a>(
         _ => (Resource::Cluster, ErrorCode::ClusterAuthorizationFailed),
     };
     if !node.allows(context, Operation::AlterConfigs, target) {
-        return Some(TopicError::from(code));
+        return Some(ApiError::from(code));
     }
 
     let (_, value) = configs.find(|(key, _)| &***key == CONNECTION_OVERRIDES)?;
     let value = value.as_ref().filter(|_| resource_type == resource_type::BROKER)?;
     let message = Str::from(unknown_host(value).await?);
-    Some(TopicError { code: ErrorCode::InvalidRequest, message })
+    Some(ApiError { code: ErrorCode::InvalidRequest, message })
 }
 
 /// Returns an error if the request cordons log directories that this broker does not have, which only the
@@ -50,7 +50,7 @@ pub(super) fn check_cordoned_dirs<'a>(
     context: &RequestContext,
     resource: (i8, &str),
     mut configs: impl Iterator<Item = (&'a Str, &'a Str)>,
-) -> Option<TopicError> {
+) -> Option<ApiError> {
     if !should_validate_locally(node, context, resource) {
         return None;
     }
@@ -58,7 +58,7 @@ pub(super) fn check_cordoned_dirs<'a>(
     let (key, value) =
         configs.find(|(key, value)| &***key == CORDONED_LOG_DIRS && !node.config.may_cordon(value))?;
     let message = format!("{key} must be either * or a list of directories from log.dirs: {value}");
-    Some(TopicError { code: ErrorCode::InvalidRequest, message: message.into() })
+    Some(ApiError { code: ErrorCode::InvalidRequest, message: message.into() })
 }
 
 /// Returns an error if this broker's listeners could not use the dynamic configs that `new_configs` returns.
@@ -68,7 +68,7 @@ pub(super) async fn check_listener_configs(
     context: &RequestContext,
     resource: (i8, &str),
     new_configs: impl FnOnce() -> BTreeMap<Str, Str>,
-) -> Option<TopicError> {
+) -> Option<ApiError> {
     let new_configs = should_validate_locally(node, context, resource).then(new_configs)?;
     let old_configs = node.controller.image().configs.broker(node.node_id);
     let is_changed = |key: &Str| is_dynamic_security_key(key) && old_configs.get(key) != new_configs.get(key);
@@ -87,7 +87,7 @@ pub(super) async fn check_listener_configs(
 
     let node = old_configs.keys().chain(new_configs.keys()).any(is_changed).then(|| Arc::clone(node))?;
     let error = tokio::task::spawn_blocking(move || node.access.check(&new_configs)).await.ok()?.err()?;
-    Some(TopicError::new(ErrorCode::InvalidRequest, error.to_string()))
+    Some(ApiError::new(ErrorCode::InvalidRequest, error.to_string()))
 }
 
 /// Whether the resource is this broker and the client may alter it. Unauthorized requests are left for the

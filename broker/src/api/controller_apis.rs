@@ -5,7 +5,7 @@
 use std::pin::pin;
 
 use futures::future::BoxFuture;
-use ottla_controller::{TopicError, error_responses};
+use ottla_controller::{ApiError, error_responses};
 use ottla_wire::messages::{
     AddRaftVoterRequest, AlterClientQuotasRequest, AlterConfigsRequest, AlterPartitionReassignmentsRequest,
     AlterUserScramCredentialsRequest, CreateAclsRequest, CreateDelegationTokenRequest,
@@ -52,7 +52,7 @@ macro_rules! controller_apis {
                 $handler(node, context, request).await
             }
 
-            fn error_response(&self, error: &TopicError) -> Self::Response {
+            fn error_response(&self, error: &ApiError) -> Self::Response {
                 $on_error(self, error)
             }
 
@@ -189,7 +189,7 @@ controller_apis! {
     }
     UpdateFeatures: UpdateFeaturesRequest changes {
         handler: update_features::handle_on_controller,
-        on_error: |_: &_, error: &TopicError| error_responses::update_features(error),
+        on_error: |_: &_, error: &ApiError| error_responses::update_features(error),
         codes: |response| [response.error_code],
         timeout: timeout_ms,
         throttle: throttle_time_ms,

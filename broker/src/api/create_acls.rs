@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use ottla_common::random_uuid;
-use ottla_controller::{Controller, ControllerResult, MAX_CHANGES, TopicError};
+use ottla_controller::{ApiError, Controller, ControllerResult, MAX_CHANGES};
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_security::{CLUSTER, Hosts, Operation, Principal, Resource, ResourceType};
 use ottla_wire::messages::create_acls_request::AclCreation;
@@ -22,16 +22,15 @@ pub(crate) async fn handle_on_controller(
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
-        return error_response(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
+        return error_response(&request, &ApiError::from(ErrorCode::ClusterAuthorizationFailed));
     }
     if !node.acl_apis_enabled(context) {
-        return error_response(&request, &TopicError::no_authorizer());
+        return error_response(&request, &ApiError::no_authorizer());
     }
 
     let job = |controller: &mut Controller, request: &CreateAclsRequest| {
-        let mut new_id = || {
-            random_uuid().map_err(|error| TopicError::new(ErrorCode::UnknownServerError, error.to_string()))
-        };
+        let mut new_id =
+            || random_uuid().map_err(|error| ApiError::new(ErrorCode::UnknownServerError, error.to_string()));
         let decision = create(controller.image(), request, &mut new_id);
         Ok(controller.write(decision)?)
     };
@@ -42,7 +41,7 @@ pub(crate) async fn handle_on_controller(
 fn create(
     image: &MetadataImage,
     request: &CreateAclsRequest,
-    new_id: &mut impl FnMut() -> Result<Uuid, TopicError>,
+    new_id: &mut impl FnMut() -> Result<Uuid, ApiError>,
 ) -> ControllerResult<CreateAclsResponse> {
     let supports_cidr = image.metadata_version().is_some_and(|level| level.has_host_ranges());
     let mut existing: HashSet<_> = image.security.acls.values().map(key).collect();
@@ -62,7 +61,7 @@ fn create(
         let message = format!("Cannot create more than {MAX_CHANGES} ACLs in one request.");
         return ControllerResult::without_records(error_response(
             request,
-            &TopicError::new(ErrorCode::PolicyViolation, message),
+            &ApiError::new(ErrorCode::PolicyViolation, message),
         ));
     }
 
@@ -77,8 +76,8 @@ fn key(record: &AccessControlEntryRecord) -> impl Eq + std::hash::Hash + use<> {
 }
 
 /// Validates an ACL and builds its record, without an ID.
-fn record(creation: &AclCreation, supports_cidr: bool) -> Result<AccessControlEntryRecord, TopicError> {
-    let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidRequest, message));
+fn record(creation: &AclCreation, supports_cidr: bool) -> Result<AccessControlEntryRecord, ApiError> {
+    let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidRequest, message));
     let code_name = |code: i8| if code == 1 { "ANY" } else { "UNKNOWN" };
     let name = &creation.resource_name;
     let kind = ResourceType::from_code(creation.resource_type);
@@ -123,9 +122,9 @@ fn record(creation: &AclCreation, supports_cidr: bool) -> Result<AccessControlEn
 
 /// As in Kafka, any nonempty host is accepted, even if no client could match it. Only CIDR ranges are
 /// validated.
-fn check_host(host: &str, supports_cidr: bool) -> Result<(), TopicError> {
+fn check_host(host: &str, supports_cidr: bool) -> Result<(), ApiError> {
     if host.is_empty() {
-        return Err(TopicError::new(ErrorCode::InvalidRequest, "Host pattern cannot be null or empty"));
+        return Err(ApiError::new(ErrorCode::InvalidRequest, "Host pattern cannot be null or empty"));
     }
     if !host.contains('/') {
         return Ok(());
@@ -133,17 +132,17 @@ fn check_host(host: &str, supports_cidr: bool) -> Result<(), TopicError> {
 
     if !supports_cidr {
         let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
-        return Err(TopicError::new(ErrorCode::UnsupportedVersion, message));
+        return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
     }
     if Hosts::parse(host) == Hosts::NoMatch {
         let message = format!("Invalid CIDR notation '{host}': Could not parse [{host}]");
-        return Err(TopicError::new(ErrorCode::InvalidRequest, message));
+        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
     }
     Ok(())
 }
 
-fn result(error: Option<&TopicError>) -> AclCreationResult {
-    let failed = |error: &TopicError| AclCreationResult {
+fn result(error: Option<&ApiError>) -> AclCreationResult {
+    let failed = |error: &ApiError| AclCreationResult {
         error_code: error.code.code(),
         error_message: Some(error.message.clone()),
         ..Default::default()
@@ -151,7 +150,7 @@ fn result(error: Option<&TopicError>) -> AclCreationResult {
     error.map(failed).unwrap_or_default()
 }
 
-pub(crate) fn error_response(request: &CreateAclsRequest, error: &TopicError) -> CreateAclsResponse {
+pub(crate) fn error_response(request: &CreateAclsRequest, error: &ApiError) -> CreateAclsResponse {
     let results = request.creations.iter().map(|_| result(Some(error))).collect();
     CreateAclsResponse { results, ..Default::default() }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_common::clock;
 use ottla_common::random_uuid;
-use ottla_controller::{Controller, ControllerResult, MAX_CHANGES, TopicError};
+use ottla_controller::{ApiError, Controller, ControllerResult, MAX_CHANGES};
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_security::{AuthMethod, Operation, Principal, Resource, Tokens};
 use ottla_wire::messages::{
@@ -224,7 +224,7 @@ fn capped_period(requested: i64, max: i64) -> i64 {
 }
 
 /// The timestamp for an error response. Kafka's brokers send -1, and its controllers 0.
-fn error_timestamp(error: &TopicError) -> i64 {
+fn error_timestamp(error: &ApiError) -> i64 {
     use ErrorCode::{
         DelegationTokenAuthorizationFailed, DelegationTokenRequestNotAllowed, InvalidPrincipalType,
     };
@@ -238,7 +238,7 @@ fn error_timestamp(error: &TopicError) -> i64 {
 
 pub(crate) fn create_error_response(
     _: &CreateDelegationTokenRequest,
-    error: &TopicError,
+    error: &ApiError,
 ) -> CreateDelegationTokenResponse {
     CreateDelegationTokenResponse {
         error_code: error.code.code(),
@@ -251,7 +251,7 @@ pub(crate) fn create_error_response(
 
 pub(crate) fn renew_error_response(
     _: &RenewDelegationTokenRequest,
-    error: &TopicError,
+    error: &ApiError,
 ) -> RenewDelegationTokenResponse {
     RenewDelegationTokenResponse {
         error_code: error.code.code(),
@@ -262,7 +262,7 @@ pub(crate) fn renew_error_response(
 
 pub(crate) fn expire_error_response(
     _: &ExpireDelegationTokenRequest,
-    error: &TopicError,
+    error: &ApiError,
 ) -> ExpireDelegationTokenResponse {
     ExpireDelegationTokenResponse {
         error_code: error.code.code(),

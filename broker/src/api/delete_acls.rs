@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_controller::{Controller, ControllerResult, MAX_CHANGES, TopicError};
+use ottla_controller::{ApiError, Controller, ControllerResult, MAX_CHANGES};
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_security::{AclFilter, Operation, Resource};
 use ottla_wire::messages::delete_acls_request::DeleteAclsFilter;
@@ -21,10 +21,10 @@ pub(crate) async fn handle_on_controller(
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
-        return error_response(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
+        return error_response(&request, &ApiError::from(ErrorCode::ClusterAuthorizationFailed));
     }
     if !node.acl_apis_enabled(context) {
-        return error_response(&request, &TopicError::no_authorizer());
+        return error_response(&request, &ApiError::no_authorizer());
     }
 
     let job = |controller: &mut Controller, request: &DeleteAclsRequest| {
@@ -43,7 +43,7 @@ fn delete(image: &MetadataImage, request: &DeleteAclsRequest) -> ControllerResul
         let message = format!("Cannot remove more than {MAX_CHANGES} acls in a single delete operation.");
         return ControllerResult::without_records(error_response(
             request,
-            &TopicError::new(ErrorCode::InvalidRequest, message),
+            &ApiError::new(ErrorCode::InvalidRequest, message),
         ));
     }
 
@@ -100,7 +100,7 @@ fn filter_error(code: ErrorCode, message: Str) -> DeleteAclsFilterResult {
     DeleteAclsFilterResult { error_code: code.code(), error_message: Some(message), ..Default::default() }
 }
 
-pub(crate) fn error_response(request: &DeleteAclsRequest, error: &TopicError) -> DeleteAclsResponse {
+pub(crate) fn error_response(request: &DeleteAclsRequest, error: &ApiError) -> DeleteAclsResponse {
     let filter_results =
         request.filters.iter().map(|_| filter_error(error.code, error.message.clone())).collect();
     DeleteAclsResponse { filter_results, ..Default::default() }

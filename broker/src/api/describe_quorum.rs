@@ -1,6 +1,6 @@
 //! DescribeQuorum (55): the leader of the metadata quorum, and the progress of its voters and observers.
 
-use ottla_controller::TopicError;
+use ottla_controller::ApiError;
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use ottla_wire::{ErrorCode, Uuid};
@@ -19,7 +19,7 @@ pub(crate) async fn handle_on_controller(
 ) -> DescribeQuorumResponse {
     if !node.allows(context, Operation::Describe, Resource::Cluster) {
         let code = ErrorCode::ClusterAuthorizationFailed;
-        return error_response(&request, &TopicError::from(code));
+        return error_response(&request, &ApiError::from(code));
     }
 
     let mut response = node.controller.describe_quorum(request).await;
@@ -29,7 +29,7 @@ pub(crate) async fn handle_on_controller(
     response
 }
 
-pub(crate) fn error_response(_: &DescribeQuorumRequest, error: &TopicError) -> DescribeQuorumResponse {
+pub(crate) fn error_response(_: &DescribeQuorumRequest, error: &ApiError) -> DescribeQuorumResponse {
     DescribeQuorumResponse {
         error_code: error.code.code(),
         error_message: Some(error.message.clone()),

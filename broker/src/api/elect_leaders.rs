@@ -1,6 +1,6 @@
 //! ElectLeaders (43): the active controller elects leaders for partitions (KIP-460).
 
-use ottla_controller::TopicError;
+use ottla_controller::ApiError;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
@@ -28,14 +28,14 @@ pub(crate) async fn handle_on_controller(
         ErrorCode::ClusterAuthorizationFailed
     };
 
-    let mut response = error_response(&request, &TopicError::from(code));
+    let mut response = error_response(&request, &ApiError::from(code));
     if context.api_version < TOP_LEVEL_ERROR_VERSION {
         response.error_code = 0;
     }
     response
 }
 
-pub(crate) fn error_response(request: &ElectLeadersRequest, error: &TopicError) -> ElectLeadersResponse {
+pub(crate) fn error_response(request: &ElectLeadersRequest, error: &ApiError) -> ElectLeadersResponse {
     let partition = |partition_id: &i32| PartitionResult {
         partition_id: *partition_id,
         error_code: error.code.code(),

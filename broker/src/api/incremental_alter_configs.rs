@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_controller::{TopicError, duplicate_resources, incremental_alter_result};
+use ottla_controller::{ApiError, duplicate_resources, incremental_alter_result};
 use ottla_quorum::image::resource_type;
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::incremental_alter_configs_request::AlterConfigsResource;
@@ -179,9 +179,9 @@ fn alter_levels(
     resource: &AlterConfigsResource,
     is_duplicate: bool,
     validate_only: bool,
-) -> Result<(), TopicError> {
+) -> Result<(), ApiError> {
     if is_duplicate {
-        return Err(TopicError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."));
+        return Err(ApiError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."));
     }
 
     logger_levels::check_node(&resource.resource_name, node.node_id)?;

@@ -1,6 +1,6 @@
 //! ListPartitionReassignments (46): the partitions whose replicas are being moved (KIP-455).
 
-use ottla_controller::TopicError;
+use ottla_controller::ApiError;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
@@ -21,12 +21,12 @@ pub(crate) async fn handle_on_controller(
     } else {
         return node.controller.list_partition_reassignments(&request);
     };
-    error_response(&request, &TopicError::from(code))
+    error_response(&request, &ApiError::from(code))
 }
 
 pub(crate) fn error_response(
     _: &ListPartitionReassignmentsRequest,
-    error: &TopicError,
+    error: &ApiError,
 ) -> ListPartitionReassignmentsResponse {
     ListPartitionReassignmentsResponse {
         error_code: error.code.code(),

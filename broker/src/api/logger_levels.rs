@@ -1,6 +1,6 @@
 //! Describes and changes the levels of this broker's loggers (KIP-412).
 
-use ottla_controller::{TopicError, check_operations};
+use ottla_controller::{ApiError, check_operations};
 use ottla_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
 use ottla_wire::messages::incremental_alter_configs_request::AlterableConfig;
 use ottla_wire::{ErrorCode, Str};
@@ -28,7 +28,7 @@ pub(super) fn describe(
 }
 
 /// Checks that the resource `name` refers to node `id`. A node knows only its own loggers.
-pub(super) fn check_node(name: &str, id: i32) -> Result<(), TopicError> {
+pub(super) fn check_node(name: &str, id: i32) -> Result<(), ApiError> {
     match name.parse::<i32>() {
         Ok(requested) if requested == id => Ok(()),
         Ok(requested) => Err(invalid_request(format!(
@@ -43,7 +43,7 @@ pub(super) fn alter(
     loggers: &Loggers,
     changes: &[AlterableConfig],
     validate_only: bool,
-) -> Result<(), TopicError> {
+) -> Result<(), ApiError> {
     check_operations(changes)?;
 
     let mut levels = Vec::with_capacity(changes.len());
@@ -86,10 +86,10 @@ pub(super) fn alter(
     Ok(())
 }
 
-fn invalid_request(message: String) -> TopicError {
-    TopicError::new(ErrorCode::InvalidRequest, message)
+fn invalid_request(message: String) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
-fn invalid_config(message: String) -> TopicError {
-    TopicError::new(ErrorCode::InvalidConfig, message)
+fn invalid_config(message: String) -> ApiError {
+    ApiError::new(ErrorCode::InvalidConfig, message)
 }

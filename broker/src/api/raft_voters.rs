@@ -1,6 +1,6 @@
 //! AddRaftVoter (80) and RemoveRaftVoter (81): change the voters of the metadata quorum (KIP-853).
 
-use ottla_controller::{ControllerError, TopicError};
+use ottla_controller::{ApiError, ControllerError};
 use ottla_quorum::{QuorumRequest, QuorumResponse};
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{
@@ -18,7 +18,7 @@ pub(crate) async fn add(
     request: AddRaftVoterRequest,
 ) -> AddRaftVoterResponse {
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
-        return add_error_response(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
+        return add_error_response(&request, &ApiError::from(ErrorCode::ClusterAuthorizationFailed));
     }
 
     match node.controller.quorum_request(QuorumRequest::AddRaftVoter(request.clone())).await {
@@ -37,7 +37,7 @@ pub(crate) async fn remove(
     request: RemoveRaftVoterRequest,
 ) -> RemoveRaftVoterResponse {
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
-        return remove_error_response(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
+        return remove_error_response(&request, &ApiError::from(ErrorCode::ClusterAuthorizationFailed));
     }
 
     match node.controller.quorum_request(QuorumRequest::RemoveRaftVoter(request.clone())).await {
@@ -49,7 +49,7 @@ pub(crate) async fn remove(
     }
 }
 
-pub(crate) fn add_error_response(_: &AddRaftVoterRequest, error: &TopicError) -> AddRaftVoterResponse {
+pub(crate) fn add_error_response(_: &AddRaftVoterRequest, error: &ApiError) -> AddRaftVoterResponse {
     AddRaftVoterResponse {
         error_code: error.code.code(),
         error_message: Some(error.message.clone()),
@@ -57,10 +57,7 @@ pub(crate) fn add_error_response(_: &AddRaftVoterRequest, error: &TopicError) ->
     }
 }
 
-pub(crate) fn remove_error_response(
-    _: &RemoveRaftVoterRequest,
-    error: &TopicError,
-) -> RemoveRaftVoterResponse {
+pub(crate) fn remove_error_response(_: &RemoveRaftVoterRequest, error: &ApiError) -> RemoveRaftVoterResponse {
     RemoveRaftVoterResponse {
         error_code: error.code.code(),
         error_message: Some(error.message.clone()),
@@ -77,6 +74,6 @@ fn message_or_default(code: i16, message: Option<Str>) -> Option<Str> {
 }
 
 /// The error for a quorum call that failed or returned the wrong response type.
-fn quorum_error(reason: Option<ControllerError>) -> TopicError {
-    TopicError::from(reason.map_or(ErrorCode::UnknownServerError, |reason| reason.code()))
+fn quorum_error(reason: Option<ControllerError>) -> ApiError {
+    ApiError::from(reason.map_or(ErrorCode::UnknownServerError, |reason| reason.code()))
 }

@@ -1,6 +1,6 @@
 //! UnregisterBroker (64): removes a broker from the metadata.
 
-use ottla_controller::TopicError;
+use ottla_controller::ApiError;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
@@ -19,10 +19,10 @@ pub(crate) async fn handle_on_controller(
     }
 
     let code = ErrorCode::ClusterAuthorizationFailed;
-    error_response(&request, &TopicError::from(code))
+    error_response(&request, &ApiError::from(code))
 }
 
-pub(crate) fn error_response(_: &UnregisterBrokerRequest, error: &TopicError) -> UnregisterBrokerResponse {
+pub(crate) fn error_response(_: &UnregisterBrokerRequest, error: &ApiError) -> UnregisterBrokerResponse {
     UnregisterBrokerResponse {
         error_code: error.code.code(),
         error_message: Some(error.message.clone()),

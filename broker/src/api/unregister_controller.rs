@@ -1,6 +1,6 @@
 //! UnregisterController (94): removes a controller's registration from the metadata (KIP-1312).
 
-use ottla_controller::{Controller, ControllerError, ControllerResult, TopicError};
+use ottla_controller::{ApiError, Controller, ControllerError, ControllerResult};
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
@@ -17,7 +17,7 @@ pub(crate) async fn handle_on_controller(
     request: UnregisterControllerRequest,
 ) -> UnregisterControllerResponse {
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
-        return error_response(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
+        return error_response(&request, &ApiError::from(ErrorCode::ClusterAuthorizationFailed));
     }
 
     let active = node.node_id;
@@ -47,14 +47,14 @@ fn unregistration_record(
     image: &MetadataImage,
     is_active: bool,
     id: i32,
-) -> Result<MetadataRecord, TopicError> {
+) -> Result<MetadataRecord, ApiError> {
     if is_active {
         let message = format!("controller {id} is the active controller: stop it first");
-        return Err(TopicError::new(ErrorCode::InvalidRequest, message));
+        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
     }
     if !image.metadata_version().is_some_and(|level| level.has_controller_unregistration()) {
         let message = "unregistering a controller requires metadata.version 4.4-IV2 or later";
-        return Err(TopicError::new(ErrorCode::UnsupportedVersion, message));
+        return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
     }
     if !image.cluster.controllers.contains_key(&id) {
         return Err(ErrorCode::ControllerIdNotRegistered.into());
@@ -65,7 +65,7 @@ fn unregistration_record(
 
 pub(crate) fn error_response(
     _: &UnregisterControllerRequest,
-    error: &TopicError,
+    error: &ApiError,
 ) -> UnregisterControllerResponse {
     UnregisterControllerResponse {
         error_code: error.code.code(),

@@ -4,7 +4,7 @@ use ottla_backup::BackupError;
 use ottla_backup::protocol::MetadataChange;
 use ottla_backup::restore::{RestoredTopic, decode_record};
 use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
-use ottla_controller::{Controller, ControllerHandle, ControllerResult, MAX_CHANGES, TopicError};
+use ottla_controller::{ApiError, Controller, ControllerHandle, ControllerResult, MAX_CHANGES};
 use ottla_quorum::image::{TopicImage, resource_type};
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_wire::Uuid;
@@ -18,7 +18,7 @@ use crate::partition::{has_tiering_state, is_internal};
 /// # Errors
 /// This node is not the active controller, or the change would overwrite data.
 pub async fn commit(controller: &ControllerHandle, change: MetadataChange) -> Result<(), BackupError> {
-    let unavailable = |_: &_, error: &TopicError| Err(BackupError::unavailable(&error.message));
+    let unavailable = |_: &_, error: &ApiError| Err(BackupError::unavailable(&error.message));
     controller.submit_request(change, unavailable, |controller, change| Ok(apply(controller, change))).await
 }
 

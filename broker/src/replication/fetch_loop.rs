@@ -61,7 +61,8 @@ pub(crate) enum FetchAction {
     /// [`FetchLoop::on_fetch_response`]. While waiting, check [`FetchLoop::should_abandon_fetch`] at each
     /// assignment change and at the deadline.
     Fetch(FetchRequest),
-    /// Send the requests for the latest and earliest offsets, and call [`FetchLoop::on_list_offsets_responses`].
+    /// Send the requests for the latest and earliest offsets, and call
+    /// [`FetchLoop::on_list_offsets_responses`].
     ListOffsets([ListOffsetsRequest; 2]),
     /// Run this, and call [`FetchLoop::on_work_done`].
     Work(LogWork),

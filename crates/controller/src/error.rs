@@ -9,14 +9,14 @@ const MAX_MESSAGE_BYTES: usize = 8 << 10;
 
 /// The error for one topic or resource in a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TopicError {
+pub struct ApiError {
     /// Kafka's error code.
     pub code: ErrorCode,
     /// A human-readable explanation.
     pub message: Str,
 }
 
-impl TopicError {
+impl ApiError {
     /// Creates an error, truncating the message so that it fits in a response.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let mut message = message.into();
@@ -42,7 +42,7 @@ impl TopicError {
 }
 
 /// Uses the error code's default message.
-impl From<ErrorCode> for TopicError {
+impl From<ErrorCode> for ApiError {
     fn from(code: ErrorCode) -> Self {
         Self::new(code, code.to_string())
     }

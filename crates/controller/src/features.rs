@@ -12,7 +12,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use crate::partitions::elr;
 use crate::state::Controller;
-use crate::{ControllerError, ControllerResult, TopicError};
+use crate::{ApiError, ControllerError, ControllerResult};
 
 /// The quorum state needed to validate a feature update.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ pub(crate) fn update_features(
             "The update failed for all features since the following feature had an error: {}",
             error.message
         );
-        return ControllerResult::without_records(error_response(&TopicError::new(error.code, message)));
+        return ControllerResult::without_records(error_response(&ApiError::new(error.code, message)));
     }
 
     if request.validate_only {
@@ -77,7 +77,7 @@ pub(crate) fn update_features(
 }
 
 /// Builds a response with a top-level error.
-pub fn error_response(error: &TopicError) -> UpdateFeaturesResponse {
+pub fn error_response(error: &ApiError) -> UpdateFeaturesResponse {
     UpdateFeaturesResponse {
         error_code: error.code.code(),
         error_message: Some(error.message.clone()),
@@ -125,13 +125,13 @@ impl Controller {
     }
 }
 
-fn invalid(name: &str, level: i16, reason: &str) -> TopicError {
+fn invalid(name: &str, level: i16, reason: &str) -> ApiError {
     let message = format!("Invalid update version {level} for feature {name}. {reason}");
-    TopicError::new(ErrorCode::InvalidUpdateVersion, message)
+    ApiError::new(ErrorCode::InvalidUpdateVersion, message)
 }
 
 /// Checks that all feature dependencies are still met after the updates.
-fn check_dependencies(image: &MetadataImage, updates: &[FeatureUpdateKey]) -> Result<(), TopicError> {
+fn check_dependencies(image: &MetadataImage, updates: &[FeatureUpdateKey]) -> Result<(), ApiError> {
     let requested = |name: &str| updates.iter().rev().find(|update| &*update.feature == name);
     let before = |name: &str| image.features.level(name);
     let after = |name: &str| requested(name).map_or_else(|| before(name), |update| update.max_version_level);
@@ -147,7 +147,7 @@ fn check_update(
     update: &FeatureUpdateKey,
     upgrade: UpgradeType,
     quorum_info: &QuorumInfo,
-) -> Result<Option<MetadataRecord>, TopicError> {
+) -> Result<Option<MetadataRecord>, ApiError> {
     let name = &*update.feature;
     let level = update.max_version_level;
     let current = image.features.level(name);
@@ -155,7 +155,7 @@ fn check_update(
 
     if upgrade == UpgradeType::Unknown {
         let message = "The controller does not support the given upgrade type.";
-        return Err(TopicError::new(ErrorCode::InvalidUpdateVersion, message));
+        return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message));
     }
     if level < 0 {
         return invalid("A feature version cannot be less than 0.");
@@ -229,7 +229,7 @@ fn unsupported_in_cluster(image: &MetadataImage, name: &str, level: i16, voters:
 }
 
 /// Rejects a `metadata.version` downgrade that could lose metadata.
-fn check_metadata_downgrade(current: i16, level: i16, upgrade: UpgradeType) -> Result<(), TopicError> {
+fn check_metadata_downgrade(current: i16, level: i16, upgrade: UpgradeType) -> Result<(), ApiError> {
     let changes_format = (level.saturating_add(1)..=current).any(MetadataVersion::changes_metadata);
     if !changes_format {
         return Ok(());
@@ -244,5 +244,5 @@ fn check_metadata_downgrade(current: i16, level: i16, upgrade: UpgradeType) -> R
     };
     let message =
         format!("Unsupported metadata.version downgrade from {} to {}. {reason}", name(current), name(level));
-    Err(TopicError::new(ErrorCode::InvalidUpdateVersion, message))
+    Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))
 }

@@ -58,7 +58,7 @@ pub use client::forwarding::{ControllerConnections, RemoteController};
 pub use configs::legacy_alter::response as alter_configs_result;
 pub use configs::quotas::error_response as client_quotas_error;
 pub use configs::{check_operations, duplicate_resources, response as incremental_alter_result};
-pub use error::{ControllerError, TopicError};
+pub use error::{ApiError, ControllerError};
 pub use failure_detector::on_heartbeat_connection_closed;
 pub use failure_detector::probe_brokers_on_failover;
 pub use handle::ControllerHandle;

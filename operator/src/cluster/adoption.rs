@@ -2,7 +2,8 @@
 //! rolled back (docs/decisions/0039).
 //!
 //! `kubectl ottla adopt` decides when a node is migrated. The operator only starts and stops nodes as
-//! `spec.adoption` requires, and renews their certificates. It changes nothing in Kafka.
+//! `spec.adoption` requires, and maintains their certificates, addresses, endpoints and PDBs. It changes
+//! nothing in Kafka.
 
 use super::{
     act::{addresses, apply, endpoints},

@@ -48,7 +48,7 @@ impl FetchingReplica {
     }
 }
 
-/// Whether the replica is out of sync, and the quota for such replicas is used up (KIP-73).
+/// Whether the replica is configured as throttled and out of sync, and the quota is used up (KIP-73).
 pub(super) fn is_throttled(context: &BrokerContext, partition: &Partition, replica: FetchingReplica) -> bool {
     partition.leadership().throttled.leading
         && context.quotas.leader.is_exceeded(context.now())

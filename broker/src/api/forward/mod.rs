@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_controller::{RemoteController, TopicError};
+use ottla_controller::{ApiError, RemoteController};
 use ottla_wire::{ErrorCode, Request};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -34,7 +34,7 @@ pub(crate) trait ControllerApi: Request<Response: Send> + Clone + Send + Sync + 
     ) -> impl Future<Output = Self::Response> + Send;
 
     /// Builds a response that fails the whole request with `error`.
-    fn error_response(&self, error: &TopicError) -> Self::Response;
+    fn error_response(&self, error: &ApiError) -> Self::Response;
 
     /// Whether the response reports that the node is not the active controller.
     fn is_not_controller(response: &Self::Response) -> bool;
@@ -86,10 +86,10 @@ where
         let error_response = match attempt().await {
             Ok(response) if !R::is_not_controller(&response) => return response,
             Ok(response) => response,
-            Err(ForwardError::Fatal(code)) => return request.error_response(&TopicError::from(code)),
+            Err(ForwardError::Fatal(code)) => return request.error_response(&ApiError::from(code)),
             Err(ForwardError::Retriable(reason)) => {
                 debug!(api = %R::KEY, %reason, "failed to forward request to the controller");
-                request.error_response(&TopicError::from(ErrorCode::RequestTimedOut))
+                request.error_response(&ApiError::from(ErrorCode::RequestTimedOut))
             }
         };
 

@@ -70,7 +70,7 @@ impl Leadership {
     }
 }
 
-/// The current leadership, and the epoch since which this broker has been the leader or a follower.
+/// The current leadership, and the epoch since which this broker has led (on a follower, the current one).
 #[derive(Debug)]
 pub(super) struct LeadershipState {
     leadership: ArcSwap<Leadership>,
@@ -80,7 +80,7 @@ pub(super) struct LeadershipState {
 }
 
 /// The range of epochs, up to the current one, in which this broker has led without interruption. Empty once
-/// the partition is closed.
+/// the partition is closed. On a follower, it holds only the current epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct EpochsLed {
     first: i32,
@@ -139,7 +139,7 @@ impl Partition {
     /// Checks the client's leader epoch for a read from any replica (KIP-392).
     ///
     /// # Errors
-    /// This broker has a different epoch, or is truncating its log.
+    /// This broker has a different epoch or is truncating its log, or the disk is offline or stalled.
     pub fn check_replica(&self, client_epoch: i32) -> Result<(), PartitionError> {
         self.log.check_online()?;
 

@@ -108,7 +108,8 @@ fn write_resume_point(partition: &Partition, now: TimestampMs) -> Result<(), Log
     partition.write_resume_point(now)
 }
 
-/// Runs `work` on those partitions whose directory is healthy. A failure takes the directory offline.
+/// Runs `work` on those partitions whose directory is healthy. A failure other than a full disk takes the
+/// directory offline.
 fn for_each_online(
     partitions: impl IntoIterator<Item = Arc<Partition>>,
     task: &str,

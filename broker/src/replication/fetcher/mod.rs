@@ -81,7 +81,8 @@ pub enum FetcherStep {
     /// Send this request, [adapted](requests::adapt_to_version) to the version. Then call
     /// [`Fetcher::on_fetch_response`] or [`Fetcher::on_request_failed`].
     Fetch(FetchRequest),
-    /// Send both requests. Then call [`Fetcher::on_list_offsets_responses`] or [`Fetcher::on_request_failed`].
+    /// Send both requests. Then call [`Fetcher::on_list_offsets_responses`] or
+    /// [`Fetcher::on_request_failed`].
     ListOffsets {
         /// Requests the log end offsets.
         latest: ListOffsetsRequest,

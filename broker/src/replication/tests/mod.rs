@@ -166,7 +166,7 @@ impl Connect for InMemoryConnector {
     }
 }
 
-/// A controller that accepts every ISR.
+/// A controller that expects and accepts the ISR of brokers 1 and 2.
 struct Controller {
     partition_epoch: i32,
     failures_left: usize,
@@ -296,7 +296,7 @@ async fn a_follower_catches_up_with_durable_acks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_recovers_from_lost_responses() {
+async fn a_follower_recovers_from_lost_requests() {
     follow_and_lead(18, "1000000", 3).await;
 }
 

@@ -15,7 +15,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use super::{check_result, duplicate_resources, resolve_target};
 use crate::partitions::elr;
-use crate::{ControllerResult, TopicError};
+use crate::{ApiError, ControllerResult};
 
 /// Handles AlterConfigs. Each resource succeeds or fails independently.
 pub(crate) fn alter_configs(
@@ -30,7 +30,7 @@ pub(crate) fn alter_configs(
     let mut responses = Vec::new();
     for resource in &request.resources {
         let outcome = if duplicates.contains(&(resource.resource_type, &resource.resource_name)) {
-            Err(TopicError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
+            Err(ApiError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
         } else {
             replace(image, resource, config)
         };
@@ -46,13 +46,13 @@ pub(crate) fn alter_configs(
 }
 
 /// Builds a response that fails every resource with `error`.
-pub fn error_response(request: &AlterConfigsRequest, error: &TopicError) -> AlterConfigsResponse {
+pub fn error_response(request: &AlterConfigsRequest, error: &ApiError) -> AlterConfigsResponse {
     let responses = request.resources.iter().map(|resource| response(resource, Some(error))).collect();
     AlterConfigsResponse { responses, ..Default::default() }
 }
 
 /// Builds the response for one resource.
-pub fn response(resource: &AlterConfigsResource, error: Option<&TopicError>) -> AlterConfigsResourceResponse {
+pub fn response(resource: &AlterConfigsResource, error: Option<&ApiError>) -> AlterConfigsResourceResponse {
     AlterConfigsResourceResponse {
         error_code: error.map_or(ErrorCode::None, |error| error.code).code(),
         error_message: error.map(|error| error.message.clone()),
@@ -66,7 +66,7 @@ fn replace(
     image: &MetadataImage,
     resource: &AlterConfigsResource,
     config: &Config,
-) -> Result<Vec<MetadataRecord>, TopicError> {
+) -> Result<Vec<MetadataRecord>, ApiError> {
     let target = resolve_target(image, resource.resource_type, &resource.resource_name)?;
     let new_configs = requested_configs(resource, target.scope())?;
     let id = ConfigResource { resource_type: resource.resource_type, name: resource.resource_name.clone() };
@@ -93,11 +93,8 @@ fn replace(
     Ok(records)
 }
 
-fn requested_configs(
-    resource: &AlterConfigsResource,
-    scope: Scope,
-) -> Result<BTreeMap<Str, Str>, TopicError> {
-    let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidRequest, message));
+fn requested_configs(resource: &AlterConfigsResource, scope: Scope) -> Result<BTreeMap<Str, Str>, ApiError> {
+    let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidRequest, message));
     let mut requested = BTreeMap::new();
     let mut without_value = Vec::new();
     let mut has_duplicates = false;

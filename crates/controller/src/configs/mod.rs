@@ -20,7 +20,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use crate::partitions::elr;
 use crate::topics::{name, with_config_layers};
-use crate::{ControllerResult, TopicError};
+use crate::{ApiError, ControllerResult};
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 const SET: i8 = 0;
@@ -64,7 +64,7 @@ pub(crate) fn incremental_alter_configs(
     let mut responses = Vec::new();
     for resource in &request.resources {
         let outcome = if duplicates.contains(&(resource.resource_type, &resource.resource_name)) {
-            Err(TopicError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
+            Err(ApiError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
         } else {
             alter_resource(image, resource, config)
         };
@@ -90,7 +90,7 @@ pub(crate) fn incremental_alter_configs(
 /// Builds a response that fails every resource with `error`.
 pub fn error_response(
     request: &IncrementalAlterConfigsRequest,
-    error: &TopicError,
+    error: &ApiError,
 ) -> IncrementalAlterConfigsResponse {
     let responses = request.resources.iter().map(|resource| response(resource, Some(error))).collect();
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
@@ -106,7 +106,7 @@ fn alter_resource(
     image: &MetadataImage,
     resource: &AlterConfigsResource,
     config: &Config,
-) -> Result<Vec<MetadataRecord>, TopicError> {
+) -> Result<Vec<MetadataRecord>, ApiError> {
     let target = resolve_target(image, resource.resource_type, &resource.resource_name)?;
     check_operations(&resource.configs)?;
 
@@ -135,18 +135,14 @@ fn alter_resource(
     Ok(records)
 }
 
-pub(super) fn resolve_target(
-    image: &MetadataImage,
-    kind: i8,
-    name: &Str,
-) -> Result<ConfigTarget, TopicError> {
-    let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidRequest, message));
+pub(super) fn resolve_target(image: &MetadataImage, kind: i8, name: &Str) -> Result<ConfigTarget, ApiError> {
+    let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidRequest, message));
     match kind {
         resource_type::TOPIC if name.is_empty() => {
             invalid("Default topic resources are not allowed.".to_owned())
         }
         resource_type::TOPIC if name::check(name).is_err() => name::check(name).map(|()| ConfigTarget::Topic),
-        resource_type::TOPIC if image.topics.by_name(name).is_none() => Err(TopicError::new(
+        resource_type::TOPIC if image.topics.by_name(name).is_none() => Err(ApiError::new(
             ErrorCode::UnknownTopicOrPartition,
             format!("The topic '{name}' does not exist."),
         )),
@@ -172,8 +168,8 @@ pub(super) fn resolve_target(
 }
 
 /// Rejects duplicate properties, missing values and unknown operation types in a resource's changes.
-pub fn check_operations(changes: &[AlterableConfig]) -> Result<(), TopicError> {
-    let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidRequest, message));
+pub fn check_operations(changes: &[AlterableConfig]) -> Result<(), ApiError> {
+    let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidRequest, message));
     let mut seen = BTreeSet::new();
     if changes.iter().any(|change| !seen.insert(&change.name)) {
         return invalid("Error due to duplicate config keys".to_owned());
@@ -204,7 +200,7 @@ fn new_value(
     current: &BTreeMap<Str, Str>,
     change: &AlterableConfig,
     config: &Config,
-) -> Result<Option<Str>, TopicError> {
+) -> Result<Option<Str>, ApiError> {
     let operand = change.value.as_deref().unwrap_or_default();
     let (edit, verb): (ListOperation, _) = match change.config_operation {
         APPEND => (list_append, "APPEND"),
@@ -233,7 +229,7 @@ fn new_value(
 
     edit(target.scope(), &change.name, base.as_deref(), operand).map(|value| Some(Str::from(value))).map_err(
         |_| {
-            TopicError::new(
+            ApiError::new(
                 ErrorCode::InvalidConfig,
                 format!("Can't {verb} to key {} because its type is not LIST.", change.name),
             )
@@ -248,7 +244,7 @@ pub(super) fn check_result(
     current: &BTreeMap<Str, Str>,
     new_configs: &BTreeMap<Str, Str>,
     config: &Config,
-) -> Result<(), TopicError> {
+) -> Result<(), ApiError> {
     let (code, result) = match target {
         ConfigTarget::Topic => (
             ErrorCode::InvalidConfig,
@@ -263,7 +259,7 @@ pub(super) fn check_result(
             if new_configs.contains_key(CORDONED_LOG_DIRS) && !supports_cordoned_log_dirs(image) =>
         {
             let message = "cordoned.log.dirs requires metadata.version 4.3-IV0 or later";
-            return Err(TopicError::new(ErrorCode::InvalidConfig, message));
+            return Err(ApiError::new(ErrorCode::InvalidConfig, message));
         }
         ConfigTarget::Broker(scope) => {
             let cluster = image.configs.default_broker();
@@ -273,16 +269,16 @@ pub(super) fn check_result(
             )
         }
     };
-    result.map_err(|errors| TopicError::new(code, errors.to_string()))
+    result.map_err(|errors| ApiError::new(code, errors.to_string()))
 }
 
-fn check_subscription(configs: &BTreeMap<Str, Str>) -> Result<(), TopicError> {
+fn check_subscription(configs: &BTreeMap<Str, Str>) -> Result<(), ApiError> {
     Subscription::read(configs).map(drop).map_err(|error| {
         let code = match error {
             SubscriptionError::Unknown(_) | SubscriptionError::Interval(_) => ErrorCode::InvalidRequest,
             SubscriptionError::Invalid { .. } => ErrorCode::InvalidConfig,
         };
-        TopicError::new(code, error.to_string())
+        ApiError::new(code, error.to_string())
     })
 }
 
@@ -291,7 +287,7 @@ fn supports_cordoned_log_dirs(image: &MetadataImage) -> bool {
 }
 
 /// Builds the response for one resource.
-pub fn response(resource: &AlterConfigsResource, error: Option<&TopicError>) -> AlterConfigsResourceResponse {
+pub fn response(resource: &AlterConfigsResource, error: Option<&ApiError>) -> AlterConfigsResourceResponse {
     AlterConfigsResourceResponse {
         error_code: error.map_or(ErrorCode::None, |error| error.code).code(),
         error_message: error.map(|error| error.message.clone()),

@@ -10,7 +10,7 @@ use ottla_wire::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use ottla_wire::records::metadata::{ClientQuotaRecord, client_quota_record};
 use ottla_wire::{ErrorCode, Str};
 
-use crate::{ControllerResult, TopicError};
+use crate::{ApiError, ControllerResult};
 
 /// The user and client ID quotas that are measured in bytes per second.
 const BYTE_RATES: [&str; 2] = ["producer_byte_rate", "consumer_byte_rate"];
@@ -36,7 +36,7 @@ pub(crate) fn alter_client_quotas(
         let position = *positions.entry(entity.clone()).or_insert(entries.len());
         if let Some(first) = entries.get_mut(position) {
             // As in Kafka, the first entry still takes effect, but its result reports the duplicate.
-            let duplicate = TopicError::new(
+            let duplicate = ApiError::new(
                 ErrorCode::InvalidRequest,
                 "a quota entity must not appear more than once in a request",
             );
@@ -57,12 +57,12 @@ pub(crate) fn alter_client_quotas(
 }
 
 /// Builds a response that fails every entity with `error`.
-pub fn error_response(request: &AlterClientQuotasRequest, error: &TopicError) -> AlterClientQuotasResponse {
+pub fn error_response(request: &AlterClientQuotasRequest, error: &ApiError) -> AlterClientQuotasResponse {
     let entries = request.entries.iter().map(|requested| response_entry(requested, Some(error))).collect();
     AlterClientQuotasResponse { entries, ..Default::default() }
 }
 
-fn response_entry(requested: &RequestEntry, error: Option<&TopicError>) -> EntryData {
+fn response_entry(requested: &RequestEntry, error: Option<&ApiError>) -> EntryData {
     let part = |(entity_type, entity_name): (Str, Option<Str>)| EntityData {
         entity_type,
         entity_name,
@@ -94,7 +94,7 @@ fn alter(
     requested: &RequestEntry,
     entity: &QuotaEntity,
     is_ip: bool,
-) -> Result<Vec<MetadataRecord>, TopicError> {
+) -> Result<Vec<MetadataRecord>, ApiError> {
     let mut keys = BTreeSet::new();
     if requested.ops.iter().any(|op| !keys.insert(&op.key)) {
         return invalid("a quota key must not appear more than once for an entity");
@@ -133,7 +133,7 @@ fn record(entity: &QuotaEntity, op: &OpData) -> MetadataRecord {
 }
 
 /// Validates the entity. Returns true for an IP entity, and false for a user, a client ID or both.
-fn check_entity(entity: &QuotaEntity, unknown_hosts: &BTreeSet<Str>) -> Result<bool, TopicError> {
+fn check_entity(entity: &QuotaEntity, unknown_hosts: &BTreeSet<Str>) -> Result<bool, ApiError> {
     if entity.is_empty() {
         return invalid("Invalid empty client quota entity");
     }
@@ -159,7 +159,7 @@ fn check_entity(entity: &QuotaEntity, unknown_hosts: &BTreeSet<Str>) -> Result<b
     Ok(is_ip)
 }
 
-fn check_value(op: &OpData, is_ip: bool) -> Result<(), TopicError> {
+fn check_value(op: &OpData, is_ip: bool) -> Result<(), ApiError> {
     let key = &*op.key;
     let value = op.value;
     let is_known_key = if is_ip {
@@ -192,6 +192,6 @@ fn check_value(op: &OpData, is_ip: bool) -> Result<(), TopicError> {
     Ok(())
 }
 
-fn invalid<T>(message: impl Into<String>) -> Result<T, TopicError> {
-    Err(TopicError::new(ErrorCode::InvalidRequest, message))
+fn invalid<T>(message: impl Into<String>) -> Result<T, ApiError> {
+    Err(ApiError::new(ErrorCode::InvalidRequest, message))
 }

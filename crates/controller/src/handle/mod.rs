@@ -39,7 +39,7 @@ use crate::settings::ControllerSettings;
 use crate::state::{CommitCallback, Controller};
 use crate::task::{ControllerTask, Leadership, Message, Publisher, now};
 use crate::topics::{self, CreateTopicsContext};
-use crate::{ControllerError, TopicError, configs, features};
+use crate::{ApiError, ControllerError, configs, features};
 
 /// A handle to this node's controller. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -203,7 +203,7 @@ impl ControllerHandle {
         quota: impl MutationLimit,
     ) -> CreateTopicsResponse {
         if request.timeout_ms <= 0 {
-            return topics::create_topics_error(&request, &TopicError::timed_out());
+            return topics::create_topics_error(&request, &ApiError::timed_out());
         }
 
         let job = move |controller: &mut Controller, request: &CreateTopicsRequest| {
@@ -225,7 +225,7 @@ impl ControllerHandle {
         quota: impl MutationLimit,
     ) -> DeleteTopicsResponse {
         if request.timeout_ms <= 0 {
-            return topics::delete_topics_error(&request, &TopicError::timed_out());
+            return topics::delete_topics_error(&request, &ApiError::timed_out());
         }
 
         let job = move |controller: &mut Controller, request: &DeleteTopicsRequest| {
@@ -347,7 +347,7 @@ impl ControllerHandle {
     pub async fn submit_request<Q: Send + Sync + 'static, R: Send + 'static>(
         &self,
         request: Q,
-        error_response: impl FnOnce(&Q, &TopicError) -> R,
+        error_response: impl FnOnce(&Q, &ApiError) -> R,
         job: impl FnOnce(&mut Controller, &Q) -> Result<R, ControllerError> + Send + 'static,
     ) -> R {
         let request = Arc::new(request);
@@ -401,16 +401,16 @@ impl ControllerHandle {
     }
 }
 
-fn generate_topic_id() -> Result<Uuid, TopicError> {
-    random_uuid().map_err(|error| TopicError::new(ErrorCode::UnknownServerError, error.to_string()))
+fn generate_topic_id() -> Result<Uuid, ApiError> {
+    random_uuid().map_err(|error| ApiError::new(ErrorCode::UnknownServerError, error.to_string()))
 }
 
-fn record_quota_usage(quota: &impl MutationLimit, partitions: usize) -> Result<(), TopicError> {
+fn record_quota_usage(quota: &impl MutationLimit, partitions: usize) -> Result<(), ApiError> {
     let throttled =
-        |error: QuotaExceeded| TopicError::new(ErrorCode::ThrottlingQuotaExceeded, error.to_string());
+        |error: QuotaExceeded| ApiError::new(ErrorCode::ThrottlingQuotaExceeded, error.to_string());
     quota.record_mutations(partitions, Instant::now()).map_err(throttled)
 }
 
-fn to_topic_error(error: &ControllerError) -> TopicError {
-    TopicError::new(error.code(), error.to_string())
+fn to_topic_error(error: &ControllerError) -> ApiError {
+    ApiError::new(error.code(), error.to_string())
 }

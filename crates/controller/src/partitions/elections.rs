@@ -12,7 +12,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use super::change::{Election, PartitionChange};
 use crate::metadata::view::MetadataView;
-use crate::{ControllerResult, TopicError};
+use crate::{ApiError, ControllerResult};
 
 /// The maximum number of elections in one request, as in Kafka.
 const MAX_ELECTIONS: usize = 10_000;
@@ -180,9 +180,9 @@ fn elect(
     topic: &str,
     index: i32,
     election: Election,
-) -> Result<MetadataRecord, TopicError> {
-    let error = |code: ErrorCode| TopicError::from(code);
-    let unknown = |message: String| TopicError::new(ErrorCode::UnknownTopicOrPartition, message);
+) -> Result<MetadataRecord, ApiError> {
+    let error = |code: ErrorCode| ApiError::from(code);
+    let unknown = |message: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, message);
     let topic_image =
         view.image.topics.by_name(topic).ok_or_else(|| unknown(format!("No such topic as {topic}")))?;
     let partition = topic_image
@@ -204,7 +204,7 @@ fn elect(
         let reason = format!(
             "The preferred leader has just restarted and clients may not have reconnected yet. Retry in {wait} ms."
         );
-        return Err(TopicError::new(ErrorCode::PreferredLeaderNotAvailable, reason));
+        return Err(ApiError::new(ErrorCode::PreferredLeaderNotAvailable, reason));
     }
 
     let change = PartitionChange::new(view, topic_image, index, partition, view.election_config(topic_image));
@@ -216,7 +216,7 @@ fn elect(
     Ok(MetadataRecord::PartitionChange(record))
 }
 
-fn result(index: i32, error: Option<TopicError>) -> PartitionResult {
+fn result(index: i32, error: Option<ApiError>) -> PartitionResult {
     let (code, message): (_, Option<Str>) = match error {
         Some(error) => (error.code, Some(error.message)),
         None => (ErrorCode::None, None),

@@ -12,7 +12,7 @@ use ottla_quorum::{MetadataRecord, features};
 use ottla_wire::records::metadata::{ClearElrRecord, ConfigRecord, PartitionChangeRecord};
 use ottla_wire::{ErrorCode, Str};
 
-use crate::TopicError;
+use crate::ApiError;
 use crate::metadata::view::MetadataView;
 
 const MIN_ISR: &str = "min.insync.replicas";
@@ -25,12 +25,12 @@ fn is_enabled(image: &MetadataImage) -> bool {
 pub(crate) fn check_config_changes(
     image: &MetadataImage,
     changes: &[MetadataRecord],
-) -> Result<(), TopicError> {
+) -> Result<(), ApiError> {
     if !is_enabled(image) {
         return Ok(());
     }
 
-    let invalid = |message: &str| Err(TopicError::new(ErrorCode::InvalidConfig, message));
+    let invalid = |message: &str| Err(ApiError::new(ErrorCode::InvalidConfig, message));
     for change in min_isr_changes(changes).filter(|record| record.resource_type == resource_type::BROKER) {
         if !change.resource_name.is_empty() {
             return invalid("Broker-level min.insync.replicas cannot be altered while ELR is enabled.");

@@ -24,7 +24,7 @@ use super::change::{Election, PartitionChange};
 use crate::metadata::draft::MetadataDraft;
 use crate::metadata::view::MetadataView;
 use crate::topics::check_assignment;
-use crate::{ControllerResult, MAX_CHANGES, TopicError};
+use crate::{ApiError, ControllerResult, MAX_CHANGES};
 
 /// Starts, changes and cancels reassignments. Each partition succeeds or fails independently.
 pub(crate) fn alter_reassignments(
@@ -58,7 +58,7 @@ pub(crate) fn alter_reassignments(
 
     let records = draft.into_records();
     if records.len() > MAX_CHANGES {
-        let error = TopicError::new(
+        let error = ApiError::new(
             ErrorCode::PolicyViolation,
             "the reassignment needs more than 10000 changes in one request: split it into smaller \
              requests",
@@ -79,7 +79,7 @@ pub(crate) fn alter_reassignments(
 /// Builds a response with a top-level error.
 pub fn error_response(
     request: &AlterPartitionReassignmentsRequest,
-    error: &TopicError,
+    error: &ApiError,
 ) -> AlterPartitionReassignmentsResponse {
     AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: request.allow_replication_factor_change,
@@ -130,8 +130,8 @@ fn reassign(
     name: &str,
     requested: &ReassignablePartition,
     allow_replication_factor_change: bool,
-) -> Result<Option<PartitionChangeRecord>, TopicError> {
-    let unknown = |message: String| TopicError::new(ErrorCode::UnknownTopicOrPartition, message);
+) -> Result<Option<PartitionChangeRecord>, ApiError> {
+    let unknown = |message: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, message);
     let topic = view
         .image
         .topics
@@ -162,15 +162,15 @@ fn cancel(
     topic: &TopicImage,
     index: i32,
     partition: &PartitionImage,
-) -> Result<Option<PartitionChangeRecord>, TopicError> {
+) -> Result<Option<PartitionChangeRecord>, ApiError> {
     if !partition.is_reassigning() {
         let code = ErrorCode::NoReassignmentInProgress;
-        return Err(TopicError::from(code));
+        return Err(ApiError::from(code));
     }
 
     let replicas = original_replicas(partition);
     let Some(first) = replicas.first() else {
-        return Err(TopicError::new(
+        return Err(ApiError::new(
             ErrorCode::InvalidReplicaAssignment,
             "Invalid replica assignment: addingReplicas contains all replicas.",
         ));
@@ -198,7 +198,7 @@ fn start_reassignment(
     index: i32,
     partition: &PartitionImage,
     target: &[i32],
-) -> Result<Option<PartitionChangeRecord>, TopicError> {
+) -> Result<Option<PartitionChangeRecord>, ApiError> {
     let original = original_replicas(partition);
     let mut adding = without(target, &original);
     let mut removing = without(&original, target);
@@ -236,13 +236,13 @@ fn without(ids: &[i32], excluded: &[i32]) -> Vec<i32> {
 
 /// Checks that the replication factor is unchanged. During a reassignment, compares with the target
 /// assignment.
-fn check_replication_factor(partition: &PartitionImage, target: &[i32]) -> Result<(), TopicError> {
+fn check_replication_factor(partition: &PartitionImage, target: &[i32]) -> Result<(), ApiError> {
     let current = without(&partition.replicas, &partition.removing_replicas).len();
     if current == target.len() {
         return Ok(());
     }
 
-    Err(TopicError::new(
+    Err(ApiError::new(
         ErrorCode::InvalidReplicationFactor,
         format!(
             "The replication factor is changed from {current} to {}, which is not allowed by the request.",
@@ -251,8 +251,8 @@ fn check_replication_factor(partition: &PartitionImage, target: &[i32]) -> Resul
     ))
 }
 
-fn unclean_election_error(topic: &TopicImage, index: i32) -> TopicError {
-    TopicError::new(
+fn unclean_election_error(topic: &TopicImage, index: i32) -> ApiError {
+    ApiError::new(
         ErrorCode::InvalidReplicaAssignment,
         format!(
             "The reassignment of partition {}:{index} cannot be canceled: it would require an unclean leader election.",

@@ -16,7 +16,7 @@ use super::limits::PartitionLimits;
 use super::placement::{PlacementError, place};
 use super::replicas::{check_assignment, new_partition};
 use super::{CreateTopicsContext, MAX_PARTITIONS, MAX_RECORDS, name, with_config_layers};
-use crate::{ControllerResult, TopicError};
+use crate::{ApiError, ControllerResult};
 
 /// Handles CreateTopics. Invalid topics fail individually, and all others are created atomically.
 pub(crate) fn create_topics(
@@ -72,7 +72,7 @@ fn partitions_in(request: &CreateTopicsRequest, context: &CreateTopicsContext<'_
 }
 
 /// Builds a response that fails every topic with `error`.
-pub fn error_response(request: &CreateTopicsRequest, error: &TopicError) -> CreateTopicsResponse {
+pub fn error_response(request: &CreateTopicsRequest, error: &ApiError) -> CreateTopicsResponse {
     let topics = request.topics.iter().map(|topic| error_result(&topic.name, error)).collect();
     CreateTopicsResponse { topics, ..Default::default() }
 }
@@ -103,12 +103,12 @@ impl NameValidator {
         Self { duplicates, colliding }
     }
 
-    fn validate(&self, image: &MetadataImage, topic: &Str) -> Result<(), TopicError> {
+    fn validate(&self, image: &MetadataImage, topic: &Str) -> Result<(), ApiError> {
         if self.duplicates.contains(topic) {
-            return Err(TopicError::new(ErrorCode::InvalidRequest, "Duplicate topic name."));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."));
         }
         if **topic == *METADATA_TOPIC {
-            return Err(TopicError::new(
+            return Err(ApiError::new(
                 ErrorCode::InvalidRequest,
                 format!("Creation of internal topic {METADATA_TOPIC} is prohibited."),
             ));
@@ -116,7 +116,7 @@ impl NameValidator {
 
         name::check(topic)?;
         if image.topics.by_name(topic).is_some() {
-            return Err(TopicError::new(
+            return Err(ApiError::new(
                 ErrorCode::TopicAlreadyExists,
                 format!("Topic '{topic}' already exists."),
             ));
@@ -126,7 +126,7 @@ impl NameValidator {
             return Ok(());
         }
         match self.colliding.get(&name::collision_key(topic)) {
-            Some(other) => Err(TopicError::new(
+            Some(other) => Err(ApiError::new(
                 ErrorCode::InvalidTopicException,
                 format!("Topic '{topic}' collides with existing topic: {other}"),
             )),
@@ -140,7 +140,7 @@ fn create_topic(
     topic: &CreatableTopic,
     limits: &mut PartitionLimits<'_>,
     context: &mut CreateTopicsContext<'_>,
-) -> Result<ControllerResult<CreatableTopicResult>, TopicError> {
+) -> Result<ControllerResult<CreatableTopicResult>, ApiError> {
     let configs = checked_configs(image, topic, context)?;
     let replicas = replicas_of(image, topic, context)?;
     limits.check(&topic.name, replicas.len())?;
@@ -181,8 +181,8 @@ fn checked_configs(
     image: &MetadataImage,
     topic: &CreatableTopic,
     context: &CreateTopicsContext<'_>,
-) -> Result<BTreeMap<Str, Str>, TopicError> {
-    let invalid = |message: String| TopicError::new(ErrorCode::InvalidConfig, message);
+) -> Result<BTreeMap<Str, Str>, ApiError> {
+    let invalid = |message: String| ApiError::new(ErrorCode::InvalidConfig, message);
     let mut configs = BTreeMap::new();
     for config in &topic.configs {
         let value = config
@@ -202,7 +202,7 @@ fn replicas_of(
     image: &MetadataImage,
     topic: &CreatableTopic,
     context: &mut CreateTopicsContext<'_>,
-) -> Result<Vec<Vec<i32>>, TopicError> {
+) -> Result<Vec<Vec<i32>>, ApiError> {
     if topic.assignments.is_empty() {
         automatic_assignment(image, topic, context)
     } else {
@@ -214,7 +214,7 @@ fn automatic_assignment(
     image: &MetadataImage,
     topic: &CreatableTopic,
     context: &mut CreateTopicsContext<'_>,
-) -> Result<Vec<Vec<i32>>, TopicError> {
+) -> Result<Vec<Vec<i32>>, ApiError> {
     let defaults = &context.config.topics;
     let replication_factor = match topic.replication_factor {
         -1 => defaults.replication_factor,
@@ -222,7 +222,7 @@ fn automatic_assignment(
     };
     let replication_factor =
         usize::try_from(replication_factor).ok().filter(|count| *count > 0).ok_or_else(|| {
-            TopicError::new(
+            ApiError::new(
                 ErrorCode::InvalidReplicationFactor,
                 "Replication factor must be larger than 0, or -1 to use the default value.",
             )
@@ -233,7 +233,7 @@ fn automatic_assignment(
         requested => requested,
     };
     let count = usize::try_from(count).ok().filter(|count| *count > 0).ok_or_else(|| {
-        TopicError::new(
+        ApiError::new(
             ErrorCode::InvalidPartitions,
             "Number of partitions was set to an invalid non-positive value.",
         )
@@ -247,10 +247,10 @@ fn automatic_assignment(
         .map_err(|error| placement_error(count, replication_factor, &error))
 }
 
-pub(super) fn placement_error(count: usize, replication_factor: usize, error: &PlacementError) -> TopicError {
+pub(super) fn placement_error(count: usize, replication_factor: usize, error: &PlacementError) -> ApiError {
     let message = format!("Unable to replicate the partition {replication_factor} time(s): {error}");
     debug_assert!(count > 0);
-    TopicError::new(ErrorCode::InvalidReplicationFactor, message)
+    ApiError::new(ErrorCode::InvalidReplicationFactor, message)
 }
 
 /// Derives the placement seed from a random ID, so that topics start at different brokers.
@@ -258,8 +258,8 @@ pub(super) fn placement_seed(id: &Uuid) -> usize {
     id.as_bytes().iter().take(4).fold(0, |start, byte| start << 8 | usize::from(*byte))
 }
 
-fn manual_assignment(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, TopicError> {
-    let invalid = |message: &str| Err(TopicError::new(ErrorCode::InvalidRequest, message));
+fn manual_assignment(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, ApiError> {
+    let invalid = |message: &str| Err(ApiError::new(ErrorCode::InvalidRequest, message));
     if topic.replication_factor != -1 {
         return invalid(
             "A manual partition assignment was specified, but replication factor was not set to -1.",
@@ -276,7 +276,7 @@ fn manual_assignment(image: &MetadataImage, topic: &CreatableTopic) -> Result<Ve
         check_assignment(image, &assignment.broker_ids, &[], replication_factor)?;
         replication_factor = Some(assignment.broker_ids.len());
         if by_index.insert(index, assignment.broker_ids.clone()).is_some() {
-            return Err(TopicError::new(
+            return Err(ApiError::new(
                 ErrorCode::InvalidReplicaAssignment,
                 format!("Found multiple manual partition assignments for partition {index}"),
             ));
@@ -284,7 +284,7 @@ fn manual_assignment(image: &MetadataImage, topic: &CreatableTopic) -> Result<Ve
     }
 
     if !by_index.keys().copied().eq(0..i32::try_from(by_index.len()).unwrap_or(i32::MAX)) {
-        return Err(TopicError::new(
+        return Err(ApiError::new(
             ErrorCode::InvalidReplicaAssignment,
             "partitions should be a consecutive 0-based integer sequence",
         ));
@@ -327,14 +327,14 @@ fn effective_configs(
     })
 }
 
-pub(super) fn too_many_partitions() -> TopicError {
-    TopicError::new(
+pub(super) fn too_many_partitions() -> ApiError {
+    ApiError::new(
         ErrorCode::PolicyViolation,
         "cannot create more than 10000 partitions in one request: split it into smaller requests",
     )
 }
 
-fn error_result(name: &Str, error: &TopicError) -> CreatableTopicResult {
+fn error_result(name: &Str, error: &ApiError) -> CreatableTopicResult {
     CreatableTopicResult {
         name: name.clone(),
         topic_id: Uuid::ZERO,

@@ -15,7 +15,7 @@ use super::limits::PartitionLimits;
 use super::placement::place;
 use super::replicas::{check_assignment, new_partition};
 use super::{MAX_PARTITIONS, MutationQuotaRecorder};
-use crate::{ControllerResult, TopicError};
+use crate::{ApiError, ControllerResult};
 
 /// Handles CreatePartitions. Each topic succeeds or fails independently.
 pub(crate) fn create_partitions(
@@ -46,9 +46,9 @@ pub(crate) fn create_partitions(
         }
 
         let outcome = if counts.get(&*topic.name).is_some_and(|count| *count > 1) {
-            Err(TopicError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
+            Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
         } else if request.timeout_ms <= 0 {
-            Err(TopicError::timed_out())
+            Err(ApiError::timed_out())
         } else {
             add_partitions(image, topic, &mut limits, &mut *record_mutations)
         };
@@ -77,7 +77,7 @@ fn partitions_in(image: &MetadataImage, request: &CreatePartitionsRequest) -> us
 }
 
 /// Builds a response that fails every topic with `error`.
-pub fn error_response(request: &CreatePartitionsRequest, error: &TopicError) -> CreatePartitionsResponse {
+pub fn error_response(request: &CreatePartitionsRequest, error: &ApiError) -> CreatePartitionsResponse {
     let results = request.topics.iter().map(|topic| result(&topic.name, Some(error))).collect();
     CreatePartitionsResponse { results, ..Default::default() }
 }
@@ -87,9 +87,9 @@ fn add_partitions(
     requested: &CreatePartitionsTopic,
     limits: &mut PartitionLimits<'_>,
     record_mutations: MutationQuotaRecorder<'_>,
-) -> Result<Vec<MetadataRecord>, TopicError> {
+) -> Result<Vec<MetadataRecord>, ApiError> {
     let topic = image.topics.by_name(&requested.name).ok_or_else(|| {
-        TopicError::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
+        ApiError::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
     })?;
     let additional = count_new_partitions(topic, requested.count)?;
 
@@ -101,7 +101,7 @@ fn add_partitions(
         }
         Some(assignments) => {
             if assignments.len() != additional {
-                return Err(TopicError::new(
+                return Err(ApiError::new(
                     ErrorCode::InvalidReplicaAssignment,
                     format!(
                         "Attempted to add {additional} additional partition(s), but only {} assignment(s) were \
@@ -142,8 +142,8 @@ fn first_leader_epoch(topic: &TopicImage) -> i32 {
     lowest.filter(|epoch| *epoch >= MIN_RESTORED_EPOCH).unwrap_or(0)
 }
 
-fn count_new_partitions(topic: &TopicImage, count: i32) -> Result<usize, TopicError> {
-    let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidPartitions, message));
+fn count_new_partitions(topic: &TopicImage, count: i32) -> Result<usize, ApiError> {
+    let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidPartitions, message));
     let current = topic.partitions.len();
     match usize::try_from(count) {
         Ok(count) if count > current => Ok(count - current),
@@ -155,7 +155,7 @@ fn count_new_partitions(topic: &TopicImage, count: i32) -> Result<usize, TopicEr
     }
 }
 
-fn result(name: &Str, error: Option<&TopicError>) -> CreatePartitionsTopicResult {
+fn result(name: &Str, error: Option<&ApiError>) -> CreatePartitionsTopicResult {
     CreatePartitionsTopicResult {
         name: name.clone(),
         error_code: error.map_or(ErrorCode::None, |error| error.code).code(),

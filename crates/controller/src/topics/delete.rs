@@ -11,7 +11,7 @@ use ottla_wire::records::metadata::RemoveTopicRecord;
 use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::MutationQuotaRecorder;
-use crate::{ControllerResult, TopicError};
+use crate::{ApiError, ControllerResult};
 
 /// Handles DeleteTopics. Each topic succeeds or fails independently.
 pub(crate) fn delete_topics(
@@ -21,7 +21,7 @@ pub(crate) fn delete_topics(
     record_mutations: MutationQuotaRecorder<'_>,
 ) -> ControllerResult<DeleteTopicsResponse> {
     if !enabled {
-        let error = TopicError::new(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.");
+        let error = ApiError::new(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.");
         return ControllerResult::without_records(error_response(request, &error));
     }
 
@@ -54,7 +54,7 @@ pub(crate) fn delete_topics(
 }
 
 /// Builds a response that fails every topic with `error`.
-pub fn error_response(request: &DeleteTopicsRequest, error: &TopicError) -> DeleteTopicsResponse {
+pub fn error_response(request: &DeleteTopicsRequest, error: &ApiError) -> DeleteTopicsResponse {
     let error_result = |state: DeleteTopicState| result((state.name, state.topic_id), Some(error.clone()));
     let responses = request_entries(request).into_iter().map(error_result).collect();
     DeleteTopicsResponse { responses, ..Default::default() }
@@ -76,7 +76,7 @@ struct RequestedTopics {
 }
 
 /// An error, with the resolved topic if the response must include both its name and its ID.
-type ResolveError<'a> = (Option<&'a TopicImage>, TopicError);
+type ResolveError<'a> = (Option<&'a TopicImage>, ApiError);
 
 impl RequestedTopics {
     fn new(image: &MetadataImage, entries: &[DeleteTopicState]) -> Self {
@@ -100,7 +100,7 @@ impl RequestedTopics {
         image: &'a MetadataImage,
         state: &DeleteTopicState,
     ) -> Result<&'a TopicImage, ResolveError<'a>> {
-        let invalid = |message: &str| Err((None, TopicError::new(ErrorCode::InvalidRequest, message)));
+        let invalid = |message: &str| Err((None, ApiError::new(ErrorCode::InvalidRequest, message)));
         let key = (state.name.clone(), state.topic_id);
         let is_duplicate = self.entry_counts.get(&key).is_some_and(|count| *count > 1);
 
@@ -118,22 +118,22 @@ impl RequestedTopics {
         let topic = topic.ok_or_else(|| (None, unknown_topic_error(state)))?;
         if self.by_topic.get(&topic.id).is_some_and(|entries| entries.len() > 1) {
             let message = "The provided topic name maps to an ID that was already supplied.";
-            return Err((Some(topic), TopicError::new(ErrorCode::InvalidRequest, message)));
+            return Err((Some(topic), ApiError::new(ErrorCode::InvalidRequest, message)));
         }
         Ok(topic)
     }
 }
 
-fn unknown_topic_error(state: &DeleteTopicState) -> TopicError {
+fn unknown_topic_error(state: &DeleteTopicState) -> ApiError {
     let (code, message) = if state.name.is_some() {
         (ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
     } else {
         (ErrorCode::UnknownTopicId, "This server does not host this topic ID.")
     };
-    TopicError::new(code, message)
+    ApiError::new(code, message)
 }
 
-fn result((name, topic_id): (Option<Str>, Uuid), error: Option<TopicError>) -> DeletableTopicResult {
+fn result((name, topic_id): (Option<Str>, Uuid), error: Option<ApiError>) -> DeletableTopicResult {
     DeletableTopicResult {
         name,
         topic_id,

@@ -5,7 +5,7 @@ use ottla_quorum::MetadataImage;
 use ottla_wire::ErrorCode;
 
 use super::with_config_layers;
-use crate::TopicError;
+use crate::ApiError;
 
 /// Tracks the limits during one request, including the partitions created earlier in that request.
 pub(crate) struct PartitionLimits<'a> {
@@ -29,7 +29,7 @@ impl<'a> PartitionLimits<'a> {
     }
 
     /// Checks that `count` more partitions of `topic` are within all limits that apply to it.
-    pub(super) fn check(&mut self, topic: &str, count: usize) -> Result<(), TopicError> {
+    pub(super) fn check(&mut self, topic: &str, count: usize) -> Result<(), ApiError> {
         for PrefixLimit { prefix, max, used } in
             self.limits.iter_mut().filter(|limit| topic.starts_with(&limit.prefix))
         {
@@ -40,7 +40,7 @@ impl<'a> PartitionLimits<'a> {
                     "cannot add {count} partition(s) to topic {topic}: topics that start with {prefix} are \
                      limited to {max} partitions and have {used}. Delete unused topics, or have the limit raised"
                 );
-                return Err(TopicError::new(ErrorCode::PolicyViolation, message));
+                return Err(ApiError::new(ErrorCode::PolicyViolation, message));
             }
         }
         Ok(())

@@ -24,7 +24,7 @@ use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_wire::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use ottla_wire::{Str, Uuid};
 
-use crate::TopicError;
+use crate::ApiError;
 
 /// The maximum number of partitions that one request may create, as in Kafka.
 const MAX_PARTITIONS: usize = 10_000;
@@ -37,13 +37,13 @@ pub(crate) struct CreateTopicsContext<'a> {
     /// The node's configuration, with the defaults for topics.
     pub(crate) config: &'a Config,
     /// Generates a unique ID. Fails only if the system's random number generator does.
-    pub(crate) generate_id: &'a mut dyn FnMut() -> Result<Uuid, TopicError>,
+    pub(crate) generate_id: &'a mut dyn FnMut() -> Result<Uuid, ApiError>,
     /// Charges the client's quota.
     pub(crate) record_mutations: MutationQuotaRecorder<'a>,
 }
 
 /// Charges the client's quota for partitions that are created or deleted. Fails if the quota is exceeded.
-pub(crate) type MutationQuotaRecorder<'a> = &'a mut dyn FnMut(usize) -> Result<(), TopicError>;
+pub(crate) type MutationQuotaRecorder<'a> = &'a mut dyn FnMut(usize) -> Result<(), ApiError>;
 
 /// Calls `read` with the broker config layers that provide the topic defaults.
 pub(crate) fn with_config_layers<R>(

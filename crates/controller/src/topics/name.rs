@@ -2,12 +2,12 @@
 
 use ottla_wire::ErrorCode;
 
-use crate::TopicError;
+use crate::ApiError;
 
 const MAX_LENGTH: usize = 249;
 
 /// Validates a topic name.
-pub fn check(name: &str) -> Result<(), TopicError> {
+pub fn check(name: &str) -> Result<(), ApiError> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let reason = if name.is_empty() {
         "the empty string is not allowed".to_owned()
@@ -20,7 +20,7 @@ pub fn check(name: &str) -> Result<(), TopicError> {
     } else {
         return Ok(());
     };
-    Err(TopicError::new(ErrorCode::InvalidTopicException, format!("Topic name is invalid: {reason}")))
+    Err(ApiError::new(ErrorCode::InvalidTopicException, format!("Topic name is invalid: {reason}")))
 }
 
 /// The name as it appears in metrics. Names with the same key collide.

@@ -4,7 +4,7 @@ use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::{MetadataImage, PartitionImage};
 use ottla_wire::{ErrorCode, Uuid};
 
-use crate::TopicError;
+use crate::ApiError;
 use crate::metadata::view::default_directory;
 
 /// Validates a manual assignment. Brokers in `current` already host the partition, so they may keep it even
@@ -14,8 +14,8 @@ pub(crate) fn check_assignment(
     replicas: &[i32],
     current: &[i32],
     replication_factor: Option<usize>,
-) -> Result<(), TopicError> {
-    let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidReplicaAssignment, message));
+) -> Result<(), ApiError> {
+    let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
     if replicas.is_empty() {
         return invalid("The manual partition assignment includes an empty replica list.".to_owned());
     }
@@ -58,10 +58,10 @@ pub(crate) fn new_partition(
     topic_id: Uuid,
     index: i32,
     replicas: &[i32],
-) -> Result<MetadataRecord, TopicError> {
+) -> Result<MetadataRecord, ApiError> {
     let isr: Vec<i32> = replicas.iter().copied().filter(|id| image.active_broker(*id).is_some()).collect();
     let Some(leader) = isr.first().copied() else {
-        return Err(TopicError::new(
+        return Err(ApiError::new(
             ErrorCode::InvalidReplicaAssignment,
             format!(
                 "All brokers specified in the manual partition assignment for partition {index} are fenced or in \

@@ -254,8 +254,8 @@ impl Log {
     }
 
     /// Like [`Log::close_clean`], but without syncing, so that many logs can be closed together. The caller
-    /// then runs [`DiskTree::sync`] once, and [`Log::finish_close`] on each log. If any of these calls returns
-    /// `true`, it syncs once more.
+    /// then runs [`DiskTree::sync`] once, and [`Log::finish_close`] on each log. If any of these calls
+    /// returns `true`, it syncs once more.
     ///
     /// # Errors
     /// See [`Log::close_clean`].

@@ -53,7 +53,7 @@ impl BackupService {
             let service = Arc::clone(self);
             match self.run_blocking(async move { service.continue_restore().await }.boxed()).await? {
                 Err(error @ BackupError::Unavailable(_)) => {
-                    failure_log.record_and_back_off(Some(&error)).await
+                    failure_log.record_and_back_off(Some(&error)).await;
                 }
                 result => result?,
             }

@@ -77,7 +77,7 @@ pub async fn reconcile_records(
         tenant_namespaces.map(|namespace| (Some(namespace.as_str()), Vec::new())).collect();
     owners.insert(None, Vec::new());
     by_topic.values().for_each(|resources| {
-        owners.entry(resources.owner.tenant_namespace()).or_default().push(resources.owner)
+        owners.entry(resources.owner.tenant_namespace()).or_default().push(resources.owner);
     });
     owners.keys().for_each(|namespace| _ = state.deletions.entry(namespace.map(str::to_owned)).or_default());
 

@@ -128,6 +128,7 @@ async fn receive_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, CallE
             unread: BytesMut::new(),
             reauthenticate_at: None,
             is_encrypted: false,
+            traffic: ConnectionTraffic::default(),
         };
         connection.send(&MetadataRequest::default()).await
     };

@@ -110,7 +110,7 @@ impl World {
                     ));
                 }
                 PODS | STATEFUL_SETS if is_newly_deleted && change.by == Actor::Operator => {
-                    self.check_stop(change)
+                    self.check_stop(change);
                 }
                 // The StatefulSet of a cluster that is being adopted, which has its own invariants.
                 STATEFUL_SETS if after["metadata"]["labels"][names::NODE].is_null() => {}

@@ -3,11 +3,11 @@
 //!
 //! The decisions are pure functions: [`plan`] compares one user with the cluster's metadata, and
 //! [`credentials`] determines its password or certificate and renders its Secret. [`reconcile`] runs one
-//! reconciliation of all users: [`look`] reads and writes Secrets, [`changes`] sends requests to Kafka,
-//! [`confirm`] waits for all brokers, and [`finalizer`] and [`status`] update the resources. [`revocation`]
-//! runs before all of them. [`controller`] schedules reconciliations. `tenants` admits and revokes the users
-//! of other namespaces. After a restore, `tenants::recovery` and `outdated` ensure that revoked access stays
-//! revoked.
+//! reconciliation of all users: [`secret_sync`] reads and writes Secrets, [`changes`] sends requests to
+//! Kafka, [`confirm`] waits for all brokers, and [`finalizer`] and [`status`] update the resources.
+//! [`revocation`] runs before all of them. [`controller`] schedules reconciliations. `tenants` admits and
+//! revokes the users of other namespaces. After a restore, `tenants::recovery` and `outdated` ensure that
+//! revoked access stays revoked.
 //!
 //! Passwords appear only in Secrets and in requests to Kafka. No type that holds one can be printed.
 

@@ -161,7 +161,7 @@ impl SimulatedCluster {
                         Inbound::Response { from, correlation, response: *response }
                     }
                     _ => Inbound::Failed { from, correlation, failure },
-                })
+                });
             }
             CallKind::Register => {
                 let result = match reply {

@@ -121,7 +121,7 @@ impl CombinedRun {
             Action::PruneTopics(topic) if can_settle => self.prune_topics(topic.tenant())?,
             Action::Undelete(topic) if can_settle => self.restore_deleted_topic(topic)?,
             Action::MistypeParent if can_settle && self.repository.has_gateway => {
-                self.set_invalid_parent_ref()?
+                self.set_invalid_parent_ref()?;
             }
             // The plugin is expected to reject an export while the spec is not in effect.
             Action::Export if !is_lost => {

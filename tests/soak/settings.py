@@ -8,7 +8,9 @@ TIERED = PLAIN | {"remote.storage.enable": True, "local.retention.ms": 20_000}
 COMPACTED = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.1"}
 
 # The topics of ottla-verify, with records of 1 KiB per second. The balancer ignores differences below 64 KiB/s.
-RATES = {"plain": 150, "tiered": 30}
+# One tiered partition fills a broker's remote read cache within the retention. Otherwise, the broker's memory
+# would depend on how many partitions it leads.
+RATES = {"plain": 90, "tiered": 90}
 # The topics of each stream in Clients.java.
 STREAMS = {
     "transfers": ["red.debits", "red.credits"],

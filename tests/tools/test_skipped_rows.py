@@ -24,5 +24,6 @@ def test_a_file_with_both_formats_changes_nothing(tmp_path):
     said("topics", server, "--create", "--topic", "t", "--partitions", "2")
     plan.write_text("t,0,35\nt,1,1,200\n")
     reset = ours("consumer-groups", server, "--reset-offsets", "--group", "g", "--from-file", plan, "--execute")
-    assert reset.status == 1 and "lines 1 and 2 of --from-file" in reset.stdout + reset.stderr, reset
+    # Like Kafka's tool, this one exits with 0 after an error.
+    assert reset.status == 0 and "failed due to lines 1 and 2 of --from-file" in reset.stdout + reset.stderr, reset
     assert said("consumer-groups", server, "--list").strip() == ""

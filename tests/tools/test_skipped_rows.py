@@ -27,3 +27,26 @@ def test_a_file_with_both_formats_changes_nothing(tmp_path):
     # Like Kafka's tool, this one exits with 0 after an error.
     assert reset.status == 0 and "failed due to lines 1 and 2 of --from-file" in reset.stdout + reset.stderr, reset
     assert said("consumer-groups", server, "--list").strip() == ""
+
+
+def test_concatenated_spreadsheet_files_are_applied_with_one_notice(tmp_path):
+    node = first_node(tmp_path / "node", {"offsets.topic.num.partitions": "1"}).start()
+    server, plan = f"--bootstrap-server={node.bootstrap}", tmp_path / "plan.csv"
+    said("topics", server, "--create", "--topic", "t", "--partitions", "2")
+    parts = ["g,t,0,0\r\n,,,\r\n", "other,t,0,0\r\n" * 5000, "g,t,1,0,\r\n"]
+    plan.write_bytes(b"".join(part.encode("utf-8-sig") for part in parts))
+
+    reset = ours("consumer-groups", server, "--reset-offsets", "--group", "g", "--from-file", plan, "--execute")
+    assert reset.stderr.count("skipped") == 1 and '"other" (lines 3-5002)' in reset.stderr, reset
+    assert groups.offsets(node.bootstrap, "g") == {("t", 0): 0, ("t", 1): 0}
+
+
+def test_a_row_without_an_offset_is_named_and_changes_nothing(tmp_path):
+    node = first_node(tmp_path / "node", {"offsets.topic.num.partitions": "1"}).start()
+    server, plan = f"--bootstrap-server={node.bootstrap}", tmp_path / "plan.csv"
+    said("topics", server, "--create", "--topic", "t", "--partitions", "2")
+    plan.write_text("g,t,0,0\ng,t,1,\n")
+
+    reset = ours("consumer-groups", server, "--reset-offsets", "--group", "g", "--from-file", plan, "--execute")
+    assert f"line 2 of --from-file {plan}: the offset is empty" in reset.stdout + reset.stderr, reset
+    assert said("consumer-groups", server, "--list").strip() == ""

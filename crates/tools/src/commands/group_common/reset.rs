@@ -97,9 +97,9 @@ impl GroupOptions {
     pub fn read_reset_file(&self, groups: &[Str]) -> anyhow::Result<Option<ResetFile>> {
         let Some(path) = &self.reset.from_file else { return Ok(None) };
 
-        let file = plan::read(&properties::read_text(path)?, groups, self.group.len() == 1)?;
-        for (number, reason) in &file.skipped {
-            eprintln!("line {number} of --from-file is skipped: {reason}");
+        let file = plan::read(path, &properties::read_text(path)?, groups, self.group.len() == 1)?;
+        for notice in file.skipped.notices() {
+            eprintln!("{notice}");
         }
         Ok(Some(file))
     }

@@ -54,12 +54,6 @@ fn random_histories_keep_the_invariants() {
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 
-#[test]
-fn a_user_status_is_corrected_after_a_write_whose_response_was_lost() {
-    let history = CombinedScenario::generate(1073);
-    run(&history, None).unwrap_or_else(|failure| panic!("{}", failure.report(&history)));
-}
-
 /// Runs random histories until one has the `expected` violation with the bug, and none without it. To save
 /// time, it skips the large clusters and the histories that lack the `needed` actions in this order.
 fn assert_found(bug: Bug, expected: &str, needed: &[Action]) {

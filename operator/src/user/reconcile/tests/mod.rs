@@ -49,6 +49,7 @@ use std::{
     },
 };
 
+mod lost_responses;
 mod revocations;
 mod secret_checks;
 mod tombstones;
@@ -65,6 +66,8 @@ struct Fixture {
     log: Mutex<Vec<String>>,
     events: Mutex<Vec<Value>>,
     has_authorizer: Mutex<bool>,
+    /// The next status write is applied, but its response is a timeout.
+    loses_status_response: Mutex<bool>,
     /// The SCRAM credential types that listeners of type `sasl` need.
     credentials: Mutex<Vec<AuthenticationType>>,
 }
@@ -88,6 +91,7 @@ impl Fixture {
             log: Mutex::default(),
             events: Mutex::default(),
             has_authorizer: Mutex::new(true),
+            loses_status_response: Mutex::default(),
             credentials: Mutex::default(),
         });
 
@@ -178,6 +182,12 @@ impl Fixture {
             _ => object["metadata"]["finalizers"] = body["metadata"]["finalizers"].clone(),
         }
         object["metadata"]["resourceVersion"] = version.to_string().into();
+
+        if is_status && std::mem::take(&mut *lock(&self.loses_status_response)) {
+            let timeout =
+                json!({"status": "Failure", "message": "timed out", "reason": "Timeout", "code": 504});
+            return (504, timeout);
+        }
         (200, object.clone())
     }
 

@@ -180,7 +180,7 @@ impl Metadata {
     pub async fn wait_for_offset(&self, key: &ClusterKey, end: i64) -> Arc<MetadataImage> {
         loop {
             let notified = self.image_confirmed.notified();
-            if let Some(image) = self.image(key).filter(|image| image.offset().saturating_add(1) >= end) {
+            if let Some(image) = self.image(key).filter(|image| has_reached(image, end)) {
                 return image;
             }
             notified.await;
@@ -348,6 +348,11 @@ fn has_changed_partitions(before: &MetadataImage, after: &MetadataImage) -> bool
         previous.is_some_and(|previous| previous != topic)
     };
     after.topics.iter().any(has_changed)
+}
+
+/// Whether the image contains all records below the offset `end`, such as a high watermark.
+pub fn has_reached(image: &MetadataImage, end: i64) -> bool {
+    image.offset().saturating_add(1) >= end
 }
 
 /// The under-replicated partitions, each with its topic and index.

@@ -15,6 +15,7 @@ use crate::{
     },
     context::Context,
     kafka::{KafkaError, ReassignmentTarget},
+    metadata,
     write::WriteError,
 };
 use ottla_api::{KafkaCluster, KafkaClusterStatus};
@@ -122,7 +123,7 @@ async fn limit_awaited_offset(
     context: &Context,
 ) {
     let awaited = inputs.resource.status.metadata_offset;
-    if inputs.image.offset().saturating_add(1) >= awaited {
+    if metadata::has_reached(inputs.image, awaited) {
         return;
     }
 

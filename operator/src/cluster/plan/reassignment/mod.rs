@@ -140,7 +140,7 @@ pub fn plan(inputs: &ReassignmentInputs<'_>) -> ReassignmentPlan {
     if status.is_empty() && inputs.leaving.is_empty() && !is_resized && resource.balance.is_none() {
         return ReassignmentPlan::default();
     }
-    if image.offset().saturating_add(1) < status.metadata_offset {
+    if !metadata::has_reached(image, status.metadata_offset) {
         return ReassignmentPlan::waiting(
             resource,
             "the operator's metadata does not show its latest reassignments yet",

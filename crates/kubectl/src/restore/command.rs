@@ -18,6 +18,17 @@ use crate::object::{CLUSTER, CONFIG_MAP, kind, name, text};
 /// Each patch is one run of kubectl.
 const CONCURRENT_PATCHES: usize = 8;
 
+/// The backup does not record these changes, so the command cannot tell whether there were any.
+const UNRECORDED_CHANGES: &str = "\
+These changes since the export can be undone, and no status lists them:
+  - Revoked certificates can be valid again. To revoke them again, apply the user's KafkaUser with the
+    type tls and at least its former validityDays, wait for status.certificateNotAfter, and delete it.
+    If the user is still needed, apply it again, and restart its clients with the new Secret.
+  - A tenant that you removed from a KafkaTopic's spec.readers can read again. Remove it again.
+  - A renamed KafkaTopic or KafkaTenant returns with its old name and spec.
+    Apply the current spec under both names, annotate the new resource with ottla.dev/owner=NEW_NAME, and
+    wait until one of them reports the conflict. Only then delete the old resource.";
+
 #[derive(Debug, clap::Args)]
 pub struct RestoreCluster {
     /// The file from `kubectl ottla backup export`, or - for standard input
@@ -159,8 +170,9 @@ fn print_next_steps(kubectl: &Kubectl, cluster: &str, writes: usize) {
     eprintln!(
         "To wait for it, run:\n  \
          kubectl {options}wait kafkaclusters.ottla.dev/{cluster} --for=condition=Restored --timeout=30m\n\
-         Certificates that were revoked after the export can be valid again. Check status.restore.revoked, \
-         the tenants' status.unmanagedUsers, and resources with the reason AccessWithdrawn."
+         Then check status.restore.revoked, the tenants' status.unmanagedUsers, and resources with the \
+         reason AccessWithdrawn.\n\
+         {UNRECORDED_CHANGES}"
     );
 }
 

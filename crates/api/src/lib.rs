@@ -29,7 +29,7 @@ pub use topic::{KafkaTopic, KafkaTopicSpec, KafkaTopicStatus};
 pub use user::{KafkaUser, KafkaUserSpec, KafkaUserStatus};
 
 use kube::core::DeserializeGuard;
-use properties::OPERATOR_OWNED_KEYS;
+use properties::{AUTHORIZER_CLASS, OPERATOR_OWNED_KEYS};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -131,16 +131,18 @@ pub(crate) fn cluster_config_schema(_: &mut SchemaGenerator) -> Schema {
     let owned: serde_json::Map<_, _> = OPERATOR_OWNED_KEYS
         .iter()
         .map(|(key, hint)| {
-            let forbidden = serde_json::json!({
-                "description": format!("Not allowed: {hint}."),
+            let effect = if *key == AUTHORIZER_CLASS { "Ignored" } else { "Not allowed" };
+            let schema = serde_json::json!({
+                "description": format!("{effect}: {hint}."),
                 "x-kubernetes-int-or-string": true,
             });
-            ((*key).to_owned(), forbidden)
+            ((*key).to_owned(), schema)
         })
         .collect();
 
     let rules: Vec<_> = OPERATOR_OWNED_KEYS
         .iter()
+        .filter(|(key, _)| *key != AUTHORIZER_CLASS)
         .map(|(key, hint)| {
             serde_json::json!({
                 "rule": format!("!has(self.{})", key.replace('.', "__dot__")),

@@ -1,5 +1,9 @@
 //! The Kafka properties that the operator owns.
 
+/// The one operator-owned property that a `config` may contain. Release 0.1.0 accepted it without effect, so
+/// the operator ignores it: enabling the authorizer would lock out the clients of such a cluster.
+pub const AUTHORIZER_CLASS: &str = "authorizer.class.name";
+
 /// The properties that the operator sets, each with a hint for users who put it in `spec.config`.
 pub const OPERATOR_OWNED_KEYS: &[(&str, &str)] = &[
     ("node.id", "node IDs are assigned automatically and listed in status.nodeIds"),
@@ -17,7 +21,7 @@ pub const OPERATOR_OWNED_KEYS: &[(&str, &str)] = &[
     ("log.dirs", "set spec.nodePools[].storage.volumes"),
     ("metadata.log.dir", "set spec.nodePools[].storage.volumes"),
     ("config.providers", "only the provider for environment variables is supported"),
-    ("authorizer.class.name", "set spec.authorization"),
+    (AUTHORIZER_CLASS, "set spec.authorization"),
     ("ottla.security.config.path", "the security settings file is generated from the spec"),
     ("ottla.authorizer.trial.enable", "set spec.security.target"),
     ("ottla.sasl.plain.scram.credentials", "add plain to spec.listeners[].authentication.mechanisms"),

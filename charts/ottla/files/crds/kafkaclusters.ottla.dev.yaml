@@ -137,7 +137,7 @@ spec:
                     nullable: true
                     x-kubernetes-int-or-string: true
                   authorizer.class.name:
-                    description: 'Not allowed: set spec.authorization.'
+                    description: 'Ignored: set spec.authorization.'
                     nullable: true
                     x-kubernetes-int-or-string: true
                   broker.id:
@@ -280,9 +280,6 @@ spec:
                 - message: 'spec.config[config.providers] is set by the operator: only the provider for environment variables is supported'
                   reason: FieldValueForbidden
                   rule: '!has(self.config__dot__providers)'
-                - message: 'spec.config[authorizer.class.name] is set by the operator: set spec.authorization'
-                  reason: FieldValueForbidden
-                  rule: '!has(self.authorizer__dot__class__dot__name)'
                 - message: 'spec.config[ottla.security.config.path] is set by the operator: the security settings file is generated from the spec'
                   reason: FieldValueForbidden
                   rule: '!has(self.ottla__dot__security__dot__config__dot__path)'

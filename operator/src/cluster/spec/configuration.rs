@@ -6,7 +6,7 @@
 //! one place, so removing it from the spec resets it (docs/decisions/0013).
 
 use super::{Invalid, Node, ValidatedCluster, validate::render_config};
-use ottla_api::{ConfigMapping, KafkaCluster, cluster::NodePool, ids::NodeId};
+use ottla_api::{ConfigMapping, KafkaCluster, cluster::NodePool, ids::NodeId, properties::AUTHORIZER_CLASS};
 use ottla_config::{
     is_dynamic,
     keys::{self, UpdateMode, Visibility},
@@ -68,6 +68,26 @@ pub fn warnings(cluster: &KafkaCluster, nodes: &[Node]) -> Vec<String> {
     let is_missing = |id: &i32| nodes.iter().all(|n| n.id.0 != *id);
     let missing = cluster.spec.node_config.iter().map(|c| c.node).filter(is_missing);
     missing.map(|id| format!("spec.nodeConfig[{id}]: there is no node {id}, see status.nodeIds")).collect()
+}
+
+/// Warns about each `config` that has the ignored [`AUTHORIZER_CLASS`].
+pub fn authorizer_warnings(cluster: &KafkaCluster) -> Vec<String> {
+    let spec = &cluster.spec;
+    let pools = spec.node_pools.iter().map(|pool| (format!("spec.nodePools[{}]", pool.name), &pool.config));
+    let nodes =
+        spec.node_config.iter().map(|entry| (format!("spec.nodeConfig[{}]", entry.node), &entry.config));
+
+    std::iter::once(("spec".to_owned(), &spec.config))
+        .chain(pools)
+        .chain(nodes)
+        .filter(|(_, config)| config.0.contains_key(AUTHORIZER_CLASS))
+        .map(|(field, _)| {
+            format!(
+                "{field}.config[{AUTHORIZER_CLASS}]: has no effect, so remove it; ACLs are enforced only \
+                 with spec.authorization"
+            )
+        })
+        .collect()
 }
 
 /// The static properties that the spec sets for a node.
@@ -195,6 +215,29 @@ mod tests {
         assert_eq!(field(&cluster.nodes[1], "num.partitions"), "spec.nodeConfig[1].config[num.partitions]");
         assert_eq!(field(&cluster.nodes[0], "num.partitions"), "spec.nodePools[main].config[num.partitions]");
         assert_eq!(field(&cluster.nodes[0], "log.segment.bytes"), "spec.config[log.segment.bytes]");
+    }
+
+    #[test]
+    fn the_authorizer_class_is_ignored_with_a_warning_in_every_config() {
+        let with_config = |config: Value| {
+            validated_with(|spec| {
+                spec["config"] = config.clone();
+                spec["nodePools"][0]["config"] = config.clone();
+                spec["nodeConfig"] = json!([{"node": 0, "config": config}]);
+            })
+        };
+
+        for class in ["org.apache.kafka.metadata.authorizer.StandardAuthorizer", "org.example.Authorizer", ""]
+        {
+            let cluster = with_config(json!({AUTHORIZER_CLASS: class}));
+            assert!(!all_properties(&cluster, &cluster.nodes[0]).contains_key(AUTHORIZER_CLASS));
+            assert_eq!(file(&cluster, 0), file(&with_config(json!({})), 0));
+
+            for field in ["spec", "spec.nodePools[main]", "spec.nodeConfig[0]"] {
+                let expected = format!("{field}.config[{AUTHORIZER_CLASS}]: has no effect");
+                assert!(cluster.warnings.iter().any(|warning| warning.starts_with(&expected)), "{field}");
+            }
+        }
     }
 
     #[test]

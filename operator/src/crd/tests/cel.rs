@@ -3,7 +3,10 @@
 use crate::fixtures::cluster_json;
 use kube::CustomResourceExt;
 use kube_cel::Validator;
-use ottla_api::{KafkaCluster, KafkaObjectStore, KafkaTopic};
+use ottla_api::{
+    KafkaCluster, KafkaObjectStore, KafkaTopic,
+    properties::{AUTHORIZER_CLASS, OPERATOR_OWNED_KEYS},
+};
 use serde_json::{Value, json};
 
 fn schema<K: CustomResourceExt>() -> Value {
@@ -144,8 +147,14 @@ fn rejects_conflicting_listeners() {
 }
 
 #[test]
+fn accepts_the_authorizer_class_of_the_first_release() {
+    let cluster = cluster_json(|spec| spec["config"][AUTHORIZER_CLASS] = json!("org.example.Authorizer"));
+    assert_eq!(violations::<KafkaCluster>(&cluster, None), Vec::<String>::new());
+}
+
+#[test]
 fn rejects_and_names_operator_owned_properties() {
-    for (key, _) in ottla_api::properties::OPERATOR_OWNED_KEYS {
+    for (key, _) in OPERATOR_OWNED_KEYS.iter().filter(|(key, _)| *key != AUTHORIZER_CLASS) {
         assert_rejects_create(
             |s| s["config"][*key] = json!("x"),
             &format!("spec.config[{key}] is set by the operator"),

@@ -14,7 +14,7 @@ use ottla_api::{
     ids::Uuid,
     names,
     pods::Resources,
-    properties::owned_hint,
+    properties::{AUTHORIZER_CLASS, owned_hint},
 };
 use ottla_config::keys::{self, Visibility};
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,6 +90,7 @@ pub fn validate(
             Vec::from_iter(super::adoption::warning(cluster)),
             security::warnings(&cluster.spec, &security_overrides),
             configuration::warnings(cluster, &nodes),
+            configuration::authorizer_warnings(cluster),
         ]
         .concat(),
         nodes,
@@ -167,12 +168,14 @@ fn invalid_field(field: impl Into<String>, reason: impl Into<String>) -> Invalid
     Invalid::Spec { field: field.into(), reason: reason.into() }
 }
 
-/// Renders the `config` at `field` as Kafka property strings.
+/// Renders the `config` at `field` as Kafka property strings, without [`AUTHORIZER_CLASS`].
 ///
 /// # Errors
 /// The first entry that has an invalid value or is reserved by the operator.
 pub fn render_config(field: &str, config: &ConfigMapping) -> Result<BTreeMap<String, String>, Invalid> {
-    let config = config.rendered().map_err(|e| invalid_field(format!("{field}[{}]", e.key), e.reason))?;
+    let mut config = config.rendered().map_err(|e| invalid_field(format!("{field}[{}]", e.key), e.reason))?;
+    config.remove(AUTHORIZER_CLASS);
+
     for key in config.keys() {
         let reserved_hint = owned_hint(key);
         let reserved_prefixes =

@@ -3,6 +3,7 @@
 
 mod activity;
 mod addresses;
+mod encoding;
 mod handlers;
 mod metrics;
 mod port;
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use prometheus_client::registry::Registry;
@@ -153,20 +154,20 @@ async fn readyz(State(shared): State<SharedAdmin>) -> Response {
 }
 
 /// Encoding scans every partition and waits for the group coordinator, so it runs on the blocking pool.
-async fn metrics(State(shared): State<SharedAdmin>) -> Response {
+async fn metrics(State(shared): State<SharedAdmin>, headers: HeaderMap) -> Response {
     let runtime = shared.get().map_or_else(Handle::current, |admin| admin.workers.clone());
-    let response = runtime.spawn_blocking(move || encode_metrics(&shared)).await;
+    let response = runtime.spawn_blocking(move || encode_metrics(&shared, &headers)).await;
     response.unwrap_or_else(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response())
 }
 
-fn encode_metrics(shared: &SharedAdmin) -> Response {
+fn encode_metrics(shared: &SharedAdmin, headers: &HeaderMap) -> Response {
     let mut text = String::new();
     let Some(admin) = shared.get() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "the broker has not started yet\n").into_response();
     };
 
     match prometheus_client::encoding::text::encode(&mut text, &admin.registry) {
-        Ok(()) => ([(header::CONTENT_TYPE, OPEN_METRICS)], text).into_response(),
+        Ok(()) => encoding::negotiated_response(headers, OPEN_METRICS, text),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }

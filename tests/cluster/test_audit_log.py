@@ -111,11 +111,15 @@ def test_secrets_are_not_logged(audited):
     assert not any(SECRET in node.log.read_text() for node in audited.nodes.values())
 
 
-def test_only_changes_are_logged(audited):
+def wait_for_coordinator(audited):
     audited.until("a coordinator", lambda: audited.ask("FindCoordinator", 2, {"key": "g"})["error_code"] == 0, 60)
     audited.until(
         "a commit", lambda: audited.ask("OffsetCommit", 8, OFFSETS)["topics"][0]["partitions"][0]["error_code"] == 0, 60
     )
+
+
+def test_only_changes_are_logged(audited):
+    wait_for_coordinator(audited)
 
     for api, version, body in [
         ("CreateTopics", 7, topics("new") | {"validate_only": True}),
@@ -200,3 +204,39 @@ def test_repeated_changes_are_limited(audited):
     lines = audited.audit("CreateAcls", 3, {"creations": acls})
 
     assert [resource for resource, *_ in lines] == ["Topic:LITERAL:a"] * 101 + ["Topic:LITERAL:b", ""]
+
+
+def test_legacy_alter_configs_says_that_it_deletes_overrides(audited):
+    request = config(TOPIC_CONFIG, "t", "retention.ms", "5000")
+    assert audited.audit("AlterConfigs", 2, request) == [("Topic:t", "retention.ms=5000, delete all other overrides", "SUCCESS")]
+
+    request["resources"][0]["configs"] = []
+    assert audited.audit("AlterConfigs", 2, request) == [("Topic:t", "delete all overrides", "SUCCESS")]
+
+
+def test_a_reset_with_a_custom_client_id_is_logged_but_not_each_commit(audited):
+    wait_for_coordinator(audited)
+    broker = audited.nodes[BROKER]
+
+    with socket.create_connection((broker.host, broker.port), 60) as connection:
+
+        def commit(**fields):
+            before = len(audited.lines(BROKER))
+            partition = {"partition_index": 0, "committed_offset": 7, "committed_leader_epoch": -1} | fields
+            request = OFFSETS | {"topics": [{"name": "t", "partitions": [partition]}]}
+            exchange(connection, codec.encode("OffsetCommit", 8, 1, request, "custom"))
+            return [line["result"] for line in audited.lines(BROKER)[before:]]
+
+        assert commit(committed_leader_epoch=0) == []
+        assert [commit(partition_index=9) for _ in range(2)] == [["UNKNOWN_TOPIC_OR_PARTITION"], []]
+        assert [commit(committed_offset=offset) for offset in range(3)] == [["SUCCESS"], [], []]
+
+        for api, field in [("DescribeGroups", "groups"), ("ConsumerGroupDescribe", "group_ids")]:
+            exchange(connection, codec.encode(api, 0, 1, {field: ["g"]}, "custom"))
+            assert [commit(committed_leader_epoch=0) for _ in range(2)] == [["SUCCESS"], []], api
+
+
+def test_a_member_removal_with_a_custom_client_id_is_logged(audited):
+    for reason, expected in [("closing", []), ("removed by an admin", ["member=m"])]:
+        request = {"group_id": "g", "members": [{"member_id": "m", "group_instance_id": None, "reason": reason}]}
+        assert [details for _, details, _ in audited.audit("LeaveGroup", 5, request, client="custom")] == expected

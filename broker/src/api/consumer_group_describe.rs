@@ -26,6 +26,8 @@ pub async fn handle(
     context: &RequestContext,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
+    context.connection_state.audited_commits.lock().record_describe();
+
     let describe = |group: &ConsumerGroup| {
         let described =
             describe_group(group, &ConsumerSettings::from_config(&broker.config), &broker.image());

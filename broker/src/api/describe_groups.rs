@@ -25,6 +25,8 @@ pub async fn handle(
     context: &RequestContext,
     mut request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
+    context.connection_state.audited_commits.lock().record_describe();
+
     duplicates::limit(&mut request.groups, |group| Some(group.clone()));
     let described = request.groups.iter().map(|group| describe(broker, context, group));
     let mut groups = join_all(described).await;

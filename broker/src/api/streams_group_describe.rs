@@ -25,6 +25,8 @@ const NOT_STORED: i8 = 1;
 
 /// Describes streams groups that this broker coordinates.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
+    context.connection_state.audited_commits.lock().record_describe();
+
     let describe = |group: &StreamsGroup| {
         let topics =
             group.topology().into_iter().flat_map(|topology| topology.subtopologies()).flat_map(names_of);

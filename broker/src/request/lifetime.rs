@@ -7,6 +7,8 @@ use ottla_common::clock::Millis;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use super::audited_commits::AuditedCommits;
+
 /// The limit for the client software name and version together.
 const MAX_SOFTWARE_BYTES: usize = 256;
 /// A former member that still commits after this time without rejoining is assumed to assign partitions
@@ -32,6 +34,7 @@ pub struct ConnectionState {
     software: OnceLock<(Box<str>, Box<str>)>,
     /// The group that this client must join again before it may commit offsets.
     lost_group: Mutex<Option<LostMembership>>,
+    pub(crate) audited_commits: Mutex<AuditedCommits>,
 }
 
 impl ConnectionState {

@@ -1,16 +1,17 @@
 //! Audit lines for backup and restore requests, which are sent in tagged fields of DescribeCluster.
 
-use ottla_backup::BackupError;
 use ottla_backup::protocol::{
     BackupCall as _, BackupRequest, CreateRestorePointRequest, DamagedTopicRestore, RetentionHoldChange,
     TopicRestore,
 };
+use ottla_backup::{BackupError, time};
+use ottla_log::TimestampMs;
 use ottla_security::CLUSTER;
 use ottla_wire::ErrorCode;
-use ottla_wire::messages::DescribeClusterRequest;
+use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 use super::writer::SUCCESS;
-use super::{AuditWriter, Audited, has_cluster_action, is_from_broker};
+use super::{AuditWriter, Audited, has_cluster_action, is_from_broker, joined};
 use crate::broker::NodeContext;
 use crate::request::RequestContext;
 
@@ -29,11 +30,9 @@ impl Audited for DescribeClusterRequest {
         let Ok(request) = BackupRequest::from_kafka(self) else { return };
 
         match request {
-            BackupRequest::RestoreTopic(restore)
-            | BackupRequest::RestoreDamagedTopic(DamagedTopicRestore(restore)) => {
-                let result = result_name(log, &TopicRestore::result_of(response));
-                let details = format!("restore from the backup of {}", restore.topic);
-                log.change_with_result("Topic", restore.new_name, details, result);
+            BackupRequest::RestoreTopic(restore) => report_restore(&restore, false, response, log),
+            BackupRequest::RestoreDamagedTopic(DamagedTopicRestore(restore)) => {
+                report_restore(&restore, true, response, log);
             }
             BackupRequest::TakePoint(_) => {
                 let result = result_name(log, &CreateRestorePointRequest::result_of(response));
@@ -42,7 +41,7 @@ impl Audited for DescribeClusterRequest {
             BackupRequest::ChangeRetentionHold(change) => {
                 let result = result_name(log, &RetentionHoldChange::result_of(response));
                 let details = match change.until {
-                    Some(until) => format!("hold retention until {}", until.0),
+                    Some(until) => format!("hold retention until {}", time::format(until)),
                     None => "end the retention hold".to_owned(),
                 };
                 log.change_with_result("Topic", change.topic.as_deref().unwrap_or("*"), details, result);
@@ -65,10 +64,64 @@ impl Audited for DescribeClusterRequest {
     }
 }
 
+fn report_restore(
+    restore: &TopicRestore,
+    allows_damaged: bool,
+    response: &DescribeClusterResponse,
+    log: &mut AuditWriter<'_>,
+) {
+    let restored = TopicRestore::result_of(response);
+    let result = result_name(log, &restored);
+
+    let details = restore_details(restore, allows_damaged, restored.ok().map(|restored| restored.point));
+    log.change_with_result("Topic", &restore.new_name, details, result);
+}
+
+/// Names the options as `backup restore-topic` does. `point` is the restore point that was used.
+fn restore_details(restore: &TopicRestore, allows_damaged: bool, point: Option<TimestampMs>) -> String {
+    let requested = restore.point.time.map_or_else(|| "latest".to_owned(), time::format);
+    let parts = [
+        Some(format!("restore from the backup of {}, time={requested}", restore.topic)),
+        point.map(|point| format!("point={}", time::format(point))),
+        restore.group_offsets.then(|| "group-offsets".to_owned()),
+        restore.point.allows_partial.then(|| "allow-partial".to_owned()),
+        allows_damaged.then(|| "allow-damaged".to_owned()),
+        restore.source.as_ref().map(|id| format!("cluster-id={id}")),
+    ];
+    joined(parts.into_iter().flatten())
+}
+
 fn result_name<T>(log: &AuditWriter<'_>, result: &Result<T, BackupError>) -> &'static str {
     match result {
         Ok(_) => SUCCESS,
         Err(_) if has_cluster_action(log.node, log.context) => "FAILED",
         Err(_) => ErrorCode::ClusterAuthorizationFailed.name(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_backup::RestorePointSelector;
+
+    use super::*;
+
+    #[test]
+    fn a_restore_lists_its_times_and_options() {
+        let plain = TopicRestore {
+            source: None,
+            topic: "t".to_owned(),
+            new_name: "copy".to_owned(),
+            point: RestorePointSelector::default(),
+            group_offsets: false,
+        };
+        assert_eq!(restore_details(&plain, false, None), "restore from the backup of t, time=latest");
+
+        let point = RestorePointSelector { time: Some(TimestampMs(60_000)), allows_partial: true };
+        let full = TopicRestore { source: Some("other".to_owned()), point, group_offsets: true, ..plain };
+        assert_eq!(
+            restore_details(&full, true, Some(TimestampMs(1500))),
+            "restore from the backup of t, time=1970-01-01T00:01:00.000Z, point=1970-01-01T00:00:01.500Z, \
+             group-offsets, allow-partial, allow-damaged, cluster-id=other"
+        );
     }
 }

@@ -26,7 +26,19 @@ impl Audited for AlterConfigsRequest {
             let name = &resource.resource_name;
             let changes =
                 resource.configs.iter().map(|config| assignment(kind, &config.name, config.value.as_deref()));
-            log.changes(kind_name(kind), name, changes, results.of(&(kind, name)));
+
+            // This API replaces the resource's whole configuration.
+            let deletion = if resource.configs.is_empty() {
+                "delete all overrides"
+            } else {
+                "delete all other overrides"
+            };
+            log.changes(
+                kind_name(kind),
+                name,
+                changes.chain([deletion.to_owned()]),
+                results.of(&(kind, name)),
+            );
         }
     }
 }

@@ -1,8 +1,10 @@
 //! Audit lines for changes to groups and their offsets.
 
+use std::collections::BTreeSet;
+
 use ottla_wire::messages::{
     AlterShareGroupOffsetsRequest, DeleteGroupsRequest, DeleteShareGroupOffsetsRequest, LeaveGroupRequest,
-    OffsetCommitRequest, OffsetDeleteRequest,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest,
 };
 use tracing::{Level, enabled};
 
@@ -25,11 +27,17 @@ impl Audited for DeleteGroupsRequest {
 impl Audited for OffsetCommitRequest {
     /// An offset reset is the same request as each commit of a consumer that assigns its own partitions.
     fn is_change(&self, _: &NodeContext, context: &RequestContext) -> bool {
-        self.generation_id_or_member_epoch < 0
-            && (is_admin_client(context) || enabled!(target: AUDIT, Level::DEBUG))
+        self.generation_id_or_member_epoch < 0 && (logs_every_commit(context) || may_be_reset(self, context))
     }
 
     fn report(&self, response: &Self::Response, log: &mut AuditWriter<'_>) {
+        if !log.is_canceled
+            && !logs_every_commit(log.context)
+            && !record_outcome(&self.group_id, response, log.context)
+        {
+            return;
+        }
+
         let codes = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(move |result| {
                 ((topic_key(&topic.name), topic.topic_id, result.partition_index), result.error_code)
@@ -115,9 +123,14 @@ impl Audited for DeleteShareGroupOffsetsRequest {
 }
 
 impl Audited for LeaveGroupRequest {
-    /// A consumer that leaves by itself always sends its member ID.
+    /// A consumer that leaves by itself always sends its member ID. Java's admin client sends one too when it
+    /// removes all members, but its default reason identifies it (KIP-800).
     fn is_change(&self, _: &NodeContext, context: &RequestContext) -> bool {
-        is_java_admin_client(context) || self.members.iter().any(|member| member.member_id.is_empty())
+        is_java_admin_client(context)
+            || self.members.iter().any(|member| {
+                member.member_id.is_empty()
+                    || member.reason.as_deref().is_some_and(|reason| reason.ends_with("by an admin"))
+            })
     }
 
     fn report(&self, response: &Self::Response, log: &mut AuditWriter<'_>) {
@@ -129,4 +142,34 @@ impl Audited for LeaveGroupRequest {
             log.change("Group", &self.group_id, format_args!("member={id}"), results.of(&index));
         }
     }
+}
+
+fn logs_every_commit(context: &RequestContext) -> bool {
+    is_admin_client(context) || enabled!(target: AUDIT, Level::DEBUG)
+}
+
+/// A consumer keeps committing on its connection, and never describes groups. A tool commits once.
+fn may_be_reset(request: &OffsetCommitRequest, context: &RequestContext) -> bool {
+    let commits = context.connection_state.audited_commits.lock();
+    !commits.has_succeeded(&request.group_id)
+        && (commits.has_described_groups() || !is_from_consumer(request, context))
+}
+
+/// Whether the commit has the default ID of Java's consumer, or the leader epoch of a fetched record.
+fn is_from_consumer(request: &OffsetCommitRequest, context: &RequestContext) -> bool {
+    let group: &str = &request.group_id;
+    let id_suffix = context.client().strip_prefix("consumer-").and_then(|rest| rest.strip_prefix(group));
+    let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+
+    id_suffix.is_some_and(|suffix| suffix.starts_with('-'))
+        || partitions.any(|partition| partition.committed_leader_epoch >= 0)
+}
+
+/// Returns whether the outcome is new on this connection. A reset that succeeds on a retry must be logged,
+/// but not each commit of a consumer that keeps failing.
+fn record_outcome(group: &str, response: &OffsetCommitResponse, context: &RequestContext) -> bool {
+    let results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let errors: BTreeSet<i16> = results.map(|result| result.error_code).filter(|code| *code != 0).collect();
+
+    !response.topics.is_empty() && context.connection_state.audited_commits.lock().record(group, &errors)
 }

@@ -53,8 +53,13 @@ impl<'a, R: Audited> PendingAudit<'a, R> {
 
     /// Logs the changes with their results.
     pub(super) fn finish(mut self, response: &R::Response) {
+        self.write(response, false);
+    }
+
+    fn write(&mut self, response: &R::Response, is_canceled: bool) {
         if let Some(pending) = self.0.take() {
             let (request, mut log) = *pending;
+            log.is_canceled = is_canceled;
             // A request can have many thousands of lines, and standard output can be slow.
             blocking::in_place(move || request.report(response, &mut log));
         }
@@ -63,10 +68,8 @@ impl<'a, R: Audited> PendingAudit<'a, R> {
 
 impl<R: Audited> Drop for PendingAudit<'_, R> {
     fn drop(&mut self) {
-        if let Some(pending) = self.0.take() {
-            let (request, mut log) = *pending;
-            log.is_canceled = true;
-            request.report(&R::Response::default(), &mut log);
+        if self.0.is_some() {
+            self.write(&R::Response::default(), true);
         }
     }
 }
@@ -108,8 +111,8 @@ fn topic_key(name: &str) -> &[u8] {
     name.as_bytes().get(..MAX_BYTES).unwrap_or(name.as_bytes())
 }
 
-/// Whether the client has the default ID of Java's admin client or of Ottla's tools. Nothing else tells some
-/// administrative requests from the routine requests of consumers and producers.
+/// Whether the client has the default ID of Java's admin client or of Ottla's tools. Some administrative
+/// requests look the same as the routine requests of consumers and producers.
 fn is_admin_client(context: &RequestContext) -> bool {
     is_java_admin_client(context) || context.client_id.as_deref() == Some("ottla-tools")
 }
@@ -133,19 +136,4 @@ fn joined(items: impl Iterator<Item = String>) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_invalid_topic_names_are_shortened() {
-        assert_eq!([249, 32_000].map(|length| topic_key(&"t".repeat(length)).len()), [249, 256]);
-    }
-
-    #[test]
-    fn a_failed_duplicate_does_not_hide_a_change() {
-        let results = Results::new([("a", 0), ("a", 3), ("b", 3), ("b", 0), ("c", 3)].into_iter());
-
-        assert_eq!(["a", "b", "c", "d"].map(|key| results.of(&key)), [Some(0), Some(0), Some(3), None]);
-        assert_eq!(results.with_request_error(31).of(&"d"), Some(31));
-    }
-}
+mod tests;

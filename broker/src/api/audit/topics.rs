@@ -11,6 +11,7 @@ use ottla_wire::messages::{
 
 use super::configs::assignment;
 use super::{AuditWriter, Audited, Results, topic_key};
+use crate::blocking;
 use crate::broker::NodeContext;
 use crate::request::RequestContext;
 
@@ -21,10 +22,16 @@ pub(in crate::api) fn log_auto_created(
     context: &RequestContext,
     response: &CreateTopicsResponse,
 ) {
-    let mut log = AuditWriter::new(node, context);
-    for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {
-        log.change("Topic", &topic.name, "created automatically", Some(topic.error_code));
+    if response.topics.iter().all(|topic| topic.error_code != 0) {
+        return;
     }
+
+    blocking::in_place(|| {
+        let mut log = AuditWriter::new(node, context);
+        for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {
+            log.change("Topic", &topic.name, "created automatically", Some(topic.error_code));
+        }
+    });
 }
 
 impl Audited for CreateTopicsRequest {

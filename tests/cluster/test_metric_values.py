@@ -2,6 +2,7 @@
 
 import math
 import os
+import re
 import time
 from pathlib import Path
 
@@ -60,6 +61,11 @@ def expect_partition(cluster, *values):
     expect(cluster, gauges | {'kafka_topic_partitions{topic="t"}': [1]})
 
 
+def logged_elections(cluster):
+    logs = "".join(node.log.read_text() for node in cluster.nodes.values())
+    return re.findall(r'unclean leader election.* partitions="(.*)" leader=(\d+)', logs)
+
+
 def test_a_partition_loses_its_replicas_and_gets_an_unclean_leader(cluster):
     expect_partition(cluster, 2, 1, 0, 2, 2, 0, 1)
 
@@ -84,6 +90,7 @@ def test_a_partition_loses_its_replicas_and_gets_an_unclean_leader(cluster):
     cluster.restart(1)
     cluster.create("later", [[11]])
     expect(cluster, {"kafka_controller_kafkacontroller_globaltopiccount": [2, 2, 2], UNCLEAN: [0, 1, 1]})
+    assert logged_elections(cluster) == [("t-0", "11")]
 
 
 def test_the_crash_of_a_sole_replica_is_no_unclean_election(cluster):
@@ -96,6 +103,34 @@ def test_the_crash_of_a_sole_replica_is_no_unclean_election(cluster):
 
     cluster.create("later", [[11]])
     expect(cluster, {"kafka_controller_kafkacontroller_globaltopiccount": [3, 3, 3], UNCLEAN: [0, 0, 0]})
+    assert logged_elections(cluster) == []
+
+
+def test_a_replica_that_is_being_added_is_not_in_the_replica_count(cluster):
+    cluster.create("moved", [[11]])
+    cluster.kill(12)
+    expect_partition(cluster, 2, 0, 1, 2, 1, 1, 1)
+
+    topic = {"name": "moved", "partitions": [{"partition_index": 0, "replicas": [11, 12]}]}
+    cluster.ask("AlterPartitionReassignments", 0, {"timeout_ms": 20_000, "topics": [topic]}, seconds=25)
+
+    labels = '{topic="moved",partition="0"}'
+    expect(cluster, {"kafka_topic_partition_replicas" + labels: [2]})
+    samples = scrape(cluster, 11)
+    assert samples["kafka_cluster_partition_replicascount" + labels] == 1
+
+
+def test_metrics_are_compressed_on_request(cluster):
+    for id in (1, 11):
+        url = f"http://{cluster.nodes[id].properties['ottla.http.listener']}/metrics"
+        plain = httpx.get(url, headers={"Accept-Encoding": "identity"}, trust_env=False, timeout=60)
+        compressed = httpx.get(url, headers={"Accept-Encoding": "gzip"}, trust_env=False, timeout=60)
+
+        assert "Content-Encoding" not in plain.headers
+        assert compressed.headers["Content-Encoding"] == "gzip"
+        assert compressed.headers["Content-Type"] == plain.headers["Content-Type"]
+        assert compressed.text.endswith("# EOF\n")
+        assert compressed.num_bytes_downloaded < plain.num_bytes_downloaded / 2
 
 
 def test_the_quorum_replicates_a_large_topic(cluster):

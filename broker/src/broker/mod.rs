@@ -8,6 +8,7 @@ mod node_context;
 mod producer_ids;
 mod stall_report;
 mod stored_configs;
+mod unclean_elections;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -234,6 +235,7 @@ impl Broker {
     pub(crate) fn apply(&self, new: Arc<MetadataImage>) {
         let old = self.image();
         log_invalid_configs(&old, &new, &self.config);
+        unclean_elections::log(&old, &new, self.node_id);
         self.recently_fenced.add_fenced(&old, &new, Instant::now());
         self.partitions.apply(&old, &new, clock::now());
         self.replication.apply(&old, &new);

@@ -26,7 +26,7 @@ type PartitionGauge<T> = (&'static str, &'static str, fn(&T) -> i64);
 
 const LEADER_GAUGES: [PartitionGauge<Leadership>; 3] = [
     ("kafka_cluster_partition_replicascount", "Replicas of a partition that this broker leads", |state| {
-        gauge_value(state.replicas.len())
+        gauge_value(state.replication_factor())
     }),
     ("kafka_cluster_partition_atminisr", "1 if the ISR size equals min.insync.replicas", |state| {
         i64::from(state.isr.len() == state.effective_min_isr())

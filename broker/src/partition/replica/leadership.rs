@@ -28,6 +28,8 @@ pub struct Leadership {
     pub elr: Vec<i32>,
     /// All replicas.
     pub replicas: Vec<i32>,
+    /// How many of the replicas a reassignment is adding.
+    pub adding_replicas: usize,
     /// `min.insync.replicas` of the topic.
     pub min_isr: usize,
     /// Whether records are acknowledged only once they are flushed to disk (`flush.messages` = 1).
@@ -49,6 +51,11 @@ impl Leadership {
     /// The minimum ISR size, as the controller computes it.
     pub fn effective_min_isr(&self) -> usize {
         effective_min_isr(self.min_isr, &self.replicas)
+    }
+
+    /// The number of replicas as Kafka's metrics count them: without those that a reassignment is adding.
+    pub fn replication_factor(&self) -> usize {
+        self.replicas.len().saturating_sub(self.adding_replicas)
     }
 
     /// Whether there is no other replica.
@@ -191,6 +198,7 @@ mod tests {
             isr: vec![1, 2],
             elr: Vec::new(),
             replicas: vec![1, 2],
+            adding_replicas: 0,
             min_isr: 1,
             durable_acks: false,
             throttled: Throttled::default(),

@@ -45,6 +45,7 @@ pub(super) fn leadership(
         isr: state.isr.clone(),
         elr: state.elr.clone(),
         replicas: state.replicas.clone(),
+        adding_replicas: state.adding_replicas.len(),
         min_isr: configured.min(max_min_isr),
         durable_acks: topic.log.flush_messages == 1,
         throttled: Throttled {

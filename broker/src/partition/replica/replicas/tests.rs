@@ -20,6 +20,7 @@ fn leadership(isr: &[i32], min_isr: usize, partition_epoch: i32) -> Leadership {
         isr: isr.to_vec(),
         elr: Vec::new(),
         replicas: vec![1, 2, 3],
+        adding_replicas: 0,
         min_isr,
         durable_acks: false,
         throttled: crate::partition::Throttled::default(),

@@ -32,8 +32,7 @@ fn elected_partitions(old: &MetadataImage, new: &MetadataImage, node_id: i32) ->
     let mut omitted = 0;
     for topic in new.topics.changed_since(&old.topics) {
         let old_topic = old.topics.by_id(&topic.id);
-        for (index, after) in topic.partitions.iter().filter(|(_, state)| has_unclean_leader(state, node_id))
-        {
+        for (index, _) in topic.partitions.iter().filter(|(_, state)| has_unclean_leader(state, node_id)) {
             let before = old_topic.and_then(|topic| topic.partitions.get(index));
             if before.is_some_and(|before| was_elected_earlier(before, node_id)) {
                 continue;

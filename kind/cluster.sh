@@ -13,8 +13,8 @@ settings=$("$here/tools.sh" -e)
 config() {
   "$here/ports.sh" "$port" "$here/cluster.yaml"
   cat "$patches"
-  # Rack awareness needs this feature, which is off by default before Kubernetes 1.35.
-  [ -z "${KIND_NODE_IMAGE:-}" ] || echo 'featureGates: {PodTopologyLabelsAdmission: true}'
+  # These features are off by default before Kubernetes 1.35. Rack awareness needs the first, and tests/e2e/test_pods.py the second.
+  [ -z "${KIND_NODE_IMAGE:-}" ] || echo 'featureGates: {PodTopologyLabelsAdmission: true, HostnameOverride: true}'
 }
 
 create() {

@@ -1,11 +1,13 @@
-//! Runs a load in short rounds until the nodes' CPU time per record is steady.
+//! Runs a load in rounds until the nodes' CPU time per record is steady.
 
 use super::Options;
 use super::deployment::Deployment;
 use super::load::{Load, Rate};
 use super::round::{self, RECORD_BYTES, Round, fixed_rate, records_in};
 
-const ROUND_SECONDS: u64 = 5;
+const SHORT_ROUND_SECONDS: u64 = 5;
+const LONG_ROUND_SECONDS: u64 = 30;
+const SHORT_ROUNDS: usize = 12;
 /// The assumed peak in MB/s before the first round.
 const INITIAL_PEAK: u16 = 20;
 /// The largest ratio between the CPU time per record of two steady rounds.
@@ -32,7 +34,7 @@ impl WarmUp {
 
         let mut topic_bytes = 0;
         loop {
-            let records = fixed_rate(load).unwrap_or_else(|| self.peak_rate()) * ROUND_SECONDS;
+            let records = fixed_rate(load).unwrap_or_else(|| self.peak_rate()) * self.round_seconds();
             self.add_round(deployment, load, records)?;
             topic_bytes += records * RECORD_BYTES;
 
@@ -67,6 +69,12 @@ impl WarmUp {
         let [before, after] = [previous, last].map(|round| round.usage.cpu_seconds() / round.records as f64);
         let is_compiling = previous.usage.is_compiling() || last.usage.is_compiling();
         !is_compiling && before.max(after) <= MAX_CPU_RATIO * before.min(after)
+    }
+
+    /// Short rounds let a native broker finish early. A JVM needs long ones, because each round's new
+    /// connections keep its compilers busy.
+    fn round_seconds(&self) -> u64 {
+        if self.rounds.len() < SHORT_ROUNDS { SHORT_ROUND_SECONDS } else { LONG_ROUND_SECONDS }
     }
 
     fn is_finished(&self, fixed_seconds: Option<u16>, max_seconds: u16) -> bool {
@@ -121,6 +129,12 @@ mod tests {
         let compiling = warm_up(&[(100, 1.7, 0.3); 2]);
         assert!(!compiling.is_finished(None, 11));
         assert!(compiling.is_finished(None, 10));
+    }
+
+    #[test]
+    fn rounds_get_longer_after_the_first_minute() {
+        assert_eq!(warm_up(&[(100, 1.7, 0.3); 11]).round_seconds(), 5);
+        assert_eq!(warm_up(&[(100, 1.7, 0.3); 12]).round_seconds(), 30);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 """Compares the journal with what the groups have read and the topics contain. Each check returns its problems."""
 
+import math
 from collections import defaultdict
 from typing import NamedTuple
 
@@ -44,6 +45,16 @@ def check_stored(journal: Journal, snapshot: dict[str, list[Stored]], since: flo
         problems += describe(stream, found | unexpected_records(writes, records))
 
     return problems
+
+
+def first_lost_ack(journal: Journal, snapshot: dict[str, list[Stored]], since: float) -> float:
+    """When the oldest missing write was acknowledged, or infinity. Compaction removes records, so it is skipped."""
+    times = []
+    for stream, writes in journal.streams.items():
+        if stream != COMPACTED_STREAM:
+            times += [writes[number].acked for number in incomplete_writes(writes, snapshot[stream], since, math.inf)["lost"]]
+
+    return min(times, default=math.inf)
 
 
 def incomplete_writes(writes: dict[int, Write], records: list[Stored], since: float, until: float) -> dict[str, list]:

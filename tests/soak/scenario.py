@@ -18,7 +18,8 @@ import schedule
 from churn import INTERVAL_SECONDS, Churn
 from deployment import NAME
 from plugin import ottla
-from settings import SHARE_GROUP
+from record_checks import first_lost_ack
+from settings import RETENTION_SECONDS, SHARE_GROUP
 from workloads import ROUND_SECONDS, Workloads
 
 SAMPLE_SECONDS = 10
@@ -147,9 +148,18 @@ class Scenario:
         self.recorder.count("Seconds from the recovery point to the deletion", age)
         assert age <= MAX_POINT_AGE_SECONDS, f"the recovery point is {age} s older than the deletion of the namespace"
 
-        self.workloads.read_journal().roll_back(point - POINT_DURATION_SECONDS)
-        self.workloads.check_topics(until=math.inf, retention_stopped=point + MAX_POINT_AGE_SECONDS)
+        self.check_restored_records(point)
         return point
+
+    def check_restored_records(self, point: float) -> None:
+        journal, snapshot = self.workloads.read_journal(), self.workloads.snapshot()
+        unexpired_since = point + MAX_POINT_AGE_SECONDS - RETENTION_SECONDS
+
+        gap = max(0, point - first_lost_ack(journal, snapshot, unexpired_since))
+        self.recorder.count("Milliseconds of lost writes before the recovery point", round(gap * 1000))
+
+        journal.roll_back(point - POINT_DURATION_SECONDS)
+        self.workloads.check_topics(snapshot, unexpired_since, until=math.inf)
 
     def resume(self, point: float) -> None:
         """All clients work with their old credentials, and the groups continue from their restored offsets."""

@@ -4,7 +4,7 @@ import math
 
 import pytest
 from journal import Journal
-from record_checks import Stored, check_progress, check_stored
+from record_checks import Stored, check_progress, check_stored, first_lost_ack
 
 pytestmark = pytest.mark.fast
 
@@ -103,3 +103,12 @@ def test_client_errors_are_kept(line):
     assert not history.errors
     history.add(line)
     assert len(history.errors) == 1
+
+
+@pytest.mark.parametrize(
+    ("jobs", "since", "expected"),
+    [(records(0, 1), 0, math.inf), (records(0), 0, 2.1), ([], 0, 1.1), ([], 1.5, 2.1)],
+)
+def test_the_first_loss_ignores_expired_compacted_and_aborted_writes(jobs, since, expected):
+    snapshot = {"jobs": jobs, "archive": records(0), "state": [], "transfers": transfers(2)}
+    assert first_lost_ack(journal(), snapshot, since) == expected

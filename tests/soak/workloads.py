@@ -130,13 +130,14 @@ class Workloads:
             return True
 
         kube.until("the Java clients catch up (see java.log)", has_caught_up, 240)
-        self.check_topics(now)
+        snapshot = self.snapshot()
+        self.check_topics(snapshot, since=time.time() - RETENTION_SECONDS, until=now)
 
-    def check_topics(self, until: float, retention_stopped: float | None = None) -> None:
+    def snapshot(self) -> dict[str, list[Stored]]:
         found = self.as_admin("snapshot", {topic: TOPICS[topic][0] for topics in STREAMS.values() for topic in topics})
-        snapshot = {stream: [Stored(*it) for topic in topics for it in found[topic]] for stream, topics in STREAMS.items()}
+        return {stream: [Stored(*it) for topic in topics for it in found[topic]] for stream, topics in STREAMS.items()}
 
-        since = (retention_stopped or time.time()) - RETENTION_SECONDS
+    def check_topics(self, snapshot: dict[str, list[Stored]], since: float, until: float) -> None:
         problems = check_stored(self.read_journal(), snapshot, since, until)
         if problems:
             (self.output / "snapshot.json").write_text(json.dumps(snapshot))

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _};
+use ottla_allocator::MallocParameter;
 use ottla_broker::cli::{self, Action, Cli};
 use ottla_broker::config::{Config, Sources};
 use ottla_broker::signals::StopSignals;
@@ -82,6 +83,8 @@ fn format(args: &FormatArgs, sources: &Sources) -> anyhow::Result<()> {
 }
 
 fn serve(sources: &Sources) -> anyhow::Result<()> {
+    limit_retained_memory();
+
     let loggers = start_logging();
     let loaded = cli::load(sources)?;
     for warning in &loaded.warnings {
@@ -100,6 +103,15 @@ fn serve(sources: &Sources) -> anyhow::Result<()> {
     let result = run(&runtime, loaded.config, loggers);
     runtime.shutdown_background();
     result
+}
+
+/// By default, glibc has eight arenas per core of the host, and each keeps up to 64 MiB after a large buffer
+/// is freed. A broker would grow with every backlog or large request, regardless of its memory limit.
+fn limit_retained_memory() {
+    MallocParameter::ArenaMax.set_default(workers().clamp(4, 16));
+    // Requests of up to 1 MiB, the clients' default, still reuse memory without page faults.
+    MallocParameter::MmapThreshold.set_default(2 << 20);
+    MallocParameter::TrimThreshold.set_default(4 << 20);
 }
 
 /// The number of worker threads. With at least two, one can append while the other stays free.

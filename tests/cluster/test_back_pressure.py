@@ -1,12 +1,10 @@
 """With thousands of waiting clients, the broker stays within its memory and keeps their connections."""
 
 import contextlib
-import re
 import resource
 import socket
 import ssl
 import time
-from pathlib import Path
 
 import pytest
 from batches import batch
@@ -28,10 +26,6 @@ def sockets():
     with contextlib.ExitStack() as stack:
         yield stack
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-
-
-def anonymous_mib(node):
-    return int(re.search(r"RssAnon:\s+(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[1]) // 1024
 
 
 def test_tls_consumers_that_pause_keep_their_connections(tmp_path, sockets, monkeypatch):
@@ -65,10 +59,10 @@ def test_tls_consumers_that_pause_keep_their_connections(tmp_path, sockets, monk
 
     # At 64 KiB each, their responses exceed half of the request memory.
     consumers, disconnected = [consumer() for _ in range(1200)], 0
-    idle = anonymous_mib(node)
+    idle = node.anonymous_mib()
     pending = [send(it, *fetch_request("t", [0], partition_max_bytes=MIB)) for it in consumers]
     time.sleep(3)
-    growth = anonymous_mib(node) - idle
+    growth = node.anonymous_mib() - idle
     for response in pending:
         try:
             assert len(response()["responses"][0]["partitions"][0]["records"]) == len(records)
@@ -89,11 +83,11 @@ def test_small_requests_count_toward_the_request_memory(tmp_path, disk, sockets,
     for _ in range(2000):
         producers.append(sockets.enter_context(connect(node)))
         send(producers[-1], "ApiVersions", 0, {})()
-    idle = anonymous_mib(node)
+    idle = node.anonymous_mib()
     with disk.stalled():
         pending = [send(it, *request) for it in producers]
         time.sleep(2)
-        growth = anonymous_mib(node) - idle
+        growth = node.anonymous_mib() - idle
         assert send(sockets.enter_context(connect(node)), "ApiVersions", 0, {})()["error_code"] == 0
     assert {produce_errors(response())[0] for response in pending} == {0}
     assert cluster.offset("t", 0, -1) == len(producers)

@@ -169,10 +169,16 @@ class Node:
         return sum(segment.stat().st_size for it in directories for segment in Path(it).glob(f"{topic}-*/*.log"))
 
     def rss_kib(self) -> int:
+        return self.status_kib("VmRSS")
+
+    def anonymous_mib(self) -> int:
+        return self.status_kib("RssAnon") // 1024
+
+    def status_kib(self, field: str) -> int:
         for line in Path(f"/proc/{self.process.pid}/status").read_text().splitlines():
-            if line.startswith("VmRSS:"):
+            if line.startswith(f"{field}:"):
                 return int(line.split()[1])
-        raise AssertionError("no VmRSS")
+        raise AssertionError(f"no {field}")
 
 
 class Ottla(Node):

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _};
-use ottla_allocator::MallocParameter;
 use ottla_broker::cli::{self, Action, Cli};
 use ottla_broker::config::{Config, Sources};
+use ottla_broker::net::usable_memory_bytes;
 use ottla_broker::signals::StopSignals;
 use ottla_broker::storage::FormatArgs;
 use ottla_broker::telemetry::loggers::Loggers;
@@ -83,7 +83,7 @@ fn format(args: &FormatArgs, sources: &Sources) -> anyhow::Result<()> {
 }
 
 fn serve(sources: &Sources) -> anyhow::Result<()> {
-    limit_retained_memory();
+    ottla_allocator::limit_retained_memory(workers(), usable_memory_bytes()).context("threads")?;
 
     let loggers = start_logging();
     let loaded = cli::load(sources)?;
@@ -103,15 +103,6 @@ fn serve(sources: &Sources) -> anyhow::Result<()> {
     let result = run(&runtime, loaded.config, loggers);
     runtime.shutdown_background();
     result
-}
-
-/// By default, glibc has eight arenas per core of the host, and each keeps up to 64 MiB after a large buffer
-/// is freed. A broker would grow with every backlog or large request, regardless of its memory limit.
-fn limit_retained_memory() {
-    MallocParameter::ArenaMax.set_default(workers().clamp(4, 16));
-    // Requests of up to 1 MiB, the clients' default, still reuse memory without page faults.
-    MallocParameter::MmapThreshold.set_default(2 << 20);
-    MallocParameter::TrimThreshold.set_default(4 << 20);
 }
 
 /// The number of worker threads. With at least two, one can append while the other stays free.

@@ -1,73 +1,61 @@
-//! Sets parameters of glibc's allocator, and does nothing with another C library.
+//! Makes glibc's allocator return freed memory to the kernel.
 //!
-//! No maintained crate wraps `mallopt`, so this one isolates the workspace's only unsafe call.
+//! By default, glibc has eight arenas per core of the host. Each keeps its gaps, and up to 64 MiB at its end.
+//! A broker would grow with every burst and backlog, regardless of its memory limit.
 
-/// A parameter of `mallopt(3)`.
-#[derive(Clone, Copy, Debug)]
-pub enum MallocParameter {
-    /// The maximum number of arenas.
-    ArenaMax,
-    /// The size in bytes from which an allocation gets its own mapping, which `free` removes.
-    MmapThreshold,
-    /// The number of free bytes at the end of an arena from which they return to the kernel.
-    TrimThreshold,
+mod glibc;
+
+use std::time::Duration;
+use std::{io, thread};
+
+use glibc::MallocParameter;
+
+/// Above the buffer that each zstd batch of the default level needs, which is just over 2 MiB.
+const MMAP_THRESHOLD_BYTES: usize = 3 << 20;
+/// The periodic trim skips the ends of all arenas but the first, so only this threshold limits them.
+const TRIM_THRESHOLD_BYTES: usize = 6 << 20;
+/// Keeps the arenas' free ends below a tenth of the memory.
+const MEMORY_BYTES_PER_ARENA: u64 = 64 << 20;
+const MIN_ARENAS: usize = 4;
+const TRIM_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Tunes the allocator, and starts a thread that trims it. Call it before any other thread starts, because
+/// glibc fixes the number of arenas when they first allocate.
+///
+/// # Errors
+/// The thread cannot be started.
+pub fn limit_retained_memory(workers: usize, memory_bytes: Option<u64>) -> io::Result<()> {
+    MallocParameter::ArenaMax.set_default(arena_count(workers, memory_bytes));
+    MallocParameter::MmapThreshold.set_default(MMAP_THRESHOLD_BYTES);
+    MallocParameter::TrimThreshold.set_default(TRIM_THRESHOLD_BYTES);
+
+    thread::Builder::new().name("malloc-trim".to_owned()).spawn(trim_periodically)?;
+    Ok(())
 }
 
-impl MallocParameter {
-    /// Sets the parameter, unless the user has set it in the environment. Call it before starting threads,
-    /// because glibc fixes the number of arenas when they first allocate.
-    pub fn set_default(self, value: usize) {
-        if !self.is_set_in(|name| std::env::var(name).ok()) {
-            self.set(i32::try_from(value).unwrap_or(i32::MAX));
-        }
+/// Two per worker, because the blocking threads share them, or fewer if memory is short.
+fn arena_count(workers: usize, memory_bytes: Option<u64>) -> usize {
+    let affordable = memory_bytes.and_then(|bytes| usize::try_from(bytes / MEMORY_BYTES_PER_ARENA).ok());
+    workers.saturating_mul(2).min(affordable.unwrap_or(usize::MAX)).max(MIN_ARENAS)
+}
+
+fn trim_periodically() {
+    loop {
+        thread::sleep(TRIM_INTERVAL);
+        glibc::trim();
     }
-
-    fn is_set_in(self, environment: impl Fn(&str) -> Option<String>) -> bool {
-        let (variable, tunable) = match self {
-            Self::ArenaMax => ("MALLOC_ARENA_MAX", "glibc.malloc.arena_max="),
-            Self::MmapThreshold => ("MALLOC_MMAP_THRESHOLD_", "glibc.malloc.mmap_threshold="),
-            Self::TrimThreshold => ("MALLOC_TRIM_THRESHOLD_", "glibc.malloc.trim_threshold="),
-        };
-
-        let tunables = environment("GLIBC_TUNABLES").unwrap_or_default();
-        environment(variable).is_some_and(|value| !value.is_empty())
-            || tunables.split(':').any(|entry| entry.starts_with(tunable))
-    }
-
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    #[expect(unsafe_code, reason = "mallopt has no safe wrapper")]
-    fn set(self, value: i32) {
-        let parameter = match self {
-            Self::ArenaMax => libc::M_ARENA_MAX,
-            Self::MmapThreshold => libc::M_MMAP_THRESHOLD,
-            Self::TrimThreshold => libc::M_TRIM_THRESHOLD,
-        };
-
-        // SAFETY: The call takes no pointers, and these parameters do not affect existing allocations.
-        unsafe { libc::mallopt(parameter, value) };
-    }
-
-    #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-    fn set(self, _value: i32) {}
 }
 
 #[cfg(test)]
 mod tests {
-    use super::MallocParameter::{ArenaMax, MmapThreshold, TrimThreshold};
+    use super::arena_count;
 
     #[test]
-    fn the_environment_overrides_only_the_parameters_that_it_names() {
-        for (variable, value, expected) in [
-            ("MALLOC_ARENA_MAX", "2", [true, false, false]),
-            ("MALLOC_ARENA_MAX", "", [false, false, false]),
-            ("MALLOC_MMAP_THRESHOLD_", "65536", [false, true, false]),
-            ("MALLOC_TRIM_THRESHOLD_", "0", [false, false, true]),
-            ("GLIBC_TUNABLES", "glibc.malloc.arena_max=2:glibc.malloc.trim_threshold=0", [true, false, true]),
-            ("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1:glibc.malloc.mmap_threshold=1", [false, true, false]),
-        ] {
-            let environment = |name: &str| (name == variable).then(|| value.to_owned());
-            let overridden = [ArenaMax, MmapThreshold, TrimThreshold].map(|it| it.is_set_in(environment));
-            assert_eq!(overridden, expected, "{variable}={value}");
-        }
+    fn a_small_container_on_a_large_host_gets_few_arenas() {
+        assert_eq!(arena_count(64, Some(512 << 20)), 8);
+        assert_eq!(arena_count(64, Some(1 << 20)), 4);
+        assert_eq!(arena_count(64, Some(64 << 30)), 128);
+        assert_eq!(arena_count(1, Some(64 << 30)), 4);
+        assert_eq!(arena_count(8, None), 16);
     }
 }

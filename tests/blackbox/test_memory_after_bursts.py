@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.fast, pytest.mark.ours]
 BURSTS = 12
 MB_PER_BURST = 14
 CONNECTIONS = 100
-MAX_GROWTH_MIB = 20
+MAX_GROWTH_MIB = 4 * 6  # what the manual allows four arenas to keep
 
 
 @pytest.fixture(autouse=True)

@@ -106,7 +106,8 @@ impl Deployment {
         let free_mb = self.directory.free_bytes()? / 1_000_000;
         ensure!(
             needed_mb <= free_mb,
-            "the load needs {needed_mb} MB on --disk, but {free_mb} MB are free; lower --seconds or --peak-mb"
+            "the load needs {needed_mb} MB on --disk, but {free_mb} MB are free; \
+             lower the rate, --seconds or --peak-mb"
         );
         Ok(())
     }

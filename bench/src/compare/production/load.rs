@@ -31,7 +31,7 @@ impl FromStr for Load {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let usage = "expected PARTITIONSxRATE, such as 100x10, 5000xidle, 100xpeak, 100x10-batched \
-                     or 1000x1-sessionless";
+                     or 1000x1-batched-sessionless; a rate is a whole number of MB/s";
         let (text, sessionless) =
             text.strip_suffix("-sessionless").map_or((text, false), |prefix| (prefix, true));
         let (text, batched) = text.strip_suffix("-batched").map_or((text, false), |prefix| (prefix, true));

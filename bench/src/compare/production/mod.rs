@@ -15,6 +15,7 @@ mod runner;
 mod tool;
 mod warm_up;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -68,7 +69,8 @@ pub struct Options {
     #[arg(long, value_parser = value_parser!(u16).range(1..))]
     #[arg(default_value_if("quick", "true", "1"))]
     warm_up: Option<u16>,
-    /// Maximum seconds that a cluster runs a load until its CPU use is steady
+    /// Maximum seconds that a cluster runs a load until its CPU use is steady. Ignored with --warm-up or
+    /// --quick
     #[arg(long, default_value_t = 300, value_parser = value_parser!(u16).range(1..))]
     max_warm_up: u16,
     /// Seconds of each measurement
@@ -97,13 +99,14 @@ pub struct Options {
 /// Fails if a measurement fails, if Ottla's CPU usage grows too much with the partition count, or if a path
 /// is unusable.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    std::fs::create_dir_all(&options.output)?;
+    std::fs::create_dir_all(&options.output)
+        .with_context(|| format!("--output {} must be a writable directory", options.output.display()))?;
 
     let mut report = Report::default();
     if options.merge.is_empty() {
         measure_all(options, &mut report)?;
     }
-    for file in &options.merge {
+    for file in &options.merge.iter().map(|file| resolve(file)).collect::<anyhow::Result<BTreeSet<_>>>()? {
         let name = || file.display().to_string();
         report.merge(&std::fs::read_to_string(file).with_context(name)?).with_context(name)?;
     }
@@ -150,6 +153,8 @@ fn contenders(options: &Options, current: BrokerOptions) -> anyhow::Result<Vec<(
 
     let mut all = vec![broker(Contender::Ottla, BrokerKind::Ottla, current.clone())?];
     if let Some(kafka_install_dir) = &options.peers {
+        resolve(&kafka_install_dir.join("kafka")).context("--peers must be the output of tests/setup.sh")?;
+
         let offset = if options.reuse_apache { PORTS_PER_CLUSTER } else { 0 };
         options.port.checked_add(offset + PORTS_PER_CLUSTER - 1).context("too few ports; lower --port")?;
         let port = options.port + offset;

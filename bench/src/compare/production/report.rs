@@ -155,7 +155,12 @@ impl Report {
         Ok(())
     }
 
+    /// Keeps the files of an earlier run if nothing was measured.
     pub fn write(&self, directory: &Path) -> anyhow::Result<()> {
+        if self.rows.is_empty() {
+            return Ok(());
+        }
+
         for (file, text) in [
             ("production.md", self.markdown()),
             ("production.json", format!("{:#}\n", self.json())),
@@ -175,6 +180,12 @@ impl Report {
         let mut text = format!("| {} |\n|{}\n", header.join(" | "), "---|".repeat(header.len()));
 
         for ((load, metric), row) in &self.rows {
+            if matches!(metric, Metric::JitCores | Metric::WaitingCores)
+                && !contenders.contains(&Contender::Apache)
+            {
+                continue;
+            }
+
             let values = contenders.iter().map(|contender| metric.cell(row.get(contender)?));
             let ratios = others().map(|contender| ratio(row, *contender).map(format_ratio));
             let cells: Vec<_> = values.chain(ratios).map(Option::unwrap_or_default).collect();
@@ -313,6 +324,13 @@ mod tests {
         assert!(report.check().is_err());
         assert!(report.markdown().contains("| 200 (100–300) | 400 (400–400) | 0.50 |"));
         assert_eq!(report.json()["results"][1]["ottla_ratio"], 0.5);
+    }
+
+    #[test]
+    fn a_run_without_results_writes_no_file() {
+        let unwritable = Path::new("/dev/null");
+        assert!(report(&[]).write(unwritable).is_ok());
+        assert!(report(&[(Ottla, "10x1", 100.0)]).write(unwritable).is_err());
     }
 
     #[test]

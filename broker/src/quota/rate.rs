@@ -27,23 +27,33 @@ impl Window {
 /// The recorded amounts, summed per sample.
 #[derive(Debug, Default)]
 pub(super) struct Rate {
-    samples: VecDeque<(Instant, f64)>,
+    samples: VecDeque<RateSample>,
+}
+
+#[derive(Debug)]
+struct RateSample {
+    start: Instant,
+    last_recorded: Instant,
+    sum: f64,
 }
 
 impl Rate {
     pub(super) fn record(&mut self, amount: f64, window: Window, now: Instant) {
         self.expire(window, now);
         let is_current = |start: Instant| now.saturating_duration_since(start) < window.sample;
-        match self.samples.back_mut().filter(|(start, _)| is_current(*start)) {
-            Some((_, sum)) => *sum += amount,
-            None => self.samples.push_back((now, amount)),
+        match self.samples.back_mut().filter(|sample| is_current(sample.start)) {
+            Some(sample) => {
+                sample.sum += amount;
+                sample.last_recorded = sample.last_recorded.max(now);
+            }
+            None => self.samples.push_back(RateSample { start: now, last_recorded: now, sum: amount }),
         }
     }
 
     /// Undoes the recording of an amount in the current sample.
     pub(super) fn unrecord(&mut self, amount: f64) {
-        if let Some((_, sum)) = self.samples.back_mut() {
-            *sum -= amount;
+        if let Some(sample) = self.samples.back_mut() {
+            sample.sum -= amount;
         }
     }
 
@@ -51,15 +61,15 @@ impl Rate {
     pub(super) fn throttle(&mut self, limit: f64, window: Window, now: Instant) -> Duration {
         self.expire(window, now);
         let seconds = self.elapsed_seconds(window, now);
-        let rate = self.samples.iter().map(|(_, sum)| sum).sum::<f64>() / seconds;
+        let rate = self.samples.iter().map(|sample| sample.sum).sum::<f64>() / seconds;
         if rate > limit { round_to_millis((rate - limit) / limit * seconds) } else { Duration::ZERO }
     }
 
     /// The sum of the amounts in the window, and the time since its oldest sample.
     pub(super) fn sum(&mut self, window: Window, now: Instant) -> (f64, Duration) {
         self.expire(window, now);
-        let oldest = self.samples.front().map_or(now, |(start, _)| *start);
-        (self.samples.iter().map(|(_, sum)| sum).sum(), now.saturating_duration_since(oldest))
+        let oldest = self.samples.front().map_or(now, |sample| sample.start);
+        (self.samples.iter().map(|sample| sample.sum).sum(), now.saturating_duration_since(oldest))
     }
 
     /// Whether nothing was recorded within the window.
@@ -68,9 +78,10 @@ impl Rate {
         self.samples.is_empty()
     }
 
+    /// As in Kafka, a sample stays while any of its amounts is within the window.
     fn expire(&mut self, window: Window, now: Instant) {
-        let old = |start: Instant| now.saturating_duration_since(start) >= window.length();
-        while self.samples.front().is_some_and(|(start, _)| old(*start)) {
+        let old = |time: Instant| now.saturating_duration_since(time) >= window.length();
+        while self.samples.front().is_some_and(|sample| old(sample.last_recorded)) {
             self.samples.pop_front();
         }
     }
@@ -78,7 +89,7 @@ impl Rate {
     /// The denominator of the rate: the time since the oldest sample, but at least the window minus one
     /// sample. Otherwise a new client's first requests would look like a burst.
     fn elapsed_seconds(&self, window: Window, now: Instant) -> f64 {
-        let oldest = self.samples.front().map_or(now, |(start, _)| *start);
+        let oldest = self.samples.front().map_or(now, |sample| sample.start);
         let elapsed = now.saturating_duration_since(oldest);
         let full = elapsed.as_millis() / window.sample.as_millis().max(1);
         let missing =
@@ -118,6 +129,21 @@ mod tests {
         assert_eq!(rate.throttle(1000.0, WINDOW, after), Duration::ZERO);
         assert!(!rate.is_idle(WINDOW, after));
         assert!(rate.is_idle(WINDOW, after + Duration::from_secs(11)));
+    }
+
+    /// The throttle times are those of Apache Kafka 4.4.
+    #[test]
+    fn a_sample_that_overlaps_the_window_extends_it() {
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let mut rate = Rate::default();
+        for millis in (0..11_500).step_by(100) {
+            rate.record(10.0, WINDOW, at(millis));
+        }
+
+        rate.record(10_000.0, WINDOW, at(11_500));
+        assert_eq!(rate.throttle(1000.0, WINDOW, at(11_500)), Duration::ZERO);
+        assert_eq!(rate.throttle(1000.0, WINDOW, at(11_900)), Duration::from_millis(150));
     }
 
     #[test]

@@ -5,7 +5,6 @@ import gzip
 import socket
 import struct
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import apache
 import batches
@@ -29,8 +28,7 @@ class Capped(nodes.Ottla):
         return ["prlimit", f"--data={CAP}", *super().command()]
 
     def peak(self) -> int:
-        status = Path(f"/proc/{self.process.pid}/status").read_text()
-        return int(next(line.split()[1] for line in status.splitlines() if line.startswith("VmHWM"))) << 10
+        return self.status_kib("VmHWM") << 10
 
 
 @pytest.fixture(scope="module")

@@ -232,7 +232,8 @@ impl BackupCoordinator {
     ) -> Result<(Point, bool), BackupError> {
         let writer = chain.writer_nonce(cluster, &self.repository).await?;
         let sample = &sampling::sample(cluster, &self.settings).await?;
-        let now = self.read_clocks(cluster, &sample.brokers).await;
+        self.probe_brokers(cluster, &sample.brokers).await;
+        let now = self.probes.agreed_time(sample.time);
         self.lost_ranges = state::lost_ranges(&sample.image);
 
         let Self { repository, settings, full_uploads, sparse_packs, missing_packs, .. } = self;
@@ -267,12 +268,10 @@ impl BackupCoordinator {
         Ok((draft.point, draft.has_backlog))
     }
 
-    async fn read_clocks(&mut self, cluster: &dyn BackupCluster, brokers: &[i32]) -> TimestampMs {
-        let local_time = cluster.now();
+    async fn probe_brokers(&mut self, cluster: &dyn BackupCluster, brokers: &[i32]) {
         let results = call_each(cluster, for_all(brokers, &ProbeRequest)).await;
         self.probes =
             BrokerProbes(results.into_iter().filter_map(|(id, probe)| Some((id, probe.ok()?))).collect());
-        self.probes.agreed_time(local_time)
     }
 
     /// Writes a catalog if one is due, and returns a garbage collection if one is due.

@@ -7,11 +7,13 @@
 //!    refers only to data that is sampled later.
 //! 4. Resume the coordinators, which confirm that the pause had not timed out.
 //! 5. Confirm with fresh metadata that each response came from the leader.
+//! 6. Read the clock. The sample has nothing from after that time, and can lack the writes since step 3.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_common::fault_injection::{Invariant, is_enforced};
+use ottla_log::TimestampMs;
 use ottla_quorum::MetadataImage;
 
 use super::environment::{BackupCluster, BackupSettings, call_each, for_all};
@@ -25,9 +27,13 @@ use crate::protocol::{
 
 /// The maximum pause of the transaction coordinators, for each attempt.
 const PAUSES_MS: [i64; 2] = [250, 1000];
+/// A complete point has every write that was acknowledged this long before its time. The manual promises it.
+const MAX_OFFSET_AGE_MS: i64 = 2000;
 
 /// The cluster at one moment.
 pub(super) struct ClusterSample {
+    /// When the last round ended, on the coordinator's clock.
+    pub(super) time: TimestampMs,
     pub(super) image: Arc<MetadataImage>,
     /// Each partition's leader ID and offsets.
     pub(super) partitions: BTreeMap<PartitionKey, (i32, PartitionSample)>,
@@ -71,10 +77,13 @@ async fn try_sample(
     let nonce = cluster.nonce();
     let mut paused: Vec<(i32, PausedCoordinator)> =
         rounds.broadcast(PauseTransactionsRequest { nonce, duration_ms }).await;
+
+    let ends_requested_at = cluster.now();
     let mut ends = BTreeMap::new();
     for scope in scopes {
         ends.append(&mut rounds.sample(scope).await);
     }
+
     let resumed: Vec<(i32, i32)> = rounds.broadcast(ResumeTransactionsRequest { nonce }).await;
     paused.retain(|(broker, coordinator)| resumed.contains(&(*broker, coordinator.index)));
     ends.retain(|key, end| {
@@ -85,9 +94,11 @@ async fn try_sample(
             .is_some()
     });
 
+    let image = cluster.fresh_image().await?;
     let (partitions, committing, problem) = Default::default();
     let mut sample = ClusterSample {
-        image: cluster.fresh_image().await?,
+        time: cluster.now(),
+        image,
         partitions,
         committing,
         problem,
@@ -95,6 +106,7 @@ async fn try_sample(
     };
     sample.accept_partitions(settings, &ends, &rounds.failures);
     sample.accept_coordinators(&paused);
+    sample.check_offset_age(ends_requested_at);
     Ok(sample)
 }
 
@@ -127,6 +139,19 @@ impl Rounds<'_> {
 }
 
 impl ClusterSample {
+    fn check_offset_age(&mut self, requested_at: TimestampMs) {
+        if self.time.0.saturating_sub(requested_at.0) <= MAX_OFFSET_AGE_MS {
+            return;
+        }
+
+        self.problem.get_or_insert_with(|| {
+            format!(
+                "every partition is behind, because the brokers and controllers took over \
+                 {MAX_OFFSET_AGE_MS} ms to confirm the offsets (check their load and disks)"
+            )
+        });
+    }
+
     fn accept_partitions(
         &mut self,
         settings: &BackupSettings,

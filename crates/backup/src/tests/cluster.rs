@@ -1,6 +1,6 @@
 //! A deterministic cluster of one broker, with a topic `t` whose batches have one record each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::ready;
 use std::ops::Range;
 use std::sync::Arc;
@@ -42,6 +42,8 @@ pub struct ClusterState {
     pub committing: Vec<i64>,
     pub hook: Option<Hook>,
     pub memory_bytes: Option<u64>,
+    /// How long each of the next samples stalls after it has read the end offsets.
+    pub sample_stalls_ms: VecDeque<i64>,
     /// Uploads reach their time limit after this many reads.
     pub reads_left: Option<usize>,
     logs: BTreeMap<i32, FakeLog>,
@@ -220,6 +222,11 @@ impl BackupCluster for FakeCluster {
         if let Some(hook) = state.hook.take_if(|hook| (hook.before)(&request)) {
             (hook.run)(state.log(0));
         }
+        if matches!(request, BackupRequest::Release(_)) {
+            let stall_ms = state.sample_stalls_ms.pop_front();
+            state.now.0 += stall_ms.unwrap_or(0);
+        }
+
         match BackupRequest::from_kafka(&request.wrap()).unwrap() {
             BackupRequest::Upload(request) => {
                 state.upload_ms = 0;

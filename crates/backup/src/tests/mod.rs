@@ -14,6 +14,7 @@ mod messages;
 mod naming;
 mod objects;
 mod scale;
+mod stalls;
 mod store;
 
 use std::path::Path;

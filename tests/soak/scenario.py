@@ -25,7 +25,7 @@ from workloads import ROUND_SECONDS, Workloads
 SAMPLE_SECONDS = 10
 # The backup's interval of five seconds, plus one upload on a busy machine.
 MAX_POINT_AGE_SECONDS = 30
-# A complete point has every write that was acknowledged this long before its time (MAX_OFFSET_AGE_MS).
+# A complete point has every write that was committed this long before its time (MAX_OFFSET_AGE_MS).
 POINT_DURATION_SECONDS = 2
 # By then a group has committed what it has read, even if a share group's record lock had to expire first.
 COMMIT_SECONDS = 60

@@ -233,7 +233,7 @@ impl BackupCoordinator {
         let writer = chain.writer_nonce(cluster, &self.repository).await?;
         let sample = &sampling::sample(cluster, &self.settings).await?;
         self.probe_brokers(cluster, &sample.brokers).await;
-        let now = self.probes.agreed_time(sample.time);
+        let now = self.probes.agreed_time(sample.time, cluster.now());
         self.lost_ranges = state::lost_ranges(&sample.image);
 
         let Self { repository, settings, full_uploads, sparse_packs, missing_packs, .. } = self;

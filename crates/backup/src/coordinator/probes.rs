@@ -16,14 +16,16 @@ const LARGE_INDEX_BYTES: u64 = 7 << 29;
 pub(super) struct BrokerProbes(pub(super) Vec<(i32, BrokerProbe)>);
 
 impl BrokerProbes {
-    /// Returns the coordinator's `local_time`, unless a majority of brokers agree on a different time.
-    pub(super) fn agreed_time(&self, local_time: TimestampMs) -> TimestampMs {
+    /// Returns `sent_at`, unless a majority of brokers agree on a time outside the probes' round trip. Both
+    /// arguments are from the coordinator's clock.
+    pub(super) fn agreed_time(&self, sent_at: TimestampMs, received_at: TimestampMs) -> TimestampMs {
         let mut times: Vec<_> = self.0.iter().map(|(_, probe)| probe.now).collect();
         times.sort_unstable();
-        let median = times.get(times.len() / 2).copied().unwrap_or(local_time);
+        let median = times.get(times.len() / 2).copied().unwrap_or(sent_at);
+        let is_clock_right = agree(median.min(received_at).max(sent_at), median);
 
         let votes = times.iter().filter(|time| agree(**time, median)).count();
-        if votes >= 2 && 2 * votes > times.len() && !agree(local_time, median) { median } else { local_time }
+        if votes >= 2 && 2 * votes > times.len() && !is_clock_right { median } else { sent_at }
     }
 
     pub(super) fn clock_problem(&self) -> Option<String> {
@@ -81,9 +83,17 @@ mod tests {
 
     #[test]
     fn only_a_majority_overrules_the_coordinators_clock() {
-        assert_eq!(clocks(&[WRONG, RIGHT, RIGHT]).agreed_time(WRONG), RIGHT);
+        assert_eq!(clocks(&[WRONG, RIGHT, RIGHT]).agreed_time(WRONG, WRONG), RIGHT);
         for times in [&[][..], &[WRONG], &[RIGHT, WRONG], &[RIGHT, RIGHT, WRONG]] {
-            assert_eq!(clocks(times).agreed_time(RIGHT), RIGHT);
+            assert_eq!(clocks(times).agreed_time(RIGHT, RIGHT), RIGHT);
+        }
+    }
+
+    #[test]
+    fn a_coordinator_that_is_paused_during_the_probes_keeps_the_time_of_its_sample() {
+        let resumed_at = TimestampMs(RIGHT.0 + 300_000);
+        for probed_at in [RIGHT, resumed_at] {
+            assert_eq!(clocks(&[probed_at; 3]).agreed_time(RIGHT, resumed_at), RIGHT);
         }
     }
 

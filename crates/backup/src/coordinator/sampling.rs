@@ -27,7 +27,7 @@ use crate::protocol::{
 
 /// The maximum pause of the transaction coordinators, for each attempt.
 const PAUSES_MS: [i64; 2] = [250, 1000];
-/// A complete point has every write that was acknowledged this long before its time. The manual promises it.
+/// A complete point has every write that was committed this long before its time. The manual promises it.
 const MAX_OFFSET_AGE_MS: i64 = 2000;
 
 /// The cluster at one moment.

@@ -1,4 +1,4 @@
-//! A complete restore point has every write that was acknowledged two seconds before its time.
+//! A complete restore point has every write that was committed two seconds before its time.
 
 use super::cluster::Hook;
 use super::*;

@@ -5,7 +5,7 @@
 
 mod glibc;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use glibc::MallocParameter;
@@ -18,6 +18,7 @@ const TRIM_THRESHOLD_BYTES: usize = 6 << 20;
 const MEMORY_BYTES_PER_ARENA: u64 = 64 << 20;
 const MIN_ARENAS: usize = 4;
 const TRIM_INTERVAL: Duration = Duration::from_secs(10);
+const MAX_TRIM_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Tunes the allocator, and starts a thread that trims it. Call it before any other thread starts, because
 /// glibc fixes the number of arenas when they first allocate.
@@ -40,15 +41,31 @@ fn arena_count(workers: usize, memory_bytes: Option<u64>) -> usize {
 }
 
 fn trim_periodically() {
+    let mut pause = TRIM_INTERVAL;
     loop {
-        thread::sleep(TRIM_INTERVAL);
+        thread::sleep(pause);
+
+        let start = Instant::now();
         glibc::trim();
+        pause = pause_after_trim(start.elapsed());
     }
+}
+
+/// A trim locks each arena while it visits all its gaps, even released ones. In a large heap, that should
+/// take at most 0.5 % of the time, so that it stays out of the p99 latency.
+fn pause_after_trim(duration: Duration) -> Duration {
+    duration.saturating_mul(200).clamp(TRIM_INTERVAL, MAX_TRIM_INTERVAL)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::arena_count;
+    use super::*;
+
+    #[test]
+    fn slow_trims_run_less_often() {
+        let pause_seconds = |millis| pause_after_trim(Duration::from_millis(millis)).as_secs();
+        assert_eq!([1, 50, 150, 5000].map(pause_seconds), [10, 10, 30, 60]);
+    }
 
     #[test]
     fn a_small_container_on_a_large_host_gets_few_arenas() {

@@ -19,6 +19,8 @@ use crate::config::RemoteStorageConfig;
 const MAX_WAIT_MS: i32 = 500;
 const MAX_BYTES: i32 = 1 << 20;
 const EARLIEST: i64 = -2;
+/// For topics that do not expire by time. A short `log.roll.ms` would give them thousands of open files.
+const WEEKLY_ROLL: (&str, &str) = ("segment.ms", "604800000");
 
 /// A subscribed partition, with its position and its leader's ID and epoch.
 pub(super) struct Assignment {
@@ -160,6 +162,11 @@ fn topics(config: &RemoteStorageConfig) -> [CreatableTopic; 2] {
         ("unclean.leader.election.enable", "false"),
     ];
 
+    let mut metadata_configs = vec![("retention.ms", retention_ms.as_str()), ("retention.bytes", "-1")];
+    metadata_configs.extend((config.metadata_retention_ms < 0).then_some(WEEKLY_ROLL));
+    let claims_configs =
+        [("retention.ms", "-1"), ("retention.bytes", "4194304"), ("segment.bytes", "1048576"), WEEKLY_ROLL];
+
     let entry = |(name, value): &(&str, &str)| CreatableTopicConfig {
         name: (*name).into(),
         value: Some((*value).into()),
@@ -174,15 +181,7 @@ fn topics(config: &RemoteStorageConfig) -> [CreatableTopic; 2] {
     };
 
     [
-        topic(
-            metadata::TOPIC,
-            config.metadata_partitions,
-            &[("retention.ms", &retention_ms), ("retention.bytes", "-1")],
-        ),
-        topic(
-            CLAIMS_TOPIC,
-            1,
-            &[("retention.ms", "-1"), ("retention.bytes", "4194304"), ("segment.bytes", "1048576")],
-        ),
+        topic(metadata::TOPIC, config.metadata_partitions, &metadata_configs),
+        topic(CLAIMS_TOPIC, 1, &claims_configs),
     ]
 }

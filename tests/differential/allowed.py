@@ -346,6 +346,12 @@ TIERED = [
         label="^__remote_log_metadata$",
     ),
     Allowed(
+        "DescribeConfigs",
+        r".*\.configs\[segment\.ms\]\.(config_source|synonyms.*)",
+        "the metadata topic pins the default, so that a short `log.roll.ms` does not give it thousands of open files",
+        label="^__remote_log_metadata$",
+    ),
+    Allowed(
         "Fetch",
         r".*\.records\[1\]",
         "Apache Kafka cuts the last batch at the limit; we end with a whole batch, as for local records",

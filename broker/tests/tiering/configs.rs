@@ -207,3 +207,20 @@ async fn prefixed_plugin_settings_apply_and_are_hidden_in_describe_configs() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_roll_time_does_not_apply_to_internal_topics_that_never_expire() {
+    const WEEK: Option<&str> = Some("604800000");
+
+    for (retention_ms, metadata_roll_ms) in [("-1", WEEK), ("600000", None)] {
+        let store = DirectoryBackend::new();
+        let retention = ("rlmm.config.remote.log.metadata.topic.retention.ms", retention_ms);
+        let (node, _) = start_filled(&store.settings(&[("log.roll.ms", "30000"), retention]), 2).await;
+
+        let image = node.node.broker().image();
+        let roll_ms = |topic| image.configs.topic(topic).get("segment.ms").map(ToString::to_string);
+        assert_eq!(roll_ms("__ottla_store_claims").as_deref(), WEEK);
+        assert_eq!(roll_ms("__remote_log_metadata").as_deref(), metadata_roll_ms);
+        node.stop().await;
+    }
+}

@@ -9,7 +9,8 @@ import pytest
 from cluster import Cluster
 from confluent_kafka import Producer
 
-pytestmark = pytest.mark.full
+# Apache Kafka's broker needs a whole core for most of the first write's time limit.
+pytestmark = [pytest.mark.full, pytest.mark.alone]
 
 PARTITIONS = int(os.environ.get("OTTLA_MANY_PARTITIONS", "3000"))
 TOPICS = 10

@@ -19,8 +19,9 @@ use crate::config::RemoteStorageConfig;
 const MAX_WAIT_MS: i32 = 500;
 const MAX_BYTES: i32 = 1 << 20;
 const EARLIEST: i64 = -2;
-/// For topics that do not expire by time. A short `log.roll.ms` would give them thousands of open files.
-const WEEKLY_ROLL: (&str, &str) = ("segment.ms", "604800000");
+/// The roll time of topics that are kept at least this long. A short `log.roll.ms` would give them thousands
+/// of segments.
+const WEEK_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 
 /// A subscribed partition, with its position and its leader's ID and epoch.
 pub(super) struct Assignment {
@@ -162,10 +163,14 @@ fn topics(config: &RemoteStorageConfig) -> [CreatableTopic; 2] {
         ("unclean.leader.election.enable", "false"),
     ];
 
+    let week_ms = WEEK_MS.to_string();
+    let weekly_roll = ("segment.ms", week_ms.as_str());
+    let expires_soon = (0..WEEK_MS).contains(&config.metadata_retention_ms);
+
     let mut metadata_configs = vec![("retention.ms", retention_ms.as_str()), ("retention.bytes", "-1")];
-    metadata_configs.extend((config.metadata_retention_ms < 0).then_some(WEEKLY_ROLL));
+    metadata_configs.extend((!expires_soon).then_some(weekly_roll));
     let claims_configs =
-        [("retention.ms", "-1"), ("retention.bytes", "4194304"), ("segment.bytes", "1048576"), WEEKLY_ROLL];
+        [("retention.ms", "-1"), ("retention.bytes", "4194304"), ("segment.bytes", "1048576"), weekly_roll];
 
     let entry = |(name, value): &(&str, &str)| CreatableTopicConfig {
         name: (*name).into(),

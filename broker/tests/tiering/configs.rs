@@ -209,10 +209,10 @@ async fn prefixed_plugin_settings_apply_and_are_hidden_in_describe_configs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_short_roll_time_does_not_apply_to_internal_topics_that_never_expire() {
+async fn a_short_roll_time_does_not_apply_to_internal_topics_with_a_long_retention() {
     const WEEK: Option<&str> = Some("604800000");
 
-    for (retention_ms, metadata_roll_ms) in [("-1", WEEK), ("600000", None)] {
+    for (retention_ms, metadata_roll_ms) in [("-1", WEEK), ("34560000000", WEEK), ("600000", None)] {
         let store = DirectoryBackend::new();
         let retention = ("rlmm.config.remote.log.metadata.topic.retention.ms", retention_ms);
         let (node, _) = start_filled(&store.settings(&[("log.roll.ms", "30000"), retention]), 2).await;

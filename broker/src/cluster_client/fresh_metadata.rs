@@ -21,8 +21,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::config::{Config, ListenerName};
 
-/// The timeout of one read.
-const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout of one read. While the metadata changes, a read waits for several syncs of the metadata log.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A linearizable read of the metadata.
 pub trait ReadMetadata: Send + Sync {
@@ -50,7 +50,10 @@ impl ReadMetadata for FreshMetadata {
         let mut last = self.last.lock().await;
         if last.began <= called_at {
             let began = Instant::now();
-            last.succeeded = timeout(READ_TIMEOUT, self.catch_up(&mut last.channel)).await == Ok(Some(()));
+            last.succeeded = tokio::select! {
+                result = timeout(READ_TIMEOUT, self.catch_up(&mut last.channel)) => result == Ok(Some(())),
+                () = self.wait_for_election() => false,
+            };
             last.began = began;
         }
         last.succeeded.then(|| self.controller.image())
@@ -113,6 +116,14 @@ impl FreshMetadata {
         }
 
         self.controller.image_changes().wait_for(|image| image.offset() + 1 >= end).await.ok().map(drop)
+    }
+
+    /// Waits for a later quorum epoch. The previous leader's log end may then never be committed.
+    async fn wait_for_election(&self) {
+        let mut leadership = self.controller.watch_leadership();
+        let epoch = leadership.borrow().epoch;
+        // An error means that this node is stopping, which also ends the read.
+        let _ = leadership.wait_for(|current| current.epoch > epoch).await;
     }
 
     async fn describe(&self, channel: &mut ControllerChannel) -> Option<DescribeQuorumResponse> {

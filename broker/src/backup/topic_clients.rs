@@ -43,7 +43,7 @@ impl BackupService {
 
     pub(super) async fn commit_offsets(&self, topic: &str, offsets: Vec<GroupOffset>) -> GroupOutcomes {
         // Sent even without offsets, because the responses confirm that each broker serves the topic.
-        let metadata_offset = self.cluster.fresh_image().await.map_or(0, |image| image.offset());
+        let metadata_offset = self.cluster.fresh_image().await.unwrap_or_else(|_| self.image()).offset();
         let request = CommitOffsetsRequest { metadata_offset, topic: topic.to_owned(), offsets };
         let requests = for_all(&state::active_brokers(&self.image()), &request);
         let results = call_each(&self.cluster, requests).await;

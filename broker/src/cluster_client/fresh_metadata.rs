@@ -21,8 +21,11 @@ use tokio::time::{Instant, timeout};
 
 use crate::config::{Config, ListenerName};
 
-/// The timeout of one read. While the metadata changes, a read waits for several syncs of the metadata log.
-const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout of a read that clients wait for. It must end before its callers give up, or each of them would
+/// cancel the shared read.
+const REQUEST_READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout of any other read. While the metadata changes, a read waits for several syncs of its log.
+const BACKGROUND_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A linearizable read of the metadata.
 pub trait ReadMetadata: Send + Sync {
@@ -50,8 +53,9 @@ impl ReadMetadata for FreshMetadata {
         let mut last = self.last.lock().await;
         if last.began <= called_at {
             let began = Instant::now();
+            let read = timeout(self.options.timeout, self.catch_up(&mut last.channel));
             last.succeeded = tokio::select! {
-                result = timeout(READ_TIMEOUT, self.catch_up(&mut last.channel)) => result == Ok(Some(())),
+                result = read => result == Ok(Some(())),
                 () = self.wait_for_election() => false,
             };
             last.began = began;
@@ -61,20 +65,24 @@ impl ReadMetadata for FreshMetadata {
 }
 
 impl FreshMetadata {
-    /// Creates a reader with dedicated connections.
+    /// Creates a reader with dedicated connections, whose reads fail quickly.
     pub fn new(controller: ControllerHandle, config: &Config) -> Self {
+        Self::with_timeout(controller, config, REQUEST_READ_TIMEOUT)
+    }
+
+    /// Creates a reader with dedicated connections, whose reads wait for slow disks.
+    pub fn for_background_tasks(controller: ControllerHandle, config: &Config) -> Self {
+        Self::with_timeout(controller, config, BACKGROUND_READ_TIMEOUT)
+    }
+
+    fn with_timeout(controller: ControllerHandle, config: &Config, timeout: Duration) -> Self {
         let client_id = Str::from(format!("broker-{}-read-index", config.node_id));
-        let channel = ControllerChannel::new(controller.clone(), client_id.clone(), READ_TIMEOUT);
+        let channel = ControllerChannel::new(controller.clone(), client_id.clone(), timeout);
         let security = controller.links().to_controllers();
         Self {
             controller,
             listener: config.controller_listener_names.first().cloned(),
-            options: ConnectionOptions {
-                client_id,
-                timeout: READ_TIMEOUT,
-                max_response_bytes: 1 << 20,
-                security,
-            },
+            options: ConnectionOptions { client_id, timeout, max_response_bytes: 1 << 20, security },
             last: Mutex::new(LastRead { channel, began: Instant::now(), succeeded: false }),
         }
     }
@@ -83,7 +91,7 @@ impl FreshMetadata {
     /// of this broker's own requests, which went to that controller or an earlier one.
     pub async fn last_offset(&self) -> Option<i64> {
         let mut last = self.last.lock().await;
-        let response = timeout(READ_TIMEOUT, self.describe(&mut last.channel)).await.ok()??;
+        let response = timeout(self.options.timeout, self.describe(&mut last.channel)).await.ok()??;
         if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
             // Kafka's brokers need no Describe permission, and a retry would never succeed.
             return Some(self.controller.image().offset());

@@ -178,7 +178,7 @@ fn cluster_clients(
 ) -> ClusterClients {
     let controller = context.controller.clone();
     ClusterClients {
-        metadata_reader: FreshMetadata::new(controller.clone(), &context.config),
+        metadata_reader: FreshMetadata::for_background_tasks(controller.clone(), &context.config),
         controller,
         channel,
         connections,

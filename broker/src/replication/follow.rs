@@ -87,7 +87,7 @@ fn append_nonblocking(
 ) -> FetchPositions {
     let mut outcomes = Vec::with_capacity(commands.len());
     let mut deferred = Vec::new();
-    for command in commands {
+    for mut command in commands {
         let LogAction::Append { from, records, leader } = &command.action else {
             deferred.push(command);
             continue;
@@ -108,7 +108,9 @@ fn append_nonblocking(
             Some(Err(FollowError::WouldBlock)) => deferred.push(command),
             Some(Err(error)) => {
                 log_failure(&command, &error);
-                outcomes.push((command, partition.filter(|_| matches!(error, FollowError::Moved { .. }))));
+                command.is_stale = matches!(error, FollowError::Moved { .. });
+                let partition = partition.filter(|_| command.is_stale);
+                outcomes.push((command, partition));
             }
             _ => outcomes.push((command, partition)),
         }
@@ -126,7 +128,7 @@ pub fn execute_commands(
 ) -> Vec<(LogCommand, Option<FollowerPosition>)> {
     let mut needs_checkpoint = false;
     let mut outcomes = Vec::with_capacity(commands.len());
-    for command in commands {
+    for mut command in commands {
         let partition = find(partitions, &command.key, &command.name);
         needs_checkpoint |= !matches!(command.action, LogAction::Append { .. });
         let updated_partition =
@@ -135,8 +137,9 @@ pub fn execute_commands(
                 Err(error) => {
                     log_failure(&command, &error);
                     needs_checkpoint |= matches!(error, FollowError::TruncationNotCheckpointed);
-                    // An earlier command truncated the log and then failed, so continue from the new log end.
-                    matches!(error, FollowError::Moved { .. })
+                    // A failed command or the previous fetcher changed the log, so continue from its new end.
+                    command.is_stale = matches!(error, FollowError::Moved { .. });
+                    command.is_stale
                 }
             });
         outcomes.push((command, updated_partition));

@@ -108,6 +108,8 @@ pub struct LogCommand {
     pub last_epoch: LeaderEpoch,
     /// The change to make.
     pub action: LogAction,
+    /// Set by the execution if the log had moved from the fetch position, so that nothing was applied.
+    pub is_stale: bool,
 }
 
 /// A change of a follower's log.
@@ -335,6 +337,7 @@ impl Fetcher {
             fetch_offset: progress.position.offset,
             last_epoch: progress.position.last_epoch,
             action,
+            is_stale: false,
         })
     }
 
@@ -369,6 +372,7 @@ impl Fetcher {
                         fetch_offset: progress.position.offset,
                         last_epoch: progress.position.last_epoch,
                         action,
+                        is_stale: false,
                     });
                 }
                 _ => progress.state = FetchState::Backoff(until),
@@ -384,7 +388,9 @@ impl Fetcher {
         position: Option<FollowerPosition>,
         now: Millis,
     ) {
-        if position.is_none() {
+        // The leader's high watermark and log start offset were then not applied, so it must resend them.
+        let is_discarded = position.is_none() || command.is_stale;
+        if is_discarded {
             self.session.mark_discarded(command.key);
         }
 
@@ -409,7 +415,8 @@ impl Fetcher {
 
         if let Some(position) = position {
             progress.position = position;
-        } else {
+        }
+        if is_discarded {
             progress.leader_bounds = None;
         }
     }

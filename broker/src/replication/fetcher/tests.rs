@@ -109,6 +109,19 @@ fn appends_fetched_records_and_advances_the_offset() {
 }
 
 #[test]
+fn the_high_watermark_of_a_stale_append_is_fetched_again() {
+    let mut fetcher = fetcher(1);
+    expect_fetch(fetcher.step(Millis(0)));
+    let mut commands = fetcher.on_fetch_response(response(5, vec![data(0, b"batch")]), Millis(1));
+    commands[0].is_stale = true;
+    fetcher.complete_command(&commands[0], Some(at(15)), Millis(2));
+
+    let next = expect_fetch(fetcher.step(Millis(2)));
+    assert_eq!((next.session_epoch, offsets(&next)), (0, vec![(0, 15)]));
+    assert_eq!(fetcher.on_fetch_response(response(6, vec![data(0, b"")]), Millis(3)).len(), 1);
+}
+
+#[test]
 fn a_failed_append_is_retried_after_a_backoff() {
     let mut fetcher = fetcher(2);
     expect_fetch(fetcher.step(Millis(0)));

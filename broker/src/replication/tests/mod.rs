@@ -326,8 +326,15 @@ fn a_stale_command_resumes_fetching_at_the_log_end() {
     let run = |from: i64, last_epoch, action| {
         let key = TopicIdPartition { topic_id: TOPIC, partition: 0 };
         let name = TopicPartition::new("t", 0);
-        let command =
-            LogCommand { key, name, leader_epoch: 0, fetch_offset: Offset(from), last_epoch, action };
+        let command = LogCommand {
+            key,
+            name,
+            leader_epoch: 0,
+            fetch_offset: Offset(from),
+            last_epoch,
+            action,
+            is_stale: false,
+        };
         let (_, position) = execute_commands(&follower.partitions, vec![command], clock::now()).remove(0);
         position.map(|position| position.offset)
     };

@@ -1,6 +1,6 @@
 //! Scans a log directory at startup for partitions, checkpoints and leftover directories.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -24,6 +24,9 @@ pub(in crate::partition) struct DirectoryScan {
     partitions: BTreeMap<TopicPartition, Option<Uuid>>,
     future_dirs: Vec<FutureDir>,
     preserved: Vec<TopicPartition>,
+    /// Future replicas without a recovery point. The last run did not open them, so its clean shutdown does
+    /// not cover them.
+    unrecovered: BTreeSet<TopicPartition>,
 }
 
 /// The directory of a future replica, left by an unfinished move between log directories.
@@ -57,6 +60,10 @@ impl DirectoryScan {
         }
 
         let checkpoints = Checkpoints::read(disk, path);
+        let future_names = future_dirs.iter().map(|future| future.name.clone());
+        let unrecovered =
+            future_names.filter(|name| checkpoints.recovery_point.get(name).is_none()).collect();
+
         Ok(Self {
             directory: Arc::clone(directory),
             checkpoints,
@@ -64,6 +71,7 @@ impl DirectoryScan {
             partitions,
             future_dirs,
             preserved: Vec::new(),
+            unrecovered,
         })
     }
 
@@ -165,7 +173,7 @@ impl DirectoryScan {
         CheckpointedState {
             open_options: LogOpenOptions {
                 restored_range: None,
-                had_clean_shutdown: self.had_clean_shutdown,
+                had_clean_shutdown: self.had_clean_shutdown && !self.unrecovered.contains(name),
                 recovery_point: recovery_point.get(name).unwrap_or_default(),
                 log_start_offset: log_start.get(name).unwrap_or_default(),
                 cleaned_up_to: cleaner.get(name),

@@ -58,6 +58,27 @@ fn a_source_failure_reports_the_actual_directory() {
 }
 
 #[test]
+fn a_clean_shutdown_does_not_cover_a_copy_that_was_never_opened() {
+    let mut fixture = Fixture::new(&[]);
+    (0..30).for_each(|_| assert!(fixture.append()));
+    fixture.move_to(1).unwrap();
+    (0..5).for_each(|_| _ = fixture.step());
+
+    // A power loss damages the copy's first record, and the original's disk is unreadable for one run.
+    fixture.disk.set_failed_dir(Some(&PathBuf::from(fixture.path(0))));
+    fixture.reload();
+    let segment = format!("{}/{}/{:020}.log", fixture.path(1), fixture.names(1)[0], 0);
+    let mut bytes = fs::read(&segment).unwrap();
+    bytes[200..300].fill(0);
+    fs::write(&segment, bytes).unwrap();
+
+    fixture.disk.set_failed_dir(None);
+    fixture.stop_and_start();
+    assert!(fixture.finish(2) && fixture.is_stored_in(1));
+    assert_eq!(fixture.values(), fixture.expected);
+}
+
+#[test]
 fn a_full_target_makes_the_move_wait() {
     let mut fixture = Fixture::new(&[]);
     fixture.append();

@@ -29,6 +29,8 @@ pub struct Checkpoints {
 pub struct Checkpoint {
     file: OffsetCheckpoint,
     written: BTreeMap<(String, i32), Offset>,
+    /// The entries of logs that are not open, which every write repeats.
+    pinned: BTreeMap<(String, i32), Offset>,
 }
 
 impl Checkpoint {
@@ -40,7 +42,7 @@ impl Checkpoint {
                  it will be rewritten, and log recovery may take longer");
             BTreeMap::new()
         });
-        Self { file, written }
+        Self { file, written, pinned: BTreeMap::new() }
     }
 
     pub(in crate::partition) fn get(&self, name: &TopicPartition) -> Option<Offset> {
@@ -50,8 +52,12 @@ impl Checkpoint {
     /// Writes `offsets` unless the file already contains them.
     pub(in crate::partition) fn write(
         &mut self,
-        offsets: BTreeMap<(String, i32), Offset>,
+        mut offsets: BTreeMap<(String, i32), Offset>,
     ) -> Result<(), LogError> {
+        for (key, offset) in &self.pinned {
+            offsets.entry(key.clone()).or_insert(*offset);
+        }
+
         if offsets != self.written {
             self.file.write(&offsets)?;
             self.written = offsets;
@@ -69,6 +75,22 @@ impl Checkpoints {
             log_start: read(LOG_START),
             high_watermark: read(HIGH_WATERMARK),
             cleaner: read(CLEANER_OFFSET),
+        }
+    }
+
+    /// Keeps the entries of a log that stays closed until the next start.
+    pub(in crate::partition) fn pin(&mut self, name: &TopicPartition) {
+        for file in [&mut self.recovery_point, &mut self.log_start, &mut self.high_watermark] {
+            if let Some(offset) = file.get(name) {
+                file.pinned.insert((name.topic.to_string(), name.partition), offset);
+            }
+        }
+    }
+
+    /// Lets the next writes drop the entries of `name`.
+    pub(in crate::partition) fn unpin(&mut self, name: &TopicPartition) {
+        for file in [&mut self.recovery_point, &mut self.log_start, &mut self.high_watermark] {
+            file.pinned.remove(&(name.topic.to_string(), name.partition));
         }
     }
 

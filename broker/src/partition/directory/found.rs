@@ -24,9 +24,9 @@ pub(in crate::partition) struct DirectoryScan {
     partitions: BTreeMap<TopicPartition, Option<Uuid>>,
     future_dirs: Vec<FutureDir>,
     preserved: Vec<TopicPartition>,
-    /// Future replicas without a recovery point. The last run did not open them, so its clean shutdown does
-    /// not cover them.
-    unrecovered: BTreeSet<TopicPartition>,
+    /// Partitions with a future replica. The last run may not have opened it, so a clean shutdown does not
+    /// cover it.
+    needs_recovery: BTreeSet<TopicPartition>,
 }
 
 /// The directory of a future replica, left by an unfinished move between log directories.
@@ -60,10 +60,7 @@ impl DirectoryScan {
         }
 
         let checkpoints = Checkpoints::read(disk, path);
-        let future_names = future_dirs.iter().map(|future| future.name.clone());
-        let unrecovered =
-            future_names.filter(|name| checkpoints.recovery_point.get(name).is_none()).collect();
-
+        let needs_recovery = future_dirs.iter().map(|future| future.name.clone()).collect();
         Ok(Self {
             directory: Arc::clone(directory),
             checkpoints,
@@ -71,7 +68,7 @@ impl DirectoryScan {
             partitions,
             future_dirs,
             preserved: Vec::new(),
-            unrecovered,
+            needs_recovery,
         })
     }
 
@@ -106,12 +103,13 @@ impl DirectoryScan {
         self.future_dirs.iter().any(|future| future.name == *name && future.topic_id == Some(topic_id))
     }
 
-    /// Keeps the partition's future replicas from being renamed as strays.
+    /// Keeps the partition's future replicas from being renamed as strays, and keeps their checkpoints.
     pub(in crate::partition) fn preserve_future_dirs(&mut self, name: &TopicPartition) {
         let before = self.future_dirs.len();
         self.future_dirs.retain(|future| future.name != *name);
         if self.future_dirs.len() < before {
             self.preserved.push(name.clone());
+            self.checkpoints.pin(name);
         }
     }
 
@@ -173,7 +171,7 @@ impl DirectoryScan {
         CheckpointedState {
             open_options: LogOpenOptions {
                 restored_range: None,
-                had_clean_shutdown: self.had_clean_shutdown && !self.unrecovered.contains(name),
+                had_clean_shutdown: self.had_clean_shutdown && !self.needs_recovery.contains(name),
                 recovery_point: recovery_point.get(name).unwrap_or_default(),
                 log_start_offset: log_start.get(name).unwrap_or_default(),
                 cleaned_up_to: cleaner.get(name),

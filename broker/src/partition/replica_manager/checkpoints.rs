@@ -306,6 +306,10 @@ impl ReplicaManager {
             return true;
         }
 
+        if let Some(mut files) = self.checkpoints.lock(directory) {
+            files.unpin(name);
+        }
+
         let result: Result<(), _> =
             CheckpointKind::ALL.map(|kind| self.checkpoint_in(directory, kind)).into_iter().collect();
         if !has_entry() {

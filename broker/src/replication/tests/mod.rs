@@ -335,7 +335,9 @@ fn a_stale_command_resumes_fetching_at_the_log_end() {
             action,
             is_stale: false,
         };
-        let (_, position) = execute_commands(&follower.partitions, vec![command], clock::now()).remove(0);
+        let end = follower.partitions.get(&command.name).unwrap().log_end_offset();
+        let (done, position) = execute_commands(&follower.partitions, vec![command], clock::now()).remove(0);
+        assert!(done.is_stale || end == Offset(from));
         position.map(|position| position.offset)
     };
     let append = |from: i64, records: usize| {

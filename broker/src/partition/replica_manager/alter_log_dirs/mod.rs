@@ -286,6 +286,8 @@ impl Moves {
 
         // The original's cleaner offset from the start of the move is no longer known.
         let moving = Move::new(Arc::clone(partition), target, *copy, None, is_confirmed);
+        // The last run may have ended between a truncation of the copy and its checkpoint.
+        moving.state.lock().needs_checkpoint = true;
         self.all.lock().insert(partition.name().clone(), moving);
     }
 

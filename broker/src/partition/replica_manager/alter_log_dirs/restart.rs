@@ -1,9 +1,10 @@
 //! Recovers interrupted log directory moves at startup. A scan may find a partition's original log, its copy
 //! (Kafka's future replica), or both.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_log::checkpoint::CleanShutdown;
 use ottla_log::{Log, LogConfig, LogError, TimestampMs};
 use ottla_wire::Uuid;
 use tracing::{error, info, warn};
@@ -83,9 +84,19 @@ pub(in crate::partition::replica_manager) fn take_resumable_copy(
     };
 
     for (_, copy) in others.into_iter().chain(copies) {
-        partition_dir::remove(&**copy.directory.disk(), &copy.path);
+        discard_copy(&copy.directory, &copy.path);
     }
     best
+}
+
+/// Deletes a copy. It is renamed first if possible, so that a crash leaves no part of it to be resumed.
+fn discard_copy(directory: &LogDirectory, path: &Path) {
+    let disk = directory.disk();
+    let deleted = partition_dir::deleted_path(path, &partition_dir::unique_suffix());
+    let is_renamed = disk.rename(path, &deleted).is_ok();
+    directory.sync_entries();
+
+    partition_dir::remove(&**disk, if is_renamed { &deleted } else { path });
 }
 
 impl DirectoryScan {
@@ -95,7 +106,11 @@ impl DirectoryScan {
         let disk = self.directory.disk();
         let to = self.directory.path().join(name.to_string());
 
-        match disk.rename(&from, &to).and_then(|()| disk.sync_dir(self.directory.path())) {
+        // If this start is interrupted, the next one must still recover the log.
+        let unmarked = CleanShutdown::remove(&**disk, self.directory.path()).map_err(std::io::Error::other);
+        let renamed = unmarked.and_then(|()| disk.rename(&from, &to));
+
+        match renamed.and_then(|()| disk.sync_dir(self.directory.path())) {
             Ok(()) => {
                 info!(partition = %name, directory = %self.directory.path().display(), "completed an interrupted log directory move");
                 true
@@ -114,7 +129,7 @@ impl DirectoryScan {
 }
 
 impl ResumableCopy {
-    /// Opens the copy. On failure, logs a full disk or takes the directory offline, and returns `None`.
+    /// Opens the copy. A full disk cancels the move, and any other failure takes the directory offline.
     pub(in crate::partition::replica_manager) fn open(
         self,
         name: &TopicPartition,
@@ -127,11 +142,14 @@ impl ResumableCopy {
             return None;
         }
 
-        match partition_dir::open_at(&directory, path, topic_id, config, checkpointed.open_options, now) {
+        let options = checkpointed.open_options;
+        match partition_dir::open_at(&directory, path.clone(), topic_id, config, options, now) {
             Ok(log) => Some((directory, Box::new(log))),
             Err(error @ LogError::NoSpace { .. }) => {
                 warn!(partition = %name, %error, "failed to resume log directory move: the disk is full. \
-                     Free space or expand the disk");
+                     Free space or expand the disk, and start the move again");
+                // The next move's copy would otherwise share its checkpoints with this one.
+                discard_copy(&directory, &path);
                 None
             }
             Err(error) => {

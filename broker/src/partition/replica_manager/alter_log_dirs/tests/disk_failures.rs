@@ -1,5 +1,7 @@
 //! Moves from or to a disk that fails, fills up or is replaced.
 
+use ottla_log::checkpoint::{CleanShutdown, RECOVERY_POINT};
+
 use super::*;
 
 #[test]
@@ -75,6 +77,30 @@ fn a_clean_shutdown_does_not_cover_a_copy_that_was_never_opened() {
     fixture.disk.set_failed_dir(None);
     fixture.stop_and_start();
     assert!(fixture.finish(2) && fixture.is_stored_in(1));
+    assert_eq!(fixture.values(), fixture.expected);
+}
+
+#[test]
+fn an_unopened_copy_keeps_its_recovery_point_and_is_promoted_as_unclean() {
+    let mut fixture = Fixture::new(&[]);
+    (0..30).for_each(|_| assert!(fixture.append()));
+    fixture.move_to(1).unwrap();
+    (0..5).for_each(|_| _ = fixture.step());
+    fixture.confirm_assignments();
+    fixture.partitions.close(1, 1, NOW);
+
+    fixture.disk.set_failed_dir(Some(&PathBuf::from(fixture.path(0))));
+    fixture.reload();
+    fixture.partitions.close(1, 1, NOW);
+    let target = PathBuf::from(fixture.path(1));
+    assert_eq!(fs::read_to_string(target.join(RECOVERY_POINT)).unwrap(), "0\n1\nt 0 30\n");
+    assert!(CleanShutdown::read(&fixture.disk, &target).unwrap().is_some());
+
+    fixture.disk.set_failed_dir(None);
+    fs::remove_dir_all(format!("{}/t-0", fixture.path(0))).unwrap();
+    fixture.reload();
+    assert!(CleanShutdown::read(&fixture.disk, &target).unwrap().is_none());
+    assert!(fixture.is_stored_in(1));
     assert_eq!(fixture.values(), fixture.expected);
 }
 

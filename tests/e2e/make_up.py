@@ -10,6 +10,7 @@ import try_it
 # This variable carries the results of the commands to test_readme.py, which may run in another process.
 RESULTS = "OTTLA_README_RESULTS"
 DEMO_PORTS = range(kube.NODE_PORT, kube.NODE_PORT + 4)
+SERVICE_SUBNET = "10.96.0.0/16"  # kind's default
 
 
 def create_cluster(environment: dict[str, str]) -> None:
@@ -26,6 +27,15 @@ def create_cluster(environment: dict[str, str]) -> None:
     os.environ[RESULTS] = json.dumps([it | {"output": it["output"][-8000:]} for it in results])
 
     remove_kafka("default")
+    drop_traffic_to_deleted_services()
+
+
+def drop_traffic_to_deleted_services() -> None:
+    """Clients cache the address of a removed broker. kube-proxy no longer translates it, so their packets would leave
+    the kind network, where another host may answer."""
+    rule = f"POSTROUTING -d {SERVICE_SUBNET} -j DROP"
+    for node in kube.run("kind", "get", "nodes", "--name", kube.CLUSTER).split():
+        kube.run("docker", "exec", node, "sh", "-c", f"iptables -w -t mangle -C {rule} || iptables -w -t mangle -A {rule}")
 
 
 def free_node_ports() -> None:

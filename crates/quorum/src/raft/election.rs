@@ -1,6 +1,8 @@
 //! Elections: pre-votes, votes, and the unattached, prospective, candidate and resigned roles. A ballot is
 //! one round of voting or pre-voting.
 
+use std::cmp::Reverse;
+
 use ottla_wire::ErrorCode;
 
 use super::message::{BeginEpoch, EndEpoch, Fetch, Leader, ReplyBody, Request, RequestToken, Vote};
@@ -44,8 +46,18 @@ impl Raft {
         let granted = self.would_grant(vote, is_up_to_date);
         if granted && !vote.pre_vote {
             self.grant_vote(vote.replica, now);
+        } else if granted && self.should_yield_to(vote, log) {
+            self.end_pre_vote(now);
         }
         self.reply(token, ErrorCode::None, ReplyBody::Vote { granted });
+    }
+
+    /// The followers of an unresponsive leader time out together. If they all became candidates, the vote
+    /// would split. So only the one with the most recent log, and then the lowest ID, continues its pre-vote.
+    fn should_yield_to(&self, pre_vote: &Vote, log: &dyn LogView) -> bool {
+        let remote = (pre_vote.last_epoch, pre_vote.end_offset, Reverse(pre_vote.replica.id));
+        let local = (log.last_epoch(), log.end_offset(), Reverse(self.config.local.id));
+        matches!(self.role, Role::Prospective(_)) && self.voters.contains(pre_vote.replica) && remote > local
     }
 
     fn would_grant(&self, vote: &Vote, is_up_to_date: bool) -> bool {
@@ -219,18 +231,21 @@ impl Raft {
         let Role::Prospective(ballot) = &self.role else { return false };
         if now >= ballot.deadline {
             self.failed_elections = self.failed_elections.saturating_add(1);
-            // The other voters may still reach the leader, so try to follow it again.
-            match self.leader.clone() {
-                Some(leader) if self.endpoint_of(&leader).is_some() => {
-                    self.role = Role::Follower(self.follower_state(now));
-                }
-                _ => self.role = self.unattached(now),
-            }
+            self.end_pre_vote(now);
             return true;
         }
 
         self.request_votes(true, now, log);
         false
+    }
+
+    /// The other voters may still reach the leader, so this node tries to follow it again.
+    fn end_pre_vote(&mut self, now: i64) {
+        self.role = if self.cannot_reach_leader() {
+            self.unattached(now)
+        } else {
+            Role::Follower(self.follower_state(now))
+        };
     }
 
     fn become_candidate(&mut self, now: i64) {

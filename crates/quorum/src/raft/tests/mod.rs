@@ -365,6 +365,25 @@ fn a_follower_with_a_live_leader_rejects_pre_votes() {
 }
 
 #[test]
+fn a_prospective_node_yields_only_to_a_voter_with_a_longer_log_or_a_lower_id() {
+    let log = FakeLog::new(&[(4, 0)], 10);
+    let now = 2 * ELECTION_MS;
+
+    for (from, end_offset, yields) in
+        [(1, 10, true), (3, 11, true), (3, 10, false), (1, 9, false), (7, 11, false)]
+    {
+        let mut raft = raft_at_epoch_4(2, &[1, 2, 3]);
+        let pre_votes = raft.handle(Event::Tick, now, &log);
+
+        let commands = deliver(&mut raft, vote(from, 2, 4, (4, end_offset), true), now, &log);
+        assert_eq!(granted(&commands), end_offset >= 10);
+
+        grant_votes(&mut raft, &pre_votes, &[1, 3], now, &log);
+        assert_eq!(raft.epoch(), if yields { 4 } else { 5 }, "node {from} at offset {end_offset}");
+    }
+}
+
+#[test]
 fn a_commit_requires_a_flushed_majority_in_the_current_epoch() {
     let mut log = FakeLog::new(&[(4, 0)], 10);
     let mut raft = leader(&[1, 2, 3], &mut log);

@@ -77,6 +77,22 @@ impl Simulation {
         self.nodes.iter().any(|node| node.raft.is_active_leader())
     }
 
+    /// Stalls the leader forever. Returns the time and the number of epochs that the others need to replace it.
+    fn fail_over(&mut self) -> (i64, i32) {
+        let leader = self.nodes.iter_mut().find(|node| node.raft.is_active_leader()).expect("a leader");
+        (leader.is_running, leader.period_end) = (false, FOREVER_MS);
+        let (start, old_epoch) = (self.now, leader.raft.epoch());
+
+        while self.now < TIME_LIMIT_MS {
+            self.tick();
+            let is_successor = |node: &&Node| node.raft.is_active_leader() && node.raft.epoch() > old_epoch;
+            if let Some(successor) = self.nodes.iter().find(is_successor) {
+                return (self.now - start, successor.raft.epoch() - old_epoch);
+            }
+        }
+        panic!("no successor was elected");
+    }
+
     fn tick(&mut self) {
         self.now += 1;
         for index in 0..self.nodes.len() {
@@ -215,6 +231,19 @@ fn slowest_election(max_stall_ms: [i64; 3]) -> i64 {
 fn elections_are_fast_without_stalls() {
     assert!(slowest_election([1; 3]) < 4_000);
     assert!(slowest_election([1, 1, FOREVER_MS]) < 5_000);
+}
+
+#[test]
+fn a_paused_leader_is_replaced_without_a_split_vote() {
+    for seed in 0..200 {
+        let mut simulation = Simulation::new(seed, [1; 3]);
+        simulation.run_until_elected();
+        (0..1_200).for_each(|_| simulation.tick());
+
+        let (elapsed_ms, epochs) = simulation.fail_over();
+        assert_eq!(epochs, 1, "seed {seed}");
+        assert!(elapsed_ms < Timeouts::default().fetch_ms + 100, "seed {seed}: {elapsed_ms} ms");
+    }
 }
 
 #[test]

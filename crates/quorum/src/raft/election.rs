@@ -1,7 +1,7 @@
 //! Elections: pre-votes, votes, and the unattached, prospective, candidate and resigned roles. A ballot is
 //! one round of voting or pre-voting.
 
-use std::cmp::Reverse;
+use std::cmp::Ordering;
 
 use ottla_wire::ErrorCode;
 
@@ -44,20 +44,31 @@ impl Raft {
 
         let is_up_to_date = (vote.last_epoch, vote.end_offset) >= (log.last_epoch(), log.end_offset());
         let granted = self.would_grant(vote, is_up_to_date);
-        if granted && !vote.pre_vote {
+        if vote.pre_vote {
+            self.resolve_concurrent_pre_votes(vote, now, log);
+        } else if granted {
             self.grant_vote(vote.replica, now);
-        } else if granted && self.should_yield_to(vote, log) {
-            self.end_pre_vote(now);
         }
         self.reply(token, ErrorCode::None, ReplyBody::Vote { granted });
     }
 
     /// The followers of an unresponsive leader time out together. If they all became candidates, the vote
-    /// would split. So only the one with the most recent log, and then the lowest ID, continues its pre-vote.
-    fn should_yield_to(&self, pre_vote: &Vote, log: &dyn LogView) -> bool {
-        let remote = (pre_vote.last_epoch, pre_vote.end_offset, Reverse(pre_vote.replica.id));
-        let local = (log.last_epoch(), log.end_offset(), Reverse(self.config.local.id));
-        matches!(self.role, Role::Prospective(_)) && self.voters.contains(pre_vote.replica) && remote > local
+    /// would split. So, unlike in Kafka, a node yields to a more recent log, and then to a lower ID.
+    fn resolve_concurrent_pre_votes(&mut self, other: &Vote, now: i64, log: &dyn LogView) {
+        let Role::Prospective(ballot) = &mut self.role else { return };
+        if !self.voters.contains(other.replica) {
+            return;
+        }
+
+        match (other.last_epoch, other.end_offset).cmp(&(log.last_epoch(), log.end_offset())) {
+            Ordering::Greater => self.end_pre_vote(now),
+            Ordering::Equal if other.replica.id < self.config.local.id => self.end_pre_vote(now),
+            Ordering::Equal => {}
+            // The sender may have rejected this node while it still had a leader, so ask it again.
+            Ordering::Less => {
+                ballot.rejected.remove(&other.replica.id);
+            }
+        }
     }
 
     fn would_grant(&self, vote: &Vote, is_up_to_date: bool) -> bool {

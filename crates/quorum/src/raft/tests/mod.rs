@@ -384,6 +384,24 @@ fn a_prospective_node_yields_only_to_a_voter_with_a_longer_log_or_a_lower_id() {
 }
 
 #[test]
+fn a_rejected_pre_vote_is_repeated_once_the_lagging_voter_loses_the_leader_too() {
+    let log = FakeLog::new(&[(4, 0)], 10);
+    let now = 2 * ELECTION_MS;
+    let mut raft = raft_at_epoch_4(1, &[1, 2, 3]);
+    let (from, correlation, _) = sent_requests(&raft.handle(Event::Tick, now, &log)).remove(0);
+
+    let body = ResponseBody::Vote { granted: false };
+    let response = Response { error: ErrorCode::None, epoch: 4, leader: None, body };
+    assert_eq!(raft.handle(Event::Response { from, correlation, response }, now, &log), []);
+
+    let commands = deliver(&mut raft, vote(from, 1, 4, (4, 9), true), now, &log);
+    assert!(!granted(&commands));
+
+    grant_votes(&mut raft, &commands, &[from], now, &log);
+    assert!(matches!(raft.role(), Role::Candidate(_)));
+}
+
+#[test]
 fn a_commit_requires_a_flushed_majority_in_the_current_epoch() {
     let mut log = FakeLog::new(&[(4, 0)], 10);
     let mut raft = leader(&[1, 2, 3], &mut log);

@@ -342,8 +342,11 @@ impl Partition {
         let was_above = self.bounds.truncate(log.local_start_offset(), log.end_offset());
         drop(role);
 
-        if let Some(before) = was_above {
-            self.context.due_work.mark_high_watermarks_dirty();
+        let Some(before) = was_above else { return };
+        self.context.due_work.mark_high_watermarks_dirty();
+
+        // The bounds still have the former log start offset. A log without committed records has lost none.
+        if before > self.bounds.log_start() {
             let now = log.end_offset();
             warn!(partition = %self.name(), %before, %now, "log truncation lowered the high watermark: \
                  this replica dropped committed records that the leader does not have, as after an \

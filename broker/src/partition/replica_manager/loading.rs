@@ -98,7 +98,10 @@ impl ReplicaManager {
 
         let per_directory = usize::try_from(effective_config.log.recovery_threads).unwrap_or(1).max(1);
         let threads = if context.is_single_threaded { 1 } else { per_directory * directories.len() };
+        let moving =
+            jobs.iter().filter(|job| job.future_replica.is_some()).map(|job| job.name.clone()).collect();
         let (opened, lacks_space) = open_all(jobs, threads, &context, now)?;
+        pin_unopened_future_replicas(&mut scans, moving, &opened);
 
         let partitions = Self::from_scans(context, config, directories, scans);
         if lacks_space {
@@ -263,6 +266,24 @@ fn open_all(
         }
     }
     Ok((opened, lacks_space))
+}
+
+/// A future replica stays closed if its source directory fails during loading. It still needs its checkpoint
+/// entries, because a later start may promote it.
+fn pin_unopened_future_replicas(
+    scans: &mut [DirectoryScan],
+    mut moving: BTreeSet<TopicPartition>,
+    opened: &[OpenedPartition],
+) {
+    for (partition, _) in opened {
+        moving.remove(partition.name());
+    }
+
+    for scan in scans {
+        for name in &moving {
+            scan.checkpoints.pin(name);
+        }
+    }
 }
 
 impl LoadJob {

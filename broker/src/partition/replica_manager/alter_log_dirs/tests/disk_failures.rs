@@ -82,6 +82,16 @@ fn a_clean_shutdown_does_not_cover_a_copy_that_was_never_opened() {
 
 #[test]
 fn an_unopened_copy_keeps_its_recovery_point_and_is_promoted_as_unclean() {
+    assert_copy_survives_unreadable_source("");
+}
+
+#[test]
+fn a_copy_keeps_its_recovery_point_if_the_source_fails_after_the_scan() {
+    assert_copy_survives_unreadable_source("t-0/00000000000000000000.log");
+}
+
+/// `unreadable` is a path within the source directory.
+fn assert_copy_survives_unreadable_source(unreadable: &str) {
     let mut fixture = Fixture::new(&[]);
     (0..30).for_each(|_| assert!(fixture.append()));
     fixture.move_to(1).unwrap();
@@ -89,8 +99,9 @@ fn an_unopened_copy_keeps_its_recovery_point_and_is_promoted_as_unclean() {
     fixture.confirm_assignments();
     fixture.partitions.close(1, 1, NOW);
 
-    fixture.disk.set_failed_dir(Some(&PathBuf::from(fixture.path(0))));
+    fixture.disk.set_failed_dir(Some(&PathBuf::from(fixture.path(0)).join(unreadable)));
     fixture.reload();
+    assert!(fixture.partitions.directories()[0].is_offline());
     fixture.partitions.close(1, 1, NOW);
     let target = PathBuf::from(fixture.path(1));
     assert_eq!(fs::read_to_string(target.join(RECOVERY_POINT)).unwrap(), "0\n1\nt 0 30\n");

@@ -77,7 +77,7 @@ impl Simulation {
         self.nodes.iter().any(|node| node.raft.is_active_leader())
     }
 
-    /// Stalls the leader forever. Returns the time and the number of epochs that the others need to replace it.
+    /// Stalls the leader forever. Returns the time and the number of epochs until it is replaced.
     fn fail_over(&mut self) -> (i64, i32) {
         let leader = self.nodes.iter_mut().find(|node| node.raft.is_active_leader()).expect("a leader");
         (leader.is_running, leader.period_end) = (false, FOREVER_MS);

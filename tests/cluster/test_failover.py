@@ -96,6 +96,9 @@ def one_round(cluster: Cluster, home, case: Case) -> dict[str, list[float]]:
     cluster.lead("t", dict.fromkeys(range(PARTITIONS), lost))
     if not cluster.describe("beside"):
         cluster.create("beside", [[id, *(other for other in cluster.brokers if other != id)] for id in cluster.brokers])
+    # Earlier rounds can leave one broker as the leader of all these partitions.
+    cluster.until_whole("beside")
+    cluster.lead("beside", dict(enumerate(cluster.brokers)))
     clients = [
         Librdkafka(cluster, "t", PARTITIONS, home, case.timeout_ms, beside="beside"),
         Java(cluster, "t", PARTITIONS, home, case.timeout_ms),

@@ -41,6 +41,17 @@ def test_ids_are_left_to_openshift_and_to_whoever_is_said_to_give_them():
         assert pod["securityContext"]["runAsNonRoot"] and variables["OTTLA_POD_IDS"] == by
 
 
+def test_only_the_rule_that_older_kubernetes_rejects_is_omitted_from_the_crds():
+    new, old = (of_kind("CustomResourceDefinition", f"--kube-version={version}") for version in ("1.34.0-eks", "1.33.4"))
+
+    (cluster,) = (crd["spec"] for crd in new if crd["spec"]["names"]["kind"] == "KafkaCluster")
+    spec = cluster["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
+    for parent in (spec, spec["properties"]["nodePools"]["items"]):
+        (rule,) = parent["properties"]["resources"].pop("x-kubernetes-validations")
+        assert "must not exceed its limit" in rule["message"]
+    assert old == new
+
+
 def test_an_installation_can_insist_on_authentication():
     wanted = [operator(*options)[1]["OTTLA_REQUIRE_AUTHENTICATION"] for options in ((), ("--set=requireAuthentication=true",))]
     assert wanted == ["false", "true"]

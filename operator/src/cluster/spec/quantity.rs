@@ -1,10 +1,20 @@
-//! Parses Kubernetes quantities as byte sizes.
+//! Parses Kubernetes quantities.
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 /// Converts a quantity such as `1.5Gi`, `2G`, `1e9` or `1500m` to bytes, rounding up. Returns `None` if it is
 /// invalid or does not fit into an `i64`.
 pub fn bytes(quantity: &Quantity) -> Option<u64> {
+    u64::try_from(scaled(quantity, 1)?).ok().filter(|v| i64::try_from(*v).is_ok())
+}
+
+/// Whether `amount` is above `limit`, in thousandths like a pod's resources. `false` if either is invalid.
+pub fn exceeds(amount: &Quantity, limit: &Quantity) -> bool {
+    scaled(amount, 1000).zip(scaled(limit, 1000)).is_some_and(|(amount, limit)| amount > limit)
+}
+
+/// The quantity times `factor`, rounded up.
+fn scaled(quantity: &Quantity, factor: u128) -> Option<u128> {
     let text = quantity.0.trim();
     let split = text.find(|c: char| !(c.is_ascii_digit() || c == '.')).unwrap_or(text.len());
     let (digits, suffix) = text.split_at_checked(split)?;
@@ -16,8 +26,7 @@ pub fn bytes(quantity: &Quantity) -> Option<u64> {
     let (multiplier, divisor) = scale(suffix)?;
     let ten = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
     let mantissa: u128 = format!("{whole}{fraction}").parse().ok()?;
-    let value = mantissa.checked_mul(multiplier)?.div_ceil(ten.checked_mul(divisor)?);
-    u64::try_from(value).ok().filter(|v| i64::try_from(*v).is_ok())
+    Some(mantissa.checked_mul(multiplier)?.checked_mul(factor)?.div_ceil(ten.checked_mul(divisor)?))
 }
 
 /// Multiplier and divisor of a suffix.

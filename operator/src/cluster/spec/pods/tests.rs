@@ -121,6 +121,21 @@ fn rejects_an_invalid_quantity() {
 }
 
 #[test]
+fn rejects_a_request_above_its_limit() {
+    let error = |request: &str, limit: &str| {
+        let resources = json!({"requests": {"cpu": request}, "limits": {"cpu": limit}});
+        let resource = cluster(|s| s["resources"] = resources);
+        validated(&resource, &Observed::default()).err().map(|error| error.to_string())
+    };
+
+    assert_eq!(error("500m", "0.5"), None);
+    assert_eq!(error("900m", "1"), None);
+
+    let message = error("501m", "0.5").unwrap();
+    assert!(message.starts_with("spec.resources.requests[cpu]: a request must not exceed"), "{message}");
+}
+
+#[test]
 fn the_spec_digest_covers_pod_settings_but_not_service_or_pvc_metadata() {
     let request = |change: &dyn Fn(&mut Value)| {
         validated(&cluster(change), &Observed::default()).unwrap().nodes[0].spec_digest.clone()

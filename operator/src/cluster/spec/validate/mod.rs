@@ -383,7 +383,22 @@ fn resources(cluster: &KafkaCluster, pool: &NodePool) -> Result<Option<Resources
         return Err(invalid_field(format!("{field}.{part}[{name}]"), reason));
     }
 
+    if let Some(resources) = configured {
+        check_requests_within_limits(&field, resources)?;
+    }
     Ok(configured.cloned())
+}
+
+/// The CRD has this rule too, but only from Kubernetes 1.34.
+fn check_requests_within_limits(field: &str, resources: &Resources) -> Result<(), Invalid> {
+    for (name, request) in &resources.requests {
+        if let Some(limit) = resources.limits.get(name).filter(|limit| quantity::exceeds(request, limit)) {
+            let reason =
+                format!("a request must not exceed its limit; lower it to {} or raise the limit", limit.0);
+            return Err(invalid_field(format!("{field}.requests[{name}]"), reason));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

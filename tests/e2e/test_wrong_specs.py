@@ -11,6 +11,7 @@ pytestmark = pytest.mark.fast
 TABLE = json.loads((kube.ROOT / "tests/wrong-specs.json").read_text())
 REFUSED = [row for row in TABLE["rows"] if "refused" in row]
 TOLD = [row for row in TABLE["rows"] if "refused" not in row]
+ABOVE_LIMIT = "a request must not exceed its limit"
 
 
 def changed(row):
@@ -45,6 +46,9 @@ def before():
 @pytest.mark.warns("NoListener")  # the table's user has a password, and its cluster no listener that asks for one
 @pytest.mark.parametrize("row", REFUSED, ids=[row["name"] for row in REFUSED])
 def test_refused_at_admission(row, request):
+    if row["refused"] == ABOVE_LIMIT and int(kube.api().read("/version")["minor"]) < 34:
+        pytest.skip("before Kubernetes 1.34, the operator checks this instead of the CRD")
+
     if row.get("change"):
         request.getfixturevalue("before")
         kube.apply(changed({"kind": row.get("kind", "base"), "set": {}}))

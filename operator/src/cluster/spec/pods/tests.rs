@@ -136,6 +136,25 @@ fn rejects_a_request_above_its_limit() {
 }
 
 #[test]
+fn rejects_a_request_above_its_limit_that_no_node_uses() {
+    let above = json!({"requests": {"cpu": "2"}, "limits": {"cpu": "1"}});
+    let overridden = cluster(|s| {
+        s["resources"] = above.clone();
+        s["nodePools"][0]["resources"] = json!({"requests": {"cpu": "1"}});
+    });
+    let with_empty_pool = cluster(|s| {
+        let pool = json!({"name": "extra", "roles": ["broker"], "replicas": 0, "resources": above,
+            "storage": s["nodePools"][0]["storage"]});
+        s["nodePools"].as_array_mut().unwrap().push(pool);
+    });
+
+    for (resource, field) in [(overridden, "spec"), (with_empty_pool, "spec.nodePools[extra]")] {
+        let message = validated(&resource, &Observed::default()).unwrap_err().to_string();
+        assert!(message.starts_with(&format!("{field}.resources.requests[cpu]: a request")), "{message}");
+    }
+}
+
+#[test]
 fn the_spec_digest_covers_pod_settings_but_not_service_or_pvc_metadata() {
     let request = |change: &dyn Fn(&mut Value)| {
         validated(&cluster(change), &Observed::default()).unwrap().nodes[0].spec_digest.clone()

@@ -40,6 +40,7 @@ pub fn validate(
 
     let config = render_config("spec.config", &cluster.spec.config)?;
     check_listeners(&cluster.spec.listeners)?;
+    check_requests(cluster)?;
     ephemeral::check(cluster, observed)?;
 
     let mut identity = identity::assign(cluster, &observed.pvcs, &ephemeral::known_sets(observed), new_uuid)?;
@@ -383,13 +384,24 @@ fn resources(cluster: &KafkaCluster, pool: &NodePool) -> Result<Option<Resources
         return Err(invalid_field(format!("{field}.{part}[{name}]"), reason));
     }
 
-    if let Some(resources) = configured {
-        check_requests_within_limits(&field, resources)?;
-    }
     Ok(configured.cloned())
 }
 
-/// The CRD has this rule too, but only from Kubernetes 1.34.
+/// The CRD has this rule too, but only from Kubernetes 1.34. Like the CRD, this checks resources that no node
+/// uses, so that an accepted spec can be restored on any version.
+fn check_requests(cluster: &KafkaCluster) -> Result<(), Invalid> {
+    if let Some(resources) = &cluster.spec.resources {
+        check_requests_within_limits("spec.resources", resources)?;
+    }
+
+    for pool in &cluster.spec.node_pools {
+        if let Some(resources) = &pool.resources {
+            check_requests_within_limits(&format!("spec.nodePools[{}].resources", pool.name), resources)?;
+        }
+    }
+    Ok(())
+}
+
 fn check_requests_within_limits(field: &str, resources: &Resources) -> Result<(), Invalid> {
     for (name, request) in &resources.requests {
         if let Some(limit) = resources.limits.get(name).filter(|limit| quantity::exceeds(request, limit)) {

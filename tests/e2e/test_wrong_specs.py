@@ -43,11 +43,16 @@ def before():
         yield
 
 
+def is_left_to_the_operator(row):
+    """The chart omits one rule before Kubernetes 1.34."""
+    return row["refused"] == ABOVE_LIMIT and int(kube.api().read("/version")["minor"]) < 34
+
+
 @pytest.mark.warns("NoListener")  # the table's user has a password, and its cluster no listener that asks for one
 @pytest.mark.parametrize("row", REFUSED, ids=[row["name"] for row in REFUSED])
 def test_refused_at_admission(row, request):
-    if row["refused"] == ABOVE_LIMIT and int(kube.api().read("/version")["minor"]) < 34:
-        pytest.skip("before Kubernetes 1.34, the operator checks this instead of the CRD")
+    if is_left_to_the_operator(row):
+        pytest.skip("test_let_in_and_told checks this row on this Kubernetes version")
 
     if row.get("change"):
         request.getfixturevalue("before")
@@ -75,7 +80,8 @@ def judged(verb, found):
 @pytest.mark.warns("InvalidSpec", "StorageClassNotFound", "ReferenceNotFound", "ClusterNotFound")
 def test_let_in_and_told():
     """All at once: nearly none of them makes a pod."""
-    objects = {f"told-{index}": row for index, row in enumerate(TOLD)}
+    rows = TOLD + [{**row, "told": [row["refused"]]} for row in REFUSED if is_left_to_the_operator(row)]
+    objects = {f"told-{index}": row for index, row in enumerate(rows)}
     for name, row in objects.items():
         found = changed(row)
         found["metadata"]["name"] = name

@@ -42,6 +42,11 @@ impl Raft {
             return self.reply(token, ErrorCode::InvalidVoterKey, ReplyBody::Vote { granted: false });
         }
 
+        // Followers time out together, so another's pre-vote can arrive just before this node's timer fires.
+        if vote.pre_vote {
+            self.check_fetch_timeout(now);
+        }
+
         let is_up_to_date = (vote.last_epoch, vote.end_offset) >= (log.last_epoch(), log.end_offset());
         let granted = self.would_grant(vote, is_up_to_date);
         if vote.pre_vote {

@@ -12,20 +12,30 @@ use crate::voters::{ReplicaKey, Voter};
 const MAX_FETCH_BYTES: i32 = 8 << 20;
 
 impl Raft {
-    pub(super) fn poll_follower(&mut self, now: i64, log: &dyn LogView) -> bool {
+    /// Stops following a leader whose fetch timeout has passed. Returns whether the role changed.
+    pub(super) fn check_fetch_timeout(&mut self, now: i64) -> bool {
         let Role::Follower(state) = &self.role else { return false };
-        let state = *state;
-        if now >= state.fetch_deadline && !state.is_writing {
-            if self.can_start_election() {
-                self.start_election(now);
-            } else {
-                // The leader may have changed, so go back to discovery.
-                self.leader = None;
-                self.role = self.unattached(now);
-            }
+        if now < state.fetch_deadline || state.is_writing {
+            return false;
+        }
+
+        if self.can_start_election() {
+            self.start_election(now);
+        } else {
+            // The leader may have changed, so go back to discovery.
+            self.leader = None;
+            self.role = self.unattached(now);
+        }
+        true
+    }
+
+    pub(super) fn poll_follower(&mut self, now: i64, log: &dyn LogView) -> bool {
+        if self.check_fetch_timeout(now) {
             return true;
         }
 
+        let Role::Follower(state) = &self.role else { return false };
+        let state = *state;
         let Some(to) = self.leader.as_ref().and_then(|leader| self.endpoint_of(leader)) else { return false };
         if state.is_writing || !self.peers.is_ready(to.id, now) {
             return false;

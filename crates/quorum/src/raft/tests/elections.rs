@@ -152,6 +152,24 @@ fn a_follower_with_a_live_leader_rejects_pre_votes() {
 }
 
 #[test]
+fn a_pre_vote_that_arrives_before_an_overdue_timer_is_granted() {
+    let log = FakeLog::new(&[(4, 0)], 10);
+    let (mut raft, commands) = follower(&log);
+    let empty = FetchData::Records { records: Bytes::new(), high_watermark: -1 };
+    respond_to_fetch(&mut raft, &commands, empty, 2, &log);
+
+    let deadline = 2 + Timeouts::default().fetch_ms;
+    assert!(!granted(&deliver(&mut raft, vote(3, 1, 5, (4, 11), true), deadline - 1, &log)));
+
+    let commands = deliver(&mut raft, vote(3, 1, 5, (4, 11), true), deadline, &log);
+    assert!(granted(&commands));
+    assert!(
+        !sent_requests(&commands).iter().any(|(_, _, request)| matches!(request, Request::Vote(_))),
+        "it yields to the longer log: {commands:?}"
+    );
+}
+
+#[test]
 fn a_prospective_node_yields_only_to_a_voter_with_a_longer_log_or_a_lower_id() {
     let log = FakeLog::new(&[(4, 0)], 10);
     let now = 2 * ELECTION_MS;

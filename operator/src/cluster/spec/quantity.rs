@@ -8,9 +8,10 @@ pub fn bytes(quantity: &Quantity) -> Option<u64> {
     u64::try_from(scaled(quantity, 1)?).ok().filter(|v| i64::try_from(*v).is_ok())
 }
 
-/// Whether `amount` is above `limit`, in thousandths like a pod's resources. `false` if either is invalid.
+/// Whether `amount` is above `limit`, in billionths like the CRD's rule. `false` if either is invalid.
 pub fn exceeds(amount: &Quantity, limit: &Quantity) -> bool {
-    scaled(amount, 1000).zip(scaled(limit, 1000)).is_some_and(|(amount, limit)| amount > limit)
+    const NANOS: u128 = 1_000_000_000;
+    scaled(amount, NANOS).zip(scaled(limit, NANOS)).is_some_and(|(amount, limit)| amount > limit)
 }
 
 /// The quantity times `factor`, rounded up.

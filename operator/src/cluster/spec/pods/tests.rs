@@ -130,6 +130,7 @@ fn rejects_a_request_above_its_limit() {
 
     assert_eq!(error("500m", "0.5"), None);
     assert_eq!(error("900m", "1"), None);
+    assert!(error("0.1004", "0.1001").is_some());
 
     let message = error("501m", "0.5").unwrap();
     assert!(message.starts_with("spec.resources.requests[cpu]: a request must not exceed"), "{message}");

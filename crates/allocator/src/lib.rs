@@ -10,7 +10,7 @@ use std::{io, thread};
 
 use glibc::MallocParameter;
 
-/// Above the buffer that each zstd batch of the default level needs, which is just over 2 MiB.
+/// Above the 2.5 MiB that decompressing a zstd batch of the default level needs.
 const MMAP_THRESHOLD_BYTES: usize = 3 << 20;
 /// The periodic trim skips the ends of all arenas but the first, so only this threshold limits them.
 const TRIM_THRESHOLD_BYTES: usize = 6 << 20;

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 const MIB: u64 = 1 << 20;
@@ -140,14 +141,22 @@ fn assert_converges(fixture: &mut FakeCluster, seed: u64, is_killed: impl FnMut(
     assert_eq!(after.balance.unwrap().state, "Balanced", "seed {seed}");
 }
 
+/// Unlike the wall clock, it does not depend on what else the machine runs.
+fn thread_cpu_time() -> Duration {
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+    let (_, after_name) = stat.rsplit_once(") ").unwrap();
+    let user_and_system = after_name.split(' ').skip(11).take(2);
+    Duration::from_millis(user_and_system.map(|ticks| ticks.parse::<u64>().unwrap() * 10).sum())
+}
+
 #[test]
 fn thirty_brokers_with_ten_thousand_partitions_converge() {
     let mut fixture = skewed_cluster(30, 500, &mut fastrand::Rng::with_seed(1));
     let timed = |_| {
-        let start = tokio::time::Instant::now();
+        let start = thread_cpu_time();
         let status = status(&fixture);
         assert!(status.disk_spread_percent > 50 && status.traffic_spread_percent > 50, "{status:?}");
-        start.elapsed()
+        thread_cpu_time().saturating_sub(start)
     };
 
     let fastest = (0..3).map(timed).min().unwrap();

@@ -174,6 +174,9 @@ class Node:
     def anonymous_mib(self) -> int:
         return self.status_kib("RssAnon") // 1024
 
+    def minor_page_faults(self) -> int:
+        return int(Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(") ")[2].split()[7])
+
     def status_kib(self, field: str) -> int:
         for line in Path(f"/proc/{self.process.pid}/status").read_text().splitlines():
             if line.startswith(f"{field}:"):

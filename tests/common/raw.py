@@ -26,10 +26,10 @@ def header(api_key: int, version: int, correlation: int = 1) -> bytes:
     return struct.pack(">hhi", api_key, version, correlation) + string("by-hand")
 
 
-def produce_request(topic: str, records: bytes, acks: int = -1, partition: int = 0) -> bytes:
-    """Produce v3."""
+def produce_request(topic: str, records: bytes, acks: int = -1, partition: int = 0, version: int = 3) -> bytes:
+    """Produce v3 to v8, whose requests are the same. zstd needs v7."""
     return (
-        header(0, 3) + string(None) + struct.pack(">hii", acks, 5000, 1) + string(topic)
+        header(0, version) + string(None) + struct.pack(">hii", acks, 5000, 1) + string(topic)
         + struct.pack(">iii", 1, partition, len(records)) + records
     )  # fmt: skip
 

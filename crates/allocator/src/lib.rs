@@ -10,7 +10,7 @@ use std::{io, thread};
 
 use glibc::MallocParameter;
 
-/// Above the 2.5 MiB that decompressing a zstd batch of the default level needs.
+/// Above the buffers of ordinary requests, and below tiering's chunks and the parts of uploads.
 const MMAP_THRESHOLD_BYTES: usize = 3 << 20;
 /// The periodic trim skips the ends of all arenas but the first, so only this threshold limits them.
 const TRIM_THRESHOLD_BYTES: usize = 6 << 20;

@@ -3,22 +3,21 @@
 //! [`reader`] decompresses as a stream, so that a batch can be validated in a few KiB of memory regardless of
 //! its compression ratio.
 
+mod lz4;
+mod pool;
 mod snappy;
 mod streaming;
+mod zstandard;
 
 use crate::config::CompressionLevels;
 use bytes::Bytes;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
-use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
+use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use ottla_wire::batch::BatchError;
 pub use ottla_wire::batch::Compression;
 use std::io::{self, ErrorKind, Read, Write};
 pub(crate) use streaming::StreamingCompressor;
-
-/// Largest zstd window that is accepted (2^27 = 128 MiB, zstd's own default); memory is used only for the
-/// part that is filled.
-const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
 /// Why a body could not be (de)compressed.
 #[derive(Debug, thiserror::Error)]
@@ -59,12 +58,8 @@ pub fn reader<'a>(compression: Compression, body: &'a [u8], max: usize) -> io::R
         Compression::Zstd if body.is_empty() => Box::new(body),
         Compression::Gzip => Box::new(MultiGzDecoder::new(body)),
         Compression::Snappy => Box::new(snappy::Reader::new(body)),
-        Compression::Lz4 => Box::new(FrameDecoder::new(body)),
-        Compression::Zstd => {
-            let mut decoder = zstd::stream::read::Decoder::with_buffer(body)?;
-            decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
-            Box::new(decoder)
-        }
+        Compression::Lz4 => Box::new(lz4::Reader::new(body)),
+        Compression::Zstd => Box::new(zstandard::reader(body)?),
     };
     Ok(BoundedReader { inner, remaining: max })
 }
@@ -111,8 +106,7 @@ pub fn compress(
         Compression::Gzip => gzip(levels.gzip, body),
         Compression::Snappy => snappy::compress(body),
         Compression::Lz4 => lz4(body),
-        // One-shot compression allocates for the body's size instead of the level's full window.
-        Compression::Zstd => zstd::bulk::compress(body, levels.zstd),
+        Compression::Zstd => zstandard::compress(levels.zstd, body),
     };
     encoded.map_err(|source| CompressionError::Encode { codec: compression, source })
 }

@@ -1,5 +1,6 @@
 //! Streaming compression of a batch body.
 
+use super::zstandard::ZstdWriter;
 use super::{Compression, CompressionError, compress, lz4_frame, snappy};
 use crate::config::CompressionLevels;
 use flate2::write::GzEncoder;
@@ -24,7 +25,7 @@ enum Encoder {
     Gzip(GzEncoder<Output>),
     Snappy(Box<snappy::Writer<Output>>),
     Lz4(Box<FrameEncoder<Output>>),
-    Zstd(zstd::stream::write::Encoder<'static, Output>),
+    Zstd(ZstdWriter<Output>),
 }
 
 /// The compressed bytes so far.
@@ -92,7 +93,7 @@ impl Encoder {
             Compression::Gzip => Self::Gzip(GzEncoder::new(output, super::gzip_level(levels.gzip))),
             Compression::Snappy => Self::Snappy(Box::new(snappy::Writer::new(output)?)),
             Compression::Lz4 => Self::Lz4(Box::new(FrameEncoder::with_frame_info(lz4_frame(), output))),
-            Compression::Zstd => Self::Zstd(zstd::stream::write::Encoder::new(output, levels.zstd)?),
+            Compression::Zstd => Self::Zstd(ZstdWriter::new(output, levels.zstd)?),
         })
     }
 

@@ -8,7 +8,7 @@ import lz4.frame
 import pytest
 import raw
 import zstandard
-from batches import CODECS, batch, record
+from batches import CODECS, PACK, batch, record
 from confluent_kafka.admin import AdminClient, NewTopic
 from nodes import exchange, first_node
 from readers import until
@@ -48,7 +48,7 @@ def lz4_with_large_blocks(data):
         pytest.param("lz4", lz4_with_large_blocks, 128, {}, id="lz4 with blocks of 4 MiB"),
         pytest.param(
             "lz4",
-            lz4.frame.compress,
+            PACK["lz4"],
             400,
             {"compression.type": "zstd", "compression.zstd.level": "9"},
             id="recompressed with zstd level 9",

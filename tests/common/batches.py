@@ -13,7 +13,7 @@ CODECS = {"uncompressed": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
 PACK = {
     "gzip": lambda data: gzip.compress(data, 9, mtime=1),
     "snappy": lambda data: codec.snappy_encode(data, xerial_blocksize=64),
-    "lz4": lambda data: lz4.frame.compress(data, content_checksum=True),
+    "lz4": lambda data: lz4.frame.compress(data, block_linked=False, content_checksum=True),
     "zstd": lambda data: zstandard.ZstdCompressor(level=7, write_checksum=True).compress(data),
 }
 UNPACK = {1: codec.gzip_decode, 2: codec.snappy_decode, 3: codec.lz4_decode, 4: codec.zstd_decode}

@@ -150,6 +150,14 @@ pub enum AppendError {
         /// The limit.
         max: usize,
     },
+    /// The batch's records exceed the fixed limit after decompression.
+    #[error(
+        "record batch exceeds the fixed maximum of {max} bytes after decompression: send smaller batches"
+    )]
+    TooLargeDecompressed {
+        /// The limit.
+        max: usize,
+    },
     /// The batch exceeds `segment.bytes`.
     #[error(
         "record batches of {size} bytes exceed the segment size of {max} bytes (segment.bytes): send \
@@ -200,7 +208,7 @@ impl AppendError {
     pub fn error_code(&self) -> ErrorCode {
         match self {
             Self::Corrupt(_) => ErrorCode::CorruptMessage,
-            Self::TooLarge { .. } => ErrorCode::MessageTooLarge,
+            Self::TooLarge { .. } | Self::TooLargeDecompressed { .. } => ErrorCode::MessageTooLarge,
             Self::LargerThanSegment { .. } => ErrorCode::RecordListTooLarge,
             Self::InvalidTimestamp { .. } => ErrorCode::InvalidTimestamp,
             Self::UnsupportedFormat(_) => ErrorCode::UnsupportedForMessageFormat,

@@ -2,6 +2,7 @@
 
 import gzip
 
+import lz4.frame
 from batches import TIMESTAMP, batch, record, sized, varint
 from brokers import Broker
 
@@ -141,6 +142,8 @@ def batches(broker: Broker) -> None:
         "gzip with more behind": batch(count=1, records=gzip.compress(inner + b"zz", mtime=0), attributes=1),
         "snappy of something else": batch(count=1, records=b"nonsense", attributes=2),
         "lz4 of something else": batch(count=1, records=b"nonsense", attributes=3),
+        "lz4 without its end mark": batch(count=1, records=lz4.frame.compress(inner)[:-4], attributes=3),
+        "lz4 with linked blocks": batch(count=1, records=lz4.frame.compress(record(bytes(100_000))), attributes=3),
         "zstd of something else": batch(count=1, records=b"nonsense", attributes=4),
         "timestamp -1": batch(b"x", timestamp=-1),
         "timestamp -2": batch(b"x", timestamp=-2),

@@ -1,90 +1,150 @@
-//! Reads LZ4 frames with a buffer for the actual size of their blocks.
+//! LZ4 frames: the checks that the decoder lacks, and a buffer for the actual size of the blocks.
 //!
 //! franz-go declares blocks of 4 MiB even for a batch of 100 bytes, and the decoder allocates and zeroes the
-//! declared size. So it gets a header with a smaller size first, and the next larger one if that fails.
+//! declared size. So it gets a header with the smallest size that holds every block.
 
 use lz4_flex::frame::FrameDecoder;
-use std::io::{self, Chain, Cursor, ErrorKind, Read};
+use std::io::{self, Cursor, ErrorKind, Read};
 use twox_hash::XxHash32;
 
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
+const INDEPENDENT_BLOCKS: u8 = 0x20;
+const HAS_BLOCK_CHECKSUMS: u8 = 0x10;
 const HAS_CONTENT_SIZE: u8 = 0x08;
+/// In a block's length field.
+const IS_UNCOMPRESSED: u32 = 1 << 31;
+const MIN_MATCH_LEN: usize = 4;
 /// The header's code for each block size, and that size in bytes.
 const BLOCK_SIZES: [(u8, usize); 4] = [(0x40, 64 << 10), (0x50, 256 << 10), (0x60, 1 << 20), (0x70, 4 << 20)];
-/// The compression ratio that the first attempt allows for.
-const EXPECTED_RATIO: usize = 4;
-
-/// Reads a replacement header, which may be empty, and then the rest of the body.
-type Decoder<'a> = FrameDecoder<Chain<Cursor<Vec<u8>>, &'a [u8]>>;
 
 /// Streams the frame's contents.
-pub(super) struct Reader<'a> {
-    body: &'a [u8],
-    decoder: Decoder<'a>,
-    /// The block size that the decoder was given, if it is below the declared one.
-    reduced_size: Option<usize>,
-    position: u64,
+pub(super) fn reader(body: &[u8]) -> impl Read + '_ {
+    let smaller = Frame::parse(body).and_then(|frame| Some((frame.smaller_header()?, frame.blocks)));
+    let (header, rest) = smaller.unwrap_or((Vec::new(), body));
+    FrameDecoder::new(Cursor::new(header).chain(rest))
 }
 
-impl<'a> Reader<'a> {
-    pub(super) fn new(body: &'a [u8]) -> Self {
-        // Batches have at most 1 MiB with the clients' defaults.
-        let expected_size = body.len().saturating_mul(EXPECTED_RATIO).min(1 << 20);
-        let (decoder, reduced_size) = decoder(body, expected_size);
-        Self { body, decoder, reduced_size, position: 0 }
+/// Rejects linked blocks and a missing end mark, which [`reader`] accepts but Kafka's Java consumer does not.
+pub(super) fn check_frame(body: &[u8]) -> io::Result<()> {
+    let corrupt = |problem| io::Error::new(ErrorKind::InvalidData, problem);
+    let frame = Frame::parse(body).ok_or_else(|| corrupt("the frame header is invalid"))?;
+
+    if frame.flags & INDEPENDENT_BLOCKS == 0 {
+        let problem = "the LZ4 frame has linked blocks: configure the producer for independent blocks";
+        return Err(io::Error::new(ErrorKind::Unsupported, problem));
+    }
+    if frame.blocks().any(|block| block.is_none()) {
+        return Err(corrupt("the frame ends before its end mark"));
+    }
+    Ok(())
+}
+
+struct Frame<'a> {
+    flags: u8,
+    block_size_code: u8,
+    /// Empty if the header has none.
+    content_size: &'a [u8],
+    /// Everything after the header.
+    blocks: &'a [u8],
+}
+
+enum Block<'a> {
+    Compressed(&'a [u8]),
+    Uncompressed(&'a [u8]),
+}
+
+impl<'a> Frame<'a> {
+    /// `None` unless the header is complete and its checksum matches.
+    fn parse(body: &'a [u8]) -> Option<Self> {
+        let (&[flags, block_size_code], rest) = body.strip_prefix(&MAGIC)?.split_first_chunk()?;
+        let (content_size, rest) =
+            rest.split_at_checked(if flags & HAS_CONTENT_SIZE == 0 { 0 } else { 8 })?;
+        let (_checksum, blocks) = rest.split_first()?;
+
+        let frame = Self { flags, block_size_code, content_size, blocks };
+        body.starts_with(&frame.header(block_size_code)).then_some(frame)
     }
 
-    /// A new decoder first skips what the caller already has.
-    fn read_next(&mut self, skip: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        if skip > 0 && io::copy(&mut self.decoder.by_ref().take(skip), &mut io::sink())? < skip {
-            return Err(ErrorKind::UnexpectedEof.into());
+    fn header(&self, block_size_code: u8) -> Vec<u8> {
+        let descriptor = [&[self.flags, block_size_code], self.content_size].concat();
+        let [_, checksum, ..] = XxHash32::oneshot(0, &descriptor).to_le_bytes();
+        [&MAGIC[..], &descriptor, &[checksum]].concat()
+    }
+
+    /// The header with a smaller block size, if one holds every block.
+    fn smaller_header(&self) -> Option<Vec<u8>> {
+        let declared = BLOCK_SIZES.iter().position(|&(code, _)| code == self.block_size_code)?;
+        let smaller = BLOCK_SIZES.get(..declared)?;
+        let &(_, limit) = smaller.last()?;
+
+        let needed = self.blocks().try_fold(0, |max, block| Some(block?.buffer_len(limit)?.max(max)))?;
+        smaller.iter().find(|&&(_, size)| size >= needed).map(|&(code, _)| self.header(code))
+    }
+
+    /// The blocks before the end mark. If the body ends first, the last item is `None`.
+    fn blocks(&self) -> impl Iterator<Item = Option<Block<'a>>> {
+        let checksum_len = if self.flags & HAS_BLOCK_CHECKSUMS == 0 { 0 } else { 4 };
+        let mut rest = Some(self.blocks);
+
+        std::iter::from_fn(move || match split_block(rest.take()?) {
+            Some((Block::Compressed([]) | Block::Uncompressed([]), _)) => None,
+            Some((block, after)) => {
+                rest = Some(after.get(checksum_len..).unwrap_or_default());
+                Some(Some(block))
+            }
+            None => Some(None),
+        })
+    }
+}
+
+fn split_block(bytes: &[u8]) -> Option<(Block<'_>, &[u8])> {
+    let (field, rest) = bytes.split_first_chunk()?;
+    let field = u32::from_le_bytes(*field);
+
+    let (data, rest) = rest.split_at_checked(usize::try_from(field & !IS_UNCOMPRESSED).ok()?)?;
+    let block =
+        if field & IS_UNCOMPRESSED == 0 { Block::Compressed(data) } else { Block::Uncompressed(data) };
+    Some((block, rest))
+}
+
+impl Block<'_> {
+    /// The larger of its stored and decompressed size. May be `None` above `limit`, or if it is corrupt.
+    fn buffer_len(&self, limit: usize) -> Option<usize> {
+        match *self {
+            Self::Compressed(data) => Some(decompressed_len(data, limit)?.max(data.len())),
+            Self::Uncompressed(data) => Some(data.len()),
+        }
+    }
+}
+
+/// Adds up the lengths of the block's literals and matches, until they exceed `limit`.
+fn decompressed_len(mut data: &[u8], limit: usize) -> Option<usize> {
+    let mut len = 0usize;
+    while len <= limit {
+        let token = *data.split_off_first()?;
+        let literals = read_length(token >> 4, &mut data)?;
+        data.split_off(..literals)?;
+        len = len.checked_add(literals)?;
+        if data.is_empty() {
+            return Some(len);
         }
 
-        let n = self.decoder.read(buffer)?;
-        self.position += n as u64;
-        Ok(n)
+        let _offset = data.split_off(..2)?;
+        len = len.checked_add(read_length(token & 0x0f, &mut data)?)?.checked_add(MIN_MATCH_LEN)?;
     }
+    None
 }
 
-impl Read for Reader<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut result = self.read_next(0, buffer);
-        while let (Err(_), Some(failed_size)) = (&result, self.reduced_size) {
-            (self.decoder, self.reduced_size) = decoder(self.body, failed_size + 1);
-            result = self.read_next(self.position, buffer);
-        }
-        result
+/// A length of 15 continues in further bytes, until one is below 255.
+fn read_length(nibble: u8, data: &mut &[u8]) -> Option<usize> {
+    let mut len = usize::from(nibble);
+    let mut continues = nibble == 0x0f;
+    while continues {
+        let byte = *data.split_off_first()?;
+        len = len.checked_add(usize::from(byte))?;
+        continues = byte == u8::MAX;
     }
-}
-
-/// A decoder for blocks of at least `min_size` bytes, and its block size if that is below the declared one.
-fn decoder(body: &[u8], min_size: usize) -> (Decoder<'_>, Option<usize>) {
-    let reduced = BLOCK_SIZES.into_iter().find(|&(_, size)| size >= min_size).and_then(|(code, size)| {
-        let (header, blocks) = reduce_block_size(body, code)?;
-        Some((header, blocks, Some(size)))
-    });
-
-    let (header, rest, size) = reduced.unwrap_or((Vec::new(), body, None));
-    (FrameDecoder::new(Cursor::new(header).chain(rest)), size)
-}
-
-/// If the header is valid and declares larger blocks: the same header with `code`, and what follows it.
-fn reduce_block_size(body: &[u8], code: u8) -> Option<(Vec<u8>, &[u8])> {
-    let (&[flags, declared], rest) = body.strip_prefix(&MAGIC)?.split_first_chunk()?;
-    if declared <= code || !BLOCK_SIZES.iter().any(|&(known, _)| known == declared) {
-        return None;
-    }
-
-    let (content_size, rest) = rest.split_at_checked(if flags & HAS_CONTENT_SIZE == 0 { 0 } else { 8 })?;
-    let (_checksum, blocks) = rest.split_first()?;
-    let is_valid = body.starts_with(&header(flags, declared, content_size));
-    is_valid.then(|| (header(flags, code, content_size), blocks))
-}
-
-fn header(flags: u8, block_size: u8, content_size: &[u8]) -> Vec<u8> {
-    let descriptor = [&[flags, block_size], content_size].concat();
-    let [_, checksum, ..] = XxHash32::oneshot(0, &descriptor).to_le_bytes();
-    [&MAGIC[..], &descriptor, &[checksum]].concat()
+    Some(len)
 }
 
 #[cfg(test)]
@@ -95,6 +155,10 @@ mod tests {
 
     fn sample(len: u32) -> Vec<u8> {
         (0..len / 4).flat_map(|i| (i / 7).to_le_bytes()).collect()
+    }
+
+    fn incompressible(len: u32) -> Vec<u8> {
+        (0..len / 4).flat_map(|seed| XxHash32::oneshot(seed, &[]).to_le_bytes()).collect()
     }
 
     fn frame(info: FrameInfo, blocks: &[&[u8]]) -> Vec<u8> {
@@ -113,19 +177,18 @@ mod tests {
     }
 
     #[test]
-    fn the_block_size_grows_only_as_far_as_a_block_needs() {
-        let [tiny, small, full, large] = [1000, 100 << 10, 1 << 20, 3 << 20].map(|len| vec![7; len]);
-        let varied = sample(1 << 20);
-        let cases: [(&[&[u8]], Option<usize>); 6] = [
-            (&[&tiny], Some(64 << 10)),
-            (&[&tiny, &small], Some(256 << 10)),
-            (&[&full], Some(1 << 20)),
-            (&[&varied, &tiny, &varied], Some(1 << 20)),
-            (&[&large], None),
-            (&[&sample(1000), &small, &sample(2000), &large, &tiny], None),
+    fn the_decoder_gets_the_smallest_size_that_holds_every_block() {
+        let cases: [(&[&[u8]], Option<u8>); 7] = [
+            (&[&sample(1000)], Some(0x40)),
+            (&[&sample(64 << 10), &vec![7; 64 << 10]], Some(0x40)),
+            (&[&sample(1000), &vec![7; (64 << 10) + 1]], Some(0x50)),
+            (&[&incompressible(100 << 10)], Some(0x50)),
+            (&[&sample(1 << 20), &sample(1000), &sample(1 << 20)], Some(0x60)),
+            (&[&vec![7; (1 << 20) + 1]], None),
+            (&[&sample(1000), &incompressible(2 << 20)], None),
         ];
 
-        for (blocks, reduced_size) in cases {
+        for (blocks, code) in cases {
             let body = blocks.concat();
             for info in [
                 FrameInfo::new(),
@@ -133,10 +196,10 @@ mod tests {
                 FrameInfo::new().content_checksum(true).content_size(Some(body.len() as u64)),
             ] {
                 let frame = frame(info.block_size(BlockSize::Max4MB), blocks);
-                let mut reader = Reader::new(&frame);
+                let header = Frame::parse(&frame).unwrap().smaller_header();
 
-                assert!(read_all(&mut reader).unwrap() == body, "{} bytes", body.len());
-                assert_eq!(reader.reduced_size, reduced_size, "{} bytes", body.len());
+                assert_eq!(header.map(|header| header[5]), code, "{} bytes", body.len());
+                assert!(read_all(reader(&frame)).unwrap() == body, "{} bytes", body.len());
             }
         }
     }
@@ -146,7 +209,7 @@ mod tests {
         let info = FrameInfo::new().block_size(BlockSize::Max256KB).content_checksum(true);
         let frame = frame(info, &[&sample(200), &sample(100)]);
         let assert_same = |body: &[u8]| {
-            assert_eq!(read_all(Reader::new(body)), read_all(FrameDecoder::new(body)), "{body:?}");
+            assert_eq!(read_all(reader(body)), read_all(FrameDecoder::new(body)), "{body:?}");
         };
 
         for at in 0..frame.len() {
@@ -157,5 +220,25 @@ mod tests {
                 assert_same(&damaged);
             }
         }
+    }
+
+    #[test]
+    fn a_frame_needs_its_end_mark() {
+        for info in [FrameInfo::new(), FrameInfo::new().block_checksums(true).content_size(Some(300))] {
+            let frame = frame(info, &[&sample(200), &incompressible(100)]);
+            check_frame(&frame).unwrap();
+
+            for len in 0..frame.len() {
+                assert!(check_frame(&frame[..len]).is_err(), "{len} of {} bytes", frame.len());
+            }
+        }
+    }
+
+    #[test]
+    fn linked_blocks_fail_the_check_but_stay_readable() {
+        let frame = frame(FrameInfo::new().block_mode(BlockMode::Linked), &[&sample(200)]);
+
+        assert_eq!(check_frame(&frame).unwrap_err().kind(), ErrorKind::Unsupported);
+        assert_eq!(read_all(reader(&frame)).unwrap(), sample(200));
     }
 }

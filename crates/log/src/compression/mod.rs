@@ -58,10 +58,16 @@ pub fn reader<'a>(compression: Compression, body: &'a [u8], max: usize) -> io::R
         Compression::Zstd if body.is_empty() => Box::new(body),
         Compression::Gzip => Box::new(MultiGzDecoder::new(body)),
         Compression::Snappy => Box::new(snappy::Reader::new(body)),
-        Compression::Lz4 => Box::new(lz4::Reader::new(body)),
+        Compression::Lz4 => Box::new(lz4::reader(body)),
         Compression::Zstd => Box::new(zstandard::reader(body)?),
     };
     Ok(BoundedReader { inner, remaining: max })
+}
+
+/// Kafka's checks of a produced body that [`reader`] lacks. Fails with [`ErrorKind::Unsupported`] for a
+/// producer's setting. Stored batches are not checked, so that those of earlier releases stay readable.
+pub(crate) fn check_produced(compression: Compression, body: &[u8]) -> io::Result<()> {
+    if compression == Compression::Lz4 { lz4::check_frame(body) } else { Ok(()) }
 }
 
 /// Decompresses the whole body. Memory use follows the actual output, not the size that a header declares.

@@ -13,6 +13,12 @@ use zstd::zstd_safe::{self, CCtx, DCtx, ErrorCode, ResetDirective};
 /// that is filled.
 const WINDOW_LOG_MAX: u32 = 27;
 
+/// Higher levels would size their tables for far more than a batch: 700 MiB for a stream at level 22.
+const MAX_UNLIMITED_LEVEL: i32 = 9;
+/// The default level's window, and the largest tables that zstd itself chooses for a body of 1 MiB.
+const ENCODER_LIMITS: [CParameter; 3] =
+    [CParameter::WindowLog(21), CParameter::HashLog(21), CParameter::ChainLog(21)];
+
 const MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// The flags of a frame header that declare a content size.
 const HAS_CONTENT_SIZE: u8 = 0xe0;
@@ -29,8 +35,9 @@ type EncoderPool = ContextPool<i32, CCtx<'static>>;
 /// A decoder has 2.5 MiB at the default level and 8.5 MiB at level 19. Only as much is resident as its
 /// largest batch has filled.
 static DECODERS: DecoderPool = ContextPool::new(32 << 20);
-/// An encoder has at most 3.5 MiB at the default level, and 17.2 MiB for a batch of 1 MiB at level 19.
-static ENCODERS: EncoderPool = ContextPool::new(20 << 20);
+static ENCODERS: EncoderPool = ContextPool::new(MAX_ENCODER_BYTES);
+/// Holds an encoder of any level, or five of the default level.
+const MAX_ENCODER_BYTES: usize = 20 << 20;
 
 /// Decompresses all frames of the body.
 pub(super) fn reader(body: &[u8]) -> io::Result<impl Read + '_> {
@@ -150,6 +157,12 @@ impl<'a> PooledEncoder<'a> {
         // The previous user may have stopped within a frame.
         encoder.reinit()?;
         encoder.context()?.set_parameter(CParameter::CompressionLevel(level)).map_err(io_error)?;
+
+        if level > MAX_UNLIMITED_LEVEL {
+            for limit in ENCODER_LIMITS {
+                encoder.context()?.set_parameter(limit).map_err(io_error)?;
+            }
+        }
         Ok(encoder)
     }
 
@@ -303,6 +316,19 @@ mod tests {
         let pool = ContextPool::new(32 << 20);
         assert!(decode(&pool, &frame(&sample(0), WINDOW_LOG_MAX), u64::MAX).is_ok());
         assert!(decode(&pool, &frame(&sample(0), WINDOW_LOG_MAX + 1), u64::MAX).is_err());
+    }
+
+    #[test]
+    fn an_encoder_of_any_level_fits_the_pool() {
+        for level in 1..=22 {
+            let pool = ContextPool::new(MAX_ENCODER_BYTES);
+            let mut writer = zio::Writer::new(Vec::new(), PooledEncoder::take(&pool, level).unwrap());
+            writer.write_all(b"a stream of unknown length").unwrap();
+            writer.finish().unwrap();
+
+            assert_eq!(zstd::decode_all(&writer.into_inner().0[..]).unwrap(), b"a stream of unknown length");
+            assert!(pool.take(level).is_some(), "level {level}");
+        }
     }
 
     #[test]

@@ -69,6 +69,12 @@ impl<'a> RecordValidator<'a> {
 
     fn walk_compressed(&mut self, codec: Compression, body: &[u8], max: usize) -> Result<(), AppendError> {
         let map_error = |source| map_read_error(codec, source, max);
+        compression::check_produced(codec, body).map_err(|error| match error.kind() {
+            // Clients would retry a corrupt batch.
+            io::ErrorKind::Unsupported => AppendError::invalid(error.to_string()),
+            _ => map_error(error),
+        })?;
+
         let mut stream = RecordStream::new(compression::reader(codec, body, max).map_err(map_error)?);
         for _ in 0..self.header.record_count {
             let meta = stream.skim(self.config.max_decompressed_message_bytes).map_err(map_error)?;
@@ -148,7 +154,7 @@ pub(super) fn map_read_error(codec: Compression, source: io::Error, max: usize) 
     }
 
     match compression::decode_error(codec, source, max) {
-        CompressionError::TooLarge(max) => AppendError::TooLarge { size: max.saturating_add(1), max },
+        CompressionError::TooLarge(max) => AppendError::TooLargeDecompressed { max },
         other => AppendError::Corrupt(other.to_string()),
     }
 }

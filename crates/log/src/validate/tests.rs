@@ -237,6 +237,29 @@ fn reports_the_indexes_of_invalid_records() {
 }
 
 #[test]
+fn rejects_lz4_frames_that_java_consumers_cannot_read() {
+    use lz4_flex::frame::{BlockMode, FrameEncoder, FrameInfo};
+
+    let error_code = |mode, missing_bytes| {
+        let mut builder = BatchBuilder::new(0);
+        builder.push(Record { timestamp: 1, ..Record::default() });
+        let compress = |body: &[u8]| {
+            let mut encoder = FrameEncoder::with_frame_info(FrameInfo::new().block_mode(mode), Vec::new());
+            std::io::Write::write_all(&mut encoder, body).unwrap();
+            let mut frame = encoder.finish().unwrap();
+            frame.truncate(frame.len() - missing_bytes);
+            Ok::<_, compression::CompressionError>(frame)
+        };
+        let raw = builder.build_with(Compression::Lz4, compress).unwrap();
+        validate(&raw, &context(&LogConfig::default())).map_or_else(|error| error.code(), |_| 0)
+    };
+
+    assert_eq!(error_code(BlockMode::Independent, 0), 0);
+    assert_eq!(error_code(BlockMode::Independent, 4), 2);
+    assert_eq!(error_code(BlockMode::Linked, 0), 87);
+}
+
+#[test]
 fn rejects_a_decompression_bomb_and_never_panics_on_corrupt_bodies() {
     let mut builder = BatchBuilder::new(0);
     builder.push(Record { timestamp: 1, value: Some(vec![0; 8 << 20].into()), ..Record::default() });

@@ -137,6 +137,7 @@ def entries_made_and_removed(broker: Broker) -> None:
 
 
 def some_topic_is_enough_for_a_producer_id(broker: Broker) -> None:
+    coordinators(broker)
     body = {"transactional_id": None, "transaction_timeout_ms": 1000}
     write = OPERATIONS["WRITE"]
     for label, entries in {

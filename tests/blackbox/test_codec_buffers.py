@@ -2,7 +2,6 @@
 
 import io
 import socket
-import struct
 
 import lz4.frame
 import pytest
@@ -78,5 +77,5 @@ def test_batches_cause_few_page_faults(tmp_path, monkeypatch, report, codec, com
 
 
 def produce(connection, request):
-    """The error code, which follows the correlation ID, the topic and the partition."""
-    return struct.unpack_from(">h", exchange(connection, request), 4 + 4 + 2 + len(TOPIC) + 4 + 4)[0]
+    error_code, _ = raw.produce_result(exchange(connection, request), TOPIC)
+    return error_code

@@ -38,6 +38,10 @@ def produce(port: int, topic: str, records: bytes, acks: int = -1, partition: in
     """Error code and base offset."""
     with socket.create_connection(("127.0.0.1", port), 5) as connection:
         connection.settimeout(10)
-        answer = exchange(connection, produce_request(topic, records, acks, partition))
+        return produce_result(exchange(connection, produce_request(topic, records, acks, partition)), topic)
+
+
+def produce_result(answer: bytes, topic: str) -> tuple[int, int]:
+    """Error code and base offset in the response to a `produce_request`."""
     at = 4 + 4 + 2 + len(topic) + 4 + 4  # correlation, topics, name, partitions, index
     return struct.unpack(">hq", answer[at : at + 10])

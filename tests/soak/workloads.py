@@ -53,7 +53,8 @@ class Workloads:
 
     @contextlib.contextmanager
     def running(self, name: str, command: list):
-        """Appends its output to NAME.out and NAME.log. If the soak is killed, the end of its input stops it."""
+        """Appends its output to NAME.out and NAME.log. The kernel kills it if the calling thread or the soak ends first."""
+        command = ["setpriv", "--pdeathsig=KILL", *command]
         with open(self.output / f"{name}.out", "a") as output, open(self.output / f"{name}.log", "a") as log:
             with subprocess.Popen(self.as_pod(command), stdin=subprocess.PIPE, stdout=output, stderr=log) as process:
                 try:

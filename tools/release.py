@@ -12,6 +12,7 @@ import hashlib
 import io
 import json
 import os
+import platform
 import re
 import shutil
 import subprocess
@@ -76,12 +77,12 @@ def saved(image: str) -> tuple[dict, Entries]:
 
 
 def oci_labels(name: str, version: str) -> dict[str, str]:
+    """Omits `licenses`, which would have to cover all software in the image, including the Debian packages."""
     values = {
         "title": f"ottla-{name}",
         "description": DESCRIPTIONS[name],
         "version": version,
         "revision": output("tools/commit.sh").decode().strip(),
-        "licenses": "Apache-2.0",
         "source": os.environ.get("SOURCE_URL"),
     }
     return {f"org.opencontainers.image.{key}": value for key, value in values.items() if value}
@@ -140,17 +141,26 @@ def debian_packages(programs: dict[str, bytes]) -> list[dict]:
     found = subprocess.run(["dpkg-query", "--search", *patterns], capture_output=True, text=True).stdout
     owners = [line.split(": ") for line in found.splitlines() if not line.startswith("diversion")]
     names = {owner for owner, path in owners if Path(path).is_file() and Path(path).read_bytes() in programs.values()}
-    shown = output("dpkg-query", "--show", "--showformat=${Package} ${Version} ${Architecture}\n", *names) if names else b""
-    system = dict(line.split("=", 1) for line in Path("/etc/os-release").read_text().splitlines() if "=" in line)["ID"]
-    return [
-        {
-            "type": "library",
-            "name": name,
-            "version": version,
-            "purl": f"pkg:deb/{system}/{name}@{version.replace('+', '%2B')}?arch={arch}",
-        }
-        for name, version, arch in map(str.split, shown.decode().splitlines())
-    ]
+    fields = "--showformat=${Package} ${Version} ${Architecture} ${source:Package}\n"
+    shown = output("dpkg-query", "--show", fields, *names) if names else b""
+    return [debian_package(*line.split()) for line in shown.decode().splitlines()]
+
+
+def debian_package(name: str, version: str, architecture: str, source: str) -> dict:
+    return {
+        "type": "library",
+        "name": name,
+        "version": version,
+        "purl": f"pkg:deb/{operating_system()['name']}/{name}@{version.replace('+', '%2B')}?arch={architecture}",
+        # Debian's advisories name the source package, such as glibc for libc6. CycloneDX has no field for it.
+        "properties": [{"name": "aquasecurity:trivy:SrcName", "value": source}],
+    }
+
+
+def operating_system() -> dict[str, str]:
+    """Without this component, a vulnerability scanner skips the system packages."""
+    release = platform.freedesktop_os_release()
+    return {"type": "operating-system", "name": release["ID"], "version": release.get("VERSION_ID", "")}
 
 
 def license_texts(crates: list[dict], system_packages: list[dict]) -> bytes:
@@ -167,7 +177,7 @@ def bill_of_materials(name: str, version: str, libraries: list[dict], programs: 
         {"type": "file", "name": f"/{path}", "hashes": [{"alg": "SHA-256", "content": sha256(data)}]}
         for path, data in programs.items()
     ]
-    components = [*libraries, *hashed]
+    components = [operating_system(), *libraries, *hashed]
     return as_json(
         {
             "bomFormat": "CycloneDX",

@@ -44,10 +44,13 @@ def test_two_builds_give_the_same_files_and_these_work(tmp_path):
         docker("rmi", IMAGE)
 
     (bill,) = files.glob("*.cdx.json")
-    listed = {it["name"] for it in json.loads(bill.read_text())["components"]}
-    assert listed >= {"ottla-wire", "tokio", "aws-lc-sys", "kube", "/usr/bin/ottla-tools"}
-    assert "libc6" in listed or not shutil.which("dpkg-query")
-    assert not listed & {"proptest", "ottla-operator", "rdkafka", "serde_derive"}
+    listed = {it["name"]: it for it in json.loads(bill.read_text())["components"]}
+    assert listed.keys() >= {"ottla-wire", "tokio", "aws-lc-sys", "kube", "/usr/bin/ottla-tools"}
+    if shutil.which("dpkg-query"):
+        distribution = listed["libc6"]["purl"].split("/")[1]
+        assert listed[distribution]["type"] == "operating-system"
+        assert listed["libc6"]["properties"] == [{"name": "aquasecurity:trivy:SrcName", "value": "glibc"}]
+    assert not listed.keys() & {"proptest", "ottla-operator", "rdkafka", "serde_derive"}
 
     (platform,) = yaml.safe_load(first["ottla.yaml"])["spec"]["platforms"]
     archive = files / platform["uri"].rpartition("/")[2]

@@ -9,14 +9,29 @@ helm_options=() cosign_options=() uploads_to_log=false
 
 fail() { echo "make publish: $*" >&2; exit 1; }
 
+image_archives() { awk '$2 ~ /\.tar$/ { print $2 }' "$directory/SHA256SUMS"; }
+
 check_arguments() {
-  local program
   [[ ${REGISTRY:-} =~ ^[a-z0-9.-]+(:[0-9]+)?(/[a-z0-9._-]+)*$ && ${REGISTRY%%/*} = *[.:]* ]] || # Docker reads a bare name as an account on its Hub
     fail "REGISTRY='${REGISTRY:-}' is not a registry. Set it to HOST[:PORT][/PATH], in lower case and without a scheme."
   [ -n "${COSIGN_KEY:-}" ] || fail "COSIGN_KEY is not set. Set it to the signing key. To create one, run: cosign generate-key-pair"
+}
+
+check_release() {
+  local archive built commit
   [ -f "$directory/SHA256SUMS" ] || fail "$directory has no release. Run: make release"
   (cd "$directory" && sha256sum --check --quiet SHA256SUMS) || fail "files in $directory have changed. Run again: make release"
 
+  commit=$("$(dirname "$0")/commit.sh")
+  for archive in $(image_archives); do
+    built=$(tar -xOf "$directory/$archive" config.json | sed -n 's/.*"org.opencontainers.image.revision": "\([^"]*\)".*/\1/p')
+    [ "$built" = "$commit" ] || fail "$archive is from commit $built, but the source is at $commit. Run again: make release"
+  done
+  [[ $commit != @(*-dirty|unknown) ]] || echo "make publish: warning: the release is not from a clean commit ($commit), so it cannot be reproduced" >&2
+}
+
+check_programs() {
+  local program
   for program in docker helm cosign; do
     command -v "$program" >/dev/null || fail "$program is missing. Install it, as docs/releases.md describes."
   done
@@ -51,11 +66,13 @@ publish_chart() { # with the published images as its defaults
 }
 
 check_arguments
+check_release
+check_programs
 [ "${PLAIN_HTTP:-}" != 1 ] || helm_options=(--plain-http) cosign_options=(--allow-http-registry)
 [ "${TRANSPARENCY_LOG:-}" != 1 ] || uploads_to_log=true
 work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
 
 # In this order, an unusable key pushes nothing, and a published chart always has its images.
 cosign_with_key sign-blob --output-signature "$directory/SHA256SUMS.sig" "$directory/SHA256SUMS"
-for archive in $(awk '$2 ~ /\.tar$/ { print $2 }' "$directory/SHA256SUMS"); do publish_image "$archive"; done
+for archive in $(image_archives); do publish_image "$archive"; done
 publish_chart

@@ -1,5 +1,6 @@
 """The scripts behind a release stop on a stale version, a missing license text or a bad argument."""
 
+import json
 import os
 import runpy
 import subprocess
@@ -47,6 +48,16 @@ def test_a_crate_needs_a_license_file_unless_it_offers_ours(tmp_path):
             of_crate(package | {"license": expression})
 
 
+def publish(directory, **variables):
+    """The clients are stubs, which create the file `ran`."""
+    for program in ("cosign", "docker", "helm"):
+        (directory / program).write_text(f"#!/bin/sh\ntouch {directory}/ran\n")
+        (directory / program).chmod(0o755)
+
+    variables["PATH"] = f"{directory}:{os.defpath}"
+    return subprocess.run([ROOT / "tools/publish.sh", "1.0.0", directory], env=variables, capture_output=True, text=True)
+
+
 @pytest.mark.parametrize(
     "registry, key, message",
     [
@@ -58,13 +69,28 @@ def test_a_crate_needs_a_license_file_unless_it_offers_ours(tmp_path):
     ],
 )
 def test_publishing_stops_before_it_runs_a_client(tmp_path, registry, key, message):
-    for program in ("cosign", "docker", "helm"):
-        (tmp_path / program).write_text(f"#!/bin/sh\ntouch {tmp_path}/ran\n")
-        (tmp_path / program).chmod(0o755)
     (tmp_path / "image.tar").write_text("changed")
     (tmp_path / "SHA256SUMS").write_text(f"{'0' * 64}  image.tar\n")
-    variables = {"PATH": f"{tmp_path}:{os.defpath}", "REGISTRY": registry, "COSIGN_KEY": key}
 
-    done = subprocess.run([ROOT / "tools/publish.sh", "1.0.0", tmp_path], env=variables, capture_output=True, text=True)
+    done = publish(tmp_path, REGISTRY=registry, COSIGN_KEY=key)
 
     assert done.returncode == 1 and message in done.stderr and not (tmp_path / "ran").exists()
+
+
+@pytest.mark.parametrize(
+    "built, source, message, continues",
+    [
+        ("aaa", "bbb", "image.tar is from commit aaa, but the source is at bbb", False),
+        ("aaa-dirty", "aaa", "image.tar is from commit aaa-dirty", False),
+        ("aaa-dirty", "aaa-dirty", "warning: the release is not from a clean commit", True),
+        ("aaa", "aaa", "cosign is not version 2", True),
+    ],
+)
+def test_publishing_needs_a_release_of_the_current_commit(tmp_path, built, source, message, continues):
+    (tmp_path / "config.json").write_text(json.dumps({"config": {"Labels": {"org.opencontainers.image.revision": built}}}))
+    run("sh", "-c", "tar -cf image.tar config.json && sha256sum image.tar >SHA256SUMS", cwd=tmp_path)
+
+    done = publish(tmp_path, REGISTRY="127.0.0.1:1", COSIGN_KEY="key", OTTLA_COMMIT=source)
+
+    assert message in done.stderr.splitlines()[0]
+    assert (tmp_path / "ran").exists() == continues

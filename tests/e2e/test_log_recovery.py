@@ -23,13 +23,15 @@ SIZE, COUNT = 32 << 10, 9000  # of records, all of them on every broker
 
 # For every container that the pod gets, until it is gone; then ends the broker, which finds none of its log in memory.
 READ_SLOWLY = """
-cd "$(find /sys/fs/cgroup/blkio -type d -name "*pod$1*" -o -type d -name "*pod$(echo "$1" | tr - _)*" | head -1)" || exit
-slow() { for limit in */blkio.throttle.read_bps_device; do echo "$device $2" >"$limit"; done 2>/dev/null; }
+cgroups=/sys/fs/cgroup file=io.max limit=rbps=$2
+[ ! -d $cgroups/blkio ] || cgroups=$cgroups/blkio file=blkio.throttle.read_bps_device limit=$2 # cgroup v1
+cd "$(find $cgroups -type d -name "*pod$1*" -o -type d -name "*pod$(echo "$1" | tr - _)*" | head -1)" || exit
+slow() { for it in */$file; do echo "$device $limit" >"$it"; done 2>/dev/null; }
 device=$(mountpoint -d "$3")
-slow "$@"; sync; echo 3 >/proc/sys/vm/drop_caches
+slow; sync; echo 3 >/proc/sys/vm/drop_caches
 for process in $(cat */cgroup.procs); do [ "$(cat /proc/$process/comm)" != ottla-broker ] || kill -9 $process; done
 exec 9<> <(:) # Reading this is a pause without a process. Fifty `sleep`s a second took a tenth of a CPU.
-for _ in $(seq 60000); do [ -e cgroup.procs ] && slow "$@" || exit 0; read -r -t 0.02 -u 9; done
+for _ in $(seq 60000); do [ -e cgroup.procs ] && slow || exit 0; read -r -t 0.02 -u 9; done
 """
 
 

@@ -128,7 +128,7 @@ pub struct KafkaClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<Rack>,
 
-    /// Ottla version of the brokers, such as `0.1.0`, used as the tag of the broker image. Cannot be combined
+    /// Ottla version of the brokers, used as the tag of the broker image. Cannot be combined
     /// with `image`. Default: the operator's version. After an operator upgrade, brokers move to the new
     /// default when the spec next changes or `status.plan` is approved.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -8,7 +8,9 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use ottla_common::clock::{self, Millis};
 use ottla_quorum::image::ClusterImage;
+use parking_lot::Mutex;
 
+use super::NotLeaderRejections;
 use super::due::DueWork;
 use super::proposals::{IsrChanges, IsrProposals};
 use crate::blocking;
@@ -31,6 +33,8 @@ pub struct BrokerContext {
     pub proposals: IsrProposals,
     /// Counters for the outcomes of ISR proposals.
     pub isr_changes: IsrChanges,
+    /// Batches that their producers must resend before any later ones.
+    pub not_leader_rejections: Mutex<NotLeaderRejections>,
     pub(super) due_work: DueWork,
     cluster: ArcSwap<ClusterImage>,
     /// Bytes copied per step when a log moves to another directory.
@@ -62,6 +66,7 @@ impl BrokerContext {
             quotas: ReplicationQuotas::unlimited(),
             proposals: IsrProposals::default(),
             isr_changes: IsrChanges::default(),
+            not_leader_rejections: Mutex::default(),
             due_work: DueWork::default(),
             cluster: ArcSwap::new(cluster),
             copy_chunk_bytes: COPY_CHUNK_BYTES,

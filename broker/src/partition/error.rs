@@ -89,6 +89,11 @@ pub enum ProduceError {
     /// This broker does not lead the partition.
     #[error("this broker is not the partition leader")]
     NotLeader,
+    /// Clients get NOT_ENOUGH_REPLICAS, because some retry NOT_LEADER_OR_FOLLOWER without a backoff.
+    #[error(
+        "an earlier batch of this producer arrived before this broker led the partition; resend it first"
+    )]
+    EarlierBatchMissing,
     /// acks=all, and fewer replicas than `min.insync.replicas` are in sync: nothing was written.
     #[error(
         "the ISR has {isr} replicas, but min.insync.replicas is {min}; check for brokers that are down or \
@@ -134,7 +139,9 @@ impl ProduceError {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::NotLeader => ErrorCode::NotLeaderOrFollower,
-            Self::NotEnoughReplicas { .. } | Self::Unverified => ErrorCode::NotEnoughReplicas,
+            Self::NotEnoughReplicas { .. } | Self::Unverified | Self::EarlierBatchMissing => {
+                ErrorCode::NotEnoughReplicas
+            }
             Self::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
             Self::TimedOut | Self::WouldBlock => ErrorCode::RequestTimedOut,
             Self::Offline | Self::Stalled | Self::NoSpace { .. } => ErrorCode::KafkaStorageError,

@@ -31,8 +31,9 @@ pub use proposals::{IsrChangeCounts, IsrChanges, IsrProposal, IsrProposals, Prop
 pub use replica::{
     AppendMode, ChangeFeed, FollowError, FollowerError, FollowerFetch, FollowerPosition, Isolation,
     LastFetchTime, LeaderBounds, LeaderEnd, Leadership, LogRead, MAX_REMOTE_BYTES, NO_BROKER_EPOCH,
-    Partition, PartitionReader, ReadableReplica, RemoteFetch, RemoteSlice, RemoteTier, Replicas,
-    RequiredAcks, Subscription, Throttled, Verification, Waiter, WakeupCount,
+    NotLeaderRejections, Partition, PartitionReader, ProducerSequence, ReadableReplica, RemoteFetch,
+    RemoteSlice, RemoteTier, Replicas, RequestedTopic, RequiredAcks, Subscription, Throttled, Verification,
+    Waiter, WakeupCount,
 };
 pub(crate) use replica_manager::{BackgroundTask, DirAssignmentReporter, topic_config};
 pub use replica_manager::{FutureReplica, MoveError, MoveMetrics, Placement, ReplicaManager};

@@ -21,7 +21,8 @@ use super::failure::ProduceFailure;
 use super::pending::{PartitionProduceStatus, PendingProduce, TopicProduceStatus};
 use crate::broker::Broker;
 use crate::partition::{
-    AppendMode, LogDirectory, Partition, ProduceError, RequiredAcks, STALL_TICK, Verification,
+    AppendMode, LogDirectory, Partition, ProduceError, ProducerSequence, RequestedTopic, RequiredAcks,
+    STALL_TICK, Verification,
 };
 use crate::request::RequestContext;
 
@@ -48,6 +49,7 @@ struct TopicBatches {
 /// The records for one partition.
 pub(super) struct PartitionBatch {
     index: i32,
+    sequence: Option<ProducerSequence>,
     pub(super) accepted: Result<AcceptedBatch, ProduceFailure>,
 }
 
@@ -94,6 +96,7 @@ impl ProduceBatches {
             let name = name.unwrap_or_default();
             let batch = |data: PartitionProduceData| PartitionBatch {
                 index: data.index,
+                sequence: producer_sequence(&data),
                 accepted: acks
                     .and_then(|acks| AcceptedBatch::of(broker, context, &name, data, acks))
                     .map_err(ProduceFailure::from),
@@ -165,6 +168,10 @@ impl ProduceBatches {
 
     /// Collects the outcomes, once no batch is untried or postponed.
     pub(super) fn into_pending(self, broker: &Broker) -> PendingProduce {
+        for topic in &self.topics {
+            topic.record_not_leader_rejections(broker);
+        }
+
         let appended = |topic: TopicBatches| TopicProduceStatus {
             partitions: topic.batches.into_iter().map(|batch| batch.finish(broker, &topic.name)).collect(),
             name: topic.name,
@@ -176,6 +183,30 @@ impl ProduceBatches {
             throttle_time_ms: 0,
             topics: self.topics.into_iter().map(appended).collect(),
         }
+    }
+}
+
+impl TopicBatches {
+    fn record_not_leader_rejections(&self, broker: &Broker) {
+        let context = broker.partitions.context();
+        for batch in &self.batches {
+            if let Some(sequence) = batch.sequence
+                && batch.accepted.as_ref().is_err_and(ProduceFailure::is_not_leader)
+            {
+                let topic = self.requested_topic(&broker.image());
+                context.not_leader_rejections.lock().record(topic, batch.index, sequence, context.now());
+            }
+        }
+    }
+
+    /// Prefers the ID, so that a rejection does not affect a later topic with the same name.
+    fn requested_topic(&self, image: &MetadataImage) -> RequestedTopic {
+        if self.id != Uuid::ZERO {
+            return RequestedTopic::Id(self.id);
+        }
+
+        let known = image.topics.by_name(&self.name);
+        known.map_or_else(|| RequestedTopic::named(&self.name), |topic| RequestedTopic::Id(topic.id))
     }
 }
 
@@ -262,6 +293,11 @@ impl AcceptedBatch {
         };
         Ok((appended, waits.then_some(partition)))
     }
+}
+
+fn producer_sequence(data: &PartitionProduceData) -> Option<ProducerSequence> {
+    let Some(Records::Bytes(records)) = &data.records else { return None };
+    ProducerSequence::of(&BatchHeader::parse(records).ok()?)
 }
 
 /// Keeps the last entry of each duplicate partition, and drops topics without partitions.

@@ -24,6 +24,18 @@ impl ProduceFailure {
         let log_start_offset = if includes_log_start(&error) { partition.log_start_offset().0 } else { -1 };
         Self { log_start_offset, ..error.into() }
     }
+
+    /// Whether the cause may be that this broker does not lead the partition yet. A partition that is being
+    /// created reports a storage error if another log directory has failed.
+    pub(super) fn is_not_leader(&self) -> bool {
+        matches!(
+            self.code,
+            ErrorCode::UnknownTopicId
+                | ErrorCode::UnknownTopicOrPartition
+                | ErrorCode::NotLeaderOrFollower
+                | ErrorCode::KafkaStorageError
+        )
+    }
 }
 
 impl From<ErrorCode> for ProduceFailure {
@@ -46,6 +58,7 @@ impl From<ProduceError> for ProduceFailure {
             ProduceError::Append(_)
                 | ProduceError::NoSpace { .. }
                 | ProduceError::Stalled
+                | ProduceError::EarlierBatchMissing
                 | ProduceError::TimedOut
         );
         let message = has_message.then(|| Str::from(error.to_string()));

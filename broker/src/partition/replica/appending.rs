@@ -10,7 +10,7 @@ use ottla_log::{
 };
 use ottla_wire::batch::BatchHeader;
 
-use super::{Leadership, Partition};
+use super::{Leadership, Partition, ProducerSequence, RequestedTopic};
 use crate::partition::{PartitionError, ProduceError, has_tiering_state};
 use crate::storage::Writer;
 
@@ -157,7 +157,11 @@ impl Partition {
             self.rejected_batches.lock().check(header, leader_epoch, append.now)?;
         }
 
-        let outcome = self.write_batch(log, append, batch, txn_status);
+        let first_batch = client_header.filter(|header| !log.has_producer(header.producer_id));
+        let outcome = match first_batch.as_ref().and_then(ProducerSequence::of) {
+            Some(first) => self.write_first_batch(first, || self.write_batch(log, append, batch, txn_status)),
+            None => self.write_batch(log, append, batch, txn_status),
+        };
 
         if let Some(header) = header.filter(BatchHeader::is_transactional)
             && let Ok(LogAppendInfo { duplicate: false, .. }) = outcome
@@ -174,6 +178,28 @@ impl Partition {
         }
 
         outcome
+    }
+
+    /// Runs `write` for a producer that the log does not know, unless an earlier batch of that producer
+    /// arrived before this broker led.
+    fn write_first_batch(
+        &self,
+        batch: ProducerSequence,
+        write: impl FnOnce() -> Result<LogAppendInfo, ProduceError>,
+    ) -> Result<LogAppendInfo, ProduceError> {
+        let rejections = &self.context.not_leader_rejections;
+        let topics = [RequestedTopic::Id(self.topic_id), RequestedTopic::named(&self.name.topic)];
+        let now = self.context.now();
+        if topics.iter().any(|topic| rejections.lock().blocks(*topic, self.name.partition, batch, now)) {
+            return Err(ProduceError::EarlierBatchMissing);
+        }
+
+        let appended = write()?;
+
+        for topic in topics {
+            rejections.lock().forget(topic, self.name.partition, batch);
+        }
+        Ok(appended)
     }
 
     /// Runs an append that a broker retries, such as a marker. It fails instead of waiting for a blocked log,

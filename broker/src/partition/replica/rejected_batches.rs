@@ -17,7 +17,7 @@ use ottla_wire::batch::BatchHeader;
 use crate::partition::ProduceError;
 
 /// A producer that has not resent a rejected batch within this time has abandoned it.
-const RESEND_TIMEOUT_MS: i64 = 30_000;
+pub(super) const RESEND_TIMEOUT_MS: i64 = 30_000;
 /// Producers beyond this limit are not tracked, and get the same response as from Kafka.
 const MAX_PRODUCERS: usize = 1000;
 
@@ -125,10 +125,8 @@ impl RejectedBatches {
 }
 
 impl Rejection {
-    /// Sequences wrap around after `i32::MAX`.
     fn comes_before(&self, batch: &BatchHeader) -> bool {
-        let ahead = batch.base_sequence.wrapping_sub(self.sequence) & i32::MAX;
-        self.epoch == batch.producer_epoch && (1..=i32::MAX / 2).contains(&ahead)
+        self.epoch == batch.producer_epoch && is_sequence_before(self.sequence, batch.base_sequence)
     }
 
     /// Whether `written` contains the rejected sequence or has a new producer epoch.
@@ -140,6 +138,12 @@ impl Rejection {
     fn is_expired(&self, now: TimestampMs) -> bool {
         now.0.saturating_sub(self.at.0) >= RESEND_TIMEOUT_MS
     }
+}
+
+/// Sequences wrap around after `i32::MAX`.
+pub(super) fn is_sequence_before(first: i32, second: i32) -> bool {
+    let ahead = second.wrapping_sub(first) & i32::MAX;
+    (1..=i32::MAX / 2).contains(&ahead)
 }
 
 #[cfg(test)]

@@ -267,6 +267,12 @@ impl Log {
         self.segments.len()
     }
 
+    /// Whether the log has state for the producer. Without it, any sequence number is accepted.
+    #[must_use]
+    pub fn has_producer(&self, producer_id: i64) -> bool {
+        self.producers.contains(producer_id)
+    }
+
     /// The active producers, sorted by ID.
     #[must_use]
     pub fn active_producers(&self) -> Vec<ActiveProducer> {

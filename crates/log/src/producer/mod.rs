@@ -136,6 +136,10 @@ impl ProducerStates {
         self.end = end;
     }
 
+    pub(crate) fn contains(&self, producer_id: i64) -> bool {
+        self.producers.contains_key(&producer_id)
+    }
+
     /// Entries in the order of their ids, for a snapshot.
     pub(crate) fn entries(&self) -> Vec<ProducerEntry> {
         let mut entries: Vec<_> = self.producers.values().copied().collect();

@@ -22,10 +22,7 @@ YAML
 # In the table mangle, so that the rules of kube-proxy are still asked; without the agent everything passes.
 # TCP alone: most new flows are questions to DNS, and judging each of them costs CPU.
 rule='FORWARD -p tcp -m conntrack --ctstate NEW -j NFQUEUE --queue-num 100 --queue-bypass'
-# While kube-proxy changes a Service's rules, a connection to its address would leave through the host's default route.
-untranslated='FORWARD -d 10.96.0.0/16 -j REJECT'
 for node in $(kind get nodes --name "$1"); do
-  docker exec "$node" sh -c "iptables -w -C $untranslated 2>/dev/null || iptables -w -A $untranslated"
   docker exec -i "$node" tee /etc/systemd/system/network-policies.service >/dev/null <<UNIT
 [Unit]
 Description=Enforces NetworkPolicies on this kind node

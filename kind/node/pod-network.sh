@@ -10,6 +10,9 @@ nodes() {
   curl -sSfN --max-time 65 --cacert /etc/kubernetes/pki/ca.crt --cert /var/lib/kubelet/pki/kubelet-client-current.pem "$server/api/v1/nodes?watch=1&timeoutSeconds=60" |
     jq --unbuffered -r 'select(.type == "ADDED" or .type == "MODIFIED") | .object | "\(.metadata.name) \(.spec.podCIDR // "") \(.status.addresses[]? | select(.type == "InternalIP") | .address)"'
 }
+# Until kube-proxy has written a Service's rules, a pod's connection to its address would leave through the host's default route.
+untranslated='FORWARD -d 10.96.0.0/16 -j REJECT'
+iptables -w -C $untranslated 2>/dev/null || iptables -w -A $untranslated
 while sleep 1; do
   [ -s "$access" ] || continue
   nodes 2>/dev/null | while read -r name cidr address; do

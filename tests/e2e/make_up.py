@@ -26,8 +26,8 @@ def create_cluster(environment: dict[str, str]) -> None:
     results = [try_it.run(it, kube.ROOT, environment) for it in try_it.later_commands(kube.ROOT, kube.NODE_PORT)]
     os.environ[RESULTS] = json.dumps([it | {"output": it["output"][-8000:]} for it in results])
 
-    remove_kafka("default")
     drop_traffic_to_deleted_services()
+    remove_kafka("default")
 
 
 def drop_traffic_to_deleted_services() -> None:

@@ -38,7 +38,7 @@ def test_names_resolve_through_the_search_list(demo):
 
 def test_the_node_port_advertises_what_the_outside_can_reach(demo):
     listed = kube.outside(f"127.0.0.1:{kube.NODE_PORT}", "-L")
-    assert "broker 0 at 127.0.0.1:32193" in listed, listed
+    assert f"broker 0 at 127.0.0.1:{kube.BROKER_PORT}" in listed, listed
 
 
 def test_memory_of_operator_and_broker(demo, report):

@@ -13,6 +13,8 @@ nodes() {
 # Until kube-proxy has written a Service's rules, a pod's connection to its address would leave through the host's default route.
 untranslated='FORWARD -d 10.96.0.0/16 -j REJECT'
 iptables -w -C $untranslated 2>/dev/null || iptables -w -A $untranslated
+# So would a connection to a pod, until its node's more specific route is set below. A restart clears those routes.
+ip route replace unreachable 10.244.0.0/16
 while sleep 1; do
   [ -s "$access" ] || continue
   nodes 2>/dev/null | while read -r name cidr address; do

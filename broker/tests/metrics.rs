@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use ottla_broker::node::Node;
-use ottla_wire::Uuid;
 use ottla_wire::messages::AlterPartitionReassignmentsRequest;
 use ottla_wire::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use ottla_wire::{ErrorCode, Uuid};
 
 use crate::common::pair::NodePair;
-use crate::common::{TEST_TIMEOUT, TestNode, batch, values};
+use crate::common::{TEST_TIMEOUT, TestNode, batch, only_partition, produce_request, values};
 use crate::configs::topic::until;
 use crate::groups::{commit, wait_for_coordinator};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -90,6 +90,27 @@ async fn traffic_is_counted_per_topic_and_in_total() {
     assert_eq!(delta("kafka_network_requestmetrics_totaltimems_count{request=\"Produce\"}"), 4.0);
     let largest = after["kafka_network_requestmetrics_requestbytes{request=\"Produce\",quantile=\"0.999\"}"];
     assert!(largest > size && largest < size + 200.0, "{largest} bytes for a batch of {size}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_fails_before_the_topic_lookup_labels_only_existing_topics() {
+    const INVALID_ACKS: i16 = 5;
+    const FAILED: &str = "kafka_server_brokertopicmetrics_failedproducerequests_total";
+
+    let node = TestNode::start().await;
+    let mut client = node.client().await;
+    client.create_topic("t", 1, &[]).await;
+
+    for topic in ["t", "nowhere"] {
+        let request = produce_request(topic, 0, batch(&["x"], None), INVALID_ACKS);
+        let response = only_partition(client.call(&request, 9).await);
+        assert_eq!(response.error_code, ErrorCode::InvalidRequiredAcks.code());
+    }
+
+    let samples = scrape(&node).await;
+    assert_eq!((samples[&format!("{FAILED}{{topic=\"t\"}}")], samples[FAILED]), (1.0, 2.0));
+    assert!(!samples.keys().any(|name| name.contains("nowhere")));
     node.stop().await;
 }
 

@@ -3,8 +3,8 @@
 use std::fmt::Error;
 
 use ottla_log::LogAppendInfo;
+use ottla_wire::Records;
 use ottla_wire::messages::fetch_response::PartitionData;
-use ottla_wire::{ErrorCode, Records};
 use prometheus_client::encoding::{EncodeLabelSet, LabelSetEncoder};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -42,31 +42,25 @@ pub struct TopicMetrics {
 }
 
 impl TopicMetrics {
-    /// Counts one partition of a produce request.
-    pub fn record_produce(&self, topic: &str, outcome: Result<&LogAppendInfo, ErrorCode>) {
-        let topic_label = TopicLabel { topic: Some(topic.to_owned()) };
-        let exists = !matches!(
-            outcome,
-            Err(ErrorCode::UnknownTopicOrPartition
-                | ErrorCode::UnknownTopicId
-                | ErrorCode::InvalidTopicException)
-        );
-        let labels = [Some(&TopicLabel::ALL), Some(&topic_label).filter(|_| exists)];
+    /// Counts one partition of a produce request. `topic` is `None` if it does not exist, because only a
+    /// deletion removes a topic's series. `appended` is `None` for a failure.
+    pub fn record_produce(&self, topic: Option<&str>, appended: Option<&LogAppendInfo>) {
+        let topic_label = topic.map(|topic| TopicLabel { topic: Some(topic.to_owned()) });
 
-        for label in labels.into_iter().flatten() {
+        for label in [Some(&TopicLabel::ALL), topic_label.as_ref()].into_iter().flatten() {
             // Failures start at 0 with the topic's first request, so that rates show the first failure.
             if self.produce_requests.get_or_create(label).inc() == 0 {
                 drop(self.failed_produce_requests.get_or_create(label));
             }
 
-            match outcome {
-                Ok(appended) if !appended.duplicate => {
+            match appended {
+                Some(appended) if !appended.duplicate => {
                     let records = u64::try_from(appended.record_count).unwrap_or(0);
                     self.messages_in.get_or_create(label).inc_by(records);
                     self.bytes_in.get_or_create(label).inc_by(appended.size as u64);
                 }
-                Ok(_) => {}
-                Err(_) => {
+                Some(_) => {}
+                None => {
                     self.failed_produce_requests.get_or_create(label).inc();
                 }
             }

@@ -1,5 +1,6 @@
 //! The batches of a produce request, each resolved to its partition or to an error.
 
+use std::cell::LazyCell;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -168,33 +169,39 @@ impl ProduceBatches {
 
     /// Collects the outcomes, once no batch is untried or postponed.
     pub(super) fn into_pending(self, broker: &Broker) -> PendingProduce {
-        for topic in &self.topics {
-            topic.record_not_leader_rejections(broker);
-        }
-
-        let appended = |topic: TopicBatches| TopicProduceStatus {
-            partitions: topic.batches.into_iter().map(|batch| batch.finish(broker, &topic.name)).collect(),
-            name: topic.name,
-            id: topic.id,
-        };
+        let image = broker.image();
         PendingProduce {
             acks: self.acks,
             deadline: Instant::now() + self.timeout,
             throttle_time_ms: 0,
-            topics: self.topics.into_iter().map(appended).collect(),
+            topics: self.topics.into_iter().map(|topic| topic.finish(broker, &image)).collect(),
         }
     }
 }
 
 impl TopicBatches {
-    fn record_not_leader_rejections(&self, broker: &Broker) {
+    fn finish(self, broker: &Broker, image: &MetadataImage) -> TopicProduceStatus {
+        self.record_not_leader_rejections(broker, image);
+
+        let partitions: Vec<_> = self.batches.into_iter().map(|batch| batch.finish(&self.name)).collect();
+
+        let existing_name = image.topics.by_name(&self.name).map(|topic| &*topic.name);
+        for partition in &partitions {
+            broker.metrics.topics.record_produce(existing_name, partition.outcome.as_ref().ok());
+        }
+
+        TopicProduceStatus { name: self.name, id: self.id, partitions }
+    }
+
+    fn record_not_leader_rejections(&self, broker: &Broker, image: &MetadataImage) {
         let context = broker.partitions.context();
+        let topic = LazyCell::new(|| self.requested_topic(image));
+
         for batch in &self.batches {
             if let Some(sequence) = batch.sequence
                 && batch.accepted.as_ref().is_err_and(ProduceFailure::is_not_leader)
             {
-                let topic = self.requested_topic(&broker.image());
-                context.not_leader_rejections.lock().record(topic, batch.index, sequence, context.now());
+                context.not_leader_rejections.lock().record(*topic, batch.index, sequence, context.now());
             }
         }
     }
@@ -229,7 +236,7 @@ impl PartitionBatch {
         }
     }
 
-    fn finish(self, broker: &Broker, topic: &Str) -> PartitionProduceStatus {
+    fn finish(self, topic: &Str) -> PartitionProduceStatus {
         let (outcome, waiting_on) = match self.accepted.and_then(AcceptedBatch::outcome) {
             Ok((appended, waiting_on)) => (Ok(appended), waiting_on),
             Err(failure) => {
@@ -238,7 +245,6 @@ impl PartitionBatch {
             }
         };
 
-        broker.metrics.topics.record_produce(topic, outcome.as_ref().map_err(|failure| failure.code));
         PartitionProduceStatus { index: self.index, waiting_on, outcome }
     }
 }
@@ -301,33 +307,28 @@ fn producer_sequence(data: &PartitionProduceData) -> Option<ProducerSequence> {
 }
 
 /// Keeps the last entry of each duplicate partition, and drops topics without partitions.
-fn deduplicate(mut topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
+fn deduplicate(topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
     if let [topic] = topics.as_slice()
         && topic.partition_data.len() == 1
     {
         return topics;
     }
 
-    let mut seen = HashSet::new();
-    for topic in topics.iter_mut().rev() {
-        let name = topic.name.clone();
-        let id = topic.topic_id;
-        let mut partitions = std::mem::take(&mut topic.partition_data);
-        partitions.reverse();
-        partitions.retain(|data| seen.insert((name.clone(), id, data.index)));
-        partitions.reverse();
-        topic.partition_data = partitions;
+    let mut topics = merge_topics(topics);
+    for topic in topics.iter_mut().filter(|topic| topic.partition_data.len() > 1) {
+        let mut seen = HashSet::with_capacity(topic.partition_data.len());
+        topic.partition_data.reverse();
+        topic.partition_data.retain(|data| seen.insert(data.index));
+        topic.partition_data.reverse();
     }
-
-    topics.retain(|topic| !topic.partition_data.is_empty());
-    merge_topics(topics)
+    topics
 }
 
-/// Merges duplicate entries of a topic.
+/// Merges duplicate entries of a topic, and drops those without partitions.
 fn merge_topics(topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
     let mut positions: HashMap<(Str, Uuid), usize> = HashMap::with_capacity(topics.len());
     let mut merged: Vec<TopicProduceData> = Vec::with_capacity(topics.len());
-    for topic in topics {
+    for topic in topics.into_iter().filter(|topic| !topic.partition_data.is_empty()) {
         let position = *positions.entry((topic.name.clone(), topic.topic_id)).or_insert(merged.len());
         match merged.get_mut(position) {
             Some(first) => first.partition_data.extend(topic.partition_data),

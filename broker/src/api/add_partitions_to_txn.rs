@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use ottla_coordinators::group::record::copy_str;
 use ottla_coordinators::transaction::{Producer, TransactionProtocol};
+use ottla_quorum::image::MetadataImage;
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -106,16 +107,8 @@ async fn add_or_verify(
     }
 
     let image = broker.image();
-    let check = |(topic, index): &(Str, i32)| {
-        let may_write =
-            |context| !is_internal(topic) && broker.allows(context, Operation::Write, Resource::Topic(topic));
-        if !client.is_none_or(may_write) {
-            Some(ErrorCode::TopicAuthorizationFailed)
-        } else {
-            image.partition(topic, *index).is_none().then_some(ErrorCode::UnknownTopicOrPartition)
-        }
-    };
-    let errors: Vec<_> = partitions.iter().map(check).collect();
+    let errors: Vec<_> =
+        request.topics.iter().flat_map(|topic| check_partitions(broker, client, &image, topic)).collect();
     if errors.iter().any(Option::is_some) {
         return Ok(errors
             .into_iter()
@@ -145,4 +138,23 @@ async fn add_or_verify(
         },
     )
     .await
+}
+
+/// The error for each partition of `topic`. It is authorized once, because each denial is logged.
+fn check_partitions(
+    broker: &Broker,
+    client: Option<&RequestContext>,
+    image: &MetadataImage,
+    topic: &AddPartitionsToTxnTopic,
+) -> Vec<Option<ErrorCode>> {
+    let name = &topic.name;
+    let may_write =
+        |context| !is_internal(name) && broker.allows(context, Operation::Write, Resource::Topic(name));
+    if !topic.partitions.is_empty() && !client.is_none_or(may_write) {
+        return vec![Some(ErrorCode::TopicAuthorizationFailed); topic.partitions.len()];
+    }
+
+    let check =
+        |index: &i32| image.partition(name, *index).is_none().then_some(ErrorCode::UnknownTopicOrPartition);
+    topic.partitions.iter().map(check).collect()
 }

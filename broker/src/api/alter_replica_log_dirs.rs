@@ -14,6 +14,7 @@ use ottla_wire::{ErrorCode, Str};
 use tracing::warn;
 
 use super::RequestContext;
+use super::audit::truncated;
 use crate::broker::Broker;
 use crate::partition::TopicPartition;
 
@@ -51,7 +52,10 @@ pub async fn handle(
             match broker.partitions.move_to(&image, &name, path, clock::now()) {
                 Ok(()) => ErrorCode::None,
                 Err(error) => {
-                    warn!(partition = %name, to = path, %error, "failed to move partition to another log directory");
+                    warn!(
+                        partition = %truncated(&name), to = truncated(path).as_str(), %error,
+                        "failed to move partition to another log directory"
+                    );
                     error.code()
                 }
             }

@@ -5,13 +5,24 @@ use std::hash::Hash;
 
 const MAX_OCCURRENCES: usize = 16;
 
+/// How often each key has occurred so far.
+pub(super) type Occurrences<K> = HashMap<K, usize>;
+
 /// Keeps at most [`MAX_OCCURRENCES`] entries per key. More would give the client no new information. Entries
 /// without a key are always kept.
 pub(super) fn limit<T, K: Eq + Hash>(entries: &mut Vec<T>, key: impl Fn(&T) -> Option<K>) {
-    let mut counts: HashMap<K, usize> = HashMap::new();
+    limit_with(&mut Occurrences::new(), entries, key);
+}
+
+/// As [`limit`], for entries that are spread over several lists.
+pub(super) fn limit_with<T, K: Eq + Hash>(
+    occurrences: &mut Occurrences<K>,
+    entries: &mut Vec<T>,
+    key: impl Fn(&T) -> Option<K>,
+) {
     entries.retain(|entry| {
         let Some(key) = key(entry) else { return true };
-        let count = counts.entry(key).or_default();
+        let count = occurrences.entry(key).or_default();
         *count += 1;
         *count <= MAX_OCCURRENCES
     });

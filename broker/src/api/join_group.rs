@@ -20,6 +20,8 @@ const KNOWN_MEMBER_ID: i16 = 4;
 const NULLABLE_PROTOCOL: i16 = 7;
 /// From this version on, a leader can be told to skip the assignment.
 const SKIP_ASSIGNMENT: i16 = 9;
+/// The protocols of a group's members are compared pairwise. Clients offer a few.
+const MAX_PROTOCOLS: usize = 100;
 
 /// Adds a member to a group. The response is delayed until the other members have joined, too.
 pub async fn handle(
@@ -34,6 +36,9 @@ pub async fn handle(
     }
     if group.is_empty() {
         return error_response(context, member_id, ErrorCode::InvalidGroupId);
+    }
+    if request.protocols.len() > MAX_PROTOCOLS {
+        return error_response(context, member_id, ErrorCode::InconsistentGroupProtocol);
     }
     let Ok(suffix) = random_uuid() else {
         return error_response(context, member_id, ErrorCode::UnknownServerError);

@@ -66,19 +66,21 @@ pub async fn handle(
         _ => Isolation::LogEnd,
     };
     let allow_follower = request.replica_id == DEBUGGING_CONSUMER;
-    let duplicates = duplicate_partitions(&request);
     let is_valid_isolation = matches!(request.isolation_level, 0 | 1);
     let deadline = remote_deadline(broker, &request);
 
     let mut topics: Vec<ListOffsetsTopicResponse> = Vec::with_capacity(request.topics.len());
-    for topic in distinct(request.topics) {
+    for mut topic in merge_topics(request.topics) {
+        let duplicates = remove_duplicates(&mut topic.partitions);
+        let is_allowed = broker.allows(context, Operation::Describe, Resource::Topic(&topic.name));
+
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for chunk in topic.partitions.chunks(CONCURRENT_LOOKUPS) {
             let rows = chunk.iter().map(|requested| async {
-                let result = if !is_valid_isolation
-                    || duplicates.contains(&(topic.name.clone(), requested.partition_index))
-                {
+                let result = if !is_valid_isolation || duplicates.contains(&requested.partition_index) {
                     Err(ErrorCode::InvalidRequest)
+                } else if !is_allowed {
+                    Err(ErrorCode::TopicAuthorizationFailed)
                 } else {
                     look_up(broker, context, &topic.name, requested, (isolation, allow_follower), deadline)
                         .await
@@ -105,33 +107,32 @@ fn remote_deadline(broker: &Broker, request: &ListOffsetsRequest) -> Option<Inst
     Instant::now().checked_add(requested.map_or(default, Duration::from_millis))
 }
 
-/// Merges duplicate topics and partitions, and drops topics without partitions.
-fn distinct(topics: Vec<ListOffsetsTopic>) -> Vec<ListOffsetsTopic> {
+/// Merges duplicate entries of a topic, and drops those without partitions.
+fn merge_topics(topics: Vec<ListOffsetsTopic>) -> Vec<ListOffsetsTopic> {
     let mut positions: HashMap<Str, usize> = HashMap::with_capacity(topics.len());
-    let mut distinct: Vec<ListOffsetsTopic> = Vec::with_capacity(topics.len());
-    let mut seen = HashSet::new();
-    for mut topic in topics {
-        let name = topic.name.clone();
-        topic.partitions.retain(|partition| seen.insert((name.clone(), partition.partition_index)));
-        if topic.partitions.is_empty() {
-            continue;
-        }
-
-        let position = *positions.entry(name).or_insert(distinct.len());
-        match distinct.get_mut(position) {
+    let mut merged: Vec<ListOffsetsTopic> = Vec::with_capacity(topics.len());
+    for topic in topics.into_iter().filter(|topic| !topic.partitions.is_empty()) {
+        let position = *positions.entry(topic.name.clone()).or_insert(merged.len());
+        match merged.get_mut(position) {
             Some(first) => first.partitions.extend(topic.partitions),
-            None => distinct.push(topic),
+            None => merged.push(topic),
         }
     }
-    distinct
+    merged
 }
 
-fn duplicate_partitions(request: &ListOffsetsRequest) -> HashSet<(Str, i32)> {
+/// Keeps the first entry of each partition, and returns the indexes that had more than one.
+fn remove_duplicates(partitions: &mut Vec<ListOffsetsPartition>) -> HashSet<i32> {
     let mut seen = HashSet::new();
-    let all = request.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|partition| (topic.name.clone(), partition.partition_index))
+    let mut duplicates = HashSet::new();
+    partitions.retain(|partition| {
+        let is_first = seen.insert(partition.partition_index);
+        if !is_first {
+            duplicates.insert(partition.partition_index);
+        }
+        is_first
     });
-    all.filter(|partition| !seen.insert(partition.clone())).collect()
+    duplicates
 }
 
 async fn look_up(
@@ -142,10 +143,6 @@ async fn look_up(
     (isolation, allow_follower): (Isolation, bool),
     deadline: Option<Instant>,
 ) -> Result<TimestampAndOffset, ErrorCode> {
-    if !broker.allows(context, Operation::Describe, Resource::Topic(topic)) {
-        return Err(ErrorCode::TopicAuthorizationFailed);
-    }
-
     let index = requested.partition_index;
     let partition = broker.find_partition(topic, index)?;
     if !special::is_supported(requested.timestamp, context.api_version) {

@@ -1,6 +1,6 @@
 //! Metadata (3): brokers, topics and partitions. Creates missing topics if that is allowed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -59,12 +59,12 @@ pub async fn handle(
 
     broker.recently_fenced.wait_for_probes().await;
     let mut image = broker.image();
-    let mut creation_errors = Vec::new();
+    let mut creation_errors = BTreeMap::new();
     if let RequestedTopics::Names(names) = &requested {
         let missing = missing_topics(broker, context, &image, names);
         let may_create = request.allow_auto_topic_creation || context.api_version < 4;
         if !missing.is_empty() && may_create && broker.config.topics.auto_create {
-            creation_errors = auto_create::create(broker, context, missing).await;
+            creation_errors.extend(auto_create::create(broker, context, missing).await);
             image = broker.image();
         }
     }
@@ -149,7 +149,7 @@ impl MetadataView<'_> {
     fn topics(
         &self,
         requested: &RequestedTopics,
-        creation_errors: &[(Str, ErrorCode)],
+        creation_errors: &BTreeMap<Str, ErrorCode>,
     ) -> Vec<MetadataResponseTopic> {
         match requested {
             RequestedTopics::All => {
@@ -166,7 +166,7 @@ impl MetadataView<'_> {
         }
     }
 
-    fn by_name(&self, name: &Str, creation_errors: &[(Str, ErrorCode)]) -> MetadataResponseTopic {
+    fn by_name(&self, name: &Str, creation_errors: &BTreeMap<Str, ErrorCode>) -> MetadataResponseTopic {
         if !self.may_describe(name) {
             return topic_error(Some(name.clone()), Uuid::ZERO, ErrorCode::TopicAuthorizationFailed);
         }
@@ -174,7 +174,7 @@ impl MetadataView<'_> {
         match self.image.topics.by_name(name) {
             Some(topic) => self.topic(topic),
             None => {
-                let reason = creation_errors.iter().find(|(topic, _)| topic == name).map(|(_, error)| *error);
+                let reason = creation_errors.get(name).copied();
                 let error = reason.unwrap_or_else(|| missing_topic_error(name));
                 let row = topic_error(Some(name.clone()), Uuid::ZERO, error);
                 MetadataResponseTopic { topic_authorized_operations: self.operations(name), ..row }

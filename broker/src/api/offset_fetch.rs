@@ -1,5 +1,7 @@
 //! OffsetFetch (9): the offsets that groups have committed.
 
+use std::collections::HashMap;
+use std::slice;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -16,7 +18,8 @@ use ottla_wire::messages::offset_fetch_response::{
 };
 use ottla_wire::{ErrorCode, Str, Uuid};
 
-use super::{RequestContext, duplicates};
+use super::RequestContext;
+use super::duplicates::{self, Occurrences};
 use crate::broker::Broker;
 
 /// From this version on, a request may name many groups.
@@ -38,13 +41,27 @@ pub async fn handle(
     duplicates::limit(&mut request.groups, |group| group.topics.is_none().then(|| group.group_id.clone()));
     let stable = request.require_stable;
     if context.api_version >= BATCHED_FROM {
+        limit_duplicate_partitions(&mut request.groups);
         let groups = request.groups.iter().map(|group| fetch_group(broker, context, group, stable));
         return OffsetFetchResponse { groups: join_all(groups).await, ..Default::default() };
     }
 
-    let group = single_group(request);
+    let mut group = single_group(request);
+    limit_duplicate_partitions(slice::from_mut(&mut group));
     let fetched = fetch_group(broker, context, &group, stable).await;
     single_response(context, &group, fetched)
+}
+
+/// Each partition's response has its metadata, of up to some kilobytes. Groups and topics may repeat too.
+fn limit_duplicate_partitions(groups: &mut [OffsetFetchRequestGroup]) {
+    let mut by_group: HashMap<Str, HashMap<(Str, Uuid), Occurrences<i32>>> = HashMap::new();
+    for group in groups {
+        let by_topic = by_group.entry(group.group_id.clone()).or_default();
+        for topic in group.topics.iter_mut().flatten() {
+            let occurrences = by_topic.entry((topic.name.clone(), topic.topic_id)).or_default();
+            duplicates::limit_with(occurrences, &mut topic.partition_indexes, |index| Some(*index));
+        }
+    }
 }
 
 async fn fetch_group(

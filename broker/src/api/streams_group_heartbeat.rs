@@ -25,6 +25,8 @@ use crate::broker::Broker;
 const TAGS_FROM: i16 = 1;
 /// The rebalance timeout in a request that does not change it.
 const UNCHANGED: i32 = -1;
+/// An ID is compared once for each task. Kafka Streams uses small numbers.
+const MAX_SUBTOPOLOGY_ID_BYTES: usize = 1024;
 
 /// Responds once the heartbeat's changes are replicated.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
@@ -50,6 +52,8 @@ async fn process_heartbeat(
     request: &Request,
 ) -> Result<StreamsHeartbeatResult, GroupApiError> {
     check_group_access::<Streams>(broker, context, Operation::Read, &request.group_id)?;
+    check_subtopology_ids(request)?;
+
     let id = copy_str(&request.group_id);
     let heartbeat = heartbeat(context, request);
 
@@ -118,6 +122,16 @@ fn validate(request: &Request) -> Result<(), GroupApiError> {
             "Active, standby and warm-up tasks must be either all set or all null.",
         ),
     ])
+}
+
+fn check_subtopology_ids(request: &Request) -> Result<(), GroupApiError> {
+    let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
+    let owned = tasks.into_iter().flatten().flatten().map(|ids| &ids.subtopology_id);
+    let subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
+    let mut ids = owned.chain(subtopologies.map(|subtopology| &subtopology.subtopology_id));
+
+    let is_too_long = ids.any(|id| id.len() > MAX_SUBTOPOLOGY_ID_BYTES);
+    check_fields([(is_too_long, "A subtopology ID must not be longer than 1024 bytes.")])
 }
 
 fn heartbeat(context: &RequestContext, request: &Request) -> StreamsHeartbeat {

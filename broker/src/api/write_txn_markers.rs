@@ -103,16 +103,19 @@ fn partitions(entry: &WritableTxnMarker) -> impl Iterator<Item = (Marker, &Str, 
         transaction_version: entry.transaction_version,
     };
 
-    let mut distinct = BTreeMap::new();
+    let mut distinct: BTreeMap<&Str, BTreeMap<i32, DecodedToken>> = BTreeMap::new();
     for topic in &entry.topics {
         let tokens = MarkerToken::decode(topic);
+        let indexes = distinct.entry(&topic.name).or_default();
         for (position, index) in topic.partition_indexes.iter().enumerate() {
             let token = tokens.as_ref().map(|tokens| tokens.get(position).copied()).map_err(|error| *error);
-            distinct.insert((&topic.name, *index), token);
+            indexes.insert(*index, token);
         }
     }
 
-    distinct.into_iter().map(move |((topic, index), token)| (marker, topic, index, token))
+    distinct.into_iter().flat_map(move |(topic, indexes)| {
+        indexes.into_iter().map(move |(index, token)| (marker, topic, index, token))
+    })
 }
 
 fn check_marker(logs: MarkerLogs<'_>, marker: &Marker, topic: &str, index: i32) -> Option<ErrorCode> {

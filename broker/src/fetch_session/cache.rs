@@ -163,6 +163,8 @@ impl FetchSessionCache {
     /// Begins a fetch. Returns its session context, and the partitions of a full request. The partitions of
     /// an incremental request come from [`IncrementalFetch::targets`].
     ///
+    /// A request with a name that is too long for a topic gets no session, and closes the one that it has.
+    ///
     /// # Errors
     /// The session is unknown, has another epoch, or differs from the request in its use of topic IDs.
     pub fn begin(
@@ -173,14 +175,17 @@ impl FetchSessionCache {
         forgotten: &[PartitionKey],
         now: Instant,
     ) -> Result<(FetchSessionContext, Vec<PartitionFetchParams>), ErrorCode> {
+        let mut keys = requested.iter().map(|params| &params.key).chain(forgotten);
+        let is_cacheable = epoch != FINAL_EPOCH && keys.all(PartitionKey::is_cacheable);
+
         if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
             if id != 0 {
                 self.cache.lock().sessions.remove(&id);
             }
-            let context = if epoch == FINAL_EPOCH {
-                FetchSessionContext::Sessionless
-            } else {
+            let context = if is_cacheable {
                 FetchSessionContext::Full { is_follower: false }
+            } else {
+                FetchSessionContext::Sessionless
             };
             return Ok((context, requested));
         }
@@ -192,6 +197,12 @@ impl FetchSessionCache {
         }
         if session.uses_topic_ids != uses_topic_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
+        }
+        if !is_cacheable {
+            // The client continues with full requests, which report the unknown topic.
+            drop(session);
+            self.cache.lock().sessions.remove(&id);
+            return Err(ErrorCode::FetchSessionIdNotFound);
         }
 
         session.partitions.update(requested, forgotten);

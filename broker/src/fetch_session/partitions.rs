@@ -9,6 +9,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Weak};
 
 use ottla_common::clock::Millis;
+use ottla_controller::MAX_TOPIC_NAME_LENGTH;
 use ottla_wire::messages::fetch_response::PartitionData;
 use ottla_wire::{ErrorCode, Str, Uuid};
 
@@ -45,6 +46,12 @@ impl PartitionKey {
     pub fn is_in_topic(&self, id: Uuid, name: &str) -> bool {
         // An empty string points to unmapped memory, for which glibc's AVX-512 `memcmp` is very slow.
         self.topic_id == id && self.topic.len() == name.len() && (name.is_empty() || *self.topic == *name)
+    }
+
+    /// Whether a session may hold this key. It copies and hashes the name for each partition, so the name
+    /// must be short enough for a topic.
+    pub(super) fn is_cacheable(&self) -> bool {
+        self.topic.len() <= MAX_TOPIC_NAME_LENGTH
     }
 
     /// A copy that does not keep the request's buffer alive.

@@ -58,6 +58,28 @@ fn open(sessions: &FetchSessionCache, now: Instant) -> i32 {
 }
 
 #[test]
+fn a_name_that_is_too_long_for_a_topic_never_enters_a_session() {
+    let sessions = FetchSessionCache::new(10, 7);
+    let now = Instant::now();
+    let named = |length: usize| PartitionFetchParams {
+        key: PartitionKey { topic: "t".repeat(length).into(), ..key(0) },
+        ..params(0, 0)
+    };
+
+    for (length, opens_session) in [(250, false), (249, true)] {
+        let (context, all) = sessions.begin((0, 0), false, vec![named(length)], &[], now).unwrap();
+        assert_eq!(all, [named(length)]);
+        assert_eq!(sessions.finish(context, false, all, vec![], now).0 != 0, opens_session);
+    }
+
+    for (requested, forgotten) in [(vec![named(250)], vec![]), (vec![], vec![named(250).key])] {
+        let id = open(&sessions, now);
+        let error = sessions.begin((id, 1), false, requested, &forgotten, now).unwrap_err();
+        assert_eq!((error, sessions.len()), (ErrorCode::FetchSessionIdNotFound, 1));
+    }
+}
+
+#[test]
 fn an_incremental_response_includes_only_changed_partitions() {
     let sessions = FetchSessionCache::new(10, 7);
     let now = Instant::now();

@@ -67,7 +67,7 @@ pub use mutation_quota::{MutationLimit, QuotaExceeded};
 pub use settings::{ControllerIdentity, ControllerSettings};
 pub use state::Controller;
 pub use task::Leadership;
-pub use topics::name::check as check_topic_name;
+pub use topics::name::{MAX_LENGTH as MAX_TOPIC_NAME_LENGTH, check as check_topic_name};
 
 /// The maximum number of metadata changes in one request.
 pub const MAX_CHANGES: usize = 10_000;

@@ -8,7 +8,7 @@ use ottla_wire::messages::{
 };
 use tracing::{Level, enabled};
 
-use super::{AuditWriter, Audited, Results, is_admin_client, is_java_admin_client, topic_key};
+use super::{AuditWriter, Audited, Results, is_admin_client, is_java_admin_client, topic_key, truncated};
 use crate::broker::NodeContext;
 use crate::request::RequestContext;
 use crate::telemetry::loggers::AUDIT;
@@ -45,6 +45,7 @@ impl Audited for OffsetCommitRequest {
         });
         let results = Results::new(codes);
 
+        let group = truncated(&self.group_id);
         for topic in &self.topics {
             let name =
                 if topic.name.is_empty() { log.topic_name(topic.topic_id) } else { topic.name.clone() };
@@ -54,7 +55,7 @@ impl Audited for OffsetCommitRequest {
                 let code = results.of(&(topic_key(&topic.name), topic.topic_id, index));
                 log.change(
                     "Group",
-                    &self.group_id,
+                    &group,
                     format_args!("topic={name}, partition={index}, offset={offset}"),
                     code,
                 );
@@ -73,12 +74,13 @@ impl Audited for OffsetDeleteRequest {
         });
         let results = Results::new(codes).with_request_error(response.error_code);
 
+        let group = truncated(&self.group_id);
         for topic in &self.topics {
             let name = &topic.name;
             for partition in &topic.partitions {
                 let index = partition.partition_index;
                 let code = results.of(&(topic_key(name), index));
-                log.change("Group", &self.group_id, format_args!("topic={name}, partition={index}"), code);
+                log.change("Group", &group, format_args!("topic={name}, partition={index}"), code);
             }
         }
     }
@@ -93,6 +95,7 @@ impl Audited for AlterShareGroupOffsetsRequest {
         });
         let results = Results::new(codes).with_request_error(response.error_code);
 
+        let group = truncated(&self.group_id);
         for topic in &self.topics {
             let name = &topic.topic_name;
             for partition in &topic.partitions {
@@ -101,7 +104,7 @@ impl Audited for AlterShareGroupOffsetsRequest {
                 let code = results.of(&(topic_key(name), index));
                 log.change(
                     "Group",
-                    &self.group_id,
+                    &group,
                     format_args!("topic={name}, partition={index}, offset={offset}"),
                     code,
                 );
@@ -116,8 +119,9 @@ impl Audited for DeleteShareGroupOffsetsRequest {
             Results::new(response.responses.iter().map(|result| (&result.topic_name, result.error_code)))
                 .with_request_error(response.error_code);
 
+        let group = truncated(&self.group_id);
         for name in self.topics.iter().map(|topic| &topic.topic_name) {
-            log.change("Group", &self.group_id, format_args!("topic={name}"), results.of(&name));
+            log.change("Group", &group, format_args!("topic={name}"), results.of(&name));
         }
     }
 }
@@ -137,9 +141,10 @@ impl Audited for LeaveGroupRequest {
         let codes = response.members.iter().map(|result| result.error_code);
         let results = Results::new(codes.enumerate()).with_request_error(response.error_code);
 
+        let group = truncated(&self.group_id);
         for (index, member) in self.members.iter().enumerate() {
             let id = member.group_instance_id.as_ref().unwrap_or(&member.member_id);
-            log.change("Group", &self.group_id, format_args!("member={id}"), results.of(&index));
+            log.change("Group", &group, format_args!("member={id}"), results.of(&index));
         }
     }
 }

@@ -27,6 +27,7 @@ use crate::broker::NodeContext;
 use crate::request::RequestContext;
 pub(super) use topics::log_auto_created;
 use writer::AuditWriter;
+pub(super) use writer::truncated;
 
 /// Describes the administrative changes in a request.
 pub(super) trait Audited: Request<Response: Default> + Clone {

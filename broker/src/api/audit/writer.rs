@@ -147,7 +147,9 @@ impl Drop for AuditWriter<'_> {
     }
 }
 
-fn truncated<T: Display + ?Sized>(value: &T) -> String {
+/// Shortens a field to the length at which it is logged. Call it once for a name that many changes share,
+/// because each change formats and hashes its name.
+pub(in crate::api) fn truncated<T: Display + ?Sized>(value: &T) -> String {
     let mut text = value.to_string();
     if let Some((end, _)) = text.char_indices().nth(MAX_FIELD_CHARS) {
         text.replace_range(end.., "...");

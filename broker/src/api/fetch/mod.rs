@@ -17,7 +17,7 @@ use ottla_security::{Operation, Resource};
 use ottla_wire::messages::fetch_request::FetchTopic;
 use ottla_wire::messages::fetch_response::{FetchableTopicResponse, NodeEndpoint, PartitionData};
 use ottla_wire::messages::{FetchRequest, FetchResponse};
-use ottla_wire::{ErrorCode, Str};
+use ottla_wire::{ErrorCode, Str, Uuid};
 
 use self::linger::FollowerLinger;
 use self::pending::PendingFetch;
@@ -242,8 +242,10 @@ async fn read_again(
 pub(crate) fn partitions(request: FetchRequest) -> (Vec<PartitionFetchParams>, Vec<PartitionKey>) {
     let has_duplicates = contains_duplicates(&request.topics);
     let mut requested = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
-    let mut positions: HashMap<PartitionKey, usize> = HashMap::new();
+    let mut positions_by_topic: HashMap<(Str, Uuid), HashMap<i32, usize>> = HashMap::new();
     for FetchTopic { topic, topic_id, partitions, .. } in request.topics {
+        let mut positions =
+            has_duplicates.then(|| positions_by_topic.entry((topic.clone(), topic_id)).or_default());
         for partition in partitions {
             let entry = PartitionFetchParams {
                 key: PartitionKey { topic: topic.clone(), topic_id, partition: partition.partition },
@@ -255,7 +257,7 @@ pub(crate) fn partitions(request: FetchRequest) -> (Vec<PartitionFetchParams>, V
             };
             let end = requested.len();
             let position =
-                if has_duplicates { *positions.entry(entry.key.clone()).or_insert(end) } else { end };
+                positions.as_mut().map_or(end, |known| *known.entry(partition.partition).or_insert(end));
             match requested.get_mut(position) {
                 Some(repeated) => *repeated = entry,
                 None => requested.push(entry),

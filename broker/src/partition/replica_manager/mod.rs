@@ -39,6 +39,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_controller::MAX_TOPIC_NAME_LENGTH;
 use ottla_log::LogConfig;
 use ottla_quorum::MetadataImage;
 use ottla_wire::Str;
@@ -84,6 +85,11 @@ impl ReplicaManager {
 
     /// The partition, if it is hosted here.
     pub fn find(&self, topic: &str, partition: i32) -> Option<Arc<Partition>> {
+        // The lookup hashes the name, which a request may pair with thousands of partitions.
+        if topic.len() > MAX_TOPIC_NAME_LENGTH {
+            return None;
+        }
+
         self.hosted.read().get(topic)?.get(&partition).cloned()
     }
 

@@ -15,6 +15,10 @@ use crate::group::offsets::{CommittedOffset, TopicNamePartition};
 use crate::group::record::GroupRecord;
 use crate::runtime::{Reply, WriteContext};
 
+/// Each record's key repeats the group ID, so a small commit could otherwise be encoded into gigabytes before
+/// the log rejects its batch.
+const MAX_GROUP_ID_BYTES_PER_COMMIT: usize = 16 << 20;
+
 /// The last replicated values of a group's offsets that have unreplicated changes.
 type ReplicatedOffsets<'a> = BTreeMap<&'a TopicNamePartition, Option<&'a CommittedOffset>>;
 
@@ -22,12 +26,15 @@ impl Shard {
     /// Handles OffsetCommit and TxnOffsetCommit. Returns the outcome for each partition.
     ///
     /// # Errors
-    /// The client may not commit for the group.
+    /// The client may not commit for the group, or the commit is too large.
     pub fn commit(
         &mut self,
         commit: CommitOffsets,
         context: &mut WriteContext<Self>,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
+        if commit.group.len().saturating_mul(commit.partitions.len()) > MAX_GROUP_ID_BYTES_PER_COMMIT {
+            return Err(ErrorCode::InvalidCommitOffsetSize);
+        }
         self.check_commit(&commit, context)?;
 
         let now = context.now.wall_ms;

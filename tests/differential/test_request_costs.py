@@ -29,13 +29,13 @@ MAX_BYTES = len(LONG_NAME) * ENTRIES // 8
 CPU_ENTRIES = 100_000
 MAX_CPU_SECONDS = 1.5
 
-INCONSISTENT_GROUP_PROTOCOL, INVALID_COMMIT_OFFSET_SIZE, INVALID_REQUEST = 23, 28, 42
+INVALID_TOPIC, INCONSISTENT_GROUP_PROTOCOL, INVALID_COMMIT_OFFSET_SIZE, INVALID_REQUEST = 17, 23, 28, 42
 
 TOPIC = "request-costs"
 FAST_APIS = {"Fetch", "ListOffsets", "OffsetCommit"}
 USERS = {"super user": None, "no ACLs": ("ada", "a")}
-# Without these, the request would not reach the state that the broker keeps for it.
-OVERRIDES = {"Fetch": {"session_epoch": 0}}
+# Changes that lead a valid request down other paths.
+OVERRIDES = {"Fetch": {"session": {"session_epoch": 0}, "follower": {"replica_id": 2}}}
 PARTITION_FIELDS = {"index", "partition", "partition_index"}
 
 
@@ -127,9 +127,10 @@ def numbered(field: Field, entry: Any, number: int) -> Any:
 
 def variants(api: str, valid: Any, versions: range) -> Iterator[tuple[str, tuple[int, dict]]]:
     for version in versions:
-        body = (valid(version) if callable(valid) else valid) | OVERRIDES.get(api, {})
-        for label, variant in with_many_entries(codec.request(api).fields, body, version):
-            yield label, (version, variant)
+        body = valid(version) if callable(valid) else valid
+        for path, override in OVERRIDES.get(api, {"plain": {}}).items():
+            for label, variant in with_many_entries(codec.request(api).fields, body | override, version):
+                yield f"{path}, {label}", (version, variant)
 
 
 APIS = [api for api, valid in requests("", codec.NO_ID, "").items() if any(variants(api, valid, codec.request(api).versions))]
@@ -222,3 +223,11 @@ def test_an_offset_fetch_returns_a_partition_at_most_16_times(broker, valid_requ
     single = broker.main.exchange("OffsetFetch", 7, repeated | {"topics": repeated["topics"] * 2})
 
     assert [sum(len(topic["partitions"]) for topic in it["topics"]) for it in [*batched, single]] == [15, 1, 2, 16]
+
+
+@pytest.mark.fast
+def test_only_16_partitions_get_the_message_about_an_invalid_topic(broker):
+    response = broker.main.exchange("DescribeProducers", 0, {"topics": [{"name": "a/b", "partition_indexes": [0] * 20}]})
+
+    partitions = response["topics"][0]["partitions"]
+    assert [(it["error_code"], bool(it["error_message"])) for it in partitions] == [(INVALID_TOPIC, it < 16) for it in range(20)]

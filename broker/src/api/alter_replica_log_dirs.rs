@@ -14,9 +14,11 @@ use ottla_wire::{ErrorCode, Str};
 use tracing::warn;
 
 use super::RequestContext;
-use super::audit::truncated;
 use crate::broker::Broker;
 use crate::partition::TopicPartition;
+
+/// A request can name thousands of partitions with one long topic name or path.
+const MAX_LOGGED_FAILURES: usize = 100;
 
 /// The target directory of each partition. If the request names a partition twice, the last entry wins.
 type TargetDirectories = BTreeMap<Str, BTreeMap<i32, Str>>;
@@ -45,30 +47,36 @@ pub async fn handle(
     broker.wait_for_latest_metadata().await;
 
     let broker = Arc::clone(broker);
-    let start_moves = move || {
-        let image = broker.image();
-        response(targets, |topic, index, path| {
-            let name = TopicPartition::new(topic.clone(), index);
-            match broker.partitions.move_to(&image, &name, path, clock::now()) {
-                Ok(()) => ErrorCode::None,
-                Err(error) => {
-                    warn!(
-                        partition = %truncated(&name), to = truncated(path).as_str(), %error,
-                        "failed to move partition to another log directory"
-                    );
-                    error.code()
-                }
-            }
-        })
-    };
-
     // After a panic, which is logged, the client gets an empty response.
-    tokio::task::spawn_blocking(start_moves).await.unwrap_or_default()
+    tokio::task::spawn_blocking(move || start_moves(&broker, targets)).await.unwrap_or_default()
+}
+
+fn start_moves(broker: &Broker, targets: TargetDirectories) -> AlterReplicaLogDirsResponse {
+    let image = broker.image();
+    let mut failures = 0;
+    let response = response(targets, |topic, index, path| {
+        let name = TopicPartition::new(topic.clone(), index);
+        let Err(error) = broker.partitions.move_to(&image, &name, path, clock::now()) else {
+            return ErrorCode::None;
+        };
+
+        failures += 1;
+        if failures <= MAX_LOGGED_FAILURES {
+            warn!(partition = %name, to = path, %error, "failed to move partition to another log directory");
+        }
+        error.code()
+    });
+
+    if failures > MAX_LOGGED_FAILURES {
+        let count = failures - MAX_LOGGED_FAILURES;
+        warn!(count, "failed to move more partitions to another log directory; the client got their errors");
+    }
+    response
 }
 
 fn response(
     targets: TargetDirectories,
-    outcome: impl Fn(&Str, i32, &str) -> ErrorCode,
+    mut outcome: impl FnMut(&Str, i32, &str) -> ErrorCode,
 ) -> AlterReplicaLogDirsResponse {
     let topic = |(topic_name, paths): (Str, BTreeMap<i32, Str>)| {
         let row = |(partition_index, path): (i32, Str)| AlterReplicaLogDirPartitionResult {

@@ -12,6 +12,9 @@ use ottla_wire::{ErrorCode, Str};
 use super::RequestContext;
 use crate::broker::Broker;
 
+/// Only this many partitions of a topic get its error message, which can quote a name of any length.
+const MAX_MESSAGES: usize = 16;
+
 /// An error and its message.
 type ErrorWithMessage = (ErrorCode, Option<Str>);
 
@@ -25,9 +28,9 @@ pub async fn handle(
     for topic in request.topics {
         let topic_error = check_topic(broker, context, &topic.name);
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
-        for index in &topic.partition_indexes {
+        for (position, index) in topic.partition_indexes.iter().enumerate() {
             let result = match &topic_error {
-                Some(error) => Err(error.clone()),
+                Some((code, message)) => Err((*code, message.clone().filter(|_| position < MAX_MESSAGES))),
                 None => producers(broker, &topic.name, *index).await.map_err(|code| (code, None)),
             };
             partitions.push(row(*index, result));

@@ -69,32 +69,35 @@ pub(crate) async fn write_markers(
     let deadline = Instant::now() + REPLICATION_TIMEOUT;
     let mut outcomes = Outcomes::new();
     let mut writes = Vec::new();
-    for (marker, topic, index, token) in request.markers.iter().flat_map(partitions) {
-        let error = if is_allowed {
-            check_marker(logs, &marker, topic, index)
-        } else {
-            Some(ErrorCode::ClusterAuthorizationFailed)
-        };
-        match (error, token) {
-            (Some(code), _) => record_outcome(&mut outcomes, (marker.producer_id, topic, index), code),
-            (None, Err(MalformedTokens)) => {
-                record_outcome(&mut outcomes, (marker.producer_id, topic, index), ErrorCode::InvalidRequest);
+    for (marker, topic, partitions) in request.markers.iter().flat_map(topics) {
+        let codes = topic_outcomes(&mut outcomes, marker.producer_id, topic);
+        for (index, token) in partitions {
+            let error = if is_allowed {
+                check_marker(logs, &marker, topic, index)
+            } else {
+                Some(ErrorCode::ClusterAuthorizationFailed)
+            };
+
+            match error.map_or(token.map_err(|MalformedTokens| ErrorCode::InvalidRequest), Err) {
+                Err(code) => {
+                    codes.insert(index, code);
+                }
+                Ok(token) => writes.push(async move {
+                    let written = timeout_at(deadline, write(logs, (topic, index), marker, token)).await;
+                    (marker.producer_id, topic, index, written.unwrap_or(ErrorCode::RequestTimedOut))
+                }),
             }
-            (None, Ok(token)) => writes.push(async move {
-                let written = timeout_at(deadline, write(logs, (topic, index), marker, token)).await;
-                ((marker.producer_id, topic, index), written.unwrap_or(ErrorCode::RequestTimedOut))
-            }),
         }
     }
 
-    for (partition, code) in join_all(writes).await {
-        record_outcome(&mut outcomes, partition, code);
+    for (producer_id, topic, index, code) in join_all(writes).await {
+        topic_outcomes(&mut outcomes, producer_id, topic).insert(index, code);
     }
     response(outcomes)
 }
 
-/// Pairs the marker with each of its partitions, without duplicates.
-fn partitions(entry: &WritableTxnMarker) -> impl Iterator<Item = (Marker, &Str, i32, DecodedToken)> {
+/// Pairs the marker with each topic that has partitions, without duplicates.
+fn topics(entry: &WritableTxnMarker) -> impl Iterator<Item = (Marker, &Str, BTreeMap<i32, DecodedToken>)> {
     let marker = Marker {
         producer_id: entry.producer_id,
         producer_epoch: entry.producer_epoch,
@@ -104,7 +107,7 @@ fn partitions(entry: &WritableTxnMarker) -> impl Iterator<Item = (Marker, &Str, 
     };
 
     let mut distinct: BTreeMap<&Str, BTreeMap<i32, DecodedToken>> = BTreeMap::new();
-    for topic in &entry.topics {
+    for topic in entry.topics.iter().filter(|topic| !topic.partition_indexes.is_empty()) {
         let tokens = MarkerToken::decode(topic);
         let indexes = distinct.entry(&topic.name).or_default();
         for (position, index) in topic.partition_indexes.iter().enumerate() {
@@ -113,9 +116,7 @@ fn partitions(entry: &WritableTxnMarker) -> impl Iterator<Item = (Marker, &Str, 
         }
     }
 
-    distinct.into_iter().flat_map(move |(topic, indexes)| {
-        indexes.into_iter().map(move |(index, token)| (marker, topic, index, token))
-    })
+    distinct.into_iter().map(move |(topic, partitions)| (marker, topic, partitions))
 }
 
 fn check_marker(logs: MarkerLogs<'_>, marker: &Marker, topic: &str, index: i32) -> Option<ErrorCode> {
@@ -196,8 +197,12 @@ async fn append(
     replicated.map_or_else(|error| error.code(), |()| ErrorCode::None)
 }
 
-fn record_outcome(outcomes: &mut Outcomes, (producer_id, topic, index): (i64, &Str, i32), code: ErrorCode) {
-    outcomes.entry(producer_id).or_default().entry(topic.clone()).or_default().insert(index, code);
+fn topic_outcomes<'a>(
+    outcomes: &'a mut Outcomes,
+    producer_id: i64,
+    topic: &Str,
+) -> &'a mut BTreeMap<i32, ErrorCode> {
+    outcomes.entry(producer_id).or_default().entry(topic.clone()).or_default()
 }
 
 fn response(outcomes: Outcomes) -> WriteTxnMarkersResponse {

@@ -267,10 +267,8 @@ impl Broker {
         }
 
         let deleted: Arc<[_]> = deleted_topics(&old, &new).into();
-        for (name, _) in deleted.iter().filter(|(name, _)| new.topics.by_name(name).is_none()) {
-            self.metrics.topics.remove_topic(name);
-        }
         if !deleted.is_empty() {
+            let deleted = Arc::clone(&deleted);
             self.share_states().broadcast(ShareState::forget_deleted_topics);
             self.groups.broadcast(move |shard, context| shard.on_topics_deleted(&deleted, context));
         }
@@ -282,7 +280,12 @@ impl Broker {
         let is_awaited =
             new.cluster.brokers.values().any(|broker| broker.in_controlled_shutdown && !broker.fenced);
         self.backup.apply(&new);
-        self.applied_metadata.publish(new);
+        self.applied_metadata.publish(Arc::clone(&new));
         self.lifecycle.set_metadata_offset(offset, is_awaited);
+
+        // Until the image was published, a produce request would have created these series again.
+        for (name, _) in deleted.iter().filter(|(name, _)| new.topics.by_name(name).is_none()) {
+            self.metrics.topics.remove_topic(name);
+        }
     }
 }

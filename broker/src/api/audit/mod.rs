@@ -26,8 +26,7 @@ use crate::blocking;
 use crate::broker::NodeContext;
 use crate::request::RequestContext;
 pub(super) use topics::log_auto_created;
-use writer::AuditWriter;
-pub(super) use writer::truncated;
+use writer::{AuditWriter, truncated};
 
 /// Describes the administrative changes in a request.
 pub(super) trait Audited: Request<Response: Default> + Clone {

@@ -149,7 +149,7 @@ impl Drop for AuditWriter<'_> {
 
 /// Shortens a field to the length at which it is logged. Call it once for a name that many changes share,
 /// because each change formats and hashes its name.
-pub(in crate::api) fn truncated<T: Display + ?Sized>(value: &T) -> String {
+pub(super) fn truncated<T: Display + ?Sized>(value: &T) -> String {
     let mut text = value.to_string();
     if let Some((end, _)) = text.char_indices().nth(MAX_FIELD_CHARS) {
         text.replace_range(end.., "...");

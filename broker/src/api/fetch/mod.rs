@@ -49,7 +49,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
     let session_id_and_epoch = (request.session_id, request.session_epoch);
     let (requested, forgotten) = partitions(request);
     if limits.replica.is_some() && !broker.allows(context, Operation::ClusterAction, Resource::Cluster) {
-        return replica::unauthorized_response(requested);
+        return build_response(broker, context, 0, replica::unauthorized_results(requested));
     }
 
     let linger = limits.replica.and_then(|_| FollowerLinger::new(&requested, tokio::time::Instant::now()));

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use ottla_common::clock::Millis;
 use ottla_log::Offset;
-use ottla_wire::messages::fetch_response::FetchableTopicResponse;
-use ottla_wire::messages::{FetchRequest, FetchResponse};
+use ottla_wire::messages::FetchRequest;
+use ottla_wire::messages::fetch_response::PartitionData;
 use ottla_wire::{ErrorCode, Records};
 
 use super::reading::{self, FetchResult};
@@ -151,13 +151,13 @@ fn record_partition_progress(
     is_valid && partition.record_follower_fetch(&replica.fetch(requested, at), epoch)
 }
 
-/// The response to a client that claims to be a follower, but lacks `ClusterAction`.
-pub(super) fn unauthorized_response(requested: Vec<PartitionFetchParams>) -> FetchResponse {
-    let row = |requested: PartitionFetchParams| FetchableTopicResponse {
-        topic: requested.key.topic,
-        topic_id: requested.key.topic_id,
-        partitions: vec![reading::lookup_error(requested.key.partition, ErrorCode::TopicAuthorizationFailed)],
-        ..Default::default()
+/// The results for a client that claims to be a follower, but lacks `ClusterAction`.
+pub(super) fn unauthorized_results(
+    requested: Vec<PartitionFetchParams>,
+) -> Vec<(PartitionKey, PartitionData)> {
+    let result = |params: PartitionFetchParams| {
+        let data = reading::lookup_error(params.key.partition, ErrorCode::TopicAuthorizationFailed);
+        (params.key, data)
     };
-    FetchResponse { responses: requested.into_iter().map(row).collect(), ..Default::default() }
+    requested.into_iter().map(result).collect()
 }

@@ -6,8 +6,6 @@ use crate::ApiError;
 
 /// The most characters that a topic name can have.
 pub const MAX_LENGTH: usize = 249;
-/// A response may repeat the message for each partition of the request.
-const MAX_QUOTED_LENGTH: usize = 500;
 
 /// Validates a topic name.
 pub fn check(name: &str) -> Result<(), ApiError> {
@@ -17,9 +15,7 @@ pub fn check(name: &str) -> Result<(), ApiError> {
     } else if name == "." || name == ".." {
         format!("'{name}' is not allowed")
     } else if name.len() > MAX_LENGTH {
-        format!(
-            "the length of '{name:.MAX_QUOTED_LENGTH$}' is longer than the max allowed length {MAX_LENGTH}"
-        )
+        format!("the length of '{name}' is longer than the max allowed length {MAX_LENGTH}")
     } else if !name.chars().all(allowed) {
         format!("'{name}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'")
     } else {

@@ -33,7 +33,11 @@ INVALID_TOPIC, INCONSISTENT_GROUP_PROTOCOL, INVALID_COMMIT_OFFSET_SIZE, INVALID_
 
 TOPIC = "request-costs"
 FAST_APIS = {"Fetch", "ListOffsets", "OffsetCommit"}
-USERS = {"super user": None, "no ACLs": ("ada", "a")}
+USERS = {"super user": None, "no ACLs": ("ada", "a"), "no topic ACLs": ("bob", "b")}
+OWN_SETTINGS = {
+    "auto.create.topics.enable": "true",
+    "listener.name.sasl_plaintext.plain.sasl.jaas.config": access.LOGIN.removesuffix(";") + ' user_bob="b";',
+}
 # Changes that lead a valid request down other paths.
 OVERRIDES = {"Fetch": {"session": {"session_epoch": 0}, "follower": {"replica_id": 2}}}
 PARTITION_FIELDS = {"index", "partition", "partition_index"}
@@ -64,9 +68,7 @@ class MeasuredNode(nodes.Ottla):
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    node = MeasuredNode(
-        tmp_path_factory.mktemp("request-costs"), SETTINGS | access.SETTINGS | {"auto.create.topics.enable": "true"}
-    )
+    node = MeasuredNode(tmp_path_factory.mktemp("request-costs"), SETTINGS | access.SETTINGS | OWN_SETTINGS)
     access.listen(node)
     node.format("--standalone", "-t", nodes.CLUSTER_ID)
     yield node.start()
@@ -78,6 +80,11 @@ def broker(node):
     broker = Broker("ours", node.port, node.sasl_port)
     broker.common = broker.advertised()
     coordinators(broker)
+
+    kinds = (access.GROUP, access.TRANSACTIONAL_ID)
+    acls = [access._entry(kind, "*", access.OPERATIONS["ALL"], principal="User:bob") for kind in kinds]
+    broker.main.exchange("CreateAcls", 3, {"creations": acls})
+    broker.fence()
     return broker
 
 

@@ -50,3 +50,17 @@ def test_a_row_without_an_offset_is_named_and_changes_nothing(tmp_path):
     reset = ours("consumer-groups", server, "--reset-offsets", "--group", "g", "--from-file", plan, "--execute")
     assert f"line 2 of --from-file {plan}: the offset is empty" in reset.stdout + reset.stderr, reset
     assert said("consumer-groups", server, "--list").strip() == ""
+
+
+@pytest.mark.parametrize("output, rows", [("json", "a,t,0,0\nc,t,0,0\n"), ("text", "a,t,0,0\nb,missing,0,0\nc,t,0,0\n")])
+def test_an_error_in_one_groups_plan_changes_no_group(tmp_path, output, rows):
+    node = first_node(tmp_path / "node", {"offsets.topic.num.partitions": "1"}).start()
+    server, plan = f"--bootstrap-server={node.bootstrap}", tmp_path / "plan.csv"
+    said("topics", server, "--create", "--topic", "t")
+    plan.write_text(rows)
+
+    selected = ("--group=a", "--group=b", "--group=c")
+    reset = ours("consumer-groups", server, "--reset-offsets", *selected, "--from-file", plan, "--execute", "-o", output)
+
+    assert {"json": "No reset plan for group b", "text": "topic missing"}[output] in reset.stdout + reset.stderr, reset
+    assert said("consumer-groups", server, "--list").strip() == ""

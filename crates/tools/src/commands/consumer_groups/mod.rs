@@ -106,10 +106,10 @@ impl ConsumerGroups {
             let partitions = options.partitions_to_reset(client, current.keys().cloned().collect()).await?;
             let offsets =
                 options.plan_reset(client, group, file.as_ref(), &partitions, &current, out).await?;
-            options.commit(client, group, &offsets).await?;
             plans.push((group, offsets));
         }
 
+        options.commit_plans(client, KIND, &plans, out).await?;
         options.show_plans(KIND, &plans, out);
         Ok(())
     }

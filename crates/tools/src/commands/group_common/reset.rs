@@ -125,11 +125,27 @@ impl GroupOptions {
         clamp_to_log_range(client, planned).await
     }
 
-    /// Commits the offsets of a consumer group or streams group, if `--execute` is set.
-    pub async fn commit(&self, client: &Client, group: &Str, offsets: &Offsets) -> anyhow::Result<()> {
-        if self.reset.execute && !offsets.is_empty() {
-            let template = OffsetCommitRequest { group_id: group.clone(), ..Default::default() };
-            client.commit(template, offsets).await?;
+    /// Commits the offsets of consumer groups or streams groups, if `--execute` is set. Plan all groups first,
+    /// so that an error in one plan changes no group. If a commit fails, this prints the earlier ones.
+    pub async fn commit_plans(
+        &self,
+        client: &Client,
+        kind: GroupKind,
+        plans: &[(&Str, Offsets)],
+        out: Output,
+    ) -> anyhow::Result<()> {
+        if !self.reset.execute {
+            return Ok(());
+        }
+
+        for (position, (group, offsets)) in plans.iter().enumerate().filter(|(_, plan)| !plan.1.is_empty()) {
+            let template = OffsetCommitRequest { group_id: (*group).clone(), ..Default::default() };
+            if let Err(error) = client.commit(template, offsets).await {
+                if let Some(committed) = plans.get(..position).filter(|plans| !plans.is_empty()) {
+                    self.show_plans(kind, committed, out);
+                }
+                return Err(error.into());
+            }
         }
         Ok(())
     }

@@ -200,6 +200,7 @@ impl StreamsGroups {
         let file = self.actions.read_reset_file(groups)?;
 
         let mut plans = Vec::new();
+        let mut deletions = Vec::new();
         for id in groups {
             let group = ignore_not_found(describe_group(client, id, false).await)?;
             if is_active(id, group.as_ref().map_or("Dead", |group| &group.group_state), out)? {
@@ -207,26 +208,24 @@ impl StreamsGroups {
                 continue;
             }
 
-            plans.push((id, self.reset_offsets(client, id, file.as_ref(), out).await?));
+            plans.push((id, self.plan_offsets(client, id, file.as_ref(), out).await?));
 
             let topics = match group {
                 Some(group) if self.delete_all_internal_topics => internal_topics(&group, out),
                 Some(_) => self.delete_internal_topic.iter().map(|topic| topic.as_str().into()).collect(),
                 None => Vec::new(),
             };
-            if let Some((topic, reason)) = delete_topics(client, id, topics, out).await?.first() {
-                report_error(
-                    out,
-                    format!("Deleting internal topics for group '{id}' failed due to {topic}: {reason}"),
-                )?;
-            }
+            deletions.push((id, topics));
         }
 
+        self.actions.commit_plans(client, KIND, &plans, out).await?;
+        let deleted = delete_topics_after_reset(client, deletions, out).await;
+
         self.actions.show_plans(KIND, &plans, out);
-        Ok(())
+        deleted
     }
 
-    async fn reset_offsets(
+    async fn plan_offsets(
         &self,
         client: &Client,
         group: &Str,
@@ -248,8 +247,22 @@ impl StreamsGroups {
             partitions.clear();
         }
 
-        let offsets = options.plan_reset(client, group, file, &partitions, &current, out).await?;
-        options.commit(client, group, &offsets).await?;
-        Ok(offsets)
+        options.plan_reset(client, group, file, &partitions, &current, out).await
     }
+}
+
+async fn delete_topics_after_reset(
+    client: &Client,
+    topics_by_group: Vec<(&Str, Vec<Str>)>,
+    out: Output,
+) -> anyhow::Result<()> {
+    for (id, topics) in topics_by_group {
+        if let Some((topic, reason)) = delete_topics(client, id, topics, out).await?.first() {
+            report_error(
+                out,
+                format!("Deleting internal topics for group '{id}' failed due to {topic}: {reason}"),
+            )?;
+        }
+    }
+    Ok(())
 }

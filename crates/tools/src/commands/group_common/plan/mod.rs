@@ -19,7 +19,7 @@ pub type Offsets = BTreeMap<TopicPartition, i64>;
 /// Formats one line. A plan for a single group omits the group ID.
 pub fn line(group: Option<&str>, partition: &TopicPartition, offset: i64) -> String {
     let quoted = |name: &str| {
-        if name.contains([',', '"', ' ']) {
+        if name.contains(|letter: char| matches!(letter, ',' | '"') || letter.is_whitespace()) {
             format!("\"{}\",", name.replace('"', "\"\""))
         } else {
             format!("{name},")

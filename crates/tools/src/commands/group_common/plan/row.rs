@@ -42,9 +42,43 @@ pub enum RowError {
 pub fn numbered_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let line_end = if text.contains('\n') { '\n' } else { '\r' };
     let is_padding = |letter: char| letter.is_whitespace() || matches!(letter, '\u{feff}' | '\u{1a}');
-    let lines = text.split(line_end).map(move |line| line.trim_matches(is_padding));
 
-    (1_usize..).zip(lines).filter(|(_, line)| !line.split(',').all(is_blank))
+    let mut remaining = Some(text);
+    let mut next_number = 1;
+    let lines = std::iter::from_fn(move || {
+        let text = remaining?.trim_start_matches(|letter| letter != line_end && is_padding(letter));
+        let (line, rest) = split_line(text, line_end);
+        let number = next_number;
+
+        remaining = rest;
+        next_number += 1 + line.matches(line_end).count();
+        Some((number, line.trim_matches(is_padding)))
+    });
+
+    lines.filter(|(_, line)| !line.split(',').all(is_blank))
+}
+
+/// Splits off the first line, which includes any line breaks in a quoted group ID.
+fn split_line(text: &str, line_end: char) -> (&str, Option<&str>) {
+    let start = quoted_field_length(text).unwrap_or(0);
+    let end = text.get(start..).and_then(|rest| rest.find(line_end));
+
+    match end.and_then(|end| text.split_at_checked(start + end)) {
+        Some((line, rest)) => (line, rest.strip_prefix(line_end)),
+        None => (text, None),
+    }
+}
+
+/// The length of the first field, if it is in quotes and another field follows.
+fn quoted_field_length(text: &str) -> Option<usize> {
+    let mut rest = text.strip_prefix('"')?;
+    loop {
+        rest = rest.split_once('"')?.1;
+        match rest.strip_prefix('"') {
+            Some(after_escaped_quote) => rest = after_escaped_quote,
+            None => return rest.starts_with(',').then(|| text.len() - rest.len()),
+        }
+    }
 }
 
 impl Row {

@@ -12,7 +12,7 @@ fn offsets_of(file: ResetFile) -> Vec<i64> {
 
 proptest! {
     #[test]
-    fn exported_offsets_round_trip(group in "[a-z ,\"]{1,8}", offset in 0_i64..) {
+    fn exported_offsets_round_trip(group in "[a-z ,\"\n\r\t]{1,8}", offset in 0_i64..) {
         let partition = TopicPartition::new(&"orders".into(), 3);
         let text = format!("{}\r\n\r\nother-1,orders,4,1\r\n", line(Some(&group), &partition, offset));
         let file = read(Path::new("plan.csv"), &text, &[group.into()], false).unwrap();
@@ -61,6 +61,19 @@ fn errors_name_the_file_the_line_and_the_problem() {
         assert!(error.starts_with("line 2 of --from-file plan.csv: "), "{text:?}: {error}");
         assert!(error.contains(problem), "{text:?}: {error}");
     }
+}
+
+#[test]
+fn a_quoted_line_break_counts_as_a_line_and_an_unclosed_quote_hides_no_row() {
+    let file = read_for_one_group("\"x\ny\",t,0,1\n\"h,t,0,2\ng,t,0,3\n\"g\",t,1,4").unwrap();
+
+    assert_eq!(
+        file.skipped.notices(),
+        [
+            "2 lines of --from-file are skipped: the groups to reset do not include \"\\\"h\", \"x\\ny\" (lines 1, 3)"
+        ]
+    );
+    assert_eq!(offsets_of(file), [3, 4]);
 }
 
 #[test]

@@ -70,6 +70,35 @@ def test_values_of_a_release_that_lacked_the_new_ones_do():
     assert rendered(*MONITORED, lacking) == rendered(*MONITORED)
 
 
+@pytest.mark.parametrize(
+    "key",
+    ["gatewayRoutes", "crds", "clusterRole", "warnOfOpenListeners"]
+    + [f"monitoring.{it}" for it in ("podMonitors", "alerts", "dashboards", "strimziLabels")],
+)
+def test_false_as_a_string_turns_a_value_off(key):
+    options = (*MONITORED, "--set=watchNamespaces={shop}")
+    off = rendered(*options, f"--set={key}=false")
+
+    assert rendered(*options, f"--set-string={key}=false") == off
+    assert rendered(*options, f"--set-string={key}=true") == rendered(*options, f"--set={key}=true") != off
+
+
+def test_unquoted_tags_and_labels_in_a_values_file_stay_text(tmp_path):
+    values = tmp_path / "values.yaml"
+    values.write_text("image: {tag: 1234567}\nbrokerImage: {tag: 20270104}\nmonitoring: {labels: {scrape: true}}\n")
+
+    (container,) = operator(f"--values={values}")[0]["containers"]
+    monitors = of_kind("PodMonitor", *MONITORED, f"--values={values}")
+
+    assert container["image"] == "ottla-operator:1234567"
+    assert "--broker-image=ottla-broker:20270104" in container["args"]
+    assert {it["metadata"]["labels"]["scrape"] for it in monitors} == {"true"}
+
+
+def test_an_empty_monitoring_section_adds_nothing():
+    assert rendered("--set=monitoring=null") == rendered()
+
+
 def test_the_label_cluster_can_be_left_to_others():
     def told(*options):
         (nodes,) = [it for it in of_kind("PodMonitor", *MONITORED, *options) if it["metadata"]["name"] == "ottla-nodes"]

@@ -14,6 +14,19 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end }}
 
+{{/* "true" if a Boolean value is on, and otherwise empty. `--set-string` and GitOps tools pass "false" as a string. */}}
+{{- define "ottla.enabled" -}}
+{{- if and . (ne (lower (toString .)) "false") }}true{{ end }}
+{{- end }}
+
+{{/* The reference of an image, from its values and the root context. YAML reads a tag of digits as a floating-point number. */}}
+{{- define "ottla.image" -}}
+{{- $image := first . }}
+{{- $tag := $image.tag | default (last .).Chart.AppVersion }}
+{{- if kindIs "float64" $tag }}{{ if eq $tag (floor $tag) }}{{ $tag = printf "%.0f" $tag }}{{ end }}{{ end }}
+{{- $image.repository }}:{{ $tag }}
+{{- end }}
+
 {{/* The source of the pods' user and group IDs: "image" or "platform". After `helm upgrade --reuse-values` the value can be missing. */}}
 {{- define "ottla.podIds" -}}
 {{- $ids := .Values.podIds | default "auto" }}
@@ -25,7 +38,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 
 {{/* Whether metrics have the label `cluster`: "true" or "false". */}}
 {{- define "ottla.clusterLabel" -}}
-{{ ne (toString .Values.monitoring.clusterLabel) "false" }}
+{{ ne (toString (.Values.monitoring | default dict).clusterLabel) "false" }}
 {{- end }}
 
 {{/* The operator's permissions in each namespace that it manages. */}}
@@ -70,7 +83,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies]
   verbs: [get, list, watch, create, patch, delete]
-{{- if .Values.gatewayRoutes }}
+{{- if include "ottla.enabled" .Values.gatewayRoutes }}
 # The routes of listeners of type gateway.
 - apiGroups: [gateway.networking.k8s.io]
   resources: [tlsroutes]

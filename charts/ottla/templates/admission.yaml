@@ -1,5 +1,5 @@
 {{- /* Only warns. It applies to all namespaces, so only the release that installs the CRDs creates it. */}}
-{{- if and .Values.warnOfOpenListeners .Values.crds .Values.clusterRole }}
+{{- if and (include "ottla.enabled" .Values.warnOfOpenListeners) (include "ottla.enabled" .Values.crds) (include "ottla.enabled" .Values.clusterRole) }}
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

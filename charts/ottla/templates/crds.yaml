@@ -1,5 +1,5 @@
 {{- /* Part of the templates and not of crds/, so that `helm upgrade` upgrades them; their annotation keeps them on uninstall. */}}
-{{- if .Values.crds }}
+{{- if include "ottla.enabled" .Values.crds }}
 {{- range $path, $_ := .Files.Glob "files/crds/*.yaml" }}
 {{- $crd := $.Files.Get $path }}
 {{- /* Older API servers ignore the maxLength of a quantity when they estimate this rule's cost, and reject the whole CRD. */}}

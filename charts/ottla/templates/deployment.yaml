@@ -34,11 +34,11 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: operator
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: "{{ include "ottla.image" (list .Values.image .) }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
             - run
-            - --broker-image={{ .Values.brokerImage.repository }}:{{ .Values.brokerImage.tag | default .Chart.AppVersion }}
+            - --broker-image={{ include "ottla.image" (list .Values.brokerImage .) }}
             - --lease-name={{ $name }}
             - --lease-namespace={{ .Release.Namespace }}
             {{- with .Values.watchNamespaces }}

@@ -3,7 +3,7 @@
 {{- /* The rules link to their runbooks by a path in the repository. monitoring.runbookUrl replaces it. */}}
 {{- range $rules.groups }}
 {{- range .rules }}
-{{- if and .alert $.Values.monitoring.runbookUrl }}
+{{- if and .alert ($.Values.monitoring | default dict).runbookUrl }}
 {{- $url := replace "docs/operations/alerts.md" $.Values.monitoring.runbookUrl .annotations.runbook_url }}
 {{- $_ := set .annotations "runbook_url" $url }}
 {{- end }}
@@ -11,8 +11,10 @@
 {{- end }}
 {{- $hasCluster := eq (include "ottla.clusterLabel" .) "true" }}
 {{- with .Values.monitoring }}
-{{- $labels := merge (dict) .labels (include "ottla.labels" $ | fromYaml) | toYaml }}
-{{- if .podMonitors }}
+{{- $extraLabels := dict }}
+{{- range $key, $value := .labels }}{{ $_ := set $extraLabels $key (toString $value) }}{{ end }}
+{{- $labels := merge $extraLabels (include "ottla.labels" $ | fromYaml) | toYaml }}
+{{- if include "ottla.enabled" .podMonitors }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
@@ -53,7 +55,7 @@ spec:
         {{- if $hasCluster }}
         - {sourceLabels: [__meta_kubernetes_pod_label_ottla_dev_cluster], targetLabel: cluster}
         {{- end }}
-      {{- if $.Values.monitoring.strimziLabels }}
+      {{- if include "ottla.enabled" $.Values.monitoring.strimziLabels }}
         - {sourceLabels: [ottla_cluster], targetLabel: strimzi_io_cluster}
         - {sourceLabels: [ottla_cluster], targetLabel: strimzi_io_name, replacement: "${1}-kafka"}
         - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: kubernetes_pod_name}
@@ -63,7 +65,7 @@ spec:
       {{- end }}
 {{- end }}
 {{- end }}
-{{- if .alerts }}
+{{- if include "ottla.enabled" .alerts }}
 {{- /* With monitoring.namespaces, rules about nodes go to each of those namespaces, and rules about the operator stay in its own. */}}
 {{- $ofNodes := list }}
 {{- $ofOperator := list }}
@@ -95,7 +97,7 @@ spec:
   groups: {{- toYaml $ofNodes | nindent 4 }}
 {{- end }}
 {{- end }}
-{{- if .dashboards }}
+{{- if include "ottla.enabled" .dashboards }}
 {{- range $path, $_ := $.Files.Glob "files/dashboards/*.yaml" }}
 {{- $of := base $path | trimSuffix ".yaml" }}
 {{- $dashboard := dict "of" $of "dashboard" ($.Files.Get $path | fromYaml) "isCentral" (not $hasCluster) }}

@@ -1,8 +1,9 @@
 {{- $name := include "ottla.name" . }}
-{{- if and (not .Values.clusterRole) (not .Values.watchNamespaces) }}
+{{- $hasClusterRole := include "ottla.enabled" .Values.clusterRole }}
+{{- if and (not $hasClusterRole) (not .Values.watchNamespaces) }}
 {{- fail "clusterRole: false requires watchNamespaces, because managing all namespaces needs a ClusterRole" }}
 {{- end }}
-{{- if .Values.clusterRole }}
+{{- if $hasClusterRole }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -56,7 +57,7 @@ subjects:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
 {{- end }}
-{{- if and .Values.clusterRole (ne (toString .Values.aggregateRoles) "false") }}
+{{- if and $hasClusterRole (ne (toString .Values.aggregateRoles) "false") }}
 {{- /* Kubernetes aggregates these into its built-in roles. The admin role includes edit. */}}
 {{- $rights := dict "view" (list "get" "list" "watch") "edit" (list "create" "update" "patch" "delete" "deletecollection") }}
 {{- range $role, $verbs := $rights }}

@@ -69,10 +69,9 @@ impl DependentResources {
         tenant_namespaces: &BTreeSet<String>,
         list: List<'_>,
     ) -> anyhow::Result<Vec<Value>> {
-        // A single list request covers all tenants, but needs cluster-wide RBAC permissions.
-        if !tenant_namespaces.is_empty()
-            && let Ok(all) = list(TOPIC_AND_USER_KINDS, None)
-        {
+        // A single list request covers all tenants and the namespaces of deleted ones, but needs cluster-wide
+        // RBAC permissions.
+        if let Ok(all) = list(TOPIC_AND_USER_KINDS, None) {
             return Ok(all);
         }
 
@@ -165,6 +164,13 @@ mod tests {
         assert_eq!(names(&dependents.unreconciled), ["shop", "own", "orders", "app"]);
         assert_eq!(names(&dependents.orphans), ["lost", "ungranted"]);
         assert!(dependents.list_warnings.is_empty());
+    }
+
+    #[test]
+    fn resources_in_other_namespaces_are_found_without_any_tenant() {
+        let dependents = read(|kinds, _| (kinds == TENANTS).then_some("forbidden"));
+
+        assert_eq!(names(&dependents.orphans), ["orders", "app", "ungranted"]);
     }
 
     #[test]

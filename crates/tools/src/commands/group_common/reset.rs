@@ -125,8 +125,8 @@ impl GroupOptions {
         clamp_to_log_range(client, planned).await
     }
 
-    /// Commits the offsets of consumer groups or streams groups, if `--execute` is set. Plan all groups first,
-    /// so that an error in one plan changes no group. If a commit fails, this prints the earlier ones.
+    /// Commits the offsets of consumer groups or streams groups, if `--execute` is set. Plan all groups
+    /// first, so that an error in one plan changes no group. If a commit fails, this prints the earlier ones.
     pub async fn commit_plans(
         &self,
         client: &Client,

@@ -85,7 +85,9 @@ def test_false_as_a_string_turns_a_value_off(key):
 
 def test_unquoted_tags_and_labels_in_a_values_file_stay_text(tmp_path):
     values = tmp_path / "values.yaml"
-    values.write_text("image: {tag: 1234567}\nbrokerImage: {tag: 20270104}\nmonitoring: {labels: {scrape: true}}\n")
+    values.write_text(
+        "image: {tag: 1234567}\nbrokerImage: {tag: 20270104}\nmonitoring: {labels: {scrape: true, team: 20270104}}\n"
+    )
 
     (container,) = operator(f"--values={values}")[0]["containers"]
     monitors = of_kind("PodMonitor", *MONITORED, f"--values={values}")
@@ -93,6 +95,15 @@ def test_unquoted_tags_and_labels_in_a_values_file_stay_text(tmp_path):
     assert container["image"] == "ottla-operator:1234567"
     assert "--broker-image=ottla-broker:20270104" in container["args"]
     assert {it["metadata"]["labels"]["scrape"] for it in monitors} == {"true"}
+    assert {it["metadata"]["labels"]["team"] for it in monitors} == {"20270104"}
+
+
+def test_null_removes_a_monitoring_label(tmp_path):
+    values = tmp_path / "values.yaml"
+    values.write_text("monitoring: {labels: {release: prometheus}}\n")
+    inherited = (*MONITORED, f"--values={values}")
+
+    assert rendered(*inherited, "--set=monitoring.labels.release=null") == rendered(*MONITORED) != rendered(*inherited)
 
 
 def test_an_empty_monitoring_section_adds_nothing():

@@ -19,12 +19,15 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- if and . (ne (lower (toString .)) "false") }}true{{ end }}
 {{- end }}
 
-{{/* The reference of an image, from its values and the root context. YAML reads a tag of digits as a floating-point number. */}}
+{{/* A scalar as text. Helm reads unquoted digits as a floating-point number, and would print an exponent. */}}
+{{- define "ottla.text" -}}
+{{- if and (kindIs "float64" .) (eq (float64 .) (floor .)) }}{{ printf "%.0f" . }}{{ else }}{{ . }}{{ end }}
+{{- end }}
+
+{{/* The reference of an image, from its values and the root context. */}}
 {{- define "ottla.image" -}}
 {{- $image := first . }}
-{{- $tag := $image.tag | default (last .).Chart.AppVersion }}
-{{- if kindIs "float64" $tag }}{{ if eq $tag (floor $tag) }}{{ $tag = printf "%.0f" $tag }}{{ end }}{{ end }}
-{{- $image.repository }}:{{ $tag }}
+{{- $image.repository }}:{{ include "ottla.text" ($image.tag | default (last .).Chart.AppVersion) }}
 {{- end }}
 
 {{/* The source of the pods' user and group IDs: "image" or "platform". After `helm upgrade --reuse-values` the value can be missing. */}}

@@ -12,7 +12,10 @@
 {{- $hasCluster := eq (include "ottla.clusterLabel" .) "true" }}
 {{- with .Values.monitoring }}
 {{- $extraLabels := dict }}
-{{- range $key, $value := .labels }}{{ $_ := set $extraLabels $key (toString $value) }}{{ end }}
+{{- range $key, $value := .labels }}
+{{- /* A null removes a label that another values file sets. */}}
+{{- if not (kindIs "invalid" $value) }}{{ $_ := set $extraLabels $key (include "ottla.text" $value) }}{{ end }}
+{{- end }}
 {{- $labels := merge $extraLabels (include "ottla.labels" $ | fromYaml) | toYaml }}
 {{- if include "ottla.enabled" .podMonitors }}
 ---

@@ -5,7 +5,8 @@ use ottla_api::cluster::RestoreStatus;
 use ottla_api::conditions::{self, ConditionType};
 use ottla_api::rollout::PlanStatus;
 
-use super::cluster::{Cluster, members::DependentResources};
+use super::cluster::Cluster;
+use super::cluster::members::{DependentResources, SearchScope};
 use super::kubectl::Kubectl;
 use super::terminal::{print_line, table};
 use super::topics::Topic;
@@ -17,7 +18,7 @@ const MAX_LINES: usize = 5;
 const MAX_TENANTS: usize = 10;
 
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
-    let dependents = DependentResources::read(kubectl, cluster)?;
+    let dependents = DependentResources::read(kubectl, cluster, SearchScope::Tenants)?;
     let findings = why::all_findings(kubectl, cluster, &dependents);
     let hibernation = hibernation(cluster);
 

@@ -14,6 +14,15 @@ const TENANTS: &str = "kafkatenants.ottla.dev";
 /// Lists resources of the given kinds in one namespace, or in all.
 type List<'a> = &'a dyn Fn(&str, Option<&str>) -> anyhow::Result<Vec<Value>>;
 
+/// Where topics and users must be looked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SearchScope {
+    /// The namespaces of the cluster and its tenants.
+    Tenants,
+    /// Also all other namespaces, which can hold the orphans of a deleted tenant.
+    AllNamespaces,
+}
+
 #[derive(Debug, Default)]
 pub struct DependentResources {
     pub tenants: Vec<KafkaTenant>,
@@ -27,14 +36,14 @@ pub struct DependentResources {
 }
 
 impl DependentResources {
-    pub fn read(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Self> {
-        Self::read_with(cluster, &|kinds, namespace| match namespace {
+    pub fn read(kubectl: &Kubectl, cluster: &Cluster, scope: SearchScope) -> anyhow::Result<Self> {
+        Self::read_with(cluster, scope, &|kinds, namespace| match namespace {
             Some(namespace) => kubectl.with_namespace(namespace).list(&[kinds]),
             None => kubectl.list(&[kinds, "--all-namespaces"]),
         })
     }
 
-    fn read_with(cluster: &Cluster, list: List<'_>) -> anyhow::Result<Self> {
+    fn read_with(cluster: &Cluster, scope: SearchScope, list: List<'_>) -> anyhow::Result<Self> {
         let cluster_namespace = cluster.metadata.namespace.as_str();
         let mut dependents = Self::default();
 
@@ -45,7 +54,12 @@ impl DependentResources {
         let namespaces = dependents.tenants.iter().flat_map(|tenant| &tenant.spec.namespaces);
         let tenant_namespaces: BTreeSet<String> =
             namespaces.filter(|namespace| *namespace != cluster_namespace).cloned().collect();
-        objects.extend(dependents.list_topics_and_users(cluster_namespace, &tenant_namespaces, list)?);
+        objects.extend(dependents.list_topics_and_users(
+            cluster_namespace,
+            &tenant_namespaces,
+            scope,
+            list,
+        )?);
 
         for object in objects {
             dependents.add(DependentResource::try_from(object)?, cluster, &tenant_namespaces);
@@ -67,11 +81,12 @@ impl DependentResources {
         &mut self,
         cluster_namespace: &str,
         tenant_namespaces: &BTreeSet<String>,
+        scope: SearchScope,
         list: List<'_>,
     ) -> anyhow::Result<Vec<Value>> {
-        // A single list request covers all tenants and the namespaces of deleted ones, but needs cluster-wide
-        // RBAC permissions.
-        if let Ok(all) = list(TOPIC_AND_USER_KINDS, None) {
+        // A single list request covers all tenants, but needs cluster-wide RBAC permissions.
+        let needs_other_namespaces = scope == SearchScope::AllNamespaces || !tenant_namespaces.is_empty();
+        if needs_other_namespaces && let Ok(all) = list(TOPIC_AND_USER_KINDS, None) {
             return Ok(all);
         }
 
@@ -123,8 +138,14 @@ mod tests {
             "status": {"conditions": [ready]}})
     }
 
-    /// `injected_error` returns kubectl's error for a request, if it should fail.
-    fn read(injected_error: fn(&str, Option<&str>) -> Option<&'static str>) -> DependentResources {
+    /// Returns kubectl's error for a request, if it should fail.
+    type InjectedError = fn(&str, Option<&str>) -> Option<&'static str>;
+
+    fn read(injected_error: InjectedError) -> DependentResources {
+        read_in(SearchScope::Tenants, injected_error)
+    }
+
+    fn read_in(scope: SearchScope, injected_error: InjectedError) -> DependentResources {
         let local = json!({"cluster": "demo"});
         let remote = json!({"cluster": "demo", "clusterNamespace": "kafka"});
         let tenant_spec = json!({"cluster": "demo", "prefix": "shop.", "namespaces": ["red", "blue"]});
@@ -139,7 +160,7 @@ mod tests {
         ];
 
         let cluster = Cluster::try_from(json!({"metadata": {"name": "demo", "namespace": "kafka"}})).unwrap();
-        let dependents = DependentResources::read_with(&cluster, &|kinds, namespace| {
+        let dependents = DependentResources::read_with(&cluster, scope, &|kinds, namespace| {
             if let Some(error) = injected_error(kinds, namespace) {
                 anyhow::bail!("{error}");
             }
@@ -167,10 +188,15 @@ mod tests {
     }
 
     #[test]
-    fn resources_in_other_namespaces_are_found_without_any_tenant() {
-        let dependents = read(|kinds, _| (kinds == TENANTS).then_some("forbidden"));
+    fn without_any_tenant_other_namespaces_are_listed_only_on_request() {
+        let no_tenants: InjectedError = |kinds, _| (kinds == TENANTS).then_some("forbidden");
 
-        assert_eq!(names(&dependents.orphans), ["orders", "app", "ungranted"]);
+        let everywhere = read_in(SearchScope::AllNamespaces, no_tenants);
+        assert_eq!(names(&everywhere.orphans), ["orders", "app", "ungranted"]);
+
+        let own_namespace = read_in(SearchScope::Tenants, no_tenants);
+        assert_eq!(names(&own_namespace.unreconciled), ["own"]);
+        assert!(own_namespace.orphans.is_empty());
     }
 
     #[test]

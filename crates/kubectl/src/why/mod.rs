@@ -7,7 +7,8 @@ use ottla_api::reasons::{NextStep, Reason};
 use ottla_backup::RESTORE_FAILURE_PREFIX;
 use regex::Regex;
 
-use super::cluster::{Cluster, DependentResource, Metadata, members::DependentResources};
+use super::cluster::members::{DependentResources, SearchScope};
+use super::cluster::{Cluster, DependentResource, Metadata};
 use super::held_topics;
 use super::kubectl::Kubectl;
 use super::terminal::print_line;
@@ -45,7 +46,7 @@ impl Finding {
 }
 
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
-    let dependents = DependentResources::read(kubectl, cluster)?;
+    let dependents = DependentResources::read(kubectl, cluster, SearchScope::AllNamespaces)?;
     let problems = all_findings(kubectl, cluster, &dependents);
     report(kubectl, cluster, &dependents, problems).into_iter().for_each(print_line);
     Ok(())

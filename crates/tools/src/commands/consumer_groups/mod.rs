@@ -109,9 +109,8 @@ impl ConsumerGroups {
             plans.push((group, offsets));
         }
 
-        options.commit_plans(client, KIND, &plans, out).await?;
-        options.show_plans(KIND, &plans, out);
-        Ok(())
+        let outcome = options.commit_plans(client, &plans).await;
+        options.show_outcome(KIND, outcome, out)
     }
 }
 

@@ -58,6 +58,13 @@ pub struct ResetOptions {
     pub from_file: Option<PathBuf>,
 }
 
+/// How far the commits of a reset got.
+pub struct ResetOutcome<'a> {
+    /// The plans before the commit that failed, or all of them.
+    pub applied: &'a [(&'a Str, Offsets)],
+    error: Option<anyhow::Error>,
+}
+
 impl GroupOptions {
     /// Checks that the options select topics, and choose between `--dry-run` and `--execute`.
     pub(super) fn check_reset(&self, kind: GroupKind) -> anyhow::Result<()> {
@@ -125,29 +132,36 @@ impl GroupOptions {
         clamp_to_log_range(client, planned).await
     }
 
-    /// Commits the offsets of consumer groups or streams groups, if `--execute` is set. Plan all groups
-    /// first, so that an error in one plan changes no group. If a commit fails, this prints the earlier ones.
-    pub async fn commit_plans(
+    /// Commits the offsets of consumer groups or streams groups, if `--execute` is set, until one fails.
+    /// Plan all groups first, so that an error in one plan changes no group.
+    pub async fn commit_plans<'a>(
         &self,
         client: &Client,
-        kind: GroupKind,
-        plans: &[(&Str, Offsets)],
-        out: Output,
-    ) -> anyhow::Result<()> {
-        if !self.reset.execute {
-            return Ok(());
-        }
+        plans: &'a [(&'a Str, Offsets)],
+    ) -> ResetOutcome<'a> {
+        let to_commit = plans.iter().enumerate().filter(|(_, plan)| self.reset.execute && !plan.1.is_empty());
 
-        for (position, (group, offsets)) in plans.iter().enumerate().filter(|(_, plan)| !plan.1.is_empty()) {
+        for (position, (group, offsets)) in to_commit {
             let template = OffsetCommitRequest { group_id: (*group).clone(), ..Default::default() };
             if let Err(error) = client.commit(template, offsets).await {
-                if let Some(committed) = plans.get(..position).filter(|plans| !plans.is_empty()) {
-                    self.show_plans(kind, committed, out);
-                }
-                return Err(error.into());
+                let applied = plans.get(..position).unwrap_or_default();
+                return ResetOutcome { applied, error: Some(error.into()) };
             }
         }
-        Ok(())
+        ResetOutcome { applied: plans, error: None }
+    }
+
+    /// Prints the plans that were applied, and returns the error of a failed commit.
+    pub fn show_outcome(
+        &self,
+        kind: GroupKind,
+        outcome: ResetOutcome<'_>,
+        out: Output,
+    ) -> anyhow::Result<()> {
+        if outcome.error.is_none() || !outcome.applied.is_empty() {
+            self.show_plans(kind, outcome.applied, out);
+        }
+        outcome.error.map_or(Ok(()), Err)
     }
 
     /// Prints the new offsets of each group.

@@ -3,6 +3,8 @@
 mod describe;
 mod topology;
 
+use std::collections::BTreeMap;
+
 use anyhow::ensure;
 use clap::Parser;
 use ottla_wire::Str;
@@ -200,38 +202,48 @@ impl StreamsGroups {
         let file = self.actions.read_reset_file(groups)?;
 
         let mut plans = Vec::new();
-        let mut deletions = Vec::new();
+        let mut deletions = BTreeMap::new();
         for id in groups {
             let group = ignore_not_found(describe_group(client, id, false).await)?;
-            if is_active(id, group.as_ref().map_or("Dead", |group| &group.group_state), out)? {
-                plans.push((id, Offsets::new()));
-                continue;
-            }
-
-            plans.push((id, self.plan_offsets(client, id, file.as_ref(), out).await?));
-
-            let topics = match group {
-                Some(group) if self.delete_all_internal_topics => internal_topics(&group, out),
-                Some(_) => self.delete_internal_topic.iter().map(|topic| topic.as_str().into()).collect(),
-                None => Vec::new(),
+            let state = group.as_ref().map_or("Dead", |group| &group.group_state);
+            let offsets = match is_active(id, state, out)? {
+                true => None,
+                false => self.plan_offsets(client, id, file.as_ref(), out).await?,
             };
-            deletions.push((id, topics));
+
+            // A skipped group keeps its offsets, so it still needs its state.
+            if let Some(group) = group.filter(|_| offsets.is_some()) {
+                deletions.insert(id, self.topics_to_delete(&group, out));
+            }
+            plans.push((id, offsets.unwrap_or_default()));
         }
 
-        self.actions.commit_plans(client, KIND, &plans, out).await?;
-        let deleted = delete_topics_after_reset(client, deletions, out).await;
+        // Also after a failed commit: the earlier groups would otherwise reprocess on top of their old state.
+        let outcome = self.actions.commit_plans(client, &plans).await;
+        let mut deleted = Ok(());
+        for (id, _) in outcome.applied {
+            let topics = deletions.remove(id).unwrap_or_default();
+            deleted = deleted.and(delete_topics_after_reset(client, id, topics, out).await);
+        }
 
-        self.actions.show_plans(KIND, &plans, out);
-        deleted
+        self.actions.show_outcome(KIND, outcome, out).and(deleted)
     }
 
+    fn topics_to_delete(&self, group: &DescribedGroup, out: Output) -> Vec<Str> {
+        if self.delete_all_internal_topics {
+            return internal_topics(group, out);
+        }
+        self.delete_internal_topic.iter().map(|topic| topic.as_str().into()).collect()
+    }
+
+    /// Returns `None` if the group is skipped. The reason has then been printed.
     async fn plan_offsets(
         &self,
         client: &Client,
         group: &Str,
         file: Option<&ResetFile>,
         out: Output,
-    ) -> anyhow::Result<Offsets> {
+    ) -> anyhow::Result<Option<Offsets>> {
         let options = &self.actions;
         let current = fetch_committed(client, group).await?;
         let all = if options.reset.all_topics {
@@ -242,27 +254,26 @@ impl StreamsGroups {
         let mut partitions = options.partitions_to_reset(client, all).await?;
 
         client.partitions(&partitions).await?.into_values().try_for_each(|metadata| metadata.map(drop))?;
-        if !partitions.iter().all(|partition| current.contains_key(partition)) {
+        let has_other_topics = !partitions.iter().all(|partition| current.contains_key(partition));
+        if has_other_topics {
             report_error(out, format!("One or more topics are not part of the group '{group}'."))?;
             partitions.clear();
         }
 
-        options.plan_reset(client, group, file, &partitions, &current, out).await
+        let offsets = options.plan_reset(client, group, file, &partitions, &current, out).await?;
+        let is_skipped = offsets.is_empty() && (has_other_topics || file.is_some());
+        Ok((!is_skipped).then_some(offsets))
     }
 }
 
 async fn delete_topics_after_reset(
     client: &Client,
-    topics_by_group: Vec<(&Str, Vec<Str>)>,
+    group: &str,
+    topics: Vec<Str>,
     out: Output,
 ) -> anyhow::Result<()> {
-    for (id, topics) in topics_by_group {
-        if let Some((topic, reason)) = delete_topics(client, id, topics, out).await?.first() {
-            report_error(
-                out,
-                format!("Deleting internal topics for group '{id}' failed due to {topic}: {reason}"),
-            )?;
-        }
-    }
-    Ok(())
+    let failed = delete_topics(client, group, topics, out).await?;
+    let Some((topic, reason)) = failed.first() else { return Ok(()) };
+
+    report_error(out, format!("Deleting internal topics for group '{group}' failed due to {topic}: {reason}"))
 }

@@ -1,0 +1,79 @@
+"""A reset of streams groups deletes the internal topics of exactly those groups whose offsets it resets."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import groups
+import pytest
+import streams_member
+from both import ours, said
+from nodes import first_node
+
+pytestmark = pytest.mark.fast
+
+PROPERTIES = {
+    "offsets.topic.num.partitions": "1",
+    "group.streams.initial.rebalance.delay.ms": "0",
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "allow.everyone.if.no.acl.found": "true",
+}
+
+
+@pytest.fixture
+def bootstrap(tmp_path):
+    """A broker with the stopped applications a and b, each at offset 1 of the topic `input`."""
+    address = first_node(tmp_path / "node", PROPERTIES).start().bootstrap
+    said("console-producer", f"--bootstrap-server={address}", "--topic=input", stdin="one\ntwo\n")
+
+    environment = {"PYTHONPATH": str(Path(groups.__file__).parent)}
+    for group in "ab":
+        member = [sys.executable, streams_member.__file__, address, group, "input"]
+        subprocess.run(member, env=environment, check=True, timeout=60)
+    return address
+
+
+def reset(bootstrap, *options):
+    selected = ("--group=a", "--group=b", "--execute", "--delete-all-internal-topics")
+    outcome = ours("streams-groups", f"--bootstrap-server={bootstrap}", "--reset-offsets", *selected, *options)
+    return outcome.stdout + outcome.stderr
+
+
+def offsets(bootstrap):
+    return {group: groups.offsets(bootstrap, group)["input", 0] for group in "ab"}
+
+
+def changelogs(bootstrap):
+    return said("topics", f"--bootstrap-server={bootstrap}", "--list", "--topic=.*-changelog").split()
+
+
+def test_a_failed_commit_leaves_the_earlier_group_completely_reset(bootstrap):
+    describe_only = ("--allow-principal=User:ANONYMOUS", "--operation=Describe", "--group=b")
+    said("acls", f"--bootstrap-server={bootstrap}", "--add", *describe_only)
+
+    output = reset(bootstrap, "--input-topic=input:0", "--to-earliest")
+
+    assert "GROUP_AUTHORIZATION_FAILED" in output and "\na " in output and "\nb " not in output
+    assert offsets(bootstrap) == {"a": 0, "b": 1}
+    assert changelogs(bootstrap) == ["b-counts-changelog"]
+
+
+def test_a_group_without_a_row_keeps_its_state(bootstrap, tmp_path):
+    plan = tmp_path / "plan.csv"
+    plan.write_text("b,input,0,0\n")
+
+    output = reset(bootstrap, f"--from-file={plan}")
+
+    assert "No reset plan for group a" in output
+    assert offsets(bootstrap) == {"a": 1, "b": 0}
+    assert changelogs(bootstrap) == ["a-counts-changelog"]
+
+
+def test_a_topic_that_is_not_part_of_a_group_deletes_no_state(bootstrap):
+    said("topics", f"--bootstrap-server={bootstrap}", "--create", "--topic=other")
+
+    output = reset(bootstrap, "--input-topic=other", "--to-earliest")
+
+    assert "not part of the group 'a'" in output
+    assert offsets(bootstrap) == {"a": 1, "b": 1}
+    assert changelogs(bootstrap) == ["a-counts-changelog", "b-counts-changelog"]

@@ -40,6 +40,8 @@ public class Survivors {
     static void consume(String topic, String protocol) {
         String group = "java-" + protocol;
         var settings = settings(Map.of("group.id", group, "group.protocol", protocol, "auto.offset.reset", "earliest"));
+        // The classic consumer's poll() can throw if two brokers report a new cluster ID at once. The other clients keep the check.
+        settings.put("metadata.cluster.check.enable", !protocol.equals("classic"));
         var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
         // Without a listener, poll() can throw when the member is fenced (docs/operations/disaster-recovery.md).
         consumer.subscribe(List.of(topic), new ConsumerRebalanceListener() {

@@ -19,6 +19,10 @@ PROPERTIES = {
     "allow.everyone.if.no.acl.found": "true",
 }
 
+ALL_TOPICS = ("--delete-all-internal-topics",)
+NAMED_TOPICS = ("--delete-internal-topic=a-counts-changelog", "--delete-internal-topic=b-counts-changelog")
+either_deletion = pytest.mark.parametrize("deletion", [ALL_TOPICS, NAMED_TOPICS], ids=["all", "named"])
+
 
 @pytest.fixture
 def bootstrap(tmp_path):
@@ -33,8 +37,8 @@ def bootstrap(tmp_path):
     return address
 
 
-def reset(bootstrap, *options):
-    selected = ("--group=a", "--group=b", "--execute", "--delete-all-internal-topics")
+def reset(bootstrap, *options, deletion=ALL_TOPICS):
+    selected = ("--group=a", "--group=b", "--execute", *deletion)
     outcome = ours("streams-groups", f"--bootstrap-server={bootstrap}", "--reset-offsets", *selected, *options)
     return outcome.stdout + outcome.stderr
 
@@ -47,22 +51,33 @@ def changelogs(bootstrap):
     return said("topics", f"--bootstrap-server={bootstrap}", "--list", "--topic=.*-changelog").split()
 
 
-def test_a_failed_commit_leaves_the_earlier_group_completely_reset(bootstrap):
+@either_deletion
+def test_a_failed_commit_leaves_the_earlier_group_completely_reset(bootstrap, deletion):
     describe_only = ("--allow-principal=User:ANONYMOUS", "--operation=Describe", "--group=b")
     said("acls", f"--bootstrap-server={bootstrap}", "--add", *describe_only)
 
-    output = reset(bootstrap, "--input-topic=input:0", "--to-earliest")
+    output = reset(bootstrap, "--input-topic=input:0", "--to-earliest", deletion=deletion)
 
     assert "GROUP_AUTHORIZATION_FAILED" in output and "\na " in output and "\nb " not in output
     assert offsets(bootstrap) == {"a": 0, "b": 1}
     assert changelogs(bootstrap) == ["b-counts-changelog"]
 
 
-def test_a_group_without_a_row_keeps_its_state(bootstrap, tmp_path):
+def test_a_deletion_that_stops_the_reset_leaves_the_later_group_unchanged(bootstrap):
+    missing_topic = ("--delete-internal-topic=missing",)
+
+    output = reset(bootstrap, "--input-topic=input:0", "--to-earliest", "-o", "json", deletion=missing_topic)
+
+    assert "Deleting internal topics for group 'a' failed" in output and output.count('"newOffset"') == 1
+    assert offsets(bootstrap) == {"a": 0, "b": 1}
+
+
+@either_deletion
+def test_a_group_without_a_row_keeps_its_state(bootstrap, tmp_path, deletion):
     plan = tmp_path / "plan.csv"
     plan.write_text("b,input,0,0\n")
 
-    output = reset(bootstrap, f"--from-file={plan}")
+    output = reset(bootstrap, f"--from-file={plan}", deletion=deletion)
 
     assert "No reset plan for group a" in output
     assert offsets(bootstrap) == {"a": 1, "b": 0}

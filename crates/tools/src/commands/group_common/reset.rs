@@ -58,11 +58,22 @@ pub struct ResetOptions {
     pub from_file: Option<PathBuf>,
 }
 
-/// How far the commits of a reset got.
+/// How far a reset got.
 pub struct ResetOutcome<'a> {
-    /// The plans before the commit that failed, or all of them.
-    pub applied: &'a [(&'a Str, Offsets)],
+    /// The plans whose offsets were committed.
+    applied: &'a [(&'a Str, Offsets)],
     error: Option<anyhow::Error>,
+}
+
+impl<'a> ResetOutcome<'a> {
+    pub fn complete(plans: &'a [(&'a Str, Offsets)]) -> Self {
+        Self { applied: plans, error: None }
+    }
+
+    /// A reset that failed after it had committed the first `committed` plans.
+    pub fn stopped(plans: &'a [(&'a Str, Offsets)], committed: usize, error: anyhow::Error) -> Self {
+        Self { applied: plans.get(..committed).unwrap_or(plans), error: Some(error) }
+    }
 }
 
 impl GroupOptions {
@@ -132,26 +143,31 @@ impl GroupOptions {
         clamp_to_log_range(client, planned).await
     }
 
-    /// Commits the offsets of consumer groups or streams groups, if `--execute` is set, until one fails.
+    /// Commits the offsets of a consumer group or a streams group, if `--execute` is set.
     /// Plan all groups first, so that an error in one plan changes no group.
+    pub async fn commit_plan(&self, client: &Client, group: &Str, offsets: &Offsets) -> anyhow::Result<()> {
+        if self.reset.execute && !offsets.is_empty() {
+            let template = OffsetCommitRequest { group_id: group.clone(), ..Default::default() };
+            client.commit(template, offsets).await?;
+        }
+        Ok(())
+    }
+
+    /// Commits the plans in order, until one fails.
     pub async fn commit_plans<'a>(
         &self,
         client: &Client,
         plans: &'a [(&'a Str, Offsets)],
     ) -> ResetOutcome<'a> {
-        let to_commit = plans.iter().enumerate().filter(|(_, plan)| self.reset.execute && !plan.1.is_empty());
-
-        for (position, (group, offsets)) in to_commit {
-            let template = OffsetCommitRequest { group_id: (*group).clone(), ..Default::default() };
-            if let Err(error) = client.commit(template, offsets).await {
-                let applied = plans.get(..position).unwrap_or_default();
-                return ResetOutcome { applied, error: Some(error.into()) };
+        for (position, (group, offsets)) in plans.iter().enumerate() {
+            if let Err(error) = self.commit_plan(client, group, offsets).await {
+                return ResetOutcome::stopped(plans, position, error);
             }
         }
-        ResetOutcome { applied: plans, error: None }
+        ResetOutcome::complete(plans)
     }
 
-    /// Prints the plans that were applied, and returns the error of a failed commit.
+    /// Prints the plans that were applied, and returns the error that stopped the reset.
     pub fn show_outcome(
         &self,
         kind: GroupKind,

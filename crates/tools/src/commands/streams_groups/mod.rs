@@ -3,9 +3,9 @@
 mod describe;
 mod topology;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use clap::Parser;
 use ottla_wire::Str;
 use ottla_wire::messages::StreamsGroupDescribeRequest;
@@ -14,8 +14,8 @@ use serde_json::json;
 
 use super::Tool;
 use super::group_common::{
-    GroupKind, GroupOptions, Offsets, ResetFile, delete, fetch_committed, ignore_not_found, is_active,
-    report_error,
+    GroupKind, GroupOptions, Offsets, ResetFile, ResetOutcome, delete, fetch_committed, ignore_not_found,
+    is_active, report_error,
 };
 use crate::arguments::{BrokerConnectionArgs, ensure_usage};
 use crate::client::{Client, Result, check};
@@ -202,7 +202,8 @@ impl StreamsGroups {
         let file = self.actions.read_reset_file(groups)?;
 
         let mut plans = Vec::new();
-        let mut deletions = BTreeMap::new();
+        let mut to_reset = BTreeMap::new();
+        let mut all_internal = BTreeSet::new();
         for id in groups {
             let group = ignore_not_found(describe_group(client, id, false).await)?;
             let state = group.as_ref().map_or("Dead", |group| &group.group_state);
@@ -210,30 +211,60 @@ impl StreamsGroups {
                 true => None,
                 false => self.plan_offsets(client, id, file.as_ref(), out).await?,
             };
+            all_internal.extend(group.iter().flat_map(topology::internal_topics));
 
             // A skipped group keeps its offsets, so it still needs its state.
             if let Some(group) = group.filter(|_| offsets.is_some()) {
-                deletions.insert(id, self.topics_to_delete(&group, out));
+                to_reset.insert(id, group);
             }
             plans.push((id, offsets.unwrap_or_default()));
         }
 
-        // Also after a failed commit: the earlier groups would otherwise reprocess on top of their old state.
-        let outcome = self.actions.commit_plans(client, &plans).await;
-        let mut deleted = Ok(());
-        for (id, _) in outcome.applied {
-            let topics = deletions.remove(id).unwrap_or_default();
-            deleted = deleted.and(delete_topics_after_reset(client, id, topics, out).await);
-        }
+        let deletions = to_reset
+            .into_iter()
+            .map(|(id, group)| (id, self.topics_to_delete(&group, &all_internal, out)))
+            .collect();
 
-        self.actions.show_outcome(KIND, outcome, out).and(deleted)
+        let outcome = self.apply_plans(client, &plans, deletions, out).await;
+        self.actions.show_outcome(KIND, outcome, out)
     }
 
-    fn topics_to_delete(&self, group: &DescribedGroup, out: Output) -> Vec<Str> {
+    /// `all_internal` has the internal topics of all selected groups. Only its own group's reset deletes one.
+    fn topics_to_delete(
+        &self,
+        group: &DescribedGroup,
+        all_internal: &BTreeSet<Str>,
+        out: Output,
+    ) -> Vec<Str> {
         if self.delete_all_internal_topics {
             return internal_topics(group, out);
         }
-        self.delete_internal_topic.iter().map(|topic| topic.as_str().into()).collect()
+
+        let own = topology::internal_topics(group);
+        let named = self.delete_internal_topic.iter().map(|topic| topic.as_str().into());
+        named.filter(|topic| own.contains(topic) || !all_internal.contains(topic)).collect()
+    }
+
+    /// Completes one group at a time, so that a failure or an interruption leaves at most one group with
+    /// new offsets and old state.
+    async fn apply_plans<'a>(
+        &self,
+        client: &Client,
+        plans: &'a [(&'a Str, Offsets)],
+        mut deletions: BTreeMap<&Str, Vec<Str>>,
+        out: Output,
+    ) -> ResetOutcome<'a> {
+        for (position, (id, offsets)) in plans.iter().enumerate() {
+            if let Err(error) = self.actions.commit_plan(client, id, offsets).await {
+                return ResetOutcome::stopped(plans, position, error);
+            }
+
+            let topics = deletions.remove(*id).unwrap_or_default();
+            if let Err(error) = delete_topics_after_reset(client, id, topics, out).await {
+                return ResetOutcome::stopped(plans, position + 1, error);
+            }
+        }
+        ResetOutcome::complete(plans)
     }
 
     /// Returns `None` if the group is skipped. The reason has then been printed.
@@ -272,7 +303,12 @@ async fn delete_topics_after_reset(
     topics: Vec<Str>,
     out: Output,
 ) -> anyhow::Result<()> {
-    let failed = delete_topics(client, group, topics, out).await?;
+    let failed = delete_topics(client, group, topics, out).await.with_context(|| {
+        format!(
+            "group '{group}' has its new offsets, but may still have its internal topics; delete them before \
+             you restart the application"
+        )
+    })?;
     let Some((topic, reason)) = failed.first() else { return Ok(()) };
 
     report_error(out, format!("Deleting internal topics for group '{group}' failed due to {topic}: {reason}"))

@@ -106,6 +106,22 @@ def test_null_removes_a_monitoring_label(tmp_path):
     assert rendered(*inherited, "--set=monitoring.labels.release=null") == rendered(*MONITORED) != rendered(*inherited)
 
 
+def test_a_label_name_with_unescaped_dots_is_rejected():
+    with pytest.raises(kube.Refused, match="escape each dot"):
+        rendered(*MONITORED, "--set=monitoring.labels.app.kubernetes.io/part-of=metrics")
+
+    monitors = of_kind("PodMonitor", *MONITORED, r"--set=monitoring.labels.app\.kubernetes\.io/part-of=metrics")
+
+    assert {it["metadata"]["labels"]["app.kubernetes.io/part-of"] for it in monitors} == {"metrics"}
+
+
+@pytest.mark.parametrize("kind", ["PodMonitor", "PrometheusRule"])
+def test_monitored_namespaces_are_unique_and_stay_text(kind):
+    objects = of_kind(kind, *MONITORED, '--set-json=monitoring.namespaces=["a", "123", "a"]')
+
+    assert [it["metadata"]["namespace"] for it in objects if it["metadata"]["name"].endswith("-nodes")] == ["a", "123"]
+
+
 def test_an_empty_monitoring_section_adds_nothing():
     assert rendered("--set=monitoring=null") == rendered()
 

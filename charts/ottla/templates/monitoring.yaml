@@ -11,8 +11,12 @@
 {{- end }}
 {{- $hasCluster := eq (include "ottla.clusterLabel" .) "true" }}
 {{- with .Values.monitoring }}
+{{- $usesLabels := or (include "ottla.enabled" .podMonitors) (include "ottla.enabled" .alerts) }}
 {{- $extraLabels := dict }}
 {{- range $key, $value := .labels }}
+{{- if and $usesLabels (kindIs "map" $value) }}
+{{- fail (printf "monitoring.labels.%s is a map, not a label value. With --set, escape each dot in a label's name with a backslash" $key) }}
+{{- end }}
 {{- /* A null removes a label that another values file sets. */}}
 {{- if not (kindIs "invalid" $value) }}{{ $_ := set $extraLabels $key (include "ottla.text" $value) }}{{ end }}
 {{- end }}
@@ -31,13 +35,13 @@ spec:
   podMetricsEndpoints:
     # Keep the namespace and cluster labels, which name the Kafka cluster.
     - {port: http, honorLabels: true}
-{{- range .namespaces | default (list $.Release.Namespace) }}
+{{- range .namespaces | default (list $.Release.Namespace) | uniq }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ $name }}-nodes
-  namespace: {{ . }}
+  namespace: {{ include "ottla.text" . | quote }}
   labels: {{- $labels | nindent 4 }}
 spec:
   selector:
@@ -88,13 +92,13 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   groups: {{- toYaml $ofOperator | nindent 4 }}
-{{- range .namespaces }}
+{{- range .namespaces | default list | uniq }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ $name }}-nodes
-  namespace: {{ . }}
+  namespace: {{ include "ottla.text" . | quote }}
   labels: {{- $labels | nindent 4 }}
 spec:
   groups: {{- toYaml $ofNodes | nindent 4 }}

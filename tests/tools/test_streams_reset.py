@@ -1,5 +1,9 @@
-"""A reset of streams groups deletes the internal topics of exactly those groups whose offsets it resets."""
+"""A reset of streams groups deletes the internal topics of exactly the groups that it resets, and reports how far it got."""
 
+import fcntl
+import json
+import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -7,8 +11,9 @@ from pathlib import Path
 import groups
 import pytest
 import streams_member
-from both import ours, said
+from both import OURS, ours, said
 from nodes import first_node
+from readers import until
 
 pytestmark = pytest.mark.fast
 
@@ -58,7 +63,8 @@ def test_a_failed_commit_leaves_the_earlier_group_completely_reset(bootstrap, de
 
     output = reset(bootstrap, "--input-topic=input:0", "--to-earliest", deletion=deletion)
 
-    assert "GROUP_AUTHORIZATION_FAILED" in output and "\na " in output and "\nb " not in output
+    assert "group 'b'" in output and "GROUP_AUTHORIZATION_FAILED" in output
+    assert "\na " in output and "\nb " not in output
     assert offsets(bootstrap) == {"a": 0, "b": 1}
     assert changelogs(bootstrap) == ["b-counts-changelog"]
 
@@ -70,6 +76,34 @@ def test_a_deletion_that_stops_the_reset_leaves_the_later_group_unchanged(bootst
 
     assert "Deleting internal topics for group 'a' failed" in output and output.count('"newOffset"') == 1
     assert offsets(bootstrap) == {"a": 0, "b": 1}
+
+
+def test_an_interrupted_reset_prints_the_groups_that_it_changed(bootstrap):
+    reader, writer = os.pipe()
+    os.write(writer, b" " * fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ))  # full, so the tool waits after its first deletion
+    options = ("--reset-offsets", "--all-groups", "--input-topic=input:0", "--to-earliest", "--execute", *ALL_TOPICS)
+    command = [OURS, "streams-groups", f"--bootstrap-server={bootstrap}", "-o", "json", *options]
+
+    with subprocess.Popen(command, stdout=writer, stderr=subprocess.PIPE, text=True) as tool, open(reader) as output:
+        os.close(writer)
+        until("a's changelog is deleted", lambda: changelogs(bootstrap) == ["b-counts-changelog"])
+        tool.send_signal(signal.SIGINT)
+        printed = [json.loads(line) for line in output]
+        warning = tool.stderr.read()
+
+    assert tool.returncode == 130 and "interrupted while resetting group" in warning
+    assert [(row["group"], row["newOffset"]) for row in printed if "newOffset" in row] == [("a", 0)]
+    assert changelogs(bootstrap) == ["b-counts-changelog"]
+
+
+@pytest.mark.parametrize("tool", ["streams-groups --input-topic=input:0", "consumer-groups --topic=input:0"])
+def test_a_denied_group_is_named(bootstrap, tool):
+    server = f"--bootstrap-server={bootstrap}"
+    said("acls", server, "--add", "--allow-principal=User:other", "--operation=Read", "--group=b")
+
+    outcome = ours(*tool.split(), server, "--reset-offsets", "--group=b", "--to-earliest", "--execute")
+
+    assert "group 'b'" in outcome.stdout and "GROUP_AUTHORIZATION_FAILED" in outcome.stdout
 
 
 @either_deletion

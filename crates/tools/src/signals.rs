@@ -1,4 +1,4 @@
-//! Graceful shutdown of producers and consumers on SIGINT and SIGTERM.
+//! Graceful shutdown of producers, consumers and offset resets on SIGINT and SIGTERM.
 
 use std::io;
 

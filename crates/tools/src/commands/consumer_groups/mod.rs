@@ -2,6 +2,7 @@
 
 mod describe;
 
+use anyhow::Context as _;
 use clap::Parser;
 use ottla_wire::Str;
 use serde_json::json;
@@ -96,7 +97,9 @@ impl ConsumerGroups {
 
         let mut plans = Vec::new();
         for group in groups {
-            let state = ignore_not_found(client.group(group).await)?.map(|group| group.state);
+            let described = ignore_not_found(client.group(group).await)
+                .with_context(|| format!("failed to describe group '{group}'"))?;
+            let state = described.map(|group| group.state);
             if is_active(group, state.as_deref().unwrap_or("Dead"), out)? {
                 plans.push((group, Offsets::new()));
                 continue;
@@ -109,8 +112,7 @@ impl ConsumerGroups {
             plans.push((group, offsets));
         }
 
-        let outcome = options.commit_plans(client, &plans).await;
-        options.show_outcome(KIND, outcome, out)
+        options.apply_plans(client, KIND, &plans, out, async |_| Ok(())).await
     }
 }
 

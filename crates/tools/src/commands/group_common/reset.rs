@@ -14,6 +14,7 @@ use crate::arguments::{UsageError, ensure_usage};
 use crate::client::{Client, EARLIEST, LATEST};
 use crate::output::{Output, row, width};
 use crate::partition::TopicPartition;
+use crate::signals::{Interrupted, Signals};
 use crate::{java, properties};
 
 /// The options of `--reset-offsets`: the target offsets, and whether to commit them.
@@ -56,24 +57,6 @@ pub struct ResetOptions {
     /// Reset to the offsets in a CSV file written by --export
     #[arg(long, group = "target", value_name = "FILE")]
     pub from_file: Option<PathBuf>,
-}
-
-/// How far a reset got.
-pub struct ResetOutcome<'a> {
-    /// The plans whose offsets were committed.
-    applied: &'a [(&'a Str, Offsets)],
-    error: Option<anyhow::Error>,
-}
-
-impl<'a> ResetOutcome<'a> {
-    pub fn complete(plans: &'a [(&'a Str, Offsets)]) -> Self {
-        Self { applied: plans, error: None }
-    }
-
-    /// A reset that failed after it had committed the first `committed` plans.
-    pub fn stopped(plans: &'a [(&'a Str, Offsets)], committed: usize, error: anyhow::Error) -> Self {
-        Self { applied: plans.get(..committed).unwrap_or(plans), error: Some(error) }
-    }
 }
 
 impl GroupOptions {
@@ -143,41 +126,48 @@ impl GroupOptions {
         clamp_to_log_range(client, planned).await
     }
 
-    /// Commits the offsets of a consumer group or a streams group, if `--execute` is set.
-    /// Plan all groups first, so that an error in one plan changes no group.
-    pub async fn commit_plan(&self, client: &Client, group: &Str, offsets: &Offsets) -> anyhow::Result<()> {
-        if self.reset.execute && !offsets.is_empty() {
-            let template = OffsetCommitRequest { group_id: group.clone(), ..Default::default() };
-            client.commit(template, offsets).await?;
-        }
-        Ok(())
-    }
-
-    /// Commits the plans in order, until one fails.
-    pub async fn commit_plans<'a>(
+    /// Commits the offsets of consumer groups or streams groups, if `--execute` is set, and prints them.
+    /// After a failure or a signal, it prints those that it has committed.
+    ///
+    /// Plan all groups first, so that an error in one plan changes no group. `after_commit` completes a
+    /// group before the next one starts, so that at most one is left half done.
+    pub async fn apply_plans(
         &self,
         client: &Client,
-        plans: &'a [(&'a Str, Offsets)],
-    ) -> ResetOutcome<'a> {
-        for (position, (group, offsets)) in plans.iter().enumerate() {
-            if let Err(error) = self.commit_plan(client, group, offsets).await {
-                return ResetOutcome::stopped(plans, position, error);
-            }
-        }
-        ResetOutcome::complete(plans)
-    }
-
-    /// Prints the plans that were applied, and returns the error that stopped the reset.
-    pub fn show_outcome(
-        &self,
         kind: GroupKind,
-        outcome: ResetOutcome<'_>,
+        plans: &[(&Str, Offsets)],
         out: Output,
+        mut after_commit: impl AsyncFnMut(&Str) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        if outcome.error.is_none() || !outcome.applied.is_empty() {
-            self.show_plans(kind, outcome.applied, out);
+        if !self.reset.execute {
+            self.show_plans(kind, plans, out);
+            return Ok(());
         }
-        outcome.error.map_or(Ok(()), Err)
+
+        let mut committed = 0;
+        let mut in_progress = None;
+        let apply = async {
+            for (group, offsets) in plans {
+                in_progress = Some(*group);
+                commit(client, group, offsets).await?;
+                committed += 1;
+                after_commit(group).await?;
+            }
+            Ok(())
+        };
+        let outcome = Signals::catch()?.interruptible(apply).await;
+
+        if outcome.is_ok() || committed > 0 {
+            self.show_plans(kind, plans.get(..committed).unwrap_or(plans), out);
+        }
+
+        let is_interrupted = outcome.as_ref().is_err_and(anyhow::Error::is::<Interrupted>);
+        if let Some(group) = in_progress.filter(|_| is_interrupted) {
+            eprintln!(
+                "WARN: interrupted while resetting group '{group}'; check it before you reset it again"
+            );
+        }
+        outcome
     }
 
     /// Prints the new offsets of each group.
@@ -213,6 +203,19 @@ impl GroupOptions {
             out.text("");
         }
     }
+}
+
+async fn commit(client: &Client, group: &Str, offsets: &Offsets) -> anyhow::Result<()> {
+    if offsets.is_empty() {
+        return Ok(());
+    }
+
+    let template = OffsetCommitRequest { group_id: group.clone(), ..Default::default() };
+    client
+        .commit(template, offsets)
+        .await
+        .with_context(|| format!("failed to commit for group '{group}'"))?;
+    Ok(())
 }
 
 /// Whether the group has members, which prevents a reset. If so, also reports an error.

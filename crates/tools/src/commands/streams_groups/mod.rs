@@ -14,8 +14,8 @@ use serde_json::json;
 
 use super::Tool;
 use super::group_common::{
-    GroupKind, GroupOptions, Offsets, ResetFile, ResetOutcome, delete, fetch_committed, ignore_not_found,
-    is_active, report_error,
+    GroupKind, GroupOptions, Offsets, ResetFile, delete, fetch_committed, ignore_not_found, is_active,
+    report_error,
 };
 use crate::arguments::{BrokerConnectionArgs, ensure_usage};
 use crate::client::{Client, Result, check};
@@ -205,7 +205,8 @@ impl StreamsGroups {
         let mut to_reset = BTreeMap::new();
         let mut all_internal = BTreeSet::new();
         for id in groups {
-            let group = ignore_not_found(describe_group(client, id, false).await)?;
+            let group = ignore_not_found(describe_group(client, id, false).await)
+                .with_context(|| format!("failed to describe group '{id}'"))?;
             let state = group.as_ref().map_or("Dead", |group| &group.group_state);
             let offsets = match is_active(id, state, out)? {
                 true => None,
@@ -220,13 +221,11 @@ impl StreamsGroups {
             plans.push((id, offsets.unwrap_or_default()));
         }
 
-        let deletions = to_reset
-            .into_iter()
-            .map(|(id, group)| (id, self.topics_to_delete(&group, &all_internal, out)))
-            .collect();
-
-        let outcome = self.apply_plans(client, &plans, deletions, out).await;
-        self.actions.show_outcome(KIND, outcome, out)
+        let delete_state = async |id: &Str| {
+            let Some(group) = to_reset.get(id) else { return Ok(()) };
+            delete_topics_after_reset(client, id, self.topics_to_delete(group, &all_internal, out), out).await
+        };
+        self.actions.apply_plans(client, KIND, &plans, out, delete_state).await
     }
 
     /// `all_internal` has the internal topics of all selected groups. Only its own group's reset deletes one.
@@ -243,28 +242,6 @@ impl StreamsGroups {
         let own = topology::internal_topics(group);
         let named = self.delete_internal_topic.iter().map(|topic| topic.as_str().into());
         named.filter(|topic| own.contains(topic) || !all_internal.contains(topic)).collect()
-    }
-
-    /// Completes one group at a time, so that a failure or an interruption leaves at most one group with
-    /// new offsets and old state.
-    async fn apply_plans<'a>(
-        &self,
-        client: &Client,
-        plans: &'a [(&'a Str, Offsets)],
-        mut deletions: BTreeMap<&Str, Vec<Str>>,
-        out: Output,
-    ) -> ResetOutcome<'a> {
-        for (position, (id, offsets)) in plans.iter().enumerate() {
-            if let Err(error) = self.actions.commit_plan(client, id, offsets).await {
-                return ResetOutcome::stopped(plans, position, error);
-            }
-
-            let topics = deletions.remove(*id).unwrap_or_default();
-            if let Err(error) = delete_topics_after_reset(client, id, topics, out).await {
-                return ResetOutcome::stopped(plans, position + 1, error);
-            }
-        }
-        ResetOutcome::complete(plans)
     }
 
     /// Returns `None` if the group is skipped. The reason has then been printed.
@@ -309,7 +286,10 @@ async fn delete_topics_after_reset(
              you restart the application"
         )
     })?;
-    let Some((topic, reason)) = failed.first() else { return Ok(()) };
+    if failed.is_empty() {
+        return Ok(());
+    }
 
-    report_error(out, format!("Deleting internal topics for group '{group}' failed due to {topic}: {reason}"))
+    let failures = joined(failed.iter().map(|(topic, reason)| format!("{topic}: {reason}")), "; ");
+    report_error(out, format!("Deleting internal topics for group '{group}' failed due to {failures}"))
 }

@@ -20,6 +20,8 @@ NAME = "recovering"
 SLOW = f"{NAME}-main-1-0"
 SECONDS = int(os.environ.get("OTTLA_E2E_RECOVERY", "180"))
 SIZE, COUNT = 32 << 10, 9000  # of records, all of them on every broker
+# A checkpoint writes resume points, after which a killed broker has almost nothing to read.
+NO_CHECKPOINT = {"log.initial.task.delay.ms": 3_600_000}
 
 # For every container that the pod gets, until it is gone; then ends the broker, which finds none of its log in memory.
 READ_SLOWLY = """
@@ -31,7 +33,7 @@ device=$(mountpoint -d "$3")
 slow; sync; echo 3 >/proc/sys/vm/drop_caches
 for process in $(cat */cgroup.procs); do [ "$(cat /proc/$process/comm)" != ottla-broker ] || kill -9 $process; done
 exec 9<> <(:) # Reading this is a pause without a process. Fifty `sleep`s a second took a tenth of a CPU.
-for _ in $(seq 60000); do [ -e cgroup.procs ] && slow || exit 0; read -r -t 0.02 -u 9; done
+for _ in $(seq 60000); do [ -e cgroup.procs ] || exit 0; slow; read -r -t 0.02 -u 9; done
 """
 
 
@@ -66,7 +68,7 @@ def followed(pod, path):
 
 @pytest.mark.warns("PodFailing")
 def test_a_broker_that_reads_its_log_for_minutes_is_left_to_it(tmp_path, report):
-    of_three(NAME, volume={"class": "loop"})
+    of_three(NAME, volume={"class": "loop"}, config=NO_CHECKPOINT)
     large = ("--topic=large", "--partitions=3", "--replication-factor=3", "--groups=0")
     Load(NAME, *large, f"--size={SIZE}", f"--rate={COUNT / 10}", "--seconds=10").judged(120)
     load = Load(NAME, *BESIDE, f"--seconds={SECONDS}")

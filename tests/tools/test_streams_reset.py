@@ -103,7 +103,7 @@ def test_a_denied_group_is_named(bootstrap, tool):
 
     outcome = ours(*tool.split(), server, "--reset-offsets", "--group=b", "--to-earliest", "--execute")
 
-    assert "group 'b'" in outcome.stdout and "GROUP_AUTHORIZATION_FAILED" in outcome.stdout
+    assert "group 'b'" in outcome.stdout and "not authorized" in outcome.stdout
 
 
 @either_deletion

@@ -12,8 +12,8 @@ pytestmark = pytest.mark.fast
 MONITORED = ("--set", "monitoring.podMonitors=true,monitoring.alerts=true,monitoring.dashboards=true")
 
 
-def rendered(*options):
-    chart = kube.run("helm", "template", "ottla", str(kube.ROOT / "charts/ottla"), "--kube-version=1.35", *options)
+def rendered(*options, release="ottla"):
+    chart = kube.run("helm", "template", release, str(kube.ROOT / "charts/ottla"), "--kube-version=1.35", *options)
     return [found for found in yaml.safe_load_all(chart) if found]
 
 
@@ -96,6 +96,31 @@ def test_unquoted_tags_and_labels_in_a_values_file_stay_text(tmp_path):
     assert "--broker-image=ottla-broker:20270104" in container["args"]
     assert {it["metadata"]["labels"]["scrape"] for it in monitors} == {"true"}
     assert {it["metadata"]["labels"]["team"] for it in monitors} == {"20270104"}
+
+
+@pytest.mark.parametrize("name", ["2027", "no", "null"])
+def test_a_release_and_its_namespace_stay_text(name):
+    objects = rendered(*MONITORED, f"--namespace={name}", "--set=crds=false,watchNamespaces={shop}", release=name)
+
+    assert {it["metadata"]["namespace"] for it in objects if "namespace" in it["metadata"]} == {name, "shop"}
+    assert {subject["namespace"] for it in objects for subject in it.get("subjects", [])} == {name}
+    assert {it["metadata"]["labels"]["app.kubernetes.io/instance"] for it in objects} == {name}
+
+
+def test_unquoted_names_in_a_values_file_stay_text(tmp_path):
+    values = tmp_path / "values.yaml"
+    values.write_text("watchNamespaces: [shop, 20270104, 'no']\npriorityClassName: 1000000\n")
+    options = (*MONITORED, f"--values={values}")
+    watched = ["shop", "20270104", "no"]
+
+    pod, _ = operator(*options)
+    _, nodes = of_kind("PodMonitor", *options)
+
+    assert pod["priorityClassName"] == "1000000"
+    assert "--watch-namespaces=shop,20270104,no" in pod["containers"][0]["args"]
+    assert nodes["spec"]["namespaceSelector"] == {"matchNames": watched}
+    for kind in ("Role", "RoleBinding"):
+        assert {it["metadata"]["namespace"] for it in of_kind(kind, *options)} == {"default", *watched}
 
 
 def test_null_removes_a_monitoring_label(tmp_path):

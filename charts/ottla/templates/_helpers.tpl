@@ -4,7 +4,7 @@
 
 {{- define "ottla.selector" -}}
 app.kubernetes.io/name: ottla-operator
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "ottla.labels" -}}
@@ -22,6 +22,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{/* A scalar as text. Helm reads unquoted digits as a floating-point number, and would print an exponent. */}}
 {{- define "ottla.text" -}}
 {{- if and (kindIs "float64" .) (eq (float64 .) (floor .)) }}{{ printf "%.0f" . }}{{ else }}{{ . }}{{ end }}
+{{- end }}
+
+{{/* watchNamespaces as a JSON array of strings. */}}
+{{- define "ottla.watchNamespaces" -}}
+{{- $names := list }}
+{{- range .Values.watchNamespaces }}{{ $names = append $names (include "ottla.text" .) }}{{ end }}
+{{- toJson $names }}
 {{- end }}
 
 {{/* The reference of an image, from its values and the root context. */}}

@@ -4,7 +4,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "ottla.labels" . | nindent 4 }}
 spec:
   replicas: {{ .Values.replicas }}
@@ -22,7 +22,7 @@ spec:
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
+      priorityClassName: {{ include "ottla.text" . | quote }}
       {{- end }}
       terminationGracePeriodSeconds: 30
       securityContext:
@@ -41,7 +41,7 @@ spec:
             - --broker-image={{ include "ottla.image" (list .Values.brokerImage .) }}
             - --lease-name={{ $name }}
             - --lease-namespace={{ .Release.Namespace }}
-            {{- with .Values.watchNamespaces }}
+            {{- with include "ottla.watchNamespaces" . | fromJsonArray }}
             - --watch-namespaces={{ join "," . }}
             {{- end }}
           env:

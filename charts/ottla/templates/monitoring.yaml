@@ -27,7 +27,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ $name }}
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- $labels | nindent 4 }}
 spec:
   selector:
@@ -50,7 +50,7 @@ spec:
   {{- if not $.Values.monitoring.namespaces }}
   namespaceSelector:
     {{- if $.Values.watchNamespaces }}
-    matchNames: {{- toYaml $.Values.watchNamespaces | nindent 6 }}
+    matchNames: {{ include "ottla.watchNamespaces" $ }}
     {{- else }}
     any: true
     {{- end }}
@@ -88,7 +88,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ $name }}
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- $labels | nindent 4 }}
 spec:
   groups: {{- toYaml $ofOperator | nindent 4 }}
@@ -113,7 +113,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-dashboard-{{ $of }}
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- merge (dict "grafana_dashboard" "1") (include "ottla.labels" $ | fromYaml) | toYaml | nindent 4 }}
 data:
   ottla-{{ $of }}.json: {{ include "ottla.dashboard" $dashboard | quote }}

@@ -55,7 +55,7 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
 {{- end }}
 {{- if and $hasClusterRole (ne (toString .Values.aggregateRoles) "false") }}
 {{- /* Kubernetes aggregates these into its built-in roles. The admin role includes edit. */}}
@@ -75,13 +75,13 @@ rules:
   verbs: {{ toJson $verbs }}
 {{- end }}
 {{- end }}
-{{- range .Values.watchNamespaces }}
+{{- range include "ottla.watchNamespaces" . | fromJsonArray }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ printf "%s-%s" $.Release.Namespace $name }}
-  namespace: {{ . }}
+  namespace: {{ . | quote }}
   labels: {{- include "ottla.labels" $ | nindent 4 }}
 rules:
 {{ include "ottla.rules" $ }}
@@ -90,7 +90,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ printf "%s-%s" $.Release.Namespace $name }}
-  namespace: {{ . }}
+  namespace: {{ . | quote }}
   labels: {{- include "ottla.labels" $ | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -99,14 +99,14 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: {{ $name }}
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | quote }}
 {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}-lease
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "ottla.labels" . | nindent 4 }}
 rules:
 # Leader election. `create` cannot be limited to a name.
@@ -122,7 +122,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $name }}-lease
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "ottla.labels" . | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -131,4 +131,4 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}

@@ -165,6 +165,9 @@ async fn nodes_connect_to_each_other_with_tls_and_sasl() {
     let created = client.send(&request).await.unwrap().topics.remove(0);
     assert_eq!(created.error_code, 0, "{created:?}");
 
+    // As in Kafka, a forwarded request completes before the brokers have applied its change.
+    pair.controller.broker().wait_for_latest_metadata().await;
+
     // The record is acknowledged only once the second node has replicated it from the first.
     let mut produce = produce_request("t", 0, batch(&["x"], None), -1);
     produce.topic_data[0].topic_id = created.topic_id;

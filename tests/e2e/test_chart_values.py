@@ -123,6 +123,29 @@ def test_unquoted_names_in_a_values_file_stay_text(tmp_path):
         assert {it["metadata"]["namespace"] for it in of_kind(kind, *options)} == {"default", *watched}
 
 
+@pytest.mark.parametrize(
+    ("option", "advice"),
+    [
+        ("--set=watchNamespaces={}", "watchNamespaces=null to manage all"),
+        ("--set-json=watchNamespaces=[null]", "watchNamespaces=null to manage all"),
+        ("--set=watchNamespaces=shop", "watchNamespaces must be a list"),
+        ("--set=monitoring.namespaces=shop", "monitoring.namespaces must be a list"),
+        ("--set=watchNamespaces={false}", "Quote a name such as no"),
+    ],
+)
+def test_a_malformed_list_of_namespaces_is_rejected(option, advice):
+    with pytest.raises(kube.Refused, match=advice):
+        rendered(*MONITORED, option)
+
+
+@pytest.mark.parametrize("key", ["watchNamespaces", "monitoring.namespaces"])
+def test_namespaces_may_be_repeated_or_the_values_of_a_map(key):
+    plain = rendered(*MONITORED, f"--set={key}={{shop}}")
+
+    assert rendered(*MONITORED, f"--set={key}={{shop,shop}}") == plain
+    assert rendered(*MONITORED, f"--set={key}.team=shop") == plain
+
+
 def test_null_removes_a_monitoring_label(tmp_path):
     values = tmp_path / "values.yaml"
     values.write_text("monitoring: {labels: {release: prometheus}}\n")

@@ -24,10 +24,28 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- if and (kindIs "float64" .) (eq (float64 .) (floor .)) }}{{ printf "%.0f" . }}{{ else }}{{ . }}{{ end }}
 {{- end }}
 
-{{/* watchNamespaces as a JSON array of strings. */}}
-{{- define "ottla.watchNamespaces" -}}
+{{/* A list of namespaces as a JSON array of unique strings, from the value's name and the list. */}}
+{{- define "ottla.namespaces" -}}
+{{- $key := first . }}
+{{- if kindIs "string" (last .) }}
+{{- fail (printf "%s must be a list. With --set, write %s={a,b}" $key $key) }}
+{{- end }}
 {{- $names := list }}
-{{- range .Values.watchNamespaces }}{{ $names = append $names (include "ottla.text" .) }}{{ end }}
+{{- range last . }}
+{{- if kindIs "bool" . }}
+{{- fail (printf "%s contains the Boolean %v. Quote a name such as no or on" $key .) }}
+{{- end }}
+{{- $names = append $names (ternary "" (include "ottla.text" .) (kindIs "invalid" .)) }}
+{{- end }}
+{{- toJson (uniq $names) }}
+{{- end }}
+
+{{/* watchNamespaces as a JSON array. An empty name may be an unset variable, so it does not grant access to all namespaces. */}}
+{{- define "ottla.watchNamespaces" -}}
+{{- $names := include "ottla.namespaces" (list "watchNamespaces" .Values.watchNamespaces) | fromJsonArray | compact }}
+{{- if and .Values.watchNamespaces (not $names) }}
+{{- fail "watchNamespaces has only an empty name. List the namespaces, or use --set watchNamespaces=null to manage all" }}
+{{- end }}
 {{- toJson $names }}
 {{- end }}
 

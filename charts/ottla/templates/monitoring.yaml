@@ -20,6 +20,10 @@
 {{- /* A null removes a label that another values file sets. */}}
 {{- if not (kindIs "invalid" $value) }}{{ $_ := set $extraLabels $key (include "ottla.text" $value) }}{{ end }}
 {{- end }}
+{{- $namespaces := list }}
+{{- if and $usesLabels .namespaces }}
+{{- $namespaces = include "ottla.namespaces" (list "monitoring.namespaces" .namespaces) | fromJsonArray }}
+{{- end }}
 {{- $labels := merge $extraLabels (include "ottla.labels" $ | fromYaml) | toYaml }}
 {{- if include "ottla.enabled" .podMonitors }}
 ---
@@ -35,13 +39,13 @@ spec:
   podMetricsEndpoints:
     # Keep the namespace and cluster labels, which name the Kafka cluster.
     - {port: http, honorLabels: true}
-{{- range .namespaces | default (list $.Release.Namespace) | uniq }}
+{{- range $namespaces | default (list $.Release.Namespace) }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ $name }}-nodes
-  namespace: {{ include "ottla.text" . | quote }}
+  namespace: {{ . | quote }}
   labels: {{- $labels | nindent 4 }}
 spec:
   selector:
@@ -92,13 +96,13 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   groups: {{- toYaml $ofOperator | nindent 4 }}
-{{- range .namespaces | default list | uniq }}
+{{- range $namespaces }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ $name }}-nodes
-  namespace: {{ include "ottla.text" . | quote }}
+  namespace: {{ . | quote }}
   labels: {{- $labels | nindent 4 }}
 spec:
   groups: {{- toYaml $ofNodes | nindent 4 }}

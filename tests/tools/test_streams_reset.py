@@ -70,12 +70,46 @@ def test_a_failed_commit_leaves_the_earlier_group_completely_reset(bootstrap, de
 
 
 def test_a_deletion_that_stops_the_reset_leaves_the_later_group_unchanged(bootstrap):
-    missing_topic = ("--delete-internal-topic=missing",)
+    describe_only = ("--allow-principal=User:ANONYMOUS", "--operation=Describe")
+    for resource in ("--topic=a-counts-changelog", "--cluster"):  # Delete on the cluster covers every topic
+        said("acls", f"--bootstrap-server={bootstrap}", "--add", *describe_only, resource)
 
-    output = reset(bootstrap, "--input-topic=input:0", "--to-earliest", "-o", "json", deletion=missing_topic)
+    output = reset(bootstrap, "--input-topic=input:0", "--to-earliest", "-o", "json")
 
     assert "Deleting internal topics for group 'a' failed" in output and output.count('"newOffset"') == 1
     assert offsets(bootstrap) == {"a": 0, "b": 1}
+
+
+def reset_with_json(bootstrap, *deletion):
+    options = ("--reset-offsets", "--all-groups", "--input-topic=input:0", "--to-earliest", "--execute", *deletion)
+    return ours("streams-groups", f"--bootstrap-server={bootstrap}", "-o", "json", *options)
+
+
+@either_deletion
+def test_a_failed_reset_can_be_repeated(bootstrap, deletion):
+    acl = (f"--bootstrap-server={bootstrap}", "--allow-principal=User:ANONYMOUS", "--operation=Describe", "--group=b")
+    said("acls", "--add", *acl)
+    assert reset_with_json(bootstrap, *deletion).status == 1
+    said("acls", "--remove", "--force", *acl)
+
+    assert reset_with_json(bootstrap, *deletion).status == 0
+
+    assert offsets(bootstrap) == {"a": 0, "b": 0}
+    assert changelogs(bootstrap) == []
+
+
+def test_a_named_topic_of_no_group_is_deleted_once_and_must_exist(bootstrap):
+    said("topics", f"--bootstrap-server={bootstrap}", "--create", "--topic=old-changelog")
+
+    first = reset_with_json(bootstrap, "--delete-internal-topic=old-changelog")
+
+    assert first.status == 0 and first.stdout.count('"internalTopic"') == 1
+    assert offsets(bootstrap) == {"a": 0, "b": 0}
+    assert changelogs(bootstrap) == ["a-counts-changelog", "b-counts-changelog"]
+
+    second = reset_with_json(bootstrap, "--delete-internal-topic=old-changelog")
+
+    assert second.status == 1 and "failed due to old-changelog" in second.stderr
 
 
 def test_an_interrupted_reset_prints_the_groups_that_it_changed(bootstrap):
@@ -91,7 +125,7 @@ def test_an_interrupted_reset_prints_the_groups_that_it_changed(bootstrap):
         printed = [json.loads(line) for line in output]
         warning = tool.stderr.read()
 
-    assert tool.returncode == 130 and "interrupted while resetting group" in warning
+    assert tool.returncode == 130 and "interrupted while resetting group" in warning and "changing 1 of 2 groups" in warning
     assert [(row["group"], row["newOffset"]) for row in printed if "newOffset" in row] == [("a", 0)]
     assert changelogs(bootstrap) == ["b-counts-changelog"]
 

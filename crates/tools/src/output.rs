@@ -2,8 +2,11 @@
 
 use std::fmt::Display;
 use std::io::{self, Write as _};
+use std::sync::OnceLock;
 
 use serde_json::Value;
+
+static WRITE_ERROR: OnceLock<io::Error> = OnceLock::new();
 
 /// The format of standard output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,10 +60,20 @@ impl Output {
     }
 }
 
-/// Ignores write errors: a closed pipe, as with `| head`, must not abort a change halfway.
+/// Only records a write error, because it must not abort a change halfway.
 fn print(text: impl Display) {
     let mut out = io::stdout().lock();
-    let _ = write!(out, "{text}").and_then(|()| out.flush());
+    record_write(write!(out, "{text}").and_then(|()| out.flush()));
+}
+
+/// Returns whether a write to standard output succeeded, and keeps its error for [`write_error`].
+pub fn record_write(result: io::Result<()>) -> bool {
+    result.map_err(|error| WRITE_ERROR.set(error)).is_ok()
+}
+
+/// The first error that lost output, such as a full disk. A closed pipe, as with `| head`, is not one.
+pub fn write_error() -> Option<&'static io::Error> {
+    WRITE_ERROR.get().filter(|error| error.kind() != io::ErrorKind::BrokenPipe)
 }
 
 /// Joins the items with a separator.

@@ -10,7 +10,7 @@ use ottla_wire::messages::list_groups_response::ListedGroup;
 use ottla_wire::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use ottla_wire::messages::{
     ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DescribeGroupsRequest, FindCoordinatorRequest,
-    ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest,
+    ListGroupsRequest, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
 };
 use ottla_wire::{Decoder, ErrorCode, Message, Request, Str};
 
@@ -284,7 +284,7 @@ impl Client {
             by_topic(offsets.iter().map(|(partition, offset)| (partition, entry(partition, *offset))), topic);
         let request = OffsetCommitRequest { topics, ..template };
 
-        let code: fn(&<OffsetCommitRequest as Request>::Response) -> i16 = |response| {
+        let code: fn(&OffsetCommitResponse) -> i16 = |response| {
             let mut codes = response
                 .topics
                 .iter()
@@ -292,6 +292,25 @@ impl Client {
                 .map(|partition| partition.error_code);
             codes.find(|code| *code != 0).unwrap_or_default()
         };
-        Ok(check(code(&self.send_to_coordinator(&request.group_id, &request, code).await?), None)?)
+        let response = self.send_to_coordinator(&request.group_id, &request, code).await?;
+        check_topic_access(&response)?;
+        Ok(check(code(&response), None)?)
     }
+}
+
+/// Names the denied topics, which the error code alone does not.
+fn check_topic_access(response: &OffsetCommitResponse) -> Result<(), ServerError> {
+    let code = ErrorCode::TopicAuthorizationFailed;
+    let denied: Vec<_> = response
+        .topics
+        .iter()
+        .filter(|topic| topic.partitions.iter().any(|partition| partition.error_code == code.code()))
+        .map(|topic| &*topic.name)
+        .collect();
+    if denied.is_empty() {
+        return Ok(());
+    }
+
+    let message = format!("not authorized to read these topics: {} ({})", denied.join(", "), code.name());
+    Err(ServerError::with_message(code, message))
 }

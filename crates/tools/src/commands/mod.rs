@@ -38,7 +38,7 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 
 use crate::arguments::{self, UsageError};
-use crate::output::Output;
+use crate::output::{self, Output};
 use crate::signals::Interrupted;
 
 /// A tool's entry point, called with its name and arguments.
@@ -113,12 +113,17 @@ fn run<T: Tool>(name: &'static str, args: &[OsString]) -> ExitCode {
         outcome
     });
 
-    outcome
-        .map_or_else(
-            |error| report_failure(name, &error, out, (T::ERROR_PREFIX, T::FAILURE_EXIT_CODE)),
-            |()| 0,
-        )
-        .into()
+    let status = outcome.map_or_else(
+        |error| report_failure(name, &error, out, (T::ERROR_PREFIX, T::FAILURE_EXIT_CODE)),
+        |()| 0,
+    );
+
+    let Some(error) = output::write_error() else { return status.into() };
+    eprintln!(
+        "{name}: failed to write to standard output: {error}. The output is incomplete; check what the \
+         command changed before you repeat it"
+    );
+    status.max(1).into()
 }
 
 fn report_parse_error(error: &clap::Error, help_exit_code: u8) -> u8 {

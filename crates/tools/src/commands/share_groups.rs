@@ -8,7 +8,9 @@ use ottla_wire::Str;
 use serde_json::json;
 
 use super::group_common::table::{auto_sized, fixed, format_partitions, table};
-use super::group_common::{GroupKind, GroupOptions, Offsets, delete, ignore_not_found, report_error};
+use super::group_common::{
+    GroupKind, GroupOptions, Offsets, delete, ignore_not_found, report_error, warn_of_partial_reset,
+};
 use super::{AlreadyReported, Tool};
 use crate::arguments::{BrokerConnectionArgs, ensure_usage};
 use crate::client::{Client, ClientError, Group, ShareStartOffset};
@@ -97,7 +99,10 @@ impl ShareGroups {
         let offsets = options.plan_reset(client, group, file.as_ref(), &partitions, &current, out).await?;
 
         if options.reset.execute && !offsets.is_empty() {
-            client.alter_share_offsets(group, &offsets).await?;
+            client
+                .alter_share_offsets(group, &offsets)
+                .await
+                .inspect_err(|_| warn_of_partial_reset(group))?;
         }
         options.show_plans(KIND, (!offsets.is_empty()).then_some((group, offsets)).as_slice(), out);
         Ok(())

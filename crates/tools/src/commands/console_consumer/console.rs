@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::format::RecordFormatter;
 use crate::arguments::{BrokerConnectionArgs, ensure_usage};
 use crate::consumer::ConsumerRecord;
-use crate::output::Output;
+use crate::output::{Output, record_write};
 use crate::properties::Properties;
 
 /// A consumer that supplies records to the print loop.
@@ -131,7 +131,7 @@ impl ConsoleOptions {
         while is_output_open && self.max_messages.is_none_or(|max| max < 0 || *count < max) {
             let record = match source.next()? {
                 Some(record) => record,
-                None if stdout.flush().is_err() => break,
+                None if !record_write(stdout.flush()) => break,
                 None => match timeout(idle_timeout, receive(source)).await {
                     Ok(record) => record?,
                     Err(_) => break,
@@ -143,7 +143,7 @@ impl ConsoleOptions {
             let formatted = format.write(&record, &mut line);
             let is_formatted = formatted.is_ok();
             match formatted {
-                Ok(()) => is_output_open = stdout.write_all(&line).is_ok(),
+                Ok(()) => is_output_open = record_write(stdout.write_all(&line)),
                 Err(error) if skip_errors => {
                     eprintln!(
                         "skipping the record of {} at offset {}: {error}",
@@ -155,7 +155,7 @@ impl ConsoleOptions {
             source.on_processed(&record, is_formatted);
         }
 
-        if !is_output_open || stdout.flush().is_err() {
+        if !is_output_open || !record_write(stdout.flush()) {
             source.on_output_closed();
         }
         Ok(())

@@ -19,7 +19,7 @@ use crate::java;
 use crate::output::{Output, row, width};
 use crate::partition::TopicPartition;
 pub use plan::{Offsets, ResetFile};
-pub use reset::is_active;
+pub use reset::{is_active, warn_of_partial_reset};
 
 /// The group type that a tool manages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -163,8 +163,11 @@ impl GroupOptions {
 
         let is_interrupted = outcome.as_ref().is_err_and(anyhow::Error::is::<Interrupted>);
         if let Some(group) = in_progress.filter(|_| is_interrupted) {
+            // Ctrl-C also ends the other commands of a pipeline, so the printed offsets may be lost.
             eprintln!(
-                "WARN: interrupted while resetting group '{group}'; check it before you reset it again"
+                "WARN: interrupted while resetting group '{group}', after changing {committed} of {} groups in \
+                 sorted order; check it before you reset it again",
+                plans.len()
             );
         }
         outcome
@@ -214,8 +217,14 @@ async fn commit(client: &Client, group: &Str, offsets: &Offsets) -> anyhow::Resu
     client
         .commit(template, offsets)
         .await
+        .inspect_err(|_| warn_of_partial_reset(group))
         .with_context(|| format!("failed to commit for group '{group}'"))?;
     Ok(())
+}
+
+/// A broker accepts or rejects each partition separately, and a request that timed out may have succeeded.
+pub fn warn_of_partial_reset(group: &str) {
+    eprintln!("WARN: some offsets of group '{group}' may have changed; check them before you reset it again");
 }
 
 /// Whether the group has members, which prevents a reset. If so, also reports an error.

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, ensure};
 use clap::Parser;
-use ottla_wire::Str;
 use ottla_wire::messages::StreamsGroupDescribeRequest;
 use ottla_wire::messages::streams_group_describe_response::DescribedGroup;
+use ottla_wire::{ErrorCode, Str};
 use serde_json::json;
 
 use super::Tool;
@@ -18,7 +18,7 @@ use super::group_common::{
     report_error,
 };
 use crate::arguments::{BrokerConnectionArgs, ensure_usage};
-use crate::client::{Client, Result, check};
+use crate::client::{Client, Result, ServerError, check};
 use crate::output::{Output, joined};
 use crate::partition::TopicPartition;
 
@@ -114,12 +114,13 @@ async fn delete_topics(
     group: &str,
     topics: Vec<Str>,
     out: Output,
-) -> Result<Vec<(Str, String)>> {
+) -> Result<Vec<(Str, ServerError)>> {
     let mut failed = Vec::new();
     if !topics.is_empty() {
         for (topic, outcome) in client.delete_topics(topics).await? {
-            let error = outcome.err().map(|error| error.to_string());
-            out.json(&json!({"group": group, "internalTopic": &*topic, "error": error}));
+            let error = outcome.err();
+            let message = error.as_ref().map(ToString::to_string);
+            out.json(&json!({"group": group, "internalTopic": &*topic, "error": message}));
             failed.extend(error.map(|error| (topic, error)));
         }
     }
@@ -221,18 +222,22 @@ impl StreamsGroups {
             plans.push((id, offsets.unwrap_or_default()));
         }
 
+        let last = groups.iter().rfind(|id| to_reset.contains_key(id));
         let delete_state = async |id: &Str| {
             let Some(group) = to_reset.get(id) else { return Ok(()) };
-            delete_topics_after_reset(client, id, self.topics_to_delete(group, &all_internal, out), out).await
+            let topics = self.topics_to_delete(group, &all_internal, last == Some(id), out);
+            delete_topics_after_reset(client, group, topics, out).await
         };
         self.actions.apply_plans(client, KIND, &plans, out, delete_state).await
     }
 
     /// `all_internal` has the internal topics of all selected groups. Only its own group's reset deletes one.
+    /// Any other named topic is deleted once, with the last group.
     fn topics_to_delete(
         &self,
         group: &DescribedGroup,
         all_internal: &BTreeSet<Str>,
+        is_last: bool,
         out: Output,
     ) -> Vec<Str> {
         if self.delete_all_internal_topics {
@@ -241,7 +246,7 @@ impl StreamsGroups {
 
         let own = topology::internal_topics(group);
         let named = self.delete_internal_topic.iter().map(|topic| topic.as_str().into());
-        named.filter(|topic| own.contains(topic) || !all_internal.contains(topic)).collect()
+        named.filter(|topic| own.contains(topic) || (is_last && !all_internal.contains(topic))).collect()
     }
 
     /// Returns `None` if the group is skipped. The reason has then been printed.
@@ -276,13 +281,14 @@ impl StreamsGroups {
 
 async fn delete_topics_after_reset(
     client: &Client,
-    group: &str,
+    group: &DescribedGroup,
     topics: Vec<Str>,
     out: Output,
 ) -> anyhow::Result<()> {
-    let failed = delete_topics(client, group, topics, out).await.with_context(|| {
+    let id = &group.group_id;
+    let failed = delete_topics(client, id, topics, out).await.with_context(|| {
         format!(
-            "group '{group}' has its new offsets, but may still have its internal topics; delete them before \
+            "group '{id}' has its new offsets, but may still have its internal topics; delete them before \
              you restart the application"
         )
     })?;
@@ -291,5 +297,16 @@ async fn delete_topics_after_reset(
     }
 
     let failures = joined(failed.iter().map(|(topic, reason)| format!("{topic}: {reason}")), "; ");
-    report_error(out, format!("Deleting internal topics for group '{group}' failed due to {failures}"))
+    let message = format!("Deleting internal topics for group '{id}' failed due to {failures}");
+
+    // An earlier reset may have deleted them, and repeating it must reach the remaining groups.
+    let own = topology::internal_topics(group);
+    let is_gone = |(topic, error): &(Str, ServerError)| {
+        error.code == ErrorCode::UnknownTopicOrPartition && own.contains(topic)
+    };
+    if failed.iter().all(is_gone) {
+        out.warning(format!("\nError: {message}"));
+        return Ok(());
+    }
+    report_error(out, message)
 }

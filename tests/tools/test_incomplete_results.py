@@ -12,6 +12,7 @@ pytestmark = pytest.mark.fast
 
 PROPERTIES = {
     "offsets.topic.num.partitions": "1",
+    "group.initial.rebalance.delay.ms": "0",
     "share.coordinator.state.topic.num.partitions": "1",
     "share.coordinator.state.topic.replication.factor": "1",
     "share.coordinator.state.topic.min.isr": "1",
@@ -57,6 +58,38 @@ def test_a_full_disk_is_an_error_but_a_closed_pipe_is_not(bootstrap, command):
 
     assert lost.returncode == 1 and "No space left on device" in lost.stderr
     assert unread.returncode == 0 and "failed to write" not in unread.stderr
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_a_consumer_commits_only_the_records_that_it_wrote(bootstrap, protocol):
+    options = ("--topic=orders", "--group=shop", "--from-beginning", f"--command-property=group.protocol={protocol}")
+    assert said("console-consumer", f"--bootstrap-server={bootstrap}", *options, "--max-messages=1") == "one\n"
+
+    with open("/dev/full", "w") as full_disk:
+        assert run_into(full_disk, bootstrap, "console-consumer", *options).returncode == 1
+
+    assert groups.offsets(bootstrap, "shop") == {("orders", 0): 1}
+
+
+def test_a_share_consumer_that_fails_to_format_a_record_accepts_only_those_that_it_wrote(bootstrap):
+    said("console-producer", f"--bootstrap-server={bootstrap}", "--topic=numbers", stdin="abcd\nabcd\nx\n")
+    groups.configure(bootstrap, "shop", {"share.auto.offset.reset": "earliest"})
+    options = ("--topic=numbers", "--group=shop")
+    integers = "--value-deserializer=org.apache.kafka.common.serialization.IntegerDeserializer"
+
+    with open("/dev/full", "w") as full_disk:
+        failed = run_into(full_disk, bootstrap, "console-share-consumer", *options, integers)
+    again = said("console-share-consumer", f"--bootstrap-server={bootstrap}", *options, "--max-messages=1")
+
+    assert failed.returncode == 1 and "No space left on device" in failed.stderr
+    assert again == "abcd\n"
+
+
+def test_a_full_disk_for_standard_error_does_not_crash_a_tool(bootstrap):
+    command = [OURS, "topics", f"--bootstrap-server={bootstrap}", "--list"]
+
+    with open("/dev/full", "w") as full_disk:
+        assert subprocess.run(command, stdout=full_disk, stderr=full_disk, timeout=60).returncode == 1
 
 
 def test_a_full_disk_does_not_stop_a_change(bootstrap):

@@ -59,7 +59,7 @@ pub fn parse_args(command: Command, args: &[OsString]) -> Result<(ArgMatches, Ou
 
     // Do not print the arguments: one may be the rest of an unquoted password.
     if matches.try_contains_id(STRAY_ARGS_ID).unwrap_or(false) {
-        eprintln!("{}: ignoring arguments that belong to no option", command.get_name());
+        stderrln!("{}: ignoring arguments that belong to no option", command.get_name());
     }
 
     let is_json = matches.get_one::<String>("output").is_some_and(|format| format == "json");

@@ -4,6 +4,16 @@
 //! Each module in `commands` defines a tool's options and output. Requests go through `client`, on which
 //! `producer` and `consumer` are also built.
 
+#![deny(clippy::print_stderr)]
+
+/// Like `eprintln!`, which panics if standard error is a full disk or a closed pipe.
+macro_rules! stderrln {
+    ($($argument:tt)*) => {{
+        use std::io::Write as _;
+        let _ = writeln!(std::io::stderr(), $($argument)*);
+    }};
+}
+
 mod arguments;
 mod client;
 mod commands;
@@ -45,7 +55,7 @@ pub fn run(version: &str) -> ExitCode {
         Some("--list") => TOOLS.iter().for_each(|(name, _)| Output::Text.text(name)),
         Some("--help" | "-h") => Output::Text.text(usage()),
         _ => {
-            eprintln!("{}", usage());
+            stderrln!("{}", usage());
             return ExitCode::FAILURE;
         }
     }

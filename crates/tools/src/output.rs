@@ -48,7 +48,7 @@ impl Output {
     pub fn warning(self, line: impl Display) {
         match self {
             Self::Text => self.text(line),
-            Self::Json => eprintln!("{line}"),
+            Self::Json => stderrln!("{line}"),
         }
     }
 

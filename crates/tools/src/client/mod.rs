@@ -178,7 +178,7 @@ impl Client {
     pub fn warn(&self, error: &ClientError) {
         let is_due = self.warned_at.get().is_none_or(|at| at.elapsed() > Duration::from_secs(5));
         if is_due && matches!(error, ClientError::Call(_)) {
-            eprintln!("WARN {error}; retrying");
+            stderrln!("WARN {error}; retrying");
             self.warned_at.set(Some(Instant::now()));
         }
     }

@@ -47,7 +47,7 @@ fn sasl_credentials(properties: &Properties) -> Result<SaslCredentials> {
     let invalid = |reason: String| PropertyError::value("sasl.jaas.config", reason);
     let module = login_module(properties).map_err(invalid)?;
     for warning in module.warnings("the JAAS configuration") {
-        eprintln!("WARN: {warning}");
+        stderrln!("WARN: {warning}");
     }
 
     let mut options = module.options;
@@ -86,14 +86,14 @@ fn tls(properties: &Properties) -> Result<ClientConfig> {
         })?;
     let Some(keystore) = keystore else { return Ok(config.with_no_client_auth()) };
     if keystore.is_empty() {
-        eprintln!("ssl.keystore.location has no key, so no client certificate is presented");
+        stderrln!("ssl.keystore.location has no key, so no client certificate is presented");
         return Ok(config.with_no_client_auth());
     }
 
     let keys = KeySelector::new(keystore, PeerRole::Client, &provider, UnixTime::now())
         .map_err(|error| PropertyError::value("ssl.keystore.location", format!("cannot be used: {error}")))?;
     if let Some(warning) = keys.ambiguity() {
-        eprintln!("ssl.keystore.location {warning}");
+        stderrln!("ssl.keystore.location {warning}");
     }
     Ok(config.with_client_cert_resolver(Arc::new(keys)))
 }

@@ -90,7 +90,7 @@ impl Client {
                 let start = if result.start_offset < 0 { ShareStartOffset::default() } else { start };
                 match check(result.error_code, result.error_message.as_ref()) {
                     Ok(()) => drop(all.insert(partition, start)),
-                    Err(error) => eprintln!(
+                    Err(error) => stderrln!(
                         "WARN skipping {partition} of group {id}, because its start offset cannot be \
                          read: {error}"
                     ),

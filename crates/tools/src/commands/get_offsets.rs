@@ -103,7 +103,7 @@ impl Tool for GetOffsets {
                     &partition.json_with(json!({"offset": offset})),
                     format!("{}:{}:{offset}", partition.topic, partition.partition),
                 ),
-                Err(error) => eprintln!("skipping {partition}: {error}"),
+                Err(error) => stderrln!("skipping {partition}: {error}"),
             }
         }
         Ok(())

@@ -119,7 +119,7 @@ fn run<T: Tool>(name: &'static str, args: &[OsString]) -> ExitCode {
     );
 
     let Some(error) = output::write_error() else { return status.into() };
-    eprintln!(
+    stderrln!(
         "{name}: failed to write to standard output: {error}. The output is incomplete; check what the \
          command changed before you repeat it"
     );
@@ -151,7 +151,7 @@ fn report_failure(
         return status;
     }
 
-    eprintln!("{name}: {error:#}");
+    stderrln!("{name}: {error:#}");
     1
 }
 

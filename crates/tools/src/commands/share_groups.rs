@@ -64,7 +64,7 @@ impl ShareGroups {
 
         for group in &groups {
             if group.state == "Empty" && (options.members || options.state.is_some()) {
-                eprintln!("\nShare group '{}' has no active members.", group.id);
+                stderrln!("\nShare group '{}' has no active members.", group.id);
             }
             match () {
                 () if options.members => show_members(group, options.verbose, out),

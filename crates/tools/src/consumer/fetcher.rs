@@ -112,9 +112,20 @@ impl Fetcher {
             Position::Offset(offset) => Some((partition.clone(), *offset)),
             _ => None,
         });
-        resolved_offsets
-            .chain(self.fetched.iter().map(|(_, fetched)| (fetched.partition.clone(), fetched.position)))
-            .collect()
+        resolved_offsets.chain(self.buffered_offsets()).collect()
+    }
+
+    /// The next offset to consume, for each partition with buffered records.
+    pub fn buffered_offsets(&self) -> BTreeMap<TopicPartition, i64> {
+        self.fetched.iter().map(|(_, fetched)| (fetched.partition.clone(), fetched.position)).collect()
+    }
+
+    /// Moves these partitions back to earlier offsets, and drops all buffered records.
+    pub fn rewind(&mut self, earlier: BTreeMap<TopicPartition, i64>) {
+        let mut positions = self.positions.clone();
+        let offsets = self.offsets().into_iter().chain(earlier);
+        positions.extend(offsets.map(|(partition, offset)| (partition, Position::Offset(offset))));
+        self.assign(positions);
     }
 
     /// Returns the next buffered record.

@@ -130,6 +130,17 @@ impl Consumer {
         self.fetcher.next()
     }
 
+    /// The next offset to consume, for each partition with buffered records.
+    pub fn buffered_offsets(&self) -> BTreeMap<TopicPartition, i64> {
+        self.fetcher.buffered_offsets()
+    }
+
+    /// Returns to offsets from [`Self::buffered_offsets`] since the last poll, so that the records after them
+    /// are not committed.
+    pub fn rewind(&mut self, offsets: BTreeMap<TopicPartition, i64>) {
+        self.fetcher.rewind(offsets);
+    }
+
     /// Waits until records may be available or the assignment changes. Not cancel safe: after cancellation,
     /// the consumer can only be closed.
     pub async fn poll(&mut self) -> anyhow::Result<Option<Rebalance>> {

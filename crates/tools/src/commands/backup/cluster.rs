@@ -187,9 +187,9 @@ async fn wait_for_download(client: &Client, topic: &String) -> anyhow::Result<()
             _ if !status.downloading.contains(topic) => break,
             Some(error @ ottla_backup::BackupError::Damaged(_)) => return Err(error.into()),
             _ if poll % 10 != 0 => {}
-            Some(error) => eprintln!("WARN {error}; the brokers keep trying"),
+            Some(error) => stderrln!("WARN {error}; the brokers keep trying"),
             None if status.remaining_bytes == 0 => {}
-            None => eprintln!("{} left to download", size(status.remaining_bytes)),
+            None => stderrln!("{} left to download", size(status.remaining_bytes)),
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }

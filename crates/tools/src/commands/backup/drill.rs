@@ -74,7 +74,7 @@ impl DrillReport {
 }
 
 pub(super) async fn run(directory: &Path, source: &DrillSource<'_>) -> anyhow::Result<DrillReport> {
-    eprintln!("Starting a temporary broker from the backup");
+    stderrln!("Starting a temporary broker from the backup");
     let broker = DrillBroker::start(directory, source)?;
     let address = broker.address;
     broker.run_until_done(read(address)).await

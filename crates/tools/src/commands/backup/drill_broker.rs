@@ -91,7 +91,7 @@ impl DrillBroker {
     fn with_log(error: anyhow::Error, log: &str) -> anyhow::Error {
         let relevant = log.lines().rev().filter(|line| !line.is_empty() && !line.contains(CONSUMER_NOTICE));
         let newest: Vec<_> = relevant.take(PRINTED_LOG_LINES).collect();
-        newest.iter().rev().for_each(|line| eprintln!("{line}"));
+        newest.iter().rev().for_each(|line| stderrln!("{line}"));
 
         match newest.first() {
             Some(line) => anyhow!("{error:#}. The broker's log ends with: {line}"),

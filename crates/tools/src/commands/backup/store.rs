@@ -108,7 +108,7 @@ impl StoreOptions {
         );
 
         let (location, warnings) = BackupLocation::open(prefix, &properties)?;
-        warnings.iter().for_each(|warning| eprintln!("WARN {warning}"));
+        warnings.iter().for_each(|warning| stderrln!("WARN {warning}"));
         Ok(OpenedStore { location, properties })
     }
 }
@@ -250,7 +250,7 @@ impl Verify {
         let progress = |read, total| {
             let period = started_at.elapsed().as_secs() / PROGRESS_SECONDS;
             if last_reported_period.swap(period, Ordering::Relaxed) < period {
-                eprintln!("Read {} of {}", size(read), size(total));
+                stderrln!("Read {} of {}", size(read), size(total));
             }
         };
         let options = VerifyOptions { max_bytes: self.max_bytes.unwrap_or(u64::MAX), progress: &progress };

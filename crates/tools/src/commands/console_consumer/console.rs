@@ -1,7 +1,7 @@
 //! The options and the print loop that both console consumers share.
 
 use std::collections::BTreeSet;
-use std::io::{BufWriter, Write as _};
+use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub trait RecordSource {
     fn on_processed(&mut self, _record: &ConsumerRecord, _is_formatted: bool) {}
 
     /// Called when standard output is closed. The records since the last wait may have been lost.
-    fn on_output_closed(&mut self) {}
+    fn on_output_closed(&mut self);
 }
 
 /// The options shared by the console consumer and the console share consumer.
@@ -122,16 +122,35 @@ impl ConsoleOptions {
         skip_errors: bool,
         count: &mut i64,
     ) -> anyhow::Result<()> {
+        let mut stdout = BufWriter::with_capacity(1 << 16, io::stdout().lock());
+        let outcome = self.write_records(&mut stdout, source, format, skip_errors, count).await;
+
+        // The source also commits the earlier records after an error, so they must have been written.
+        let is_output_open = !matches!(outcome, Ok(false)) && record_write(stdout.flush());
+        if !is_output_open {
+            source.on_output_closed();
+        }
+        outcome.map(drop)
+    }
+
+    /// Returns false if a write failed.
+    async fn write_records(
+        &self,
+        stdout: &mut impl Write,
+        source: &mut impl RecordSource,
+        format: &RecordFormatter,
+        skip_errors: bool,
+        count: &mut i64,
+    ) -> anyhow::Result<bool> {
         let idle_timeout = self.timeout_ms.and_then(|ms| u64::try_from(ms).ok());
         let idle_timeout = idle_timeout.map_or(Duration::MAX, Duration::from_millis);
-        let mut stdout = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
         let mut line = Vec::new();
         let mut is_output_open = true;
 
         while is_output_open && self.max_messages.is_none_or(|max| max < 0 || *count < max) {
             let record = match source.next()? {
                 Some(record) => record,
-                None if !record_write(stdout.flush()) => break,
+                None if !record_write(stdout.flush()) => return Ok(false),
                 None => match timeout(idle_timeout, receive(source)).await {
                     Ok(record) => record?,
                     Err(_) => break,
@@ -145,9 +164,10 @@ impl ConsoleOptions {
             match formatted {
                 Ok(()) => is_output_open = record_write(stdout.write_all(&line)),
                 Err(error) if skip_errors => {
-                    eprintln!(
+                    stderrln!(
                         "skipping the record of {} at offset {}: {error}",
-                        record.partition, record.record.offset
+                        record.partition,
+                        record.record.offset
                     );
                 }
                 Err(error) => return Err(error),
@@ -155,15 +175,12 @@ impl ConsoleOptions {
             source.on_processed(&record, is_formatted);
         }
 
-        if !is_output_open || !record_write(stdout.flush()) {
-            source.on_output_closed();
-        }
-        Ok(())
+        Ok(is_output_open)
     }
 
     /// Prints the final record count.
     pub fn print_summary(&self, count: i64, out: Output) {
-        eprintln!("Processed a total of {count} messages");
+        stderrln!("Processed a total of {count} messages");
         if self.enable_systest_events {
             out.text("shutdown_complete");
         }

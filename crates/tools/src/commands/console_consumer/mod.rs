@@ -4,6 +4,7 @@ mod console;
 mod format;
 mod share;
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
@@ -81,13 +82,14 @@ impl Tool for ConsoleConsumer {
         let properties = self.properties()?;
         let format = console.format(out)?;
         let mut signals = Signals::catch()?;
-        let mut consumer = Consumer::new(&properties, self.subscription())?;
+        let consumer = Consumer::new(&properties, self.subscription())?;
+        let mut source = RewindingConsumer { consumer, unflushed_from: BTreeMap::new() };
 
         let mut count = 0;
-        let printing = console.print(&mut consumer, &format, self.skip_message_on_error, &mut count);
+        let printing = console.print(&mut source, &format, self.skip_message_on_error, &mut count);
         let printed = signals.interruptible(printing).await;
 
-        let closed = signals.interruptible(consumer.close(CLOSE_TIMEOUT)).await;
+        let closed = signals.interruptible(source.consumer.close(CLOSE_TIMEOUT)).await;
         console.print_summary(count, out);
         printed.and(closed.map(drop))
     }
@@ -129,12 +131,26 @@ impl ConsoleConsumer {
     }
 }
 
-impl RecordSource for Consumer {
+/// A consumer that commits only the records that have reached standard output.
+struct RewindingConsumer {
+    consumer: Consumer,
+    /// The first offsets of the last poll. All earlier records are flushed.
+    unflushed_from: BTreeMap<TopicPartition, i64>,
+}
+
+impl RecordSource for RewindingConsumer {
     fn next(&mut self) -> anyhow::Result<Option<ConsumerRecord>> {
-        Self::next(self)
+        self.consumer.next()
     }
 
     async fn wait(&mut self) -> anyhow::Result<()> {
-        self.poll().await.map(drop)
+        self.unflushed_from.clear();
+        self.consumer.poll().await?;
+        self.unflushed_from = self.consumer.buffered_offsets();
+        Ok(())
+    }
+
+    fn on_output_closed(&mut self) {
+        self.consumer.rewind(std::mem::take(&mut self.unflushed_from));
     }
 }

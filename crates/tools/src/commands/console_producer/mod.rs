@@ -209,7 +209,7 @@ impl ConsoleProducer {
                 }
                 Err(reason) => {
                     ensure!(!self.sync, "failed to send line {line}: {reason}");
-                    eprintln!("ERROR failed to send line {line}: {reason}");
+                    stderrln!("ERROR failed to send line {line}: {reason}");
                     out.json(&json!({"line": line, "error": &*reason}));
                 }
             }

@@ -35,8 +35,8 @@ pub async fn describe(
     for group in &groups {
         match &*group.state {
             "Stable" => {}
-            "Empty" => eprintln!("\nConsumer group '{}' has no active members.", group.id),
-            _ => eprintln!("\nWarning: Consumer group '{}' is rebalancing.", group.id),
+            "Empty" => stderrln!("\nConsumer group '{}' has no active members.", group.id),
+            _ => stderrln!("\nWarning: Consumer group '{}' is rebalancing.", group.id),
         }
 
         match () {

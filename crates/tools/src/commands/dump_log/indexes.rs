@@ -64,7 +64,7 @@ impl IndexDumpOptions {
         for (offset, position) in entries {
             let last_offset = batches_from(&log, position)?.next().map(|batch| batch.header.last_offset());
             if last_offset != Some(offset) && position > 0 {
-                eprintln!(
+                stderrln!(
                     "{}: the index does not match the log: no batch at position {position} ends with \
                      offset {offset}",
                     path.display()
@@ -100,7 +100,7 @@ impl IndexDumpOptions {
                     (batch.header.last_offset(), batch.header.max_timestamp) != (offset, timestamp)
                 })
             {
-                eprintln!(
+                stderrln!(
                     "{}: the index does not match the log: no batch with timestamp {timestamp} ends with \
                      offset {offset}",
                     path.display()

@@ -39,7 +39,7 @@ impl Tool for DumpLog {
                 Some("txnindex") => indexes::dump_transaction_index(file, out),
                 Some("snapshot") => indexes::dump_producer_snapshot(file, out),
                 _ => {
-                    eprintln!("skipping {}: unknown file type", file.display());
+                    stderrln!("skipping {}: unknown file type", file.display());
                     Ok(())
                 }
             };

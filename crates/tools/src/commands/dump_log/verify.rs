@@ -50,7 +50,7 @@ pub(super) fn segment(file: &Path) {
         && let Ok(verified) = verify(&StdDisk, dir, Some(Offset(base)))
     {
         for problem in verified.corruptions {
-            eprintln!("Damaged: {problem}");
+            stderrln!("Damaged: {problem}");
         }
     }
 }

@@ -72,7 +72,7 @@ impl GroupOptions {
 
         if !dry_run && !execute {
             ensure_usage!(kind == GroupKind::Consumer, "specify either --dry-run or --execute");
-            eprintln!("WARN: no offsets are changed without --execute; add --dry-run to hide this warning");
+            stderrln!("WARN: no offsets are changed without --execute; add --dry-run to hide this warning");
         }
         Ok(())
     }
@@ -100,7 +100,7 @@ impl GroupOptions {
 
         let file = plan::read(path, &properties::read_text(path)?, groups, self.group.len() == 1)?;
         for notice in file.skipped.notices() {
-            eprintln!("{notice}");
+            stderrln!("{notice}");
         }
         Ok(Some(file))
     }
@@ -164,7 +164,7 @@ impl GroupOptions {
         let is_interrupted = outcome.as_ref().is_err_and(anyhow::Error::is::<Interrupted>);
         if let Some(group) = in_progress.filter(|_| is_interrupted) {
             // Ctrl-C also ends the other commands of a pipeline, so the printed offsets may be lost.
-            eprintln!(
+            stderrln!(
                 "WARN: interrupted while resetting group '{group}', after changing {committed} of {} groups in \
                  sorted order; check it before you reset it again",
                 plans.len()
@@ -224,7 +224,7 @@ async fn commit(client: &Client, group: &Str, offsets: &Offsets) -> anyhow::Resu
 
 /// A broker accepts or rejects each partition separately, and a request that timed out may have succeeded.
 pub fn warn_of_partial_reset(group: &str) {
-    eprintln!("WARN: some offsets of group '{group}' may have changed; check them before you reset it again");
+    stderrln!("WARN: some offsets of group '{group}' may have changed; check them before you reset it again");
 }
 
 /// Whether the group has members, which prevents a reset. If so, also reports an error.
@@ -292,7 +292,7 @@ async fn clamp_to_log_range(client: &Client, mut offsets: Offsets) -> anyhow::Re
     {
         let clamped = (*offset).min(end).max(start);
         if clamped != *offset {
-            eprintln!("WARN: offset {offset} is out of range for {partition}; using {clamped} instead");
+            stderrln!("WARN: offset {offset} is out of range for {partition}; using {clamped} instead");
         }
         *offset = clamped;
     }

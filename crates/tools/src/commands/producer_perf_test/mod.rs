@@ -138,7 +138,7 @@ impl RunStatistics {
     fn record_deliveries(&mut self, producer: &mut Producer<Tag>, now: Instant, out: Output) {
         for ((sent, size), outcome) in producer.deliveries() {
             if let Err(reason) = outcome {
-                eprintln!("ERROR failed to send a record: {reason}");
+                stderrln!("ERROR failed to send a record: {reason}");
                 continue;
             }
 

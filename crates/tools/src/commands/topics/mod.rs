@@ -103,7 +103,7 @@ impl Tool for Topics {
 impl Topics {
     fn check(&self, out: Output) -> anyhow::Result<()> {
         if !self.delete_config.is_empty() {
-            eprintln!("--delete-config has no effect: use kafka-configs --alter --delete-config");
+            stderrln!("--delete-config has no effect: use kafka-configs --alter --delete-config");
         }
 
         ensure_usage!(

@@ -264,7 +264,7 @@ impl AcknowledgeResult {
     /// Prints a warning if the acknowledgment failed.
     pub fn warn(&self) {
         if let Some(error) = &self.error {
-            eprintln!(
+            stderrln!(
                 "WARN records of {} may be delivered again, because their acknowledgment failed: {error}",
                 self.partition
             );

@@ -8,6 +8,7 @@ use std::time::Duration;
 use ottla_backup::BackupError;
 use ottla_backup::coordinator::{BackupCluster, BackupFuture};
 use ottla_backup::protocol::{BackupCall as _, BackupRequest, MetadataChange};
+use ottla_common::clock::Millis;
 use ottla_common::peer::{Connect, Peer as _};
 use ottla_common::{clock, random_uuid};
 use ottla_log::TimestampMs;
@@ -50,6 +51,10 @@ impl ClusterNodes {
 impl BackupCluster for ClusterNodes {
     fn now(&self) -> TimestampMs {
         clock::now()
+    }
+
+    fn monotonic(&self) -> Millis {
+        clock::monotonic()
     }
 
     fn nonce(&self) -> u64 {

@@ -6,7 +6,7 @@
 //! nonce rotates every minute, so a cluster cloned from this one's disks is soon fenced.
 
 use bytes::Bytes;
-use ottla_log::TimestampMs;
+use ottla_common::clock::Millis;
 use ottla_wire::batch::crc32c;
 
 use super::environment::{BackupCluster, BackupSettings};
@@ -19,7 +19,7 @@ use crate::repository::Repository;
 use crate::state::{self, CLUSTER, PlanId, StateEntry, WRITER};
 use crate::timeline::{StepKind, TimeStep, max_point_interval_ms, next_time};
 
-const NONCE_ROTATION_MS: u64 = 60_000;
+const NONCE_ROTATION_MS: i64 = 60_000;
 
 pub(super) struct Chain {
     /// Includes the unpublished point.
@@ -35,7 +35,7 @@ pub(super) struct Chain {
     /// another coordinator could win the conditional write.
     pending_jumps_and_gaps: Vec<(StepKind, TimeStep)>,
     /// The current nonce, and when it was committed.
-    nonce: Option<(u64, TimestampMs)>,
+    nonce: Option<(u64, Millis)>,
     /// The store has changed, so the chain must be loaded again.
     pub(super) is_outdated: bool,
     /// The corruption that kept the newest points from being applied. Cleared by
@@ -137,9 +137,8 @@ impl Chain {
         cluster: &dyn BackupCluster,
         repository: &Repository,
     ) -> Result<u64, BackupError> {
-        let now = cluster.now();
-        if let Some((nonce, _)) = self.nonce.filter(|(_, since)| now.0.abs_diff(since.0) < NONCE_ROTATION_MS)
-        {
+        let now = cluster.monotonic();
+        if let Some((nonce, _)) = self.nonce.filter(|(_, since)| now.since(*since) < NONCE_ROTATION_MS) {
             return Ok(nonce);
         }
         let image = cluster.fresh_image().await?;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all};
+use ottla_common::clock::Millis;
 use ottla_log::TimestampMs;
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::TopicImage;
@@ -19,6 +20,8 @@ pub type BackupFuture<'a, T> = BoxFuture<'a, Result<T, BackupError>>;
 pub trait BackupCluster: Send + Sync {
     /// The wall clock.
     fn now(&self) -> TimestampMs;
+    /// The monotonic clock, for durations.
+    fn monotonic(&self) -> Millis;
     /// A random number.
     fn nonce(&self) -> u64;
     /// The metadata with everything that was committed before this call.

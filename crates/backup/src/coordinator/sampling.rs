@@ -78,7 +78,7 @@ async fn try_sample(
     let mut paused: Vec<(i32, PausedCoordinator)> =
         rounds.broadcast(PauseTransactionsRequest { nonce, duration_ms }).await;
 
-    let ends_requested_at = cluster.now();
+    let ends_requested_at = cluster.monotonic();
     let mut ends = BTreeMap::new();
     for scope in scopes {
         ends.append(&mut rounds.sample(scope).await);
@@ -95,18 +95,13 @@ async fn try_sample(
     });
 
     let image = cluster.fresh_image().await?;
+    let time = cluster.now();
+    let offset_age_ms = cluster.monotonic().since(ends_requested_at);
     let (partitions, committing, problem) = Default::default();
-    let mut sample = ClusterSample {
-        time: cluster.now(),
-        image,
-        partitions,
-        committing,
-        problem,
-        brokers: rounds.brokers,
-    };
+    let mut sample = ClusterSample { time, image, partitions, committing, problem, brokers: rounds.brokers };
     sample.accept_partitions(settings, &ends, &rounds.failures);
     sample.accept_coordinators(&paused);
-    sample.check_offset_age(ends_requested_at);
+    sample.check_offset_age(offset_age_ms);
     Ok(sample)
 }
 
@@ -139,8 +134,8 @@ impl Rounds<'_> {
 }
 
 impl ClusterSample {
-    fn check_offset_age(&mut self, requested_at: TimestampMs) {
-        if self.time.0.saturating_sub(requested_at.0) <= MAX_OFFSET_AGE_MS {
+    fn check_offset_age(&mut self, age_ms: i64) {
+        if age_ms <= MAX_OFFSET_AGE_MS {
             return;
         }
 

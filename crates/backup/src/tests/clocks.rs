@@ -65,3 +65,17 @@ fn an_ambiguous_restore_time_is_rejected() {
     assert_eq!(backup.restored_records(at(first)), "0:a");
     assert_eq!(backup.restored_records(at(second)), "0:a 1:b");
 }
+
+#[test]
+fn the_writer_nonce_rotates_while_the_wall_clock_stands_still() {
+    let mut backup = BackupFixture::new(1, settings());
+    backup.create_point();
+    let first = backup.newest_catalog().header.writer;
+
+    for _ in 0..12 {
+        backup.state().clock_reset_ms = INTERVAL_MS;
+        backup.create_point();
+    }
+
+    assert_ne!(backup.newest_catalog().header.writer, first);
+}

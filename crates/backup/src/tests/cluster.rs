@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_common::clock::Millis;
 use ottla_common::transaction::Marker;
 use ottla_log::{LeaderEpoch, Offset, TimestampMs};
 use ottla_quorum::{MetadataImage, MetadataRecord};
@@ -37,6 +38,9 @@ pub struct FakeCluster {
 #[derive(Default)]
 pub struct ClusterState {
     pub now: TimestampMs,
+    pub monotonic: Millis,
+    /// The wall clock is set back by this much during the next sample.
+    pub clock_reset_ms: i64,
     pub image: MetadataImage,
     /// The producers whose transaction in `t-0` the coordinator has committed.
     pub committing: Vec<i64>,
@@ -126,6 +130,11 @@ impl FakeLog {
 }
 
 impl ClusterState {
+    pub fn advance(&mut self, ms: i64) {
+        self.now.0 += ms;
+        self.monotonic.0 += ms;
+    }
+
     pub fn log(&mut self, index: i32) -> &mut FakeLog {
         self.logs.entry(index).or_default()
     }
@@ -206,6 +215,10 @@ impl BackupCluster for FakeCluster {
         self.state.lock().now
     }
 
+    fn monotonic(&self) -> Millis {
+        self.state.lock().monotonic
+    }
+
     fn nonce(&self) -> u64 {
         let mut state = self.state.lock();
         state.nonce_counter += 1;
@@ -224,7 +237,8 @@ impl BackupCluster for FakeCluster {
         }
         if matches!(request, BackupRequest::Release(_)) {
             let stall_ms = state.sample_stalls_ms.pop_front();
-            state.now.0 += stall_ms.unwrap_or(0);
+            state.advance(stall_ms.unwrap_or(0));
+            state.now.0 -= std::mem::take(&mut state.clock_reset_ms);
         }
 
         match BackupRequest::from_kafka(&request.wrap()).unwrap() {

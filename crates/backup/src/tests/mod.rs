@@ -76,7 +76,7 @@ impl BackupFixture {
 
     /// Advances the clock by one interval, creates a restore point, and collects garbage if that is due.
     fn try_create_point(&mut self) -> Result<PublishedPoint, BackupError> {
-        self.state().now.0 += INTERVAL_MS;
+        self.state().advance(INTERVAL_MS);
         let mut point = block_on(self.coordinator.create_restore_point(&self.cluster))?;
         point.garbage_collection.take().map_or(Ok(()), |collection| block_on(collect_garbage(collection)))?;
         Ok(point)

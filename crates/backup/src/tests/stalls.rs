@@ -45,3 +45,13 @@ fn a_point_is_partial_if_the_repeated_sample_stalls_too() {
     backup.create_point();
     assert_eq!(backup.restored_records(NEWEST), "0:a 1:late");
 }
+
+#[test]
+fn a_clock_that_is_set_back_does_not_hide_a_stall() {
+    let mut backup = backup_with_stalls(&[2001]);
+    backup.state().clock_reset_ms = 2001;
+
+    backup.create_point();
+
+    assert_eq!(backup.restored_records(NEWEST), "0:a 1:late");
+}

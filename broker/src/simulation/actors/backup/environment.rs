@@ -12,6 +12,7 @@ use ottla_backup::coordinator::{BackupCluster, BackupFuture};
 use ottla_backup::protocol::{BackupRequest, BrokerProbe, MetadataChange};
 use ottla_backup::state::StateEntry;
 use ottla_backup::{BackupError, BackupLocation, Repository};
+use ottla_common::clock::Millis;
 use ottla_log::TimestampMs;
 use ottla_quorum::MetadataImage;
 use ottla_store::{MemoryStore, ObjectPage, Store, StoreError, StoreErrorKind, StoreFuture, UploadSource};
@@ -138,6 +139,10 @@ impl BackupCluster for SimulatedBackupEnv {
     fn now(&self) -> TimestampMs {
         let state = self.state.lock();
         TimestampMs(CLOCK_ORIGIN_MS + state.now + state.coordinator_clock_skew_ms)
+    }
+
+    fn monotonic(&self) -> Millis {
+        Millis(self.state.lock().now)
     }
 
     fn nonce(&self) -> u64 {

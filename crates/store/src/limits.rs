@@ -25,7 +25,7 @@ pub(crate) fn default_upload_budget(memory_bytes: Option<u64>) -> usize {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Timeouts {
-    /// One attempt. Neither this nor `operation` counts the time in which a download makes progress.
+    /// One attempt. Neither this nor `operation` counts the time in which a transfer makes progress.
     pub(crate) attempt: Duration,
     /// One request with its queueing and retries.
     pub(crate) operation: Duration,
@@ -37,6 +37,11 @@ impl Timeouts {
     /// A listing can take many requests, or a scan of a large directory.
     pub(crate) fn listing(&self) -> Duration {
         self.operation.saturating_mul(10)
+    }
+
+    /// A file system shows no progress until the sync ends, so a large write gets more time.
+    pub(crate) fn file_write(&self, size: usize) -> Duration {
+        self.operation.saturating_mul(u32::try_from(size.div_ceil(2 << 20).max(1)).unwrap_or(u32::MAX))
     }
 
     /// Allows one operation per part, and one each to start and to finish.

@@ -12,7 +12,7 @@ use crate::error::if_found;
 use crate::limits::DEFAULT_UPLOAD_BUDGET_BYTES;
 use crate::page::PageBuilder;
 
-/// The outcome of a store operation, after its retries. It always ends within a time limit.
+/// The outcome of a store operation, after its retries. It fails once it stops making progress.
 pub type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
 /// A bucket, container or directory. Keys are complete: the caller adds the prefix.
@@ -77,6 +77,12 @@ pub trait Store: Debug + Send + Sync {
     /// A caller of [`Store::put`] or [`Store::create`] owns the buffers, and must keep them within it.
     fn upload_budget_bytes(&self) -> usize {
         DEFAULT_UPLOAD_BUDGET_BYTES
+    }
+
+    /// How many calls of [`Store::put`] with this size are worth running at once. It shrinks on a slow link,
+    /// where further writes would only wait.
+    fn concurrent_writes(&self, _bytes: usize) -> usize {
+        usize::MAX
     }
 }
 

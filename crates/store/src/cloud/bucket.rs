@@ -70,14 +70,15 @@ impl Bucket {
 
         // Add one permit per part, so that multipart uploads cannot starve small writes.
         let parts = usize::try_from(store.upload_budget_bytes as u64 / PART_BYTES).unwrap_or_default();
+        let writes = RequestQueue::new(CONCURRENT_WRITES + parts, timeouts);
         Ok(Self {
             clients,
             attributes,
             timeouts,
             upload_budget_bytes: store.upload_budget_bytes,
             upload_buffers: FifoSemaphore::new(store.upload_budget_bytes),
-            window: SendWindow::new(store.upload_budget_bytes, timeouts),
-            writes: RequestQueue::new(CONCURRENT_WRITES + parts, timeouts),
+            window: SendWindow::new(store.upload_budget_bytes, timeouts, Arc::clone(&writes.since_progress)),
+            writes,
             reads: RequestQueue::new(CONCURRENT_READS, timeouts),
             deletion,
             // Azure's default is 5,000, and its responses include the start key.
@@ -137,7 +138,7 @@ impl Bucket {
         &self,
         path: &Path,
         read_range: &ReadRange,
-        progress: &RequestProgress<'_>,
+        progress: &RequestProgress,
     ) -> Result<(Bytes, ObjectMetadata), StoreError> {
         let mut options = GetOptions::default();
         options.extensions.insert(StreamedRead(read_range.clone()));
@@ -155,7 +156,7 @@ impl Bucket {
         while data.len() <= length
             && let Some(chunk) = body.try_next().await.map_err(classify::object_store_error)?
         {
-            progress.received(data.len(), data.len() + chunk.len());
+            progress.advanced(data.len(), data.len() + chunk.len());
             data.extend_from_slice(&chunk);
         }
 

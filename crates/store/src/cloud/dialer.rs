@@ -40,8 +40,19 @@ impl Service<Uri> for Dialer {
     }
 
     fn call(&mut self, target: Uri) -> Self::Future {
-        Box::pin(connect(self.proxy.clone(), target))
+        let connecting = connect(self.proxy.clone(), target);
+        Box::pin(async move { connecting.await.inspect(limit_unsent_bytes) })
     }
+}
+
+/// By default the kernel takes megabytes at once. On a slow link, sending them looks like a stall.
+fn limit_unsent_bytes(connection: &Connection) {
+    let socket = socket2::SockRef::from(connection.inner());
+    // Uploads also work without the option.
+    #[cfg(target_os = "linux")]
+    let _ = socket.set_tcp_notsent_lowat(256 << 10);
+    #[cfg(not(target_os = "linux"))]
+    let _ = socket;
 }
 
 async fn connect(proxy: Option<ProxyConfig>, target: Uri) -> Result<Connection, StoreError> {

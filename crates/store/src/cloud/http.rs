@@ -14,11 +14,12 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use object_store::ClientOptions;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
-    HttpResponseBody, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
+    HttpService,
 };
 use rustls::ClientConfig;
 
+use super::body::TrackedBody;
 use super::dialer::Dialer;
 use super::error_detail::SentSecrets;
 use super::{classify, tls};
@@ -41,7 +42,7 @@ pub(super) struct StreamedRead(pub(super) ReadRange);
 
 #[derive(Debug, Clone)]
 pub(super) struct Connector {
-    client: Client<HttpsConnector<Dialer>, HttpRequestBody>,
+    client: Client<HttpsConnector<Dialer>, TrackedBody>,
     origin: Uri,
     tls: ClientConfig,
     proxy: Option<ProxyConfig>,
@@ -76,7 +77,7 @@ impl Connector {
         let streamed = request.extensions_mut().remove::<StreamedRead>();
         let secrets = SentSecrets::of(request.uri(), request.headers());
 
-        let response = self.client.request(request).await.map_err(|error| {
+        let response = self.client.request(request.map(TrackedBody::new)).await.map_err(|error| {
             unavailable(format!("no response from {}: {}", self.origin, classify::transport(&error)))
         })?;
         let (head, body) = response.into_parts();

@@ -3,6 +3,7 @@
 //! The library encodes and signs requests. Transport, retries, limits and the choice of credentials are ours.
 
 mod azure;
+mod body;
 mod bucket;
 mod classify;
 mod clients;
@@ -120,5 +121,9 @@ impl Store for CloudStore {
 
     fn upload_budget_bytes(&self) -> usize {
         self.bucket.upload_budget_bytes
+    }
+
+    fn concurrent_writes(&self, bytes: usize) -> usize {
+        self.bucket.window.capacity(bytes)
     }
 }

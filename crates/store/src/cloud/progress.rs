@@ -1,6 +1,7 @@
-//! Timeouts that distinguish a slow download from a stalled one. A retry on a slow link only adds load.
+//! Timeouts that distinguish a slow transfer from a stalled one. A retry on a slow link only adds load.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -11,6 +12,11 @@ use crate::limits::timed_out;
 
 /// The minimum that counts as progress, so that a trickle of bytes cannot keep a request alive for days.
 pub(super) const MIN_PROGRESS_BYTES: usize = 64 << 10;
+
+tokio::task_local! {
+    /// The running request. `object_store` has no way to pass it to the HTTP client with a multipart upload.
+    pub(super) static CURRENT_REQUEST: Arc<RequestProgress>;
+}
 
 /// The time from which a timeout counts.
 #[derive(Debug)]
@@ -32,22 +38,32 @@ impl Stopwatch {
     pub(super) fn subtract(&self, time: Duration) {
         *self.0.lock() += time;
     }
+
+    /// Runs `work`, and fails once both it and this stopwatch have run for `limit`.
+    pub(super) async fn timeout<T>(
+        &self,
+        limit: Duration,
+        work: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let started = Instant::now();
+        with_stall_timeout(limit, || started.elapsed().min(self.elapsed()), work).await
+    }
 }
 
 /// Tracks how long one request has made no progress.
-pub(super) struct RequestProgress<'a> {
+pub(super) struct RequestProgress {
     pub(super) attempt: Stopwatch,
     pub(super) operation: Stopwatch,
-    queue: &'a Stopwatch,
+    queue: Arc<Stopwatch>,
 }
 
-impl<'a> RequestProgress<'a> {
-    pub(super) fn new(queue: &'a Stopwatch) -> Self {
+impl RequestProgress {
+    pub(super) fn new(queue: Arc<Stopwatch>) -> Self {
         Self { attempt: Stopwatch::start(), operation: Stopwatch::start(), queue }
     }
 
-    /// The response body has grown from `before` to `after` bytes.
-    pub(super) fn received(&self, before: usize, after: usize) {
+    /// The transferred part of a body has grown from `before` to `after` bytes.
+    pub(super) fn advanced(&self, before: usize, after: usize) {
         if before / MIN_PROGRESS_BYTES < after / MIN_PROGRESS_BYTES {
             self.operation.subtract(self.attempt.elapsed());
             self.attempt.restart();

@@ -2,6 +2,7 @@
 //! and so fail when credentials expire or rotate.
 
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
@@ -9,7 +10,7 @@ use object_store::RetryConfig;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::classify;
-use super::progress::{RequestProgress, Stopwatch, with_stall_timeout};
+use super::progress::{CURRENT_REQUEST, RequestProgress, Stopwatch, with_stall_timeout};
 use crate::error::{failure, unavailable};
 use crate::limits::{FifoSemaphore, Timeouts};
 use crate::{StoreError, StoreErrorKind, StoreFuture};
@@ -20,12 +21,16 @@ pub(super) struct RequestQueue {
     limit: FifoSemaphore,
     timeouts: Timeouts,
     /// The time since any request last made progress.
-    since_progress: Stopwatch,
+    pub(super) since_progress: Arc<Stopwatch>,
 }
 
 impl RequestQueue {
     pub(super) fn new(concurrency: usize, timeouts: Timeouts) -> Self {
-        Self { limit: FifoSemaphore::new(concurrency), timeouts, since_progress: Stopwatch::start() }
+        Self {
+            limit: FifoSemaphore::new(concurrency),
+            timeouts,
+            since_progress: Arc::new(Stopwatch::start()),
+        }
     }
 
     /// Runs a request that is a single `object_store` call.
@@ -43,14 +48,14 @@ impl RequestQueue {
         self.run_with(&self.progress(), request).await
     }
 
-    pub(super) fn progress(&self) -> RequestProgress<'_> {
-        RequestProgress::new(&self.since_progress)
+    pub(super) fn progress(&self) -> Arc<RequestProgress> {
+        Arc::new(RequestProgress::new(Arc::clone(&self.since_progress)))
     }
 
     /// Runs a request that reports to `progress`.
     pub(super) async fn run_with<T, F>(
         &self,
-        progress: &RequestProgress<'_>,
+        progress: &Arc<RequestProgress>,
         request: impl Fn() -> F,
     ) -> Result<T, StoreError>
     where
@@ -63,7 +68,7 @@ impl RequestQueue {
         let attempts = async {
             let mut retries = 0;
             loop {
-                match self.attempt(&progress.attempt, Box::pin(request())).await {
+                match self.attempt(progress, Box::pin(request())).await {
                     Err(error) if retries < max_retries(&error) => last_error = Some(error),
                     outcome => return Ok(outcome),
                 }
@@ -91,16 +96,17 @@ impl RequestQueue {
 
     async fn attempt<T>(
         &self,
-        stopwatch: &Stopwatch,
+        progress: &Arc<RequestProgress>,
         request: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
         // `object_store` panics on some malformed responses, such as a bulk delete result for an unknown key.
         let request = AssertUnwindSafe(request).catch_unwind();
         let request =
             request.map(|result| result.unwrap_or_else(|_| Err(unavailable("the response is malformed"))));
+        let request = CURRENT_REQUEST.scope(Arc::clone(progress), request);
 
-        stopwatch.restart();
-        with_stall_timeout(self.timeouts.attempt, || stopwatch.elapsed(), request).await
+        progress.attempt.restart();
+        with_stall_timeout(self.timeouts.attempt, || progress.attempt.elapsed(), request).await
     }
 }
 
@@ -137,10 +143,10 @@ mod tests {
     async fn download(queue: &RequestQueue, burst: usize, rate: usize) -> Result<(), StoreError> {
         let progress = &queue.progress();
         let request = || async move {
-            progress.received(0, burst);
+            progress.advanced(0, burst);
             for second in 0..100 {
                 sleep(SECOND).await;
-                progress.received(burst + second * rate, burst + (second + 1) * rate);
+                progress.advanced(burst + second * rate, burst + (second + 1) * rate);
             }
             Ok(())
         };

@@ -46,8 +46,7 @@ pub(super) async fn run(
 ) -> Result<(), StoreError> {
     let size = source.size();
     if size <= PART_BYTES {
-        let (data, _memory) =
-            run_with_timeout(bucket.timeouts.upload(size), load(bucket, source, 0..size)).await?;
+        let (data, _memory) = with_upload_timeout(bucket, size, load(bucket, source, 0..size)).await?;
         return bucket.put(key, data, PutMode::Overwrite).await;
     }
 
@@ -70,7 +69,7 @@ async fn run_multipart(
 
     let size = source.size();
     let mut upload = Multipart { bucket: Arc::clone(bucket), client, source, path, id, open: true };
-    let outcome = run_with_timeout(bucket.timeouts.upload(size), upload.send(size)).await;
+    let outcome = with_upload_timeout(bucket, size, upload.send(size)).await;
 
     upload.open = outcome.is_err();
     if let Some(abort) = upload.abort() {
@@ -78,6 +77,15 @@ async fn run_multipart(
         let _ = abort.await;
     }
     outcome
+}
+
+/// Each request has a timeout of its own. This one limits the wait for memory while no write makes progress.
+async fn with_upload_timeout<T>(
+    bucket: &Bucket,
+    size: u64,
+    work: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, StoreError> {
+    bucket.writes.since_progress.timeout(bucket.timeouts.upload(size), work).await
 }
 
 impl Multipart {

@@ -1,16 +1,18 @@
 //! Limits the bytes of large writes that are sent at the same time.
 //!
-//! On a slow link, requests for the entire upload buffer would share the bandwidth until all of them time
-//! out. So the window starts small. Fast requests grow it up to the buffer size, and slow ones shrink it.
+//! On a slow link, requests for the entire upload buffer would share the bandwidth, and none would finish for
+//! minutes. So the window starts small. Fast requests grow it up to the buffer size, and slow ones shrink it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::progress::Stopwatch;
 use crate::error::unavailable;
-use crate::limits::{Timeouts, run_with_timeout};
+use crate::limits::Timeouts;
 use crate::{StoreError, StoreFuture};
 
 /// Smaller writes, such as manifests, bypass the window, so that they do not wait behind a backlog.
@@ -25,6 +27,8 @@ pub(super) struct SendWindow {
     size: Mutex<usize>,
     buffer_bytes: usize,
     timeouts: Timeouts,
+    /// The time since any write last made progress.
+    since_progress: Arc<Stopwatch>,
 }
 
 /// Releases its bytes to the window on drop, so that a request canceled after a long time counts as slow.
@@ -36,9 +40,20 @@ struct Transfer<'a> {
 }
 
 impl SendWindow {
-    pub(super) fn new(buffer_bytes: usize, timeouts: Timeouts) -> Self {
+    pub(super) fn new(buffer_bytes: usize, timeouts: Timeouts, since_progress: Arc<Stopwatch>) -> Self {
         let size = buffer_bytes.min(INITIAL_WINDOW_BYTES);
-        Self { available: Semaphore::new(size), size: Mutex::new(size), buffer_bytes, timeouts }
+        Self {
+            available: Semaphore::new(size),
+            size: Mutex::new(size),
+            buffer_bytes,
+            timeouts,
+            since_progress,
+        }
+    }
+
+    /// How many writes of this size the window admits at once.
+    pub(super) fn capacity(&self, bytes: usize) -> usize {
+        *self.size.lock() / bytes.clamp(1, MAX_REQUEST_BYTES)
     }
 
     /// Starts `request` once its body of `bytes` fits into the window.
@@ -48,7 +63,8 @@ impl SendWindow {
         }
 
         let queue_timeout = self.timeouts.upload(self.buffer_bytes as u64);
-        let mut transfer = run_with_timeout(queue_timeout, self.admit(bytes.min(MAX_REQUEST_BYTES))).await?;
+        let admitted = self.admit(bytes.min(MAX_REQUEST_BYTES));
+        let mut transfer = self.since_progress.timeout(queue_timeout, admitted).await?;
         let outcome = request.await;
         transfer.succeeded = outcome.is_ok();
         drop(transfer);
@@ -98,12 +114,10 @@ impl Drop for Transfer<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use futures::future::join_all;
 
     use super::*;
-    use crate::limits::DEFAULT_UPLOAD_BUDGET_BYTES;
+    use crate::limits::{DEFAULT_UPLOAD_BUDGET_BYTES, run_with_timeout};
 
     const TIMEOUTS: Timeouts = Timeouts {
         attempt: Duration::from_secs(20),
@@ -111,6 +125,29 @@ mod tests {
         backoff: Duration::ZERO,
     };
     const CONNECTION_RATE: usize = 5_000_000;
+
+    fn window(buffer_bytes: usize) -> SendWindow {
+        SendWindow::new(buffer_bytes, TIMEOUTS, Arc::new(Stopwatch::start()))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_waits_for_as_long_as_the_writes_before_it_make_progress() {
+        for (makes_progress, successes) in [(true, 2), (false, 1)] {
+            let window = &window(MAX_REQUEST_BYTES);
+            let transmit_for_an_hour = || async move {
+                for _ in 0..360 {
+                    tokio::time::sleep(Duration::from_secs(10)).await;
+                    if makes_progress {
+                        window.since_progress.restart();
+                    }
+                }
+                Ok(())
+            };
+
+            let writes = (0..2).map(|_| window.send(MAX_REQUEST_BYTES, Box::pin(transmit_for_an_hour())));
+            assert_eq!(join_all(writes).await.into_iter().flatten().count(), successes);
+        }
+    }
 
     /// Each running request holds a clone of `link`, which is the bytes per second that they share.
     async fn transmit(link: &Arc<usize>) -> Result<(), StoreError> {
@@ -134,7 +171,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_window_adapts_to_a_slow_link_and_recovers() {
-        let window = SendWindow::new(DEFAULT_UPLOAD_BUDGET_BYTES, TIMEOUTS);
+        let window = window(DEFAULT_UPLOAD_BUDGET_BYTES);
         assert_eq!(send_parts(&window, 100, usize::MAX).await, 0);
         assert_eq!(send_parts(&window, 24, 2_000_000).await, 24);
         assert_eq!(send_parts(&window, 100, 2_000_000).await, 0);
@@ -149,14 +186,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_first_backlog_does_not_time_out_on_a_slow_link() {
         for link_rate in [2_000_000, 4_000_000, 7_000_000, 9_000_000, 15_000_000, 30_000_000] {
-            let window = SendWindow::new(2 * DEFAULT_UPLOAD_BUDGET_BYTES, TIMEOUTS);
+            let window = window(2 * DEFAULT_UPLOAD_BUDGET_BYTES);
             assert_eq!(send_parts(&window, 100, link_rate).await, 0, "{link_rate}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_second_round_is_four_times_as_large_on_a_fast_link() {
-        let window = SendWindow::new(DEFAULT_UPLOAD_BUDGET_BYTES, TIMEOUTS);
+        let window = window(DEFAULT_UPLOAD_BUDGET_BYTES);
         let started = Instant::now();
         assert_eq!(send_parts(&window, 4 + 16, usize::MAX).await, 0);
         assert!(started.elapsed() < Duration::from_secs(4));
@@ -164,7 +201,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_third_round_of_16_mib_writes_fills_the_budget() {
-        let window = SendWindow::new(DEFAULT_UPLOAD_BUDGET_BYTES, TIMEOUTS);
+        let window = window(DEFAULT_UPLOAD_BUDGET_BYTES);
         let link = Arc::new(usize::MAX);
         let transmit_object = || async { transmit(&link).await.and(transmit(&link).await) };
 

@@ -21,6 +21,8 @@ use crate::{ObjectMetadata, ObjectPage, Store, StoreConfig, StoreError, StoreFut
 const CHUNK_BYTES: u64 = 256 << 10;
 /// The number of files deleted per directory sync and per operation timeout.
 const DELETE_BATCH_SIZE: usize = 64;
+/// The bytes of large writes that may share a slow network file system, and still finish in time.
+const CONCURRENT_WRITE_BYTES: usize = 128 << 20;
 
 #[derive(Debug)]
 pub(crate) struct DirectoryStore {
@@ -73,9 +75,13 @@ impl DirectoryStore {
     }
 
     fn write<'a>(&'a self, key: &'a str, data: Bytes, existing: OverwriteMode) -> StoreFuture<'a, ()> {
-        Box::pin(self.run("write", key, &self.writes, self.timeouts.operation, move |root, key| {
-            root.write(key, existing, |file| file.write_all(&data).map_err(io_failure))
-        }))
+        Box::pin(self.run(
+            "write",
+            key,
+            &self.writes,
+            self.timeouts.file_write(data.len()),
+            move |root, key| root.write(key, existing, |file| file.write_all(&data).map_err(io_failure)),
+        ))
     }
 
     async fn read(&self, key: &str, extent: ReadRange) -> Result<Bytes, StoreError> {
@@ -152,6 +158,10 @@ impl Store for DirectoryStore {
 
     fn stat<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<ObjectMetadata>> {
         Box::pin(self.run("look up", key, &self.reads, self.timeouts.operation, Root::stat))
+    }
+
+    fn concurrent_writes(&self, bytes: usize) -> usize {
+        CONCURRENT_WRITE_BYTES / bytes.max(1)
     }
 
     fn upload_budget_bytes(&self) -> usize {

@@ -41,6 +41,8 @@ pub struct Mock {
     pub url: String,
     requests: Mutex<Vec<Request>>,
     handler: Mutex<Handler>,
+    /// The pause after each 64 KiB of a request's body.
+    pub receive_pause: Mutex<Duration>,
 }
 
 impl Reply {
@@ -72,9 +74,12 @@ impl Mock {
 
     pub async fn listen(tls: Option<TlsAcceptor>, handler: Handler) -> Arc<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // A small buffer keeps the sender from running far ahead of a slow receiver.
+        socket2::SockRef::from(&listener).set_recv_buffer_size(128 << 10).unwrap();
         let scheme = if tls.is_some() { "https" } else { "http" };
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
-        let mock = Arc::new(Self { url, requests: Mutex::default(), handler: Mutex::new(handler) });
+        let (requests, receive_pause) = Default::default();
+        let mock = Arc::new(Self { url, requests, handler: Mutex::new(handler), receive_pause });
 
         let server = mock.clone();
         tokio::spawn(async move {
@@ -121,7 +126,8 @@ impl Mock {
     async fn serve(&self, stream: impl AsyncRead + AsyncWrite + Unpin, connection: usize) -> Option<()> {
         let mut stream = BufReader::new(stream);
         loop {
-            let request = read_request(&mut stream, connection).await?;
+            let pause = *self.receive_pause.lock();
+            let request = read_request(&mut stream, connection, pause).await?;
             let Reply { head, body, delivery } = self.handler.lock()(&request);
             self.requests.lock().push(request);
 
@@ -137,7 +143,11 @@ impl Mock {
     }
 }
 
-async fn read_request(stream: &mut BufReader<impl AsyncRead + Unpin>, connection: usize) -> Option<Request> {
+async fn read_request(
+    stream: &mut BufReader<impl AsyncRead + Unpin>,
+    connection: usize,
+    pause: Duration,
+) -> Option<Request> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         stream.read_line(&mut head).await.ok().filter(|length| *length > 0)?;
@@ -146,7 +156,12 @@ async fn read_request(stream: &mut BufReader<impl AsyncRead + Unpin>, connection
     let headers: BTreeMap<_, _> = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
 
     let mut body = vec![0; headers.get("content-length").map_or(0, |length| length.parse().unwrap())];
-    stream.read_exact(&mut body).await.ok()?;
+    for chunk in body.chunks_mut(64 << 10) {
+        stream.read_exact(chunk).await.ok()?;
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+    }
 
     let mut words = head.split(' ');
     let method = words.next()?.to_owned();

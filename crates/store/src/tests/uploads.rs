@@ -87,3 +87,19 @@ async fn one_upload_fills_the_budget() {
         assert_eq!(store.upload_budget_bytes(), parts * 8 * MIB);
     }
 }
+
+#[tokio::test]
+async fn an_upload_that_outlasts_its_timeouts_is_sent_once_while_it_makes_progress() {
+    let mock = fake_bucket::start(|_| None).await;
+    // 8 MiB take over 2.5 seconds.
+    *mock.receive_pause.lock() = Duration::from_millis(20);
+    let store = mock.store(&[GCS, GCS_TOKEN, "storage.attempt.timeout.ms=1500\nstorage.operation.timeout.ms=1500"]);
+
+    let whole = store.put("whole", pattern(8 * MIB));
+    let parts = store.upload("parts", source(pattern(8 * MIB + 1)));
+    futures::future::try_join(whole, parts).await.unwrap();
+
+    assert_eq!(mock.count("PUT"), 3);
+    assert!(store.get("whole", 8 * MIB).await.unwrap() == pattern(8 * MIB));
+    assert_eq!(store.concurrent_writes(16 * MIB), 2);
+}

@@ -106,10 +106,10 @@ pub struct TaskOutcome {
     pub(crate) error: Option<BackupError>,
 }
 
-/// Runs the tasks. Their extents are in the store when this returns.
+/// Runs the tasks. The returned extents are in the store. If a pack fails, each task keeps those before it.
 ///
 /// # Errors
-/// The store failed, or the coordinator uses another one.
+/// The coordinator uses another store.
 pub async fn upload(
     repository: &Repository,
     logs: &dyn LeaderLogs,
@@ -132,7 +132,7 @@ pub async fn upload(
     let limit =
         |packs: u64| pack_bytes.saturating_mul(packs).div_ceil(round_bytes).saturating_mul(round_bytes);
 
-    let (buffer, puts, sizes, failure) = Default::default();
+    let (buffer, puts, stored, failure) = Default::default();
     let mut writer = PackWriter {
         repository,
         logs,
@@ -141,7 +141,7 @@ pub async fn upload(
         max_puts,
         buffer,
         puts,
-        sizes,
+        stored,
         failure,
         written: 0,
         limit: 0,
@@ -158,7 +158,7 @@ pub async fn upload(
             tail_bytes = writer.written;
         }
     }
-    writer.finish(outcomes).await
+    Ok(writer.finish(outcomes).await)
 }
 
 fn limit_cleaners(logs: &dyn LeaderLogs, tasks: &[UploadTask]) {
@@ -191,8 +191,9 @@ struct PackWriter<'a> {
     pack_bytes: u64,
     buffer: Vec<u8>,
     max_puts: u64,
-    puts: FuturesUnordered<BoxFuture<'static, Result<(), BackupError>>>,
-    sizes: Vec<(PackId, u64)>,
+    puts: FuturesUnordered<BoxFuture<'static, Result<(PackId, u64), BackupError>>>,
+    /// The size of each pack that the store has confirmed.
+    stored: BTreeMap<PackId, u64>,
     failure: Option<BackupError>,
     written: u64,
     limit: u64,
@@ -386,15 +387,19 @@ impl PackWriter<'_> {
             return;
         }
 
-        self.wait_for_puts(self.max_puts - 1).await;
+        // Packs that only queued for a slow link would delay the point, until the request times out.
+        let concurrency = self.repository.store().concurrent_writes(self.buffer.len()) as u64;
+        self.wait_for_puts(concurrency.min(self.max_puts - 1)).await;
+
         self.buffer.shrink_to_fit();
         let repository = self.repository.clone();
         let content = Bytes::from(std::mem::take(&mut self.buffer));
-        let key = repository.pack_key(self.pack);
-        let put = async move { Ok(repository.store().put(&key, content).await?) };
+        let pack = self.pack;
+        let put = async move {
+            repository.store().put(&repository.pack_key(pack), content).await?;
+            Ok((pack, size))
+        };
         self.puts.push(self.repository.spawn_transfer(put.boxed()));
-
-        self.sizes.push((self.pack, size));
         self.pack.nonce = self.pack.nonce.wrapping_add(1);
     }
 
@@ -402,18 +407,26 @@ impl PackWriter<'_> {
         while self.puts.len() as u64 > remaining
             && let Some(result) = self.puts.next().await
         {
-            self.failure = result.err().or(self.failure.take());
+            match result {
+                Ok((pack, size)) => drop(self.stored.insert(pack, size)),
+                Err(error) => self.failure = Some(error),
+            }
         }
     }
 
-    async fn finish(mut self, mut outcomes: Vec<TaskOutcome>) -> Result<Vec<TaskOutcome>, BackupError> {
+    async fn finish(mut self, mut outcomes: Vec<TaskOutcome>) -> Vec<TaskOutcome> {
         self.roll_pack_if_full(self.pack_bytes).await;
         self.wait_for_puts(0).await;
-        for extent in outcomes.iter_mut().flat_map(|outcome| &mut outcome.extents) {
-            extent.pack_bytes =
-                self.sizes.iter().find(|(pack, _)| *pack == extent.pack).map_or(0, |entry| entry.1);
+
+        for outcome in &mut outcomes {
+            let is_stored = |extent: &&Extent| extent.bytes == 0 || self.stored.contains_key(&extent.pack);
+            outcome.extents.truncate(outcome.extents.iter().take_while(is_stored).count());
+            for extent in &mut outcome.extents {
+                extent.pack_bytes = self.stored.get(&extent.pack).copied().unwrap_or(0);
+            }
+            outcome.error = outcome.error.take().or_else(|| self.failure.clone());
         }
-        self.failure.map_or(Ok(outcomes), Err)
+        outcomes
     }
 }
 

@@ -45,3 +45,36 @@ fn points_continue_during_a_restore_from_another_backup() {
 fn many_small_uploads_on_a_slow_disk_yield_a_complete_point() {
     with_slow_partitions(20, 1, Offset::ZERO).create_point();
 }
+
+/// Each eight records fill a pack.
+fn with_ten_packs() -> BackupFixture {
+    let mut backup = BackupFixture::new(1, BackupSettings { pack_bytes: 500, ..settings() });
+    (0..80).for_each(|_| backup.log().append("x"));
+    backup
+}
+
+#[test]
+fn the_packs_before_a_failed_one_are_kept() {
+    let mut backup = with_ten_packs();
+    *backup.store.packs_before_failure.lock() = Some(6);
+
+    let partial = backup.try_create_point().unwrap();
+
+    assert!(partial.has_backlog && partial.problem.unwrap().contains("timed out"));
+    let restored = backup.restored_records(RestorePointSelector { allows_partial: true, ..NEWEST });
+    assert_eq!(restored.matches('x').count(), 48);
+
+    let next = backup.create_point();
+    assert_eq!(backup.newest_catalog().packs().filter(|pack| pack.sequence == next.sequence).count(), 4);
+    assert_eq!(backup.restored_records(NEWEST).matches('x').count(), 80);
+}
+
+#[test]
+fn only_one_pack_queues_for_a_slow_link() {
+    let mut backup = with_ten_packs();
+    *backup.store.concurrent_writes.lock() = Some(2);
+
+    backup.create_point();
+
+    assert_eq!(*backup.store.max_concurrent_puts.lock(), 3);
+}

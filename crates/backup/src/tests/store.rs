@@ -20,6 +20,9 @@ pub struct TestStore {
     /// A key that is listed, although its object is deleted.
     pub stale_listing: Mutex<Option<String>>,
     pub upload_budget_bytes: Mutex<Option<usize>>,
+    pub concurrent_writes: Mutex<Option<usize>>,
+    /// The write of a pack fails after this many have succeeded, once.
+    pub packs_before_failure: Mutex<Option<usize>>,
     pub max_concurrent_puts: Mutex<u64>,
     running_puts: Mutex<u64>,
 }
@@ -42,6 +45,16 @@ impl TestStore {
             return Err(StoreError { kind: StoreErrorKind::AccessDenied, message: format!("{key}: denied") });
         }
         Ok(())
+    }
+
+    fn check_pack_limit(&self, key: &str) -> Result<(), StoreError> {
+        let mut left = self.packs_before_failure.lock();
+        let Some(count) = left.filter(|_| key.contains("/packs/")) else { return Ok(()) };
+        *left = count.checked_sub(1);
+        match count {
+            0 => Err(StoreError { kind: StoreErrorKind::Unavailable, message: format!("{key}: timed out") }),
+            _ => Ok(()),
+        }
     }
 
     fn begin_put(&self) {
@@ -70,6 +83,7 @@ impl Store for TestStore {
         *self.puts.lock() += 1;
         Box::pin(async move {
             self.check_allowed(key)?;
+            self.check_pack_limit(key)?;
             self.begin_put();
             yield_once().await;
             *self.running_puts.lock() -= 1;
@@ -113,6 +127,10 @@ impl Store for TestStore {
             keys.extend(self.stale_listing.lock().clone().filter(|key| key.starts_with(directory)));
             Ok(keys)
         })
+    }
+
+    fn concurrent_writes(&self, _: usize) -> usize {
+        self.concurrent_writes.lock().unwrap_or(usize::MAX)
     }
 
     fn upload_budget_bytes(&self) -> usize {

@@ -100,7 +100,7 @@ impl RestoringReplica {
     async fn download(&self, offset: Offset) -> Result<BackupSlice, PartitionError> {
         let _permit = self.source.readers.acquire().await;
         let plan = self.plan().ok_or(PartitionError::RemoteNotReady)?;
-        let hint = self.positions.lock().iter().find(|position| position.offset == offset).copied();
+        let hint = self.positions.lock().iter().find(|position| position.offset == offset).cloned();
         let read = match plan.read(&self.source.repository, offset, hint).await {
             Err(corruption @ BackupError::Damaged(_)) => {
                 self.read_past_corruption(plan, offset, corruption).await
@@ -110,7 +110,7 @@ impl RestoringReplica {
         let slice = read.map_err(partition_error)?;
 
         let mut positions = self.positions.lock();
-        positions.push_front(slice.next);
+        positions.push_front(slice.next.clone());
         positions.truncate(MAX_CACHED_POSITIONS);
         Ok(slice)
     }

@@ -2,11 +2,12 @@
 //! batches, and an *extent* is one partition's part of a pack.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_log::segment_bytes::find_record;
 use ottla_log::{AbortedTxn, Offset, TimestampMs, TimestampOffset};
-use ottla_wire::batch::{Batch, batches};
+use ottla_wire::batch::{Batch, batches, crc32c};
 
 use super::partition::PartitionPlan;
 use crate::error::BackupError;
@@ -20,11 +21,20 @@ const MAX_LOST_EXTENTS: usize = 1000;
 pub(super) const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 
 /// Where a batch starts within its extent. It saves a sequential reader the download of the whole extent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadPosition {
     /// The batch's base offset.
     pub offset: Offset,
     position: u64,
+    /// The slices that follow an earlier read of the whole extent. Empty without such a read.
+    checksums: Arc<[SliceChecksum]>,
+}
+
+/// The checksum of the whole batches in a byte range of an extent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct SliceChecksum {
+    range: Range<u64>,
+    crc: u32,
 }
 
 /// The result of a read.
@@ -53,22 +63,23 @@ impl PartitionPlan {
             return Ok(self.slice(&self.added, 0, &Bytes::copy_from_slice(&self.added_batches), offset));
         };
 
-        let known_position = if offset == extent.offsets.start {
-            Some(0)
+        let start = if offset == extent.offsets.start {
+            Some(ReadPosition { offset, position: 0, checksums: Arc::default() })
         } else {
-            hint.filter(|hint| hint.offset == offset).map(|hint| hint.position)
+            hint.filter(|hint| hint.offset == offset)
         };
-        if let Some(position) = known_position.filter(|_| !extent.is_compacted && extent.bytes > SLICE_BYTES)
+        if let Some(start) = start
+            && let Some(content) = read_slice(repository, extent, &start).await?
         {
-            let start = extent.position.saturating_add(position);
-            let range = start..start.saturating_add(SLICE_BYTES).min(extent.range().end);
-            let content = repository.read_range(extent.pack, range).await?;
-            if is_intact(&content, offset, extent) {
-                return Ok(self.slice(extent, position, &content, offset));
-            }
+            let mut slice = self.slice(extent, start.position, &content, offset);
+            slice.next.checksums = start.checksums;
+            return Ok(slice);
         }
 
-        Ok(self.slice(extent, 0, &repository.read_extent(extent).await?, offset))
+        let content = repository.read_extent(extent).await?;
+        let mut slice = self.slice(extent, 0, &content, offset);
+        slice.next.checksums = slice_checksums(&content, slice.next.position);
+        Ok(slice)
     }
 
     /// Continues after [`Self::read`] has found corruption, in a restore that allows data loss. Returns the
@@ -99,7 +110,7 @@ impl PartitionPlan {
             }
         }
 
-        let next = ReadPosition { offset: lost.end, position: 0 };
+        let next = ReadPosition { offset: lost.end, position: 0, checksums: Arc::default() };
         Ok((BackupSlice { batches: content.into(), aborted: Vec::new(), next }, lost))
     }
 
@@ -121,7 +132,7 @@ impl PartitionPlan {
         BackupSlice {
             batches: selected.into(),
             aborted: self.aborted(&(offset..next)),
-            next: ReadPosition { offset: next, position },
+            next: ReadPosition { offset: next, position, checksums: Arc::default() },
         }
     }
 
@@ -158,6 +169,52 @@ impl PartitionPlan {
 
         Ok(None)
     }
+}
+
+/// Downloads the slice at `start`. Returns `None` if only the checksum of the whole extent can verify it.
+async fn read_slice(
+    repository: &Repository,
+    extent: &Extent,
+    start: &ReadPosition,
+) -> Result<Option<Bytes>, BackupError> {
+    if start.position >= extent.bytes {
+        return Ok(Some(Bytes::new()));
+    }
+
+    let from = extent.position.saturating_add(start.position);
+    if let Some(known) = start.checksums.iter().find(|slice| slice.range.start == start.position) {
+        let content =
+            repository.read_range(extent.pack, from..extent.position.saturating_add(known.range.end)).await?;
+        return Ok((crc32c(&content) == known.crc).then_some(content));
+    }
+    if extent.is_compacted || extent.bytes <= SLICE_BYTES {
+        return Ok(None);
+    }
+
+    let range = from..from.saturating_add(SLICE_BYTES).min(extent.range().end);
+    let content = repository.read_range(extent.pack, range).await?;
+    Ok(is_intact(&content, start.offset, extent).then_some(content))
+}
+
+/// Splits a verified extent from `position` on into the slices that a sequential reader asks for.
+fn slice_checksums(content: &Bytes, position: u64) -> Arc<[SliceChecksum]> {
+    let first = usize::try_from(position).unwrap_or(usize::MAX).min(content.len());
+    let mut ranges: Vec<Range<usize>> = Vec::new();
+    let mut end = first;
+    for batch in batches(&content.slice(first..)).map_while(Result::ok) {
+        let start = end;
+        end += batch.bytes.len();
+        match ranges.last_mut().filter(|last| (end - last.start) as u64 <= SLICE_BYTES) {
+            Some(last) => last.end = end,
+            None => ranges.push(start..end),
+        }
+    }
+
+    let checksum = |range: Range<usize>| SliceChecksum {
+        range: range.start as u64..range.end as u64,
+        crc: crc32c(&content.slice(range)),
+    };
+    ranges.into_iter().map(checksum).collect()
 }
 
 /// A part of an extent has no checksum of its own, and a batch's checksum omits its offset and epoch.

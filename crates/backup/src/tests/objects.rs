@@ -112,8 +112,40 @@ fn a_sequential_reader_downloads_a_large_extent_about_once() {
     let downloaded = *backup.store.range_bytes.lock();
     assert!(10 * downloaded <= 11 * plan.bytes(), "downloaded {downloaded} of {} bytes", plan.bytes());
     for hint in [None, Some(read(Offset::ZERO, None).next)] {
-        assert!(read(Offset(15), hint).batches == written[15..25].concat(), "wrong batches with {hint:?}");
+        assert!(
+            read(Offset(15), hint.clone()).batches == written[15..25].concat(),
+            "wrong batches with {hint:?}"
+        );
     }
+}
+
+#[test]
+fn a_sequential_reader_downloads_a_compacted_extent_at_most_twice_and_detects_damage() {
+    let mut backup = BackupFixture::new(1, settings());
+    (0..82).for_each(|_| backup.log().append(&"x".repeat(100_000)));
+    backup.log().compact(3..4);
+    backup.log().compact(81..82);
+    assert!((0..5).any(|_| backup.try_create_point().unwrap().problem.is_none()));
+    let written = Vec::from_iter(backup.log().batches.values().cloned()).concat();
+    let plan = backup.plan(NEWEST).unwrap();
+    let read = |offset, hint| block_on(plan.partitions[&key(0)].read(&backup.repository, offset, hint));
+
+    let mut slice = read(Offset::ZERO, None).unwrap();
+    let second = slice.next.clone();
+    let mut received = slice.batches.to_vec();
+    while slice.next.offset < Offset(82) {
+        slice = read(slice.next.offset, Some(slice.next)).unwrap();
+        received.extend_from_slice(&slice.batches);
+    }
+
+    assert!(received == written);
+    let downloaded = *backup.store.range_bytes.lock();
+    assert!(downloaded <= 2 * plan.bytes(), "downloaded {downloaded} of {} bytes", plan.bytes());
+
+    // The base offset of the second slice's first batch, which the batch's own checksum omits.
+    let pack = backup.repository.pack_key(plan.packs().pop_first().unwrap());
+    backup.store.flip(&pack, written.len() / 8 + 7);
+    assert_fails(read(second.offset, Some(second)), &[&pack, "fails its checksum"]);
 }
 
 #[test]

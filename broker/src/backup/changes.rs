@@ -123,7 +123,10 @@ fn create_topic(
 
     let brokers = image.cluster.brokers.values().filter(|broker| broker.accepts_partitions()).count();
     let replicas = topic.replicas.min(i16::try_from(brokers).unwrap_or(i16::MAX));
-    let created = controller.new_topic_records(name.into(), id, topic.partitions.len(), replicas);
+    // A limit never applies to existing topics, so it must not keep their cluster from being restored.
+    let applies_limits = state::get(image, CLUSTER, state::PLAN).as_ref() != Some(plan);
+    let created =
+        controller.new_topic_records(name.into(), id, topic.partitions.len(), replicas, applies_limits);
     let mut records =
         created.map_err(|cause| BackupError::Refused(format!("cannot create the topic {name}: {cause}")))?;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::TcpListener;
 
+use ottla_backup::protocol::TopicRestore;
 use ottla_broker::config::Config;
 use ottla_broker::node;
 use ottla_broker::storage::format::InitialQuorum;
@@ -193,5 +194,21 @@ async fn the_remote_records_of_a_tiered_topic_are_backed_up() {
     wait_until_restored(&mut client).await;
     assert_eq!(consume(&mut client, "t", 0).await, format!("0:{a} 1:{b} 2:{c}"));
     assert!(!has_topic(&node, ottla_tiering::metadata::TOPIC));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_limit_applies_to_the_restore_of_a_topic_but_not_of_a_cluster() {
+    let store = Store::new();
+    let (node, mut client) = start(&store.backup(&[])).await;
+    client.create_topic("t", 3, &[]).await;
+    append(&mut client, "t", &["a"]).await;
+    let source = destroy(node).await;
+
+    let (node, mut client) = start(&store.restore(&[("ottla.partition.limits", "t:2")])).await;
+    assert_eq!(consume(&mut client, "t", 0).await, "0:a");
+
+    let request = TopicRestore { source: Some(source), ..topic_restore_request("t-copy", None) };
+    assert_fails(restore_topic(&mut client, request).await, "limited to 2 partitions");
     node.stop().await;
 }

@@ -95,7 +95,8 @@ impl Controller {
     }
 
     /// Builds the records for a new topic with this ID and no configs, without writing them. They include
-    /// only as many partitions as one request may create.
+    /// only as many partitions as one request may create. `applies_limits` refers to
+    /// `ottla.partition.limits`.
     ///
     /// # Errors
     /// The error message that CreateTopics would return.
@@ -105,9 +106,10 @@ impl Controller {
         id: Uuid,
         partitions: usize,
         replication_factor: i16,
+        applies_limits: bool,
     ) -> Result<Vec<MetadataRecord>, Str> {
         let topic = CreatableTopic { name, replication_factor, ..Default::default() };
-        topics::topic_records(self.image(), &self.settings.config, topic, id, partitions)
+        topics::topic_records(self.image(), &self.settings.config, topic, id, partitions, applies_limits)
     }
 
     /// Whether this node is the active controller.

@@ -24,13 +24,21 @@ pub(crate) fn create_topics(
     request: &CreateTopicsRequest,
     context: &mut CreateTopicsContext<'_>,
 ) -> ControllerResult<CreateTopicsResponse> {
+    create_topics_within(PartitionLimits::new(image, context.config), image, request, context)
+}
+
+pub(super) fn create_topics_within(
+    mut limits: PartitionLimits<'_>,
+    image: &MetadataImage,
+    request: &CreateTopicsRequest,
+    context: &mut CreateTopicsContext<'_>,
+) -> ControllerResult<CreateTopicsResponse> {
     if partitions_in(request, context) > MAX_PARTITIONS {
         let response = error_response(request, &too_many_partitions());
         return ControllerResult { records: Vec::new(), response };
     }
 
     let names = NameValidator::new(image, request);
-    let mut limits = PartitionLimits::new(image, context.config);
     let mut records = Vec::new();
     let mut results = Vec::new();
     let mut seen = BTreeSet::new();

@@ -28,6 +28,11 @@ impl<'a> PartitionLimits<'a> {
         Self { image, limits: limits.collect() }
     }
 
+    /// Allows any number of partitions.
+    pub(super) fn none(image: &'a MetadataImage) -> Self {
+        Self { image, limits: Vec::new() }
+    }
+
     /// Checks that `count` more partitions of `topic` are within all limits that apply to it.
     pub(super) fn check(&mut self, topic: &str, count: usize) -> Result<(), ApiError> {
         for PrefixLimit { prefix, max, used } in

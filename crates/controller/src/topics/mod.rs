@@ -24,6 +24,7 @@ use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_wire::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use ottla_wire::{Str, Uuid};
 
+use self::limits::PartitionLimits;
 use crate::ApiError;
 
 /// The maximum number of partitions that one request may create, as in Kafka.
@@ -62,17 +63,18 @@ pub(crate) fn topic_records(
     mut topic: CreatableTopic,
     id: Uuid,
     partitions: usize,
+    applies_limits: bool,
 ) -> Result<Vec<MetadataRecord>, Str> {
-    limits::PartitionLimits::new(image, config)
-        .check(&topic.name, partitions)
-        .map_err(|error| error.message)?;
+    let mut limits =
+        if applies_limits { PartitionLimits::new(image, config) } else { PartitionLimits::none(image) };
+    limits.check(&topic.name, partitions).map_err(|error| error.message)?;
 
     topic.num_partitions = i32::try_from(partitions.min(MAX_PARTITIONS)).unwrap_or(i32::MAX);
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
     let mut context =
         CreateTopicsContext { config, generate_id: &mut || Ok(id), record_mutations: &mut |_| Ok(()) };
 
-    let decision = create_topics(image, &request, &mut context);
+    let decision = create::create_topics_within(limits, image, &request, &mut context);
     decision
         .response
         .topics

@@ -228,7 +228,7 @@ fn an_error_that_repeats_a_long_value_fits_into_the_response() {
 #[test]
 fn all_partitions_of_a_restored_topic_count_against_the_limit() {
     let config = Config::from_overrides(&[("ottla.partition.limits", "shop.:12000")]).expect("valid");
-    let restore = |count| topic_records(&cluster(&[1]), &config, topic("shop.a", 1, 1), uuid(1), count);
+    let restore = |count| topic_records(&cluster(&[1]), &config, topic("shop.a", 1, 1), uuid(1), count, true);
     assert_eq!(restore(12_000).map(|records| records.len()), Ok(1 + MAX_PARTITIONS));
     assert!(restore(12_001).expect_err("over the limit").contains("limited to 12000"));
 }

@@ -17,6 +17,7 @@ use crate::time;
 use crate::timeline::{ChainPosition, max_point_interval_ms};
 
 const CONCURRENT_READS: usize = 32;
+const REPLAY_ATTEMPTS: usize = 5;
 /// A restore falls back by at most this time, with a warning.
 const MAX_FALLBACK_MS: i64 = 60_000;
 
@@ -169,6 +170,23 @@ impl Repository {
         Ok(self.points_after(point.sequence).await?.items.is_empty())
     }
 
+    /// The garbage collection deletes catalogs first, so this explains any other object that it has deleted.
+    pub(crate) async fn has_expired(&self, point: PointId) -> Result<bool, BackupError> {
+        Ok(self.oldest_catalog().await?.is_some_and(|oldest| oldest > point))
+    }
+
+    /// Replaces an error about damage if the point has expired while its objects were read.
+    pub(crate) async fn unless_expired<T>(
+        &self,
+        point: PointId,
+        result: Result<T, BackupError>,
+    ) -> Result<T, BackupError> {
+        if matches!(result, Err(BackupError::Damaged(_))) && self.has_expired(point).await? {
+            return Err(expired_error(point));
+        }
+        result
+    }
+
     /// `None` if the point is missing or corrupt.
     pub(crate) async fn time_of(&self, sequence: u64) -> Result<Option<TimestampMs>, BackupError> {
         match self.read::<Point>(&self.point_key(sequence)).await {
@@ -264,7 +282,24 @@ impl Repository {
 
     /// The state at `position`. Its sequence number is 0 if that is before the restore window.
     async fn replay(&self, position: ChainPosition) -> Result<Catalog, BackupError> {
-        let base = self.catalog_before(&position).await?;
+        for _ in 0..REPLAY_ATTEMPTS {
+            let base = self.catalog_before(&position).await?;
+            match self.replay_from(base, &position).await {
+                // The garbage collection has overtaken the replay.
+                Err(BackupError::Damaged(_)) if self.has_expired(base.unwrap_or_default()).await? => {}
+                replayed => return replayed,
+            }
+        }
+        Err(BackupError::unavailable(
+            "restore points expire faster than they are loaded: raise the retention",
+        ))
+    }
+
+    async fn replay_from(
+        &self,
+        base: Option<PointId>,
+        position: &ChainPosition,
+    ) -> Result<Catalog, BackupError> {
         let mut catalog = match base {
             Some(id) => self.intact_catalog(id).await?,
             None => Catalog::default(),
@@ -308,6 +343,11 @@ impl Repository {
             }
         }
     }
+}
+
+pub(crate) fn expired_error(point: PointId) -> BackupError {
+    let time = time::format(point.time);
+    BackupError::Refused(format!("the restore point of {time} has just expired: choose a later time"))
 }
 
 fn lag_ms(point: PointId, target: TimestampMs) -> i64 {

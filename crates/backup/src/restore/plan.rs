@@ -16,7 +16,7 @@ use crate::catalog::{Catalog, PartitionKey, PointId, TopicEntry};
 use crate::codec::encode;
 use crate::error::BackupError;
 use crate::extent::PackId;
-use crate::history::SelectedRestorePoint;
+use crate::history::{SelectedRestorePoint, expired_error};
 use crate::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use crate::repository::Repository;
 use crate::state::LostRange;
@@ -171,6 +171,14 @@ impl Repository {
         catalog: &Catalog,
         options: RestoreOptions,
     ) -> Result<RestorePlan, BackupError> {
+        self.unless_expired(catalog.id(), self.build_cluster_plan(catalog, options).await).await
+    }
+
+    async fn build_cluster_plan(
+        &self,
+        catalog: &Catalog,
+        options: RestoreOptions,
+    ) -> Result<RestorePlan, BackupError> {
         check_size(catalog)?;
 
         let mut plan = RestorePlan {
@@ -209,9 +217,19 @@ impl Repository {
         id: Uuid,
         options: RestoreOptions,
     ) -> Result<TopicPlan, BackupError> {
+        let selected = self.choose_with_topic(&request.topic, request.point, options.now).await?;
+        let point = selected.catalog.id();
+        self.unless_expired(point, self.build_topic_plan(selected, request, id, options).await).await
+    }
+
+    async fn build_topic_plan(
+        &self,
+        SelectedRestorePoint { catalog, mut warnings }: SelectedRestorePoint,
+        request: &TopicRestore,
+        id: Uuid,
+        options: RestoreOptions,
+    ) -> Result<TopicPlan, BackupError> {
         let name = &request.topic;
-        let SelectedRestorePoint { catalog, mut warnings } =
-            self.choose_with_topic(name, request.point, options.now).await?;
         check_size(&catalog)?;
         let entry = catalog
             .topics
@@ -269,12 +287,9 @@ impl Repository {
     pub async fn store_plan(&self, nonce: u64, plan: &RestorePlan) -> Result<(), BackupError> {
         self.write(&self.plan_key(nonce), encode(plan)).await?;
 
-        if self.oldest_catalog().await?.is_some_and(|oldest| oldest > plan.point) {
+        if self.has_expired(plan.point).await? {
             self.delete_plan(nonce).await?;
-            let time = time::format(plan.point.time);
-            return Err(BackupError::Refused(format!(
-                "the restore point of {time} has just expired: choose a later time"
-            )));
+            return Err(expired_error(plan.point));
         }
         Ok(())
     }

@@ -35,8 +35,16 @@ pub struct VerifyOptions<'a> {
 /// It also checks that the packs that it does not read exist. Returns the bytes that it has read.
 ///
 /// # Errors
-/// The store failed, or the backup is damaged.
+/// The store failed, the backup is damaged, or the point has expired meanwhile.
 pub async fn verify(
+    repository: &Repository,
+    plan: &RestorePlan,
+    options: VerifyOptions<'_>,
+) -> Result<u64, BackupError> {
+    repository.unless_expired(plan.point, scan_plan(repository, plan, options).await).await
+}
+
+async fn scan_plan(
     repository: &Repository,
     plan: &RestorePlan,
     options: VerifyOptions<'_>,

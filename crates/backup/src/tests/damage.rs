@@ -119,3 +119,30 @@ fn damage_that_a_merge_finds_is_reported_and_repaired() {
     backup.create_point();
     assert_eq!(backup.restored_records(NEWEST), "1:k=new");
 }
+
+#[test]
+fn a_point_that_expires_while_it_is_loaded_is_not_called_damaged() {
+    for directory in ["/catalogs/", "/points/"] {
+        let mut backup = BackupFixture::new(1, settings());
+        let [first, second, ..] = ["a", "b", "c", "d"].map(|value| backup.append_and_create_point(value));
+        let repository = &backup.repository;
+        let expired = vec![repository.catalog_key(first), repository.point_key(1), repository.point_key(2)];
+        *backup.store.deleted_before_read.lock() = Some((directory, expired));
+
+        assert_fails(backup.plan(at(second)), &["is outside the backup"]);
+    }
+}
+
+#[test]
+fn the_packs_of_a_point_that_has_expired_since_it_was_loaded_are_not_called_missing() {
+    let mut backup = BackupFixture::new(1, settings());
+    backup.append_and_create_point("a");
+    let catalog = backup.newest_catalog();
+    let plan = backup.plan(NEWEST).unwrap();
+    backup.log().start = Offset(1);
+    backup.create_points(20);
+
+    assert_fails(block_on(backup.repository.plan_cluster(&catalog, RESTORE_OPTIONS)), &["has just expired"]);
+    let options = VerifyOptions { max_bytes: u64::MAX, progress: &|_, _| () };
+    assert_fails(block_on(verify(&backup.repository, &plan, options)), &["has just expired"]);
+}

@@ -19,6 +19,8 @@ pub struct TestStore {
     pub denied: Mutex<Option<&'static str>>,
     /// A key that is listed, although its object is deleted.
     pub stale_listing: Mutex<Option<String>>,
+    /// The keys to delete just before the next read of a key with this text.
+    pub deleted_before_read: Mutex<Option<(&'static str, Vec<String>)>>,
     pub upload_budget_bytes: Mutex<Option<usize>>,
     pub concurrent_writes: Mutex<Option<usize>>,
     /// The write of a pack fails after this many have succeeded, once.
@@ -106,6 +108,9 @@ impl Store for TestStore {
     }
 
     fn get<'a>(&'a self, key: &'a str, max_bytes: usize) -> StoreFuture<'a, Bytes> {
+        if let Some((_, keys)) = self.deleted_before_read.lock().take_if(|(text, _)| key.contains(*text)) {
+            keys.iter().for_each(|key| self.remove(key));
+        }
         self.memory.get(key, max_bytes)
     }
 

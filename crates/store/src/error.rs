@@ -4,6 +4,8 @@ use crate::{StoreError, StoreErrorKind};
 
 /// Precedes the HTTP status in a message.
 pub(crate) const RESPONDED: &str = "the server responded with";
+/// Precedes the origin in a message about a failed connection.
+pub(crate) const NO_RESPONSE: &str = "no response from";
 /// Precedes the proxy's URL in a message.
 pub(crate) const PROXY_FAILED: &str = "failed to connect through the proxy";
 

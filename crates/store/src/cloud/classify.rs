@@ -6,7 +6,7 @@ use hyper::{HeaderMap, StatusCode};
 use object_store::RetryError;
 
 use super::error_detail::{SentSecrets, between, server_message};
-use crate::error::{RESPONDED, failure, unavailable};
+use crate::error::{NO_RESPONSE, RESPONDED, failure, unavailable};
 use crate::{StoreError, StoreErrorKind};
 
 pub(super) fn response(
@@ -38,6 +38,18 @@ pub(super) fn demands_checksum(error: &StoreError) -> bool {
     let message = error.message.to_ascii_lowercase();
     message.starts_with(&format!("{RESPONDED} 400"))
         && ["content-md5", "object lock"].into_iter().any(|words| message.contains(words))
+}
+
+/// Whether a token service has failed only for now, as opposed to rejecting the identity.
+pub(super) fn is_outage(error: &StoreError) -> bool {
+    let message = &error.message;
+    // STS reports these two with status 400.
+    let has_transient_code =
+        ["(Throttling)", "(IDPCommunicationError)"].iter().any(|code| message.contains(code));
+    error.kind == StoreErrorKind::Throttled
+        || has_transient_code
+        || message.starts_with(NO_RESPONSE)
+        || ["5", "408"].iter().any(|status| message.starts_with(&format!("{RESPONDED} {status}")))
 }
 
 pub(super) fn transport(error: &(dyn Error + 'static)) -> StoreError {

@@ -5,17 +5,21 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use object_store::CredentialProvider;
 
 use super::classify;
+use super::last_token::bridge_outages;
 use crate::config::Secret;
-use crate::error::denied;
+use crate::error::{denied, unavailable};
 use crate::limits::blocking;
 use crate::{StoreConfigError, StoreError};
 
 const MAX_FILE_BYTES: u64 = 4 << 20;
+/// `object_store` stops using a token this long before it expires.
+const LIBRARY_REFRESH_MARGIN: Duration = Duration::from_secs(300);
 
 pub(super) type Provider<C> = Arc<dyn CredentialProvider<Credential = C>>;
 
@@ -28,11 +32,14 @@ where
     Arc::new(Loader { state: Arc::new(state), load })
 }
 
-/// Wraps a provider of the library, so that its failures are not mistaken for those of the store.
-pub(super) fn delegate<C: 'static>(inner: &Provider<C>) -> Provider<C> {
-    provider(Arc::clone(inner), |inner| async move {
-        inner.get_credential().await.map_err(classify::object_store_error)
-    })
+/// Wraps a token provider of the library, so that its failures are not mistaken for those of the store.
+pub(super) fn delegate<C: Send + Sync + 'static>(inner: &Provider<C>) -> Provider<C> {
+    let inner = Arc::clone(inner);
+    let load = move || {
+        let inner = Arc::clone(&inner);
+        async move { inner.get_credential().await.map_err(classify::object_store_error) }
+    };
+    bridge_outages(LIBRARY_REFRESH_MARGIN, load)
 }
 
 /// A provider that always fails, for a workload identity that the platform did not inject. It lets the broker
@@ -61,9 +68,10 @@ where
     type Credential = C;
 
     async fn get_credential(&self) -> object_store::Result<Arc<C>> {
-        (self.load)(Arc::clone(&self.state)).await.map_err(|error| object_store::Error::Generic {
-            store: "credentials",
-            source: Box::new(denied(format!("failed to get credentials: {error}"))),
+        (self.load)(Arc::clone(&self.state)).await.map_err(|error| {
+            let message = format!("failed to get credentials: {error}");
+            let error = if classify::is_outage(&error) { unavailable(message) } else { denied(message) };
+            object_store::Error::Generic { store: "credentials", source: Box::new(error) }
         })
     }
 }

@@ -10,6 +10,7 @@ use tokio::sync::Mutex;
 
 use super::credentials::{Provider, provider, read, single_line};
 use super::http::Connector;
+use super::last_token::bridge_outages;
 use super::{classify, retry};
 use crate::config::gcs::{GcsCredentials, JSON};
 use crate::config::{CloudConfig, Secret, client_build_error, invalid};
@@ -57,10 +58,8 @@ pub(super) fn client(
         }
         GcsCredentials::Identity(server) => {
             let http = http.for_origin(&server)?;
-            provider(
-                TokenServer { url: server + TOKEN_PATH, http, token: Mutex::default() },
-                TokenServer::load,
-            )
+            let server = Arc::new(TokenServer { url: server + TOKEN_PATH, http, token: Mutex::default() });
+            bridge_outages(REFRESH_MARGIN, move || Arc::clone(&server).load())
         }
     };
 

@@ -25,7 +25,7 @@ use super::error_detail::SentSecrets;
 use super::{classify, tls};
 use crate::config::proxy::ProxyConfig;
 use crate::config::{CloudConfig, client_build_error};
-use crate::error::unavailable;
+use crate::error::{NO_RESPONSE, unavailable};
 use crate::extent::ReadRange;
 use crate::{StoreConfigError, StoreError};
 
@@ -77,9 +77,11 @@ impl Connector {
         let streamed = request.extensions_mut().remove::<StreamedRead>();
         let secrets = SentSecrets::of(request.uri(), request.headers());
 
-        let response = self.client.request(request.map(TrackedBody::new)).await.map_err(|error| {
-            unavailable(format!("no response from {}: {}", self.origin, classify::transport(&error)))
-        })?;
+        let response = self
+            .client
+            .request(request.map(TrackedBody::new))
+            .await
+            .map_err(|error| self.no_response(&error))?;
         let (head, body) = response.into_parts();
         if !head.status.is_success() {
             let body = Limited::new(body, MAX_ERROR_BYTES).collect().await.unwrap_or_default().to_bytes();
@@ -95,9 +97,13 @@ impl Connector {
             HttpResponseBody::new(body.map_err(|error| http_error(classify::transport(&error))))
         } else {
             let body = Limited::new(body, MAX_BUFFERED_BODY_BYTES).collect().await;
-            body.map_err(|error| classify::transport(&*error))?.to_bytes().into()
+            body.map_err(|error| self.no_response(&*error))?.to_bytes().into()
         };
         Ok(HttpResponse::from_parts(head, body))
+    }
+
+    fn no_response(&self, cause: &(dyn std::error::Error + 'static)) -> StoreError {
+        unavailable(format!("{NO_RESPONSE} {}: {}", self.origin, classify::transport(cause)))
     }
 }
 

@@ -12,6 +12,7 @@ mod dialer;
 mod error_detail;
 mod gcs;
 mod http;
+mod last_token;
 mod progress;
 mod retry;
 mod s3;

@@ -1,4 +1,4 @@
-use super::mock::{Mock, Reply, Request, form};
+use super::mock::{Delivery, Mock, Reply, Request, form};
 use super::*;
 use crate::config::identity::WorkloadIdentity;
 
@@ -98,4 +98,30 @@ async fn a_store_opens_without_its_injected_identity() {
         assert_fails(store.get("key", 10).await, StoreErrorKind::AccessDenied, "failed to get credentials");
     }
     assert!(bucket.requests().is_empty());
+}
+
+#[tokio::test]
+async fn an_outage_of_the_token_service_is_not_denied_access() {
+    use StoreErrorKind::{AccessDenied, Unavailable};
+
+    let azure = "storage.workload.identity.client.id=client\nstorage.workload.identity.tenant.id=tenant";
+    let token = tempfile::NamedTempFile::new().unwrap();
+    let token_file = format!("storage.workload.identity.token.file={}", token.path().display());
+    let bucket = Mock::start(|_| Reply::new(200, DATA)).await;
+
+    for (status, code, delivery, kind) in [
+        (503, "ServiceUnavailable", Delivery::Complete, Unavailable),
+        (429, "TooManyRequests", Delivery::Complete, Unavailable),
+        (400, "Throttling", Delivery::Complete, Unavailable),
+        (200, "", Delivery::HalfThenClose, Unavailable),
+        (400, "InvalidIdentityToken", Delivery::Complete, AccessDenied),
+        (403, "AccessDenied", Delivery::Complete, AccessDenied),
+    ] {
+        let issuer = Mock::start(move |_| Reply::error(status, code).delivered(delivery)).await;
+        let endpoint = format!("storage.workload.identity.endpoint.url={}", issuer.url);
+        for (cloud, ids) in [(S3, "storage.workload.identity.role.arn=arn:role"), (GCS, ""), (AZURE, azure)] {
+            let store = bucket.store(&[cloud, ids, "storage.workload.identity=true", &endpoint, &token_file]);
+            assert_fails(store.get("key", 10).await, kind, "failed to get credentials");
+        }
+    }
 }

@@ -2,10 +2,12 @@
 //! objects (`PackId`). The input gets a valid checksum, so that it reaches the decoders.
 #![no_main]
 
+use std::collections::BTreeMap;
+
 use libfuzzer_sys::fuzz_target;
 use ottla_backup::protocol::{BackupRequest, BackupStatus, RestoreDetails, StatusDetails, TopicRestored};
 use ottla_backup::restore::{RestorePlan, replay_share_state};
-use ottla_backup::{Catalog, PackId, Point, decode, encode};
+use ottla_backup::{Catalog, DamageRecord, PackId, Point, decode, encode};
 use ottla_wire::Uuid;
 use ottla_wire::batch::{BatchBuilder, Record, crc32c};
 
@@ -33,6 +35,8 @@ fuzz_target!(|data: &[u8]| {
     drop(decode::<StatusDetails>("input", &framed));
     drop(decode::<TopicRestored>("input", &framed));
     drop(decode::<RestoreDetails>("input", &framed));
+    drop(decode::<DamageRecord>("input", &framed));
+    drop(decode::<BTreeMap<usize, String>>("input", &framed));
     drop(decode::<PackId>("input", &framed));
     drop(decode("input", &framed).map(|plan: RestorePlan| plan.bytes()));
 

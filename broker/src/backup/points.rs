@@ -88,6 +88,7 @@ impl<'a> RestorePointCreator<'a> {
         let mut status = self.service.coordinator_status.lock();
         status.restore_window = self.coordinator.restore_window();
         status.index_bytes = self.coordinator.index_bytes();
+        status.damaged_objects = self.coordinator.damaged_objects();
         status.other_problems = self.coordinator.problems();
         status
             .other_problems

@@ -153,6 +153,11 @@ impl BackupService {
         }
     }
 
+    /// How many missing or corrupt objects this broker has found since it became the backup coordinator.
+    pub fn damaged_objects(&self) -> u64 {
+        self.coordinator_status.lock().damaged_objects
+    }
+
     pub(super) fn image(&self) -> Arc<MetadataImage> {
         Arc::clone(&self.images.borrow())
     }

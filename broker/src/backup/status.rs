@@ -21,6 +21,7 @@ pub(super) struct CoordinatorStatus {
     /// The times of the oldest and the newest restore point.
     pub(super) restore_window: Option<(TimestampMs, TimestampMs)>,
     pub(super) index_bytes: u64,
+    pub(super) damaged_objects: u64,
     /// Why the last attempt produced no complete restore point.
     pub(super) problem: Option<BackupError>,
     pub(super) gc_problem: Option<BackupError>,

@@ -104,6 +104,11 @@ async fn the_backed_up_cluster_uploads_a_missing_pack_again() {
         .await
         .unwrap();
     assert_eq!(consume(&mut client, "copy", 0).await, "0:missing");
+
+    // Neither the repair nor a restart hides that earlier points are damaged.
+    let (node, mut client) = start_in(node.stop().await, &store.backup(&[])).await;
+    next_restore_point(&mut client).await;
+    assert!(status(&mut client).await.details.problems[&ProblemKind::PointsDamaged].contains("/packs/"));
     node.stop().await;
 }
 

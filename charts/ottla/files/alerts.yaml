@@ -68,7 +68,7 @@ groups:
           summary: >-
             The backup of KafkaCluster {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.ottla_cluster }} needs attention
           description: >-
-            Expired objects are not deleted, a clock is wrong, or the brokers need more memory. Fix the cause that the condition BackupHealthy names.
+            Restore points are damaged, expired objects are not deleted, a clock is wrong, or the brokers need more memory. Fix the cause that the condition BackupHealthy names.
           runbook_url: docs/operations/alerts.md#ottlabackupunhealthy
       - alert: OttlaRestoreDrillFailed
         expr: max by (cluster, namespace, exported_namespace, ottla_cluster) (ottla_operator_condition{condition="DrillSucceeded"}) == 0

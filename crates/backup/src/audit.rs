@@ -86,14 +86,23 @@ impl Audit {
         }
         missing_packs.sort_unstable();
         missing_packs.dedup();
+        if !missing_packs.is_empty() && self.has_expired(self.point_sequences.end).await? {
+            missing_packs.clear();
+        }
 
         if checked < self.packs.len() || checked > self.max_pages * PAGE_KEYS {
             let cursor = self.packs.get(checked.saturating_sub(1)).copied();
             return Ok(AuditReport { missing_packs, verified, has_missing_point: false, cursor });
         }
 
-        let has_missing_point = self.has_missing_point().await?;
+        let has_missing_point =
+            self.has_missing_point().await? && !self.has_expired(self.point_sequences.start).await?;
         Ok(AuditReport { missing_packs, verified, has_missing_point, cursor: None })
+    }
+
+    /// Whether a garbage collection has overtaken this audit. The objects that it has deleted are no damage.
+    async fn has_expired(&self, sequence: u64) -> Result<bool, BackupError> {
+        Ok(self.repository.oldest_catalog().await?.is_some_and(|oldest| oldest.sequence > sequence))
     }
 
     async fn has_missing_point(&self) -> Result<bool, BackupError> {

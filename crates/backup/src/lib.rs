@@ -14,6 +14,7 @@ pub mod audit;
 mod catalog;
 mod codec;
 pub mod coordinator;
+mod damage_record;
 mod error;
 mod extent;
 pub mod garbage;
@@ -34,6 +35,7 @@ mod tests;
 
 pub use catalog::{Catalog, DeletedTopic, PartitionBackup, PartitionKey, Point, PointId};
 pub use codec::{decode, encode};
+pub use damage_record::DamageRecord;
 pub use error::{BackupError, RESTORE_FAILURE_PREFIX};
 pub use extent::{Extent, PackId};
 pub use history::{RestorePointSelector, SelectedRestorePoint};

@@ -5,14 +5,14 @@
 //! *pack* is a backup object with record batches. A *retention hold* suspends retention for a restored topic.
 //!
 //! A released message never changes. A response's `details` travel in a second tagged field, which earlier
-//! releases neither send nor read.
+//! releases neither send nor read. A third has a status's problems by code. Readers skip unknown codes.
 
 use std::collections::BTreeMap;
 
 use ottla_log::{LeaderEpoch, Offset, TimestampMs};
 use ottla_wire::RawTaggedField;
 use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
-use ottla_wire::private_tags::{BACKUP_DETAILS, BACKUP_MESSAGE};
+use ottla_wire::private_tags::{BACKUP_DETAILS, BACKUP_MESSAGE, BACKUP_PROBLEMS};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -70,12 +70,15 @@ macro_rules! requests {
 
                 $(
                     fn respond(result: &Result<Self::Response, BackupError>) -> DescribeClusterResponse {
-                        with_details(encode_response(result), result.as_ref().ok().map(|it| &it.$details))
+                        let mut response = encode_response(result);
+                        let details = result.iter().flat_map(|it| it.$details.to_fields());
+                        response.unknown_tagged_fields.extend(details);
+                        response
                     }
 
                     fn result_of(response: &DescribeClusterResponse) -> Result<Self::Response, BackupError> {
                         let mut result: Self::Response = decode_response(response)?;
-                        result.$details = details_of(response)?;
+                        result.$details = ResponseDetails::from_fields(&response.unknown_tagged_fields)?;
                         Ok(result)
                     }
                 )?
@@ -338,7 +341,7 @@ pub struct StatusDetails {
     pub point_age_ms: u64,
     /// Coordinator only: the approximate memory usage of the index.
     pub index_bytes: u64,
-    /// Coordinator only: the current problems and their messages.
+    /// The current problems and their messages. Only the coordinator knows those of the backup itself.
     pub problems: BTreeMap<ProblemKind, String>,
     /// The records that restores have left out.
     pub lost: Vec<LostRange>,
@@ -363,6 +366,53 @@ pub enum ProblemKind {
     LowMemory,
     /// The search for missing packs keeps failing.
     AuditFailing,
+    /// Restore points that have not expired lack objects, even if the newest point is intact.
+    PointsDamaged,
+}
+
+impl ProblemKind {
+    /// The kinds that travel in the third tagged field. A kind's position is its code.
+    const BY_CODE: &[Self] = &[Self::PointsDamaged];
+}
+
+/// The part of a response that travels in further tagged fields.
+trait ResponseDetails: Sized {
+    fn to_fields(&self) -> Vec<RawTaggedField>;
+    fn from_fields(fields: &[RawTaggedField]) -> Result<Self, BackupError>;
+}
+
+impl ResponseDetails for RestoreDetails {
+    fn to_fields(&self) -> Vec<RawTaggedField> {
+        vec![RawTaggedField { tag: BACKUP_DETAILS, data: encode(self) }]
+    }
+
+    fn from_fields(fields: &[RawTaggedField]) -> Result<Self, BackupError> {
+        decode_optional(fields, BACKUP_DETAILS)
+    }
+}
+
+impl ResponseDetails for StatusDetails {
+    fn to_fields(&self) -> Vec<RawTaggedField> {
+        let mut details = self.clone();
+        let mut by_code = BTreeMap::<usize, String>::new();
+        for (code, kind) in ProblemKind::BY_CODE.iter().enumerate() {
+            by_code.extend(details.problems.remove(kind).map(|message| (code, message)));
+        }
+
+        let mut fields = vec![RawTaggedField { tag: BACKUP_DETAILS, data: encode(&details) }];
+        if !by_code.is_empty() {
+            fields.push(RawTaggedField { tag: BACKUP_PROBLEMS, data: encode(&by_code) });
+        }
+        fields
+    }
+
+    fn from_fields(fields: &[RawTaggedField]) -> Result<Self, BackupError> {
+        let mut details: Self = decode_optional(fields, BACKUP_DETAILS)?;
+        for (code, message) in decode_optional::<BTreeMap<usize, String>>(fields, BACKUP_PROBLEMS)? {
+            details.problems.extend(ProblemKind::BY_CODE.get(code).map(|kind| (*kind, message)));
+        }
+        Ok(details)
+    }
 }
 
 impl SampleScope {
@@ -412,18 +462,11 @@ fn decode_response<T: DeserializeOwned>(response: &DescribeClusterResponse) -> R
     decode_message(field(&response.unknown_tagged_fields, BACKUP_MESSAGE).unwrap_or_default())?
 }
 
-fn with_details<T: Serialize>(
-    mut response: DescribeClusterResponse,
-    details: Option<&T>,
-) -> DescribeClusterResponse {
-    response
-        .unknown_tagged_fields
-        .extend(details.map(|details| RawTaggedField { tag: BACKUP_DETAILS, data: encode(details) }));
-    response
-}
-
-fn details_of<T: DeserializeOwned + Default>(response: &DescribeClusterResponse) -> Result<T, BackupError> {
-    field(&response.unknown_tagged_fields, BACKUP_DETAILS).map_or_else(|| Ok(T::default()), decode_message)
+fn decode_optional<T: DeserializeOwned + Default>(
+    fields: &[RawTaggedField],
+    tag: u32,
+) -> Result<T, BackupError> {
+    field(fields, tag).map_or_else(|| Ok(T::default()), decode_message)
 }
 
 fn field(fields: &[RawTaggedField], tag: u32) -> Option<&[u8]> {

@@ -19,3 +19,6 @@ pub const BACKUP_MESSAGE: u32 = 20_311;
 
 /// In a DescribeCluster response: optional details of a backup response.
 pub const BACKUP_DETAILS: u32 = 20_312;
+
+/// In a DescribeCluster response: the problems in a backup status that release 0.2.0 cannot decode.
+pub const BACKUP_PROBLEMS: u32 = 20_313;

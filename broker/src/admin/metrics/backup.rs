@@ -10,6 +10,7 @@ use ottla_log::TimestampMs;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::backup::BackupService;
@@ -58,7 +59,11 @@ impl Collector for BackupCollector {
                 MetricType::Gauge,
             )?)?;
         }
-        Ok(())
+
+        let help = "Missing or corrupt backup objects that this broker has found as the backup coordinator";
+        let counter =
+            encoder.encode_descriptor("ottla_backup_damaged_objects", help, None, MetricType::Counter)?;
+        ConstCounter::new(service.damaged_objects()).encode(counter)
     }
 }
 
@@ -78,8 +83,8 @@ fn health_gauges(details: &StatusDetails) -> [(&'static str, &'static str, u64);
         ),
         (
             "ottla_backup_packs_missing",
-            "1 until the records of missing packs are uploaded again",
-            has(ProblemKind::MissingPacks),
+            "1 from the loss of a backup object until the damaged restore points have expired",
+            has(ProblemKind::MissingPacks).max(has(ProblemKind::PointsDamaged)),
         ),
         (
             "ottla_backup_clock_wrong",
@@ -123,11 +128,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failing_audit_has_a_gauge() {
-        let problems = [(ProblemKind::AuditFailing, String::new())].into();
-        let gauges = health_gauges(&StatusDetails { problems, ..StatusDetails::default() });
+    fn a_problem_raises_only_its_own_gauge() {
+        for (kind, name) in [
+            (ProblemKind::AuditFailing, "ottla_backup_audit_failing"),
+            (ProblemKind::PointsDamaged, "ottla_backup_packs_missing"),
+        ] {
+            let problems = [(kind, String::new())].into();
+            let gauges = health_gauges(&StatusDetails { problems, ..StatusDetails::default() });
 
-        let raised: Vec<_> = gauges.iter().filter(|gauge| gauge.2 == 1).map(|gauge| gauge.0).collect();
-        assert_eq!(raised, ["ottla_backup_audit_failing"]);
+            let raised: Vec<_> = gauges.iter().filter(|gauge| gauge.2 == 1).map(|gauge| gauge.0).collect();
+            assert_eq!(raised, [name]);
+        }
     }
 }

@@ -361,6 +361,12 @@ pub(super) const REASONS: &[Reason] = &[
     // `BackupCurrent` is `False`: the cluster hibernated without a last restore point. The message has the
     // cause.
     Reason::new("LastPointFailed", "Resume the cluster, fix the cause, and hibernate again."),
+    // `BackupHealthy` is `False`: the store has lost objects that earlier restore points need.
+    Reason::new(
+        "PointsDamaged",
+        "Remove the rule or job that deletes objects, and restore only from the time in the message on. \
+         The reason clears when the earlier points have expired.",
+    ),
     // `BackupHealthy` is `False`: expired objects are not deleted.
     Reason::new(
         "CollectionFailing",

@@ -40,7 +40,9 @@ pub(super) struct Chain {
     pub(super) is_outdated: bool,
     /// The corruption that kept the newest points from being applied. Cleared by
     /// [`Self::skip_corrupt_points`].
-    corruption: Option<BackupError>,
+    pub(super) corruption: Option<BackupError>,
+    /// The store has no point, although this cluster has published some there.
+    pub(super) has_lost_all_points: bool,
     /// Replaying the stored points does not yield `catalog`, so it must be stored before the next point.
     pub(super) needs_catalog: bool,
 }
@@ -61,6 +63,7 @@ impl Chain {
             catalog,
             needs_catalog: corruption.is_some(),
             corruption,
+            has_lost_all_points: false,
             unpublished: None,
             oldest_catalog: repository.oldest_catalog().await?,
             last_catalog,
@@ -157,6 +160,9 @@ impl Chain {
         }
         self.check_unchanged(repository, head).await?;
         repository.register(state::get(&image, CLUSTER, state::PLAN).map(|plan: PlanId| plan.source)).await?;
+
+        self.has_lost_all_points |=
+            head == 0 && writers.iter().any(|(_, first)| first.parse().is_ok_and(|first: u64| first > 1));
 
         // A writer that has lost one conditional write never writes again, so its nonce can be removed.
         let is_replaced = |(nonce, first): &(&str, &str)| {

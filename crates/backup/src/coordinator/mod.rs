@@ -6,6 +6,7 @@
 //! missing objects.
 
 mod chain;
+mod damage;
 mod draft;
 mod environment;
 mod planning;
@@ -17,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_log::TimestampMs;
 
 use self::chain::Chain;
+use self::damage::DamageTracker;
 use self::draft::PointDraft;
 pub use self::environment::{BackupCluster, BackupFuture, BackupSettings, call_each, for_all};
 use self::planning::{PendingFullUpload, find_sparse_packs};
@@ -62,6 +64,7 @@ pub struct BackupCoordinator {
     verified_extents: BTreeSet<(PackId, u64)>,
     /// The store has lost a point since the last catalog.
     has_missing_point: bool,
+    damage: DamageTracker,
     has_started_gc: bool,
 }
 
@@ -94,6 +97,7 @@ impl BackupCoordinator {
             lost_ranges: Vec::new(),
             verified_extents: BTreeSet::new(),
             has_missing_point: false,
+            damage: DamageTracker::default(),
             has_started_gc: false,
         }
     }
@@ -108,6 +112,11 @@ impl BackupCoordinator {
         self.index_bytes
     }
 
+    /// How many missing or corrupt objects this coordinator has found.
+    pub fn damaged_objects(&self) -> u64 {
+        self.damage.objects
+    }
+
     /// The backup's problems, excluding the result of the last attempt to create a point.
     pub fn problems(&self) -> BTreeMap<ProblemKind, String> {
         let missing = self.missing_packs.first().map(|first| {
@@ -120,6 +129,7 @@ impl BackupCoordinator {
         });
         let problems = [
             (ProblemKind::MissingPacks, missing),
+            (ProblemKind::PointsDamaged, self.damage.problem()),
             (ProblemKind::WrongClock, self.probes.clock_problem()),
             (ProblemKind::LowMemory, self.probes.memory_problem(self.index_bytes)),
         ];
@@ -160,9 +170,21 @@ impl BackupCoordinator {
     /// Schedules the objects that an audit found missing for re-upload with the next points.
     pub fn repair(&mut self, report: AuditReport) {
         self.audit_cursor = report.cursor.unwrap_or_default();
-        self.has_missing_point |= report.has_missing_point;
-        self.missing_packs.extend(report.missing_packs);
+        if report.ends_pass() {
+            self.damage.end_audit_pass();
+        }
         self.verified_extents.extend(report.verified);
+
+        if report.has_missing_point && !std::mem::replace(&mut self.has_missing_point, true) {
+            self.damage.found(1, format!("an object in {} is missing", self.repository.key("points/")));
+        }
+
+        let mut new_packs = report.missing_packs;
+        new_packs.retain(|pack| self.missing_packs.insert(*pack));
+        if let Some(first) = new_packs.first() {
+            let cause = format!("{} is missing or corrupt", self.repository.pack_key(*first));
+            self.damage.found(new_packs.len(), cause);
+        }
     }
 
     /// Creates and publishes the next restore point. The future may be canceled.
@@ -175,11 +197,7 @@ impl BackupCoordinator {
     ) -> Result<PublishedPoint, BackupError> {
         let mut chain = match self.chain.take().filter(|chain| !chain.is_outdated) {
             Some(chain) => chain,
-            None => {
-                // Another coordinator may have deleted the packs of the pending uploads.
-                self.full_uploads.clear();
-                Chain::load(&self.repository, &self.settings).await?
-            }
+            None => self.load_chain().await?,
         };
 
         let result = self.append_point(&mut chain, cluster).await;
@@ -187,10 +205,27 @@ impl BackupCoordinator {
             let oldest = chain.catalog.first_complete.max(chain.oldest_catalog);
             self.restore_window =
                 oldest.zip(chain.catalog.last_complete).map(|(first, last)| (first.time, last.time));
+            self.damage.expire(chain.oldest_catalog);
         }
 
         self.chain = Some(chain);
         result
+    }
+
+    async fn load_chain(&mut self) -> Result<Chain, BackupError> {
+        // Another coordinator may have deleted the packs of the pending uploads.
+        self.full_uploads.clear();
+        let mut chain = Chain::load(&self.repository, &self.settings).await?;
+
+        if chain.catalog.id().sequence == 0 {
+            chain.has_lost_all_points = self.restore_window.is_some();
+        } else {
+            self.damage.load(&self.repository).await?;
+        }
+        if let Some(BackupError::Damaged(cause)) = &chain.corruption {
+            self.damage.found(usize::from(!self.damage.is_under_repair()), cause.clone());
+        }
+        Ok(chain)
     }
 
     async fn append_point(
@@ -199,6 +234,7 @@ impl BackupCoordinator {
         cluster: &dyn BackupCluster,
     ) -> Result<PublishedPoint, BackupError> {
         chain.skip_corrupt_points(cluster, &self.repository, &self.settings).await?;
+        self.damage.save(&self.repository).await?;
         chain.publish(&self.repository).await?;
         // The restore window starts at the first catalog.
         if chain.needs_catalog || (chain.last_catalog.is_none() && chain.catalog.id().sequence > 0) {
@@ -216,12 +252,36 @@ impl BackupCoordinator {
         }
 
         let garbage_collection = self.maintain(chain, point_bytes).await?;
+        self.track_damage(chain).await;
         Ok(PublishedPoint {
             id: point.header.id,
             problem: point.header.problem,
             has_backlog,
             garbage_collection,
         })
+    }
+
+    /// Updates the damage record for the point that was just published.
+    async fn track_damage(&mut self, chain: &mut Chain) {
+        let found_by_upload = self.full_uploads.values().find_map(|upload| match &upload.repairs {
+            Some(BackupError::Damaged(cause)) => Some(cause.clone()),
+            _ => None,
+        });
+
+        if std::mem::take(&mut chain.has_lost_all_points) {
+            let cause = format!(
+                "{} has lost all earlier points, or the brokers that wrote them saw another store there",
+                self.repository.location.name
+            );
+            self.damage.found(1, cause);
+        } else if let Some(cause) = found_by_upload.filter(|_| !self.damage.is_under_repair()) {
+            self.damage.found(1, cause);
+        } else if chain.catalog.problem().is_none() && self.missing_packs.is_empty() {
+            self.damage.end_repair(chain.catalog.id());
+        }
+
+        // The next point repeats a write that fails, and reports its error.
+        drop(self.damage.save(&self.repository).await);
     }
 
     /// Samples all partitions' offsets and requests the uploads. Also returns whether a backlog remains.

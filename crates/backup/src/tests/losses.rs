@@ -43,12 +43,12 @@ fn lost(start: i64, end: i64) -> LostRange {
     LostRange { topic: "t".into(), partition: 0, offsets: Offset(start)..Offset(end) }
 }
 
-fn remove_pack(backup: &BackupFixture, extent: usize) {
+pub(super) fn remove_pack(backup: &BackupFixture, extent: usize) {
     backup.store.remove(&backup.repository.pack_key(backup.newest_catalog().packs().nth(extent).unwrap()));
 }
 
 /// Runs a full audit pass, and returns its number of steps.
-fn audit_pass(backup: &mut BackupFixture) -> usize {
+pub(super) fn audit_pass(backup: &mut BackupFixture) -> usize {
     let mut steps = 0;
     loop {
         let report = block_on(backup.coordinator.next_audit().unwrap().run()).unwrap();
@@ -210,7 +210,7 @@ fn the_audit_finds_a_pack_on_any_page_and_only_that_is_uploaded_again() {
     let repaired = backup.create_point().sequence;
 
     assert_eq!(backup.newest_catalog().packs().filter(|pack| pack.sequence == repaired).count(), 1);
-    assert!(backup.coordinator.problems().is_empty());
+    assert_eq!(backup.problem_kinds(), [ProblemKind::PointsDamaged]);
     check(&backup).unwrap();
 }
 
@@ -354,7 +354,7 @@ fn a_corrupt_extent_skipped_by_a_restore_is_removed_from_the_backup() {
     assert_eq!(backup.restored_records(NEWEST), "1:b");
 
     audit_pass(&mut backup);
-    assert!(backup.coordinator.problems().is_empty());
+    assert_eq!(backup.problem_kinds(), [ProblemKind::PointsDamaged]);
 }
 
 #[test]

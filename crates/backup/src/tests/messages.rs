@@ -254,3 +254,28 @@ fn name_request_encoding_is_stable() {
     let earlier = EarlierBackup { cluster_id: "b".to_owned(), is_named: true };
     assert_response::<SetBackupNameRequest>(Ok(vec![earlier]), "00 01 01 62 01");
 }
+
+#[test]
+fn later_problems_are_sent_by_code_and_unknown_codes_are_skipped() {
+    let problems = [(ProblemKind::PointsDamaged, "a".to_owned())].into();
+    let status =
+        Ok(BackupStatus { details: StatusDetails { problems, ..Default::default() }, ..Default::default() });
+    let mut response = StatusRequest::respond(&status);
+
+    let healthy = StatusRequest::respond(&Ok(BackupStatus::default()));
+    let third = |hex| RawTaggedField { tag: 20_313, ..field(hex) };
+    assert_eq!(
+        response.unknown_tagged_fields,
+        [healthy.unknown_tagged_fields, vec![third("01 00 01 61")]].concat()
+    );
+
+    response.unknown_tagged_fields[2] = third("02 00 01 61 7f 01 62");
+    assert_eq!(StatusRequest::result_of(&response), status);
+}
+
+#[test]
+fn damage_record_encoding_is_stable() {
+    let first_intact = Some(PointId { sequence: 3, time: TimestampMs(4) });
+    let record = crate::DamageRecord { cause: "a".to_owned(), first_intact };
+    assert_eq!(crate::encode(&record), field("01 61 01 03 08").data);
+}

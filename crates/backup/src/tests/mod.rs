@@ -5,6 +5,7 @@ mod clocks;
 mod cluster;
 mod consistency;
 mod damage;
+mod damage_record;
 #[allow(clippy::disallowed_methods, reason = "the fixture is a directory of real files")]
 mod format;
 mod gaps;
@@ -30,6 +31,7 @@ use self::cluster::{ClusterState, FakeCluster, FakeLog, key};
 use self::store::TestStore;
 use crate::coordinator::{BackupCoordinator, BackupSettings, PublishedPoint};
 use crate::garbage::GarbageCollection;
+use crate::protocol::ProblemKind;
 use crate::restore::{RestoreOptions, RestorePlan, restore_log};
 use crate::{BackupError, BackupLocation, Catalog, PointId, Repository, RestorePointSelector};
 
@@ -104,6 +106,10 @@ impl BackupFixture {
     /// Restarts the coordinator, which discards its in-memory state.
     fn restart(&mut self) {
         self.coordinator = BackupCoordinator::new(self.repository.clone(), settings());
+    }
+
+    fn problem_kinds(&self) -> Vec<ProblemKind> {
+        self.coordinator.problems().into_keys().collect()
     }
 
     fn newest_catalog(&self) -> Catalog {

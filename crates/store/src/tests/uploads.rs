@@ -93,7 +93,8 @@ async fn an_upload_that_outlasts_its_timeouts_is_sent_once_while_it_makes_progre
     let mock = fake_bucket::start(|_| None).await;
     // 8 MiB take over 2.5 seconds.
     *mock.receive_pause.lock() = Duration::from_millis(20);
-    let store = mock.store(&[GCS, GCS_TOKEN, "storage.attempt.timeout.ms=1500\nstorage.operation.timeout.ms=1500"]);
+    let store =
+        mock.store(&[GCS, GCS_TOKEN, "storage.attempt.timeout.ms=1500\nstorage.operation.timeout.ms=1500"]);
 
     let whole = store.put("whole", pattern(8 * MIB));
     let parts = store.upload("parts", source(pattern(8 * MIB + 1)));

@@ -137,6 +137,9 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
     let newest = catalog.last_complete.map(|point| time::format(point.time));
     let plans: Vec<_> =
         repository.restore_plan_ids().await?.into_iter().map(|plan| repository.plan_key(plan)).collect();
+    let damage = repository.damage().await?;
+    let first_intact =
+        damage.as_ref().and_then(|damage| damage.first_intact).map(|point| time::format(point.time));
     let gaps = repository.gaps().await?;
     let resets = repository.clock_resets().await?;
     let deleted = catalog.deleted.iter().map(|topic| (&topic.name, time::format(topic.last_point.time)));
@@ -149,6 +152,7 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
     catalog.problem().iter().for_each(|problem| {
         line("Later partial point:", &format_args!("{}: {problem}", time::format(catalog.id().time)));
     });
+    damage.iter().for_each(|damage| line("Damage:", damage));
     describe_intervals(&gaps).iter().for_each(|gap| line("Gap:", gap));
     describe_intervals(&resets).iter().for_each(|reset| line("Clock set back:", reset));
     line("Topics:", &format_args!("{} ({})", catalog.topics().len(), size(catalog.bytes())));
@@ -160,6 +164,7 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
         "problem": catalog.problem(), "topics": catalog.topics().collect::<Vec<_>>(), "bytes": catalog.bytes(),
         "deletedTopics": deleted.map(|(name, at)| json!({"name": name, "lastPoint": at})).collect::<Vec<_>>(),
         "unfinishedRestores": plans, "gaps": intervals_json(&gaps), "clockResets": intervals_json(&resets),
+        "damage": damage.map(|damage| damage.cause), "firstIntactPoint": first_intact,
     }));
     Ok(())
 }

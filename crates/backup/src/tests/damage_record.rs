@@ -1,0 +1,109 @@
+//! Damage is reported until the damaged restore points have expired, whatever is repaired or restarted.
+
+use super::losses::{audit_pass, remove_pack};
+use super::*;
+use crate::{DamageRecord, time};
+
+fn damage(backup: &BackupFixture) -> Option<DamageRecord> {
+    block_on(backup.repository.damage()).unwrap()
+}
+
+/// Restarts the coordinator before each point. The report must end, but not while `damaged` can be chosen.
+fn assert_reported_until_expired(backup: &mut BackupFixture, damaged: PointId) {
+    while !block_on(backup.repository.has_expired(damaged)).unwrap() {
+        assert!(damage(backup).is_some());
+        backup.restart();
+        backup.create_point();
+        assert_eq!(backup.problem_kinds(), [ProblemKind::PointsDamaged]);
+    }
+
+    backup.create_points(4);
+    assert_eq!((backup.problem_kinds(), damage(backup)), (Vec::new(), None));
+}
+
+#[test]
+fn a_repaired_pack_is_reported_until_its_points_have_expired() {
+    let mut backup = BackupFixture::new(1, settings());
+    let [_, damaged] = ["a", "b"].map(|value| backup.append_and_create_point(value));
+    remove_pack(&backup, 0);
+
+    audit_pass(&mut backup);
+    let repaired = backup.create_point();
+
+    assert_eq!(backup.coordinator.damaged_objects(), 1);
+    assert_eq!(damage(&backup).unwrap().first_intact, Some(repaired));
+    assert!(
+        backup.coordinator.problems()[&ProblemKind::PointsDamaged].contains(&time::format(repaired.time))
+    );
+    assert_eq!(backup.restored_records(at(repaired)), "0:a 1:b");
+    assert_fails(backup.plan(at(damaged)), &["is damaged"]);
+    assert_reported_until_expired(&mut backup, damaged);
+}
+
+#[test]
+fn a_new_coordinator_names_no_intact_point_before_it_has_finished_the_repair() {
+    let mut backup = BackupFixture::new(1, settings());
+    backup.append_and_create_point("a");
+    remove_pack(&backup, 0);
+    audit_pass(&mut backup);
+    backup.log().fails_reads = true;
+    backup.create_point();
+    backup.log().fails_reads = false;
+
+    backup.restart();
+    backup.create_point();
+    assert_eq!(damage(&backup).unwrap().first_intact, None);
+
+    audit_pass(&mut backup);
+    let repaired = backup.create_point();
+    assert_eq!(damage(&backup).unwrap().first_intact, Some(repaired));
+}
+
+#[test]
+fn a_missing_point_is_reported_whether_an_audit_or_a_new_coordinator_finds_it() {
+    for is_restarted in [false, true] {
+        let mut backup = BackupFixture::new(1, settings());
+        let [.., missing] = ["a", "b", "c", "d"].map(|value| backup.append_and_create_point(value));
+        backup.store.flip(&backup.repository.point_key(missing.sequence), 12);
+
+        if is_restarted {
+            backup.restart();
+        } else {
+            backup.store.remove(&backup.repository.point_key(missing.sequence));
+            audit_pass(&mut backup);
+        }
+        backup.create_point();
+
+        assert_eq!(backup.problem_kinds(), [ProblemKind::PointsDamaged]);
+        assert!(damage(&backup).unwrap().first_intact > Some(missing));
+    }
+}
+
+#[test]
+fn an_emptied_store_is_reported_for_the_retention() {
+    let mut backup = BackupFixture::new(1, settings());
+    backup.append_and_create_point("a");
+    backup.create_points(15);
+
+    backup.store.memory.objects.lock().clear();
+    backup.restart();
+    let first = backup.create_point();
+    backup.create_point();
+
+    assert!(backup.coordinator.problems()[&ProblemKind::PointsDamaged].contains("lost all earlier points"));
+    assert_reported_until_expired(&mut backup, first);
+}
+
+#[test]
+fn objects_that_expire_during_an_audit_are_no_damage() {
+    let mut backup = BackupFixture::new(1, settings());
+    backup.append_and_create_point("a");
+    backup.append_and_create_point("b");
+    let audit = backup.coordinator.next_audit().unwrap();
+    backup.log().start = Offset(2);
+    backup.create_points(20);
+
+    backup.coordinator.repair(block_on(audit.run()).unwrap());
+
+    assert_eq!(backup.problem_kinds(), []);
+}

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use libfuzzer_sys::fuzz_target;
 use ottla_backup::protocol::{BackupRequest, BackupStatus, RestoreDetails, StatusDetails, TopicRestored};
 use ottla_backup::restore::{RestorePlan, replay_share_state};
-use ottla_backup::{Catalog, DamageRecord, PackId, Point, decode, encode};
+use ottla_backup::{BackupError, Catalog, DamageRecord, PackId, Point, decode, encode};
 use ottla_wire::Uuid;
 use ottla_wire::batch::{BatchBuilder, Record, crc32c};
 
@@ -37,6 +37,7 @@ fuzz_target!(|data: &[u8]| {
     drop(decode::<RestoreDetails>("input", &framed));
     drop(decode::<DamageRecord>("input", &framed));
     drop(decode::<BTreeMap<usize, String>>("input", &framed));
+    drop(decode::<Result<Option<BackupError>, BackupError>>("input", &framed));
     drop(decode::<PackId>("input", &framed));
     drop(decode("input", &framed).map(|plan: RestorePlan| plan.bytes()));
 

@@ -10,7 +10,7 @@ use ottla_backup::protocol::{
     AbortTransactionsRequest, BackupCall as _, BackupRequest, CommitOffsetsRequest,
     CreateRestorePointRequest, DamagedTopicRestore, DownloadedReplicasRequest, EpochsRequest, MetadataChange,
     PauseTransactionsRequest, ProbeRequest, ResumeTransactionsRequest, RetentionHoldChange, SampleScope,
-    SetBackupNameRequest, ShareOffsetsRequest, StatusRequest, TopicRestore, failure,
+    SetBackupNameRequest, ShareOffsetsRequest, StatusRequest, StoreCheckRequest, TopicRestore, failure,
 };
 use ottla_backup::restore::GroupOffset;
 use ottla_backup::upload::UploadRequest;
@@ -104,6 +104,9 @@ async fn route(
         }
         BackupRequest::Name(SetBackupNameRequest(name)) => {
             SetBackupNameRequest::respond(&backup.record_name(&name).await)
+        }
+        BackupRequest::CheckStore(request) => {
+            StoreCheckRequest::respond(&Ok(backup.check_store(request).await.err()))
         }
     })
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use ottla_backup::protocol::{BackupStatus, BrokerProbe, EarlierBackup};
+use ottla_backup::protocol::{BackupStatus, BrokerProbe, EarlierBackup, StoreCheckRequest};
 use ottla_backup::state::{self, CLUSTER, PlanId};
 use ottla_backup::upload::{TaskOutcome, UploadRequest, upload};
 use ottla_backup::{BackupError, BackupLocation, Repository};
@@ -105,6 +105,15 @@ impl BackupService {
         let repository = self.repository(&self.image().cluster_id)?;
         let logs = self.logs();
         self.run_blocking(async move { upload(&repository, &logs, request).await }.boxed()).await?
+    }
+
+    /// Handles `BackupRequest::CheckStore`.
+    ///
+    /// # Errors
+    /// The store failed, or this broker has no backup store or a different one than the coordinator.
+    pub async fn check_store(&self, request: StoreCheckRequest) -> Result<(), BackupError> {
+        let repository = self.repository(&self.image().cluster_id)?;
+        self.run_blocking(async move { repository.check_store(&request).await }.boxed()).await?
     }
 
     /// Handles `BackupRequest::Name`.

@@ -123,6 +123,8 @@ requests! {
     /// Sent by the operator to name the backup. Returns earlier backups in the same location that the user
     /// may have intended to restore.
     Name(SetBackupNameRequest) -> Vec<EarlierBackup>;
+    /// From the coordinator. Returns why the broker cannot read the object, or `None` if it can.
+    CheckStore(StoreCheckRequest) -> Option<BackupError>;
 }
 
 /// Pauses the broker's transaction coordinators.
@@ -204,6 +206,15 @@ pub struct AbortTransactionsRequest {
 /// Stores the cluster's name with its backup.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SetBackupNameRequest(pub String);
+
+/// Reads an object that the coordinator has just written.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct StoreCheckRequest {
+    /// The coordinator's bucket and prefix.
+    pub(crate) location: String,
+    /// The object's name and its content.
+    pub(crate) nonce: u64,
+}
 
 /// Another cluster's backup in the same location.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -368,11 +379,20 @@ pub enum ProblemKind {
     AuditFailing,
     /// Restore points that have not expired lack objects, even if the newest point is intact.
     PointsDamaged,
+    /// A broker cannot read from the store, or sees another one than the coordinator.
+    StoreCheckFailing,
+    /// A broker runs a release that cannot check the store.
+    StoreUnchecked,
 }
 
 impl ProblemKind {
     /// The kinds that travel in the third tagged field. A kind's position is its code.
-    const BY_CODE: &[Self] = &[Self::PointsDamaged];
+    const BY_CODE: &[Self] = &[Self::PointsDamaged, Self::StoreCheckFailing, Self::StoreUnchecked];
+
+    /// Whether this is only advice, and the backup works.
+    pub fn is_warning(self) -> bool {
+        matches!(self, Self::LowMemory | Self::StoreUnchecked)
+    }
 }
 
 /// The part of a response that travels in further tagged fields.

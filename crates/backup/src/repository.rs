@@ -151,6 +151,17 @@ impl Repository {
         )))
     }
 
+    /// A broker's config can differ from the coordinator's during a rolling restart.
+    pub(crate) fn check_location(&self, coordinators: &str) -> Result<(), BackupError> {
+        let own = &self.location.name;
+        if own != coordinators {
+            return Err(BackupError::Refused(format!(
+                "it backs up to {own}, but the coordinator to {coordinators}"
+            )));
+        }
+        Ok(())
+    }
+
     pub(crate) fn store(&self) -> &dyn Store {
         &*self.location.store
     }

@@ -116,12 +116,7 @@ pub async fn upload(
     request: UploadRequest,
 ) -> Result<Vec<TaskOutcome>, BackupError> {
     let UploadRequest { location, first_pack, pack_bytes, tasks } = request;
-    if location != repository.location.name {
-        let local_location = &repository.location.name;
-        return Err(BackupError::Refused(format!(
-            "it backs up to {local_location}, but the coordinator to {location}"
-        )));
-    }
+    repository.check_location(&location)?;
     limit_cleaners(logs, &tasks);
 
     let budget = repository.store().upload_budget_bytes() as u64;

@@ -68,7 +68,7 @@ impl Collector for BackupCollector {
 }
 
 /// The name, the help text and the value of each gauge.
-fn health_gauges(details: &StatusDetails) -> [(&'static str, &'static str, u64); 9] {
+fn health_gauges(details: &StatusDetails) -> [(&'static str, &'static str, u64); 10] {
     let has = |kind: ProblemKind| u64::from(details.problems.contains_key(&kind));
     [
         (
@@ -85,6 +85,11 @@ fn health_gauges(details: &StatusDetails) -> [(&'static str, &'static str, u64);
             "ottla_backup_packs_missing",
             "1 from the loss of a backup object until the damaged restore points have expired",
             has(ProblemKind::MissingPacks).max(has(ProblemKind::PointsDamaged)),
+        ),
+        (
+            "ottla_backup_store_check_failing",
+            "1 if a broker cannot read from the backup's store, or sees another store than the coordinator",
+            has(ProblemKind::StoreCheckFailing),
         ),
         (
             "ottla_backup_clock_wrong",
@@ -132,6 +137,7 @@ mod tests {
         for (kind, name) in [
             (ProblemKind::AuditFailing, "ottla_backup_audit_failing"),
             (ProblemKind::PointsDamaged, "ottla_backup_packs_missing"),
+            (ProblemKind::StoreCheckFailing, "ottla_backup_store_check_failing"),
         ] {
             let problems = [(kind, String::new())].into();
             let gauges = health_gauges(&StatusDetails { problems, ..StatusDetails::default() });

@@ -50,6 +50,7 @@ impl Audited for DescribeClusterRequest {
             BackupRequest::Status(_)
             | BackupRequest::Name(_)
             | BackupRequest::Probe(_)
+            | BackupRequest::CheckStore(_)
             | BackupRequest::Sample(_)
             | BackupRequest::Hold(_)
             | BackupRequest::Release(_)

@@ -355,6 +355,11 @@ pub(super) const REASONS: &[Reason] = &[
         "Synchronize the clocks of the Kubernetes nodes. See [Wrong \
          clocks](disaster-recovery.md#wrong-clocks).",
     ),
+    // `BackupCurrent` is `False`: a broker cannot read from the store, or sees another one.
+    Reason::new(
+        "StoreCheckFailing",
+        "Give all brokers the same store and the permission to read from it, as the message says.",
+    ),
     // `BackupCurrent` is `False`: the store has lost objects with records, and the brokers are uploading
     // them again.
     Reason::new("PacksMissing", "Remove the rule or job that deletes objects."),

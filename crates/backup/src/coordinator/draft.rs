@@ -13,6 +13,7 @@ use ottla_common::fault_injection::{Invariant, is_enforced};
 use super::environment::{BackupCluster, BackupSettings, call_each};
 use super::planning::{PendingFullUpload, common_extents, needs_full_upload, next_rewrites, range_after};
 use super::sampling::ClusterSample;
+use super::store_checks::StoreChecks;
 use crate::catalog::{Catalog, PartitionChange, PartitionKey, Point};
 use crate::error::BackupError;
 use crate::extent::{Extent, PackId};
@@ -34,6 +35,7 @@ pub(super) struct PointDraft<'a> {
     /// Packs with much unreferenced data.
     pub(super) sparse_packs: &'a BTreeSet<PackId>,
     pub(super) missing_packs: &'a BTreeSet<PackId>,
+    pub(super) store_checks: &'a StoreChecks,
     pub(super) point: Point,
     /// Whether records remain that an immediate next point would upload.
     pub(super) has_backlog: bool,
@@ -196,6 +198,13 @@ impl PointDraft<'_> {
     }
 
     async fn upload(&mut self, mut tasks: BTreeMap<i32, Vec<UploadTask>>) -> Result<(), BackupError> {
+        for (broker, error) in self.store_checks.brokers_with_other_store() {
+            for task in tasks.remove(&broker).unwrap_or_default() {
+                let failed = TaskOutcome { error: Some(error.clone()), ..TaskOutcome::default() };
+                self.apply_outcome(broker, &task, failed)?;
+            }
+        }
+
         let mut requests = Vec::new();
         for (broker, tasks) in &mut tasks {
             self.prioritize(tasks);

@@ -12,6 +12,7 @@ mod environment;
 mod planning;
 pub(crate) mod probes;
 mod sampling;
+mod store_checks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +24,7 @@ use self::draft::PointDraft;
 pub use self::environment::{BackupCluster, BackupFuture, BackupSettings, call_each, for_all};
 use self::planning::{PendingFullUpload, find_sparse_packs};
 use self::probes::BrokerProbes;
+use self::store_checks::StoreChecks;
 use crate::audit::{Audit, AuditReport};
 use crate::catalog::{Catalog, PartitionKey, Point, PointHeader, PointId};
 use crate::error::BackupError;
@@ -52,6 +54,7 @@ pub struct BackupCoordinator {
     sparse_packs: BTreeSet<PackId>,
     restore_window: Option<(TimestampMs, TimestampMs)>,
     probes: BrokerProbes,
+    store_checks: StoreChecks,
     index_bytes: u64,
     /// The last pack that the audit has checked.
     audit_cursor: PackId,
@@ -91,6 +94,7 @@ impl BackupCoordinator {
             sparse_packs: BTreeSet::new(),
             restore_window: None,
             probes: BrokerProbes::default(),
+            store_checks: StoreChecks::default(),
             index_bytes: 0,
             audit_cursor: PackId::default(),
             missing_packs: BTreeSet::new(),
@@ -130,6 +134,8 @@ impl BackupCoordinator {
         let problems = [
             (ProblemKind::MissingPacks, missing),
             (ProblemKind::PointsDamaged, self.damage.problem()),
+            (ProblemKind::StoreCheckFailing, self.store_checks.failure()),
+            (ProblemKind::StoreUnchecked, self.store_checks.warning()),
             (ProblemKind::WrongClock, self.probes.clock_problem()),
             (ProblemKind::LowMemory, self.probes.memory_problem(self.index_bytes)),
         ];
@@ -294,9 +300,10 @@ impl BackupCoordinator {
         let sample = &sampling::sample(cluster, &self.settings).await?;
         self.probe_brokers(cluster, &sample.brokers).await;
         let now = self.probes.agreed_time(sample.time, cluster.now());
+        self.store_checks.run(cluster, &self.repository, sample).await?;
         self.lost_ranges = state::lost_ranges(&sample.image);
 
-        let Self { repository, settings, full_uploads, sparse_packs, missing_packs, .. } = self;
+        let Self { repository, settings, full_uploads, sparse_packs, missing_packs, store_checks, .. } = self;
         let previous = chain.catalog.id();
         let id = PointId { sequence: previous.sequence + 1, time: next_time(previous.time, now) };
         let header = PointHeader {
@@ -321,6 +328,7 @@ impl BackupCoordinator {
             full_uploads,
             sparse_packs,
             missing_packs,
+            store_checks,
             point,
             has_backlog: false,
         };

@@ -21,7 +21,7 @@ use crate::metadata::TRANSACTIONS_TOPIC;
 use crate::protocol::{
     BackupCall as _, BackupRequest, BrokerProbe, EpochHistory, EpochsRequest, MetadataChange,
     PartitionSample, PauseTransactionsRequest, PausedCoordinator, ProbeRequest, ResumeTransactionsRequest,
-    SampleScope,
+    SampleScope, StoreCheckRequest, failure,
 };
 use crate::upload::{LeaderLogs, UploadRequest, upload};
 use crate::{BackupError, PartitionKey, Repository};
@@ -32,7 +32,8 @@ const START: TimestampMs = TimestampMs(1_800_000_000_000);
 
 pub struct FakeCluster {
     pub state: Mutex<ClusterState>,
-    repository: Repository,
+    /// The broker's view of the backup.
+    pub repository: Repository,
 }
 
 #[derive(Default)]
@@ -45,6 +46,7 @@ pub struct ClusterState {
     /// The producers whose transaction in `t-0` the coordinator has committed.
     pub committing: Vec<i64>,
     pub hook: Option<Hook>,
+    pub is_earlier_release: bool,
     pub memory_bytes: Option<u64>,
     /// How long each of the next samples stalls after it has read the end offsets.
     pub sample_stalls_ms: VecDeque<i64>,
@@ -248,6 +250,12 @@ impl BackupCluster for FakeCluster {
                     async move { Ok(UploadRequest::respond(&upload(&self.repository, self, request).await)) },
                 )
             }
+            BackupRequest::CheckStore(_) if state.is_earlier_release => {
+                Box::pin(ready(Ok(failure(BackupError::Refused("unknown request".to_owned())))))
+            }
+            BackupRequest::CheckStore(request) => Box::pin(async move {
+                Ok(StoreCheckRequest::respond(&Ok(self.repository.check_store(&request).await.err())))
+            }),
             other => Box::pin(ready(Ok(state.handle_request(&other)))),
         }
     }

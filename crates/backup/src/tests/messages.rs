@@ -279,3 +279,10 @@ fn damage_record_encoding_is_stable() {
     let record = crate::DamageRecord { cause: "a".to_owned(), first_intact };
     assert_eq!(crate::encode(&record), field("01 61 01 03 08").data);
 }
+
+#[test]
+fn store_check_encoding_is_stable() {
+    assert_request(StoreCheckRequest { location: "a".to_owned(), nonce: 7 }, "11 01 61 07");
+    assert_response::<StoreCheckRequest>(Ok(None), "00 00");
+    assert_response::<StoreCheckRequest>(Ok(Some(BackupError::Damaged("a".into()))), "00 01 02 01 61");
+}

@@ -17,6 +17,7 @@ mod objects;
 mod scale;
 mod stalls;
 mod store;
+mod store_checks;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -17,6 +17,7 @@ pub struct TestStore {
     pub ignores_conditions: Mutex<bool>,
     /// Writes and deletes of keys with this text are denied.
     pub denied: Mutex<Option<&'static str>>,
+    pub denies_reads: Mutex<bool>,
     /// A key that is listed, although its object is deleted.
     pub stale_listing: Mutex<Option<String>>,
     /// The keys to delete just before the next read of a key with this text.
@@ -108,6 +109,10 @@ impl Store for TestStore {
     }
 
     fn get<'a>(&'a self, key: &'a str, max_bytes: usize) -> StoreFuture<'a, Bytes> {
+        if *self.denies_reads.lock() {
+            let denied = StoreError { kind: StoreErrorKind::AccessDenied, message: format!("{key}: denied") };
+            return Box::pin(std::future::ready(Err(denied)));
+        }
         if let Some((_, keys)) = self.deleted_before_read.lock().take_if(|(text, _)| key.contains(*text)) {
             keys.iter().for_each(|key| self.remove(key));
         }

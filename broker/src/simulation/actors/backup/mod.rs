@@ -24,7 +24,7 @@ use ottla_backup::coordinator::{BackupCoordinator, BackupSettings};
 use ottla_backup::garbage::GarbageCollection;
 use ottla_backup::protocol::{
     BackupCall as _, BackupRequest, EpochsRequest, PauseTransactionsRequest, ProbeRequest,
-    ResumeTransactionsRequest, SampleScope,
+    ResumeTransactionsRequest, SampleScope, StoreCheckRequest,
 };
 use ottla_backup::upload::{UploadRequest, upload};
 use ottla_backup::{BackupError, PointId};
@@ -241,6 +241,9 @@ fn handle(
                 UploadRequest::respond(&upload(&repository, &logs, request).await)
             }
             BackupRequest::Probe(_) => ProbeRequest::respond(&Ok(probe)),
+            BackupRequest::CheckStore(request) => {
+                StoreCheckRequest::respond(&Ok(repository.check_store(&request).await.err()))
+            }
             other => panic!("a backup does not send {other:?}"),
         }
     });

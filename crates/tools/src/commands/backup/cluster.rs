@@ -215,7 +215,8 @@ async fn cluster_status(client: &Client) -> anyhow::Result<BackupStatus> {
 pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
     let status = cluster_status(client).await?;
     let failures = failures(&status, TimestampMs(UNIX_EPOCH.elapsed()?.as_millis().try_into()?));
-    let warnings = Vec::from_iter(status.details.problems.get(&ProblemKind::LowMemory));
+    let problems = status.details.problems.iter();
+    let warnings: Vec<_> = problems.filter(|(kind, _)| kind.is_warning()).map(|(_, text)| text).collect();
 
     let [oldest, newest, restored] = [status.oldest_point, status.newest_point, status.restored_point]
         .map(|point| point.map(time::format));
@@ -274,7 +275,7 @@ fn hold_lines(holds: &BTreeMap<String, TimestampMs>) -> Vec<String> {
 /// themselves.
 fn failures(status: &BackupStatus, now: TimestampMs) -> Vec<String> {
     let mut problems = status.details.problems.clone();
-    problems.remove(&ProblemKind::LowMemory);
+    problems.retain(|kind, _| !kind.is_warning());
     if status.is_coordinator && status.newest_point.is_none() {
         problems
             .entry(ProblemKind::NoCompletePoint)

@@ -9,16 +9,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
-use ottla_backup::restore::{DownloadTarget, download};
+use ottla_backup::restore::{DownloadTarget, PartitionPlan, download};
 use ottla_backup::state::{self, PlanId};
 use ottla_backup::{BackupError, PartitionKey};
 use ottla_common::clock;
 use ottla_log::{Offset, RestoredPrefix};
 use parking_lot::Mutex;
 
-use super::reads::{RestoreSource, RestoringReplica};
+use super::reads::RestoringReplica;
 use super::run::FailureLog;
 use super::service::BackupService;
+use super::sources::RestoreSources;
 use crate::partition::is_internal;
 use crate::storage::Writer;
 
@@ -83,45 +84,43 @@ impl BackupService {
     }
 
     async fn run_plan_downloads(self: &Arc<Self>, id: &PlanId) {
-        let [internal, others, tiered] = self.downloads.lock().get(id).cloned().unwrap_or_default();
-        let mut failure_log = FailureLog::new("failed to read the restore plan");
-        let source = loop {
-            match RestoreSource::load(self, id).await {
-                Ok(source) => break Arc::new(source),
-                Err(error) => report_and_back_off(&others, &mut failure_log, Some(error)).await,
-            }
-        };
-
+        let [plan, internal, others, tiered] = self.downloads.lock().get(id).cloned().unwrap_or_default();
+        let sources = RestoreSources::new(Arc::clone(self), id.clone());
         let replicas = Replicas::default();
+
+        let load = async {
+            load_plan(&sources, &plan).await;
+            self.attach_readers(&sources, &replicas);
+        };
         let attach = async {
             loop {
-                self.attach_readers(&source, &replicas);
+                self.attach_readers(&sources, &replicas);
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let fall_back = async {
+            loop {
+                sources.fall_back_after_failure().await;
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
 
         // The coordinators cannot load without the internal topics, so these have a download queue of their
         // own.
-        let run_queue = |wants_internal, progress| {
-            self.download_replicas(&source, &replicas, wants_internal, progress).boxed()
-        };
-        let import = self.import_to_tiered_storage(&source, &replicas, tiered).boxed();
+        let run_queue =
+            |wants_internal, progress| self.download_replicas(&replicas, wants_internal, progress).boxed();
         futures::future::join_all([
+            load.boxed(),
             attach.boxed(),
+            fall_back.boxed(),
             run_queue(true, internal),
             run_queue(false, others),
-            import,
+            self.import_to_tiered_storage(&replicas, tiered).boxed(),
         ])
         .await;
     }
 
-    async fn download_replicas(
-        &self,
-        source: &Arc<RestoreSource>,
-        replicas: &Replicas,
-        wants_internal: bool,
-        progress: Arc<Progress>,
-    ) {
+    async fn download_replicas(&self, replicas: &Replicas, wants_internal: bool, progress: Arc<Progress>) {
         // A restore drill's disk may be smaller than the backup. It downloads only the internal topics,
         // because coordinators cannot read from the object store.
         if self.setup.is_drill && !wants_internal {
@@ -132,9 +131,8 @@ impl BackupService {
         loop {
             let mut pending: Vec<_> = replicas.lock().values().cloned().collect();
             pending.retain(|replica| is_internal(&replica.partition.name().topic) == wants_internal);
-            let source = Arc::clone(source);
             let task_progress = Arc::clone(&progress);
-            let pass = async move { download_all(&source, &pending, &task_progress).await };
+            let pass = async move { download_all(&pending, &task_progress).await };
             report_and_back_off(
                 &progress,
                 &mut failure_log,
@@ -145,25 +143,18 @@ impl BackupService {
     }
 
     /// Attaches a backup reader to each local replica that is still restoring, and drops the other readers.
-    fn attach_readers(&self, source: &Arc<RestoreSource>, replicas: &Replicas) {
-        let logs = self.logs();
+    fn attach_readers(&self, sources: &RestoreSources, replicas: &Replicas) {
         let mut replicas = replicas.lock();
-        let hosted = source.plan.partitions.keys().filter_map(|key| logs.find(*key));
-        let restoring = hosted.filter(|partition| {
-            partition.is_restoring() && state::is_downloading(&logs.image, &partition.name().topic)
-        });
-
-        let current = restoring
-            .map(|partition| {
-                let existing = replicas
-                    .remove(&partition.backup_key())
-                    .filter(|replica| Arc::ptr_eq(&replica.partition, &partition));
-                (
-                    partition.backup_key(),
-                    existing.unwrap_or_else(|| RestoringReplica::attach(source, partition)),
-                )
-            })
-            .collect();
+        let mut current = BTreeMap::new();
+        for partition in sources.restoring_partitions() {
+            let Some(source) = sources.source_for(&partition) else { continue };
+            let key = partition.backup_key();
+            // A reader for another source takes over the files of the unfinished download.
+            let existing = replicas.remove(&key).filter(|replica| {
+                Arc::ptr_eq(&replica.partition, &partition) && Arc::ptr_eq(&replica.source, &source)
+            });
+            current.insert(key, existing.unwrap_or_else(|| RestoringReplica::attach(&source, partition)));
+        }
 
         for detached in std::mem::replace(&mut *replicas, current).into_values() {
             if detached.prefix.try_lock().is_none_or(|prefix| prefix.is_some()) {
@@ -171,6 +162,23 @@ impl BackupService {
             }
         }
     }
+}
+
+/// Loads the restore plan. A failure is reported and retried only while a replica has no other source.
+async fn load_plan(sources: &Arc<RestoreSources>, progress: &Progress) {
+    let mut failure_log = FailureLog::new("failed to read the restore plan");
+    while let Err(error) = sources.load_original().await {
+        if sources.has_replica_without_source() {
+            drop(sources.load_own_backup().await);
+        }
+        let error = Some(error).filter(|_| sources.has_replica_without_source());
+        report_and_back_off(progress, &mut failure_log, error).await;
+
+        while !sources.has_replica_without_source() {
+            report_and_back_off(progress, &mut failure_log, None).await;
+        }
+    }
+    progress.lock().last_error = None;
 }
 
 pub(super) async fn report_and_back_off(
@@ -182,18 +190,31 @@ pub(super) async fn report_and_back_off(
     log.record_and_back_off(error.as_ref()).await;
 }
 
-/// Returns the first error. A failing replica does not stop the others, but an object store error does.
-async fn download_all(
-    source: &RestoreSource,
-    replicas: &[Arc<RestoringReplica>],
-    progress: &Progress,
-) -> Result<(), BackupError> {
+/// Returns the first error. A failing replica does not stop the others, but a failing store stops its own.
+async fn download_all(replicas: &[Arc<RestoringReplica>], progress: &Progress) -> Result<(), BackupError> {
     let mut result = Ok(());
     let mut reserved_by_device = BTreeMap::new();
+    for replica in replicas {
+        result = result.and(replica.begin(reserved_by_device.entry(replica.partition.device()).or_default()));
+    }
+    progress.lock().remaining_bytes = replicas.iter().map(|replica| replica.remaining_bytes()).sum();
+
+    let (from_own, from_original) =
+        replicas.iter().map(|replica| &**replica).partition(|replica| replica.source.is_fallback);
+    for group in [from_own, from_original] {
+        result = result.and(download_from_one_source(group, progress).await);
+    }
+    result
+}
+
+async fn download_from_one_source(
+    replicas: Vec<&RestoringReplica>,
+    progress: &Progress,
+) -> Result<(), BackupError> {
+    let Some(source) = replicas.first().map(|replica| Arc::clone(&replica.source)) else { return Ok(()) };
     let mut ranges = Vec::new();
     let mut target = ReplicaWriter { progress, replicas: Vec::new() };
     for replica in replicas {
-        result = result.and(replica.begin(reserved_by_device.entry(replica.partition.device()).or_default()));
         if let Some(range) = replica.plan().zip(replica.prefix.lock().as_ref().map(RestoredPrefix::remaining))
         {
             ranges.push(range);
@@ -201,8 +222,8 @@ async fn download_all(
         }
     }
 
-    progress.lock().remaining_bytes = replicas.iter().map(|replica| replica.remaining_bytes()).sum();
-    download(&source.repository, &ranges, &mut target).await?.into_iter().fold(result, Result::and)
+    let results = download(&source.repository, &ranges, &mut target).await;
+    results.inspect_err(|_| source.record_failure())?.into_iter().collect()
 }
 
 impl RestoringReplica {
@@ -222,6 +243,10 @@ impl RestoringReplica {
         let mut prefix = self.prefix.lock();
         let is_running = prefix.is_some();
         if !is_running && self.partition.needs_prefix_download() {
+            // Compaction may have removed the tombstones and markers of the records downloaded so far.
+            if self.source.is_fallback && self.plan().is_some_and(PartitionPlan::is_compacted) {
+                self.partition.discard_restore();
+            }
             *prefix = self.partition.begin_restore(clock::now()).map_err(|error| self.failure(&error))?;
         }
         drop(prefix);

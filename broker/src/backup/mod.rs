@@ -5,7 +5,8 @@
 //! - `run` is the backup coordinator's loop. `points` creates regular restore points, and `on_demand`
 //!   requests extra ones. `maintenance` runs garbage collection and audits, and `status` reports problems.
 //! - `restore` creates restored topics, `downloads` downloads their records, and `reads` serves fetches
-//!   meanwhile. `losses` records the offsets skipped in a damaged backup, and `plans` stores restore plans.
+//!   meanwhile, from the backup that `sources` chooses. `losses` records the offsets skipped in a damaged
+//!   backup, and `plans` stores restore plans.
 //! - `tiered_history` copies restored records to tiered storage, and `retention_holds` suspends their
 //!   retention. `topic_clients` prepares the groups and transactions of a single restored topic.
 
@@ -34,6 +35,8 @@ mod run;
 mod service;
 #[expect(clippy::disallowed_methods, reason = "owns the threads")]
 mod setup;
+#[expect(clippy::disallowed_methods, reason = "paces the loads on tokio")]
+mod sources;
 mod status;
 #[expect(clippy::disallowed_methods, reason = "timestamps the staged segments")]
 mod tiered_history;

@@ -1,14 +1,14 @@
 //! Serves fetches from the backup until a replica has its records. As in tiered storage, a read never waits:
 //! it starts a download, which wakes the partition's fetches.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use ottla_backup::restore::{BackupSlice, PartitionPlan, ReadPosition, RestorePlan};
-use ottla_backup::state::{LostRange, PlanId};
+use ottla_backup::restore::{BackupSlice, PartitionPlan, ReadPosition};
+use ottla_backup::state::LostRange;
 use ottla_backup::{BackupError, PartitionKey, Repository};
 use ottla_log::{Offset, RestoredPrefix, TimestampMs, TimestampOffset};
 use ottla_tiering::RemoteLog;
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use super::service::BackupService;
+use super::sources::RestoreSources;
 use crate::partition::{Partition, PartitionError, RemoteFetch, RemoteSlice, RemoteTier};
 
 /// Each read can buffer an entire extent (one partition's batches in one backup object).
@@ -31,12 +31,13 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 type ReadKey = (PartitionKey, Offset);
 
-/// A restore plan, and the state of the reads from its backup.
+/// The restored records in one backup, and the state of the reads from it.
 pub(super) struct RestoreSource {
     pub(super) repository: Repository,
-    pub(super) plan: RestorePlan,
-    id: PlanId,
-    service: Arc<BackupService>,
+    pub(super) partitions: BTreeMap<PartitionKey, PartitionPlan>,
+    /// Whether this is the cluster's own backup, in place of the one that is restored.
+    pub(super) is_fallback: bool,
+    sources: Weak<RestoreSources>,
     handle: Handle,
     readers: Semaphore,
     reads: Mutex<Reads>,
@@ -54,23 +55,30 @@ pub(super) struct RestoringReplica {
     pub(super) partition: Arc<Partition>,
     /// The segments downloaded so far, which will be prepended to the log.
     pub(super) prefix: Mutex<Option<RestoredPrefix>>,
-    source: Arc<RestoreSource>,
+    pub(super) source: Arc<RestoreSource>,
     positions: Mutex<VecDeque<ReadPosition>>,
 }
 
 impl RestoreSource {
-    pub(super) async fn load(service: &Arc<BackupService>, id: &PlanId) -> Result<Self, BackupError> {
-        let repository = service.repository(&id.source)?;
-        let plan = service.load_plan(id).await?;
-        Ok(Self {
+    pub(super) fn new(
+        sources: &Arc<RestoreSources>,
+        repository: Repository,
+        partitions: BTreeMap<PartitionKey, PartitionPlan>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            is_fallback: repository.cluster_id() != sources.id.source,
             repository,
-            plan,
-            id: id.clone(),
-            service: Arc::clone(service),
-            handle: service.setup.handle.clone(),
+            partitions,
+            sources: Arc::downgrade(sources),
+            handle: sources.service.setup.handle.clone(),
             readers: Semaphore::new(CONCURRENT_READS),
             reads: Mutex::default(),
         })
+    }
+
+    /// Makes the restore look for its records in the cluster's own backup.
+    pub(super) fn record_failure(&self) {
+        self.sources.upgrade().iter().for_each(|sources| sources.record_failure());
     }
 }
 
@@ -83,18 +91,30 @@ impl RestoringReplica {
     }
 
     pub(super) fn plan(&self) -> Option<&PartitionPlan> {
-        self.source.plan.partitions.get(&self.partition.backup_key())
+        self.source.partitions.get(&self.partition.backup_key())
     }
 
-    /// See [`BackupService::accept_loss`].
+    /// Gives up damaged records if the user allows it, and the cluster's own backup lacks them too.
     pub(super) async fn accept_loss(
         &self,
         offsets: Range<Offset>,
         corruption: BackupError,
     ) -> Result<(), BackupError> {
+        let Some(sources) = self.source.sources.upgrade() else { return Err(corruption) };
+        if let Err(error @ BackupError::Unavailable(_)) = sources.load_own_backup().await {
+            return Err(BackupError::Unavailable(format!(
+                "{corruption}, and this cluster's own backup cannot be checked for those records: {error}"
+            )));
+        }
+        if sources.source_for(&self.partition).is_some_and(|source| !Arc::ptr_eq(&source, &self.source)) {
+            return Err(BackupError::Unavailable(format!(
+                "{corruption}; continuing from this cluster's own backup"
+            )));
+        }
+
         let name = self.partition.name();
         let lost = LostRange { topic: name.topic.to_string(), partition: name.partition, offsets };
-        self.source.service.accept_loss(&self.source.id, lost, corruption).await
+        sources.service.accept_loss(&sources.id, lost, corruption).await
     }
 
     async fn download(&self, offset: Offset) -> Result<BackupSlice, PartitionError> {
@@ -107,7 +127,7 @@ impl RestoringReplica {
             }
             read => read,
         };
-        let slice = read.map_err(partition_error)?;
+        let slice = read.inspect_err(|_| self.source.record_failure()).map_err(partition_error)?;
 
         let mut positions = self.positions.lock();
         positions.push_front(slice.next.clone());
@@ -178,6 +198,7 @@ impl RemoteTier for RestoringReplica {
             let plan = self.plan().ok_or(PartitionError::RemoteNotReady)?;
             plan.find_timestamp(&self.source.repository, self.partition.log_start_offset(), at)
                 .await
+                .inspect_err(|_| self.source.record_failure())
                 .map_err(partition_error)
         });
         Box::pin(async move { search.await.unwrap_or(Err(PartitionError::NotLeader)) })

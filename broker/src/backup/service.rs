@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use ottla_backup::protocol::{BackupStatus, BrokerProbe, EarlierBackup, StoreCheckRequest};
+use ottla_backup::protocol::{BackupStatus, BrokerProbe, EarlierBackup, ProblemKind, StoreCheckRequest};
 use ottla_backup::state::{self, CLUSTER, PlanId};
 use ottla_backup::upload::{TaskOutcome, UploadRequest, upload};
 use ottla_backup::{BackupError, BackupLocation, Repository};
@@ -23,7 +23,7 @@ use super::downloads::DownloadProgress;
 use super::leader::HostedLogs;
 use super::on_demand::RestorePointRequests;
 use super::setup::BackupSetup;
-use super::status::CoordinatorStatus;
+use super::status::{CoordinatorStatus, source_in_use};
 use crate::cluster_client::ClusterClients;
 use crate::partition::{ImportTier, ReplicaManager};
 
@@ -38,8 +38,8 @@ pub struct BackupService {
     /// The coordinator's part of the status.
     pub(super) coordinator_status: Mutex<CoordinatorStatus>,
     pub(super) restore_point_requests: RestorePointRequests,
-    /// The download progress per restore plan, for internal, other non-tiered, and tiered topics.
-    pub(super) downloads: Mutex<BTreeMap<PlanId, [Arc<Mutex<DownloadProgress>>; 3]>>,
+    /// The download progress per restore: of its plan, and of internal, other non-tiered, and tiered topics.
+    pub(super) downloads: Mutex<BTreeMap<PlanId, [Arc<Mutex<DownloadProgress>>; 4]>>,
     /// The encoded restore plans of a restore drill.
     pub(super) drill_plans: Mutex<BTreeMap<PlanId, Bytes>>,
     tasks: TaskTracker,
@@ -139,6 +139,7 @@ impl BackupService {
         status.details.is_enabled = self.is_enabled();
         status.details.lost = state::lost_ranges(&image);
         status.details.holds = state::retention_holds(&image);
+        status.details.problems.extend(source_in_use(&image).map(|text| (ProblemKind::SourceInUse, text)));
 
         let downloads = self.downloads.lock();
         let revoked: String = state::get(&image, CLUSTER, state::REVOKED).unwrap_or_default();

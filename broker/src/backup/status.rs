@@ -1,12 +1,14 @@
 //! The backup coordinator's status. Problems are evaluated on each read, so that a hung backup is reported
 //! too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_backup::protocol::{BackupStatus, ProblemKind, StatusDetails};
+use ottla_backup::state::{self, PlanId};
 use ottla_backup::{BackupError, time};
 use ottla_common::clock::{Millis, Now};
 use ottla_log::TimestampMs;
+use ottla_quorum::MetadataImage;
 
 /// A rolling restart or an election delays restore points by less than this.
 const TOLERATED_DELAY_MS: i64 = 120_000;
@@ -81,6 +83,18 @@ impl CoordinatorStatus {
         }
         problems
     }
+}
+
+/// Names the other clusters' backups that a replica has yet to download from, even one that is down.
+pub(super) fn source_in_use(image: &MetadataImage) -> Option<String> {
+    let plans = state::topics_with::<PlanId>(image, state::PLAN).into_iter();
+    let mut sources: BTreeSet<_> = plans.map(|(_, plan)| plan.source).collect();
+    sources.remove(&*image.cluster_id);
+
+    let sources = Vec::from_iter(sources).join(" and ");
+    (!sources.is_empty()).then(|| {
+        format!("keep the backup of cluster {sources} until all replicas have finished their download")
+    })
 }
 
 #[cfg(test)]

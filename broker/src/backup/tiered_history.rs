@@ -16,7 +16,7 @@ use ottla_common::clock;
 use ottla_log::{LeaderEpoch, Offset, RestoredPrefix};
 
 use super::downloads::{Progress, Replicas, report_and_back_off};
-use super::reads::{RestoreSource, RestoringReplica};
+use super::reads::RestoringReplica;
 use super::run::FailureLog;
 use super::service::BackupService;
 use crate::partition::{ImportChunk, ImportError, ImportTarget, ImportTier, Partition};
@@ -56,12 +56,7 @@ impl BackupService {
             .is_some_and(|missing| missing.is_empty())
     }
 
-    pub(super) async fn import_to_tiered_storage(
-        &self,
-        source: &Arc<RestoreSource>,
-        replicas: &Replicas,
-        progress: Arc<Progress>,
-    ) {
+    pub(super) async fn import_to_tiered_storage(&self, replicas: &Replicas, progress: Arc<Progress>) {
         let mut log = FailureLog::new("failed to copy restored records to tiered storage");
         loop {
             let mut leaders: Vec<_> = replicas.lock().values().cloned().collect();
@@ -69,10 +64,9 @@ impl BackupService {
                 replica.partition.is_tiered() == Some(true) && replica.partition.leadership().is_leader
             });
 
-            let source = Arc::clone(source);
             let tiering = self.tiering.clone();
             let task_progress = Arc::clone(&progress);
-            let pass = async move { copy_one_chunk_each(&source, tiering, &leaders, &task_progress).await };
+            let pass = async move { copy_one_chunk_each(tiering, &leaders, &task_progress).await };
             let results =
                 self.run_blocking(pass.boxed()).await.flatten().unwrap_or_else(|error| vec![Err(error)]);
 
@@ -90,7 +84,6 @@ impl BackupService {
 }
 
 async fn copy_one_chunk_each(
-    source: &RestoreSource,
     tiering: Option<Arc<dyn ImportTier>>,
     leaders: &[Arc<RestoringReplica>],
     progress: &Progress,
@@ -100,6 +93,8 @@ async fn copy_one_chunk_each(
     progress.lock().remaining_bytes =
         leaders.iter().map(|replica| missing_bytes(replica, tiering.as_deref())).sum();
 
+    queue.make_contiguous().sort_by_key(|copy| !copy.replica.source.is_fallback);
+
     let mut results = CopyResults::new();
     let Some(first) = leaders.first() else { return Ok(results) };
     let tiering =
@@ -107,7 +102,7 @@ async fn copy_one_chunk_each(
 
     while !queue.is_empty() && tiering.accepts_imports().map_err(|error| first.failure(&error))? {
         let round = CopyRound::begin(&mut queue, &mut results);
-        results.extend(round.run(source, progress).await?);
+        results.extend(round.run(progress).await?);
     }
     Ok(results)
 }
@@ -148,9 +143,9 @@ impl<'a> PartitionImport<'a> {
 }
 
 impl<'a> CopyRound<'a> {
-    /// Takes at least one partition from the queue.
+    /// Takes at least one partition from the queue, and only such with the same source.
     fn begin(queue: &mut VecDeque<PartitionImport<'a>>, failures: &mut CopyResults) -> Self {
-        let mut chunks = Vec::new();
+        let mut chunks = Vec::<StagedChunk>::new();
         let mut reserved_bytes = 0_u64;
         while chunks.len() < MAX_ROUND_PARTITIONS
             && let Some(copy) = queue.pop_front()
@@ -158,7 +153,11 @@ impl<'a> CopyRound<'a> {
             let limit = copy.round_bytes();
             let chunk = copy.plan.newest_chunk(&copy.missing_offsets, limit.min(MAX_CHUNK_BYTES));
             let total = reserved_bytes.saturating_add(chunk.bytes);
-            if !chunks.is_empty() && total > limit {
+            let is_fallback = copy.replica.source.is_fallback;
+            if chunks
+                .first()
+                .is_some_and(|first| total > limit || first.copy.replica.source.is_fallback != is_fallback)
+            {
                 queue.push_front(copy);
                 break;
             }
@@ -174,12 +173,17 @@ impl<'a> CopyRound<'a> {
         Self(chunks)
     }
 
-    async fn run(mut self, source: &RestoreSource, progress: &Progress) -> Result<CopyResults, BackupError> {
+    async fn run(mut self, progress: &Progress) -> Result<CopyResults, BackupError> {
+        let Some(source) = self.0.first().map(|staged| Arc::clone(&staged.copy.replica.source)) else {
+            return Ok(CopyResults::new());
+        };
         let _cleanup =
             StagingCleanup(self.0.iter().map(|staged| Arc::clone(&staged.copy.replica.partition)).collect());
         let ranges: Vec<_> =
             self.0.iter().map(|staged| (staged.copy.plan, staged.chunk.offsets.clone())).collect();
-        let downloads = download(&source.repository, &ranges, &mut self).await?;
+        let downloads = download(&source.repository, &ranges, &mut self)
+            .await
+            .inspect_err(|_| source.record_failure())?;
 
         let mut uploads = Vec::new();
         for (staged, downloaded) in self.0.into_iter().zip(downloads) {

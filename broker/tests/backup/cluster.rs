@@ -51,8 +51,12 @@ async fn excluded_topics_are_left_out() {
     node.stop().await;
 }
 
-/// Formats one of two nodes. Node 1 is also the controller.
 fn format_restoring_node(store: &Store, dir: &TempDir, id: &str, quorum: &str) -> Config {
+    format_node_of_two(&store.restore(&[]), dir, id, quorum)
+}
+
+/// Formats one of two nodes that restore a cluster. Node 1 is also the controller.
+pub(super) fn format_node_of_two(settings: &[(&str, &str)], dir: &TempDir, id: &str, quorum: &str) -> Config {
     let data = dir.path().join(id);
     let plain = "PLAINTEXT://127.0.0.1:0";
     let (roles, listeners, controllers) = match id {
@@ -60,7 +64,7 @@ fn format_restoring_node(store: &Store, dir: &TempDir, id: &str, quorum: &str) -
         _ => ("broker", plain.to_owned(), InitialQuorum::Existing),
     };
 
-    let settings = store.restore(&[
+    let of_node = [
         ("ottla.restore.brokers", "2"),
         ("node.id", id),
         ("process.roles", roles),
@@ -70,8 +74,8 @@ fn format_restoring_node(store: &Store, dir: &TempDir, id: &str, quorum: &str) -
         ("controller.listener.names", "CONTROLLER"),
         ("controller.quorum.bootstrap.servers", quorum),
         ("ottla.http.listener", ""),
-    ]);
-    format_node(&settings, "q1Sh-9_ISia_zwGINzRvyQ", controllers)
+    ];
+    format_node(&[settings, &of_node].concat(), "q1Sh-9_ISia_zwGINzRvyQ", controllers)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,6 +8,7 @@ mod cluster;
 mod damage;
 mod downloads;
 mod drills;
+mod fallback;
 mod last_points;
 mod rejected_restores;
 mod requests;

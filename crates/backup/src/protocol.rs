@@ -383,15 +383,18 @@ pub enum ProblemKind {
     StoreCheckFailing,
     /// A broker runs a release that cannot check the store.
     StoreUnchecked,
+    /// A replica still downloads from another cluster's backup.
+    SourceInUse,
 }
 
 impl ProblemKind {
     /// The kinds that travel in the third tagged field. A kind's position is its code.
-    const BY_CODE: &[Self] = &[Self::PointsDamaged, Self::StoreCheckFailing, Self::StoreUnchecked];
+    const BY_CODE: &[Self] =
+        &[Self::PointsDamaged, Self::StoreCheckFailing, Self::StoreUnchecked, Self::SourceInUse];
 
     /// Whether this is only advice, and the backup works.
     pub fn is_warning(self) -> bool {
-        matches!(self, Self::LowMemory | Self::StoreUnchecked)
+        matches!(self, Self::LowMemory | Self::StoreUnchecked | Self::SourceInUse)
     }
 }
 

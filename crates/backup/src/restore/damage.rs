@@ -35,11 +35,12 @@ pub fn with_allow_damaged_hint(error: BackupError) -> BackupError {
 }
 
 impl PartitionPlan {
-    /// The offset range of the extent that contains `offset`, clamped to the log start offset.
+    /// The offset range of the extent that contains `offset`, clamped to the restored offsets.
     pub fn extent_offsets_at(&self, offset: Offset) -> Range<Offset> {
         let extent = self.extents_in(&(offset..Offset::MAX)).first();
-        extent
-            .map_or(offset..offset, |extent| extent.offsets.start.max(self.offsets.start)..extent.offsets.end)
+        extent.map_or(offset..offset, |extent| {
+            extent.offsets.start.max(self.offsets.start)..extent.offsets.end.min(self.offsets.end)
+        })
     }
 
     /// The batches that replace the extent that contains `offset`. No batch spans `limit`, because tiered
@@ -58,7 +59,7 @@ impl PartitionPlan {
             filler.add_marker(open, commit, lost_extent.max_timestamp)?;
         }
 
-        let end = lost_extent.offsets.end.min(limit);
+        let end = lost_extent.offsets.end.min(limit).min(self.offsets.end);
         if filler.offsets.end < end {
             let last = end.0 - 1;
             let mut header =

@@ -37,6 +37,20 @@ impl PartitionPlan {
         Ok(plan)
     }
 
+    /// The records below `end` in a restored cluster's own backup, if it has all of them. They stand in for
+    /// those of the backup that was restored. The last extent can continue beyond `end`.
+    pub fn restored_part(catalog: &Catalog, key: PartitionKey, end: Offset) -> Option<Self> {
+        let stored = catalog.partitions.get(&key).filter(|it| it.start < end && end <= it.offsets().end)?;
+        let extents =
+            stored.extents.iter().take_while(|extent| extent.offsets.start < end).cloned().collect();
+        Some(Self { offsets: stored.start..end, extents, added: Extent::at(end), added_batches: Vec::new() })
+    }
+
+    /// Whether compaction has removed any records.
+    pub fn is_compacted(&self) -> bool {
+        self.extents.iter().any(|extent| extent.is_compacted)
+    }
+
     pub(super) fn add_marker(
         &mut self,
         transaction: OpenTransaction,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ottla_log::{LeaderEpoch, Offset, TimestampMs};
+use ottla_store::StoreErrorKind;
 use ottla_wire::Uuid;
 use serde::{Deserialize, Serialize};
 
@@ -307,7 +308,11 @@ impl Repository {
     /// # Errors
     /// The store failed.
     pub async fn delete_plan(&self, nonce: u64) -> Result<(), BackupError> {
-        Ok(self.store().delete(&[self.plan_key(nonce)]).await?)
+        match self.store().delete(&[self.plan_key(nonce)]).await {
+            // The old backup may have been deleted together with its bucket.
+            Err(error) if error.kind == StoreErrorKind::BucketNotFound => Ok(()),
+            deleted => Ok(deleted?),
+        }
     }
 }
 

@@ -59,7 +59,7 @@ impl PartitionPlan {
         offset: Offset,
         hint: Option<ReadPosition>,
     ) -> Result<BackupSlice, BackupError> {
-        let Some(extent) = self.extents_in(&(offset..Offset::MAX)).first() else {
+        let Some(extent) = self.extents_in(&(offset..self.offsets.end)).first() else {
             return Ok(self.slice(&self.added, 0, &Bytes::copy_from_slice(&self.added_batches), offset));
         };
 
@@ -117,8 +117,11 @@ impl PartitionPlan {
     /// `content` starts at `position` in the extent.
     fn slice(&self, extent: &Extent, mut position: u64, content: &Bytes, offset: Offset) -> BackupSlice {
         let mut selected = Vec::new();
-        let mut next = extent.offsets.end;
+        let mut next = extent.offsets.end.min(self.offsets.end);
         for batch in batches(content).map_while(Result::ok) {
+            if batch.header.base_offset >= self.offsets.end.0 {
+                break;
+            }
             if batch.header.next_offset() > offset.0 {
                 if !selected.is_empty() && (selected.len() + batch.bytes.len()) as u64 > SLICE_BYTES {
                     break;
@@ -162,7 +165,7 @@ impl PartitionPlan {
             {
                 let found = find_record(&batch, start, MAX_DECOMPRESSED_BYTES, |timestamp| timestamp >= at);
                 if let Some(found) = found.map_err(BackupError::Damaged)? {
-                    return Ok(Some(found));
+                    return Ok(Some(found).filter(|found| found.offset < self.offsets.end));
                 }
             }
         }

@@ -6,6 +6,7 @@ mod cluster;
 mod consistency;
 mod damage;
 mod damage_record;
+mod fallback;
 #[allow(clippy::disallowed_methods, reason = "the fixture is a directory of real files")]
 mod format;
 mod gaps;

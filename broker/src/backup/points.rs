@@ -58,6 +58,7 @@ impl<'a> RestorePointCreator<'a> {
 
         let began = clock::monotonic();
         let attempt = self.coordinator.create_restore_point(&self.service.cluster).await;
+        self.service.coordinator_status.lock().has_published |= attempt.is_ok();
         let has_backlog = attempt.as_ref().is_ok_and(|point| point.has_backlog);
         let outcome = attempt.and_then(|point| {
             // If the previous garbage collection is still running, skip this one. A later run catches up.

@@ -82,8 +82,8 @@ impl BackupService {
         self.is_enabled() || state::values(image, CLUSTER).is_some() || has_retention_holds(image)
     }
 
-    /// Once this cluster has a complete backup of its own, marks the backup that it was restored from as
-    /// outdated.
+    /// Once this cluster has published a restore point, even a partial one, marks the backup that it was
+    /// restored from as outdated.
     async fn mark_source_outdated(&self) {
         let image = self.image();
         let Some(plan) = state::get::<PlanId>(&image, CLUSTER, state::PLAN) else { return };
@@ -96,7 +96,7 @@ impl BackupService {
             return;
         }
 
-        while self.coordinator_status.lock().restore_window.is_none() {
+        while !self.coordinator_status.lock().has_published {
             sleep(SECOND / 10).await;
         }
         let mut log = FailureLog::new("failed to mark the backup in ottla.restore.store.* as outdated");

@@ -23,7 +23,7 @@ use super::downloads::DownloadProgress;
 use super::leader::HostedLogs;
 use super::on_demand::RestorePointRequests;
 use super::setup::BackupSetup;
-use super::status::{CoordinatorStatus, source_in_use};
+use super::status::{CoordinatorStatus, OUTDATED_ALLOWED, source_in_use};
 use crate::cluster_client::ClusterClients;
 use crate::partition::{ImportTier, ReplicaManager};
 
@@ -140,6 +140,10 @@ impl BackupService {
         status.details.lost = state::lost_ranges(&image);
         status.details.holds = state::retention_holds(&image);
         status.details.problems.extend(source_in_use(&image).map(|text| (ProblemKind::SourceInUse, text)));
+        let allows_outdated = self.setup.restore.as_ref().is_some_and(|(request, _)| request.allows_outdated);
+        if allows_outdated && state::restored_point(&image).is_some() {
+            status.details.problems.insert(ProblemKind::OutdatedAllowed, OUTDATED_ALLOWED.to_owned());
+        }
 
         let downloads = self.downloads.lock();
         let revoked: String = state::get(&image, CLUSTER, state::REVOKED).unwrap_or_default();

@@ -13,11 +13,16 @@ use ottla_quorum::MetadataImage;
 /// A rolling restart or an election delays restore points by less than this.
 const TOLERATED_DELAY_MS: i64 = 120_000;
 
+pub(super) const OUTDATED_ALLOWED: &str = "remove ottla.restore.allow.outdated (spec.restore.allowOutdated \
+    on Kubernetes). If the disks are lost, it restores the old backup again, without the newer records";
+
 #[derive(Default)]
 pub(super) struct CoordinatorStatus {
     /// When this broker started creating restore points. `None` while it creates none.
     pub(super) since: Option<Millis>,
     pub(super) interval_ms: i64,
+    /// Whether this broker has published a restore point, complete or partial.
+    pub(super) has_published: bool,
     /// When this broker started its last complete restore point.
     pub(super) last_complete: Option<Millis>,
     /// The times of the oldest and the newest restore point.

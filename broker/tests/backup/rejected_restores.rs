@@ -4,7 +4,7 @@
 //! the backup. A restore point is partial if some partitions were unavailable when it was created.
 
 use ottla_backup::BackupLocation;
-use ottla_backup::protocol::TopicRestore;
+use ottla_backup::protocol::{ProblemKind, TopicRestore};
 use ottla_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use super::*;
@@ -184,5 +184,12 @@ async fn a_descendant_in_another_store_also_requires_allow_outdated() {
     node.stop().await;
 
     assert_start_fails(&tempdir().unwrap(), &settings, &format!("cluster {child} was restored from")).await;
-    assert_eq!(restore_and_consume(&store.restore(&[("ottla.restore.allow.outdated", "true")])).await, "0:a");
+
+    let (node, mut client) = start(&store.restore(&[("ottla.restore.allow.outdated", "true")])).await;
+    assert_eq!(consume(&mut client, "t", 0).await, "0:a");
+    assert!(status(&mut client).await.details.problems.contains_key(&ProblemKind::OutdatedAllowed));
+
+    let (node, mut client) = start_in(node.stop().await, &store.restore(&[])).await;
+    assert!(!status(&mut client).await.details.problems.contains_key(&ProblemKind::OutdatedAllowed));
+    node.stop().await;
 }

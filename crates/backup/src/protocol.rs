@@ -385,16 +385,23 @@ pub enum ProblemKind {
     StoreUnchecked,
     /// A replica still downloads from another cluster's backup.
     SourceInUse,
+    /// The consent to restore an outdated backup is still configured after the restore.
+    OutdatedAllowed,
 }
 
 impl ProblemKind {
     /// The kinds that travel in the third tagged field. A kind's position is its code.
-    const BY_CODE: &[Self] =
-        &[Self::PointsDamaged, Self::StoreCheckFailing, Self::StoreUnchecked, Self::SourceInUse];
+    const BY_CODE: &[Self] = &[
+        Self::PointsDamaged,
+        Self::StoreCheckFailing,
+        Self::StoreUnchecked,
+        Self::SourceInUse,
+        Self::OutdatedAllowed,
+    ];
 
     /// Whether this is only advice, and the backup works.
     pub fn is_warning(self) -> bool {
-        matches!(self, Self::LowMemory | Self::StoreUnchecked | Self::SourceInUse)
+        matches!(self, Self::LowMemory | Self::StoreUnchecked | Self::SourceInUse | Self::OutdatedAllowed)
     }
 }
 

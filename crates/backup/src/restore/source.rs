@@ -57,11 +57,22 @@ impl ClusterRestore {
                  cluster ID"
             )));
         }
-        if !self.allows_outdated {
-            repository.check_no_descendant().await?;
+
+        let newer_backup = match repository.newer_backup().await {
+            Err(_) if self.allows_outdated => None,
+            newer_backup => newer_backup?,
+        };
+        if let Some(newer) = newer_backup.as_ref().filter(|_| !self.allows_outdated) {
+            return Err(BackupError::Refused(format!(
+                "{newer}. If clients have moved to that cluster, restore its backup. If it was only a test, \
+                 or you accept the loss of its new records, set ottla.restore.allow.outdated=true"
+            )));
         }
 
-        let chosen = repository.choose(self.point).await?;
+        let mut chosen = repository.choose(self.point).await?;
+        chosen.warnings.extend(newer_backup.map(|newer| {
+            format!("{newer}. Its new records are not restored, because ottla.restore.allow.outdated is set")
+        }));
         Ok((repository, chosen))
     }
 }
@@ -84,37 +95,44 @@ impl Repository {
         }
     }
 
-    /// Rejects a backup that a restored cluster has superseded. Restore settings left in a config file would
-    /// otherwise discard everything written since the first restore.
-    async fn check_no_descendant(&self) -> Result<(), BackupError> {
+    /// Describes a backup that supersedes this one. Restore settings left in a config file would otherwise
+    /// discard everything written since the first restore.
+    async fn newer_backup(&self) -> Result<Option<String>, BackupError> {
         for id in self.location.clusters().await? {
             let other = self.location.repository(&id);
-            if id != self.cluster_id
-                && other.parent().await?.as_ref() == Some(&self.cluster_id)
-                && other.newest_catalog().await.map_or(true, |catalog| catalog.last_complete.is_some())
-            {
-                return Err(self.outdated_by(&id, &self.location.name));
+            if id == self.cluster_id || other.parent().await?.as_ref() != Some(&self.cluster_id) {
+                continue;
+            }
+
+            let descendant = self.describe_descendant(&id, &self.location.name);
+            match other.newest_catalog().await {
+                Ok(catalog) if catalog.id().sequence == 0 => {}
+                Ok(catalog) if catalog.last_complete.is_none() => {
+                    return Ok(Some(format!(
+                        "{descendant}. That has only partial points, which can have new records and lack \
+                         old ones"
+                    )));
+                }
+                _ => return Ok(Some(descendant)),
             }
         }
 
         let descendants = self.list_names(DESCENDANTS).await?;
         let Some(id) = descendants.iter().find(|name| !name.is_empty() && !name.starts_with('.')) else {
-            return Ok(());
+            return Ok(None);
         };
         let location: String = self.read(&self.key(&format!("{DESCENDANTS}{id}"))).await?;
-        Err(self.outdated_by(id, &location))
+        Ok(Some(self.describe_descendant(id, &location)))
     }
 
-    fn outdated_by(&self, id: &str, location: &str) -> BackupError {
-        BackupError::Refused(format!(
-            "cluster {id} was restored from the backup of {}, and has a backup of its own in {location}. If \
-             clients have moved to {id}, restore that. If it was only a test, set \
-             ottla.restore.allow.outdated=true",
-            self.cluster_id
-        ))
+    fn describe_descendant(&self, id: &str, location: &str) -> String {
+        let source = &self.cluster_id;
+        format!(
+            "cluster {id} was restored from the backup of {source}, and has a backup of its own in {location}"
+        )
     }
 
-    /// Records that `descendant` is the complete backup of a cluster that was restored from this one.
+    /// Records that `descendant` is the backup of a cluster that was restored from this one.
     /// It writes nothing if this backup is deleted, or if its location lists the descendant anyway.
     ///
     /// # Errors

@@ -15,6 +15,7 @@ mod losses;
 mod messages;
 mod naming;
 mod objects;
+mod outdated;
 mod scale;
 mod stalls;
 mod store;

@@ -137,6 +137,8 @@ def remote_segments():
     for compression in (False, True):
         manifest = {"version": "1", "chunkIndex": chunks, "segmentIndexes": indexes, "compression": compression}
         yield "remote_segment", b"\1" + json.dumps(manifest).encode()
+    probe = {"generation": 2, "storeId": "a", "claim": 3, "nonce": "n", "isProven": False, "uploaders": [4]}
+    yield "remote_segment", b"\4" + json.dumps({"brokerId": 1, "brokerEpoch": 7, "hasProbe": True, "probe": probe}).encode()
     for path in LOGS.glob("*/*"):
         yield "remote_segment", (b"\3" if path.suffix == ".log" else b"\2") + path.read_bytes()[:LONGEST]
 

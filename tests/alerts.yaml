@@ -264,6 +264,8 @@ tests:
       - {series: 'ottla_remote_store_reachable{ottla_cluster="fine"}', values: 1x115 0x4}
       - {series: 'ottla_remote_store_fenced{ottla_cluster="copy"}', values: 1x120}
       - {series: 'ottla_remote_store_fenced{ottla_cluster="fine"}', values: 0x120}
+      - {series: 'ottla_remote_store_proven{ottla_cluster="unshared"}', values: 0x120}
+      - {series: 'ottla_remote_store_proven{ottla_cluster="fine"}', values: 1x109 0x10}
       - {series: 'ottla_remote_follower_blocked_bytes{ottla_cluster="stuck"}', values: 500x120}
       - {series: 'ottla_remote_follower_blocked_bytes{ottla_cluster="fine"}', values: 0x109 500x10}
       - {series: 'kafka_server_brokertopicmetrics_remotecopylagsegments{ottla_cluster="slow"}', values: 0+1x120}
@@ -277,6 +279,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="OttlaStoreUnreachable",ottla_cluster="down"}', value: 1}
           - {labels: '{alertname="OttlaStoreFenced",ottla_cluster="copy"}', value: 1}
+          - {labels: '{alertname="OttlaStoreNotProven",ottla_cluster="unshared"}', value: 1}
           - {labels: '{alertname="OttlaUploadsLag",ottla_cluster="slow"}', value: 1}
           - {labels: '{alertname="OttlaFollowerFreesNoDisk",ottla_cluster="stuck"}', value: 1}
           - {labels: '{alertname="OttlaStoreOperationsFail",ottla_cluster="damaged"}', value: 1}

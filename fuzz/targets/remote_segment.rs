@@ -1,4 +1,4 @@
-//! Fuzzes the data that tiered storage reads from its metadata topic and from the object store. The first
+//! Fuzzes the data that tiered storage reads from its internal topics and from the object store. The first
 //! byte selects the decoder. Decoded segment metadata must round-trip, and a lookup's result must match its
 //! query.
 #![no_main]
@@ -8,6 +8,7 @@ use libfuzzer_sys::fuzz_target;
 use ottla_fuzz::{flags, take_chunk};
 use ottla_log::{Offset, TimestampMs, segment_bytes};
 use ottla_tiering::metadata::{MetadataEvent, encode_start};
+use ottla_tiering::sharing::{StoreReport, StoreReports};
 use ottla_tiering::{Lineage, Manifest, RemoteLog, RemoteSegment, SegmentKeys};
 use ottla_wire::batch::Batch;
 
@@ -16,13 +17,23 @@ const MAX_DECOMPRESSED: usize = 1 << 20;
 
 fuzz_target!(|data: &[u8]| {
     let Some((kind, data)) = flags(data) else { return };
-    match kind % 4 {
+    match kind % 5 {
         0 => check_metadata(data),
         1 => drop(Manifest::parse(data)),
         2 => check_indexes(data),
-        _ => check_batch(data),
+        3 => check_batch(data),
+        _ => check_store_report(data),
     }
 });
+
+fn check_store_report(data: &[u8]) {
+    let Some(report) = StoreReport::decode(data) else { return };
+    assert_eq!(StoreReport::decode(&report.encode()).as_ref(), Some(&report));
+
+    let mut reports = StoreReports::default();
+    reports.apply(report.clone());
+    assert_eq!(reports.contains(&report), report.has_probe);
+}
 
 fn check_metadata(mut data: &[u8]) {
     let mut remote = RemoteLog::default();

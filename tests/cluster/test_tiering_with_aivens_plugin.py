@@ -25,7 +25,8 @@ class OttlaAtEarlierVersion(Ottla):
 def test_each_kind_reads_and_bootstraps_from_the_others_segments(tmp_path):
     root = tmp_path / "store"
     cluster = mixed_cluster(tmp_path, root)
-    topics = {OTTLA: Topic(cluster, "ottla", [OTTLA]), APACHE: Topic(cluster, "apache", [APACHE])}
+    # Apache Kafka goes first: Ottla deletes no local segment until an upload has proven that both see the same store.
+    topics = {APACHE: Topic(cluster, "apache", [APACHE]), OTTLA: Topic(cluster, "ottla", [OTTLA])}
     # By step, then by leader. Both topics get the same batches, so their segments have the same offsets.
     offsets = {"empty": {}, "uploaded": {}, "continued": {}, "returned": {}}
 

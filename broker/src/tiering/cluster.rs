@@ -184,6 +184,10 @@ impl Environment for ClusterEnvironment {
         self.runtime.spawn_blocking(work);
     }
 
+    fn image(&self) -> Arc<MetadataImage> {
+        self.clients.controller.image()
+    }
+
     fn fresh_image(&self) -> TaskFuture<'_, Arc<MetadataImage>> {
         let unavailable = || TaskError::Unavailable("the controller quorum is not available".into());
         Box::pin(async move { self.clients.metadata_reader.read().await.ok_or_else(unavailable) })

@@ -48,6 +48,18 @@ pub enum TaskError {
          set ottla.remote.takeover=0"
     )]
     WrongLocation(StoreError),
+    /// This broker's store lacks a claim that another running broker has read.
+    #[error(
+        "this broker sees another object store than broker {peer}: it does not find that broker's {key}. \
+         Uploads and deletions are stopped. Give all brokers the same endpoint, bucket and prefix, or mount \
+         the same shared directory on all of them"
+    )]
+    OtherStore {
+        /// The claim's object key.
+        key: String,
+        /// The other broker.
+        peer: i32,
+    },
     /// Another cluster owns the bucket prefix: it wrote the newest claim (ownership marker object).
     #[error(
         "another cluster, or a copy of this one, uses the same prefix: {key} has the claim of cluster \
@@ -86,6 +98,9 @@ pub trait Environment: Send + Sync {
 
     /// Runs blocking disk I/O.
     fn spawn_blocking(&self, work: BlockingWork);
+
+    /// The cluster metadata that this node has.
+    fn image(&self) -> Arc<MetadataImage>;
 
     /// The cluster metadata with everything that was committed before this call.
     fn fresh_image(&self) -> TaskFuture<'_, Arc<MetadataImage>>;

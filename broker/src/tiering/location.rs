@@ -14,7 +14,7 @@ use super::{StatePartition, TaskError, TieredStorage};
 const SAMPLES: usize = 10;
 
 impl TieredStorage {
-    /// A prefix without claims must have some of the cluster's segments, if there are any.
+    /// A prefix without this cluster's recent claims must have some of its segments, if there are any.
     pub(super) async fn check_unclaimed_location(&self) -> Result<(), TaskError> {
         let logs = (0..self.config().metadata_partitions).map(StatePartition::Metadata);
         try_join_all(logs.clone().map(|log| self.load(log))).await?;

@@ -6,7 +6,7 @@
 //! - `import` uploads the segments that a restore has made from a backup.
 //! - `reads` downloads records for fetches, and `health` collects the problems of all replicas.
 //! - `state` is this broker's view of the internal topics, and `ownership` keeps two clusters from using the
-//!   same prefix.
+//!   same prefix. `sharing` checks that all brokers see the same store.
 //! - All of these reach the clock, the threads and other nodes only through [`Environment`]. `cluster`
 //!   implements it, `run` drives the steps on a runtime of their own, and the simulation replaces both.
 
@@ -26,6 +26,7 @@ mod reads;
 #[expect(clippy::disallowed_methods, reason = "drives the steps on tokio")]
 mod run;
 mod service;
+mod sharing;
 mod state;
 mod state_topics;
 mod stats;

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
+use super::sharing::ProbeResult;
 use super::{StatePartition, TaskError, TieredStorage};
 use crate::partition::RemoteTier as _;
 
@@ -37,9 +38,9 @@ const MAX_CLAIM_BYTES: usize = 4096;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct OwnershipClaim {
+pub(super) struct OwnershipClaim {
     cluster_id: String,
-    nonce: String,
+    pub(super) nonce: String,
 }
 
 pub(super) struct Ownership {
@@ -52,8 +53,8 @@ pub(super) struct Ownership {
 struct OwnershipStatus {
     /// When the last successful check began. `None` at the start, and while the broker is fenced.
     confirmed_at: Option<Millis>,
-    /// While the broker is fenced: the sequence number needed for a takeover, and the error message.
-    fenced: Option<(u64, String)>,
+    /// While the broker is fenced: the sequence number for a takeover, if one helps, and the error message.
+    fenced: Option<(Option<u64>, String)>,
     /// The error of the store. It stays until a check gets a response to all of its requests.
     store_error: Option<String>,
     /// The error that kept the last check from completing.
@@ -73,16 +74,17 @@ impl OwnershipStatus {
         let message = result.as_ref().err().map(ToString::to_string);
         self.blocking_error = None;
 
-        let takeover = match result {
+        let fenced = match result {
             Ok(()) => None,
-            Err(TaskError::Fenced { sequence, .. }) => Some(*sequence),
-            Err(TaskError::WrongLocation(_)) => Some(0),
+            Err(TaskError::Fenced { sequence, .. }) => Some(Some(*sequence)),
+            Err(TaskError::WrongLocation(_)) => Some(Some(0)),
+            Err(TaskError::OtherStore { .. }) => Some(None),
             Err(TaskError::Remote(TieringError::Store(_))) => return self.store_error = message,
             Err(_) => return self.blocking_error = message,
         };
 
-        self.confirmed_at = takeover.is_none().then_some(began);
-        (self.fenced, self.store_error) = (takeover.zip(message), None);
+        self.confirmed_at = fenced.is_none().then_some(began);
+        (self.fenced, self.store_error) = (fenced.zip(message), None);
     }
 }
 
@@ -135,16 +137,16 @@ impl Ownership {
             _ => (StoreState::Checking, status.blocking_error.clone().unwrap_or_default()),
         };
 
-        let takeover = status.fenced.as_ref().map(|(claim, _)| *claim);
+        let takeover = status.fenced.as_ref().and_then(|(claim, _)| *claim);
         TieringReport { state, message, takeover, ..TieringReport::default() }
     }
 
-    fn key(&self, sequence: u64) -> String {
+    pub(super) fn key(&self, sequence: u64) -> String {
         format!("{}{sequence:020}", self.directory)
     }
 
     /// Lists the claims' sequence numbers in ascending order, and updates `store_time`.
-    async fn list(&self) -> Result<Vec<u64>, StoreError> {
+    pub(super) async fn list(&self) -> Result<Vec<u64>, StoreError> {
         let mut claims: Vec<(u64, Option<i64>)> = Vec::new();
         let mut after: Option<String> = None;
         loop {
@@ -166,6 +168,12 @@ impl Ownership {
         self.status.lock().store_time = newest.filter(|_| advances).map(TimestampMs);
 
         Ok(claims.into_iter().map(|(sequence, _)| sequence).collect())
+    }
+
+    /// A malformed claim has an empty nonce.
+    pub(super) async fn read(&self, sequence: u64) -> Result<OwnershipClaim, StoreError> {
+        let content = self.store.get(&self.key(sequence), MAX_CLAIM_BYTES).await?;
+        Ok(serde_json::from_slice(&content).unwrap_or_default())
     }
 
     fn sequence(&self, key: &str) -> Option<u64> {
@@ -204,7 +212,7 @@ impl TieredStorage {
         status.store_error.is_none() && ((allows_writes && is_writable) || status.fenced.is_some())
     }
 
-    /// Whether the prefix is another cluster's, or lacks this cluster's segments.
+    /// Whether the prefix is another cluster's, lacks this cluster's segments, or is not the other brokers'.
     pub fn is_fenced(&self) -> bool {
         self.ownership.status.lock().fenced.is_some()
     }
@@ -232,14 +240,18 @@ impl TieredStorage {
         let newest = claims.last().copied();
         let seen = ownership.status.lock().newest_claim;
         let is_stale = seen.is_some_and(|(head, since)| Some(head) == newest && now.since(since) >= RENEW_MS);
-        if newest.is_none() && !self.is_takeover_configured(0) {
+
+        let probe = self.find_probe().await?;
+        let is_other_store = matches!(probe, ProbeResult::Missing(_));
+        let is_unchecked = is_other_store || !ownership.is_confirmed();
+        if (newest.is_none() || is_other_store) && !self.is_takeover_configured(0) {
             self.check_unclaimed_location().await?;
         }
-        if !ownership.is_confirmed() && self.config().takeover.is_none() {
+        if is_unchecked && self.config().takeover.is_none() {
             self.check_newest_segment().await?;
         }
         // A copy of a cluster shares its newest claim, so a broker always writes one before its first upload.
-        if newest.is_none() || is_stale || !ownership.is_confirmed() {
+        if newest.is_none() || is_stale || is_unchecked {
             self.write_claim(cluster_id, newest.unwrap_or(0).saturating_add(1)).await?;
             claims = self.verified_claims().await?;
             if claims.last().copied() <= newest {
@@ -250,6 +262,8 @@ impl TieredStorage {
             }
             ownership.check_clock(self.environment.now());
         }
+        self.renew_probe(probe, claims.last().copied().unwrap_or(0)).await?;
+
         // Uploads continue even without the permission to delete.
         let deleted = ownership.delete_old(&claims).await;
         self.record_cleanup(StatePartition::Claims, &deleted);
@@ -271,11 +285,7 @@ impl TieredStorage {
             return Ok(claims);
         }
 
-        let key = self.ownership.key(sequence);
-        let claim: OwnershipClaim =
-            serde_json::from_slice(&self.ownership.store.get(&key, MAX_CLAIM_BYTES).await?)
-                .unwrap_or_default();
-
+        let claim = self.ownership.read(sequence).await?;
         let is_ours = || claim.nonce.parse().is_ok_and(|nonce| self.state.has_ownership_nonce(nonce));
         if !is_ours() {
             self.environment.catch_up(StatePartition::Claims).await?;
@@ -284,7 +294,7 @@ impl TieredStorage {
         if is_ours() {
             Ok(claims)
         } else {
-            Err(TaskError::Fenced { key, cluster: claim.cluster_id, sequence })
+            Err(TaskError::Fenced { key: self.ownership.key(sequence), cluster: claim.cluster_id, sequence })
         }
     }
 

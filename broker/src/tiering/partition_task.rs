@@ -141,8 +141,8 @@ impl TieredPartition {
     fn synchronize(&self) -> Result<Option<LeaderView>, PartitionError> {
         let lineage = self.partition.lineage()?;
         let remote = self.remote_log();
-        let trusted_remote =
-            remote.as_ref().filter(|log| !self.may_be_deleted(log) && self.storage.ownership.is_confirmed());
+        let is_store_trusted = self.storage.ownership.is_confirmed() && self.storage.check_shared().is_ok();
+        let trusted_remote = remote.as_ref().filter(|log| !self.may_be_deleted(log) && is_store_trusted);
         let is_leader = self.partition.leadership().is_leader;
         let uploaded_end = match trusted_remote {
             Some(remote) if is_leader => remote.uploaded_end(&lineage),

@@ -195,6 +195,7 @@ impl Driver {
         let pause = self.interval().clamp(SECOND, MAX_BACKOFF);
         let cluster_id = self.cluster.clients.controller.image().cluster_id.clone();
         let mut retry = Retry::with_max_backoff(pause);
+        let mut unproven = Retry::with_max_backoff(pause);
 
         loop {
             if retry
@@ -202,6 +203,8 @@ impl Driver {
                 .await
                 .is_some()
             {
+                let warning = self.storage.sharing_warning().map(TaskError::Unavailable);
+                unproven.record(&"the object store", warning.as_ref());
                 sleep(pause).await;
             }
         }
@@ -299,9 +302,17 @@ impl Retry {
         subject: &(dyn Display + Sync),
         result: Result<T, TaskError>,
     ) -> Option<T> {
-        let Err(error) = result else {
+        if let Some(failing_for) = self.record(subject, result.as_ref().err()) {
+            sleep(failing_for.clamp(TICK / 2, self.max_backoff)).await;
+        }
+        result.ok()
+    }
+
+    /// Returns how long the task has been failing.
+    fn record(&mut self, subject: &dyn Display, error: Option<&TaskError>) -> Option<Duration> {
+        let Some(error) = error else {
             self.failing_since = None;
-            return result.ok();
+            return None;
         };
 
         let failing_for = self.failing_since.get_or_insert_with(Instant::now).elapsed();
@@ -315,8 +326,6 @@ impl Retry {
             self.logged = Some(Instant::now());
             warn!(%subject, %error, "a tiered storage task failed; retrying");
         }
-
-        sleep(failing_for.clamp(TICK / 2, self.max_backoff)).await;
-        None
+        Some(failing_for)
     }
 }

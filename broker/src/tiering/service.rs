@@ -153,7 +153,7 @@ impl TieredStorage {
             report.state = StoreState::Unreachable;
             report.message = message;
         }
-        report.warning = self.blocked_follower();
+        report.warning = self.sharing_warning().or_else(|| self.blocked_follower());
 
         for stats in self.topic_stats().values().flat_map(|topic| topic.partitions.values()) {
             report.copy_lag_segments += stats.copy_lag.0;

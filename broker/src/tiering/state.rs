@@ -1,5 +1,5 @@
 //! This broker's materialized view of the two internal topics of tiered storage: remote segment metadata, and
-//! claims (the nonces that prove ownership of the bucket prefix).
+//! claims (the nonces that prove ownership of the bucket prefix, and the brokers' reports on the store).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use bytes::Bytes;
 use ottla_log::Offset;
 use ottla_log::compression::decompress_bounded;
 use ottla_tiering::metadata::{self, CLAIMS_TOPIC, MetadataError, MetadataEvent};
+use ottla_tiering::sharing::{StoreReport, StoreReports};
 use ottla_tiering::{PartitionId, RemoteLog};
 use ottla_wire::Uuid;
 use ottla_wire::batch::{Batch, RecordIter, batches};
@@ -61,6 +62,7 @@ struct ConsumedLog {
     is_partial: bool,
     remote: BTreeMap<PartitionId, Arc<RemoteLog>>,
     claims: VecDeque<Uuid>,
+    store_reports: StoreReports,
 }
 
 impl StateView {
@@ -120,6 +122,10 @@ impl StateView {
             .is_some_and(|consumed| consumed.claims.iter().rev().any(|claim| *claim == nonce))
     }
 
+    pub(super) fn with_store_reports<R>(&self, read: impl FnOnce(&StoreReports) -> R) -> R {
+        read(&self.logs.lock().entry(StatePartition::Claims).or_default().store_reports)
+    }
+
     /// Applies the batches that were fetched at `from`. Adds the affected partitions to `changed`.
     pub(super) fn apply(
         &self,
@@ -150,6 +156,11 @@ impl StateView {
 impl ConsumedLog {
     fn apply(&mut self, log: StatePartition, value: Bytes) -> Option<PartitionId> {
         if log == StatePartition::Claims {
+            if let Some(report) = StoreReport::decode(&value) {
+                self.store_reports.apply(report);
+                return None;
+            }
+
             self.claims.drain(..self.claims.len().saturating_sub(MAX_CLAIMS));
             self.claims.push_back(str::from_utf8(&value).ok()?.parse().ok()?);
             return None;

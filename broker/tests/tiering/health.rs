@@ -2,11 +2,11 @@
 //! follower that cannot delete its local segments.
 
 use super::replicas::{create_tiered_topic, local_log_start_offset};
+use super::sharing::start_pair;
 use super::*;
-use crate::common::pair::NodePair;
 
 /// Waits until the status report and the reachability metric show `state`. Returns the report's message.
-async fn until_state(node: &Node, state: StoreState) -> String {
+pub(super) async fn until_state(node: &Node, state: StoreState) -> String {
     until_eq("the store's state", state, async || store_report(node).state).await;
     let metric = "ottla_remote_store_reachable";
     until_eq(metric, state == StoreState::Ready, async || scrape_node(node).await[metric] > 0.0).await;
@@ -119,8 +119,13 @@ async fn segments_expire_only_if_the_object_store_clock_agrees() {
 async fn a_follower_that_cannot_delete_local_segments_is_reported() {
     let store = DirectoryBackend::new();
     let unmounted = DirectoryBackend::new();
-    unmounted.unmount();
-    let pair = NodePair::start_with(&store.settings(&[]), &unmounted.settings(&[])).await;
+    unmounted.link_to(&store);
+    let mut pair = start_pair(&store, &unmounted).await;
+    until_state(&pair.broker, StoreState::Ready).await;
+    pair.broker.stop().await;
+    unmounted.unlink();
+    pair.broker = ottla_broker::node::start(pair.configs[1].clone()).await.unwrap();
+
     let nodes = [&pair.controller, &pair.broker];
     let mut client = create_tiered_topic(&nodes, &TIERED).await;
     client.append("t", 0, 0..3).await;

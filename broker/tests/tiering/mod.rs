@@ -10,6 +10,7 @@ mod ownership;
 mod reads;
 mod replicas;
 mod restarts;
+mod sharing;
 mod stores;
 
 use std::fmt::Debug;

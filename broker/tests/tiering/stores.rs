@@ -64,6 +64,16 @@ impl DirectoryBackend {
         std::fs::rename(&self.root, self.parent.path().join("unmounted")).unwrap();
     }
 
+    /// Replaces the root with a link to the root of `other`, so that both are the same store.
+    pub fn link_to(&self, other: &Self) {
+        self.unmount();
+        std::os::unix::fs::symlink(&other.root, &self.root).unwrap();
+    }
+
+    pub fn unlink(&self) {
+        std::fs::remove_file(&self.root).unwrap();
+    }
+
     pub fn mount(&self) {
         std::fs::rename(self.parent.path().join("unmounted"), &self.root).unwrap();
     }

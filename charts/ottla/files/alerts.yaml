@@ -298,6 +298,17 @@ groups:
           description: >-
             Uploads and deletions are stopped, so the disks fill up. The condition StoreFenced has the cause and the fix.
           runbook_url: docs/operations/alerts.md#ottlastorefenced
+      - alert: OttlaStoreNotProven
+        expr: |
+          min by (cluster, namespace, ottla_cluster) (ottla_remote_store_proven) == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Brokers of KafkaCluster {{ $labels.namespace }}/{{ $labels.ottla_cluster }} may not see the same object store
+          description: >-
+            Uploaded segments stay on the disks, which fill up. The KafkaCluster's status.warnings names the broker to start or fix.
+          runbook_url: docs/operations/alerts.md#ottlastorenotproven
       - alert: OttlaUploadsLag # a steady lag is normal with remote.copy.lag.ms
         expr: |
           sum by (cluster, namespace, ottla_cluster, topic) (kafka_server_brokertopicmetrics_remotecopylagsegments)

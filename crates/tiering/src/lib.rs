@@ -5,6 +5,7 @@
 //! - [`Lineage`] decides which remote records belong to a replica's log.
 //! - [`plan`] decides what a leader uploads, expires and deletes. It is pure.
 //! - [`SegmentStore`] writes and reads segments in the object layout of Aiven's plugin.
+//! - [`sharing`] decides whether all brokers see the same store. It is pure.
 
 mod cache;
 mod cursor;
@@ -18,6 +19,7 @@ mod read;
 mod remote_log;
 mod segment;
 mod segment_store;
+pub mod sharing;
 mod source;
 mod streams;
 #[cfg(test)]

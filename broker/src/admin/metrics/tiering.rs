@@ -127,7 +127,7 @@ fn topic_metric(name: &str) -> String {
     format!("kafka_server_brokertopicmetrics_{name}")
 }
 
-fn broker_gauges(storage: &TieredStorage) -> [(&'static str, &'static str, usize); 4] {
+fn broker_gauges(storage: &TieredStorage) -> [(&'static str, &'static str, usize); 5] {
     [
         (
             "ottla_remote_store_reachable",
@@ -136,8 +136,13 @@ fn broker_gauges(storage: &TieredStorage) -> [(&'static str, &'static str, usize
         ),
         (
             "ottla_remote_store_fenced",
-            "1 if the object store's prefix is not this cluster's",
+            "1 if the object store's prefix is not this cluster's, or the other brokers see another store",
             storage.is_fenced().into(),
+        ),
+        (
+            "ottla_remote_store_proven",
+            "1 if the brokers have proven that they see the same object store; otherwise local segments stay",
+            storage.check_shared().is_ok().into(),
         ),
         (
             "ottla_remote_cache_bytes",

@@ -323,8 +323,8 @@ pub(super) const REASONS: &[Reason] = &[
         "Fix the credentials, permissions, bucket or network, as the message says. Corrected credentials \
          need no restart. A corrected CA starts one.",
     ),
-    // `StoreFenced` is `True`: another cluster has claimed the prefix, or this cluster's segments are not
-    // there.
+    // `StoreFenced` is `True`: another cluster has claimed the prefix, this cluster's segments are not
+    // there, or a broker sees another store than the others.
     Reason::new(
         "PrefixNotOwned",
         "Correct the location. Take over the prefix only if the other cluster is gone. See [Tiered \

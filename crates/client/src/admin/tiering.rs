@@ -34,7 +34,7 @@ pub enum StoreState {
     Ready,
     /// The store does not respond, or rejects requests.
     Unreachable,
-    /// The bucket prefix belongs to another cluster, or lacks this cluster's segments.
+    /// The prefix belongs to another cluster, lacks this cluster's segments, or is not the other brokers'.
     Fenced,
     /// There is no result yet, for example because the internal topics are not available.
     #[serde(other)]

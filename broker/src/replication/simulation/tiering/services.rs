@@ -203,8 +203,12 @@ impl Environment for SimulatedProcess {
         self.spawn(Box::pin(async move { work() }));
     }
 
+    fn image(&self) -> Arc<MetadataImage> {
+        Arc::clone(&self.services.state.lock().image)
+    }
+
     fn fresh_image(&self) -> TaskFuture<'_, Arc<MetadataImage>> {
-        let image = Arc::clone(&self.services.state.lock().image);
+        let image = self.image();
         Box::pin(async move { Ok(self.services.network_hop().await.map(|()| image)?) })
     }
 

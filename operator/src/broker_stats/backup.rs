@@ -21,7 +21,8 @@ const MAX_MESSAGE_CHARS: usize = 700;
 /// The maximum length of each list in the status.
 const MAX_ITEMS: usize = 100;
 /// The reasons of `BackupHealthy`, the most urgent first.
-const MAINTENANCE_REASONS: [(ProblemKind, &str); 4] = [
+const MAINTENANCE_REASONS: [(ProblemKind, &str); 5] = [
+    (ProblemKind::PointsDamaged, "PointsDamaged"),
     (ProblemKind::WrongClock, "ClockSkew"),
     (ProblemKind::CollectionFailing, "CollectionFailing"),
     (ProblemKind::AuditFailing, "AuditFailing"),
@@ -61,7 +62,16 @@ pub fn health(
             .iter()
             .find_map(|report| report.download_problem.as_ref())
             .map(truncate_message),
+        warnings: warnings(reports),
     }
+}
+
+/// One message for each kind of warning that no condition reports.
+fn warnings(reports: &[BackupStatus]) -> Vec<String> {
+    let mut by_kind: BTreeMap<_, _> = reports.iter().flat_map(|report| &report.details.problems).collect();
+    by_kind
+        .retain(|kind, _| kind.is_warning() && MAINTENANCE_REASONS.iter().all(|(other, _)| other != *kind));
+    by_kind.into_values().map(truncate_message).collect()
 }
 
 /// Checks the newest restore point. It must be recent by both the operator's wall clock and the coordinator's
@@ -79,6 +89,10 @@ fn restore_point_problem(
         Some(error @ BackupError::Fenced(_)) => return Some(("BackupFenced", truncate_message(error))),
         Some(BackupError::Refused(_) | BackupError::Damaged(_)) => return failure,
         _ => {}
+    }
+
+    if let Some(message) = reported_message(ProblemKind::StoreCheckFailing) {
+        return Some(("StoreCheckFailing", message));
     }
 
     let Some(newest) = newest else {
@@ -175,6 +189,7 @@ pub fn is_due(old: &BackupHealth, new: &BackupHealth, age: Duration) -> bool {
 
     let is_steady = new.problem.is_none() && new.restore.downloading_topics == 0;
     summary(old) != summary(new)
+        || old.warnings != new.warnings
         || old.restore.retention_holds != new.restore.retention_holds
         || age >= Duration::from_secs(if is_steady { 290 } else { 60 })
 }
@@ -255,6 +270,8 @@ mod tests {
         for (kind, current, maintenance) in [
             (ProblemKind::StalePoint, Some("BackupBehind"), None),
             (ProblemKind::MissingPacks, Some("PacksMissing"), None),
+            (ProblemKind::StoreCheckFailing, Some("StoreCheckFailing"), None),
+            (ProblemKind::PointsDamaged, None, Some("PointsDamaged")),
             (ProblemKind::WrongClock, None, Some("ClockSkew")),
             (ProblemKind::CollectionFailing, None, Some("CollectionFailing")),
             (ProblemKind::AuditFailing, None, Some("AuditFailing")),
@@ -269,6 +286,16 @@ mod tests {
 
         let empty = BackupStatus { newest_point: None, ..coordinator_with(&[ProblemKind::NoCompletePoint]) };
         assert_eq!(health_of(&[empty], None).problem, Some(("BackupPending", "NoCompletePoint".to_owned())));
+    }
+
+    #[test]
+    fn a_warning_is_listed_once_and_changes_no_condition() {
+        let report = coordinator_with(&[ProblemKind::StoreUnchecked]);
+        let health = health_of(&[report.clone(), report], None);
+
+        assert!(is_due(&health_of(&[coordinator_with(&[])], None), &health, Duration::ZERO));
+        assert_eq!(health.warnings, ["StoreUnchecked"]);
+        assert_eq!((health.problem, health.maintenance_problem), (None, None));
     }
 
     #[test]

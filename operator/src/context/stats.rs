@@ -76,6 +76,8 @@ pub struct BackupHealth {
     pub restore: RestoreStatus,
     /// Why a download fails.
     pub download_problem: Option<String>,
+    /// For `status.warnings`.
+    pub warnings: Vec<String>,
 }
 
 impl BackupHealth {

@@ -58,6 +58,7 @@ pub async fn report(
         event(context, &inputs.resource.object_ref(&()), type_, reason, message).await;
     }
     status.restore = (is_requested || restore.affects_topics()).then_some(restore);
+    status.warnings.extend(health.iter().flat_map(|health| health.warnings.clone()));
 
     let schedule_result = act::backup::schedule_drill(cluster, inputs.observed, context).await;
     if let Some(applied) = &cluster.backup.backup {

@@ -100,7 +100,7 @@ impl BackupService {
         };
         let fall_back = async {
             loop {
-                sources.fall_back_after_failure().await;
+                sources.switch_after_failures().await;
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
@@ -213,7 +213,7 @@ async fn download_from_one_source(
 ) -> Result<(), BackupError> {
     let Some(source) = replicas.first().map(|replica| Arc::clone(&replica.source)) else { return Ok(()) };
     let mut ranges = Vec::new();
-    let mut target = ReplicaWriter { progress, replicas: Vec::new() };
+    let mut target = ReplicaWriter { progress, replicas: Vec::new(), has_advanced: false };
     for replica in replicas {
         if let Some(range) = replica.plan().zip(replica.prefix.lock().as_ref().map(RestoredPrefix::remaining))
         {
@@ -223,7 +223,11 @@ async fn download_from_one_source(
     }
 
     let results = download(&source.repository, &ranges, &mut target).await;
-    results.inspect_err(|_| source.record_failure())?.into_iter().collect()
+    // A single failure in a long download is no reason to change the source, which can restart it.
+    if results.is_err() && !target.has_advanced {
+        target.replicas.iter().for_each(|replica| replica.record_failure());
+    }
+    results?.into_iter().collect()
 }
 
 impl RestoringReplica {
@@ -287,6 +291,7 @@ impl RestoringReplica {
 struct ReplicaWriter<'a> {
     progress: &'a Progress,
     replicas: Vec<&'a RestoringReplica>,
+    has_advanced: bool,
 }
 
 impl DownloadTarget for ReplicaWriter<'_> {
@@ -304,6 +309,7 @@ impl DownloadTarget for ReplicaWriter<'_> {
 
         prefix.push(&batches).map_err(|error| replica.abandon(&error))?;
         *replica.prefix.lock() = Some(prefix);
+        self.has_advanced |= !batches.is_empty();
 
         let remaining = &mut self.progress.lock().remaining_bytes;
         *remaining = remaining.saturating_sub(batches.len() as u64);

@@ -76,9 +76,10 @@ impl RestoreSource {
         })
     }
 
-    /// Makes the restore look for its records in the cluster's own backup.
-    pub(super) fn record_failure(&self) {
-        self.sources.upgrade().iter().for_each(|sources| sources.record_failure());
+    /// The own backup lacks a partition until all of its restored records are uploaded.
+    pub(super) fn covers(&self, partition: &Partition) -> bool {
+        let plan = self.partitions.get(&partition.backup_key());
+        !self.is_fallback || plan.is_some_and(|plan| plan.offsets.start <= partition.log_start_offset())
     }
 }
 
@@ -94,22 +95,32 @@ impl RestoringReplica {
         self.source.partitions.get(&self.partition.backup_key())
     }
 
-    /// Gives up damaged records if the user allows it, and the cluster's own backup lacks them too.
+    /// Makes the replica continue from the other backup, if there is one.
+    pub(super) fn record_failure(&self) {
+        if let Some(sources) = self.source.sources.upgrade() {
+            sources.record_failure(self.partition.backup_key(), &self.source);
+        }
+    }
+
+    /// Gives up damaged records if the user allows it, and the other backup lacks them too.
     pub(super) async fn accept_loss(
         &self,
         offsets: Range<Offset>,
         corruption: BackupError,
     ) -> Result<(), BackupError> {
         let Some(sources) = self.source.sources.upgrade() else { return Err(corruption) };
-        if let Err(error @ BackupError::Unavailable(_)) = sources.load_own_backup().await {
-            return Err(BackupError::Unavailable(format!(
-                "{corruption}, and this cluster's own backup cannot be checked for those records: {error}"
-            )));
-        }
-        if sources.source_for(&self.partition).is_some_and(|source| !Arc::ptr_eq(&source, &self.source)) {
-            return Err(BackupError::Unavailable(format!(
-                "{corruption}; continuing from this cluster's own backup"
-            )));
+        match sources.switch_after_damage(&self.partition, &self.source, &offsets).await {
+            Ok(false) => {}
+            Ok(true) => {
+                return Err(BackupError::Unavailable(format!(
+                    "{corruption}; continuing from the other backup"
+                )));
+            }
+            Err(error) => {
+                return Err(BackupError::Unavailable(format!(
+                    "{corruption}, and the other backup cannot be checked for those records: {error}"
+                )));
+            }
         }
 
         let name = self.partition.name();
@@ -125,9 +136,9 @@ impl RestoringReplica {
             Err(corruption @ BackupError::Damaged(_)) => {
                 self.read_past_corruption(plan, offset, corruption).await
             }
-            read => read,
+            read => read.inspect_err(|_| self.record_failure()),
         };
-        let slice = read.inspect_err(|_| self.source.record_failure()).map_err(partition_error)?;
+        let slice = read.map_err(partition_error)?;
 
         let mut positions = self.positions.lock();
         positions.push_front(slice.next.clone());
@@ -141,7 +152,7 @@ impl RestoringReplica {
         offset: Offset,
         corruption: BackupError,
     ) -> Result<BackupSlice, BackupError> {
-        // Unless the user has allowed data loss, this fails before any further request to the store.
+        // Unless the user has allowed data loss, this fails before the following extents are read.
         self.accept_loss(plan.extent_offsets_at(offset), corruption.clone()).await?;
 
         let (slice, lost) = plan.read_past_corruption(&self.source.repository, offset).await?;
@@ -198,7 +209,7 @@ impl RemoteTier for RestoringReplica {
             let plan = self.plan().ok_or(PartitionError::RemoteNotReady)?;
             plan.find_timestamp(&self.source.repository, self.partition.log_start_offset(), at)
                 .await
-                .inspect_err(|_| self.source.record_failure())
+                .inspect_err(|_| self.record_failure())
                 .map_err(partition_error)
         });
         Box::pin(async move { search.await.unwrap_or(Err(PartitionError::NotLeader)) })

@@ -1,14 +1,15 @@
-//! Chooses the backup that a restoring replica reads from. That is the restored backup, until it fails. From
-//! then on, the cluster's own backup serves each partition whose restored records it has.
+//! Chooses the backup that a restoring replica reads from: the restored backup, or the cluster's own. A
+//! partition keeps its source until a read fails, and then changes to the other one.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ottla_backup::restore::PartitionPlan;
 use ottla_backup::state::{self, PlanId};
 use ottla_backup::{BackupError, PartitionKey};
+use ottla_log::Offset;
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::TopicImage;
 use parking_lot::Mutex;
@@ -32,13 +33,16 @@ pub(super) struct RestoreSources {
     own: Mutex<Option<Arc<RestoreSource>>>,
     /// The result of the last load of the own backup, and until when it counts.
     last_load: tokio::sync::Mutex<Option<(Result<(), BackupError>, Instant)>>,
-    has_failed: AtomicBool,
+    /// The source of each partition. It outlasts a reload, which would restart a compacted download.
+    chosen: Mutex<BTreeMap<PartitionKey, Arc<RestoreSource>>>,
+    /// The sources that partitions have failed to read from.
+    failed: Mutex<BTreeMap<PartitionKey, Arc<RestoreSource>>>,
 }
 
 impl RestoreSources {
     pub(super) fn new(service: Arc<BackupService>, id: PlanId) -> Arc<Self> {
-        let (original, own, last_load, has_failed) = Default::default();
-        Arc::new(Self { service, id, original, own, last_load, has_failed })
+        let (original, own, last_load, chosen, failed) = Default::default();
+        Arc::new(Self { service, id, original, own, last_load, chosen, failed })
     }
 
     /// This broker's replicas that still lack records of this restore.
@@ -64,36 +68,101 @@ impl RestoreSources {
 
     /// `None` until a backup with the replica's records is loaded.
     pub(super) fn source_for(&self, partition: &Partition) -> Option<Arc<RestoreSource>> {
-        let has_records = |source: &Arc<RestoreSource>| {
-            let plan = source.partitions.get(&partition.backup_key());
-            plan.is_some_and(|plan| plan.offsets.start <= partition.log_start_offset())
-        };
+        let key = partition.backup_key();
+        let loaded = self.loaded_sources();
+
+        let mut chosen = self.chosen.lock();
+        let source =
+            chosen.get(&key).into_iter().chain(&loaded).find(|source| source.covers(partition)).cloned()?;
+        chosen.insert(key, Arc::clone(&source));
+        Some(source)
+    }
+
+    /// The restored backup comes first.
+    fn loaded_sources(&self) -> Vec<Arc<RestoreSource>> {
         let own = self.own.lock().clone();
-        own.filter(has_records).or_else(|| self.original.get().cloned())
+        self.original.get().cloned().into_iter().chain(own).collect()
+    }
+
+    /// The sources that can replace `current`. A later load of the own backup is one of them.
+    fn alternatives(&self, partition: &Partition, current: &Arc<RestoreSource>) -> Vec<Arc<RestoreSource>> {
+        let mut sources = self.loaded_sources();
+        sources.retain(|source| source.covers(partition) && !Arc::ptr_eq(source, current));
+        sources
     }
 
     pub(super) fn has_replica_without_source(&self) -> bool {
         self.restoring_partitions().iter().any(|partition| self.source_for(partition).is_none())
     }
 
-    /// Loads the plan from the backup that is restored.
+    /// Loads the plan from the backup that is restored, unless it is loaded.
     pub(super) async fn load_original(self: &Arc<Self>) -> Result<(), BackupError> {
+        if self.original.get().is_some() {
+            return Ok(());
+        }
+
         let repository = self.service.repository(&self.id.source)?;
         let plan = self.service.load_plan(&self.id).await?;
         self.original.get_or_init(|| RestoreSource::new(self, repository, plan.partitions));
         Ok(())
     }
 
-    /// Called when a read from a source has failed.
-    pub(super) fn record_failure(&self) {
-        self.has_failed.store(true, Ordering::Relaxed);
+    pub(super) fn record_failure(&self, key: PartitionKey, source: &Arc<RestoreSource>) {
+        self.failed.lock().insert(key, Arc::clone(source));
     }
 
-    pub(super) async fn fall_back_after_failure(self: &Arc<Self>) {
-        if self.has_failed.swap(false, Ordering::Relaxed) {
-            // The status shows the error of the source, which matters more.
-            drop(self.load_own_backup().await);
+    /// Moves each partition whose read has failed to another source.
+    pub(super) async fn switch_after_failures(self: &Arc<Self>) {
+        let failed = std::mem::take(&mut *self.failed.lock());
+        if failed.is_empty() {
+            return;
         }
+
+        // The status shows the error of the source, which matters more.
+        drop(self.load_original().await);
+        let is_own_readable = self.load_own_backup().await.is_ok();
+
+        for partition in self.restoring_partitions() {
+            let key = partition.backup_key();
+            let Some(current) = failed.get(&key) else { continue };
+            let mut alternatives = self.alternatives(&partition, current).into_iter();
+            if let Some(next) = alternatives.find(|source| is_own_readable || !source.is_fallback) {
+                self.chosen.lock().insert(key, next);
+            }
+        }
+    }
+
+    /// Moves the partition to a source that has any of the `offsets`, which are damaged in `current`. Returns
+    /// false if none has them, and an error if that is unknown.
+    pub(super) async fn switch_after_damage(
+        self: &Arc<Self>,
+        partition: &Partition,
+        current: &Arc<RestoreSource>,
+        offsets: &Range<Offset>,
+    ) -> Result<bool, BackupError> {
+        let original = self.load_original().await;
+        let own = self.load_own_backup().await;
+        let mut failure = None;
+        for load in [original, own] {
+            match load {
+                Ok(()) | Err(BackupError::Damaged(_)) => {}
+                Err(error) => failure = Some(error),
+            }
+        }
+
+        let key = partition.backup_key();
+        for source in self.alternatives(partition, current) {
+            let Some(plan) = source.partitions.get(&key) else { continue };
+            match plan.has_intact_part(&source.repository, offsets).await {
+                Ok(true) => {
+                    self.chosen.lock().insert(key, Arc::clone(&source));
+                    return Ok(true);
+                }
+                Ok(false) => {}
+                Err(error) => failure = Some(error),
+            }
+        }
+        failure.map_or(Ok(false), Err)
     }
 
     /// Loads the newest point of the cluster's own backup, unless that has just happened. It is loaded again
@@ -134,11 +203,14 @@ impl RestoreSources {
         }
 
         let mut own = self.own.lock();
-        if own.as_ref().map_or(!partitions.is_empty(), |own| own.partitions != partitions) {
+        let is_loaded = |key: &PartitionKey, plan: &PartitionPlan| {
+            own.as_ref().is_some_and(|own| own.partitions.get(key) == Some(plan))
+        };
+        if !partitions.iter().all(|(key, plan)| is_loaded(key, plan)) {
             info!(
                 source = self.id.source,
                 partitions = partitions.len(),
-                "a read of restored records has failed; continuing from this cluster's own backup"
+                "a read of restored records has failed; loaded this cluster's own backup as a second source"
             );
             *own = Some(RestoreSource::new(self, repository, partitions));
         }

@@ -181,12 +181,13 @@ impl<'a> CopyRound<'a> {
             StagingCleanup(self.0.iter().map(|staged| Arc::clone(&staged.copy.replica.partition)).collect());
         let ranges: Vec<_> =
             self.0.iter().map(|staged| (staged.copy.plan, staged.chunk.offsets.clone())).collect();
-        let downloads = download(&source.repository, &ranges, &mut self)
-            .await
-            .inspect_err(|_| source.record_failure())?;
+        let downloads = download(&source.repository, &ranges, &mut self).await;
+        if downloads.is_err() {
+            self.0.iter().for_each(|staged| staged.copy.replica.record_failure());
+        }
 
         let mut uploads = Vec::new();
-        for (staged, downloaded) in self.0.into_iter().zip(downloads) {
+        for (staged, downloaded) in self.0.into_iter().zip(downloads?) {
             uploads.push(staged.finish(downloaded, progress).boxed());
         }
         Ok(join_all(uploads).await)

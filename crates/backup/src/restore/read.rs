@@ -82,6 +82,24 @@ impl PartitionPlan {
         Ok(slice)
     }
 
+    /// Whether any of these offsets can be read.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn has_intact_part(
+        &self,
+        repository: &Repository,
+        offsets: &Range<Offset>,
+    ) -> Result<bool, BackupError> {
+        for extent in self.extents_in(offsets) {
+            match repository.read_extent(extent).await {
+                Err(BackupError::Damaged(_)) => {}
+                read => return read.map(|_| true),
+            }
+        }
+        Ok(!self.added_batches.is_empty() && self.added.offsets.start < offsets.end)
+    }
+
     /// Continues after [`Self::read`] has found corruption, in a restore that allows data loss. Returns the
     /// batches to serve and the lost offsets. It reads up to the next intact records, because librdkafka
     /// fails after about ten responses without records.

@@ -36,3 +36,17 @@ fn a_backup_that_lacks_restored_records_is_no_substitute() {
 
     assert_eq!(PartitionPlan::restored_part(&backup.newest_catalog(), key(0), Offset(2)), None);
 }
+
+#[test]
+fn offsets_are_lost_only_if_all_of_their_extents_are_damaged() {
+    let mut backup = BackupFixture::new(1, settings());
+    backup.append_and_create_point("a");
+    backup.append_and_create_point("b");
+    let part = PartitionPlan::restored_part(&backup.newest_catalog(), key(0), Offset(2)).unwrap();
+    super::losses::remove_pack(&backup, 0);
+
+    for (end, is_intact) in [(1, false), (2, true)] {
+        let offsets = Offset(0)..Offset(end);
+        assert_eq!(block_on(part.has_intact_part(&backup.repository, &offsets)), Ok(is_intact));
+    }
+}

@@ -179,7 +179,11 @@ impl Chain {
     }
 
     /// A conditional write alone would miss a later point that has expired, and an emptied bucket.
-    async fn check_unchanged(&mut self, repository: &Repository, head: u64) -> Result<(), BackupError> {
+    pub(super) async fn check_unchanged(
+        &mut self,
+        repository: &Repository,
+        head: u64,
+    ) -> Result<(), BackupError> {
         let known_sequence = self.last_catalog.unwrap_or_default().sequence;
         let last = repository.last_catalog(known_sequence..u64::MAX, ANY_TIME).await?;
         if last < self.last_catalog || last.is_some_and(|last| last.sequence > head) {

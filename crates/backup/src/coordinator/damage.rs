@@ -10,7 +10,9 @@ use crate::repository::Repository;
 pub(super) struct DamageTracker {
     record: Option<DamageRecord>,
     is_unsaved: bool,
-    /// Another coordinator began the repair, so only a full audit pass shows what is still missing.
+    /// Why the last write of the record failed.
+    save_error: Option<BackupError>,
+    /// No point counts as intact until the audit pass has ended, because more objects may be missing.
     awaits_audit: bool,
     /// How many missing or corrupt objects this coordinator has found.
     pub(super) objects: u64,
@@ -18,7 +20,7 @@ pub(super) struct DamageTracker {
 
 impl DamageTracker {
     pub(super) async fn load(&mut self, repository: &Repository) -> Result<(), BackupError> {
-        if !self.is_unsaved
+        if !self.needs_save()
             && let Some(stored) = repository.damage().await?
         {
             self.record = Some(stored);
@@ -27,18 +29,27 @@ impl DamageTracker {
         Ok(())
     }
 
-    pub(super) async fn save(&mut self, repository: &Repository) -> Result<(), BackupError> {
-        if let Some(record) = self.record.as_ref().filter(|_| self.is_unsaved) {
-            repository.record_damage(record).await?;
+    pub(super) fn needs_save(&self) -> bool {
+        self.is_unsaved && self.record.is_some()
+    }
+
+    /// A failure must not stop the backup. On GCS, replacing an object needs the permission to delete.
+    pub(super) async fn save(&mut self, repository: &Repository) {
+        if let Some(record) = &self.record {
+            self.save_error = repository.record_damage(record).await.err();
+            self.is_unsaved = self.save_error.is_some();
         }
-        self.is_unsaved = false;
-        Ok(())
     }
 
     pub(super) fn found(&mut self, objects: usize, cause: String) {
         self.record = Some(DamageRecord { cause, first_intact: None });
         self.is_unsaved = true;
+        self.awaits_audit = true;
         self.objects += objects as u64;
+    }
+
+    pub(super) fn forget(&mut self) {
+        *self = Self { objects: self.objects, ..Self::default() };
     }
 
     pub(super) fn end_audit_pass(&mut self) {
@@ -63,9 +74,13 @@ impl DamageTracker {
 
     pub(super) fn problem(&self) -> Option<String> {
         let record = self.record.as_ref()?;
-        Some(format!(
+        let mut message = format!(
             "{record}. Check what deletes or changes objects in the store. This is reported until those \
              points have expired"
-        ))
+        );
+        if let Some(error) = &self.save_error {
+            message = format!("{message}. The report cannot be stored, so a restart may end it: {error}");
+        }
+        Some(message)
     }
 }

@@ -68,6 +68,8 @@ pub struct BackupCoordinator {
     /// The store has lost a point since the last catalog.
     has_missing_point: bool,
     damage: DamageTracker,
+    /// The first complete point, which identifies the chain that the known damage belongs to.
+    first_complete: Option<PointId>,
     has_started_gc: bool,
 }
 
@@ -102,6 +104,7 @@ impl BackupCoordinator {
             verified_extents: BTreeSet::new(),
             has_missing_point: false,
             damage: DamageTracker::default(),
+            first_complete: None,
             has_started_gc: false,
         }
     }
@@ -176,9 +179,7 @@ impl BackupCoordinator {
     /// Schedules the objects that an audit found missing for re-upload with the next points.
     pub fn repair(&mut self, report: AuditReport) {
         self.audit_cursor = report.cursor.unwrap_or_default();
-        if report.ends_pass() {
-            self.damage.end_audit_pass();
-        }
+        let ends_pass = report.ends_pass();
         self.verified_extents.extend(report.verified);
 
         if report.has_missing_point && !std::mem::replace(&mut self.has_missing_point, true) {
@@ -190,6 +191,10 @@ impl BackupCoordinator {
         if let Some(first) = new_packs.first() {
             let cause = format!("{} is missing or corrupt", self.repository.pack_key(*first));
             self.damage.found(new_packs.len(), cause);
+        }
+
+        if ends_pass {
+            self.damage.end_audit_pass();
         }
     }
 
@@ -212,6 +217,7 @@ impl BackupCoordinator {
             self.restore_window =
                 oldest.zip(chain.catalog.last_complete).map(|(first, last)| (first.time, last.time));
             self.damage.expire(chain.oldest_catalog);
+            self.first_complete = chain.catalog.first_complete;
         }
 
         self.chain = Some(chain);
@@ -222,6 +228,13 @@ impl BackupCoordinator {
         // Another coordinator may have deleted the packs of the pending uploads.
         self.full_uploads.clear();
         let mut chain = Chain::load(&self.repository, &self.settings).await?;
+
+        // The damage was seen in another store, such as an empty mount point.
+        if self.first_complete != chain.catalog.first_complete {
+            self.first_complete = chain.catalog.first_complete;
+            self.damage.forget();
+            self.missing_packs.clear();
+        }
 
         if chain.catalog.id().sequence == 0 {
             chain.has_lost_all_points = self.restore_window.is_some();
@@ -240,7 +253,7 @@ impl BackupCoordinator {
         cluster: &dyn BackupCluster,
     ) -> Result<PublishedPoint, BackupError> {
         chain.skip_corrupt_points(cluster, &self.repository, &self.settings).await?;
-        self.damage.save(&self.repository).await?;
+        self.save_damage(chain).await?;
         chain.publish(&self.repository).await?;
         // The restore window starts at the first catalog.
         if chain.needs_catalog || (chain.last_catalog.is_none() && chain.catalog.id().sequence > 0) {
@@ -286,8 +299,18 @@ impl BackupCoordinator {
             self.damage.end_repair(chain.catalog.id());
         }
 
-        // The next point repeats a write that fails, and reports its error.
-        drop(self.damage.save(&self.repository).await);
+        // The next point repeats a check that fails, and reports its error.
+        drop(self.save_damage(chain).await);
+    }
+
+    /// Fails if the store has another chain by now, which the record does not describe.
+    async fn save_damage(&mut self, chain: &mut Chain) -> Result<(), BackupError> {
+        if self.damage.needs_save() {
+            let head = chain.catalog.id().sequence;
+            chain.check_unchanged(&self.repository, head).await?;
+            self.damage.save(&self.repository).await;
+        }
+        Ok(())
     }
 
     /// Samples all partitions' offsets and requests the uploads. Also returns whether a backlog remains.

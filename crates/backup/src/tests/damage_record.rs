@@ -68,10 +68,12 @@ fn a_missing_point_is_reported_whether_an_audit_or_a_new_coordinator_finds_it() 
 
         if is_restarted {
             backup.restart();
+            backup.create_point();
+            assert_eq!(damage(&backup).unwrap().first_intact, None);
         } else {
             backup.store.remove(&backup.repository.point_key(missing.sequence));
-            audit_pass(&mut backup);
         }
+        audit_pass(&mut backup);
         backup.create_point();
 
         assert_eq!(backup.problem_kinds(), [ProblemKind::PointsDamaged]);
@@ -88,6 +90,7 @@ fn an_emptied_store_is_reported_for_the_retention() {
     backup.store.memory.objects.lock().clear();
     backup.restart();
     let first = backup.create_point();
+    audit_pass(&mut backup);
     backup.create_point();
 
     assert!(backup.coordinator.problems()[&ProblemKind::PointsDamaged].contains("lost all earlier points"));
@@ -106,4 +109,65 @@ fn objects_that_expire_during_an_audit_are_no_damage() {
     backup.coordinator.repair(block_on(audit.run()).unwrap());
 
     assert_eq!(backup.problem_kinds(), []);
+}
+
+#[test]
+fn no_point_is_called_intact_in_the_middle_of_an_audit_pass() {
+    // Each read of eight batches fills a pack.
+    let settings = BackupSettings { pack_bytes: 500, retention_ms: 86_400_000, ..settings() };
+    let mut backup = BackupFixture::new(1, settings);
+    for _ in 0..60 {
+        (0..160).for_each(|_| backup.log().append("x"));
+        backup.create_point();
+    }
+    remove_pack(&backup, 0);
+
+    let first_step = block_on(backup.coordinator.next_audit().unwrap().run()).unwrap();
+    assert!(!first_step.ends_pass());
+    backup.coordinator.repair(first_step);
+    backup.create_point();
+    assert_eq!(damage(&backup).unwrap().first_intact, None);
+
+    audit_pass(&mut backup);
+    let intact = backup.create_point();
+    assert_eq!(damage(&backup).unwrap().first_intact, Some(intact));
+}
+
+#[test]
+fn a_damage_record_that_cannot_be_written_stops_no_point() {
+    let mut backup = BackupFixture::new(1, settings());
+    backup.append_and_create_point("a");
+    remove_pack(&backup, 0);
+    audit_pass(&mut backup);
+    *backup.store.denied.lock() = Some("/damage");
+
+    let repaired = backup.create_point();
+    backup.append_and_create_point("b");
+    assert_eq!(backup.restored_records(NEWEST), "0:a 1:b");
+    assert!(backup.coordinator.problems()[&ProblemKind::PointsDamaged].contains("denied"));
+
+    *backup.store.denied.lock() = None;
+    backup.create_point();
+    assert_eq!(damage(&backup).unwrap().first_intact, Some(repaired));
+    assert!(!backup.coordinator.problems()[&ProblemKind::PointsDamaged].contains("denied"));
+}
+
+#[test]
+fn a_store_that_was_not_mounted_for_a_while_is_not_damaged() {
+    let mut backup = BackupFixture::new(1, settings());
+    backup.append_and_create_point("a");
+    backup.create_points(15);
+
+    let share = std::mem::take(&mut *backup.store.memory.objects.lock());
+    backup.restart();
+    backup.create_point();
+    assert_eq!(backup.problem_kinds(), [ProblemKind::PointsDamaged]);
+
+    // The first point continues the chain of the mount point, and ends its repair.
+    *backup.store.memory.objects.lock() = share;
+    audit_pass(&mut backup);
+    backup.create_points(2);
+
+    assert_eq!((backup.problem_kinds(), damage(&backup)), (Vec::new(), None));
+    assert_eq!(backup.restored_records(NEWEST), "0:a");
 }

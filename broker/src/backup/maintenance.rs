@@ -112,7 +112,10 @@ impl AuditSchedule {
         };
         self.running = None;
         self.due = finished.next_due;
-        self.record_outcome(finished.result.as_ref().err());
+        self.record_outcome(match &finished.result {
+            Ok(report) => report.history_error(),
+            Err(error) => Some(error),
+        });
 
         let Ok(report) = finished.result else { return };
         if report.missing_packs() > 0 {

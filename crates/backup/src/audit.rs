@@ -1,6 +1,6 @@
 //! Finds objects that the newest restore point needs but the store has lost, so that the brokers can upload
 //! them again. A *pack* is an object with record batches, an *extent* is one partition's part of a pack, and
-//! a *catalog* is a snapshot of the backup's index.
+//! a *catalog* is a snapshot of the backup's index. Each pass also checks some earlier points.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -10,6 +10,7 @@ use futures::future::join_all;
 use crate::catalog::Catalog;
 use crate::error::BackupError;
 use crate::extent::{Extent, PackId};
+use crate::history_audit::{HistoryAudit, HistoryReport};
 use crate::listing::PAGE_KEYS;
 use crate::repository::Repository;
 
@@ -27,6 +28,7 @@ pub struct Audit {
     point_sequences: Range<u64>,
     /// Extents that may be corrupt. They are downloaded, because a listing does not show corruption.
     suspect_extents: Vec<Extent>,
+    history: Option<HistoryAudit>,
 }
 
 /// The result of an [`Audit`], for the coordinator.
@@ -38,6 +40,8 @@ pub struct AuditReport {
     pub(crate) has_missing_point: bool,
     /// The last checked pack, unless the pass has ended.
     pub(crate) cursor: Option<PackId>,
+    /// A failure to check earlier points must not hold up the repair of the newest.
+    pub(crate) history: Option<Result<HistoryReport, BackupError>>,
 }
 
 impl Audit {
@@ -48,6 +52,7 @@ impl Audit {
         after: PackId,
         max_pages: usize,
         suspect_extents: Vec<Extent>,
+        history: Option<HistoryAudit>,
     ) -> Self {
         // Select one more pack than this step can list, so that running out of packs marks the end of the
         // pass.
@@ -67,6 +72,7 @@ impl Audit {
             max_pages,
             point_sequences: last_catalog..newest.id().sequence,
             suspect_extents,
+            history,
         }
     }
 
@@ -92,12 +98,16 @@ impl Audit {
 
         if checked < self.packs.len() || checked > self.max_pages * PAGE_KEYS {
             let cursor = self.packs.get(checked.saturating_sub(1)).copied();
-            return Ok(AuditReport { missing_packs, verified, has_missing_point: false, cursor });
+            return Ok(AuditReport { missing_packs, verified, cursor, ..AuditReport::default() });
         }
 
         let has_missing_point =
             self.has_missing_point().await? && !self.has_expired(self.point_sequences.start).await?;
-        Ok(AuditReport { missing_packs, verified, has_missing_point, cursor: None })
+        let history = match &self.history {
+            Some(history) => Some(history.run(&self.repository).await),
+            None => None,
+        };
+        Ok(AuditReport { missing_packs, verified, has_missing_point, cursor: None, history })
     }
 
     /// Whether a garbage collection has overtaken this audit. The objects that it has deleted are no damage.
@@ -131,7 +141,12 @@ impl AuditReport {
         self.cursor.is_none()
     }
 
-    /// How many packs were found to be missing.
+    /// Why the earlier points could not be checked.
+    pub fn history_error(&self) -> Option<&BackupError> {
+        self.history.as_ref()?.as_ref().err()
+    }
+
+    /// How many packs of the newest point were found to be missing.
     pub fn missing_packs(&self) -> usize {
         self.missing_packs.len()
     }

@@ -126,13 +126,13 @@ impl PartitionKey {
 }
 
 impl Point {
-    /// The pack of each extent that this point adds.
+    /// The pack of each extent with records that this point adds.
     pub(crate) fn packs(&self) -> impl Iterator<Item = PackId> {
         let added = self.partitions.iter().filter_map(|(_, change)| match change {
             PartitionChange::Extents(extents) => Some(extents),
             _ => None,
         });
-        added.flatten().map(|extent| extent.pack)
+        added.flatten().filter(|extent| extent.bytes > 0).map(|extent| extent.pack)
     }
 }
 

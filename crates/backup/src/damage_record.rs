@@ -53,6 +53,10 @@ impl Repository {
         Ok((!record.has_expired(self.oldest_catalog().await?)).then_some(record))
     }
 
+    pub(crate) async fn has_damage_record(&self) -> Result<bool, BackupError> {
+        Ok(self.store().stat(&self.key(OBJECT)).await?.is_some())
+    }
+
     pub(crate) async fn record_damage(&self, record: &DamageRecord) -> Result<(), BackupError> {
         self.write(&self.key(OBJECT), encode(record)).await
     }

@@ -19,6 +19,7 @@ mod error;
 mod extent;
 pub mod garbage;
 mod history;
+mod history_audit;
 mod listing;
 mod metadata;
 mod naming;

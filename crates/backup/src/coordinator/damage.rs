@@ -48,6 +48,18 @@ impl DamageTracker {
         self.objects += objects as u64;
     }
 
+    pub(super) fn mark_unsaved(&mut self) {
+        self.is_unsaved = true;
+    }
+
+    /// The sequence number from which on no damage is known. `None` during a repair.
+    pub(super) fn first_intact(&self) -> Option<u64> {
+        match &self.record {
+            Some(record) => record.first_intact.map(|point| point.sequence),
+            None => Some(0),
+        }
+    }
+
     pub(super) fn forget(&mut self) {
         *self = Self { objects: self.objects, ..Self::default() };
     }

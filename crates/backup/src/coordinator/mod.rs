@@ -30,6 +30,7 @@ use crate::catalog::{Catalog, PartitionKey, Point, PointHeader, PointId};
 use crate::error::BackupError;
 use crate::extent::{Extent, PackId};
 use crate::garbage::{CollectionScope, GarbageCollection};
+use crate::history_audit::{HistoryAudit, HistoryPosition};
 use crate::metadata::record_changes;
 use crate::protocol::{ProbeRequest, ProblemKind};
 use crate::repository::Repository;
@@ -58,7 +59,8 @@ pub struct BackupCoordinator {
     index_bytes: u64,
     /// The last pack that the audit has checked.
     audit_cursor: PackId,
-    /// Packs that the newest point needs and the store has lost.
+    history_position: HistoryPosition,
+    /// Packs that the store has lost. Each new point removes those that it does not need.
     missing_packs: BTreeSet<PackId>,
     /// The offset ranges that restores have skipped. A restored topic can still reference the corrupt
     /// extents.
@@ -99,6 +101,7 @@ impl BackupCoordinator {
             store_checks: StoreChecks::default(),
             index_bytes: 0,
             audit_cursor: PackId::default(),
+            history_position: HistoryPosition::default(),
             missing_packs: BTreeSet::new(),
             lost_ranges: Vec::new(),
             verified_extents: BTreeSet::new(),
@@ -149,6 +152,11 @@ impl BackupCoordinator {
     pub fn next_audit(&self) -> Option<Audit> {
         let chain = self.chain.as_ref().filter(|chain| chain.unpublished.is_none() && !chain.is_outdated)?;
         let pages = usize::try_from(self.settings.interval_ms / AUDIT_PAGE_MS).unwrap_or(0).max(1);
+        let history = self.damage.first_intact().map(|first_intact| HistoryAudit {
+            previous: self.history_position,
+            first_intact,
+            newest: chain.catalog.id().sequence,
+        });
         Some(Audit::new(
             self.repository.clone(),
             &chain.catalog,
@@ -156,6 +164,7 @@ impl BackupCoordinator {
             self.audit_cursor,
             pages,
             self.suspect_extents(&chain.catalog),
+            history,
         ))
     }
 
@@ -187,6 +196,17 @@ impl BackupCoordinator {
         }
 
         let mut new_packs = report.missing_packs;
+        if let Some(Ok(history)) = report.history {
+            self.history_position = history.position;
+            new_packs.extend(history.missing_packs);
+            if let Some(cause) = history.damaged_object {
+                self.damage.found(usize::from(!report.has_missing_point), cause);
+            }
+            if history.lacks_damage_record {
+                self.damage.mark_unsaved();
+            }
+        }
+
         new_packs.retain(|pack| self.missing_packs.insert(*pack));
         if let Some(first) = new_packs.first() {
             let cause = format!("{} is missing or corrupt", self.repository.pack_key(*first));

@@ -171,3 +171,74 @@ fn a_store_that_was_not_mounted_for_a_while_is_not_damaged() {
     assert_eq!((backup.problem_kinds(), damage(&backup)), (Vec::new(), None));
     assert_eq!(backup.restored_records(NEWEST), "0:a");
 }
+
+#[test]
+fn a_pack_that_only_earlier_points_need_is_reported_once() {
+    // The first pack is in the oldest catalog. A later point adds the second.
+    for index in [0, 1] {
+        let mut backup = BackupFixture::new(1, settings());
+        backup.append_and_create_point("a");
+        backup.append_and_create_point("b");
+        let pack = backup.repository.pack_key(backup.newest_catalog().packs().nth(index).unwrap());
+        backup.log().start = Offset(2);
+        let last_reported = backup.append_and_create_point("c");
+        backup.store.remove(&pack);
+
+        audit_pass(&mut backup);
+        let intact = backup.create_point();
+        audit_pass(&mut backup);
+        backup.create_point();
+
+        assert_eq!(backup.problem_kinds(), [ProblemKind::PointsDamaged]);
+        assert!(backup.coordinator.problems()[&ProblemKind::PointsDamaged].contains(&pack));
+        assert_eq!(backup.coordinator.damaged_objects(), 1);
+        assert_eq!(damage(&backup).unwrap().first_intact, Some(intact));
+        assert_reported_until_expired(&mut backup, last_reported);
+    }
+}
+
+#[test]
+fn the_audit_of_earlier_points_starts_another_round() {
+    let mut backup = BackupFixture::new(1, BackupSettings { retention_ms: 86_400_000, ..settings() });
+    for _ in 0..100 {
+        backup.append_and_create_point("x");
+    }
+    let pack = backup.repository.pack_key(backup.newest_catalog().packs().nth(30).unwrap());
+    backup.log().start = Offset(100);
+    backup.create_point();
+    audit_pass(&mut backup);
+    backup.store.remove(&pack);
+
+    for _ in 0..30 {
+        backup.create_point();
+        audit_pass(&mut backup);
+    }
+
+    assert!(backup.coordinator.problems()[&ProblemKind::PointsDamaged].contains(&pack));
+}
+
+#[test]
+fn merged_and_expired_packs_are_no_damage() {
+    let mut backup = BackupFixture::new(1, BackupSettings { merge_count: 2, ..settings() });
+    for round in 0..40 {
+        backup.log().start = Offset(round / 2);
+        backup.append_and_create_point("x");
+        audit_pass(&mut backup);
+        assert_eq!(backup.problem_kinds(), []);
+    }
+}
+
+#[test]
+fn a_deleted_damage_record_is_written_again() {
+    let mut backup = BackupFixture::new(1, settings());
+    backup.append_and_create_point("a");
+    remove_pack(&backup, 0);
+    audit_pass(&mut backup);
+    let repaired = backup.create_point();
+
+    backup.store.remove(&backup.repository.key("damage"));
+    audit_pass(&mut backup);
+    backup.create_point();
+
+    assert_eq!(damage(&backup).unwrap().first_intact, Some(repaired));
+}

@@ -17,7 +17,7 @@ const RECHECK_MS: i64 = 60_000;
 
 #[derive(Default)]
 pub(super) struct StoreChecks {
-    /// The epoch and the last result of each active broker.
+    /// The epoch and the last result of each unfenced broker.
     brokers: BTreeMap<i32, (i64, CheckResult)>,
     all_checked_at: Option<Millis>,
 }
@@ -27,6 +27,8 @@ enum CheckResult {
     Passed,
     /// The broker runs an earlier release.
     Unsupported,
+    /// One timeout or restart is not reported.
+    Interrupted,
     /// It may see the same store, so its uploads continue.
     Failed(BackupError),
     /// Its uploads would be missing from the backup.
@@ -41,7 +43,7 @@ impl StoreChecks {
         repository: &Repository,
         sample: &ClusterSample,
     ) -> Result<(), BackupError> {
-        let epoch_of = |id: i32| sample.image.broker(id).filter(|it| it.is_active()).map(|it| it.epoch);
+        let epoch_of = |id: i32| sample.image.broker(id).filter(|it| !it.fenced).map(|it| it.epoch);
         self.brokers.retain(|id, (epoch, _)| epoch_of(*id) == Some(*epoch));
 
         let now = cluster.monotonic();
@@ -73,11 +75,17 @@ impl StoreChecks {
     }
 
     fn record(&mut self, id: i32, epoch: i64, result: CheckResult) {
-        let has_other_store = matches!(self.brokers.get(&id), Some((_, CheckResult::OtherStore(_))));
-        // A failed read does not disprove what an earlier one has shown.
-        if !(has_other_store && matches!(result, CheckResult::Failed(_))) {
-            self.brokers.insert(id, (epoch, result));
-        }
+        let previous = self.brokers.get(&id).map(|(_, result)| result);
+        let result = match (previous, result) {
+            // A failed read does not disprove what an earlier one has shown.
+            (Some(CheckResult::OtherStore(_)), CheckResult::Failed(_)) => return,
+            (
+                None | Some(CheckResult::Passed | CheckResult::Unsupported),
+                CheckResult::Failed(BackupError::Unavailable(_)),
+            ) => CheckResult::Interrupted,
+            (_, result) => result,
+        };
+        self.brokers.insert(id, (epoch, result));
     }
 
     /// The brokers that must not upload, and why.

@@ -47,6 +47,7 @@ pub struct ClusterState {
     pub committing: Vec<i64>,
     pub hook: Option<Hook>,
     pub is_earlier_release: bool,
+    pub ignores_store_checks: bool,
     pub memory_bytes: Option<u64>,
     /// How long each of the next samples stalls after it has read the end offsets.
     pub sample_stalls_ms: VecDeque<i64>,
@@ -252,6 +253,9 @@ impl BackupCluster for FakeCluster {
             }
             BackupRequest::CheckStore(_) if state.is_earlier_release => {
                 Box::pin(ready(Ok(failure(BackupError::Refused("unknown request".to_owned())))))
+            }
+            BackupRequest::CheckStore(_) if state.ignores_store_checks => {
+                Box::pin(ready(Err(BackupError::unavailable("it does not respond"))))
             }
             BackupRequest::CheckStore(request) => Box::pin(async move {
                 Ok(StoreCheckRequest::respond(&Ok(self.repository.check_store(&request).await.err())))

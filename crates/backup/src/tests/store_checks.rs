@@ -80,3 +80,32 @@ fn a_broker_of_an_earlier_release_uploads_with_a_warning() {
     assert_eq!(backup.problem_kinds(), [ProblemKind::StoreUnchecked]);
     assert_eq!(backup.restored_records(NEWEST), "0:a");
 }
+
+#[test]
+fn only_the_second_timeout_in_a_row_is_reported() {
+    let mut backup = BackupFixture::new(1, settings());
+    for (times_out, is_reported) in [(true, false), (true, true), (true, true), (false, false)] {
+        backup.state().ignores_store_checks = times_out;
+        backup.create_point();
+        assert_eq!(backup.problem_kinds().contains(&ProblemKind::StoreCheckFailing), is_reported);
+    }
+}
+
+#[test]
+fn a_broker_with_another_store_uploads_nothing_during_its_shutdown() {
+    let mut backup = BackupFixture::new(1, settings());
+    let other = unshare_store(&mut backup);
+    backup.create_point();
+
+    let broker = RegisterBrokerRecord {
+        broker_id: BROKER,
+        fenced: false,
+        in_controlled_shutdown: true,
+        ..Default::default()
+    };
+    backup.state().apply(&MetadataRecord::RegisterBroker(broker));
+    backup.log().append("a");
+
+    assert!(backup.try_create_point().unwrap().problem.unwrap().contains("sees another store"));
+    assert_eq!(*other.puts.lock(), 0);
+}

@@ -61,7 +61,7 @@ impl TieredStorage {
         self.state.remote_log(self.metadata_partition_of(id), id)?.finished().next_back().cloned()
     }
 
-    async fn check_segment_exists(&self, segment: &RemoteSegment) -> Result<(), TaskError> {
+    pub(super) async fn check_segment_exists(&self, segment: &RemoteSegment) -> Result<(), TaskError> {
         let missing = match self.segments.check_manifest(segment).await {
             Err(TieringError::Store(error)) if error.kind == StoreErrorKind::NotFound => error,
             // A corrupt manifest still proves that the location is correct.

@@ -78,8 +78,15 @@ impl TieredStorage {
         let (previous, mut next) = match result {
             ProbeResult::Found(probe) => (probe.clone(), self.with_new_proof(probe).await),
             // A store that an earlier release has filled is not new.
-            ProbeResult::NoProbe => (StoreProbe::default(), self.first_probe(self.is_store_in_use().await)?),
-            ProbeResult::Expired(probe) => (probe.clone(), self.first_probe(probe.is_proven)?),
+            ProbeResult::NoProbe => {
+                let is_proven = self.has_segments_of_all_uploaders().await?;
+                (StoreProbe::default(), self.first_probe(is_proven)?)
+            }
+            // Another store can have later claims too.
+            ProbeResult::Expired(probe) => {
+                let is_proven = probe.is_proven && self.has_segments_of_all_uploaders().await?;
+                (probe, self.first_probe(is_proven)?)
+            }
             ProbeResult::Missing(probe) => (probe, self.first_probe(false)?),
         };
         if next.claim < newest {
@@ -138,11 +145,23 @@ impl TieredStorage {
         uploaders
     }
 
-    async fn is_store_in_use(&self) -> bool {
+    /// Whether the cluster has uploaded segments, and this store has one of each broker that has done so.
+    async fn has_segments_of_all_uploaders(&self) -> Result<bool, TaskError> {
+        let loads = join_all(self.metadata_partitions().map(|log| self.load(log))).await;
         if self.find_segment(|_| true).is_none() {
-            join_all(self.metadata_partitions().map(|log| self.load(log))).await;
+            // An offline metadata partition must not make a used store look new.
+            return loads.into_iter().collect::<Result<(), TaskError>>().map(|()| false);
         }
-        self.find_segment(|_| true).is_some()
+
+        let brokers = registered_brokers(&self.environment.image());
+        for broker in brokers {
+            let Some(segment) = self.find_segment(|segment| segment.broker_id == broker.id) else { continue };
+            match self.check_segment_exists(&segment).await {
+                Err(TaskError::WrongLocation(_)) => return Ok(false),
+                checked => checked?,
+            }
+        }
+        Ok(true)
     }
 
     /// A finished segment in the metadata that this broker has loaded.

@@ -1,5 +1,7 @@
 //! No local segment is deleted until the brokers have proven that they see the same store.
 
+use std::path::Path;
+
 use ottla_broker::node;
 use ottla_tiering::metadata;
 
@@ -100,4 +102,37 @@ async fn all_brokers_can_move_to_another_store_while_nothing_is_uploaded() {
     until_eq("the local starts", [2, 2], async || nodes.map(local_log_start_offset)).await;
     assert_eq!((old.objects("t").len(), new.objects("t").len()), (0, 6));
     pair.stop().await;
+}
+
+/// Leaves only the newest claim, under a later number, as brokers of an earlier release do over time.
+fn expire_probe(store: &DirectoryBackend) {
+    let directory = Path::new(&store.root).join("ottla-claims");
+    let mut claims = files_in(&directory, "");
+    claims.retain(|path| path.file_name().unwrap().to_str().unwrap().parse::<u64>().is_ok());
+    claims.sort();
+
+    std::fs::rename(claims.pop().unwrap(), directory.join("00000000000000001000")).unwrap();
+    claims.iter().for_each(|claim| std::fs::remove_file(claim).unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn later_claims_do_not_prove_a_store_that_lacks_the_segments_of_another_broker() {
+    let store = DirectoryBackend::new();
+    let NodePair { controller, broker, configs, dir: _dir } = start_pair(&store, &store).await;
+    let mut client = create_tiered_topic(&[&broker], &TIERED).await;
+    client.append("t", 0, 0..3).await;
+    client.until_offset("t", 0, EARLIEST_LOCAL, 2).await;
+    // The next check of the store adds the proof to the probe. Checks are a second apart.
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(scrape_node(&controller).await["ottla_remote_store_proven"], 1.0);
+    broker.stop().await;
+    controller.stop().await;
+
+    expire_probe(&store);
+    store.objects("t").iter().for_each(|object| std::fs::remove_file(object).unwrap());
+    let controller = node::start(configs[0].clone()).await.unwrap();
+    until_state(&controller, StoreState::Ready).await;
+
+    assert_eq!(scrape_node(&controller).await["ottla_remote_store_proven"], 0.0);
+    controller.stop().await;
 }

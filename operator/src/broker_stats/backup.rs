@@ -46,16 +46,15 @@ pub fn health(
         let at = |millis| Timestamp::from_millisecond(millis).ok();
         Some((at(report.oldest_point.or(report.newest_point)?.0)?, at(report.newest_point?.0)?))
     });
-    // A new coordinator reports no restore point until it has read the object store.
+    // A new coordinator reports no restore point and no damage until it has read the object store.
     let window = reported_window.or_else(|| old?.window);
+    let unconfirmed_problem =
+        old.filter(|_| reported_window.is_none()).and_then(|health| health.maintenance_problem.clone());
 
     BackupHealth {
         window,
         problem: restore_point_problem(coordinator, window.map(|(_, newest)| newest), interval, now),
-        maintenance_problem: match coordinator {
-            Some(report) => maintenance_problem(report),
-            None => old.and_then(|health| health.maintenance_problem.clone()),
-        },
+        maintenance_problem: coordinator.and_then(maintenance_problem).or(unconfirmed_problem),
         reports_maintenance: coordinator.is_some_and(|report| report.details.is_enabled),
         restore: restore(reports),
         download_problem: reports
@@ -286,6 +285,15 @@ mod tests {
 
         let empty = BackupStatus { newest_point: None, ..coordinator_with(&[ProblemKind::NoCompletePoint]) };
         assert_eq!(health_of(&[empty], None).problem, Some(("BackupPending", "NoCompletePoint".to_owned())));
+    }
+
+    #[test]
+    fn damage_stays_until_a_new_coordinator_has_read_the_store() {
+        let damaged = health_of(&[coordinator_with(&[ProblemKind::PointsDamaged])], None);
+        let loading = BackupStatus { newest_point: None, ..coordinator_with(&[]) };
+
+        assert_eq!(health_of(&[loading], Some(&damaged)).maintenance_problem.unwrap().0, "PointsDamaged");
+        assert_eq!(health_of(&[coordinator_with(&[])], Some(&damaged)).maintenance_problem, None);
     }
 
     #[test]

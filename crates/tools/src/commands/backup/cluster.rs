@@ -196,20 +196,30 @@ async fn wait_for_download(client: &Client, topic: &String) -> anyhow::Result<()
     Ok(())
 }
 
-/// The backup coordinator's status, with the download progress aggregated over all brokers.
 async fn cluster_status(client: &Client) -> anyhow::Result<BackupStatus> {
     let mut statuses: Vec<BackupStatus> = Vec::new();
     for node in client.cluster(false).await?.1 {
         statuses.push(broker_status(client, node.id).await?);
     }
-    Ok(BackupStatus {
+    Ok(merge_statuses(statuses))
+}
+
+/// The backup coordinator's status, with the download progress and the warnings of all brokers.
+fn merge_statuses(statuses: Vec<BackupStatus>) -> BackupStatus {
+    let mut warnings: BTreeMap<ProblemKind, String> =
+        statuses.iter().flat_map(|status| status.details.problems.clone()).collect();
+    warnings.retain(|kind, _| kind.is_warning());
+
+    let mut merged = BackupStatus {
         remaining_bytes: statuses.iter().map(|status| status.remaining_bytes).sum(),
         download_problem: statuses.iter().find_map(|status| status.download_problem.clone()),
         ..statuses
             .into_iter()
             .max_by_key(|status| (status.is_coordinator, status.details.is_enabled))
             .unwrap_or_default()
-    })
+    };
+    merged.details.problems.extend(warnings);
+    merged
 }
 
 pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
@@ -313,6 +323,17 @@ mod tests {
         assert!(failures(&coordinator(Some(NOW)), NOW).is_empty());
         assert!(failures(&coordinator(None), NOW)[0].contains("no complete restore point"));
         assert!(failures(&coordinator(Some(TimestampMs(NOW.0 + 3_600_000))), NOW)[0].contains("future"));
+    }
+
+    #[test]
+    fn the_status_has_the_warnings_of_all_brokers() {
+        let mut other = BackupStatus::default();
+        other.details.problems.insert(ProblemKind::OutdatedAllowed, "remove it".to_owned());
+
+        let merged = merge_statuses(vec![coordinator(Some(NOW)), other]);
+
+        assert!(merged.is_coordinator);
+        assert_eq!(merged.details.problems[&ProblemKind::OutdatedAllowed], "remove it");
     }
 
     #[test]

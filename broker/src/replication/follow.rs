@@ -136,9 +136,10 @@ pub fn execute_commands(
                 Ok(()) => true,
                 Err(error) => {
                     log_failure(&command, &error);
-                    needs_checkpoint |= matches!(error, FollowError::TruncationNotCheckpointed);
                     // A failed command or the previous fetcher changed the log, so continue from its new end.
                     command.is_stale = matches!(error, FollowError::Moved { .. });
+                    needs_checkpoint |=
+                        command.is_stale || matches!(error, FollowError::TruncationNotCheckpointed);
                     command.is_stale
                 }
             });
@@ -164,6 +165,11 @@ fn execute_command(
 ) -> Result<(), FollowError> {
     let epoch = command.leader_epoch;
     let requested = (command.fetch_offset, command.last_epoch);
+
+    // The leader cannot confirm a gap at offsets that it does not have locally.
+    if matches!(command.action, LogAction::Bootstrap | LogAction::ResetToRange { .. }) {
+        partition.truncate_at_unverified_gap(epoch, command.fetch_offset, now)?;
+    }
 
     match &command.action {
         LogAction::Append { from, records, leader } => {

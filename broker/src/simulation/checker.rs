@@ -15,7 +15,8 @@ use ottla_wire::Str;
 use ottla_wire::batch::BatchHeader;
 
 use super::members::Generations;
-use super::topics::{COMPACTED_TOPIC, TXN_DATA_TOPIC};
+use super::policy_changes::LatestOffsets;
+use super::topics::{CHANGING_TOPIC, COMPACTED_TOPIC, TXN_DATA_TOPIC};
 use super::{Counters, Settings};
 use crate::partition::{Partition, TopicPartition};
 use crate::replication::test_support::read_raw_batches;
@@ -90,6 +91,8 @@ pub(super) struct Checker {
     pub(super) histories: BTreeMap<PartitionId, PartitionHistory>,
     /// Each group's highest acknowledged offset commit for partition 0 of the main test topic.
     pub(super) group_offsets: BTreeMap<Str, i64>,
+    /// The acknowledged records of the topic whose cleanup policy changes.
+    pub(super) acked_keys: LatestOffsets,
     pub(super) generations: Generations,
     pub(super) planned_shutdown: Option<PlannedShutdown>,
     /// The brokers that lost data, each with its broker epoch at the time. Until such a broker registers
@@ -267,10 +270,13 @@ impl Checker {
     }
 
     /// Records that a batch was acknowledged to a client.
-    pub(super) fn record_ack(&mut self, id: &PartitionId, base: i64, next: i64, batch: &[u8]) {
+    pub(super) fn record_ack(&mut self, id: &PartitionId, base: i64, next: i64, batch: &bytes::Bytes) {
         let Some(history) = self.histories.get_mut(id) else { return };
         self.counters.acked += 1;
         history.acked.insert(base, (next, digest(batch)));
+        if &*id.0 == CHANGING_TOPIC {
+            self.acked_keys.add(batch, base);
+        }
     }
 
     /// Records that a leader has deleted the records before an offset.
@@ -373,6 +379,16 @@ impl Checker {
             return Ok(());
         }
 
+        let leads = leadership.is_leader && newest == Some((node, leadership.epoch));
+        let is_new_leader = leads && history.checked_epoch < leadership.epoch;
+        if is_new_leader {
+            history.checked_epoch = leadership.epoch;
+        }
+        // Its replicas compact independently, so their batches cannot be compared.
+        if &*id.0 == CHANGING_TOPIC {
+            return if is_new_leader { self.acked_keys.check_stored_in(node, partition) } else { Ok(()) };
+        }
+
         let start = partition.log_start_offset().0;
         let high_watermark = partition.high_watermark().0;
         let max_start = if self.has_retention && &*id.0 != OFFSETS_TOPIC {
@@ -399,9 +415,7 @@ impl Checker {
         }
         history.compared_up_to.insert(node, to);
 
-        let leads = leadership.is_leader && newest == Some((node, leadership.epoch));
-        if leads && history.checked_epoch < leadership.epoch {
-            history.checked_epoch = leadership.epoch;
+        if is_new_leader {
             history.check_leader(partition).map_err(|reason| format!("{id:?}: leader {node} {reason}"))?;
         }
         Ok(())

@@ -24,13 +24,15 @@ use super::checker::{PartitionId, PlannedShutdown, Violation, ensure};
 use super::coordinator::{poll_once, single_result};
 use super::members::Members;
 use super::node::{Node, endpoint};
-use super::topics::{GROWING_TOPIC, PARTITIONS, TOPIC, TopicSpec, required_topics};
+use super::topics::{CHANGING_TOPIC, GROWING_TOPIC, PARTITIONS, TOPIC, TopicSpec, required_topics};
 use super::world::{SimulatedCluster, random_below};
 use super::{ExtraTopic, Scenario};
 use crate::partition::{ProduceError, RequiredAcks};
 
 const GROUPS: usize = 3;
 const PRODUCE_TIMEOUT_MS: i64 = 6_000;
+/// A fetch holds only one or two such batches, so that a follower often rolls where compaction left a gap.
+const CHANGING_VALUE_BYTES: usize = 1_200;
 
 #[derive(Default)]
 pub(super) struct Client {
@@ -120,6 +122,9 @@ impl SimulatedCluster {
         }
         if self.settings.extra_topic == ExtraTopic::Growing && self.faults_enabled && self.rng.one_in(4) {
             self.toggle_replication_factor()?;
+        }
+        if self.settings.extra_topic == ExtraTopic::Changing && self.faults_enabled {
+            self.run_changing_topic()?;
         }
 
         if !self.faults_enabled {
@@ -216,7 +221,9 @@ impl SimulatedCluster {
         self.produce_to(TOPIC, index)
     }
 
-    fn produce_to(&mut self, topic: &str, index: i32) -> Result<(), Violation> {
+    pub(super) fn produce_to(&mut self, topic: &str, index: i32) -> Result<(), Violation> {
+        let key = (topic == CHANGING_TOPIC).then(|| self.changing_topic_key(self.client.value_counter));
+
         // Usually pick the leader, and sometimes a random broker, which may be a stale leader.
         let leader = self.checker.latest_image.partition(topic, index).map_or(-1, |state| state.leader);
         let any = self.random_running_node();
@@ -236,11 +243,12 @@ impl SimulatedCluster {
         };
 
         self.client.value_counter += 1;
-        let value = format!("{}-{}", self.client.value_counter, "x".repeat(self.rng.below(120)));
+        let size = self.rng.below(120) + if key.is_some() { CHANGING_VALUE_BYTES } else { 0 };
+        let value = format!("{}-{}", self.client.value_counter, "x".repeat(size));
         let mut batch = BatchBuilder::new(0);
         for _ in 0..=self.rng.below(2) {
             let value = Some(Bytes::from(value.clone()));
-            batch.push(Record { timestamp: clock::now().0, value, ..Record::default() });
+            batch.push(Record { timestamp: clock::now().0, key: key.clone(), value, ..Record::default() });
         }
         let batch = batch.build();
 

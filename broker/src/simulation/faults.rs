@@ -33,6 +33,11 @@ impl SimulatedCluster {
             return self.slow_down_disk(node_index);
         }
 
+        if self.settings.extra_topic == ExtraTopic::Changing && self.rng.one_in(5) {
+            self.crash_all_replicas();
+            return Ok(());
+        }
+
         let kind = self.rng.below(25);
         let id = self.nodes[node_index].id;
         self.trace.record(self.now, &[10, id.into(), i64::try_from(kind).unwrap()], || {
@@ -85,7 +90,7 @@ impl SimulatedCluster {
                 .partition(GROWING_TOPIC, 0)
                 .filter(|state| state.is_reassigning() && state.isr.len() + state.elr.len() > 1),
             ExtraTopic::Compacted => image.partition(COMPACTED_TOPIC, 0).filter(|state| state.isr.len() == 1),
-            ExtraTopic::Nothing | ExtraTopic::Transactions => None,
+            ExtraTopic::Nothing | ExtraTopic::Transactions | ExtraTopic::Changing => None,
         };
 
         let last = chosen.and_then(|state| state.isr.last().copied()).filter(|_| self.rng.one_in(2));
@@ -142,7 +147,7 @@ impl SimulatedCluster {
         }
     }
 
-    fn cut_power(&mut self, node_index: usize, downtime_ms: i64) {
+    pub(super) fn cut_power(&mut self, node_index: usize, downtime_ms: i64) {
         let id = self.nodes[node_index].id;
         if !self.settings.fsyncs_before_ack && self.checker.would_exempt(id, |_| true) && !self.rng.one_in(30)
         {

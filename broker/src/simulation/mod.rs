@@ -20,6 +20,7 @@ mod keyed;
 mod members;
 mod node;
 mod packet;
+mod policy_changes;
 mod reassignments;
 mod senders;
 mod slow_disks;
@@ -81,6 +82,8 @@ pub(crate) enum Scenario {
     Backup,
     /// Half of the faults are slow or stalled disks.
     SlowDisks,
+    /// Every run has the topic whose cleanup policy changes.
+    PolicyChanges,
 }
 
 impl Scenario {
@@ -102,6 +105,8 @@ enum ExtraTopic {
     Compacted,
     /// A topic that transactions write to and a consumer group subscribes to.
     Transactions,
+    /// A topic whose cleanup policy changes, and whose replicas move and crash together.
+    Changing,
 }
 
 /// The configuration of a simulated cluster.
@@ -119,6 +124,8 @@ struct Settings {
     extra_topic: ExtraTopic,
     /// Whether the transactional topic is compacted, with a short retention for markers.
     cleans_markers: bool,
+    /// Whether followers leave gaps between their segments, as releases up to 0.2.0 do.
+    rolls_with_gaps: bool,
     /// The level of `transaction.version`. At level 0 the log does not record a transaction's version, and a
     /// new coordinator assumes version 1.
     transaction_version: i16,
@@ -173,6 +180,10 @@ ottla_testkit::counters! {
         reassignments,
         replication_factor_increases_from_one,
         cleanings,
+        policy_changes,
+        crashes_of_all_replicas,
+        // Logs in which recovery kept a gap that it could not explain.
+        unverified_gaps,
         // Truncations below the cleaner checkpoint.
         truncations_below_clean,
         moves,

@@ -56,22 +56,22 @@ impl SimulatedCluster {
     /// Changes `min.insync.replicas` of the growing topic.
     pub(super) fn change_min_isr(&mut self) -> Result<(), Violation> {
         // With a min ISR of 1, ignoring the adding replicas would make no difference.
-        let Some(node_index) =
-            self.active_controller().filter(|_| self.settings.scenario != Scenario::IgnoreAddingReplicas)
-        else {
+        if self.active_controller().is_none() || self.settings.scenario == Scenario::IgnoreAddingReplicas {
             return Ok(());
-        };
+        }
 
         let value = if self.rng.one_in(2) { "1" } else { "2" };
-        self.trace.record(self.now, &[18], || format!("{GROWING_TOPIC} is to have {value} in sync"));
-        let config = AlterableConfig {
-            name: "min.insync.replicas".into(),
-            value: Some(value.into()),
-            ..Default::default()
-        };
+        self.set_topic_config(GROWING_TOPIC, "min.insync.replicas", value)
+    }
+
+    pub(super) fn set_topic_config(&mut self, topic: &str, name: &str, value: &str) -> Result<(), Violation> {
+        let Some(node_index) = self.active_controller() else { return Ok(()) };
+        self.trace.record(self.now, &[18], || format!("{topic} is to have {name}={value}"));
+
+        let config = AlterableConfig { name: name.into(), value: Some(value.into()), ..Default::default() };
         let resource = AlterConfigsResource {
             resource_type: resource_type::TOPIC,
-            resource_name: GROWING_TOPIC.into(),
+            resource_name: topic.into(),
             configs: vec![config],
             ..Default::default()
         };
@@ -86,7 +86,7 @@ impl SimulatedCluster {
         self.send_admin_request(node_index, Box::pin(future))
     }
 
-    fn request_reassignment(
+    pub(super) fn request_reassignment(
         &mut self,
         name: &str,
         partition_index: i32,
@@ -113,7 +113,7 @@ impl SimulatedCluster {
     }
 
     /// Picks at least two nodes, usually three, in random order.
-    fn random_replicas(&mut self) -> Vec<i32> {
+    pub(super) fn random_replicas(&mut self) -> Vec<i32> {
         let mut remaining: Vec<i32> = self.nodes.iter().map(|node| node.id).collect();
         let count = if self.rng.one_in(3) { 2 + self.rng.below(remaining.len() - 1) } else { 3 };
         let pick = |_| {

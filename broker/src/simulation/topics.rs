@@ -12,6 +12,8 @@ pub(super) const PARTITIONS: i32 = 3;
 pub(super) const GROWING_TOPIC: &str = "growing";
 /// A compacted topic with unclean leader election, and therefore without a durability guarantee.
 pub(super) const COMPACTED_TOPIC: &str = "keyed";
+/// A topic that alternates between compaction and deletion.
+pub(super) const CHANGING_TOPIC: &str = "changing";
 /// The topic that transactions write to.
 pub(super) const TXN_DATA_TOPIC: &str = "atomic";
 pub(super) const TXN_DATA_PARTITIONS: i32 = 2;
@@ -31,6 +33,12 @@ const COMPACTED: &[(&str, &str)] = &[
     ("min.cleanable.dirty.ratio", "0"),
     ("segment.ms", "1500"),
     ("unclean.leader.election.enable", "true"),
+];
+const COMPACTED_AT_FIRST: &[(&str, &str)] = &[
+    ("cleanup.policy", "compact"),
+    ("min.cleanable.dirty.ratio", "0"),
+    ("segment.ms", "300"),
+    ("retention.ms", "-1"),
 ];
 const UNLIMITED_RETENTION: &[(&str, &str)] = &[("retention.ms", "-1")];
 /// Removes transaction markers so quickly that a follower can miss them while it is down.
@@ -80,6 +88,7 @@ pub(super) fn required_topics(settings: &Settings) -> Vec<TopicSpec> {
         ]),
         ExtraTopic::Growing => topics.push(topic(GROWING_TOPIC, 1, 1, &[], 9)),
         ExtraTopic::Compacted => topics.push(topic(COMPACTED_TOPIC, 1, 2, COMPACTED, 10)),
+        ExtraTopic::Changing => topics.push(topic(CHANGING_TOPIC, 1, 1, COMPACTED_AT_FIRST, 14)),
     }
 
     // This topic often has no leader, so restore points are often incomplete. Only half of the backup runs

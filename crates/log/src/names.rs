@@ -12,6 +12,10 @@ pub(crate) const TIME_INDEX: &str = "timeindex";
 pub(crate) const TXN_INDEX: &str = "txnindex";
 /// Producer state below an offset.
 pub(crate) const SNAPSHOT: &str = "snapshot";
+/// Marks a segment that was rolled before its predecessor was durable.
+pub(crate) const UNFLUSHED: &str = "ottla-unflushed";
+/// Marks the start of a gap that recovery could not explain.
+pub(crate) const GAP: &str = "ottla-gap";
 /// Suffix of files that are scheduled for removal.
 pub(crate) const DELETED: &str = ".deleted";
 /// Suffix of files that the cleaner is still writing.

@@ -264,7 +264,7 @@ fn gaps_left_by_apaches_cleaner_do_not_truncate_the_log() {
         let log = Log::open(path, config(), Arc::new(StdDisk), options, NOW).unwrap();
         let offsets: Vec<i64> = read_all(&log).iter().map(|batch| batch.header.base_offset).collect();
         drop(dir);
-        (log.end_offset(), offsets)
+        (offsets, log.verified_end())
     };
 
     let retained_offsets: Vec<i64> = (0..5).chain(11..16).chain(22..34).collect();
@@ -274,23 +274,15 @@ fn gaps_left_by_apaches_cleaner_do_not_truncate_the_log() {
     assert_eq!(cleaned_up_to, Some(Offset(33)));
 
     let checkpointed = LogOpenOptions { cleaned_up_to, ..LogOpenOptions::default() };
-    assert_eq!(open(checkpointed), (Offset(34), retained_offsets.clone()), "compaction explains the gaps");
-
-    let only_replica = LogOpenOptions { keep_gaps: true, ..LogOpenOptions::default() };
-    assert_eq!(
-        open(only_replica),
-        (Offset(34), retained_offsets.clone()),
-        "no checkpoint and no other replica"
-    );
+    assert_eq!(open(checkpointed), (retained_offsets.clone(), Offset(34)), "compaction explains the gaps");
 
     let flushed = LogOpenOptions { recovery_point: Offset(8), ..LogOpenOptions::default() };
-    assert_eq!(open(flushed), (Offset(16), retained_offsets[..10].to_vec()), "offsets below 8 were durable");
+    assert_eq!(open(flushed), (retained_offsets.clone(), Offset(16)), "offsets below 8 were durable");
 
-    let damaged = open(LogOpenOptions::default());
     assert_eq!(
-        damaged,
-        (Offset(5), retained_offsets[..5].to_vec()),
-        "an unexplained gap counts as data loss"
+        open(LogOpenOptions::default()),
+        (retained_offsets, Offset(5)),
+        "a leader must verify the gaps"
     );
 }
 
@@ -300,11 +292,7 @@ fn logs_written_by_apache_are_not_reported_as_corrupt() {
         let (_dir, path) = fixture(name);
         assert_eq!(ottla_log::verify::verify(&StdDisk, &path, None).unwrap().corruptions, [""; 0], "{name}");
 
-        let options = LogOpenOptions {
-            had_clean_shutdown: name == "clean",
-            keep_gaps: true,
-            ..LogOpenOptions::default()
-        };
+        let options = LogOpenOptions { had_clean_shutdown: name == "clean", ..LogOpenOptions::default() };
         let mut log = Log::open(path, config(), Arc::new(StdDisk), options, NOW).unwrap();
         assert!(log.take_lost_segments().is_empty(), "{name}");
         for offset in (0..log.end_offset().0).map(Offset) {

@@ -160,13 +160,8 @@ impl DirectoryScan {
         }
     }
 
-    /// The partition's checkpointed state. A sole replica whose recovery point is unknown is not truncated at
-    /// a gap, because no other replica has the records after it.
-    pub(in crate::partition) fn checkpointed_state(
-        &self,
-        name: &TopicPartition,
-        is_sole_replica: bool,
-    ) -> CheckpointedState {
+    /// The partition's checkpointed state.
+    pub(in crate::partition) fn checkpointed_state(&self, name: &TopicPartition) -> CheckpointedState {
         let Checkpoints { recovery_point, log_start, high_watermark, cleaner } = &self.checkpoints;
         CheckpointedState {
             open_options: LogOpenOptions {
@@ -175,7 +170,6 @@ impl DirectoryScan {
                 recovery_point: recovery_point.get(name).unwrap_or_default(),
                 log_start_offset: log_start.get(name).unwrap_or_default(),
                 cleaned_up_to: cleaner.get(name),
-                keep_gaps: is_sole_replica && recovery_point.get(name).is_none(),
                 ..LogOpenOptions::default()
             },
             high_watermark: high_watermark.get(name).unwrap_or_default(),

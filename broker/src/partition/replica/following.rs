@@ -84,7 +84,8 @@ impl Partition {
 
         let log = self.log.view()?;
         let is_durable = self.leadership_state.leadership().durable_acks;
-        Ok(position(&log, if is_durable { log.recovery_point() } else { log.end_offset() }))
+        let end = log.verified_end();
+        Ok(position(&log, if is_durable { log.recovery_point().min(end) } else { end }))
     }
 
     /// Appends the records fetched from offset `from`, and applies the leader's high watermark and log start
@@ -125,8 +126,16 @@ impl Partition {
         };
         let leadership = self.leadership();
         let log = self.follower_log(&mut guard, &leadership, leader_epoch)?;
-        if log.end_offset() != from {
+        if log.verified_end() != from {
             return Err(FollowError::Moved { asked: from, end: log.end_offset() });
+        }
+
+        if let Some(gap) = log.unverified_gap() {
+            drop(guard);
+            if is_nonblocking {
+                return Err(FollowError::WouldBlock);
+            }
+            return self.verify_gap(leader_epoch, gap, &records, leader, now);
         }
 
         let mut needs_flush = false;
@@ -212,7 +221,7 @@ impl Partition {
         // The other fetcher must also take this lock before it can append to a diverged log.
         let _exclusive = self.truncating.lock();
 
-        match self.inspect(|log| position(log, log.end_offset())) {
+        match self.inspect(|log| position(log, log.verified_end())) {
             Some(current) if (current.offset, current.last_epoch) != (fetch_offset, last_epoch) => {
                 Err(FollowError::Moved { asked: fetch_offset, end: current.offset })
             }
@@ -329,7 +338,7 @@ impl Partition {
         })
     }
 
-    fn truncate_with(
+    pub(super) fn truncate_with(
         &self,
         leader_epoch: i32,
         work: impl FnOnce(&mut Log) -> Result<(), LogError>,

@@ -89,6 +89,13 @@ impl Partition {
         if **self.leadership_state.leadership() == leadership {
             return;
         }
+
+        // The leader's log is the reference, gaps included. Only an election counts, because a starting
+        // broker can find itself as the leader in the metadata from before its crash.
+        if leadership.is_leader && leadership.epoch > self.leadership_state.leadership().epoch {
+            log.accept_gaps_below(log.end_offset());
+        }
+
         let needs_flush =
             leadership.is_leader && leadership.durable_acks && log.recovery_point() < log.end_offset();
         self.apply_leadership(log, leadership);

@@ -35,6 +35,7 @@ mod tiering;
 mod traffic;
 mod transactions;
 mod uncommitted_bytes;
+mod unverified_gaps;
 mod waiters;
 
 pub use appending::{AppendMode, RequiredAcks, Verification};

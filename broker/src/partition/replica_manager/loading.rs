@@ -226,11 +226,7 @@ fn locate_partition(
     if let Some(at) = alter_log_dirs::take_current_log(scans, name, topic_id, assigned, all_online) {
         let copy = alter_log_dirs::take_resumable_copy(scans, name, topic_id, at, assigned);
         let scan = scans.get(at)?;
-        return Some((
-            Arc::clone(&scan.directory),
-            Some(scan.checkpointed_state(name, state.replicas.len() == 1)),
-            copy,
-        ));
+        return Some((Arc::clone(&scan.directory), Some(scan.checkpointed_state(name)), copy));
     }
 
     // The log may not be in its assigned directory, if a move is in progress or its cancellation has not

@@ -2,6 +2,7 @@
 
 mod background_jobs;
 mod configuration;
+mod gaps;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;

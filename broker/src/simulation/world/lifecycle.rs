@@ -38,6 +38,8 @@ impl SimulatedCluster {
             match Broker::load(&process.config, directories, image, epoch, self.settings.scenario) {
                 Ok(broker) => {
                     self.checker.counters.resumed_moves += broker.partitions.future_replicas().len() as u64;
+                    let with_gaps = broker.partitions.all().into_iter().filter(|it| it.has_unverified_gap());
+                    self.checker.counters.unverified_gaps += with_gaps.count() as u64;
                     process.broker = Some(broker);
                 }
                 Err(error) => {

@@ -7,6 +7,7 @@ mod rpc;
 use std::task::{Context, Poll, Waker};
 
 use ottla_common::clock;
+use ottla_log::testing::{LogInvariant, with_invariant_disabled};
 use ottla_quorum::{QuorumResponse, ReplicaKey};
 use ottla_testkit::{Network, NetworkConditions, NodeClock, Rng, Trace};
 
@@ -76,15 +77,18 @@ impl SimulatedCluster {
             _ if scenario.needs_transactions() => ExtraTopic::Transactions,
             (_, Scenario::IgnoreAddingReplicas) => ExtraTopic::Growing,
             (_, Scenario::StaleCleanerCheckpoint) => ExtraTopic::Compacted,
+            (_, Scenario::PolicyChanges) => ExtraTopic::Changing,
             _ if stalls => ExtraTopic::Nothing,
             (0, _) if !starts_fault_free => ExtraTopic::Growing,
             (1, _) if !starts_fault_free => ExtraTopic::Compacted,
             (2, Scenario::Baseline | Scenario::LargeCluster | Scenario::SlowDisks) => {
                 ExtraTopic::Transactions
             }
+            (3, Scenario::Baseline | Scenario::SlowDisks) if !starts_fault_free => ExtraTopic::Changing,
             _ => ExtraTopic::Nothing,
         };
         let cleans_markers = extra_topic == ExtraTopic::Transactions && rng.one_in(2);
+        let rolls_with_gaps = extra_topic == ExtraTopic::Changing && rng.one_in(2);
         let is_upgraded = scenario == Scenario::MovingCoordinator || !seed.is_multiple_of(3);
 
         let settings = Settings {
@@ -96,6 +100,7 @@ impl SimulatedCluster {
             directories,
             extra_topic,
             cleans_markers,
+            rolls_with_gaps,
             transaction_version: if is_upgraded { 2 } else { 0 },
             scenario,
         };
@@ -127,7 +132,10 @@ impl SimulatedCluster {
     }
 
     pub(super) fn run(mut self) -> Result<(Counters, u64), Violation> {
-        let outcome = self.run_until_converged();
+        let outcome = match self.settings.rolls_with_gaps {
+            true => with_invariant_disabled(LogInvariant::RollAtLogEnd, || self.run_until_converged()),
+            false => self.run_until_converged(),
+        };
         clock::set(None);
         set_deterministic_names(false);
         outcome?;
@@ -168,7 +176,7 @@ impl SimulatedCluster {
                 .or_else(|| self.consumers_unconverged())
                 .or_else(|| self.backup_unconverged())
             {
-                None => return self.check_transactions(),
+                None => return self.check_changing_topic().and_then(|()| self.check_transactions()),
                 Some(reason) => ensure(self.now < until, || format!("does not converge: {reason}"))?,
             }
         }

@@ -213,6 +213,9 @@ impl Log {
             self.first_unindexed_segment = flush.first_unindexed_segment;
             self.recovery_point = self.recovery_point.max(flush.up_to);
             self.last_flush = now;
+
+            let removed = self.remove_obsolete_markers();
+            self.poison_on_error(removed)?;
             if let Some(pending) = &flush.resume_point {
                 self.publish_resume_point(pending);
             }
@@ -269,6 +272,8 @@ impl Log {
     /// # Errors
     /// When a file cannot be renamed.
     pub fn finish_close(mut self) -> Result<bool, LogError> {
+        self.recovery_point = self.end;
+        self.remove_obsolete_markers()?;
         self.epochs.publish()
     }
 

@@ -7,6 +7,7 @@ mod append;
 pub(crate) mod cleaning;
 mod export;
 mod flush;
+mod gaps;
 mod hold;
 mod missing;
 mod open;
@@ -67,10 +68,6 @@ pub struct LogOpenOptions {
     pub log_start_offset: Offset,
     /// From the cleaner checkpoint: the end offset of the last compaction.
     pub cleaned_up_to: Option<Offset>,
-    /// Attributes every offset gap between segments to compaction. If `false`, a gap is accepted only if the
-    /// checkpoints show that no data was lost. The log is truncated at any other gap, and the rest is fetched
-    /// from another replica.
-    pub keep_gaps: bool,
     /// Whether the caller syncs the partition directory and its parent before the first flush. Otherwise that
     /// flush does.
     pub dir_entries_synced: bool,
@@ -144,8 +141,6 @@ pub struct Log {
     local_start: Offset,
     /// The end of [`LogOpenOptions::restored_range`], or 0.
     restored_end: Offset,
-    /// Whether a new segment starts at the log end offset even if its first batch has a higher offset.
-    rolls_without_gaps: bool,
     /// Local records below this offset are in tiered storage, as last reported by the caller.
     uploaded_end: Offset,
     /// See [`Log::generation`].
@@ -167,6 +162,9 @@ pub struct Log {
     segment_needing_dir_sync: Option<Offset>,
     /// Counts truncations, so that a concurrent flush does not mark truncated offsets as durable.
     truncations: u64,
+    /// The end offset after the last truncation, which may lie in a gap instead of at the end of a batch.
+    truncated_end: Option<Offset>,
+    markers: gaps::GapMarkers,
     /// The number of cleaned segments that were swapped in since the log was opened.
     compaction_swaps: u64,
     epochs: LeaderEpochCache,

@@ -2,9 +2,10 @@
 //!
 //! After a clean shutdown only the last batches are checked. Otherwise every segment from the recovery point
 //! on is scanned, except for the prefix covered by a resume point (a checkpoint within the active segment).
-//! The log is truncated at the first corrupt or incomplete batch.
+//! The log is truncated at the first corrupt or incomplete batch, and at a gap that is a proven loss.
 
 use super::append::marker_of;
+use super::gaps::{GapMarkers, SegmentBoundary};
 use super::resume::{ResumePoint, ResumeState};
 use super::roll::hashed_jitter;
 use super::segments::Segments;
@@ -50,7 +51,6 @@ impl Log {
             start: options.log_start_offset,
             local_start: options.log_start_offset,
             restored_end: options.restored_range.map_or(Offset::ZERO, |(_, end)| end),
-            rolls_without_gaps: false,
             uploaded_end: Offset::ZERO,
             generation: 0,
             end: Offset::ZERO,
@@ -65,6 +65,8 @@ impl Log {
             dir_entries_synced: options.had_clean_shutdown || options.dir_entries_synced,
             segment_needing_dir_sync: None,
             truncations: 0,
+            truncated_end: None,
+            markers: files.markers,
             compaction_swaps: 0,
             producers: ProducerStates::default(),
             resume: ResumeState::default(),
@@ -92,6 +94,7 @@ impl Log {
         log.remove_orphaned_indexes(&names)?;
 
         log.load(options, now)?;
+        log.remove_obsolete_markers()?;
         log.remove_unused_downloads(&names)?;
         log.active_segment()?.preload_first_timestamp();
         Ok(log)
@@ -255,11 +258,17 @@ impl Log {
         }
 
         let file_count = self.segments.len() + self.snapshots.len();
+        let mut unverified_gaps = BTreeSet::new();
         self.end = first;
         for base in bases {
-            let recovered = match self.has_lost_records_before(base, options) {
-                true => truncation_at_gap(self.end, base),
-                false => self.recover_segment(base, skip.as_ref())?,
+            let boundary = self.boundary_before(base, options);
+            if boundary == SegmentBoundary::UnverifiedGap {
+                unverified_gaps.insert(self.end);
+            }
+
+            let recovered = match boundary {
+                SegmentBoundary::LostRecords => truncation_at_gap(self.end, base),
+                _ => self.recover_segment(base, skip.as_ref())?,
             };
             if let Some((bytes, reason)) = &recovered.truncation {
                 tracing::warn!(dir = %self.dir.display(), segment = %base, end = %recovered.end, bytes, reason,
@@ -274,6 +283,12 @@ impl Log {
             }
         }
 
+        if let Some(first) = unverified_gaps.first() {
+            tracing::info!(dir = %self.dir.display(), %first, count = unverified_gaps.len(),
+                "kept offset gaps between segments during recovery; a follower checks them against its leader");
+        }
+        self.mark_unverified_gaps(&unverified_gaps)?;
+
         self.producers.set_end(self.end);
         self.snapshots.remove_above(self.end)?;
         // Otherwise a crash could resurrect the deleted files after new records were appended.
@@ -281,23 +296,6 @@ impl Log {
             self.sync_dir()?;
         }
         self.remove_stray_snapshots()
-    }
-
-    /// Whether records were lost between the recovered log end and `base`, because the previous segment lost
-    /// its tail or a file is missing.
-    ///
-    /// Apache Kafka's cleaner also leaves gaps, which remain after compaction is disabled. A gap is therefore
-    /// not data loss if the log was compacted up to it, or if it starts below the recovery point, where all
-    /// data was durable.
-    fn has_lost_records_before(&self, base: Offset, options: &LogOpenOptions) -> bool {
-        let is_gap = base > self.end;
-        let was_cleaned = self.config.compact || options.cleaned_up_to.is_some_and(|cleaned| base <= cleaned);
-        let was_flushed = self.end < options.recovery_point;
-        is_gap
-            && !was_cleaned
-            && !was_flushed
-            && !options.keep_gaps
-            && is_enforced(LogInvariant::TruncateCorrupt)
     }
 
     fn recover_segment(
@@ -399,16 +397,18 @@ fn list_or_create_dir(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, LogErr
     }
 }
 
-/// The files of a log, by the offset in their names: log files with their sizes, and snapshots.
+/// The files of a log, by the offset in their names: log files with their sizes, snapshots and markers.
+#[derive(Default)]
 struct LogFiles {
     logs: BTreeMap<Offset, u64>,
     snapshots: BTreeSet<Offset>,
+    markers: GapMarkers,
 }
 
 impl LogFiles {
     /// Picks the log's files out of `names`.
     fn from_names(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<Self, LogError> {
-        let mut files = Self { logs: BTreeMap::new(), snapshots: BTreeSet::new() };
+        let mut files = Self::default();
         for name in names {
             match names::parse(name) {
                 Some((base, names::LOG)) => {
@@ -418,6 +418,12 @@ impl LogFiles {
                 }
                 Some((offset, names::SNAPSHOT)) => {
                     files.snapshots.insert(offset);
+                }
+                Some((base, names::UNFLUSHED)) => {
+                    files.markers.unflushed_rolls.insert(base);
+                }
+                Some((start, names::GAP)) => {
+                    files.markers.unverified_gaps.insert(start);
                 }
                 _ => {}
             }

@@ -45,13 +45,13 @@ impl Log {
     }
 
     /// The offset to which this copy must be truncated or reset to match `original`, or `None` if it matches.
-    /// Records at or above `below` count as diverged regardless of their epochs.
+    /// Records from `below` or an unverified gap on count as diverged regardless of their epochs.
     #[must_use]
     pub fn diverging_offset(&self, original: &Self, below: Offset) -> Option<Offset> {
         if self.end < original.local_start {
             return Some(original.local_start);
         }
-        Some(self.common_end(original).min(below)).filter(|end| *end < self.end)
+        Some(self.common_end(original).min(below).min(self.verified_end())).filter(|end| *end < self.end)
     }
 
     /// Truncates the log to `offset`. A log that ends below it is reset to an empty log at `offset`. The

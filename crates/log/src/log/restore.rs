@@ -76,7 +76,10 @@ impl InterruptedRestore {
             recovery_point,
             ..LogOpenOptions::default()
         };
-        let log = Log::open(self.dir, self.config, self.disk, options, now)?;
+        let mut log = Log::open(self.dir, self.config, self.disk, options, now)?;
+        // The backup still has everything behind a gap.
+        log.truncate_to(log.verified_end(), now)?;
+
         // The previous process's last writes may be only in the page cache.
         let first_unflushed_base = log.floor_segment_base(recovery_point).unwrap_or_default();
         log.segments.range(first_unflushed_base..).for_each(|(_, segment)| segment.set_dirty());
@@ -93,9 +96,7 @@ impl InterruptedRestore {
 }
 
 impl RestoredPrefix {
-    pub(super) fn new(mut log: Log, end: Offset, is_durable: bool, now: TimestampMs) -> Self {
-        // Once a topic is no longer compacted, a gap between two segments looks like a lost file.
-        log.rolls_without_gaps = true;
+    pub(super) fn new(log: Log, end: Offset, is_durable: bool, now: TimestampMs) -> Self {
         Self { log, end, started_at: now, is_durable, dirty_bytes: 0 }
     }
 
@@ -308,7 +309,7 @@ impl Log {
         }
     }
 
-    /// Disables `compact`, with which recovery would mistake a truncated segment for a compaction gap.
+    /// Disables `compact`, with which recovery would accept a gap that it cannot explain.
     fn prefix_config(&self) -> LogConfig {
         LogConfig { preallocate: false, compact: false, tiering: None, ..self.config().clone() }
     }

@@ -3,6 +3,7 @@
 use super::Log;
 use crate::error::LogError;
 use crate::segment::{BatchInfo, Segment};
+use crate::testing::{LogInvariant, is_enforced};
 use crate::types::{Offset, TimestampMs};
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
@@ -19,7 +20,8 @@ impl Log {
     }
 
     /// Rolls if the active segment cannot accept the batches from `first` to offset `last`, which total
-    /// `size` bytes.
+    /// `size` bytes. The new segment starts at the log end offset even if compaction has removed the offsets
+    /// up to `first`, because a gap between two segments looks like a lost file.
     pub(super) fn maybe_roll(
         &mut self,
         first: &BatchInfo,
@@ -30,7 +32,8 @@ impl Log {
     ) -> Result<(), LogError> {
         if self.must_roll(last, max_timestamp, size, now)? {
             let fits_index = i32::try_from(last.0.saturating_sub(self.end.0)).is_ok();
-            let base = if self.rolls_without_gaps && fits_index { self.end } else { first.base_offset };
+            let starts_at_end = fits_index && is_enforced(LogInvariant::RollAtLogEnd);
+            let base = if starts_at_end { self.end } else { first.base_offset };
             self.roll_to(base, now)?;
         }
         Ok(())
@@ -86,9 +89,10 @@ impl Log {
             return Ok(());
         }
 
-        // Recovery treats a gap between segments as a lost file, unless compaction explains it. If a gap is
-        // possible, everything below it must therefore be durable first.
-        if base > self.end || self.config.compact {
+        // Recovery cannot tell a lost tail from a gap that the roll leaves, so it must be durable first.
+        // After a rollback, older releases accept every gap in a compacted log.
+        let may_leave_gap = base > self.end || self.truncated_end == Some(self.end);
+        if may_leave_gap || self.config.compact {
             self.force_flush(now)?;
         }
 
@@ -103,7 +107,7 @@ impl Log {
         }
         self.remove_resume_point_above(Offset::ZERO)?;
 
-        let segment = match Segment::create(&self.disk, &self.dir, base, &self.config, now) {
+        let segment = match self.create_next_segment(base, now) {
             Ok(segment) => segment,
             Err(error) => {
                 self.remove_partial_segment(base)?;
@@ -121,6 +125,13 @@ impl Log {
             old.remove()?;
         }
         Ok(())
+    }
+
+    fn create_next_segment(&mut self, base: Offset, now: TimestampMs) -> Result<Segment, LogError> {
+        if self.recovery_point < self.end {
+            self.mark_unflushed_roll(base)?;
+        }
+        Segment::create(&self.disk, &self.dir, base, &self.config, now)
     }
 
     /// Like [`Log::flush`], but also syncs files that a concurrent flush has collected. These are already
@@ -151,6 +162,7 @@ impl Log {
 
     fn remove_partial_segment(&mut self, base: Offset) -> Result<(), LogError> {
         Segment::existing(&self.disk, &self.dir, base, 0, TimestampMs::NONE).remove()?;
+        self.remove_obsolete_markers()?;
         self.producers.set_end(self.end);
         self.snapshots.remove(base)
     }

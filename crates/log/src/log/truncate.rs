@@ -44,12 +44,18 @@ impl Log {
         self.position_cache = Arc::default();
         self.remove_resume_point_above(offset)?;
 
+        // The log shrinks from its end, so that a crash leaves no gap with truncated records behind it.
         let removed = self.segments.split_off(&offset.plus(1));
-        self.discard(removed.into_values(), now)?;
+        if !removed.is_empty() {
+            self.discard(removed.into_values().rev(), now)?;
+            self.remove_obsolete_markers()?;
+            self.sync_dir()?;
+        }
         let end = self.active_segment_mut()?.truncate_to(offset, now)?;
         self.active_segment()?.preload_first_timestamp();
 
         self.end = end;
+        self.truncated_end = Some(end);
         self.start = self.start.min(end);
         self.local_start = self.local_start.min(end);
         self.recovery_point = self.recovery_point.min(end);
@@ -120,6 +126,7 @@ impl Log {
 
         let all = std::mem::take(&mut *self.segments);
         self.discard(all.into_values(), now)?;
+        self.remove_obsolete_markers()?;
         self.snapshots.remove_above(Offset(-1))
     }
 

@@ -11,11 +11,16 @@ pub enum LogInvariant {
     SnapshotTransactions,
     /// Recovery rebuilds a segment's index of aborted transactions.
     ReplayAborted,
+    /// Recovery keeps the records behind a gap between segments, unless it can prove that the gap is a loss.
+    KeepUnexplainedGaps,
+    /// A new segment starts at the log end offset. Disabled, the log leaves gaps as releases up to 0.2.0 do.
+    RollAtLogEnd,
 }
 
 #[cfg(any(test, feature = "testing"))]
 thread_local! {
-    static DISABLED_INVARIANT: std::cell::Cell<Option<LogInvariant>> = const { std::cell::Cell::new(None) };
+    /// One bit for each disabled invariant.
+    static DISABLED_INVARIANTS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
 }
 
 /// Whether the invariant is enforced. Always `true` outside of tests.
@@ -23,7 +28,7 @@ thread_local! {
 pub(crate) fn is_enforced(invariant: LogInvariant) -> bool {
     #[cfg(any(test, feature = "testing"))]
     {
-        DISABLED_INVARIANT.get() != Some(invariant)
+        DISABLED_INVARIANTS.get() & (1 << invariant as u32) == 0
     }
     #[cfg(not(any(test, feature = "testing")))]
     {
@@ -31,17 +36,16 @@ pub(crate) fn is_enforced(invariant: LogInvariant) -> bool {
     }
 }
 
-/// Runs `f` with the invariant disabled on this thread.
+/// Runs `f` with the invariant disabled on this thread. Calls can be nested.
 #[cfg(any(test, feature = "testing"))]
 pub fn with_invariant_disabled<T>(invariant: LogInvariant, f: impl FnOnce() -> T) -> T {
-    struct Restore;
+    struct Restore(u32);
     impl Drop for Restore {
         fn drop(&mut self) {
-            DISABLED_INVARIANT.set(None);
+            DISABLED_INVARIANTS.set(self.0);
         }
     }
 
-    DISABLED_INVARIANT.set(Some(invariant));
-    let _restore = Restore;
+    let _restore = Restore(DISABLED_INVARIANTS.replace(DISABLED_INVARIANTS.get() | (1 << invariant as u32)));
     f()
 }

@@ -114,6 +114,8 @@ impl Quorum {
         let options = LogOpenOptions { dir_entries_synced: true, ..LogOpenOptions::default() };
         let wall = TimestampMs(now.wall);
         let mut log = Log::open(dir.clone(), log_config(&config), Arc::clone(&disk), options, wall)?;
+        // The metadata log is never compacted, so every gap is a loss.
+        log.truncate_to(log.verified_end(), wall)?;
         if loaded.torn_bytes > 0 {
             tracing::warn!(
                 bytes = loaded.torn_bytes,

@@ -120,6 +120,7 @@ impl ReplicaManager {
             confirmed: moving.is_confirmed.load(Ordering::Acquire)
                 || !is_enforced(Invariant::NotifyController),
             cleaning: moving.partition.is_being_cleaned(),
+            has_unverified_gap: moving.partition.has_unverified_gap(),
         }
     }
 

@@ -25,6 +25,8 @@ pub(super) struct MoveConditions {
     pub(super) confirmed: bool,
     /// The original is being cleaned.
     pub(super) cleaning: bool,
+    /// The original has a gap that may be a loss. A copy would hide it inside a segment.
+    pub(super) has_unverified_gap: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +50,8 @@ pub(super) enum WaitReason {
     Controller,
     /// A running cleaning must finish first.
     Cleaning,
+    /// A leader must first confirm or fill the original's gap.
+    UnverifiedGap,
 }
 
 /// Maximum backoff while waiting for the controller.
@@ -57,6 +61,9 @@ impl MoveProgress {
     pub(super) fn next(&self, conditions: &MoveConditions) -> MoveAction {
         if !self.is_aligned || conditions.truncated {
             return MoveAction::Align;
+        }
+        if conditions.has_unverified_gap {
+            return MoveAction::Wait(WaitReason::UnverifiedGap);
         }
         if conditions.behind && !self.is_nearly_caught_up {
             return if conditions.throttled {
@@ -117,6 +124,8 @@ mod tests {
         assert_eq!(progress.next(&conditions), MoveAction::Align);
 
         progress.set_aligned(true);
+        let with_gap = MoveConditions { has_unverified_gap: true, ..conditions };
+        assert_eq!(progress.next(&with_gap), MoveAction::Wait(WaitReason::UnverifiedGap));
         assert_eq!(progress.next(&conditions), MoveAction::Copy);
         assert!(progress.record_chunk(false));
         conditions.throttled = true;
@@ -152,11 +161,14 @@ mod tests {
         /// In every state, only an aligned copy is appended to. A swap also needs a confirmed assignment and
         /// no running cleaning.
         #[test]
-        fn every_action_meets_its_preconditions(bits in any::<[bool; 8]>()) {
-            let [is_aligned, is_nearly_caught_up, is_requested, truncated, behind, throttled, confirmed, cleaning] = bits;
+        fn every_action_meets_its_preconditions(bits in any::<[bool; 9]>()) {
+            let [is_aligned, is_nearly_caught_up, is_requested, truncated, behind, throttled, confirmed, cleaning, has_unverified_gap] = bits;
             let progress = MoveProgress { is_aligned, is_nearly_caught_up, is_requested, backoffs: 0 };
-            let next = progress.next(&MoveConditions { truncated, behind, throttled, confirmed, cleaning });
+            let next = progress.next(&MoveConditions { truncated, behind, throttled, confirmed, cleaning, has_unverified_gap });
             prop_assert_eq!(next == MoveAction::Align, !is_aligned || truncated);
+            if has_unverified_gap {
+                prop_assert!(matches!(next, MoveAction::Align | MoveAction::Wait(_)));
+            }
             if next == MoveAction::Swap {
                 prop_assert!(confirmed && !cleaning && (is_nearly_caught_up || !behind));
             }

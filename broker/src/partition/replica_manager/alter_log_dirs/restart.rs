@@ -69,10 +69,7 @@ pub(in crate::partition::replica_manager) fn take_resumable_copy(
         let Some(path) = scan.take_future_dir(name, topic_id) else { continue };
         let directory = Arc::clone(&scan.directory);
         let rank = (index == current, Some(directory.id()) != assigned);
-        copies.push((
-            rank,
-            ResumableCopy { checkpointed: scan.checkpointed_state(name, false), directory, path },
-        ));
+        copies.push((rank, ResumableCopy { checkpointed: scan.checkpointed_state(name), directory, path }));
     }
 
     copies.sort_by_key(|(rank, _)| *rank);

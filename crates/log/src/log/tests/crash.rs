@@ -55,7 +55,7 @@ fn power_cuts_leave_a_prefix_with_everything_flushed() {
     });
 }
 
-/// Recovery accepts gaps in a compacted log, so only the sync before each roll guarantees a gapless prefix.
+/// A compacted log syncs before each roll, so it needs no marker to stay a gapless prefix.
 #[test]
 fn power_cuts_leave_no_gap_in_a_compacted_log() {
     for seed in 0..200 {

@@ -69,7 +69,7 @@ fn segments_roll_by_time_and_offset_distance() {
     }
     assert_eq!(log.segments.keys().map(|b| b.0).collect::<Vec<_>>(), [0, 2]);
 
-    let distant_offset = 2 + i64::from(i32::MAX) + 1;
+    let distant_offset = 4 + i64::from(i32::MAX) + 1;
     let mut builder = BatchBuilder::new(distant_offset).leader_epoch(4);
     builder.push(Record { timestamp: 1501, ..Record::default() });
     log.append_as_follower(builder.build(), fixture.now).unwrap();

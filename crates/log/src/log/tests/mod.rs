@@ -2,6 +2,7 @@ mod crash;
 mod damage;
 mod fault;
 mod flush_and_roll;
+mod gaps;
 mod lookups;
 mod relocate;
 mod reopening;

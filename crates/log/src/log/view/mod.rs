@@ -34,6 +34,7 @@ pub struct LogView {
     local_start: Offset,
     backup_end: Offset,
     end: Offset,
+    verified_end: Offset,
     recovery_point: Offset,
     recovery_checkpoint: Offset,
     cleaned_up_to: Option<Offset>,
@@ -60,6 +61,7 @@ impl Log {
             local_start: self.local_start,
             backup_end: self.backup_end(),
             end: self.end,
+            verified_end: self.verified_end(),
             recovery_point: self.recovery_point,
             recovery_checkpoint: self.recovery_checkpoint(),
             cleaned_up_to: self.cleaned_up_to(),
@@ -112,6 +114,12 @@ impl LogView {
     #[must_use]
     pub fn end_offset(&self) -> Offset {
         self.end
+    }
+
+    /// See [`Log::verified_end`].
+    #[must_use]
+    pub fn verified_end(&self) -> Offset {
+        self.verified_end
     }
 
     /// The offset below which all records are durable.

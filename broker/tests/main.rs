@@ -39,6 +39,7 @@ mod markers;
 mod memory_limits;
 mod metadata;
 mod metrics;
+mod missing_disks;
 mod node_links;
 mod pipelining;
 mod produce_fetch;

@@ -11,7 +11,7 @@ use ottla_log::disk::{Disk, StdDisk};
 use ottla_wire::Str;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::Node;
 use super::assembly::{Membership, assemble};
@@ -23,6 +23,7 @@ use crate::backup::BackupSetup;
 use crate::broker::{Lifecycle, NodeContext, lifecycle};
 use crate::config::Config;
 use crate::net::{BindError, BoundSocket, SocketOptions};
+use crate::storage;
 use crate::telemetry::loggers::Loggers;
 use crate::tiering::TieringRuntime;
 
@@ -152,6 +153,9 @@ async fn start_broker(
         ),
     };
     let loaded = loading.join().await?;
+    if let Err(error) = storage::record_lost_directories(config, &*disk, &locked_dirs, &loaded.image) {
+        warn!(%error, "failed to record the lost log directories; a disk that is added later may need `format`");
+    }
 
     let member = Membership { context, channel, lifecycle };
     let broker = assemble(&identity, loaded, member, (tiering.as_ref(), backup), &tasks, stopping);

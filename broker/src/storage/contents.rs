@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use ottla_log::checkpoint::{CleanShutdown, HIGH_WATERMARK, RECOVERY_POINT};
 use ottla_log::disk::Disk;
 use ottla_quorum::METADATA_DIR;
 
@@ -30,6 +31,13 @@ pub(super) fn has_records(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
         }
     }
     Ok(false)
+}
+
+/// Whether a broker has run on the directory: it has records, or files that formatting does not write.
+pub(super) fn was_used(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
+    let is_from_broker =
+        |name: &String| [RECOVERY_POINT, HIGH_WATERMARK, CleanShutdown::FILE].contains(&&**name);
+    Ok(list(disk, dir)?.iter().any(is_from_broker) || has_records(disk, dir)?)
 }
 
 fn has_nonempty_segment(disk: &dyn Disk, partition: &Path) -> io::Result<bool> {

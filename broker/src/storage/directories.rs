@@ -14,6 +14,7 @@ use rustix::fs::FlockOperation;
 use thiserror::Error;
 
 use super::format::{self, FormatError, FormatOptions, InitialQuorum};
+use super::missing_disks;
 use super::new_directories::{self, JoiningRole};
 use crate::config::Config;
 
@@ -27,6 +28,46 @@ pub enum StorageError {
         path: PathBuf,
         /// The node's role, which selects the advice in the message.
         joining: JoiningRole,
+    },
+    /// The metadata log directory is not formatted, although another directory is. The operator looks for the
+    /// start of this message.
+    #[error(
+        "log directory {} is not formatted, but this node's other directories are, so the disk with the metadata log is probably not mounted. Mount it. Only if it is lost for good, and a majority of the controllers have their data, accept the loss with `{command}`",
+        path.display()
+    )]
+    MissingMetadataDisk {
+        /// The directory.
+        path: PathBuf,
+        /// The command that accepts the loss.
+        command: String,
+    },
+    /// Data directories are empty, and replicas are assigned to a directory that the node does not have.
+    #[error(
+        "log directory {} is empty, and {count} of this node's replicas, such as {example}, are in none of its other directories, so a disk is probably not mounted. Mount it. Only if it is lost for good, accept the loss with `{command}`. Records that no other broker has are then lost (see docs/operations/disks.md#a-disk-was-not-mounted)",
+        empty.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(" or ")
+    )]
+    MissingDisk {
+        /// The empty directories.
+        empty: Vec<PathBuf>,
+        /// The number of missing replicas.
+        count: usize,
+        /// The name of one of them.
+        example: String,
+        /// The command that accepts the loss.
+        command: String,
+    },
+    /// A controller that has run before has no metadata log.
+    #[error(
+        "the metadata log ({}/__cluster_metadata-0) is missing, although {} shows that this controller has run before. Mount its disk, or set metadata.log.dir (default: the first of log.dirs) to the directory that has it. Only if it is lost for good, and a majority of the controllers have their data, accept the loss with `{command}` (see docs/operations/disks.md#move-the-metadata-log)",
+        configured.display(), used.display()
+    )]
+    MissingMetadataLog {
+        /// The configured metadata log directory.
+        configured: PathBuf,
+        /// A directory that the node has used.
+        used: PathBuf,
+        /// The command that accepts the loss.
+        command: String,
     },
     /// The metadata log is not in the configured directory.
     #[error(
@@ -160,8 +201,8 @@ impl Directories {
     /// metadata log directory.
     ///
     /// # Errors
-    /// The directories are unformatted, in use, or belong to another node or cluster. Also fails if the
-    /// metadata log directory or every data directory is unreadable.
+    /// The directories are unformatted, in use, or belong to another node or cluster. Also fails if a disk is
+    /// missing, or if the metadata log directory or every data directory is unreadable.
     pub fn open(config: &Config, disk: &dyn Disk, now: TimestampMs) -> Result<Directories, StorageError> {
         let mut locks = Vec::new();
         let mut paths = Vec::new();
@@ -203,6 +244,7 @@ impl Directories {
         }
         new_directories::check_metadata(config, disk, &paths)?;
         let cluster_id = check_identities(config, &meta_properties)?;
+        missing_disks::check_metadata_log(config, disk, &paths, &cluster_id)?;
 
         let all = meta_properties
             .into_iter()
@@ -211,14 +253,17 @@ impl Directories {
         check_unique_ids(&all)?;
         let metadata = all.iter().find(|directory| directory.path == config.metadata_log_dir);
         let metadata_id = metadata.map(|directory| directory.id).unwrap_or_default();
-        Ok(Directories {
+        let directories = Directories {
             cluster_id: cluster_id.into(),
             all,
             failed,
             metadata_id,
             node_id: config.node_id,
             _locks: locks,
-        })
+        };
+
+        missing_disks::check_data_directories(config, disk, &directories)?;
+        Ok(directories)
     }
 
     /// Writes `meta.properties` for directories that are new or have no ID yet. Call this only after the
@@ -290,20 +335,23 @@ fn auto_format_options(config: &Config) -> Result<FormatOptions<'_>, StorageErro
 /// node and one cluster. Returns the cluster ID.
 fn check_identities(config: &Config, meta_properties: &[DirectoryMeta]) -> Result<String, StorageError> {
     let mut cluster = config.cluster_id.clone();
+    let mut formatted = Vec::new();
     for (path, meta) in meta_properties {
-        let Some(meta) = meta else {
-            if *path == config.metadata_log_dir {
-                return Err(not_formatted(config));
-            }
-            continue;
-        };
-        cluster = Some(check_identity(config, path, meta, cluster)?);
+        if let Some(meta) = meta {
+            cluster = Some(check_identity(config, path, meta, cluster)?);
+            formatted.push(path);
+        }
     }
-    cluster.ok_or_else(|| not_formatted(config))
-}
 
-fn not_formatted(config: &Config) -> StorageError {
-    StorageError::NotFormatted { path: config.metadata_log_dir.clone(), joining: JoiningRole::of(config) }
+    let path = config.metadata_log_dir.clone();
+    match cluster.filter(|_| !formatted.is_empty()) {
+        None => Err(StorageError::NotFormatted { path, joining: JoiningRole::of(config) }),
+        Some(cluster) if formatted.contains(&&path) => Ok(cluster),
+        Some(cluster) => {
+            let command = missing_disks::format_command(config, &cluster);
+            Err(StorageError::MissingMetadataDisk { path, command })
+        }
+    }
 }
 
 pub(super) fn check_identity(

@@ -19,7 +19,7 @@ use thiserror::Error;
 
 use super::directories::{self, StorageError};
 use super::initial_users::InitialScramUser;
-use super::{contents, new_directories};
+use super::{contents, missing_disks, new_directories};
 use crate::config::Config;
 use crate::storage::FormatArgs;
 
@@ -146,7 +146,8 @@ fn controllers(args: &FormatArgs, config: &Config) -> Result<InitialQuorum, Form
     }
 }
 
-/// Formats the directories that are empty. Everything is checked before anything is written.
+/// Formats the directories that are empty. Everything is checked before anything is written. A controller
+/// that rejoins its quorum also gets an empty metadata log in place of a lost one.
 ///
 /// # Errors
 /// See [`FormatError`].
@@ -171,10 +172,26 @@ pub fn run(
             }
         }
     }
+
+    let mut lines = format_all(options, disk, now, empty, &bootstrap)?;
+    if matches!(options.controllers, InitialQuorum::Existing | InitialQuorum::Static) {
+        lines.extend(missing_disks::accept_lost_metadata_log(options.config, disk, &paths)?);
+    }
+    Ok(lines)
+}
+
+fn format_all(
+    options: &FormatOptions<'_>,
+    disk: &dyn Disk,
+    now: TimestampMs,
+    mut empty: Vec<PathBuf>,
+    bootstrap: &Bootstrap,
+) -> Result<Vec<String>, FormatError> {
     if empty.is_empty() {
         return Ok(vec!["all log directories are already formatted".into()]);
     }
 
+    let paths = directories::paths(options.config);
     new_directories::check_metadata_location(options.config, disk, &paths)?;
     let metadata_id = random_uuid()?;
     let voters = voters(options, metadata_id)?;
@@ -189,7 +206,7 @@ pub fn run(
 
     // Format the metadata log directory last, because it determines whether the node counts as formatted.
     empty.sort_by_key(|path| *path == options.config.metadata_log_dir);
-    empty.into_iter().map(|path| format_one(options, disk, now, path, &bootstrap, &voters)).collect()
+    empty.into_iter().map(|path| format_one(options, disk, now, path, bootstrap, &voters)).collect()
 }
 
 /// The initial voters and this node's directory ID.

@@ -9,6 +9,7 @@ mod file_system;
 pub mod format;
 mod format_args;
 mod initial_users;
+mod missing_disks;
 mod new_directories;
 #[cfg(test)]
 mod tests;
@@ -17,4 +18,5 @@ pub use directories::{Directories, Directory, StorageError};
 pub use file_system::{FileSystem, Writer};
 pub use format_args::FormatArgs;
 pub(crate) use format_args::key_and_value;
+pub use missing_disks::record_lost_directories;
 pub use new_directories::JoiningRole;

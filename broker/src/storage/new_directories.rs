@@ -70,22 +70,24 @@ pub(super) fn check_metadata_location(
     Ok(())
 }
 
-/// Detects a controller that has records but has lost its metadata log. A cluster's only controller must not
-/// start in that state. Any other controller copies the log from the quorum.
+/// Whether no other controller can have this cluster's metadata log.
+pub(super) fn is_only_controller(config: &Config) -> bool {
+    match config.quorum.voters.as_slice() {
+        [] => config.format_if_empty && config.roles.controller,
+        [only] => only.id == config.node_id,
+        _ => false,
+    }
+}
+
+/// Fails if a cluster's only controller has records but has lost its metadata log.
 pub(super) fn check_metadata(
     config: &Config,
     disk: &dyn Disk,
     paths: &[PathBuf],
 ) -> Result<(), StorageError> {
-    let is_alone = match config.quorum.voters.as_slice() {
-        [] => config.format_if_empty && config.roles.controller,
-        [only] => only.id == config.node_id,
-        _ => false,
-    };
-
     let configured = &config.metadata_log_dir;
     let failed = |path: &Path, source| StorageError::Io { path: path.into(), source };
-    if !config.roles.controller
+    if !is_only_controller(config)
         || !contents::is_metadata_dir_empty(disk, configured).map_err(|e| failed(configured, e))?
     {
         return Ok(());
@@ -93,19 +95,10 @@ pub(super) fn check_metadata(
 
     for records in paths {
         if contents::has_records(disk, records).map_err(|error| failed(records, error))? {
-            if is_alone {
-                let records = records.clone();
-                let configured = configured.clone();
-                return Err(StorageError::WithoutMetadata { records, configured });
-            }
-
-            tracing::warn!(
-                directory = %configured.display(),
-                "this controller has records but no metadata log, and will copy it from the quorum. Change no \
-                 other controller until this one is a voter that has caught up (see \
-                 docs/operations/disks.md#move-the-metadata-log)"
-            );
-            break;
+            return Err(StorageError::WithoutMetadata {
+                records: records.clone(),
+                configured: configured.clone(),
+            });
         }
     }
     Ok(())

@@ -340,7 +340,7 @@ fn a_new_directory_gets_its_id_only_after_validation() {
     std::fs::remove_file(root.path().join("b/meta.properties")).unwrap();
     let error = Directories::open(&config, &StdDisk, NOW).unwrap_err();
     assert!(
-        matches!(error, StorageError::NotFormatted { .. }),
+        matches!(error, StorageError::MissingMetadataDisk { .. }),
         "the metadata directory is required: {error}"
     );
 }
@@ -405,10 +405,9 @@ fn the_only_controller_does_not_start_with_records_but_no_metadata() {
     let error = Directories::open(&load(&args), &StdDisk, NOW).unwrap_err();
     assert!(matches!(error, StorageError::WithoutMetadata { .. }), "{error}");
 
-    // With three voters, the other controllers have the metadata.
-    let three =
-        format_args(root.path(), &STATIC.replace("1@localhost:9093", "1@localhost:9093,2@b:9093,3@c:9093"));
-    assert!(Directories::open(&load(&three), &StdDisk, NOW).is_ok());
+    // There is no quorum to copy the log from, so the loss cannot be accepted.
+    command(&FormatArgs { ignore_formatted: true, ..args.clone() }, &StdDisk, NOW).unwrap();
+    assert!(Directories::open(&load(&args), &StdDisk, NOW).is_err());
 
     // A log that was truncated up to a snapshot is not missing.
     let args = format_args(root.path(), STATIC);
@@ -445,4 +444,63 @@ fn existing_records_prevent_formatting_a_new_cluster() {
     write_log(&root.path().join("b/orders-1"));
     run(&FormatOptions { ignore_formatted: true, ..default_options(&config) }, &StdDisk, NOW)
         .expect("adding a disk is allowed");
+}
+
+fn three_static_voters() -> String {
+    STATIC.replace("1@localhost:9093", "1@localhost:9093,2@b:9093,3@c:9093")
+}
+
+#[test]
+fn a_controller_without_its_metadata_log_starts_only_after_format_accepts_the_loss() {
+    let evidence = ["orders-0/00000000000000000000.log", "recovery-point-offset-checkpoint"];
+    for (properties, evidence) in [DYNAMIC.to_owned(), three_static_voters()].iter().zip(evidence) {
+        let root = TempDir::new().unwrap();
+        let is_dynamic = properties == DYNAMIC;
+        let args = FormatArgs { no_initial_controllers: is_dynamic, ..format_args(root.path(), properties) };
+        let open = |config: &Config| Directories::open(config, &StdDisk, NOW).map(drop);
+        command(&args, &StdDisk, NOW).unwrap();
+        open(&load(&args)).expect("a new controller has no metadata log yet");
+
+        std::fs::create_dir_all(root.path().join("a/orders-0")).unwrap();
+        std::fs::write(root.path().join("a").join(evidence), "0").unwrap();
+        let error = open(&load(&args)).unwrap_err().to_string();
+        let option = if is_dynamic { " --no-initial-controllers" } else { "" };
+        let advised = format!("`ottla-broker format --ignore-formatted{option} --cluster-id={CLUSTER} -c ");
+        assert!(error.contains(&advised) && error.contains("__cluster_metadata-0) is missing"), "{error}");
+
+        let pod = Config { cluster_id: Some(CLUSTER.into()), ..load(&args) };
+        open(&pod).expect("the operator has checked that the quorum does without this node");
+
+        let output = command(&FormatArgs { ignore_formatted: true, ..args.clone() }, &StdDisk, NOW).unwrap();
+        assert!(output[1].starts_with("created an empty metadata log"), "{output:?}");
+        open(&load(&args)).unwrap();
+        assert!(!root.path().join("a").join(FIRST_SNAPSHOT).exists(), "it must not form its own quorum");
+    }
+}
+
+#[test]
+fn a_broker_without_its_metadata_log_copies_it_again() {
+    let root = TempDir::new().unwrap();
+    let args = format_args(root.path(), BROKER);
+    command(&args, &StdDisk, NOW).unwrap();
+    write_log(&root.path().join("a/orders-0"));
+    assert!(Directories::open(&load(&args), &StdDisk, NOW).is_ok());
+}
+
+#[test]
+fn one_format_command_replaces_the_disk_with_the_metadata_log() {
+    let root = TempDir::new().unwrap();
+    let second = root.path().join("b");
+    let properties = format!("{DYNAMIC}metadata.log.dir={}\n", second.display());
+    let args = FormatArgs { no_initial_controllers: true, ..format_args(root.path(), &properties) };
+    command(&args, &StdDisk, NOW).unwrap();
+    write_log(&root.path().join("a/orders-0"));
+    std::fs::remove_dir_all(&second).unwrap();
+
+    let error = Directories::open(&load(&args), &StdDisk, NOW).unwrap_err().to_string();
+    assert!(error.starts_with(&format!("log directory {} is not formatted", second.display())), "{error}");
+    assert!(error.contains("format --ignore-formatted --no-initial-controllers"), "{error}");
+
+    command(&FormatArgs { ignore_formatted: true, ..args.clone() }, &StdDisk, NOW).unwrap();
+    assert!(Directories::open(&load(&args), &StdDisk, NOW).is_ok());
 }

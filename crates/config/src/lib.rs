@@ -511,6 +511,12 @@ impl Config {
         Ok(LoadedConfig { config, warnings })
     }
 
+    /// Whether `OTTLA_CLUSTER_ID` alone sets the cluster ID, as in the pods of every operator release. The
+    /// operator decides itself when a volume is rebuilt.
+    pub fn is_run_by_operator(&self) -> bool {
+        self.cluster_id.is_some() && !self.format_if_empty
+    }
+
     /// Whether a listener is advertised under this host name.
     pub fn advertises(&self, host: &str) -> bool {
         let listeners = self.advertised_listeners.iter().chain(&self.advertised_controller_listeners);

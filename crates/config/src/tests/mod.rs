@@ -171,6 +171,9 @@ fn ottla_cluster_id_does_not_enable_formatting() {
     assert_eq!((expected.cluster_id.as_deref(), expected.format_if_empty), (Some("a"), false));
     let formatted = loaded(&[("OTTLA_CLUSTER_ID", "a"), ("CLUSTER_ID", "b")]);
     assert_eq!((formatted.cluster_id.as_deref(), formatted.format_if_empty), (Some("b"), true));
+
+    let is_run_by_operator = [expected, formatted, loaded(&[])].map(|config| config.is_run_by_operator());
+    assert_eq!(is_run_by_operator, [true, false, false]);
 }
 
 #[test]

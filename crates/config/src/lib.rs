@@ -500,6 +500,10 @@ impl Config {
             return Err(ConfigErrors(non_fatal_errors));
         }
         warnings.extend(non_fatal_errors.iter().map(ToString::to_string));
+        // A controller listener that was added by default is bound to localhost.
+        if defaults != AppliedDefaults::NodeWithController {
+            warnings.extend(node::plaintext_default_warning(&settings, &config));
+        }
 
         config.default_ports.controller = defaults == AppliedDefaults::NodeWithController;
         config.cluster_id = environment::cluster_id(&sources.environment).map(str::to_owned);

@@ -358,3 +358,25 @@ fn the_catalog_is_complete_and_all_defaults_are_valid() {
     }
     assert_eq!(keys::broker("node.id").map(|key| key.default), Some(DefaultValue::Required));
 }
+
+#[test]
+fn a_controller_listener_that_defaults_to_plaintext_on_a_secured_node_is_a_warning() {
+    let warnings = |client: &str, more: &str| {
+        let file = format!(
+            "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.bootstrap.servers=a:1\n\
+             controller.listener.names=CONTROLLER\nlisteners={client}://:9092,CONTROLLER://:9093\n\
+             inter.broker.listener.name={client}\nsasl.enabled.mechanisms=SCRAM-SHA-512\n\
+             sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512\n\
+             listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config=\
+             org.apache.kafka.common.security.scram.ScramLoginModule required username=\"a\" password=\"b\";\n\
+             {more}"
+        );
+        from_file(&file, &[]).unwrap().warnings.join("\n")
+    };
+    let expected = "controller listener CONTROLLER uses PLAINTEXT although SASL_PLAINTEXT is secured";
+
+    assert!(warnings("SASL_PLAINTEXT", "").contains(expected));
+    let explicit = "listener.security.protocol.map=CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT\n";
+    assert!(!warnings("SASL_PLAINTEXT", explicit).contains("uses PLAINTEXT"));
+    assert!(!warnings("PLAINTEXT", "").contains("uses PLAINTEXT"));
+}

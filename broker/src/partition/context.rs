@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ottla_common::clock::{self, Millis};
+use ottla_log::TimestampMs;
 use ottla_quorum::image::ClusterImage;
 use parking_lot::Mutex;
 
@@ -157,6 +158,11 @@ impl BrokerContext {
     /// The current monotonic time.
     pub fn now(&self) -> Millis {
         (self.clock)()
+    }
+
+    /// The system's time, for `LogAppendTime`. A simulation with such a topic would have to replace it.
+    pub(super) fn append_time() -> TimestampMs {
+        clock::now()
     }
 }
 

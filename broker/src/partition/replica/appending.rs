@@ -11,7 +11,7 @@ use ottla_log::{
 use ottla_wire::batch::BatchHeader;
 
 use super::{Leadership, Partition, ProducerSequence, RequestedTopic};
-use crate::partition::{PartitionError, ProduceError, has_tiering_state};
+use crate::partition::{BrokerContext, PartitionError, ProduceError, has_tiering_state};
 use crate::storage::Writer;
 
 /// `acks` of a produce request.
@@ -127,13 +127,17 @@ impl Partition {
 
         let view = self.log.view().map_err(|_| ProduceError::NotLeader)?;
         let epoch = LeaderEpoch(leadership.epoch);
-        let batch = ValidatedBatch::new(&append.records, view.config(), epoch, append.origin, append.now);
+        let mut batch = ValidatedBatch::new(&append.records, view.config(), epoch, append.origin, append.now);
 
         let mut locked = match mode {
             AppendMode::NonBlocking => self.lock_briefly().ok_or(ProduceError::WouldBlock)?,
             AppendMode::MayBlock => self.log.write(),
         };
         let log = locked.as_mut().ok_or(ProduceError::NotLeader)?;
+        if let Ok(batch) = &mut batch {
+            batch.stamp_append_time(BrokerContext::append_time);
+        }
+
         let is_slow = batch.as_ref().is_ok_and(|batch| log.is_slow_append(batch, append.now));
         if is_slow && mode == AppendMode::NonBlocking {
             return Err(ProduceError::WouldBlock);

@@ -33,6 +33,17 @@ impl ValidatedBatch {
         let context = ValidationContext { config, base_offset: Offset::ZERO, leader_epoch, origin, now };
         Ok(Self { prepared: validate::validate(records, &context)?, origin })
     }
+
+    /// Sets the time of a batch in a `LogAppendTime` topic. Call it under the log's lock, so that the times
+    /// follow the order of the offsets. It does not read the records, and calls `now` only for such a batch.
+    pub fn stamp_append_time(&mut self, now: impl FnOnce() -> TimestampMs) {
+        let PreparedBatch { header, body } = &mut self.prepared;
+        if header.timestamp_type() == TimestampType::LogAppendTime {
+            let before = *header;
+            header.max_timestamp = now().0;
+            header.crc = header.crc_changed_from(&before, body.len());
+        }
+    }
 }
 
 impl Log {

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use ottla_common::clock;
 use ottla_common::transaction::Guard;
 use ottla_coordinators::group::shard::CommitOffsets;
 use ottla_coordinators::placement::OFFSETS_TOPIC;
@@ -107,7 +106,7 @@ async fn verify(
 
     let guard = partition.run_when_unlocked(
         || partition.has_other_leader(),
-        move |partition| partition.begin_verification(id, epoch, NO_SEQUENCE, adds_partition, clock::now()),
+        move |partition| partition.begin_verification(id, epoch, NO_SEQUENCE, adds_partition),
     );
     let guard = guard.await.ok_or(ErrorCode::NotCoordinator)?;
     let guard = guard.map_err(|error| verification_error(error.code()))?;

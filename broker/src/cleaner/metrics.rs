@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_common::clock;
-use ottla_log::TimestampMs;
+use ottla_common::clock::{self, Millis};
 use ottla_log::cleaner::{CleanableRange, CleaningStats};
 
 use super::LogCleaner;
@@ -32,13 +31,13 @@ impl LastRun {
 /// Statistics of the last scan of a disk's logs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LastScan {
-    at: TimestampMs,
+    at: Millis,
     dirty_percent: i64,
     overdue_seconds: i64,
 }
 
 impl LastScan {
-    pub(super) fn new(at: TimestampMs) -> Self {
+    pub(super) fn new(at: Millis) -> Self {
         Self { at, dirty_percent: 0, overdue_seconds: 0 }
     }
 
@@ -76,7 +75,7 @@ impl LogCleaner {
         let runs = self.last_runs.lock();
         let max_of = |field: fn(&LastRun) -> i64| runs.iter().map(field).max().unwrap_or(0);
         let scans = self.disks.iter().map(|disk| *disk.last_scan.lock());
-        let scan = scans.fold(LastScan::new(clock::now()), LastScan::worst);
+        let scan = scans.fold(LastScan::new(clock::monotonic()), LastScan::worst);
         let dead = self.threads.lock().iter().filter(|thread| thread.is_finished()).count();
 
         vec![
@@ -113,7 +112,7 @@ impl LogCleaner {
             (
                 "kafka_log_logcleanermanager_time_since_last_run_ms",
                 "Time since the log cleaner last checked all logs, in milliseconds",
-                clock::now().0.saturating_sub(scan.at.0),
+                clock::monotonic().since(scan.at),
             ),
         ]
     }

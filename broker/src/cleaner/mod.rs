@@ -62,7 +62,7 @@ struct Disk {
 impl LogCleaner {
     /// Creates a cleaner without starting its threads.
     pub fn new(partitions: Arc<ReplicaManager>, settings: Settings) -> Arc<Self> {
-        let now = clock::now();
+        let now = clock::monotonic();
         let mut disks: Vec<Disk> = Vec::new();
         for file_system in partitions.directories().iter().map(|dir| Arc::clone(dir.file_system())) {
             if !disks.iter().any(|disk| Arc::ptr_eq(&disk.file_system, &file_system)) {
@@ -113,7 +113,7 @@ impl LogCleaner {
 
         info!(?settings, "log cleaner reconfigured");
         if self.bucket.lock().rate().total_cmp(&settings.max_bytes_per_second).is_ne() {
-            *self.bucket.lock() = TokenBucket::new(settings.max_bytes_per_second, clock::now().0);
+            *self.bucket.lock() = TokenBucket::new(settings.max_bytes_per_second, clock::monotonic_ms());
         }
 
         let thread_count = self.total_threads(&settings);

@@ -60,7 +60,7 @@ impl LogCleaner {
     /// time.
     fn claim_filthiest(&self, disk: &Disk, now: TimestampMs) -> Option<ClaimedLog> {
         let _selection_guard = disk.selection_lock.lock();
-        let mut scan = LastScan::new(now);
+        let mut scan = LastScan::new(clock::monotonic());
         let mut candidates = Vec::new();
         for partition in self.partitions.all() {
             let skipped = !Arc::ptr_eq(partition.directory().file_system(), &disk.file_system)

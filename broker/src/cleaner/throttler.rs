@@ -25,7 +25,7 @@ impl IoThrottler for SharedThrottler<'_> {
         let mut deadline = None;
         let (wait, rate) = {
             let mut bucket = self.cleaner.bucket.lock();
-            (bucket.take(bytes, clock::now().0), bucket.rate())
+            (bucket.take(bytes, clock::monotonic_ms()), bucket.rate())
         };
         if let Ok(wait @ 1..) = u64::try_from(wait.min(MAX_WAIT_MS)) {
             deadline = std::time::Instant::now().checked_add(Duration::from_millis(wait));

@@ -15,7 +15,7 @@ use ottla_wire::messages::create_topics_request::CreatableTopic;
 use ottla_wire::{Str, Uuid};
 
 use crate::brokers::sessions::BrokerSessions;
-use crate::metadata::leader_preference::BrokerUptimes;
+use crate::metadata::leader_preference::{BrokerUptimes, RecoveryTimes};
 use crate::metadata::view::MetadataView;
 use crate::permits::{self, PermitDecision, RestartPermits, VoterState};
 use crate::quorum::controller_registration;
@@ -53,6 +53,7 @@ pub struct Controller {
     pub(super) permits: RestartPermits,
     pub(super) leader_connection: LeaderConnection,
     schedule: PeriodicTaskSchedule,
+    recovery_times: RecoveryTimes,
     /// The last epoch in which this node became the active controller.
     active_epoch: i32,
     pending_commits: VecDeque<PendingCommit>,
@@ -78,6 +79,7 @@ impl Controller {
             permits,
             leader_connection: LeaderConnection::default(),
             schedule,
+            recovery_times: RecoveryTimes::default(),
             active_epoch: -1,
             pending_commits,
             now,
@@ -185,7 +187,7 @@ impl Controller {
     }
 
     fn uptimes(&self) -> BrokerUptimes {
-        BrokerUptimes::new(self.quorum.restarted_leaders(), self.now.wall)
+        self.recovery_times.uptimes(self.quorum.restarted_leaders(), self.now)
     }
 
     /// Decides whether `node` may stop now, with at most `max_concurrent` nodes down at once.
@@ -282,6 +284,7 @@ impl Controller {
             self.quorum.tick(quorum_time)?;
         }
 
+        self.recovery_times.observe(self.quorum.restarted_leaders(), now);
         self.activate_if_elected()?;
         self.run_periodic_tasks()?;
         self.quorum.commit(now.wall)?;

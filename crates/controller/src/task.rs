@@ -294,9 +294,9 @@ impl<N: NetworkChannel> ControllerTask<N> {
 
     /// Writes a snapshot when one is due, and periodically applies retention. Failures are retried later.
     fn run_housekeeping(&mut self) {
-        let Now { wall, monotonic } = now();
+        let now = now();
         let quorum = &mut self.controller.quorum;
-        match quorum.maybe_snapshot(wall) {
+        match quorum.maybe_snapshot(now) {
             Ok(Some(id)) => {
                 tracing::info!(end_offset = id.end_offset, epoch = id.epoch, "metadata snapshot written");
             }
@@ -305,11 +305,11 @@ impl<N: NetworkChannel> ControllerTask<N> {
                 "failed to write a metadata snapshot; retrying later. Check the disk of the metadata log"),
         }
 
-        if monotonic < self.next_retention_check_ms {
+        if now.monotonic < self.next_retention_check_ms {
             return;
         }
-        self.next_retention_check_ms = monotonic + HOUSEKEEPING_MS;
-        match quorum.apply_retention(wall) {
+        self.next_retention_check_ms = now.monotonic + HOUSEKEEPING_MS;
+        match quorum.apply_retention(now) {
             Ok(0) => {}
             Ok(removed) => tracing::info!(removed, "old metadata snapshots removed"),
             Err(error) => tracing::warn!(%error,

@@ -76,7 +76,7 @@ fn clean(
     assert_eq!(log.0.lock().cleaned_up_to(), Some(cleaned.end));
 
     *checkpoint = cleaned.end;
-    log.0.lock().purge(TimestampMs(i64::MAX)).unwrap();
+    log.0.lock().purge(i64::MAX).unwrap();
     Some(cleaned)
 }
 

@@ -40,6 +40,11 @@ impl RestartedLeaders {
         self.returned_at.get(&id).copied()
     }
 
+    /// The brokers that have come back, each with its [`Self::active_since`].
+    pub fn returns(&self) -> impl Iterator<Item = (i32, i64)> {
+        self.returned_at.iter().map(|(id, at)| (*id, *at))
+    }
+
     /// Applies the record to the image, and tracks which brokers fail or come back.
     ///
     /// # Errors

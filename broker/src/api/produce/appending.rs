@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use ottla_common::clock;
 use tokio::time::Instant;
 
 use super::batches::{AcceptedBatch, PartitionBatch, ProduceBatches};
@@ -41,7 +40,7 @@ impl<'a> WaitLimit<'a> {
     /// Rejects a batch whose wait limit was reached.
     pub(super) fn reject(self, accepted: &AcceptedBatch) -> ProduceError {
         let error = if self.has_timed_out() { ProduceError::TimedOut } else { ProduceError::Stalled };
-        accepted.partition.reject(&accepted.records, error, clock::now())
+        accepted.partition.reject(&accepted.records, error)
     }
 
     fn has_timed_out(self) -> bool {

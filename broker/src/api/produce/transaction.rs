@@ -2,7 +2,6 @@
 //! coordinator must confirm that the partition is in the transaction or, in newer request versions, add it
 //! (KIP-890).
 
-use ottla_common::clock;
 use ottla_security::{Operation, Resource};
 use ottla_wire::batch::BatchHeader;
 use ottla_wire::messages::ProduceRequest;
@@ -100,13 +99,7 @@ async fn start_verification(
     let started = accepted.partition.run_when_unlocked(
         || limit.is_reached(&accepted.partition),
         move |partition| {
-            partition.begin_verification(
-                producer_id,
-                producer_epoch,
-                base_sequence,
-                adds_partitions,
-                clock::now(),
-            )
+            partition.begin_verification(producer_id, producer_epoch, base_sequence, adds_partitions)
         },
     );
     match started.await.unwrap_or_else(|| Err(limit.reject(accepted))) {
@@ -126,7 +119,7 @@ fn reject_batch(batch: &mut PartitionBatch, failure: ProduceFailure) {
     if let (ErrorCode::NotEnoughReplicas, Ok(accepted), Some(header)) =
         (failure.code, &batch.accepted, header(batch))
     {
-        accepted.partition.record_unverified(&header, clock::now());
+        accepted.partition.record_unverified(&header);
     }
     batch.accepted = Err(failure);
 }

@@ -157,8 +157,9 @@ impl Partition {
         let txn_status = self.resolve_txn_check(append.txn_check, header.as_ref())?;
         let client_header = header.filter(|_| append.origin == AppendOrigin::Client);
         let leader_epoch = self.leadership_state.leadership().epoch;
+        let now = self.context.now();
         if let Some(header) = &client_header {
-            self.rejected_batches.lock().check(header, leader_epoch, append.now)?;
+            self.rejected_batches.lock().check(header, leader_epoch, now)?;
         }
 
         let first_batch = client_header.filter(|header| !log.has_producer(header.producer_id));
@@ -177,7 +178,7 @@ impl Partition {
         if let Some(header) = &client_header {
             let mut rejected_batches = self.rejected_batches.lock();
             if outcome.is_err() || !rejected_batches.is_empty() {
-                rejected_batches.record(header, &outcome, leader_epoch, append.now);
+                rejected_batches.record(header, &outcome, leader_epoch, now);
             }
         }
 
@@ -234,7 +235,7 @@ impl Partition {
 
     /// Rejects a client's batch that gave up waiting for the disk. The producer's later batches are rejected
     /// too, until it resends this one.
-    pub fn reject(&self, records: &Bytes, error: ProduceError, now: TimestampMs) -> ProduceError {
+    pub fn reject(&self, records: &Bytes, error: ProduceError) -> ProduceError {
         let leadership = self.leadership_state.leadership();
         if !leadership.is_leader {
             return ProduceError::NotLeader;
@@ -245,7 +246,7 @@ impl Partition {
                 &batch,
                 &Err::<(), _>(ProduceError::Stalled),
                 leadership.epoch,
-                now,
+                self.context.now(),
             );
         }
         error

@@ -7,8 +7,9 @@
 
 use std::collections::HashMap;
 
+use ottla_common::clock::Millis;
 use ottla_common::transaction::Guard;
-use ottla_log::{TimestampMs, TxnVerification};
+use ottla_log::TxnVerification;
 use ottla_wire::batch::BatchHeader;
 
 /// A guard that is unused for this long is discarded. No verification takes that long.
@@ -38,15 +39,14 @@ struct PendingVerification {
     guard: Guard,
     /// The batch with the lowest sequence in the highest producer epoch seen.
     first: FirstBatch,
-    requested_at: TimestampMs,
+    requested_at: Millis,
 }
 
 impl VerificationGuards {
     /// Returns the producer's guard, and creates one if needed.
-    pub(super) fn issue(&mut self, batch: FirstBatch, leader_epoch: i32, now: TimestampMs) -> Guard {
+    pub(super) fn issue(&mut self, batch: FirstBatch, leader_epoch: i32, now: Millis) -> Guard {
         if self.waiting.len() >= self.sweep_at.max(MIN_SWEEP_SIZE) {
-            self.waiting
-                .retain(|_, waiting| now.0.saturating_sub(waiting.requested_at.0) < VERIFICATION_TIMEOUT_MS);
+            self.waiting.retain(|_, waiting| now.since(waiting.requested_at) < VERIFICATION_TIMEOUT_MS);
             self.sweep_at = self.waiting.len() * 2;
         }
 
@@ -104,7 +104,7 @@ mod tests {
     fn tracks_the_lowest_sequence_of_the_highest_epoch() {
         let mut guards = VerificationGuards::default();
         for (epoch, sequence, lowest_sequence) in [(1, 5, 5), (1, 9, 5), (1, 3, 3), (2, 7, 7), (1, 0, 7)] {
-            let guard = guards.issue(first(7, epoch, sequence), 0, TimestampMs(0));
+            let guard = guards.issue(first(7, epoch, sequence), 0, Millis(0));
             assert_eq!(
                 guards.status(7, guard),
                 TxnVerification::Verified { lowest_sequence, bumps_epoch: false }
@@ -117,7 +117,7 @@ mod tests {
     fn unused_guards_expire() {
         let mut guards = VerificationGuards::default();
         for producer in 0..10_000 {
-            guards.issue(first(producer, 0, 0), 0, TimestampMs(producer * VERIFICATION_TIMEOUT_MS / 10));
+            guards.issue(first(producer, 0, 0), 0, Millis(producer * VERIFICATION_TIMEOUT_MS / 10));
         }
         assert!((10..=MIN_SWEEP_SIZE).contains(&guards.waiting.len()));
     }

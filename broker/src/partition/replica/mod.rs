@@ -54,7 +54,8 @@ pub(super) use flushing::FlushGuard;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use ottla_log::{Log, LogError, LogView, Offset, PendingPurge, TimestampMs};
+use ottla_common::clock::Millis;
+use ottla_log::{Log, LogError, LogView, Offset, PendingPurge};
 use ottla_wire::Uuid;
 use parking_lot::Mutex;
 
@@ -260,8 +261,8 @@ impl Partition {
     }
 
     /// Removes the files whose deletion delay has passed, without blocking appends or reads.
-    pub(super) fn purge_files(&self, now: TimestampMs) -> Result<(), LogError> {
-        self.with_log(|log| log.prepare_purge(now)).map_or(Ok(()), PendingPurge::run)
+    pub(super) fn purge_files(&self, now: Millis) -> Result<(), LogError> {
+        self.with_log(|log| log.prepare_purge(now.0)).map_or(Ok(()), PendingPurge::run)
     }
 
     /// Replaces the log with `copy`, which is stored in `target`, if `prepare` returns true. `prepare` gets

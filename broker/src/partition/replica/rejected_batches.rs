@@ -11,7 +11,7 @@
 
 use std::collections::HashMap;
 
-use ottla_log::TimestampMs;
+use ottla_common::clock::Millis;
 use ottla_wire::batch::BatchHeader;
 
 use crate::partition::ProduceError;
@@ -31,7 +31,7 @@ struct Rejection {
     sequence: i32,
     leader_epoch: i32,
     reason: RejectionReason,
-    at: TimestampMs,
+    at: Millis,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -74,7 +74,7 @@ impl RejectedBatches {
         &self,
         batch: &BatchHeader,
         leader_epoch: i32,
-        now: TimestampMs,
+        now: Millis,
     ) -> Result<(), ProduceError> {
         let Some(rejection) = self.0.get(&batch.producer_id) else { return Ok(()) };
         let applies = rejection.leader_epoch == leader_epoch && !rejection.is_expired(now);
@@ -87,7 +87,7 @@ impl RejectedBatches {
         batch: &BatchHeader,
         outcome: &Result<T, ProduceError>,
         leader_epoch: i32,
-        now: TimestampMs,
+        now: Millis,
     ) {
         let producer = batch.producer_id;
         match outcome {
@@ -135,8 +135,8 @@ impl Rejection {
         self.epoch != written.producer_epoch || delta <= written.last_offset_delta
     }
 
-    fn is_expired(&self, now: TimestampMs) -> bool {
-        now.0.saturating_sub(self.at.0) >= RESEND_TIMEOUT_MS
+    fn is_expired(&self, now: Millis) -> bool {
+        now.since(self.at) >= RESEND_TIMEOUT_MS
     }
 }
 
@@ -153,7 +153,7 @@ mod tests {
 
     use super::*;
 
-    const NOW: TimestampMs = TimestampMs(1_000);
+    const NOW: Millis = Millis(1_000);
     const LEADER_EPOCH: i32 = 3;
 
     fn batch(epoch: i16, sequence: i32) -> BatchHeader {
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn a_rejection_ends_with_a_timeout_or_a_new_leader_or_producer_epoch() {
         let mut rejected = with_rejection(10);
-        assert!(rejected.check(&batch(0, 15), LEADER_EPOCH, TimestampMs(NOW.0 + RESEND_TIMEOUT_MS)).is_ok());
+        assert!(rejected.check(&batch(0, 15), LEADER_EPOCH, Millis(NOW.0 + RESEND_TIMEOUT_MS)).is_ok());
         assert!(
             rejected.check(&batch(0, 15), LEADER_EPOCH + 2, NOW).is_ok(),
             "another leader may have written it"

@@ -59,7 +59,6 @@ impl Partition {
         producer_epoch: i16,
         first_sequence: i32,
         bumps_epoch: bool,
-        now: TimestampMs,
     ) -> Result<Option<Guard>, ProduceError> {
         // Also check before locking, because a follower's truncation can hold the lock for a long time.
         self.check_may_append(&self.leadership_state.leadership(), RequiredAcks::Leader)?;
@@ -72,7 +71,7 @@ impl Partition {
         }
 
         let batch = FirstBatch { producer_id, producer_epoch, sequence: first_sequence, bumps_epoch };
-        Ok(Some(self.guards.lock().issue(batch, leadership.epoch, now)))
+        Ok(Some(self.guards.lock().issue(batch, leadership.epoch, self.context.now())))
     }
 
     /// Like [`Partition::append`], but a batch needs a valid guard to begin a transaction.
@@ -93,9 +92,14 @@ impl Partition {
 
     /// Records that no coordinator was available to verify this batch. Until the producer resends it, its
     /// later batches also get a retriable error instead of an out-of-order error.
-    pub fn record_unverified(&self, batch: &BatchHeader, now: TimestampMs) {
+    pub fn record_unverified(&self, batch: &BatchHeader) {
         let outcome = Err::<(), _>(ProduceError::Unverified);
-        self.rejected_batches.lock().record(batch, &outcome, self.leadership_state.leadership().epoch, now);
+        self.rejected_batches.lock().record(
+            batch,
+            &outcome,
+            self.leadership_state.leadership().epoch,
+            self.context.now(),
+        );
     }
 
     /// When the producer of the oldest open transaction last wrote.

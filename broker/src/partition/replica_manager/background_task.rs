@@ -173,7 +173,12 @@ fn maintenance_tasks(partitions: &ReplicaManager, directory: &Arc<LogDirectory>)
     [
         ("retention", delay, log.retention_check_interval, task(ReplicaManager::enforce_retention_in)),
         ("flush", delay, log.flush_check_interval, task(ReplicaManager::flush_due)),
-        ("purge", PURGE_INTERVAL, PURGE_INTERVAL, task(ReplicaManager::purge_files)),
+        (
+            "purge",
+            PURGE_INTERVAL,
+            PURGE_INTERVAL,
+            task(|manager, directory, _| manager.purge_files(directory)),
+        ),
         ("producer expiry", expiry_interval, expiry_interval, task(ReplicaManager::expire_producers)),
         ("recovery points", delay, log.recovery_checkpoint_interval, recovery_points),
         ("log starts", delay, log.start_checkpoint_interval, log_starts),

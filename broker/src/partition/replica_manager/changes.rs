@@ -79,14 +79,14 @@ impl ReplicaManager {
         let (log, directory) = match change {
             Change::Create(creation) => return self.create_log(name, *creation, now),
             Change::Delete { partition, .. } => {
-                renamed.extend(self.cancel_move(name, now));
+                renamed.extend(self.cancel_move(name));
                 (partition.close(), partition.directory())
             }
             Change::Discard(new) => (Some(new.log), new.directory),
         };
 
         directory.decrement_partition_count();
-        if log.is_some_and(|log| self.schedule_deletion(log, &directory, name, now)) {
+        if log.is_some_and(|log| self.schedule_deletion(log, &directory, name)) {
             renamed.push(directory);
         }
         Outcome::Absent

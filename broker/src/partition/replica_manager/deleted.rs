@@ -1,6 +1,7 @@
 //! Logs of deleted partitions: renamed at once, removed after `file.delete.delay.ms`.
 
-use ottla_log::{Log, TimestampMs};
+use ottla_common::clock::Millis;
+use ottla_log::Log;
 use parking_lot::Mutex;
 use tracing::{debug, error};
 
@@ -16,7 +17,7 @@ pub(super) struct DeletedLogs(Mutex<Vec<DeletedLog>>);
 struct DeletedLog {
     log: Log,
     /// When its files are removed.
-    due: TimestampMs,
+    due: Millis,
 }
 
 impl ReplicaManager {
@@ -27,12 +28,11 @@ impl ReplicaManager {
         mut log: Log,
         directory: &LogDirectory,
         name: &TopicPartition,
-        now: TimestampMs,
     ) -> bool {
         match log.rename_for_delete(&partition_dir::unique_suffix()) {
             Ok(path) => {
                 debug!(partition = %name, path = %path.display(), "log deleted");
-                self.remove_later(log, now);
+                self.remove_later(log);
                 true
             }
             Err(error) if error.is_no_space() => {
@@ -46,13 +46,13 @@ impl ReplicaManager {
     }
 
     /// Schedules an already renamed log for removal after `file.delete.delay.ms`.
-    pub(super) fn remove_later(&self, log: Log, now: TimestampMs) {
-        let due = TimestampMs(now.0.saturating_add(log.config().file_delete_delay_ms));
+    pub(super) fn remove_later(&self, log: Log) {
+        let due = self.context.now().plus(log.config().file_delete_delay_ms);
         self.deleted.0.lock().push(DeletedLog { log, due });
     }
 
     /// Removes the files of the directory's deleted partitions whose delay is over.
-    pub(super) fn remove_deleted(&self, directory: &LogDirectory, now: TimestampMs) {
+    pub(super) fn remove_deleted(&self, directory: &LogDirectory, now: Millis) {
         let is_due = |deleted: &mut DeletedLog| {
             deleted.due <= now && deleted.log.dir().parent() == Some(directory.path())
         };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ottla_common::clock::Millis;
 use ottla_log::TimestampMs;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -20,7 +21,7 @@ pub(super) struct SpaceShortage {
     has_missing_partitions: AtomicBool,
     space_available: Notify,
     /// When retention last ran in each full log directory.
-    last_retention: Mutex<BTreeMap<PathBuf, TimestampMs>>,
+    last_retention: Mutex<BTreeMap<PathBuf, Millis>>,
 }
 
 impl SpaceShortage {
@@ -61,10 +62,10 @@ impl ReplicaManager {
 
     /// Removes deleted files now instead of after `file.delete.delay.ms`, and runs retention more often.
     fn reclaim_space(&self, directory: &LogDirectory, now: TimestampMs) {
-        let last =
-            self.space_shortage.last_retention.lock().get(directory.path()).copied().unwrap_or_default();
-        if now.0.saturating_sub(last.0) >= RETENTION_MS {
-            self.space_shortage.last_retention.lock().insert(directory.path().to_owned(), now);
+        let monotonic_now = self.context.now();
+        let last = self.space_shortage.last_retention.lock().get(directory.path()).copied();
+        if last.is_none_or(|last| monotonic_now.since(last) >= RETENTION_MS) {
+            self.space_shortage.last_retention.lock().insert(directory.path().to_owned(), monotonic_now);
             self.enforce_retention_in(directory, now);
         }
 

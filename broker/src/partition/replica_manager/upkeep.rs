@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ottla_common::clock::Millis;
 use ottla_log::{Log, LogError, TimestampMs};
 use tracing::{info, warn};
 
@@ -46,7 +47,7 @@ impl ReplicaManager {
                 let is_held =
                     partition.read_log(|log| log.config().retention_hold_epoch.is_some()) == Some(true);
                 if is_held && directory.file_system().is_mostly_full() {
-                    partition.purge_files(TimestampMs(i64::MAX))?;
+                    partition.purge_files(Millis(i64::MAX))?;
                 }
             }
             Ok(())
@@ -78,7 +79,8 @@ impl ReplicaManager {
         drop(self.checkpoint_in(directory, CheckpointKind::RecoveryPoint));
     }
 
-    pub(in crate::partition) fn purge_files(&self, directory: &LogDirectory, now: TimestampMs) {
+    pub(in crate::partition) fn purge_files(&self, directory: &LogDirectory) {
+        let now = self.context.now();
         let due = self.context.due_work.take_in(directory, PeriodicTask::Purge);
         for_each_online(due, "purge", |partition| partition.purge_files(now));
         self.remove_deleted(directory, now);
@@ -86,7 +88,7 @@ impl ReplicaManager {
 
     /// Removes deleted files before their delay is over.
     pub(super) fn purge_now(&self, directory: &LogDirectory) {
-        let end_of_time = TimestampMs(i64::MAX);
+        let end_of_time = Millis(i64::MAX);
         for_each_online(self.hosted_in(directory), "purge", |partition| partition.purge_files(end_of_time));
         self.remove_deleted(directory, end_of_time);
     }

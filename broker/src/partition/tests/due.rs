@@ -1,6 +1,5 @@
 //! Frequent background tasks skip idle partitions, and miss no others.
 
-use ottla_log::TimestampMs;
 use ottla_log::checkpoint::{HIGH_WATERMARK, RECOVERY_POINT};
 
 use super::*;
@@ -49,7 +48,9 @@ fn a_partition_is_purged_until_its_deleted_files_are_gone() {
     fixture.partitions.retain(now);
 
     for (delay, is_left) in [(0, true), (3_600_000, false)] {
-        fixture.partitions.purge_files(&fixture.directories[0], TimestampMs(now.0 + delay));
+        clock::set(Some((now, delay)));
+        fixture.partitions.purge_files(&fixture.directories[0]);
+        clock::set(None);
         let files = StdDisk.list(&fixture.dir.path().join("d0/t-0")).unwrap();
         assert_eq!(files.iter().any(|name| name.contains(".deleted")), is_left, "{files:?}");
         assert_eq!(due(&fixture, PeriodicTask::Purge), Vec::from_iter(is_left.then_some(0)));

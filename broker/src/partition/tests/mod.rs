@@ -1,6 +1,7 @@
 //! Partition tests on faulty disks: multiple log directories, durability and leader epochs.
 
 mod blocked_changes;
+mod clocks;
 mod configuration;
 mod due;
 mod fetch_sessions;

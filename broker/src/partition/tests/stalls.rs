@@ -82,7 +82,7 @@ fn the_batches_behind_a_rejected_one_wait_for_its_retry() {
     for error in [ProduceError::Stalled, ProduceError::TimedOut] {
         let mut fixture = Fixture::new(1, &[]);
         let partition = fixture.create(0);
-        partition.reject(&idempotent_batch(0), error, clock::now());
+        partition.reject(&idempotent_batch(0), error);
 
         let offset =
             |sequence| produce(&partition, sequence, AppendMode::MayBlock).map_err(|error| error.code());

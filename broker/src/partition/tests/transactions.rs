@@ -28,7 +28,7 @@ fn abort(producer_epoch: i16, transaction_version: i8) -> Marker {
 }
 
 fn guard(partition: &Partition, epoch: i16, sequence: i32, bumps: bool) -> Option<Guard> {
-    partition.begin_verification(PRODUCER, epoch, sequence, bumps, NOW).unwrap()
+    partition.begin_verification(PRODUCER, epoch, sequence, bumps).unwrap()
 }
 
 fn write(partition: &Arc<Partition>, epoch: i16, sequence: i32, guard: Option<Guard>) -> ErrorCode {
@@ -80,7 +80,7 @@ fn in_version_2_the_next_transaction_is_verified_while_the_marker_is_in_flight()
 
     let next = guard(&partition, 1, 0, true);
     partition.append_marker(abort(1, 2), NOW).unwrap();
-    let old = partition.begin_verification(PRODUCER, 0, 1, true, NOW);
+    let old = partition.begin_verification(PRODUCER, 0, 1, true);
     assert_eq!(old.unwrap_err().code(), ErrorCode::InvalidProducerEpoch);
     assert_eq!(write(&partition, 1, 0, next), ErrorCode::None);
 
@@ -102,7 +102,7 @@ fn later_batches_are_rejected_until_an_unverified_one_is_resent() {
     guard(&partition, 0, 0, false);
     assert_eq!(write(&partition, 0, 1, guard(&partition, 0, 1, false)), ErrorCode::OutOfOrderSequenceNumber);
 
-    partition.record_unverified(&ottla_wire::batch::BatchHeader::parse(&data(0, 0, 0)).unwrap(), NOW);
+    partition.record_unverified(&ottla_wire::batch::BatchHeader::parse(&data(0, 0, 0)).unwrap());
     assert_eq!(write(&partition, 0, 1, guard(&partition, 0, 1, false)), ErrorCode::NotEnoughReplicas);
 
     begin(&partition);
@@ -130,7 +130,7 @@ fn a_guard_survives_an_epoch_bump_but_not_a_leader_change() {
     let before = guard(&partition, 0, 0, false);
 
     fixture.elect(OTHER);
-    assert!(partition.begin_verification(PRODUCER, 0, 0, false, NOW).is_err());
+    assert!(partition.begin_verification(PRODUCER, 0, 0, false).is_err());
     fixture.elect(NODE);
     assert_eq!(write(&partition, 0, 0, before), ErrorCode::NotLeaderOrFollower);
 

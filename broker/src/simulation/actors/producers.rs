@@ -175,9 +175,7 @@ impl ProducerSession {
             let local_replica =
                 broker.partitions.find(&partition.0, partition.1).ok_or(ErrorCode::NotLeaderOrFollower);
             let guard = local_replica.and_then(|replica| {
-                replica
-                    .begin_verification(id, epoch, sequence, adds_partition, clock::now())
-                    .map_err(|error| error.code())
+                replica.begin_verification(id, epoch, sequence, adds_partition).map_err(|error| error.code())
             });
 
             let verifier = std::sync::Arc::clone(&broker.senders.verifier);

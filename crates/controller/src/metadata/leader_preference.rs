@@ -8,6 +8,9 @@
 //! After a controlled shutdown a broker can lead again immediately, because its clients moved to the new
 //! leaders before it stopped. This is a preference, not a rule: see `docs/dev/decisions/0016`.
 
+use std::collections::BTreeMap;
+
+use ottla_quorum::Now;
 use ottla_quorum::failed_leaders::RestartedLeaders;
 
 /// The time within which all clients reconnect to a recovered broker: the maximum backoff plus connection
@@ -16,18 +19,45 @@ const RECONNECT_WINDOW_MS: i64 = 11_000;
 /// Uptimes that differ by no more than this count as equal, for example after a whole cluster starts.
 const UPTIME_TOLERANCE_MS: i64 = 1_000;
 
+/// Translates the brokers' recovery times from the metadata log to this process's monotonic clock, so that a
+/// step of the wall clock neither extends nor ends a reconnect window.
+#[derive(Debug, Default)]
+pub(crate) struct RecoveryTimes {
+    /// The monotonic time of each recovery, by broker ID and timestamp in the log.
+    observed: BTreeMap<(i32, i64), i64>,
+}
+
+impl RecoveryTimes {
+    /// Fixes the times of new recoveries, and forgets the replaced ones.
+    pub(crate) fn observe(&mut self, recovered: &RestartedLeaders, now: Now) {
+        if !recovered.returns().eq(self.observed.keys().copied()) {
+            self.observed = recovered.returns().map(|it| (it, self.monotonic_time(it, now))).collect();
+        }
+    }
+
+    pub(crate) fn uptimes(&self, recovered: &RestartedLeaders, now: Now) -> BrokerUptimes {
+        let uptime = |recovery| now.monotonic.saturating_sub(self.monotonic_time(recovery, now));
+        BrokerUptimes { uptimes_ms: recovered.returns().map(|(id, at)| (id, uptime((id, at)))).collect() }
+    }
+
+    fn monotonic_time(&self, (id, logged_at): (i32, i64), now: Now) -> i64 {
+        // The timestamp may come from another controller, whose clock is ahead.
+        let age_ms = now.wall.saturating_sub(logged_at).max(0);
+        self.observed.get(&(id, logged_at)).copied().unwrap_or(now.monotonic.saturating_sub(age_ms))
+    }
+}
+
 /// A snapshot of how long each broker has been up since it last recovered from a failure.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BrokerUptimes {
-    recovered: RestartedLeaders,
-    /// The current time in ms since the Unix epoch, comparable with the metadata log's timestamps.
-    now: i64,
+    uptimes_ms: BTreeMap<i32, i64>,
 }
 
 impl BrokerUptimes {
-    /// `recovered` has the brokers' recovery times, taken from the metadata log.
+    /// The uptimes at `now`, on a clock that has never stepped.
+    #[cfg(test)]
     pub(crate) fn new(recovered: &RestartedLeaders, now: i64) -> Self {
-        Self { recovered: recovered.clone(), now }
+        RecoveryTimes::default().uptimes(recovered, Now::at(now))
     }
 
     /// The first of `brokers` whose uptime is within the tolerance of the longest one.
@@ -50,8 +80,6 @@ impl BrokerUptimes {
 
     /// The broker's uptime, capped at `RECONNECT_WINDOW_MS`.
     fn uptime_ms(&self, id: i32) -> i64 {
-        let since = self.recovered.active_since(id);
-        since
-            .map_or(RECONNECT_WINDOW_MS, |since| self.now.saturating_sub(since).clamp(0, RECONNECT_WINDOW_MS))
+        self.uptimes_ms.get(&id).map_or(RECONNECT_WINDOW_MS, |uptime| (*uptime).clamp(0, RECONNECT_WINDOW_MS))
     }
 }

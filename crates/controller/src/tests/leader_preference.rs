@@ -1,5 +1,6 @@
 //! Leader selection after consecutive broker failures, with a manual clock.
 
+use ottla_quorum::Now;
 use ottla_quorum::failed_leaders::RestartedLeaders;
 use ottla_quorum::image::PartitionImage;
 use ottla_wire::ErrorCode;
@@ -7,7 +8,7 @@ use ottla_wire::messages::{BrokerHeartbeatRequest, ElectLeadersRequest};
 
 use super::brokers::TestController;
 use super::partitions::set_isr;
-use crate::metadata::leader_preference::BrokerUptimes;
+use crate::metadata::leader_preference::{BrokerUptimes, RecoveryTimes};
 use crate::metadata::view::MetadataView;
 use crate::partitions::elections;
 
@@ -190,4 +191,26 @@ fn equal_uptimes_select_the_first_candidate() {
     let uptimes = BrokerUptimes::new(&RestartedLeaders::default(), 0);
     assert_eq!(uptimes.longest_running([3, 1, 2].into_iter()), Some(3));
     assert_eq!(uptimes.longest_running(std::iter::empty()), None);
+}
+
+#[test]
+fn the_reconnect_window_ends_on_time_when_the_wall_clock_steps() {
+    const HOUR_MS: i64 = 3_600_000;
+    let mut controller = cluster();
+    controller.crash_for(1, 2_000);
+    let recovered = &controller.recovered;
+
+    // With a skew, the recovery was logged by a controller whose clock is ahead.
+    for (skew_ms, step_ms) in [(0, -HOUR_MS), (0, HOUR_MS), (HOUR_MS, 0)] {
+        let mut times = RecoveryTimes::default();
+        let mut remaining_ms = |elapsed_ms: i64, step_ms: i64| {
+            let now = Now { wall: controller.now - skew_ms + elapsed_ms + step_ms, monotonic: elapsed_ms };
+            times.observe(recovered, now);
+            times.uptimes(recovered, now).reconnect_remaining_ms(1)
+        };
+
+        assert_eq!(remaining_ms(0, 0), 11_000);
+        assert_eq!(remaining_ms(4_000, step_ms), 7_000);
+        assert_eq!(remaining_ms(AFTER_RECONNECT_MS, step_ms), 0);
+    }
 }

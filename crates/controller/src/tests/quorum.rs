@@ -101,7 +101,7 @@ fn deletes_snapshots_beyond_the_retention_time_or_size() {
             quorum.snapshot(now_ms()).expect("written");
         }
 
-        let count = quorum.apply_retention(now_ms() + 2 * HOUR).expect("cleaned");
+        let count = quorum.apply_retention(Now::at(now_ms() + 2 * HOUR)).expect("cleaned");
         assert_eq!(count > 0, removed, "{overrides:?}: {count}");
     }
 }
@@ -115,7 +115,7 @@ fn writes_a_snapshot_after_the_configured_bytes_or_interval() {
     ] {
         let (_dir, mut quorum) = open(overrides);
         append(&mut quorum, 1, 2_000, now_ms());
-        let written = quorum.maybe_snapshot(now_ms() + HOUR / 2).expect("no failure");
+        let written = quorum.maybe_snapshot(Now::at(now_ms() + HOUR / 2)).expect("no failure");
         assert_eq!(written.is_some(), due, "{overrides:?}");
     }
 }

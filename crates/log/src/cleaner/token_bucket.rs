@@ -1,6 +1,6 @@
 //! A rate limiter that computes how long the caller must wait.
 
-/// Allows `rate` bytes per second, with a burst of one second's worth. The caller supplies the time.
+/// Allows `rate` bytes per second, with a burst of one second's worth. Times are on the monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct TokenBucket {
     rate: f64,

@@ -125,10 +125,12 @@ impl Log {
     #[must_use]
     pub fn should_flush(&self, now: TimestampMs) -> bool {
         let unflushed = self.end.0 - self.recovery_point.0;
+        // The last flush lies in the future after the wall clock has stepped back.
+        let elapsed_ms = now.0.saturating_sub(self.last_flush.0).saturating_abs();
         unflushed > 0
             && (unflushed >= self.config.flush_messages
                 || self.unflushed_bytes >= self.config.flush_bytes
-                || now.0.saturating_sub(self.last_flush.0) >= self.config.flush_ms
+                || elapsed_ms >= self.config.flush_ms
                 || self.segments.last_key_value().is_some_and(|(active, _)| self.recovery_point < *active))
     }
 

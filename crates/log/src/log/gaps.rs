@@ -13,7 +13,7 @@ use crate::disk::OpenMode;
 use crate::error::LogError;
 use crate::names;
 use crate::testing::{LogInvariant, is_enforced};
-use crate::types::{Offset, TimestampMs};
+use crate::types::Offset;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -55,7 +55,7 @@ impl Log {
     pub fn accept_gaps_below(&mut self, offset: Offset) {
         let remaining = self.markers.unverified_gaps.split_off(&offset);
         for start in std::mem::replace(&mut self.markers.unverified_gaps, remaining) {
-            self.pending_deletions.push_front((TimestampMs::NONE, self.marker_path(start, names::GAP)));
+            self.pending_deletions.add([self.marker_path(start, names::GAP)], 0);
         }
     }
 

@@ -13,6 +13,7 @@ mod missing;
 mod open;
 mod position_cache;
 mod producer_recovery;
+mod purge;
 mod relocate;
 mod restore;
 mod resume;
@@ -35,8 +36,8 @@ mod tests;
 pub use append::ValidatedBatch;
 pub use export::{SegmentExport, SegmentIndexes};
 pub use flush::{PendingFlush, UnsyncedDirEntries};
+pub use purge::PendingPurge;
 pub use restore::{InterruptedRestore, RestoredPrefix, SealedPrefix};
-pub use retain::PendingPurge;
 pub use staging::StagedSegments;
 pub(crate) use swap::swap;
 pub use tiering::{LocalSegment, RemotePrefix};
@@ -52,7 +53,6 @@ use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use ottla_wire::Records;
 use position_cache::PositionCache;
 use segments::Segments;
-use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tail::TailCache;
@@ -176,8 +176,7 @@ pub struct Log {
     /// Replaced instead of cleared when batches move, because a running lookup may still write to the old
     /// cache.
     position_cache: Arc<PositionCache>,
-    /// Files scheduled for removal, with their due times.
-    pending_deletions: VecDeque<(TimestampMs, PathBuf)>,
+    pending_deletions: purge::PendingDeletions,
     /// The cleaned segment that is being swapped in.
     swap: Option<swap::Swap>,
     poisoned: Option<String>,

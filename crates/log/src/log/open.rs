@@ -6,6 +6,7 @@
 
 use super::append::marker_of;
 use super::gaps::{GapMarkers, SegmentBoundary};
+use super::purge::PendingDeletions;
 use super::resume::{ResumePoint, ResumeState};
 use super::roll::hashed_jitter;
 use super::segments::Segments;
@@ -20,7 +21,7 @@ use crate::segment::{RecoveredSegment, ScannedBatch, Segment, SegmentPrefix};
 use crate::testing::{LogInvariant, is_enforced};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use ottla_wire::batch::Batch;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -72,7 +73,7 @@ impl Log {
             resume: ResumeState::default(),
             tail_cache: Arc::default(),
             position_cache: Arc::default(),
-            pending_deletions: VecDeque::new(),
+            pending_deletions: PendingDeletions::default(),
             swap: None,
             poisoned: None,
             lost_segments: Vec::new(),

@@ -19,10 +19,7 @@ impl Log {
         self.segments.values_mut().for_each(|segment| segment.set_dir(to));
         self.epochs.set_dir(to);
         self.snapshots.set_dir(to);
-        for (_, path) in &mut self.pending_deletions {
-            let name = path.file_name().unwrap_or_default();
-            *path = to.join(name);
-        }
+        self.pending_deletions.set_dir(to);
         self.dir = PathBuf::from(to);
         Ok(())
     }

@@ -1,32 +1,11 @@
 //! Retention, and deletion of the whole log.
 
 use super::Log;
-use crate::disk::Disk;
+use super::purge::PendingDeletions;
 use crate::error::LogError;
 use crate::segment::{Segment, rename_to_deleted};
 use crate::types::{Offset, TimestampMs};
 use std::path::PathBuf;
-use std::sync::Arc;
-
-/// Deleted files that are due for removal. [`PendingPurge::run`] needs no lock on the log.
-#[derive(Debug)]
-#[must_use = "the files stay until it is run"]
-pub struct PendingPurge {
-    disk: Arc<dyn Disk>,
-    files: Vec<PathBuf>,
-}
-
-impl PendingPurge {
-    /// Removes the files.
-    ///
-    /// # Errors
-    /// When a file cannot be removed.
-    pub fn run(self) -> Result<(), LogError> {
-        let remove =
-            |path: &PathBuf| self.disk.remove_file(path).map_err(|e| LogError::io("remove", path, e));
-        self.files.iter().try_for_each(remove)
-    }
-}
 
 impl Log {
     /// Deletes segments by log start, `retention.bytes` and `retention.ms`, never beyond the high watermark.
@@ -143,7 +122,6 @@ impl Log {
     }
 
     fn delete_segments(&mut self, bases: &[Offset], now: TimestampMs) -> Result<(), LogError> {
-        let due = TimestampMs(now.0.saturating_add(self.config.file_delete_delay_ms));
         // Readers check the start offset first, so it must advance before the files are renamed.
         let last = bases.last().copied().unwrap_or_default();
         match self.base_after(last) {
@@ -156,42 +134,17 @@ impl Log {
 
         for base in bases {
             let Some(mut segment) = self.segments.remove(base) else { continue };
-            for path in segment.rename_to_deleted()? {
-                self.pending_deletions.push_back((due, path));
-            }
-            self.delete_snapshot(*base, due)?;
+            self.pending_deletions.add(segment.rename_to_deleted()?, self.config.file_delete_delay_ms);
+            self.delete_snapshot(*base)?;
         }
         Ok(())
     }
 
-    pub(super) fn delete_snapshot(&mut self, offset: Offset, due: TimestampMs) -> Result<(), LogError> {
+    pub(super) fn delete_snapshot(&mut self, offset: Offset) -> Result<(), LogError> {
         let Some(snapshot) = self.snapshots.untrack(offset) else { return Ok(()) };
-        self.pending_deletions.extend(rename_to_deleted(&*self.disk, &snapshot)?.map(|path| (due, path)));
+        self.pending_deletions
+            .add(rename_to_deleted(&*self.disk, &snapshot)?, self.config.file_delete_delay_ms);
         Ok(())
-    }
-
-    /// Removes files that were deleted `file.delete.delay.ms` ago.
-    ///
-    /// # Errors
-    /// When a file cannot be removed. The remaining files are removed when the log is next opened.
-    pub fn purge(&mut self, now: TimestampMs) -> Result<(), LogError> {
-        self.prepare_purge(now).run()
-    }
-
-    /// Like [`Log::purge`], but [`PendingPurge::run`] removes the files without the log's lock, because
-    /// removing a large file can be slow.
-    pub fn prepare_purge(&mut self, now: TimestampMs) -> PendingPurge {
-        let due = self.pending_deletions.iter().take_while(|(due, _)| *due <= now).count();
-        PendingPurge {
-            disk: Arc::clone(&self.disk),
-            files: self.pending_deletions.drain(..due).map(|(_, path)| path).collect(),
-        }
-    }
-
-    /// Whether any deleted files are pending for [`Log::prepare_purge`].
-    #[must_use]
-    pub fn has_files_to_purge(&self) -> bool {
-        !self.pending_deletions.is_empty()
     }
 
     /// Renames the directory to `<topic>-<partition>.<unique>-delete`, so that the topic can be recreated
@@ -211,7 +164,7 @@ impl Log {
         let to = self.dir.with_file_name(format!("{truncated_name}{suffix}"));
 
         self.rename(&to)?;
-        self.pending_deletions.clear();
+        self.pending_deletions = PendingDeletions::default();
         self.poisoned = Some("it was deleted".into());
         Ok(to)
     }

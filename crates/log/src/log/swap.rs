@@ -40,7 +40,7 @@ pub(crate) fn swap(
 ) -> Result<(), CleanError> {
     let sync = || disk.sync_dir(dir).map_err(|e| LogError::sync(dir, e));
 
-    access.with_log(|log| log.begin_swap(replacement, now)).unwrap_or(Err(CleanError::LogChanged))?;
+    access.with_log(|log| log.begin_swap(replacement)).unwrap_or(Err(CleanError::LogChanged))?;
     sync()?;
 
     access.with_log(|log| log.complete_swap(now)).unwrap_or(Err(CleanError::LogChanged))?;
@@ -184,11 +184,7 @@ impl Log {
         self.truncations == truncations && first.is_none_or(|first| self.segments.contains_key(&first))
     }
 
-    fn begin_swap(
-        &mut self,
-        mut replacement: ReplacementSegment,
-        now: TimestampMs,
-    ) -> Result<(), CleanError> {
+    fn begin_swap(&mut self, mut replacement: ReplacementSegment) -> Result<(), CleanError> {
         let intact = |(base, size): &(Offset, u64)| {
             self.segments.get(base).is_some_and(|segment| segment.size() == *size)
         };
@@ -202,7 +198,7 @@ impl Log {
         }
 
         if replacement.dropped_markers {
-            let deleted = self.delete_snapshots_up_to(replacement.segment.base(), now);
+            let deleted = self.delete_snapshots_up_to(replacement.segment.base());
             self.poison_on_error(deleted)?;
         }
 
@@ -219,10 +215,9 @@ impl Log {
 
     /// These snapshots may list an open transaction whose marker is being removed. A replay from such a
     /// snapshot would never complete that transaction.
-    fn delete_snapshots_up_to(&mut self, base: Offset, now: TimestampMs) -> Result<(), LogError> {
-        let due = TimestampMs(now.0.saturating_add(self.config.file_delete_delay_ms));
+    fn delete_snapshots_up_to(&mut self, base: Offset) -> Result<(), LogError> {
         let bases: Vec<_> = self.segments.range(..=base).map(|(base, _)| *base).collect();
-        bases.into_iter().try_for_each(|base| self.delete_snapshot(base, due))
+        bases.into_iter().try_for_each(|base| self.delete_snapshot(base))
     }
 
     fn rename_to_swap(&self, cleaned: &Segment) -> Result<Vec<PathBuf>, LogError> {
@@ -246,7 +241,6 @@ impl Log {
     }
 
     fn replace_segments(&mut self, swap: &Swap, now: TimestampMs) -> Result<(), LogError> {
-        let due = TimestampMs(now.0.saturating_add(self.config.file_delete_delay_ms));
         self.compaction_swaps += 1;
 
         for (base, _) in &swap.sources {
@@ -256,10 +250,10 @@ impl Log {
                 // Freeing that space under the log's lock would be slow.
                 old.remove()?;
             } else {
-                self.pending_deletions.extend(old.rename_to_deleted()?.into_iter().map(|path| (due, path)));
+                self.pending_deletions.add(old.rename_to_deleted()?, self.config.file_delete_delay_ms);
             }
             if *base != swap.base {
-                self.delete_snapshot(*base, due)?;
+                self.delete_snapshot(*base)?;
             }
         }
 

@@ -145,7 +145,7 @@ impl Log {
             checkpoint::stage(&*self.disk, path, content)?.sync().map_err(|e| LogError::sync(path, e))?;
         }
 
-        self.discard_all(now)?;
+        self.discard_all()?;
         self.sync_dir()?;
         files.iter().try_for_each(|(path, _)| checkpoint::publish(&*self.disk, path))?;
         self.sync_dir()?;

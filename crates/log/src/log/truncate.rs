@@ -47,7 +47,7 @@ impl Log {
         // The log shrinks from its end, so that a crash leaves no gap with truncated records behind it.
         let removed = self.segments.split_off(&offset.plus(1));
         if !removed.is_empty() {
-            self.discard(removed.into_values().rev(), now)?;
+            self.discard(removed.into_values().rev())?;
             self.remove_obsolete_markers()?;
             self.sync_dir()?;
         }
@@ -73,15 +73,9 @@ impl Log {
 
     /// Renames the segments' files to `.deleted`. [`Log::prepare_purge`] removes them later, without the
     /// log's lock.
-    fn discard(
-        &mut self,
-        segments: impl Iterator<Item = Box<Segment>>,
-        now: TimestampMs,
-    ) -> Result<(), LogError> {
+    fn discard(&mut self, segments: impl Iterator<Item = Box<Segment>>) -> Result<(), LogError> {
         for mut segment in segments {
-            for path in segment.rename_to_deleted()? {
-                self.pending_deletions.push_front((now, path));
-            }
+            self.pending_deletions.add(segment.rename_to_deleted()?, 0);
         }
         Ok(())
     }
@@ -104,7 +98,7 @@ impl Log {
     }
 
     pub(super) fn try_start_at(&mut self, offset: Offset, now: TimestampMs) -> Result<(), LogError> {
-        self.discard_all(now)?;
+        self.discard_all()?;
         if self.config.tiering.is_some() {
             // After a crash, the old epochs would seem to describe remote records.
             self.epochs.remove_file()?;
@@ -116,7 +110,7 @@ impl Log {
         self.epochs.save_unless_disk_full()
     }
 
-    pub(super) fn discard_all(&mut self, now: TimestampMs) -> Result<(), LogError> {
+    pub(super) fn discard_all(&mut self) -> Result<(), LogError> {
         self.truncations += 1;
         self.reset_upload_state();
         self.abandon_swap()?;
@@ -125,7 +119,7 @@ impl Log {
         self.remove_resume_point_above(Offset::ZERO)?;
 
         let all = std::mem::take(&mut *self.segments);
-        self.discard(all.into_values(), now)?;
+        self.discard(all.into_values())?;
         self.remove_obsolete_markers()?;
         self.snapshots.remove_above(Offset(-1))
     }

@@ -314,7 +314,8 @@ pub struct Quorum {
     bytes_since_snapshot: u64,
     /// Whether the last records from the leader could not be appended. This is logged only when it changes.
     is_append_failing: bool,
-    last_snapshot_ms: i64,
+    /// The monotonic time since which no snapshot was taken. `None` until the first check after a snapshot.
+    no_snapshot_since_ms: Option<i64>,
     bootstrap: Bootstrap,
     /// The last epoch in which this node became the active controller.
     active_epoch: i32,

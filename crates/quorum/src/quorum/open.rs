@@ -144,7 +144,7 @@ impl Quorum {
             tip: Some(loaded.replay),
             uncommitted: VecDeque::new(),
             voter_history: loaded.voter_history,
-            last_snapshot_ms: now.wall,
+            no_snapshot_since_ms: Some(now.monotonic),
             bootstrap,
             active_epoch: -1,
             partial_snapshot: None,

@@ -317,7 +317,7 @@ impl Quorum {
         self.committed = Replay::new(validated.image, validated.voters);
         self.tip = None;
         self.snapshots.insert(id);
-        (self.bytes_since_snapshot, self.last_snapshot_ms) = (0, now);
+        (self.bytes_since_snapshot, self.no_snapshot_since_ms) = (0, None);
 
         // Older snapshots are useless without the log that followed them.
         let older: Vec<SnapshotId> = self.snapshots.range(..id).copied().collect();

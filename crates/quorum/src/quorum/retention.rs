@@ -2,7 +2,7 @@
 
 use ottla_log::{Offset, TimestampMs};
 
-use super::{Quorum, QuorumError};
+use super::{Now, Quorum, QuorumError};
 use crate::file;
 use crate::snapshot::{self, SnapshotId};
 
@@ -11,15 +11,16 @@ impl Quorum {
     ///
     /// # Errors
     /// The snapshot cannot be written. The log is unaffected, and the next call retries.
-    pub fn maybe_snapshot(&mut self, now: i64) -> Result<Option<SnapshotId>, QuorumError> {
+    pub fn maybe_snapshot(&mut self, now: Now) -> Result<Option<SnapshotId>, QuorumError> {
         let size_reached = self.bytes_since_snapshot >= self.config.snapshot_bytes;
         let interval = self.config.snapshot_interval_ms;
-        let interval_elapsed = interval > 0 && now.saturating_sub(self.last_snapshot_ms) >= interval;
+        let since = *self.no_snapshot_since_ms.get_or_insert(now.monotonic);
+        let interval_elapsed = interval > 0 && now.monotonic.saturating_sub(since) >= interval;
         if self.bytes_since_snapshot == 0 || !(size_reached || interval_elapsed) {
             return Ok(None);
         }
 
-        self.snapshot(now)
+        self.snapshot(now.wall)
     }
 
     /// Writes a snapshot of the committed image, if there is not one already.
@@ -36,7 +37,7 @@ impl Quorum {
         let id = snapshot::write(&*self.disk, &self.dir, image, self.committed.voters(), now)?;
         self.snapshots.insert(id);
         self.bytes_since_snapshot = 0;
-        self.last_snapshot_ms = now;
+        self.no_snapshot_since_ms = None;
         Ok(Some(id))
     }
 
@@ -45,17 +46,17 @@ impl Quorum {
     ///
     /// # Errors
     /// An I/O operation fails. Earlier deletions are not undone.
-    pub fn apply_retention(&mut self, now: i64) -> Result<usize, QuorumError> {
+    pub fn apply_retention(&mut self, now: Now) -> Result<usize, QuorumError> {
         let mut removed = 0;
         while let Some((oldest, next)) = self.oldest_two() {
-            if !self.exceeds_retention(oldest, now)? {
+            if !self.exceeds_retention(oldest, now.wall)? {
                 break;
             }
-            self.remove_before(oldest, next, now)?;
+            self.remove_before(oldest, next, now.wall)?;
             removed += 1;
         }
 
-        self.log.purge(TimestampMs(now))?;
+        self.log.purge(now.monotonic)?;
         Ok(removed)
     }
 

@@ -59,7 +59,7 @@ impl ReplicaManager {
 
         match self.moves.get(name) {
             Some(moving) if Arc::ptr_eq(&moving.target, target) => return Ok(()),
-            Some(_) => self.cancel_move(name, now).iter().for_each(|directory| directory.sync_entries()),
+            Some(_) => self.cancel_move(name).iter().for_each(|directory| directory.sync_entries()),
             None => {}
         }
 
@@ -122,7 +122,7 @@ impl ReplicaManager {
 
         // The partition may have been deleted concurrently.
         if self.get(name).is_none_or(|hosted| !Arc::ptr_eq(&hosted, partition)) {
-            self.cancel_move(name, now);
+            self.cancel_move(name);
             return Err(MoveError::NotHosted);
         }
 
@@ -135,7 +135,6 @@ impl ReplicaManager {
     pub(in crate::partition::replica_manager) fn cancel_move(
         &self,
         name: &TopicPartition,
-        now: TimestampMs,
     ) -> Option<Arc<LogDirectory>> {
         let moving = self.moves.all.lock().remove(name)?;
         let copy = moving.take_copy()?;
@@ -149,13 +148,13 @@ impl ReplicaManager {
         if moving.target.is_offline() {
             return None;
         }
-        self.schedule_deletion(copy, &moving.target, name, now).then(|| Arc::clone(&moving.target))
+        self.schedule_deletion(copy, &moving.target, name).then(|| Arc::clone(&moving.target))
     }
 
     /// Drops the moves whose target directory has failed, until the next restart.
     pub(in crate::partition::replica_manager) fn cancel_moves_to_offline_dirs(&self) {
         for moving in self.moves.all().iter().filter(|moving| moving.target.is_offline()) {
-            drop(self.cancel_move(moving.partition.name(), TimestampMs::default()));
+            drop(self.cancel_move(moving.partition.name()));
             self.moves.counts.record_failed();
         }
         self.moves.assignments_changed.notify_one();

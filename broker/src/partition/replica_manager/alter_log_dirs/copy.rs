@@ -202,7 +202,7 @@ impl ReplicaManager {
 
         copy.advance_start_offset(start.min(copy.end_offset())).map_err(StepError::Target)?;
         copy.drop_below_start(now).map_err(StepError::Target)?;
-        copy.purge(now).map_err(StepError::Target)?;
+        copy.purge(monotonic_now.0).map_err(StepError::Target)?;
         if copy.should_flush(now) {
             copy.flush(now).map_err(StepError::Target)?;
         }

@@ -46,7 +46,7 @@ impl ReplicaManager {
         source.decrement_partition_count();
         self.moves.all.lock().remove(partition.name());
         partition.pause_cleaning(false);
-        self.remove_later(original, now);
+        self.remove_later(original);
         self.moves.counts.record_completed();
         info!(partition = %partition.name(), to = %moving.target.path().display(), "moved");
 

@@ -223,7 +223,7 @@ fn merges_segments_that_fit_and_deletes_old_files() {
     log.clean(cleaned.end, 2).unwrap();
     assert_eq!(log.log(|log| log.segment_count()), 2);
 
-    log.log(|log| log.purge(TimestampMs(3)).unwrap());
+    log.log(|log| log.purge(3).unwrap());
     let mut names = StdDisk.list(&dir.path().join("t-0")).unwrap();
     names.retain(|name| name.ends_with(".log") || name.contains(".deleted") || name.contains(".cleaned"));
     names.sort();

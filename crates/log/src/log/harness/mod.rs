@@ -260,7 +260,7 @@ impl LogHarness {
                 self.checkpoints.start = self.log().start_offset();
                 self.record_flush();
             }
-            Op::Purge => self.log_mut().purge(TimestampMs(i64::MAX)).unwrap(),
+            Op::Purge => self.log_mut().purge(i64::MAX).unwrap(),
             Op::CloseAndOpen => {
                 self.log.take().unwrap().close_clean(NOW).unwrap();
                 self.open(true);

@@ -240,7 +240,7 @@ fn deleting_records_works_on_a_full_disk() {
     setup.disk.set_space_left(Some(0));
     assert!(setup.log.advance_start_offset(Offset(3)).unwrap());
     assert_eq!(setup.log.apply_retention(NOW, Offset(4)).unwrap(), 3);
-    setup.log.purge(TimestampMs(i64::MAX)).unwrap();
+    setup.log.purge(i64::MAX).unwrap();
     assert_eq!((setup.log.segment_count(), setup.log.poisoned()), (1, None));
 
     setup.disk.set_space_left(None);

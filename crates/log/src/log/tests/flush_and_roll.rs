@@ -38,6 +38,7 @@ fn flushes_are_triggered_by_count_age_and_rolled_segments() {
     fixture.append(&mut log, 9);
     assert!(!log.should_flush(fixture.now));
     assert!(log.should_flush(TimestampMs(fixture.now.0 + 1000)));
+    assert!(log.should_flush(TimestampMs(fixture.now.0 - 3_600_000)), "the clock has stepped back");
     fixture.append(&mut log, 1);
     assert!(log.should_flush(fixture.now));
 

@@ -53,7 +53,7 @@ fn gaps_that_released_versions_wrote_are_kept_until_each_is_accepted() {
     }
     assert_eq!((log.unverified_gap(), log.verified_end()), (None, Offset(62)));
 
-    log.purge(fixture.now).unwrap();
+    log.purge(0).unwrap();
     assert_eq!(fixture.count_files(names::GAP), 0);
 }
 

@@ -271,9 +271,10 @@ fn retention_deletes_by_size_age_and_start_offset_up_to_the_high_watermark() {
 
     let deleted = || fixture.count_files(".deleted");
     assert_eq!(deleted(), 3);
-    log.purge(fixture.now).unwrap();
+    log.purge(5).unwrap();
+    log.purge(60_004).unwrap();
     assert_eq!(deleted(), 3);
-    log.purge(TimestampMs(fixture.now.0 + 60_000)).unwrap();
+    log.purge(60_005).unwrap();
     assert_eq!(deleted(), 0);
 
     log.update_config(fixture.config.clone());

@@ -144,7 +144,7 @@ fn pending_deletions_follow_a_directory_rename() {
 
     let to = pair.dir.path().join("elsewhere");
     pair.original.rename(&to).unwrap();
-    pair.original.purge(TimestampMs(i64::MAX)).unwrap();
+    pair.original.purge(i64::MAX).unwrap();
 
     let remaining = std::fs::read_dir(&to)
         .unwrap()

@@ -68,10 +68,10 @@ fn run_random_operations(quorum: &mut Quorum, model: &mut Model, rng: &mut Rng) 
                 // Commit first, like the controller, which never snapshots uncommitted records.
                 quorum.commit(NOW).expect("committed");
                 model.committed = model.appended;
-                quorum.maybe_snapshot(NOW).expect("written");
+                quorum.maybe_snapshot(Now::at(NOW)).expect("written");
             }
             _ => {
-                quorum.apply_retention(NOW).expect("cleaned");
+                quorum.apply_retention(Now::at(NOW)).expect("cleaned");
             }
         }
     }

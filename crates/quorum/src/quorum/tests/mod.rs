@@ -261,18 +261,19 @@ fn snapshots_are_triggered_by_size_or_time_and_can_be_loaded() {
         let mut config = config;
         config.snapshot_bytes = 1000;
         let mut quorum = open(&config).expect("opened");
-        assert_eq!(quorum.maybe_snapshot(NOW).expect("nothing to do"), None);
+        assert_eq!(quorum.maybe_snapshot(Now::at(NOW)).expect("nothing to do"), None);
 
         for n in 1..10 {
             commit_topic(&mut quorum, n);
         }
-        let id = quorum.maybe_snapshot(NOW).expect("written").expect("the size limit is reached");
+        let id = quorum.maybe_snapshot(Now::at(NOW)).expect("written").expect("the size limit is reached");
         assert_eq!(id.end_offset, quorum.next_offset());
-        assert_eq!(quorum.maybe_snapshot(NOW).expect("nothing to do"), None);
+        assert_eq!(quorum.maybe_snapshot(Now::at(NOW)).expect("nothing to do"), None);
 
         commit_topic(&mut quorum, 10);
-        assert_eq!(quorum.maybe_snapshot(NOW).expect("below the size limit"), None);
-        assert!(quorum.maybe_snapshot(NOW + 3_600_000).expect("written").is_some(), "an hour later");
+        assert_eq!(quorum.maybe_snapshot(Now::at(NOW)).expect("below the size limit"), None);
+        let stepped_back = Now { wall: NOW, monotonic: NOW + 3_600_000 };
+        assert!(quorum.maybe_snapshot(stepped_back).expect("written").is_some(), "an hour later");
 
         let image = quorum.image().clone();
         drop(quorum);
@@ -318,10 +319,10 @@ fn size_retention_deletes_old_snapshots_and_segments() {
         quorum.snapshot(NOW).expect("written");
     }
 
-    let removed = quorum.apply_retention(NOW).expect("cleaned");
+    let removed = quorum.apply_retention(Now::at(NOW)).expect("cleaned");
     assert!(removed > 10, "{removed}");
     assert!(!quorum.snapshots.is_empty(), "the newest stays");
-    assert_eq!(quorum.apply_retention(NOW).expect("cleaned"), 0);
+    assert_eq!(quorum.apply_retention(Now::at(NOW)).expect("cleaned"), 0);
 
     drop(quorum);
     let files = fs::read_dir(dir.path().join(crate::METADATA_DIR)).expect("listed");

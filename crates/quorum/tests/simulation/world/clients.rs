@@ -38,11 +38,11 @@ impl SimulatedCluster {
     }
 
     fn snapshot_and_clean(&mut self) -> Result<(), Violation> {
-        let wall = START_TIME_MS + self.now;
+        let now = ottla_quorum::Now { wall: START_TIME_MS + self.now, monotonic: self.now };
         for index in 0..self.nodes.len() {
             self.with_quorum(index, |quorum| {
-                quorum.maybe_snapshot(wall)?;
-                quorum.apply_retention(wall).map(|_| ())
+                quorum.maybe_snapshot(now)?;
+                quorum.apply_retention(now).map(|_| ())
             })?;
         }
         Ok(())

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ottla_common::clock::Millis;
 use ottla_log::cleaner::{CleanerBuffers, Unthrottled};
 use ottla_log::disk::Disk;
 use ottla_log::testing::FaultyDisk;
@@ -274,7 +275,7 @@ fn a_partition_moves_while_it_is_written_to() {
         .partitions
         .directories()
         .iter()
-        .for_each(|directory| fixture.partitions.remove_deleted(directory, TimestampMs(i64::MAX)));
+        .for_each(|directory| fixture.partitions.remove_deleted(directory, Millis(i64::MAX)));
     assert_eq!(fixture.names(0), Vec::<String>::new());
 
     fixture.stop_and_start();
@@ -349,7 +350,7 @@ fn deleting_the_topic_during_a_move_removes_both_logs() {
         .partitions
         .directories()
         .iter()
-        .for_each(|directory| fixture.partitions.remove_deleted(directory, TimestampMs(i64::MAX)));
+        .for_each(|directory| fixture.partitions.remove_deleted(directory, Millis(i64::MAX)));
     assert_eq!((fixture.names(0), fixture.names(1)), (vec![], vec![]));
 }
 

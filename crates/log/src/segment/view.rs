@@ -9,6 +9,7 @@ use ottla_wire::batch::Batch;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The largest batch whose CRC a read checks, in bytes.
 const MAX_CRC_CHECK_BYTES: usize = 16 << 20;
@@ -45,12 +46,13 @@ pub(crate) struct SegmentView {
     size_at_open: u64,
     /// `None` if the index is damaged. Then every search begins at the first batch, which is only slower.
     index: Option<IndexView<OffsetEntry>>,
+    is_outdated: Arc<AtomicBool>,
 }
 
 impl Segment {
     /// Takes a view. Opens files if necessary, but reads little or nothing.
     pub(crate) fn view(&self) -> Result<SegmentView, LogError> {
-        let index = none_if_index_unusable(self.offset_index.view())?;
+        let index = none_if_index_unusable(self.offset_index.view(), &self.is_outdated)?;
         Ok(SegmentView {
             base: self.base,
             path: self.path().to_owned(),
@@ -58,6 +60,7 @@ impl Segment {
             size: self.size,
             size_at_open: self.size_at_open,
             index,
+            is_outdated: Arc::clone(&self.is_outdated),
         })
     }
 }
@@ -184,7 +187,7 @@ impl SegmentView {
     ) -> Result<HeaderWalk, LogError> {
         let entry = self.index.as_ref().map_or(Ok(None), |index| index.last_where(search_hint, before));
         let position = entry.and_then(|entry| checked_position(entry, self.size, &self.path));
-        let position = none_if_index_unusable(position)?.unwrap_or(0);
+        let position = none_if_index_unusable(position, &self.is_outdated)?.unwrap_or(0);
         Ok(HeaderWalk::new(self.path.clone(), Arc::clone(&self.file), position, self.size))
     }
 }
@@ -199,8 +202,14 @@ pub(super) fn checked_position(entry: Option<OffsetEntry>, size: u64, path: &Pat
     Ok(position)
 }
 
-fn none_if_index_unusable<T>(read: Result<T, LogError>) -> Result<Option<T>, LogError> {
+/// An index that was replaced or truncated during the read is not damaged. Its error is returned, and the
+/// reader starts again with a current view.
+fn none_if_index_unusable<T>(
+    read: Result<T, LogError>,
+    is_outdated: &AtomicBool,
+) -> Result<Option<T>, LogError> {
     match read {
+        Err(error) if is_outdated.load(Ordering::SeqCst) => Err(error),
         Err(LogError::Corrupt { path, reason }) => {
             tracing::warn!(path = %path.display(), reason,
                 "ignoring a damaged index; reading the segment without it");

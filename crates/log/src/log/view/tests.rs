@@ -161,3 +161,16 @@ fn a_renamed_log_is_read_through_a_new_view() {
     assert!(is_outdated(&view.read(Offset(3), COLD)));
     assert_eq!(log.view().read(Offset(3), COLD).unwrap().first_offset, Offset(3));
 }
+
+#[test]
+fn an_index_that_changed_under_a_view_is_not_treated_as_damaged() {
+    let (_, mut log) = in_memory(2_000);
+    log.roll(NOW).unwrap();
+    let view = log.view();
+    let segment = view.segments_from(Offset::ZERO).next().unwrap().view().unwrap();
+    log.truncate_to(Offset(1), NOW).unwrap();
+
+    let error = segment.find(Offset(1_000)).unwrap_err().to_string();
+    assert!(error.contains("no entry"), "the search must not go on without the index: {error}");
+    assert!(is_outdated(&view.read(Offset(1_000), COLD)));
+}

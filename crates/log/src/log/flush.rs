@@ -285,9 +285,10 @@ impl Log {
         self.end > self.recovery_point || self.segments.values().any(|segment| segment.is_dirty())
     }
 
-    /// Writes the in-memory producer state and the buffered index entries.
+    /// Writes the gap markers, the in-memory producer state and the buffered index entries.
     fn write_buffered(&mut self) -> Result<(), LogError> {
         self.check_usable()?;
+        self.settle_gap_markers()?;
 
         self.producers.set_end(self.end);
         self.snapshots.write_snapshot(&self.producers)?;

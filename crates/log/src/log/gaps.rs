@@ -25,6 +25,8 @@ pub(super) struct GapMarkers {
     pub(super) unflushed_rolls: BTreeSet<Offset>,
     /// The start offsets of unverified gaps.
     pub(super) unverified_gaps: BTreeSet<Offset>,
+    /// Whether a full disk left some of the unverified gaps without a file.
+    pub(super) has_unwritten_gaps: bool,
 }
 
 /// Recovery's verdict on the boundary between two segments.
@@ -39,10 +41,15 @@ pub(super) enum SegmentBoundary {
 }
 
 impl Log {
-    /// The first gap that recovery kept although it may be a loss.
+    /// The gaps that recovery kept although they may be losses, in ascending order.
+    pub fn unverified_gaps(&self) -> impl DoubleEndedIterator<Item = Range<Offset>> {
+        self.markers.unverified_gaps.iter().filter_map(move |start| self.gap_from(*start))
+    }
+
+    /// The first of the [unverified gaps](Log::unverified_gaps).
     #[must_use]
     pub fn unverified_gap(&self) -> Option<Range<Offset>> {
-        self.markers.unverified_gaps.iter().find_map(|start| self.gap_from(*start))
+        self.unverified_gaps().next()
     }
 
     /// The start of the first unverified gap, or else the log end offset. A follower fetches from here.
@@ -57,6 +64,17 @@ impl Log {
         for start in std::mem::replace(&mut self.markers.unverified_gaps, remaining) {
             self.pending_deletions.add([self.marker_path(start, names::GAP)], 0);
         }
+    }
+
+    /// Lowers `offset` to the start of an unverified gap that it lies in or ends. A log that ended there
+    /// would count the gap's offsets as its own.
+    pub(super) fn before_unverified_gaps(&self, mut offset: Offset) -> Offset {
+        for gap in self.unverified_gaps().rev() {
+            if gap.start < offset && offset <= gap.end {
+                offset = gap.start;
+            }
+        }
+        offset
     }
 
     /// Judges the boundary between the records recovered so far and the segment at `base`.
@@ -87,17 +105,44 @@ impl Log {
     }
 
     /// Durably records unverified gaps, because recovery does not see them again once the log is flushed. On
-    /// a full disk they are only kept in memory, so that the node can start.
+    /// a full disk the node starts without the files, and [`Log::recovery_checkpoint`] stays before the gaps.
     pub(super) fn mark_unverified_gaps(&mut self, starts: &BTreeSet<Offset>) -> Result<(), LogError> {
         if starts.is_empty() {
             return Ok(());
         }
 
         self.markers.unverified_gaps.extend(starts);
-        match starts.iter().try_for_each(|start| self.create_marker(*start, names::GAP)) {
-            Err(error) if !error.is_no_space() => Err(error),
-            _ => self.sync_dir(),
+        self.markers.has_unwritten_gaps = true;
+        match self.write_gap_markers() {
+            Err(error) if error.is_no_space() => Ok(()),
+            written => written,
         }
+    }
+
+    /// Leaves a marker for exactly the unverified gaps, because no recovery follows a clean shutdown.
+    pub(super) fn settle_gap_markers(&mut self) -> Result<(), LogError> {
+        self.purge_files_with_extension(names::GAP)?;
+        if self.markers.has_unwritten_gaps { self.write_gap_markers() } else { Ok(()) }
+    }
+
+    fn write_gap_markers(&mut self) -> Result<(), LogError> {
+        self.unverified_gaps().try_for_each(|gap| self.create_marker(gap.start, names::GAP))?;
+        self.sync_dir()?;
+        self.markers.has_unwritten_gaps = false;
+        Ok(())
+    }
+
+    /// Removes the markers of gaps that have records again. Older releases and Apache Kafka fill a gap
+    /// without removing its marker.
+    pub(super) fn remove_markers_of_filled_gaps(&mut self) -> Result<(), LogError> {
+        for start in self.markers.unverified_gaps.clone() {
+            let segment = self.segments.range(..=start).next_back();
+            if segment.is_some_and(|(_, segment)| matches!(segment.find(start), Ok(Some(_)))) {
+                self.remove_marker(start, names::GAP)?;
+                self.markers.unverified_gaps.remove(&start);
+            }
+        }
+        Ok(())
     }
 
     /// Removes the markers of rolls that are flushed, and those whose segments are gone.

@@ -234,10 +234,12 @@ impl Log {
 
     /// The recovery point to checkpoint. Recovery rebuilds indexes from this offset's segment on, and trusts
     /// earlier ones. It therefore does not pass a segment whose indexes a full disk left unwritten, even
-    /// though the records are durable.
+    /// though the records are durable. Nor does it pass an unverified gap that has no marker file.
     #[must_use]
     pub fn recovery_checkpoint(&self) -> Offset {
-        self.first_unindexed_segment.map_or(self.recovery_point, |base| base.min(self.recovery_point))
+        let indexed =
+            self.first_unindexed_segment.map_or(self.recovery_point, |base| base.min(self.recovery_point));
+        if self.markers.has_unwritten_gaps { indexed.min(self.verified_end()) } else { indexed }
     }
 
     /// The end offset of the last compaction, if it is still within the log.

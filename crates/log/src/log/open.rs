@@ -95,6 +95,7 @@ impl Log {
         log.remove_orphaned_indexes(&names)?;
 
         log.load(options, now)?;
+        log.remove_markers_of_filled_gaps()?;
         log.remove_obsolete_markers()?;
         log.remove_unused_downloads(&names)?;
         log.active_segment()?.preload_first_timestamp();
@@ -284,9 +285,10 @@ impl Log {
             }
         }
 
+        self.drop_trailing_gaps(&mut unverified_gaps)?;
         if let Some(first) = unverified_gaps.first() {
             tracing::info!(dir = %self.dir.display(), %first, count = unverified_gaps.len(),
-                "kept offset gaps between segments during recovery; a follower checks them against its leader");
+                "found offset gaps between segments during recovery, left by compaction or by a power loss");
         }
         self.mark_unverified_gaps(&unverified_gaps)?;
 
@@ -315,6 +317,18 @@ impl Log {
             epochs.assign(LeaderEpoch(batch.header.partition_leader_epoch), Offset(batch.header.base_offset));
             replay_batch(producers, segment, batch)
         })
+    }
+
+    /// Deletes empty segments that follow a gap at the end of the log. No follower could fetch up to them.
+    fn drop_trailing_gaps(&mut self, starts: &mut BTreeSet<Offset>) -> Result<(), LogError> {
+        while let Some(start) = starts.last().copied()
+            && self.base_after(start) == Some(self.end)
+        {
+            let empty_segment = std::mem::replace(&mut self.end, start);
+            self.drop_segments_after(empty_segment)?;
+            starts.remove(&start);
+        }
+        Ok(())
     }
 
     /// Deletes the segments after `base`, and `base` itself if it starts beyond the log end offset.

@@ -76,6 +76,15 @@ impl Log {
         PendingPurge { disk: Arc::clone(&self.disk), files: self.pending_deletions.take_due(monotonic_ms) }
     }
 
+    /// Removes the pending files with this extension at once.
+    pub(super) fn purge_files_with_extension(&mut self, extension: &str) -> Result<(), LogError> {
+        let has_extension =
+            |deletion: &mut PendingDeletion| deletion.path.extension().is_some_and(|it| it == extension);
+        let deletions = self.pending_deletions.0.extract_if(.., has_extension);
+        let files = deletions.map(|deletion| deletion.path).collect();
+        PendingPurge { disk: Arc::clone(&self.disk), files }.run()
+    }
+
     /// Whether any deleted files are pending for [`Log::prepare_purge`].
     #[must_use]
     pub fn has_files_to_purge(&self) -> bool {

@@ -82,7 +82,8 @@ impl Log {
         now: TimestampMs,
     ) -> Result<Offset, LogError> {
         let active = self.active_segment()?.base();
-        let mut limit = last_stable_offset.min(active).min(self.recovery_point);
+        // Merging segments would hide an unverified gap.
+        let mut limit = last_stable_offset.min(active).min(self.recovery_point).min(self.verified_end());
 
         let lag = self.config.min_compaction_lag_ms;
         if lag > 0 {

@@ -10,7 +10,8 @@ use crate::types::{Offset, TimestampMs};
 use std::sync::Arc;
 
 impl Log {
-    /// Durably removes everything at and above `offset`. A batch that straddles it is removed entirely.
+    /// Durably removes everything at and above `offset`. A batch or an unverified gap that straddles it is
+    /// removed entirely.
     ///
     /// This can lower the recovery point, the log start offset and the cleaner offset. Their checkpoints must
     /// be written before the next append.
@@ -19,6 +20,7 @@ impl Log {
     /// I/O errors poison the log.
     pub fn truncate_to(&mut self, offset: Offset, now: TimestampMs) -> Result<(), LogError> {
         self.check_usable()?;
+        let offset = self.before_unverified_gaps(offset);
         if offset >= self.end {
             return Ok(());
         }

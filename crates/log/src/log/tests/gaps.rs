@@ -1,6 +1,9 @@
 //! Offset gaps between segments: which of them recovery keeps, and what it remembers about them.
 
+use std::path::Path;
+
 use super::*;
+use crate::disk::Disk as _;
 use crate::testing::{FaultyDisk, LogInvariant, with_invariant_disabled};
 
 /// The offsets that a compaction left of 0 to 61. Each batch fills a segment.
@@ -67,6 +70,97 @@ fn an_unverified_gap_is_remembered_across_flushes_and_restarts() {
     let log = fixture.open(LogOpenOptions { recovery_point: Offset(62), ..LogOpenOptions::default() });
     assert_eq!(log.verified_end(), Offset(1));
     assert_eq!(fixture.restart_cleanly(log).verified_end(), Offset(1));
+}
+
+#[test]
+fn an_accepted_gap_stays_accepted_after_a_clean_shutdown() {
+    let fixture = fixture();
+    let mut log = recovered_log_with_gaps(&fixture);
+    log.accept_gaps_below(Offset(10));
+    let mut log = fixture.restart_cleanly(log);
+    assert_eq!(log.verified_end(), Offset(11));
+
+    log.accept_gaps_below(Offset(20));
+    log.stage_close().unwrap();
+    log.finish_close().unwrap();
+    assert_eq!(fixture.count_files(names::GAP), 2);
+}
+
+#[test]
+fn the_marker_of_a_gap_that_an_older_release_filled_is_removed() {
+    let fixture = fixture();
+    let mut log = fixture.open_without_checkpoints();
+    replicate(&mut log, &[0, 1, 2, 3]);
+    fs::write(fixture.file(Offset(1), names::GAP), []).unwrap();
+
+    let log = fixture.restart_cleanly(log);
+    assert_eq!((log.unverified_gap(), fixture.count_files(names::GAP)), (None, 0));
+}
+
+#[test]
+fn a_full_disk_does_not_make_the_log_forget_an_unverified_gap() {
+    let config = fixture().config;
+    let disk = FaultyDisk::in_memory();
+    disk.create_dir_all(Path::new("/logs")).unwrap();
+    let open = |recovery_point, had_clean_shutdown| {
+        let options = LogOpenOptions { recovery_point, had_clean_shutdown, ..LogOpenOptions::default() };
+        Log::open("/logs/t-0".into(), config.clone(), Arc::new(disk.clone()), options, TimestampMs(1))
+            .unwrap()
+    };
+    with_invariant_disabled(LogInvariant::RollAtLogEnd, || {
+        replicate(&mut open(Offset(0), false), &SURVIVORS);
+    });
+
+    disk.set_uncreatable_extension(Some(names::GAP));
+    let mut log = open(Offset(0), false);
+    log.flush(TimestampMs(1)).unwrap();
+    assert_eq!((log.recovery_point(), log.recovery_checkpoint()), (Offset(62), Offset(1)));
+    assert!(log.close_clean(TimestampMs(1)).unwrap_err().is_no_space(), "the next start must recover");
+
+    let log = open(Offset(1), false);
+    assert_eq!(log.verified_end(), Offset(1));
+
+    disk.set_uncreatable_extension(None);
+    log.close_clean(TimestampMs(1)).unwrap();
+    assert_eq!(open(Offset(62), true).verified_end(), Offset(1));
+}
+
+#[test]
+fn a_truncation_leaves_no_unverified_gap_at_the_log_end() {
+    for (offset, end) in [(23, 23), (30, 23), (50, 23), (51, 51)] {
+        let fixture = fixture();
+        let mut log = recovered_log_with_gaps(&fixture);
+        log.truncate_to(Offset(offset), fixture.now).unwrap();
+        assert_eq!(log.end_offset(), Offset(end), "truncated to {offset}");
+    }
+}
+
+#[test]
+fn recovery_leaves_no_unverified_gap_at_the_log_end() {
+    let fixture = fixture();
+    let mut log = fixture.open_without_checkpoints();
+    with_invariant_disabled(LogInvariant::RollAtLogEnd, || replicate(&mut log, &[0, 10, 20]));
+    drop(log);
+    for base in [10, 20] {
+        fs::write(fixture.file(Offset(base), names::LOG), []).unwrap();
+    }
+
+    let log = fixture.open_without_checkpoints();
+    assert_eq!((segments(&log), log.end_offset()), (vec![Offset(0)], Offset(1)));
+    assert_eq!(fixture.count_files(names::GAP), 0);
+}
+
+#[test]
+fn the_cleaner_stays_before_an_unverified_gap() {
+    let fixture = fixture();
+    let mut log = recovered_log_with_gaps(&fixture);
+    log.flush(fixture.now).unwrap();
+    let limit = |log: &Log| log.cleanable_range(Offset(62), fixture.now).unwrap().first_uncleanable;
+
+    log.accept_gaps_below(Offset(20));
+    assert_eq!(limit(&log), Offset(22));
+    log.accept_gaps_below(Offset(62));
+    assert_eq!(limit(&log), Offset(61));
 }
 
 #[test]

@@ -66,6 +66,12 @@ impl FaultyDisk {
 impl Disk for FaultyDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let creates = matches!(mode, OpenMode::Create | OpenMode::Truncate);
+        let uncreatable = self.state.lock().uncreatable_extension;
+        if creates && path.extension().is_some_and(|extension| uncreatable.is_some_and(|it| extension == it))
+        {
+            return Err(ErrorKind::StorageFull.into());
+        }
+
         let journal = &mut if creates { self.lock_for_change(path) } else { self.lock_for(path) }?.journal;
         let real = self.real().map(|real| real.open(path, mode)).transpose()?;
 

@@ -32,6 +32,7 @@ pub struct FaultyDisk {
 struct DiskState {
     journal: Journal,
     space_left: Option<usize>,
+    uncreatable_extension: Option<&'static str>,
     sync_fails: bool,
     sync_gate: Arc<RwLock<()>>,
     sync_count: u64,
@@ -62,6 +63,11 @@ impl FaultyDisk {
     /// Makes writes fail with `StorageFull` after `bytes` more bytes. `None` removes the limit.
     pub fn set_space_left(&self, bytes: Option<usize>) {
         self.state.lock().space_left = bytes;
+    }
+
+    /// Makes the creation of files with this extension fail with `StorageFull`.
+    pub fn set_uncreatable_extension(&self, extension: Option<&'static str>) {
+        self.state.lock().uncreatable_extension = extension;
     }
 
     /// Sets whether file syncs fail.

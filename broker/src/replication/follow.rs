@@ -167,7 +167,12 @@ fn execute_command(
     let requested = (command.fetch_offset, command.last_epoch);
 
     // The leader cannot confirm a gap at offsets that it does not have locally.
-    if matches!(command.action, LogAction::Bootstrap | LogAction::ResetToRange { .. }) {
+    let is_below_leader_log = match command.action {
+        LogAction::Bootstrap => true,
+        LogAction::ResetToRange { start, .. } => command.fetch_offset < start,
+        LogAction::Append { .. } | LogAction::Truncate { .. } => false,
+    };
+    if is_below_leader_log {
         partition.truncate_at_unverified_gap(epoch, command.fetch_offset, now)?;
     }
 

@@ -34,18 +34,29 @@ pub(super) struct FollowedPartition {
     pub(super) retries: u32,
     /// Omitted from fetches, because it is out of sync and the replication quota is exceeded.
     pub(super) is_throttled: bool,
+    /// The log has an unverified gap, and has not been compared with the leader's log end yet. No fetch
+    /// response shows whether the leader has anything behind that gap.
+    pub(super) needs_leader_range: bool,
 }
 
 impl FollowedPartition {
     pub(super) fn new(assignment: FollowerAssignment, position: FollowerPosition) -> Self {
-        Self {
+        let mut partition = Self {
             assignment,
             position,
             leader_bounds: None,
             state: FetchState::Fetching,
             retries: 0,
             is_throttled: false,
-        }
+            needs_leader_range: position.has_unverified_gap,
+        };
+        partition.resume();
+        partition
+    }
+
+    /// Makes the partition part of the next request.
+    pub(super) fn resume(&mut self) {
+        self.state = if self.needs_leader_range { FetchState::OutOfRange } else { FetchState::Fetching };
     }
 
     /// The parameters of the next fetch, or `None` if it must omit this partition.

@@ -120,8 +120,12 @@ mod tests {
     }
 
     fn params(offset: i64) -> FetchParams {
-        let position =
-            FollowerPosition { offset: Offset(offset), last_epoch: LeaderEpoch(0), log_start: Offset(0) };
+        let position = FollowerPosition {
+            offset: Offset(offset),
+            last_epoch: LeaderEpoch(0),
+            log_start: Offset(0),
+            has_unverified_gap: false,
+        };
         FetchParams { leader_epoch: 3, position }
     }
 

@@ -25,6 +25,8 @@ pub struct FollowerPosition {
     pub last_epoch: LeaderEpoch,
     /// The follower's log start offset.
     pub log_start: Offset,
+    /// Whether the log goes on behind a gap that no leader has confirmed.
+    pub has_unverified_gap: bool,
 }
 
 /// The leader's offsets in a fetch response.
@@ -135,7 +137,7 @@ impl Partition {
             if is_nonblocking {
                 return Err(FollowError::WouldBlock);
             }
-            return self.verify_gap(leader_epoch, gap, &records, leader, now);
+            return self.verify_gap(leader_epoch, gap, &records, now);
         }
 
         let mut needs_flush = false;
@@ -274,14 +276,12 @@ impl Partition {
     ) -> Result<Offset, FollowError> {
         self.truncate_with(leader_epoch, |log| {
             let ours = log.end_offset();
-            warn!(partition = %self.name(), ours = %ours, %start, %end, "follower's log end offset is outside the leader's offset range; resetting the fetch position");
-            if end < ours {
-                log.truncate_to(end, now)
-            } else if start > ours {
-                log.truncate_fully_and_start_at(start, now)
-            } else {
-                Ok(())
+            if (start..=end).contains(&ours) {
+                return Ok(());
             }
+
+            warn!(partition = %self.name(), ours = %ours, %start, %end, "follower's log end offset is outside the leader's offset range; resetting the fetch position");
+            if end < ours { log.truncate_to(end, now) } else { log.truncate_fully_and_start_at(start, now) }
         })
     }
 
@@ -412,5 +412,6 @@ fn position(log: &LogView, end: Offset) -> FollowerPosition {
         offset: end,
         last_epoch: last.unwrap_or(LeaderEpoch::NONE),
         log_start: log.start_offset(),
+        has_unverified_gap: log.verified_end() < log.end_offset(),
     }
 }

@@ -90,10 +90,10 @@ impl Partition {
             return;
         }
 
-        // The leader's log is the reference, gaps included. Only an election counts, because a starting
-        // broker can find itself as the leader in the metadata from before its crash.
+        // Only an election counts, because a starting broker can find itself as the leader in the metadata
+        // from before its crash.
         if leadership.is_leader && leadership.epoch > self.leadership_state.leadership().epoch {
-            log.accept_gaps_below(log.end_offset());
+            self.accept_gaps_as_leader(log);
         }
 
         let needs_flush =

@@ -1,22 +1,45 @@
 //! Lets the leader decide whether a gap in a follower's log is a loss (`docs/dev/decisions/0042`).
 //!
 //! The follower fetches from the gap's start instead of its log end, so it cannot join the ISR on the
-//! strength of the records behind the gap. It deletes nothing until a leader has answered.
+//! strength of the records behind the gap. It deletes nothing until a leader has answered. Before its first
+//! fetch it truncates to the leader's log end, so the leader has offsets behind each remaining gap.
 
 use std::ops::Range;
 
 use bytes::Bytes;
-use ottla_log::{Offset, TimestampMs};
+use ottla_log::{Log, Offset, TimestampMs};
 use ottla_wire::batch::BatchHeader;
 use tracing::warn;
 
 use super::Partition;
-use super::following::{FollowError, LeaderBounds};
+use super::following::FollowError;
+
+/// The number of gaps that a warning lists.
+const MAX_LISTED_GAPS: usize = 10;
 
 impl Partition {
     /// Whether recovery kept a gap that no leader has confirmed yet.
     pub fn has_unverified_gap(&self) -> bool {
         self.inspect(|log| log.verified_end() < log.end_offset()).unwrap_or(false)
+    }
+
+    /// Makes the gaps of a newly elected leader final, because its log is the reference.
+    pub(super) fn accept_gaps_as_leader(&self, log: &mut Log) {
+        let gaps: Vec<String> = log
+            .unverified_gaps()
+            .take(MAX_LISTED_GAPS)
+            .map(|gap| format!("{}-{}", gap.start, gap.end.plus(-1)))
+            .collect();
+        if !gaps.is_empty() {
+            warn!(
+                partition = %self.name(), count = log.unverified_gaps().count(), offsets = %gaps.join(","),
+                "this replica was elected with offset gaps that no other replica has confirmed. They are \
+                 harmless if the topic was ever compacted. Otherwise a power loss took these records, and \
+                 another replica may still have them (see docs/operations/disks.md#restore-a-replica)"
+            );
+        }
+
+        log.accept_gaps_below(log.end_offset());
     }
 
     /// Applies the leader's response to a fetch from the start of `gap`.
@@ -28,16 +51,14 @@ impl Partition {
         leader_epoch: i32,
         gap: Range<Offset>,
         records: &Bytes,
-        leader: LeaderBounds,
         now: TimestampMs,
     ) -> Result<(), FollowError> {
-        match BatchHeader::parse(records) {
-            Ok(first) if first.base_offset >= gap.end.0 => {
-                self.with_log(|log| log.accept_gaps_below(gap.end));
-            }
-            // The leader has records from here on, but is throttled or had no room for them.
-            Err(_) if leader.high_watermark > gap.start => return Ok(()),
-            _ => self.truncate_at_unverified_gap(leader_epoch, gap.start, now)?,
+        // An empty response proves nothing: the leader may be throttled, or have had no room for records.
+        let Ok(first) = BatchHeader::parse(records) else { return Ok(()) };
+        if first.base_offset >= gap.end.0 {
+            self.with_log(|log| log.accept_gaps_below(gap.end));
+        } else {
+            self.truncate_at_unverified_gap(leader_epoch, gap.start, now)?;
         }
 
         Err(FollowError::Moved { asked: gap.start, end: self.log_end_offset() })

@@ -133,7 +133,7 @@ pub enum LogAction {
     },
     /// The next records are only in tiered storage.
     Bootstrap,
-    /// The follower's log end offset is outside the leader's range.
+    /// The follower's log end offset may be outside the leader's range.
     ResetToRange {
         /// The leader's log start offset.
         start: Offset,
@@ -225,7 +225,7 @@ impl Fetcher {
         for key in &self.dirty {
             let Some(progress) = self.partitions.get_mut(key) else { continue };
             match progress.state {
-                FetchState::Backoff(until) if until <= now => progress.state = FetchState::Fetching,
+                FetchState::Backoff(until) if until <= now => progress.resume(),
                 FetchState::Backoff(until) => {
                     wake_at = Some(wake_at.map_or(until, |wake_at| wake_at.min(until)));
                 }
@@ -406,12 +406,23 @@ impl Fetcher {
         }
 
         let moved = position.is_some_and(|position| position != progress.position);
+        let is_range_checked = progress.needs_leader_range && !is_discarded;
+        if is_range_checked {
+            progress.needs_leader_range = false;
+        }
+
         let backs_off = match command.action {
             LogAction::Append { .. } => position.is_none(),
             // Without progress, an immediate retry would get the same response.
-            LogAction::Truncate { .. } | LogAction::ResetToRange { .. } | LogAction::Bootstrap => !moved,
+            LogAction::Truncate { .. } | LogAction::ResetToRange { .. } | LogAction::Bootstrap => {
+                !moved && !is_range_checked
+            }
         };
-        progress.state = if backs_off { FetchState::Backoff(until) } else { FetchState::Fetching };
+        if backs_off {
+            progress.state = FetchState::Backoff(until);
+        } else {
+            progress.resume();
+        }
 
         if let Some(position) = position {
             progress.position = position;

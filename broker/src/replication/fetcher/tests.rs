@@ -18,7 +18,12 @@ fn followed(partition: i32, leader_epoch: i32) -> FollowerAssignment {
 }
 
 fn at(offset: i64) -> FollowerPosition {
-    FollowerPosition { offset: Offset(offset), last_epoch: LeaderEpoch(2), log_start: Offset(1) }
+    FollowerPosition {
+        offset: Offset(offset),
+        last_epoch: LeaderEpoch(2),
+        log_start: Offset(1),
+        has_unverified_gap: false,
+    }
 }
 
 fn fetcher(partitions: i32) -> Fetcher {
@@ -170,6 +175,22 @@ fn an_out_of_range_error_causes_list_offsets_requests() {
 
     fetcher.complete_command(&commands[0], Some(at(20)), Millis(4));
     assert_eq!(offsets(&expect_fetch(fetcher.step(Millis(4)))), [(0, 20)]);
+}
+
+#[test]
+fn a_log_with_an_unverified_gap_is_fetched_only_once_the_leader_has_told_its_range() {
+    let at_gap = FollowerPosition { has_unverified_gap: true, ..at(10) };
+    let mut fetcher = fetcher(0);
+    fetcher.add_partition(key(0), followed(0, 3), at_gap);
+    assert!(matches!(fetcher.step(Millis(0)), FetcherStep::ListOffsets { .. }));
+
+    let unknown = offset_response(-1);
+    assert_eq!(fetcher.on_list_offsets_responses(&unknown, &unknown, Millis(1)), []);
+    assert!(matches!(fetcher.step(Millis(1001)), FetcherStep::ListOffsets { .. }), "it asks again");
+
+    let commands = fetcher.on_list_offsets_responses(&offset_response(30), &offset_response(0), Millis(1002));
+    fetcher.complete_command(&commands[0], Some(at_gap), Millis(1003));
+    assert_eq!(offsets(&expect_fetch(fetcher.step(Millis(1003)))), [(0, 10)]);
 }
 
 #[test]

@@ -67,7 +67,13 @@ fn gaps_that_the_leader_shares_cost_no_record() {
     let follower = Node::recovered_with(&SURVIVORS, &image());
     assert_eq!((follower.position().offset, follower.partition().log_end_offset()), (Offset(1), Offset(22)));
 
-    assert_eq!(follower.answer_with_records(Bytes::new(), 22), (1, 22), "a throttled fetch decides nothing");
+    assert!(follower.position().has_unverified_gap);
+    assert_eq!(follower.answer(LogAction::ResetToRange { start: Offset(0), end: Offset(22) }), (1, 22));
+    for high_watermark in [0, 1, 22] {
+        let after = follower.answer_with_records(Bytes::new(), high_watermark);
+        assert_eq!(after, (1, 22), "a throttled fetch decides nothing");
+    }
+
     assert_eq!(follower.answer_with_records(batch_at(10), 22), (11, 22));
     assert_eq!(follower.answer_with_records(batch_at(20), 22), (22, 22));
     assert_eq!(follower.answer_with_records(batch_at(22), 23), (23, 23));
@@ -85,7 +91,10 @@ fn records_that_the_leader_has_in_a_gap_are_fetched_again() {
 #[test]
 fn a_gap_that_the_leader_cannot_confirm_is_truncated() {
     let follower = || Node::recovered_with(&SURVIVORS, &image());
-    assert_eq!(follower().answer_with_records(Bytes::new(), 1), (1, 1), "the leader's log ends there");
+    let leader_ends_at = |end| LogAction::ResetToRange { start: Offset(0), end: Offset(end) };
+    assert_eq!(follower().answer(leader_ends_at(1)), (1, 1));
+    assert_eq!(follower().answer(leader_ends_at(5)), (1, 1), "the leader has records in the gap");
+    assert_eq!(follower().answer(leader_ends_at(15)), (1, 11), "the first gap is still open");
     assert_eq!(follower().answer(LogAction::ResetToRange { start: Offset(5), end: Offset(22) }), (5, 5));
     assert_eq!(follower().answer(LogAction::Bootstrap), (1, 1));
 }

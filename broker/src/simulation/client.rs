@@ -50,6 +50,8 @@ pub(super) struct Client {
     /// When to move the transaction state partition back, and to which broker.
     pub(super) pending_move_back: Option<(i64, i32)>,
     pub(super) unfenced: BTreeSet<i32>,
+    /// A replica that the changing topic is moving away from.
+    pub(super) move_source: Option<i32>,
 }
 
 struct PendingProduce {

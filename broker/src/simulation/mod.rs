@@ -82,7 +82,7 @@ pub(crate) enum Scenario {
     Backup,
     /// Half of the faults are slow or stalled disks.
     SlowDisks,
-    /// Every run has the topic whose cleanup policy changes.
+    /// Every run has the topic whose cleanup policy changes, and the rolls of releases up to 0.2.0.
     PolicyChanges,
 }
 
@@ -126,6 +126,8 @@ struct Settings {
     cleans_markers: bool,
     /// Whether followers leave gaps between their segments, as releases up to 0.2.0 do.
     rolls_with_gaps: bool,
+    /// Whether recovery points are checkpointed every minute, as by default, instead of every five seconds.
+    checkpoints_rarely: bool,
     /// The level of `transaction.version`. At level 0 the log does not record a transaction's version, and a
     /// new coordinator assumes version 1.
     transaction_version: i16,
@@ -181,7 +183,11 @@ ottla_testkit::counters! {
         replication_factor_increases_from_one,
         cleanings,
         policy_changes,
+        // Completed moves of the topic whose policy changes.
+        moves_to_new_replicas,
         crashes_of_all_replicas,
+        // Rolled segments whose records a replica has lost.
+        lost_segments,
         // Logs in which recovery kept a gap that it could not explain.
         unverified_gaps,
         // Truncations below the cleaner checkpoint.
@@ -445,13 +451,20 @@ fn detects_injected_backup_bugs_within_200_seeds() {
 
 /// The violation must have one of the `symptoms`, so that an unrelated bug does not count.
 fn assert_detected_within_200_seeds(invariant: Invariant, scenario: Scenario, symptoms: &[&str]) {
+    let run_with_bug = |seed| with_disabled(invariant, || run(seed, scenario));
+    assert_fails_within_200_seeds(invariant, scenario, symptoms, run_with_bug);
+}
+
+/// Asserts that a seed fails with one of the `symptoms`, and passes in `scenario` without the bug.
+fn assert_fails_within_200_seeds(
+    invariant: impl std::fmt::Debug,
+    scenario: Scenario,
+    symptoms: &[&str],
+    run_with_bug: impl Fn(u64) -> Result<Counters, String>,
+) {
     let first = env_number("OTTLA_SIMULATION_FIRST").unwrap_or(0);
-    let violation = |seed| {
-        let baseline = || run(seed, scenario);
-        with_disabled(invariant, baseline)
-            .err()
-            .filter(|_| baseline().is_ok())
-            .map(|violation| (seed, violation))
+    let violation = |seed: u64| {
+        run_with_bug(seed).err().filter(|_| run(seed, scenario).is_ok()).map(|violation| (seed, violation))
     };
 
     let detection = (first..first + 200).find_map(violation);

@@ -292,7 +292,10 @@ impl Node {
             ("log.roll.ms", "15000"),
             ("log.initial.task.delay.ms", "5000"),
             ("log.retention.check.interval.ms", "5000"),
-            ("log.flush.offset.checkpoint.interval.ms", "5000"),
+            (
+                "log.flush.offset.checkpoint.interval.ms",
+                if settings.checkpoints_rarely { "60000" } else { "5000" },
+            ),
             ("log.flush.start.offset.checkpoint.interval.ms", "5000"),
             ("replica.lag.time.max.ms", "4000"),
             ("replica.fetch.max.bytes", "4000"),

@@ -88,7 +88,9 @@ impl SimulatedCluster {
             _ => ExtraTopic::Nothing,
         };
         let cleans_markers = extra_topic == ExtraTopic::Transactions && rng.one_in(2);
-        let rolls_with_gaps = extra_topic == ExtraTopic::Changing && rng.one_in(2);
+        let is_changing = extra_topic == ExtraTopic::Changing;
+        let rolls_with_gaps = is_changing && (scenario == Scenario::PolicyChanges || rng.one_in(2));
+        let checkpoints_rarely = is_changing && rng.one_in(2);
         let is_upgraded = scenario == Scenario::MovingCoordinator || !seed.is_multiple_of(3);
 
         let settings = Settings {
@@ -101,6 +103,7 @@ impl SimulatedCluster {
             extra_topic,
             cleans_markers,
             rolls_with_gaps,
+            checkpoints_rarely,
             transaction_version: if is_upgraded { 2 } else { 0 },
             scenario,
         };

@@ -87,7 +87,7 @@ impl Log {
 
         if self.markers.unflushed_rolls.contains(&base) {
             SegmentBoundary::LostRecords
-        } else if self.config.compact {
+        } else if self.config.compact || !is_enforced(LogInvariant::VerifyGaps) {
             SegmentBoundary::Intact
         } else if is_enforced(LogInvariant::KeepUnexplainedGaps) {
             SegmentBoundary::UnverifiedGap

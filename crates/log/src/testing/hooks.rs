@@ -13,6 +13,8 @@ pub enum LogInvariant {
     ReplayAborted,
     /// Recovery keeps the records behind a gap between segments, unless it can prove that the gap is a loss.
     KeepUnexplainedGaps,
+    /// A follower compares a gap that recovery has kept with its leader's log, before it fetches on.
+    VerifyGaps,
     /// A new segment starts at the log end offset. Disabled, the log leaves gaps as releases up to 0.2.0 do.
     RollAtLogEnd,
 }

@@ -32,7 +32,7 @@ pub enum StorageError {
     /// The metadata log directory is not formatted, although another directory is. The operator looks for the
     /// start of this message.
     #[error(
-        "log directory {} is not formatted, but this node's other directories are, so the disk with the metadata log is probably not mounted. Mount it. Only if it is lost for good, and a majority of the controllers have their data, accept the loss with `{command}`",
+        "log directory {} is not formatted, but this node's other directories are, so the disk with the metadata log is probably not mounted. Mount it. Only if it is lost for good, and a majority of the controllers have their data, accept the loss with `{command}`. A cluster's only controller cannot recover this way",
         path.display()
     )]
     MissingMetadataDisk {
@@ -58,7 +58,7 @@ pub enum StorageError {
     },
     /// A controller that has run before has no metadata log.
     #[error(
-        "the metadata log ({}/__cluster_metadata-0) is missing, although {} shows that this controller has run before. Mount its disk, or set metadata.log.dir (default: the first of log.dirs) to the directory that has it. Only if it is lost for good, and a majority of the controllers have their data, accept the loss with `{command}` (see docs/operations/disks.md#move-the-metadata-log)",
+        "the metadata log ({}/__cluster_metadata-0) is missing, although {} shows that this controller has run before. Mount its disk, or set metadata.log.dir (default: the first of log.dirs) to the directory that has it. Only if it is lost for good, and a majority of the controllers have their data, accept the loss with `{command}`. A cluster's only controller cannot recover this way (see docs/operations/disks.md#move-the-metadata-log)",
         configured.display(), used.display()
     )]
     MissingMetadataLog {

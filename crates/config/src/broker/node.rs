@@ -211,7 +211,8 @@ pub(crate) fn plaintext_default_warning(settings: &Settings, config: &Config) ->
         "{KEY} is not set, so the controller listener {unmapped} uses PLAINTEXT although {name} is secured: \
          anyone who can reach a controller's port can change the cluster without authentication. Apache Kafka \
          refuses this configuration. Set {KEY} with an entry for each listener, such as \
-         {unmapped}:SSL,{name}:{protocol}, or {unmapped}:PLAINTEXT if that is intended",
+         {unmapped}:SSL,{name}:{protocol}, or {unmapped}:PLAINTEXT if that is intended. All nodes must \
+         use the same protocol for that listener, so a rolling change splits the quorum",
         name = secured.name,
         protocol = secured.protocol.name(),
     ))

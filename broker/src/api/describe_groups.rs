@@ -45,11 +45,11 @@ async fn describe(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -
     }
 
     let id = copy_str(group);
-    let described = broker.groups.submit(group, move |shard, write_context, reply| {
+    let described = broker.groups.read(group, move |shard, write_context| {
         let reason = || {
             if shard.has_group(&id) { "is not a classic group" } else { "not found" }
         };
-        reply.send(Ok(shard.describe(&id, write_context).ok_or_else(reason)));
+        Ok(shard.describe(&id, write_context).ok_or_else(reason))
     });
     match described.await {
         Ok(Ok(described)) => response(group.clone(), described),

@@ -43,13 +43,8 @@ async fn describe(
     }
 
     let owned_id = copy_str(id);
-    let transaction = broker.transactions.submit(id, move |transactions, write_context, reply| {
-        reply.send(
-            transactions
-                .describe(&owned_id, write_context)
-                .cloned()
-                .ok_or(ErrorCode::TransactionalIdNotFound),
-        );
+    let transaction = broker.transactions.read(id, move |transactions, write_context| {
+        transactions.describe(&owned_id, write_context).cloned().ok_or(ErrorCode::TransactionalIdNotFound)
     });
     let transaction = transaction.await?;
 

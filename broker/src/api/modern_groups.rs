@@ -146,8 +146,6 @@ async fn find<K: GatedGroupType>(
     let id = copy_str(group);
     Ok(broker
         .groups
-        .submit(group, move |shard, write_context, reply| {
-            reply.send(Ok(shard.describe_modern(&id, write_context)));
-        })
+        .read(group, move |shard, write_context| Ok(shard.describe_modern(&id, write_context)))
         .await??)
 }

@@ -145,15 +145,20 @@ async fn fetch_from_coordinator(
     let member_epoch = request.member_epoch;
     let fetch = FetchOffsets { group: group.clone(), member_id, member_epoch, topics, require_stable };
 
-    let log = require_stable.then(|| broker.groups.log_of(&group));
+    if !require_stable {
+        let fetched =
+            broker.groups.read(&group, move |shard, context| shard.fetch_replicated(&fetch, context));
+        return broker.groups.wait_for_response(&group, fetched).await;
+    }
+
+    let log = broker.groups.log_of(&group);
     let fetched = broker
         .groups
         .submit(&group, move |shard, write_context, reply| shard.fetch(&fetch, reply, write_context));
     let fetched = broker.groups.wait_for_response(&group, fetched).await?;
-    if let Some(log) = log {
-        // A stale offset from a deposed coordinator would make the application reprocess committed records.
-        broker.leadership_check.confirm(log).await?;
-    }
+
+    // A stale offset from a deposed coordinator would make the application reprocess committed records.
+    broker.leadership_check.confirm(log).await?;
     Ok(fetched)
 }
 

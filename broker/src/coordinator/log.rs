@@ -80,6 +80,10 @@ impl StateLog for PartitionLog {
         self.partition.high_watermark_in_epoch(self.start_epoch).map(|committed| committed.0)
     }
 
+    fn is_under_min_isr(&self) -> bool {
+        self.partition.is_under_min_isr()
+    }
+
     fn delete_before(&self, offset: i64) {
         if self.partition.is_disk_paused() {
             return;

@@ -1,6 +1,7 @@
 //! The coordinator task of one partition. All its work is in [`Task::run_once`], which Tokio or the
 //! simulation drives.
 
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +11,8 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use ottla_common::clock::{self, Millis, Now};
-use ottla_coordinators::runtime::{Job, Runtime, RuntimeParams, StateMachine};
+use ottla_coordinators::runtime::{Job, Runtime, RuntimeParams, StateMachine, WriteContext};
+use ottla_wire::ErrorCode;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
@@ -27,13 +29,30 @@ const RESTORE_POLL: Duration = Duration::from_millis(50);
 /// Caps the sleep, so that a distant deadline cannot overflow the timer.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
+/// A queued read. It gets the result of [`Runtime::read`].
+type ReadJob<M> = Box<dyn FnOnce(Result<(&M, &WriteContext<M>), ErrorCode>) + Send>;
+
+/// An entry in a task's queue.
+pub(crate) enum TaskRequest<M: StateMachine> {
+    Operation(Job<M>),
+    Read(ReadJob<M>),
+}
+
+/// How far a task has loaded its partition.
+#[derive(Debug, Default)]
+pub(crate) struct LoadProgress {
+    /// Set once the log is replayed at least up to the high watermark. The rest depends on other brokers.
+    pub(crate) is_loaded: AtomicBool,
+    /// Set once the whole log is replayed and replicated, so that operations can run.
+    pub(crate) is_ready: AtomicBool,
+}
+
 /// Feeds requests to the runtime of one partition.
 pub(crate) struct Task<M: StateMachine> {
     pub(crate) index: i32,
     pub(crate) log: Arc<PartitionLog>,
-    pub(crate) jobs: UnboundedReceiver<Job<M>>,
-    /// Set once the coordinator accepts client requests.
-    pub(crate) is_ready: Arc<AtomicBool>,
+    pub(crate) requests: UnboundedReceiver<TaskRequest<M>>,
+    pub(crate) progress: Arc<LoadProgress>,
     pub(crate) stop: CancellationToken,
 }
 
@@ -57,40 +76,47 @@ impl<M: StateMachine> Task<M> {
     pub(crate) fn run_once(
         &mut self,
         runtime: &mut Runtime<M>,
-        first: Option<Job<M>>,
+        first: Option<TaskRequest<M>>,
     ) -> Option<Vec<M::Command>> {
         let now = Now::read();
-        let waiting = std::iter::from_fn(|| self.jobs.try_recv().ok());
-        for job in first.into_iter().chain(waiting).take(MAX_REQUESTS_PER_WRITE) {
-            runtime.execute(now, job);
+        let waiting = std::iter::from_fn(|| self.requests.try_recv().ok());
+        for request in first.into_iter().chain(waiting).take(MAX_REQUESTS_PER_WRITE) {
+            match request {
+                TaskRequest::Operation(job) => runtime.execute_when_ready(now, job),
+                TaskRequest::Read(read) => read(runtime.read()),
+            }
         }
 
         let commands = runtime.advance(now)?;
-        self.is_ready.store(runtime.is_ready(), Ordering::Release);
+        self.progress.is_ready.store(runtime.is_ready(), Ordering::Release);
+        self.progress.is_loaded.store(true, Ordering::Release);
         Some(commands)
     }
 
-    async fn run(
+    async fn run(self, params: RuntimeParams<M>, execute: impl Fn(M::Command) -> BoxFuture<'static, Job<M>>) {
+        let topic = M::TOPIC;
+        let partition = self.index;
+        if let Err(error) = self.load_and_serve(params, execute).await {
+            return tracing::error!(topic, partition, %error, "failed to load the partition, so its coordinator is unavailable (see docs/operations/disks.md#damaged-records)");
+        }
+        tracing::info!(topic, partition, "coordinator unloaded: no longer the partition leader");
+    }
+
+    /// Returns when leadership is lost, or if the log cannot be replayed.
+    async fn load_and_serve(
         mut self,
         params: RuntimeParams<M>,
         execute: impl Fn(M::Command) -> BoxFuture<'static, Job<M>>,
-    ) {
-        let topic = M::TOPIC;
-        let partition = self.index;
+    ) -> io::Result<()> {
         let started_at = clock::uptime();
         while self.log.partition.has_remote_prefix() {
             tokio::time::sleep(RESTORE_POLL).await;
         }
 
-        let loaded =
-            blocking::replay(move || Runtime::load(params, Now::read()).map_err(std::io::Error::other));
-        let mut runtime = match loaded.await.flatten() {
-            Ok(runtime) => runtime,
-            Err(error) => {
-                return tracing::error!(topic, partition, %error, "failed to load the partition, so its coordinator is unavailable (see docs/operations/disks.md#damaged-records)");
-            }
-        };
-        tracing::info!(topic, partition, elapsed = ?clock::uptime() - started_at, "coordinator loaded");
+        let load = move || Runtime::load(params, Now::read()).map_err(io::Error::other);
+        let mut runtime = blocking::replay(load).await??;
+        let elapsed = clock::uptime() - started_at;
+        tracing::info!(topic = M::TOPIC, partition = self.index, ?elapsed, "coordinator loaded");
 
         let mut first = None;
         let mut in_flight = FuturesUnordered::new();
@@ -108,15 +134,23 @@ impl<M: StateMachine> Task<M> {
             }
 
             first = tokio::select! {
-                Some(job) = self.jobs.recv() => Some(job),
-                Some(job) = in_flight.next() => Some(job),
+                Some(request) = self.requests.recv() => Some(request),
+                Some(job) = in_flight.next() => Some(TaskRequest::Operation(job)),
                 is_leader = self.log.wait_committed(awaited.unwrap_or(0)), if awaited.is_some() => {
                     if is_leader { None } else { break }
                 }
                 () = &mut timer => None,
             };
-        }
 
-        tracing::info!(topic, partition, "coordinator unloaded: no longer the partition leader");
+            if runtime.is_replay_due() {
+                runtime = replay_replicated(runtime).await?;
+            }
+        }
+        Ok(())
     }
+}
+
+async fn replay_replicated<M: StateMachine>(mut runtime: Runtime<M>) -> io::Result<Runtime<M>> {
+    let replay = move || runtime.replay_replicated(Now::read()).map(|()| runtime);
+    blocking::replay_tail(replay).await?.map_err(io::Error::other)
 }

@@ -50,7 +50,7 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
         let mut loaded = Vec::new();
         self.tasks.retain_mut(|(task, runtime)| {
             let was_ready = runtime.is_ready();
-            let commands = if is_due(runtime) { task.run_once(runtime, None) } else { Some(Vec::new()) };
+            let commands = if is_due(runtime) { run_task(task, runtime) } else { Some(Vec::new()) };
             let Some(commands) = commands else {
                 task.stop.cancel();
                 return false;
@@ -82,7 +82,7 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
     pub(super) fn report(&mut self, key: &str, result: Job<M>) {
         let index = self.coordinator.partition_for(key);
         if let Some((_, runtime)) = self.tasks.iter_mut().find(|(task, _)| Some(task.index) == index) {
-            runtime.execute(Now::read(), result);
+            runtime.execute_when_ready(Now::read(), result);
         }
         self.run_tasks_where(Runtime::is_ready);
     }
@@ -130,8 +130,17 @@ impl SimulatedCoordinator<Shard> {
         let log = Arc::clone(&task.log) as _;
         let (config, settings) = self.config.clone();
         let start = RuntimeParams::<Shard> { log, config, settings, image: Arc::default(), epoch: 0 };
-        Some(Runtime::load(start, Now::read()).ok()?.machine)
+
+        let mut runtime = Runtime::load(start, Now::read()).ok()?;
+        runtime.replay_below(i64::MAX, Now::read()).ok()?;
+        Some(runtime.machine)
     }
+}
+
+/// One iteration of a task's loop. Returns `None` if the task exits.
+fn run_task<M: StateMachine>(task: &mut Task<M>, runtime: &mut Runtime<M>) -> Option<Vec<M::Command>> {
+    runtime.replay_replicated(Now::read()).ok()?;
+    task.run_once(runtime, None)
 }
 
 /// The outcome of a request about one member or partition.

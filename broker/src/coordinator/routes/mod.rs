@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 use ottla_coordinators::placement::partition_of;
 use ottla_coordinators::runtime::{
-    CoordinatorSettings, Job, Reply, ReplyFuture, RuntimeParams, StateMachine, WriteContext,
+    CoordinatorSettings, Reply, ReplyFuture, RuntimeParams, StateMachine, WriteContext,
 };
 use ottla_log::LeaderEpoch;
 use ottla_quorum::image::{MetadataImage, PartitionImage};
@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::log::PartitionLog;
-use super::task::{Spawn, Task};
+use super::task::{LoadProgress, Spawn, Task, TaskRequest};
 use crate::partition::{Partition, ReplicaManager};
 
 /// The state machines for the partitions of an internal topic that this broker leads.
@@ -34,9 +34,9 @@ pub struct Coordinator<M: StateMachine> {
 struct HostedPartition<M: StateMachine> {
     topic_id: Uuid,
     log: Arc<PartitionLog>,
-    is_ready: Arc<AtomicBool>,
-    /// Unbounded, because each job belongs to a request that already holds a memory permit.
-    jobs: mpsc::UnboundedSender<Job<M>>,
+    progress: Arc<LoadProgress>,
+    /// Unbounded, because each entry belongs to a request that already holds a memory permit.
+    requests: mpsc::UnboundedSender<TaskRequest<M>>,
     _stop: DropGuard,
 }
 
@@ -90,7 +90,7 @@ impl<M: StateMachine> Coordinator<M> {
         self.hosted.lock().get(&index).map(|hosted| Arc::clone(&hosted.log))
     }
 
-    /// Whether all partitions that this broker leads have been loaded.
+    /// Whether all partitions that this broker leads are replayed up to their high watermarks.
     pub fn is_loaded(&self) -> bool {
         !self.hosted.lock().values().any(HostedPartition::is_loading)
     }
@@ -128,10 +128,43 @@ impl<M: StateMachine> Coordinator<M> {
             Some(hosted) if hosted.log.partition.is_handed_over() => {
                 reply.send(Err(ErrorCode::NotCoordinator));
             }
-            Some(hosted) if hosted.is_loading() => reply.send(Err(ErrorCode::CoordinatorLoadInProgress)),
-            Some(hosted) => {
-                drop(hosted.jobs.send(Box::new(|machine, context| request(machine, context, reply))));
+            Some(hosted) if hosted.is_becoming_ready() => {
+                reply.send(Err(ErrorCode::CoordinatorLoadInProgress))
             }
+            Some(hosted) => {
+                hosted.send(TaskRequest::Operation(Box::new(|machine, context| {
+                    request(machine, context, reply)
+                })));
+            }
+            None => drop(reply),
+        }
+        response
+    }
+
+    /// Reads from the state machine that owns `key`. Unlike an operation, a read is also served while the
+    /// records of the previous leader cannot be replicated.
+    pub fn read<T, F>(&self, key: &str, read: F) -> ReplyFuture<T>
+    where
+        T: Send + 'static,
+        F: FnOnce(&M, &WriteContext<M>) -> Result<T, ErrorCode> + Send + 'static,
+    {
+        self.read_partition(self.partition_for(key).unwrap_or(-1), read)
+    }
+
+    fn read_partition<T, F>(&self, index: i32, read: F) -> ReplyFuture<T>
+    where
+        T: Send + 'static,
+        F: FnOnce(&M, &WriteContext<M>) -> Result<T, ErrorCode> + Send + 'static,
+    {
+        let (reply, response) = Reply::new();
+        match self.hosted.lock().get(&index) {
+            Some(hosted) if hosted.log.partition.is_handed_over() => {
+                reply.send(Err(ErrorCode::NotCoordinator));
+            }
+            Some(hosted) if hosted.is_loading() => reply.send(Err(ErrorCode::CoordinatorLoadInProgress)),
+            Some(hosted) => hosted.send(TaskRequest::Read(Box::new(|state| {
+                reply.send(state.and_then(|(machine, context)| read(machine, context)));
+            }))),
             None => drop(reply),
         }
         response
@@ -150,7 +183,7 @@ impl<M: StateMachine> Coordinator<M> {
     {
         let indexes = self.hosted_partitions();
         let submit = |(index, read): (i32, F)| {
-            self.submit_to_partition(index, |machine, context, reply| reply.send(Ok(read(machine, context))))
+            self.read_partition(index, |machine, context| Ok(read(machine, context)))
         };
         indexes.into_iter().zip(std::iter::repeat(read)).map(submit).collect()
     }
@@ -175,10 +208,11 @@ impl<M: StateMachine> Coordinator<M> {
         Ok(listed)
     }
 
-    /// Sends an event to every local state machine, including those that are still loading.
+    /// Sends an event to every local state machine, including those that are still loading, which get it once
+    /// they are ready.
     pub fn broadcast(&self, event: impl FnOnce(&mut M, &mut WriteContext<M>) + Clone + Send + 'static) {
         for hosted in self.hosted.lock().values() {
-            drop(hosted.jobs.send(Box::new(event.clone())));
+            hosted.send(TaskRequest::Operation(Box::new(event.clone())));
         }
     }
 
@@ -190,26 +224,40 @@ impl<M: StateMachine> Coordinator<M> {
         partition: Arc<Partition>,
     ) -> HostedPartition<M> {
         let log = Arc::new(PartitionLog { partition, start_epoch: LeaderEpoch(epoch) });
-        let (sender, jobs) = mpsc::unbounded_channel();
-        let is_ready = Arc::<AtomicBool>::default();
+        let (sender, requests) = mpsc::unbounded_channel();
+        let progress = Arc::<LoadProgress>::default();
         let stop = CancellationToken::new();
         let config = self.config.clone();
         let image = Arc::clone(&self.image);
 
-        let task =
-            Task { index, log: Arc::clone(&log), jobs, is_ready: Arc::clone(&is_ready), stop: stop.clone() };
+        let task = Task {
+            index,
+            log: Arc::clone(&log),
+            requests,
+            progress: Arc::clone(&progress),
+            stop: stop.clone(),
+        };
         (self.spawn)(
             task,
             RuntimeParams { log: Arc::clone(&log) as _, config, settings: self.settings, image, epoch },
         );
 
-        HostedPartition { topic_id, log, is_ready, jobs: sender, _stop: stop.drop_guard() }
+        HostedPartition { topic_id, log, progress, requests: sender, _stop: stop.drop_guard() }
     }
 }
 
 impl<M: StateMachine> HostedPartition<M> {
     fn is_loading(&self) -> bool {
-        !self.is_ready.load(Ordering::Acquire) && !self.jobs.is_closed()
+        !self.progress.is_loaded.load(Ordering::Acquire) && !self.requests.is_closed()
+    }
+
+    fn is_becoming_ready(&self) -> bool {
+        !self.progress.is_ready.load(Ordering::Acquire) && !self.requests.is_closed()
+    }
+
+    /// If the task has exited, the request's reply is dropped.
+    fn send(&self, request: TaskRequest<M>) {
+        drop(self.requests.send(request));
     }
 
     /// Whether to keep the task. It survives a leader epoch bump if this broker has led without interruption.
@@ -217,7 +265,7 @@ impl<M: StateMachine> HostedPartition<M> {
     fn should_keep(&self, state: &PartitionImage) -> bool {
         let start_epoch = self.log.start_epoch.0;
         state.leader_epoch == start_epoch
-            || (!self.jobs.is_closed() && self.log.partition.leads_since(start_epoch))
+            || (!self.requests.is_closed() && self.log.partition.leads_since(start_epoch))
     }
 }
 

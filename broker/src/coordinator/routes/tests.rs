@@ -5,12 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use ottla_common::clock;
-use ottla_coordinators::runtime::StateLog as _;
+use ottla_coordinators::runtime::{Job, StateLog as _};
 use ottla_coordinators::testing::{Counters, SETTINGS};
 use ottla_log::Offset;
 use ottla_log::disk::{Disk, StdDisk};
 use ottla_wire::batch::{BatchBuilder, Record};
-use ottla_wire::records::metadata::{PartitionChangeRecord, PartitionRecord, TopicRecord};
+use ottla_wire::records::metadata::{ConfigRecord, PartitionChangeRecord, PartitionRecord, TopicRecord};
 use tokio::sync::Notify;
 
 use super::*;
@@ -61,6 +61,28 @@ impl Fixture {
             ReplicaManager::load(Arc::clone(&config), vec![directory], &image, clock::now()).unwrap();
         partitions.apply(&MetadataImage::empty("cluster".into()), &image, clock::now());
         Self { _dir: dir, image, partitions }
+    }
+
+    /// Sets `min.insync.replicas=2`, and this ISR.
+    fn set_isr(&mut self, isr: &[i32]) {
+        let old = self.image.clone();
+        let min_isr = ConfigRecord {
+            resource_type: 2,
+            resource_name: Counters::TOPIC.into(),
+            name: "min.insync.replicas".into(),
+            value: Some("2".into()),
+            ..Default::default()
+        };
+        let change = PartitionChangeRecord {
+            partition_id: 0,
+            topic_id: TOPIC_ID,
+            isr: Some(isr.to_vec()),
+            ..Default::default()
+        };
+
+        self.image.apply(&min_isr.into()).unwrap();
+        self.image.apply(&change.into()).unwrap();
+        self.partitions.apply(&old, &self.image, clock::now());
     }
 
     /// Elects a leader, which raises the epoch.
@@ -151,6 +173,25 @@ async fn slow_commands_do_not_block_requests_and_stale_results_are_dropped() {
     assert_eq!(list_counters(&coordinator).await, Ok(vec![2, 2]));
 }
 
+#[tokio::test]
+async fn below_min_isr_a_new_coordinator_is_loaded_and_serves_only_reads() {
+    let mut fixture = Fixture::new(&[1, 2]);
+    let partition = fixture.partitions.find(Counters::TOPIC, 0).unwrap();
+    let mut unreplicated = BatchBuilder::new(0);
+    let (key, value) = Counters::encode(&("a".into(), 5)).unwrap();
+    unreplicated.push(Record { key: Some(key), value, ..Record::default() });
+    PartitionLog { partition, start_epoch: LeaderEpoch(0) }.append(unreplicated.build(), None).unwrap();
+
+    let coordinator = coordinator();
+    fixture.apply_to(&coordinator);
+    wait_until(async || coordinator.is_loaded()).await;
+    assert_eq!(list_counters(&coordinator).await, Err(ErrorCode::CoordinatorLoadInProgress));
+
+    fixture.set_isr(&[1]);
+    assert_eq!(list_counters(&coordinator).await, Ok(vec![]));
+    assert_eq!(add(&coordinator).await, Err(ErrorCode::CoordinatorLoadInProgress));
+}
+
 /// Removing replicas raises the epoch, too.
 #[tokio::test]
 async fn reloads_after_a_leader_change_but_not_after_an_epoch_bump() {
@@ -159,7 +200,7 @@ async fn reloads_after_a_leader_change_but_not_after_an_epoch_bump() {
     fixture.apply_to(&coordinator);
     wait_until(async || coordinator.is_loaded()).await;
 
-    let task = || coordinator.hosted.lock().get(&0).map(|hosted| Arc::clone(&hosted.is_ready));
+    let task = || coordinator.hosted.lock().get(&0).map(|hosted| Arc::clone(&hosted.progress));
     let first = task().unwrap();
     let waiting = add(&coordinator);
     let mut elect = |leader| {

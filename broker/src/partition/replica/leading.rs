@@ -69,6 +69,11 @@ impl Partition {
         }
     }
 
+    /// Whether the ISR is below `min.insync.replicas`, so that the high watermark cannot advance.
+    pub fn is_under_min_isr(&self) -> bool {
+        self.role.lock().replicas().is_some_and(Replicas::is_under_min_isr)
+    }
+
     /// The current ISR. After an AlterPartition response it may be newer than the metadata.
     pub fn isr(&self) -> Vec<i32> {
         let from_leader_state = self.role.lock().replicas().map(|replicas| replicas.isr().to_vec());

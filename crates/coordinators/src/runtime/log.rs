@@ -20,6 +20,9 @@ pub trait StateLog: Send + Sync {
     /// coordinator's.
     fn committed(&self) -> Option<i64>;
 
+    /// Whether the ISR is below `min.insync.replicas`, so that the high watermark cannot advance.
+    fn is_under_min_isr(&self) -> bool;
+
     /// Advances the log start offset to `offset`, which must be replicated.
     fn delete_before(&self, offset: i64);
 

@@ -5,6 +5,9 @@
 //! `replicated` are committed, records up to `appended` are in the log, and the rest are in the open batch.
 //! Only the open batch is ever undone. An appended record can be lost only in a leader change, which discards
 //! the whole state machine.
+//!
+//! No operation runs until the high watermark has passed all records of previous leaders. Below
+//! `min.insync.replicas` it cannot, so the state can be [read](Runtime::read) earlier.
 
 mod load;
 mod log;
@@ -13,6 +16,7 @@ mod state_machine;
 mod tests;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -66,8 +70,8 @@ pub struct Runtime<M: StateMachine> {
     log: Arc<dyn StateLog>,
     commit_timeout_ms: i64,
     compression: Compression,
-    /// The log end offset at load time. Cleared once the high watermark reaches it.
-    loaded_end: Option<i64>,
+    /// Cleared once all records of previous leaders are replayed and replicated.
+    loading: Option<Loading<M>>,
     replicated: usize,
     appended: usize,
     open_batch: Option<BatchBuilder>,
@@ -80,16 +84,29 @@ pub struct Runtime<M: StateMachine> {
     pending_deletion: Option<(usize, i64)>,
 }
 
+/// The progress of a runtime that is not ready yet.
+struct Loading<M: StateMachine> {
+    /// The offsets that previous leaders wrote, and that are not replayed yet.
+    remaining: Range<i64>,
+    buffer_bytes: usize,
+    deferred_jobs: Vec<Job<M>>,
+}
+
 impl<M: StateMachine> Runtime<M> {
-    /// Replays the log. Blocks on disk I/O.
+    /// Replays the log up to the high watermark, or to its end with [`StateMachine::LOADS_UNREPLICATED`].
+    /// Blocks on disk I/O.
     pub fn load(params: RuntimeParams<M>, now: Now) -> Result<Self, LoadError> {
         let RuntimeParams { log, config, settings, image, epoch } = params;
-        let mut machine = M::new(config, now);
-        let end = replay(&mut machine, &*log, settings.load_buffer_bytes, now)?;
+        let (start, end) = log.bounds();
+        let loading = Loading {
+            remaining: start..end,
+            buffer_bytes: settings.load_buffer_bytes,
+            deferred_jobs: Vec::new(),
+        };
 
         let (batch_kind, atomic_groups, undos, responses, commands) = Default::default();
-        Ok(Self {
-            machine,
+        let mut runtime = Self {
+            machine: M::new(config, now),
             context: WriteContext {
                 now,
                 epoch,
@@ -105,7 +122,7 @@ impl<M: StateMachine> Runtime<M> {
             log,
             commit_timeout_ms: settings.commit_timeout_ms,
             compression: settings.compression,
-            loaded_end: Some(end),
+            loading: Some(loading),
             replicated: 0,
             appended: 0,
             open_batch: None,
@@ -113,21 +130,53 @@ impl<M: StateMachine> Runtime<M> {
             responses: VecDeque::new(),
             commands: VecDeque::new(),
             pending_deletion: None,
-        })
+        };
+
+        if M::LOADS_UNREPLICATED {
+            runtime.replay_below(end, now)?;
+        }
+        runtime.replay_replicated(now)?;
+        Ok(runtime)
     }
 
-    /// Whether requests can be served, which requires that all records from previous leaders are replicated.
+    /// Whether the high watermark has passed records of previous leaders that are not replayed yet. The driver
+    /// must then call [`Runtime::replay_replicated`].
+    pub fn is_replay_due(&self) -> bool {
+        let Some(Loading { remaining, .. }) = &self.loading else { return false };
+        self.log.committed().is_some_and(|committed| remaining.start < committed.min(remaining.end))
+    }
+
+    /// Replays until no replay [is due](Runtime::is_replay_due). Blocks on disk I/O.
+    pub fn replay_replicated(&mut self, now: Now) -> Result<(), LoadError> {
+        while self.is_replay_due()
+            && let Some(committed) = self.log.committed()
+        {
+            self.replay_below(committed, now)?;
+        }
+        Ok(())
+    }
+
+    /// Replays the records of previous leaders below `offset`, replicated or not. Blocks on disk I/O.
+    pub fn replay_below(&mut self, offset: i64, now: Now) -> Result<(), LoadError> {
+        let Some(Loading { remaining, buffer_bytes, .. }) = &mut self.loading else { return Ok(()) };
+
+        let end = offset.min(remaining.end).max(remaining.start);
+        replay(&mut self.machine, &*self.log, remaining.start..end, *buffer_bytes, now)?;
+        remaining.start = end;
+        Ok(())
+    }
+
+    /// Whether operations can run, which requires that all records from previous leaders are replicated.
     pub fn is_ready(&self) -> bool {
-        self.loaded_end.is_none()
+        self.loading.is_none()
     }
 
-    /// The high watermark at which [`Runtime::advance`] has something to do.
+    /// The high watermark at which a replay is due, or [`Runtime::advance`] has something to do.
     pub fn awaited_offset(&self) -> Option<i64> {
-        self.loaded_end.or(self
-            .batches
-            .front()
-            .filter(|_| self.context.active_pause.is_none())
-            .map(|(end, _)| *end))
+        match &self.loading {
+            Some(Loading { remaining, .. }) => Some(remaining.end.min(remaining.start + 1)),
+            None => self.batches.front().filter(|_| self.context.active_pause.is_none()).map(|(end, _)| *end),
+        }
     }
 
     /// When [`Runtime::advance`] is due, on the monotonic clock.
@@ -135,6 +184,27 @@ impl<M: StateMachine> Runtime<M> {
         let earliest = self.responses.front().map_or(i64::MAX, |(_, deadline, _)| *deadline);
         let earliest = self.context.active_pause.map_or(earliest, |(_, until)| earliest.min(until));
         if self.is_ready() { earliest.min(self.machine.next_deadline()) } else { earliest }
+    }
+
+    /// The state for a request that writes nothing.
+    ///
+    /// # Errors
+    /// The runtime is not ready, but should be soon. A new leader's high watermark can be below writes that the
+    /// previous leader has acknowledged, so waiting gives a more recent result.
+    pub fn read(&self) -> Result<(&M, &WriteContext<M>), ErrorCode> {
+        if self.is_ready() || (self.log.is_under_min_isr() && !self.is_replay_due()) {
+            Ok((&self.machine, &self.context))
+        } else {
+            Err(ErrorCode::CoordinatorLoadInProgress)
+        }
+    }
+
+    /// [Executes](Runtime::execute) a job as soon as the runtime is ready.
+    pub fn execute_when_ready(&mut self, now: Now, job: Job<M>) {
+        match &mut self.loading {
+            Some(loading) => loading.deferred_jobs.push(job),
+            None => self.execute(now, job),
+        }
     }
 
     /// Runs an operation on the state machine. Its records stay in the open batch until [`Runtime::advance`].
@@ -160,8 +230,13 @@ impl<M: StateMachine> Runtime<M> {
     /// Returns the commands that can run now, or `None` once another coordinator may have written to the log.
     pub fn advance(&mut self, now: Now) -> Option<Vec<M::Command>> {
         let committed = self.log.committed()?;
-        if self.loaded_end.take_if(|end| *end <= committed).is_some() {
+        let is_done =
+            |loading: &mut Loading<M>| loading.remaining.is_empty() && loading.remaining.end <= committed;
+        if let Some(loaded) = self.loading.take_if(is_done) {
             self.execute(now, M::on_loaded);
+            for job in loaded.deferred_jobs {
+                self.execute(now, job);
+            }
         }
         if self.is_ready() && self.machine.next_deadline() <= now.monotonic_ms {
             self.execute(now, M::on_deadline);

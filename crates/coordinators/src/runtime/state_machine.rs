@@ -24,6 +24,9 @@ use crate::record::{KeyValue, RecordError};
 pub trait StateMachine: Send + Sized + 'static {
     /// The topic that holds the state.
     const TOPIC: &str;
+    /// Whether a new coordinator's reads include the previous leader's records above the high watermark. Those
+    /// records may have been acknowledged, but may also still be lost.
+    const LOADS_UNREPLICATED: bool = false;
     /// The state machine's settings.
     type Config: Clone + Send + Sync;
     /// A state change.
@@ -65,7 +68,8 @@ pub trait StateMachine: Send + Sized + 'static {
     /// record may belong to another key. The failed records have already been rolled back.
     fn on_command_dropped(&mut self, _command: Self::Command, _now: Now) {}
 
-    /// Called once the whole log is replayed and replicated, before requests are served.
+    /// Called once the whole log is replayed and replicated, before any operation runs. Reads may
+    /// come earlier.
     fn on_loaded(&mut self, context: &mut WriteContext<Self>);
 
     /// When [`StateMachine::on_deadline`] is due, on the monotonic clock.

@@ -1,7 +1,7 @@
 //! Tests of the runtime, with a state machine that only counts.
 
 use super::*;
-use crate::testing::{Counters, Harness, PendingResponse, SETTINGS, parse_batch};
+use crate::testing::{Counters, Harness, MemoryLog, PendingResponse, SETTINGS, parse_batch};
 
 fn new_harness() -> Harness<Counters> {
     Harness::new((), SETTINGS)
@@ -135,20 +135,75 @@ fn another_coordinators_high_watermark_does_not_confirm_writes() {
     assert_eq!(pending_write.response(), Some(Err(ErrorCode::NotCoordinator)));
 }
 
+/// A new coordinator whose log adds 1 to a counter in each of three batches. Only the first is replicated.
+fn behind_the_log_end(is_under_min_isr: bool) -> Harness<Counters> {
+    let mut previous = new_harness();
+    for _ in 0..3 {
+        previous.execute(|counters, context| counters.add("a", 1, context));
+    }
+    previous.replicate(1);
+
+    let log = MemoryLog { is_under_min_isr, ..previous.log.lock().clone() };
+    let settings = CoordinatorSettings { load_buffer_bytes: 12_345, ..SETTINGS };
+    Harness::from_log(log, (), settings, Arc::default(), 1, 0)
+}
+
+fn read(harness: &Harness<Counters>) -> Result<i64, ErrorCode> {
+    harness.runtime.read().map(|(counters, _)| counters.numbers.values().sum())
+}
+
 #[test]
 fn requests_are_served_once_the_loaded_log_is_replicated() {
-    let mut first = new_harness();
-    first.execute(|counters, context| counters.add("a", 1, context));
-
-    let settings = CoordinatorSettings { load_buffer_bytes: 12_345, ..SETTINGS };
-    let mut next =
-        Harness::<Counters>::from_log(first.log.lock().clone(), (), settings, Arc::default(), 1, 0);
-    assert_eq!(next.log.lock().reads, [12_345]);
+    let mut harness = behind_the_log_end(false);
+    assert_eq!(harness.log.lock().reads, [12_345]);
     assert_eq!(
-        (next.runtime.is_ready(), next.machine().is_loaded, next.runtime.awaited_offset()),
-        (false, false, Some(1))
+        (harness.runtime.is_ready(), harness.machine().is_loaded, harness.runtime.awaited_offset()),
+        (false, false, Some(2))
     );
+    assert_eq!(read(&harness), Err(ErrorCode::CoordinatorLoadInProgress));
 
-    next.replicate_all();
-    assert_eq!((next.runtime.is_ready(), next.machine().is_loaded, numbers(&next)), (true, true, vec![1]));
+    harness.replicate_all();
+    assert_eq!(
+        (harness.runtime.is_ready(), harness.machine().is_loaded, read(&harness)),
+        (true, true, Ok(3))
+    );
+}
+
+#[test]
+fn below_min_isr_reads_see_exactly_the_records_below_the_high_watermark() {
+    let mut harness = behind_the_log_end(true);
+    assert_eq!(read(&harness), Ok(1));
+
+    harness.log.lock().high_watermark = 2;
+    assert_eq!(read(&harness), Err(ErrorCode::CoordinatorLoadInProgress), "the state is outdated");
+
+    harness.tick();
+    assert_eq!((read(&harness), harness.runtime.is_ready()), (Ok(2), false));
+}
+
+#[test]
+fn a_job_waits_until_the_whole_log_is_replayed() {
+    let mut harness = behind_the_log_end(true);
+    let add_ten: Job<Counters> =
+        Box::new(|counters, context| assert_eq!(counters.add("a", 10, context), Ok(13)));
+
+    harness.runtime.execute_when_ready(harness.now(), add_ten);
+    harness.tick();
+    assert_eq!((read(&harness), records_per_batch(&harness).len()), (Ok(1), 3));
+
+    harness.replicate_all();
+    assert_eq!((numbers(&harness), records_per_batch(&harness).len()), (vec![13], 4));
+}
+
+#[test]
+fn a_high_watermark_in_a_compaction_gap_does_not_expose_the_next_batch() {
+    let mut harness = behind_the_log_end(true);
+    harness.log.lock().batches.remove(1);
+    harness.log.lock().high_watermark = 2;
+
+    harness.tick();
+    assert_eq!((read(&harness), harness.runtime.awaited_offset()), (Ok(1), Some(3)));
+
+    harness.replicate_all();
+    assert_eq!(read(&harness), Ok(3));
 }

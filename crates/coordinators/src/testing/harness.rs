@@ -23,6 +23,7 @@ pub(crate) struct MemoryLog {
     pub(crate) high_watermark: i64,
     /// Set once another coordinator has taken over the log.
     pub(crate) is_fenced: bool,
+    pub(crate) is_under_min_isr: bool,
     pub(crate) append_error: Option<ErrorCode>,
     /// The `max_bytes` of each read.
     pub(crate) reads: Vec<usize>,
@@ -59,6 +60,10 @@ impl StateLog for Mutex<MemoryLog> {
     fn committed(&self) -> Option<i64> {
         let log = self.lock();
         (!log.is_fenced).then_some(log.high_watermark)
+    }
+
+    fn is_under_min_isr(&self) -> bool {
+        self.lock().is_under_min_isr
     }
 
     fn delete_before(&self, offset: i64) {
@@ -143,6 +148,13 @@ impl<M: StateMachine> Harness<M> {
         )
     }
 
+    /// Simulates a failover to a replica that has the whole log, but cannot replicate it.
+    pub(crate) fn failover_under_min_isr(&self) -> Self {
+        let log = MemoryLog { is_under_min_isr: true, ..self.log.lock().clone() };
+        let image = Arc::clone(&self.image);
+        Self::from_log(log, self.config.clone(), self.settings, image, self.epoch + 1, self.clock)
+    }
+
     pub(crate) fn machine(&self) -> &M {
         &self.runtime.machine
     }
@@ -152,6 +164,7 @@ impl<M: StateMachine> Harness<M> {
     }
 
     pub(crate) fn tick(&mut self) {
+        self.runtime.replay_replicated(self.now()).unwrap();
         self.commands.extend(self.runtime.advance(self.now()).unwrap());
     }
 

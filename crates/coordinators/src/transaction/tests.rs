@@ -478,3 +478,20 @@ fn the_record_version_follows_the_feature_level_and_unknown_records_are_skipped(
         [Some(None), Some(None), None]
     );
 }
+
+#[test]
+fn below_min_isr_a_new_coordinator_describes_the_latest_state() {
+    let mut previous = in_state(Empty, TransactionProtocol::Two, 3);
+    let partitions = [("t".into(), 0)];
+    previous.execute(|shard, context| {
+        shard.add_partitions(&"tx".into(), producer(7, 3), &partitions, TransactionProtocol::Two, context)
+    });
+
+    let mut next = previous.failover_under_min_isr();
+    let (shard, context) = next.runtime.read().unwrap();
+    assert_eq!(shard.describe(&"tx".into(), context).map(|txn| txn.state), Some(Ongoing));
+    assert_eq!((next.runtime.is_ready(), next.runtime.awaited_offset()), (false, Some(2)));
+
+    next.replicate_all();
+    assert!(next.runtime.is_ready());
+}

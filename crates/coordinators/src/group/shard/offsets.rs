@@ -70,28 +70,29 @@ impl Shard {
         reply: Reply<Vec<FetchedTopic>>,
         context: &mut WriteContext<Self>,
     ) {
-        let member = (fetch.member_id.as_ref(), fetch.member_epoch);
-        if let Some(Err(error)) =
-            self.consumer_or_streams_group(&fetch.group).map(|group| group.check_fetch(member.0, member.1))
-        {
+        if let Err(error) = self.check_fetch(fetch) {
             return reply.send(Err(error));
         }
 
-        let mut replicated = ReplicatedOffsets::new();
-        for change in context.unreplicated().flatten() {
-            if let GroupUndo::Offset(replaced) = change
-                && replaced.group == fetch.group
-                && replaced.transaction.is_none()
-            {
-                replicated.entry(&replaced.partition).or_insert(replaced.offset.as_ref());
-            }
-        }
-
+        let replicated = replicated_offsets(&fetch.group, context);
         if fetch.require_stable && !replicated.is_empty() {
             context.respond(reply, Ok(self.read(fetch, &ReplicatedOffsets::new())));
         } else {
             reply.send(Ok(self.read(fetch, &replicated)));
         }
+    }
+
+    /// Handles OffsetFetch without `require_stable`, which never waits.
+    ///
+    /// # Errors
+    /// The member is unknown, or its epoch is stale.
+    pub fn fetch_replicated(
+        &self,
+        fetch: &FetchOffsets,
+        context: &WriteContext<Self>,
+    ) -> Result<Vec<FetchedTopic>, ErrorCode> {
+        self.check_fetch(fetch)?;
+        Ok(self.read(fetch, &replicated_offsets(&fetch.group, context)))
     }
 
     /// The members and offsets of all groups, for metrics.
@@ -110,6 +111,11 @@ impl Shard {
         let consumer_and_streams = self.consumer_and_streams_groups().map(|group| (group.id(), group.size()));
         let shares = self.shares.by_id.iter().map(|(id, group)| (id, group.members().len()));
         classic.chain(consumer_and_streams).chain(shares).map(progress).collect()
+    }
+
+    fn check_fetch(&self, fetch: &FetchOffsets) -> Result<(), ErrorCode> {
+        let Some(group) = self.consumer_or_streams_group(&fetch.group) else { return Ok(()) };
+        group.check_fetch(fetch.member_id.as_ref(), fetch.member_epoch)
     }
 
     fn read(&self, fetch: &FetchOffsets, replicated: &ReplicatedOffsets<'_>) -> Vec<FetchedTopic> {
@@ -198,6 +204,19 @@ impl Shard {
             None => Err(ErrorCode::IllegalGeneration),
         }
     }
+}
+
+fn replicated_offsets<'a>(group: &Str, context: &'a WriteContext<Shard>) -> ReplicatedOffsets<'a> {
+    let mut replicated = ReplicatedOffsets::new();
+    for change in context.unreplicated().flatten() {
+        if let GroupUndo::Offset(replaced) = change
+            && replaced.group == *group
+            && replaced.transaction.is_none()
+        {
+            replicated.entry(&replaced.partition).or_insert(replaced.offset.as_ref());
+        }
+    }
+    replicated
 }
 
 /// `unit_of` maps a partition to the partition or task that a member must own to commit for it.

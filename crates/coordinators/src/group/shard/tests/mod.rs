@@ -433,3 +433,35 @@ fn rejects_requests_for_unknown_groups() {
     assert_eq!(harness.send_sync(&member, 1).response(), Some(Err(ErrorCode::UnknownMemberId)));
     assert_eq!((harness.offset(0), harness.states()), (None, vec![]));
 }
+
+#[test]
+fn below_min_isr_a_new_coordinator_returns_only_replicated_offsets() {
+    let mut previous = new_harness();
+    previous.commit(0, 7);
+    previous.replicate_all();
+    previous.commit(0, 8);
+    previous.commit(1, 9);
+
+    let offsets = |harness: &ShardHarness| {
+        let (shard, context) = harness.runtime.read().unwrap();
+        let fetch = FetchOffsets {
+            group: "g".into(),
+            member_id: None,
+            member_epoch: -1,
+            topics: None,
+            require_stable: false,
+        };
+        let partitions = shard.fetch_replicated(&fetch, context).unwrap().remove(0).partitions;
+        let offset = |(index, fetched)| match fetched {
+            FetchedOffset::Committed(committed) => (index, committed.offset),
+            other => panic!("{other:?}"),
+        };
+        partitions.into_iter().map(offset).collect::<Vec<_>>()
+    };
+
+    let mut next = previous.failover_under_min_isr();
+    assert_eq!(offsets(&next), [(0, 7)]);
+
+    next.replicate_all();
+    assert_eq!(offsets(&next), [(0, 8), (1, 9)]);
+}

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use ottla_client::scram_salt;
 use ottla_quorum::VersionedRecord;
 use ottla_quorum::metadata_version::MetadataVersion;
 use ottla_security::sasl::{MAX_SCRAM_ITERATIONS, MIN_SCRAM_ITERATIONS, ScramCredential, scram_code};
@@ -13,8 +14,6 @@ use ottla_wire::Str;
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 
 use crate::config::Mechanism;
-
-const SALT_BYTES: usize = 24;
 
 /// A user name with its SCRAM credential.
 #[derive(Debug, Clone)]
@@ -100,11 +99,11 @@ impl InitialScramUser {
 }
 
 fn random_salt() -> Result<Vec<u8>, String> {
-    let mut salt = vec![0; SALT_BYTES];
-    aws_lc_rs::rand::fill(&mut salt).map_err(|_| {
+    let mut random = [0; 16];
+    aws_lc_rs::rand::fill(&mut random).map_err(|_| {
         "cannot create the SCRAM credential: failed to get random bytes from the operating system".to_owned()
     })?;
-    Ok(salt)
+    Ok(scram_salt(random))
 }
 
 /// Parses fields of the form `a=b,c="d,e"`.
@@ -142,10 +141,15 @@ mod tests {
         assert_eq!((same.credential.stored_key.len(), same.credential.server_key.len()), (32, 32));
 
         let comma = InitialScramUser::parse("SCRAM-SHA-512=[name=\"a,b\",password=\"x=,y\"]").unwrap();
-        assert_eq!(
-            (&*comma.name, comma.credential.iterations, comma.credential.salt.len()),
-            ("a,b", 4096, SALT_BYTES)
-        );
+        assert_eq!((&*comma.name, comma.credential.iterations), ("a,b", 4096));
+    }
+
+    #[test]
+    fn a_generated_salt_is_random_text() {
+        let salt = || InitialScramUser::parse("SCRAM-SHA-512=[name=a,password=b]").unwrap().credential.salt;
+
+        assert!(salt().iter().all(u8::is_ascii_alphanumeric));
+        assert_ne!(salt(), salt());
     }
 
     #[test]

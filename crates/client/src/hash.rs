@@ -4,6 +4,23 @@ use std::num::NonZeroU32;
 
 use aws_lc_rs::{digest, hmac, pbkdf2};
 
+/// The digits that 128 bits need in base 36.
+const SALT_LEN: usize = 25;
+
+/// Turns random bytes into a salt of digits and lowercase letters, like Kafka's. Some clients, such as kafka-ts,
+/// decode the salt as text, and cannot authenticate with other bytes.
+pub fn scram_salt(random: [u8; 16]) -> Vec<u8> {
+    const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+
+    let mut number = u128::from_be_bytes(random);
+    let mut salt = Vec::with_capacity(SALT_LEN);
+    for _ in 0..SALT_LEN {
+        salt.push(DIGITS[(number % 36) as usize]);
+        number /= 36;
+    }
+    salt
+}
+
 /// The hash function of a SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScramHash {
@@ -52,5 +69,19 @@ impl ScramHash {
             Self::Sha512 => hmac::HMAC_SHA512,
         };
         hmac::sign(&hmac::Key::new(algorithm, key), message).as_ref().to_vec()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_salt_is_text_that_keeps_all_random_bits() {
+        for number in [0, 1, 1 << 127, u128::MAX] {
+            let salt = String::from_utf8(scram_salt(number.to_be_bytes())).unwrap();
+            let digits: String = salt.chars().rev().collect();
+            assert_eq!((salt.len(), u128::from_str_radix(&digits, 36)), (SALT_LEN, Ok(number)));
+        }
     }
 }

@@ -39,7 +39,7 @@ use tokio::time::{Instant, timeout};
 pub use credentials::{Mechanism, SaslCredentials};
 pub use encryption::{ConnectionTls, describe_io_error};
 use environment::Stream;
-pub use hash::ScramHash;
+pub use hash::{ScramHash, scram_salt};
 pub use pipeline::{ConnectionTraffic, InFlightRequest};
 pub use rustls::ClientConfig;
 

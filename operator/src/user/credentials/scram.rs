@@ -6,14 +6,13 @@
 use crate::{kafka::SaltedPassword, memo};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use ottla_api::user::AuthenticationType;
-use ottla_client::ScramHash;
+use ottla_client::{ScramHash, scram_salt};
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 use std::num::NonZeroU32;
 
 /// Kafka's minimum, and the default of its tools. It is enough for generated passwords, which cannot be
 /// guessed.
 const ITERATIONS: i32 = 4096;
-const SALT_BYTES: usize = 24;
 
 /// A SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,10 +41,12 @@ impl Mechanism {
         }
     }
 
-    /// Hashes a password. `random` fills in the salt.
+    /// Hashes a password. `random` supplies the bytes for the salt.
     pub fn salted(self, password: &str, random: impl FnOnce(&mut [u8])) -> SaltedPassword {
-        let mut salt = vec![0; SALT_BYTES];
-        random(&mut salt);
+        let mut bytes = [0; 16];
+        random(&mut bytes);
+
+        let salt = scram_salt(bytes);
         let hashed = self.hash(password, &salt, ITERATIONS);
         SaltedPassword { salt, iterations: ITERATIONS, password: hashed }
     }
@@ -114,8 +115,9 @@ mod tests {
     }
 
     #[test]
-    fn hashes_a_password_with_the_supplied_salt() {
+    fn hashes_a_password_with_a_text_salt_from_the_supplied_bytes() {
         let salted = Mechanism::Sha512.salted("pencil", |salt| salt.fill(7));
-        assert_eq!((salted.salt, salted.iterations, salted.password.len()), (vec![7; SALT_BYTES], 4096, 64));
+        assert!(salted.salt.iter().all(u8::is_ascii_alphanumeric));
+        assert_eq!((salted.salt, salted.iterations, salted.password.len()), (scram_salt([7; 16]), 4096, 64));
     }
 }

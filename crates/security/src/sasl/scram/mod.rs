@@ -8,7 +8,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::rand;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use ottla_client::ScramHash;
+use ottla_client::{ScramHash, scram_salt};
 use ottla_config::Mechanism;
 
 use super::{AuthenticationError, Credentials, Identity, SaslStep};
@@ -179,8 +179,7 @@ impl ScramCredential {
         });
 
         let derived = |label: &str| hash(mechanism).sign(&*SECRET, format!("{label} {user}").as_bytes());
-        let mut salt = BASE64.encode(derived("salt")).into_bytes();
-        salt.truncate(25);
+        let salt = scram_salt(*derived("salt").first_chunk().expect("both hashes have at least 32 bytes"));
         Self { salt, stored_key: derived("stored"), server_key: derived("server"), iterations: ITERATIONS }
     }
 }

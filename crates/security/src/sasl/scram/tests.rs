@@ -136,6 +136,9 @@ fn an_unknown_user_gets_a_stable_salt() {
 
     assert_eq!(challenge("bob"), challenge("bob"));
     assert_ne!(challenge("bob"), challenge("carl"));
+
+    let salt = ScramCredential::for_unknown_user(Mechanism::ScramSha256, "bob").salt;
+    assert!(salt.iter().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase()), "like a real one");
 }
 
 proptest! {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use anyhow::{Context as _, anyhow};
-use ottla_client::ScramHash;
+use ottla_client::{ScramHash, scram_salt};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -79,14 +79,7 @@ pub async fn alter(client: &Client, user: &str, changes: &[ConfigChange]) -> any
             };
             let (iterations, password) = parse_credential(value).with_context(usage)?;
 
-            let mut salt = vec![0; 24];
-            aws_lc_rs::rand::fill(&mut salt).map_err(|_| {
-                anyhow!(
-                    "cannot create the SCRAM credential: the system's random number generator failed \
-                     on the machine that runs this tool"
-                )
-            })?;
-
+            let salt = random_salt()?;
             request.upsertions.push(ScramCredentialUpsertion {
                 name: user.into(),
                 mechanism,
@@ -106,6 +99,17 @@ pub async fn alter(client: &Client, user: &str, changes: &[ConfigChange]) -> any
         .try_for_each(|result| check(result.error_code, result.error_message.as_ref()))?)
 }
 
+fn random_salt() -> anyhow::Result<Vec<u8>> {
+    let mut random = [0; 16];
+    aws_lc_rs::rand::fill(&mut random).map_err(|_| {
+        anyhow!(
+            "cannot create the SCRAM credential: the system's random number generator failed on the machine \
+             that runs this tool"
+        )
+    })?;
+    Ok(scram_salt(random))
+}
+
 fn parse_credential(text: &str) -> Option<(NonZeroU32, &str)> {
     let (count, rest) =
         text.strip_prefix("iterations=").map_or(Some(("-1", text)), |rest| rest.split_once(','))?;
@@ -115,4 +119,15 @@ fn parse_credential(text: &str) -> Option<(NonZeroU32, &str)> {
         count.parse().ok().filter(|count| ITERATIONS.contains(count))?
     };
     Some((NonZeroU32::new(count)?, rest.strip_prefix("password=")?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_salt_is_random_text() {
+        assert!(random_salt().unwrap().iter().all(u8::is_ascii_alphanumeric));
+        assert_ne!(random_salt().unwrap(), random_salt().unwrap());
+    }
 }

@@ -14,6 +14,9 @@ use ottla_config::Mechanism;
 use super::{AuthenticationError, Credentials, Identity, SaslStep};
 
 const NONCE_BYTES: usize = 24;
+/// The GS2 header without an authorization ID. franz-go before 1.22.3 repeats it even if it has sent an ID, and
+/// Kafka accepts that. It means the same, because only the user's own ID passes the first round.
+const PLAIN_HEADER: &[u8] = b"n,,";
 /// The iteration count reported for unknown users: the minimum that a real user can have.
 const ITERATIONS: i32 = super::MIN_SCRAM_ITERATIONS;
 
@@ -136,8 +139,8 @@ impl FirstRound {
         let mut fields = signed.split(',');
         let header = BASE64.decode(fields.next()?.strip_prefix("c=")?).ok()?;
         let nonce = fields.next()?.strip_prefix("r=")?;
-        let matches_first_round =
-            header == self.header.as_bytes() && (nonce == self.nonce || nonce == self.doubled_nonce);
+        let is_same_header = header == self.header.as_bytes() || header == PLAIN_HEADER;
+        let matches_first_round = is_same_header && (nonce == self.nonce || nonce == self.doubled_nonce);
 
         let messages = format!("{},{signed}", self.messages);
         let hash = hash(mechanism);

@@ -96,6 +96,23 @@ fn accepts_a_duplicated_client_nonce() {
     );
 }
 
+#[test]
+fn the_final_message_may_omit_the_authorization_id_but_not_change_it() {
+    let mechanism = Mechanism::ScramSha256;
+    let users = Users(&["ada", "bob"]);
+    let (first_round, challenge) = FirstRound::new(mechanism, "n,a=ada,n=ada,r=abc", "xyz", &users).unwrap();
+    let is_accepted = |header: &str| {
+        let signed = format!("c={},r=abcxyz", BASE64.encode(header));
+        let messages = format!("n=ada,r=abc,{challenge},{signed}");
+        first_round
+            .finish(mechanism, &with_proof(mechanism, &challenge, &signed, &messages, "pencil"))
+            .is_some()
+    };
+
+    assert_eq!(["n,a=ada,", "n,,", "n,a=bob,", "y,,"].map(is_accepted), [true, true, false, false]);
+    assert!(FirstRound::new(mechanism, "n,a=bob,n=ada,r=abc", "xyz", &users).is_err());
+}
+
 fn authenticate(mechanism: Mechanism, first: &str, password: &str) -> Result<SaslStep, AuthenticationError> {
     let users = Users(&["ada", "a,b=c"]);
     let mut scram = Scram::new(mechanism);

@@ -55,7 +55,6 @@ fn compare_record_parsers(batch: &Batch) {
         skimmed += 1;
     }
 
-    // The full parser is stricter: it also requires UTF-8 header keys.
     assert!(read <= skimmed || batch.header.record_count < 0, "{read} records read, {skimmed} skimmed");
 }
 

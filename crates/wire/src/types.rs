@@ -6,6 +6,24 @@ use std::str::FromStr;
 /// A string that shares the frame it was read from.
 pub type Str = bytestring::ByteString;
 
+/// Like [`String::from_utf8_lossy`], but allocates exactly [`lossy_len`] bytes.
+pub(crate) fn lossy_str(bytes: &[u8]) -> Str {
+    let mut text = String::with_capacity(lossy_len(bytes));
+    text.extend(lossy_parts(bytes));
+    Str::from(text)
+}
+
+/// The length of [`lossy_str`]'s result.
+pub(crate) fn lossy_len(bytes: &[u8]) -> usize {
+    lossy_parts(bytes).map(str::len).sum()
+}
+
+fn lossy_parts(bytes: &[u8]) -> impl Iterator<Item = &str> {
+    bytes
+        .utf8_chunks()
+        .flat_map(|chunk| [chunk.valid(), if chunk.invalid().is_empty() { "" } else { "\u{fffd}" }])
+}
+
 /// A 128-bit id, written by Kafka's tools as URL-safe base64 without padding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Uuid([u8; 16]);

@@ -161,12 +161,24 @@ fn error_names_the_field_that_a_version_cannot_encode() {
 }
 
 #[test]
-fn strings_must_be_utf8_and_arrays_must_fit() {
+fn invalid_utf8_is_replaced_if_the_result_fits_into_a_string() {
+    let decode = |name: &[u8]| {
+        let length = i16::try_from(name.len()).unwrap().to_be_bytes();
+        let request = decode_exact::<MetadataRequest>([&[0, 0, 0, 1], &length[..], name].concat().into(), 1);
+        request.map(|request| request.topics.unwrap().remove(0).name.unwrap()).map_err(|error| error.fault)
+    };
+
+    assert_eq!(decode(b"b\xfcro \xc3\xbc \xc3( \xe2\x82"), Ok("b\u{fffd}ro ü \u{fffd}( \u{fffd}".into()));
+    assert_eq!(decode(&[0xff; 10_922]).map(|name| name.len()), Ok(32_766));
+    assert_eq!(decode(&[0xff; 10_923]), Err(DecodeFault::StringTooLong(32_769)));
+}
+
+#[test]
+fn arrays_must_fit_and_nothing_may_follow() {
     let fault = |bytes: &'static [u8]| {
         decode_exact::<MetadataRequest>(Bytes::from_static(bytes), 1).unwrap_err().fault
     };
 
-    assert_eq!(fault(&[0, 0, 0, 1, 0, 2, 0xc3, 0x28]), DecodeFault::Utf8);
     assert_eq!(
         fault(&[0x7f, 0xff, 0xff, 0xff, 0]),
         DecodeFault::ArrayTooLong { claimed: 0x7fff_ffff, remaining: 1 }

@@ -2,6 +2,7 @@
 
 use super::varint::{read_varint, read_varlong};
 use super::{BatchError, BatchHeader, TimestampType};
+use crate::types::lossy_str;
 use bytes::Bytes;
 use bytestring::ByteString;
 
@@ -174,7 +175,7 @@ fn read_headers(record: &Bytes, input: &[u8]) -> Result<Vec<(ByteString, Option<
     for _ in 0..count {
         let (name, after) = read_bytes(record, rest, "header")?;
         let name = name.ok_or(BatchError::Record("a header key is null, which is not allowed"))?;
-        let name = ByteString::try_from(name).map_err(|_| BatchError::Record("header key is not UTF-8"))?;
+        let name = ByteString::try_from(name.clone()).unwrap_or_else(|_| lossy_str(&name));
         let value;
         (value, rest) = read_bytes(record, after, "header")?;
         headers.push((name, value));

@@ -32,6 +32,18 @@ fn built_batch_reads_back() {
     assert_eq!(batch.header.to_bytes(), bytes[..HEADER_LEN]);
 }
 
+/// Brokers store such a record, so the tools and the dead-letter queue must be able to read it.
+#[test]
+fn a_header_key_that_is_not_utf8_is_read_with_replacement_characters() {
+    let mut builder = BatchBuilder::new(0);
+    builder.push(Record { headers: vec![("b?ro".into(), None)], ..Record::default() });
+    let mut raw = builder.build().to_vec();
+    *raw.iter_mut().rfind(|byte| **byte == b'?').unwrap() = 0xfc;
+
+    let record = Batch::parse(&Bytes::from(raw)).unwrap().records().unwrap().next().unwrap().unwrap();
+    assert_eq!(record.headers, [("b\u{fffd}ro".into(), None)]);
+}
+
 #[test]
 fn offset_and_epoch_patches_keep_the_crc_and_timestamp_patch_recomputes_it() {
     let mut raw = sample().build().to_vec();

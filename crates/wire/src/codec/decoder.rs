@@ -7,7 +7,7 @@ use super::error::DecodeFault;
 use super::tags::RawTaggedField;
 use crate::primitive::read_unsigned_varint;
 use crate::region::Records;
-use crate::types::{Str, Uuid};
+use crate::types::{Str, Uuid, lossy_len, lossy_str};
 
 /// Reads fields from a frame. Strings, bytes and records are slices that keep the frame alive.
 ///
@@ -24,7 +24,7 @@ use crate::types::{Str, Uuid};
 pub struct Decoder {
     data: Bytes,
     position: usize,
-    /// The remaining memory budget for arrays, in bytes.
+    /// The remaining memory budget for arrays and copied strings, in bytes.
     memory_budget: usize,
 }
 
@@ -119,7 +119,7 @@ impl Decoder {
         self.nullable_string(flexible)?.ok_or(DecodeFault::Null)
     }
 
-    /// Reads a string or null.
+    /// Reads a string or null. As in Kafka, bytes that are not UTF-8 become U+FFFD.
     pub fn nullable_string(&mut self, flexible: bool) -> Result<Option<Str>, DecodeFault> {
         let len = if flexible { self.compact_len()? } else { usize::try_from(self.i16()?).ok() };
         let Some(len) = len else { return Ok(None) };
@@ -127,7 +127,25 @@ impl Decoder {
             return Err(DecodeFault::StringTooLong(len));
         }
 
-        Str::try_from(self.slice(len)?).map(Some).map_err(|_| DecodeFault::Utf8)
+        let start = self.position;
+        match Str::try_from(self.slice(len)?) {
+            Ok(text) => Ok(Some(text)),
+            Err(_) => self.replace_invalid_utf8(start).map(Some),
+        }
+    }
+
+    /// Copies the string from `start` to the current position. The copy can be three times as long, and must
+    /// still fit into a response or a record.
+    #[cold]
+    fn replace_invalid_utf8(&mut self, start: usize) -> Result<Str, DecodeFault> {
+        let bytes = self.data.slice(start..self.position);
+        let len = lossy_len(&bytes);
+        if len > MAX_STRING_LEN {
+            return Err(DecodeFault::StringTooLong(len));
+        }
+
+        self.reserve_memory(len, 1)?;
+        Ok(lossy_str(&bytes))
     }
 
     /// Reads bytes that cannot be null.

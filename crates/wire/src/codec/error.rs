@@ -46,9 +46,6 @@ pub enum DecodeFault {
     /// A string longer than 32,767 bytes.
     #[error("a string of {0} bytes exceeds the maximum length")]
     StringTooLong(usize),
-    /// A string that is not UTF-8.
-    #[error("a string is not UTF-8")]
-    Utf8,
     /// A malformed variable-length integer.
     #[error(transparent)]
     Varint(#[from] VarintError),

@@ -12,7 +12,7 @@ pub mod api;
 pub mod backup;
 #[expect(clippy::disallowed_methods, reason = "wraps the blocking pool")]
 mod blocking;
-#[expect(clippy::disallowed_methods, reason = "runs the heartbeat and probe tasks")]
+#[expect(clippy::disallowed_methods, reason = "runs the heartbeat task")]
 pub mod broker;
 #[expect(clippy::disallowed_methods, reason = "runs throttled threads")]
 pub mod cleaner;

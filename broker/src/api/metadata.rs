@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Instant;
 
 use ottla_controller::check_topic_name;
 use ottla_quorum::image::{MetadataImage, PartitionImage, TopicImage};
@@ -57,7 +56,6 @@ pub async fn handle(
         Err(error) => return error_response(&request, error),
     };
 
-    broker.recently_fenced.wait_for_probes().await;
     let mut image = broker.image();
     let mut creation_errors = BTreeMap::new();
     if let RequestedTopics::Names(names) = &requested {
@@ -127,12 +125,9 @@ struct MetadataView<'a> {
 }
 
 impl MetadataView<'_> {
-    /// The brokers on the client's listener that are unfenced, or were fenced very recently.
+    /// The unfenced brokers on the client's listener. Admin clients send requests to any or all of them.
     fn brokers(&self) -> Vec<MetadataResponseBroker> {
-        let now = Instant::now();
-        let all = self.image.cluster.brokers.values();
-        let listed =
-            all.filter(|broker| !broker.fenced || self.broker.recently_fenced.is_listed(broker.id, now));
+        let listed = self.image.cluster.brokers.values().filter(|broker| !broker.fenced);
         let row = |broker: &Arc<ottla_quorum::image::BrokerImage>| {
             let endpoint = broker.endpoint(self.context.listener.as_str())?;
             Some(MetadataResponseBroker {

@@ -1,7 +1,6 @@
 //! The state shared by request handlers, and the broker's cluster membership. [`crate::node`] assembles it.
 
 mod attempts;
-pub(crate) mod departed;
 pub(crate) mod lifecycle;
 pub(crate) mod member;
 mod node_context;
@@ -13,7 +12,6 @@ mod unclean_elections;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use ottla_common::clock;
@@ -41,7 +39,6 @@ use crate::tiering::TieredStorage;
 use crate::transaction_rpc::{LeadershipCheck, MarkerFence, MarkerSender, Verifier};
 
 pub use attempts::TopicCreationAttempts;
-pub use departed::RecentlyFencedBrokers;
 pub use lifecycle::Lifecycle;
 pub use node_context::NodeContext;
 pub use producer_ids::ProducerIds;
@@ -56,8 +53,6 @@ pub struct Broker {
     pub channel: ControllerChannel,
     /// Registration, heartbeats and controlled shutdown.
     pub lifecycle: Lifecycle,
-    /// Recently fenced brokers.
-    pub recently_fenced: RecentlyFencedBrokers,
     /// Fetches from the leaders on other brokers.
     pub replication: Replication<Connections>,
     /// Verifies a transaction with its coordinator before its first batch is appended.
@@ -236,7 +231,6 @@ impl Broker {
         let old = self.image();
         log_invalid_configs(&old, &new, &self.config);
         unclean_elections::log(&old, &new, self.node_id);
-        self.recently_fenced.add_fenced(&old, &new, Instant::now());
         self.partitions.apply(&old, &new, clock::now());
         self.replication.apply(&old, &new);
 
@@ -274,7 +268,6 @@ impl Broker {
         }
 
         let offset = new.offset();
-        self.recently_fenced.apply(&old, &new, Instant::now());
         // The controller approves a shutdown only once all other brokers know the new leaders, so report the
         // offset immediately.
         let is_awaited =

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_controller::{ControllerChannel, ControllerConnections, ControllerHandle, ControllerIdentity};
 use ottla_quorum::image::MetadataImage;
@@ -14,10 +14,7 @@ use tokio_util::task::TaskTracker;
 use super::coordinators;
 use super::log_loader::LoadedState;
 use crate::backup::{BackupService, BackupSetup, UPLOAD_TIMEOUT};
-use crate::broker::{
-    AppliedMetadata, Broker, Lifecycle, NodeContext, ProducerIds, RecentlyFencedBrokers,
-    TopicCreationAttempts,
-};
+use crate::broker::{AppliedMetadata, Broker, Lifecycle, NodeContext, ProducerIds, TopicCreationAttempts};
 use crate::cleaner::LogCleaner;
 use crate::client_metrics::ClientMetrics;
 use crate::cluster_client::{ClusterClients, FreshMetadata};
@@ -110,7 +107,6 @@ pub(super) fn assemble(
         markers,
         marker_fence: Arc::default(),
         leadership_check,
-        recently_fenced: RecentlyFencedBrokers::at_start(&image, Instant::now()),
         partitions,
         cleaner,
         tiering,

@@ -7,7 +7,7 @@ use ottla_common::clock;
 use tokio::sync::Notify;
 use tracing::error;
 
-use crate::broker::{Broker, departed};
+use crate::broker::Broker;
 use crate::partition::DirAssignmentReporter;
 use crate::timer;
 
@@ -25,7 +25,6 @@ pub(super) async fn follow_metadata(broker: Arc<Broker>) {
                 );
                 return;
             }
-            departed::start_probes(&broker);
         }
 
         tokio::select! {

@@ -55,6 +55,18 @@ def test_a_record_is_produced_and_consumed(secured, protocol, program, name, tmp
     assert done.stdout == "hello\n", done.stderr
 
 
+@pytest.mark.parametrize("protocol", ["SASL_SSL"], indirect=True)
+def test_franz_go_authenticates_with_an_authorization_id(secured, protocol, name, tmp_path):
+    produce_hello(secured.librdkafka(protocol), name)
+    settings = tmp_path / "settings.json"
+    settings.write_text(json.dumps(secured.librdkafka(protocol) | {"sasl.authorization.id": USER}))
+
+    command = [PEERS / "go-clients/go-clients", "franz", settings, name]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as producer:
+        assert producer.stdout.readline() == "franz-0\n"
+        producer.communicate(timeout=60)
+
+
 def test_python_clients(secured, protocol, name):
     settings = {
         "bootstrap_servers": secured.addresses[protocol], "security_protocol": protocol, "sasl_mechanism": "SCRAM-SHA-256",

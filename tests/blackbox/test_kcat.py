@@ -164,3 +164,12 @@ def all_committed(bootstrap, name, count, seconds=60):
         assert time.monotonic() < end, "not all is committed"
         time.sleep(0.2)
     asker.close()
+
+
+def test_a_client_id_and_a_group_id_in_latin_1(bootstrap, name):
+    client_id = ["-X", b"client.id=b\xfcro-1"]
+    kcat(bootstrap, "-P", "-t", name, "-p", "0", *client_id, stdin=lines(*LINES))
+
+    group = ["-G", name.encode() + b"-b\xfcro", *client_id, "-X", "auto.offset.reset=earliest", "-e", "-q", name]
+    assert kcat(bootstrap, *group) == lines(*LINES)
+    assert kcat(bootstrap, *group) == "", "committed records came again"

@@ -47,13 +47,6 @@ TABLE = [
     ),
     Allowed(".*", r".*error_message", "a reason where Apache Kafka gives none", apache="(None)?", ottla="<text>"),
     Allowed(
-        ".*",
-        "",
-        "text that is not UTF-8 ends the connection; Apache Kafka puts other characters in its place",
-        label=r"\\xff\\xfe|not UTF-8",
-        ottla="closed",
-    ),
-    Allowed(
         "DescribeAcls",
         "",
         "codes that stand for nothing are answered; Apache Kafka ends the connection",
@@ -316,12 +309,6 @@ TABLE = [
         r".*\.records\[0\]\.(crc|body)",
         "records whose offsets have gaps are numbered anew; Apache Kafka writes them as they are",
         label="what gaps-kept holds",
-    ),
-    Allowed(
-        "ListGroups",
-        r"groups\[\ufffd+\]",
-        "the group that Apache Kafka made of a name that is not UTF-8",
-        ottla="<absent>",
     ),
     Allowed("DescribeLogDirs", r".*\.(partition_size|usable_bytes)", "what the disk has left, and batches of another size"),
     Allowed("Fetch", "error_code", "a session that its cache has no place for", label="session_id=", apache="-1", ottla="0"),

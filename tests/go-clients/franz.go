@@ -24,7 +24,8 @@ func produceUntilInputEnds(s settings, topic string) {
 		options = append(options, kgo.DialTLSConfig(config))
 	}
 	if user := s["sasl.username"]; user != "" {
-		options = append(options, kgo.SASL(scram.Auth{User: user, Pass: s["sasl.password"]}.AsSha512Mechanism()))
+		auth := scram.Auth{Zid: s["sasl.authorization.id"], User: user, Pass: s["sasl.password"]}
+		options = append(options, kgo.SASL(auth.AsSha512Mechanism()))
 	}
 	running, stop := context.WithTimeout(context.Background(), 20*time.Minute)
 	defer stop()

@@ -106,10 +106,13 @@ def kill_each(cluster: Cluster, topic: str, ids: list[int] | None = None) -> Non
         cluster.until_in_sync(topic)
 
 
-def restart_each(cluster: Cluster, topic: str, ids: list[int] | None = None) -> None:
+def restart_each(
+    cluster: Cluster, topic: str, ids: list[int] | None = None, while_stopped: Callable[[], None] = lambda: None
+) -> None:
     """SIGTERM and a start, one node after the other."""
     for id in active_last(cluster, ids or list(cluster.nodes)):
         cluster.stop(id)
+        while_stopped()
         cluster.restart(id)
         cluster.until_in_sync(topic)
 

@@ -236,7 +236,7 @@ class Cluster:
         return quorum["leader_id"] if quorum else NO_LEADER
 
     def registered(self, of: int) -> set[int]:
-        """The unfenced brokers, according to broker `of`. Metadata would also list those that have just left."""
+        """The unfenced brokers, according to broker `of`."""
         brokers = self.ask("DescribeCluster", 1, {"endpoint_type": 1}, of, 2)["brokers"]
         return {broker["broker_id"] for broker in brokers}
 

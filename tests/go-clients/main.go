@@ -1,4 +1,4 @@
-// Go's clients on a listener of any kind: go-clients franz|sarama|console|franz-member|sarama-member SETTINGS.json TOPIC.
+// Go's clients on a listener of any kind: go-clients franz|sarama|sarama-admin|console|franz-member|sarama-member SETTINGS.json TOPIC.
 // The settings have librdkafka's names.
 package main
 
@@ -18,6 +18,7 @@ func main() {
 	programs := map[string]func(settings, string){
 		"franz":         produceUntilInputEnds,
 		"sarama":        roundTrip,
+		"sarama-admin":  saramaAdmin,
 		"console":       askAsRedpandaConsole,
 		"franz-member":  franzMember,
 		"sarama-member": saramaMember,

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/IBM/sarama"
 	"github.com/xdg-go/scram"
@@ -22,6 +23,23 @@ func roundTrip(s settings, topic string) {
 	check(err)
 	reader := must(must(sarama.NewConsumerFromClient(client)).ConsumePartition(topic, partition, offset))
 	fmt.Println(string((<-reader.Messages()).Value))
+}
+
+// saramaAdmin makes the calls that go to any broker or to all, and prints the groups.
+// Like a lag exporter, it first refreshes one topic, which also replaces the client's list of brokers.
+func saramaAdmin(s settings, topic string) {
+	client := must(sarama.NewClient(strings.Split(s["bootstrap.servers"], ","), sarama.NewConfig()))
+	admin := must(sarama.NewClusterAdminFromClient(client))
+	check(client.RefreshMetadata(topic))
+
+	// Each call picks a broker at random.
+	for range 16 {
+		must(admin.ListTopics())
+		must(admin.DescribeConfig(sarama.ConfigResource{Type: sarama.TopicResource, Name: topic}))
+	}
+	for group := range must(admin.ListConsumerGroups()) {
+		fmt.Println(group)
+	}
 }
 
 type conversation struct{ *scram.ClientConversation }

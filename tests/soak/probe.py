@@ -1,17 +1,22 @@
-"""Short tasks for librdkafka's clients. They are a program of their own, because they need a pod's view of the network.
+"""Short tasks for librdkafka's and kafka-python's clients. They are a program of their own, because they need a pod's view of the network.
 
 `probe.py TASK` reads the task's arguments from standard input as a JSON list, and prints the result as JSON.
 """
 
 import json
 import os
+import ssl
 import sys
+import tempfile
 import time
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
+from kafka import KafkaAdminClient
 
 TIMEOUT = 180
+# A broker can stop between the Metadata request and ListGroups, but not in each attempt.
+LIST_ATTEMPTS = 6
 READER = {"enable.auto.commit": False, "enable.partition.eof": True, "auto.offset.reset": "earliest", "fetch.wait.max.ms": 100}
 OUTCOMES = {
     KafkaError._PARTITION_EOF: "allowed",
@@ -124,6 +129,38 @@ def metadata_error(consumer: Consumer, topic: str) -> KafkaError | None:
         return failure.args[0]
 
 
+def list_groups(settings: dict) -> dict[str, list[str]]:
+    """The groups according to each admin client. Both send the request to all brokers."""
+    return {client.__name__: with_retries(client, settings) for client in (groups_by_librdkafka, groups_by_kafka_python)}
+
+
+def with_retries(task, settings: dict):
+    for _ in range(LIST_ATTEMPTS - 1):
+        try:
+            return task(settings)
+        except Exception as error:
+            print(f"{task.__name__}: {error!r}", file=sys.stderr)
+            time.sleep(1)
+    return task(settings)
+
+
+def groups_by_librdkafka(settings: dict) -> list[str]:
+    result = connect(AdminClient, settings).list_consumer_groups(request_timeout=5).result()
+    assert not result.errors, result.errors
+    return [group.group_id for group in result.valid]
+
+
+def groups_by_kafka_python(settings: dict) -> list[str]:
+    context = ssl.create_default_context(cadata=settings["ssl.ca.pem"])
+    with tempfile.NamedTemporaryFile("w") as file:
+        print(settings["ssl.certificate.pem"], settings["ssl.key.pem"], sep="\n", file=file, flush=True)
+        context.load_cert_chain(file.name)
+
+    servers = settings["bootstrap.servers"].split(",")
+    admin = KafkaAdminClient(bootstrap_servers=servers, security_protocol="SSL", ssl_context=context, request_timeout_ms=5000)
+    return [group["group_id"] for group in admin.list_groups()]
+
+
 def share_from_earliest(settings: dict, group: str) -> None:
     entry = ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET)
     resource = ConfigResource(ResourceType.GROUP, group, incremental_configs=[entry])
@@ -137,6 +174,7 @@ def delete_first_record(settings: dict, topic: str) -> int:
 
 
 if __name__ == "__main__":
-    tasks = {it.__name__: it for it in (replicas, snapshot, round_trip, access, share_from_earliest, delete_first_record)}
+    functions = (replicas, snapshot, round_trip, access, list_groups, share_from_earliest, delete_first_record)
+    tasks = {it.__name__: it for it in functions}
     print(json.dumps(tasks[sys.argv[1]](*json.load(sys.stdin))), flush=True)
     os._exit(0)

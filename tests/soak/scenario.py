@@ -23,6 +23,7 @@ from settings import RETENTION_SECONDS, SHARE_GROUP
 from workloads import ROUND_SECONDS, Workloads
 
 SAMPLE_SECONDS = 10
+LIST_GROUPS_SECONDS = 3
 # The backup's interval of five seconds, plus one upload on a busy machine.
 MAX_POINT_AGE_SECONDS = 30
 # A complete point has every write that was committed this long before its time (MAX_OFFSET_AGE_MS).
@@ -101,10 +102,16 @@ class Scenario:
             convergence.until_stable(self.workloads)
             self.workloads.audit()
             access.check_tenants(self.workloads)
+            self.list_groups()
             self.churn.check_deleted_users()
             convergence.until_backed_up()
             self.check_restarts(restarted)
         self.recorder.check()
+
+    def list_groups(self, _number: int = 0) -> None:
+        for client, groups in self.workloads.as_admin("list_groups").items():
+            assert groups, f"{client} found no group"
+        self.recorder.count("Group listings by each admin client")
 
     def check_restarts(self, expected=()) -> None:
         """Finds a crash or an OOM kill, which the cluster would otherwise hide by recovering."""
@@ -115,7 +122,7 @@ class Scenario:
 
     def rolling_restart(self) -> None:
         deployment.save_diagnostics(self.workloads.output / "before-restart")
-        with self.recorder.span("rolling restart"):
+        with self.recorder.span("rolling restart"), self.recorder.repeating("list groups", LIST_GROUPS_SECONDS, self.list_groups):
             pods = kube.uids(NAME)
             kube.kubectl("annotate", "kafkacluster", NAME, "ottla.dev/restart=1")
             kube.until_restarted(NAME, pods, 600)

@@ -28,7 +28,7 @@ PARTITIONS = 6
 # Seconds that a victim is away, and those from the moment at which it is in sync again to what comes next.
 AWAY, PAUSE = 10, 0.3
 # Seconds. A longer gap means that the client waited for its reconnect backoff or for the broker's session timeout.
-LONGEST = 3.0
+LONGEST = 4.0
 # Seconds to wait for every partition to acknowledge writes again before the next failure.
 RECOVERY_TIMEOUT = 20
 

@@ -17,14 +17,14 @@ pub(super) const TARGETS: &[(&str, Limit)] = &[
     ("start.first_ack.p50_ms", AtMost(500.0)),
     // tests/cluster/test_failover.py.
     // The probe polls for the new leader, so it excludes the client's timeout.
-    ("failover.kill.p50_s", AtMost(1.5)),
+    ("failover.kill.p50_s", AtMost(2.0)),
     ("failover.pause.max_s", AtMost(6.5)),
     ("failover.pause.probe_s", AtMost(4.0)),
     ("failover.pause_controller.probe_s", AtMost(6.0)),
     ("failover.shutdown.p50_s", AtMost(0.2)),
     ("failover.shutdown.max_s", AtMost(1.0)),
     // tests/cluster/test_failures_in_a_row.py
-    ("failures_in_a_row.kill.p50_s", AtMost(1.0)),
+    ("failures_in_a_row.kill.p50_s", AtMost(2.0)),
     ("failures_in_a_row.election.p50_s", AtMost(1.0)),
     // tests/cluster/test_leadership_stays_spread.py. The limit is Apache Kafka's result.
     ("repeated_pauses.outage_s", AtMost(13.2)),

@@ -7,15 +7,14 @@ use aws_lc_rs::{digest, hmac, pbkdf2};
 /// The digits that 128 bits need in base 36.
 const SALT_LEN: usize = 25;
 
-/// Turns random bytes into a salt of digits and lowercase letters, like Kafka's. Some clients, such as kafka-ts,
-/// decode the salt as text, and cannot authenticate with other bytes.
+/// Turns random bytes into a salt of digits and lowercase letters, like Kafka's. Some clients, such as
+/// kafka-ts, decode the salt as text, and cannot authenticate with other bytes.
 pub fn scram_salt(random: [u8; 16]) -> Vec<u8> {
-    const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-
     let mut number = u128::from_be_bytes(random);
     let mut salt = Vec::with_capacity(SALT_LEN);
     for _ in 0..SALT_LEN {
-        salt.push(DIGITS[(number % 36) as usize]);
+        let digit = u8::try_from(number % 36).expect("below 36");
+        salt.push(if digit < 10 { b'0' + digit } else { b'a' + digit - 10 });
         number /= 36;
     }
     salt

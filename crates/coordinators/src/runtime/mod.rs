@@ -139,8 +139,8 @@ impl<M: StateMachine> Runtime<M> {
         Ok(runtime)
     }
 
-    /// Whether the high watermark has passed records of previous leaders that are not replayed yet. The driver
-    /// must then call [`Runtime::replay_replicated`].
+    /// Whether the high watermark has passed records of previous leaders that are not replayed yet. The
+    /// driver must then call [`Runtime::replay_replicated`].
     pub fn is_replay_due(&self) -> bool {
         let Some(Loading { remaining, .. }) = &self.loading else { return false };
         self.log.committed().is_some_and(|committed| remaining.start < committed.min(remaining.end))
@@ -189,8 +189,8 @@ impl<M: StateMachine> Runtime<M> {
     /// The state for a request that writes nothing.
     ///
     /// # Errors
-    /// The runtime is not ready, but should be soon. A new leader's high watermark can be below writes that the
-    /// previous leader has acknowledged, so waiting gives a more recent result.
+    /// The runtime is not ready, but should be soon. A new leader's high watermark can be below writes that
+    /// the previous leader has acknowledged, so waiting gives a more recent result.
     pub fn read(&self) -> Result<(&M, &WriteContext<M>), ErrorCode> {
         if self.is_ready() || (self.log.is_under_min_isr() && !self.is_replay_due()) {
             Ok((&self.machine, &self.context))

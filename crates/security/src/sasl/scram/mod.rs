@@ -14,8 +14,8 @@ use ottla_config::Mechanism;
 use super::{AuthenticationError, Credentials, Identity, SaslStep};
 
 const NONCE_BYTES: usize = 24;
-/// The GS2 header without an authorization ID. franz-go before 1.22.3 repeats it even if it has sent an ID, and
-/// Kafka accepts that. It means the same, because only the user's own ID passes the first round.
+/// The GS2 header without an authorization ID. franz-go before 1.22.3 repeats it even if it has sent an ID,
+/// and Kafka accepts that. It means the same, because only the user's own ID passes the first round.
 const PLAIN_HEADER: &[u8] = b"n,,";
 /// The iteration count reported for unknown users: the minimum that a real user can have.
 const ITERATIONS: i32 = super::MIN_SCRAM_ITERATIONS;

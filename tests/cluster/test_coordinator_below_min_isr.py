@@ -19,7 +19,7 @@ def commit(offset: int) -> dict:
     return {"group_id": GROUP, "topics": [{"name": TOPIC, "partitions": [{"partition_index": 0, "committed_offset": offset}]}]}
 
 
-def test_it_is_ready_and_returns_the_replicated_offset(tmp_path):
+def test_it_is_ready_and_returns_the_latest_offset(tmp_path):
     cluster = Cluster(tmp_path, separate([Ottla], [Ottla] * 3), {"offsets.topic.num.partitions": "1"}).start()
     cluster.create_spread(TOPIC, 1)
     assert not groups.errors(groups.ask_coordinator(cluster.bootstrap, GROUP, "OffsetCommit", 8, commit(7)))
@@ -45,7 +45,7 @@ def test_it_is_ready_and_returns_the_replicated_offset(tmp_path):
         cluster.kill(leader)
         cluster.kill(paused)
 
-    assert offset(require_stable=False) == 7
+    assert offset(require_stable=False) == 8
     assert groups.errors(fetch(require_stable=True)) == {COORDINATOR_LOAD_IN_PROGRESS}
     assert [group["group_id"] for group in cluster.ask("ListGroups", 4, {}, survivor)["groups"]] == [GROUP]
     assert cluster.ask("DescribeGroups", 5, {"groups": [GROUP]}, survivor)["groups"][0]["group_state"] == "Empty"

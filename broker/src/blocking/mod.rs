@@ -30,8 +30,6 @@ static WRITING_WORKERS: WriteSlots = WriteSlots::new(Duration::from_millis(50));
 static LARGE_REQUESTS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores().div_ceil(4)));
 /// Replays of coordinators' partitions. A node that starts may lead all of them at once.
 static REPLAYS: Semaphore = Semaphore::const_new(8);
-/// Replays of the last records of coordinators' partitions. They do not queue behind whole partitions.
-static TAIL_REPLAYS: Semaphore = Semaphore::const_new(8);
 /// Assignors and regular expressions of groups. They get half of the cores.
 static GROUP_WORK: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores().div_ceil(2)));
 /// Decoding of the metrics that clients push.
@@ -137,14 +135,6 @@ pub async fn large_request<R: Send + 'static>(work: impl FnOnce() -> R + Send + 
 /// The node is stopping, or the closure panicked.
 pub async fn replay<R: Send + 'static>(replay: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
     run(&REPLAYS, replay).await
-}
-
-/// Runs the replay of records that were replicated after their coordinator's [`replay`].
-///
-/// # Errors
-/// The node is stopping, or the closure panicked.
-pub async fn replay_tail<R: Send + 'static>(replay: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
-    run(&TAIL_REPLAYS, replay).await
 }
 
 /// Runs an assignor, or compiles or matches regular expressions.

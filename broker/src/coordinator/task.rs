@@ -1,7 +1,6 @@
 //! The coordinator task of one partition. All its work is in [`Task::run_once`], which Tokio or the
 //! simulation drives.
 
-use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,7 +40,7 @@ pub(crate) enum TaskRequest<M: StateMachine> {
 /// How far a task has loaded its partition.
 #[derive(Debug, Default)]
 pub(crate) struct LoadProgress {
-    /// Set once the log is replayed at least up to the high watermark. The rest depends on other brokers.
+    /// Set once the log is replayed. Replicating it depends on other brokers.
     pub(crate) is_loaded: AtomicBool,
     /// Set once the whole log is replayed and replicated, so that operations can run.
     pub(crate) is_ready: AtomicBool,
@@ -93,30 +92,27 @@ impl<M: StateMachine> Task<M> {
         Some(commands)
     }
 
-    async fn run(self, params: RuntimeParams<M>, execute: impl Fn(M::Command) -> BoxFuture<'static, Job<M>>) {
-        let topic = M::TOPIC;
-        let partition = self.index;
-        if let Err(error) = self.load_and_serve(params, execute).await {
-            return tracing::error!(topic, partition, %error, "failed to load the partition, so its coordinator is unavailable (see docs/operations/disks.md#damaged-records)");
-        }
-        tracing::info!(topic, partition, "coordinator unloaded: no longer the partition leader");
-    }
-
-    /// Returns when leadership is lost, or if the log cannot be replayed.
-    async fn load_and_serve(
+    async fn run(
         mut self,
         params: RuntimeParams<M>,
         execute: impl Fn(M::Command) -> BoxFuture<'static, Job<M>>,
-    ) -> io::Result<()> {
+    ) {
+        let topic = M::TOPIC;
+        let partition = self.index;
         let started_at = clock::uptime();
         while self.log.partition.has_remote_prefix() {
             tokio::time::sleep(RESTORE_POLL).await;
         }
 
-        let load = move || Runtime::load(params, Now::read()).map_err(io::Error::other);
-        let mut runtime = blocking::replay(load).await??;
-        let elapsed = clock::uptime() - started_at;
-        tracing::info!(topic = M::TOPIC, partition = self.index, ?elapsed, "coordinator loaded");
+        let loaded =
+            blocking::replay(move || Runtime::load(params, Now::read()).map_err(std::io::Error::other));
+        let mut runtime = match loaded.await.flatten() {
+            Ok(runtime) => runtime,
+            Err(error) => {
+                return tracing::error!(topic, partition, %error, "failed to load the partition, so its coordinator is unavailable (see docs/operations/disks.md#damaged-records)");
+            }
+        };
+        tracing::info!(topic, partition, elapsed = ?clock::uptime() - started_at, "coordinator loaded");
 
         let mut first = None;
         let mut in_flight = FuturesUnordered::new();
@@ -141,16 +137,8 @@ impl<M: StateMachine> Task<M> {
                 }
                 () = &mut timer => None,
             };
-
-            if runtime.is_replay_due() {
-                runtime = replay_replicated(runtime).await?;
-            }
         }
-        Ok(())
-    }
-}
 
-async fn replay_replicated<M: StateMachine>(mut runtime: Runtime<M>) -> io::Result<Runtime<M>> {
-    let replay = move || runtime.replay_replicated(Now::read()).map(|()| runtime);
-    blocking::replay_tail(replay).await?.map_err(io::Error::other)
+        tracing::info!(topic, partition, "coordinator unloaded: no longer the partition leader");
+    }
 }

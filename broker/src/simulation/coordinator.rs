@@ -50,7 +50,7 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
         let mut loaded = Vec::new();
         self.tasks.retain_mut(|(task, runtime)| {
             let was_ready = runtime.is_ready();
-            let commands = if is_due(runtime) { run_task(task, runtime) } else { Some(Vec::new()) };
+            let commands = if is_due(runtime) { task.run_once(runtime, None) } else { Some(Vec::new()) };
             let Some(commands) = commands else {
                 task.stop.cancel();
                 return false;
@@ -130,17 +130,8 @@ impl SimulatedCoordinator<Shard> {
         let log = Arc::clone(&task.log) as _;
         let (config, settings) = self.config.clone();
         let start = RuntimeParams::<Shard> { log, config, settings, image: Arc::default(), epoch: 0 };
-
-        let mut runtime = Runtime::load(start, Now::read()).ok()?;
-        runtime.replay_below(i64::MAX, Now::read()).ok()?;
-        Some(runtime.machine)
+        Some(Runtime::load(start, Now::read()).ok()?.machine)
     }
-}
-
-/// One iteration of a task's loop. Returns `None` if the task exits.
-fn run_task<M: StateMachine>(task: &mut Task<M>, runtime: &mut Runtime<M>) -> Option<Vec<M::Command>> {
-    runtime.replay_replicated(Now::read()).ok()?;
-    task.run_once(runtime, None)
 }
 
 /// The outcome of a request about one member or partition.

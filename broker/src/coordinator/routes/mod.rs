@@ -90,7 +90,7 @@ impl<M: StateMachine> Coordinator<M> {
         self.hosted.lock().get(&index).map(|hosted| Arc::clone(&hosted.log))
     }
 
-    /// Whether all partitions that this broker leads are replayed up to their high watermarks.
+    /// Whether all partitions that this broker leads are replayed, whether or not they are replicated.
     pub fn is_loaded(&self) -> bool {
         !self.hosted.lock().values().any(HostedPartition::is_loading)
     }
@@ -129,11 +129,11 @@ impl<M: StateMachine> Coordinator<M> {
                 reply.send(Err(ErrorCode::NotCoordinator));
             }
             Some(hosted) if hosted.is_becoming_ready() => {
-                reply.send(Err(ErrorCode::CoordinatorLoadInProgress))
+                reply.send(Err(ErrorCode::CoordinatorLoadInProgress));
             }
             Some(hosted) => {
                 hosted.send(TaskRequest::Operation(Box::new(|machine, context| {
-                    request(machine, context, reply)
+                    request(machine, context, reply);
                 })));
             }
             None => drop(reply),

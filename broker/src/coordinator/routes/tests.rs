@@ -188,7 +188,7 @@ async fn below_min_isr_a_new_coordinator_is_loaded_and_serves_only_reads() {
     assert_eq!(list_counters(&coordinator).await, Err(ErrorCode::CoordinatorLoadInProgress));
 
     fixture.set_isr(&[1]);
-    assert_eq!(list_counters(&coordinator).await, Ok(vec![]));
+    assert_eq!(list_counters(&coordinator).await, Ok(vec![5]));
     assert_eq!(add(&coordinator).await, Err(ErrorCode::CoordinatorLoadInProgress));
 }
 

@@ -1,7 +1,5 @@
 //! Loads a state machine by replaying its log.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use ottla_common::clock::Now;
 use ottla_log::compression::{CompressionError, decompress_bounded};
@@ -29,11 +27,11 @@ pub enum LoadError {
         source: std::io::Error,
     },
     /// A read returned no records before the end of the log.
-    #[error("no records are readable at offset {offset}, although the log extends to {end}")]
+    #[error("no records are readable at offset {offset}, although the log ends at {end}")]
     Stuck {
         /// The offset of the read.
         offset: i64,
-        /// The offset at which the replay should have ended.
+        /// The log end offset.
         end: i64,
     },
     /// A batch is corrupt.
@@ -52,25 +50,24 @@ pub enum LoadError {
     },
 }
 
-/// Replays the batches that end within `offsets`, `buffer` bytes at a time. Blocks on disk I/O.
+/// Replays the whole log, `buffer` bytes at a time, and returns the log end offset. Blocks on disk I/O.
 pub(super) fn replay(
     machine: &mut impl StateMachine,
     log: &dyn StateLog,
-    offsets: Range<i64>,
     buffer: usize,
     now: Now,
-) -> Result<(), LoadError> {
-    let Range { start: mut offset, end } = offsets;
+) -> Result<i64, LoadError> {
+    let (mut offset, end) = log.bounds();
     while offset < end {
         let bytes = log.read(offset, buffer).map_err(|source| LoadError::Read { offset, source })?;
         let read_offset = offset;
         let mut byte_position = 0;
         let replayed = batches(&bytes).try_for_each(|batch| {
             let batch = batch?;
-            if (offset..end).contains(&batch.header.last_offset()) {
+            if batch.header.last_offset() >= offset {
                 replay_batch(machine, &batch, now)?;
+                offset = batch.header.next_offset();
             }
-            offset = offset.max(batch.header.next_offset());
             byte_position += batch.bytes.len();
             Ok(())
         });
@@ -79,7 +76,7 @@ pub(super) fn replay(
             .and(if offset == read_offset { Err(LoadError::Stuck { offset, end }) } else { Ok(()) })
             .inspect_err(|error| log.report_corruption(read_offset, byte_position, error))?;
     }
-    Ok(())
+    Ok(end)
 }
 
 fn replay_batch<M: StateMachine>(machine: &mut M, batch: &Batch, now: Now) -> Result<(), LoadError> {

@@ -16,7 +16,6 @@ mod state_machine;
 mod tests;
 
 use std::collections::VecDeque;
-use std::ops::Range;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -70,7 +69,7 @@ pub struct Runtime<M: StateMachine> {
     log: Arc<dyn StateLog>,
     commit_timeout_ms: i64,
     compression: Compression,
-    /// Cleared once all records of previous leaders are replayed and replicated.
+    /// Cleared once all records of previous leaders are replicated.
     loading: Option<Loading<M>>,
     replicated: usize,
     appended: usize,
@@ -84,29 +83,23 @@ pub struct Runtime<M: StateMachine> {
     pending_deletion: Option<(usize, i64)>,
 }
 
-/// The progress of a runtime that is not ready yet.
+/// What a runtime that is not ready yet waits for, and what waits for it.
 struct Loading<M: StateMachine> {
-    /// The offsets that previous leaders wrote, and that are not replayed yet.
-    remaining: Range<i64>,
-    buffer_bytes: usize,
+    /// The log end offset at load time.
+    end: i64,
     deferred_jobs: Vec<Job<M>>,
 }
 
 impl<M: StateMachine> Runtime<M> {
-    /// Replays the log up to the high watermark, or to its end with [`StateMachine::LOADS_UNREPLICATED`].
-    /// Blocks on disk I/O.
+    /// Replays the whole log. Blocks on disk I/O.
     pub fn load(params: RuntimeParams<M>, now: Now) -> Result<Self, LoadError> {
         let RuntimeParams { log, config, settings, image, epoch } = params;
-        let (start, end) = log.bounds();
-        let loading = Loading {
-            remaining: start..end,
-            buffer_bytes: settings.load_buffer_bytes,
-            deferred_jobs: Vec::new(),
-        };
+        let mut machine = M::new(config, now);
+        let end = replay(&mut machine, &*log, settings.load_buffer_bytes, now)?;
 
         let (batch_kind, atomic_groups, undos, responses, commands) = Default::default();
-        let mut runtime = Self {
-            machine: M::new(config, now),
+        Ok(Self {
+            machine,
             context: WriteContext {
                 now,
                 epoch,
@@ -122,7 +115,7 @@ impl<M: StateMachine> Runtime<M> {
             log,
             commit_timeout_ms: settings.commit_timeout_ms,
             compression: settings.compression,
-            loading: Some(loading),
+            loading: Some(Loading { end, deferred_jobs: Vec::new() }),
             replicated: 0,
             appended: 0,
             open_batch: None,
@@ -130,40 +123,7 @@ impl<M: StateMachine> Runtime<M> {
             responses: VecDeque::new(),
             commands: VecDeque::new(),
             pending_deletion: None,
-        };
-
-        if M::LOADS_UNREPLICATED {
-            runtime.replay_below(end, now)?;
-        }
-        runtime.replay_replicated(now)?;
-        Ok(runtime)
-    }
-
-    /// Whether the high watermark has passed records of previous leaders that are not replayed yet. The
-    /// driver must then call [`Runtime::replay_replicated`].
-    pub fn is_replay_due(&self) -> bool {
-        let Some(Loading { remaining, .. }) = &self.loading else { return false };
-        self.log.committed().is_some_and(|committed| remaining.start < committed.min(remaining.end))
-    }
-
-    /// Replays until no replay [is due](Runtime::is_replay_due). Blocks on disk I/O.
-    pub fn replay_replicated(&mut self, now: Now) -> Result<(), LoadError> {
-        while self.is_replay_due()
-            && let Some(committed) = self.log.committed()
-        {
-            self.replay_below(committed, now)?;
-        }
-        Ok(())
-    }
-
-    /// Replays the records of previous leaders below `offset`, replicated or not. Blocks on disk I/O.
-    pub fn replay_below(&mut self, offset: i64, now: Now) -> Result<(), LoadError> {
-        let Some(Loading { remaining, buffer_bytes, .. }) = &mut self.loading else { return Ok(()) };
-
-        let end = offset.min(remaining.end).max(remaining.start);
-        replay(&mut self.machine, &*self.log, remaining.start..end, *buffer_bytes, now)?;
-        remaining.start = end;
-        Ok(())
+        })
     }
 
     /// Whether operations can run, which requires that all records from previous leaders are replicated.
@@ -171,10 +131,10 @@ impl<M: StateMachine> Runtime<M> {
         self.loading.is_none()
     }
 
-    /// The high watermark at which a replay is due, or [`Runtime::advance`] has something to do.
+    /// The high watermark at which [`Runtime::advance`] has something to do.
     pub fn awaited_offset(&self) -> Option<i64> {
         match &self.loading {
-            Some(Loading { remaining, .. }) => Some(remaining.end.min(remaining.start + 1)),
+            Some(loading) => Some(loading.end),
             None => self.batches.front().filter(|_| self.context.active_pause.is_none()).map(|(end, _)| *end),
         }
     }
@@ -186,13 +146,13 @@ impl<M: StateMachine> Runtime<M> {
         if self.is_ready() { earliest.min(self.machine.next_deadline()) } else { earliest }
     }
 
-    /// The state for a request that writes nothing.
+    /// The state for a request that writes nothing. Below `min.insync.replicas` it includes the unreplicated
+    /// records of previous leaders: the high watermark can be far below the writes that they acknowledged.
     ///
     /// # Errors
-    /// The runtime is not ready, but should be soon. A new leader's high watermark can be below writes that
-    /// the previous leader has acknowledged, so waiting gives a more recent result.
+    /// The runtime is not ready, but should be soon.
     pub fn read(&self) -> Result<(&M, &WriteContext<M>), ErrorCode> {
-        if self.is_ready() || (self.log.is_under_min_isr() && !self.is_replay_due()) {
+        if self.is_ready() || self.log.is_under_min_isr() {
             Ok((&self.machine, &self.context))
         } else {
             Err(ErrorCode::CoordinatorLoadInProgress)
@@ -230,9 +190,7 @@ impl<M: StateMachine> Runtime<M> {
     /// Returns the commands that can run now, or `None` once another coordinator may have written to the log.
     pub fn advance(&mut self, now: Now) -> Option<Vec<M::Command>> {
         let committed = self.log.committed()?;
-        let is_done =
-            |loading: &mut Loading<M>| loading.remaining.is_empty() && loading.remaining.end <= committed;
-        if let Some(loaded) = self.loading.take_if(is_done) {
+        if let Some(loaded) = self.loading.take_if(|loading| loading.end <= committed) {
             self.execute(now, M::on_loaded);
             for job in loaded.deferred_jobs {
                 self.execute(now, job);

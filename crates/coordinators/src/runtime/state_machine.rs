@@ -24,9 +24,6 @@ use crate::record::{KeyValue, RecordError};
 pub trait StateMachine: Send + Sized + 'static {
     /// The topic that holds the state.
     const TOPIC: &str;
-    /// Whether a new coordinator's reads include the previous leader's records above the high watermark.
-    /// Those records may have been acknowledged, but may also still be lost.
-    const LOADS_UNREPLICATED: bool = false;
     /// The state machine's settings.
     type Config: Clone + Send + Sync;
     /// A state change.

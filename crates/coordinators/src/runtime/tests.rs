@@ -155,10 +155,10 @@ fn read(harness: &Harness<Counters>) -> Result<i64, ErrorCode> {
 #[test]
 fn requests_are_served_once_the_loaded_log_is_replicated() {
     let mut harness = behind_the_log_end(false);
-    assert_eq!(harness.log.lock().reads, [12_345]);
+    assert_eq!(harness.log.lock().reads, [12_345; 3]);
     assert_eq!(
         (harness.runtime.is_ready(), harness.machine().is_loaded, harness.runtime.awaited_offset()),
-        (false, false, Some(2))
+        (false, false, Some(3))
     );
     assert_eq!(read(&harness), Err(ErrorCode::CoordinatorLoadInProgress));
 
@@ -170,40 +170,24 @@ fn requests_are_served_once_the_loaded_log_is_replicated() {
 }
 
 #[test]
-fn below_min_isr_reads_see_exactly_the_records_below_the_high_watermark() {
+fn below_min_isr_reads_see_the_whole_log_before_the_runtime_is_ready() {
     let mut harness = behind_the_log_end(true);
-    assert_eq!(read(&harness), Ok(1));
+    assert_eq!((read(&harness), harness.runtime.is_ready()), (Ok(3), false));
 
-    harness.log.lock().high_watermark = 2;
-    assert_eq!(read(&harness), Err(ErrorCode::CoordinatorLoadInProgress), "the state is outdated");
-
-    harness.tick();
-    assert_eq!((read(&harness), harness.runtime.is_ready()), (Ok(2), false));
+    harness.replicate(1);
+    assert_eq!((read(&harness), harness.runtime.is_ready()), (Ok(3), false));
 }
 
 #[test]
-fn a_job_waits_until_the_whole_log_is_replayed() {
+fn a_job_waits_until_the_loaded_log_is_replicated() {
     let mut harness = behind_the_log_end(true);
     let add_ten: Job<Counters> =
         Box::new(|counters, context| assert_eq!(counters.add("a", 10, context), Ok(13)));
 
     harness.runtime.execute_when_ready(harness.now(), add_ten);
     harness.tick();
-    assert_eq!((read(&harness), records_per_batch(&harness).len()), (Ok(1), 3));
+    assert_eq!((read(&harness), records_per_batch(&harness).len()), (Ok(3), 3));
 
     harness.replicate_all();
     assert_eq!((numbers(&harness), records_per_batch(&harness).len()), (vec![13], 4));
-}
-
-#[test]
-fn a_high_watermark_in_a_compaction_gap_does_not_expose_the_next_batch() {
-    let mut harness = behind_the_log_end(true);
-    harness.log.lock().batches.remove(1);
-    harness.log.lock().high_watermark = 2;
-
-    harness.tick();
-    assert_eq!((read(&harness), harness.runtime.awaited_offset()), (Ok(1), Some(3)));
-
-    harness.replicate_all();
-    assert_eq!(read(&harness), Ok(3));
 }

@@ -164,7 +164,6 @@ impl<M: StateMachine> Harness<M> {
     }
 
     pub(crate) fn tick(&mut self) {
-        self.runtime.replay_replicated(self.now()).unwrap();
         self.commands.extend(self.runtime.advance(self.now()).unwrap());
     }
 

@@ -263,8 +263,6 @@ fn feature_version(context: &WriteContext<Transactions>) -> i16 {
 
 impl StateMachine for Transactions {
     const TOPIC: &str = TRANSACTIONS_TOPIC;
-    // As in Kafka. With an older state, an ongoing transaction would look like a hanging one.
-    const LOADS_UNREPLICATED: bool = true;
     type Config = TransactionsConfig;
     type Record = TransactionRecord;
     type Undo = (Str, Option<Transaction>);

@@ -435,12 +435,12 @@ fn rejects_requests_for_unknown_groups() {
 }
 
 #[test]
-fn below_min_isr_a_new_coordinator_returns_only_replicated_offsets() {
+fn below_min_isr_a_new_coordinator_returns_acknowledged_offsets_above_its_high_watermark() {
     let mut previous = new_harness();
     previous.commit(0, 7);
-    previous.replicate_all();
     previous.commit(0, 8);
     previous.commit(1, 9);
+    previous.replicate_all();
 
     let offsets = |harness: &ShardHarness| {
         let (shard, context) = harness.runtime.read().unwrap();
@@ -459,9 +459,11 @@ fn below_min_isr_a_new_coordinator_returns_only_replicated_offsets() {
         partitions.into_iter().map(offset).collect::<Vec<_>>()
     };
 
-    let mut next = previous.failover_under_min_isr();
-    assert_eq!(offsets(&next), [(0, 7)]);
-
-    next.replicate_all();
-    assert_eq!(offsets(&next), [(0, 8), (1, 9)]);
+    // After a restart, the high watermark comes from a checkpoint that may be old or missing.
+    for high_watermark in [0, 1] {
+        previous.log.lock().high_watermark = high_watermark;
+        let next = previous.failover_under_min_isr();
+        assert!(!next.runtime.is_ready());
+        assert_eq!(offsets(&next), [(0, 8), (1, 9)]);
+    }
 }

@@ -70,15 +70,18 @@ impl Shard {
         reply: Reply<Vec<FetchedTopic>>,
         context: &mut WriteContext<Self>,
     ) {
+        if !fetch.require_stable {
+            return reply.send(self.fetch_replicated(fetch, context));
+        }
         if let Err(error) = self.check_fetch(fetch) {
             return reply.send(Err(error));
         }
 
-        let replicated = replicated_offsets(&fetch.group, context);
-        if fetch.require_stable && !replicated.is_empty() {
-            context.respond(reply, Ok(self.read(fetch, &ReplicatedOffsets::new())));
+        let latest = self.read(fetch, &ReplicatedOffsets::new());
+        if replicated_offsets(&fetch.group, context).is_empty() {
+            reply.send(Ok(latest));
         } else {
-            reply.send(Ok(self.read(fetch, &replicated)));
+            context.respond(reply, Ok(latest));
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_controller::check_topic_name;
-use ottla_quorum::image::{MetadataImage, PartitionImage, TopicImage};
+use ottla_quorum::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::metadata_request::MetadataRequestTopic;
 use ottla_wire::messages::metadata_response::{
@@ -74,7 +74,7 @@ pub async fn handle(
         with_operations: request.include_topic_authorized_operations,
     };
     MetadataResponse {
-        brokers: view.brokers(),
+        brokers: listed_brokers(&image, context.listener.as_str(), broker.node_id),
         cluster_id: Some(broker.cluster_id.clone()),
         controller_id: broker.advertised_controller_id(&image),
         topics: view.topics(&requested, &creation_errors),
@@ -116,6 +116,29 @@ fn missing_topics(
     names.iter().filter(is_missing).cloned().collect()
 }
 
+/// The unfenced brokers on the client's listener. Admin clients send requests to any or all of them.
+///
+/// If there are none, this broker lists itself: after an empty list, librdkafka may never connect again.
+fn listed_brokers(image: &MetadataImage, listener: &str, node_id: i32) -> Vec<MetadataResponseBroker> {
+    let row = |broker: &Arc<BrokerImage>| {
+        let endpoint = broker.endpoint(listener)?;
+        Some(MetadataResponseBroker {
+            node_id: broker.id,
+            host: endpoint.host.clone(),
+            port: i32::from(endpoint.port),
+            rack: broker.rack.clone(),
+            ..Default::default()
+        })
+    };
+
+    let unfenced = image.cluster.brokers.values().filter(|broker| !broker.fenced);
+    let mut listed: Vec<_> = unfenced.filter_map(row).collect();
+    if listed.is_empty() {
+        listed.extend(image.broker(node_id).and_then(row));
+    }
+    listed
+}
+
 /// The cluster metadata as seen by one request's principal and listener.
 struct MetadataView<'a> {
     broker: &'a Broker,
@@ -125,22 +148,6 @@ struct MetadataView<'a> {
 }
 
 impl MetadataView<'_> {
-    /// The unfenced brokers on the client's listener. Admin clients send requests to any or all of them.
-    fn brokers(&self) -> Vec<MetadataResponseBroker> {
-        let listed = self.image.cluster.brokers.values().filter(|broker| !broker.fenced);
-        let row = |broker: &Arc<ottla_quorum::image::BrokerImage>| {
-            let endpoint = broker.endpoint(self.context.listener.as_str())?;
-            Some(MetadataResponseBroker {
-                node_id: broker.id,
-                host: endpoint.host.clone(),
-                port: i32::from(endpoint.port),
-                rack: broker.rack.clone(),
-                ..Default::default()
-            })
-        };
-        listed.filter_map(row).collect()
-    }
-
     fn topics(
         &self,
         requested: &RequestedTopics,
@@ -276,5 +283,34 @@ fn topic_error(name: Option<Str>, topic_id: Uuid, error: ErrorCode) -> MetadataR
         topic_id,
         topic_authorized_operations: operations::OPERATIONS_OMITTED,
         ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_quorum::MetadataRecord;
+    use ottla_wire::records::metadata::RegisterBrokerRecord;
+    use ottla_wire::records::metadata::register_broker_record::BrokerEndpoint;
+
+    use super::*;
+
+    /// The brokers that broker 2 of three lists.
+    fn listed_ids(fenced_ids: &[i32]) -> Vec<i32> {
+        let mut image = MetadataImage::empty("c".into());
+        for broker_id in 1..=3 {
+            let end_points = vec![BrokerEndpoint { name: "L".into(), ..Default::default() }];
+            let fenced = fenced_ids.contains(&broker_id);
+            let record = RegisterBrokerRecord { broker_id, end_points, fenced, ..Default::default() };
+            image.apply(&MetadataRecord::RegisterBroker(record)).unwrap();
+        }
+        listed_brokers(&image, "L", 2).iter().map(|broker| broker.node_id).collect()
+    }
+
+    #[test]
+    fn a_fenced_broker_is_listed_only_by_itself_and_only_if_all_are_fenced() {
+        assert_eq!(listed_ids(&[]), [1, 2, 3]);
+        assert_eq!(listed_ids(&[1]), [2, 3]);
+        assert_eq!(listed_ids(&[1, 2]), [3]);
+        assert_eq!(listed_ids(&[1, 2, 3]), [2]);
     }
 }

@@ -12,7 +12,7 @@ pub mod api;
 pub mod backup;
 #[expect(clippy::disallowed_methods, reason = "wraps the blocking pool")]
 mod blocking;
-#[expect(clippy::disallowed_methods, reason = "runs the heartbeat task")]
+#[expect(clippy::disallowed_methods, reason = "runs the heartbeat task, and waits for metadata")]
 pub mod broker;
 #[expect(clippy::disallowed_methods, reason = "runs throttled threads")]
 pub mod cleaner;

@@ -56,6 +56,7 @@ pub async fn handle(
         Err(error) => return error_response(&request, error),
     };
 
+    broker.wait_for_fencing().await;
     let mut image = broker.image();
     let mut creation_errors = BTreeMap::new();
     if let RequestedTopics::Names(names) = &requested {

@@ -12,6 +12,7 @@ mod unclean_elections;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ottla_common::clock;
@@ -43,6 +44,9 @@ pub use lifecycle::Lifecycle;
 pub use node_context::NodeContext;
 pub use producer_ids::ProducerIds;
 pub(crate) use stored_configs::log_invalid_configs;
+
+/// How long a request waits for a committed fencing to be applied.
+const MAX_FENCING_WAIT: Duration = Duration::from_millis(300);
 
 /// The broker's components, passed to every request handler.
 #[derive(Debug)]
@@ -119,6 +123,21 @@ impl AppliedMetadata {
         self.image.store(image);
         self.offset.send_replace(offset);
     }
+
+    /// Waits briefly for `committed` to be applied, if it fences or removes a broker.
+    async fn wait_for_fencing(&self, committed: &MetadataImage) {
+        let applied = self.image.load_full();
+        let is_unfenced =
+            |image: &MetadataImage, id: i32| image.broker(id).is_some_and(|broker| !broker.fenced);
+        let is_newly_fenced = |id: &i32| is_unfenced(&applied, *id) && !is_unfenced(committed, *id);
+        if !applied.cluster.brokers.keys().any(is_newly_fenced) {
+            return;
+        }
+
+        let target = committed.offset();
+        let mut offsets = self.offsets();
+        let _ = tokio::time::timeout(MAX_FENCING_WAIT, offsets.wait_for(|offset| *offset >= target)).await;
+    }
 }
 
 /// Lets handlers use the fields of the node on the broker itself.
@@ -157,6 +176,16 @@ impl Broker {
         let mut applied = self.applied_metadata.offsets();
         // Fails only when this broker is gone.
         let _ = applied.wait_for(|offset| *offset >= target).await;
+    }
+
+    /// Waits briefly if a broker's fencing is committed but not applied yet. Applying it releases the produce
+    /// requests that waited for a frozen follower, and the Metadata requests behind them, before the image is
+    /// published. A client that is told of the frozen broker can block on it until a timeout.
+    pub(crate) async fn wait_for_fencing(&self) {
+        let committed = self.committed_image();
+        let applied = self.applied_metadata.wait_for_fencing(&committed);
+        // A stopping broker applies no more metadata.
+        self.resources.stopping.run_until_cancelled(applied).await;
     }
 
     /// Waits until the applied metadata satisfies `predicate`.
@@ -279,6 +308,54 @@ impl Broker {
         // Until the image was published, a produce request would have created these series again.
         for (name, _) in deleted.iter().filter(|(name, _)| new.topics.by_name(name).is_none()) {
             self.metrics.topics.remove_topic(name);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::FutureExt as _;
+    use ottla_quorum::MetadataRecord;
+    use ottla_wire::records::metadata::RegisterBrokerRecord;
+
+    use super::*;
+
+    fn image(offset: i64, fenced: bool) -> Arc<MetadataImage> {
+        let mut image = MetadataImage::empty("c".into());
+        let record = RegisterBrokerRecord { broker_id: 1, fenced, ..Default::default() };
+        image.apply(&MetadataRecord::RegisterBroker(record)).unwrap();
+        image.provenance.offset = offset;
+        Arc::new(image)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_waits_until_a_fencing_is_published() {
+        let applied = AppliedMetadata::new(image(1, false));
+        let committed = image(2, true);
+        let mut waiting = pin!(applied.wait_for_fencing(&committed));
+        assert!(waiting.as_mut().now_or_never().is_none());
+
+        applied.publish(Arc::clone(&committed));
+        assert!(waiting.now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_ends_if_the_fencing_is_never_published() {
+        let applied = AppliedMetadata::new(image(1, false));
+        let committed = image(2, true);
+
+        let waiting = applied.wait_for_fencing(&committed);
+        assert!(tokio::time::timeout(MAX_FENCING_WAIT * 2, waiting).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn other_changes_delay_no_request() {
+        for (was_fenced, is_fenced) in [(false, false), (true, false), (true, true)] {
+            let applied = AppliedMetadata::new(image(1, was_fenced));
+            let committed = image(2, is_fenced);
+            assert!(applied.wait_for_fencing(&committed).now_or_never().is_some());
         }
     }
 }

@@ -106,6 +106,11 @@ spec:
                 type: array
                 x-kubernetes-list-map-keys: [type]
                 x-kubernetes-list-type: map
+              grantedAt:
+                additionalProperties: {type: string}
+                description: When each namespace got the prefix. Its KafkaTopics cannot restore a backup from before that time.
+                nullable: true
+                type: object
               observedGeneration: {description: "The `metadata.generation` that this status describes.", format: int64, nullable: true, type: integer}
               unmanagedUserCount: {description: "Number of such users, including those that are not listed.", format: int64, nullable: true, type: integer}
               unmanagedUsers:

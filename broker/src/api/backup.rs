@@ -10,7 +10,8 @@ use ottla_backup::protocol::{
     AbortTransactionsRequest, BackupCall as _, BackupRequest, CommitOffsetsRequest,
     CreateRestorePointRequest, DamagedTopicRestore, DownloadedReplicasRequest, EpochsRequest, MetadataChange,
     PauseTransactionsRequest, ProbeRequest, ResumeTransactionsRequest, RetentionHoldChange, SampleScope,
-    SetBackupNameRequest, ShareOffsetsRequest, StatusRequest, StoreCheckRequest, TopicRestore, failure,
+    SetBackupNameRequest, ShareOffsetsRequest, StatusRequest, StoreCheckRequest, TenantTopicRestore,
+    TopicRestore, failure,
 };
 use ottla_backup::restore::GroupOffset;
 use ottla_backup::upload::UploadRequest;
@@ -82,7 +83,7 @@ async fn route(
             return Err(BackupError::Refused("this is not a controller listener".to_owned()));
         }
         BackupRequest::RestoreTopic(request) => {
-            TopicRestore::respond(&backup.restore_topic(request, false).await)
+            TopicRestore::respond(&backup.restore_topic(request, false, None).await)
         }
         BackupRequest::Status(_) => StatusRequest::respond(&Ok(backup.status())),
         BackupRequest::Probe(_) => ProbeRequest::respond(&Ok(backup.probe())),
@@ -90,7 +91,12 @@ async fn route(
             CreateRestorePointRequest::respond(&backup.create_restore_point().await)
         }
         BackupRequest::RestoreDamagedTopic(request) => {
-            DamagedTopicRestore::respond(&backup.restore_topic(request.0, true).await)
+            DamagedTopicRestore::respond(&backup.restore_topic(request.0, true, None).await)
+        }
+        BackupRequest::RestoreTenantTopic(TenantTopicRestore { restore, allows_damaged, granted_at }) => {
+            TenantTopicRestore::respond(
+                &backup.restore_topic(restore, allows_damaged, Some(granted_at)).await,
+            )
         }
         BackupRequest::ChangeRetentionHold(change) => {
             RetentionHoldChange::respond(&backup.change_retention_holds(change).await)

@@ -12,6 +12,7 @@ use ottla_backup::restore::{
 use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
 use ottla_backup::{BackupError, SelectedRestorePoint, time};
 use ottla_common::random_uuid;
+use ottla_log::TimestampMs;
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use tokio::time::timeout;
 use tracing::{info, warn};
@@ -200,7 +201,7 @@ impl BackupService {
         }
     }
 
-    /// Handles `BackupRequest::RestoreTopic` and `BackupRequest::RestoreDamagedTopic`.
+    /// Handles the requests to restore a topic. For a tenant, `granted_at` is the earliest allowed point.
     ///
     /// # Errors
     /// The name is taken, the backup lacks the topic or is damaged, or the store failed.
@@ -208,6 +209,7 @@ impl BackupService {
         self: &Arc<Self>,
         request: TopicRestore,
         allows_damaged: bool,
+        granted_at: Option<TimestampMs>,
     ) -> Result<TopicRestored, BackupError> {
         let name = &request.new_name;
         if self.image().topics.by_name(name).is_some() || is_internal(name) || has_tiering_state(name) {
@@ -217,7 +219,7 @@ impl BackupService {
         }
         let service = Arc::clone(self);
         self.run_blocking(
-            async move { service.create_restored_topic(&request, allows_damaged).await }.boxed(),
+            async move { service.create_restored_topic(&request, allows_damaged, granted_at).await }.boxed(),
         )
         .await?
     }
@@ -226,12 +228,14 @@ impl BackupService {
         &self,
         request: &TopicRestore,
         allows_damaged: bool,
+        granted_at: Option<TimestampMs>,
     ) -> Result<TopicRestored, BackupError> {
         let source = request.source.clone().unwrap_or_else(|| self.image().cluster_id.to_string());
         let repository = self.location(Some(&source))?.find(Some(&source)).await?;
         let topic_id = random_uuid().map_err(BackupError::unavailable)?;
-        let TopicPlan { mut plan, offsets, share_offsets, mut warnings } =
-            repository.plan_topic(request, topic_id, self.restore_options(allows_damaged)).await?;
+        let TopicPlan { mut plan, offsets, share_offsets, mut warnings } = repository
+            .plan_topic(request, topic_id, self.restore_options(allows_damaged), granted_at)
+            .await?;
         let id = PlanId { source, nonce: self.cluster.nonce() };
         warnings.extend(self.abort_open_transactions(&request.new_name).await?);
 

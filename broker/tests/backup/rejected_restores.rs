@@ -4,7 +4,7 @@
 //! the backup. A restore point is partial if some partitions were unavailable when it was created.
 
 use ottla_backup::BackupLocation;
-use ottla_backup::protocol::{ProblemKind, TopicRestore};
+use ottla_backup::protocol::{BackupCall as _, ProblemKind, TenantTopicRestore, TopicRestore};
 use ottla_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use super::*;
@@ -61,6 +61,25 @@ async fn a_wrong_time_or_name_is_rejected_and_can_be_corrected() {
     assert_start_fails(&dir, &local_time, "is not a time with a UTC offset").await;
     let (node, mut client) = start_in(dir, &store.restore(&[])).await;
     assert_eq!(consume(&mut client, "t", 0).await, "0:a");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_gets_no_records_from_before_its_grant() {
+    let store = Store::new();
+    let (node, mut client) = store.start_source(&[], &["a"]).await;
+    let point = next_restore_point(&mut client).await;
+    let request = |granted_at| {
+        let restore = topic_restore_request("copy", Some(point));
+        TenantTopicRestore { restore, allows_damaged: false, granted_at }.into_kafka()
+    };
+
+    let too_early = client.call(&request(TimestampMs(point.0 + 1)), 0).await;
+    assert_fails(TenantTopicRestore::result_of(&too_early), "before the tenant's grant");
+    assert!(!has_topic(&node, "copy"));
+
+    TenantTopicRestore::result_of(&client.call(&request(point), 0).await).unwrap();
+    assert_eq!(consume(&mut client, "copy", 0).await, "0:a");
     node.stop().await;
 }
 

@@ -8,6 +8,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// Annotation of an exported `KafkaTenant`: its `status.grantedAt`, as JSON.
+pub const GRANTED_AT: &str = "ottla.dev/granted-at";
+
 /// The name of a namespace.
 pub(super) const NAMESPACE: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$";
 
@@ -139,6 +142,10 @@ pub struct KafkaTenantStatus {
     /// Current usage, to compare with `spec.limits`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<TenantUsage>,
+
+    /// When each namespace got the prefix. Its KafkaTopics cannot restore a backup from before that time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub granted_at: Option<BTreeMap<String, String>>,
 
     /// Users with the prefix that have access but no KafkaUser, up to 100. They are revoked when the tenant
     /// is deleted.

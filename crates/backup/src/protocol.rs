@@ -125,6 +125,8 @@ requests! {
     Name(SetBackupNameRequest) -> Vec<EarlierBackup>;
     /// From the coordinator. Returns why the broker cannot read the object, or `None` if it can.
     CheckStore(StoreCheckRequest) -> Option<BackupError>;
+    /// From the operator. A broker of an earlier release rejects it, instead of ignoring the limit.
+    RestoreTenantTopic(TenantTopicRestore) -> TopicRestored, with details;
 }
 
 /// Pauses the broker's transaction coordinators.
@@ -180,6 +182,17 @@ pub struct CreateRestorePointRequest;
 /// Restores a topic without the records of missing or corrupt packs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DamagedTopicRestore(pub TopicRestore);
+
+/// Restores a topic for a tenant, which must not get the records of its prefix's previous holder.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct TenantTopicRestore {
+    /// The topic and the point.
+    pub restore: TopicRestore,
+    /// Whether the records of missing or corrupt packs may be left out.
+    pub allows_damaged: bool,
+    /// When the tenant got its prefix. An earlier point is rejected.
+    pub granted_at: TimestampMs,
+}
 
 /// Changes the expiry time of retention holds.
 #[derive(Debug, Clone, Serialize, Deserialize)]

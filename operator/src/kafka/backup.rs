@@ -5,9 +5,10 @@ use ottla_backup::{
     BackupError,
     protocol::{
         BackupCall as _, BackupStatus, CreateRestorePointRequest, DamagedTopicRestore, EarlierBackup,
-        SetBackupNameRequest, StatusRequest, TopicRestore, TopicRestored,
+        SetBackupNameRequest, StatusRequest, TenantTopicRestore, TopicRestore, TopicRestored,
     },
 };
+use ottla_log::TimestampMs;
 use std::time::Duration;
 
 const TOPIC_RESTORE_TIMEOUT: Duration = Duration::from_mins(10);
@@ -46,15 +47,26 @@ impl Admin {
     }
 
     /// Starts or continues the restore of a topic, and returns why the last attempt failed. The request may
-    /// outlast the Lease, which is safe because it never changes an existing topic.
-    pub fn restore_topic(&self, request: TopicRestore, allows_damaged: bool) -> Option<String> {
-        let key = format!("{request:?} {allows_damaged}");
+    /// outlast the Lease, which is safe because it never changes an existing topic. For a tenant, `granted_at`
+    /// is the earliest allowed point.
+    pub fn restore_topic(
+        &self,
+        request: TopicRestore,
+        allows_damaged: bool,
+        granted_at: Option<TimestampMs>,
+    ) -> Option<String> {
+        let key = format!("{request:?} {allows_damaged} {granted_at:?}");
         let connection = self.0.clone();
         self.0.restores().advance(&key, async move {
             let topic = request.new_name.clone();
-            // Brokers of an earlier release do not support `DamagedTopicRestore`.
-            let request =
-                if allows_damaged { DamagedTopicRestore(request).into_kafka() } else { request.into_kafka() };
+            // Brokers of an earlier release do not support the first two requests.
+            let request = match granted_at {
+                Some(granted_at) => {
+                    TenantTopicRestore { restore: request, allows_damaged, granted_at }.into_kafka()
+                }
+                None if allows_damaged => DamagedTopicRestore(request).into_kafka(),
+                None => request.into_kafka(),
+            };
 
             let response = connection.send_mutation_unpooled(&request, TOPIC_RESTORE_TIMEOUT).await;
             let restored: TopicRestored =

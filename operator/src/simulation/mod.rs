@@ -28,6 +28,7 @@ mod outages;
 mod play;
 mod recovery;
 mod routes;
+mod tenant_restores;
 mod tenants;
 mod tiering;
 mod withdrawn_access;

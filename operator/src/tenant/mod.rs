@@ -5,6 +5,7 @@
 //! and writes the statuses that `status` computes.
 
 pub mod controller;
+pub mod grant_times;
 pub mod grants;
 mod prefixes;
 mod reconcile;

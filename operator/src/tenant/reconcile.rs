@@ -2,6 +2,7 @@
 //! and write their statuses.
 
 use super::{
+    grant_times::{self, GrantTimes},
     grants::{self, Grants, PREFIX_OVERLAPS},
     status::{self, TenantStatusInputs},
     withdrawals::RestoredRevocations,
@@ -42,7 +43,9 @@ pub async fn reconcile(
     let Some(cluster) = cluster else {
         context.tenants.forget(key);
         for tenant in &tenants {
-            write(tenant, &key.not_found(), KafkaTenantStatus::default(), context).await?;
+            let granted_at = tenant.status.as_ref().and_then(|status| status.granted_at.clone());
+            let status = KafkaTenantStatus { granted_at, ..KafkaTenantStatus::default() };
+            write(tenant, &key.not_found(), status, context).await?;
         }
         return Ok(());
     };
@@ -57,7 +60,10 @@ pub async fn reconcile(
     }
     for (tenant, message) in &grants.overlapping {
         let outcome = Outcome::degraded(PREFIX_OVERLAPS, message, false);
-        write(tenant, &outcome, KafkaTenantStatus::default(), context).await?;
+        // If this tenant gets the prefix later, its grants start then, and not at its creation.
+        let status =
+            KafkaTenantStatus { granted_at: Some(GrantTimes::new()), ..KafkaTenantStatus::default() };
+        write(tenant, &outcome, status, context).await?;
     }
 
     let limits_error = set_limits(key, &grants, &image, context).await?;
@@ -90,6 +96,8 @@ async fn write_active_statuses(
         let usage =
             TenantUsage { users: users.unwrap_or(0), ..grants::topic_usage(image, &tenant.spec.prefix) };
         observed.usage = Some(usage);
+        observed.granted_at =
+            Some(grant_times::updated(tenant, &revocations.revoked_namespaces(tenant), clock::now()));
         if let Some(unmanaged) = &unmanaged {
             status::set_unmanaged_users(&mut observed, unmanaged.get(&tenant.name_any()));
         }

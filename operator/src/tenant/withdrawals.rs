@@ -75,7 +75,8 @@ impl RestoredRevocations {
         Some(Outcome::degraded(ACCESS_WITHDRAWN, message, revoked.len() < tenant.spec.namespaces.len()))
     }
 
-    fn revoked_namespaces(&self, tenant: &KafkaTenant) -> BTreeSet<String> {
+    /// The namespaces that [`remove_revoked_namespaces`] would remove.
+    pub fn revoked_namespaces(&self, tenant: &KafkaTenant) -> BTreeSet<String> {
         let is_exported = tenant.annotations().contains_key(EXPORTED_AT);
         let Some(revoked) = self.0.get(&tenant.spec.prefix).filter(|_| is_exported) else {
             return BTreeSet::new();

@@ -9,6 +9,7 @@ use crate::{
     cluster::spec::tiering,
     kafka::{Admin, ConfigChange, KafkaError, NewTopic, topics::TopicResults},
     metadata::REMOTE_STORAGE,
+    tenant::grants::Grants,
 };
 use ottla_api::conditions::Outcome;
 use ottla_quorum::image::ConfigResource;
@@ -45,6 +46,7 @@ struct RequestEntry<'a, T> {
 pub async fn apply_changes<'a>(
     admin: &Admin,
     due: &'a [DueTopic<'_>],
+    grants: Option<&Grants>,
     attempts: &mut RecentAttempts,
     now: Duration,
 ) -> ChangeResults<'a> {
@@ -61,7 +63,7 @@ pub async fn apply_changes<'a>(
             }
             // Recorded like a rejected change, so that it is checked again until the topic exists.
             TopicStep::Restore(spec) => {
-                attempts.record_rejection(name, step, restore::advance(admin, topic, spec), now);
+                attempts.record_rejection(name, step, restore::advance(admin, topic, spec, grants), now);
             }
             TopicStep::AddPartitions(count) => {
                 add_partitions.push(RequestEntry { name, step, payload: *count });

@@ -1,7 +1,7 @@
 //! `KafkaTopic.spec.restore`: a missing topic is restored instead of created.
 
-use super::{adoption, plan::ExistingTopic, reconcile::TopicReconciler, resource::Topic};
-use crate::{context::report, kafka::Admin};
+use super::{adoption, plan::ExistingTopic, reconcile::TopicReconciler, resource::Topic, tenancy};
+use crate::{context::report, kafka::Admin, tenant::grants::Grants};
 use kube::runtime::events::EventType;
 use ottla_api::{conditions::Outcome, topic::TopicRestoreSpec};
 use ottla_backup::{
@@ -31,26 +31,35 @@ fn status_reports_restore(topic: &Topic) -> bool {
 }
 
 /// Starts or continues a restore. Returns the resource's condition until the topic exists.
-pub fn advance(admin: &Admin, topic: &Topic, spec: &TopicRestoreSpec) -> Outcome {
-    let name = topic.topic_name();
-    let failure = match spec.time.as_deref().map(time::parse).transpose() {
-        Err(error) => Some(error.to_string()),
-        Ok(_) if !status_reports_restore(topic) => None,
-        Ok(time) => admin.restore_topic(
-            TopicRestore {
-                source: spec.cluster_id.clone(),
-                topic: spec.topic.as_deref().unwrap_or(name).to_owned(),
-                new_name: name.to_owned(),
-                point: RestorePointSelector { time, allows_partial: spec.allow_partial },
-                group_offsets: spec.group_offsets,
-            },
-            spec.allow_damaged,
-        ),
-    };
-    match failure {
-        Some(error) => Outcome::degraded(FAILED, format!("spec.restore: {error}"), false),
-        None => Outcome::progressing(RESTORING, "the topic is being restored from the backup"),
+pub fn advance(admin: &Admin, topic: &Topic, spec: &TopicRestoreSpec, grants: Option<&Grants>) -> Outcome {
+    match request(admin, topic, spec, grants) {
+        Err(error) => Outcome::degraded(FAILED, format!("spec.restore: {error}"), false),
+        Ok(()) => Outcome::progressing(RESTORING, "the topic is being restored from the backup"),
     }
+}
+
+/// The error is why the restore cannot start, or why its last attempt failed.
+fn request(
+    admin: &Admin,
+    topic: &Topic,
+    spec: &TopicRestoreSpec,
+    grants: Option<&Grants>,
+) -> Result<(), String> {
+    let time = spec.time.as_deref().map(time::parse).transpose().map_err(|error| error.to_string())?;
+    let granted_at = tenancy::earliest_restore_point(topic, grants)?;
+    if !status_reports_restore(topic) {
+        return Ok(());
+    }
+
+    let name = topic.topic_name();
+    let restore = TopicRestore {
+        source: spec.cluster_id.clone(),
+        topic: spec.topic.as_deref().unwrap_or(name).to_owned(),
+        new_name: name.to_owned(),
+        point: RestorePointSelector { time, allows_partial: spec.allow_partial },
+        group_offsets: spec.group_offsets,
+    };
+    admin.restore_topic(restore, spec.allow_damaged, granted_at).map_or(Ok(()), Err)
 }
 
 /// Publishes events about the restores that have ended.

@@ -34,6 +34,9 @@ impl Audited for DescribeClusterRequest {
             BackupRequest::RestoreDamagedTopic(DamagedTopicRestore(restore)) => {
                 report_restore(&restore, true, response, log);
             }
+            BackupRequest::RestoreTenantTopic(request) => {
+                report_restore(&request.restore, request.allows_damaged, response, log);
+            }
             BackupRequest::TakePoint(_) => {
                 let result = result_name(log, &CreateRestorePointRequest::result_of(response));
                 log.change_with_result("Cluster", CLUSTER, "create a restore point", result);

@@ -208,17 +208,23 @@ impl Repository {
         Ok(plan)
     }
 
-    /// Plans the restore of one topic under a new ID, with the offsets that groups had for it.
+    /// Plans the restore of one topic under a new ID, with the offsets that groups had for it. For a tenant,
+    /// `granted_at` is when it got its prefix.
     ///
     /// # Errors
-    /// No such point has the topic, or the backup is damaged.
+    /// No such point has the topic, the point is older than the grant, or the backup is damaged.
     pub async fn plan_topic(
         &self,
         request: &TopicRestore,
         id: Uuid,
         options: RestoreOptions,
+        granted_at: Option<TimestampMs>,
     ) -> Result<TopicPlan, BackupError> {
         let selected = self.choose_with_topic(&request.topic, request.point, options.now).await?;
+        if let Some(granted_at) = granted_at {
+            check_granted(&selected.catalog, granted_at)?;
+        }
+
         let point = selected.catalog.id();
         self.unless_expired(point, self.build_topic_plan(selected, request, id, options).await).await
     }
@@ -314,6 +320,20 @@ impl Repository {
             deleted => Ok(deleted?),
         }
     }
+}
+
+/// Judges a partial point by the last complete one, because the partitions that are behind can be as old.
+fn check_granted(catalog: &Catalog, granted_at: TimestampMs) -> Result<(), BackupError> {
+    let is_granted = |point: PointId| point.time >= granted_at;
+    if is_granted(catalog.id()) && catalog.last_complete.is_some_and(is_granted) {
+        return Ok(());
+    }
+
+    Err(BackupError::Refused(format!(
+        "the restore point is from before the tenant's grant of {}, so its records may belong to another \
+         team: choose a later time, or ask the cluster's owner to run kubectl ottla restore topic",
+        time::format(granted_at)
+    )))
 }
 
 fn partitions_of(catalog: &Catalog, topic: &TopicEntry) -> Result<Vec<PartitionPlan>, BackupError> {

@@ -21,7 +21,8 @@ fn undelete(backup: &BackupFixture, point: RestorePointSelector) -> (PointId, St
     let request =
         TopicRestore { source: None, topic: "t".into(), new_name: "t".into(), point, group_offsets: false };
     let planned =
-        block_on(backup.repository.plan_topic(&request, Uuid::from_bytes([9; 16]), RESTORE_OPTIONS)).unwrap();
+        block_on(backup.repository.plan_topic(&request, Uuid::from_bytes([9; 16]), RESTORE_OPTIONS, None))
+            .unwrap();
     (planned.plan.point, planned.warnings.concat())
 }
 
@@ -46,6 +47,45 @@ fn a_topic_restore_warns_about_a_partial_point_that_it_skips_or_uses() {
     let advice = format!("restore again with the time {}", time::format(partial.time));
     assert!(undelete(&backup, NEWEST).1.contains(&advice));
     assert_eq!(undelete(&backup, RestorePointSelector { allows_partial: true, ..at(partial) }).0, partial);
+}
+
+#[test]
+fn a_tenant_restores_no_point_from_before_its_grant() {
+    let mut backup = BackupFixture::new(2, settings());
+    let first = backup.append_and_create_point("a");
+    let second = backup.append_and_create_point("b");
+    backup.state().elect(1, NO_LEADER);
+    let partial = backup.try_create_point().unwrap().id;
+    delete_topic(&mut backup);
+
+    let last_partial = RestorePointSelector { allows_partial: true, ..NEWEST };
+    for (point, grant, expected) in [
+        (NEWEST, second, Some(second)),
+        (at(first), first, Some(first)),
+        (last_partial, second, Some(partial)),
+        (at(first), second, None),
+        // The fallback from the partial point, and the partition that is behind in it, precede the grant.
+        (NEWEST, partial, None),
+        (last_partial, partial, None),
+    ] {
+        let request = TopicRestore {
+            source: None,
+            topic: "t".into(),
+            new_name: "t".into(),
+            point,
+            group_offsets: false,
+        };
+        let id = Uuid::from_bytes([9; 16]);
+        match block_on(backup.repository.plan_topic(&request, id, RESTORE_OPTIONS, Some(grant.time))) {
+            Ok(planned) => assert_eq!(Some(planned.plan.point), expected),
+            Err(error) => {
+                assert!(
+                    expected.is_none() && error.to_string().contains("before the tenant's grant"),
+                    "{error}"
+                );
+            }
+        }
+    }
 }
 
 #[test]

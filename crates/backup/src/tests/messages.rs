@@ -168,6 +168,9 @@ fn restore_encodings_are_stable() {
         group_offsets: true,
     };
     assert_request(DamagedTopicRestore(request.clone()), "0c 01 01 61 01 74 01 62 01 06 00 01");
+    let for_tenant =
+        TenantTopicRestore { restore: request.clone(), allows_damaged: true, granted_at: TimestampMs(2) };
+    assert_request(for_tenant, "12 01 01 61 01 74 01 62 01 06 00 01 01 04");
     assert_request(request, "08 01 01 61 01 74 01 62 01 06 00 01");
     let restored = TopicRestored {
         point: TimestampMs(1),

@@ -9,6 +9,7 @@ use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
 use ottla_api::export::RESTORE_CAS;
 use ottla_api::names::{self, OWNER, SECRETS_EXPORTED};
+use ottla_api::tenant::GRANTED_AT;
 use ottla_api::user::EXPORTED_AT;
 use serde_json::{Value, json};
 
@@ -98,7 +99,7 @@ pub fn read_objects(kubectl: &Kubectl, cluster: &str) -> anyhow::Result<Vec<Valu
 
 fn manifest(object: &Value) -> Value {
     let mut manifest = to_portable(object);
-    for key in [OWNER, EXPORTED_AT, RESTORE_CAS] {
+    for key in [OWNER, EXPORTED_AT, GRANTED_AT, RESTORE_CAS] {
         remove(&mut manifest, "/metadata/annotations", key);
     }
     manifest

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use ottla_api::names::OWNER;
+use ottla_api::tenant::GRANTED_AT;
 use ottla_api::user::EXPORTED_AT;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::object::{
-    TENANT, TOPIC, USER, annotate, has_field, has_reason, is_terminating, kind, kind_and_name, list, name,
-    text,
+    TENANT, TOPIC, USER, annotate, annotation, has_field, has_reason, is_terminating, kind, kind_and_name,
+    list, name, text,
 };
 
 /// Condition reasons of rejected resources. Such a resource has no effect now, but could take effect in a
@@ -40,8 +41,8 @@ pub fn select<'a>(cluster: &Value, objects: &'a [Value], warnings: &mut Vec<Stri
     members
 }
 
-/// Adds the owner and export time annotations. The operator needs them after a restore, because the status is
-/// not exported.
+/// Adds the annotations with the owner, the export time and the grant times. The operator needs them after a
+/// restore, because the status is not exported.
 pub fn with_export_annotations(member: &Value, now: Timestamp) -> Value {
     let mut annotated = member.clone();
     if is_in_effect(member) {
@@ -53,7 +54,25 @@ pub fn with_export_annotations(member: &Value, now: Timestamp) -> Value {
     if kind(member) != TOPIC && !has_reason(member, "AccessWithdrawn") {
         annotate(&mut annotated, EXPORTED_AT, &format!("{now:.3}"));
     }
+    if let Some(times) = grant_times(member) {
+        annotate(&mut annotated, GRANTED_AT, &times);
+    }
     annotated
+}
+
+/// When a tenant's namespaces got its prefix, as JSON. An operator of an earlier release does not record that.
+fn grant_times(member: &Value) -> Option<String> {
+    if let Some(recorded) = member.pointer("/status/grantedAt") {
+        return Some(recorded.to_string());
+    }
+    if kind(member) != TENANT || annotation(member, GRANTED_AT).is_some() {
+        return None;
+    }
+
+    let created = member.pointer("/metadata/creationTimestamp")?;
+    let namespaces = list(member, "/spec/namespaces").iter().filter_map(Value::as_str);
+    let times: Map<_, _> = namespaces.map(|namespace| (namespace.to_owned(), created.clone())).collect();
+    Some(Value::Object(times).to_string())
 }
 
 fn exclusion_reason(member: &Value, owned_topics: &BTreeSet<&str>) -> Option<String> {

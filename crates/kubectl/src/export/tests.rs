@@ -1,3 +1,4 @@
+use ottla_api::tenant::GRANTED_AT;
 use ottla_api::user::EXPORTED_AT;
 
 use super::*;
@@ -119,6 +120,19 @@ fn re_export_keeps_the_export_time_of_a_revoked_user() {
 
     let times = items.iter().filter_map(|item| annotation(item, EXPORTED_AT));
     assert_eq!(Vec::from_iter(times), ["earlier", "1970-01-01T00:00:00.000Z"]);
+}
+
+#[test]
+fn a_tenant_is_exported_with_its_recorded_grant_times_or_else_its_creation_time() {
+    let tenants = [json!({"grantedAt": {"shop": "noon"}}), json!({"usage": {}})].map(|status| {
+        let mut tenant = member(TENANT, "shop", json!({"namespaces": ["shop"]}), status);
+        tenant["metadata"]["creationTimestamp"] = json!("dawn");
+        tenant
+    });
+    let items = exported_items(hibernated(), &tenants).unwrap();
+
+    let times = items.iter().filter_map(|item| annotation(item, GRANTED_AT));
+    assert_eq!(Vec::from_iter(times), [r#"{"shop":"noon"}"#, r#"{"shop":"dawn"}"#]);
 }
 
 #[test]

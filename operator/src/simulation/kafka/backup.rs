@@ -8,7 +8,8 @@ use ottla_backup::{
     BackupError,
     protocol::{
         BackupCall as _, BackupRequest, BackupStatus, CreateRestorePointRequest, EarlierBackup,
-        RestoreDetails, SetBackupNameRequest, StatusDetails, StatusRequest, TopicRestore, TopicRestored,
+        RestoreDetails, SetBackupNameRequest, StatusDetails, StatusRequest, TenantTopicRestore, TopicRestore,
+        TopicRestored,
     },
     restore::decode_record,
     state::{self, CLUSTER, PlanId, StateEntry},
@@ -91,9 +92,14 @@ impl World {
                 CreateRestorePointRequest::respond(&result)
             }
             BackupRequest::RestoreTopic(restore) => {
-                let result = kafka.restore_topic(&restore, &mut self.rng);
+                let result = kafka.restore_topic(&restore, None, &mut self.rng);
                 self.operator_wrote(format!("RestoreTopic {}", restore.new_name));
                 TopicRestore::respond(&result)
+            }
+            BackupRequest::RestoreTenantTopic(TenantTopicRestore { restore, granted_at, .. }) => {
+                let result = kafka.restore_topic(&restore, Some(granted_at), &mut self.rng);
+                self.operator_wrote(format!("RestoreTopic {}", restore.new_name));
+                TenantTopicRestore::respond(&result)
             }
             other => panic!("{other:?} is not modeled"),
         }
@@ -209,7 +215,12 @@ impl Kafka {
         }
     }
 
-    fn restore_topic(&mut self, request: &TopicRestore, rng: &mut Rng) -> Result<TopicRestored, BackupError> {
+    fn restore_topic(
+        &mut self,
+        request: &TopicRestore,
+        granted_at: Option<TimestampMs>,
+        rng: &mut Rng,
+    ) -> Result<TopicRestored, BackupError> {
         if self.leader.is_none() || self.serving_brokers().next().is_none() {
             return Err(BackupError::unavailable("the cluster is not available"));
         }
@@ -221,6 +232,10 @@ impl Kafka {
         let Some(point) = self.backup.points.iter().rfind(has_topic).cloned() else {
             return Err(BackupError::Refused(format!("the backup has no topic {}", request.topic)));
         };
+        if granted_at.is_some_and(|granted_at| point.time < granted_at) {
+            return Err(BackupError::Refused("the point is from before the tenant's grant".to_owned()));
+        }
+
         let topic = point.image.topics.by_name(&request.topic).unwrap();
         self.copy_topic(&point, topic, &request.new_name, ids::random(), rng);
 

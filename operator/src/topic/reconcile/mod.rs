@@ -272,7 +272,7 @@ impl TopicReconciler<'_> {
         progress.pending = count;
         let is_adopting = due.iter().any(|entry| before.is_adopting(entry));
 
-        let results = changes::apply_changes(&self.admin, &due, &mut state.attempts, now).await;
+        let results = changes::apply_changes(&self.admin, &due, grants, &mut state.attempts, now).await;
         let has_response = |entry: &DueTopic<'_>| !results.unresolved.contains(entry.name);
         let has_changed = due.iter().any(|entry| !entry.steps.is_empty());
         let current = if has_changed || is_adopting { self.latest_metadata().await } else { None };

@@ -11,7 +11,10 @@ use super::{
 };
 use crate::{
     context::tenants::Readers,
-    tenant::grants::{self, Grants, LIMIT_EXCEEDED, NOT_ENFORCED, NOT_PERMITTED},
+    tenant::{
+        grant_times,
+        grants::{self, Grants, LIMIT_EXCEEDED, NOT_ENFORCED, NOT_PERMITTED},
+    },
 };
 use kube::ResourceExt;
 use ottla_api::{
@@ -19,6 +22,7 @@ use ottla_api::{
     conditions::Outcome,
     tenant::{TenantUsage, TopicConfigPolicy},
 };
+use ottla_log::TimestampMs;
 use ottla_quorum::MetadataImage;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -37,6 +41,24 @@ pub fn is_granted(topic: &Topic, grants: Option<&Grants>) -> bool {
 
 fn tenant_of<'a>(topic: &Topic, grants: &'a Grants) -> Option<&'a KafkaTenant> {
     grants.find(topic.tenant_namespace()?, topic.topic_name())
+}
+
+/// The earliest point that the resource may restore. There is no limit in the cluster's namespace.
+///
+/// # Errors
+/// The time of the grant is unknown.
+pub fn earliest_restore_point(topic: &Topic, grants: Option<&Grants>) -> Result<Option<TimestampMs>, String> {
+    let Some(namespace) = topic.tenant_namespace() else { return Ok(None) };
+
+    let tenant = grants.and_then(|grants| tenant_of(topic, grants));
+    match tenant.and_then(|tenant| grant_times::earliest_restore_point(tenant, namespace)) {
+        Some(time) => Ok(Some(TimestampMs(time.as_millisecond()))),
+        None => Err(format!(
+            "the KafkaTenant's status.grantedAt has no time for namespace {namespace}, so the backup may \
+             hold another team's records; if this persists, ask the cluster's owner to run kubectl ottla \
+             restore topic"
+        )),
+    }
 }
 
 /// Groups the permitted resources by topic name. Ownership and limits are not checked if `image` is `None`,

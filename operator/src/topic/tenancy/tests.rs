@@ -191,3 +191,18 @@ fn readers_are_frozen_while_the_prefix_owner_is_ambiguous() {
     let frozen = [("red.a".to_owned(), ["blue".to_owned()].into())].into();
     assert_eq!(readers(&topics, &admissions, &grants, &image), Readers { frozen, ..Readers::default() });
 }
+
+#[test]
+fn only_a_tenants_restore_is_limited_and_it_is_refused_without_a_grant_time() {
+    let earliest = |topic: &Topic, tenant| {
+        earliest_restore_point(topic, Some(&Grants::new(&secured_cluster(), vec![tenant], &image(&[]))))
+    };
+    let of_tenant = topic("red", "red.a", 0, &json!({}));
+    let mut red = tenant("red", 0, &json!({}));
+
+    assert_eq!(earliest(&of_tenant, red.clone()), Ok(Some(TimestampMs(1_000_001_000))));
+    assert_eq!(earliest(&fixtures::topic("red.a", 0, &json!({})), red.clone()), Ok(None));
+
+    red.metadata.creation_timestamp = None;
+    assert!(earliest(&of_tenant, red).unwrap_err().contains("kubectl ottla restore topic"));
+}

@@ -34,8 +34,6 @@ use std::collections::BTreeMap;
 #[x_kube(
     validation = Rule::new("has(self.topicName) == has(oldSelf.topicName) && (!has(self.topicName) || self.topicName == oldSelf.topicName)")
         .message("spec.topicName cannot be changed, because Kafka cannot rename topics"),
-    validation = Rule::new("!has(oldSelf.partitions) || (has(self.partitions) && self.partitions >= oldSelf.partitions)")
-        .message("spec.partitions cannot be decreased or unset, because Kafka cannot remove partitions"),
     validation = Rule::new("has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)")
         .message("spec.clusterNamespace cannot be changed"),
 )]
@@ -59,7 +57,8 @@ pub struct KafkaTopicSpec {
         .message("spec.topicName must not be '.' or '..', or start with '__', which is reserved for internal topics"))]
     pub topic_name: Option<String>,
 
-    /// Number of partitions. Can be increased but not decreased. Default: the broker's `num.partitions`.
+    /// Number of partitions. Kafka cannot remove partitions, so the operator rejects a number below the topic's
+    /// current one. Default: the broker's `num.partitions`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100_000))]
     pub partitions: Option<i32>,

@@ -345,6 +345,35 @@ fn lowered_limits_reach_the_controller_and_delete_nothing() {
     });
 }
 
+#[test]
+fn a_refused_partition_count_blocks_no_config_and_can_be_corrected() {
+    simulate(0, |driver| {
+        let topic = tenant_resource(TOPICS, "red", "a");
+        driver.apply_tenant("red", &json!({"partitions": 20}));
+        driver.await_reason_of(&key(TENANTS, "red"), "Ready")?;
+
+        for (partitions, retention, reason, actual) in [
+            (60, "1", "LimitExceeded", 1),
+            (6, "2", "Ready", 6),
+            (3, "3", "PartitionsCannotGoDown", 6),
+            (6, "3", "Ready", 6),
+        ] {
+            let spec = json!({"partitions": partitions, "config": {"retention.ms": retention}});
+            driver.apply_resource(&topic, "KafkaTopic", spec);
+            driver.await_reason_of(&topic, reason)?;
+
+            let world = driver.harness.world.lock();
+            let image = &world.kafka().unwrap().image;
+            assert_eq!(image.topics.by_name("red.a").unwrap().partitions.len(), actual);
+            assert_eq!(
+                image.configs.topic("red.a").get("retention.ms").map(|value| &**value),
+                Some(retention)
+            );
+        }
+        Ok(())
+    });
+}
+
 /// Revokes one team's access in a random way, under random faults, and then restores it.
 fn random_round(driver: &mut ScenarioDriver, rng: &mut Rng) -> CheckResult {
     let team = TEAMS[rng.below(2)];

@@ -42,7 +42,7 @@ spec:
               clusterNamespace: {description: "Namespace of the KafkaCluster. Another namespace must grant access with a KafkaTenant. Cannot be changed. Default: this resource's namespace.", maxLength: 63, nullable: true, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$", type: string}
               config: {description: "Topic properties under their Kafka names, such as `retention.ms`. The operator reverts manual changes. A property that is neither here nor in `status.adoptedConfig` has the cluster's default.", type: object, x-kubernetes-preserve-unknown-fields: true}
               deletionPolicy: {default: Delete, description: "`Delete` deletes the topic and its records when this resource is deleted. `Retain` keeps the topic. Default: `Delete`.", enum: [Retain, Delete], type: string}
-              partitions: {description: "Number of partitions. Can be increased but not decreased. Default: the broker's `num.partitions`.", format: int32, maximum: 100000.0, minimum: 1.0, nullable: true, type: integer}
+              partitions: {description: "Number of partitions. Kafka cannot remove partitions, so the operator rejects a number below the topic's current one. Default: the broker's `num.partitions`.", format: int32, maximum: 100000.0, minimum: 1.0, nullable: true, type: integer}
               readers:
                 description: Names of the KafkaTenants whose users may have the ACLs `Read` and `Describe` on this topic. Removing a name removes these ACLs.
                 items: {maxLength: 253, minLength: 1, type: string}
@@ -75,8 +75,6 @@ spec:
             x-kubernetes-validations:
             - message: spec.topicName cannot be changed, because Kafka cannot rename topics
               rule: has(self.topicName) == has(oldSelf.topicName) && (!has(self.topicName) || self.topicName == oldSelf.topicName)
-            - message: spec.partitions cannot be decreased or unset, because Kafka cannot remove partitions
-              rule: '!has(oldSelf.partitions) || (has(self.partitions) && self.partitions >= oldSelf.partitions)'
             - message: spec.clusterNamespace cannot be changed
               rule: has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)
           status:

@@ -199,7 +199,7 @@ fn cluster_name_must_be_valid_in_service_names() {
 }
 
 #[test]
-fn rejects_changing_a_topics_cluster_or_name_or_reducing_its_partitions() {
+fn rejects_changing_a_topics_cluster_or_name_but_not_its_partitions() {
     let old = topic(&json!({"cluster": "demo", "topicName": "Orders", "partitions": 3, "replicas": 1}));
     let rejects = |spec: Value, field: &str| {
         let messages = violations::<KafkaTopic>(&topic(&spec), Some(&old));
@@ -215,14 +215,13 @@ fn rejects_changing_a_topics_cluster_or_name_or_reducing_its_partitions() {
         "spec.topicName",
     );
     rejects(json!({"cluster": "demo", "partitions": 3, "replicas": 1}), "spec.topicName");
-    rejects(
-        json!({"cluster": "demo", "topicName": "Orders", "partitions": 2, "replicas": 1}),
-        "spec.partitions",
-    );
-    rejects(json!({"cluster": "demo", "topicName": "Orders", "replicas": 1}), "spec.partitions");
 
-    let scaled_up = topic(&json!({"cluster": "demo", "topicName": "Orders", "partitions": 4, "replicas": 2}));
-    assert!(violations::<KafkaTopic>(&scaled_up, Some(&old)).is_empty());
+    // The old number may have been refused, so only the operator can compare the new one with the topic.
+    for partitions in [Some(4), Some(2), None] {
+        let mut spec = json!({"cluster": "demo", "topicName": "Orders", "replicas": 2});
+        partitions.into_iter().for_each(|count| spec["partitions"] = json!(count));
+        assert!(violations::<KafkaTopic>(&topic(&spec), Some(&old)).is_empty(), "{partitions:?}");
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@
 
 use super::{
     adoption,
-    plan::{self, ExistingTopic, ResourcesByTopic, TopicPlan, TopicStep},
+    plan::{self, ExistingTopic, ResourcesByTopic, TopicPlan, TopicResources, TopicStep},
     resource::{Overrides, Topic},
     status::update::{ObservedTopic, StatusUpdate},
     tenancy::{self, UNKNOWN_READER},
@@ -147,12 +147,18 @@ impl<'a> TopicSnapshot<'a, '_> {
 
     /// Returns the changes that a topic still needs, and the outcome to report once they are applied.
     fn evaluate(&self, name: &str, owner: &Topic) -> (Vec<TopicStep>, Outcome) {
-        if let Some(rejection) = self.by_topic.get(name).and_then(|resources| resources.rejection.as_ref()) {
+        let resources = self.by_topic.get(name);
+        if let Some(rejection) = resources.and_then(TopicResources::blocking_rejection) {
             return (Vec::new(), Outcome::degraded(rejection.reason, &rejection.message, false));
         }
 
         let existing = ExistingTopic::of(name, self.image);
-        let TopicPlan { mut steps, rejected } = plan::plan(owner, existing.as_ref());
+        let TopicPlan { mut steps, mut rejected } = plan::plan(owner, existing.as_ref());
+        if let Some(over_limit) = resources.and_then(|resources| resources.rejection.as_deref()) {
+            steps.retain(|step| matches!(step, TopicStep::AlterConfig(_)));
+            rejected = Some(over_limit.clone());
+        }
+
         let mut failure =
             rejected.map(|rejection| Outcome::degraded(rejection.reason, rejection.message, false));
         steps.retain(|step| match self.attempts.find_in_backoff(name, step, self.now) {

@@ -6,6 +6,7 @@ use crate::{
     context::ReplicationFactors,
     kafka::{ConfigChange, configs},
     metadata::{REMOTE_STORAGE, is_tiered},
+    tenant::grants::LIMIT_EXCEEDED,
 };
 use ottla_api::{
     conditions::{Outcome, State},
@@ -74,6 +75,12 @@ impl<'a> TopicResources<'a> {
             owner.topic_name()
         );
         Outcome::degraded(CONFLICT, message, false)
+    }
+
+    /// The rejection that keeps the whole spec from being applied. A tenant's limit stops only the creation of
+    /// the topic and of partitions.
+    pub fn blocking_rejection(&self) -> Option<&SpecRejection> {
+        self.rejection.as_deref().filter(|rejection| rejection.reason != LIMIT_EXCEEDED)
     }
 
     fn unresolved_conflict(&self) -> Option<&SpecRejection> {
@@ -230,7 +237,9 @@ pub fn replication_factors(by_topic: &ResourcesByTopic<'_>, image: &MetadataImag
 
     by_topic
         .iter()
-        .filter(|(_, resources)| resources.rejection.is_none() && resources.is_managed_by_owner(image))
+        .filter(|(_, resources)| {
+            resources.blocking_rejection().is_none() && resources.is_managed_by_owner(image)
+        })
         .filter_map(factor)
         .collect()
 }

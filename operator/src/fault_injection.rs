@@ -29,6 +29,8 @@ pub(crate) enum Bug {
     RestoredUserForgotten,
     /// Any `KafkaTopic` for a topic unblocks that topic's deletion, even one that is never applied.
     AnyKafkaTopicUnblocksDeletion,
+    /// A node whose new pod is refused in a rolling restart counts as starting.
+    RefusedPodCountsAsStarting,
 }
 
 #[cfg(test)]

@@ -77,8 +77,8 @@ pub(super) const REASONS: &[Reason] = &[
     // Kubernetes cannot create the pod because of a ResourceQuota, an admission policy or a webhook.
     Reason::new(
         "PodRefused",
-        "Fix the quota, policy or webhook that the message names. The pod is then created within ten \
-         seconds.",
+        "Fix the quota, policy or webhook that the message names, or revert the last change. The pod is then \
+         created within ten seconds.",
     )
     .then(NextStep::DescribeStatefulSets),
     // The pod is stuck in `ContainerCreating`: a volume cannot be attached or mounted, or the network

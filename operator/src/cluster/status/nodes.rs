@@ -7,7 +7,10 @@ use crate::cluster::{
 };
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
-use ottla_api::{conditions::Outcome, names};
+use ottla_api::{
+    conditions::{Outcome, State},
+    names,
+};
 
 /// The condition reason for a pod that cannot be scheduled.
 pub const UNSCHEDULABLE: &str = "PodUnschedulable";
@@ -18,15 +21,16 @@ pub fn volume_not_bound(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     nodes_expected_to_run(inputs).find_map(|node| pvc_problem(node, pvcs, storage_classes.as_ref()))
 }
 
-/// Reports the first node that is not ready, and how many others are not. Nodes that are down for a rolling
-/// restart are skipped, because the others keep serving.
+/// Reports a node that is not ready, preferring one that needs intervention, and how many others are not.
+/// Nodes that are down for a rolling restart are skipped, because the others keep serving.
 pub fn pod_not_ready(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let restarting = &inputs.actions.restart.restarting;
     let others = nodes_expected_to_run(inputs).filter(|node| !restarting.contains(&node.id));
-    let mut problems = others.filter_map(|node| pod_problem(node, inputs.observed));
+    let problems: Vec<_> = others.filter_map(|node| pod_problem(node, inputs.observed)).collect();
 
-    let mut first = problems.next()?;
-    match problems.count() {
+    let degraded = problems.iter().find(|problem| problem.state == State::Degraded);
+    let mut first = degraded.or(problems.first())?.clone();
+    match problems.len() - 1 {
         0 => {}
         1 => first.message += "; 1 other pod is not ready",
         others => first.message += &format!("; {others} other pods are not ready"),

@@ -256,6 +256,18 @@ fn reports_pod_failures_that_appear_only_in_events() {
 }
 
 #[test]
+fn a_refused_pod_is_reported_before_one_that_is_only_missing() {
+    let three = cluster(|spec| spec["nodePools"][0]["replicas"] = json!(3));
+    let cluster = validated(&three, &Observed::default()).unwrap();
+    let mut observed = observed(&cluster, "Bound", None, true);
+    observed.pod_failures.insert("demo-main-2-0".to_owned(), "exceeded quota".to_owned());
+
+    let (_, outcome) = status_and_outcome(&cluster, &observed, &action_outcome(&cluster, &observed));
+    assert_eq!((outcome.reason, outcome.state), ("PodRefused", State::Degraded));
+    assert!(outcome.message.ends_with("exceeded quota; 2 other pods are not ready"), "{}", outcome.message);
+}
+
+#[test]
 fn reports_the_scheduler_message() {
     let status = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "0/3 nodes are available"}]});
     let (_, outcome) = status_for(|_| {}, "Bound", Some(status), true);

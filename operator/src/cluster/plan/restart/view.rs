@@ -12,6 +12,7 @@ use crate::cluster::{
     },
     spec::{Node, ValidatedCluster},
 };
+use crate::fault_injection::Bug;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
@@ -53,6 +54,8 @@ pub struct NodeView<'a> {
     pub config_map: Option<&'a ConfigMap>,
     /// The existing pod.
     pub pod: Option<&'a Pod>,
+    /// There is no pod, because the API server refuses to create it.
+    pub is_pod_refused: bool,
     /// The pod's rack, if rack awareness is enabled.
     pub rack: Option<&'a String>,
     /// The difference between `rendered` and `stateful_set`.
@@ -110,6 +113,7 @@ impl<'a> NodeView<'a> {
             last_ready_template,
             config_map,
             pod,
+            is_pod_refused: pod.is_none() && observed.pod_failures.contains_key(&name),
             rack,
             change,
             is_outdated,
@@ -156,9 +160,11 @@ impl<'a> NodeView<'a> {
         !self.is_ready() && is_long && self.pending_readiness_gate().is_none()
     }
 
-    /// Whether the pod is crashing, unschedulable or stuck.
+    /// Whether the pod is refused, crashing, unschedulable or stuck.
     fn is_failing(&self, now: Timestamp) -> bool {
-        let Some(pod) = self.pod else { return false };
+        let Some(pod) = self.pod else {
+            return self.is_pod_refused && !Bug::RefusedPodCountsAsStarting.is_injected();
+        };
         let is_unschedulable =
             || condition(pod, "PodScheduled").is_some_and(|scheduled| scheduled.status == "False");
         // A pod that shuts down is still `Ready` for some seconds, with the transition time of its start.

@@ -19,6 +19,7 @@ mod approval;
 mod drain;
 mod parallel_restarts;
 mod proptests;
+mod refusals;
 mod repair;
 mod resume;
 mod unready_nodes;

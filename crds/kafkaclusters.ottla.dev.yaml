@@ -18,6 +18,8 @@ spec:
   - additionalPrinterColumns:
     - {jsonPath: ".status.conditions[?(@.type==\"Ready\")].status", name: Ready, type: string}
     - {jsonPath: ".status.conditions[?(@.type==\"Ready\")].reason", name: Reason, type: string}
+    - {jsonPath: ".status.readyNodes", name: Nodes, type: string}
+    - {jsonPath: ".status.securityState", name: Security, type: string}
     - {jsonPath: ".status.listeners[0].bootstrapServers", name: Bootstrap, type: string}
     - {jsonPath: ".status.clusterId", name: Cluster-Id, priority: 1, type: string}
     - {jsonPath: ".metadata.creationTimestamp", name: Age, type: date}
@@ -1436,6 +1438,7 @@ spec:
                   restart: {description: "Value of the `ottla.dev/restart` annotation that requested this restart. The request lasts until the plan completes, even if the annotation is removed.", nullable: true, type: string}
                 required: [id, nodes]
                 type: object
+              readyNodes: {description: "Number of ready nodes and of all nodes, such as `2/3`.", nullable: true, type: string}
               reassignment:
                 description: Partition reassignments started by the operator. Unset if none are pending.
                 properties:
@@ -1568,6 +1571,7 @@ spec:
                     items: {type: string}
                     type: array
                 type: object
+              securityState: {description: "Summary of `status.security`. `Enforced`: all listeners require TLS and authentication, and ACLs apply. `Pending`: a node has not loaded these settings yet. `Permissive`: a setting is in permissive mode. `Partial`: a setting is absent or overridden. `None`: all are absent.", nullable: true, type: string}
               tieredStorage:
                 description: State of tiered storage. Unset if the cluster has no object store.
                 nullable: true

@@ -55,6 +55,8 @@ use std::collections::BTreeMap;
     doc = "A Kafka cluster of Ottla brokers.",
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
     printcolumn(name = "Reason", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason"),
+    printcolumn(name = "Nodes", type_ = "string", json_path = ".status.readyNodes"),
+    printcolumn(name = "Security", type_ = "string", json_path = ".status.securityState"),
     printcolumn(name = "Bootstrap", type_ = "string", json_path = ".status.listeners[0].bootstrapServers"),
     printcolumn(name = "Cluster-Id", type_ = "string", json_path = ".status.clusterId", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),

@@ -45,6 +45,10 @@ pub struct KafkaClusterStatus {
     #[x_kube(merge_strategy = ListMerge::Map(vec!["id".into()]))]
     pub nodes: Vec<NodeStatus>,
 
+    /// Number of ready nodes and of all nodes, such as `2/3`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready_nodes: Option<String>,
+
     /// IDs of the voters in the KRaft quorum, as last reported by the active controller.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Set)]
@@ -83,6 +87,12 @@ pub struct KafkaClusterStatus {
     /// State of TLS, authentication, authorization and the CAs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security: Option<SecurityStatus>,
+
+    /// Summary of `status.security`. `Enforced`: all listeners require TLS and authentication, and ACLs apply.
+    /// `Pending`: a node has not loaded these settings yet. `Permissive`: a setting is in permissive mode.
+    /// `Partial`: a setting is absent or overridden. `None`: all are absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub security_state: Option<String>,
 
     /// SHA-256 digests of the last valid spec, two while it is being replaced. The operator ignores a record
     /// in the ConfigMap `CLUSTER.last-valid-spec` that matches none of them.

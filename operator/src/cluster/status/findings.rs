@@ -125,6 +125,7 @@ impl<'a> StatusInputs<'a> {
                 .map(|n| n.id.0)
                 .collect(),
             nodes: self.nodes.clone(),
+            ready_nodes: None,
             voters: self.voters.clone(),
             reassignment: actions.moves.status.clone(),
             balance: actions.moves.balance.clone(),
@@ -133,6 +134,7 @@ impl<'a> StatusInputs<'a> {
             finalization: None,
             live: actions.dynamic_config.managed_keys.clone(),
             security: Some(actions.security.status.clone()),
+            security_state: None,
             last_valid_spec_digests: Vec::new(),
             tiered_storage: None,
             applied_store: None,

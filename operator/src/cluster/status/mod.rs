@@ -2,6 +2,7 @@
 //! which the conditions and events are derived. The status has no fields that change merely with time.
 
 mod backup;
+mod columns;
 mod drill;
 mod ephemeral;
 mod findings;

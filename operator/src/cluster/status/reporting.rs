@@ -1,5 +1,6 @@
 //! Writes the status of a `KafkaCluster`, and reports why a reconciliation ended early.
 
+use super::columns;
 use crate::{
     clock,
     cluster::{
@@ -343,6 +344,7 @@ pub async fn write(
     conditions::carry_over(&mut status.conditions, &failing_backup(cluster, &previous.conditions, context));
     conditions::carry_over(&mut status.conditions, &previous.conditions);
     drop_unused_conditions(&mut status);
+    columns::fill(&mut status);
 
     if status == previous {
         return Ok(());

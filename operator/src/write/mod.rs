@@ -466,6 +466,20 @@ impl Writer {
     }
 }
 
+/// Whether a write succeeded that only speeds something up, so that a rejection is no error.
+///
+/// # Errors
+/// Any other failure.
+pub fn optional(result: Result<(), WriteError>) -> Result<bool, WriteError> {
+    match result {
+        Err(error) if error.rejection_message().is_some() => {
+            tracing::debug!(%error, "the API server rejected an optional write; continuing without it");
+            Ok(false)
+        }
+        result => result.map(|()| true),
+    }
+}
+
 /// Whether two sets of labels name the same cluster and manager. Readers must use the same test as the
 /// writer, which would otherwise overwrite an object that they considered missing.
 pub fn has_same_owner(actual: &BTreeMap<String, String>, desired: &BTreeMap<String, String>) -> bool {

@@ -16,7 +16,7 @@
 
 use crate::{
     cluster::observe::{Observed, pod},
-    write::{WriteError, Writer},
+    write::{self, WriteError, Writer},
 };
 use futures::future::try_join_all;
 use jiff::{SignedDuration, Timestamp};
@@ -41,7 +41,7 @@ const DELAYED_SHUTDOWN_SECONDS: i64 = 10;
 /// cluster's metadata, if available.
 ///
 /// # Errors
-/// The API server rejects a patch.
+/// A patch fails. A rejected removal is no error, because Kubernetes removes the pod a little later.
 pub async fn update(
     observed: &Observed,
     image: Option<&MetadataImage>,
@@ -66,14 +66,14 @@ pub async fn update(
             None => true,
         };
 
-        match should_serve == is_in_service(pod) {
-            true => Ok(()),
-            false => {
-                let namespace = pod.namespace().unwrap_or_default();
-                let uid = pod.uid().unwrap_or_default();
-                set_in_service(&namespace, &pod.name_any(), &uid, should_serve, writer).await
-            }
+        if should_serve == is_in_service(pod) {
+            return Ok(());
         }
+
+        let namespace = pod.namespace().unwrap_or_default();
+        let uid = pod.uid().unwrap_or_default();
+        let result = set_in_service(&namespace, &pod.name_any(), &uid, should_serve, writer).await;
+        if should_serve { result } else { write::optional(result).map(drop) }
     };
 
     try_join_all(observed.pods.iter().map(update)).await.map(drop)

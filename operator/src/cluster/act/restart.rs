@@ -15,7 +15,7 @@ use crate::{
     fault_injection::Bug,
     telemetry::Metrics,
     triggers::ClusterKey,
-    write::WriteError,
+    write::{self, WriteError},
 };
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Resource, ResourceExt, core::NamespaceResourceScope};
@@ -124,13 +124,18 @@ async fn restart_pod(
     let pod = next.pod.as_str();
     tracing::info!(cluster = cluster.name, pod, "restarting pod to apply its new template");
 
-    if let Err(error) =
-        endpoints::set_in_service(&cluster.namespace, pod, &next.uid, false, &context.writer).await
+    // An admission policy can reject every change to the old pod, until this restart satisfies it.
+    let removal = endpoints::set_in_service(&cluster.namespace, pod, &next.uid, false, &context.writer).await;
+    let is_removed = match write::optional(removal) {
+        Ok(is_removed) => is_removed,
+        Err(error) => {
+            permit.release().await;
+            return Err(error);
+        }
+    };
+    if is_removed
+        && let Some(node) = cluster.nodes.iter().find(|node| node.id == next.node && next.is_running)
     {
-        permit.release().await;
-        return Err(error);
-    }
-    if let Some(node) = cluster.nodes.iter().find(|node| node.id == next.node && next.is_running) {
         endpoints::until_refused(&node.address(&cluster.namespace)).await;
     }
 

@@ -228,7 +228,7 @@ async fn trigger_secret_refresh(
     });
 
     let annotate = async |(name, change): (String, serde_json::Value)| {
-        context.writer.patch_if_exists::<Pod>(&cluster.namespace, &name, &change).await
+        write::optional(context.writer.patch_if_exists::<Pod>(&cluster.namespace, &name, &change).await)
     };
     try_join_all(patches.map(annotate)).await.map(drop)
 }

@@ -96,7 +96,7 @@ pub async fn distribute(
     let digest = fingerprint(file.as_bytes());
     for pod in observed.pods.iter().filter(|pod| pod.annotations().get(names::REVOCATIONS) != Some(&digest)) {
         let patch = json!({"metadata": {"uid": pod.uid(), "annotations": {names::REVOCATIONS: digest}}});
-        writer.patch_if_exists::<Pod>(namespace, &pod.name_any(), &patch).await?;
+        write::optional(writer.patch_if_exists::<Pod>(namespace, &pod.name_any(), &patch).await)?;
     }
 
     if let Some(patch) = &correction {

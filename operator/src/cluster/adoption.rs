@@ -6,7 +6,7 @@
 //! nothing in Kafka.
 
 use super::{
-    act::{addresses, apply, endpoints},
+    act::{addresses, apply, endpoints, refusals::Refusals},
     build::{self, address::Addresses},
     check,
     observe::{Observed, find_by_name, pod},
@@ -47,8 +47,10 @@ pub(super) async fn reconcile(
     let cluster = spec::validate(resource, observed, &context.default_image, ids::random)?;
     check::configuration::validate(&cluster)?;
 
-    let applied = apply::prerequisites(&cluster, observed, None, context).await?;
-    apply::pdbs(&cluster, observed, &BTreeSet::new(), context).await?;
+    // A migration stops at the first refusal, so that no node is taken over without all its objects.
+    let refusals = &mut Refusals::default();
+    let applied = apply::prerequisites(&cluster, observed, None, refusals, context).await?;
+    apply::pdbs(&cluster, observed, &BTreeSet::new(), refusals, context).await?;
     let is_waiting = start_nodes(&cluster, observed, &applied.addresses, context).await?;
 
     // An address of the Kubernetes node is known only once the pod runs.
@@ -116,9 +118,12 @@ async fn start_nodes(
 
         let request_body = rendered.raw_json();
         writer.apply(namespace, &[rendered.config_map], &observed.config_maps).await?;
-        writer
-            .apply_as(namespace, &[rendered.stateful_set], &observed.stateful_sets, |_| request_body.clone())
-            .await?;
+        let sets = [rendered.stateful_set];
+        for result in
+            writer.apply_each(namespace, &sets, &observed.stateful_sets, |_| request_body.clone()).await
+        {
+            result?;
+        }
     }
 
     Ok(is_waiting)

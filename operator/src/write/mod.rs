@@ -8,7 +8,7 @@ use crate::{
     telemetry::Metrics,
 };
 use applied::ApplyCache;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{
     Api, Client, Resource, ResourceExt,
@@ -124,6 +124,15 @@ impl WriteError {
         self.rejection_message().or_else(|| persists.then(|| self.to_string()))
     }
 
+    /// The condition reason under which the error is reported.
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::NameTaken { .. } | Self::ForeignCa { .. } => "NameTaken",
+            Self::SecretUnusable(_) => "SecretUnusable",
+            _ => "ApplyRefused",
+        }
+    }
+
     /// Whether the object has changed since it was read.
     pub fn is_conflict(&self) -> bool {
         self.status() == Some(409)
@@ -183,21 +192,19 @@ impl Writer {
             + Serialize
             + DeserializeOwned,
     {
-        self.apply_as(namespace, objects, existing, |_| None).await
+        self.apply_each(namespace, objects, existing, |_| None).await.into_iter().collect()
     }
 
-    /// Like `apply`, but `body` can override the JSON sent for an object, to include fields that its Rust
-    /// type lacks. The returned objects omit those fields.
-    ///
-    /// # Errors
-    /// As [`Self::apply`].
-    pub async fn apply_as<K>(
+    /// Like `apply`, but goes on after a rejection, and returns a result for each object up to the first
+    /// other failure. `body` can override the JSON sent for an object, to include fields that its Rust type
+    /// lacks. The returned objects omit those fields.
+    pub async fn apply_each<K>(
         &self,
         namespace: &str,
         objects: &[K],
         existing: &[K],
         body: impl Fn(&K) -> Option<Value>,
-    ) -> Result<Vec<K>, WriteError>
+    ) -> Vec<Result<K, WriteError>>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
             + Clone
@@ -209,7 +216,17 @@ impl Writer {
         let existing = |object: &K| existing.iter().find(|p| p.name_any() == object.name_any());
         let write = |object| self.apply_one(&api, object, existing(object), body(object));
         let writes: Vec<_> = objects.iter().map(write).collect();
-        stream::iter(writes).buffered(MAX_CONCURRENT_WRITES).try_collect().await
+        let mut writes = stream::iter(writes).buffered(MAX_CONCURRENT_WRITES);
+
+        let mut results = Vec::new();
+        while let Some(result) = writes.next().await {
+            let has_failed = result.as_ref().is_err_and(|error| error.rejection_message().is_none());
+            results.push(result);
+            if has_failed {
+                break;
+            }
+        }
+        results
     }
 
     async fn apply_one<K>(

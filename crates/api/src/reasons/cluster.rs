@@ -38,7 +38,8 @@ pub(super) const REASONS: &[Reason] = &[
     // did not respond.
     Reason::new(
         "ApplyRefused",
-        "Fix the quota, policy or webhook that the message names. The operator retries automatically.",
+        "Fix the quota, policy or webhook that the message names, or revert the last change. The operator \
+         retries, and [stops only what depends on the object](platforms.md#when-kubernetes-refuses-an-object).",
     ),
     // A node rejected its new security settings, or runs an older release that cannot load them. It keeps
     // its previous settings.

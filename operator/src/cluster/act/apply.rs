@@ -1,23 +1,27 @@
 //! Applies a cluster's Kubernetes objects: the pods' dependencies, then the nodes, then the PDBs.
 
-use super::certificates::{self, Certificates};
+use super::{
+    certificates::{self, Certificates},
+    refusals::{Dependents, Refusals},
+};
 use crate::{
     cluster::{
-        build::{self, Workload, address::Addresses},
-        observe::{Observed, last_served},
+        build::{self, NodeWorkload, Workload, address::Addresses},
+        observe::{Observed, find_by_name, last_served},
         plan::restart,
         spec::ValidatedCluster,
     },
     context::Context,
-    write::WriteError,
+    write::{self, WriteError},
 };
+use futures::future::join_all;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{PersistentVolumeClaim, Service},
     networking::v1::NetworkPolicy,
     policy::v1::PodDisruptionBudget,
 };
-use kube::ResourceExt;
+use kube::{Resource, ResourceExt};
 use ottla_api::{
     KafkaCluster,
     cluster::{KafkaClusterStatus, Mode},
@@ -29,9 +33,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The objects that are applied before the pods.
 pub struct AppliedPrerequisites {
-    /// The Services, as returned by the API server.
+    /// The Services to keep, as returned by the API server.
     pub services: Vec<Service>,
-    /// The NetworkPolicies, as returned by the API server.
+    /// The NetworkPolicies to keep, as returned by the API server.
     pub policies: Vec<NetworkPolicy>,
     /// The addresses that Kubernetes assigned to the Services.
     pub addresses: Addresses,
@@ -42,114 +46,150 @@ pub struct AppliedPrerequisites {
 /// Applies the pods' dependencies: PVCs, Services, routes, NetworkPolicies and certificates.
 ///
 /// # Errors
-/// The first write that fails.
+/// The first write that fails, unless `refusals` tolerates it.
 pub async fn prerequisites(
     cluster: &ValidatedCluster,
     observed: &Observed,
     status: Option<&KafkaClusterStatus>,
+    refusals: &mut Refusals,
     context: &Context,
 ) -> Result<AppliedPrerequisites, WriteError> {
     let security = status.and_then(|status| status.security.as_ref());
     let namespace = cluster.namespace.as_str();
     let build::Prerequisites { pvcs, services } = build::prerequisites(cluster, observed);
+    let policies = build::network_policy::build(cluster, context.namespace.as_deref());
 
     // Run all three to completion, so that the reported error is deterministic if several fail.
-    let (pvcs, services, policies) = futures::join!(
-        apply_pvcs(namespace, &pvcs, observed, context),
-        context.writer.apply(namespace, &services, &observed.services),
-        network_policies(cluster, observed, context),
+    let (pvc_results, service_results, policy_results) = futures::join!(
+        join_all(pvcs.iter().map(|claim| apply_pvc(namespace, claim, observed, context))),
+        context.writer.apply_each(namespace, &services, &observed.services, |_| None),
+        context.writer.apply_each(namespace, &policies, &observed.network_policies, |_| None),
     );
-    let services = pvcs.and(services)?;
-    let policies = policies?;
+    refusals.tolerate_each(&pvcs, pvc_results, Dependents::of)?;
+    let services = applied_or_existing(&services, service_results, &observed.services, refusals)?;
+    let policies = applied_or_existing(&policies, policy_results, &observed.network_policies, refusals)?;
 
     // Certificates are issued for the addresses that the Services have so far.
     let mut addresses = Addresses::of(&services, observed.kube_nodes.clone());
     addresses.routes = Box::pin(super::routes::reconcile(cluster, observed, status, context)).await?;
-    let mut certificates = certificates::reconcile(cluster, observed, &addresses, security, context).await?;
+    let mut certificates =
+        certificates::reconcile(cluster, observed, &addresses, security, refusals, context).await?;
     certificates.warnings.extend(super::inherited::reconcile(cluster, observed, &addresses, context).await?);
     Ok(AppliedPrerequisites { services, policies, addresses, certificates })
 }
 
-/// Applies and returns the NetworkPolicies. The previous policies may have blocked the operator's access to
-/// the nodes.
+/// The applied objects. If one was refused, also all `existing` ones, so that none is pruned before its
+/// replacement exists.
+fn applied_or_existing<K: Resource + Clone>(
+    desired: &[K],
+    results: Vec<Result<K, WriteError>>,
+    existing: &[K],
+    refusals: &mut Refusals,
+) -> Result<Vec<K>, WriteError> {
+    let mut objects = refusals.tolerate_each(desired, results, Dependents::of)?;
+    if objects.len() < desired.len() {
+        let applied: BTreeSet<_> = objects.iter().map(ResourceExt::name_any).collect();
+        objects.extend(existing.iter().filter(|object| !applied.contains(&object.name_any())).cloned());
+    }
+    Ok(objects)
+}
+
+/// Applies the NetworkPolicies ahead of the other objects, because the previous policies may have blocked the
+/// operator's access to the nodes. [`prerequisites`] reports a rejection.
 ///
 /// # Errors
-/// The first write that fails.
+/// A write fails for another reason.
 pub async fn network_policies(
     cluster: &ValidatedCluster,
     observed: &Observed,
     context: &Context,
-) -> Result<Vec<NetworkPolicy>, WriteError> {
+) -> Result<(), WriteError> {
     let policies = build::network_policy::build(cluster, context.namespace.as_deref());
-    context.writer.apply(&cluster.namespace, &policies, &observed.network_policies).await
+    let result = context.writer.apply(&cluster.namespace, &policies, &observed.network_policies).await;
+    write::optional(result.map(drop)).map(drop)
 }
 
-/// Applies the PVCs. A PVC that has changed since it was observed is left to the next reconciliation, because
-/// applying it now could revert an expansion.
-async fn apply_pvcs(
+/// Applies and returns a PVC. One that has changed since it was observed is left to the next reconciliation,
+/// because applying it now could revert an expansion.
+async fn apply_pvc(
     namespace: &str,
-    claims: &[PersistentVolumeClaim],
+    claim: &PersistentVolumeClaim,
     observed: &Observed,
     context: &Context,
-) -> Result<(), WriteError> {
-    let apply = async |claim: &PersistentVolumeClaim| {
-        let mut claim = claim.clone();
-        let existing = observed.pvcs.iter().find(|c| c.name_any() == claim.name_any());
-        claim.metadata.resource_version = existing.and_then(ResourceExt::resource_version);
+) -> Result<PersistentVolumeClaim, WriteError> {
+    let existing = find_by_name(&observed.pvcs, &claim.name_any());
+    let mut claim = claim.clone();
+    claim.metadata.resource_version = existing.and_then(ResourceExt::resource_version);
 
-        match context.writer.apply(namespace, &[claim], &observed.pvcs).await {
-            Err(error) if error.is_conflict() => {
-                tracing::debug!(%error, "PVC changed concurrently; applying it in the next reconciliation");
-            }
-            result => drop(result?),
+    match context.writer.apply(namespace, std::slice::from_ref(&claim), &observed.pvcs).await {
+        Err(error) if error.is_conflict() => {
+            tracing::debug!(%error, "PVC changed concurrently; applying it in the next reconciliation");
+            Ok(existing.cloned().unwrap_or(claim))
         }
-        Ok(())
-    };
-
-    futures::future::try_join_all(claims.iter().map(apply)).await.map(drop)
+        result => Ok(result?.pop().unwrap_or(claim)),
+    }
 }
 
 /// Writes the ConfigMaps and StatefulSets of the nodes that the plan selects, and recreates missing ones. For
 /// all other nodes, records the configuration with which they were last ready.
 ///
 /// # Errors
-/// The first write that fails.
+/// The first write that fails, unless `refusals` tolerates it.
 pub async fn nodes(
     cluster: &ValidatedCluster,
     observed: &Observed,
     workload: &Workload,
     plan: &restart::RestartPlan,
+    refusals: &mut Refusals,
     context: &Context,
 ) -> Result<(), WriteError> {
     let writer = &context.writer;
     let namespace = cluster.namespace.as_str();
     let config_maps = workload.config_maps(&plan.nodes_to_apply, &plan.repair, observed);
-    writer.apply(namespace, &config_maps, &observed.config_maps).await?;
+    let results = writer.apply_each(namespace, &config_maps, &observed.config_maps, |_| None).await;
+    let applied_maps = refusals.tolerate_each(&config_maps, results, Dependents::of)?;
+    let is_map_refused = |name: &str| {
+        find_by_name(&config_maps, name).is_some() && find_by_name(&applied_maps, name).is_none()
+    };
 
+    // A pod template gets written only with the configuration that belongs to it.
     let (nodes_to_apply, others): (Vec<_>, Vec<_>) =
         workload.nodes.iter().partition(|n| plan.nodes_to_apply.contains(&n.id));
     let nodes_to_apply = nodes_to_apply.into_iter().map(|node| (node.stateful_set.clone(), node.raw_json()));
-    let sets_with_json: Vec<_> =
+    let mut sets_with_json: Vec<_> =
         nodes_to_apply.chain(workload.repaired_sets(cluster, &plan.repair, observed)).collect();
+    sets_with_json.retain(|(set, _)| !is_map_refused(&set.name_any()));
     let sets: Vec<_> = sets_with_json.iter().map(|(set, _)| set.clone()).collect();
     let request_body = |set: &StatefulSet| {
         sets_with_json.iter().find(|(candidate, _)| candidate.name_any() == set.name_any())?.1.clone()
     };
-    writer.apply_as(namespace, &sets, &observed.stateful_sets, request_body).await?;
+    let results = writer.apply_each(namespace, &sets, &observed.stateful_sets, request_body).await;
+    refusals.tolerate_each(&sets, results, Dependents::of)?;
 
     for node in others.into_iter().filter(|n| !plan.repair.contains_key(&n.id)) {
-        let name = node.stateful_set.name_any();
-        let annotations = node.stateful_set.annotations();
-        let existing = observed.stateful_sets.iter().find(|set| set.name_any() == name);
-        let is_outdated = |set: &StatefulSet| {
-            set.annotations().get(names::LAST_READY_TEMPLATE) != annotations.get(names::LAST_READY_TEMPLATE)
-        };
-        if annotations.contains_key(names::LAST_READY_TEMPLATE) && existing.is_some_and(is_outdated) {
-            let patch = [names::LAST_READY_TEMPLATE, names::LAST_READY_REVISION]
-                .map(|key| (key, annotations.get(key)));
-            let patch = json!({"metadata": {"annotations": BTreeMap::from(patch)}});
-            writer.patch::<StatefulSet>(namespace, &name, &patch).await?;
-        }
+        refusals.tolerate(record_last_ready(namespace, node, observed, context).await, Dependents::None)?;
+    }
+    Ok(())
+}
+
+/// Records on a node's existing StatefulSet the revision with which it was last ready.
+async fn record_last_ready(
+    namespace: &str,
+    node: &NodeWorkload,
+    observed: &Observed,
+    context: &Context,
+) -> Result<(), WriteError> {
+    let name = node.stateful_set.name_any();
+    let annotations = node.stateful_set.annotations();
+    let existing = find_by_name(&observed.stateful_sets, &name);
+    let is_outdated = |set: &StatefulSet| {
+        set.annotations().get(names::LAST_READY_TEMPLATE) != annotations.get(names::LAST_READY_TEMPLATE)
+    };
+    if annotations.contains_key(names::LAST_READY_TEMPLATE) && existing.is_some_and(is_outdated) {
+        let patch =
+            [names::LAST_READY_TEMPLATE, names::LAST_READY_REVISION].map(|key| (key, annotations.get(key)));
+        let patch = json!({"metadata": {"annotations": BTreeMap::from(patch)}});
+        context.writer.patch::<StatefulSet>(namespace, &name, &patch).await?;
     }
     Ok(())
 }
@@ -157,17 +197,21 @@ pub async fn nodes(
 /// Applies the PDBs, which allow the eviction of the `evictable` nodes only.
 ///
 /// # Errors
-/// The first write that fails.
+/// The first write that fails, unless `refusals` tolerates it.
 pub async fn pdbs(
     cluster: &ValidatedCluster,
     observed: &Observed,
     evictable: &BTreeSet<NodeId>,
+    refusals: &mut Refusals,
     context: &Context,
 ) -> Result<(), WriteError> {
     let writer = &context.writer;
     let namespace = cluster.namespace.as_str();
     let budgets = build::pdb::build(cluster, observed, evictable);
-    writer.apply(namespace, &budgets, &observed.pdbs).await?;
+    let results = writer.apply_each(namespace, &budgets, &observed.pdbs, |_| None).await;
+    if refusals.tolerate_each(&budgets, results, |_| Dependents::None)?.len() < budgets.len() {
+        return Ok(());
+    }
 
     // Prune immediately, because a pod that matches two PDBs cannot be evicted at all.
     let desired_names: Vec<_> = budgets.iter().map(ResourceExt::name_any).collect();

@@ -20,6 +20,7 @@ mod permit;
 mod pod_creation;
 mod prune;
 mod reassignment;
+pub mod refusals;
 mod restart;
 pub mod resume;
 mod routes;
@@ -43,6 +44,7 @@ use ottla_api::{
     KafkaCluster,
     cluster::{EnforcementMode, Mode},
 };
+use refusals::{Dependents, Refusals};
 use security::SecurityOutcome;
 
 /// The results of a reconciliation's actions.
@@ -69,6 +71,8 @@ pub struct ActionOutcome {
     pub voters: Option<Vec<i32>>,
     /// Messages for the user about replaced CAs.
     pub ca_notices: Vec<String>,
+    /// The objects that the API server has refused.
+    pub refusals: Refusals,
 }
 
 impl ActionOutcome {
@@ -79,38 +83,43 @@ impl ActionOutcome {
 }
 
 /// Does the maintenance that a running cluster needs even if its spec is invalid: updates Service endpoints,
-/// and retries rejected pod creations.
+/// and retries rejected pod creations. Returns the writes that were refused.
 ///
 /// # Errors
-/// The first write that fails.
+/// The first write that fails for another reason.
 pub async fn maintain_availability(
     cluster: &KafkaCluster,
     observed: &Observed,
     context: &Context,
-) -> Result<(), WriteError> {
+) -> Result<Refusals, WriteError> {
     restart::record_completed_restarts(cluster, observed, context);
     context.clusters.update_stats(&ClusterKey::of(cluster), |stats| stats.nodes = deployed::nodes(observed));
 
     let image = context.metadata.image(&ClusterKey::of(cluster));
-    endpoints::update(observed, image.as_deref(), &context.writer).await?;
-    bootstrap::update(observed, &context.writer).await?;
-    pod_creation::retry(observed, &context.writer).await
+    let mut refusals = Refusals::for_cluster(observed);
+    refusals
+        .tolerate(endpoints::update(observed, image.as_deref(), &context.writer).await, Dependents::None)?;
+    refusals.tolerate(bootstrap::update(observed, &context.writer).await, Dependents::None)?;
+    refusals.tolerate(pod_creation::retry(observed, &context.writer).await, Dependents::None)?;
+    Ok(refusals)
 }
 
 /// Moves the cluster toward its desired state, as far as is currently possible. The status of `resource`
 /// records the dynamic settings that were applied earlier.
 ///
 /// # Errors
-/// The first write that fails. Errors from the brokers are part of the outcome instead.
+/// The first write that fails. Tolerated refusals and errors from the brokers are part of the outcome instead.
 pub async fn execute(
     cluster: &ValidatedCluster,
     observed: &Observed,
     resource: &KafkaCluster,
+    mut refusals: Refusals,
     context: &Context,
 ) -> Result<ActionOutcome, WriteError> {
     // This comes first: rendering needs the Services' addresses, and requests to brokers need certificates.
     let security = resource.status.as_ref().and_then(|status| status.security.as_ref());
-    let applied = apply::prerequisites(cluster, observed, resource.status.as_ref(), context).await?;
+    let applied =
+        apply::prerequisites(cluster, observed, resource.status.as_ref(), &mut refusals, context).await?;
     let security_outcome = SecurityOutcome::of(cluster, security, &applied.certificates);
     let addresses = &applied.addresses;
     let identity = applied.certificates.operator.as_ref();
@@ -118,6 +127,7 @@ pub async fn execute(
 
     // Observe Kafka, and update what needs no restart.
     let mut workload = build::workload(cluster, observed, addresses);
+    workload.blocked = refusals.blocked_nodes(cluster);
     let leaving = leaving_nodes(cluster, observed, context);
     let is_restart_due = plan::restart::is_due(cluster, &workload, observed);
     let desired_addresses = addresses::compute_desired(cluster, observed, addresses);
@@ -135,7 +145,14 @@ pub async fn execute(
     }
 
     // Act on the plan. Brokers that are about to stop get no more requests.
-    apply_workload(cluster, observed, &workload, &restart, resource, context).await?;
+    apply::nodes(cluster, observed, &workload, &restart, &mut refusals, context).await?;
+    if workload.block_new_nodes(refusals.blocked_nodes(cluster), observed) {
+        // Drains and restarts must not wait for a node that cannot be created.
+        restart = plan::restart::plan(cluster, &workload, observed, &kafka_state);
+        Box::pin(apply::nodes(cluster, observed, &workload, &restart, &mut refusals, context)).await?;
+    }
+    apply::pdbs(cluster, observed, &restart.evictable, &mut refusals, context).await?;
+    hibernate_or_resume(cluster, observed, &restart, resource, context).await?;
     let kafka_state = if cluster.mode == Mode::Running { kafka_state } else { KafkaState::default() };
     let scope = restart::ActionScope {
         cluster,
@@ -150,8 +167,10 @@ pub async fn execute(
     // Which nodes can leave depends on the reassignments, so this is planned last.
     let mut scale_down = plan::scale_down::plan(&leaving, &kafka_state, &moves);
     let quorum = voters::reconcile(cluster, observed, &scale_down, &kafka_state, context).await;
-    scale_down::execute_step(&scope, &mut scale_down, context).await?;
-    prune::delete_obsolete(cluster, observed, &applied, &scale_down, &kafka_state, context).await?;
+    refusals.tolerate(scale_down::execute_step(&scope, &mut scale_down, context).await, Dependents::None)?;
+    let pruned =
+        prune::delete_obsolete(cluster, observed, &applied, &scale_down, &kafka_state, context).await;
+    refusals.tolerate(pruned, Dependents::None)?;
 
     Ok(ActionOutcome {
         addresses: applied.addresses,
@@ -165,6 +184,7 @@ pub async fn execute(
         quorum,
         voters: kafka_state.quorum.map(|quorum| quorum.voters.iter().map(|voter| voter.id).collect()),
         ca_notices: applied.certificates.notices,
+        refusals,
     })
 }
 
@@ -195,18 +215,14 @@ fn leaving_nodes(cluster: &ValidatedCluster, observed: &Observed, context: &Cont
     leaving
 }
 
-/// Applies the nodes' objects and the PodDisruptionBudgets, and scales StatefulSets to hibernate or resume.
-async fn apply_workload(
+/// Scales the StatefulSets as `spec.mode` requires.
+async fn hibernate_or_resume(
     cluster: &ValidatedCluster,
     observed: &Observed,
-    workload: &Workload,
     restart: &plan::restart::RestartPlan,
     resource: &KafkaCluster,
     context: &Context,
 ) -> Result<(), WriteError> {
-    apply::nodes(cluster, observed, workload, restart, context).await?;
-    apply::pdbs(cluster, observed, &restart.evictable, context).await?;
-
     // Hibernation waits until the brokers have written a final restore point to the backup.
     if !last_point::delays_hibernation(cluster, observed, resource, context).await {
         for set in plan::pause::plan(cluster, observed, &restart.nodes_to_apply) {

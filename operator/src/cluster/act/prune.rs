@@ -3,7 +3,7 @@
 use super::{apply::AppliedPrerequisites, certificates};
 use crate::{
     cluster::{
-        observe::{KafkaState, Observed},
+        observe::{KafkaState, Observed, find_by_name},
         plan::{claims, scale_down},
         spec::ValidatedCluster,
     },
@@ -29,6 +29,15 @@ async fn services_and_config(
 
     let mut names_to_keep: Vec<_> = services.iter().map(ResourceExt::name_any).collect();
     names_to_keep.extend(names_still_in_use(&observed.services, scale_down));
+    for service in observed.services.iter().filter(|service| !names_to_keep.contains(&service.name_any())) {
+        // A node that was never created has a certificate, but no ConfigMap.
+        let (name, Some((pool, id))) = (service.name_any(), pool_and_id(service)) else { continue };
+        if name == names::node(&cluster.name, &pool, id)
+            && find_by_name(&observed.config_maps, &name).is_none()
+        {
+            certificates::delete_node_secret(cluster, &name, context).await?;
+        }
+    }
     writer.prune(namespace, owner, &observed.services, &names_to_keep).await?;
 
     let mut names_to_keep: Vec<_> = cluster.nodes.iter().map(|n| n.name.clone()).collect();

@@ -138,7 +138,9 @@ mod tests {
         assert!(!context.metadata.is_followed(&ClusterKey::of(&cluster)), "there is no CA");
 
         let desired = fixtures::validated(&fixtures::cluster(|_| {}), &Observed::default()).unwrap();
-        apply::prerequisites(&desired, &Observed::default(), None, &context).await.unwrap();
+        apply::prerequisites(&desired, &Observed::default(), None, &mut Default::default(), &context)
+            .await
+            .unwrap();
         // Nothing yields from here on, so the observer's task never connects.
         restore_connections(&cluster, &observed, &context).await.unwrap();
         assert!(context.metadata.is_followed(&ClusterKey::of(&cluster)));

@@ -18,7 +18,7 @@ use serde_json::json;
 /// Records the spec of `resource` as the last valid one, before any of it is applied.
 ///
 /// # Errors
-/// An older saved spec cannot be replaced: falling back to it later would undo this spec.
+/// An older saved spec can be neither replaced nor distrusted.
 pub async fn write(
     resource: &KafkaCluster,
     cluster: &ValidatedCluster,
@@ -50,14 +50,15 @@ pub async fn write(
             .apply(&cluster.namespace, &[config_map], observed.last_valid_spec.as_slice())
             .await
         {
-            // A quota on ConfigMaps must not stop the cluster.
-            Err(error) if existing.is_none() && error.rejection_message().is_some() => {
+            // A quota or a policy on ConfigMaps must not stop the cluster.
+            Err(error) if error.rejection_message().is_some() => {
                 tracing::warn!(
                     cluster = cluster.name, %error,
                     "failed to record the last valid spec in a ConfigMap, so the operator cannot fall back \
-                     to it after an invalid change; check the namespace's ConfigMap quota"
+                     to it after an invalid change; check the namespace's quotas and policies"
                 );
-                return Ok(());
+                // Falling back to an older saved spec later would undo this one.
+                return if existing.is_some() { set_digests(&[]).await } else { Ok(()) };
             }
             result => drop(result?),
         }

@@ -56,6 +56,9 @@ pub struct Workload {
     /// New brokers whose TLSRoute is not accepted yet. They are not started and do not block rolling
     /// restarts.
     pub awaiting_route: BTreeSet<NodeId>,
+    /// The nodes that depend on a refused object, each with the refusal. An existing one keeps its template. A
+    /// new one is not started, and does not block rolling restarts.
+    pub blocked: BTreeMap<NodeId, String>,
 }
 
 /// The objects of one node, except for its PVCs and Services.
@@ -113,6 +116,7 @@ pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Add
     Workload {
         nodes: cluster.nodes.iter().map(node).collect(),
         awaiting_route: addresses.routes.blocked_brokers.keys().copied().collect(),
+        blocked: BTreeMap::new(),
     }
 }
 
@@ -131,6 +135,19 @@ pub fn differs_only_in_replication_defaults(
 }
 
 impl Workload {
+    /// Adds those of the `blocked` nodes that have no StatefulSet. Returns whether any was not blocked yet.
+    pub fn block_new_nodes(&mut self, mut blocked: BTreeMap<NodeId, String>, observed: &Observed) -> bool {
+        let before = self.blocked.len();
+        for node in &self.nodes {
+            if let Some(refusal) = blocked.remove(&node.id)
+                && pinned::deployed_set(&node.stateful_set.name_any(), observed).is_none()
+            {
+                self.blocked.insert(node.id, refusal);
+            }
+        }
+        self.blocked.len() > before
+    }
+
     /// Renders the nodes that have no StatefulSet yet with `image`, so that they are upgraded in the same
     /// rolling restart as the others. `is_requested` means that a spec change caused that restart.
     pub fn start_new_nodes_with(

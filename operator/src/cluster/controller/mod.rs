@@ -228,7 +228,7 @@ async fn reconcile_cluster(
     }
 
     // A running cluster needs these even if its spec is rejected.
-    act::maintain_availability(cluster, observed, context).await?;
+    let refusals = act::maintain_availability(cluster, observed, context).await?;
     act::resume::restore_connections(cluster, observed, context).await?;
     let volumes = volumes::reconcile(cluster, observed, context).await;
 
@@ -247,7 +247,7 @@ async fn reconcile_cluster(
     }
 
     dynamic_config::record_intent(cluster, &desired, context).await.map_err(ReconcileError::from)?;
-    let actions = act::execute(&desired, observed, cluster, context).await?;
+    let actions = act::execute(&desired, observed, cluster, refusals, context).await?;
 
     let inputs = StatusInputs { rejection, ..StatusInputs::new(cluster, &desired, observed, &actions) };
     let requeue_after = status::publish(inputs, volumes, context).await.map_err(ReconcileError::from)?;

@@ -16,7 +16,11 @@ async fn a_restarted_operator_loads_its_certificate_and_retains_the_cas_before_i
     let observed = Observed::default();
     let first = store.context(Vec::new());
     let operator_identity =
-        act::apply::prerequisites(&desired, &observed, None, &first).await.unwrap().certificates.operator;
+        act::apply::prerequisites(&desired, &observed, None, &mut Default::default(), &first)
+            .await
+            .unwrap()
+            .certificates
+            .operator;
     // Earlier releases set this owner reference.
     store.patch("demo-admin-ca", &json!({"metadata": {"ownerReferences": [desired.owner]}}));
 

@@ -2,6 +2,7 @@
 
 use super::StatusInputs;
 use crate::cluster::{
+    build::pinned,
     observe::{Observed, StorageClasses, pod},
     spec::Node,
 };
@@ -38,13 +39,15 @@ pub fn pod_not_ready(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     Some(first)
 }
 
-/// All nodes except the new brokers whose TLSRoute is not accepted yet.
+/// All nodes except new ones that wait for their TLSRoute or for a refused object.
 fn nodes_expected_to_run<'a>(inputs: &'a StatusInputs<'_>) -> impl Iterator<Item = &'a Node> {
-    inputs
-        .cluster
-        .nodes
-        .iter()
-        .filter(|node| !inputs.actions.addresses.routes.blocked_brokers.contains_key(&node.id))
+    let actions = inputs.actions;
+    let is_not_created = |node: &Node| {
+        actions.refusals.blocker_of(node.id).is_some()
+            && pinned::deployed_set(&node.name, inputs.observed).is_none()
+    };
+    let awaits_route = |node: &Node| actions.addresses.routes.blocked_brokers.contains_key(&node.id);
+    inputs.cluster.nodes.iter().filter(move |node| !awaits_route(node) && !is_not_created(node))
 }
 
 fn pvc_problem(

@@ -229,12 +229,7 @@ async fn report_rejected_write(
     let failing_for = context.backoff.failing_for(&backoff_key(cluster));
     let Some(message) = error.user_message(failing_for) else { return Err(error.into()) };
 
-    let reason = match error {
-        WriteError::NameTaken { .. } | WriteError::ForeignCa { .. } => "NameTaken",
-        WriteError::SecretUnusable(_) => "SecretUnusable",
-        _ => "ApplyRefused",
-    };
-    let outcome = Outcome::degraded(reason, message, all_nodes_ready(observed));
+    let outcome = Outcome::degraded(error.reason(), message, all_nodes_ready(observed));
     report_and_block_evictions(cluster, observed, &outcome, context).await?;
 
     match error {

@@ -74,6 +74,7 @@ pub fn action_outcome(cluster: &ValidatedCluster, observed: &Observed) -> Action
         quorum: None,
         voters: None,
         ca_notices: Vec::new(),
+        refusals: Default::default(),
     }
 }
 

@@ -134,9 +134,15 @@ mod tests {
         let mut cluster = fixtures::cluster(|_| {});
         let observed = Observed::default();
         let context = store.context(Vec::new());
-        apply::prerequisites(&fixtures::validated(&cluster, &observed).unwrap(), &observed, None, &context)
-            .await
-            .unwrap();
+        apply::prerequisites(
+            &fixtures::validated(&cluster, &observed).unwrap(),
+            &observed,
+            None,
+            &mut Default::default(),
+            &context,
+        )
+        .await
+        .unwrap();
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let now = clock::now();
         let request = |seconds| format!("{}\n{}", add_seconds(now, seconds), key.public_key_pem());

@@ -14,11 +14,14 @@ pub mod retention;
 mod revocation;
 pub mod stored;
 
+use super::refusals::{Dependents, Refusals};
 use crate::{
     certificates::{IssueError, authority::OPTIONAL_KEYS, text},
     clock,
     cluster::{
-        build::address::Addresses, observe::Observed, plan::security_enforcement::SecurityReports,
+        build::address::Addresses,
+        observe::{Observed, find_by_name},
+        plan::security_enforcement::SecurityReports,
         spec::ValidatedCluster,
     },
     context::Context,
@@ -71,12 +74,13 @@ pub struct Certificates {
 /// Reads the cluster's Secrets, issues the certificates that are due, and writes them.
 ///
 /// # Errors
-/// A request to the API server fails.
+/// A request to the API server fails, unless it writes a node's Secret and `refusals` tolerates that.
 pub async fn reconcile(
     cluster: &ValidatedCluster,
     observed: &Observed,
     addresses: &Addresses,
     before: Option<&SecurityStatus>,
+    refusals: &mut Refusals,
     context: &Context,
 ) -> Result<Certificates, WriteError> {
     let client = context.writer.client();
@@ -94,7 +98,7 @@ pub async fn reconcile(
     let now = clock::now();
     let inputs =
         RenewalInputs { cluster, addresses, observed, existing, user_provided, nodes_up_to_date: false, now };
-    let mut renewal = renew_and_write(&inputs, context).await?;
+    let mut renewal = renew_and_write(&inputs, refusals, context).await?;
     let revocations =
         revocation::distribute(&cluster.key(), (existing, &renewal.secrets), observed, context).await?;
 
@@ -105,7 +109,8 @@ pub async fn reconcile(
         if renewal.secrets.is_empty()
             && reports::summarize(cluster, &responses, &renewal.node_fingerprints).are_complete(cluster)
         {
-            renewal = renew_and_write(&RenewalInputs { nodes_up_to_date: true, ..inputs }, context).await?;
+            renewal = renew_and_write(&RenewalInputs { nodes_up_to_date: true, ..inputs }, refusals, context)
+                .await?;
         }
         reports = reports::summarize(cluster, &responses, &renewal.node_fingerprints);
         trigger_secret_refresh(cluster, &renewal.node_fingerprints, observed, context).await?;
@@ -130,13 +135,18 @@ pub async fn reconcile(
     })
 }
 
-/// Issues the certificates that are due and writes their Secrets, the CAs first.
-async fn renew_and_write(inputs: &RenewalInputs<'_>, context: &Context) -> Result<Renewal, WriteError> {
+/// Issues the certificates that are due and writes their Secrets, the CAs first. The result lacks the Secrets
+/// that were refused.
+async fn renew_and_write(
+    inputs: &RenewalInputs<'_>,
+    refusals: &mut Refusals,
+    context: &Context,
+) -> Result<Renewal, WriteError> {
     let renewal = inputs.renew(&mut Generators {
         key: &mut || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
         password: &mut || ids::random().to_string(),
     });
-    let renewal = renewal.map_err(|error| match error {
+    let mut renewal = renewal.map_err(|error| match error {
         IssueError::UnusableAuthority(why) => WriteError::SecretUnusable(why),
         error => WriteError::Certificate(error.to_string()),
     })?;
@@ -152,7 +162,12 @@ async fn renew_and_write(inputs: &RenewalInputs<'_>, context: &Context) -> Resul
         |secret: &Secret| renewal::common_secrets(&cluster.name).contains(&secret.name_any());
     let (cluster_wide, others): (Vec<_>, Vec<_>) = others.into_iter().partition(is_cluster_wide);
     context.writer.apply(&cluster.namespace, &cluster_wide, existing).await?;
-    context.writer.apply(&cluster.namespace, &others, existing).await?;
+
+    let results = context.writer.apply_each(&cluster.namespace, &others, existing, |_| None).await;
+    let applied = refusals.tolerate_each(&others, results, Dependents::of)?;
+    renewal
+        .secrets
+        .retain(|secret| is_cluster_wide(secret) || find_by_name(&applied, &secret.name_any()).is_some());
     Ok(renewal)
 }
 

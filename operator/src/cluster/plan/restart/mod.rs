@@ -144,8 +144,10 @@ pub fn plan(
     let is_scaled = cluster.replication_defaults.pending;
     plan.awaits_scaling = is_scaled && !size_defaults::is_scaling_complete(cluster, observed, kafka_state);
     for view in &mut views {
-        view.role_blocker =
-            view.stateful_set.and_then(|set| roles::removal_blocker(view.node, set, kafka_state));
+        let refusal =
+            workload.blocked.get(&view.node.id).map(|refusal| format!("cannot be changed: {refusal}"));
+        view.change_blocker =
+            refusal.or_else(|| roles::removal_blocker(view.node, view.stateful_set?, kafka_state));
         // Scaling does not imply approval of an upgrade.
         let only_changes_defaults = || {
             is_scaled
@@ -169,7 +171,7 @@ pub fn plan(
         // A node that restarts anyway gets the newest spec. If it already runs that spec, this cancels the
         // restart.
         let restarts = view.needs_new_pod() || !view.is_running() || view.is_set_deleted || rolls_back;
-        if view.change == TemplateChange::None || (may_begin && restarts) {
+        if (view.change == TemplateChange::None && !view.is_blocked) || (may_begin && restarts) {
             plan.nodes_to_apply.insert(view.node.id);
         } else if let Some(source) = view.repair_source(!may_begin, observed.at) {
             plan.repair.insert(view.node.id, source);
@@ -385,7 +387,7 @@ fn rollout_status(
     if let Some(blocker) = &plan.blocker {
         return status(RolloutState::Held, None, Some(blocker.to_string()));
     }
-    if let Some((node, why)) = waiting(|v| v.role_blocker.clone()) {
+    if let Some((node, why)) = waiting(|v| v.change_blocker.clone()) {
         return status(RolloutState::Waiting, Some(node), Some(why));
     }
     if let Some((node, why)) = waiting(|v| v.skip_reason.clone()) {

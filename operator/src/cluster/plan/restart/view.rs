@@ -64,8 +64,10 @@ pub struct NodeView<'a> {
     pub is_outdated: bool,
     /// The user has requested a restart with an annotation on this pod.
     pub has_restart_annotation: bool,
-    /// The reason why the node must keep its current roles for now.
-    pub role_blocker: Option<String>,
+    /// The API server has refused an object that the node depends on.
+    pub is_blocked: bool,
+    /// The reason why the node must keep its current template for now.
+    pub change_blocker: Option<String>,
     /// The reason why the rollout skips the node until the user intervenes.
     pub skip_reason: Option<String>,
 }
@@ -82,7 +84,12 @@ pub fn views<'a>(
         .zip(&workload.nodes)
         .filter(|(node, _)| !workload.awaiting_route.contains(&node.id))
         .map(|(node, rendered)| NodeView::new(node, rendered, observed))
-        .map(|view| NodeView { rack: view.pod.and_then(|pod| cluster.rack_of(pod)), ..view })
+        .map(|view| NodeView {
+            rack: view.pod.and_then(|pod| cluster.rack_of(pod)),
+            is_blocked: workload.blocked.contains_key(&view.node.id),
+            ..view
+        })
+        .filter(|view| !view.is_blocked || view.stateful_set.is_some())
         .collect()
 }
 
@@ -103,7 +110,7 @@ impl<'a> NodeView<'a> {
         let rack = None;
         let is_outdated = false;
         let has_restart_annotation = false;
-        let role_blocker = None;
+        let change_blocker = None;
         let skip_reason = None;
         let mut view = Self {
             node,
@@ -118,7 +125,8 @@ impl<'a> NodeView<'a> {
             change,
             is_outdated,
             has_restart_annotation,
-            role_blocker,
+            is_blocked: false,
+            change_blocker,
             skip_reason,
         };
 
@@ -195,10 +203,10 @@ impl<'a> NodeView<'a> {
     }
 
     /// The source from which to repair the node without applying the pending change. Returns `None` if it
-    /// needs no repair, or if only a change would help. `is_blocked` means that the node may not apply the
+    /// needs no repair, or if only a change would help. `must_wait` means that the node may not apply the
     /// current spec yet.
-    pub fn repair_source(&self, is_blocked: bool, now: Timestamp) -> Option<RepairSource> {
-        if is_blocked && self.is_broken_by_change(now) {
+    pub fn repair_source(&self, must_wait: bool, now: Timestamp) -> Option<RepairSource> {
+        if must_wait && self.is_broken_by_change(now) {
             return self.last_ready_template.map(|_| RepairSource::LastReady);
         }
 
@@ -207,8 +215,10 @@ impl<'a> NodeView<'a> {
             .metadata
             .as_ref()
             .and_then(|metadata| metadata.annotations.as_ref()?.get(names::DIRECTORIES_TO_FORMAT));
+        // If the node's PVC was refused, it does not record the directory IDs.
         let needs_repair = self.is_set_deleted
-            || directories_to_format != pinned::directories_to_format(template, self.node).as_ref();
+            || (!self.is_blocked
+                && directories_to_format != pinned::directories_to_format(template, self.node).as_ref());
         needs_repair.then_some(RepairSource::Deployed)
     }
 
@@ -255,7 +265,9 @@ impl<'a> NodeView<'a> {
 
     /// Whether the node has a requested change, and no blocker of its own.
     pub fn may_change(&self) -> bool {
-        self.change == TemplateChange::Requested && self.role_blocker.is_none() && self.skip_reason.is_none()
+        self.change == TemplateChange::Requested
+            && self.change_blocker.is_none()
+            && self.skip_reason.is_none()
     }
 
     /// Whether the pod must be recreated from its StatefulSet's current template.
@@ -279,7 +291,7 @@ impl<'a> NodeView<'a> {
         }
 
         let message = match self.change {
-            TemplateChange::Requested if self.role_blocker.is_some() => self.role_blocker.as_deref(),
+            TemplateChange::Requested if self.change_blocker.is_some() => self.change_blocker.as_deref(),
             _ if self.is_outdated => Some("is restarting to apply the spec change"),
             _ if self.has_restart_annotation => Some("is restarting as requested by its pod's annotation"),
             TemplateChange::None => None,

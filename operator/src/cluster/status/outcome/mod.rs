@@ -50,9 +50,30 @@ const ORDER: [OutcomeCheck; 16] = [
 pub fn outcome(inputs: &StatusInputs<'_>) -> Outcome {
     let outcome = ORDER.iter().find_map(|check| check(inputs)).unwrap_or_else(|| ready(inputs));
     let hint = missing_controllers_hint(inputs).or_else(|| ephemeral::hint(inputs));
-    match hint.filter(|_| outcome.state == State::Progressing) {
+    let outcome = match hint.filter(|_| outcome.state == State::Progressing) {
         Some(hint) => Outcome { message: format!("{}; {hint}", outcome.message), ..outcome },
         None => outcome,
+    };
+
+    match inputs.actions.refusals.summary() {
+        Some(refusal) => with_refusal(outcome, refusal),
+        None => outcome,
+    }
+}
+
+/// A refused object sets `Degraded` whatever else is reported. It does not change `Ready`.
+fn with_refusal(outcome: Outcome, (reason, refusal): (&'static str, String)) -> Outcome {
+    let also = conditions::REASON_SEPARATOR;
+    match outcome.state {
+        State::Ready | State::ReadyProgressing => Outcome::degraded(reason, refusal, true),
+        State::Progressing | State::Stopped => Outcome::degraded(
+            reason,
+            format!("{refusal}{also}{}: {}", outcome.reason, outcome.message),
+            false,
+        ),
+        State::ReadyDegraded | State::Degraded => {
+            Outcome { message: format!("{}{also}{reason}: {refusal}", outcome.message), ..outcome }
+        }
     }
 }
 

@@ -20,7 +20,15 @@ async fn run_reconcile(
     cluster: &ValidatedCluster,
     observed: &Observed,
 ) -> Result<Vec<Value>, WriteError> {
-    reconcile(cluster, observed, &Addresses::default(), None, &store.context(Vec::new())).await?;
+    reconcile(
+        cluster,
+        observed,
+        &Addresses::default(),
+        None,
+        &mut Refusals::default(),
+        &store.context(Vec::new()),
+    )
+    .await?;
     Ok(store.take_writes())
 }
 
@@ -111,7 +119,7 @@ async fn a_ca_secret_that_is_restored_during_a_reconciliation_is_not_overwritten
         now: clock::now(),
     };
 
-    let result = renew_and_write(&inputs, &store.context(Vec::new())).await;
+    let result = renew_and_write(&inputs, &mut Refusals::default(), &store.context(Vec::new())).await;
     assert!(matches!(result, Err(WriteError::CreatedConcurrently { .. })));
     assert!(store.take_writes().is_empty());
 }

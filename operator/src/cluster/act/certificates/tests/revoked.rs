@@ -16,7 +16,9 @@ fn with_mtls(nodes: u32) -> ValidatedCluster {
 /// Reconciles the certificates of a cluster with `nodes` nodes.
 async fn run_reconcile(store: &SecretStore, nodes: u32, observed: &Observed) {
     let context = store.context(Vec::new());
-    reconcile(&with_mtls(nodes), observed, &Addresses::default(), None, &context).await.unwrap();
+    reconcile(&with_mtls(nodes), observed, &Addresses::default(), None, &mut Refusals::default(), &context)
+        .await
+        .unwrap();
 }
 
 /// Sets the CA's revocation list to one subject, whose certificates expire in `days` days.

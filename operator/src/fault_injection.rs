@@ -31,6 +31,8 @@ pub(crate) enum Bug {
     AnyKafkaTopicUnblocksDeletion,
     /// A node whose new pod is refused in a rolling restart counts as starting.
     RefusedPodCountsAsStarting,
+    /// A node keeps a volume that has left the spec until it is drained, although no pod has formatted it.
+    UnusedVolumeHoldsData,
 }
 
 #[cfg(test)]

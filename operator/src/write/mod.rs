@@ -392,13 +392,37 @@ impl Writer {
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
     {
-        let preconditions = Some(Preconditions { uid: Some(uid), resource_version: None });
-        let parameters = DeleteParams { preconditions, ..DeleteParams::default() };
+        let preconditions = Preconditions { uid: Some(uid), resource_version: None };
+        self.delete_if::<K>(namespace, name, preconditions).await.map(drop)
+    }
+
+    /// Deletes `object` unless it has changed in any way since it was read. Returns whether it did.
+    ///
+    /// # Errors
+    /// The request failed or was rejected.
+    pub async fn delete_unchanged<K>(&self, object: &K) -> Result<bool, WriteError>
+    where
+        K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
+    {
+        let preconditions = Preconditions { uid: object.uid(), resource_version: object.resource_version() };
+        self.delete_if::<K>(&object.namespace().unwrap_or_default(), &object.name_any(), preconditions).await
+    }
+
+    async fn delete_if<K>(
+        &self,
+        namespace: &str,
+        name: &str,
+        preconditions: Preconditions,
+    ) -> Result<bool, WriteError>
+    where
+        K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
+    {
+        let parameters = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
         let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
 
         match self.write::<K, _>(name, api.delete(name, &parameters)).await {
-            Err(error) if error.is_object_gone() => Ok(()),
-            result => result.map(drop),
+            Err(error) if error.is_object_gone() => Ok(false),
+            result => result.map(|_| true),
         }
     }
 

@@ -872,14 +872,12 @@ spec:
                                   max: {description: "Maximum size, such as `1Ti`. Must be at least `size`.", maxLength: 32, pattern: "^[0-9]+(\\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$", type: string}
                                 required: [max]
                                 type: object
-                              class: {description: "StorageClass name. Cannot be changed. Default: the default StorageClass.", maxLength: 253, minLength: 1, nullable: true, type: string}
+                              class: {description: "StorageClass name for new PVCs. An existing PVC keeps its class, unless that class does not exist and the PVC was never bound. Default: the default StorageClass.", maxLength: 253, minLength: 1, nullable: true, type: string}
                               id: {description: "Volume ID, unique in the pool. The PVC is named `data-VOLUME-CLUSTER-POOL-ID`.", format: int32, maximum: 99.0, minimum: 0.0, type: integer}
                               size: {description: "Requested size, such as `20Gi`. Increasing it expands the PVCs if the StorageClass allows expansion. PVCs never shrink.", maxLength: 32, pattern: "^[0-9]+(\\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$", type: string}
                             required: [id, size]
                             type: object
                             x-kubernetes-validations:
-                            - message: 'spec.nodePools[].storage.volumes[].class cannot be changed, because a PVC keeps its StorageClass: add a volume or a pool with the new class, then remove this one'
-                              rule: has(self.class) == has(oldSelf.class) && (!has(self.class) || self.class == oldSelf.class)
                             - message: spec.nodePools[].storage.volumes[].autoGrow.max must not be less than size
                               rule: '!has(self.autoGrow) || quantity(self.autoGrow.max).compareTo(quantity(self.size)) >= 0'
                           maxItems: 8

@@ -153,8 +153,6 @@ impl Storage {
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("has(self.class) == has(oldSelf.class) && (!has(self.class) || self.class == oldSelf.class)")
-        .message("spec.nodePools[].storage.volumes[].class cannot be changed, because a PVC keeps its StorageClass: add a volume or a pool with the new class, then remove this one"),
     validation = Rule::new("!has(self.autoGrow) || quantity(self.autoGrow.max).compareTo(quantity(self.size)) >= 0")
         .message("spec.nodePools[].storage.volumes[].autoGrow.max must not be less than size"),
 )]
@@ -168,7 +166,8 @@ pub struct Volume {
     #[schemars(regex(pattern = r"^[0-9]+(\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$"), length(max = 32))]
     pub size: String,
 
-    /// StorageClass name. Cannot be changed. Default: the default StorageClass.
+    /// StorageClass name for new PVCs. An existing PVC keeps its class, unless that class does not exist and
+    /// the PVC was never bound. Default: the default StorageClass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub class: Option<String>,

@@ -121,14 +121,14 @@ pub(super) const REASONS: &[Reason] = &[
     // A PVC needs a StorageClass that does not exist, or there is no default class.
     Reason::new(
         "StorageClassNotFound",
-        "Create the StorageClass, or mark one as the default. A volume's `class` cannot be changed: to use \
-         another class, [add a new volume or pool](volumes.md#change-the-storageclass).",
+        "Create the StorageClass, mark one as the default, or correct the volume's `class`. If the cluster has \
+         never run, delete all of its PVCs after the correction.",
     )
     .then(NextStep::ListStorageClasses),
     Reason::new(
         "NoDefaultStorageClass",
-        "Create the StorageClass, or mark one as the default. A volume's `class` cannot be changed: to use \
-         another class, [add a new volume or pool](volumes.md#change-the-storageclass).",
+        "Create the StorageClass, mark one as the default, or correct the volume's `class`. If the cluster has \
+         never run, delete all of its PVCs after the correction.",
     )
     .then(NextStep::ListStorageClasses),
     // The PersistentVolume behind a PVC no longer exists.
@@ -460,11 +460,11 @@ pub(super) const REASONS: &[Reason] = &[
          (Kubernetes 1.32 or newer). See [Volumes](volumes.md).",
     )
     .then(NextStep::DescribePvcs),
-    // A retained PVC has a different StorageClass than the spec.
+    // A PVC has a different StorageClass than the spec.
     Reason::new(
         "ClassKept",
-        "Move the data to a new volume or node pool with the right class. Delete the PVC only if you do not \
-         need its data. See [Volumes](volumes.md).",
+        "Set the previous `class` again, or move the data to a new volume or node pool with the right class. \
+         Delete the PVC only if you do not need its data. See [Volumes](volumes.md).",
     ),
     // A volume that was removed from the spec is being emptied, or waits for its node to restart.
     Reason::new("VolumeLeaving", "Wait for the volume's partitions to move. No action is needed.")

@@ -1,6 +1,7 @@
 //! Applies a cluster's Kubernetes objects: the pods' dependencies, then the nodes, then the PDBs.
 
 use super::{
+    added_volumes,
     certificates::{self, Certificates},
     refusals::{Dependents, Refusals},
 };
@@ -9,7 +10,7 @@ use crate::{
         build::{self, NodeWorkload, Workload, address::Addresses},
         observe::{Observed, find_by_name, last_served},
         plan::restart,
-        spec::ValidatedCluster,
+        spec::{Node, ValidatedCluster},
     },
     context::Context,
     write::{self, WriteError},
@@ -33,6 +34,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The objects that are applied before the pods.
 pub struct AppliedPrerequisites {
+    /// The PVCs that were not refused, as returned by the API server.
+    pub pvcs: Vec<PersistentVolumeClaim>,
     /// The Services to keep, as returned by the API server.
     pub services: Vec<Service>,
     /// The NetworkPolicies to keep, as returned by the API server.
@@ -65,7 +68,8 @@ pub async fn prerequisites(
         context.writer.apply_each(namespace, &services, &observed.services, |_| None),
         context.writer.apply_each(namespace, &policies, &observed.network_policies, |_| None),
     );
-    refusals.tolerate_each(&pvcs, pvc_results, Dependents::of)?;
+    let pvcs =
+        refusals.tolerate_each(&pvcs, pvc_results, |claim| dependents_of_pvc(claim, cluster, observed))?;
     let services = applied_or_existing(&services, service_results, &observed.services, refusals)?;
     let policies = applied_or_existing(&policies, policy_results, &observed.network_policies, refusals)?;
 
@@ -75,7 +79,22 @@ pub async fn prerequisites(
     let mut certificates =
         certificates::reconcile(cluster, observed, &addresses, security, refusals, context).await?;
     certificates.warnings.extend(super::inherited::reconcile(cluster, observed, &addresses, context).await?);
-    Ok(AppliedPrerequisites { services, policies, addresses, certificates })
+    Ok(AppliedPrerequisites { pvcs, services, policies, addresses, certificates })
+}
+
+/// An existing node can do without a volume that it does not have yet.
+fn dependents_of_pvc(
+    claim: &PersistentVolumeClaim,
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+) -> Dependents {
+    let name = claim.name_any();
+    let is_added = |node: &Node| {
+        node.volumes
+            .iter()
+            .any(|volume| volume.pvc_name == name && added_volumes::is_added(node, volume, observed))
+    };
+    if cluster.nodes.iter().any(is_added) { Dependents::None } else { Dependents::of(claim) }
 }
 
 /// The applied objects. If one was refused, also all `existing` ones, so that none is pruned before its

@@ -1,6 +1,7 @@
 //! Executes the plans: writes Kubernetes objects, sends requests to brokers, and performs the one step that
 //! each plan allows.
 
+pub mod added_volumes;
 pub mod addresses;
 pub mod apply;
 pub mod backup;
@@ -105,12 +106,13 @@ pub async fn maintain_availability(
 }
 
 /// Moves the cluster toward its desired state, as far as is currently possible. The status of `resource`
-/// records the dynamic settings that were applied earlier.
+/// records the dynamic settings that were applied earlier. `cluster` loses the added volumes that cannot be
+/// mounted yet.
 ///
 /// # Errors
 /// The first write that fails. Tolerated refusals and errors from the brokers are part of the outcome instead.
 pub async fn execute(
-    cluster: &ValidatedCluster,
+    cluster: &mut ValidatedCluster,
     observed: &Observed,
     resource: &KafkaCluster,
     mut refusals: Refusals,
@@ -120,6 +122,8 @@ pub async fn execute(
     let security = resource.status.as_ref().and_then(|status| status.security.as_ref());
     let applied =
         apply::prerequisites(cluster, observed, resource.status.as_ref(), &mut refusals, context).await?;
+    added_volumes::withhold_unusable(cluster, &applied.pvcs, observed, &mut refusals, context).await;
+    let cluster = &*cluster;
     let security_outcome = SecurityOutcome::of(cluster, security, &applied.certificates);
     let addresses = &applied.addresses;
     let identity = applied.certificates.operator.as_ref();

@@ -1,7 +1,7 @@
 //! The `KafkaCluster` reconciler, and the watches that trigger it.
 
 use super::{
-    act::{self, dynamic_config, spec_record},
+    act::{self, dynamic_config, refusals::Dependents, spec_record},
     build::{self, address::Addresses},
     check::{self, configuration::NewProperty},
     observe::{self, Observed, api, resource::Unparsed},
@@ -239,7 +239,7 @@ async fn reconcile_cluster(
     if let Err(error) = record_stores(cluster, &candidate, context).await {
         return Err(cause.unwrap_or(error));
     }
-    let desired = candidate.desired;
+    let mut desired = candidate.desired;
 
     // Record the spec before applying it, or a later fallback to the previous one would undo it.
     if rejection.is_none() {
@@ -247,7 +247,12 @@ async fn reconcile_cluster(
     }
 
     dynamic_config::record_intent(cluster, &desired, context).await.map_err(ReconcileError::from)?;
-    let actions = act::execute(&desired, observed, cluster, refusals, context).await?;
+    let mut actions = act::execute(&mut desired, observed, cluster, refusals, context).await?;
+    if rejection.is_none() {
+        actions
+            .refusals
+            .tolerate(volumes::unused::delete(cluster, observed, context).await, Dependents::None)?;
+    }
 
     let inputs = StatusInputs { rejection, ..StatusInputs::new(cluster, &desired, observed, &actions) };
     let requeue_after = status::publish(inputs, volumes, context).await.map_err(ReconcileError::from)?;
@@ -391,6 +396,7 @@ async fn check_workload(
     check::pod_fields::validate(desired, &workload, observed, &context.writer).await??;
 
     desired.warnings.extend(volumes::expansion::warnings(cluster, observed));
+    desired.warnings.extend(volumes::unused::warning(cluster, observed));
     let address_warnings = addresses.warnings(desired, observed);
     desired.warnings.extend(address_warnings);
     desired.warnings.extend(missing);

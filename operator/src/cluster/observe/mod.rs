@@ -83,6 +83,13 @@ pub struct StorageClasses {
     pub has_default: bool,
 }
 
+impl StorageClasses {
+    /// Whether a PVC with this class can be provisioned. `None` asks for the default class.
+    pub fn provides(&self, class: Option<&str>) -> bool {
+        class.map_or(self.has_default, |class| self.names.contains(class))
+    }
+}
+
 /// Reads the current state of a cluster.
 ///
 /// # Errors
@@ -193,7 +200,11 @@ pub fn ignore_forbidden<T>(response: Result<T, kube::Error>) -> Result<Option<T>
     }
 }
 
-async fn storage_classes(client: &Client) -> Result<StorageClasses, kube::Error> {
+/// Lists the StorageClasses.
+///
+/// # Errors
+/// The request fails.
+pub async fn storage_classes(client: &Client) -> Result<StorageClasses, kube::Error> {
     const DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
     let classes = Api::<StorageClass>::all(client.clone()).list(&ListParams::default()).await?;
     let has_default = classes

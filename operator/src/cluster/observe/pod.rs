@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
-    core::v1::{ContainerStateRunning, ContainerStatus, Pod, PodCondition},
+    core::v1::{ContainerStateRunning, ContainerStatus, Pod, PodCondition, PodSpec},
 };
 use kube::ResourceExt;
 use ottla_api::names;
@@ -116,6 +116,17 @@ pub fn any_broker_ready(pods: &[Pod]) -> bool {
     let is_in_service =
         |pod: &Pod| [names::BROKER, names::IN_SERVICE].iter().all(|key| pod.labels().contains_key(*key));
     pods.iter().any(|pod| is_in_service(pod) && is_ready(pod))
+}
+
+/// Whether a pod or a pod template mounts this PVC.
+pub fn mounts(spec: Option<&PodSpec>, pvc: &str) -> bool {
+    let volumes = spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref()).any(|claim| claim.claim_name == pvc)
+}
+
+/// Whether the pod template of `set` mounts this PVC.
+pub fn template_mounts(set: &StatefulSet, pvc: &str) -> bool {
+    mounts(set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref()), pvc)
 }
 
 /// Whether the pod template of `set` has this role label.

@@ -96,7 +96,7 @@ impl RemovalPhase {
     }
 
     /// Whether the node must keep the volume even if the spec no longer lists it.
-    fn holds_data(self) -> bool {
+    pub fn holds_data(self) -> bool {
         matches!(self, Self::No | Self::Emptying)
     }
 }

@@ -22,6 +22,7 @@ pub mod tiering;
 pub mod unknown_fields;
 pub mod validate;
 mod warnings;
+pub mod withdrawn;
 
 use crate::triggers::ClusterKey;
 use configuration::NodeProperties;

@@ -2,6 +2,7 @@
 
 use super::StatusInputs;
 use crate::cluster::{
+    act::added_volumes,
     build::pinned,
     observe::{Observed, StorageClasses, pod},
     spec::Node,
@@ -60,9 +61,6 @@ fn pvc_problem(
         let name = volume.pvc_name.clone();
         let claim = claims.iter().find(|c| c.name_any() == name);
         let phase = claim.and_then(|c| c.status.as_ref()?.phase.as_deref());
-        if phase == Some("Bound") {
-            return None;
-        }
         if phase == Some("Lost") {
             return Some(Outcome::degraded(
                 "VolumeLost",
@@ -74,26 +72,8 @@ fn pvc_problem(
             ));
         }
 
-        let field = format!("spec.nodePools[{}].storage.volumes[{}].class", node.pool, volume.id);
-        let class =
-            claim.and_then(|c| c.spec.as_ref()?.storage_class_name.clone()).or_else(|| volume.class.clone());
-        match class {
-            Some(class) if !classes.names.contains(&class) => {
-                let message = format!(
-                    "{field}: PVC {name} is not bound, because StorageClass {class} does not exist; \
-                     create it"
-                );
-                Some(Outcome::degraded("StorageClassNotFound", message, false))
-            }
-            None if !classes.has_default => {
-                let message = format!(
-                    "{field}: PVC {name} is not bound, because there is no default StorageClass; \
-                     mark one as the default"
-                );
-                Some(Outcome::degraded("NoDefaultStorageClass", message, false))
-            }
-            _ => None,
-        }
+        let (reason, message) = added_volumes::missing_class(node, volume, claim, classes)?;
+        Some(Outcome::degraded(reason, message, false))
     })
 }
 

@@ -10,8 +10,12 @@ pub mod filling;
 pub mod loss;
 pub mod marks;
 pub mod removal;
+pub mod unused;
 
-use super::{observe::Observed, spec::identity::RemovalPhase};
+use super::{
+    observe::{Observed, pod},
+    spec::{identity::RemovalPhase, withdrawn},
+};
 use crate::{
     clock,
     context::{Context, report},
@@ -125,8 +129,8 @@ pub async fn reconcile(
     VolumesOutcome { condition: publish_notices(cluster, &notices, context).await, requeue_after }
 }
 
-/// The volumes of the nodes that have a StatefulSet. Skips PVCs that cannot be parsed, which
-/// [`super::spec::identity`] reports.
+/// The volumes of the nodes that have a StatefulSet. Skips [`withdrawn`] ones, and PVCs that cannot be
+/// parsed, which [`super::spec::identity`] reports.
 pub fn existing_volumes<'a>(cluster: &'a KafkaCluster, observed: &'a Observed) -> Vec<ExistingVolume<'a>> {
     let to_volume = |pvc: &'a PersistentVolumeClaim| {
         let (id, pool, node) = names::parse_pvc_name(&cluster.name_any(), &names::canonical_pvc_name(pvc))?;
@@ -144,7 +148,8 @@ pub fn existing_volumes<'a>(cluster: &'a KafkaCluster, observed: &'a Observed) -
         })
     };
 
-    observed.pvcs.iter().filter_map(to_volume).collect()
+    let in_use = observed.pvcs.iter().filter(|pvc| !withdrawn::is_withdrawn(pvc, cluster, observed));
+    in_use.filter_map(to_volume).collect()
 }
 
 impl ExistingVolume<'_> {
@@ -165,12 +170,7 @@ impl ExistingVolume<'_> {
 
     /// Whether the node's pod mounts it.
     pub fn is_mounted(&self) -> bool {
-        let volumes = self.pod.and_then(|p| p.spec.as_ref()?.volumes.as_ref());
-        let name = self.pvc_name();
-        volumes
-            .into_iter()
-            .flatten()
-            .any(|v| v.persistent_volume_claim.as_ref().is_some_and(|c| c.claim_name == name))
+        pod::mounts(self.pod.and_then(|pod| pod.spec.as_ref()), &self.pvc_name())
     }
 }
 

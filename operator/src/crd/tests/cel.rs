@@ -165,10 +165,6 @@ fn rejects_and_names_operator_owned_properties() {
 #[test]
 fn rejects_changes_that_would_move_or_lose_storage() {
     assert_rejects_update(
-        |s| s["nodePools"][0]["storage"]["volumes"][0]["class"] = json!("fast"),
-        "class cannot be changed",
-    );
-    assert_rejects_update(
         |s| s["nodePools"][0]["storage"]["volumes"][0]["id"] = json!(1),
         "the first volume holds the metadata log",
     );
@@ -179,10 +175,10 @@ fn rejects_changes_that_would_move_or_lose_storage() {
     let extra_volume = cluster_json(|s| {
         s["nodePools"][0]["storage"]["volumes"] = json!([{"id": 0, "size": "5Gi"}, {"id": 4, "size": "1Gi"}]);
     });
-    for (before, after) in
-        [(&plain, &expanded), (&expanded, &plain), (&plain, &extra_volume), (&extra_volume, &plain)]
-    {
-        assert_eq!(violations::<KafkaCluster>(after, Some(before)), Vec::<String>::new());
+    let other_class = cluster_json(|s| s["nodePools"][0]["storage"]["volumes"][0]["class"] = json!("fast"));
+    for changed in [&expanded, &extra_volume, &other_class] {
+        assert_eq!(violations::<KafkaCluster>(changed, Some(&plain)), Vec::<String>::new());
+        assert_eq!(violations::<KafkaCluster>(&plain, Some(changed)), Vec::<String>::new());
     }
 }
 

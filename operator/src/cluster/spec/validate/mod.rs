@@ -4,6 +4,7 @@ use super::{
     Invalid, Node, NodeVolume, ValidatedCluster, configuration, enforcement, ephemeral,
     identity::{self, ClusterIdentity, Directory},
     overrides, pods, protections, quantity, reassignment, request, security, warnings,
+    withdrawn::is_withdrawn,
 };
 use crate::{cluster::observe::Observed, fault_injection::Bug};
 use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::api::resource::Quantity};
@@ -30,7 +31,10 @@ pub fn validate(
     default_image: &str,
     new_uuid: impl FnMut() -> Uuid,
 ) -> Result<ValidatedCluster, Invalid> {
-    let terminating = || observed.pvcs.iter().filter(|c| c.metadata.deletion_timestamp.is_some());
+    let mut pvcs = observed.pvcs.clone();
+    pvcs.retain(|claim| !is_withdrawn(claim, cluster, observed));
+
+    let terminating = || pvcs.iter().filter(|c| c.metadata.deletion_timestamp.is_some());
     let is_owned = |c: &&PersistentVolumeClaim| {
         c.owner_references().iter().any(|o| Some(&o.uid) == cluster.meta().uid.as_ref())
     };
@@ -43,7 +47,7 @@ pub fn validate(
     check_requests(cluster)?;
     ephemeral::check(cluster, observed)?;
 
-    let mut identity = identity::assign(cluster, &observed.pvcs, &ephemeral::known_sets(observed), new_uuid)?;
+    let mut identity = identity::assign(cluster, &pvcs, &ephemeral::known_sets(observed), new_uuid)?;
     // Terminating PVCs of removed nodes matter only if those nodes are being added back.
     let is_desired = |c: &&PersistentVolumeClaim| {
         names::pool_and_id(*c).is_some_and(|(_, id)| identity.nodes.contains_key(&id))

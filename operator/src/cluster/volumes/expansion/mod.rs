@@ -146,7 +146,8 @@ fn pvc_problem(volume: &ExistingVolume<'_>) -> Option<VolumeNotice> {
             .as_ref()
             .filter(|current_class| *current_class != desired_class)?;
         let field = format!("spec.nodePools[{}].storage.volumes[{}].class", volume.pool.name, volume.id);
-        let advice = "a PVC cannot change its StorageClass: add a volume or a node pool with the new class";
+        let advice = "a PVC cannot change its StorageClass: set the previous class again, and add a volume \
+            or a node pool with the new one";
         Some(VolumeNotice::warning(
             "ClassKept",
             format!("{field}: PVC {name} has StorageClass {actual_class}, not {desired_class}; {advice}"),

@@ -340,7 +340,8 @@ fn deleted_pvc_problems(volumes: &[ExistingVolume<'_>]) -> Vec<VolumeNotice> {
         VolumeNotice::warning("ClaimDeleted", message)
     };
 
-    deleted.filter(|v| !is_rebuild_interrupted(v)).map(to_problem).collect()
+    // An unbound PVC has no data, and its pod is not scheduled and does not keep it.
+    deleted.filter(|v| !is_rebuild_interrupted(v) && phase(v) != Some("Pending")).map(to_problem).collect()
 }
 
 #[cfg(test)]

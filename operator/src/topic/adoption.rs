@@ -14,7 +14,7 @@ use ottla_api::ids::Uuid;
 use std::collections::BTreeMap;
 
 /// Whether resetting this topic config can delete records or make them less durable.
-fn protects_data(key: &str) -> bool {
+pub fn protects_data(key: &str) -> bool {
     const KEYS: [&str; 8] = [
         "cleanup.policy",
         "delete.retention.ms",

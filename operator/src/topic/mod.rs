@@ -13,6 +13,7 @@ pub mod config_events;
 pub mod controller;
 pub mod deletion;
 pub mod due;
+mod outdated;
 mod owners;
 pub mod plan;
 pub mod reconcile;

@@ -34,6 +34,8 @@ pub struct Topic {
     pub created: i64,
     /// Whether the annotation `ottla.dev/owner` names this resource.
     pub has_owner_annotation: bool,
+    /// The time in the annotation `ottla.dev/exported-at`, in Unix milliseconds.
+    pub exported_at_ms: Option<i64>,
     /// `spec.topicName`.
     pub topic_name: Option<Box<str>>,
     /// `spec.partitions`.
@@ -82,12 +84,17 @@ impl Topic {
         let status =
             status.filter(|status| status.resource_uid.is_none() || status.resource_uid == metadata.uid);
         let name = qualify(tenant, &text(&metadata.name));
+        let exported_at = metadata
+            .annotations
+            .as_ref()
+            .and_then(|annotations| annotations.exported_at.as_ref()?.parse().ok());
 
         Self {
             has_owner_annotation: metadata
                 .annotations
                 .as_ref()
                 .is_some_and(|annotations| annotations.owner.as_ref() == Some(&name)),
+            exported_at_ms: exported_at.map(jiff::Timestamp::as_millisecond),
             name: name.into(),
             uid: text(&metadata.uid),
             generation: metadata.generation,
@@ -180,6 +187,8 @@ struct Metadata {
 struct Annotations {
     #[serde(rename = "ottla.dev/owner")]
     owner: Option<String>,
+    #[serde(rename = "ottla.dev/exported-at")]
+    exported_at: Option<String>,
 }
 
 #[derive(Deserialize)]

@@ -66,6 +66,13 @@ pub(super) const REASONS: &[Reason] = &[
         "[Restore under another name](continuous-backup.md#restore-a-topic), or remove `spec.restore` to \
          adopt that topic.",
     ),
+    // The resource comes from an export, and the restored backup has newer values for properties that protect
+    // data. The topic keeps those.
+    Reason::new(
+        "ConfigWithheld",
+        "Set the values that the message names in `spec.config`. To apply the exported values instead, remove \
+         the annotation `ottla.dev/exported-at`.",
+    ),
     // The spec has fewer partitions than the topic. A `KafkaTopic` that is deleted and applied again within
     // three seconds keeps its topic, with its partitions and records.
     Reason::new(

@@ -49,9 +49,8 @@ pub fn with_export_annotations(member: &Value, now: Timestamp) -> Value {
         annotate(&mut annotated, OWNER, name(member));
     }
 
-    // Keep the old export time if access was revoked after that export. A newer time would grant the access
-    // again.
-    if kind(member) != TOPIC && !has_reason(member, "AccessWithdrawn") {
+    // Keep the old export time while a part of that export is withheld. A newer time would apply it.
+    if !has_reason(member, "AccessWithdrawn") && !has_reason(member, "ConfigWithheld") {
         annotate(&mut annotated, EXPORTED_AT, &format!("{now:.3}"));
     }
     if let Some(times) = grant_times(member) {

@@ -79,7 +79,8 @@ fn an_export_has_this_clusters_objects_and_restores_its_own_backup() {
         ["app", "demo-admin-ca", "given", "keys", "main", "demo", "app", "orders"]
     );
     assert_eq!(items[5]["spec"]["restore"], json!({"store": "main", "clusterId": "new"}));
-    let metadata = json!({"name": "orders", "annotations": {"ottla.dev/owner": "orders"}});
+    let annotations = json!({"ottla.dev/owner": "orders", EXPORTED_AT: "1970-01-01T00:00:00.000Z"});
+    let metadata = json!({"name": "orders", "annotations": annotations});
     assert_eq!(items[7], json!({"kind": "KafkaTopic", "metadata": metadata, "spec": {"cluster": "demo"}}));
     assert_eq!(exported_items(object("KafkaCluster", "demo", &json!({})), &others), None);
 }
@@ -112,14 +113,16 @@ fn a_hibernated_cluster_is_restored_running() {
 }
 
 #[test]
-fn re_export_keeps_the_export_time_of_a_revoked_user() {
-    let mut revoked_user = member(USER, "old", json!({}), reason("AccessWithdrawn"));
-    annotate(&mut revoked_user, EXPORTED_AT, "earlier");
-    let items =
-        exported_items(hibernated(), &[revoked_user, member(USER, "app", json!({}), Value::Null)]).unwrap();
+fn re_export_keeps_the_export_time_of_a_revoked_user_and_of_a_withheld_config() {
+    for (kind, withheld) in [(USER, "AccessWithdrawn"), (TOPIC, "ConfigWithheld")] {
+        let mut outdated = member(kind, "old", json!({}), reason(withheld));
+        annotate(&mut outdated, EXPORTED_AT, "earlier");
+        let items =
+            exported_items(hibernated(), &[outdated, member(kind, "app", json!({}), Value::Null)]).unwrap();
 
-    let times = items.iter().filter_map(|item| annotation(item, EXPORTED_AT));
-    assert_eq!(Vec::from_iter(times), ["earlier", "1970-01-01T00:00:00.000Z"]);
+        let times = items.iter().filter_map(|item| annotation(item, EXPORTED_AT));
+        assert_eq!(Vec::from_iter(times), ["earlier", "1970-01-01T00:00:00.000Z"]);
+    }
 }
 
 #[test]

@@ -20,8 +20,8 @@ use self::file::ExportFile;
 use self::secrets::SecretComparison;
 use crate::export::{ca_fingerprints, to_portable};
 use crate::object::{
-    CONFIG_MAP, TENANT, USER, annotate, annotation, has_field, is_terminating, kind, kind_and_name, label,
-    name, remove, set, text,
+    CONFIG_MAP, TENANT, TOPIC, USER, annotate, annotation, has_field, is_terminating, kind, kind_and_name,
+    label, name, remove, set, text,
 };
 
 /// The maximum number of conflicting Secrets that an error lists.
@@ -207,8 +207,8 @@ fn prepare(items: &[Value], options: &RestoreOptions) -> Result<ExportFile, Rest
 
     for resource in &mut file.resources {
         // In a point-in-time restore, a user may be newer than the restore point. Its access is then missing
-        // from the backup without having been revoked.
-        let needs_time = kind(resource) == TENANT || (kind(resource) == USER && !has_time);
+        // from the backup without having been revoked. The same goes for a topic's config.
+        let needs_time = kind(resource) == TENANT || ([USER, TOPIC].contains(&kind(resource)) && !has_time);
         if needs_time && annotation(resource, EXPORTED_AT).is_none() {
             annotate(resource, EXPORTED_AT, UNKNOWN_EXPORT_TIME);
         }

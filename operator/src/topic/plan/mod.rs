@@ -1,6 +1,6 @@
 //! Plans topic changes, as a pure function of the resources and the cluster's metadata.
 
-use super::{adoption, resource::Topic, restore};
+use super::{adoption, outdated, resource::Topic, restore};
 use crate::{
     cluster::plan::reassignment::{settings::THROTTLED_REPLICAS_KEYS, target_replica_count},
     context::ReplicationFactors,
@@ -151,6 +151,8 @@ pub struct ExistingTopic {
     pub config: Arc<BTreeMap<Str, Str>>,
     /// Whether it was restored recently: it is being downloaded, or its retention is still suspended.
     pub is_restored: bool,
+    /// The point that the whole cluster was restored to, in Unix milliseconds.
+    pub cluster_restored_to_ms: Option<i64>,
 }
 
 impl ExistingTopic {
@@ -160,7 +162,14 @@ impl ExistingTopic {
         let config = image.configs.get(&ConfigResource::topic(topic.name.clone())).cloned();
         let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let is_restored = ottla_backup::state::held_below_epoch(image, name).is_some();
-        Some(Self { id: topic.id, partitions, config: config.unwrap_or_default(), is_restored })
+        let cluster_restored_to_ms = ottla_backup::state::restored_point(image).map(|point| point.0);
+        Some(Self {
+            id: topic.id,
+            partitions,
+            config: config.unwrap_or_default(),
+            is_restored,
+            cluster_restored_to_ms,
+        })
     }
 }
 
@@ -209,7 +218,8 @@ pub fn plan(topic: &Topic, existing: Option<&ExistingTopic>) -> TopicPlan {
 
     // Replication throttles are managed by the tool or reconciler that runs the reassignment.
     let is_managed = |key: &str| !THROTTLED_REPLICAS_KEYS.contains(&key);
-    let changes = configs::changes(config, &*existing.config, is_managed);
+    let mut changes = configs::changes(config, &*existing.config, is_managed);
+    plan.rejected = outdated::withhold_config(topic, existing, &mut changes).or(plan.rejected);
     if !changes.is_empty() {
         plan.steps.push(TopicStep::AlterConfig(changes));
     }

@@ -1,11 +1,14 @@
 //! Definitions shared by `kubectl ottla` and the operator for exports: the manifests and Secrets that
 //! `kubectl ottla backup export` saves for disaster recovery.
 
-use crate::names;
+use crate::{KafkaClusterSpec, names};
+use serde_json::json;
 use std::collections::BTreeSet;
 
 /// Annotation of an exported `KafkaCluster`: `SECRET=FINGERPRINT` for each CA, joined by commas.
 pub const RESTORE_CAS: &str = "ottla.dev/restore-cas";
+/// Annotation of a `KafkaCluster`: the SHA-256 of its [`protective_settings`] at the last export.
+pub const SETTINGS_EXPORTED: &str = "ottla.dev/settings-exported";
 /// Label of the copy of a Secret that a restore has replaced: the name of the cluster.
 pub const REPLACED_FOR: &str = "ottla.dev/replaced-for";
 /// Prefix of the warning that a new, empty cluster has the same name as an existing backup.
@@ -28,6 +31,27 @@ pub fn is_ca_or_truststore(cluster: &str, secret: &str) -> bool {
 pub fn certificate_bodies(pem: &str) -> impl Iterator<Item = String> {
     let blocks = pem.split("-----BEGIN CERTIFICATE-----").skip(1);
     blocks.filter_map(|block| Some(block.split_once("-----END")?.0.split_whitespace().collect::<String>()))
+}
+
+/// The parts of a spec that decide who has access and how long records are kept. The backup does not have them,
+/// so a restore sets them back to the export. Its SHA-256 is stored, so the format must not change.
+pub fn protective_settings(spec: &KafkaClusterSpec) -> String {
+    let listeners = spec.listeners.iter();
+    let listeners = listeners
+        .map(|listener| json!([listener.name, listener.tls, listener.authentication, listener.allow_from]));
+    let pools = spec.node_pools.iter().filter(|pool| !pool.config.is_empty());
+    let mut settings = json!([
+        spec.authorization,
+        spec.security,
+        Vec::from_iter(listeners),
+        spec.network_policies,
+        spec.config,
+        Vec::from_iter(pools.map(|pool| json!([pool.name, pool.config]))),
+        spec.node_config,
+    ]);
+
+    settings.sort_all_objects();
+    settings.to_string()
 }
 
 /// The versions of the exported objects. If any of them changes, the export is out of date.

@@ -14,7 +14,7 @@ use crate::{
     certificates::{self, CertificateAuthority},
     clock,
 };
-use ottla_api::names;
+use ottla_api::{export::SETTINGS_EXPORTED, names};
 use ottla_kubectl::{
     export,
     restore::{self, RestoreOptions, RestoreStep},
@@ -46,7 +46,8 @@ impl ScenarioDriver {
         let objects = world.objects_of(&EXPORTED_KINDS);
         let plan = export::plan(&cluster, &objects, clock::now()).map_err(|error| error.to_string())?;
 
-        let patch = json!({"metadata": {"annotations": {names::SECRETS_EXPORTED: plan.digest}}});
+        let patch = json!({"metadata": {"annotations": {
+            names::SECRETS_EXPORTED: plan.digest, SETTINGS_EXPORTED: plan.settings_digest}}});
         world.kube.patch(&cluster.key, Actor::User, &patch).unwrap();
         Ok(ExportFile { items: plan.items, warnings: plan.warnings })
     }

@@ -1277,7 +1277,7 @@ spec:
                   location: {description: "Bucket and key prefix of this cluster's backup.", type: string}
                   newestPoint: {description: "The newest complete restore point, updated at least every five minutes.", nullable: true, type: string}
                   oldestPoint: {description: "The earliest time that can be restored.", nullable: true, type: string}
-                  secrets: {default: "", description: "The CAs and the users' Secrets are not in the backup. `Exported` if `kubectl ottla backup export` has saved them, `ExportOutdated` if they, the tenants or the tenants' users have changed since, else `NotExported`.", type: string}
+                  secrets: {default: "", description: "The CAs and the users' Secrets are not in the backup. `Exported` if `kubectl ottla backup export` has saved them, `ExportOutdated` if they, the tenants, the tenants' users, or the cluster's security settings or broker properties have changed since, else `NotExported`.", type: string}
                 required: [location]
                 type: object
               balance:

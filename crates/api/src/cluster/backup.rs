@@ -105,8 +105,8 @@ pub struct ClusterBackupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_drill: Option<String>,
     /// The CAs and the users' Secrets are not in the backup. `Exported` if `kubectl ottla backup export` has
-    /// saved them, `ExportOutdated` if they, the tenants or the tenants' users have changed since,
-    /// else `NotExported`.
+    /// saved them, `ExportOutdated` if they, the tenants, the tenants' users, or the cluster's security
+    /// settings or broker properties have changed since, else `NotExported`.
     #[serde(default)]
     pub secrets: String,
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
-use ottla_api::export::RESTORE_CAS;
+use ottla_api::export::{RESTORE_CAS, SETTINGS_EXPORTED};
 use ottla_api::names::{self, OWNER, SECRETS_EXPORTED};
 use ottla_api::tenant::GRANTED_AT;
 use ottla_api::user::EXPORTED_AT;
@@ -48,8 +48,12 @@ impl Export {
         );
 
         let annotation = format!("{SECRETS_EXPORTED}={}", export.digest);
+        let settings = match &export.settings_digest {
+            Some(digest) => format!("{SETTINGS_EXPORTED}={digest}"),
+            None => format!("{SETTINGS_EXPORTED}-"),
+        };
         kubectl
-            .run(&["annotate", "--overwrite", &reference, &annotation])
+            .run(&["annotate", "--overwrite", &reference, &annotation, &settings])
             .context("the file is complete, but the status cannot show that")?;
         Ok(())
     }

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use ottla_api::export::{
-    ExportedVersions, RESTORE_CAS, STARTED_EMPTY, ca_secrets, certificate_bodies, is_ca_or_truststore,
+    ExportedVersions, RESTORE_CAS, SETTINGS_EXPORTED, STARTED_EMPTY, ca_secrets, certificate_bodies,
+    is_ca_or_truststore, protective_settings,
 };
 use ottla_api::names::{self, SECRETS_EXPORTED, STORE_CHANGE, STORE_TAKEOVER};
 use ottla_client::admin::fingerprint;
@@ -20,8 +21,13 @@ use crate::object::{
 };
 
 /// Annotations that describe the original objects, or approve an action for the original cluster only.
-const DROPPED_ANNOTATIONS: [&str; 4] =
-    [SECRETS_EXPORTED, STORE_TAKEOVER, STORE_CHANGE, "kubectl.kubernetes.io/last-applied-configuration"];
+const DROPPED_ANNOTATIONS: [&str; 5] = [
+    SECRETS_EXPORTED,
+    SETTINGS_EXPORTED,
+    STORE_TAKEOVER,
+    STORE_CHANGE,
+    "kubectl.kubernetes.io/last-applied-configuration",
+];
 /// Condition reasons that mean the brokers may be writing to a different object store than the spec names.
 const SPEC_REJECTIONS: [&str; 5] =
     ["InvalidSpec", "StoreChangeRefused", "StoreUnusable", "ReferenceNotFound", "RestoreRefused"];
@@ -35,6 +41,8 @@ pub struct ClusterExport {
     /// A digest of the exported object versions. It is stored in a cluster annotation, so that the operator
     /// can detect an outdated export.
     pub digest: String,
+    /// The same for the cluster's settings. `None` if this release cannot parse them.
+    pub settings_digest: Option<String>,
 }
 
 /// Why a cluster cannot be exported.
@@ -64,7 +72,8 @@ pub fn plan(cluster: &Value, objects: &[Value], now: Timestamp) -> Result<Cluste
     let secrets = secrets(name(cluster), &resources, objects, &mut warnings);
 
     let items = secrets.into_iter().chain(&resources).map(to_portable).collect();
-    Ok(ClusterExport { items, warnings, digest: versions_digest(cluster, objects) })
+    let digest = versions_digest(cluster, objects);
+    Ok(ClusterExport { items, warnings, digest, settings_digest: settings_digest(cluster) })
 }
 
 fn check_restorable(cluster: &Value) -> Result<(), ExportError> {
@@ -211,6 +220,11 @@ pub(crate) fn to_portable(object: &Value) -> Value {
         remove(&mut object, "/spec", "restore");
     }
     object
+}
+
+fn settings_digest(cluster: &Value) -> Option<String> {
+    let spec = serde_json::from_value(cluster.get("spec")?.clone()).ok()?;
+    Some(fingerprint(protective_settings(&spec).as_bytes()))
 }
 
 fn versions_digest(cluster: &Value, objects: &[Value]) -> String {

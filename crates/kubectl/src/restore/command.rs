@@ -24,6 +24,7 @@ These changes since the export can be undone, and no status lists them:
   - Revoked certificates can be valid again. To revoke them again, apply the user's KafkaUser with the
     type tls and at least its former validityDays, wait for status.certificateNotAfter, and delete it.
     If the user is still needed, apply it again, and restart its clients with the new Secret.
+  - The KafkaCluster has its exported security settings and broker properties. Apply later changes again.
   - A tenant that you removed from a KafkaTopic's spec.readers can read again. Remove it again.
   - A renamed KafkaTopic or KafkaTenant returns with its old name and spec.
     Apply the current spec under both names, annotate the new resource with ottla.dev/owner=NEW_NAME, and

@@ -21,7 +21,7 @@ use self::secrets::SecretComparison;
 use crate::export::{ca_fingerprints, to_portable};
 use crate::object::{
     CONFIG_MAP, TENANT, TOPIC, USER, annotate, annotation, has_field, is_terminating, kind, kind_and_name,
-    label, name, remove, set, text,
+    label, list, name, remove, set, text,
 };
 
 /// The maximum number of conflicting Secrets that an error lists.
@@ -144,7 +144,12 @@ pub fn plan(
     let mut plan = RestorePlan {
         cluster: name(&file.cluster).to_owned(),
         steps: Vec::new(),
-        warnings: [missing_cas(&file), conflict_warnings].concat(),
+        warnings: [
+            missing_cas(&file),
+            conflict_warnings,
+            Vec::from_iter(super_users_warning(&file, &live_objects)),
+        ]
+        .concat(),
     };
     if state == TargetState::Restoring {
         // A missing resource may have been deleted on purpose since the restore started.
@@ -293,6 +298,18 @@ fn missing_cas(file: &ExportFile) -> Vec<String> {
         .filter(|ca| file.secrets.iter().all(|secret| name(secret) != ca.as_str()))
         .map(|ca| format!("the export lacks Secret {ca}, so clients may need new certificates"))
         .collect()
+}
+
+/// The backup does not show whether a super user was removed after the export.
+fn super_users_warning(file: &ExportFile, live_objects: &LiveObjects<'_>) -> Option<String> {
+    let names = list(&file.cluster, "/spec/authorization/superUsers").iter().filter_map(Value::as_str);
+    let names = Vec::from_iter(names).join(", ");
+    (!names.is_empty() && live_objects.find_matching(&file.cluster).is_none()).then(|| {
+        format!(
+            "the export makes these names super users: {names}. If you removed one since, remove it from \
+             spec.authorization.superUsers again"
+        )
+    })
 }
 
 /// An existing resource keeps its spec, which may be newer than the export. `restored_passwords` names the

@@ -326,3 +326,14 @@ fn reads_a_json_stream_unless_it_is_truncated() {
         assert_eq!(file::decode("export", stream.into_bytes()).unwrap(), export());
     }
 }
+
+#[test]
+fn names_the_super_users_that_the_export_brings_back() {
+    let mut items = export();
+    assert_eq!(plan_restore(&items, &[], Fail).unwrap().warnings, Vec::<String>::new());
+
+    items[5]["spec"]["authorization"] = json!({"superUsers": ["root", "CN=ops"]});
+    assert!(
+        plan_restore(&items, &[], Fail).unwrap().warnings.concat().contains("super users: root, CN=ops.")
+    );
+}

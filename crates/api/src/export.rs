@@ -17,6 +17,11 @@ pub const STARTED_EMPTY: &str = "this cluster started empty";
 /// rotation.
 pub const CA_LINEAGE_KEYS: [&str; 2] = [names::CA_FILE, "old.crt"];
 
+/// The key of a CA Secret that has the `generation` for which its newest CA was generated.
+pub const CA_ORIGIN_KEY: &str = "origin";
+/// The fields of `spec.security` that configure the CAs, in the order of [`ca_secrets`].
+pub const CA_FIELDS: [&str; 2] = ["clusterCa", "clientsCa"];
+
 /// The Secrets with a cluster's two CAs.
 pub fn ca_secrets(cluster: &str) -> [String; 2] {
     [names::cluster_ca_secret(cluster), names::clients_ca_secret(cluster)]

@@ -9,7 +9,7 @@ pub use super::signer::Signer;
 use super::{BACKDATE_SECONDS, CertificateInfo, DAY, IssueError, add_seconds, bytes, split_bundle, text};
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use ottla_api::{cluster::CaSpec, names};
+use ottla_api::{cluster::CaSpec, export::CA_ORIGIN_KEY, names};
 use rcgen::KeyPair;
 use std::{collections::BTreeMap, fmt};
 
@@ -24,7 +24,7 @@ const MAX_CROSS_CERTIFICATES: usize = 3;
 const KEY: &str = "ca.key";
 /// The optional keys of a CA's Secret, in the order used by [`CertificateAuthority::data`].
 pub const OPTIONAL_KEYS: [&str; 8] =
-    ["next.crt", "next.key", "old.crt", "cross.crt", "parents.crt", "origin", "asked-at", "revoked"];
+    ["next.crt", "next.key", "old.crt", "cross.crt", "parents.crt", CA_ORIGIN_KEY, "asked-at", "revoked"];
 /// The origin of a user-provided CA.
 const USER_PROVIDED: &str = "given";
 /// The origin of a CA from Strimzi. It cannot cross-sign a successor, so it is renewed with its own key.
@@ -90,6 +90,18 @@ impl DesiredCa {
     fn distrusts_previous(&self, authority: &CertificateAuthority) -> bool {
         self.spec.trust_former == Some(false) && self.nodes_up_to_date && !authority.has_revoked
     }
+}
+
+/// The change that `spec` needs if it is older than the CA in `secret`, and would therefore replace that CA.
+pub fn fix_for_outdated_spec(secret: &Secret, spec: &CaSpec) -> Option<String> {
+    let origin = text(secret, CA_ORIGIN_KEY)?;
+    if origin == USER_PROVIDED {
+        return spec.secret_name.is_none().then(|| "secretName to the Secret with your own CA".to_owned());
+    }
+
+    let generation: i64 = origin.parse().ok()?;
+    let is_outdated = spec.secret_name.is_none() && generation > spec.generation.unwrap_or(0);
+    is_outdated.then(|| format!("generation to {generation}"))
 }
 
 /// The next step in a CA's lifecycle.

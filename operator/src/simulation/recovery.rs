@@ -289,6 +289,40 @@ mod tests {
     }
 
     #[test]
+    fn an_old_export_neither_shortens_a_retention_nor_rotates_a_ca() {
+        run_script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
+            let topic = key(TOPICS, "ledger");
+            let with_limit = |bytes: &str| json!({"config": {"retention.bytes": bytes}});
+            let limit = |world: &World| {
+                world.kafka().unwrap().image.configs.topic("ledger")["retention.bytes"].to_string()
+            };
+            driver.apply_resource(&topic, "KafkaTopic", with_limit("100"));
+            driver.enable_backup()?;
+            let exported = driver.export()?;
+
+            driver.apply_resource(&topic, "KafkaTopic", with_limit("900"));
+            driver.run_step(Step::RotateCa)?;
+            driver.converge()?;
+            driver.harness.run_for(120)?;
+            let rotated = driver.harness.world.lock().ca_keys();
+            driver.discard_cluster()?;
+            driver.remove(&topic);
+
+            driver.restore(&exported)?;
+            driver.await_restored()?;
+            driver.await_reason_of(&topic, "ConfigWithheld")?;
+            driver.harness.run_for(120)?;
+            ensure(limit(&driver.harness.world.lock()) == "900", "the exported limit is applied")?;
+            ensure(driver.harness.world.lock().ca_keys() == rotated, "a CA is rotated")?;
+
+            let patch = json!({"metadata": {"annotations": {ottla_api::user::EXPORTED_AT: null}}});
+            driver.harness.world.lock().kube.patch(&topic, Actor::User, &patch).unwrap();
+            driver.await_reason_of(&topic, "Ready")?;
+            ensure(limit(&driver.harness.world.lock()) == "100", "the exported limit is still withheld")
+        });
+    }
+
+    #[test]
     fn hibernation_creates_a_final_restore_point() {
         run_script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
             driver.desired.spec.backup_interval = Some("30m");

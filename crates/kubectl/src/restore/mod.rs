@@ -193,6 +193,9 @@ pub fn plan(
     let cas = Vec::from_iter(cas.into_iter().map(|ca| secrets.restore(ca, options.secrets, &mut plan)));
     let mut cluster = file.cluster.clone();
     annotate(&mut cluster, RESTORE_CAS, &ca_fingerprints(&plan.cluster, &cas));
+    if live_objects.find_matching(&cluster).is_none() {
+        plan.warnings.extend(secrets::keep_rotated_cas(&mut cluster, &cas));
+    }
     restore_resource(&cluster, &live_objects, &restored_passwords, &mut plan);
     Ok(plan)
 }

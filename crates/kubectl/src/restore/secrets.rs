@@ -3,7 +3,9 @@
 //! A Secret that differs may be newer than the export, or may have been generated when the cluster was
 //! recreated empty. Only the user knows which, so a difference that affects clients needs a [`SecretPolicy`].
 
-use ottla_api::export::{CA_LINEAGE_KEYS, REPLACED_FOR, ca_secrets, certificate_bodies};
+use ottla_api::export::{
+    CA_FIELDS, CA_LINEAGE_KEYS, CA_ORIGIN_KEY, REPLACED_FOR, ca_secrets, certificate_bodies,
+};
 use ottla_api::names;
 use ottla_client::admin::{REVOCATION_FILE, RevocationList, fingerprint};
 use serde_json::{Value, json};
@@ -11,7 +13,7 @@ use serde_json::{Value, json};
 use super::file::ExportFile;
 use super::{LiveObjects, RestorePlan, RestoreStep, SecretPolicy};
 use crate::export::{is_generated, signing_ca};
-use crate::object::{kind_and_name, name, secret_text, set, set_secret_text, text};
+use crate::object::{kind_and_name, name, remove, secret_text, set, set_secret_text, text};
 
 const USER_PROVIDED_CA_FIELDS: [&str; 2] =
     ["/spec/security/clusterCa/secretName", "/spec/security/clientsCa/secretName"];
@@ -116,6 +118,29 @@ impl<'a> SecretComparison<'a> {
             plan.steps.push(RestoreStep::Create(copy));
         }
     }
+}
+
+/// Raises each CA's `generation` in the exported `cluster` to that of its Secret among `cas`, and returns
+/// warnings. Any other number would ask the operator for a new CA.
+pub(super) fn keep_rotated_cas(cluster: &mut Value, cas: &[Value]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (field, secret_name) in CA_FIELDS.into_iter().zip(ca_secrets(name(cluster))) {
+        let secret = cas.iter().find(|secret| name(secret) == secret_name);
+        let stored = secret.and_then(|secret| secret_text(secret, CA_ORIGIN_KEY)?.parse::<i64>().ok());
+        let settings = format!("/spec/security/{field}");
+        let exported = cluster.pointer(&format!("{settings}/generation")).and_then(Value::as_i64);
+        let Some(generation) = stored.filter(|stored| *stored > exported.unwrap_or(0)) else { continue };
+
+        set(cluster, &["spec", "security", field, "generation"], generation.into());
+        // These describe an earlier CA. They would replace the current one, or distrust certificates in use.
+        remove(cluster, &settings, "secretName");
+        remove(cluster, &settings, "trustFormer");
+        warnings.push(format!(
+            "the CA in Secret {secret_name} was rotated after the export, so spec.security.{field} gets its \
+             generation {generation}"
+        ));
+    }
+    warnings
 }
 
 fn is_same_or_rotated_ca(existing: &Value, exported: &Value) -> bool {

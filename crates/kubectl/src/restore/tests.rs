@@ -337,3 +337,23 @@ fn names_the_super_users_that_the_export_brings_back() {
         plan_restore(&items, &[], Fail).unwrap().warnings.concat().contains("super users: root, CN=ops.")
     );
 }
+
+#[test]
+fn a_ca_that_was_rotated_after_the_export_is_not_rotated_again() {
+    let mut live = secrets_of("old");
+    for (key, value) in [("old.crt", pem("old")), ("ca.crt", pem("new")), ("origin", "2".to_owned())] {
+        set_secret_text(&mut live[1], key, &value);
+    }
+
+    for (exported, expected) in [
+        (json!({"generation": 1, "trustFormer": false}), json!({"generation": 2})),
+        (Value::Null, json!({"generation": 2})),
+        (json!({"generation": 2, "trustFormer": false}), json!({"generation": 2, "trustFormer": false})),
+        (json!({"generation": 3}), json!({"generation": 3})),
+    ] {
+        let mut items = export();
+        items[5]["spec"]["security"] = json!({"clientsCa": exported});
+        let objects = run_restore(&items, live.clone(), Fail);
+        assert_eq!(objects.last().unwrap()["spec"]["security"], json!({"clientsCa": expected}));
+    }
+}

@@ -1,12 +1,16 @@
 //! Checks whether a cluster's Secrets and tenants still match its export, the set of manifests that the user
 //! saves for disaster recovery.
 
-use crate::{certificates, context::Context, triggers::ClusterKey};
+use crate::{
+    certificates::{self, authority},
+    context::Context,
+    triggers::ClusterKey,
+};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::{Api, Client, ResourceExt, api::ListParams, core::DeserializeGuard};
 use ottla_api::{
     KafkaCluster, KafkaTenant,
-    export::{self, CA_LINEAGE_KEYS, ExportedVersions, RESTORE_CAS, SETTINGS_EXPORTED},
+    export::{self, CA_FIELDS, CA_LINEAGE_KEYS, ExportedVersions, RESTORE_CAS, SETTINGS_EXPORTED},
     names,
 };
 use ottla_client::admin::fingerprint;
@@ -36,23 +40,43 @@ pub async fn export_state(
     Ok(if is_current { "Exported" } else { "ExportOutdated" })
 }
 
-/// The name of a CA Secret that is missing, or whose CA differs from the one in the export that `cluster` is
-/// restored from.
+/// How a CA Secret conflicts with the export that a cluster is restored from.
+#[derive(Debug, PartialEq, Eq)]
+pub enum CaConflict {
+    /// This Secret is missing, or has another CA.
+    Mismatch(String),
+    /// The Secret has a successor of the exported CA, which the exported spec would replace.
+    Rotated {
+        /// `clusterCa` or `clientsCa`.
+        field: &'static str,
+        /// The name of the Secret.
+        secret: String,
+        /// The field and the value that keep the CA.
+        fix: String,
+    },
+}
+
+/// The first conflict between the CA Secrets and the export that `cluster` is restored from.
 ///
 /// # Errors
 /// The first request that fails.
-pub async fn mismatched_ca(cluster: &KafkaCluster, client: &Client) -> Result<Option<String>, kube::Error> {
+pub async fn ca_conflict(cluster: &KafkaCluster, client: &Client) -> Result<Option<CaConflict>, kube::Error> {
     let Some(exported) = cluster.annotations().get(RESTORE_CAS) else { return Ok(None) };
 
     let key = ClusterKey::of(cluster);
     let api = Api::<Secret>::namespaced(client.clone(), &key.namespace);
-    for name in export::ca_secrets(&key.name) {
+    let security = cluster.spec.security.clone().unwrap_or_default();
+    let specs = CA_FIELDS.into_iter().zip([security.cluster_ca, security.clients_ca]);
+    for (name, (field, spec)) in export::ca_secrets(&key.name).into_iter().zip(specs) {
         let expected =
             exported.split(',').find_map(|entry| entry.strip_prefix(name.as_str())?.strip_prefix('='));
         // A cluster that is restored under another name gets CAs of its own.
         let Some(expected) = expected else { continue };
-        if !api.get_opt(&name).await?.is_some_and(|secret| has_ca(&secret, expected)) {
-            return Ok(Some(name));
+        let Some(secret) = api.get_opt(&name).await?.filter(|secret| has_ca(secret, expected)) else {
+            return Ok(Some(CaConflict::Mismatch(name)));
+        };
+        if let Some(fix) = authority::fix_for_outdated_spec(&secret, &spec.unwrap_or_default()) {
+            return Ok(Some(CaConflict::Rotated { field, secret: name, fix }));
         }
     }
     Ok(None)
@@ -178,14 +202,46 @@ mod tests {
         let context = store.context(Vec::new());
         let client = context.writer.client();
         let cluster = exported_cluster();
-        assert_eq!(mismatched_ca(&fixtures::cluster(|_| {}), client).await.unwrap(), None);
-        assert_eq!(mismatched_ca(&cluster, client).await.unwrap().as_deref(), Some(CA));
+        let mismatch = || Some(CaConflict::Mismatch(CA.to_owned()));
+        assert_eq!(ca_conflict(&fixtures::cluster(|_| {}), client).await.unwrap(), None);
+        assert_eq!(ca_conflict(&cluster, client).await.unwrap(), mismatch());
 
         for (key, body, expected) in
-            [("ca.crt", "old", None), ("ca.crt", "new", Some(CA)), ("old.crt", "old", None)]
+            [("ca.crt", "old", None), ("ca.crt", "new", mismatch()), ("old.crt", "old", None)]
         {
             store.patch(CA, &ca_secret(key, body));
-            assert_eq!(mismatched_ca(&cluster, client).await.unwrap().as_deref(), expected);
+            assert_eq!(ca_conflict(&cluster, client).await.unwrap(), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn an_exported_spec_must_not_replace_a_ca_that_is_newer() {
+        let store = SecretStore::default();
+        let context = store.context(Vec::new());
+        store.patch(CA, &ca_secret("old.crt", "old"));
+
+        for (origin, spec, expected) in [
+            ("1", json!({}), Some("generation to 1")),
+            ("1", json!({"generation": 1}), None),
+            ("1", json!({"generation": 2}), None),
+            ("given", json!({}), Some("secretName to the Secret with your own CA")),
+            ("given", json!({"secretName": "own"}), None),
+            ("adopted", json!({}), None),
+        ] {
+            store.patch(CA, &json!({"data": {"origin": certificates::bytes(origin)}}));
+            let mut cluster = exported_cluster();
+            cluster.spec.security = serde_json::from_value(json!({"clusterCa": spec})).unwrap();
+
+            let expected = expected.map(|fix| CaConflict::Rotated {
+                field: "clusterCa",
+                secret: CA.to_owned(),
+                fix: fix.to_owned(),
+            });
+            assert_eq!(
+                ca_conflict(&cluster, context.writer.client()).await.unwrap(),
+                expected,
+                "{origin} {spec}"
+            );
         }
     }
 }

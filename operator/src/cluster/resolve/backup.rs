@@ -3,7 +3,11 @@
 use super::object_store;
 use crate::{
     cluster::{
-        observe::{Observed, backup::mismatched_ca, resource},
+        observe::{
+            Observed,
+            backup::{CaConflict, ca_conflict},
+            resource,
+        },
         spec::{
             Invalid, ValidatedCluster,
             backup::{self, AppliedBackup, BackupInputs, Requested, WithStore},
@@ -44,8 +48,11 @@ pub async fn resolve(
     }
 
     let starts_restore = spec.restore.is_some() && applied.restore.is_none() && observed.pvcs.is_empty();
-    if starts_restore && let Some(secret) = mismatched_ca(resource, client).await? {
-        return Ok(Err(Invalid::RestoreCaMismatch(secret)));
+    if starts_restore && let Some(conflict) = ca_conflict(resource, client).await? {
+        return Ok(Err(match conflict {
+            CaConflict::Mismatch(secret) => Invalid::RestoreCaMismatch(secret),
+            CaConflict::Rotated { field, secret, fix } => Invalid::RestoreReplacesCa { field, secret, fix },
+        }));
     }
 
     let image = context.metadata.image(&key);

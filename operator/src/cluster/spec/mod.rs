@@ -198,6 +198,19 @@ pub enum Invalid {
          remove the annotation ottla.dev/restore-cas"
     )]
     RestoreCaMismatch(String),
+    /// A CA has changed since the export that the cluster is restored from.
+    #[error(
+        "spec.security.{field}: Secret {secret} has a newer CA than this exported spec, which would replace \
+         that CA. To keep it, set {fix}. To replace it, remove the annotation ottla.dev/restore-cas"
+    )]
+    RestoreReplacesCa {
+        /// `clusterCa` or `clientsCa`.
+        field: &'static str,
+        /// The CA's Secret.
+        secret: String,
+        /// The field and the value that keep the CA.
+        fix: String,
+    },
     /// The IDs on the PVCs are missing or inconsistent.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -223,7 +236,9 @@ impl Invalid {
         match self {
             Self::Spec { .. } | Self::Unparsed(_) => "InvalidSpec",
             Self::Store(problem) => problem.reason(),
-            Self::RestoreOverData(_) | Self::RestoreCaMismatch(_) => "RestoreRefused",
+            Self::RestoreOverData(_) | Self::RestoreCaMismatch(_) | Self::RestoreReplacesCa { .. } => {
+                "RestoreRefused"
+            }
             Self::Identity(_) => "ClaimConflict",
             Self::ClaimTerminating(_) => "ClaimTerminating",
             Self::Missing { .. } => "ReferenceNotFound",

@@ -2,12 +2,19 @@
 //! and `OnDelete`, and PVC binding and protection.
 
 use super::{
-    api::{Actor::Kubernetes, NAMESPACES, Object, PODS, PVCS, STATEFUL_SETS, items, text},
+    api::{
+        Actor::Kubernetes, EVENTS, Key, NAMESPACES, Object, PODS, PVCS, STATEFUL_SETS, items,
+        store::timestamp, text,
+    },
     kubelet::Volume,
     world::World,
 };
 use serde_json::json;
 use std::collections::BTreeSet;
+
+/// A StorageClass that does not exist, and one whose provisioner creates no volume.
+pub const MISSING_CLASS: &str = "fsat";
+pub const BROKEN_CLASS: &str = "broken";
 
 impl World {
     /// Runs the controllers for the namespaces in which something changed.
@@ -65,6 +72,8 @@ impl World {
                 return;
             }
             json!({"metadata": {"finalizers": null}})
+        } else if [MISSING_CLASS, BROKEN_CLASS].contains(&text(&pvc["spec"]["storageClassName"])) {
+            json!({"status": {"phase": "Pending"}})
         } else if pvc["status"]["phase"].is_null() {
             let name = pvc["spec"]["volumeName"].as_str().map_or(format!("pv-{}", pvc.uid()), str::to_owned);
             self.volumes.entry(name.clone()).or_insert(Volume::Empty);
@@ -99,10 +108,26 @@ impl World {
                 pod["metadata"]["ownerReferences"] = json!([{"apiVersion": "apps/v1", "kind": "StatefulSet",
                     "name": set.key.name, "uid": set.uid()}]);
                 pod["status"] = json!({"phase": "Pending"});
-                drop(self.kube.create(&key, pod, Kubernetes));
+                self.create_pod(set, &key, pod);
             }
             (Some(_), true) => drop(self.kube.delete(&key, Kubernetes)),
             _ => {}
+        }
+    }
+
+    /// As in Kubernetes, a refusal shows only in an event of the StatefulSet. The next change in the namespace
+    /// causes a retry.
+    fn create_pod(&mut self, set: &Object, key: &Key, pod: serde_json::Value) {
+        let event_key = set.key.sibling(EVENTS, &set.key.name);
+        let Err(refusal) = self.admit(key, &pod) else {
+            drop(self.kube.create(key, pod, Kubernetes));
+            return drop(self.kube.delete(&event_key, Kubernetes));
+        };
+
+        let event = json!({"type": "Warning", "reason": "FailedCreate", "note": refusal.2,
+            "regarding": {"kind": "StatefulSet", "name": set.key.name}, "deprecatedLastTimestamp": timestamp(0)});
+        if self.kube.patch(&event_key, Kubernetes, &event).is_err() {
+            drop(self.kube.create(&event_key, event, Kubernetes));
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{
     api::{CLUSTERS, CONFIG_MAPS, PODS, SECRETS, SERVICES, STATEFUL_SETS, TOPICS, USERS},
+    refusals::RefusedChange,
     tiering::StoreStep,
 };
 use ottla_testkit::Rng;
@@ -31,6 +32,12 @@ pub enum Step {
     Scale(usize),
     RotateCa,
     Store(StoreStep),
+    /// Applies a change that Kubernetes refuses or cannot carry out.
+    Attempt(RefusedChange),
+    /// Applies the spec from before the last attempt, and waits until the cluster is healthy.
+    ApplyPreviousSpec,
+    /// A new admission policy wants a pod label, and the spec adds it.
+    RequirePodLabel,
     ApplyTopic(usize),
     DeleteTopic(usize),
     /// Sets `deletionPolicy: Retain` and deletes the resource right away.
@@ -126,7 +133,7 @@ fn action(rng: &mut Rng) -> Vec<Step> {
     }]
 }
 
-fn fault(rng: &mut Rng) -> Step {
+pub fn fault(rng: &mut Rng) -> Step {
     let node = rng.below(3);
     let seconds = pick(rng, &[2, 10, 40]);
     match rng.below(11) {

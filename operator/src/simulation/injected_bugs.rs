@@ -2,6 +2,7 @@
 
 use super::{
     history::{History, Step},
+    refusals::{self, RefusedChange},
     run,
 };
 use crate::fault_injection::Bug;
@@ -12,8 +13,17 @@ const SEEDS: u64 = 1000;
 /// Runs random test scenarios (histories) until one violates an invariant with the `expected` message. To
 /// save time, it skips scenarios that cannot trigger the bug.
 fn assert_found(bug: Bug, expected: &str, can_trigger: impl Fn(&History) -> bool) {
+    assert_found_in(History::generate, bug, expected, can_trigger);
+}
+
+fn assert_found_in(
+    generate: fn(u64) -> History,
+    bug: Bug,
+    expected: &str,
+    can_trigger: impl Fn(&History) -> bool,
+) {
     let candidates =
-        (0..SEEDS).map(|seed| (seed, History::generate(seed))).filter(|(_, history)| can_trigger(history));
+        (0..SEEDS).map(|seed| (seed, generate(seed))).filter(|(_, history)| can_trigger(history));
     for (seed, history) in candidates {
         let failure = run(seed, &history, Some(bug)).err().unwrap_or_default();
         let violation = failure.lines().next().unwrap_or("passes");
@@ -87,5 +97,21 @@ fn the_search_finds_a_ready_cluster_without_brokers() {
 fn the_search_finds_an_unsafe_restart() {
     assert_found(Bug::UncheckedRestart, "2: the operator stops", |history| {
         history.replicas > 1 && has!(history, Step::EditStatic)
+    });
+}
+
+#[test]
+fn the_search_finds_a_revert_that_leaves_a_broker_down() {
+    assert_found_in(refusals::generate, Bug::UnusedVolumeHoldsData, "11: after the revert", |history| {
+        has!(history, Step::Attempt(RefusedChange::VolumeThatNeverBinds))
+    });
+}
+
+#[test]
+fn the_search_finds_a_refused_pod_that_is_not_reported() {
+    assert_found_in(refusals::generate, Bug::RefusedPodCountsAsStarting, "12: pod", |history| {
+        let is_refused =
+            has!(history, Step::Attempt(RefusedChange::MemoryOverQuota), Step::Wait { seconds: 200 });
+        history.replicas > 1 && is_refused
     });
 }

@@ -36,6 +36,8 @@ pub struct InvariantState {
     pub has_rotated_ca: bool,
     pub has_hibernated: bool,
     pub has_disabled_tiering: bool,
+    /// The spec has a change that Kubernetes refuses or cannot carry out.
+    pub has_refused_change: bool,
     /// The namespace was lost with its volumes, so clusters with new IDs may start.
     pub has_lost_namespace: bool,
     /// Expected access, topic ownership and retention (invariants 8 to 10). Set only in combined scenarios.
@@ -101,6 +103,7 @@ impl World {
                     self.check_ready();
                 }
                 PVCS if is_newly_deleted
+                    && after["status"]["phase"] != "Pending"
                     && !self.is_namespace_deleted()
                     && !self.invariants.lost_volumes.contains(volume) =>
                 {
@@ -291,6 +294,7 @@ impl World {
                     format!("4: Ready is True while clients cannot produce to {partition}")
                 }));
             problems.extend(find_unenforced_security_setting(&cluster, kafka));
+            problems.extend(self.find_unreported_pod(&cluster));
 
             let is_gone =
                 |name: &&String| self.kube.get(&key(USERS, name)).is_none_or(|user| user.is_terminating());

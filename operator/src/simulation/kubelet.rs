@@ -46,6 +46,14 @@ impl World {
         let has_pvcs =
             mounted_pvcs(pod).all(|name| self.kube.get(&pod.key.sibling(PVCS, name)).is_some_and(is_usable));
         let is_gated = !items(&pod["spec"]["schedulingGates"]).is_empty();
+        if let Some(message) = self.unschedulable_reason(pod) {
+            let condition = json!({"type": "PodScheduled", "status": "False", "message": message});
+            return drop(self.kube.patch(
+                &pod.key,
+                Kubernetes,
+                &json!({"status": {"conditions": [condition]}}),
+            ));
+        }
         if pod["spec"]["nodeName"].is_string() || !has_pvcs || is_gated {
             return;
         }
@@ -72,6 +80,15 @@ impl World {
             reported_ready: None,
         };
         self.sandboxes.insert(uid, sandbox);
+    }
+
+    /// No Kubernetes node has a label, so a node selector matches none.
+    fn unschedulable_reason(&self, pod: &Object) -> Option<&'static str> {
+        let is_pending = |pvc: Arc<Object>| pvc["status"]["phase"] == "Pending";
+        if mounted_pvcs(pod).any(|name| self.kube.get(&pod.key.sibling(PVCS, name)).is_some_and(is_pending)) {
+            return Some("pod has unbound immediate PersistentVolumeClaims");
+        }
+        pod["spec"]["nodeSelector"].is_object().then_some("no node matches the pod's node selector")
     }
 
     pub fn run_kubelets(&mut self) {

@@ -1,6 +1,6 @@
 //! The resources that the simulated user applies.
 
-use super::{api::Key, kubelet::MISSING_IMAGE};
+use super::{admission::TEAM_LABEL, api::Key, kubelet::MISSING_IMAGE};
 use serde_json::{Value, json};
 
 pub const NAMESPACE: &str = "shop";
@@ -28,6 +28,11 @@ pub struct Spec {
     pub has_typo: bool,
     pub is_unparsable: bool,
     pub has_missing_image: bool,
+    pub memory_request: Option<&'static str>,
+    /// The StorageClass of a second volume.
+    pub added_volume_class: Option<&'static str>,
+    pub has_node_selector: bool,
+    pub has_team_label: bool,
     pub needs_approval: bool,
     pub is_hibernated: bool,
     pub ca_generation: usize,
@@ -100,7 +105,24 @@ impl Spec {
             spec["image"] = json!(MISSING_IMAGE);
         }
 
+        self.add_pod_settings(&mut spec);
         resource("KafkaCluster", &spec)
+    }
+
+    fn add_pod_settings(&self, spec: &mut Value) {
+        if let Some(memory) = self.memory_request {
+            spec["resources"] = json!({"requests": {"memory": memory}});
+        }
+        if let Some(class) = self.added_volume_class {
+            let volumes = spec["nodePools"][0]["storage"]["volumes"].as_array_mut().unwrap();
+            volumes.push(json!({"id": 1, "size": "5Gi", "class": class}));
+        }
+        if self.has_node_selector {
+            spec["pods"]["nodeSelector"] = json!({"disk": "fast"});
+        }
+        if self.has_team_label {
+            spec["pods"]["metadata"]["labels"] = json!({TEAM_LABEL: "shop"});
+        }
     }
 
     pub fn static_setting(&self) -> String {

@@ -7,6 +7,7 @@
 //! A seed replays exactly, apart from key material. For that, the operator uses only biased `select!`s, takes
 //! its random numbers from [`crate::ids`], and never acts in the order of a hash map.
 
+mod admission;
 mod adoption;
 mod api;
 mod backup_status;
@@ -27,6 +28,7 @@ mod manifests;
 mod outages;
 mod play;
 mod recovery;
+mod refusals;
 mod routes;
 mod tenant_restores;
 mod tenants;

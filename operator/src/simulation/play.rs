@@ -24,6 +24,8 @@ pub struct DesiredResources {
     pub spec: Spec,
     /// An invalid spec that is applied instead, while `spec` must stay in effect.
     pub invalid_spec: Option<Spec>,
+    /// The spec before the last change that Kubernetes refuses.
+    pub previous_spec: Option<Spec>,
     /// Partitions, by topic.
     pub topics: BTreeMap<&'static str, usize>,
     pub users: BTreeSet<&'static str>,
@@ -40,6 +42,7 @@ impl ScenarioDriver {
         let desired = DesiredResources {
             spec: Spec { replicas: history.replicas, is_secured: history.is_secured, ..Spec::default() },
             invalid_spec: None,
+            previous_spec: None,
             store: None,
             topics: TOPIC_NAMES.map(|name| (name, 1)).into(),
             users: USER_NAMES.into_iter().filter(|_| history.is_secured).collect(),
@@ -104,6 +107,8 @@ impl ScenarioDriver {
             Step::Wait { seconds } => return self.harness.run_for(seconds),
             Step::Age { days } => return self.advance_days(days),
             Step::Store(step) => return self.run_store_step(step),
+            Step::Attempt(change) => self.attempt(change),
+            Step::ApplyPreviousSpec => return self.apply_previous_spec(),
             Step::Settle => return self.converge_unless_blocked(),
             Step::Reapply => return self.delete_cluster_for_reapply(),
             Step::ReapplyWithoutUser(index) => return self.reapply_without_user(USER_NAMES[index]),
@@ -223,6 +228,10 @@ impl DesiredResources {
             Step::ToggleHibernation => {
                 spec.is_hibernated ^= true;
                 (world.invariants.has_hibernated, world.faults.node_lost_at) = (true, Some(world.now));
+            }
+            Step::RequirePodLabel => {
+                world.admission.requires_team_label = true;
+                spec.has_team_label = true;
             }
             Step::Scale(replicas) => spec.replicas = replicas,
             Step::RotateCa => {

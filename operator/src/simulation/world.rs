@@ -1,6 +1,7 @@
 //! Everything outside the operator. It advances in ticks, and survives the operator's crashes.
 
 use super::{
+    admission::Admission,
     api::{Store, server::Cache},
     invariants::InvariantState,
     kafka::Kafka,
@@ -41,6 +42,7 @@ pub struct World {
     pub rng: Rng,
     pub kube: Store,
     pub watch_cache: Cache,
+    pub admission: Admission,
     /// The resource version that the built-in controllers have processed.
     pub reconciled_version: usize,
     /// Scheduled pods, by UID.
@@ -68,6 +70,7 @@ impl World {
             rng: Rng::new(seed),
             kube: Store::default(),
             watch_cache: Cache::default(),
+            admission: Admission::default(),
             reconciled_version: 0,
             sandboxes: BTreeMap::new(),
             volumes: BTreeMap::new(),

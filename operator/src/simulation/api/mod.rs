@@ -1,7 +1,7 @@
 //! The API server: [`store`] holds the objects, [`fields`] tracks who owns which field, and [`server`]
 //! answers the operator's HTTP requests and watches.
 //!
-//! Schemas, defaulting, RBAC, admission and pagination are not modeled.
+//! Schemas, defaulting, RBAC and pagination are not modeled.
 
 mod fields;
 pub mod server;
@@ -16,6 +16,7 @@ pub const TENANTS: &str = "kafkatenants";
 pub const OBJECT_STORES: &str = "kafkaobjectstores";
 pub const PVCS: &str = "persistentvolumeclaims";
 pub const CONFIG_MAPS: &str = "configmaps";
+pub const EVENTS: &str = "events";
 pub const NAMESPACES: &str = "namespaces";
 pub const PODS: &str = "pods";
 pub const ROUTES: &str = "tlsroutes";

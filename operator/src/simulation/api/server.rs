@@ -194,7 +194,7 @@ impl World {
             _ if call.key.kind == super::ROUTES && self.gateway.is_crd_missing => Err(not_found(&call.key)),
             Method::GET if verb == "WATCH" => Ok(self.watch_cache.watch(call, self.now)),
             Method::GET => self.read(call).map(Body::from),
-            _ if call.key.kind == "events" => {
+            _ if call.key.kind == super::EVENTS => {
                 self.log(format!("event {}: {}", body["reason"], body["note"]));
                 Ok(body.to_string().into())
             }
@@ -253,8 +253,16 @@ impl World {
     fn write(&mut self, call: &ApiRequest, body: &Value) -> WriteResult {
         assert!(call.parameter("dryRun").is_empty(), "dry runs are not modeled");
 
-        let store = &mut self.kube;
         let key = &call.key;
+        if call.method == Method::PATCH && !call.is_status {
+            match self.kube.get(key) {
+                Some(stored) => self.admit(key, &stored)?,
+                None if call.is_apply => self.admit(key, body)?,
+                None => {}
+            }
+        }
+
+        let store = &mut self.kube;
         let actor = Actor::Operator;
         match call.method {
             Method::POST => store.create(

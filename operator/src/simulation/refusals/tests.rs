@@ -1,0 +1,149 @@
+use super::{RefusedChange::*, *};
+use crate::simulation::{SEEDS, api::CONFIG_MAPS, manifests::DYNAMIC, run, run_script};
+use ottla_testkit::seeds;
+
+/// Runs a script on a ready cluster.
+fn simulate(replicas: usize, script: impl FnOnce(&mut ScenarioDriver) -> CheckResult + Send) {
+    run_script(0, &History { replicas, is_secured: false, steps: Vec::new() }, |driver| {
+        driver.converge()?;
+        script(driver)
+    });
+}
+
+impl ScenarioDriver {
+    /// Applies the desired spec, and waits until a condition has this reason and these words.
+    fn expect(&mut self, type_: &str, reason: &str, words: &str) -> CheckResult {
+        self.apply();
+        self.harness.run_until(120, |world| {
+            let cluster = world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap();
+            let condition = cluster.condition(type_);
+            let is_reported = condition["reason"] == reason && text(&condition["message"]).contains(words);
+            ensure(is_reported, format!("the cluster has {condition}"))
+        })
+    }
+
+    fn pod_uids(&self) -> Vec<String> {
+        let pods = self.harness.world.lock().kube.list(PODS, NAMESPACE);
+        pods.iter().map(|pod| pod.uid().to_owned()).collect()
+    }
+
+    fn status(&self) -> serde_json::Value {
+        self.harness.world.lock().kube.get(&key(CLUSTERS, CLUSTER)).unwrap()["status"].clone()
+    }
+}
+
+#[test]
+fn a_pod_that_is_refused_in_a_rolling_restart_is_reported_and_reverted() {
+    simulate(3, |driver| {
+        driver.attempt(MemoryOverQuota);
+        driver.expect("Degraded", "PodRefused", "exceeded quota")?;
+        ensure(driver.status()["readyNodes"] == "2/3", "more than one node is down")?;
+        driver.apply_previous_spec()
+    });
+}
+
+#[test]
+fn no_broker_stops_for_a_volume_that_cannot_exist() {
+    for (change, reason, words) in [
+        (VolumeWithMissingClass, "StorageClassNotFound", "StorageClass fsat does not exist"),
+        (VolumeOverQuota, "ApplyRefused", "exceeded quota"),
+    ] {
+        simulate(1, |driver| {
+            let pods = driver.pod_uids();
+            driver.attempt(change);
+            driver.expect("Degraded", reason, words)?;
+            driver.harness.run_for(30)?;
+
+            driver.apply_previous_spec()?;
+            ensure(driver.pod_uids() == pods, "the broker has restarted")
+        });
+    }
+}
+
+#[test]
+fn a_static_change_is_rolled_out_while_a_volume_is_withheld() {
+    simulate(1, |driver| {
+        driver.attempt(VolumeWithMissingClass);
+        driver.desired.spec.static_value += 1;
+        driver.apply();
+
+        let expected = driver.desired.spec.static_setting();
+        driver.harness.run_until(120, |world| {
+            let node = world
+                .kafka()
+                .unwrap()
+                .nodes
+                .get(&0)
+                .filter(|node| node.is_ready)
+                .ok_or("the node is down")?;
+            let actual = node.config.settings.text(crate::simulation::manifests::STATIC);
+            ensure(actual == Some(expected.as_str()), "the node has the old value")
+        })
+    });
+}
+
+#[test]
+fn a_corrected_class_replaces_the_pvc_and_the_revert_of_an_unbound_volume_repairs_the_broker() {
+    simulate(1, |driver| {
+        let healthy = driver.desired.spec.clone();
+        driver.attempt(VolumeWithMissingClass);
+        driver.expect("Degraded", "StorageClassNotFound", "correct the class")?;
+
+        driver.attempt(VolumeThatNeverBinds);
+        driver.expect("Ready", "PodUnschedulable", "PVC data-1-demo-main-0 is not bound")?;
+        let pvc = driver.harness.world.lock().kube.get(&key(PVCS, "data-1-demo-main-0")).unwrap();
+        ensure(pvc["spec"]["storageClassName"] == BROKEN_CLASS, "the PVC has the misspelled class")?;
+
+        driver.desired.previous_spec = Some(healthy);
+        driver.apply_previous_spec()
+    });
+}
+
+#[test]
+fn a_refused_scale_up_blocks_neither_a_drain_nor_a_dynamic_setting() {
+    for kind in [PVCS, SECRETS, SERVICES, CONFIG_MAPS, STATEFUL_SETS] {
+        simulate(3, |driver| {
+            driver.attempt(ScaleUpOverQuota(kind));
+            driver.expect("Degraded", "ApplyRefused", &format!("exceeded quota: count/{kind}"))?;
+
+            driver.run_step(Step::EditDynamic)?;
+            driver.apply();
+            let cordon = json!({"spec": {"unschedulable": true}});
+            let kube_node = Key::new("nodes", "", "machine-1");
+            driver.harness.world.lock().kube.patch(&kube_node, Actor::User, &cordon).unwrap();
+
+            let expected = Some(driver.desired.spec.dynamic_setting());
+            driver.harness.run_until(60, |world| {
+                world.check_condition("Ready")?;
+                ensure(world.kafka().unwrap().setting(DYNAMIC) == expected, "the setting is not applied")?;
+                let pdb = world.kube.get(&key("poddisruptionbudgets", "demo-main-1")).unwrap();
+                ensure(pdb["spec"]["minAvailable"] == 0, format!("the drain is blocked by {kind}"))
+            })?;
+
+            driver.harness.world.lock().admission = Admission::default();
+            driver.converge()
+        });
+    }
+}
+
+#[test]
+fn a_restart_satisfies_a_new_policy_that_rejects_changes_to_the_old_pods() {
+    let history = History { replicas: 3, is_secured: true, steps: Vec::new() };
+    run_script(0, &history, |driver| {
+        driver.converge()?;
+        driver.run_step(Step::RequirePodLabel)?;
+        driver.run_step(Step::RotateCa)?;
+        driver.converge()?;
+
+        let pods = driver.harness.world.lock().kube.list(PODS, NAMESPACE);
+        ensure(pods.iter().all(|pod| pod["metadata"]["labels"]["team"] == "shop"), "a pod lacks the label")
+    });
+}
+
+#[test]
+fn random_histories_keep_the_invariants() {
+    let first = seeds::env_number("OTTLA_OPERATOR_FIRST_SEED").unwrap_or(0);
+    for seed in seeds::from_environment(SEEDS, first, 12).into_iter().step_by(4) {
+        run(seed, &generate(seed), None).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
@@ -22,6 +23,8 @@ use crate::partition::{Partition, PartitionError, ReplicaManager};
 const MAX_PAUSE_MS: i64 = 1000;
 /// After this time an upload starts no further read.
 const UPLOAD_TIME_LIMIT_MS: i64 = 30_000;
+/// After this time an upload reports the packs that it has finished, before the coordinator stops waiting.
+const TRANSFER_TIME_LIMIT_MS: i64 = 540_000;
 /// How long an upload waits for the plan of a restore.
 const PLAN_LOAD_TIMEOUT_MS: i64 = 2000;
 
@@ -33,6 +36,8 @@ pub struct HostedLogs {
     pub image: Arc<MetadataImage>,
     /// The pause between two polls of a remote read.
     pub pause: fn() -> BoxFuture<'static, ()>,
+    /// The timer for the deadline of an upload.
+    pub sleep: fn(Duration) -> BoxFuture<'static, ()>,
     /// When the request arrived.
     pub received_at: Millis,
 }
@@ -98,6 +103,11 @@ impl LeaderLogs for HostedLogs {
 
     fn is_out_of_time(&self) -> bool {
         self.elapsed_ms() >= UPLOAD_TIME_LIMIT_MS
+    }
+
+    fn transfer_deadline(&self) -> BoxFuture<'_, ()> {
+        let left_ms = u64::try_from(TRANSFER_TIME_LIMIT_MS - self.elapsed_ms()).unwrap_or(0);
+        (self.sleep)(Duration::from_millis(left_ms))
     }
 
     fn elapsed_ms(&self) -> i64 {

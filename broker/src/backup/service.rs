@@ -93,6 +93,7 @@ impl BackupService {
             partitions: Arc::clone(&self.partitions),
             image: self.image(),
             pause,
+            sleep: |duration| tokio::time::sleep(duration).boxed(),
             received_at: self.partitions.context().now(),
         }
     }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 use futures::{FutureExt, StreamExt, stream};
 use ottla_store::{Store, StoreConfig, StoreConfigError, StoreErrorKind, UploadSource};
 use serde::de::DeserializeOwned;
@@ -287,14 +287,18 @@ impl Repository {
         Err(BackupError::Damaged(format!("{key} fails its checksum in bytes {start} to {end}")))
     }
 
-    /// Runs a transfer on another thread, if a spawner is configured.
+    /// Runs a transfer on another thread, if a spawner is configured. Dropping the result cancels it.
     pub(crate) fn spawn_transfer<T: Send + 'static>(
         &self,
         transfer: BoxFuture<'static, Result<T, BackupError>>,
     ) -> BoxFuture<'static, Result<T, BackupError>> {
         let Some(spawn) = &self.location.spawner else { return transfer };
-        let (sender, result) = futures::channel::oneshot::channel();
-        spawn(transfer.map(|output| drop(sender.send(output))).boxed());
+        let (mut sender, result) = futures::channel::oneshot::channel();
+        spawn(Box::pin(async move {
+            if let Either::Left((output, _)) = select(transfer, sender.cancellation()).await {
+                drop(sender.send(output));
+            }
+        }));
         result
             .map(|received| received.map_err(|_| BackupError::unavailable("the process is stopping"))?)
             .boxed()

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use ottla_common::fault_injection::{Invariant, is_enforced};
@@ -48,6 +48,9 @@ pub trait LeaderLogs: Sync {
 
     /// Whether the upload should return a partial result now, before its request times out.
     fn is_out_of_time(&self) -> bool;
+
+    /// Completes when the upload must give up its unfinished packs, to report the others in time.
+    fn transfer_deadline(&self) -> BoxFuture<'_, ()>;
 
     /// The time since the request arrived.
     fn elapsed_ms(&self) -> i64;
@@ -399,12 +402,17 @@ impl PackWriter<'_> {
     }
 
     async fn wait_for_puts(&mut self, remaining: u64) {
-        while self.puts.len() as u64 > remaining
-            && let Some(result) = self.puts.next().await
-        {
-            match result {
-                Ok((pack, size)) => drop(self.stored.insert(pack, size)),
-                Err(error) => self.failure = Some(error),
+        let mut deadline = self.logs.transfer_deadline();
+        while self.puts.len() as u64 > remaining {
+            match select(self.puts.next(), &mut deadline).await {
+                Either::Left((Some(Ok((pack, size))), _)) => drop(self.stored.insert(pack, size)),
+                Either::Left((Some(Err(error)), _)) => self.failure = Some(error),
+                Either::Left((None, _)) | Either::Right(_) => {
+                    self.puts.clear();
+                    self.failure = Some(BackupError::unavailable(
+                        "the link to the store is slow: the next point continues the upload",
+                    ));
+                }
             }
         }
     }

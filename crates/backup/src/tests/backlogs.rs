@@ -70,6 +70,21 @@ fn the_packs_before_a_failed_one_are_kept() {
 }
 
 #[test]
+fn an_upload_that_runs_out_of_time_keeps_its_finished_packs() {
+    let mut backup = with_ten_packs();
+    *backup.store.packs_before_stall.lock() = Some(6);
+
+    let partial = backup.try_create_point().unwrap();
+
+    assert!(partial.has_backlog && partial.problem.unwrap().contains("the link to the store is slow"));
+
+    *backup.store.packs_before_stall.lock() = None;
+    let next = backup.create_point();
+    assert_eq!(backup.newest_catalog().packs().filter(|pack| pack.sequence == next.sequence).count(), 4);
+    assert_eq!(backup.restored_records(NEWEST).matches('x').count(), 80);
+}
+
+#[test]
 fn only_one_pack_queues_for_a_slow_link() {
     let mut backup = with_ten_packs();
     *backup.store.concurrent_writes.lock() = Some(2);

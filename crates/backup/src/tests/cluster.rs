@@ -299,6 +299,15 @@ impl LeaderLogs for FakeCluster {
         self.state.lock().reads_left == Some(0)
     }
 
+    /// Passes once all writes that do not stall have finished.
+    fn transfer_deadline(&self) -> futures::future::BoxFuture<'_, ()> {
+        Box::pin(async {
+            for _ in 0..1000 {
+                super::store::yield_once().await;
+            }
+        })
+    }
+
     fn elapsed_ms(&self) -> i64 {
         self.state.lock().upload_ms
     }

@@ -26,6 +26,8 @@ pub struct TestStore {
     pub concurrent_writes: Mutex<Option<usize>>,
     /// The write of a pack fails after this many have succeeded, once.
     pub packs_before_failure: Mutex<Option<usize>>,
+    /// Writes of packs never end once this many packs are stored or on their way.
+    pub packs_before_stall: Mutex<Option<usize>>,
     pub max_concurrent_puts: Mutex<u64>,
     running_puts: Mutex<u64>,
 }
@@ -60,6 +62,13 @@ impl TestStore {
         }
     }
 
+    fn stalls(&self, key: &str) -> bool {
+        let mut left = self.packs_before_stall.lock();
+        let Some(count) = left.filter(|_| key.contains("/packs/")) else { return false };
+        *left = Some(count.saturating_sub(1));
+        count == 0
+    }
+
     fn begin_put(&self) {
         let mut running = self.running_puts.lock();
         let mut peak = self.max_concurrent_puts.lock();
@@ -69,7 +78,7 @@ impl TestStore {
 }
 
 /// Lets the caller's other requests start.
-async fn yield_once() {
+pub async fn yield_once() {
     let mut has_yielded = false;
     std::future::poll_fn(|context| {
         if std::mem::replace(&mut has_yielded, true) {
@@ -87,6 +96,10 @@ impl Store for TestStore {
         Box::pin(async move {
             self.check_allowed(key)?;
             self.check_pack_limit(key)?;
+            if self.stalls(key) {
+                std::future::pending::<()>().await;
+            }
+
             self.begin_put();
             yield_once().await;
             *self.running_puts.lock() -= 1;

@@ -214,6 +214,7 @@ fn handle(
         partitions,
         image,
         pause: || ready(()).boxed(),
+        sleep: |_| std::future::pending().boxed(),
     };
     let transactions = Arc::clone(&broker.transactions.coordinator);
     let repository = backups.borrow().environment.faulty_repository();

@@ -130,7 +130,7 @@ impl Repository {
 
         let candidate = self.closest_before(target).await?;
         if lag_ms(candidate.id(), target) > candidate.header.interval_ms
-            && self.is_newest(candidate.id()).await?
+            && self.was_newest(candidate.id(), target).await?
         {
             return Err(self.outside_window_error(target).await?);
         }
@@ -164,6 +164,17 @@ impl Repository {
         let mut chosen = self.usable_point(candidate, selector).await?;
         chosen.warnings.extend(warning);
         Ok(chosen)
+    }
+
+    /// Whether `closest`, the last point up to `target`, was the newest when it was found. A point that has
+    /// been written since does not make a time in the future a gap.
+    async fn was_newest(&self, closest: PointId, target: TimestampMs) -> Result<bool, BackupError> {
+        if self.is_newest(closest).await? {
+            return Ok(true);
+        }
+
+        let next = self.time_of(closest.sequence.saturating_add(1)).await?;
+        Ok(next.is_some_and(|time| closest.time < time && time <= target))
     }
 
     pub(crate) async fn is_newest(&self, point: PointId) -> Result<bool, BackupError> {

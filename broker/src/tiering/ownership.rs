@@ -170,6 +170,25 @@ impl Ownership {
         Ok(claims.into_iter().map(|(sequence, _)| sequence).collect())
     }
 
+    /// Fails if the store lacks the claims of the last check. A directory that has been unmounted since then
+    /// accepts writes, which no other broker can read.
+    pub(super) async fn check_is_same_store(&self) -> Result<(), TaskError> {
+        let Some((seen, _)) = self.status.lock().newest_claim else { return Ok(()) };
+        if self.store.stat(&self.key(seen)).await?.is_some() {
+            return Ok(());
+        }
+
+        // Other brokers delete old claims.
+        if self.list().await?.last().is_some_and(|newest| *newest >= seen) {
+            return Ok(());
+        }
+        let message = format!(
+            "{} has vanished from the object store, so the upload is repeated. Check the store's mount",
+            self.key(seen)
+        );
+        Err(StoreError { kind: StoreErrorKind::Unavailable, message }.into())
+    }
+
     /// A malformed claim has an empty nonce.
     pub(super) async fn read(&self, sequence: u64) -> Result<OwnershipClaim, StoreError> {
         let content = self.store.get(&self.key(sequence), MAX_CLAIM_BYTES).await?;

@@ -90,7 +90,7 @@ impl TieredPartition {
         storage
             .publish(storage.metadata_partition_of(self.id), vec![metadata::encode_start(&segment)?])
             .await?;
-        let uploaded = storage.segments.upload(&segment, export, indexes).await;
+        let uploaded = self.write_objects(&segment, export, indexes).await;
         if uploaded.is_ok() {
             storage.environment.catch_up(storage.metadata_partition_of(self.id)).await?;
         }
@@ -98,7 +98,7 @@ impl TieredPartition {
         if uploaded.is_err() || !self.may_finish(&segment, epoch, generation) {
             // This only frees the space early. The record stays until a later upload covers its offsets.
             drop(storage.segments.delete(as_slice).await);
-            return Ok(uploaded?);
+            return uploaded;
         }
 
         storage.set_state(as_slice, SegmentState::CopyFinished).await?;
@@ -106,6 +106,18 @@ impl TieredPartition {
         let end = segment.offsets.end.plus(-1);
         info!(partition = %name, %start, %end, bytes = segment.size, "uploaded a segment to tiered storage");
         Ok(())
+    }
+
+    async fn write_objects(
+        &self,
+        segment: &RemoteSegment,
+        export: SegmentExport,
+        indexes: SegmentIndexes,
+    ) -> Result<(), TaskError> {
+        // The second check alone would miss a store that has come back during the upload.
+        self.storage.ownership.check_is_same_store().await?;
+        self.storage.segments.upload(segment, export, indexes).await?;
+        self.storage.ownership.check_is_same_store().await
     }
 
     /// Only the leader finishes an upload, and only if it adds offsets. Apache Kafka looks up an offset in

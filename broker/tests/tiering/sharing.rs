@@ -104,6 +104,24 @@ async fn all_brokers_can_move_to_another_store_while_nothing_is_uploaded() {
     pair.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn no_upload_finishes_in_the_empty_directory_under_a_lost_mount() {
+    let [store, mount_point] = [DirectoryBackend::new(), DirectoryBackend::new()];
+    let (node, mut client) = start_filled(&store.settings(&[]), 2).await;
+
+    // Checks of the store are a second apart, which is time for many uploads.
+    store.link_to(&mount_point);
+    client.append("t", 0, 2..5).await;
+    until("the broker is fenced", || storage(&node.node).is_fenced()).await;
+    assert_eq!((local_log_start_offset(&node.node), mount_point.objects("t").len()), (1, 0));
+
+    store.unlink();
+    store.mount();
+    client.until_offset("t", 0, EARLIEST_LOCAL, 4).await;
+    assert_eq!(store.objects("t").len(), 12);
+    node.stop().await;
+}
+
 /// Leaves only the newest claim, under a later number, as brokers of an earlier release do over time.
 fn expire_probe(store: &DirectoryBackend) {
     let directory = Path::new(&store.root).join("ottla-claims");

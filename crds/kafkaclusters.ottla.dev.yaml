@@ -18,11 +18,11 @@ spec:
   - additionalPrinterColumns:
     - {jsonPath: ".status.conditions[?(@.type==\"Ready\")].status", name: Ready, type: string}
     - {jsonPath: ".status.conditions[?(@.type==\"Ready\")].reason", name: Reason, type: string}
-    - {jsonPath: ".status.readyNodes", name: Nodes, type: string}
-    - {jsonPath: ".status.securityState", name: Security, type: string}
     - {jsonPath: ".status.listeners[0].bootstrapServers", name: Bootstrap, type: string}
     - {jsonPath: ".status.clusterId", name: Cluster-Id, priority: 1, type: string}
     - {jsonPath: ".metadata.creationTimestamp", name: Age, type: date}
+    - {jsonPath: ".status.readyNodes", name: Nodes, type: string}
+    - {jsonPath: ".status.securityState", name: Security, type: string}
     name: v1alpha1
     schema:
       openAPIV3Schema:

@@ -55,11 +55,12 @@ use std::collections::BTreeMap;
     doc = "A Kafka cluster of Ottla brokers.",
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
     printcolumn(name = "Reason", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason"),
-    printcolumn(name = "Nodes", type_ = "string", json_path = ".status.readyNodes"),
-    printcolumn(name = "Security", type_ = "string", json_path = ".status.securityState"),
     printcolumn(name = "Bootstrap", type_ = "string", json_path = ".status.listeners[0].bootstrapServers"),
     printcolumn(name = "Cluster-Id", type_ = "string", json_path = ".status.clusterId", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    // Scripts count columns, so new ones come last.
+    printcolumn(name = "Nodes", type_ = "string", json_path = ".status.readyNodes"),
+    printcolumn(name = "Security", type_ = "string", json_path = ".status.securityState"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]{0,26}[a-z0-9])?$')")
         .message("metadata.name must have at most 28 lowercase letters, digits and '-', start with a letter and not end with '-', because Services and PVCs are named after it"),
     validation = Rule::new("self.spec.nodePools.all(p, size(self.metadata.name) + size(p.name) <= 49)")

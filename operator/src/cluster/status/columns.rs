@@ -51,6 +51,15 @@ mod tests {
     }
 
     #[test]
+    fn the_columns_of_earlier_releases_keep_their_positions() {
+        let crd = <ottla_api::KafkaCluster as kube::CustomResourceExt>::crd();
+        let columns = crd.spec.versions[0].additional_printer_columns.iter().flatten();
+
+        let names = Vec::from_iter(columns.map(|column| column.name.as_str()));
+        assert_eq!(names, ["Ready", "Reason", "Bootstrap", "Cluster-Id", "Age", "Nodes", "Security"]);
+    }
+
+    #[test]
     fn counts_the_ready_nodes() {
         let nodes =
             [true, false, true].map(|ready| json!({"id": 0, "name": "n", "pool": "p", "ready": ready}));

@@ -22,6 +22,35 @@ impl ScenarioDriver {
         })
     }
 
+    /// Changes a dynamic setting, and cordons the Kubernetes node of a pod. Waits until the setting is applied
+    /// and the pod may be evicted, and checks that this lasts.
+    fn expect_drain_and_dynamic_setting(&mut self, node: usize) -> CheckResult {
+        self.run_step(Step::EditDynamic)?;
+        self.apply();
+        self.set_cordon(node, true);
+
+        let expected = Some(self.desired.spec.dynamic_setting());
+        let pdb = key("poddisruptionbudgets", &format!("demo-main-{node}"));
+        self.harness.run_until(60, |world| {
+            ensure(world.kafka().unwrap().setting(DYNAMIC) == expected, "the setting is not applied")?;
+            ensure(world.kube.get(&pdb).unwrap()["spec"]["minAvailable"] == 0, "the drain is blocked")
+        })?;
+
+        let opened = self.harness.world.lock().kube.get(&pdb);
+        self.harness.run_for(20)?;
+        let current = self.harness.world.lock().kube.get(&pdb);
+        ensure(opened.unwrap()["metadata"] == current.unwrap()["metadata"], "the PDB has changed again")?;
+
+        self.set_cordon(node, false);
+        Ok(())
+    }
+
+    fn set_cordon(&self, node: usize, is_cordoned: bool) {
+        let kube_node = Key::new("nodes", "", &format!("machine-{node}"));
+        let patch = json!({"spec": {"unschedulable": is_cordoned}});
+        self.harness.world.lock().kube.patch(&kube_node, Actor::User, &patch).unwrap();
+    }
+
     fn pod_uids(&self) -> Vec<String> {
         let pods = self.harness.world.lock().kube.list(PODS, NAMESPACE);
         pods.iter().map(|pod| pod.uid().to_owned()).collect()
@@ -101,24 +130,16 @@ fn a_corrected_class_replaces_the_pvc_and_the_revert_of_an_unbound_volume_repair
 
 #[test]
 fn a_refused_scale_up_blocks_neither_a_drain_nor_a_dynamic_setting() {
-    for kind in [PVCS, SECRETS, SERVICES, CONFIG_MAPS, STATEFUL_SETS] {
+    for kind in [PVCS, SECRETS, SERVICES, CONFIG_MAPS, STATEFUL_SETS, PODS] {
         simulate(3, |driver| {
+            let reason = if kind == PODS { "PodRefused" } else { "ApplyRefused" };
             driver.attempt(ScaleUpOverQuota(kind));
-            driver.expect("Degraded", "ApplyRefused", &format!("exceeded quota: count/{kind}"))?;
+            driver.expect("Degraded", reason, &format!("exceeded quota: count/{kind}"))?;
 
-            driver.run_step(Step::EditDynamic)?;
-            driver.apply();
-            let cordon = json!({"spec": {"unschedulable": true}});
-            let kube_node = Key::new("nodes", "", "machine-1");
-            driver.harness.world.lock().kube.patch(&kube_node, Actor::User, &cordon).unwrap();
-
-            let expected = Some(driver.desired.spec.dynamic_setting());
-            driver.harness.run_until(60, |world| {
-                world.check_condition("Ready")?;
-                ensure(world.kafka().unwrap().setting(DYNAMIC) == expected, "the setting is not applied")?;
-                let pdb = world.kube.get(&key("poddisruptionbudgets", "demo-main-1")).unwrap();
-                ensure(pdb["spec"]["minAvailable"] == 0, format!("the drain is blocked by {kind}"))
-            })?;
+            driver.expect_drain_and_dynamic_setting(1)?;
+            if kind != PODS {
+                driver.harness.world.lock().check_condition("Ready")?;
+            }
 
             driver.harness.world.lock().admission = Admission::default();
             driver.converge()

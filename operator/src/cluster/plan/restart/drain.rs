@@ -88,8 +88,8 @@ pub fn plan_evictions(
 
 /// The state of all nodes, for deciding whether one of them can be evicted.
 struct DrainState<'a> {
-    /// Evicted nodes that cannot be scheduled anywhere else. They count as down, but the drain does not wait
-    /// for them.
+    /// Nodes whose pod cannot be scheduled, as after an eviction, or is refused. They count as down, but the
+    /// drain does not wait for them.
     unschedulable: Vec<NodeView<'a>>,
     others: Vec<NodeView<'a>>,
     /// Nodes whose PDBs are open. They may already have been evicted.
@@ -139,9 +139,15 @@ impl<'a> DrainState<'a> {
         kafka_state: &KafkaState,
     ) -> Result<(), String> {
         let pod = names::pod(&other.node.name);
-        if view.node.is_controller() && other.node.is_controller() {
+        let state = if other.is_pod_refused { "refused" } else { "still unscheduled" };
+
+        // A new controller becomes a voter only after it has run.
+        let quorum = kafka_state.quorum.as_ref();
+        let may_vote =
+            quorum.is_none_or(|quorum| quorum.voters.iter().any(|voter| voter.id == other.node.id.0));
+        if view.node.is_controller() && other.node.is_controller() && may_vote {
             return Err(format!(
-                "another controller (pod {pod}) is still unscheduled, so the quorum could lose its majority"
+                "another controller (pod {pod}) is {state}, so the quorum could lose its majority"
             ));
         }
         if !view.node.is_broker() || !other.node.is_broker() {
@@ -155,7 +161,7 @@ impl<'a> DrainState<'a> {
         let partition =
             placement.on(view.node.id.0).find(|partition| partition.replicas.contains(&other.node.id.0));
         let message = |shared: &PartitionPlacement| {
-            format!("pod {pod} is still unscheduled and also has a replica of partition {}", shared.name)
+            format!("pod {pod} is {state} and also has a replica of partition {}", shared.name)
         };
         partition.map_or(Ok(()), |shared| Err(message(shared)))
     }
@@ -184,7 +190,6 @@ fn may_be_evicted(view: &NodeView<'_>, observed: &Observed) -> bool {
 }
 
 fn is_unschedulable(view: &NodeView<'_>) -> bool {
-    view.pod
-        .and_then(|pod| condition(pod, "PodScheduled"))
-        .is_some_and(|scheduled| scheduled.status == "False")
+    let scheduled = view.pod.and_then(|pod| condition(pod, "PodScheduled"));
+    view.is_pod_refused || scheduled.is_some_and(|scheduled| scheduled.status == "False")
 }

@@ -44,6 +44,12 @@ impl RolloutFixture {
         self.bind_volume(index, &kube_node);
     }
 
+    /// Simulates a pod that was just deleted and is refused. Kafka still reports it as in sync.
+    fn refuse_pod(&mut self, index: usize) {
+        let pod = self.observed.pods.remove(index).name_any();
+        self.observed.pod_failures.insert(pod, "exceeded quota".to_owned());
+    }
+
     fn evictable(&self) -> Vec<i32> {
         self.plan().evictable.iter().map(|id| id.0).collect()
     }
@@ -74,6 +80,25 @@ fn evicts_a_node_that_shares_nothing_with_an_unschedulable_one() {
 
     fixture.evict_without_rescheduling(3);
     assert_eq!(fixture.evictable(), [1]);
+}
+
+#[test]
+fn a_refused_pod_blocks_only_the_nodes_that_share_the_quorum_or_a_partition_with_it() {
+    // Brokers 0 and 1, controllers 2, 3 and 4.
+    for (refused, draining, evictable, message) in [
+        (3, "b", vec![1], "may be evicted"),
+        (0, "e", vec![4], "may be evicted"),
+        (3, "e", vec![], "another controller (pod "),
+        (0, "b", vec![], "is refused and also has a replica"),
+    ] {
+        let mut fixture =
+            cluster_with_change(dedicated_roles, |_| {}).with_drain(&["a", "b", "c", "d", "e"], &[draining]);
+        fixture.refuse_pod(refused);
+
+        assert_eq!(fixture.evictable(), evictable, "pod {refused}, Kubernetes node {draining}");
+        let pending = fixture.plan().pending;
+        assert!(pending.values().any(|pending| pending.contains(message)), "{pending:?}");
+    }
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! The API server's admission control: ResourceQuotas, a LimitRange, and a policy that wants a pod label. They
-//! apply to the cluster's namespace.
+//! The API server's admission control: ResourceQuotas, a LimitRange, and policies. They apply
+//! to the cluster's namespace.
 
 use super::{
     api::{Key, PODS, items, store::Rejection},
@@ -24,6 +24,8 @@ pub struct Admission {
     pub max_pod_memory: Option<u64>,
     /// A policy that rejects the creation and the update of a pod without [`TEAM_LABEL`].
     pub requires_team_label: bool,
+    /// A policy that rejects the deletion of a pod.
+    pub protects_pods: bool,
 }
 
 impl World {
@@ -43,6 +45,14 @@ impl World {
             Some(limit) => Err(Rejection(403, "Forbidden", format!("{key} is forbidden: {limit}"))),
             None => Ok(()),
         }
+    }
+
+    /// Checks the deletion of an object.
+    pub fn admit_deletion(&self, key: &Key) -> Result<(), Rejection> {
+        if key.namespace == NAMESPACE && key.kind == PODS && self.admission.protects_pods {
+            return Err(Rejection(403, "Forbidden", "pods are protected from deletion".to_owned()));
+        }
+        Ok(())
     }
 
     fn exceeded_limit(&self, key: &Key, object: &Value) -> Option<String> {

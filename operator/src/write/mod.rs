@@ -396,6 +396,18 @@ impl Writer {
         self.delete_if::<K>(namespace, name, preconditions).await.map(drop)
     }
 
+    /// Checks a deletion with a server-side dry run.
+    ///
+    /// # Errors
+    /// The request failed, or the API server would reject the deletion.
+    pub async fn dry_run_delete<K>(&self, namespace: &str, name: &str) -> Result<(), WriteError>
+    where
+        K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
+    {
+        let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
+        self.write::<K, _>(name, api.delete(name, &DeleteParams::default().dry_run())).await.map(drop)
+    }
+
     /// Deletes `object` unless it has changed in any way since it was read. Returns whether it did.
     ///
     /// # Errors

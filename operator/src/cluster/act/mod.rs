@@ -155,6 +155,10 @@ pub async fn execute(
         restart = plan::restart::plan(cluster, &workload, observed, &kafka_state);
         Box::pin(apply::nodes(cluster, observed, &workload, &restart, &mut refusals, context)).await?;
     }
+    workload.undeletable = restart::find_undeletable(cluster, &restart, &mut refusals, context).await;
+    if !workload.undeletable.is_empty() {
+        restart = plan::restart::plan(cluster, &workload, observed, &kafka_state);
+    }
     apply::pdbs(cluster, observed, &restart.evictable, &mut refusals, context).await?;
     hibernate_or_resume(cluster, observed, &restart, resource, context).await?;
     let kafka_state = if cluster.mode == Mode::Running { kafka_state } else { KafkaState::default() };

@@ -3,6 +3,7 @@
 use super::{
     endpoints,
     permit::{self, StopPermit},
+    refusals::{Dependents, Refusals},
 };
 use crate::{
     clock,
@@ -23,6 +24,7 @@ use ottla_api::{KafkaCluster, ids::NodeId, names, rollout::DowntimePolicy};
 use ottla_client::admin::Identity;
 use ottla_wire::Str;
 use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
 
 /// The state that the actions of one reconciliation share, for example to request shutdown permits.
 pub struct ActionScope<'a> {
@@ -64,6 +66,27 @@ pub async fn elect_preferred_leaders(
              for a while"
         );
     }
+}
+
+/// The nodes whose pod is due for a restart and cannot be deleted, each with the refusal. Without this check,
+/// such a pod would be taken out of service in vain, and its restart would block drains indefinitely.
+pub async fn find_undeletable(
+    cluster: &ValidatedCluster,
+    plan: &restart::RestartPlan,
+    refusals: &mut Refusals,
+    context: &Context,
+) -> BTreeMap<NodeId, String> {
+    let mut undeletable = BTreeMap::new();
+    for restart in &plan.due_restarts {
+        let result = context.writer.dry_run_delete::<Pod>(&cluster.namespace, &restart.pod).await;
+        let refusal = result.as_ref().err().and_then(WriteError::rejection_message);
+
+        // A check that cannot run blocks nothing.
+        if let (Some(refusal), Ok(_)) = (refusal, refusals.tolerate(result, Dependents::None)) {
+            undeletable.insert(restart.node, refusal);
+        }
+    }
+    undeletable
 }
 
 /// Deletes those pods in the plan that get a shutdown permit.

@@ -59,6 +59,8 @@ pub struct Workload {
     /// The nodes that depend on a refused object, each with the refusal. An existing one keeps its template. A
     /// new one is not started, and does not block rolling restarts.
     pub blocked: BTreeMap<NodeId, String>,
+    /// The nodes whose pod the API server refuses to delete, each with the refusal.
+    pub undeletable: BTreeMap<NodeId, String>,
 }
 
 /// The objects of one node, except for its PVCs and Services.
@@ -117,6 +119,7 @@ pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Add
         nodes: cluster.nodes.iter().map(node).collect(),
         awaiting_route: addresses.routes.blocked_brokers.keys().copied().collect(),
         blocked: BTreeMap::new(),
+        undeletable: BTreeMap::new(),
     }
 }
 

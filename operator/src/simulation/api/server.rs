@@ -198,6 +198,9 @@ impl World {
                 self.log(format!("event {}: {}", body["reason"], body["note"]));
                 Ok(body.to_string().into())
             }
+            Method::DELETE if body["dryRun"].is_array() => {
+                self.dry_run_delete(&call.key).map(|object| call.render(&object).into_owned().into())
+            }
             _ => self.write_unreliably(call, body).map(|object| call.render(&object).into_owned().into()),
         };
 
@@ -226,6 +229,11 @@ impl World {
         }
     }
 
+    fn dry_run_delete(&self, key: &Key) -> WriteResult {
+        self.admit_deletion(key)?;
+        self.kube.get(key).ok_or_else(|| not_found(key))
+    }
+
     fn write_unreliably(&mut self, call: &ApiRequest, body: &Value) -> WriteResult {
         if let Some(code) = self.faults.secret_writes_fail_with.filter(|_| call.key.kind == super::SECRETS) {
             return Err(Rejection(code, "Denied", "a policy does not allow this Secret".to_owned()));
@@ -251,9 +259,12 @@ impl World {
     }
 
     fn write(&mut self, call: &ApiRequest, body: &Value) -> WriteResult {
-        assert!(call.parameter("dryRun").is_empty(), "dry runs are not modeled");
+        assert!(call.parameter("dryRun").is_empty(), "only the dry run of a deletion is modeled");
 
         let key = &call.key;
+        if call.method == Method::DELETE {
+            self.admit_deletion(key)?;
+        }
         if call.method == Method::PATCH && !call.is_status {
             match self.kube.get(key) {
                 Some(stored) => self.admit(key, &stored)?,

@@ -162,6 +162,21 @@ fn a_restart_satisfies_a_new_policy_that_rejects_changes_to_the_old_pods() {
 }
 
 #[test]
+fn a_pod_that_cannot_be_deleted_blocks_neither_a_drain_nor_a_dynamic_setting() {
+    simulate(3, |driver| {
+        driver.harness.world.lock().admission.protects_pods = true;
+        driver.run_step(Step::EditStatic)?;
+        driver.expect("Degraded", "ApplyRefused", "pods are protected from deletion")?;
+
+        let next = driver.status()["rollout"]["node"].as_u64().ok_or("no node is next")?;
+        driver.expect_drain_and_dynamic_setting(usize::from(next == 0))?;
+
+        driver.harness.world.lock().admission = Admission::default();
+        driver.converge()
+    });
+}
+
+#[test]
 fn random_histories_keep_the_invariants() {
     let first = seeds::env_number("OTTLA_OPERATOR_FIRST_SEED").unwrap_or(0);
     for seed in seeds::from_environment(SEEDS, first, 12).into_iter().step_by(4) {

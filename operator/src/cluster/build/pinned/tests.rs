@@ -137,8 +137,13 @@ fn a_node_awaiting_rollout_gets_current_controllers_but_no_addresses_for_other_r
         data.insert(names::CONFIG_FILE.into(), text.replace("process.roles=broker,controller", role));
         data.insert(names::ADDRESSES.into(), "of today".into());
         let nodes = vec![NodeWorkload { config_map: map, ..main.clone() }];
-        let maps = Workload { nodes, awaiting_route: BTreeSet::new(), blocked: Default::default() }
-            .config_maps(&BTreeSet::new(), &BTreeMap::new(), &observed);
+        let maps = Workload {
+            nodes,
+            awaiting_route: BTreeSet::new(),
+            blocked: Default::default(),
+            undeletable: Default::default(),
+        }
+        .config_maps(&BTreeSet::new(), &BTreeMap::new(), &observed);
         maps.into_iter().next().unwrap().data.unwrap()
     };
 

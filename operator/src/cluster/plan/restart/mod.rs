@@ -57,6 +57,8 @@ pub struct RestartPlan {
     pub repair: BTreeMap<NodeId, RepairSource>,
     /// The pods to delete, so that their StatefulSets recreate them. They can all be down at the same time.
     pub restarts: Vec<Restart>,
+    /// The restarts whose turn it is, including those that then give way to an eviction.
+    pub due_restarts: Vec<Restart>,
     /// The partitions to move back to their restarted preferred leaders before the next node restarts.
     pub elections: Vec<(Str, i32)>,
     /// A broker has just restarted or is waiting to be evicted, so the cluster must be reconciled again soon.
@@ -199,6 +201,11 @@ pub fn plan(
     );
     plan.remaining = remaining_restarts(id, cluster, &views, kafka_state);
     plan.rollout = plan.remaining.as_ref().map(|remaining| rollout_status(&plan, &views, remaining, current));
+
+    plan.due_restarts = plan.restarts.clone();
+    for (node, refusal) in &workload.undeletable {
+        plan.defer_restart(*node, refusal);
+    }
     drain::plan_evictions(&mut plan, cluster, &views, observed, kafka_state);
     plan
 }

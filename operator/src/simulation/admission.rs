@@ -26,6 +26,8 @@ pub struct Admission {
     pub requires_team_label: bool,
     /// A policy that rejects the deletion of a pod.
     pub protects_pods: bool,
+    /// A policy that rejects the update of this object.
+    pub frozen_object: Option<Key>,
 }
 
 impl World {
@@ -35,6 +37,9 @@ impl World {
             return Ok(());
         }
 
+        if self.admission.frozen_object.as_ref() == Some(key) {
+            return Err(Rejection(403, "Forbidden", format!("{key} is frozen")));
+        }
         if key.kind == PODS
             && self.admission.requires_team_label
             && object["metadata"]["labels"][TEAM_LABEL].is_null()

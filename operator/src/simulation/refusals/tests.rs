@@ -177,6 +177,32 @@ fn a_pod_that_cannot_be_deleted_blocks_neither_a_drain_nor_a_dynamic_setting() {
 }
 
 #[test]
+fn a_refused_ca_or_truststore_stops_only_the_rotation() {
+    for secret in [names::cluster_ca_secret(CLUSTER), names::trust_secret(CLUSTER)] {
+        run_script(0, &History { replicas: 3, is_secured: true, steps: Vec::new() }, |driver| {
+            driver.converge()?;
+            let keys = driver.harness.world.lock().ca_keys();
+            driver.harness.world.lock().admission.frozen_object = Some(key(SECRETS, &secret));
+            driver.run_step(Step::RotateCa)?;
+            driver.expect("Degraded", "ApplyRefused", &format!("{secret} is frozen"))?;
+            driver.expect_drain_and_dynamic_setting(1)?;
+
+            let node_secret = key(SECRETS, &names::node_secret("demo-main-2"));
+            driver.remove(&node_secret);
+            driver.harness.run_until(400, |world| {
+                ensure(world.kube.get(&node_secret).is_some(), "no certificate is issued")
+            })?;
+            driver.harness.run_for(120)?;
+            ensure(driver.harness.world.lock().ca_keys() == keys, "the new CA signs")?;
+
+            driver.harness.world.lock().admission = Admission::default();
+            driver.converge()?;
+            driver.harness.run_until(400, |world| ensure(world.ca_keys() != keys, "the old CA still signs"))
+        });
+    }
+}
+
+#[test]
 fn random_histories_keep_the_invariants() {
     let first = seeds::env_number("OTTLA_OPERATOR_FIRST_SEED").unwrap_or(0);
     for seed in seeds::from_environment(SEEDS, first, 12).into_iter().step_by(4) {

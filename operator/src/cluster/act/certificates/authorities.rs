@@ -16,6 +16,14 @@ use ottla_api::{
 const CA_REPLACED_NOTICE: &str = "nodes load the new certificates within about two minutes, without a restart; TLS \
     clients need the new ca.crt, and mTLS users need new certificates";
 
+/// Whether the CAs take the rotation step that is due.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CaRotation {
+    Proceeds,
+    /// A CA that can still sign stays as it is, because its Secret cannot be written.
+    Waits,
+}
+
 /// Describes either the cluster CA or the clients CA.
 struct CaRole<'a> {
     field: &'static str,
@@ -25,12 +33,14 @@ struct CaRole<'a> {
     /// A Secret that is created together with the CA. If both are missing, the CA is new rather than lost.
     companion_secret: &'a str,
     is_clients_ca: bool,
+    rotation: CaRotation,
 }
 
 impl RenewalInputs<'_> {
     /// Returns the cluster CA and the clients CA.
     pub(super) fn reconcile_cas(
         &self,
+        rotation: CaRotation,
         generators: &mut Generators<'_>,
         renewal: &mut Renewal,
     ) -> Result<(CertificateAuthority, CertificateAuthority), IssueError> {
@@ -46,6 +56,7 @@ impl RenewalInputs<'_> {
             secret: cluster_ca,
             companion_secret: operator,
             is_clients_ca: false,
+            rotation,
         };
         let cluster_ca = self.reconcile_ca(
             &role,
@@ -61,6 +72,7 @@ impl RenewalInputs<'_> {
             secret: clients_ca,
             companion_secret: trust,
             is_clients_ca: true,
+            rotation,
         };
         let clients_ca = self.reconcile_ca(&role, Some(&cluster_ca), generators, renewal)?;
         Ok((cluster_ca, clients_ca))
@@ -107,8 +119,17 @@ impl RenewalInputs<'_> {
                 .push(format!("the CA in Secret {secret} {why} and has been replaced: {CA_REPLACED_NOTICE}"));
         }
 
-        let updated_ca =
-            authority::apply_ca_step(before, &desired, (role.title, cluster), self.now, &mut generators.key)?;
+        let waits = role.rotation == CaRotation::Waits && !matches!(step, CaStep::Generate(_));
+        let updated_ca = match before {
+            Some(unchanged) if waits => unchanged,
+            _ => authority::apply_ca_step(
+                before,
+                &desired,
+                (role.title, cluster),
+                self.now,
+                &mut generators.key,
+            )?,
+        };
         if updated_ca.has_revoked && !updated_ca.previous_cas.is_empty() {
             renewal.warnings.insert(format!(
                 "spec.security.{}.trustFormer: false has already taken effect, and does not apply to the CA that was renewed since; to end the trust in that CA, remove the field and then set it again",

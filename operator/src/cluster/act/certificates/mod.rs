@@ -28,6 +28,7 @@ use crate::{
     ids,
     write::{self, WriteError},
 };
+use authorities::CaRotation;
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::{Api, Client, ResourceExt};
@@ -74,7 +75,7 @@ pub struct Certificates {
 /// Reads the cluster's Secrets, issues the certificates that are due, and writes them.
 ///
 /// # Errors
-/// A request to the API server fails, unless it writes a node's Secret and `refusals` tolerates that.
+/// A request to the API server fails, unless `refusals` tolerates that and the stored CAs can sign.
 pub async fn reconcile(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -90,8 +91,9 @@ pub async fn reconcile(
         read_owned_secrets(client, cluster),
         read(client, &cluster.namespace, referenced)
     )?;
-    retention::update(&cluster.key(), retention::owner(cluster, observed), &existing, &context.writer)
-        .await?;
+    let owner = retention::owner(cluster, observed);
+    let result = retention::update(&cluster.key(), owner, &existing, &context.writer).await;
+    refusals.tolerate(result, Dependents::None)?;
 
     let existing = &*existing;
     let user_provided = &*user_provided;
@@ -99,8 +101,9 @@ pub async fn reconcile(
     let inputs =
         RenewalInputs { cluster, addresses, observed, existing, user_provided, nodes_up_to_date: false, now };
     let mut renewal = renew_and_write(&inputs, refusals, context).await?;
-    let revocations =
-        revocation::distribute(&cluster.key(), (existing, &renewal.secrets), observed, context).await?;
+    let result =
+        revocation::distribute(&cluster.key(), (existing, &renewal.secrets), observed, context).await;
+    let revocations = refusals.tolerate(result, Dependents::None)?.unwrap_or_default();
 
     let (mut reports, mut responses) = (SecurityReports::default(), reports::NodeResponses::new());
     if needs_node_reports(cluster, before, &renewal) {
@@ -135,40 +138,58 @@ pub async fn reconcile(
     })
 }
 
-/// Issues the certificates that are due and writes their Secrets, the CAs first. The result lacks the Secrets
-/// that were refused.
+/// Issues the certificates that are due and writes their Secrets, the CAs first. The result lacks the nodes'
+/// Secrets that were refused. It keeps the shared ones, so that a rotation does not advance without them.
 async fn renew_and_write(
     inputs: &RenewalInputs<'_>,
     refusals: &mut Refusals,
     context: &Context,
 ) -> Result<Renewal, WriteError> {
-    let renewal = inputs.renew(&mut Generators {
+    let mut renewal = with_generators(|generators| inputs.renew(generators))?;
+    if refusals.tolerate(write_ca_secrets(&renewal, inputs, context).await, Dependents::None)?.is_none() {
+        // Nothing may be signed by a CA that is not stored.
+        renewal = with_generators(|generators| inputs.renew_with(CaRotation::Waits, generators))?;
+        write_ca_secrets(&renewal, inputs, context).await?;
+    }
+
+    let RenewalInputs { cluster, existing, .. } = inputs;
+    let is_shared = |secret: &Secret| renewal::common_secrets(&cluster.name).contains(&secret.name_any());
+    let others = renewal.secrets.iter().filter(|secret| !is_ca_secret(&cluster.name, secret));
+    let (shared, of_nodes): (Vec<_>, Vec<_>) = others.cloned().partition(is_shared);
+    let results = context.writer.apply_each(&cluster.namespace, &shared, existing, |_| None).await;
+    refusals.tolerate_each(&shared, results, |_| Dependents::None)?;
+
+    let results = context.writer.apply_each(&cluster.namespace, &of_nodes, existing, |_| None).await;
+    let applied = refusals.tolerate_each(&of_nodes, results, Dependents::of)?;
+    renewal
+        .secrets
+        .retain(|secret| is_shared(secret) || find_by_name(&applied, &secret.name_any()).is_some());
+    Ok(renewal)
+}
+
+/// Runs `renew` with random keys and passwords.
+fn with_generators(
+    renew: impl FnOnce(&mut Generators<'_>) -> Result<Renewal, IssueError>,
+) -> Result<Renewal, WriteError> {
+    let renewal = renew(&mut Generators {
         key: &mut || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
         password: &mut || ids::random().to_string(),
     });
-    let mut renewal = renewal.map_err(|error| match error {
+    renewal.map_err(|error| match error {
         IssueError::UnusableAuthority(why) => WriteError::SecretUnusable(why),
         error => WriteError::Certificate(error.to_string()),
-    })?;
+    })
+}
 
-    let RenewalInputs { cluster, existing, .. } = inputs;
-    let is_ca = |secret: &Secret| is_ca_secret(&cluster.name, secret);
-    let (ca_secrets, others): (Vec<_>, Vec<_>) = renewal.secrets.iter().cloned().partition(is_ca);
-    for secret in &ca_secrets {
+async fn write_ca_secrets(
+    renewal: &Renewal,
+    inputs: &RenewalInputs<'_>,
+    context: &Context,
+) -> Result<(), WriteError> {
+    for secret in renewal.secrets.iter().filter(|secret| is_ca_secret(&inputs.cluster.name, secret)) {
         write_ca_secret(secret, inputs, context).await?;
     }
-
-    let is_cluster_wide =
-        |secret: &Secret| renewal::common_secrets(&cluster.name).contains(&secret.name_any());
-    let (cluster_wide, others): (Vec<_>, Vec<_>) = others.into_iter().partition(is_cluster_wide);
-    context.writer.apply(&cluster.namespace, &cluster_wide, existing).await?;
-
-    let results = context.writer.apply_each(&cluster.namespace, &others, existing, |_| None).await;
-    let applied = refusals.tolerate_each(&others, results, Dependents::of)?;
-    renewal
-        .secrets
-        .retain(|secret| is_cluster_wide(secret) || find_by_name(&applied, &secret.name_any()).is_some());
-    Ok(renewal)
+    Ok(())
 }
 
 fn is_ca_secret(cluster: &str, secret: &Secret) -> bool {

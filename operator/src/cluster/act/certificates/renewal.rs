@@ -1,6 +1,6 @@
 //! Decides which of a cluster's certificates are due, and issues them with keys that the caller generates.
 
-use super::retention;
+use super::{authorities::CaRotation, retention};
 use crate::{
     certificates::{
         CertificateAuthority, CertificateWithKey, DAY, DesiredCertificate, IssueError, IssueReason,
@@ -94,9 +94,18 @@ impl RenewalInputs<'_> {
     /// # Errors
     /// A certificate cannot be issued.
     pub fn renew(&self, generators: &mut Generators<'_>) -> Result<Renewal, IssueError> {
+        self.renew_with(CaRotation::Proceeds, generators)
+    }
+
+    /// Like [`Self::renew`], but the rotation of the CAs can wait.
+    pub(super) fn renew_with(
+        &self,
+        rotation: CaRotation,
+        generators: &mut Generators<'_>,
+    ) -> Result<Renewal, IssueError> {
         let mut renewal = Renewal::default();
         let name = &self.cluster.name;
-        let (cluster_ca, clients_ca) = self.reconcile_cas(generators, &mut renewal)?;
+        let (cluster_ca, clients_ca) = self.reconcile_cas(rotation, generators, &mut renewal)?;
         let files: Vec<_> = self
             .cluster
             .nodes

@@ -87,10 +87,14 @@ pub async fn distribute(
     for current in nodes.iter().filter(|secret| text(secret, REVOCATION_FILE) == Some(&file)) {
         outdated.remove(&current.name_any());
     }
+
+    // A Secret that is refused must not keep the list from the other nodes.
+    let patch = json!({"data": {REVOCATION_FILE: bytes(&file)}});
+    let mut result = Ok(());
     for name in outdated {
-        let patch = json!({"data": {REVOCATION_FILE: bytes(&file)}});
-        writer.patch_if_exists::<Secret>(namespace, &name, &patch).await?;
+        result = result.and(writer.patch_if_exists::<Secret>(namespace, &name, &patch).await.map(drop));
     }
+    result?;
 
     // The kubelet updates the files of a changed pod at once.
     let digest = fingerprint(file.as_bytes());

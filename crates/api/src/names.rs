@@ -69,6 +69,9 @@ pub const CERTIFICATE: &str = "ottla.dev/certificate";
 /// Annotation of a pod: digest of the revocation list in its Secret. A change makes the kubelet update the
 /// mounted files.
 pub const REVOCATIONS: &str = "ottla.dev/revocations";
+/// Annotation of a StatefulSet: the IDs of an initial voter's PVC, while that PVC is replaced to get another
+/// StorageClass.
+pub const REPLACED_PVC: &str = "ottla.dev/replaced-pvc";
 /// Annotation of a StatefulSet: the last time that the operator made Kubernetes retry creating its pod.
 pub const LAST_POD_RETRY: &str = "ottla.dev/tried";
 

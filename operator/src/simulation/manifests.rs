@@ -29,6 +29,8 @@ pub struct Spec {
     pub is_unparsable: bool,
     pub has_missing_image: bool,
     pub memory_request: Option<&'static str>,
+    /// The StorageClass of the first volume of the pool `main`.
+    pub class: Option<&'static str>,
     /// The StorageClass of a second volume.
     pub added_volume_class: Option<&'static str>,
     pub has_node_selector: bool,
@@ -112,6 +114,9 @@ impl Spec {
     fn add_pod_settings(&self, spec: &mut Value) {
         if let Some(memory) = self.memory_request {
             spec["resources"] = json!({"requests": {"memory": memory}});
+        }
+        if let Some(class) = self.class {
+            spec["nodePools"][0]["storage"]["volumes"][0]["class"] = json!(class);
         }
         if let Some(class) = self.added_volume_class {
             let volumes = spec["nodePools"][0]["storage"]["volumes"].as_array_mut().unwrap();

@@ -121,14 +121,12 @@ pub(super) const REASONS: &[Reason] = &[
     // A PVC needs a StorageClass that does not exist, or there is no default class.
     Reason::new(
         "StorageClassNotFound",
-        "Create the StorageClass, mark one as the default, or correct the volume's `class`. If the cluster has \
-         never run, delete all of its PVCs after the correction.",
+        "Create the StorageClass, mark one as the default, or correct the volume's `class`.",
     )
     .then(NextStep::ListStorageClasses),
     Reason::new(
         "NoDefaultStorageClass",
-        "Create the StorageClass, mark one as the default, or correct the volume's `class`. If the cluster has \
-         never run, delete all of its PVCs after the correction.",
+        "Create the StorageClass, mark one as the default, or correct the volume's `class`.",
     )
     .then(NextStep::ListStorageClasses),
     // The PersistentVolume behind a PVC no longer exists.

@@ -99,16 +99,9 @@ pub fn missing_class(
             "mark one as the default",
         ),
     };
-    let is_replaceable =
-        !node.is_initial_voter || node.volumes.first().is_some_and(|first| first.id != volume.id);
-    let cleanup =
-        if is_replaceable { "" } else { " and, if the cluster has never run, delete all of its PVCs" };
     let field = format!("spec.nodePools[{}].storage.volumes[{}].class", node.pool, volume.id);
     let name = &volume.pvc_name;
-    Some((
-        reason,
-        format!("{field}: PVC {name} is not bound, because {cause}; {fix}, or correct the class{cleanup}"),
-    ))
+    Some((reason, format!("{field}: PVC {name} is not bound, because {cause}; {fix}, or correct the class")))
 }
 
 #[cfg(test)]

@@ -159,7 +159,8 @@ pub fn assign(
     mut new_uuid: impl FnMut() -> Uuid,
 ) -> Result<ClusterIdentity, IdentityError> {
     let read = |claim| read(&cluster.name_any(), claim);
-    let recorded = claims.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+    let replaced = super::replaced_pvc::missing(claims, sets);
+    let recorded = claims.iter().chain(&replaced).map(read).collect::<Result<Vec<_>, _>>()?;
     let cluster_id = cluster_id(cluster, &recorded, &mut new_uuid)?;
 
     let known: BTreeSet<(String, NodeId)> = recorded

@@ -15,6 +15,7 @@ pub mod pods;
 pub mod protections;
 pub mod quantity;
 pub mod reassignment;
+pub mod replaced_pvc;
 mod request;
 pub mod security;
 pub mod stranded;

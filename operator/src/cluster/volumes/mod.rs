@@ -114,6 +114,7 @@ pub async fn reconcile(
     context: &Context,
 ) -> VolumesOutcome {
     marks::reconcile(observed, context).await;
+    unused::remove_outdated_records(observed, context).await;
 
     let mut notices = expansion::reconcile(cluster, observed, context).await;
     let mut requeue_after = (!notices.is_empty()).then_some(EXPANSION_RETRY_INTERVAL);

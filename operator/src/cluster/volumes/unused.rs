@@ -7,16 +7,18 @@ use super::{ExistingVolume, existing_volumes};
 use crate::{
     cluster::{
         observe::{Observed, find_by_name, pod},
-        spec::withdrawn,
+        spec::{replaced_pvc, withdrawn},
     },
     context::{Context, report},
     write::WriteError,
 };
 use k8s_openapi::{
-    api::core::v1::PersistentVolumeClaim, apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry,
+    api::{apps::v1::StatefulSet, core::v1::PersistentVolumeClaim},
+    apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry,
 };
 use kube::{Resource, ResourceExt, runtime::events::EventType};
 use ottla_api::{KafkaCluster, names};
+use serde_json::json;
 
 /// Deletes the useless PVCs. `cluster` must have the spec in effect, which would otherwise create them again.
 ///
@@ -28,6 +30,10 @@ pub async fn delete(
     context: &Context,
 ) -> Result<(), WriteError> {
     for claim in to_delete(cluster, observed) {
+        if let Some((set, record)) = set_to_annotate(claim, cluster, observed) {
+            write_record(set, Some(record), context).await?;
+        }
+
         // A PVC that has been bound since it was read has another version.
         if context.writer.delete_unchanged(claim).await? {
             let note = format!(
@@ -38,6 +44,44 @@ pub async fn delete(
         }
     }
     Ok(())
+}
+
+/// Removes each [`replaced_pvc`] record whose PVC may have got a volume. The next reconciliation retries a
+/// failure.
+pub(super) async fn remove_outdated_records(observed: &Observed, context: &Context) {
+    for set in &observed.stateful_sets {
+        let claim =
+            replaced_pvc::recorded_by(set).and_then(|it| find_by_name(&observed.pvcs, &it.name_any()));
+        if claim.is_some_and(|claim| !is_blank(claim))
+            && let Err(error) = write_record(set, None, context).await
+        {
+            tracing::warn!(%error, "failed to remove the record of a replaced PVC; will retry");
+        }
+    }
+}
+
+async fn write_record(
+    set: &StatefulSet,
+    record: Option<String>,
+    context: &Context,
+) -> Result<(), WriteError> {
+    let patch = json!({"metadata": {"annotations": {names::REPLACED_PVC: record}}});
+    let namespace = set.namespace().unwrap_or_default();
+    context.writer.patch::<StatefulSet>(&namespace, &set.name_any(), &patch).await.map(drop)
+}
+
+/// The StatefulSet and its [`replaced_pvc`] record, if the PVC is for the metadata log of an initial voter.
+fn set_to_annotate<'a>(
+    claim: &PersistentVolumeClaim,
+    cluster: &KafkaCluster,
+    observed: &'a Observed,
+) -> Option<(&'a StatefulSet, String)> {
+    let (volume, pool, id) = names::parse_pvc_name(&cluster.name_any(), &claim.name_any())?;
+    let pool = cluster.spec.node_pools.iter().find(|candidate| candidate.name == pool)?;
+    pool.storage.volumes.first().filter(|first| first.id == volume)?;
+
+    let set = find_by_name(&observed.stateful_sets, &names::node(&cluster.name_any(), &pool.name, id))?;
+    Some((set, replaced_pvc::record_of(claim)?))
 }
 
 /// Names the PVCs of withdrawn volumes that are kept.
@@ -82,13 +126,7 @@ fn is_in_template(claim: &PersistentVolumeClaim, cluster: &KafkaCluster, observe
 fn has_corrected_class(volume: &ExistingVolume<'_>, observed: &Observed) -> bool {
     let (Some(desired), Some(classes)) = (volume.desired, &observed.storage_classes) else { return false };
     let class = volume.pvc.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref());
-
-    // The other initial voters may have started with the directory ID that only this PVC records.
-    let is_initial_voter =
-        volume.pvc.annotations().get(names::IS_INITIAL_VOTER).is_some_and(|value| value == "true");
-    let has_metadata = volume.pool.storage.volumes.first().is_some_and(|first| first.id == volume.id);
-
-    class != desired.class.as_deref() && !classes.provides(class) && !(is_initial_voter && has_metadata)
+    class != desired.class.as_deref() && !classes.provides(class)
 }
 
 /// Whether the operator created the PVC, and it was never bound and names no source of data.
@@ -117,19 +155,19 @@ fn is_terminating(claim: &PersistentVolumeClaim) -> bool {
 mod tests {
     use super::*;
     use crate::{
-        cluster::observe::StorageClasses,
-        fixtures::{cluster, initial_pvcs, observed_running},
+        cluster::{observe::StorageClasses, spec::identity},
+        fixtures::{cluster, initial_pvcs, observed_running, validated},
         lease::Leadership,
         write::tests::writer,
     };
-    use serde_json::{Value, json};
+    use serde_json::Value;
 
     const ADDED: &str = "data-1-demo-main-0";
 
     fn with_classes(classes: &[&str]) -> KafkaCluster {
         let volume = |(id, class)| json!({"id": id, "size": "5Gi", "class": class});
         cluster(|spec| {
-            spec["nodePools"][0]["storage"]["volumes"] = classes.iter().enumerate().map(volume).collect()
+            spec["nodePools"][0]["storage"]["volumes"] = classes.iter().enumerate().map(volume).collect();
         })
     }
 
@@ -189,11 +227,19 @@ mod tests {
     }
 
     #[test]
-    fn the_pvc_with_the_directory_id_of_an_initial_voter_is_not_replaced() {
+    fn the_replacement_of_an_initial_voters_pvc_gets_the_same_ids() {
+        let resource = with_classes(&["fast"]);
         let mut observed = with_pending_pvc(&json!({}));
-        observed.pvcs[0].spec = observed.pvcs[1].spec.clone();
-        observed.pvcs[0].status = observed.pvcs[1].status.clone();
-        assert_eq!(deleted(&["fast", "fast"], &observed), [ADDED]);
+        let added = observed.pvcs.pop().unwrap();
+        assert!(set_to_annotate(&added, &resource, &observed).is_none(), "it has no metadata log");
+
+        let before = validated(&resource, &observed).unwrap();
+        let (_, record) = set_to_annotate(&observed.pvcs[0], &resource, &observed).unwrap();
+        observed.stateful_sets[0].annotations_mut().insert(names::REPLACED_PVC.to_owned(), record);
+
+        let after = identity::assign(&resource, &[], &observed.stateful_sets, crate::ids::random).unwrap();
+        assert_eq!(after.cluster_id, before.cluster_id);
+        assert_eq!(after.initial_voters[0].directory, before.nodes[0].volumes[0].directory.id);
     }
 
     #[tokio::test]

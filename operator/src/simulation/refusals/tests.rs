@@ -51,6 +51,11 @@ impl ScenarioDriver {
         self.harness.world.lock().kube.patch(&kube_node, Actor::User, &patch).unwrap();
     }
 
+    fn directory_ids(&self) -> Vec<serde_json::Value> {
+        let pvcs = self.harness.world.lock().kube.list(PVCS, NAMESPACE);
+        pvcs.iter().map(|pvc| pvc["metadata"]["annotations"][names::DIRECTORY_ID].clone()).collect()
+    }
+
     fn pod_uids(&self) -> Vec<String> {
         let pods = self.harness.world.lock().kube.list(PODS, NAMESPACE);
         pods.iter().map(|pod| pod.uid().to_owned()).collect()
@@ -198,6 +203,29 @@ fn a_refused_ca_or_truststore_stops_only_the_rotation() {
             driver.harness.world.lock().admission = Admission::default();
             driver.converge()?;
             driver.harness.run_until(400, |world| ensure(world.ca_keys() != keys, "the old CA still signs"))
+        });
+    }
+}
+
+#[test]
+fn a_new_cluster_starts_once_its_class_is_corrected_wherever_the_operator_crashes() {
+    for crash_after_writes in [None].into_iter().chain((1..=16).step_by(3).map(Some)) {
+        run_script(0, &History { replicas: 3, is_secured: false, steps: Vec::new() }, |driver| {
+            driver.desired.spec.class = Some(MISSING_CLASS);
+            driver.expect("Degraded", "StorageClassNotFound", "StorageClass fsat does not exist")?;
+            let ids = driver.directory_ids();
+
+            driver.desired.spec.class = Some("standard");
+            if let Some(after_writes) = crash_after_writes {
+                driver.run_step(Step::Crash { after_writes, down_seconds: 10 })?;
+            }
+            driver.converge()?;
+            ensure(driver.directory_ids() == ids, "a directory ID has changed")?;
+
+            let sets = driver.harness.world.lock().kube.list(STATEFUL_SETS, NAMESPACE);
+            let is_clean =
+                sets.iter().all(|set| set["metadata"]["annotations"][names::REPLACED_PVC].is_null());
+            ensure(is_clean, "a lost volume would get its directory ID back")
         });
     }
 }

@@ -323,6 +323,29 @@ mod tests {
     }
 
     #[test]
+    fn a_cluster_that_is_created_from_an_export_names_its_super_users_and_its_retention() {
+        run_script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |driver| {
+            let cluster = key(CLUSTERS, CLUSTER);
+            let warnings =
+                |world: &World| world.kube.get(&cluster).unwrap()["status"]["warnings"].to_string();
+            driver.enable_backup()?;
+            let mut exported = driver.export()?;
+            let manifest = exported.items.iter_mut().find(|item| item["kind"] == "KafkaCluster").unwrap();
+            manifest["spec"]["authorization"]["superUsers"] = json!(["root"]);
+
+            driver.lose_namespace()?;
+            driver.create_all(&exported.items);
+            driver.await_restored()?;
+            let reported = warnings(&driver.harness.world.lock());
+            ensure(reported.contains("super user root; log.retention.hours=72."), reported)?;
+
+            let patch = json!({"metadata": {"annotations": {ottla_api::export::RESTORE_CAS: null}}});
+            driver.harness.world.lock().kube.patch(&cluster, Actor::User, &patch).unwrap();
+            driver.harness.run_until(30, |world| ensure(!warnings(world).contains("root"), warnings(world)))
+        });
+    }
+
+    #[test]
     fn hibernation_creates_a_final_restore_point() {
         run_script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
             driver.desired.spec.backup_interval = Some("30m");

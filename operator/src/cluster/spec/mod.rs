@@ -17,6 +17,7 @@ pub mod quantity;
 pub mod reassignment;
 pub mod replaced_pvc;
 mod request;
+mod restored;
 pub mod security;
 pub mod stranded;
 pub mod tiering;

@@ -93,6 +93,7 @@ pub fn validate(
         warnings: [
             warnings::of(&nodes),
             Vec::from_iter(super::adoption::warning(cluster)),
+            Vec::from_iter(super::restored::warning(cluster, &config)),
             security::warnings(&cluster.spec, &security_overrides),
             configuration::warnings(cluster, &nodes),
             configuration::authorizer_warnings(cluster),

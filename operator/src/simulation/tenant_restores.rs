@@ -9,6 +9,7 @@ use super::{
     run_script,
     tenants::{team_topic_count, tenant_resource},
 };
+use ottla_api::tenant::GRANTED_AT;
 use serde_json::json;
 
 /// Runs a script on a cluster with a backup, and with the namespaces `red` and `blue`.
@@ -91,4 +92,26 @@ fn a_tenant_that_had_to_wait_for_its_prefix_restores_nothing_from_that_time() {
         driver.await_reason_of(&successor, "Ready")?;
         driver.expect_refused_restore(&Key::new(TOPICS, "blue", "red.payroll"))
     });
+}
+
+#[test]
+fn a_tenant_from_an_export_restores_earlier_points_only_if_the_export_has_its_grant_time() {
+    for has_grant_time in [true, false] {
+        simulate(|driver| {
+            let topic = tenant_resource(TOPICS, "red", "payroll");
+            driver.apply_tenant("red", &json!({}));
+            driver.create_and_delete(&topic)?;
+
+            let mut items = driver.export()?.items;
+            items.retain(|item| item["kind"] == "KafkaTenant");
+            if !has_grant_time {
+                items[0]["metadata"]["annotations"].as_object_mut().unwrap().remove(GRANTED_AT).unwrap();
+            }
+            driver.remove(&key(TENANTS, "red"));
+            driver.harness.run_for(30)?;
+            driver.create_all(&items);
+
+            if has_grant_time { driver.expect_restore(&topic) } else { driver.expect_refused_restore(&topic) }
+        });
+    }
 }

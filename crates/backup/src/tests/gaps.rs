@@ -83,6 +83,7 @@ fn a_tenant_restores_no_point_from_before_its_grant() {
                     expected.is_none() && error.to_string().contains("before the tenant's grant"),
                     "{error}"
                 );
+                assert!(error.to_string().contains("owner to run kubectl ottla restore topic"), "{error}");
             }
         }
     }

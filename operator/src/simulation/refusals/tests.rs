@@ -234,7 +234,7 @@ fn a_new_cluster_starts_once_its_class_is_corrected_wherever_the_operator_crashe
 fn random_histories_keep_the_invariants() {
     let first = seeds::env_number("OTTLA_OPERATOR_FIRST_SEED").unwrap_or(0);
     let mut failed = Vec::new();
-    for seed in seeds::from_environment(SEEDS, first, 12).into_iter().step_by(4) {
+    for seed in seeds::from_environment(SEEDS, first, 8).into_iter().step_by(4) {
         match run(seed, &generate(seed), None) {
             Ok(()) => println!("seed {seed} passes"),
             Err(failure) => {

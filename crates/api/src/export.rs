@@ -38,8 +38,8 @@ pub fn certificate_bodies(pem: &str) -> impl Iterator<Item = String> {
     blocks.filter_map(|block| Some(block.split_once("-----END")?.0.split_whitespace().collect::<String>()))
 }
 
-/// The parts of a spec that decide who has access and how long records are kept. The backup does not have them,
-/// so a restore sets them back to the export. Its SHA-256 is stored, so the format must not change.
+/// The parts of a spec that decide who has access and how long records are kept. The backup does not have
+/// them, so a restore sets them back to the export. Its SHA-256 is stored, so the format must not change.
 pub fn protective_settings(spec: &KafkaClusterSpec) -> String {
     let listeners = spec.listeners.iter();
     let listeners = listeners

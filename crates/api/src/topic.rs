@@ -57,8 +57,8 @@ pub struct KafkaTopicSpec {
         .message("spec.topicName must not be '.' or '..', or start with '__', which is reserved for internal topics"))]
     pub topic_name: Option<String>,
 
-    /// Number of partitions. Kafka cannot remove partitions, so the operator rejects a number below the topic's
-    /// current one. Default: the broker's `num.partitions`.
+    /// Number of partitions. Kafka cannot remove partitions, so the operator rejects a number below the
+    /// topic's current one. Default: the broker's `num.partitions`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100_000))]
     pub partitions: Option<i32>,

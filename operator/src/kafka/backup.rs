@@ -47,8 +47,8 @@ impl Admin {
     }
 
     /// Starts or continues the restore of a topic, and returns why the last attempt failed. The request may
-    /// outlast the Lease, which is safe because it never changes an existing topic. For a tenant, `granted_at`
-    /// is the earliest allowed point.
+    /// outlast the Lease, which is safe because it never changes an existing topic. For a tenant,
+    /// `granted_at` is the earliest allowed point.
     pub fn restore_topic(
         &self,
         request: TopicRestore,

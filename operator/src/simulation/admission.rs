@@ -1,5 +1,5 @@
-//! The API server's admission control: ResourceQuotas, a LimitRange, and policies. They apply
-//! to the cluster's namespace.
+//! The API server's admission control: ResourceQuotas, a LimitRange, and policies. They apply to the
+//! cluster's namespace.
 
 use super::{
     api::{Key, PODS, items, store::Rejection},

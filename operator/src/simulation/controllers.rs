@@ -115,8 +115,8 @@ impl World {
         }
     }
 
-    /// As in Kubernetes, a refusal shows only in an event of the StatefulSet. The next change in the namespace
-    /// causes a retry.
+    /// As in Kubernetes, a refusal shows only in an event of the StatefulSet. The next change in the
+    /// namespace causes a retry.
     fn create_pod(&mut self, set: &Object, key: &Key, pod: serde_json::Value) {
         let event_key = set.key.sibling(EVENTS, &set.key.name);
         let Err(refusal) = self.admit(key, &pod) else {

@@ -88,9 +88,9 @@ pub struct KafkaClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security: Option<SecurityStatus>,
 
-    /// Summary of `status.security`. `Enforced`: all listeners require TLS and authentication, and ACLs apply.
-    /// `Pending`: a node has not loaded these settings yet. `Permissive`: a setting is in permissive mode.
-    /// `Partial`: a setting is absent or overridden. `None`: all are absent.
+    /// Summary of `status.security`. `Enforced`: all listeners require TLS and authentication, and ACLs
+    /// apply. `Pending`: a node has not loaded these settings yet. `Permissive`: a setting is in permissive
+    /// mode. `Partial`: a setting is absent or overridden. `None`: all are absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security_state: Option<String>,
 

@@ -54,8 +54,8 @@ pub(super) const REASONS: &[Reason] = &[
     Reason::new("UnknownReader", "Correct the name, or ask the cluster's owner to create the tenant."),
     // A broker is restoring the topic from the backup.
     Reason::new("Restoring", "Wait."),
-    // The backup lacks the topic or the time, or cannot be read. For a tenant, the point may be older than its
-    // grant.
+    // The backup lacks the topic or the time, or cannot be read. For a tenant, the point may be older than
+    // its grant.
     Reason::new(
         "RestoreFailed",
         "Correct `spec.restore`. `kubectl ottla backup list` shows the times and the deleted topics.",

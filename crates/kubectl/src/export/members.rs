@@ -59,7 +59,7 @@ pub fn with_export_annotations(member: &Value, now: Timestamp) -> Value {
     annotated
 }
 
-/// When a tenant's namespaces got its prefix, as JSON. An operator of an earlier release does not record that.
+/// When a tenant's namespaces got its prefix, as JSON. An older operator does not record that.
 fn grant_times(member: &Value) -> Option<String> {
     if let Some(recorded) = member.pointer("/status/grantedAt") {
         return Some(recorded.to_string());

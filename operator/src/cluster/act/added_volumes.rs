@@ -1,6 +1,6 @@
-//! Checks a volume that is added to an existing node, before that node stops for it. Its PVC is created first.
-//! If that is refused, or the PVC waits for a StorageClass that does not exist, the node goes on without the
-//! volume and still gets all other changes.
+//! Checks a volume that is added to an existing node, before that node stops for it. Its PVC is created
+//! first. If that is refused, or the PVC waits for a StorageClass that does not exist, the node goes on
+//! without the volume and still gets all other changes.
 
 use super::refusals::{Dependents, Refusal, Refusals};
 use crate::{
@@ -75,8 +75,8 @@ fn withhold(
     }
 }
 
-/// The reason and the message if the PVC is not bound, and no StorageClass can provision it. It may still bind
-/// to a PersistentVolume that was created by hand.
+/// The reason and the message if the PVC is not bound, and no StorageClass can provision it. It may still
+/// bind to a PersistentVolume that was created by hand.
 pub fn missing_class(
     node: &Node,
     volume: &NodeVolume,
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
     use crate::fixtures::{cluster, initial_pvcs, observed_running, validated};
 
-    /// The volumes that a running node gets after one with the class `fast` is added, and the reported reason.
+    /// The volumes that a running node gets after one with the class `fast` is added, and the reason.
     fn outcome(
         phase: Option<&str>,
         classes: Option<&[&str]>,

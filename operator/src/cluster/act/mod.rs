@@ -110,7 +110,7 @@ pub async fn maintain_availability(
 /// mounted yet.
 ///
 /// # Errors
-/// The first write that fails. Tolerated refusals and errors from the brokers are part of the outcome instead.
+/// The first write that fails. Tolerated refusals and the brokers' errors are part of the outcome instead.
 pub async fn execute(
     cluster: &mut ValidatedCluster,
     observed: &Observed,

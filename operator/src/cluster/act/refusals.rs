@@ -1,6 +1,6 @@
 //! Collects the writes that the API server rejects during one reconciliation, such as for a quota or an
-//! admission policy. A refused object stops only the nodes that depend on it. Drains, certificates and dynamic
-//! settings go on.
+//! admission policy. A refused object stops only the nodes that depend on it. Drains, certificates and
+//! dynamic settings go on.
 
 use crate::{
     cluster::{observe::Observed, spec::ValidatedCluster},
@@ -71,7 +71,7 @@ impl Refusals {
         Ok(None)
     }
 
-    /// Returns the objects that were applied, and records the others. `results` are in the order of `objects`.
+    /// Returns the objects that were applied, and records the others. `results` has the same order.
     ///
     /// # Errors
     /// As [`Self::tolerate`].

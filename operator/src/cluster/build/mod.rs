@@ -56,8 +56,8 @@ pub struct Workload {
     /// New brokers whose TLSRoute is not accepted yet. They are not started and do not block rolling
     /// restarts.
     pub awaiting_route: BTreeSet<NodeId>,
-    /// The nodes that depend on a refused object, each with the refusal. An existing one keeps its template. A
-    /// new one is not started, and does not block rolling restarts.
+    /// The nodes that depend on a refused object, each with the refusal. An existing one keeps its template.
+    /// A new one is not started, and does not block rolling restarts.
     pub blocked: BTreeMap<NodeId, String>,
     /// The nodes whose pod the API server refuses to delete, each with the refusal.
     pub undeletable: BTreeMap<NodeId, String>,

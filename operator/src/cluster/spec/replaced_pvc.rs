@@ -1,8 +1,8 @@
 //! Keeps the IDs of an initial voter's PVC while that PVC is replaced, to correct its StorageClass.
 //!
 //! The other initial voters may have started with its directory ID, so the new PVC needs the same one. The
-//! node's StatefulSet records the IDs from before the old PVC is deleted until the new one is bound. They must
-//! not stay longer, because a voter that has lost its volume must never get its directory ID back.
+//! node's StatefulSet records the IDs from before the old PVC is deleted until the new one is bound. They
+//! must not stay longer, because a voter that has lost its volume must never get its directory ID back.
 
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PersistentVolumeClaim};
 use kube::ResourceExt;

@@ -1,5 +1,5 @@
-//! Warns about the settings that a restored cluster has from its export. The backup does not have them, so the
-//! operator cannot tell whether they were changed after the export.
+//! Warns about the settings that a restored cluster has from its export. The backup does not have them, so
+//! the operator cannot tell whether they were changed after the export.
 
 use kube::ResourceExt;
 use ottla_api::{KafkaCluster, export::RESTORE_CAS};

@@ -1,6 +1,6 @@
 //! Scenarios in which Kubernetes refuses a change or cannot carry it out, and their invariants: (11) the
-//! previous spec makes the cluster healthy again with no manual step, and (12) the status is not green while a
-//! pod cannot run, and quotes the refusal of a pod.
+//! previous spec makes the cluster healthy again with no manual step, and (12) the status is not green while
+//! a pod cannot run, and quotes the refusal of a pod.
 
 use super::{
     admission::Admission,

@@ -22,8 +22,8 @@ impl ScenarioDriver {
         })
     }
 
-    /// Changes a dynamic setting, and cordons the Kubernetes node of a pod. Waits until the setting is applied
-    /// and the pod may be evicted, and checks that this lasts.
+    /// Changes a dynamic setting, and cordons the Kubernetes node of a pod. Waits until the setting is
+    /// applied and the pod may be evicted, and checks that this lasts.
     fn expect_drain_and_dynamic_setting(&mut self, node: usize) -> CheckResult {
         self.run_step(Step::EditDynamic)?;
         self.apply();

@@ -77,8 +77,8 @@ impl<'a> TopicResources<'a> {
         Outcome::degraded(CONFLICT, message, false)
     }
 
-    /// The rejection that keeps the whole spec from being applied. A tenant's limit stops only the creation of
-    /// the topic and of partitions.
+    /// The rejection that keeps the whole spec from being applied. A tenant's limit stops only the creation
+    /// of the topic and of partitions.
     pub fn blocking_rejection(&self) -> Option<&SpecRejection> {
         self.rejection.as_deref().filter(|rejection| rejection.reason != LIMIT_EXCEEDED)
     }

@@ -231,6 +231,15 @@ fn a_new_cluster_starts_once_its_class_is_corrected_wherever_the_operator_crashe
 }
 
 #[test]
+fn the_revert_of_a_scale_up_with_refused_services_leaves_no_secret() {
+    simulate(1, |driver| {
+        driver.attempt(ScaleUpOverQuota(SERVICES));
+        driver.expect("Degraded", "ApplyRefused", "exceeded quota")?;
+        driver.apply_previous_spec()
+    });
+}
+
+#[test]
 fn random_histories_keep_the_invariants() {
     let first = seeds::env_number("OTTLA_OPERATOR_FIRST_SEED").unwrap_or(0);
     let mut failed = Vec::new();

@@ -19,7 +19,7 @@ use crate::{
     certificates::{IssueError, authority::OPTIONAL_KEYS, text},
     clock,
     cluster::{
-        build::address::Addresses,
+        build::{address::Addresses, pinned},
         observe::{Observed, find_by_name},
         plan::security_enforcement::SecurityReports,
         spec::ValidatedCluster,
@@ -155,16 +155,28 @@ async fn renew_and_write(
     let RenewalInputs { cluster, existing, .. } = inputs;
     let is_shared = |secret: &Secret| renewal::common_secrets(&cluster.name).contains(&secret.name_any());
     let others = renewal.secrets.iter().filter(|secret| !is_ca_secret(&cluster.name, secret));
-    let (shared, of_nodes): (Vec<_>, Vec<_>) = others.cloned().partition(is_shared);
+    let (shared, mut of_nodes): (Vec<_>, Vec<_>) = others.cloned().partition(is_shared);
     let results = context.writer.apply_each(&cluster.namespace, &shared, existing, |_| None).await;
     refusals.tolerate_each(&shared, results, |_| Dependents::None)?;
 
+    of_nodes.retain(|secret| !is_for_blocked_new_node(secret, inputs, refusals));
     let results = context.writer.apply_each(&cluster.namespace, &of_nodes, existing, |_| None).await;
     let applied = refusals.tolerate_each(&of_nodes, results, Dependents::of)?;
     renewal
         .secrets
         .retain(|secret| is_shared(secret) || find_by_name(&applied, &secret.name_any()).is_some());
     Ok(renewal)
+}
+
+/// Whether the Secret would be the first of a node that cannot be created. Secrets are not listed, so after a
+/// revert only the node's Service would lead to it, and that may be the refused object.
+fn is_for_blocked_new_node(secret: &Secret, inputs: &RenewalInputs<'_>, refusals: &Refusals) -> bool {
+    let Some((pool, id)) = names::pool_and_id(secret) else { return false };
+    let node = names::node(&inputs.cluster.name, &pool, id);
+
+    refusals.blocker_of(id).is_some()
+        && inputs.existing_secret(&secret.name_any()).is_none()
+        && pinned::deployed_set(&node, inputs.observed).is_none()
 }
 
 /// Runs `renew` with random keys and passwords.

@@ -13,8 +13,8 @@ settings=$("$here/tools.sh" -e)
 config() {
   "$here/ports.sh" "$port" "$here/cluster.yaml"
   cat "$patches"
-  # These features are off by default before Kubernetes 1.35. Rack awareness needs the first, and tests/e2e/test_pods.py the second.
-  [ -z "${KIND_NODE_IMAGE:-}" ] || echo 'featureGates: {PodTopologyLabelsAdmission: true, HostnameOverride: true}'
+  # Without the first feature, racks work as on Kubernetes 1.31 (tests/e2e/test_racks.py). tests/e2e/test_pods.py needs the second.
+  [ -z "${KIND_NODE_IMAGE:-}" ] || echo 'featureGates: {PodTopologyLabelsAdmission: false, HostnameOverride: true}'
 }
 
 create() {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _};
 use ottla_broker::cli::{self, Action, Cli};
-use ottla_broker::config::{Config, Sources};
+use ottla_broker::config::{Config, RackFile, Sources};
 use ottla_broker::net::usable_memory_bytes;
 use ottla_broker::signals::StopSignals;
 use ottla_broker::storage::FormatArgs;
@@ -38,6 +38,7 @@ const DISK_FULL_BACKOFF: Duration = Duration::from_secs(2);
 /// can take several seconds to exit.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 const LOCK_RETRY_BACKOFF: Duration = Duration::from_millis(200);
+const RACK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 fn main() -> ExitCode {
     if let Some(exit_code) = ottla_tools::run_as_called(VERSION) {
@@ -100,7 +101,7 @@ fn serve(sources: &Sources) -> anyhow::Result<()> {
         .build()
         .context("threads")?;
 
-    let result = run(&runtime, loaded.config, loggers);
+    let result = run(&runtime, loaded.config, sources, loggers);
     runtime.shutdown_background();
     result
 }
@@ -114,11 +115,12 @@ fn workers() -> usize {
 }
 
 /// Serves until a signal asks the process to stop, or until the node fails.
-fn run(runtime: &Runtime, config: Config, loggers: Arc<Loggers>) -> anyhow::Result<()> {
+fn run(runtime: &Runtime, config: Config, sources: &Sources, loggers: Arc<Loggers>) -> anyhow::Result<()> {
     runtime.block_on(async {
         let mut signals = StopSignals::new().context("signals")?;
+        let started = async { start(with_rack_from_file(config, sources).await?, loggers).await };
         let node = tokio::select! {
-            node = start(config, loggers) => node?,
+            node = started => node?,
             () = signals.received() => return Ok(()),
         };
 
@@ -135,6 +137,45 @@ fn run(runtime: &Runtime, config: Config, loggers: Arc<Loggers>) -> anyhow::Resu
         info!("bye");
         Ok(())
     })
+}
+
+/// Gives a broker without a rack the one in its [`RackFile`], if it has such a file.
+async fn with_rack_from_file(config: Config, sources: &Sources) -> anyhow::Result<Config> {
+    let Some(file) = RackFile::from_environment(&sources.environment).filter(|_| config.rack.is_none())
+    else {
+        return Ok(config);
+    };
+
+    let path = file.path.display();
+    info!(%path, host = file.host, "waiting up to {:?} for the rack of this host", RackFile::TIMEOUT);
+    let rack = tokio::select! {
+        biased;
+        rack = poll_rack(&file) => rack,
+        () = admin::serve_not_ready(config.http.as_ref(), RackFile::TIMEOUT) => None,
+    };
+    let Some(rack) = rack else {
+        warn!(
+            %path, host = file.host,
+            "starting without a rack, because the file has none for this host; see status.warnings of the \
+             KafkaCluster"
+        );
+        return Ok(config);
+    };
+
+    let mut sources = sources.clone();
+    sources.overrides.push(("broker.rack".to_owned(), rack));
+    Ok(cli::load(&sources)?.config)
+}
+
+/// Waits until the file names this host, and returns its rack.
+async fn poll_rack(file: &RackFile) -> Option<String> {
+    loop {
+        let text = std::fs::read_to_string(&file.path).unwrap_or_default();
+        if let Some(line) = file.find(&text) {
+            return line.rack.map(str::to_owned);
+        }
+        tokio::time::sleep(RACK_POLL_INTERVAL).await;
+    }
 }
 
 /// A running node: a broker, possibly combined with a controller, or a dedicated controller.

@@ -27,7 +27,7 @@ spec:
       resources:
         requests: {cpu: 100m, memory: 128Mi}
         limits: {memory: 512Mi}
-  # Rack awareness: each broker uses the zone of its Kubernetes node as its rack. This needs Kubernetes 1.35, and no extra permissions.
+  # Rack awareness: each broker uses the zone of its Kubernetes node as its rack.
   rack:
     topologyKey: topology.kubernetes.io/zone
   listeners:

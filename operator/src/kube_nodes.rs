@@ -58,6 +58,13 @@ impl From<&Node> for KubeNode {
     }
 }
 
+impl KubeNode {
+    fn rack(&self, key: TopologyKey) -> Option<&str> {
+        let label = if key == TopologyKey::Zone { &self.zone } else { &self.region };
+        label.as_deref().filter(|label| !label.is_empty())
+    }
+}
+
 impl KubeNodes {
     /// The addresses of a Kubernetes node.
     pub fn addresses(&self, kube_node: &str) -> Option<&[(String, String)]> {
@@ -77,10 +84,17 @@ impl KubeNodes {
 
     /// The rack and the pod CIDRs of each Kubernetes node that has the label `key`.
     pub fn pod_subnets(&self, key: TopologyKey) -> impl Iterator<Item = (&str, &[IpNet])> {
-        self.0.values().filter_map(move |node| {
-            let rack = if key == TopologyKey::Zone { &node.zone } else { &node.region };
-            Some((rack.as_deref().filter(|label| !label.is_empty())?, node.pod_subnets.as_slice()))
-        })
+        self.0.values().filter_map(move |node| Some((node.rack(key)?, node.pod_subnets.as_slice())))
+    }
+
+    /// Whether a Kubernetes node exists.
+    pub fn contains(&self, kube_node: &str) -> bool {
+        self.0.contains_key(kube_node)
+    }
+
+    /// The value of a Kubernetes node's label `key`.
+    pub fn rack(&self, kube_node: &str, key: TopologyKey) -> Option<&str> {
+        self.0.get(kube_node)?.rack(key)
     }
 
     pub(crate) fn with(&self, node: &Node) -> Self {

@@ -1,12 +1,13 @@
 """Brokers in racks: replicas are spread over them, and those of one rack restart together."""
 
 import collections
+import os
 import re
 
 import kube
 import pytest
 from proof import BESIDE, FEW_REQUESTS, Load
-from replicated import described, of_three, status, until_in_sync
+from replicated import described, made, of_three, status, until_in_sync
 
 pytestmark = pytest.mark.full
 
@@ -62,6 +63,29 @@ class Racks:
         _, taken = kube.until("all have restarted", all_new, 900)
         assert {name for name, uid in kube.uids(self.name).items() if before[name] == uid} == set(before) - set(self.racks)
         return taken, together
+
+
+def test_three_zones_give_three_racks_without_topology_labels_on_pods(zones):
+    if not os.environ.get("KIND_NODE_IMAGE"):
+        pytest.skip("needs PodTopologyLabelsAdmission off, which kind/cluster.sh does only for its own node image")
+
+    of_three("zones", rack={"topologyKey": ZONE})
+    pods = kube.items("pods", "ottla.dev/cluster=zones")
+    assert not any(ZONE in pod["metadata"]["labels"] for pod in pods), "the feature gate is on: create the kind cluster again"
+    expected = {pod["metadata"]["labels"]["ottla.dev/node-id"]: pod["spec"]["nodeName"] for pod in pods}
+    assert len(set(expected.values())) == 3, expected
+
+    # Without the label, the status has the racks that the brokers have registered with.
+    def racks():
+        return {str(node["id"]): node.get("rack") for node in status("zones")["nodes"]}
+
+    kube.until("each broker has the rack of its Kubernetes node", lambda: racks() == expected)
+    assert not [warning for warning in status("zones").get("warnings", []) if warning.startswith("spec.rack")]
+
+    topic = made("zones", partitions=6)
+    until_in_sync("zones", topic)
+    placement = [{expected[replica] for replica in replicas} for _, replicas, _ in described("zones", topic)]
+    assert placement == [set(kube.machines())] * 6
 
 
 def test_brokers_of_one_rack_restart_together_under_load(zones, report):

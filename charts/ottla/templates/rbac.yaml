@@ -14,7 +14,7 @@ rules:
 - apiGroups: [storage.k8s.io]
   resources: [storageclasses]
   verbs: [get, list]
-# Advertise node addresses on NodePort listeners, and detect drained or failed Kubernetes nodes.
+# Advertise node addresses on NodePort listeners, read zones for rack awareness, and detect drained or failed Kubernetes nodes.
 - apiGroups: [""]
   resources: [nodes]
   verbs: [list, watch]

@@ -72,6 +72,8 @@ pub const REVOCATIONS: &str = "ottla.dev/revocations";
 /// Annotation of a StatefulSet: the IDs of an initial voter's PVC, while that PVC is replaced to get another
 /// StorageClass.
 pub const REPLACED_PVC: &str = "ottla.dev/replaced-pvc";
+/// Annotation of a pod: the content of its rack file. A change makes the kubelet update the mounted file.
+pub const RACK_FILE_CONTENT: &str = "ottla.dev/rack";
 /// Annotation of a StatefulSet: the last time that the operator made Kubernetes retry creating its pod.
 pub const LAST_POD_RETRY: &str = "ottla.dev/tried";
 

@@ -56,6 +56,7 @@ pub use security::ssl::{ClientAuth, KeystoreSource, ListenerTls, Secret};
 pub use settings::{Setting, Settings};
 pub use sources::Sources;
 use sources::environment;
+pub use sources::rack_file::{HostRack, RackFile};
 pub use storage::backup::{
     BACKUP_STORE_PREFIX, BackupConfig, RESTORE_STORE_PREFIX, RestoreConfig, StoreProperties,
 };

@@ -6,7 +6,7 @@
 //! nothing in Kafka.
 
 use super::{
-    act::{addresses, apply, endpoints, refusals::Refusals},
+    act::{addresses, apply, endpoints, rack_files, refusals::Refusals},
     build::{self, address::Addresses},
     check,
     observe::{Observed, find_by_name, pod},
@@ -40,6 +40,7 @@ pub(super) async fn reconcile(
     // First, because a rollback must work with an invalid spec.
     stop_node_for_rollback(adoption, observed, context).await?;
     endpoints::update(observed, None, &context.writer).await?;
+    rack_files::update(observed, &context.writer).await?;
 
     if context.requires_authentication {
         spec::security::require_authentication(&resource.spec)?;

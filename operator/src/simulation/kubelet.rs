@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{certificates, ids};
 use ottla_api::names;
-use ottla_config::{Config, Sources};
+use ottla_config::{Config, RackFile, Sources};
 use ottla_wire::Uuid;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -20,12 +20,24 @@ pub const KUBE_NODES: usize = 3;
 /// How often a kubelet refreshes the Secrets of a pod that has not changed.
 const SYNC_INTERVAL: Ms = 60_000;
 
+/// How pods are bound to Kubernetes nodes.
+#[derive(Default)]
+pub struct Scheduler {
+    /// Node N runs on the Kubernetes node N + `offset`.
+    pub offset: usize,
+    /// Whether a pod gets the labels of its Kubernetes node, as in Kubernetes 1.35.
+    pub copies_topology_labels: bool,
+}
+
 /// The content of a PersistentVolume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Volume {
     Empty,
     Formatted { cluster: String, directory: Uuid },
 }
+
+/// The rack that a broker starts with.
+struct StartRack(Option<String>);
 
 /// A scheduled pod, as its kubelet sees it.
 pub struct Sandbox {
@@ -36,6 +48,8 @@ pub struct Sandbox {
     stops_at: Option<Ms>,
     syncs_at: Ms,
     is_initialized: bool,
+    /// The ConfigMap as the kubelet last mounted it for a broker that waits for its rack, and since when.
+    rack_wait: Option<(Arc<Object>, Ms)>,
     /// The readiness last written to the pod's status.
     reported_ready: Option<bool>,
 }
@@ -58,14 +72,18 @@ impl World {
             return;
         }
 
-        let kube_node =
-            text(&pod["metadata"]["labels"][names::NODE]).parse::<usize>().unwrap_or(0) % KUBE_NODES;
+        let id = text(&pod["metadata"]["labels"][names::NODE]).parse::<usize>().unwrap_or(0);
+        let kube_node = (id + self.scheduler.offset) % KUBE_NODES;
         let number = self.kube.changes.len();
-        let patch = json!({"spec": {"nodeName": format!("machine-{kube_node}")}, "status": {
+        let mut patch = json!({"spec": {"nodeName": format!("machine-{kube_node}")}, "status": {
             "hostIP": format!("192.0.2.{}", kube_node + 1), "startTime": timestamp(0),
             "podIP": format!("10.{}.{}.{}", number >> 16, (number >> 8) & 255, number & 255),
             "conditions": [{"type": "PodScheduled", "status": "True"}],
         }});
+        if self.scheduler.copies_topology_labels {
+            let node = self.kube.get(&Key::new("nodes", "", text(&patch["spec"]["nodeName"]))).unwrap();
+            patch["metadata"] = json!({"labels": node["metadata"]["labels"]});
+        }
         let pod = self.kube.patch(&pod.key, Kubernetes, &patch).unwrap();
 
         let starts_at = self.now + self.random(500, 4000);
@@ -77,12 +95,13 @@ impl World {
             stops_at: None,
             syncs_at: 0,
             is_initialized: false,
+            rack_wait: None,
             reported_ready: None,
         };
         self.sandboxes.insert(uid, sandbox);
     }
 
-    /// No Kubernetes node has a label, so a node selector matches none.
+    /// A node selector matches no Kubernetes node.
     fn unschedulable_reason(&self, pod: &Object) -> Option<&'static str> {
         let is_pending = |pvc: Arc<Object>| pvc["status"]["phase"] == "Pending";
         if mounted_pvcs(pod).any(|name| self.kube.get(&pod.key.sibling(PVCS, name)).is_some_and(is_pending)) {
@@ -187,7 +206,15 @@ impl World {
         }
 
         let crash = |message| ("CrashLoopBackOff", message);
-        let config = load_config(&pod, &map).map_err(crash)?;
+        let mut config = load_config(&pod, &map, None).map_err(crash)?;
+        if config.rack.is_none() {
+            let StartRack(rack) =
+                self.read_rack_file(sandbox, &map).ok_or(("ContainerCreating", String::new()))?;
+            if rack.is_some() {
+                config = load_config(&pod, &map, rack).map_err(crash)?;
+            }
+        }
+
         let pvc = mounted_pvcs(&pod).next().map(|name| self.kube.get(&pod.key.sibling(PVCS, name)).unwrap());
         // An `emptyDir` is named after its pod's UID.
         let volume = pvc.as_ref().map_or(pod.uid(), |pvc| text(&pvc["spec"]["volumeName"]));
@@ -222,6 +249,29 @@ impl World {
         let nodes = &mut self.clusters.get_mut(&cluster_id).unwrap().nodes;
         assert!(nodes.insert(node.id, node).is_none(), "two processes have the same node ID");
         Ok(())
+    }
+
+    /// Returns `None` while the broker waits. The mounted file is updated only when the pod changes.
+    fn read_rack_file(&self, sandbox: &mut Sandbox, map: &Arc<Object>) -> Option<StartRack> {
+        let pod = &sandbox.pod;
+        let variables = environment(&pod["spec"]["containers"][0], pod, map);
+        let Some(file) = RackFile::from_environment(&variables) else { return Some(StartRack(None)) };
+
+        let (mounted, since) = sandbox.rack_wait.get_or_insert_with(|| (Arc::clone(map), self.now));
+        if sandbox.syncs_at >= *since {
+            *mounted = Arc::clone(map);
+            sandbox.syncs_at = 0;
+        }
+
+        let name = file.path.file_name().unwrap().to_str().unwrap();
+        let rack = file.find(text(&mounted["data"][name])).map(|line| line.rack.map(str::to_owned));
+        if rack.is_none() && u128::from(self.now - *since) < RackFile::TIMEOUT.as_millis() {
+            sandbox.starts_at = self.now;
+            return None;
+        }
+
+        sandbox.rack_wait = None;
+        Some(StartRack(rack.flatten()))
     }
 
     /// Runs `ottla-broker format`, and returns the directory's ID.
@@ -279,6 +329,9 @@ fn environment(container: &Value, pod: &Object, map: &Object) -> Vec<(String, St
             (Some(key), _) => &map["data"][key],
             (_, Some(path)) => match path.strip_prefix("metadata.annotations['") {
                 Some(key) => &pod["metadata"]["annotations"][key.trim_end_matches("']")],
+                None if path.starts_with("metadata.labels") => {
+                    &pod["metadata"]["labels"][path.split('\'').nth(1).unwrap()]
+                }
                 None => path.split('.').fold(&**pod, |parent, name| &parent[name]),
             },
             _ => &entry["value"],
@@ -289,11 +342,12 @@ fn environment(container: &Value, pod: &Object, map: &Object) -> Vec<(String, St
 }
 
 /// Parses the node's properties and environment with the broker's own parser.
-fn load_config(pod: &Object, map: &Object) -> Result<Config, String> {
+fn load_config(pod: &Object, map: &Object, rack: Option<String>) -> Result<Config, String> {
     let sources = Sources {
         text: Some(text(&map["data"][names::CONFIG_FILE]).to_owned()),
         environment: environment(&pod["spec"]["containers"][0], pod, map),
         host_name: pod.key.name.clone(),
+        overrides: Vec::from_iter(rack.map(|rack| ("broker.rack".to_owned(), rack))),
         ..Sources::default()
     };
     Config::load(&sources).map(|loaded| loaded.config).map_err(|errors| errors.to_string())

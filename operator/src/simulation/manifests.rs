@@ -45,6 +45,7 @@ pub struct Spec {
     pub gateway_domain: Option<&'static str>,
     /// The Gateways in that listener's `parentRefs`. Empty means `edge`.
     pub gateway_parents: Vec<&'static str>,
+    pub has_racks: bool,
     pub has_backup: bool,
     pub backup_interval: Option<&'static str>,
     /// `spec.restore`.
@@ -84,6 +85,9 @@ impl Spec {
             spec["listeners"].as_array_mut().unwrap().push(gateway_listener(domain, &self.gateway_parents));
         }
 
+        if self.has_racks {
+            spec["rack"] = json!({});
+        }
         if self.has_backup {
             spec["backup"] = json!({"store": BACKUP_STORE});
         }

@@ -27,6 +27,7 @@ mod kubelet;
 mod manifests;
 mod outages;
 mod play;
+mod racks;
 mod recovery;
 mod refusals;
 mod routes;

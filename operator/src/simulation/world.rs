@@ -5,7 +5,7 @@ use super::{
     api::{Store, server::Cache},
     invariants::InvariantState,
     kafka::Kafka,
-    kubelet::{Sandbox, Volume},
+    kubelet::{Sandbox, Scheduler, Volume},
     routes::Gateway,
 };
 use ottla_testkit::Rng;
@@ -45,6 +45,7 @@ pub struct World {
     pub admission: Admission,
     /// The resource version that the built-in controllers have processed.
     pub reconciled_version: usize,
+    pub scheduler: Scheduler,
     /// Scheduled pods, by UID.
     pub sandboxes: BTreeMap<String, Sandbox>,
     /// By name of the PersistentVolume.
@@ -72,6 +73,7 @@ impl World {
             watch_cache: Cache::default(),
             admission: Admission::default(),
             reconciled_version: 0,
+            scheduler: Scheduler::default(),
             sandboxes: BTreeMap::new(),
             volumes: BTreeMap::new(),
             clusters: BTreeMap::new(),

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Rack {
-    /// Label of the Kubernetes node whose value becomes `broker.rack`. Requires Kubernetes 1.35 or later,
-    /// which copies the zone and region labels to pods. Default: `topology.kubernetes.io/zone`.
+    /// Label of the Kubernetes node whose value becomes `broker.rack`. Before Kubernetes 1.35, the operator
+    /// needs permission to read Nodes. Default: `topology.kubernetes.io/zone`.
     #[serde(default)]
     pub topology_key: TopologyKey,
 
@@ -35,7 +35,7 @@ pub struct ClientRacksSpec {
     pub subnets: BTreeMap<String, Vec<String>>,
 }
 
-/// A node label that Kubernetes copies to pods.
+/// A topology label of Kubernetes nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum TopologyKey {
     /// The zone.
@@ -48,6 +48,17 @@ pub enum TopologyKey {
 }
 
 impl TopologyKey {
+    /// Both labels.
+    pub const ALL: [Self; 2] = [Self::Zone, Self::Region];
+
+    /// The key in a broker's ConfigMap that has this label's value for its Kubernetes node.
+    pub fn rack_file(self) -> &'static str {
+        match self {
+            Self::Zone => "rack.zone",
+            Self::Region => "rack.region",
+        }
+    }
+
     /// The label.
     pub fn as_str(self) -> &'static str {
         match self {

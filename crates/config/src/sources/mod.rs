@@ -4,6 +4,7 @@
 pub(crate) mod environment;
 pub(crate) mod escapes;
 pub(crate) mod providers;
+pub(crate) mod rack_file;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -74,8 +74,7 @@ fn rack(chart: &Chart<'_>, cluster: &mut Cluster) {
     let current = chart.at("brokerRackAwareness");
     let legacy = chart.at("brokerRackAssignment");
     if current.at("enabled").is_true() || legacy.is_set() {
-        let message =
-            "the rack is the zone label of the Kubernetes node, which requires Kubernetes 1.35 or later";
+        let message = "the rack is the zone label of the Kubernetes node";
         legacy.or(current).report(crate::Outcome::Changed, message);
         put(&mut cluster.spec, "rack", json!({"topologyKey": "topology.kubernetes.io/zone"}));
     }

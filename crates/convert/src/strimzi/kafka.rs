@@ -103,7 +103,7 @@ fn rack(source: &Field<'_>) -> Option<String> {
     }
 
     source.at("type").consume();
-    source.report_changed(&format!("uses {key}, and requires Kubernetes 1.35 or later"));
+    source.report_changed(&format!("uses {key}. Before Kubernetes 1.35, the operator needs its ClusterRole"));
     Some(key)
 }
 

@@ -20,6 +20,7 @@ pub mod object_store;
 mod permit;
 mod pod_creation;
 mod prune;
+pub mod rack_files;
 mod reassignment;
 pub mod refusals;
 mod restart;
@@ -84,7 +85,7 @@ impl ActionOutcome {
 }
 
 /// Does the maintenance that a running cluster needs even if its spec is invalid: updates Service endpoints,
-/// and retries rejected pod creations. Returns the writes that were refused.
+/// retries rejected pod creations, and tells brokers their racks. Returns the writes that were refused.
 ///
 /// # Errors
 /// The first write that fails for another reason.
@@ -102,6 +103,7 @@ pub async fn maintain_availability(
         .tolerate(endpoints::update(observed, image.as_deref(), &context.writer).await, Dependents::None)?;
     refusals.tolerate(bootstrap::update(observed, &context.writer).await, Dependents::None)?;
     refusals.tolerate(pod_creation::retry(observed, &context.writer).await, Dependents::None)?;
+    refusals.tolerate(rack_files::update(observed, &context.writer).await, Dependents::None)?;
     Ok(refusals)
 }
 

@@ -26,7 +26,8 @@ use k8s_openapi::{
     },
 };
 use kube::ResourceExt;
-use ottla_api::cluster::ListenerType;
+use ottla_api::cluster::{ListenerType, TopologyKey};
+use ottla_config::RackFile;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -83,6 +84,9 @@ pub fn build(
     if let Some(ids) = unformatted_directories(node) {
         annotate(&mut template.metadata, names::DIRECTORIES_TO_FORMAT, &ids);
     }
+    if let Some(key) = cluster.rack.filter(|_| node.is_broker()) {
+        add_rack_file(&mut template, key);
+    }
 
     let mut metadata = super::node_metadata(cluster, node);
     let digests = [
@@ -115,6 +119,21 @@ pub fn build(
 fn annotate(metadata: &mut Option<ObjectMeta>, key: &str, value: &str) {
     let annotations = metadata.get_or_insert_default().annotations.get_or_insert_default();
     annotations.insert(key.to_owned(), value.to_owned());
+}
+
+/// Tells the broker where to find its rack if the pod lacks the topology label. The variables are not part of
+/// the digest, so that they restart no pod. Brokers before 0.3.0 ignore them.
+fn add_rack_file(template: &mut PodTemplateSpec, key: TopologyKey) {
+    let mut containers = template.spec.iter_mut().flat_map(|spec| &mut spec.containers);
+    let Some(broker) = containers.find(|container| container.name == names::BROKER_CONTAINER) else { return };
+
+    let path = EnvVar {
+        name: RackFile::PATH_VARIABLE.to_owned(),
+        value: Some(format!("{}/{}", names::CONFIG_DIRECTORY, key.rack_file())),
+        ..EnvVar::default()
+    };
+    let host = env_from_field(RackFile::HOST_VARIABLE, "spec.nodeName".to_owned());
+    broker.env.get_or_insert_default().extend([path, host]);
 }
 
 /// The template digest of `set` and its pod, if the newly rendered `content` is equivalent. A StatefulSet
@@ -412,8 +431,8 @@ fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
         ..EnvVar::default()
     });
 
-    // Kubernetes copies the topology label from the Kubernetes node to the pod at scheduling, so no
-    // permission to read Nodes is needed.
+    // Kubernetes 1.35 copies the topology label from the Kubernetes node to the pod at scheduling. Without
+    // the label, the variable is empty.
     let rack = cluster.rack.filter(|_| node.is_broker());
     let rack =
         rack.map(|label| env_from_field(names::RACK, format!("metadata.labels['{}']", label.as_str())));

@@ -61,6 +61,21 @@ fn renders_a_single_node_cluster() {
 }
 
 #[test]
+fn the_variables_of_the_rack_file_restart_no_pod() {
+    let cluster = validated(&cluster(|spec| spec["rack"] = json!({})), &Observed::default()).unwrap();
+    let set = stateful_set::build(&cluster, &cluster.nodes[0], "", Observed::default().pod_ids, None);
+
+    let mut template = set.spec.clone().unwrap().template;
+    let env = template.spec.as_mut().unwrap().containers[0].env.as_mut().unwrap();
+    let count = env.len();
+    env.retain(|variable| !variable.name.starts_with("OTTLA_RACK_"));
+    assert_eq!(env.len(), count - 2);
+
+    template.metadata.as_mut().unwrap().annotations = None;
+    assert_eq!(set.annotations()[names::TEMPLATE_DIGEST], stateful_set::pod_digest(&template, None, ""));
+}
+
+#[test]
 fn renders_brokers_and_dedicated_controllers() {
     let (objects, workload) = build_objects(|s| {
         dedicated_controllers(s);

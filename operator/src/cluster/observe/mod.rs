@@ -9,6 +9,7 @@ pub mod kafka_state;
 pub mod last_served;
 pub mod pod;
 pub mod pod_events;
+mod racks;
 pub mod resource;
 
 use crate::{
@@ -68,6 +69,8 @@ pub struct Observed {
     pub storage_classes: Option<StorageClasses>,
     /// The Kubernetes nodes, if the operator has permission to read them.
     pub kube_nodes: Option<KubeNodes>,
+    /// By node ID, the rack that each broker last registered with. `None` if it had no rack.
+    pub registered_racks: BTreeMap<i32, Option<String>>,
     /// How the pods' user and group IDs are assigned on this platform.
     pub pod_ids: PodIds,
     /// The time of the observation.
@@ -157,6 +160,7 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
         pod_failures,
         storage_classes,
         kube_nodes,
+        registered_racks: racks::registered(cluster, context),
         pod_ids: context.pod_ids,
         at,
     })

@@ -273,10 +273,11 @@ impl Node {
 }
 
 impl ValidatedCluster {
-    /// The rack of a broker pod, from its topology label.
-    pub fn rack_of<'a>(&self, pod: &'a Pod) -> Option<&'a String> {
-        let label = self.rack?.as_str();
-        pod.labels().get(label).filter(|_| pod.labels().contains_key(names::BROKER))
+    /// The rack of a broker pod, from its topology label or else from the broker's registration.
+    pub fn rack_of<'a>(&self, pod: &'a Pod, observed: &'a super::observe::Observed) -> Option<&'a String> {
+        let label = self.rack.filter(|_| pod.labels().contains_key(names::BROKER))?.as_str();
+        let registered = || observed.registered_racks.get(&names::pool_and_id(pod)?.1.0)?.as_ref();
+        pod.labels().get(label).or_else(registered)
     }
 
     /// Whether a security setting has this enforcement mode.

@@ -99,7 +99,7 @@ impl<'a> StatusInputs<'a> {
     pub fn status(&self) -> KafkaClusterStatus {
         let Self { cluster, observed, actions, .. } = self;
         let mut warnings = cluster.warnings.clone();
-        warnings.extend(rack_warning(cluster, &observed.pods));
+        warnings.extend(rack_warning(cluster, observed));
         warnings.extend(quorum_warning(&self.voters, &observed.pods));
         warnings.extend(actions.security.warnings.iter().cloned());
 
@@ -155,7 +155,7 @@ fn nodes(cluster: &ValidatedCluster, observed: &Observed, actions: &ActionOutcom
             name: name.to_owned(),
             pool: pool.to_owned(),
             ready: pod.is_some_and(pod::is_ready),
-            rack: pod.and_then(|p| cluster.rack_of(p)).cloned(),
+            rack: pod.and_then(|p| cluster.rack_of(p, observed)).cloned(),
             pending: pending.cloned(),
         }
     };
@@ -184,17 +184,33 @@ fn quorum_warning(voters: &[i32], pods: &[Pod]) -> Option<String> {
     ))
 }
 
-fn rack_warning(cluster: &ValidatedCluster, pods: &[Pod]) -> Option<String> {
-    let label = cluster.rack?.as_str();
-    let is_scheduled = |p: &&Pod| p.spec.as_ref().is_some_and(|s| s.node_name.is_some());
-    let mut brokers = pods.iter().filter(|p| p.labels().contains_key(names::BROKER)).filter(is_scheduled);
-    let pod = brokers.find(|p| !p.labels().contains_key(label))?;
+fn rack_warning(cluster: &ValidatedCluster, observed: &Observed) -> Option<String> {
+    let key = cluster.rack?;
+    let warning = |pod: &Pod| {
+        let kube_node = pod.spec.as_ref()?.node_name.as_ref()?;
+        let is_registered =
+            names::pool_and_id(pod).is_some_and(|(_, id)| observed.registered_racks.contains_key(&id.0));
+        let has_started = pod::is_ready(pod) && is_registered;
+        let cause = match observed.kube_nodes.as_ref().map(|kube_nodes| kube_nodes.rack(kube_node, key)) {
+            None => {
+                "before Kubernetes 1.35, the operator needs permission to read Nodes (Helm value clusterRole)"
+            }
+            Some(None) => "its Kubernetes node lacks the label",
+            Some(Some(_)) if has_started => {
+                "it started before it could learn the rack, or is older than 0.3.0; restart or upgrade it"
+            }
+            Some(Some(_)) => return None,
+        };
 
-    Some(format!(
-        "spec.rack: pod {} has no label {label}, so its broker has no rack; either its Kubernetes node \
-         lacks the label, or Kubernetes is older than 1.35",
-        pod.name_any()
-    ))
+        Some(format!(
+            "spec.rack: pod {} has no label {}, so its broker has no rack; {cause}",
+            pod.name_any(),
+            key.as_str()
+        ))
+    };
+
+    let brokers = observed.pods.iter().filter(|pod| pod.labels().contains_key(names::BROKER));
+    brokers.filter(|pod| cluster.rack_of(pod, observed).is_none()).find_map(warning)
 }
 
 fn listener(

@@ -221,6 +221,7 @@ impl Kafka {
             broker_epoch: *node.epoch.get_or_insert(epoch),
             end_points: node.addresses.0.iter().filter_map(endpoint).collect(),
             fenced,
+            rack: node.config.rack.as_deref().map(Into::into),
             log_dirs: vec![node.directory],
             ..Default::default()
         };

@@ -85,7 +85,7 @@ pub fn views<'a>(
         .filter(|(node, _)| !workload.awaiting_route.contains(&node.id))
         .map(|(node, rendered)| NodeView::new(node, rendered, observed))
         .map(|view| NodeView {
-            rack: view.pod.and_then(|pod| cluster.rack_of(pod)),
+            rack: view.pod.and_then(|pod| cluster.rack_of(pod, observed)),
             is_blocked: workload.blocked.contains_key(&view.node.id),
             ..view
         })

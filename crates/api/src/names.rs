@@ -95,6 +95,10 @@ pub const SECRETS_EXPORTED: &str = "ottla.dev/secrets-exported";
 pub const ADOPTED_AS: &str = "ottla.dev/adopted-as";
 /// Annotation of a Service or Secret of an old cluster: the `KafkaCluster` that may maintain it.
 pub const ADOPTED_BY: &str = "ottla.dev/adopted-by";
+/// Annotation of a Service: the `loadBalancerClass` that its listener asked for. A webhook can also set one.
+pub const REQUESTED_CLASS: &str = "ottla.dev/load-balancer-class";
+/// Annotation of a Service: the `ipFamilyPolicy` that its listener asks for.
+pub const REQUESTED_IP_POLICY: &str = "ottla.dev/ip-family-policy";
 /// Label of the Job and pod of a restore drill (a scheduled test restore): the name of the cluster.
 pub const DRILL_OF: &str = "ottla.dev/drill-of";
 /// Label of a drill's Job and pod: digest of the location that it reads.

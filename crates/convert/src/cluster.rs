@@ -17,8 +17,6 @@ pub const ZOOKEEPER_MESSAGE: &str = "ZooKeeper is replaced by KRaft controllers.
 pub const METRICS_MESSAGE: &str = "Prometheus metrics, including consumer lag, are built in, and there is no \
     JMX. See docs/operations/monitoring.md";
 pub const RELEASE_MESSAGE: &str = "nodes run the operator's Ottla release";
-pub const LOAD_BALANCER_CLASS: &str = "the default load balancer is used, and may be public. Select or \
-    restrict it with annotations in the listener's metadata";
 const RESERVED_PORTS: [i32; 4] = [CONTROLLER_PORT, REPLICATION_PORT, HTTP_PORT, ADMIN_PORT];
 pub const MAX_LISTENERS: usize = 8;
 pub const MAX_POOLS: usize = 16;
@@ -268,17 +266,5 @@ impl Cluster {
                 ));
             }
         }
-    }
-}
-
-/// Reports the `loadBalancerSourceRanges` of a Service.
-pub fn report_source_ranges(field: &Field<'_>) {
-    if field.texts().iter().any(|range| range == "0.0.0.0/0") {
-        field.report_dropped("all addresses are allowed by default");
-    } else {
-        field.report_unsupported(
-            "the load balancers would accept all addresses. On the converted listener, set allowFrom with \
-             ipBlock and externalTrafficPolicy: Local (docs/operations/network.md)",
-        );
     }
 }

@@ -21,6 +21,7 @@ mod pods;
 pub mod property;
 mod report;
 mod sensitive;
+mod services;
 mod strimzi;
 pub mod super_users;
 #[cfg(test)]

@@ -35,6 +35,8 @@ spec:
           tlsTrustedCertificates: [{secretName: idp, certificate: ca.crt}]
         configuration:
           externalTrafficPolicy: Local
+          ipFamilyPolicy: PreferDualStack
+          ipFamilies: [IPv6, IPv4]
           bootstrap: {nodePort: 31000, alternativeNames: [a.example]}
           brokers: [{broker: 0, advertisedPort: 9000, annotations: {a: b}}]
           brokerCertChainAndKey: {secretName: own, certificate: tls.crt, key: tls.key}
@@ -60,7 +62,9 @@ commonLabels: {a: b}
 commonAnnotations: {c: d}
 serviceAccount: {create: false, name: kafka}
 networkPolicy: {allowExternal: false, ingressNSMatchLabels: {a: b}, ingressNSPodMatchLabels: {c: d}}
-externalAccess: {enabled: true}
+externalAccess:
+  enabled: true
+  controller: {service: {loadBalancerClass: a.example/b, loadBalancerSourceRanges: [10.0.0.0/8]}}
 controller:
   persistence: {annotations: {a: b}}
   tolerations: [{key: a, operator: Equal, value: b, effect: NoExecute, tolerationSeconds: 5}]

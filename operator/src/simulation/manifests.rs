@@ -45,6 +45,8 @@ pub struct Spec {
     pub gateway_domain: Option<&'static str>,
     /// The Gateways in that listener's `parentRefs`. Empty means `edge`.
     pub gateway_parents: Vec<&'static str>,
+    /// A further listener.
+    pub extra_listener: Option<Value>,
     pub has_racks: bool,
     pub has_backup: bool,
     pub backup_interval: Option<&'static str>,
@@ -81,6 +83,7 @@ impl Spec {
             spec["listeners"].as_array_mut().unwrap().push(mutual);
             spec["authorization"] = json!({"type": "simple"});
         }
+        spec["listeners"].as_array_mut().unwrap().extend(self.extra_listener.clone());
         if let Some(domain) = self.gateway_domain {
             spec["listeners"].as_array_mut().unwrap().push(gateway_listener(domain, &self.gateway_parents));
         }

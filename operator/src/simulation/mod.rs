@@ -24,6 +24,7 @@ mod injected_bugs;
 mod invariants;
 mod kafka;
 mod kubelet;
+mod load_balancers;
 mod manifests;
 mod outages;
 mod play;

@@ -80,6 +80,10 @@ fn internal_listener(name: &str, port: u16) -> Listener {
         advertised: Vec::new(),
         allow_from: Vec::new(),
         external_traffic_policy: None,
+        load_balancer_class: None,
+        load_balancer_source_ranges: Vec::new(),
+        ip_family_policy: None,
+        ip_families: Vec::new(),
         metadata: Default::default(),
     }
 }
@@ -169,7 +173,7 @@ fn set_type_and_addresses(
     let service = per_broker_services.first().copied().unwrap_or(&Value::Null);
     let type_ = match service.text("/spec/type") {
         "NodePort" => ListenerType::Nodeport,
-        // The operator sets no class, and the default load balancer may be a public one.
+        // The class is not copied, and the default load balancer may be a public one.
         "LoadBalancer" if service.at("/spec/loadBalancerClass").is_null() => ListenerType::Loadbalancer,
         "" => ListenerType::Internal,
         _ => ListenerType::ClusterIp,

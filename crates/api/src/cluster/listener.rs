@@ -40,6 +40,12 @@ use std::collections::BTreeMap;
         .message("spec.listeners[].parentRefs is only allowed for type gateway"),
     validation = Rule::new("!has(self.hosts) || (self.type in ['gateway', 'cluster-ip'] && has(self.tls) && self.tls)")
         .message("spec.listeners[].hosts requires tls: true, and type gateway or cluster-ip"),
+    validation = Rule::new("self.type == 'loadbalancer' || (!has(self.loadBalancerClass) && !has(self.loadBalancerSourceRanges))")
+        .message("spec.listeners[].loadBalancerClass and loadBalancerSourceRanges are only allowed for type loadbalancer"),
+    validation = Rule::new("self.type in ['cluster-ip', 'gateway', 'nodeport', 'loadbalancer'] || (!has(self.ipFamilies) && !has(self.ipFamilyPolicy))")
+        .message("spec.listeners[].ipFamilies and ipFamilyPolicy are only allowed for types with a Service per broker: cluster-ip, gateway, nodeport and loadbalancer"),
+    validation = Rule::new("!has(self.ipFamilies) || size(self.ipFamilies) < 2 || (self.ipFamilies[0] != self.ipFamilies[1] && has(self.ipFamilyPolicy) && self.ipFamilyPolicy != 'SingleStack')")
+        .message("spec.listeners[].ipFamilies: two families must differ, and require ipFamilyPolicy PreferDualStack or RequireDualStack"),
 )]
 pub struct Listener {
     /// Listener name, unique in the cluster. Kafka uses it in upper case. `controller`, `replication`, `http`
@@ -126,6 +132,36 @@ pub struct Listener {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<ExternalTrafficPolicy>,
 
+    /// `loadBalancerClass` of the Services, for type `loadbalancer`. A Service that has an address keeps its
+    /// class until you delete it. Default: the cluster's default load balancer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        regex(
+            pattern = r"^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[0-9A-Za-z]([-0-9A-Za-z_.]{0,61}[0-9A-Za-z])?$"
+        ),
+        length(max = 317)
+    )]
+    pub load_balancer_class: Option<String>,
+
+    /// CIDRs of the clients that the load balancers accept, for type `loadbalancer`. Requires a load balancer
+    /// that supports it. Changes need no restart. Default: all sources.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(min = 1, max = 128),
+        inner(regex(pattern = r"^[0-9A-Fa-f:.]+/[0-9]{1,3}$"), length(max = 49))
+    )]
+    pub load_balancer_source_ranges: Vec<String>,
+
+    /// `ipFamilyPolicy` of the listener's Services. The CRD shows the description of the enum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ip_family_policy: Option<IpFamilyPolicy>,
+
+    /// `ipFamilies` of the Services, for types with a Service per broker. A Service keeps its first family
+    /// until you delete it. Default: the Kubernetes cluster's primary family.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(min = 1, max = 2))]
+    pub ip_families: Vec<IpFamily>,
+
     /// Labels and annotations for the listener's Services and TLSRoutes. Changes need no restart.
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]
     pub metadata: Metadata,
@@ -187,6 +223,55 @@ impl ExternalTrafficPolicy {
             Self::Cluster => "Cluster",
             Self::Local => "Local",
         }
+    }
+}
+
+/// `ipFamilyPolicy` of the Services, for types with a Service per broker. Changes need no restart. Default:
+/// `SingleStack`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum IpFamilyPolicy {
+    /// One IP family.
+    SingleStack,
+    /// Both families if the Kubernetes cluster has them.
+    PreferDualStack,
+    /// Both families.
+    RequireDualStack,
+}
+
+impl IpFamilyPolicy {
+    /// The value in a Service spec.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::SingleStack => "SingleStack",
+            Self::PreferDualStack => "PreferDualStack",
+            Self::RequireDualStack => "RequireDualStack",
+        }
+    }
+}
+
+/// An IP family of a Service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum IpFamily {
+    /// IPv4.
+    #[serde(rename = "IPv4")]
+    Ipv4,
+    /// IPv6.
+    #[serde(rename = "IPv6")]
+    Ipv6,
+}
+
+impl IpFamily {
+    /// The value in a Service spec.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Ipv4 => "IPv4",
+            Self::Ipv6 => "IPv6",
+        }
+    }
+
+    /// Whether `host` is an IP address of the other family.
+    pub fn excludes(self, host: &str) -> bool {
+        host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_ipv4() != (self == Self::Ipv4))
     }
 }
 

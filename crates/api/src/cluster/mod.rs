@@ -17,7 +17,10 @@ pub use backup::{
     BackupSpec, ClusterBackupStatus, DrillSpec, RestoreSpec, RestoreStatus, RetentionHoldStatus,
 };
 pub use gateway::{ListenerHosts, ParentRef};
-pub use listener::{AddressType, Advertised, ExternalTrafficPolicy, Listener, ListenerType, Protocol};
+pub use listener::{
+    AddressType, Advertised, ExternalTrafficPolicy, IpFamily, IpFamilyPolicy, Listener, ListenerType,
+    Protocol,
+};
 pub use pool::{AutoGrow, NodePool, Role, Storage, StorageType, Volume};
 pub use rack::{ClientRacksSpec, Rack, TopologyKey};
 pub use security::{

@@ -34,6 +34,13 @@ pub(super) const REASONS: &[Reason] = &[
         "Rename or delete the conflicting object. Never delete this cluster's CA Secret: run the `kubectl \
          label` command in the message instead.",
     ),
+    // A listener asks for another `loadBalancerClass` or first IP family than its Services have, which
+    // Kubernetes cannot change. All other changes are applied.
+    Reason::new(
+        "ServiceFieldImmutable",
+        "Revert the setting, or [replace the Services](listeners.md#change-the-class-or-the-ip-family).",
+    )
+    .then(NextStep::DescribeServices),
     // The API server, a ResourceQuota or an admission policy rejected an object, or an admission webhook
     // did not respond.
     Reason::new(

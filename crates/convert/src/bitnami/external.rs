@@ -1,26 +1,38 @@
 //! Converts `externalAccess`, which has Service settings for each role, into one listener.
 
+use serde_json::{Value, json};
+
 use super::layout::Chart;
-use crate::cluster::{Broker, Cluster, LOAD_BALANCER_CLASS, Listener, report_source_ranges};
+use crate::cluster::{Broker, Cluster, Listener};
 use crate::field::Field;
-use crate::output::put;
-use crate::{names, pods};
+use crate::output::{merge, put};
+use crate::{names, pods, services};
 
 pub fn listener(chart: &Chart<'_>, name: &str, cluster: &Cluster) -> Listener {
     let brokers = cluster.brokers();
     let service_of =
         |pool: &str| chart.versioned(&format!("externalAccess.{pool}.service"), &["externalAccess.service"]);
-    let services = brokers.iter().map(|broker| service_of(&broker.pool.name));
-    let primary_service = services.reduce(Field::or).unwrap_or_else(|| service_of("controller"));
+    let all_services = brokers.iter().map(|broker| service_of(&broker.pool.name));
+    let primary_service = all_services.reduce(Field::or).unwrap_or_else(|| service_of("controller"));
     let kind = service_type(&primary_service);
     let mut listener =
         cluster.new_listener(&chart.at("externalAccess"), name, kind, service_port(&primary_service));
+
+    let shared = shared_settings(&primary_service, kind);
+    merge(&mut listener.spec, shared.clone());
 
     for pool in brokers.chunk_by(|a, b| a.pool.name == b.pool.name) {
         let Some(service) = pool.first().map(|broker| service_of(&broker.pool.name)) else { continue };
         if service_type(&service) != kind || service_port(&service) != service_port(&primary_service) {
             service
                 .report_changed(&format!("all brokers share one type and port: {kind}, {}", listener.port));
+        }
+
+        if shared_settings(&service, kind) != shared {
+            service.report_unsupported(
+                "all brokers share one load balancer class, list of source ranges and IP family: set the same \
+                 for each role. Otherwise those of the first role apply",
+            );
         }
 
         put(&mut listener.spec, "metadata", pods::metadata(&service));
@@ -44,6 +56,17 @@ pub fn listener(chart: &Chart<'_>, name: &str, cluster: &Cluster) -> Listener {
     listener
 }
 
+/// The listener fields that apply to all of its Services.
+fn shared_settings(service: &Field<'_>, kind: &str) -> Value {
+    let mut spec = json!({});
+    if kind == "loadbalancer" {
+        let ranges = service.at("loadBalancerSourceRanges");
+        services::load_balancer(&service.at("loadBalancerClass"), &ranges, &mut spec);
+    }
+    services::ip_families(service, &mut spec);
+    spec
+}
+
 fn service_type(service: &Field<'_>) -> &'static str {
     match service.at("type").one_of(&["LoadBalancer", "NodePort", "ClusterIP"]) {
         Some("NodePort") => "nodeport",
@@ -61,8 +84,6 @@ fn host(field: &Field<'_>) -> Option<String> {
 }
 
 fn load_balancers(service: &Field<'_>, brokers: &[Broker<'_>], listener: &mut Listener) {
-    report_source_ranges(&service.at("loadBalancerSourceRanges"));
-    service.at("loadBalancerClass").report_unsupported(LOAD_BALANCER_CLASS);
     service.at("loadBalancerIPs").report_dropped(
         "request fixed addresses with your provider's annotation in advertised[].annotations",
     );

@@ -3,10 +3,10 @@
 use serde_json::Value;
 
 use super::{authentication, hosts};
-use crate::cluster::{Broker, Cluster, LOAD_BALANCER_CLASS, Listener, report_source_ranges};
+use crate::cluster::{Broker, Cluster, Listener};
 use crate::field::Field;
 use crate::output::put;
-use crate::pods;
+use crate::{pods, services};
 
 const TYPES: [&str; 7] =
     ["internal", "cluster-ip", "nodeport", "loadbalancer", "ingress", "route", "tlsroute"];
@@ -145,8 +145,11 @@ fn exposure(configuration: &Field<'_>, kind: &str, spec: &mut Value) {
     }
 
     if kind == "loadbalancer" {
-        report_source_ranges(&configuration.at("loadBalancerSourceRanges"));
-        configuration.at("class").report_unsupported(LOAD_BALANCER_CLASS);
+        let ranges = configuration.at("loadBalancerSourceRanges");
+        services::load_balancer(&configuration.at("class"), &ranges, spec);
+    }
+    if kind != "internal" {
+        services::ip_families(configuration, spec);
     }
 
     configuration.report_all_dropped(

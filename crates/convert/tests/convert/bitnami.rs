@@ -86,12 +86,29 @@ fn unsupported_settings_require_allow_drop() {
         ("extraEnvVars: [{name: KAFKA_CFG_LOG_RETENTION_MS, valueFrom: {a: b}}]", "extraEnvVars[0]"),
         ("provisioning: {enabled: true, postScript: kafka-acls.sh}", "provisioning.postScript"),
         (
-            "externalAccess: {enabled: true, controller: {service: {loadBalancerSourceRanges: [10.0.0.0/8]}}}",
-            "externalAccess.controller.service.loadBalancerSourceRanges",
+            "broker: {replicaCount: 1}
+externalAccess:
+  enabled: true
+  controller: {service: {loadBalancerSourceRanges: [10.0.0.0/8]}}
+  broker: {service: {loadBalancerSourceRanges: [10.1.0.0/16]}}",
+            "externalAccess.broker.service",
         ),
     ] {
         convert_with_allow_drop(&format!("controller: {{replicaCount: 1}}\n{values}"), path);
     }
+}
+
+#[test]
+fn load_balancer_settings_go_to_the_listener() {
+    let conversion = converted(
+        "externalAccess:
+  enabled: true
+  controller:
+    service: {loadBalancerClass: a.example/b, loadBalancerSourceRanges: [10.0.0.0/8], ipFamilies: [IPv6]}",
+    );
+    check(&conversion, "/0/spec/listeners/1/loadBalancerClass", "a.example/b");
+    check(&conversion, "/0/spec/listeners/1/loadBalancerSourceRanges", "[10.0.0.0/8]");
+    check(&conversion, "/0/spec/listeners/1/ipFamilies", "[IPv6]");
 }
 
 #[test]

@@ -16,6 +16,27 @@ fn pools_keep_their_storage_and_placement() {
 }
 
 #[test]
+fn load_balancer_settings_go_to_the_listener() {
+    let settings =
+        "ipFamilyPolicy: PreferDualStack, ipFamilies: [IPv6], loadBalancerSourceRanges: [10.0.0.0/8]";
+    let conversion = converted(&format!(
+        "apiVersion: kafka.strimzi.io/v1
+kind: Kafka
+metadata: {{name: a}}
+spec:
+  kafka:
+    replicas: 1
+    storage: {{type: persistent-claim, size: 1Gi}}
+    listeners:
+      - {{name: edge, port: 9094, type: loadbalancer, tls: false, configuration: {{class: a/b, {settings}}}}}"
+    ));
+
+    let expected =
+        format!("{{name: edge, port: 9094, type: loadbalancer, loadBalancerClass: a/b, {settings}}}");
+    check(&conversion, "/0/spec/listeners/0", &expected);
+}
+
+#[test]
 fn broker_overrides_follow_the_new_node_ids() {
     check(
         &converted(SECURED),

@@ -4,6 +4,7 @@ use super::{
     added_volumes,
     certificates::{self, Certificates},
     refusals::{Dependents, Refusals},
+    service_updates,
 };
 use crate::{
     cluster::{
@@ -60,6 +61,8 @@ pub async fn prerequisites(
     let security = status.and_then(|status| status.security.as_ref());
     let namespace = cluster.namespace.as_str();
     let build::Prerequisites { pvcs, services } = build::prerequisites(cluster, observed);
+    let rendered_names: Vec<_> = services.iter().map(ResourceExt::name_any).collect();
+    let services = service_updates::prepare(services, observed, refusals, &context.writer).await?;
     let policies = build::network_policy::build(cluster, context.namespace.as_deref());
 
     // Run all three to completion, so that the reported error is deterministic if several fail.
@@ -70,7 +73,13 @@ pub async fn prerequisites(
     );
     let pvcs =
         refusals.tolerate_each(&pvcs, pvc_results, |claim| dependents_of_pvc(claim, cluster, observed))?;
-    let services = applied_or_existing(&services, service_results, &observed.services, refusals)?;
+    let mut services = applied_or_existing(&services, service_results, &observed.services, refusals)?;
+    // A Service that awaits its replacement must not be pruned.
+    for name in &rendered_names {
+        if find_by_name(&services, name).is_none() {
+            services.extend(find_by_name(&observed.services, name).cloned());
+        }
+    }
     let policies = applied_or_existing(&policies, policy_results, &observed.network_policies, refusals)?;
 
     // Certificates are issued for the addresses that the Services have so far.

@@ -28,6 +28,7 @@ pub mod resume;
 mod routes;
 mod scale_down;
 pub mod security;
+mod service_updates;
 pub mod spec_record;
 mod voters;
 

@@ -200,8 +200,10 @@ fn start_addresses(
     let is_scheduled = |p: &&Pod| p.spec.as_ref().is_some_and(|s| s.node_name.is_some());
     let pod = observed.pods.iter().find(|p| p.name_any() == name).filter(is_scheduled);
 
-    let depends_on_kube_node =
-        |l: &Listener| !l.preferred_address_types.is_empty() || (l.tls && l.type_ == ListenerType::Nodeport);
+    let depends_on_kube_node = |l: &Listener| {
+        l.type_ == ListenerType::Nodeport
+            && (l.tls || !l.preferred_address_types.is_empty() || !l.ip_families.is_empty())
+    };
     let depends_on_kube_node = cluster.listeners.iter().any(depends_on_kube_node);
 
     let map = observed.config_maps.iter().find(|m| m.name_any() == node.name);

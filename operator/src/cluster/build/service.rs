@@ -51,6 +51,25 @@ pub fn build(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Service> {
     nodes.chain(bootstraps).chain(per_broker).collect()
 }
 
+/// Warns about listener fields that do not reach the load balancers of an adopted cluster.
+pub fn warnings(cluster: &ValidatedCluster) -> Vec<String> {
+    let is_affected = |listener: &&Listener| {
+        let has_settings = listener.load_balancer_class.is_some()
+            || !listener.load_balancer_source_ranges.is_empty()
+            || listener.ip_family_policy.is_some()
+            || !listener.ip_families.is_empty();
+        has_settings && cluster.brokers().any(|node| adoption::has_load_balancer(cluster, listener, node))
+    };
+    let warning = |listener: &Listener| {
+        format!(
+            "spec.listeners[{}]: loadBalancerSourceRanges, loadBalancerClass and the IP family do not apply to \
+             the adopted load balancers; edit their Services",
+            listener.name
+        )
+    };
+    cluster.listeners.iter().filter(is_affected).map(warning).collect()
+}
+
 fn node_service(cluster: &ValidatedCluster, node: &Node) -> Service {
     let mut ports = Vec::new();
     if node.is_broker() {
@@ -118,6 +137,12 @@ fn listener_service(
     if let Some(spec) = &mut service.spec {
         spec.external_traffic_policy =
             listener.external_traffic_policy.map(|policy| policy.as_str().to_owned());
+        spec.load_balancer_class.clone_from(&listener.load_balancer_class);
+        spec.load_balancer_source_ranges =
+            Some(listener.load_balancer_source_ranges.clone()).filter(|ranges| !ranges.is_empty());
+        spec.ip_family_policy = listener.ip_family_policy.map(|policy| policy.as_str().to_owned());
+        let families: Vec<_> = listener.ip_families.iter().map(|family| family.as_str().to_owned()).collect();
+        spec.ip_families = Some(families).filter(|families| !families.is_empty());
     }
     service
 }

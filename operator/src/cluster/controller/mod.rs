@@ -399,6 +399,7 @@ async fn check_workload(
     desired.warnings.extend(volumes::unused::warning(cluster, observed));
     let address_warnings = addresses.warnings(desired, observed);
     desired.warnings.extend(address_warnings);
+    desired.warnings.extend(build::service::warnings(desired));
     desired.warnings.extend(missing);
     Ok(())
 }

@@ -12,4 +12,5 @@ pub mod restart;
 pub mod roles;
 pub mod scale_down;
 pub mod security_enforcement;
+pub mod service_update;
 pub mod size_defaults;

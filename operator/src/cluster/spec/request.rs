@@ -73,6 +73,10 @@ fn pod_relevant_fields(listener: &Listener) -> Listener {
     stripped.alternative_names.clear();
     stripped.hosts = None;
     stripped.parent_refs = Vec::new();
+    stripped.load_balancer_class = None;
+    stripped.load_balancer_source_ranges.clear();
+    stripped.ip_family_policy = None;
+    stripped.ip_families.clear();
 
     let (metadata, allow_from, preferred_address_types, external_traffic_policy) = Default::default();
     Listener { metadata, allow_from, preferred_address_types, external_traffic_policy, ..stripped }

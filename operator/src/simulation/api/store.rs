@@ -249,6 +249,14 @@ impl Store {
             return Err(Rejection(409, "Conflict", format!("{key} has been modified")));
         }
 
+        let is_load_balancer = |service: &Value| service["spec"]["type"] == "LoadBalancer";
+        if is_load_balancer(&before)
+            && is_load_balancer(&value)
+            && value["spec"]["loadBalancerClass"] != before["spec"]["loadBalancerClass"]
+        {
+            return Err(Rejection(422, "Invalid", format!("the loadBalancerClass of {key} is immutable")));
+        }
+
         self.allocate_node_ports(key, &mut value, &before);
         if value == before.value {
             let same = Arc::new(Object { key: key.clone(), value, owners, json: before.json.clone() });

@@ -11,7 +11,7 @@ use crate::{
 };
 use k8s_openapi::api::core::v1::{Pod, PodStatus, Service};
 use kube::ResourceExt;
-use ottla_api::cluster::{Listener, ListenerType};
+use ottla_api::cluster::{IpFamily, Listener, ListenerType};
 use ottla_client::admin::Address;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -125,13 +125,31 @@ impl Addresses {
     /// The address of the pod's Kubernetes node to advertise on `listener`.
     pub(super) fn kube_node_address(&self, listener: &Listener, phase: BrokerPhase<'_>) -> Option<String> {
         let preferred = phase.pod().and_then(|pod| self.preferred_address(listener, pod));
-        preferred.or_else(|| phase.ip_or_placeholder(names::HOST_IP, |s| s.host_ip.as_ref()))
+        preferred
+            .or_else(|| self.secondary_host_ip(listener, phase.pod()?))
+            .or_else(|| phase.ip_or_placeholder(names::HOST_IP, |s| s.host_ip.as_ref()))
+    }
+
+    /// The first IP family of the broker's Service, which may differ from the spec because it cannot change.
+    fn ip_family(&self, listener: &Listener, pod: &Pod) -> Option<IpFamily> {
+        let service = names::node_listener(pod.name_any().strip_suffix("-0")?, &listener.name);
+        let is_ipv6 = IpFamily::Ipv4.excludes(&self.cluster_ip(&service)?);
+        Some(if is_ipv6 { IpFamily::Ipv6 } else { IpFamily::Ipv4 })
+    }
+
+    /// The Kubernetes node's other IP, if the node port is not open in the family of its primary one.
+    fn secondary_host_ip(&self, listener: &Listener, pod: &Pod) -> Option<String> {
+        let family = self.ip_family(listener, pod)?;
+        let [primary, secondary] = pod.status.as_ref()?.host_ips.as_deref()? else { return None };
+        family.excludes(&primary.ip).then(|| secondary.ip.clone())
     }
 
     fn preferred_address(&self, listener: &Listener, pod: &Pod) -> Option<String> {
         let addresses = self.kube_nodes.as_ref()?.addresses(pod.spec.as_ref()?.node_name.as_ref()?)?;
+        let family = self.ip_family(listener, pod).filter(|_| !listener.ip_families.is_empty());
         let address_of_type = |kind: &str| {
-            addresses.iter().find(|(type_, _)| type_ == kind).map(|(_, address)| address.clone())
+            let mut of_type = addresses.iter().filter(|(type_, _)| type_ == kind).map(|(_, address)| address);
+            of_type.find(|address| family.is_none_or(|family| !family.excludes(address))).cloned()
         };
         listener.preferred_address_types.iter().find_map(|kind| address_of_type(kind.as_str()))
     }

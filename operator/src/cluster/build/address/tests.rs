@@ -230,3 +230,24 @@ fn advertises_the_first_preferred_address_of_the_kubernetes_node() {
     let warnings = setup.addresses.warnings(&setup.cluster, &setup.observed);
     assert!(warnings.len() == 1 && warnings[0].contains("no permission to read Nodes"), "{warnings:?}");
 }
+
+#[test]
+fn a_nodeport_listener_advertises_an_address_in_the_ip_family_of_its_service() {
+    let pod = json!({"metadata": {"name": "demo-main-0-0"}, "spec": {"containers": [], "nodeName": "m0"},
+        "status": {"hostIP": "10.0.0.7", "hostIPs": [{"ip": "10.0.0.7"}, {"ip": "fd00::7"}]}});
+    let pod: Pod = serde_json::from_value(pod).unwrap();
+    let external: &[(&str, &str)] = &[("ExternalIP", "192.0.2.7"), ("ExternalIP", "2001:db8::7")];
+    let host = |cluster_ip: &str, types: &[&str]| {
+        let service = json!({"metadata": {"name": "demo-main-0-a"}, "spec": {"clusterIP": cluster_ip}});
+        let services = [serde_json::from_value(service).unwrap()];
+        let listener = json!({"name": "a", "port": 9094, "type": "nodeport", "ipFamilies": ["IPv6"],
+            "preferredAddressTypes": types});
+        Addresses::of(&services, Some(KubeNodes::from([("m0", external)])))
+            .kube_node_address(&serde_json::from_value(listener).unwrap(), BrokerPhase::Running(&pod))
+            .unwrap()
+    };
+
+    let cluster_ips = ["10.96.0.9", "fd00:96::9"];
+    assert_eq!(cluster_ips.map(|ip| host(ip, &[])), ["10.0.0.7", "fd00::7"]);
+    assert_eq!(cluster_ips.map(|ip| host(ip, &["ExternalIP"])), ["192.0.2.7", "2001:db8::7"]);
+}

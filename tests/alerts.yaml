@@ -225,6 +225,20 @@ tests:
         eval_time: 2h
         exp_samples: [{labels: '{alertname="OttlaCertificateNotRenewed",kind="cluster-ca"}', value: 1}]
 
+  - name: a long pause of reconciliation fires only its own alert, and a short one none
+    interval: 1m
+    input_series:
+      - {series: 'ottla_operator_leader{pod="o"}', values: 1x200}
+      - {series: 'ottla_operator_condition{ottla_cluster="b",condition="ReconciliationPaused"}', values: 1x200}
+      - {series: 'ottla_operator_condition{ottla_cluster="b",condition="Ready"}', values: 0x200}
+      - {series: 'ottla_operator_condition{ottla_cluster="b",condition="Progressing"}', values: 0x200}
+      - {series: 'ottla_operator_condition{ottla_cluster="b",condition="Degraded"}', values: 0x200}
+      - {series: 'ottla_operator_condition{ottla_cluster="c",condition="ReconciliationPaused"}', values: _x90 1x110}
+    promql_expr_test:
+      - expr: count by (alertname, ottla_cluster) (ALERTS{alertstate="firing"})
+        eval_time: 2h
+        exp_samples: [{labels: '{alertname="OttlaReconciliationPaused",ottla_cluster="b"}', value: 1}]
+
   - name: topics with one replica
     interval: 1m
     input_series:

@@ -17,7 +17,7 @@ REASON_LITERAL = re.compile(rf'(?<![=!]= )(?<!\(\d, )(?<!\(\d\d, )"({REASON})"(?
 NOT_REASONS = set(
     """
     AlwaysAllow IfHealthyBudget IgnoreExtraneous ClusterIP LoadBalancer NodePort Opaque Retain
-    Bound Lost Pending Failed Warning True False Degraded ContainersReady PodScheduled Infeasible ResizeError
+    Bound Lost Pending Failed Warning True False Unknown Degraded ContainersReady PodScheduled Infeasible ResizeError
     Complete Exported ExportOutdated NotExported Enforced None Partial Permissive
     CrashLoopBackOff CreateContainerConfigError CreateContainerError ErrImageNeverPull ErrImagePull ImagePullBackOff
     InvalidImageName RunContainerError PersistentVolumeClaim SchedulingGated Service StatefulSet

@@ -40,6 +40,17 @@ groups:
             Run kubectl describe kafkacluster {{ $labels.ottla_cluster }} -n {{ or $labels.exported_namespace $labels.namespace }} and read the
             condition {{ $labels.condition }}.
           runbook_url: docs/operations/alerts.md#ottlaclusterincomplete
+      - alert: OttlaReconciliationPaused
+        expr: max by (cluster, namespace, exported_namespace, ottla_cluster) (ottla_operator_condition{condition="ReconciliationPaused"}) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Reconciliation of KafkaCluster {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.ottla_cluster }} is paused
+          description: >-
+            Certificate renewal and revocation are stopped too, so certificates can expire and deleted users keep their access. Remove the annotation
+            ottla.dev/pause-reconciliation to resume.
+          runbook_url: docs/operations/alerts.md#ottlareconciliationpaused
       - alert: OttlaTopicsNotReplicated
         expr: max by (cluster, namespace, exported_namespace, ottla_cluster) (ottla_operator_condition{condition="TopicsReplicated"}) == 0
         for: 1h

@@ -40,6 +40,8 @@ pub enum ConditionType {
     DrillSucceeded,
     /// The restored topics are served, and their download is not failing.
     Restored,
+    /// The user has paused reconciliation. The condition exists only meanwhile.
+    ReconciliationPaused,
 }
 
 impl ConditionType {
@@ -60,6 +62,7 @@ impl ConditionType {
             Self::BackupHealthy => "BackupHealthy",
             Self::DrillSucceeded => "DrillSucceeded",
             Self::Restored => "Restored",
+            Self::ReconciliationPaused => "ReconciliationPaused",
         }
     }
 }
@@ -238,7 +241,12 @@ pub fn is_ready(conditions: &[Condition]) -> bool {
 
 /// Whether the condition reports a problem or unfinished work. An unknown type is expected to be `True`.
 pub fn is_abnormal(condition: &Condition) -> bool {
-    let negative = [ConditionType::Degraded, ConditionType::Progressing, ConditionType::StoreFenced];
+    let negative = [
+        ConditionType::Degraded,
+        ConditionType::Progressing,
+        ConditionType::StoreFenced,
+        ConditionType::ReconciliationPaused,
+    ];
     let normal =
         if negative.iter().any(|type_| type_.as_str() == condition.type_) { "False" } else { "True" };
     condition.status != normal

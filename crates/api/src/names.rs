@@ -80,6 +80,8 @@ pub const LAST_POD_RETRY: &str = "ottla.dev/tried";
 /// Annotation of a `KafkaCluster`: ID of the approved rollout plan, which starts even if it is otherwise
 /// blocked.
 pub const APPROVE: &str = "ottla.dev/approve";
+/// Annotation of a `KafkaCluster`: the operator changes neither it nor its topics, users and tenants.
+pub const PAUSE_RECONCILIATION: &str = "ottla.dev/pause-reconciliation";
 /// Annotation of a `KafkaCluster`: ID of a change of the object store's location that the user confirms.
 pub const STORE_CHANGE: &str = "ottla.dev/store-change";
 /// Annotation of a `KafkaCluster`: number of another cluster's ownership record for the bucket prefix, which

@@ -19,6 +19,7 @@ pub mod build;
 pub mod check;
 pub mod controller;
 pub mod observe;
+mod paused;
 pub mod plan;
 pub mod resolve;
 pub mod spec;

@@ -27,6 +27,7 @@ mod kubelet;
 mod load_balancers;
 mod manifests;
 mod outages;
+mod paused;
 mod play;
 mod racks;
 mod recovery;

@@ -49,9 +49,12 @@ pub async fn reconcile(
         }
         return Ok(());
     };
+    if cluster.is_reconciliation_paused() {
+        return report_cluster_unavailable(&key.paused(), &tenants, context).await;
+    }
     let Some(image) = context.metadata.image(key).filter(|image| !ownership::is_restoring(&cluster, image))
     else {
-        return report_cluster_unavailable(key, &tenants, context).await;
+        return report_cluster_unavailable(&key.not_ready("is not ready yet"), &tenants, context).await;
     };
 
     let grants = Grants::new(&cluster, tenants, &image);
@@ -111,18 +114,17 @@ async fn write_active_statuses(
 /// Reports that the cluster is unavailable, except on tenants whose spec was already applied or rejected.
 /// `status.usage` is always preserved, because it marks the tenant as the owner of its prefix.
 async fn report_cluster_unavailable(
-    key: &ClusterKey,
+    outcome: &Outcome,
     tenants: &[KafkaTenant],
     context: &Context,
 ) -> Result<(), TenantError> {
-    let outcome = key.not_ready("is not ready yet");
     for tenant in tenants {
         let status = tenant.status.clone().unwrap_or_default();
         let is_applied = status.observed_generation == tenant.metadata.generation && status.usage.is_some();
         let is_rejected =
             conditions::is_false_with_reason(ConditionType::Ready, PREFIX_OVERLAPS, &status.conditions);
         if !is_applied && !is_rejected && !conditions::is_ready(&status.conditions) {
-            write(tenant, &outcome, status, context).await?;
+            write(tenant, outcome, status, context).await?;
         }
     }
 

@@ -43,6 +43,11 @@ impl ClusterKey {
     pub fn not_ready(&self, state: &str) -> Outcome {
         Outcome::progressing("ClusterNotReady", format!("KafkaCluster {} {state}", self.name))
     }
+
+    /// The outcome for a resource that waits because the user has paused this cluster's reconciliation.
+    pub fn paused(&self) -> Outcome {
+        self.not_ready(&format!("is paused by the annotation {}", ottla_api::names::PAUSE_RECONCILIATION))
+    }
 }
 
 /// The scheduled and running keys. Times are measured from an arbitrary fixed point.

@@ -86,7 +86,8 @@ use std::collections::BTreeMap;
 #[serde(rename_all = "camelCase")]
 pub struct KafkaClusterSpec {
     /// `running`, or `hibernated` to stop all nodes while keeping their volumes, IDs and addresses. `paused`
-    /// is an older alias of `hibernated` and does not pause reconciliation. Default: `running`.
+    /// is an older alias of `hibernated`. To pause reconciliation, use the annotation
+    /// `ottla.dev/pause-reconciliation` instead. Default: `running`.
     #[serde(default)]
     #[schemars(schema_with = "mode_schema")]
     pub mode: Mode,
@@ -197,6 +198,14 @@ pub struct KafkaClusterSpec {
 }
 
 impl KafkaCluster {
+    /// Whether the user has paused reconciliation. An unexpected value pauses too, because the user
+    /// relies on the operator to change nothing.
+    pub fn is_reconciliation_paused(&self) -> bool {
+        let value =
+            self.metadata.annotations.as_ref().and_then(|all| all.get(crate::names::PAUSE_RECONCILIATION));
+        value.is_some_and(|value| !value.is_empty() && !value.eq_ignore_ascii_case("false"))
+    }
+
     /// Whether the nodes are stopped, or stopping. The mode of a rejected spec is not in effect.
     pub fn is_hibernated(&self) -> bool {
         let is_rejected =

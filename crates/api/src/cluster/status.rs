@@ -23,6 +23,7 @@ pub struct KafkaClusterStatus {
     /// `TransactionsEnding` (no hanging transactions) and `TopicsReplicated` (no single-replica topics in a
     /// multi-broker cluster) appear after they first become false. Tiered storage adds `StoreReachable` and
     /// `StoreFenced`. Backups add `BackupCurrent`, `BackupHealthy`, `DrillSucceeded` and `Restored`.
+    /// `ReconciliationPaused` exists while reconciliation is paused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,

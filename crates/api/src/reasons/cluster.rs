@@ -180,6 +180,9 @@ pub(super) const REASONS: &[Reason] = &[
         "NotLookedAfter",
         "Add the namespace to the Helm value `watchNamespaces`, or install another operator for it.",
     ),
+    // [Reconciliation is paused](operator.md#pause-reconciliation), including certificate renewal and the
+    // revocation of deleted users. `Ready` is `Unknown`.
+    Reason::new("ReconciliationPaused", "Remove the annotation `ottla.dev/pause-reconciliation` to resume."),
     // A new cluster has not applied its dynamic properties yet, or nodes have not loaded their latest
     // certificates and security settings.
     Reason::new(

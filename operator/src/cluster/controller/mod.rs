@@ -5,7 +5,7 @@ use super::{
     build::{self, address::Addresses},
     check::{self, configuration::NewProperty},
     observe::{self, Observed, api, resource::Unparsed},
-    resolve,
+    paused, resolve,
     spec::{self, Invalid, ValidatedCluster},
     status::{
         self, Rejection, StatusInputs,
@@ -175,6 +175,10 @@ async fn reconcile_and_report(
     rejected: Option<Invalid>,
     context: &Context,
 ) -> Result<Action, ReconcileError> {
+    if cluster.is_reconciliation_paused() {
+        return Box::pin(paused::report(&cluster, context)).await.map(Action::requeue);
+    }
+
     let mut observed = Observed::default();
     match reconcile_cluster(&mut cluster, rejected, &mut observed, context).await {
         Ok(requeue_after) => Ok(Action::requeue(requeue_after)),
@@ -204,7 +208,9 @@ async fn reconcile_unparsed(
     }
 
     context.clusters.clear_last_valid(key);
-    act::resume::renew_certificates(&cluster, &observed, context).await;
+    if !cluster.is_reconciliation_paused() {
+        act::resume::renew_certificates(&cluster, &observed, context).await;
+    }
     report::invalid::<KafkaCluster>(invalid, context).await?;
     act::apply::block_evictions(&key.namespace, &observed, context).await?;
     Ok(Action::requeue(reporting::IN_PROGRESS_REQUEUE))
@@ -256,6 +262,11 @@ async fn reconcile_cluster(
 
     let inputs = StatusInputs { rejection, ..StatusInputs::new(cluster, &desired, observed, &actions) };
     let requeue_after = status::publish(inputs, volumes, context).await.map_err(ReconcileError::from)?;
+    if paused::is_reported(cluster) {
+        // Topics, users and tenants resume too.
+        context.metadata.trigger_reconcile(&ClusterKey::of(&*cluster));
+    }
+
     match cause {
         None => Ok(requeue_after),
         Some(Interruption::Unchecked(error)) => Err(ReconcileError::from(error).into()),

@@ -252,7 +252,7 @@ fn is_node_ready(node: &str, observed: &Observed) -> bool {
 }
 
 /// The status after an interrupted reconciliation: unchanged except for node readiness.
-fn with_observed_readiness(cluster: &KafkaCluster, observed: &Observed) -> KafkaClusterStatus {
+pub fn with_observed_readiness(cluster: &KafkaCluster, observed: &Observed) -> KafkaClusterStatus {
     let mut status = cluster.status.clone().unwrap_or_default();
     for node in &mut status.nodes {
         node.ready = is_node_ready(&node.name, observed);
@@ -338,7 +338,7 @@ pub async fn write(
     }
     conditions::carry_over(&mut status.conditions, &failing_backup(cluster, &previous.conditions, context));
     conditions::carry_over(&mut status.conditions, &previous.conditions);
-    drop_unused_conditions(&mut status);
+    drop_unused_conditions(cluster, &mut status);
     columns::fill(&mut status);
 
     if status == previous {
@@ -370,7 +370,7 @@ fn failing_backup(cluster: &KafkaCluster, previous: &[Condition], context: &Cont
     .collect()
 }
 
-fn drop_unused_conditions(status: &mut KafkaClusterStatus) {
+fn drop_unused_conditions(cluster: &KafkaCluster, status: &mut KafkaClusterStatus) {
     for (type_, is_used) in [
         (ConditionType::StoreReachable, status.tiered_storage.is_some()),
         (ConditionType::StoreFenced, status.tiered_storage.is_some()),
@@ -378,6 +378,7 @@ fn drop_unused_conditions(status: &mut KafkaClusterStatus) {
         (ConditionType::BackupHealthy, status.backup.is_some()),
         (ConditionType::DrillSucceeded, status.backup.is_some()),
         (ConditionType::Restored, status.restore.is_some()),
+        (ConditionType::ReconciliationPaused, cluster.is_reconciliation_paused()),
     ] {
         status.conditions.retain(|condition| is_used || condition.type_ != type_.as_str());
     }

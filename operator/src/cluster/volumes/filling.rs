@@ -131,7 +131,7 @@ async fn poll_broker(
             continue;
         };
         next_poll = next_poll.min(poll_interval(directory));
-        if is_above_threshold(grow, directory) {
+        if is_above_threshold(grow, directory) && !cluster.is_reconciliation_paused() {
             expand(context, cluster, grow, directory, &claim).await;
         }
     }

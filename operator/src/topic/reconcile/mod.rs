@@ -174,6 +174,10 @@ pub async fn reconcile_topics(
         report_too_large(cluster, context).await;
     }
 
+    if cluster.is_reconciliation_paused() {
+        return report_outcome(input, &input.key.paused(), is_waiting, state, progress, context).await;
+    }
+
     // An unavailable node must not block topic changes, which may be needed to free disk space. But wait for
     // the first start of a cluster, or new partitions would be placed only on the brokers that are already
     // up.

@@ -214,6 +214,9 @@ pub async fn reconcile_cluster(
     context: &Context,
 ) -> Result<Option<Duration>, UserReconcileError> {
     cache.users.0.values_mut().for_each(|entry| entry.is_reported = false);
+    if input.live_cluster().is_some_and(KafkaCluster::is_reconciliation_paused) {
+        return report_paused(input, cache, context).await.map(|()| None);
+    }
 
     // A failure in these steps blocks only its own users.
     let tombstone_result = cache.write_tombstones(input, context).await;
@@ -233,6 +236,20 @@ pub async fn reconcile_cluster(
     tombstone_result.and(admission_result).and(finalizer_result)?;
     let remaining = (!cache.removed.is_empty()).then_some(POLL_INTERVAL);
     Ok(requeue_after.into_iter().chain(revocation_result?).chain(remaining).min())
+}
+
+/// Tells new and deleted users why they wait. All others keep their status, including rejected ones.
+async fn report_paused(
+    input: &UserInput,
+    cache: &mut UserCache,
+    context: &Context,
+) -> Result<(), UserReconcileError> {
+    let outcome = input.key.paused();
+    let is_new = |cached: &CachedUser| cached.status.conditions.is_empty();
+
+    cache.users.keep_only(&input.users);
+    status::report_blocked_deletions(input, &outcome, cache.users.refresh(&input.users), context).await?;
+    report_outcome(input, &outcome, is_new, cache.users.refresh(&input.users), context).await
 }
 
 async fn reconcile_users(

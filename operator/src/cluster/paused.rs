@@ -1,0 +1,76 @@
+//! Reports a cluster whose reconciliation the user has paused. The operator keeps observing it for metrics
+//! and the web UI, and keeps signing the kubectl plugin's requests.
+
+use super::{
+    act,
+    observe::{self, deployed},
+    status::reporting::{self, ReconcileError},
+};
+use crate::{clock, context::Context, triggers::ClusterKey};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use ottla_api::{
+    KafkaCluster,
+    conditions::{self, ConditionType, Outcome, State},
+    names,
+};
+use std::time::Duration;
+
+const REASON: &str = "ReconciliationPaused";
+const REQUEUE: Duration = Duration::from_secs(60);
+
+/// Returns when to reconcile again.
+pub(super) async fn report(cluster: &KafkaCluster, context: &Context) -> Result<Duration, ReconcileError> {
+    let key = ClusterKey::of(cluster);
+    act::kubectl::respond(cluster, context).await;
+
+    let observed = observe::observe(cluster, context).await.map_err(Box::new)?;
+    context.clusters.update_stats(&key, |stats| stats.nodes = deployed::nodes(&observed));
+    act::resume::restore_connections(cluster, &observed, context).await?;
+
+    // An open PDB would stay open when an eviction is unsafe. Later edits of the PDBs are the user's.
+    if !is_reported(cluster) {
+        let blocked = act::apply::block_evictions(&key.namespace, &observed, context).await;
+        crate::write::optional(blocked)?;
+    }
+
+    let outcome = Outcome { reason: REASON, message: message(), state: State::Stopped };
+    let status = reporting::with_observed_readiness(cluster, &observed);
+    reporting::write(cluster, status, &outcome, paused_conditions(cluster), context).await?;
+    Ok(REQUEUE)
+}
+
+/// Whether the status says that reconciliation is paused.
+pub(super) fn is_reported(cluster: &KafkaCluster) -> bool {
+    conditions::is_true(ConditionType::ReconciliationPaused, previous_conditions(cluster))
+}
+
+fn message() -> String {
+    format!(
+        "reconciliation is paused for the cluster and its topics, users and tenants. Certificate renewal and \
+         revocation are stopped too, so certificates can expire and deleted users keep their access. Remove \
+         the annotation {} to resume",
+        names::PAUSE_RECONCILIATION
+    )
+}
+
+/// `Ready` is `Unknown`, because the operator does not check whether the cluster matches its spec.
+fn paused_conditions(cluster: &KafkaCluster) -> Vec<Condition> {
+    let previous = previous_conditions(cluster);
+    let condition = |type_: ConditionType, status: &str| {
+        let unchanged = conditions::find(type_, previous).filter(|condition| condition.status == status);
+        Condition {
+            type_: type_.as_str().to_owned(),
+            status: status.to_owned(),
+            reason: REASON.to_owned(),
+            message: message(),
+            observed_generation: cluster.metadata.generation,
+            last_transition_time: unchanged
+                .map_or(Time(clock::now()), |condition| condition.last_transition_time.clone()),
+        }
+    };
+    vec![condition(ConditionType::Ready, "Unknown"), condition(ConditionType::ReconciliationPaused, "True")]
+}
+
+fn previous_conditions(cluster: &KafkaCluster) -> &[Condition] {
+    cluster.status.as_ref().map_or(&[], |status| &status.conditions)
+}

@@ -1,7 +1,8 @@
 //! The operator's in-memory state of each cluster.
 
 use super::{
-    outages::Outages, problem_timers::ProblemTimers, rolls::Rolls, stats::ClusterStats, tenants::TenantAccess,
+    other_operator::OperatorSightings, outages::Outages, problem_timers::ProblemTimers, rolls::Rolls,
+    stats::ClusterStats, tenants::TenantAccess,
 };
 use crate::triggers::ClusterKey;
 use ottla_api::{GuardedCluster, KafkaCluster};
@@ -24,6 +25,8 @@ pub struct ClusterState {
     pub outages: Outages,
     /// The most recent rolling restarts.
     pub rolls: Rolls,
+    /// Whether a second operator manages the cluster.
+    pub operators: OperatorSightings,
     pub(super) tenant_access: TenantAccess,
     /// The cached results of the broker polls.
     stats: Option<ClusterStats>,
@@ -40,6 +43,7 @@ impl ClusterState {
             problem_timers,
             outages,
             rolls,
+            operators,
             tenant_access,
             stats,
             requested_replication,
@@ -50,6 +54,7 @@ impl ClusterState {
         problem_timers.is_empty()
             && outages.is_empty()
             && rolls.is_empty()
+            && *operators == OperatorSightings::default()
             && *tenant_access == TenantAccess::default()
             && stats.is_none()
             && requested_replication.is_none()

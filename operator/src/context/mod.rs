@@ -4,6 +4,7 @@
 mod backoff;
 mod clusters;
 pub mod load;
+mod other_operator;
 mod outages;
 mod problem_timers;
 pub mod report;

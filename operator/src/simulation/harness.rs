@@ -54,6 +54,19 @@ struct Process {
     runtime: Runtime,
 }
 
+impl Process {
+    fn tick(&mut self) {
+        let Self { main, runtime } = self;
+        let exit = runtime.block_on(async { tokio::time::timeout(Duration::from_millis(TICK), main).await });
+        assert!(exit.is_err(), "the operator has exited: {exit:?}");
+    }
+
+    fn kill(self) {
+        let _entered = self.runtime.enter();
+        drop(self.main);
+    }
+}
+
 /// `Err` has the violated invariant.
 pub type CheckResult = Result<(), String>;
 
@@ -61,6 +74,10 @@ pub struct Harness {
     pub world: SharedWorld,
     environment: Arc<SimulatedEnvironment>,
     operator: Option<Process>,
+    /// A further installation, with its own Lease. It does not crash.
+    second_operator: Option<Process>,
+    /// The Lease of the operator's next start.
+    pub lease_name: &'static str,
     /// How long the operator stays down after its next crash.
     pub downtime: Ms,
 }
@@ -76,7 +93,14 @@ impl Harness {
         // kube draws the jitter of its watch retries from this generator.
         fastrand::seed(seed);
 
-        let harness = Self { world, environment, operator: None, downtime: 0 };
+        let harness = Self {
+            world,
+            environment,
+            operator: None,
+            second_operator: None,
+            lease_name: "ottla-operator",
+            downtime: 0,
+        };
         let create = |kind, name: &str, object| {
             harness.world.lock().kube.create(&Key::new(kind, "", name), object, Actor::User).unwrap();
         };
@@ -129,10 +153,8 @@ impl Harness {
             self.downtime = self.downtime.saturating_sub(TICK);
             self.world.lock().faults.is_operator_down = self.downtime > 0;
         } else {
-            let Process { main, runtime } = self.operator.get_or_insert_with(|| start(&self.world));
-            let exit =
-                runtime.block_on(async { tokio::time::timeout(Duration::from_millis(TICK), main).await });
-            assert!(exit.is_err(), "the operator has exited: {exit:?}");
+            self.operator.get_or_insert_with(|| start(&self.world, self.lease_name)).tick();
+            self.second_operator.iter_mut().for_each(Process::tick);
         }
 
         self.environment.wall_clock.fetch_add(TICK, Relaxed);
@@ -142,25 +164,30 @@ impl Harness {
     }
 
     fn kill(&mut self) {
-        if let Some(Process { main, runtime }) = self.operator.take() {
-            let _entered = runtime.enter();
-            drop(main);
-        }
+        self.operator.take().into_iter().for_each(Process::kill);
+    }
+
+    /// Installs a second operator with this Lease, or uninstalls it.
+    pub fn set_second_operator(&mut self, lease_name: Option<&str>) {
+        self.second_operator.take().into_iter().for_each(Process::kill);
+        self.second_operator = lease_name.map(|name| start(&self.world, name));
     }
 }
 
 impl Drop for Harness {
     fn drop(&mut self) {
         self.kill();
+        self.set_second_operator(None);
         simulated::set(None);
         ids::seeded::set(None);
     }
 }
 
-fn start(world: &SharedWorld) -> Process {
+fn start(world: &SharedWorld, lease_name: &str) -> Process {
     world.lock().log("the operator starts".to_owned());
     let options = run::Options {
         identity: "operator".to_owned(),
+        lease_name: lease_name.to_owned(),
         namespace: Some("ottla-system".to_owned()),
         // Fixed, so that revision hashes and seeded histories do not change with the version.
         broker_image: "ottla-broker:0.1.0".to_owned(),

@@ -36,6 +36,7 @@ mod routes;
 mod tenant_restores;
 mod tenants;
 mod tiering;
+mod two_operators;
 mod withdrawn_access;
 mod world;
 

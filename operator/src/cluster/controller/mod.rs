@@ -181,7 +181,7 @@ async fn reconcile_and_report(
 
     let mut observed = Observed::default();
     match reconcile_cluster(&mut cluster, rejected, &mut observed, context).await {
-        Ok(requeue_after) => Ok(Action::requeue(requeue_after)),
+        Ok(delay) => Ok(Action::requeue(status::operators::limit_requeue(delay, &cluster, context))),
         Err(cause) => reporting::report_interruption(&cluster, &observed, cause, context).await,
     }
 }

@@ -8,6 +8,7 @@ mod ephemeral;
 mod findings;
 mod health;
 mod nodes;
+pub mod operators;
 mod outage;
 mod outcome;
 mod replication;

@@ -1,6 +1,6 @@
 //! Writes the status of a `KafkaCluster`, and reports why a reconciliation ended early.
 
-use super::columns;
+use super::{columns, operators};
 use crate::{
     clock,
     cluster::{
@@ -324,7 +324,7 @@ pub async fn write(
 ) -> Result<(), WriteError> {
     let previous = cluster.status.clone().unwrap_or_default();
     status.observed_generation = cluster.metadata.generation;
-    status.operator = Some(context.operator.clone());
+    Box::pin(operators::fill(cluster, &mut status, context)).await;
     status.last_valid_spec_digests.clone_from(&previous.last_valid_spec_digests);
     status.applied_store.clone_from(&previous.applied_store);
     status.applied_backup.clone_from(&previous.applied_backup);
@@ -347,6 +347,7 @@ pub async fn write(
 
     let namespace = cluster.namespace().unwrap_or_default();
     context.writer.status::<KafkaCluster>(&namespace, &cluster.name_any(), &status).await?;
+    operators::record_write(cluster, &status, context);
     context.publish_outcome(&cluster.object_ref(&()), &previous.conditions, outcome).await;
     Ok(())
 }

@@ -486,6 +486,20 @@ spec:
                         port: {default: 443, description: "Port of the proxy. Default: `443`.", format: int32, maximum: 65535.0, minimum: 1.0, type: integer}
                       required: [bootstrap, broker]
                       type: object
+                    ipFamilies:
+                      description: '`ipFamilies` of the Services, for types with a Service per broker. A Service keeps its first family until you delete it. Default: the Kubernetes cluster''s primary family.'
+                      items: {description: "An IP family of a Service.", enum: [IPv4, IPv6], type: string}
+                      maxItems: 2
+                      minItems: 1
+                      type: array
+                    ipFamilyPolicy: {description: "`ipFamilyPolicy` of the Services, for types with a Service per broker. Changes need no restart. Default: `SingleStack`.", enum: [SingleStack, PreferDualStack, RequireDualStack], nullable: true, type: string}
+                    loadBalancerClass: {description: "`loadBalancerClass` of the Services, for type `loadbalancer`. A Service that has an address keeps its class until you delete it. Default: the cluster's default load balancer.", maxLength: 317, nullable: true, pattern: "^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[0-9A-Za-z]([-0-9A-Za-z_.]{0,61}[0-9A-Za-z])?$", type: string}
+                    loadBalancerSourceRanges:
+                      description: 'CIDRs of the clients that the load balancers accept, for type `loadbalancer`. Requires a load balancer that supports it. Changes need no restart. Default: all sources.'
+                      items: {maxLength: 49, pattern: "^[0-9A-Fa-f:.]+/[0-9]{1,3}$", type: string}
+                      maxItems: 128
+                      minItems: 1
+                      type: array
                     metadata:
                       description: Labels and annotations for the listener's Services and TLSRoutes. Changes need no restart.
                       properties:
@@ -567,6 +581,12 @@ spec:
                     rule: self.type == 'gateway' || !has(self.parentRefs)
                   - message: 'spec.listeners[].hosts requires tls: true, and type gateway or cluster-ip'
                     rule: '!has(self.hosts) || (self.type in [''gateway'', ''cluster-ip''] && has(self.tls) && self.tls)'
+                  - message: spec.listeners[].loadBalancerClass and loadBalancerSourceRanges are only allowed for type loadbalancer
+                    rule: self.type == 'loadbalancer' || (!has(self.loadBalancerClass) && !has(self.loadBalancerSourceRanges))
+                  - message: 'spec.listeners[].ipFamilies and ipFamilyPolicy are only allowed for types with a Service per broker: cluster-ip, gateway, nodeport and loadbalancer'
+                    rule: self.type in ['cluster-ip', 'gateway', 'nodeport', 'loadbalancer'] || (!has(self.ipFamilies) && !has(self.ipFamilyPolicy))
+                  - message: 'spec.listeners[].ipFamilies: two families must differ, and require ipFamilyPolicy PreferDualStack or RequireDualStack'
+                    rule: '!has(self.ipFamilies) || size(self.ipFamilies) < 2 || (self.ipFamilies[0] != self.ipFamilies[1] && has(self.ipFamilyPolicy) && self.ipFamilyPolicy != ''SingleStack'')'
                 maxItems: 8
                 minItems: 1
                 type: array
@@ -577,7 +597,7 @@ spec:
                 description: 'Log levels by logger name: `root`, or a module such as `ottla_broker.net`. Changes need no restart. Default: `INFO` for all loggers.'
                 maxProperties: 64
                 type: object
-              mode: {default: running, description: "`running`, or `hibernated` to stop all nodes while keeping their volumes, IDs and addresses. `paused` is an older alias of `hibernated` and does not pause reconciliation. Default: `running`.", enum: [running, hibernated, paused], type: string}
+              mode: {default: running, description: "`running`, or `hibernated` to stop all nodes while keeping their volumes, IDs and addresses. `paused` is an older alias of `hibernated`. To pause reconciliation, use the annotation `ottla.dev/pause-reconciliation` instead. Default: `running`.", enum: [running, hibernated, paused], type: string}
               networkPolicies: {default: Enabled, description: "`Enabled` creates NetworkPolicies that apply each listener's `allowFrom` and restrict the internal ports to the cluster and the operator. `Disabled` deletes them. Default: `Enabled`.", enum: [Enabled, Disabled], type: string}
               nodeConfig:
                 description: Broker properties for individual nodes. They override `spec.config` and the pool's `config`.
@@ -1115,7 +1135,7 @@ spec:
                         type: object
                     required: [listeners]
                     type: object
-                  topologyKey: {default: "topology.kubernetes.io/zone", description: "Label of the Kubernetes node whose value becomes `broker.rack`. Requires Kubernetes 1.35 or later, which copies the zone and region labels to pods. Default: `topology.kubernetes.io/zone`.", enum: ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"], type: string}
+                  topologyKey: {default: "topology.kubernetes.io/zone", description: "Label of the Kubernetes node whose value becomes `broker.rack`. Before Kubernetes 1.35, the operator needs permission to read Nodes. Default: `topology.kubernetes.io/zone`.", enum: ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"], type: string}
                 type: object
               reassignment:
                 description: Controls partition reassignment when brokers are added or removed, and balancing by load. Changes need no restart.
@@ -1324,7 +1344,7 @@ spec:
                 type: object
               clusterId: {description: "Kafka cluster ID.", nullable: true, type: string}
               conditions:
-                description: '`Ready`, `Progressing`, `Degraded`, `ListenersReady`, `ConfigurationApplied` and `VolumesReady`. `TransactionsEnding` (no hanging transactions) and `TopicsReplicated` (no single-replica topics in a multi-broker cluster) appear after they first become false. Tiered storage adds `StoreReachable` and `StoreFenced`. Backups add `BackupCurrent`, `BackupHealthy`, `DrillSucceeded` and `Restored`.'
+                description: '`Ready`, `Progressing`, `Degraded`, `ListenersReady`, `ConfigurationApplied` and `VolumesReady`. `TransactionsEnding` (no hanging transactions) and `TopicsReplicated` (no single-replica topics in a multi-broker cluster) appear after they first become false. Tiered storage adds `StoreReachable` and `StoreFenced`. Backups add `BackupCurrent`, `BackupHealthy`, `DrillSucceeded` and `Restored`. `ReconciliationPaused` exists while reconciliation is paused.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

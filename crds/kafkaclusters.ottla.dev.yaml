@@ -1343,6 +1343,7 @@ spec:
                   trafficSpreadPercent: {default: 0, description: "The largest difference between a broker's leader traffic and its share.", format: int64, type: integer}
                 type: object
               clusterId: {description: "Kafka cluster ID.", nullable: true, type: string}
+              completedRestart: {description: "Value of the `ottla.dev/restart` annotation of the last manual restart that all nodes have completed.", nullable: true, type: string}
               conditions:
                 description: '`Ready`, `Progressing`, `Degraded`, `ListenersReady`, `ConfigurationApplied` and `VolumesReady`. `TransactionsEnding` (no hanging transactions) and `TopicsReplicated` (no single-replica topics in a multi-broker cluster) appear after they first become false. Tiered storage adds `StoreReachable` and `StoreFenced`. Backups add `BackupCurrent`, `BackupHealthy`, `DrillSucceeded` and `Restored`. `ReconciliationPaused` exists while reconciliation is paused.'
                 items:

@@ -63,6 +63,12 @@ pub const SPEC_DIGEST: &str = "ottla.dev/request";
 /// On a `KafkaCluster`, changing this annotation restarts all nodes with the templates of this operator
 /// version. On a pod, it restarts only that node, with its current template.
 pub const RESTART: &str = "ottla.dev/restart";
+/// Annotation of a pod template, which `kubectl rollout restart` sets to the current time.
+pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
+/// Annotation of a StatefulSet: a value of [`RESTARTED_AT`] that requests no restart, or else empty.
+pub const IGNORED_RESTART: &str = "ottla.dev/ignored-restart";
+/// Annotation of a pod: the container that `kubectl exec` and `kubectl logs` use without `-c`.
+pub const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 /// Annotation of a pod: digest of its desired certificates. A change makes the kubelet refresh the mounted
 /// Secrets immediately instead of after a minute.
 pub const CERTIFICATE: &str = "ottla.dev/certificate";

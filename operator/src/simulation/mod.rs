@@ -26,6 +26,7 @@ mod kafka;
 mod kubelet;
 mod load_balancers;
 mod manifests;
+mod manual_restarts;
 mod outages;
 mod paused;
 mod play;

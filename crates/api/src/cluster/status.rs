@@ -71,6 +71,10 @@ pub struct KafkaClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<RolloutStatus>,
 
+    /// Value of the `ottla.dev/restart` annotation of the last manual restart that all nodes have completed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub completed_restart: Option<String>,
+
     /// Pending upgrade of feature levels such as `metadata.version`, which prevents a rollback to releases
     /// without those levels. Unset if none is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -3,7 +3,10 @@
 
 use super::{names, requests, security};
 use crate::{
-    cluster::spec::{Node, ValidatedCluster, configuration, object_store::StorePurpose},
+    cluster::{
+        observe::rollout_restart,
+        spec::{Node, ValidatedCluster, configuration, object_store::StorePurpose},
+    },
     context::PodIds,
     digest::digest,
 };
@@ -88,7 +91,15 @@ pub fn build(
         add_rack_file(&mut template, key);
     }
 
+    // This is not worth a restart, so the digests do not cover it. A running pod's successor gets it.
+    let annotations = template.metadata.get_or_insert_default().annotations.get_or_insert_default();
+    annotations
+        .entry(names::DEFAULT_CONTAINER.to_owned())
+        .or_insert_with(|| names::BROKER_CONTAINER.to_owned());
+
     let mut metadata = super::node_metadata(cluster, node);
+    let ignored_restart = deployed.map_or("", rollout_restart::ignored_value).to_owned();
+    metadata.annotations.get_or_insert_default().insert(names::IGNORED_RESTART.to_owned(), ignored_restart);
     let digests = [
         (names::TEMPLATE_DIGEST, &digest),
         (names::CONTENT_DIGEST, &content),

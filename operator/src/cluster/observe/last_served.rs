@@ -20,7 +20,8 @@ use std::collections::BTreeMap;
 /// the current spec instead.
 pub const MAX_SNAPSHOT_BYTES: usize = 128 << 10;
 /// The annotations that identify the inputs from which a StatefulSet was rendered.
-const INPUT_ANNOTATIONS: [&str; 3] = [names::TEMPLATE_DIGEST, names::CONTENT_DIGEST, names::SPEC_DIGEST];
+const INPUT_ANNOTATIONS: [&str; 4] =
+    [names::TEMPLATE_DIGEST, names::CONTENT_DIGEST, names::SPEC_DIGEST, names::IGNORED_RESTART];
 
 /// A snapshot of a node's StatefulSet and ConfigMap.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -78,7 +79,13 @@ impl LastReadySnapshot {
     pub fn stateful_set(&self, metadata: &ObjectMeta) -> StatefulSet {
         let mut metadata = sibling_metadata(metadata);
         metadata.annotations.get_or_insert_default().extend(self.input_annotations.clone());
-        StatefulSet { metadata, spec: Some(self.set.clone()), status: None }
+
+        // An old request of `kubectl rollout restart` would replace the latest one, and count as new.
+        let mut spec = self.set.clone();
+        if let Some(annotations) = spec.template.metadata.as_mut().and_then(|pod| pod.annotations.as_mut()) {
+            annotations.remove(names::RESTARTED_AT);
+        }
+        StatefulSet { metadata, spec: Some(spec), status: None }
     }
 
     fn config_map(&self, metadata: &ObjectMeta) -> ConfigMap {

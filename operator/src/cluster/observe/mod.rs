@@ -11,6 +11,7 @@ pub mod pod;
 pub mod pod_events;
 mod racks;
 pub mod resource;
+pub mod rollout_restart;
 
 use crate::{
     clock,

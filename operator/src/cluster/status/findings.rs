@@ -131,6 +131,11 @@ impl<'a> StatusInputs<'a> {
             balance: actions.moves.balance.clone(),
             plan: actions.restart.remaining.clone(),
             rollout: actions.restart.rollout.clone(),
+            completed_restart: actions
+                .restart
+                .completed_restart
+                .clone()
+                .or_else(|| self.resource.status.as_ref()?.completed_restart.clone()),
             finalization: None,
             live: actions.dynamic_config.managed_keys.clone(),
             security: Some(actions.security.status.clone()),

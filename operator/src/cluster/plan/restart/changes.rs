@@ -73,12 +73,13 @@ fn diff_properties(existing: Option<&ConfigMap>, rendered: &ConfigMap) -> Vec<St
     keys.into_iter().map(|key| format!("config {key}")).collect()
 }
 
-/// Strips the parts that do not count as changes: the operator's digests and the one-time format step.
+/// Strips the parts that cause no restart: the operator's digests, the default container and the one-time
+/// format step.
 fn comparable(template: &PodTemplateSpec) -> Value {
     let mut template = template.clone();
     if let Some(annotations) = template.metadata.as_mut().and_then(|metadata| metadata.annotations.as_mut()) {
-        annotations
-            .retain(|key, _| ![names::TEMPLATE_DIGEST, names::DIRECTORIES_TO_FORMAT].contains(&key.as_str()));
+        let ignored = [names::TEMPLATE_DIGEST, names::DEFAULT_CONTAINER, names::DIRECTORIES_TO_FORMAT];
+        annotations.retain(|key, _| !ignored.contains(&key.as_str()));
     }
     if let Some(containers) = template.spec.as_mut().and_then(|spec| spec.init_containers.as_mut()) {
         containers.retain(|container| container.name != names::FORMAT_CONTAINER);
@@ -141,6 +142,10 @@ fn by_name(list: &[Value]) -> Option<BTreeMap<&str, &Value>> {
 
 /// Shortens a path for display.
 fn display_path(path: &str) -> String {
+    if path.strip_prefix("metadata.annotations.") == Some(names::RESTART) {
+        return "manual restart".to_owned();
+    }
+
     let broker = format!("spec.containers[{}].", names::BROKER_CONTAINER);
     let path = path.strip_prefix(&broker).or_else(|| path.strip_prefix("spec.")).unwrap_or(path);
     path.to_owned()

@@ -80,13 +80,15 @@ pub struct RestartPlan {
     pub remaining: Option<PlanStatus>,
     /// The progress of the rollout.
     pub rollout: Option<RolloutStatus>,
+    /// The manual restart after which all nodes are ready, if there is one.
+    pub completed_restart: Option<String>,
 }
 
 impl RestartPlan {
     /// Withdraws a planned restart and records the reason.
     pub fn defer_restart(&mut self, node: NodeId, reason: &str) {
         self.restarts.retain(|restart| restart.node != node);
-        self.pending.insert(node, format!("is next to restart for the spec change; waiting: {reason}"));
+        self.pending.insert(node, format!("is next to restart; waiting: {reason}"));
         self.rollout = Some(match self.restarts.first() {
             Some(other) => {
                 RolloutStatus { state: RolloutState::Restarting, node: Some(other.node.0), reason: None }
@@ -201,13 +203,21 @@ pub fn plan(
     );
     plan.remaining = remaining_restarts(id, cluster, &views, kafka_state);
     plan.rollout = plan.remaining.as_ref().map(|remaining| rollout_status(&plan, &views, remaining, current));
+    plan.completed_restart = completed_restart(&views);
 
     plan.due_restarts = plan.restarts.clone();
     for (node, refusal) in &workload.undeletable {
         plan.defer_restart(*node, refusal);
     }
+
     drain::plan_evictions(&mut plan, cluster, &views, observed, kafka_state);
     plan
+}
+
+fn completed_restart(views: &[NodeView<'_>]) -> Option<String> {
+    let value = views.first()?.applied_manual_restart()?;
+    let has_restarted = |view: &NodeView<'_>| view.is_ready() && view.applied_manual_restart() == Some(value);
+    views.iter().all(has_restarted).then(|| value.clone())
 }
 
 /// The nodes that are down for a rolling restart, which is not an outage. If more are down than a rolling
@@ -295,7 +305,7 @@ fn advance_rollout(
         None => can_restart(next, views, kafka_state, now),
     };
     if let Err(why) = can_restart {
-        plan.pending.insert(id, format!("is next to apply the spec change; waiting: {why}"));
+        plan.pending.insert(id, format!("is next to restart {}; waiting: {why}", next.restart_cause()));
         return Some((id, Some(why)));
     }
 

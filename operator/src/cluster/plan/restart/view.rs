@@ -9,6 +9,7 @@ use crate::cluster::{
     observe::{
         Observed,
         pod::{self, condition, is_ready, is_running, readiness},
+        rollout_restart,
     },
     spec::{Node, ValidatedCluster},
 };
@@ -62,7 +63,7 @@ pub struct NodeView<'a> {
     pub change: TemplateChange,
     /// The pod's template differs from its StatefulSet's.
     pub is_outdated: bool,
-    /// The user has requested a restart with an annotation on this pod.
+    /// The user has requested a restart with an annotation on this pod, or with `kubectl rollout restart`.
     pub has_restart_annotation: bool,
     /// The API server has refused an object that the node depends on.
     pub is_blocked: bool,
@@ -137,9 +138,42 @@ impl<'a> NodeView<'a> {
         view.is_outdated |= !view.is_running() && view.lacks_format_step();
 
         let requested = pod.and_then(|p| p.annotations().get(names::RESTART));
-        view.has_restart_annotation =
-            requested.is_some() && requested != view.template_annotation(names::RESTART);
+        view.has_restart_annotation = (requested.is_some()
+            && requested != view.template_annotation(names::RESTART))
+            || view.has_rollout_restart();
         view
+    }
+
+    /// Whether `kubectl rollout restart` has requested a restart. The same annotation in `spec.pods` is a
+    /// spec change instead.
+    fn has_rollout_restart(&self) -> bool {
+        self.stateful_set.zip(self.pod).is_some_and(|(set, pod)| {
+            rollout_restart::is_requested(set, pod)
+                && rollout_restart::restarted_at(set)
+                    != rollout_restart::restarted_at(&self.rendered.stateful_set)
+        })
+    }
+
+    /// The value of the cluster's restart annotation that the pod was created with.
+    pub fn applied_manual_restart(&self) -> Option<&'a String> {
+        let value = self.pod?.annotations().get(names::RESTART);
+        value.filter(|_| !self.is_outdated && value == self.template_annotation(names::RESTART))
+    }
+
+    /// Why the node restarts, as the end of a sentence.
+    pub fn restart_cause(&self) -> &'static str {
+        let pod_value = self.pod.and_then(|pod| pod.annotations().get(names::RESTART));
+        let is_for_pod = self.has_restart_annotation && !self.is_outdated;
+
+        if is_for_pod && self.has_rollout_restart() {
+            "as requested by kubectl rollout restart"
+        } else if is_for_pod {
+            "as requested by its pod's annotation"
+        } else if self.node.restart.is_some() && self.node.restart.as_ref() != pod_value {
+            "as requested by the cluster's annotation ottla.dev/restart"
+        } else {
+            "to apply the spec change"
+        }
     }
 
     /// An annotation of the StatefulSet's pod template.
@@ -290,19 +324,20 @@ impl<'a> NodeView<'a> {
             return Some(format!("is not being restarted: {why}"));
         }
 
-        let message = match self.change {
-            TemplateChange::Requested if self.change_blocker.is_some() => self.change_blocker.as_deref(),
-            _ if self.is_outdated => Some("is restarting to apply the spec change"),
-            _ if self.has_restart_annotation => Some("is restarting as requested by its pod's annotation"),
+        match self.change {
+            TemplateChange::Requested if self.change_blocker.is_some() => self.change_blocker.clone(),
+            _ if self.needs_new_pod() => Some(format!("is restarting {}", self.restart_cause())),
             TemplateChange::None => None,
             TemplateChange::Implicit => Some(
                 "has a pending restart, because the operator was upgraded or the number of nodes changed; \
                  it restarts with the next spec change, or when the annotation ottla.dev/restart or \
-                 ottla.dev/approve is set",
+                 ottla.dev/approve is set"
+                    .to_owned(),
             ),
-            TemplateChange::Requested => Some("is waiting for its turn to apply the spec change"),
-        };
-        message.map(str::to_owned)
+            TemplateChange::Requested => {
+                Some(format!("is waiting for its turn to restart {}", self.restart_cause()))
+            }
+        }
     }
 }
 

@@ -171,7 +171,7 @@ fn scaling_down(inputs: &StatusInputs<'_>) -> Option<Outcome> {
 fn restarting(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let restart = &inputs.actions.restart;
     let starting = restart.restarting.iter().filter(|id| !restart.pending.contains_key(id));
-    let starting = starting.map(|id| format!("node {id} is starting with the new spec"));
+    let starting = starting.map(|id| format!("node {id} is starting after its restart"));
     let message = || starting.chain(pending_restart_reasons(inputs)).collect::<Vec<_>>().join("; ");
 
     let is_in_progress = restart.is_requested || !restart.restarting.is_empty();
@@ -239,7 +239,11 @@ fn store_not_applied(inputs: &StatusInputs<'_>) -> Option<Outcome> {
 fn ready(inputs: &StatusInputs<'_>) -> Outcome {
     let restart = &inputs.actions.restart;
     let is_blocked = |rollout: &RolloutStatus| rollout.state == RolloutState::Held && rollout.node.is_some();
+    let is_manual = restart.remaining.as_ref().is_some_and(|plan| plan.restart.is_some());
     let (details, is_rollout_blocked) = match &restart.blocker {
+        Some(blocker) if is_manual => {
+            (vec![format!("the manual restart is not complete yet: {blocker}")], true)
+        }
         Some(blocker) => (vec![format!("the spec change is not applied yet: {blocker}")], true),
         None => (pending_restart_reasons(inputs).collect(), restart.rollout.as_ref().is_some_and(is_blocked)),
     };

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 mod approval;
 mod drain;
+mod manual;
 mod parallel_restarts;
 mod proptests;
 mod refusals;

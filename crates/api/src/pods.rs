@@ -372,7 +372,7 @@ pub struct ProbeSettings {
         .message("resources: a request must not exceed its limit"),
 )]
 pub struct Resources {
-    /// Resource requests, such as `cpu` and `memory`.
+    /// Resource requests, such as `cpu` and `memory`. Write half a CPU as `500m` or `"0.5"`, with quotes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "quantities")]
     #[schemars(schema_with = "super::quantities_schema")]
     pub requests: BTreeMap<String, Quantity>,

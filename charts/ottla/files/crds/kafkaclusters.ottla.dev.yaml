@@ -836,7 +836,7 @@ spec:
                             maxLength: 32
                             pattern: ^([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]+)?$
                             x-kubernetes-int-or-string: true
-                          description: Resource requests, such as `cpu` and `memory`.
+                          description: Resource requests, such as `cpu` and `memory`. Write half a CPU as `500m` or `"0.5"`, with quotes.
                           maxProperties: 16
                           type: object
                       type: object
@@ -1180,7 +1180,7 @@ spec:
                       maxLength: 32
                       pattern: ^([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]+)?$
                       x-kubernetes-int-or-string: true
-                    description: Resource requests, such as `cpu` and `memory`.
+                    description: Resource requests, such as `cpu` and `memory`. Write half a CPU as `500m` or `"0.5"`, with quotes.
                     maxProperties: 16
                     type: object
                 type: object
@@ -1267,7 +1267,7 @@ spec:
                 properties:
                   maxUnconfirmed: {description: "Maximum number of topics that are deleted at once without confirmation. If more KafkaTopics are deleted, their topics are kept, and the event `TopicDeletionHeld` gives the command to confirm. `0` requires confirmation for every deletion. Deleting all of a cluster's KafkaTopics at once always needs confirmation if there are several. Default: no limit.", format: int32, maximum: 1000000.0, minimum: 0.0, nullable: true, type: integer}
                 type: object
-              version: {description: "Ottla version of the brokers, used as the tag of the broker image. Cannot be combined with `image`. Default: the operator's version. After an operator upgrade, brokers move to the new default when the spec next changes or `status.plan` is approved.", maxLength: 128, nullable: true, pattern: "^[A-Za-z0-9_][A-Za-z0-9_.-]*$", type: string}
+              version: {description: "Version of Ottla, not of Kafka, used as the tag of the broker image. Cannot be combined with `image`. Default: the operator's version. After an operator upgrade, brokers move to the new default when the spec next changes or `status.plan` is approved.", maxLength: 128, nullable: true, pattern: "^[A-Za-z0-9_][A-Za-z0-9_.-]*$", type: string}
             required: [listeners, nodePools]
             type: object
             x-kubernetes-validations:

@@ -135,9 +135,9 @@ pub struct KafkaClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<Rack>,
 
-    /// Ottla version of the brokers, used as the tag of the broker image. Cannot be combined
-    /// with `image`. Default: the operator's version. After an operator upgrade, brokers move to the new
-    /// default when the spec next changes or `status.plan` is approved.
+    /// Version of Ottla, not of Kafka, used as the tag of the broker image. Cannot be combined with `image`.
+    /// Default: the operator's version. After an operator upgrade, brokers move to the new default when the
+    /// spec next changes or `status.plan` is approved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[A-Za-z0-9_][A-Za-z0-9_.-]*$"), length(max = 128))]
     pub version: Option<String>,

@@ -197,10 +197,10 @@ pub(super) const REASONS: &[Reason] = &[
          that blocks it. See [Restarts](restarts.md).",
     ),
     // A rolling restart is paused, awaits approval or is outside `spec.rollout.windows`. Restarts that only
-    // an operator upgrade causes also await approval.
+    // an operator upgrade causes also await approval, as do [likely mistakes](restarts.md#likely-mistakes).
     Reason::new(
         "RolloutHeld",
-        "Approve the restart plan, or change the `spec.rollout` field that the message names. See \
+        "Approve the restart plan, or change the field that the message names. See \
          [Restarts](restarts.md).",
     ),
     // A controller is being added to or removed from the KRaft voters.

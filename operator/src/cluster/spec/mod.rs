@@ -9,6 +9,7 @@ mod ephemeral;
 mod hosts;
 pub mod identity;
 pub mod last_valid;
+mod mistakes;
 pub mod object_store;
 pub mod overrides;
 pub mod pods;
@@ -101,6 +102,8 @@ pub struct ValidatedCluster {
     pub rollout: Rollout,
     /// The IDs of the rollout plans that may run: the currently approved plan, and the plan in progress.
     pub approved_plans: BTreeSet<String>,
+    /// The message about a setting that is probably a mistake, and that no node stops for without approval.
+    pub likely_mistake: Option<String>,
     /// The latest manual restart request. Nodes that have a different value are restarted.
     pub restart: Option<String>,
     /// The object store of tiered storage, once [`tiering::resolve`] has chosen it.

@@ -17,6 +17,13 @@ pub enum RolloutBlocker {
     Paused,
     /// The plan with this ID has not been approved.
     Unapproved(String),
+    /// The plan has not been approved, and a pod would probably not start with it.
+    LikelyMistake {
+        /// The field, the problem and the fix.
+        message: String,
+        /// The plan's ID.
+        id: String,
+    },
     /// No maintenance window is open.
     OutsideWindow {
         /// The start of the next window, in minutes since Monday 00:00 UTC.
@@ -32,6 +39,12 @@ impl fmt::Display for RolloutBlocker {
             Self::Paused => write!(f, "paused by spec.rollout.paused"),
             Self::Unapproved(id) => {
                 write!(f, "awaiting approval: annotate the KafkaCluster with ottla.dev/approve={id}")
+            }
+            Self::LikelyMistake { message, id } => {
+                write!(
+                    f,
+                    "{message}. If it is intended, annotate the KafkaCluster with ottla.dev/approve={id}"
+                )
             }
             Self::OutsideWindow { until, .. } => {
                 let day = usize::try_from(until / DAY).ok().and_then(|day| Day::ALL.get(day));

@@ -142,7 +142,9 @@ pub fn plan(
 
     let id = plan_id(workload);
     let approved = cluster.approved_plans.get(&id).map(String::as_str);
-    let blocker = gate::find_blocker(&cluster.rollout, approved, &id, observed.at);
+    let mistake = cluster.likely_mistake.clone().filter(|_| approved.is_none());
+    let blocker = gate::find_blocker(&cluster.rollout, approved, &id, observed.at)
+        .or_else(|| mistake.map(|message| RolloutBlocker::LikelyMistake { message, id: id.clone() }));
 
     let mut views = views(cluster, workload, observed);
     let is_scaled = cluster.replication_defaults.pending;

@@ -3,7 +3,7 @@
 use super::{
     Invalid, Node, NodeVolume, ValidatedCluster, configuration, enforcement, ephemeral,
     identity::{self, ClusterIdentity, Directory},
-    overrides, pods, protections, quantity, reassignment, request, security, warnings,
+    mistakes, overrides, pods, protections, quantity, reassignment, request, security, warnings,
     withdrawn::is_withdrawn,
 };
 use crate::{cluster::observe::Observed, fault_injection::Bug};
@@ -70,6 +70,7 @@ pub fn validate(
     let inter_node_tls = security::requires_inter_node_tls(cluster, &image, &nodes, observed);
     let has_custom_image =
         version.is_some() || cluster.spec.image.is_some() || nodes.iter().any(overrides_image);
+    let mistakes = mistakes::find(cluster, &nodes, observed);
 
     let mut validated = ValidatedCluster {
         name: cluster.name_any(),
@@ -89,8 +90,13 @@ pub fn validate(
         store_problem: None,
         rollout: cluster.spec.rollout.clone(),
         approved_plans: approved_plans(cluster),
+        likely_mistake: mistakes
+            .iter()
+            .find(|mistake| mistake.needs_approval)
+            .map(|mistake| mistake.message.clone()),
         restart: requested_restart(cluster).cloned(),
         warnings: [
+            mistakes.into_iter().map(|mistake| mistake.message).collect(),
             warnings::of(&nodes),
             Vec::from_iter(super::adoption::warning(cluster)),
             Vec::from_iter(super::restored::warning(cluster, &config)),

@@ -18,6 +18,7 @@ use std::sync::Arc;
 mod approval;
 mod drain;
 mod manual;
+mod mistakes;
 mod parallel_restarts;
 mod proptests;
 mod refusals;

@@ -95,11 +95,11 @@ pub fn run(options: Options) -> anyhow::Result<()> {
 async fn operate(options: Options) -> anyhow::Result<()> {
     let stop = stop_on_signal()?;
     let client = client().await?;
-    let serve = |health, context| {
+    let serve = |health, sources| {
         telemetry::serve(
             options.http,
             health,
-            web_ui::routes(context, options.web_ui_local_only),
+            web_ui::routes(sources, options.web_ui_local_only),
             stop.clone(),
         )
     };
@@ -112,7 +112,7 @@ pub(crate) async fn operate_with<Server>(
     client: Client,
     options: &Options,
     stop: &CancellationToken,
-    serve: impl FnOnce(Health, Arc<Context>) -> Server,
+    serve: impl FnOnce(Health, web_ui::Sources) -> Server,
 ) -> anyhow::Result<()>
 where
     Server: Future<Output = std::io::Result<()>> + Send + 'static,
@@ -156,8 +156,9 @@ where
     // Release the Lease last, because this instance may write until the controllers have stopped.
     let controllers_stopped = CancellationToken::new();
     let lease = tokio::spawn(elector.run(controllers_stopped.clone()));
-    let http = tokio::spawn(serve(health, Arc::clone(&context)));
-    let controllers = controllers(&context, options, &leadership, &caches_synced, stop);
+    let sources = web_ui::Sources::new(context);
+    let http = tokio::spawn(serve(health, sources.clone()));
+    let controllers = controllers(&sources, options, &leadership, &caches_synced, stop);
     tokio::select! {
         biased;
         _ = future::join(controllers, node_watch) => {}
@@ -189,12 +190,13 @@ pub(crate) async fn with_request_timeout<T>(
 
 /// Runs all controllers until `stop`, and waits for work in progress to finish.
 async fn controllers(
-    context: &Arc<Context>,
+    sources: &web_ui::Sources,
     options: &Options,
     leadership: &Leadership,
     caches_synced: &Arc<AtomicBool>,
     stop: &CancellationToken,
 ) {
+    let context = &sources.context;
     let scopes = scopes(&options.watch_namespaces);
     let client = context.writer.client();
     let mut clusters = Vec::new();
@@ -220,6 +222,7 @@ async fn controllers(
         Arc::clone(context),
         clusters.clone(),
         watches,
+        Arc::clone(&sources.topics),
         leadership.clone(),
         Arc::clone(caches_synced),
         stop.clone(),
@@ -229,6 +232,7 @@ async fn controllers(
         Arc::clone(context),
         clusters.clone(),
         namespaces.clone(),
+        Arc::clone(&sources.users),
         leadership.clone(),
         stop.clone(),
     );

@@ -74,3 +74,4 @@ def test_the_web_ui_shows_traffic_lag_disks_and_a_whole_rolling_restart():
 
         kube.patch("seen", rollout=None)
         until_shown(address, r"Rolling restarts .* took \d+ s: resources.requests.cpu.* \| seen-main-0 \| \d+ s \|")
+        until_shown(f"{address}/topics", r"\| looked-at \| Ready \| looked-at \| 3 \| 1 \|")

@@ -9,13 +9,14 @@ import json
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from urllib.parse import parse_qsl
 
 HERE = Path(__file__).resolve().parent
 SOURCE = HERE.parents[1] / "operator/src/web_ui"
 
 
 class RecordedOperator(ThreadingHTTPServer):
-    """Tests may change `responses`, which is by path. A number in it is an HTTP error."""
+    """Tests may change `responses`, which is by path. A number in it is an HTTP error, and a function gets the query."""
 
     def __init__(self):
         super().__init__(("127.0.0.1", 0), Handler)
@@ -36,7 +37,7 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         if not self.path.startswith(self.server.prefix):
             return self.send_error(404)
-        path = self.path.removeprefix(self.server.prefix)
+        path, _, query = self.path.removeprefix(self.server.prefix).partition("?")
         files = {"/": ("text/html", SOURCE / "index.html")} | {
             f"/{it.name}": ("text/javascript", it) for it in SOURCE.glob("*.js")
         }
@@ -45,7 +46,8 @@ class Handler(BaseHTTPRequestHandler):
         elif isinstance(response := self.server.responses.get(path, 404), int):
             return self.send_error(response)
         else:
-            kind, body = "application/json", json.dumps(response).encode()
+            data = response(**dict(parse_qsl(query, keep_blank_values=True))) if callable(response) else response
+            kind, body = "application/json", json.dumps(data).encode()
         self.send_response(200)
         self.send_header("Content-Type", f"{kind}; charset=utf-8")
         self.send_header("Content-Security-Policy", self.server.policy)

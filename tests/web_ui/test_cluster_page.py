@@ -123,7 +123,13 @@ def test_the_version_of_an_image(browser, operator, show, image, version):
 def test_a_cluster_with_a_gap_in_its_security_is_not_shown_as_secured(browser, operator, show, change, summary):
     operator.responses["/clusters/shop/orders"]["status"]["security"] |= change
     show("shop/orders")
-    assert facts(browser)["Security"] == summary
+    assert facts(browser)["Security"] == summary and browser.texts("dd .warn") == [summary]
+
+
+def test_an_unsecured_cluster_is_marked(browser, show):
+    show("analytics/clicks")
+    assert browser.texts("dd .warn") == ["Unsecured"]
+    assert browser.text("p.warn").startswith("This cluster is unsecured")
 
 
 def test_the_view_of_other_pods(operator, show):

@@ -28,7 +28,7 @@ def test_each_cluster_has_a_row_and_problems_come_first(browser, operator):
         "shop/orders | Ready | 0.1.0 | 6/6 | node 1 | Secured | in 64 days | 0 | 0 | 0 | 42,000",
         "staging/replay | Hibernated | 0.1.0 | 0/3 | – | Secured | in 64 days | – | – | – | –",
     ]
-    assert browser.texts("td .warn") == ["Permissive", "in 5 days", "60", "2"]
+    assert browser.texts("td .warn") == ["Permissive", "in 5 days", "60", "2", "Unsecured"]
 
 
 def test_a_hundred_clusters_can_be_filtered(browser, operator):

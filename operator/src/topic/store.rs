@@ -8,6 +8,7 @@ use super::{
 use crate::{fault_injection::Bug, triggers::ClusterKey};
 use kube::{core::error_boundary::InvalidObject, runtime::watcher::Event};
 use ottla_api::names::qualify;
+use parking_lot::Mutex;
 use std::{
     borrow::Borrow,
     cmp::Ordering,
@@ -29,11 +30,16 @@ pub enum StoreChange {
     Unreadable(Box<InvalidObject>),
 }
 
+/// The cache, which the controller writes and the web UI reads.
+pub type SharedTopicStore = Arc<Mutex<TopicStore>>;
+
 /// The cached `KafkaTopic`s.
 #[derive(Debug, Default)]
 pub struct TopicStore {
     /// Resources whose delete event has arrived.
     pub deletions: ObservedDeletions,
+    /// Every watched namespace has been listed.
+    pub is_complete: bool,
     clusters: HashMap<ClusterKey, BTreeSet<ByName>>,
     /// Namespace and name of the resources that cannot be parsed.
     unreadable: BTreeSet<(String, String)>,

@@ -28,7 +28,7 @@ use kube::{
 use ottla_api::{GuardedCluster, KafkaUser};
 use std::{
     collections::{BTreeSet, HashMap},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 use tokio::time::Instant;
@@ -40,13 +40,17 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 const REPORT_DEADLINE: Duration = Duration::from_secs(5);
 
 /// A `KafkaUser` from the watch, or the error from deserializing it.
-type GuardedUser = DeserializeGuard<KafkaUser>;
+pub type GuardedUser = DeserializeGuard<KafkaUser>;
+
+/// The watch caches, for the web UI. They are set once they have synced.
+pub type SharedUserStores = Arc<OnceLock<Vec<Store<GuardedUser>>>>;
 
 /// Reconciles until `stop` is canceled, then waits for running reconciliations.
 pub async fn run(
     context: Arc<Context>,
     clusters: Vec<Store<GuardedCluster>>,
     scopes: Vec<Option<String>>,
+    shared_stores: SharedUserStores,
     leadership: Leadership,
     stop: CancellationToken,
 ) {
@@ -66,6 +70,7 @@ pub async fn run(
         // These fail only if a watch has ended, which means that the operator is shutting down.
         let _ = future::join_all(stores.0.iter().map(Store::wait_until_ready)).await;
         let _ = future::join_all(stores.1.iter().map(Store::wait_until_ready)).await;
+        shared_stores.get_or_init(|| stores.0.clone());
     };
 
     let metadata = context.metadata.changes(None).boxed();
@@ -222,7 +227,8 @@ impl BatchController for Controller {
     }
 }
 
-fn key(user: &KafkaUser) -> ClusterKey {
+/// The cluster that the user belongs to.
+pub fn key(user: &KafkaUser) -> ClusterKey {
     let namespace = user.spec.cluster_namespace.clone().or_else(|| user.namespace());
     ClusterKey { namespace: namespace.unwrap_or_default(), name: user.spec.cluster.clone() }
 }

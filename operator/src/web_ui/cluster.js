@@ -13,6 +13,16 @@ function problems(cluster) {
   return [...[...distinct.values()].map((it) => labeled(`${it.reason}:`, it.message)), ...(cluster.status.warnings ?? []).map((it) => labeled("Warning:", it))];
 }
 
+const SECURITY_GAPS = {
+  Unsecured: "This cluster is unsecured: any client that reaches a listener can read, write and delete all data.",
+  "Partly secured": "This cluster is only partly secured. See Listeners and Security below for the settings that are disabled.",
+};
+
+function unsecuredNote(cluster) {
+  const text = SECURITY_GAPS[securityOf(cluster).text];
+  return text ? [element("p", "warn", text)] : [];
+}
+
 function factList(all) {
   const fact = ([title, value]) => element("div", "", element("dt", "", title), element("dd", "", colored(value)));
   return element("dl", "facts", ...Object.entries(all).map(fact));
@@ -272,13 +282,20 @@ function certificates(cluster) {
 }
 
 const SECTIONS = [
-  standbyNote, problems, facts, throughput, nodes, partitions, singleReplicaTopics, tieredStorage, backups, consumerGroups, rollingRestarts,
+  standbyNote, problems, unsecuredNote, facts, throughput, nodes, partitions, singleReplicaTopics, tieredStorage, backups, consumerGroups, rollingRestarts,
   listeners, security, certificates,
 ];
+
+// The links between the pages of a cluster. `current` is "", "topics" or "users".
+function tabs(cluster, current) {
+  const tab = ([page, title]) => (page === current ? element("b", "", title) : link(`#/${cluster}${page && `/${page}`}`, title));
+  return element("nav", "", ...Object.entries({ "": "Cluster", topics: "Topics", users: "Users" }).map(tab));
+}
 
 // Each section has its own element, so that one that appears does not make the others redraw.
 function clusterPage(cluster) {
   const { tone, text } = stateOf(cluster);
-  const title = element("h2", "", `${cluster.namespace}/${cluster.name}`, element("small", tone, text));
-  return element("article", "", title, ...SECTIONS.map((section) => element("section", "", ...section(cluster))));
+  const name = `${cluster.namespace}/${cluster.name}`;
+  const title = element("h2", "", name, element("small", tone, text));
+  return element("article", "", title, tabs(name, ""), ...SECTIONS.map((section) => element("section", "", ...section(cluster))));
 }

@@ -1,23 +1,30 @@
-//! The read-only web UI: an overview of all clusters, and a page for each. It is served from the operator's
-//! memory, so a request never reaches the API server.
+//! The read-only web UI: an overview of all clusters, a page for each, and lists of its topics and users. It
+//! is served from the operator's memory, so a request never reaches the API server.
 
 mod access;
+mod list;
 #[cfg(test)]
 mod sample_clusters;
 #[cfg(test)]
 mod tests;
+mod topics;
+mod users;
 mod view;
 
-use crate::{context::Context, triggers::ClusterKey};
+use crate::{
+    context::Context, topic::store::SharedTopicStore, triggers::ClusterKey,
+    user::controller::SharedUserStores,
+};
 use axum::{
     Router,
-    extract::{ConnectInfo, Path, Request, State},
+    extract::{ConnectInfo, Path, RawQuery, Request, State},
     http::{StatusCode, header},
     middleware::{self, Next},
     response::{IntoResponse, Response},
     routing::get,
 };
 use kube::ResourceExt;
+use list::ListQuery;
 use ottla_api::GuardedCluster;
 use serde::Serialize;
 use std::{net::SocketAddr, sync::Arc};
@@ -29,17 +36,36 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; connect-src 'self';
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Path, content type and content.
-const FILES: [(&str, &str, &str); 6] = [
+const FILES: [(&str, &str, &str); 7] = [
     ("/", "text/html; charset=utf-8", include_str!("index.html")),
     ("/draw.js", SCRIPT, include_str!("draw.js")),
     ("/summary.js", SCRIPT, include_str!("summary.js")),
     ("/overview.js", SCRIPT, include_str!("overview.js")),
     ("/cluster.js", SCRIPT, include_str!("cluster.js")),
+    ("/lists.js", SCRIPT, include_str!("lists.js")),
     ("/page.js", SCRIPT, include_str!("page.js")),
 ];
 
+/// The operator's state that the UI shows.
+#[derive(Clone)]
+pub struct Sources {
+    /// The clusters and their metadata.
+    pub context: Arc<Context>,
+    /// The `KafkaTopic`s.
+    pub topics: SharedTopicStore,
+    /// The `KafkaUser`s.
+    pub users: SharedUserStores,
+}
+
+impl Sources {
+    /// Starts with empty caches of topics and users, which their controllers fill.
+    pub fn new(context: Arc<Context>) -> Self {
+        Self { context, topics: Arc::default(), users: Arc::default() }
+    }
+}
+
 /// The page, its scripts and the JSON that they load. With `local_only`, other pods get none of them.
-pub fn routes(context: Arc<Context>, local_only: bool) -> Router {
+pub fn routes(sources: Sources, local_only: bool) -> Router {
     let files = FILES.into_iter().fold(Router::new(), |router, (path, kind, text)| {
         let headers = [(header::CONTENT_TYPE, kind), (header::CONTENT_SECURITY_POLICY, POLICY)];
         router.route(path, get(move || std::future::ready((headers.clone(), text))))
@@ -48,8 +74,9 @@ pub fn routes(context: Arc<Context>, local_only: bool) -> Router {
         .route("/overview", get(overview))
         .route("/clusters", get(clusters))
         .route("/clusters/{namespace}/{name}", get(cluster))
+        .route("/clusters/{namespace}/{name}/{list}", get(topics_or_users))
         .route_layer(middleware::from_fn_with_state(local_only, enforce_local_only))
-        .with_state(context)
+        .with_state(sources)
 }
 
 async fn enforce_local_only(
@@ -67,7 +94,7 @@ async fn enforce_local_only(
 
 /// All clusters without their long lists. It does not start the collection of consumer lag.
 async fn overview(
-    State(context): State<Arc<Context>>,
+    State(Sources { context, .. }): State<Sources>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
 ) -> Response {
     let mut all = views(&context, peer, |_| true);
@@ -76,7 +103,7 @@ async fn overview(
 }
 
 async fn clusters(
-    State(context): State<Arc<Context>>,
+    State(Sources { context, .. }): State<Sources>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
 ) -> Response {
     context.lag_requested.notify_one();
@@ -84,21 +111,47 @@ async fn clusters(
 }
 
 async fn cluster(
-    State(context): State<Arc<Context>>,
+    State(Sources { context, .. }): State<Sources>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     Path((namespace, name)): Path<(String, String)>,
 ) -> Response {
     let requested_key = ClusterKey { namespace, name };
     let Some(view) = views(&context, peer, |key| *key == requested_key).pop() else {
-        let message =
-            format!("KafkaCluster {}/{} was not found\n", requested_key.namespace, requested_key.name);
-        return (StatusCode::NOT_FOUND, message).into_response();
+        return not_found(&requested_key);
     };
     context.lag_requested.notify_one();
     json(&view)
 }
 
-/// The selected clusters as `peer` may see them, by namespace and name. Every route gets its data here.
+/// One page of a cluster's topics or users.
+async fn topics_or_users(
+    State(sources): State<Sources>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    Path((namespace, name, list)): Path<(String, String, String)>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let key = ClusterKey { namespace, name };
+    if !sources.context.cluster_cache.contains(&key.namespace, &key.name) {
+        return not_found(&key);
+    }
+    let query = match ListQuery::parse(query.as_deref().unwrap_or_default()) {
+        Ok(query) => query,
+        Err(error) => return (StatusCode::BAD_REQUEST, format!("{error}\n")).into_response(),
+    };
+
+    match list.as_str() {
+        "topics" => topics::respond(&key, &query, &sources),
+        "users" => users::respond(&key, &query, access::is_local(peer), &sources),
+        _ => StatusCode::NOT_FOUND.into_response(),
+    }
+}
+
+fn not_found(key: &ClusterKey) -> Response {
+    let message = format!("KafkaCluster {}/{} was not found\n", key.namespace, key.name);
+    (StatusCode::NOT_FOUND, message).into_response()
+}
+
+/// The selected clusters as `peer` may see them, by namespace and name.
 fn views(context: &Context, peer: SocketAddr, is_selected: impl Fn(&ClusterKey) -> bool) -> Vec<ClusterView> {
     let view = |cluster: &GuardedCluster| {
         let key = ClusterKey { namespace: cluster.namespace().unwrap_or_default(), name: cluster.name_any() };

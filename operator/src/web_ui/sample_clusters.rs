@@ -1,5 +1,6 @@
 //! An operator with one cluster in each state that the web UI distinguishes, for the Rust and browser tests.
 
+use super::Sources;
 use crate::{
     cluster::plan::reassignment::world::FakeCluster,
     context::{
@@ -9,6 +10,7 @@ use crate::{
     fixtures::{SecretStore, cluster_json},
     telemetry::Expiries,
     triggers::ClusterKey,
+    user::controller::GuardedUser,
 };
 use jiff::Timestamp;
 use kube::runtime::{reflector::store, watcher::Event};
@@ -21,6 +23,7 @@ use ottla_api::{
 use ottla_quorum::{MetadataImage, image::resource_type};
 use ottla_wire::records::metadata::{ConfigRecord, FeatureLevelRecord, PartitionChangeRecord};
 use serde_json::{Value, json};
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// The time that the samples are relative to, in ms since the Unix epoch.
@@ -33,7 +36,62 @@ pub const SENSITIVE_VALUES: [&str; 7] =
 const IMAGE: &str = "registry.example:5000/ottla-broker:0.1.0";
 
 /// Needs a runtime with paused time, so that the metadata stays fresh.
-pub fn context() -> Context {
+pub fn sources() -> Sources {
+    let sources = Sources::new(Arc::new(context()));
+    add_topics(&sources);
+    add_users(&sources);
+    sources
+}
+
+/// A `KafkaTopic` or `KafkaUser` in the namespace `shop`, whose status reports `outcome`.
+pub fn member(cluster: &str, name: &str, outcome: &Outcome) -> Value {
+    json!({
+        "metadata": {"namespace": "shop", "name": name, "generation": 1},
+        "spec": {"cluster": cluster},
+        "status": {"observedGeneration": 1, "conditions": outcome.conditions(&[], Some(1), time(0))},
+    })
+}
+
+/// Adds a `KafkaTopic` to the cache.
+pub fn add_topic(sources: &Sources, topic: Value) {
+    sources.topics.lock().apply_event(None, Event::Apply(serde_json::from_value(topic).unwrap()));
+}
+
+fn add_topics(sources: &Sources) {
+    let ready = Outcome::ready("the topic is ready");
+    let mut changed = member("payments", "audit-log", &ready);
+    changed["metadata"]["generation"] = json!(2);
+    changed["spec"]["topicName"] = json!("audit");
+    let mut refused = member("payments", "refunds", &Outcome::degraded("LimitExceeded", "CN=root", false));
+    refused["metadata"]["namespace"] = json!("returns");
+    refused["spec"]["clusterNamespace"] = json!("shop");
+
+    for topic in
+        [member("orders", "orders", &ready), member("payments", "payments", &ready), changed, refused]
+    {
+        add_topic(sources, topic);
+    }
+    sources.topics.lock().is_complete = true;
+}
+
+fn add_users(sources: &Sources) {
+    let ready = Outcome::ready("the user is ready");
+    let mut with_certificate = member("payments", "billing-app", &ready);
+    with_certificate["spec"]["authentication"] = json!({"type": "tls"});
+    let failure = Outcome::degraded("SecretNotFound", "Secret <b>payroll</b> does not exist", false);
+    let mut failed = member("payments", "ada-lovelace", &failure);
+    failed["spec"]["authentication"] = json!({"type": "scram-sha-512"});
+    let mut changed = member("payments", "reports", &ready);
+    changed["metadata"]["generation"] = json!(2);
+
+    let (reader, mut writer) = store();
+    for user in [member("orders", "shipping", &ready), with_certificate, failed, changed] {
+        writer.apply_watcher_event(&Event::Apply(serde_json::from_value::<GuardedUser>(user).unwrap()));
+    }
+    sources.users.get_or_init(|| vec![reader]);
+}
+
+fn context() -> Context {
     let context = SecretStore::default().context(Vec::new());
     let running = [healthy, degraded, upgrading, hibernated].map(|sample| sample(&context));
     let unreadable = resource(&key("staging", "unreadable"), |spec| spec["mode"] = json!("CN=typo"));
@@ -232,7 +290,7 @@ fn add_traffic(
 }
 
 /// Topics with the replicas of each partition.
-fn metadata(topics: &[(&str, &[&[i32]])]) -> MetadataImage {
+pub fn metadata(topics: &[(&str, &[&[i32]])]) -> MetadataImage {
     let mut fixture = FakeCluster::new(&[]);
     let version =
         FeatureLevelRecord { name: "metadata.version".into(), feature_level: 27, ..Default::default() };
@@ -254,7 +312,7 @@ fn resource(key: &ClusterKey, change: impl FnOnce(&mut Value)) -> Value {
     cluster
 }
 
-fn key(namespace: &str, name: &str) -> ClusterKey {
+pub fn key(namespace: &str, name: &str) -> ClusterKey {
     ClusterKey { namespace: namespace.to_owned(), name: name.to_owned() }
 }
 

@@ -48,7 +48,7 @@ function securityOf({ status }) {
   const stages = Object.entries(status?.security?.protections ?? {}).flatMap(([name, stage]) => (name === "nodes" ? [] : [stage]));
   if (!stages.length) return UNKNOWN;
   if (stages.includes("Trial")) return { tone: "warn", text: "Permissive" };
-  if (stages.includes("Absent")) return plain(stages.includes("Enforced") ? "Partly secured" : "Unsecured");
+  if (stages.includes("Absent")) return { tone: "warn", text: stages.includes("Enforced") ? "Partly secured" : "Unsecured" };
   return status.security.overrides?.length ? { tone: "warn", text: "Overridden" } : plain("Secured");
 }
 

@@ -51,8 +51,12 @@ pub enum NextStep {
 impl Reason {
     /// Looks up a reason of this kind of resource. Reasons from a newer operator may be unknown.
     pub fn find(kind: &str, name: &str) -> Option<&'static Self> {
-        let (_, reasons) = BY_KIND.into_iter().find(|(candidate, _)| *candidate == kind)?;
-        reasons.iter().find(|reason| reason.name == name)
+        Self::all(kind).iter().find(|reason| reason.name == name)
+    }
+
+    /// The reasons of this kind of resource.
+    pub fn all(kind: &str) -> &'static [Self] {
+        BY_KIND.into_iter().find(|(candidate, _)| *candidate == kind).map_or(&[], |(_, reasons)| reasons)
     }
 
     const fn new(name: &'static str, advice: &'static str) -> Self {

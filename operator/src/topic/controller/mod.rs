@@ -8,7 +8,7 @@ use super::{
     reconcile::{TopicInput, TopicState},
     resource::WatchedTopic,
     status,
-    store::{StoreChange, TopicStore},
+    store::{SharedTopicStore, StoreChange, TopicStore},
     watch::Watches,
     work::{REPORT_DEADLINE, TopicReconcileResult, run_reconcile},
 };
@@ -61,6 +61,7 @@ pub async fn run(
     context: Arc<Context>,
     clusters: Vec<Store<GuardedCluster>>,
     watches: Watches,
+    topics: SharedTopicStore,
     leadership: Leadership,
     caches_synced: Arc<AtomicBool>,
     stop: CancellationToken,
@@ -75,7 +76,7 @@ pub async fn run(
     };
 
     let metadata = context.metadata.changes(None).boxed();
-    let mut controller = Controller::new(context, clusters, watches, caches_synced);
+    let mut controller = Controller { topics, ..Controller::new(context, clusters, watches, caches_synced) };
     controller.start_watches();
 
     BatchLoop { triggers, metadata, leadership: Some(leadership), stop }.run(controller, synced).await;
@@ -85,7 +86,7 @@ struct Controller {
     context: Arc<Context>,
     clusters: Vec<Store<GuardedCluster>>,
     clusters_synced: bool,
-    topics: TopicStore,
+    topics: SharedTopicStore,
     watches: Watches,
     /// Scopes whose initial list is incomplete. A counter would not do, because one scope can relist before
     /// another has finished its first list.
@@ -110,7 +111,7 @@ impl Controller {
             context,
             clusters,
             clusters_synced: false,
-            topics: TopicStore::default(),
+            topics: SharedTopicStore::default(),
             watches,
             unsynced_scopes: BTreeSet::new(),
             suspended_since: None,
@@ -138,7 +139,7 @@ impl Controller {
 
     fn input(&mut self, key: &ClusterKey) -> TopicInput {
         let is_leading = self.context.writer.is_leading().is_ok();
-        let deleted = if is_leading { self.topics.deletions.take(key) } else { FinalPolicies::new() };
+        let deleted = if is_leading { self.topics.lock().deletions.take(key) } else { FinalPolicies::new() };
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
         let cluster = cluster.and_then(|guarded| self.context.clusters.parsed_or_last_valid(&guarded));
@@ -152,14 +153,15 @@ impl Controller {
             Some(Grants::new(cluster, tenants, image))
         });
 
+        let topics = self.topics.lock();
         TopicInput {
             key: key.clone(),
             image,
             grants,
             cluster,
-            topics: self.topics.of(key),
+            topics: topics.of(key),
             deleted,
-            has_unreadable: self.topics.has_unreadable(&key.namespace),
+            has_unreadable: topics.has_unreadable(&key.namespace),
             write_permits: Arc::clone(&self.write_permits),
             now: self.context.triggers.now(),
         }
@@ -170,7 +172,9 @@ impl Controller {
             self.unsynced_scopes.remove(scope);
         }
 
-        match self.topics.apply_event(scope.as_deref(), event) {
+        let change = self.topics.lock().apply_event(scope.as_deref(), event);
+        self.topics.lock().is_complete = self.unsynced_scopes.is_empty();
+        match change {
             StoreChange::Nothing => {}
             StoreChange::Topics(key) => self.context.triggers.schedule(key, DEBOUNCE),
             StoreChange::Relisted(keys) => {
@@ -190,15 +194,15 @@ impl Controller {
     /// Suspends topic reconciliation before low memory can affect clusters, and resumes it later.
     fn check_memory(&mut self, usage: MemoryUsage) {
         match self.suspended_since {
-            None if usage.is_near_limit() && !self.topics.is_empty() => self.suspend(usage),
+            None if usage.is_near_limit() && !self.topics.lock().is_empty() => self.suspend(usage),
             Some(since) if since.elapsed() >= SUSPENSION_PERIOD => self.start_watches(),
             _ => {}
         }
     }
 
     fn suspend(&mut self, usage: MemoryUsage) {
-        let keys: Vec<_> = self.topics.keys().cloned().collect();
-        let topics = self.topics.len();
+        let keys: Vec<_> = self.topics.lock().keys().cloned().collect();
+        let topics = self.topics.lock().len();
         let mib = |bytes: u64| bytes >> 20;
         let note = format!(
             "suspended topic reconciliation: the operator has {} MiB of memory left for {topics} or more \
@@ -210,7 +214,8 @@ impl Controller {
         tracing::error!("{note}");
 
         self.watches.stop();
-        (self.topics, self.states) = (TopicStore::default(), HashMap::new());
+        *self.topics.lock() = TopicStore::default();
+        self.states = HashMap::new();
         self.suspended_since = Some(Instant::now());
         self.context.metrics.topics.set_suspended(true);
 
@@ -243,7 +248,7 @@ impl BatchController for Controller {
         let clusters = all.filter_map(|cluster| {
             Some(ClusterKey { namespace: cluster.namespace()?, name: cluster.name_any() })
         });
-        self.topics.keys().cloned().chain(clusters).collect()
+        self.topics.lock().keys().cloned().chain(clusters).collect()
     }
 
     fn is_ready(&self) -> bool {
@@ -259,10 +264,10 @@ impl BatchController for Controller {
     fn finish(&mut self, finished: TopicReconcileResult) {
         let TopicReconcileResult { key, state, topic_count, progress, requeue_after } = finished;
         for (topic, uid, status_digest) in progress.written {
-            self.topics.set_status_digest(&key, &topic, &uid, status_digest);
+            self.topics.lock().set_status_digest(&key, &topic, &uid, status_digest);
         }
 
-        let count = self.topics.count(&key);
+        let count = self.topics.lock().count(&key);
         self.context.metrics.topics.set_counts(
             &key,
             count,
@@ -296,7 +301,7 @@ impl BatchController for Controller {
 
     fn on_resync(&mut self) {
         if self.context.writer.is_leading().is_err() {
-            self.topics.deletions.expire();
+            self.topics.lock().deletions.expire();
         }
     }
 

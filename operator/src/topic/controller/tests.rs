@@ -20,10 +20,10 @@ async fn low_memory_suspends_topics_but_the_operator_stays_ready() {
     }
 
     controller.check_memory(MemoryUsage { used: 60, limit: Some(100) });
-    assert_eq!(controller.topics.len(), 1);
+    assert_eq!(controller.topics.lock().len(), 1);
 
     controller.check_memory(MemoryUsage { used: 90, limit: Some(100) });
-    assert!(controller.topics.is_empty() && !controller.is_ready());
+    assert!(controller.topics.lock().is_empty() && !controller.is_ready());
     controller.on_synced();
     assert!(controller.caches_synced.load(Ordering::Acquire), "readiness depends only on the cluster watch");
 
@@ -51,7 +51,8 @@ async fn relisting_one_namespace_does_not_mark_another_as_synced() {
         controller.handle_watch_event(&shop, event);
     }
     assert!(!controller.is_ready(), "billing has not synced yet");
+    assert!(!controller.topics.lock().is_complete);
 
     controller.handle_watch_event(&billing, Event::InitDone);
-    assert!(controller.is_ready());
+    assert!(controller.is_ready() && controller.topics.lock().is_complete);
 }

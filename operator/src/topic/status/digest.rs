@@ -9,8 +9,13 @@ use ottla_api::{
     KafkaTopicStatus,
     conditions::{self, ConditionType},
     ids::Uuid,
+    reasons::Reason,
 };
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::{
+    collections::HashMap,
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::LazyLock,
+};
 
 /// The conditions that a topic has.
 const TYPES: [ConditionType; 3] = [ConditionType::Ready, ConditionType::Progressing, ConditionType::Degraded];
@@ -77,6 +82,20 @@ impl StatusDigest {
     pub fn is_ready_at(&self, generation: Option<i64>) -> bool {
         let [ready, ..] = self.conditions;
         self.generation == generation && ready.is_some_and(|(is_true, _)| is_true)
+    }
+
+    /// Whether the condition `Degraded` is true.
+    pub fn is_degraded(&self) -> bool {
+        let [.., degraded] = self.conditions;
+        degraded.is_some_and(|(is_true, _)| is_true)
+    }
+
+    /// The reason of the `Ready` condition, if it is a documented one other than `Ready`.
+    pub fn reason(&self) -> Option<&'static str> {
+        static BY_HASH: LazyLock<HashMap<u64, &str>> = LazyLock::new(|| {
+            Reason::all("KafkaTopic").iter().map(|reason| (hash(reason.name), reason.name)).collect()
+        });
+        BY_HASH.get(&self.reason).copied()
     }
 
     /// Whether it was written for this generation.

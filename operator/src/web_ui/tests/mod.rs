@@ -1,7 +1,7 @@
 //! The routes, as local and remote clients see them.
 
 use super::{
-    sample_clusters::{NOW, SENSITIVE_VALUES},
+    sample_clusters::{NOW, SENSITIVE_VALUES, sources as samples},
     *,
 };
 use axum::body::{Body, to_bytes};
@@ -10,36 +10,37 @@ use serde_json::{Value, json};
 use std::fs;
 use tower::ServiceExt;
 
+mod lists;
+
 const LOCAL: [&str; 3] = ["127.0.0.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1"];
 const REMOTE: [&str; 3] = ["10.244.0.9:1", "[::ffff:10.244.0.9]:1", "127.0.0.6:1"];
 const DEGRADED: &str = "/clusters/shop/payments";
+const TOPICS: &str = "/clusters/shop/payments/topics";
+const USERS: &str = "/clusters/shop/payments/users";
 const UNREADABLE: &str = "/clusters/staging/unreadable";
 
 /// The responses that the browser tests serve, one per line.
 const RECORDING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/web_ui/responses.jsonl");
 
-fn samples() -> Arc<Context> {
-    Arc::new(sample_clusters::context())
-}
-
 /// Calls the router directly. `peer` is only the address that the request claims to come from.
-async fn fetch(context: &Arc<Context>, path: &str, peer: &str, local_only: bool) -> (StatusCode, String) {
+async fn fetch(sources: &Sources, path: &str, peer: &str, local_only: bool) -> (StatusCode, String) {
     let peer = ConnectInfo(peer.parse::<SocketAddr>().unwrap());
     let request = http::Request::get(path).extension(peer).body(Body::empty()).unwrap();
-    let response = routes(Arc::clone(context), local_only).oneshot(request).await.unwrap();
+    let response = routes(sources.clone(), local_only).oneshot(request).await.unwrap();
     let status = response.status();
     (status, String::from_utf8(to_bytes(response.into_body(), 1 << 20).await.unwrap().into()).unwrap())
 }
 
 /// The response, with the operator's clock set to that of the samples.
-async fn fetch_json(context: &Arc<Context>, path: &str, peer: &str) -> Value {
-    let mut body: Value = serde_json::from_str(&fetch(context, path, peer, false).await.1).unwrap();
+async fn fetch_json(sources: &Sources, path: &str, peer: &str) -> Value {
+    let mut body: Value = serde_json::from_str(&fetch(sources, path, peer, false).await.1).unwrap();
     let clusters = match &mut body {
         Value::Array(all) => all.as_mut_slice(),
         one => std::slice::from_mut(one),
     };
 
-    for cluster in clusters {
+    // The lists of topics and users have no clock.
+    for cluster in clusters.iter_mut().filter(|object| object.get("items").is_none()) {
         assert!(cluster["now"].is_i64());
         cluster["now"] = json!(NOW);
     }
@@ -47,8 +48,8 @@ async fn fetch_json(context: &Arc<Context>, path: &str, peer: &str) -> Value {
 }
 
 /// Fetches three responses. Unless redacted, each contains all of the samples' private values.
-async fn all_data(context: &Arc<Context>, peer: &str, local_only: bool) -> [String; 3] {
-    let body = async |path: &str| fetch(context, path, peer, local_only).await.1;
+async fn all_data(sources: &Sources, peer: &str, local_only: bool) -> [String; 3] {
+    let body = async |path: &str| fetch(sources, path, peer, local_only).await.1;
     [
         body("/clusters").await,
         body("/overview").await,
@@ -77,25 +78,27 @@ async fn a_forwarded_port_shows_everything() {
 
 #[tokio::test(start_paused = true)]
 async fn local_only_rejects_other_pods_on_every_route() {
-    let context = samples();
+    let sources = samples();
     let released = ["/", "/page.js", "/draw.js", "/clusters"];
-    for path in released.into_iter().chain(FILES.map(|file| file.0)).chain(["/overview", DEGRADED]) {
-        assert_eq!(fetch(&context, path, REMOTE[0], false).await.0, StatusCode::OK);
-        assert_eq!(fetch(&context, path, REMOTE[0], true).await.0, StatusCode::FORBIDDEN);
+    for path in
+        released.into_iter().chain(FILES.map(|file| file.0)).chain(["/overview", DEGRADED, TOPICS, USERS])
+    {
+        assert_eq!(fetch(&sources, path, REMOTE[0], false).await.0, StatusCode::OK);
+        assert_eq!(fetch(&sources, path, REMOTE[0], true).await.0, StatusCode::FORBIDDEN);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn every_script_of_the_page_is_served() {
-    let context = samples();
-    let (_, page) = fetch(&context, "/", LOCAL[0], false).await;
+    let sources = samples();
+    let (_, page) = fetch(&sources, "/", LOCAL[0], false).await;
     let scripts: Vec<_> =
         page.split("<script src=\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
     assert_eq!(scripts.len(), FILES.len() - 1);
 
     for script in scripts {
         let file = fs::read_to_string(format!("{}/src/web_ui/{script}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-        assert_eq!(fetch(&context, &format!("/{script}"), LOCAL[0], false).await, (StatusCode::OK, file));
+        assert_eq!(fetch(&sources, &format!("/{script}"), LOCAL[0], false).await, (StatusCode::OK, file));
     }
 }
 
@@ -113,9 +116,9 @@ async fn clusters_keeps_its_released_fields() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cluster_has_its_active_controller_offline_partitions_and_single_replica_topics() {
-    let context = samples();
-    assert_eq!(fetch_json(&context, "/clusters/shop/orders", LOCAL[0]).await["activeController"], 1);
-    let cluster = fetch_json(&context, DEGRADED, LOCAL[0]).await;
+    let sources = samples();
+    assert_eq!(fetch_json(&sources, "/clusters/shop/orders", LOCAL[0]).await["activeController"], 1);
+    let cluster = fetch_json(&sources, DEGRADED, LOCAL[0]).await;
     assert_eq!(cluster["singleReplicaTopics"], json!({"count": 2, "named": ["audit", "scratch"]}));
     let partitions = &cluster["partitions"];
     assert_eq!([&partitions["count"], &partitions["lacking"], &partitions["offline"]["count"]], [62, 60, 1]);
@@ -125,12 +128,12 @@ async fn a_cluster_has_its_active_controller_offline_partitions_and_single_repli
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_not_observed_has_the_roles_of_its_pool() {
-    let context = samples();
-    for cluster in context.cluster_cache.all() {
-        context.clusters.clear_stats(&crate::triggers::ClusterKey::of(&*cluster));
+    let sources = samples();
+    for cluster in sources.context.cluster_cache.all() {
+        sources.context.clusters.clear_stats(&crate::triggers::ClusterKey::of(&*cluster));
     }
 
-    let cluster = fetch_json(&context, DEGRADED, LOCAL[0]).await;
+    let cluster = fetch_json(&sources, DEGRADED, LOCAL[0]).await;
     assert_eq!(cluster["nodes"]["0"], json!({"image": null, "roles": ["broker", "controller"]}));
 }
 
@@ -139,29 +142,34 @@ async fn only_routes_that_show_consumer_lag_start_its_collection() {
     let cases = [
         ("/overview", StatusCode::OK, false),
         ("/clusters/staging/payments", StatusCode::NOT_FOUND, false),
+        (TOPICS, StatusCode::OK, false),
         (DEGRADED, StatusCode::OK, true),
         ("/clusters", StatusCode::OK, true),
     ];
 
     for (path, status, collects) in cases {
-        let context = samples();
-        assert_eq!(fetch(&context, path, LOCAL[0], false).await.0, status);
-        assert_eq!(context.lag_requested.notified().now_or_never().is_some(), collects, "{path}");
+        let sources = samples();
+        assert_eq!(fetch(&sources, path, LOCAL[0], false).await.0, status);
+        assert_eq!(sources.context.lag_requested.notified().now_or_never().is_some(), collects, "{path}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_browser_tests_have_the_current_responses() {
-    let context = samples();
+    let sources = samples();
     let mut requests = vec![("remote", DEGRADED.to_owned()), ("local", "/overview".to_owned())];
-    for cluster in fetch_json(&context, "/overview", LOCAL[0]).await.as_array().unwrap() {
+    for cluster in fetch_json(&sources, "/overview", LOCAL[0]).await.as_array().unwrap() {
         let [namespace, name] = ["namespace", "name"].map(|field| cluster[field].as_str().unwrap());
         requests.push(("local", format!("/clusters/{namespace}/{name}")));
     }
+    requests.extend(
+        [("local", TOPICS), ("local", USERS), ("remote", USERS)]
+            .map(|(client, path)| (client, path.to_owned())),
+    );
 
     let mut current = vec![json!({"contentSecurityPolicy": POLICY})];
     for (client, path) in requests {
-        let body = fetch_json(&context, &path, if client == "local" { LOCAL[0] } else { REMOTE[0] }).await;
+        let body = fetch_json(&sources, &path, if client == "local" { LOCAL[0] } else { REMOTE[0] }).await;
         current.push(json!({"client": client, "path": path, "body": body}));
     }
 

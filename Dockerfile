@@ -1,10 +1,10 @@
 # Four images, each one binary with the libraries that it loads: no shell, no package manager, user 65532, fine with a
-# read-only root file system (the broker writes to /data alone). A fifth, `desk`, adds a shell to the broker: docs/containers.md.
+# read-only root file system (the broker writes to /data alone). A fifth, `dev`, adds a shell to the broker: docs/containers.md.
 #
 #   docker build --target broker -t ottla-broker .        from source
 #   docker build --target operator -t ottla-operator .
 #   docker build --target tools -t ottla-tools .
-#   docker build --target desk -t ottla-desk .
+#   docker build --target dev -t ottla-dev .              `desk` is its older name
 #   docker buildx build --platform linux/amd64,linux/arm64 --target broker …
 #   make images                                           from the binaries that cargo built here (targets *-local)
 
@@ -87,6 +87,8 @@ USER 1000:1000
 WORKDIR /opt/kafka
 EXPOSE 9092
 CMD ["ottla-desk"]
+
+FROM desk AS dev
 
 FROM source AS build-verify
 # For librdkafka.

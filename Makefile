@@ -32,7 +32,7 @@ MDBOOK  := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ottla/mdbook
 IGNORED_CLUSTER := $(if $(filter environment,$(origin CLUSTER)),$(filter-out ottla,$(CLUSTER)))
 CLUSTER := ottla
 PORT    := 32092
-RELEASE_IMAGES := broker desk operator tools
+RELEASE_IMAGES := broker dev operator tools
 # Includes the toolchains that tools/prerequisites.sh installs.
 export PATH := $(shell bash -c '. tools/toolchains.sh && echo "$$PATH"')
 

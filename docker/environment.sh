@@ -2,7 +2,7 @@
 # Turns what the usual Kafka images take from variables and mounts into settings of ottla-broker: docs/containers.md. Sourced.
 # Afterwards `file` names a mounted server.properties, or is empty.
 
-say() { echo "ottla-desk: $*" >&2; }
+say() { echo "ottla-dev: $*" >&2; }
 
 setting() { # KEY: its value in the environment, or else in the file
   local variable=KAFKA_${1//./_}

@@ -43,6 +43,7 @@ once_ready() {
   create_topics
   id=${id:-${KAFKA_BROKER_ID:-1}}
   # Testcontainers and scripts wait for one of these.
+  echo "ottla-dev: ready"
   echo "ottla-desk: ready, or in Kafka's words: [KafkaServer id=$id] started; Kafka Server started; Transitioning from RECOVERY to RUNNING"
 }
 

@@ -1,13 +1,14 @@
 #!/bin/bash
 # images.sh TARGET VERSION [NAME...]: builds binaries with cargo and, from them, the images ottla-NAME:VERSION.
-# Names: broker, desk (the broker with a shell), operator, tools, verify (the tests' load generator). Default: all.
-# Where cargo cannot build for Linux, or the desk's programs cannot be had, an image is built from source.
+# Names: broker, dev (the broker with a shell), operator, tools, verify (the tests' load generator). Default: all.
+# desk is the older name of dev. Either one builds the image with both names.
+# Where cargo cannot build for Linux, or the programs of dev cannot be had, an image is built from source.
 # BUILT=1: the binaries exist already. OTTLA_PROFILE=quick: compiles sooner, but the images are larger and slower.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=$1 version=$2 profile=${OTTLA_PROFILE:-release}; shift 2
 [ "$profile" != dist ] || profile=release # an alias
-names=("$@"); [ $# != 0 ] || names=(broker desk operator tools verify)
+names=("${@/#dev/desk}"); [ $# != 0 ] || names=(broker desk operator tools verify)
 
 build() { cargo build --profile "$profile" --locked --target-dir "$target" "${@/#/--bin=ottla-}"; }
 
@@ -38,4 +39,8 @@ for name in "${names[@]}"; do
   docker build --quiet --build-arg "PROFILE=$profile" --build-arg OTTLA_COMMIT \
     --file Dockerfile --target "$name$suffix" --tag "ottla-$name:$version" "$context" >/dev/null
   echo "built the image ottla-$name:$version"
+  if [ "$name" = desk ]; then
+    docker tag "ottla-desk:$version" "ottla-dev:$version"
+    echo "built the image ottla-dev:$version"
+  fi
 done

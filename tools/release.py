@@ -24,10 +24,17 @@ from pathlib import Path
 import licenses
 
 ROOT = Path(__file__).parent.parent
-PACKAGES = {"broker": "ottla-broker", "desk": "ottla-broker", "operator": "ottla-operator", "tools": "ottla-kubectl"}
+PACKAGES = {
+    "broker": "ottla-broker",
+    "desk": "ottla-broker",
+    "dev": "ottla-broker",
+    "operator": "ottla-operator",
+    "tools": "ottla-kubectl",
+}
 DESCRIPTIONS = {
     "broker": "A Kafka broker",
-    "desk": "A Kafka broker with a shell, for development",
+    "desk": "The image ottla-dev under its older name",
+    "dev": "A Kafka broker with a shell, for development",
     "operator": "The Kubernetes operator for Ottla",
     "tools": "Kafka's command line tools",
 }

@@ -1,5 +1,5 @@
 #!/bin/bash
-# stage-desk.sh DIR BROKER: lays out in DIR the image ottla-desk. It is the broker's image with a shell, and with the paths of the usual Kafka images.
+# stage-desk.sh DIR BROKER: lays out in DIR the image ottla-dev. It is the broker's image with a shell, and with the paths of the usual Kafka images.
 # Takes bash, busybox and OpenBSD's nc from this machine.
 set -euo pipefail
 umask 022

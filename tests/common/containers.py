@@ -9,7 +9,7 @@ from version import IMAGE_TAG, SOURCE_VERSION
 
 ROOT = Path(__file__).parents[2]
 VERSION = IMAGE_TAG
-BROKER, DESK = f"ottla-broker:{VERSION}", f"ottla-desk:{VERSION}"
+BROKER, DESK = f"ottla-broker:{VERSION}", f"ottla-dev:{VERSION}"
 NAME = "ottla-desk-test"
 HERE = "localhost:9092"  # the port that people publish
 
@@ -68,11 +68,11 @@ def start(image: str, *options: str, **variables: str) -> None:
 
 
 def ready(container: str = NAME) -> None:
-    """Waits until a container of the image ottla-desk logs that it is ready."""
+    """Waits until a container of the image ottla-dev logs that it is ready, under both of its names."""
 
     def says_so() -> bool:
         assert docker("inspect", "--format", "{{.State.Running}}", container) == "true\n", "it has ended"
-        return "ottla-desk: ready" in logs(container)
+        return all(f"{name}: ready" in logs(container) for name in ("ottla-dev", "ottla-desk"))
 
     until("ready", says_so)
 

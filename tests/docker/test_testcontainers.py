@@ -1,4 +1,4 @@
-"""Testcontainers' Kafka modules start the image ottla-desk as they are.
+"""Testcontainers' Kafka modules start the image ottla-dev as they are.
 
 Each of the `programs` takes an image and a network. For each way of its module it prints the broker's address, and keeps it until it reads a line.
 """

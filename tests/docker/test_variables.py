@@ -1,4 +1,4 @@
-"""What the image ottla-desk makes of the variables and mounts of other images."""
+"""What the image ottla-dev makes of the variables and mounts of other images."""
 
 import json
 

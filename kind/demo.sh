@@ -22,6 +22,7 @@ The cluster is up. From this machine it is 127.0.0.1:$port, inside Kubernetes $(
   kubectl --context kind-$name get kafkaclusters.ottla.dev,kafkatopics.ottla.dev
   kubectl --context kind-$name exec demo-main-0-0 -- bin/kafka-topics.sh --bootstrap-server localhost:9092 --describe
 
+To open the web UI at http://127.0.0.1:8080, run: kubectl --context kind-$name --namespace ottla-system port-forward deployment/ottla 8080
 If this shell lacks kind or helm, run: . "\$(kind/tools.sh -e)"
 To remove the cluster, run: make down$([ "$name" = ottla ] || echo " CLUSTER=$name")
 X

@@ -14,6 +14,7 @@ kind load docker-image --name "$name" "${images[@]}" 2>&1 | sed '/not yet presen
 package=$(mktemp -d); trap 'rm -rf "$package"' EXIT
 helm package "$here/../charts/ottla" --destination "$package" >/dev/null # as a chart repository would serve it
 image=$(docker image inspect --format '{{.Id}}' "ottla-operator:$version") # another one under the same tag restarts the operator, too
+# Helm's output is dropped, because the chart's notes describe another cluster named demo.
 helm --kube-context "kind-$name" upgrade --install ottla "$package"/ottla-*.tgz --namespace ottla-system --create-namespace \
   --set "image.tag=$version" --set "brokerImage.tag=$version" \
-  --set "podAnnotations.image=$image" --wait --timeout 10m >&2
+  --set "podAnnotations.image=$image" --wait --timeout 10m >/dev/null

@@ -147,3 +147,22 @@ def test_the_development_image_gets_both_names(tmp_path, names):
     build, tag = [call for call in (tmp_path / "calls").read_text().splitlines() if "ottla-de" in call]
     assert done.returncode == 0 and "--target desk --tag ottla-desk:1" in build
     assert tag == "tag ottla-desk:1 ottla-dev:1"
+
+
+def test_make_up_does_not_print_the_notes_of_the_chart(tmp_path):
+    stubs = {"docker": "", "kind": "", "helm": "echo NOTES; echo helm $* >&2", "tools.sh": "echo /dev/null"}
+    for program, script in stubs.items():
+        (tmp_path / program).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / program).chmod(0o755)
+    shutil.copy(ROOT / "kind/operator.sh", tmp_path)
+
+    done = attempt(tmp_path / "operator.sh", "ottla", "1", env={"PATH": f"{tmp_path}:{os.environ['PATH']}"})
+
+    assert done.returncode == 0 and "upgrade --install" in done.stderr
+    assert "NOTES" not in done.stdout + done.stderr
+
+
+def test_the_notes_of_the_chart_overwrite_no_resource():
+    notes = (ROOT / "charts/ottla/templates/NOTES.txt").read_text()
+
+    assert [line.split()[1] for line in notes.splitlines() if " -f examples/" in line] == ["create"]

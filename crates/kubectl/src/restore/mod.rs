@@ -11,7 +11,7 @@ mod tenant_record;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_api::export::{RESTORE_CAS, ca_secrets};
+use ottla_api::export::{RESTORE_CAS, ca_secrets, retention_settings};
 use ottla_api::names::{self, OWNER};
 use ottla_api::user::EXPORTED_AT;
 use serde_json::Value;
@@ -148,6 +148,7 @@ pub fn plan(
             missing_cas(&file),
             conflict_warnings,
             Vec::from_iter(super_users_warning(&file, &live_objects)),
+            Vec::from_iter(retention_warning(&file, &live_objects)),
         ]
         .concat(),
     };
@@ -311,6 +312,17 @@ fn super_users_warning(file: &ExportFile, live_objects: &LiveObjects<'_>) -> Opt
         format!(
             "the export makes these names super users: {names}. If you removed one since, remove it from \
              spec.authorization.superUsers again"
+        )
+    })
+}
+
+/// The backup does not show whether the cluster's retention was raised after the export.
+fn retention_warning(file: &ExportFile, live_objects: &LiveObjects<'_>) -> Option<String> {
+    let settings = retention_settings(file.cluster.get("spec")?).join("; ");
+    (!settings.is_empty() && live_objects.find_matching(&file.cluster).is_none()).then(|| {
+        format!(
+            "the export sets this retention, which can delete restored records: {settings}. If you changed \
+             it since, correct the KafkaCluster now, before its brokers start"
         )
     })
 }

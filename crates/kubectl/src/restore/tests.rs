@@ -339,6 +339,20 @@ fn names_the_super_users_that_the_export_brings_back() {
 }
 
 #[test]
+fn names_the_retention_of_the_cluster_its_pools_and_its_nodes() {
+    let mut items = export();
+    let spec = &mut items[5]["spec"];
+    spec["config"] = json!({"log.retention.bytes": 100, "num.partitions": 3});
+    spec["nodePools"] = json!([{"name": "main", "config": {"log.cleanup.policy": "delete"}}]);
+    spec["nodeConfig"] = json!([{"node": 2, "config": {"log.local.retention.ms": "5"}}]);
+
+    let warnings = plan_restore(&items, &[], Fail).unwrap().warnings.concat();
+    let expected = ": log.retention.bytes=100; log.cleanup.policy=delete on node pool main; \
+        log.local.retention.ms=5 on node 2.";
+    assert!(warnings.contains(expected), "{warnings}");
+}
+
+#[test]
 fn a_ca_that_was_rotated_after_the_export_is_not_rotated_again() {
     let mut live = secrets_of("old");
     for (key, value) in [("old.crt", pem("old")), ("ca.crt", pem("new")), ("origin", "2".to_owned())] {

@@ -2,14 +2,14 @@
 //! the operator cannot tell whether they were changed after the export.
 
 use kube::ResourceExt;
-use ottla_api::{KafkaCluster, export::RESTORE_CAS};
-use std::collections::BTreeMap;
+use ottla_api::{
+    KafkaCluster,
+    export::{RESTORE_CAS, retention_settings},
+};
+use serde_json::json;
 
-/// The broker properties that decide when records are deleted.
-const RETENTION_PREFIXES: [&str; 3] = ["log.retention.", "log.local.retention.", "log.cleanup.policy"];
-
-/// Names the super users and the retention in `config`, until the user has confirmed them.
-pub fn warning(cluster: &KafkaCluster, config: &BTreeMap<String, String>) -> Option<String> {
+/// Names the super users and the retention, until the user has confirmed them.
+pub fn warning(cluster: &KafkaCluster) -> Option<String> {
     // Until the restore has started, the annotation protects the CAs and must stay.
     let has_started = cluster.status.as_ref().is_some_and(|status| status.applied_backup.is_some());
     if cluster.spec.restore.is_none() || !has_started || !cluster.annotations().contains_key(RESTORE_CAS) {
@@ -18,11 +18,7 @@ pub fn warning(cluster: &KafkaCluster, config: &BTreeMap<String, String>) -> Opt
 
     let super_users = cluster.spec.authorization.iter().flat_map(|authorization| &authorization.super_users);
     let mut settings = Vec::from_iter(super_users.map(|name| format!("super user {name}")));
-    for (key, value) in config {
-        if RETENTION_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
-            settings.push(format!("{key}={value}"));
-        }
-    }
+    settings.extend(retention_settings(&json!(cluster.spec)));
 
     (!settings.is_empty()).then(|| {
         format!(

@@ -2,7 +2,7 @@
 //! localhost. Every other client may belong to another tenant.
 
 use super::view::ClusterView;
-use ottla_api::cluster::SecurityStatus;
+use ottla_api::{KafkaClusterStatus, cluster::SecurityStatus};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Replaces messages, because they can contain user names or addresses from the spec or from a broker.
@@ -21,7 +21,10 @@ pub fn redact(view: &mut ClusterView) {
         .filter(|certificate| certificate.kind == "user")
         .for_each(|certificate| certificate.name.clear());
 
-    let Some(status) = &mut view.status else { return };
+    view.status.iter_mut().for_each(redact_status);
+}
+
+fn redact_status(status: &mut KafkaClusterStatus) {
     // `open_clients` lists the clients that still connect without TLS or authentication.
     if let Some(SecurityStatus { open_clients, proposed_acls, .. }) = &mut status.security {
         open_clients.clear();
@@ -31,6 +34,38 @@ pub fn redact(view: &mut ClusterView) {
     status.backup.iter_mut().for_each(|backup| backup.location.clear());
     status.restore.iter_mut().for_each(|restore| restore.revoked.clear());
 
-    let messages = status.conditions.iter_mut().map(|condition| &mut condition.message);
+    let conditions = status.conditions.iter_mut().map(|condition| &mut condition.message);
+    let messages = conditions
+        .chain(&mut status.warnings)
+        .chain(status.nodes.iter_mut().filter_map(|node| node.pending.as_mut()))
+        .chain(status.rollout.iter_mut().filter_map(|rollout| rollout.reason.as_mut()))
+        .chain(status.listeners.iter_mut().flat_map(|listener| &mut listener.pending))
+        .chain(status.security.iter_mut().flat_map(|security| &mut security.waiting));
     messages.filter(|message| !message.is_empty()).for_each(|message| HIDDEN.clone_into(message));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn no_message_of_the_status_is_left() {
+        let text = "PRIVATE";
+        let mut status: KafkaClusterStatus = serde_json::from_value(json!({
+            "conditions": [{"type": "Ready", "status": "False", "reason": "ApplyRefused", "message": text,
+                "lastTransitionTime": "2026-01-01T00:00:00Z"}],
+            "warnings": [text],
+            "nodes": [{"id": 0, "name": "demo-main-0", "pool": "main", "ready": true, "pending": text}],
+            "rollout": {"state": "Restarting", "reason": text},
+            "listeners": [{"name": "plain", "type": "internal", "pending": [text]}],
+            "security": {"waiting": [text], "openClients": [text]},
+        }))
+        .unwrap();
+        assert_eq!(json!(status).to_string().matches(text).count(), 7);
+
+        redact_status(&mut status);
+        let shown = json!(status).to_string();
+        assert!(!shown.contains(text) && shown.contains("ApplyRefused"), "{shown}");
+    }
 }

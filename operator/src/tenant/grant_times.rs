@@ -1,9 +1,14 @@
 //! Tracks when each namespace got its tenant's prefix. Older restore points can hold the records of the
 //! prefix's previous holder, so the namespace must not restore them. Does no I/O.
 
+use super::{grants::PREFIX_OVERLAPS, withdrawals::ACCESS_WITHDRAWN};
 use jiff::Timestamp;
 use kube::ResourceExt;
-use ottla_api::{KafkaTenant, tenant::GRANTED_AT};
+use ottla_api::{
+    KafkaTenant,
+    conditions::{self, ConditionType},
+    tenant::GRANTED_AT,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The value of `status.grantedAt`: a time for each namespace.
@@ -27,15 +32,24 @@ pub fn updated(tenant: &KafkaTenant, revoked: &BTreeSet<String>, now: Timestamp)
     times
 }
 
-/// The recorded times. Before the first record, they are those in the export or else the creation time.
+/// The recorded times. Before the first record, they are those in the export, or the creation time of a
+/// tenant that took effect under an earlier release. Any other tenant may have waited since its creation.
 fn known(tenant: &KafkaTenant) -> GrantTimes {
     if let Some(recorded) = tenant.status.as_ref().and_then(|status| status.granted_at.clone()) {
         return recorded;
     }
 
+    // The API server can store an emptied map as null, which must not bring back earlier times.
+    let previous = tenant.status.as_ref().map_or(&[][..], |status| &status.conditions);
+    let ready = conditions::find(ConditionType::Ready, previous);
+    if ready.is_some_and(|ready| [PREFIX_OVERLAPS, ACCESS_WITHDRAWN].contains(&ready.reason.as_str())) {
+        return GrantTimes::new();
+    }
+
     let exported = tenant.annotations().get(GRANTED_AT).and_then(|json| serde_json::from_str(json).ok());
     let mut times: GrantTimes = exported.unwrap_or_default();
-    if let Some(created) = tenant.creation_timestamp() {
+    let is_in_effect = tenant.status.as_ref().is_some_and(|status| status.usage.is_some());
+    if is_in_effect && let Some(created) = tenant.creation_timestamp() {
         for namespace in &tenant.spec.namespaces {
             times.entry(namespace.clone()).or_insert_with(|| created.0.to_string());
         }
@@ -47,6 +61,7 @@ fn known(tenant: &KafkaTenant) -> GrantTimes {
 mod tests {
     use super::*;
     use crate::fixtures::tenant;
+    use ottla_api::{conditions::Outcome, tenant::TenantUsage};
     use serde_json::json;
 
     /// When the fixture's tenant was created, in Unix seconds.
@@ -63,8 +78,9 @@ mod tests {
     }
 
     #[test]
-    fn the_first_namespaces_date_from_the_creation_and_later_ones_from_their_addition() {
+    fn an_existing_tenant_dates_from_its_creation_and_later_namespaces_from_their_addition() {
         let mut red = tenant("red", 0, &json!({}));
+        red.status.get_or_insert_default().usage = Some(TenantUsage::default());
         assert_eq!(earliest(&red, "red"), Some(CREATED + 1));
 
         record(&mut red, &["red"], CREATED + 10);
@@ -86,7 +102,28 @@ mod tests {
         red.annotations_mut().insert(GRANTED_AT.to_owned(), exported.to_string());
 
         let all = ["red", "jobs", "odd"].map(|namespace| earliest(&red, namespace));
-        assert_eq!(all, [Some(61), Some(CREATED + 1), None]);
+        assert_eq!(all, [Some(61), None, None]);
         assert!(!updated(&red, &["red".to_owned()].into(), Timestamp::UNIX_EPOCH).contains_key("red"));
+    }
+
+    #[test]
+    fn a_new_tenant_dates_from_when_it_takes_effect() {
+        let mut red = tenant("red", 0, &json!({}));
+        assert_eq!(earliest(&red, "red"), None);
+
+        record(&mut red, &["red"], CREATED + 500);
+        assert_eq!(earliest(&red, "red"), Some(CREATED + 501));
+    }
+
+    #[test]
+    fn a_rejected_tenant_without_a_record_has_no_times() {
+        for reason in [PREFIX_OVERLAPS, ACCESS_WITHDRAWN] {
+            let mut red = tenant("red", 0, &json!({}));
+            let status = red.status.get_or_insert_default();
+            status.usage = Some(TenantUsage::default());
+            status.conditions =
+                Outcome::degraded(reason, "", false).conditions(&[], Some(1), Timestamp::UNIX_EPOCH);
+            assert_eq!(earliest(&red, "red"), None, "{reason}");
+        }
     }
 }

@@ -68,6 +68,8 @@ fn grant_times(member: &Value) -> Option<String> {
         return None;
     }
 
+    // A tenant that has not taken effect has no grant yet.
+    member.pointer("/status/usage")?;
     let created = member.pointer("/metadata/creationTimestamp")?;
     let namespaces = list(member, "/spec/namespaces").iter().filter_map(Value::as_str);
     let times: Map<_, _> = namespaces.map(|namespace| (namespace.to_owned(), created.clone())).collect();

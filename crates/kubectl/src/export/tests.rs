@@ -127,7 +127,7 @@ fn re_export_keeps_the_export_time_of_a_revoked_user_and_of_a_withheld_config() 
 
 #[test]
 fn a_tenant_is_exported_with_its_recorded_grant_times_or_else_its_creation_time() {
-    let tenants = [json!({"grantedAt": {"shop": "noon"}}), json!({"usage": {}})].map(|status| {
+    let tenants = [json!({"grantedAt": {"shop": "noon"}}), json!({"usage": {}}), json!({})].map(|status| {
         let mut tenant = member(TENANT, "shop", json!({"namespaces": ["shop"]}), status);
         tenant["metadata"]["creationTimestamp"] = json!("dawn");
         tenant

@@ -199,6 +199,7 @@ fn only_a_tenants_restore_is_limited_and_it_is_refused_without_a_grant_time() {
     };
     let of_tenant = topic("red", "red.a", 0, &json!({}));
     let mut red = tenant("red", 0, &json!({}));
+    red.status.get_or_insert_default().usage = Some(TenantUsage::default());
 
     assert_eq!(earliest(&of_tenant, red.clone()), Ok(Some(TimestampMs(1_000_001_000))));
     assert_eq!(earliest(&fixtures::topic("red.a", 0, &json!({})), red.clone()), Ok(None));

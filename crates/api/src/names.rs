@@ -30,6 +30,8 @@ pub const INITIAL_VOTERS: &str = "ottla.dev/initial-voters";
 pub const CLUSTER_ID: &str = "ottla.dev/cluster-id";
 /// Annotation of a PVC: the log directory ID.
 pub const DIRECTORY_ID: &str = "ottla.dev/directory-id";
+/// Annotation of a PVC: the StorageClass that it was created with, before any admission policy changed it.
+pub const REQUESTED_STORAGE_CLASS: &str = "ottla.dev/storage-class";
 /// Annotation of a PVC: the directory has been formatted, and must never be formatted again.
 pub const FORMATTED: &str = "ottla.dev/formatted";
 /// Annotation of a pod: comma-separated IDs of the directories that it was created to format.

@@ -892,7 +892,7 @@ spec:
                                   max: {description: "Maximum size, such as `1Ti`. Must be at least `size`.", maxLength: 32, pattern: "^[0-9]+(\\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$", type: string}
                                 required: [max]
                                 type: object
-                              class: {description: "StorageClass name for new PVCs. An existing PVC keeps its class, unless that class does not exist and the PVC was never bound. Default: the default StorageClass.", maxLength: 253, minLength: 1, nullable: true, type: string}
+                              class: {description: "StorageClass name for new PVCs. An existing PVC keeps its class, unless it was never bound. Default: the default StorageClass.", maxLength: 253, minLength: 1, nullable: true, type: string}
                               id: {description: "Volume ID, unique in the pool. The PVC is named `data-VOLUME-CLUSTER-POOL-ID`.", format: int32, maximum: 99.0, minimum: 0.0, type: integer}
                               size: {description: "Requested size, such as `20Gi`. Increasing it expands the PVCs if the StorageClass allows expansion. PVCs never shrink.", maxLength: 32, pattern: "^[0-9]+(\\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$", type: string}
                             required: [id, size]

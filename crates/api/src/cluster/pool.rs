@@ -166,8 +166,8 @@ pub struct Volume {
     #[schemars(regex(pattern = r"^[0-9]+(\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$"), length(max = 32))]
     pub size: String,
 
-    /// StorageClass name for new PVCs. An existing PVC keeps its class, unless that class does not exist and
-    /// the PVC was never bound. Default: the default StorageClass.
+    /// StorageClass name for new PVCs. An existing PVC keeps its class, unless it was never bound.
+    /// Default: the default StorageClass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub class: Option<String>,

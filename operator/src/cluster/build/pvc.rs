@@ -33,6 +33,9 @@ fn build_pvc(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> Pe
     if volume.sub_path.is_some() {
         annotations.insert(names::ADOPTED_AS.to_owned(), names::pvc(&node.name, volume.id));
     }
+    if let Some(class) = &volume.requested_class {
+        annotations.insert(names::REQUESTED_STORAGE_CLASS.to_owned(), class.clone());
+    }
     if volume.directory.formatted {
         annotations.insert(names::FORMATTED.to_owned(), "true".to_owned());
     }

@@ -163,6 +163,7 @@ pub(super) fn volume() -> NodeVolume {
         id: 0,
         size: Quantity::default(),
         class: None,
+        requested_class: None,
         pvc_name: String::new(),
         sub_path: None,
         directory,

@@ -165,6 +165,8 @@ pub struct NodeVolume {
     pub size: Quantity,
     /// The StorageClass of the existing PVC, or from the spec if there is none yet.
     pub class: Option<String>,
+    /// The StorageClass that the spec named when the PVC was created.
+    pub requested_class: Option<String>,
     /// The name of its PVC.
     pub pvc_name: String,
     /// The path of the log directory within an adopted PVC.

@@ -1,5 +1,5 @@
 //! Deletes the PVCs that a revert or a correction has made useless: those of [`withdrawn`] volumes, and those
-//! that wait for a StorageClass that does not exist while the spec names another.
+//! that are still pending while the spec has another StorageClass.
 //!
 //! Whatever the deletion policy, such a PVC is deleted only if it cannot lead to any data. Any other is kept.
 
@@ -122,11 +122,19 @@ fn is_in_template(claim: &PersistentVolumeClaim, cluster: &KafkaCluster, observe
     set.is_some_and(|set| pod::template_mounts(set, &name))
 }
 
-/// Whether the PVC's StorageClass does not exist, and the spec has another.
+/// Whether the spec names another StorageClass, or names none while the PVC's does not exist.
 fn has_corrected_class(volume: &ExistingVolume<'_>, observed: &Observed) -> bool {
-    let (Some(desired), Some(classes)) = (volume.desired, &observed.storage_classes) else { return false };
+    let Some(desired) = volume.desired else { return false };
     let class = volume.pvc.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref());
-    class != desired.class.as_deref() && !classes.provides(class)
+    if class == desired.class.as_deref() {
+        return false;
+    }
+
+    match &desired.class {
+        // If an admission policy has changed the class, it would change that of the replacement too.
+        Some(desired) => volume.pvc.annotations().get(names::REQUESTED_STORAGE_CLASS) != Some(desired),
+        None => observed.storage_classes.as_ref().is_some_and(|classes| !classes.provides(class)),
+    }
 }
 
 /// Whether the operator created the PVC, and it was never bound and names no source of data.
@@ -202,9 +210,26 @@ mod tests {
 
         observed.stateful_sets = observed_running(&with_classes(&["fast", "fsat"])).stateful_sets;
         assert!(deleted(&["fast"], &observed).is_empty(), "the template still mounts it");
+    }
+
+    #[test]
+    fn a_blank_pvc_is_replaced_even_if_its_class_exists_or_may_exist() {
+        let mut observed = with_pending_pvc(&json!({}));
+        observed.storage_classes.as_mut().unwrap().names.insert("fsat".to_owned());
+        assert_eq!(deleted(&["fast", "fast"], &observed), [ADDED]);
 
         observed.storage_classes = None;
-        assert!(deleted(&["fast", "fast"], &observed).is_empty(), "its class may exist");
+        assert_eq!(deleted(&["fast", "fast"], &observed), [ADDED]);
+    }
+
+    #[test]
+    fn a_pvc_whose_class_a_policy_has_changed_is_not_replaced() {
+        let resource = with_classes(&["fast", "fsat"]);
+        let observed = with_pending_pvc(&json!({"spec": {"storageClassName": "enforced"}}));
+        assert!(to_delete(&resource, &observed).is_empty());
+
+        let volumes = &validated(&resource, &observed).unwrap().nodes[0].volumes;
+        assert_eq!(volumes[1].requested_class.as_deref(), Some("fsat"), "the next apply keeps the record");
     }
 
     #[test]

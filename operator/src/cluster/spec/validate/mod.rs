@@ -331,6 +331,10 @@ fn resolve_volumes(
                 Some(pvc_spec) => pvc_spec.storage_class_name.clone(),
                 None => desired(*id).and_then(|v| v.class.clone()),
             },
+            requested_class: match claim {
+                Some(claim) => claim.annotations().get(names::REQUESTED_STORAGE_CLASS).cloned(),
+                None => desired(*id).and_then(|volume| volume.class.clone()),
+            },
             pvc_name: name,
             sub_path: adopted.map(|volume| volume.path.clone()),
             directory: *directory,

@@ -81,7 +81,10 @@ pub async fn find_undeletable(
         let result = context.writer.dry_run_delete::<Pod>(&cluster.namespace, &restart.pod).await;
         let refusal = result.as_ref().err().and_then(WriteError::rejection_message);
 
-        // A check that cannot run blocks nothing.
+        // A check that cannot run blocks nothing. A webhook with side effects rejects every dry run.
+        if refusal.as_ref().is_some_and(|message| message.contains("does not support dry run")) {
+            continue;
+        }
         if let (Some(refusal), Ok(_)) = (refusal, refusals.tolerate(result, Dependents::None)) {
             undeletable.insert(restart.node, refusal);
         }

@@ -65,7 +65,9 @@ fn kafka_version(cluster: &KafkaCluster, observed: &Observed) -> Option<LikelyMi
 
 fn is_kafka_version(version: &str) -> bool {
     version.split_once('.').is_some_and(|(major, rest)| {
-        KAFKA_MAJOR_VERSIONS.contains(&major) && rest.split('.').all(|part| part.parse::<u8>().is_ok())
+        KAFKA_MAJOR_VERSIONS.contains(&major)
+            && major != env!("CARGO_PKG_VERSION_MAJOR")
+            && rest.split('.').all(|part| part.parse::<u8>().is_ok())
     })
 }
 

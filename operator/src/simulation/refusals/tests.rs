@@ -239,6 +239,26 @@ fn the_revert_of_a_scale_up_with_refused_services_leaves_no_secret() {
     });
 }
 
+/// Approves a refused change after these steps, and reverts it. The revert must need no approval.
+fn approve_and_revert(replicas: usize, steps: &[Step]) {
+    let wait = Step::Wait { seconds: 10 };
+    let approval = [wait, Step::Approve, Step::EditDynamic, wait, Step::ApplyPreviousSpec];
+    let steps = [&[Step::ToggleApproval, wait], steps, &approval].concat();
+
+    let history = History { replicas, is_secured: replicas > 1, steps };
+    run(152, &history, None).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
+fn a_revert_cancels_an_approved_restart_that_has_not_begun() {
+    approve_and_revert(3, &[Step::Attempt(MemoryOverQuota), Step::KillProcess(2)]);
+}
+
+#[test]
+fn an_approval_applies_no_defaults_for_brokers_that_cannot_be_created() {
+    approve_and_revert(1, &[Step::Attempt(ScaleUpOverQuota(SERVICES))]);
+}
+
 #[test]
 fn random_histories_keep_the_invariants() {
     let first = seeds::env_number("OTTLA_OPERATOR_FIRST_SEED").unwrap_or(0);

@@ -149,6 +149,9 @@ pub fn plan(
     let mut views = views(cluster, workload, observed);
     let is_scaled = cluster.replication_defaults.pending;
     plan.awaits_scaling = is_scaled && !size_defaults::is_scaling_complete(cluster, observed, kafka_state);
+    // The defaults for more brokers would break new topics while Kubernetes refuses to create those brokers.
+    let is_scaling_refused = plan.awaits_scaling && !workload.blocked.is_empty();
+    let applies_implicit_changes = approved.is_some() && !is_scaling_refused;
     for view in &mut views {
         let refusal =
             workload.blocked.get(&view.node.id).map(|refusal| format!("cannot be changed: {refusal}"));
@@ -160,7 +163,7 @@ pub fn plan(
                 && !plan.awaits_scaling
                 && build::differs_only_in_replication_defaults(cluster, view.node, observed)
         };
-        if view.change == TemplateChange::Implicit && (approved.is_some() || only_changes_defaults()) {
+        if view.change == TemplateChange::Implicit && (applies_implicit_changes || only_changes_defaults()) {
             view.change = TemplateChange::Requested;
         }
         view.skip_reason = skip_reason(cluster, view, observed, kafka_state);
@@ -233,11 +236,17 @@ fn restarting_nodes(views: &[NodeView<'_>], max_concurrent: usize, now: Timestam
     down.iter().filter(|_| is_planned).map(|node| node.id).collect()
 }
 
-/// Whether the node's new template is a rollback, which needs no approval. That is the case if the node is
-/// down and all ready nodes of its pool have this template. It is also the case if the node is failing with
-/// another template, and was either last ready with this one or never ready at all.
+/// Whether the node's new template is a rollback, which needs no approval. That is the case if:
+/// - its pod still has this template, so that the restart is canceled;
+/// - it is failing with another template, and was either last ready with this one or never ready at all;
+/// - it is down, and all ready nodes of its pool have this template.
 fn is_rollback(view: &NodeView<'_>, views: &[NodeView<'_>], now: Timestamp) -> bool {
     let desired_digest = view.rendered.stateful_set.annotations().get(names::TEMPLATE_DIGEST);
+    let pod_digest = view.pod.and_then(|pod| pod.annotations().get(names::TEMPLATE_DIGEST));
+    if view.change == TemplateChange::Requested && pod_digest == desired_digest {
+        return true;
+    }
+
     if view.is_broken_by_change(now)
         && (view.last_ready_template.is_none() || view.last_ready_template == desired_digest)
     {

@@ -2,7 +2,7 @@
 //! ready. It is recorded on both the StatefulSet and the ConfigMap. If one of the two is deleted, it is
 //! restored from the other, without applying any pending change.
 
-use super::find_by_name;
+use super::{find_by_name, pod};
 use k8s_openapi::{
     api::{
         apps::v1::{StatefulSet, StatefulSetSpec},
@@ -72,6 +72,11 @@ impl LastReadySnapshot {
     /// The ConfigMap's data.
     pub fn config(&self) -> &BTreeMap<String, String> {
         &self.config
+    }
+
+    /// Whether the pod template mounts this PVC.
+    pub fn mounts(&self, pvc: &str) -> bool {
+        pod::mounts(self.set.template.spec.as_ref(), pvc)
     }
 
     /// Rebuilds the StatefulSet, with name, labels and owner from the `metadata` of another object of the

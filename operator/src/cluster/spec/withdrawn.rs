@@ -6,7 +6,11 @@
 
 use super::identity::{RemovalPhase, has_formatted};
 use crate::{
-    cluster::observe::{Observed, find_by_name, pod},
+    cluster::observe::{
+        Observed, find_by_name,
+        last_served::{self, LastReadySnapshot},
+        pod,
+    },
     fault_injection::Bug,
 };
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -30,6 +34,7 @@ pub fn is_withdrawn(claim: &PersistentVolumeClaim, cluster: &KafkaCluster, obser
     let node = names::node(&cluster.name_any(), &pool.name, id);
     if pool.storage.volumes.iter().any(|desired| desired.id == volume)
         || find_by_name(&observed.stateful_sets, &node).is_none()
+        || was_ready_with(claim, &node, observed)
     {
         return false;
     }
@@ -41,11 +46,25 @@ pub fn is_withdrawn(claim: &PersistentVolumeClaim, cluster: &KafkaCluster, obser
     })
 }
 
+/// Whether the node was last ready with this PVC. The API server may have refused to mark it as formatted.
+fn was_ready_with(claim: &PersistentVolumeClaim, node: &str, observed: &Observed) -> bool {
+    // A PVC that is not bound may have replaced the one that the node used.
+    let is_bound = claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound");
+    let set = find_by_name(&observed.stateful_sets, node);
+    let map = find_by_name(&observed.config_maps, node);
+
+    is_bound
+        && last_served::newest(set, map)
+            .and_then(LastReadySnapshot::from_annotations)
+            .is_some_and(|snapshot| snapshot.mounts(&claim.name_any()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::fixtures::{cluster, observed_running, validated};
     use serde_json::json;
+    use std::collections::BTreeMap;
 
     /// The volumes of a node after the second one has left the spec. By default its pod is pending with both.
     fn volumes_after_revert(change: impl FnOnce(&mut Observed)) -> Vec<i32> {
@@ -77,6 +96,27 @@ mod tests {
             volumes_after_revert(|observed| observed.pvcs[1].metadata.deletion_timestamp = deleted),
             [0]
         );
+    }
+
+    #[test]
+    fn a_bound_volume_with_which_the_node_was_ready_stays_without_its_mark_and_its_pod() {
+        let volumes = |phase: &str, was_mounted: bool| {
+            volumes_after_revert(|observed| {
+                let one_volume = observed_running(&cluster(|_| {}));
+                let last_ready = if was_mounted { &*observed } else { &one_volume };
+                let snapshot = LastReadySnapshot::of(&last_ready.stateful_sets[0], &BTreeMap::new()).unwrap();
+                observed.stateful_sets[0]
+                    .annotations_mut()
+                    .insert(names::LAST_READY_REVISION.to_owned(), serde_json::to_string(&snapshot).unwrap());
+
+                observed.pvcs[1].status = serde_json::from_value(json!({"phase": phase})).unwrap();
+                observed.pods.clear();
+            })
+        };
+
+        assert_eq!(volumes("Bound", true), [0, 1]);
+        assert_eq!(volumes("Bound", false), [0]);
+        assert_eq!(volumes("Pending", true), [0]);
     }
 
     #[test]

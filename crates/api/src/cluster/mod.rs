@@ -208,9 +208,16 @@ impl KafkaCluster {
 
     /// Whether the nodes are stopped, or stopping. The mode of a rejected spec is not in effect.
     pub fn is_hibernated(&self) -> bool {
-        let is_rejected =
-            |status: &KafkaClusterStatus| conditions::is_true(ConditionType::Degraded, &status.conditions);
-        self.spec.mode == Mode::Paused && !self.status.as_ref().is_some_and(is_rejected)
+        if self.spec.mode != Mode::Paused {
+            return false;
+        }
+
+        let all = self.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
+        let degraded = conditions::find(ConditionType::Degraded, all).filter(|found| found.status == "True");
+        // A refused object sets `Degraded` too, but the nodes stop, and the condition says so.
+        degraded.is_none_or(|degraded| {
+            conditions::problems(degraded).iter().any(|(reason, _)| matches!(*reason, "Pausing" | "Paused"))
+        })
     }
 }
 

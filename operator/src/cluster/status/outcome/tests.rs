@@ -145,6 +145,32 @@ fn hibernated_and_paused_are_the_same_mode() {
 }
 
 #[test]
+fn a_refused_object_does_not_hide_hibernation() {
+    let is_hibernated = |outcome: Outcome| {
+        let mut resource = cluster(|spec| spec["mode"] = json!("hibernated"));
+        let conditions = outcome.conditions(&[], None, jiff::Timestamp::UNIX_EPOCH);
+        resource.status = Some(KafkaClusterStatus { conditions, ..KafkaClusterStatus::default() });
+        resource.is_hibernated()
+    };
+    let refused = |fixture: &Fixture| {
+        with_refusal(fixture.outcome(), ("ApplyRefused", "Service demo: denied".to_owned()))
+    };
+
+    let mut fixture = Fixture::ready();
+    assert!(!is_hibernated(refused(&fixture)), "the nodes run with the last valid spec");
+    assert!(!is_hibernated(Outcome::degraded("InvalidSpec", "spec.config: unknown key", false)));
+
+    fixture.cluster.mode = Mode::Paused;
+    assert_eq!(fixture.outcome().reason, "Pausing");
+    assert!(is_hibernated(refused(&fixture)));
+
+    fixture.observed = Observed::default();
+    assert_eq!(fixture.outcome().reason, "Paused");
+    assert!(is_hibernated(refused(&fixture)));
+    assert!(is_hibernated(fixture.outcome()));
+}
+
+#[test]
 fn a_majority_of_the_voters_on_one_kubernetes_node_is_a_warning() {
     let mut fixture = Fixture::ready();
     fixture.resource = cluster(|spec| spec["nodePools"][0]["replicas"] = json!(3));

@@ -28,12 +28,16 @@ pub(super) async fn report(cluster: &KafkaCluster, context: &Context) -> Result<
     act::resume::restore_connections(cluster, &observed, context).await?;
 
     // An open PDB would stay open when an eviction is unsafe. Later edits of the PDBs are the user's.
-    if !is_reported(cluster) {
-        let blocked = act::apply::block_evictions(&key.namespace, &observed, context).await;
-        crate::write::optional(blocked)?;
+    let mut outcome = Outcome { reason: REASON, message: message(), state: State::Stopped };
+    if !has_closed_pdbs(cluster)
+        && let Err(error) = act::apply::block_evictions(&key.namespace, &observed, context).await
+    {
+        let Some(refusal) = error.rejection_message() else { return Err(error.into()) };
+        let message =
+            format!("a drain can evict a node during the pause, because its PDB stays open: {refusal}");
+        outcome = Outcome::degraded(error.reason(), message, false);
     }
 
-    let outcome = Outcome { reason: REASON, message: message(), state: State::Stopped };
     let status = reporting::with_observed_readiness(cluster, &observed);
     reporting::write(cluster, status, &outcome, paused_conditions(cluster), context).await?;
     Ok(REQUEUE)
@@ -42,6 +46,11 @@ pub(super) async fn report(cluster: &KafkaCluster, context: &Context) -> Result<
 /// Whether the status says that reconciliation is paused.
 pub(super) fn is_reported(cluster: &KafkaCluster) -> bool {
     conditions::is_true(ConditionType::ReconciliationPaused, previous_conditions(cluster))
+}
+
+/// Whether this pause has closed all PDBs once. Until then, the refusal keeps the cluster `Degraded`.
+fn has_closed_pdbs(cluster: &KafkaCluster) -> bool {
+    is_reported(cluster) && !conditions::is_true(ConditionType::Degraded, previous_conditions(cluster))
 }
 
 fn message() -> String {

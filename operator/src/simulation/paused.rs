@@ -108,3 +108,42 @@ fn a_pause_blocks_an_eviction_that_was_allowed() {
         driver.harness.run_until(0, has_min_available(1))
     });
 }
+
+#[test]
+fn a_pause_reports_a_refused_pdb_and_retries_until_it_is_closed() {
+    run_script(0, &History { replicas: 3, is_secured: false, steps: Vec::new() }, |driver| {
+        let pdb = |node: usize| key("poddisruptionbudgets", &format!("demo-main-{node}"));
+        let open = |world: &mut World, node| {
+            world.kube.patch(&pdb(node), Actor::User, &json!({"spec": {"minAvailable": 0}})).unwrap();
+        };
+        let is_closed =
+            |world: &World, node| world.kube.get(&pdb(node)).unwrap()["spec"]["minAvailable"] == 1;
+        let degraded =
+            |world: &World| world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap().condition("Degraded").clone();
+
+        driver.converge()?;
+        driver.harness.world.lock().faults.is_operator_down = true;
+        annotate(driver, "true");
+        {
+            let mut world = driver.harness.world.lock();
+            open(&mut world, 0);
+            open(&mut world, 1);
+            world.admission.frozen_object = Some(pdb(0));
+        }
+        driver.harness.run_until(90, |world| {
+            check_paused(world)?;
+            let degraded = degraded(world);
+            ensure(text(&degraded["message"]).contains("is frozen"), format!("Degraded is {degraded}"))?;
+            ensure(!is_closed(world, 0) && is_closed(world, 1), "only the refused PDB should be open")
+        })?;
+
+        driver.harness.world.lock().admission.frozen_object = None;
+        driver.harness.run_until(90, |world| {
+            ensure(is_closed(world, 0) && degraded(world)["status"] == "False", "the refusal stays")
+        })?;
+
+        open(&mut driver.harness.world.lock(), 0);
+        driver.harness.run_for(70)?;
+        ensure(!is_closed(&driver.harness.world.lock(), 0), "the user's edit is reverted")
+    });
+}

@@ -269,7 +269,7 @@ pub async fn pdbs(
 /// Makes all PDBs block evictions, for use while no plan can be computed.
 ///
 /// # Errors
-/// The first write that fails.
+/// The first write that fails. The other PDBs are still written.
 pub async fn block_evictions(
     namespace: &str,
     observed: &Observed,
@@ -277,6 +277,8 @@ pub async fn block_evictions(
 ) -> Result<(), WriteError> {
     let has_several_nodes = observed.stateful_sets.len() > 1;
     let is_node_pdb = |budget: &&PodDisruptionBudget| budget.labels().contains_key(names::NODE);
+
+    let mut outcome = Ok(());
     for budget in observed
         .pdbs
         .iter()
@@ -284,9 +286,10 @@ pub async fn block_evictions(
         .filter(|pdb| has_several_nodes && build::pdb::allows_eviction(pdb))
     {
         let patch = json!({"spec": {"minAvailable": 1}});
-        context.writer.patch::<PodDisruptionBudget>(namespace, &budget.name_any(), &patch).await?;
+        let result = context.writer.patch::<PodDisruptionBudget>(namespace, &budget.name_any(), &patch).await;
+        outcome = outcome.and(result.map(drop));
     }
-    Ok(())
+    outcome
 }
 
 /// Recreates a deleted StatefulSet or ConfigMap as it was, for use while no plan can be computed. Skips nodes

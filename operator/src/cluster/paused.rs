@@ -1,5 +1,5 @@
 //! Reports a cluster whose reconciliation the user has paused. The operator keeps observing it for metrics
-//! and the web UI, and keeps signing the kubectl plugin's requests.
+//! and the web UI, keeps signing the kubectl plugin's requests, and keeps telling brokers their racks.
 
 use super::{
     act,
@@ -40,6 +40,9 @@ pub(super) async fn report(cluster: &KafkaCluster, context: &Context) -> Result<
 
     let status = reporting::with_observed_readiness(cluster, &observed);
     reporting::write(cluster, status, &outcome, paused_conditions(cluster), context).await?;
+
+    // A broker reads its rack only when it starts, so the resume would come too late.
+    crate::write::optional(act::rack_files::update(&observed, &context.writer).await)?;
     Ok(REQUEUE)
 }
 

@@ -15,7 +15,7 @@ use serde_json::json;
 
 const PAUSED: &str = "ReconciliationPaused";
 
-fn annotate(driver: &ScenarioDriver, value: &str) {
+pub(super) fn annotate(driver: &ScenarioDriver, value: &str) {
     let patch = json!({"metadata": {"annotations": {names::PAUSE_RECONCILIATION: value}}});
     driver.harness.world.lock().kube.patch(&key(CLUSTERS, CLUSTER), Actor::User, &patch).unwrap();
 }

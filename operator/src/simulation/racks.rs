@@ -110,6 +110,16 @@ fn the_rack_follows_a_pod_to_another_zone_even_under_an_invalid_spec() {
 }
 
 #[test]
+fn the_rack_follows_a_pod_to_another_zone_during_a_pause() {
+    simulate(1, |driver| {
+        driver.converge()?;
+        super::paused::annotate(driver, "true");
+        driver.harness.run_for(10)?;
+        replace_pod(driver, 1, 30, Some("b"))
+    });
+}
+
+#[test]
 fn without_the_operator_a_pod_keeps_its_rack_only_on_the_same_kubernetes_node() {
     simulate(1, |driver| {
         driver.converge()?;

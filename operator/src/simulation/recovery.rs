@@ -311,6 +311,8 @@ mod tests {
             driver.restore(&exported)?;
             driver.await_restored()?;
             driver.await_reason_of(&topic, "ConfigWithheld")?;
+            let edit = json!({"spec": {"config": {"segment.bytes": "2000000"}}});
+            driver.harness.world.lock().kube.patch(&topic, Actor::User, &edit).unwrap();
             driver.harness.run_for(120)?;
             ensure(limit(&driver.harness.world.lock()) == "900", "the exported limit is applied")?;
             ensure(driver.harness.world.lock().ca_keys() == rotated, "a CA is rotated")?;

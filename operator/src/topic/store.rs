@@ -119,6 +119,7 @@ impl TopicStore {
             cached.uid == topic.0.uid
                 && cached.generation == topic.0.generation
                 && cached.has_owner_annotation == topic.0.has_owner_annotation
+                && cached.exported_at_ms == topic.0.exported_at_ms
         });
 
         topics.replace(topic);
@@ -288,6 +289,12 @@ mod tests {
         assert!(triggers_reconcile(watched_topic("a", "demo", 1)));
         assert!(!triggers_reconcile(watched_topic("a", "demo", 1)));
         assert!(triggers_reconcile(watched_topic("a", "demo", 2)));
+
+        let metadata = json!({"name": "a", "namespace": "shop", "uid": "uid-a", "generation": 2,
+            "annotations": {"ottla.dev/exported-at": "2026-01-01T00:00:00Z"}});
+        let exported = json!({"metadata": metadata, "spec": {"cluster": "demo"}});
+        assert!(triggers_reconcile(serde_json::from_value(exported).unwrap()));
+        assert!(triggers_reconcile(watched_topic("a", "demo", 2)), "the annotation is removed");
 
         let recreated = json!({"metadata": {"name": "a", "namespace": "shop", "uid": "other", "generation": 2}, "spec": {"cluster": "demo"}});
         assert!(triggers_reconcile(serde_json::from_value(recreated).unwrap()), "the resource was recreated");

@@ -3,7 +3,7 @@
 //! resources, the cluster's metadata and recent attempts.
 
 use super::{
-    adoption,
+    adoption, outdated,
     plan::{self, ExistingTopic, ResourcesByTopic, TopicPlan, TopicResources, TopicStep},
     resource::{Overrides, Topic},
     status::update::{ObservedTopic, StatusUpdate},
@@ -147,6 +147,14 @@ impl<'a> TopicSnapshot<'a, '_> {
 
     /// Returns the changes that a topic still needs, and the outcome to report once they are applied.
     fn evaluate(&self, name: &str, owner: &Topic) -> (Vec<TopicStep>, Outcome) {
+        let (steps, outcome) = self.evaluate_spec(name, owner);
+        match owner.exported_at_ms.and_then(|_| ExistingTopic::of(name, self.image)) {
+            Some(existing) => (steps, outdated::with_withheld_reason(owner, &existing, outcome)),
+            None => (steps, outcome),
+        }
+    }
+
+    fn evaluate_spec(&self, name: &str, owner: &Topic) -> (Vec<TopicStep>, Outcome) {
         let resources = self.by_topic.get(name);
         if let Some(rejection) = resources.and_then(TopicResources::blocking_rejection) {
             return (Vec::new(), Outcome::degraded(rejection.reason, &rejection.message, false));

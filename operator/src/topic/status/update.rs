@@ -1,7 +1,10 @@
 //! Builds the next status of a `KafkaTopic`.
 
 use super::digest::StatusDigest;
-use crate::topic::resource::{Overrides, Topic};
+use crate::topic::{
+    outdated,
+    resource::{Overrides, Topic},
+};
 use jiff::Timestamp;
 use ottla_api::{KafkaTopicStatus, conditions::Outcome, ids::Uuid};
 
@@ -53,8 +56,13 @@ impl<'a> StatusUpdate<'a> {
         (!topic.status_digest.is_same(&StatusDigest::of(&status))).then_some(Self { topic, status, outcome })
     }
 
-    /// Like `new`, but keeps the topic ID, partition count and adopted config of the current status.
+    /// Like `new`, but keeps the topic ID, partition count and adopted config of the current status. A
+    /// status that records a withheld config is not replaced.
     pub fn conditions_only(topic: &'a Topic, outcome: Outcome, at: Timestamp) -> Option<Self> {
+        if outdated::is_withheld(topic) {
+            return None;
+        }
+
         Self::new(
             topic,
             outcome,

@@ -5,6 +5,7 @@ use super::{
     stats::ClusterStats, tenants::TenantAccess,
 };
 use crate::triggers::ClusterKey;
+use jiff::Timestamp;
 use ottla_api::{GuardedCluster, KafkaCluster};
 use ottla_wire::Str;
 use parking_lot::Mutex;
@@ -27,6 +28,8 @@ pub struct ClusterState {
     pub rolls: Rolls,
     /// Whether a second operator manages the cluster.
     pub operators: OperatorSightings,
+    /// By pod name, since when a StatefulSet has lacked its pod.
+    pub missing_pods: BTreeMap<String, Timestamp>,
     pub(super) tenant_access: TenantAccess,
     /// The cached results of the broker polls.
     stats: Option<ClusterStats>,
@@ -44,6 +47,7 @@ impl ClusterState {
             outages,
             rolls,
             operators,
+            missing_pods,
             tenant_access,
             stats,
             requested_replication,
@@ -55,6 +59,7 @@ impl ClusterState {
             && outages.is_empty()
             && rolls.is_empty()
             && *operators == OperatorSightings::default()
+            && missing_pods.is_empty()
             && *tenant_access == TenantAccess::default()
             && stats.is_none()
             && requested_replication.is_none()

@@ -17,6 +17,7 @@ use crate::{
     clock,
     context::{Context, PodIds},
     kube_nodes::KubeNodes,
+    triggers::ClusterKey,
 };
 pub use inherited::InheritedServices;
 use jiff::Timestamp;
@@ -145,7 +146,11 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
     let deleted_stateful_sets = last_served::deleted_stateful_sets(owner, &config_maps, &stateful_sets);
 
     let at = clock::now();
-    let pod_failures = pod_events::read(client, namespace, &stateful_sets, &pods, at).await?;
+    let mut pod_failures = context.clusters.update(&ClusterKey::of(cluster), |state| {
+        pod_events::overdue_pods(&mut state.missing_pods, &stateful_sets, &pods, at)
+    });
+    pod_failures.extend(pod_events::read(client, namespace, &stateful_sets, &pods, at).await?);
+
     Ok(Observed {
         pvcs,
         foreign_pvcs,

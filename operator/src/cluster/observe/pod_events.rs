@@ -18,6 +18,8 @@ const STUCK_AFTER: SignedDuration = SignedDuration::from_secs(5);
 /// Older events on a StatefulSet refer to an earlier pod. They still count after the operator has triggered a
 /// retry, because Kubernetes does not emit an event for every failure.
 const MAX_EVENT_AGE: SignedDuration = SignedDuration::from_secs(60);
+/// A pod that is missing for this long counts as refused, even without an event.
+const OVERDUE_AFTER: SignedDuration = SignedDuration::from_secs(30);
 /// How often the operator triggers a retry. Kubernetes itself backs off for up to 15 minutes, but reconciles
 /// a changed StatefulSet immediately.
 pub const RETRY_INTERVAL: SignedDuration = SignedDuration::from_secs(8);
@@ -40,6 +42,34 @@ pub async fn read(
         message.map(|message| Some((query.pod, message?)))
     });
     Ok(try_join_all(failures).await?.into_iter().flatten().collect())
+}
+
+/// Updates `missing_since`, and returns a cause for each pod that has been missing for too long. After 25
+/// events of an object, Kubernetes emits only one every five minutes, so a second refusal may have none.
+pub fn overdue_pods(
+    missing_since: &mut BTreeMap<String, Timestamp>,
+    sets: &[StatefulSet],
+    pods: &[Pod],
+    at: Timestamp,
+) -> BTreeMap<String, String> {
+    let before = std::mem::take(missing_since);
+    let mut causes = BTreeMap::new();
+    for set in sets {
+        let name = names::pod(&set.name_any());
+        let is_stopped = set.spec.as_ref().is_some_and(|spec| spec.replicas == Some(0));
+        if is_stopped || !is_missing(&name, pods) {
+            continue;
+        }
+
+        let since = before.get(&name).copied().unwrap_or(at);
+        if at.duration_since(since) >= OVERDUE_AFTER {
+            let cause = "it is overdue, and no recent event gives the cause. Check the namespace's quotas, \
+                         LimitRanges and admission policies";
+            causes.insert(name.clone(), cause.to_owned());
+        }
+        missing_since.insert(name, since);
+    }
+    causes
 }
 
 /// When the operator last triggered a retry.
@@ -157,6 +187,24 @@ mod tests {
         assert_eq!(since(30, "waiting").as_deref(), Some("regarding.uid=u"));
         assert_eq!(since(39, "waiting"), None, "it was just scheduled");
         assert_eq!(since(30, "running"), None, "a running pod is not stuck");
+    }
+
+    #[test]
+    fn a_pod_that_stays_missing_is_overdue_without_an_event() {
+        let observed = observed_running(&cluster(|_| {}));
+        let mut missing_since = BTreeMap::new();
+        let mut overdue = |pods: &[Pod], second| -> Vec<String> {
+            let at = Timestamp::from_second(second).unwrap();
+            overdue_pods(&mut missing_since, &observed.stateful_sets, pods, at).into_keys().collect()
+        };
+        let others = &observed.pods[1..];
+
+        assert!(overdue(others, 100).is_empty());
+        assert!(overdue(others, 129).is_empty());
+        assert_eq!(overdue(others, 130), ["demo-main-0-0"]);
+
+        assert!(overdue(&observed.pods, 131).is_empty());
+        assert!(overdue(others, 132).is_empty(), "the next restart has its own 30 seconds");
     }
 
     #[test]

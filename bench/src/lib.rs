@@ -12,6 +12,7 @@ pub mod compare;
 pub mod connection;
 pub mod floor;
 pub mod load;
+mod page_cache;
 pub mod plot;
 pub mod record;
 mod requests;

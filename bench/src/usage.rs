@@ -70,6 +70,13 @@ pub(crate) fn resident_peak(pid: u32) -> anyhow::Result<u64> {
     bytes_of(&std::fs::read_to_string(&path)?, "VmHWM:").context(path)
 }
 
+/// The bytes that a process has read from disks, which excludes hits in the page cache.
+pub(crate) fn disk_read_bytes(pid: u32) -> anyhow::Result<u64> {
+    let path = format!("/proc/{pid}/io");
+    let counters = std::fs::read_to_string(&path).with_context(|| path.clone())?;
+    counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok()).context(path)
+}
+
 /// The bytes of memory that the machine can provide without swapping.
 pub(crate) fn available_memory() -> anyhow::Result<u64> {
     bytes_of(&std::fs::read_to_string("/proc/meminfo")?, "MemAvailable:").context("/proc/meminfo")

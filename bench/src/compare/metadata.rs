@@ -20,7 +20,7 @@ use ottla_wire::messages::{
 
 use super::node::CLUSTER_ID;
 use super::results::{format_ratio, format_with_range, median};
-use super::{BrokerKind, BrokerOptions, Node, NodeSlot, READY_TIMEOUT, fresh_home_dir};
+use super::{BrokerKind, BrokerOptions, Node, NodeSlot, READY_TIMEOUT, describe_build, fresh_home_dir};
 use crate::connection::Connection;
 use crate::usage;
 
@@ -74,8 +74,8 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
         }
     }
 
-    let mut table =
-        "| Topics | CPU per ISR change (µs) | Ratio | RSS (MB) | Slowest request (ms) |\n".to_owned();
+    let mut table = format!("Build: {}\n\n", describe_build(BrokerKind::Ottla, &options.broker_options)?);
+    table.push_str("| Topics | CPU per ISR change (µs) | Ratio | RSS (MB) | Slowest request (ms) |\n");
     table.push_str("|---|---|---|---|---|\n");
     let mut first = None;
     for (topics, samples) in rows {

@@ -5,6 +5,7 @@
 
 pub mod backup;
 mod cluster;
+mod contenders;
 pub mod coordinators;
 pub mod durable;
 mod first_ack;
@@ -21,6 +22,7 @@ pub(crate) mod scratch;
 pub mod security;
 mod store;
 pub mod tiering;
+mod tool;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -28,6 +30,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 
 pub use self::cluster::Cluster;
+pub(crate) use self::contenders::describe_build;
+use self::contenders::rotated;
 pub use self::node::{BrokerKind, BrokerOptions, Node, NodeSlot, child_command};
 use self::phase::LoadRun;
 pub use self::phase::wait_for_exit;
@@ -99,7 +103,7 @@ pub fn run(mut options: Options) -> anyhow::Result<Results> {
 
     let mut results = Results { nodes: options.nodes, runs: Vec::new() };
     for pair in 1..=options.pairs {
-        for kind in [BrokerKind::Apache, BrokerKind::Ottla] {
+        for &kind in rotated(&[BrokerKind::Apache, BrokerKind::Ottla], pair) {
             let name = results::name(kind);
             eprintln!("pair {pair} of {}: {name}", options.pairs);
             let broker_results =

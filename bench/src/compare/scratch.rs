@@ -65,6 +65,12 @@ impl TlsIdentity {
         ]
     }
 
+    /// The text of a command line tool's `--command-config`.
+    pub fn client_properties(&self) -> String {
+        let lines = self.keystore_properties().map(|(key, value)| format!("{key}={value}\n")).concat();
+        format!("security.protocol=SSL\n{lines}")
+    }
+
     /// The properties of a broker that requires mTLS on all listeners.
     pub fn broker_properties(&self) -> Vec<(&str, &str)> {
         let listeners = [

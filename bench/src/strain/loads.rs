@@ -1,7 +1,7 @@
 //! Resource-hungry clients that stress a broker while it serves the measured load.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
@@ -13,9 +13,9 @@ use ottla_wire::batch::{BatchBuilder, BatchHeader, HEADER_LEN, Record};
 use ottla_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_wire::messages::{ApiVersionsRequest, ProduceRequest};
 use ottla_wire::{Records, Str};
-use rustix::fs::{Advice, fadvise};
 
 use crate::connection::Connection;
+use crate::page_cache::evict_partition;
 use crate::requests::{FETCH_VERSION, fetch};
 
 /// A version that identifies topics by name. Later versions use topic IDs.
@@ -68,7 +68,7 @@ impl StressClients {
             };
 
             while !stop.load(Ordering::Relaxed) {
-                evict_from_page_cache(&partition_dir)?;
+                evict_partition(&partition_dir)?;
                 read_to_end(&mut connection, &topic, &stop, &bytes, &throttle)?;
             }
             Ok(())
@@ -151,15 +151,6 @@ impl StressClients {
         }
         Ok(self.bytes.load(Ordering::Relaxed))
     }
-}
-
-fn evict_from_page_cache(partition_dir: &Path) -> anyhow::Result<()> {
-    for entry in std::fs::read_dir(partition_dir).with_context(|| partition_dir.display().to_string())? {
-        let file = std::fs::File::open(entry?.path())?;
-        file.sync_data()?;
-        fadvise(&file, 0, None, Advice::DontNeed)?;
-    }
-    Ok(())
 }
 
 fn read_to_end(

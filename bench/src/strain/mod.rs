@@ -132,6 +132,8 @@ pub struct ScenarioResult {
 pub fn run(options: &Options) -> anyhow::Result<Vec<ScenarioResult>> {
     raise_open_file_limit();
     let kind = if options.apache { BrokerKind::Apache } else { BrokerKind::Ottla };
+    println!("Build: {}\n", crate::compare::describe_build(kind, &options.broker_options)?);
+
     let mut limit: Option<NodeLimits> = None;
     if let Some(mib) = options.memory {
         limit.insert(NodeLimits::new(0)).limit_memory(mib << 20)?;

@@ -122,7 +122,7 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
     let options = &options;
     let mut cached_backup = None;
     let name = options.store.report_name("backup");
-    Report::collect(&options.output, &name, &options.measures, |measure, report| {
+    Report::collect(&options.output, &name, &options.broker_options, &options.measures, |measure, report| {
         let measure = match measure {
             Measure::Latency => return overhead::latency(options, report),
             Measure::Transactions => return overhead::transactions(options, report),

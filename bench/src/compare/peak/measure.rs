@@ -1,6 +1,7 @@
 //! Runs one peak throughput measurement: creates a topic, warms up, and produces unthrottled with the `flood`
 //! subcommand, up to a time and byte limit. The floor is a minimal baseline server.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -41,7 +42,7 @@ pub(super) fn run(system: SystemUnderTest<'_>, load: Load, options: &Options) ->
     ensure!(free >= needed, "{tmpfs} has room for {free} MB and needs {needed}; lower --megabytes");
 
     let load_run = match system {
-        SystemUnderTest::Ottla => measurement.measure_ottla(),
+        SystemUnderTest::Ottla(binary) | SystemUnderTest::Copy(binary) => measurement.measure_ottla(binary),
         SystemUnderTest::Floor => measurement.measure_floor(),
         SystemUnderTest::External(running) => measurement.measure_external(running),
     }?;
@@ -59,10 +60,10 @@ pub(super) fn run(system: SystemUnderTest<'_>, load: Load, options: &Options) ->
 }
 
 impl Measurement<'_> {
-    fn measure_ottla(&self) -> anyhow::Result<LoadRun> {
+    fn measure_ottla(&self, binary: &Path) -> anyhow::Result<LoadRun> {
         let options = self.options;
         let identity = TlsIdentity::create(&self.scratch)?;
-        let ottla = options.broker.as_deref().map(std::path::absolute).transpose()?;
+        let ottla = Some(binary.to_owned());
         let broker_options = BrokerOptions { ottla, peers: Default::default(), port: options.port };
         let mut target = identity.target(format!("127.0.0.1:{}", options.port));
         let mut properties =

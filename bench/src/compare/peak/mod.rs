@@ -7,13 +7,15 @@ mod running;
 mod topic;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use clap::value_parser;
 
-use self::report::{Load, Report};
+use self::report::{COPY, Load, Report};
 use self::running::ExternalBroker;
+use super::contenders::{BrokerCopy, rotated};
+use super::{BrokerKind, BrokerOptions, describe_build};
 use crate::client::parse_key_value;
 
 /// What to run.
@@ -34,6 +36,9 @@ pub struct Options {
     /// PEM files for running brokers: ssl.ca.location, ssl.certificate.location and ssl.key.location
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value, requires = "tls")]
     client: Vec<(String, String)>,
+    /// Do not measure a second copy of the broker, which shows the noise of the ratios
+    #[arg(long)]
+    no_copy: bool,
     /// Record sizes in bytes
     #[arg(long, value_delimiter = ',', default_value = "100,1024")]
     #[arg(value_parser = value_parser!(u32).range(24..))]
@@ -69,7 +74,8 @@ pub struct Options {
 
 #[derive(Clone, Copy)]
 enum SystemUnderTest<'a> {
-    Ottla,
+    Ottla(&'a Path),
+    Copy(&'a Path),
     Floor,
     External(&'a ExternalBroker),
 }
@@ -80,13 +86,24 @@ enum SystemUnderTest<'a> {
 ///
 /// Fails if an external broker is unusable or a measurement fails.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let mut contenders = vec![SystemUnderTest::Ottla];
+    let broker_options =
+        BrokerOptions { ottla: options.broker.clone(), peers: PathBuf::new(), port: options.port };
+    let binary = std::path::absolute(broker_options.ottla()?)?;
+    let build = describe_build(BrokerKind::Ottla, &broker_options)?;
+
+    // The copy is not on --tmpfs, which may forbid executables.
+    let has_ratios = options.tls || !options.running.is_empty();
+    let copy =
+        (has_ratios && !options.no_copy).then(|| BrokerCopy::create(&binary, &options.output)).transpose()?;
+
+    let mut contenders = vec![SystemUnderTest::Ottla(&binary)];
     contenders.extend(options.tls.then_some(SystemUnderTest::Floor));
     contenders.extend(options.running.iter().map(SystemUnderTest::External));
+    contenders.extend(copy.as_ref().map(|copy| SystemUnderTest::Copy(&copy.path)));
     let names: Vec<_> = contenders.iter().map(|contender| contender.name().to_owned()).collect();
     ensure!(BTreeSet::from_iter(&names).len() == names.len(), "names must differ: {}", names.join(", "));
 
-    let mut report = Report::new(names);
+    let mut report = Report::new(build, names);
     for external_broker in &options.running {
         external_broker.check(options).with_context(|| format!("--running {}", external_broker.name))?;
         external_broker.affinity_warnings().for_each(|warning| report.warn(warning));
@@ -96,7 +113,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     let loads = |&size| options.partitions.iter().map(move |&partitions| Load { size, partitions });
     for pair in 1..=options.pairs {
         for load in options.sizes.iter().flat_map(loads) {
-            for contender in &contenders {
+            for contender in rotated(&contenders, pair.into()) {
                 let step = format!("pair {pair} of {}: {load}, {}", options.pairs, contender.name());
                 eprintln!("{step}");
                 report.add(load, contender.name(), measure::run(*contender, load, options).context(step)?);
@@ -112,7 +129,8 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
 impl SystemUnderTest<'_> {
     fn name(&self) -> &str {
         match self {
-            Self::Ottla => "Ottla",
+            Self::Ottla(_) => "Ottla",
+            Self::Copy(_) => COPY,
             Self::Floor => "floor",
             Self::External(running) => &running.name,
         }

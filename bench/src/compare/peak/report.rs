@@ -7,8 +7,11 @@ use std::path::Path;
 use anyhow::Context as _;
 use serde::Serialize;
 
+use crate::compare::contenders::{COPY_DIFFERENCE_TITLE, copy_difference, format_copy_difference};
 use crate::compare::results::{format_ratio, format_with_range, median};
 
+/// The name of the second copy of Ottla's binary. It appears only as its difference from Ottla.
+pub(super) const COPY: &str = "copy of Ottla";
 /// A client that uses this much of its core may be the bottleneck.
 const CLIENT_SATURATION_CORES: f64 = 0.9;
 /// Other processes that use this many cores make a result unreliable.
@@ -43,7 +46,9 @@ pub(super) struct Sample {
 
 #[derive(Serialize)]
 pub(super) struct Report {
-    /// The names of the systems under test, starting with Ottla.
+    /// Ottla's build.
+    build: String,
+    /// The names of the systems under test, starting with Ottla and without its copy.
     contenders: Vec<String>,
     results: Vec<Entry>,
     warnings: Vec<String>,
@@ -57,8 +62,9 @@ struct Entry {
 }
 
 impl Report {
-    pub fn new(contenders: Vec<String>) -> Self {
-        Self { contenders, results: Vec::new(), warnings: Vec::new() }
+    pub fn new(build: String, mut contenders: Vec<String>) -> Self {
+        contenders.retain(|name| name != COPY);
+        Self { build, contenders, results: Vec::new(), warnings: Vec::new() }
     }
 
     pub fn warn(&mut self, warning: String) {
@@ -85,6 +91,7 @@ impl Report {
         let mut header = vec!["load".to_owned(), "median (min–max)".to_owned()];
         header.extend(self.contenders.iter().cloned());
         header.extend(self.contenders.iter().skip(1).map(|name| format!("Ottla / {name}")));
+        header.extend(self.has_copy().then(|| COPY_DIFFERENCE_TITLE.to_owned()));
         let mut text = format!("| {} |\n|{}\n", header.join(" | "), "---|".repeat(header.len()));
 
         let mut warnings = self.warnings.clone();
@@ -105,7 +112,7 @@ impl Report {
             }
         }
 
-        text.push('\n');
+        let _ = writeln!(text, "\n- Ottla: {}", self.build);
         text.extend(warnings.iter().map(|warning| format!("- **Warning:** {warning}\n")));
         text
     }
@@ -118,7 +125,14 @@ impl Report {
                 .filter(|ratio| ratio.is_finite())
                 .map(format_ratio)
         });
-        spreads.chain(ratios).map(Option::unwrap_or_default).collect()
+        let noise = self.has_copy().then(|| {
+            copy_difference(columns.first()?, &self.values(load, COPY, metric)).map(format_copy_difference)
+        });
+        spreads.chain(ratios).chain(noise).map(Option::unwrap_or_default).collect()
+    }
+
+    fn has_copy(&self) -> bool {
+        self.results.iter().any(|entry| entry.contender == COPY)
     }
 
     fn values(&self, load: Load, contender: &str, metric: Metric) -> Vec<f64> {
@@ -145,15 +159,17 @@ mod tests {
 
     #[test]
     fn the_table_has_ratios_of_medians_and_flags_a_saturated_client() {
-        let mut report = Report::new(vec!["Ottla".into(), "floor".into()]);
-        let samples = [("Ottla", 100.0, 0.5), ("Ottla", 300.0, 0.5), ("floor", 400.0, 0.95)];
+        let mut report = Report::new("1.0".into(), vec!["Ottla".into(), "floor".into(), COPY.into()]);
+        let samples =
+            [("Ottla", 100.0, 0.5), ("Ottla", 300.0, 0.5), ("floor", 400.0, 0.95), (COPY, 210.0, 0.5)];
         for (name, mb_per_second, client_cores) in samples {
             let sample = Sample { mb_per_second, client_cores, ..Sample::default() };
             report.add(Load { size: 100, partitions: 1 }, name, sample);
         }
 
         let text = report.markdown();
-        assert!(text.contains("| MB/s | 200 (100–300) | 400 (400–400) | 0.50 |"), "{text}");
+        assert!(text.contains("| MB/s | 200 (100–300) | 400 (400–400) | 0.50 | 5.0% |\n"), "{text}");
+        assert!(text.contains("- Ottla: 1.0\n"), "{text}");
         assert!(text.contains("floor, 100 B, 1 partition: the client saturated"), "{text}");
         assert!(!text.contains("Ottla, 100 B") && !text.contains("NaN"), "{text}");
 

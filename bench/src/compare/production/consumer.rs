@@ -3,15 +3,18 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, ensure};
+use hdrhistogram::Histogram;
+use parking_lot::Mutex;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::{Message as _, Timestamp};
 
 use super::deployment::{Deployment, TIMEOUT};
 use super::load::Load;
-use super::tool::{Tool, check_consumed, consumed_count};
 use crate::client::{ClientErrorLogger, Target};
+use crate::compare::tool::{Tool, check_consumed, consumed_count};
 
 pub(super) enum Consumer {
     Tool(Tool),
@@ -27,20 +30,30 @@ pub(super) struct Librdkafka {
     thread: Option<JoinHandle<()>>,
 }
 
-#[derive(Default)]
+/// From the producer's send call to the consumer's poll, in whole milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct EndToEndLatency {
+    pub p50_ms: f64,
+    pub p99_ms: f64,
+}
+
 struct Progress {
     records: AtomicU64,
+    /// The number of first records whose latency is not measured.
+    unmeasured: u64,
+    latencies_ms: Mutex<Histogram<u64>>,
     stop: AtomicBool,
 }
 
 impl Consumer {
     /// Starts a consumer of `records` records, and waits until it is reading. The group is named after the
-    /// topic, so it continues where the previous consumer of that topic stopped.
-    pub fn start(deployment: &Deployment, load: Load, records: u64) -> anyhow::Result<Self> {
+    /// topic, so it continues where the previous consumer of that topic stopped. The latency excludes the
+    /// first `unmeasured` records.
+    pub fn start(deployment: &Deployment, load: Load, records: u64, unmeasured: u64) -> anyhow::Result<Self> {
         if deployment.is_floor() {
             Ok(Self::Floor)
         } else if load.sessionless {
-            let consumer = Librdkafka::start(&deployment.target, &deployment.topic())?;
+            let consumer = Librdkafka::start(&deployment.target, &deployment.topic(), unmeasured)?;
             consumer.wait_for(load.partitions.into())?;
             Ok(Self::Sessionless(consumer))
         } else {
@@ -56,22 +69,52 @@ impl Consumer {
             Self::Floor => Ok(()),
         }
     }
+
+    /// Only librdkafka runs in this process, where each record's timestamp is available.
+    pub fn end_to_end_latency(&self) -> Option<EndToEndLatency> {
+        match self {
+            Self::Sessionless(consumer) => consumer.progress.latency(),
+            Self::Tool(_) | Self::Floor => None,
+        }
+    }
+}
+
+impl Progress {
+    fn new(unmeasured: u64) -> anyhow::Result<Self> {
+        let latencies_ms = Mutex::new(Histogram::new_with_max(TIMEOUT.as_secs() * 1000, 3)?);
+        Ok(Self { records: AtomicU64::new(0), unmeasured, latencies_ms, stop: AtomicBool::new(false) })
+    }
+
+    fn add_record(&self, sent: Timestamp, received: Timestamp) {
+        if self.records.load(Relaxed) >= self.unmeasured
+            && let Some((sent_ms, received_ms)) = sent.to_millis().zip(received.to_millis())
+        {
+            self.latencies_ms.lock().saturating_record(u64::try_from(received_ms - sent_ms).unwrap_or(0));
+        }
+        self.records.fetch_add(1, Relaxed);
+    }
+
+    fn latency(&self) -> Option<EndToEndLatency> {
+        let latencies = self.latencies_ms.lock();
+        let quantile = |quantile| latencies.value_at_quantile(quantile) as f64;
+        (!latencies.is_empty()).then(|| EndToEndLatency { p50_ms: quantile(0.5), p99_ms: quantile(0.99) })
+    }
 }
 
 impl Librdkafka {
-    fn start(target: &Target, topic: &str) -> anyhow::Result<Self> {
+    fn start(target: &Target, topic: &str, unmeasured: u64) -> anyhow::Result<Self> {
         let mut config = target.config();
         config.set("group.id", topic).set("auto.offset.reset", "earliest");
         let client: BaseConsumer<_> =
             config.create_with_context(ClientErrorLogger::new("consumer".to_owned()))?;
         client.subscribe(&[topic])?;
 
-        let progress = Arc::new(Progress::default());
+        let progress = Arc::new(Progress::new(unmeasured)?);
         let shared = Arc::clone(&progress);
         let thread = std::thread::spawn(move || {
             while !shared.stop.load(Relaxed) {
-                if let Some(Ok(_)) = client.poll(Duration::from_millis(100)) {
-                    shared.records.fetch_add(1, Relaxed);
+                if let Some(Ok(message)) = client.poll(Duration::from_millis(100)) {
+                    shared.add_record(message.timestamp(), SystemTime::now().into());
                 }
             }
         });
@@ -112,4 +155,23 @@ fn start_tool(deployment: &Deployment, records: u64) -> anyhow::Result<Tool> {
     }
 
     Ok(consumer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latency_excludes_the_first_records() {
+        let progress = Progress::new(2).unwrap();
+        let add = |latency_ms: i64| progress.add_record(5000.into(), (5000 + latency_ms).into());
+
+        add(900);
+        add(900);
+        assert_eq!(progress.latency(), None);
+
+        (1..=100).for_each(add);
+        assert_eq!(progress.latency(), Some(EndToEndLatency { p50_ms: 50.0, p99_ms: 99.0 }));
+        assert_eq!(progress.records.load(Relaxed), 102);
+    }
 }

@@ -1,20 +1,23 @@
 //! A three-node cluster with mTLS, its topic and its client configuration. The nodes run either a real broker
 //! or the floor, a minimal baseline server.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use ottla_wire::messages::MetadataRequest;
 
-use super::tool::Tool;
+use super::Options;
 use crate::client::Target;
+use crate::compare::contenders::FLOOR_BUILD;
 use crate::compare::floor_process::FloorProcess;
 use crate::compare::scratch::{ScratchDir, TlsIdentity};
 use crate::compare::store::wait_for;
-use crate::compare::{BrokerKind, BrokerOptions, Cluster};
+use crate::compare::tool::Tool;
+use crate::compare::{BrokerKind, BrokerOptions, Cluster, describe_build};
 use crate::connection::Connection;
+use crate::page_cache::PageCacheLimit;
 
 /// The time limit of a step, in addition to its planned duration.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
@@ -47,6 +50,7 @@ pub(super) enum Server {
 /// On drop, the nodes are killed and then all files are deleted.
 pub(super) struct Deployment {
     nodes: Nodes,
+    page_cache_limit: Option<PageCacheLimit>,
     pub target: Target,
     /// Numbers the topics, so that a new topic shares no name with a deleted one.
     topic_number: u32,
@@ -64,18 +68,32 @@ enum Nodes {
     },
 }
 
+impl Server {
+    pub fn describe_build(&self) -> anyhow::Result<String> {
+        match self {
+            Self::Broker { kind, broker_options, .. } => describe_build(*kind, broker_options),
+            Self::Floor { .. } => Ok(FLOOR_BUILD.to_owned()),
+        }
+    }
+}
+
 impl Deployment {
     /// Starts a deployment without a topic.
-    pub fn start(server: &Server, client: &Path, disk: &Path) -> anyhow::Result<Self> {
+    pub fn start(server: &Server, client: &Path, options: &Options) -> anyhow::Result<Self> {
         let first_port = match server {
             Server::Broker { broker_options, .. } => broker_options.port,
             Server::Floor { port } => *port,
         };
-        let directory = ScratchDir::create(disk, &format!("production-{first_port}"))?;
+        let page_cache_limit = options
+            .page_cache_mb
+            .map(|megabytes| PageCacheLimit::create(first_port, u64::from(megabytes) * 1_000_000))
+            .transpose()
+            .context("--page-cache-mb needs root and the memory controller of cgroups")?;
+
+        let directory = ScratchDir::create(&options.disk, &format!("production-{first_port}"))?;
         std::os::unix::fs::symlink(client, directory.file("ottla-tools"))?;
         let identity = TlsIdentity::create(&directory)?;
-        let lines = identity.keystore_properties().map(|(key, value)| format!("{key}={value}\n")).concat();
-        std::fs::write(directory.file("client.properties"), format!("security.protocol=SSL\n{lines}"))?;
+        std::fs::write(directory.file("client.properties"), identity.client_properties())?;
 
         let (nodes, bootstrap) = match server {
             Server::Broker { kind, broker_options, formatted } => {
@@ -93,7 +111,16 @@ impl Deployment {
                 (Nodes::Floor { nodes: Vec::new(), reader, first_port }, format!("127.0.0.1:{first_port}"))
             }
         };
-        Ok(Self { nodes, target: identity.target(bootstrap), topic_number: 0, identity, directory })
+
+        let target = identity.target(bootstrap);
+        let mut deployment = Self { nodes, page_cache_limit, target, topic_number: 0, identity, directory };
+        deployment.limit_page_cache()?;
+        Ok(deployment)
+    }
+
+    fn limit_page_cache(&mut self) -> anyhow::Result<()> {
+        let pids = self.pids()?;
+        self.page_cache_limit.iter().try_for_each(|limit| limit.add(&pids))
     }
 
     pub fn topic(&self) -> String {
@@ -116,8 +143,18 @@ impl Deployment {
         matches!(self.nodes, Nodes::Floor { .. })
     }
 
-    /// The processes to measure. Fails if one has exited.
+    /// The floor has none.
+    pub fn log_dirs(&mut self) -> Vec<PathBuf> {
+        match &mut self.nodes {
+            Nodes::Brokers(cluster) => cluster.nodes().map(|node| node.home().join("data")).collect(),
+            Nodes::Floor { .. } => Vec::new(),
+        }
+    }
+
+    /// The processes to measure. Fails if one has exited, or if their page cache is not as requested.
     pub fn pids(&mut self) -> anyhow::Result<Vec<u32>> {
+        self.page_cache_limit.iter_mut().try_for_each(PageCacheLimit::check)?;
+
         match &mut self.nodes {
             Nodes::Brokers(cluster) => cluster.pids(),
             Nodes::Floor { nodes, reader, .. } => {
@@ -146,7 +183,7 @@ impl Deployment {
         // The floor has no topics, so its nodes start and stop with their partitions.
         if let Nodes::Floor { nodes, first_port, .. } = &mut self.nodes {
             *nodes = start_floor(*first_port, partitions, &self.identity, &self.directory)?;
-            return Ok(());
+            return self.limit_page_cache();
         }
         self.wait_for_isrs(0)?;
 
@@ -163,17 +200,14 @@ impl Deployment {
 
     /// Deletes the topic and waits until its files are gone, so that no measurement includes their removal.
     pub fn delete_topic(&mut self) -> anyhow::Result<()> {
-        let log_dirs: Vec<_> = match &mut self.nodes {
-            Nodes::Brokers(cluster) => cluster.nodes().map(|node| node.home().join("data")).collect(),
-            Nodes::Floor { nodes, .. } => {
-                nodes.clear();
-                return Ok(std::fs::remove_dir_all(self.directory.file("floor"))?);
-            }
-        };
+        if let Nodes::Floor { nodes, .. } = &mut self.nodes {
+            nodes.clear();
+            return Ok(std::fs::remove_dir_all(self.directory.file("floor"))?);
+        }
         self.tool("kafka-topics", "--delete")?.finish(TIMEOUT).context("deleting the topic")?;
 
         let prefix = format!("{}-", self.topic());
-        for log_dir in &log_dirs {
+        for log_dir in &self.log_dirs() {
             wait_for("the removal of the topic's files", || {
                 let mut entries = std::fs::read_dir(log_dir)?.flatten();
                 Ok(!entries.any(|entry| entry.file_name().to_string_lossy().starts_with(&prefix)))

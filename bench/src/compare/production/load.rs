@@ -24,20 +24,23 @@ pub(super) enum Rate {
     Fixed(u16),
     Peak,
     Idle,
+    /// Only a consumer, which reads records that are not in the page cache.
+    Backlog,
 }
 
 impl FromStr for Load {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let usage = "expected PARTITIONSxRATE, such as 100x10, 5000xidle, 100xpeak, 100x10-batched \
-                     or 1000x1-batched-sessionless; a rate is a whole number of MB/s";
+        let usage = "expected PARTITIONSxRATE, such as 100x10, 5000xidle, 100xpeak, 100xbacklog, \
+                     100x10-batched or 1000x1-batched-sessionless; a rate is a whole number of MB/s";
         let (text, sessionless) =
             text.strip_suffix("-sessionless").map_or((text, false), |prefix| (prefix, true));
         let (text, batched) = text.strip_suffix("-batched").map_or((text, false), |prefix| (prefix, true));
         let (partitions, rate) = text.split_once('x').ok_or(usage)?;
         let rate = match rate {
             "idle" if !sessionless && !batched => Rate::Idle,
+            "backlog" if !sessionless => Rate::Backlog,
             "peak" => Rate::Peak,
             number => Rate::Fixed(number.parse().ok().filter(|mb| *mb > 0).ok_or(usage)?),
         };
@@ -57,6 +60,7 @@ impl fmt::Display for Load {
             Rate::Fixed(rate) => write!(f, "{rate} MB/s"),
             Rate::Peak => f.write_str("peak"),
             Rate::Idle => f.write_str("idle"),
+            Rate::Backlog => f.write_str("cold backlog"),
         }?;
         f.write_str(if self.batched { ", large batches" } else { "" })?;
         f.write_str(if self.sessionless { ", no fetch sessions" } else { "" })
@@ -69,7 +73,12 @@ mod tests {
 
     #[test]
     fn a_load_needs_partitions_and_a_rate() {
-        for (text, rate) in [("7x10", Rate::Fixed(10)), ("7xidle", Rate::Idle), ("7xpeak", Rate::Peak)] {
+        for (text, rate) in [
+            ("7x10", Rate::Fixed(10)),
+            ("7xidle", Rate::Idle),
+            ("7xpeak", Rate::Peak),
+            ("7xbacklog", Rate::Backlog),
+        ] {
             assert_eq!(text.parse(), Ok(Load { sessionless: false, batched: false, rate, partitions: 7 }));
         }
         assert_eq!(
@@ -80,7 +89,17 @@ mod tests {
             "7xpeak-batched".parse(),
             Ok(Load { sessionless: false, batched: true, rate: Rate::Peak, partitions: 7 })
         );
-        for text in ["", "7", "0x1", "7x0", "7x-1", "7xfast", "7xidle-sessionless", "7xidle-batched"] {
+        for text in [
+            "",
+            "7",
+            "0x1",
+            "7x0",
+            "7x-1",
+            "7xfast",
+            "7xidle-sessionless",
+            "7xidle-batched",
+            "7xbacklog-sessionless",
+        ] {
             assert!(text.parse::<Load>().is_err(), "{text}");
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use super::Options;
+use super::backlog::{self, ColdRead};
 use super::deployment::Deployment;
 use super::load::{Load, Rate};
 use super::meter::{Usage, with_usage};
@@ -22,6 +23,8 @@ const MIN_IDLE_CORES: f64 = 0.5;
 const MIN_RATE: f64 = 0.95;
 /// A consumer that finishes later than this after the producer causes a warning.
 const MAX_LAG: Duration = Duration::from_secs(2);
+/// A backlog of which less came from the disk causes a warning.
+const MIN_UNCACHED_FRACTION: f64 = 0.9;
 /// An idle cluster uses too few clock ticks to show whether it is steady.
 const IDLE_WARM_UP_SECONDS: u16 = 30;
 
@@ -34,12 +37,14 @@ pub(super) fn run(
     options: &Options,
 ) -> anyhow::Result<Sample> {
     deployment.create_topic(load.partitions)?;
-    let mut sample = if load.rate == Rate::Idle {
-        measure_idle(deployment, load.partitions, waiting, options)?
-    } else {
-        warm_up.run(deployment, load, options).context("warm-up")?;
-        let round = round::run(deployment, load, measured_records(load, warm_up, options), waiting)?;
-        load_sample(load, &round, warm_up, options)
+    let mut sample = match load.rate {
+        Rate::Idle => measure_idle(deployment, load.partitions, waiting, options)?,
+        Rate::Backlog => backlog_sample(&backlog::run(deployment, load, warm_up, waiting, options)?),
+        Rate::Fixed(_) | Rate::Peak => {
+            warm_up.run(deployment, load, options).context("warm-up")?;
+            let round = round::run(deployment, load, measured_records(load, warm_up, options), waiting)?;
+            load_sample(load, &round, warm_up, options)
+        }
     };
 
     if let Err(error) = deployment.check_isrs(load.partitions) {
@@ -75,7 +80,7 @@ fn measured_records(load: Load, warm_up: &WarmUp, options: &Options) -> u64 {
 }
 
 fn load_sample(load: Load, round: &Round, warm_up: &WarmUp, options: &Options) -> Sample {
-    let Round { records, produced, lag, usage } = round;
+    let Round { records, produced, lag, end_to_end, usage } = round;
     let achieved_rate = produced.records_per_second * RECORD_BYTES as f64 / MB;
     let Sample { mut values, mut warnings } = usage_sample(load.rate, usage);
     values.extend([
@@ -85,6 +90,10 @@ fn load_sample(load: Load, round: &Round, warm_up: &WarmUp, options: &Options) -
         (Metric::WarmUpSeconds, warm_up.seconds()),
         (Metric::MeasuredSeconds, usage.seconds),
     ]);
+    // At the peak, the latency is only the time in the producer's queue.
+    if let Some(latency) = end_to_end.filter(|_| load.rate != Rate::Peak) {
+        values.extend([(Metric::EndToEndP50Ms, latency.p50_ms), (Metric::EndToEndP99Ms, latency.p99_ms)]);
+    }
 
     if fixed_rate(load).is_some_and(|rate| produced.records_per_second < rate as f64 * MIN_RATE) {
         warnings.push(format!("the producer reached only {achieved_rate:.2} MB/s"));
@@ -104,6 +113,24 @@ fn load_sample(load: Load, round: &Round, warm_up: &WarmUp, options: &Options) -
     Sample { values, warnings }
 }
 
+fn backlog_sample(read: &ColdRead) -> Sample {
+    let ColdRead { consumed, uncached_fraction, usage } = read;
+    let Sample { mut values, mut warnings } = usage_sample(Rate::Backlog, usage);
+    values.extend([
+        (Metric::CpuSecondsPerGib, usage.cpu_seconds() * GIB / (consumed.records * RECORD_BYTES) as f64),
+        (Metric::MbPerSecond, consumed.records_per_second * RECORD_BYTES as f64 / MB),
+        (Metric::MeasuredSeconds, usage.seconds),
+    ]);
+
+    if *uncached_fraction < MIN_UNCACHED_FRACTION {
+        let percent = uncached_fraction * 100.0;
+        warnings.push(format!(
+            "only {percent:.0}% of the backlog came from a disk; do not use a tmpfs as --disk"
+        ));
+    }
+    Sample { values, warnings }
+}
+
 fn usage_sample(rate: Rate, usage: &Usage) -> Sample {
     let Usage { node_cores, jit_cores, waiting_cores, idle_cores, peak_rss_mb, .. } = *usage;
     let values = vec![
@@ -115,7 +142,7 @@ fn usage_sample(rate: Rate, usage: &Usage) -> Sample {
     ];
 
     let mut warnings = Vec::new();
-    if rate != Rate::Peak && idle_cores < MIN_IDLE_CORES {
+    if matches!(rate, Rate::Fixed(_) | Rate::Idle) && idle_cores < MIN_IDLE_CORES {
         warnings.push(format!("saturated, with {idle_cores:.2} cores idle; compare CPU at a lighter load"));
     }
     if rate == Rate::Peak && idle_cores >= MIN_IDLE_CORES {
@@ -133,6 +160,22 @@ fn usage_sample(rate: Rate, usage: &Usage) -> Sample {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compare::tool::ConsumerSummary;
+
+    #[test]
+    fn a_backlog_from_the_page_cache_is_flagged() {
+        let sample = |uncached_fraction| {
+            let consumed = ConsumerSummary { records: 1 << 20, records_per_second: 250_000.0 };
+            let usage = Usage { seconds: 4.0, node_cores: 0.5, ..Usage::default() };
+            backlog_sample(&ColdRead { consumed, uncached_fraction, usage })
+        };
+
+        let cold = sample(1.0);
+        assert!(cold.values.contains(&(Metric::MbPerSecond, 256.0)));
+        assert!(cold.values.contains(&(Metric::CpuSecondsPerGib, 2.0)));
+        assert_eq!(cold.warnings.concat(), "");
+        assert!(sample(0.5).warnings.concat().contains("only 50% of the backlog"));
+    }
 
     #[test]
     fn conditions_that_distort_a_comparison_are_flagged() {

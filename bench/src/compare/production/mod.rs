@@ -1,9 +1,10 @@
 //! Measures a production-like cluster: three nodes, three replicas, mTLS and one consumer group.
 //!
 //! The contenders (systems under test) are Ottla and, optionally, Apache Kafka, an earlier Ottla build and
-//! the floor, a minimal baseline server. Each of the `--pairs` measures every contender. Every measurement
-//! uses a new topic and the same client binary.
+//! the floor, a minimal baseline server. A second copy of Ottla's binary shows the noise. Each of the
+//! `--pairs` measures every contender. Every measurement uses a new topic and the same client binary.
 
+mod backlog;
 mod consumer;
 mod deployment;
 mod load;
@@ -12,7 +13,6 @@ mod meter;
 mod report;
 mod round;
 mod runner;
-mod tool;
 mod warm_up;
 
 use std::collections::BTreeSet;
@@ -27,10 +27,12 @@ use self::deployment::{PORTS_PER_CLUSTER, Server};
 use self::load::{Load, Rate};
 use self::report::{Contender, Report};
 use self::runner::Runner;
+use super::contenders::{BrokerCopy, rotated};
 use super::scratch::ScratchDir;
 use super::{BrokerKind, BrokerOptions};
 
-const LOADS: &str = "10x1,1000x1,10000x1,5000xidle,100x10,100x10-batched,100xpeak,1000x1-sessionless";
+const LOADS: &str = "10x1,1000x1,10000x1,5000xidle,100x10,100x10-batched,100xpeak,100xbacklog,\
+                     100x1-sessionless,100x10-sessionless,1000x1-sessionless";
 
 /// What to run.
 #[derive(Debug, Clone, clap::Args)]
@@ -47,19 +49,26 @@ pub struct Options {
     /// Also measure this earlier ottla-broker
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
-    /// Also measure the floor, except for idle and sessionless loads
+    /// Also measure the floor, except for idle, backlog and sessionless loads
     #[arg(long)]
     floor: bool,
+    /// Do not measure a second copy of --ottla, which shows the noise of the ratios
+    #[arg(long)]
+    no_copy: bool,
+    /// Limit each cluster's page cache to this many MB, on top of its own memory. Needs root
+    #[arg(long, value_parser = value_parser!(u16).range(256..))]
+    page_cache_mb: Option<u16>,
     /// Default to one short pair of small loads, as a smoke test
     #[arg(long)]
     quick: bool,
     /// Measure nothing, and write one report from these production.json files
     #[arg(long, value_name = "FILE", num_args = 1..)]
     merge: Vec<PathBuf>,
-    /// Loads as PARTITIONSxRATE, where RATE is a number of MB/s, idle or peak. With the suffix -batched,
-    /// batches have up to 256 KiB. With -sessionless, the consumer is librdkafka
+    /// Loads as PARTITIONSxRATE, where RATE is a number of MB/s, idle, peak or backlog. With the suffix
+    /// -batched, batches have up to 256 KiB. With -sessionless, the consumer is librdkafka, which also
+    /// measures the end-to-end latency
     #[arg(long, value_delimiter = ',', default_value = LOADS)]
-    #[arg(default_value_if("quick", "true", "10x1,100x1,100xpeak"))]
+    #[arg(default_value_if("quick", "true", "10x1,100x1-sessionless,100xpeak,100xbacklog"))]
     loads: Vec<Load>,
     /// Number of alternating runs of each contender
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..))]
@@ -81,6 +90,10 @@ pub struct Options {
     #[arg(long, value_parser = value_parser!(u16).range(1..))]
     #[arg(default_value_if("quick", "true", "20"))]
     peak_mb: Option<u16>,
+    /// MB that a backlog load reads
+    #[arg(long, default_value_t = 1000, value_parser = value_parser!(u16).range(1..))]
+    #[arg(default_value_if("quick", "true", "20"))]
+    backlog_mb: u16,
     /// First of nine ports on 127.0.0.1
     #[arg(long, default_value_t = 23_100, value_parser = value_parser!(u16).range(1..=65_527))]
     port: u16,
@@ -120,7 +133,16 @@ fn measure_all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let broker_options =
         BrokerOptions { ottla: options.ottla.clone(), peers: PathBuf::new(), port: options.port };
     let client = resolve(&broker_options.ottla()?)?;
-    let contenders = contenders(options, BrokerOptions { ottla: Some(client.clone()), ..broker_options })?;
+    let has_ratios = options.peers.is_some() || options.before.is_some() || options.floor;
+    let copy =
+        (has_ratios && !options.no_copy).then(|| BrokerCopy::create(&client, &options.disk)).transpose()?;
+    let current = BrokerOptions { ottla: Some(client.clone()), ..broker_options };
+    let contenders = contenders(options, current, copy.as_ref())?;
+
+    let page_cache = options.page_cache_mb.map(|megabytes| format!(", with {megabytes} MB of page cache"));
+    for (contender, server) in &contenders {
+        report.set_build(*contender, server.describe_build()? + page_cache.as_deref().unwrap_or_default())?;
+    }
 
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
@@ -128,11 +150,8 @@ fn measure_all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let mut runner = Runner::new(options, &client);
     for pair in 1..=options.pairs {
         for &load in &options.loads {
-            for (contender, server) in &contenders {
-                if *contender == Contender::Floor && (load.rate == Rate::Idle || load.sessionless) {
-                    continue;
-                }
-
+            let able: Vec<_> = contenders.iter().filter(|(contender, _)| can_run(*contender, load)).collect();
+            for (contender, server) in rotated(&able, pair.into()) {
                 eprintln!("pair {pair} of {}: {load}, {}", options.pairs, contender.name());
                 let start = Instant::now();
                 report.add(pair, load, *contender, runner.measure(*contender, server, load));
@@ -145,7 +164,15 @@ fn measure_all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn contenders(options: &Options, current: BrokerOptions) -> anyhow::Result<Vec<(Contender, Server)>> {
+fn can_run(contender: Contender, load: Load) -> bool {
+    contender != Contender::Floor || (matches!(load.rate, Rate::Fixed(_) | Rate::Peak) && !load.sessionless)
+}
+
+fn contenders(
+    options: &Options,
+    current: BrokerOptions,
+    copy: Option<&BrokerCopy>,
+) -> anyhow::Result<Vec<(Contender, Server)>> {
     let broker = |contender: Contender, kind, broker_options| {
         let formatted = ScratchDir::create(&options.disk, &format!("{contender:?}"))?;
         anyhow::Ok((contender, Server::Broker { kind, broker_options, formatted }))
@@ -160,6 +187,10 @@ fn contenders(options: &Options, current: BrokerOptions) -> anyhow::Result<Vec<(
         let port = options.port + offset;
         let broker_options = BrokerOptions { peers: resolve(kafka_install_dir)?, port, ..current.clone() };
         all.push(broker(Contender::Apache, BrokerKind::Apache, broker_options)?);
+    }
+    if let Some(copy) = copy {
+        let broker_options = BrokerOptions { ottla: Some(copy.path.clone()), ..current.clone() };
+        all.push(broker(Contender::Copy, BrokerKind::Ottla, broker_options)?);
     }
     if let Some(earlier_binary) = &options.before {
         let broker_options = BrokerOptions { ottla: Some(resolve(earlier_binary)?), ..current };

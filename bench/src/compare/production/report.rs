@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::load::{Load, Rate};
+use crate::compare::contenders::{COPY_DIFFERENCE_TITLE, copy_difference, format_copy_difference};
 use crate::compare::results::{format_ratio, format_with_range, median};
 use crate::plot::{self, Line, Panel};
 
@@ -25,6 +26,8 @@ pub(super) enum Contender {
     Before,
     /// The minimal baseline server.
     Floor,
+    /// A second copy of Ottla's binary.
+    Copy,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,6 +37,8 @@ pub(super) enum Metric {
     Cores,
     MbPerSecond,
     P99Ms,
+    EndToEndP50Ms,
+    EndToEndP99Ms,
     RssMb,
     IdleCores,
     JitCores,
@@ -50,6 +55,7 @@ pub(super) struct Sample {
 
 #[derive(Default)]
 pub(super) struct Report {
+    builds: BTreeMap<Contender, String>,
     rows: BTreeMap<(Load, Metric), Row>,
     warnings: Vec<String>,
     failures: Vec<String>,
@@ -60,6 +66,8 @@ type Row = BTreeMap<Contender, Vec<f64>>;
 /// The parts of `production.json` from which the rest is derived.
 #[derive(Deserialize)]
 struct SavedReport {
+    #[serde(default)]
+    builds: BTreeMap<Contender, String>,
     results: Vec<SavedResult>,
     warnings: Vec<String>,
     failures: Vec<String>,
@@ -80,6 +88,7 @@ impl Contender {
             Self::Apache => "Apache Kafka",
             Self::Before => "earlier build",
             Self::Floor => "floor",
+            Self::Copy => "copy of Ottla",
         }
     }
 }
@@ -90,7 +99,9 @@ impl Metric {
             Self::CpuSecondsPerGib => "CPU s/GiB",
             Self::Cores => "CPU cores",
             Self::MbPerSecond => "MB/s reached",
-            Self::P99Ms => "p99 ms",
+            Self::P99Ms => "produce p99 ms",
+            Self::EndToEndP50Ms => "end-to-end p50 ms",
+            Self::EndToEndP99Ms => "end-to-end p99 ms",
             Self::RssMb => "RSS MB",
             Self::IdleCores => "idle cores of the machine",
             Self::JitCores => "cores of the JIT compilers",
@@ -113,6 +124,17 @@ impl Metric {
 }
 
 impl Report {
+    /// Fails if the contender already has another build, because their samples must not be pooled.
+    pub fn set_build(&mut self, contender: Contender, build: String) -> anyhow::Result<()> {
+        let known = self.builds.entry(contender).or_insert_with(|| build.clone());
+        ensure!(
+            *known == build,
+            "{} is {known:?} in one run and {build:?} in another; merge only runs of the same builds",
+            contender.name()
+        );
+        Ok(())
+    }
+
     /// Records a result and prints it as progress.
     pub fn add(&mut self, pair: u16, load: Load, contender: Contender, sample: anyhow::Result<Sample>) {
         let log_and_label = |text: String| {
@@ -135,6 +157,9 @@ impl Report {
     /// Adds the contents of a `production.json`.
     pub fn merge(&mut self, json: &str) -> anyhow::Result<()> {
         let saved: SavedReport = serde_json::from_str(json).context("not a production.json file")?;
+        for (contender, build) in saved.builds {
+            self.set_build(contender, build)?;
+        }
         for SavedResult { load, metric, contender, samples } in saved.results {
             self.rows.entry((load, metric)).or_default().entry(contender).or_default().extend(samples);
         }
@@ -177,6 +202,8 @@ impl Report {
         let mut header = vec!["load".to_owned(), "median (min–max)".to_owned()];
         header.extend(contenders.iter().map(|contender| contender.name().to_owned()));
         header.extend(others().map(|contender| format!("Ottla / {}", contender.name())));
+        let has_copy = self.rows.values().any(|row| row.contains_key(&Contender::Copy));
+        header.extend(has_copy.then(|| COPY_DIFFERENCE_TITLE.to_owned()));
         let mut text = format!("| {} |\n|{}\n", header.join(" | "), "---|".repeat(header.len()));
 
         for ((load, metric), row) in &self.rows {
@@ -188,11 +215,15 @@ impl Report {
 
             let values = contenders.iter().map(|contender| metric.cell(row.get(contender)?));
             let ratios = others().map(|contender| ratio(row, *contender).map(format_ratio));
-            let cells: Vec<_> = values.chain(ratios).map(Option::unwrap_or_default).collect();
+            let noise = has_copy.then(|| noise(row).map(format_copy_difference));
+            let cells: Vec<_> = values.chain(ratios).chain(noise).map(Option::unwrap_or_default).collect();
             let _ = writeln!(text, "| {load} | {} | {} |", metric.title(), cells.join(" | "));
         }
 
         text.push('\n');
+        for (contender, build) in self.builds.iter().filter(|(contender, _)| contenders.contains(contender)) {
+            let _ = writeln!(text, "- {}: {build}", contender.name());
+        }
         for contender in contenders {
             for (partitions, ratio) in self.scaling(contender) {
                 let name = contender.name();
@@ -222,6 +253,7 @@ impl Report {
                 results.push(json!({
                     "load": load, "metric": metric, "contender": contender, "samples": values,
                     "median": median(values), "min": min, "max": max, "ottla_ratio": ratio(row, *contender),
+                    "copy_difference": noise(row),
                 }));
             }
         }
@@ -229,7 +261,7 @@ impl Report {
         let scaling: BTreeMap<_, _> =
             self.contenders().into_iter().map(|contender| (contender, self.scaling(contender))).collect();
         json!({
-            "results": results, "cpu_relative_to_10_partitions": scaling,
+            "builds": self.builds, "results": results, "cpu_relative_to_10_partitions": scaling,
             "warnings": self.warnings, "failures": self.failures,
         })
     }
@@ -266,8 +298,14 @@ impl Report {
             .collect()
     }
 
+    /// Leaves out the copy, which appears only as its difference from Ottla.
     fn contenders(&self) -> BTreeSet<Contender> {
-        self.rows.values().flat_map(Row::keys).copied().collect()
+        self.rows
+            .values()
+            .flat_map(Row::keys)
+            .copied()
+            .filter(|contender| *contender != Contender::Copy)
+            .collect()
     }
 
     /// The median CPU at 1 MB/s by partition count, relative to 10 partitions.
@@ -284,6 +322,10 @@ impl Report {
 /// Ottla's median divided by that of `other`.
 fn ratio(row: &Row, other: Contender) -> Option<f64> {
     Some(median(row.get(&Contender::Ottla)?)? / median(row.get(&other)?)?).filter(|ratio| ratio.is_finite())
+}
+
+fn noise(row: &Row) -> Option<f64> {
+    copy_difference(row.get(&Contender::Ottla)?, row.get(&Contender::Copy)?)
 }
 
 fn range(values: &[f64]) -> (f64, f64) {
@@ -324,6 +366,33 @@ mod tests {
         assert!(report.check().is_err());
         assert!(report.markdown().contains("| 200 (100–300) | 400 (400–400) | 0.50 |"));
         assert_eq!(report.json()["results"][1]["ottla_ratio"], 0.5);
+    }
+
+    #[test]
+    fn the_copy_appears_only_as_a_difference_beside_the_ratios() {
+        let text =
+            report(&[(Ottla, "10x1", 100.0), (Contender::Copy, "10x1", 120.0), (Apache, "10x1", 400.0)])
+                .markdown();
+        assert!(
+            text.contains("| Ottla | Apache Kafka | Ottla / Apache Kafka | two copies differ by |\n"),
+            "{text}"
+        );
+        assert!(text.contains("| 100 (100–100) | 400 (400–400) | 0.25 | 20.0% |\n"), "{text}");
+    }
+
+    #[test]
+    fn a_merged_report_names_its_builds_and_rejects_other_builds() {
+        let saved = |build: &str| {
+            let mut report = report(&[(Ottla, "10x1", 100.0)]);
+            report.set_build(Ottla, build.to_owned()).unwrap();
+            report.json().to_string()
+        };
+
+        let mut merged = Report::default();
+        merged.merge(&saved("1.0 with PGO")).unwrap();
+        merged.merge(&saved("1.0 with PGO")).unwrap();
+        assert!(merged.markdown().contains("- Ottla: 1.0 with PGO\n"));
+        assert!(merged.merge(&saved("1.0")).is_err());
     }
 
     #[test]

@@ -61,7 +61,7 @@ impl<'a> Runner<'a> {
     }
 
     fn start(&self, server: &Server) -> anyhow::Result<Deployment> {
-        Deployment::start(server, self.client, &self.options.disk)
+        Deployment::start(server, self.client, self.options)
     }
 }
 

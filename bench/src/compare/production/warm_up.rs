@@ -103,14 +103,15 @@ mod tests {
     use std::time::Duration;
 
     use super::super::meter::Usage;
-    use super::super::tool::ProducerSummary;
     use super::*;
+    use crate::compare::tool::ProducerSummary;
 
     fn warm_up(rounds: &[(u64, f64, f64)]) -> WarmUp {
         let rounds = rounds.iter().map(|&(records, node_cores, jit_cores)| Round {
             records,
             produced: ProducerSummary { records, records_per_second: records as f64 / 5.0, p99_ms: 1.0 },
             lag: Duration::ZERO,
+            end_to_end: None,
             usage: Usage { seconds: 5.0, node_cores, jit_cores, ..Usage::default() },
         });
         WarmUp { rounds: rounds.collect() }

@@ -8,9 +8,11 @@ use anyhow::ensure;
 use serde::Serialize;
 
 use crate::compare::results::{format_ratio, format_with_range, median};
+use crate::compare::{BrokerKind, BrokerOptions, describe_build};
 
 #[derive(Default, Serialize)]
 pub(crate) struct Report {
+    build: String,
     samples: Vec<Sample>,
     warnings: Vec<String>,
 }
@@ -28,12 +30,14 @@ impl Report {
     pub fn collect<M: Debug>(
         directory: &Path,
         name: &str,
+        broker_options: &BrokerOptions,
         measures: &[M],
         mut run: impl FnMut(&M, &mut Self) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         std::fs::create_dir_all(directory)?;
 
-        let mut report = Self::default();
+        let mut report =
+            Self { build: describe_build(BrokerKind::Ottla, broker_options)?, ..Self::default() };
         let mut failures = 0;
         for measure in measures {
             let start = Instant::now();
@@ -72,7 +76,8 @@ impl Report {
     }
 
     fn markdown(&self) -> String {
-        let mut text = "| median (min–max) | measured | baseline | ratio |\n|---|---|---|---|\n".to_owned();
+        let mut text = format!("Build: {}\n\n", self.build);
+        text.push_str("| median (min–max) | measured | baseline | ratio |\n|---|---|---|---|\n");
         let mut seen = std::collections::BTreeSet::new();
         text.extend(
             self.samples

@@ -134,7 +134,7 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
 
     let mut fixture = None;
     let name = options.store.report_name("tiering");
-    Report::collect(&options.output, &name, &options.measures, |measure, report| {
+    Report::collect(&options.output, &name, &options.broker_options, &options.measures, |measure, report| {
         measure.run(&options, &mut fixture, report)
     })
 }

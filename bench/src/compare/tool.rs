@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 
-use crate::compare::child_command;
+use super::child_command;
 
 /// A child process that is killed on drop.
 pub(super) struct Tool {
@@ -21,6 +21,14 @@ pub(super) struct ProducerSummary {
     pub records: u64,
     pub records_per_second: f64,
     pub p99_ms: f64,
+}
+
+/// The summary line of `kafka-consumer-perf-test`.
+#[derive(Debug, PartialEq)]
+pub(super) struct ConsumerSummary {
+    pub records: u64,
+    /// Excludes the time to join the group.
+    pub records_per_second: f64,
 }
 
 impl Tool {
@@ -81,6 +89,21 @@ impl ProducerSummary {
     }
 }
 
+impl ConsumerSummary {
+    /// The tool exits with 0 even if it times out, so this checks the count.
+    pub fn parse(output: &str, expected: u64) -> anyhow::Result<Self> {
+        let summary = output.lines().find_map(Self::parse_line);
+        let summary = summary.with_context(|| format!("no consumer summary: {}", tail(output)))?;
+        ensure!(summary.records == expected, "the consumer read {} of {expected} records", summary.records);
+        Ok(summary)
+    }
+
+    fn parse_line(line: &str) -> Option<Self> {
+        let column = |index| line.split(", ").nth(index);
+        Some(Self { records: column(4)?.parse().ok()?, records_per_second: column(9)?.parse().ok()? })
+    }
+}
+
 /// The latest record count that `kafka-consumer-perf-test` printed. It can omit the last interval.
 pub(super) fn consumed_count(output: &str) -> u64 {
     output.lines().rev().find_map(|line| line.split(", ").nth(4)?.parse().ok()).unwrap_or(0)
@@ -89,9 +112,13 @@ pub(super) fn consumed_count(output: &str) -> u64 {
 /// Checks the output of a consumer that exited with 0, which it also does when it times out.
 pub(super) fn check_consumed(output: &str, expected: u64) -> anyhow::Result<()> {
     let records = consumed_count(output);
-    let is_complete = records > 0 && !output.contains("Exiting before consuming");
+    let is_complete = records > 0 && !has_timed_out(output);
     ensure!(is_complete, "the consumer reported only {records} of {expected} records");
     Ok(())
+}
+
+pub(super) fn has_timed_out(consumer_output: &str) -> bool {
+    consumer_output.contains("Exiting before consuming")
 }
 
 fn tail(output: &str) -> String {
@@ -118,6 +145,19 @@ mod tests {
         );
         assert!(ProducerSummary::parse(&total, 101).is_err());
         assert!(ProducerSummary::parse(window, 50).is_err());
+    }
+
+    #[test]
+    fn the_consumer_summary_excludes_the_rebalance_and_must_cover_every_record() {
+        let output = "start.time, end.time, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, \
+                      rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec\n\
+                      2026-01-01 10:00:00:000, 2026-01-01 10:00:04:000, 1.0, 0.25, 1024, 256.0, \
+                      3000, 1000, 1.0, 1024.0\n";
+
+        let expected = ConsumerSummary { records: 1024, records_per_second: 1024.0 };
+        assert_eq!(ConsumerSummary::parse(output, 1024).unwrap(), expected);
+        assert!(ConsumerSummary::parse(output, 1025).is_err());
+        assert!(ConsumerSummary::parse("", 0).is_err());
     }
 
     #[test]

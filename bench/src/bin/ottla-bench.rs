@@ -46,6 +46,8 @@ enum Command {
     Tiering(compare::tiering::Options),
     /// Measure continuous backup: latency, transactions, PUTs, recovery time and download rate
     Backup(compare::backup::Options),
+    /// Run the training mix of a profile-guided build
+    Train(compare::training::Options),
     /// Run one producer load and print JSON
     Pour(load::Options),
     /// Run one consumer load and print JSON
@@ -73,6 +75,7 @@ fn main() -> ExitCode {
         Command::Metadata(options) => compare::metadata::run(&options).map(|table| print!("{table}")),
         Command::Tiering(options) => compare::tiering::run(options),
         Command::Backup(options) => compare::backup::run(options),
+        Command::Train(options) => compare::training::run(&options),
         Command::Pour(options) => load::pour(&options).and_then(|outcome| print(&outcome)),
         Command::Drain(options) => load::drain(&options).and_then(|outcome| print(&outcome)),
         Command::Flood(options) => load::flood::flood(&options).and_then(|outcome| print(&outcome)),

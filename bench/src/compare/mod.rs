@@ -23,6 +23,7 @@ pub mod security;
 mod store;
 pub mod tiering;
 mod tool;
+pub mod training;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 
 /// How long a broker may take to stop.
@@ -276,8 +277,8 @@ impl Node {
     ///
     /// Fails if the broker was not running or had to be killed.
     pub fn stop(&mut self) -> anyhow::Result<()> {
-        let pid = self.pid()?;
-        Command::new("kill").arg(pid.to_string()).status()?;
+        let pid = Pid::from_raw(i32::try_from(self.pid()?)?).context("the broker has no PID")?;
+        kill_process(pid, Signal::TERM)?;
 
         let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
         while Instant::now() < deadline {

@@ -5,6 +5,7 @@
 #   docker build --target operator -t ottla-operator .
 #   docker build --target tools -t ottla-tools .
 #   docker build --target dev -t ottla-dev .              `desk` is its older name
+#   docker build --build-arg PROFILE=pgo --target broker …  as in a release: slower to build, faster to run (docs/dev/pgo.md)
 #   docker buildx build --platform linux/amd64,linux/arm64 --target broker …
 #   make images                                           from the binaries that cargo built here (targets *-local)
 
@@ -48,12 +49,21 @@ WORKDIR /src
 COPY . .
 
 FROM source AS build
-# `quick` compiles sooner, for `make up`. `dist` is an alias of `release`.
+# `quick` compiles sooner, for `make up`. `dist` is an alias of `release`. `pgo` adds profile-guided optimization and LTO.
 ARG PROFILE=release
+# With PROFILE=pgo: a release's profile in the context, in place of the training.
+ARG PGO_PROFILE
+# BuildKit sets these. They differ in a cross build, which does not train.
+ARG BUILDARCH
+ARG TARGETARCH
 # For `--version`, because the context has no .git: --build-arg OTTLA_COMMIT=$(tools/commit.sh)
 ARG OTTLA_COMMIT
 RUN if [ "$PROFILE" = dist ]; then PROFILE=release; fi && \
-    cargo build --profile "$PROFILE" --locked --bin ottla-broker --bin ottla-operator --bin ottla-tools && \
+    if [ "$PROFILE" = pgo ]; then \
+      tools/pgo/build.sh target broker operator tools; \
+    else \
+      cargo build --profile "$PROFILE" --locked --bin ottla-broker --bin ottla-operator --bin ottla-tools; \
+    fi && \
     for binary in ottla-broker ottla-operator ottla-tools; do \
       tools/stage-image.sh "/image/$binary" "target/$PROFILE/$binary" || exit; \
     done && \

@@ -18,8 +18,11 @@
 # make bench-targets  checks the times that make test-full recorded for this source (BENCH=--require-all: none may be missing)
 # make parity     searches for loads under which Ottla is worse than Apache Kafka (CASES=1-40; bench/parity.md)
 # make binaries   the optimized binaries that make test-full and make soak use; BUILT=1 then keeps those two from compiling them
+# make pgo        the binaries of a release in target/pgo: the broker with profile-guided optimization and LTO (docs/dev/pgo.md)
 # make images     the images, from the binaries that cargo builds
 # make release    the images as archives, with bills of materials, the chart and the kubectl plugin (docs/dev/releases.md)
+#                 PGO_PROFILE=file reproduces a release with its profile, and PGO_PROFILE=none skips the training
+# make test-release  the suites blackbox and cluster on the binaries of make release or make pgo (TIER=fast: only the fast tier)
 # make publish    pushes and signs what make release wrote (REGISTRY=host/path COSIGN_KEY=file)
 # make advisories checks the dependencies against the RustSec database, which it downloads
 # make fuzz-build compiles the fuzz targets, without instrumentation
@@ -32,11 +35,12 @@ MDBOOK  := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ottla/mdbook
 IGNORED_CLUSTER := $(if $(filter environment,$(origin CLUSTER)),$(filter-out ottla,$(CLUSTER)))
 CLUSTER := ottla
 PORT    := 32092
+TIER    := full
 RELEASE_IMAGES := broker dev operator tools
 # Includes the toolchains that tools/prerequisites.sh installs.
 export PATH := $(shell bash -c '. tools/toolchains.sh && echo "$$PATH"')
 
-.PHONY: up down run check test-crate test test-full shards conformance soak bench bench-single bench-targets parity lint docs reference binaries images release publish advisories fuzz-build clean
+.PHONY: up down run check test-crate test test-full shards conformance soak bench bench-single bench-targets parity lint docs reference binaries pgo images release test-release publish advisories fuzz-build clean
 
 up:
 	@kind/up.sh "$(TARGET)" $(VERSION) "$(CLUSTER)" "$(PORT)" "$(KIND_PATCHES)"
@@ -108,6 +112,10 @@ binaries:
 	tools/prerequisites.sh lint
 	cargo build --release --locked $(addprefix --bin=ottla-,broker operator tools verify bench wire-generator)
 
+pgo:
+	tools/prerequisites.sh pgo
+	tools/pgo/build.sh "$(TARGET)" broker operator tools verify bench
+
 images:
 	tools/prerequisites.sh images
 	kind/engine.sh
@@ -115,11 +123,18 @@ images:
 
 # OTTLA_COMMIT recompiles binaries that an earlier commit has built, so that all report this one.
 release:
-	tools/prerequisites.sh images
+	tools/prerequisites.sh release
 	kind/engine.sh
-	OTTLA_COMMIT=$$(tools/commit.sh) OTTLA_PROFILE=release tools/images.sh $(TARGET) $(VERSION) $(RELEASE_IMAGES)
+	OTTLA_COMMIT=$$(tools/commit.sh) OTTLA_PROFILE=pgo tools/images.sh $(TARGET) $(VERSION) $(RELEASE_IMAGES)
 	tools/check-image-size.sh $(RELEASE_IMAGES:%=ottla-%:$(VERSION))
-	tools/release.py $(VERSION) $(TARGET)/ottla-$(VERSION)
+	USED_PGO_PROFILE=$(TARGET)/pgo/ottla-broker.profdata tools/release.py $(VERSION) $(TARGET)/ottla-$(VERSION)
+
+# It builds only the load generator, so that it tests the very binaries that were released.
+test-release:
+	@test -x "$(TARGET)/pgo/ottla-broker" || { echo "$(TARGET)/pgo has no broker. Run: make release, or make pgo" >&2; exit 1; }
+	tools/prerequisites.sh test
+	tools/pgo/build.sh "$(TARGET)" verify
+	BUILT=1 OTTLA_PROFILE=pgo TARGET="$(TARGET)" VERSION=$(VERSION) tools/test.sh $(TIER) "$(or $(SUITE),blackbox cluster)"
 
 publish:
 	tools/publish.sh $(VERSION) "$(TARGET)/ottla-$(VERSION)"

@@ -36,7 +36,7 @@ run_nextest() { # OPTION...: two tests per CPU, because those that talk to a bro
     "$tool_cache/nextest/bin/cargo-nextest" nextest run --cargo-profile "$profile" --locked "$@"
 }
 
-# As they ship: without the tests, Cargo leaves the `testing` features off.
+# Without the tests, as for a release, Cargo leaves the `testing` features off.
 build_binaries() { # NAME...: such as broker, for ottla-broker
   [ -n "${BUILT:-}" ] || cargo build --profile "$profile" --locked "${@/#/--bin=ottla-}"
 }

@@ -4,13 +4,20 @@
 # desk is the older name of dev. Either one builds the image with both names.
 # Where cargo cannot build for Linux, or the programs of dev cannot be had, an image is built from source.
 # BUILT=1: the binaries exist already. OTTLA_PROFILE=quick: compiles sooner, but the images are larger and slower.
+# OTTLA_PROFILE=pgo: the binaries of a release, from tools/pgo/build.sh.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=$1 version=$2 profile=${OTTLA_PROFILE:-release}; shift 2
 [ "$profile" != dist ] || profile=release # an alias
 names=("${@/#dev/desk}"); [ $# != 0 ] || names=(broker desk operator tools verify)
 
-build() { cargo build --profile "$profile" --locked --target-dir "$target" "${@/#/--bin=ottla-}"; }
+build() {
+  if [ "$profile" = pgo ]; then
+    tools/pgo/build.sh "$target" "$@"
+  else
+    cargo build --profile "$profile" --locked --target-dir "$target" "${@/#/--bin=ottla-}"
+  fi
+}
 
 has_desk_programs() {
   { command -v busybox && command -v nc.openbsd; } >/dev/null ||

@@ -1,5 +1,5 @@
 #!/bin/bash
-# prerequisites.sh build|check|docs|fuzz|engine|images|up|lint|test|parity: checks that this machine has what the make target needs.
+# prerequisites.sh build|check|docs|fuzz|engine|pgo|images|release|up|lint|test|parity: checks that this machine has what the make target needs.
 # On Debian it installs what is missing. On other systems, or with OTTLA_INSTALL=0, it lists what to install and fails.
 # Runs on macOS's bash 3.2, too.
 set -eo pipefail
@@ -47,6 +47,7 @@ for_load_generator() { # bench/ compiles librdkafka
 
 for_engine() { need "a running Docker engine" "docker.io runc containerd iptables jq$(docker_client)" has_engine; }
 docker_client() { [ "$(os_release VERSION_CODENAME)" = bookworm ] || echo " docker-cli"; } # a separate package since Debian 13
+for_desk() { need "BusyBox, and OpenBSD's netcat as nc.openbsd" "busybox netcat-openbsd" has busybox nc.openbsd; }
 for_python() { need "Python 3.11 or newer, with venv" "python3 python3-venv" has_python; }
 for_go() { need_toolchain "Go $GO_MINIMUM or newer: https://go.dev/doc/install" install_go has_go; }
 
@@ -82,7 +83,7 @@ for_test() {
   need "openssl" openssl has openssl
   need "Docker Compose" docker-compose has_compose
   need "chromium-headless-shell" chromium-headless-shell has chromium-headless-shell
-  need "BusyBox, and OpenBSD's netcat as nc.openbsd" "busybox netcat-openbsd" has busybox nc.openbsd
+  for_desk
   need "ip and iptables" "iproute2 iptables" has ip iptables
   need "mkfs.ext4" e2fsprogs has mkfs.ext4
   need "nsenter" util-linux has nsenter
@@ -96,10 +97,21 @@ for_parity() {
   need "losetup and fsfreeze" "mount util-linux" has losetup fsfreeze
 }
 
+for_pgo() { # tools/pgo/llvm-profdata.sh finds or installs the rest
+  for_build
+  for_load_generator
+  need "setpriv" util-linux has setpriv
+}
+
 for_images() {
   for_python
   for_engine
   [ "$(uname)" != Linux ] || { for_build; for_load_generator; }
+}
+
+for_release() { # all images are assembled here, so that they have the same broker
+  for_images
+  for_desk
 }
 
 for_up() {
@@ -116,6 +128,8 @@ check_privileges() {
     is_root || fail "the tests mount file systems and enter network namespaces, which needs root. Run them in a root shell (sudo -i)"
   elif [ "$goal" = parity ]; then
     [ "$(uname)" = Linux ] && is_root || fail "parity cases mount file systems and create cgroups. Run them on Linux, in a root shell (sudo -i)"
+  elif [ "$goal" = pgo ] || [ "$goal" = release ]; then
+    [ "$(uname)" = Linux ] || fail "the training of a release build needs Linux. Use a Linux VM, or: docker build --build-arg PROFILE=pgo ."
   elif [ "$goal" = up ] && ! is_root; then
     if builds_kind && has apt-get; then
       fail "kind, kubectl or helm is missing, and building them needs root. Install all three, or work in a root shell (sudo -i)"
@@ -127,7 +141,7 @@ check_privileges() {
 
 list_missing() { echo "prerequisites: $1" >&2; printf '  - %s\n' "${missing[@]}" >&2; }
 
-case $goal in build | check | docs | fuzz | engine | images | up | lint | test | parity) ;; *) fail "usage: $0 build|check|docs|fuzz|engine|images|up|lint|test|parity" ;; esac
+case $goal in build | check | docs | fuzz | engine | pgo | images | release | up | lint | test | parity) ;; *) fail "usage: $0 build|check|docs|fuzz|engine|pgo|images|release|up|lint|test|parity" ;; esac
 check_privileges
 "for_$goal"
 [ ${#missing[@]} != 0 ] || exit 0

@@ -5,6 +5,7 @@ Each image becomes an archive for `docker load`, with OCI labels, license texts 
 The image `tools` also gives kubectl's plugin and its manifest for krew, and `operator` gives the Helm chart.
 No file says when or where it was made, so the same binaries give the same bytes.
 RELEASE_URL: where the files will be served. SOURCE_URL: the repository, for the labels.
+USED_PGO_PROFILE: the file that the broker was optimized with, if its `--version` names a PGO profile.
 """
 
 import gzip
@@ -217,6 +218,19 @@ def chart(version: str) -> bytes:
     return gzip.compress(packed(plain(files | {"ottla/Chart.yaml": metadata.encode()})), 6, mtime=0)
 
 
+def pgo_profile(broker: bytes) -> bytes | None:
+    """The profile that the broker's `--version` names. The binary cannot be reproduced without it."""
+    file = Path(os.environ.get("USED_PGO_PROFILE", ""))
+    profile = file.read_bytes() if file.is_file() else None
+
+    named = re.search(rb", PGO profile ([0-9a-f]{12})", broker)
+    in_broker = named[1].decode() if named else "none"
+    in_file = sha256(profile)[:12] if profile else "none"
+    if in_broker != in_file:
+        sys.exit(f"the broker's PGO profile is {in_broker}, but USED_PGO_PROFILE has {in_file}. Run: make release")
+    return profile
+
+
 def artifacts(name: str, version: str) -> dict[str, bytes]:
     image = f"ottla-{name}:{version}"
     config, files = saved(image)
@@ -231,6 +245,8 @@ def artifacts(name: str, version: str) -> dict[str, bytes]:
         f"{stem}.tar": image_archive(image, config, oci_labels(name, version), files),
         f"{stem}.cdx.json": bill_of_materials(name, version, crate_components(crates) + system_packages, programs),
     }
+    if name == "broker" and (profile := pgo_profile(files["usr/bin/ottla-broker"][1])):
+        written[f"{stem}.profdata"] = profile
     if name == "tools":
         written |= plugin(version, config["architecture"], files)
     if name == "operator":
@@ -245,6 +261,8 @@ def main(version: str, directory: str, *names: str) -> None:
 
     sums = "".join(f"{sha256(data)}  {name}\n" for name, data in sorted(written.items()))
     Path(directory).mkdir(parents=True, exist_ok=True)
+    for earlier_profile in Path(directory).glob("ottla-broker-*.profdata"):
+        earlier_profile.unlink()
     for name, data in (written | {"SHA256SUMS": sums.encode()}).items():
         (Path(directory) / name).write_bytes(data)
     print(sums, end="")

@@ -25,7 +25,7 @@ jobs:
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml && test -n "$REGISTRY"
       - uses: ./.github/actions/make
         with:
-          arguments: release
+          arguments: release test-release
       - uses: sigstore/cosign-installer@v3
         with:
           cosign-release: v2.6.0

@@ -1,5 +1,6 @@
 """The scripts behind a release stop on a stale version, a missing license text or a bad argument."""
 
+import hashlib
 import json
 import os
 import runpy
@@ -46,6 +47,26 @@ def test_a_crate_needs_a_license_file_unless_it_offers_ours(tmp_path):
     for expression in ("MIT", "MIT AND Apache-2.0", None):
         with pytest.raises(SystemExit, match="bare 1"):
             of_crate(package | {"license": expression})
+
+
+def test_a_release_has_only_the_profile_that_its_broker_names(tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(ROOT / "tools")
+    pgo_profile = runpy.run_path(str(ROOT / "tools/release.py"))["pgo_profile"]
+    digest = hashlib.sha256(b"used").hexdigest()[:12]
+    broker = f"\x7fELF 1.0.0 (commit abc, PGO profile {digest})".encode()
+    file = tmp_path / "broker.profdata"
+    monkeypatch.setenv("USED_PGO_PROFILE", str(file))
+
+    assert pgo_profile(b"\x7fELF 1.0.0 (commit abc, no PGO profile)") is None
+    with pytest.raises(SystemExit, match=digest):
+        pgo_profile(broker)
+
+    file.write_bytes(b"used")
+    assert pgo_profile(broker) == b"used"
+
+    file.write_bytes(b"of a later training")
+    with pytest.raises(SystemExit, match=digest):
+        pgo_profile(broker)
 
 
 def publish(directory, **variables):

@@ -30,6 +30,12 @@ for binary in "$target"/previous/ottla-{broker,operator}; do
   [ "$binary" -nt "$source" ] || install -D "$source" "$binary"
 done
 """
+RUSTC = """case $1 in
+  -vV) echo "LLVM version: 22.1.2" ;;
+  --print) echo "$HOME/rust/lib" ;;
+  *) install working-program "$3" ;;
+esac
+"""
 
 
 class Sandbox:
@@ -114,3 +120,28 @@ def test_releases_share_a_target_directory_but_not_their_binaries(sandbox):
     assert sandbox.run("tools/previous-release.sh", "second") == directories[1:]
     first_target, second_target = (sandbox.root / "targets").read_text().splitlines()
     assert first_target == second_target and not Path(first_target).exists()
+
+
+@pytest.mark.parametrize("installer", ["micromamba", "rustup", "apt"])
+def test_an_unusable_llvm_profdata_is_replaced_by_the_first_installer_that_works(sandbox, installer):
+    sandbox.allow("install", "mktemp", "sed")
+    sandbox.copy("tools/pgo/llvm-profdata.sh")
+    sandbox.stub("tools/toolchains.sh", (ROOT / "tools/toolchains.sh").read_text() + "is_debian() { true; }")
+    sandbox.stub("rust-toolchain.toml")
+    sandbox.stub("bin/rustc", RUSTC)
+    sandbox.stub("bin/llvm-profdata", "exit 1")
+    sandbox.stub("working-program")
+    (sandbox.root / "rust/lib").mkdir(parents=True)
+
+    installers = {
+        "micromamba": ("bin/micromamba", "llvm-tools=22", ".cache/ottla/llvm-tools-22/bin/llvm-profdata"),
+        "rustup": ("bin/rustup", "llvm-tools", "rust/bin/llvm-profdata"),
+        "apt": ("kind/packages.sh", "llvm-22", "bin/llvm-profdata-22"),
+    }
+    for name, (program, package, installed) in installers.items():
+        install = f'[ "${{@: -1}}" = {package} ] && install -D working-program {installed}'
+        sandbox.stub(program, install if name == installer else "exit 1")
+
+    (found,) = sandbox.run("tools/pgo/llvm-profdata.sh")
+
+    assert Path(found).resolve() == sandbox.root / installers[installer][2]

@@ -85,6 +85,7 @@ def test_only_a_change_or_the_variable_recompiles(workspace):
     assert build(workspace) == (f"1.2.3 (commit {second}-dirty)", ["lib", "bin"])
 
     assert build(workspace, OTTLA_COMMIT="abc") == ("1.2.3 (commit abc)", ["bin"])
+    assert build(workspace, OTTLA_COMMIT="abc", OTTLA_BUILD="tuned") == ("1.2.3 (commit abc, tuned)", ["bin"])
 
 
 def test_a_source_archive_builds(workspace):

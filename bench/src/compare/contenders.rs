@@ -15,14 +15,17 @@ pub(super) const COPY_DIFFERENCE_TITLE: &str = "two copies differ by";
 pub(super) const FLOOR_BUILD: &str = concat!("ottla-bench ", env!("CARGO_PKG_VERSION"));
 
 /// A copy of a broker binary, which has other physical pages than the original. It is deleted on drop.
+///
+/// A process maps more of a freshly written file than of one that was read from the disk. So each build in a
+/// comparison runs from such a copy, or its RSS would depend on its age.
 pub(super) struct BrokerCopy {
     pub path: PathBuf,
     _directory: ScratchDir,
 }
 
 impl BrokerCopy {
-    pub fn create(binary: &Path, parent: &Path) -> anyhow::Result<Self> {
-        let directory = ScratchDir::create(parent, "binary")?;
+    pub fn create(binary: &Path, parent: &Path, name: &str) -> anyhow::Result<Self> {
+        let directory = ScratchDir::create(parent, &format!("{name}-binary"))?;
         let path = directory.path().join("ottla-broker");
         std::fs::copy(binary, &path).with_context(|| format!("failed to copy {}", binary.display()))?;
         Ok(Self { path, _directory: directory })

@@ -91,12 +91,13 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     let binary = std::path::absolute(broker_options.ottla()?)?;
     let build = describe_build(BrokerKind::Ottla, &broker_options)?;
 
-    // The copy is not on --tmpfs, which may forbid executables.
+    // The copies are not on --tmpfs, which may forbid executables.
     let has_ratios = options.tls || !options.running.is_empty();
-    let copy =
-        (has_ratios && !options.no_copy).then(|| BrokerCopy::create(&binary, &options.output)).transpose()?;
+    let copy_binary = |name| BrokerCopy::create(&binary, &options.output, name);
+    let ottla = copy_binary("first")?;
+    let copy = (has_ratios && !options.no_copy).then(|| copy_binary("second")).transpose()?;
 
-    let mut contenders = vec![SystemUnderTest::Ottla(&binary)];
+    let mut contenders = vec![SystemUnderTest::Ottla(&ottla.path)];
     contenders.extend(options.tls.then_some(SystemUnderTest::Floor));
     contenders.extend(options.running.iter().map(SystemUnderTest::External));
     contenders.extend(copy.as_ref().map(|copy| SystemUnderTest::Copy(&copy.path)));

@@ -10,6 +10,7 @@ use ottla_wire::messages::MetadataRequest;
 
 use super::Options;
 use crate::client::Target;
+use crate::compare::contenders::BrokerCopy;
 use crate::compare::contenders::FLOOR_BUILD;
 use crate::compare::floor_process::FloorProcess;
 use crate::compare::scratch::{ScratchDir, TlsIdentity};
@@ -41,6 +42,8 @@ pub(super) enum Server {
         kind: BrokerKind,
         broker_options: BrokerOptions,
         formatted: ScratchDir,
+        /// The file that `broker_options` names.
+        _binary: Option<BrokerCopy>,
     },
     Floor {
         port: u16,
@@ -96,7 +99,7 @@ impl Deployment {
         std::fs::write(directory.file("client.properties"), identity.client_properties())?;
 
         let (nodes, bootstrap) = match server {
-            Server::Broker { kind, broker_options, formatted } => {
+            Server::Broker { kind, broker_options, formatted, .. } => {
                 let properties = [&SETTINGS[..], &identity.broker_properties()].concat();
                 let home = directory.path().join("node");
                 let mut cluster = Cluster::configure(*kind, &home, broker_options, NODES, &properties)?;

@@ -145,7 +145,7 @@ fn usage_sample(rate: Rate, usage: &Usage) -> Sample {
     if matches!(rate, Rate::Fixed(_) | Rate::Idle) && idle_cores < MIN_IDLE_CORES {
         warnings.push(format!("saturated, with {idle_cores:.2} cores idle; compare CPU at a lighter load"));
     }
-    if rate == Rate::Peak && idle_cores >= MIN_IDLE_CORES {
+    if matches!(rate, Rate::Peak | Rate::Backlog) && idle_cores >= MIN_IDLE_CORES {
         warnings.push(format!("{idle_cores:.2} cores were idle; the disk or a client may limit the peak"));
     }
     if usage.is_compiling() {
@@ -188,6 +188,7 @@ mod tests {
         assert_eq!(warnings(Rate::Peak, saturated), "");
         assert!(warnings(fixed, saturated).contains("saturated"));
         assert!(warnings(Rate::Peak, light).contains("limit the peak"));
+        assert!(warnings(Rate::Backlog, light).contains("limit the peak"));
         assert!(warnings(fixed, Usage { jit_cores: 0.1, ..light }).contains("JIT"));
         assert!(warnings(fixed, Usage { waiting_cores: 0.2, ..light }).contains("waiting"));
     }

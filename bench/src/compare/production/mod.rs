@@ -71,7 +71,7 @@ pub struct Options {
     #[arg(default_value_if("quick", "true", "10x1,100x1-sessionless,100xpeak,100xbacklog"))]
     loads: Vec<Load>,
     /// Number of alternating runs of each contender
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..))]
+    #[arg(long, default_value_t = 4, value_parser = value_parser!(u16).range(1..))]
     #[arg(default_value_if("quick", "true", "1"))]
     pairs: u16,
     /// Seconds of warm-up (default: until CPU use is steady, or 30 for an idle load)
@@ -133,11 +133,7 @@ fn measure_all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let broker_options =
         BrokerOptions { ottla: options.ottla.clone(), peers: PathBuf::new(), port: options.port };
     let client = resolve(&broker_options.ottla()?)?;
-    let has_ratios = options.peers.is_some() || options.before.is_some() || options.floor;
-    let copy =
-        (has_ratios && !options.no_copy).then(|| BrokerCopy::create(&client, &options.disk)).transpose()?;
-    let current = BrokerOptions { ottla: Some(client.clone()), ..broker_options };
-    let contenders = contenders(options, current, copy.as_ref())?;
+    let contenders = contenders(options, &client)?;
 
     let page_cache = options.page_cache_mb.map(|megabytes| format!(", with {megabytes} MB of page cache"));
     for (contender, server) in &contenders {
@@ -168,36 +164,53 @@ fn can_run(contender: Contender, load: Load) -> bool {
     contender != Contender::Floor || (matches!(load.rate, Rate::Fixed(_) | Rate::Peak) && !load.sessionless)
 }
 
-fn contenders(
-    options: &Options,
-    current: BrokerOptions,
-    copy: Option<&BrokerCopy>,
-) -> anyhow::Result<Vec<(Contender, Server)>> {
-    let broker = |contender: Contender, kind, broker_options| {
-        let formatted = ScratchDir::create(&options.disk, &format!("{contender:?}"))?;
-        anyhow::Ok((contender, Server::Broker { kind, broker_options, formatted }))
-    };
-
-    let mut all = vec![broker(Contender::Ottla, BrokerKind::Ottla, current.clone())?];
+fn contenders(options: &Options, ottla: &Path) -> anyhow::Result<Vec<(Contender, Server)>> {
+    let mut all = vec![ottla_contender(Contender::Ottla, ottla, options)?];
     if let Some(kafka_install_dir) = &options.peers {
-        resolve(&kafka_install_dir.join("kafka")).context("--peers must be the output of tests/setup.sh")?;
-
-        let offset = if options.reuse_apache { PORTS_PER_CLUSTER } else { 0 };
-        options.port.checked_add(offset + PORTS_PER_CLUSTER - 1).context("too few ports; lower --port")?;
-        let port = options.port + offset;
-        let broker_options = BrokerOptions { peers: resolve(kafka_install_dir)?, port, ..current.clone() };
-        all.push(broker(Contender::Apache, BrokerKind::Apache, broker_options)?);
+        all.push(apache_contender(kafka_install_dir, options)?);
     }
-    if let Some(copy) = copy {
-        let broker_options = BrokerOptions { ottla: Some(copy.path.clone()), ..current.clone() };
-        all.push(broker(Contender::Copy, BrokerKind::Ottla, broker_options)?);
+
+    let has_ratios = options.peers.is_some() || options.before.is_some() || options.floor;
+    if has_ratios && !options.no_copy {
+        all.push(ottla_contender(Contender::Copy, ottla, options)?);
     }
     if let Some(earlier_binary) = &options.before {
-        let broker_options = BrokerOptions { ottla: Some(resolve(earlier_binary)?), ..current };
-        all.push(broker(Contender::Before, BrokerKind::Ottla, broker_options)?);
+        all.push(ottla_contender(Contender::Before, &resolve(earlier_binary)?, options)?);
     }
+
     all.extend(options.floor.then_some((Contender::Floor, Server::Floor { port: options.port })));
     Ok(all)
+}
+
+fn ottla_contender(
+    contender: Contender,
+    binary: &Path,
+    options: &Options,
+) -> anyhow::Result<(Contender, Server)> {
+    let name = format!("{contender:?}");
+    let copy = BrokerCopy::create(binary, &options.disk, &name)?;
+    let formatted = ScratchDir::create(&options.disk, &name)?;
+
+    let broker_options =
+        BrokerOptions { ottla: Some(copy.path.clone()), peers: PathBuf::new(), port: options.port };
+    Ok((
+        contender,
+        Server::Broker { kind: BrokerKind::Ottla, broker_options, formatted, _binary: Some(copy) },
+    ))
+}
+
+fn apache_contender(kafka_install_dir: &Path, options: &Options) -> anyhow::Result<(Contender, Server)> {
+    resolve(&kafka_install_dir.join("kafka")).context("--peers must be the output of tests/setup.sh")?;
+    let offset = if options.reuse_apache { PORTS_PER_CLUSTER } else { 0 };
+    options.port.checked_add(offset + PORTS_PER_CLUSTER - 1).context("too few ports; lower --port")?;
+
+    let broker_options =
+        BrokerOptions { ottla: None, peers: resolve(kafka_install_dir)?, port: options.port + offset };
+    let formatted = ScratchDir::create(&options.disk, "Apache")?;
+    Ok((
+        Contender::Apache,
+        Server::Broker { kind: BrokerKind::Apache, broker_options, formatted, _binary: None },
+    ))
 }
 
 /// Nodes run in their own directories, so they need absolute paths.

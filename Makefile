@@ -132,6 +132,7 @@ release:
 # It builds only the load generator, so that it tests the very binaries that were released.
 test-release:
 	@test -x "$(TARGET)/pgo/ottla-broker" || { echo "$(TARGET)/pgo has no broker. Run: make release, or make pgo" >&2; exit 1; }
+	"$(TARGET)/pgo/ottla-broker" --version
 	tools/prerequisites.sh test
 	tools/pgo/build.sh "$(TARGET)" verify
 	BUILT=1 OTTLA_PROFILE=pgo TARGET="$(TARGET)" VERSION=$(VERSION) tools/test.sh $(TIER) "$(or $(SUITE),blackbox cluster)"

@@ -26,6 +26,13 @@ jobs:
       - uses: ./.github/actions/make
         with:
           arguments: release test-release
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: reports-and-profile
+          path: |
+            target/test-full
+            target/pgo/ottla-broker.profdata
       - uses: sigstore/cosign-installer@v3
         with:
           cosign-release: v2.6.0

@@ -62,7 +62,7 @@ train() {
   OTTLA_COMMIT=unknown OTTLA_BUILD=instrumented build_with_lto -Cprofile-generate
   install -D "$cargo_broker" "$training/ottla-broker"
 
-  inputs=$(cat "$training/ottla-broker" bench/src/compare/training/*.rs | sha256sum)
+  inputs=$(cat "$training/ottla-broker" bench/src/compare/training/*.rs tools/pgo/build.sh | sha256sum)
   if [ -f "$training/merged.profdata" ] && [ "$inputs" = "$(cat "$training/inputs" 2>/dev/null)" ]; then
     log "the broker and the training mix have not changed, so the last profile is used. To train again, delete $training"
     return

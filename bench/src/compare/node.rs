@@ -2,7 +2,8 @@
 //! [`Node`] is dropped, or by the kernel if this process exits first.
 
 use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::io::{Read as _, Write as _};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -266,9 +267,15 @@ impl Node {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.slot.port(self.broker_options.port)))
     }
 
-    /// The address of Ottla's metrics.
-    pub(super) fn http_address(&self) -> SocketAddr {
-        SocketAddr::from((Ipv4Addr::LOCALHOST, self.address().port() + 2))
+    /// The HTTP response of Ottla's `/metrics`.
+    pub(super) fn scrape_metrics(&self) -> anyhow::Result<String> {
+        let mut socket = TcpStream::connect((Ipv4Addr::LOCALHOST, self.address().port() + 2))?;
+        socket.set_read_timeout(Some(super::READY_TIMEOUT))?;
+        socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
+
+        let mut response = String::new();
+        socket.read_to_string(&mut response)?;
+        Ok(response)
     }
 
     /// Sends SIGTERM and waits for the broker to exit. Kills it after a timeout.

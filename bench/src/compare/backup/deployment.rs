@@ -1,8 +1,6 @@
 //! Starts brokers with and without backup, and checks that a load is backed up. Once per backup interval, a
 //! broker writes a restore point: a consistent state that the cluster can be restored to.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -15,7 +13,7 @@ use crate::compare::node::CLUSTER_ID;
 use crate::compare::scratch::ScratchDir;
 use crate::compare::store::server::{KEY_PREFIX, StoreServer};
 use crate::compare::store::{as_str_pairs, wait_for, wait_for_brokers};
-use crate::compare::{BrokerKind, BrokerOptions, Cluster, Node, READY_TIMEOUT};
+use crate::compare::{BrokerKind, BrokerOptions, Cluster, Node};
 
 const NEWEST_RESTORE_POINT_METRIC: &str = "ottla_backup_newest_point_timestamp_seconds ";
 const METRICS_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -172,13 +170,7 @@ impl BackedUpBroker {
     /// The Unix time of the newest complete restore point in seconds, or 0.
     fn newest_restore_point(&mut self) -> anyhow::Result<u64> {
         self.broker.cluster.pids()?;
-        let address = self.broker.node()?.http_address();
-        let mut socket = TcpStream::connect(address)?;
-        let mut response = String::new();
-
-        socket.set_read_timeout(Some(READY_TIMEOUT))?;
-        socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
-        socket.read_to_string(&mut response)?;
+        let response = self.broker.node()?.scrape_metrics()?;
 
         let value = response.lines().find_map(|line| line.strip_prefix(NEWEST_RESTORE_POINT_METRIC));
         Ok(value.context("the broker has no backup metrics; check --ottla")?.parse()?)

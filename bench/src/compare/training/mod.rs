@@ -1,5 +1,5 @@
 //! The training mix of profile-guided optimization (PGO). The compiler optimizes code that the mix never runs
-//! for size, so the mix covers every path that moves records.
+//! for size, so the mix covers the paths that move records.
 //!
 //! Each load has a fixed number of records, so that its share of the profile depends little on the machine.
 //! No load is one that `production` measures.
@@ -49,7 +49,7 @@ pub struct Options {
     disk: PathBuf,
 }
 
-/// Runs the mix on a cluster with mTLS and ACLs, and again on a plaintext cluster.
+/// Runs the mix on a cluster with mTLS, ACLs and a backup, and again on a plaintext cluster.
 ///
 /// # Errors
 ///
@@ -75,6 +75,7 @@ fn train_cluster(options: &Options, is_secured: bool) -> anyhow::Result<()> {
 
     for load in &MIX {
         step(load.topic, || clients.run_on_new_topic(&options.scaled(load), &[]))?;
+        nodes.scrape_metrics()?;
     }
     step("share group", || clients.read_with_share_group(&options.scaled(&mix::STEADY)))?;
 
@@ -82,7 +83,8 @@ fn train_cluster(options: &Options, is_secured: bool) -> anyhow::Result<()> {
     step("compaction", || storage::compact(&mut nodes, &clients))?;
     step("tiered storage", || storage::read_tiered(&mut nodes, &clients))?;
 
-    step("restart", || restart_under_load(&mut nodes, &clients, &options.scaled(&mix::RESTART)))?;
+    // A shorter load would end before the node stops.
+    step("restart", || restart_under_load(&mut nodes, &clients, &mix::RESTART))?;
     step("crash", || recover_from_crash(&mut nodes, &clients, &options.scaled(&mix::CRASH)))?;
     step("shutdown", || nodes.stop_all())
 }

@@ -37,6 +37,8 @@ const AUTHORIZER: [(&str, &str); 2] = [
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
     ("allow.everyone.if.no.acl.found", "true"),
 ];
+const BACKUP: [(&str, &str); 2] =
+    [("ottla.backup.enable", "true"), ("ottla.backup.store.storage.backend.class", "directory")];
 
 pub(super) struct TrainingNodes {
     pub cluster: Cluster,
@@ -64,11 +66,16 @@ impl TrainingNodes {
 
         let store = directory.file("store");
         std::fs::create_dir(&store)?;
+        let backup = directory.file("backup");
+        std::fs::create_dir(&backup)?;
+
         let mut properties = SETTINGS.to_vec();
         properties.push(("rsm.config.storage.root", &store));
         if let Some(identity) = identity {
             properties.extend(identity.broker_properties());
             properties.extend(AUTHORIZER);
+            properties.extend(BACKUP);
+            properties.push(("ottla.backup.store.storage.root", &backup));
         }
 
         let home = directory.path().join("node");
@@ -113,6 +120,10 @@ impl TrainingNodes {
             let _ = std::fs::remove_file(file);
         }
         Ok(())
+    }
+
+    pub fn scrape_metrics(&mut self) -> anyhow::Result<()> {
+        self.cluster.nodes().try_for_each(|node| node.scrape_metrics().map(drop))
     }
 
     pub fn log_dirs(&mut self) -> Vec<PathBuf> {

@@ -78,8 +78,8 @@ pub struct Options {
     #[arg(long, value_parser = value_parser!(u16).range(1..))]
     #[arg(default_value_if("quick", "true", "1"))]
     warm_up: Option<u16>,
-    /// Maximum seconds that a cluster runs a load until its CPU use is steady. Ignored with --warm-up or
-    /// --quick
+    /// Maximum seconds that a cluster runs a load until its CPU use is steady. With --warm-up, it applies
+    /// only to --reuse-apache
     #[arg(long, default_value_t = 300, value_parser = value_parser!(u16).range(1..))]
     max_warm_up: u16,
     /// Seconds of each measurement

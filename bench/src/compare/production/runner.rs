@@ -51,6 +51,10 @@ impl<'a> Runner<'a> {
             Some(cluster) => cluster,
             None => KeptCluster { deployment: self.start(server)?, warm_ups: BTreeMap::new() },
         };
+        if !cluster.warm_ups.contains_key(&load) && self.options.warm_up.is_some() && !self.options.quick {
+            self.warm_up_jvms(&mut cluster.deployment, load)?;
+        }
+
         let warm_up = cluster.warm_ups.entry(load).or_default();
         let sample = measure::run(&mut cluster.deployment, load, warm_up, &[], self.options)?;
 
@@ -58,6 +62,13 @@ impl<'a> Runner<'a> {
         settle(&mut cluster.deployment)?;
         self.kept = Some(cluster);
         Ok(sample)
+    }
+
+    /// A fixed warm-up suits a native broker, and JVMs that have already compiled the load's code.
+    fn warm_up_jvms(&self, deployment: &mut Deployment, load: Load) -> anyhow::Result<()> {
+        let until_steady = Options { warm_up: None, peak_mb: None, seconds: 1, ..self.options.clone() };
+        measure::run(deployment, load, &mut WarmUp::default(), &[], &until_steady)?;
+        deployment.delete_topic()
     }
 
     fn start(&self, server: &Server) -> anyhow::Result<Deployment> {

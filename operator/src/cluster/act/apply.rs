@@ -60,15 +60,15 @@ pub async fn prerequisites(
 ) -> Result<AppliedPrerequisites, WriteError> {
     let security = status.and_then(|status| status.security.as_ref());
     let namespace = cluster.namespace.as_str();
-    let build::Prerequisites { pvcs, services } = build::prerequisites(cluster, observed);
+    let build::Prerequisites { mut pvcs, services } = build::prerequisites(cluster, observed);
     let rendered_names: Vec<_> = services.iter().map(ResourceExt::name_any).collect();
-    let services = service_updates::prepare(services, observed, refusals, &context.writer).await?;
+    let mut services = service_updates::prepare(services, observed, refusals, &context.writer).await?;
     let policies = build::network_policy::build(cluster, context.namespace.as_deref());
 
     // Run all three to completion, so that the reported error is deterministic if several fail.
     let (pvc_results, service_results, policy_results) = futures::join!(
-        join_all(pvcs.iter().map(|claim| apply_pvc(namespace, claim, observed, context))),
-        context.writer.apply_each(namespace, &services, &observed.services, |_| None),
+        apply_pvcs(namespace, &mut pvcs, observed, context),
+        apply_services(namespace, &mut services, observed, context),
         context.writer.apply_each(namespace, &policies, &observed.network_policies, |_| None),
     );
     let pvcs =
@@ -89,6 +89,49 @@ pub async fn prerequisites(
         certificates::reconcile(cluster, observed, &addresses, security, refusals, context).await?;
     certificates.warnings.extend(super::inherited::reconcile(cluster, observed, &addresses, context).await?);
     Ok(AppliedPrerequisites { pvcs, services, policies, addresses, certificates })
+}
+
+/// Sorts objects into two batches, of which the second belongs to new nodes. Under a quota, a new node must
+/// not take the place of an existing node's lost object, or not even a revert brings that node back.
+fn existing_nodes_first<'a, K: Resource>(objects: &'a mut [K], observed: &Observed) -> [&'a [K]; 2] {
+    let sets = observed.stateful_sets.iter().chain(&observed.deleted_stateful_sets);
+    let existing: BTreeSet<_> = sets.filter_map(names::pool_and_id).collect();
+    let is_new = |object: &K| {
+        !existing.is_empty() && names::pool_and_id(object).is_some_and(|node| !existing.contains(&node))
+    };
+
+    objects.sort_by_key(is_new);
+    let first_new = objects.partition_point(|object| !is_new(object));
+    objects.split_at(first_new).into()
+}
+
+/// The results are in the order that `claims` has afterwards.
+async fn apply_pvcs(
+    namespace: &str,
+    claims: &mut [PersistentVolumeClaim],
+    observed: &Observed,
+    context: &Context,
+) -> Vec<Result<PersistentVolumeClaim, WriteError>> {
+    let mut results = Vec::new();
+    for batch in existing_nodes_first(claims, observed) {
+        results
+            .extend(join_all(batch.iter().map(|claim| apply_pvc(namespace, claim, observed, context))).await);
+    }
+    results
+}
+
+/// The results are in the order that `services` has afterwards.
+async fn apply_services(
+    namespace: &str,
+    services: &mut [Service],
+    observed: &Observed,
+    context: &Context,
+) -> Vec<Result<Service, WriteError>> {
+    let mut results = Vec::new();
+    for batch in existing_nodes_first(services, observed) {
+        results.extend(context.writer.apply_each(namespace, batch, &observed.services, |_| None).await);
+    }
+    results
 }
 
 /// An existing node can do without a volume that it does not have yet.
@@ -173,8 +216,11 @@ pub async fn nodes(
 ) -> Result<(), WriteError> {
     let writer = &context.writer;
     let namespace = cluster.namespace.as_str();
-    let config_maps = workload.config_maps(&plan.nodes_to_apply, &plan.repair, observed);
-    let results = writer.apply_each(namespace, &config_maps, &observed.config_maps, |_| None).await;
+    let mut config_maps = workload.config_maps(&plan.nodes_to_apply, &plan.repair, observed);
+    let mut results = Vec::new();
+    for batch in existing_nodes_first(&mut config_maps, observed) {
+        results.extend(writer.apply_each(namespace, batch, &observed.config_maps, |_| None).await);
+    }
     let applied_maps = refusals.tolerate_each(&config_maps, results, Dependents::of)?;
     let is_map_refused = |name: &str| {
         find_by_name(&config_maps, name).is_some() && find_by_name(&applied_maps, name).is_none()
@@ -187,11 +233,14 @@ pub async fn nodes(
     let mut sets_with_json: Vec<_> =
         nodes_to_apply.chain(workload.repaired_sets(cluster, &plan.repair, observed)).collect();
     sets_with_json.retain(|(set, _)| !is_map_refused(&set.name_any()));
-    let sets: Vec<_> = sets_with_json.iter().map(|(set, _)| set.clone()).collect();
+    let mut sets: Vec<_> = sets_with_json.iter().map(|(set, _)| set.clone()).collect();
     let request_body = |set: &StatefulSet| {
         sets_with_json.iter().find(|(candidate, _)| candidate.name_any() == set.name_any())?.1.clone()
     };
-    let results = writer.apply_each(namespace, &sets, &observed.stateful_sets, request_body).await;
+    let mut results = Vec::new();
+    for batch in existing_nodes_first(&mut sets, observed) {
+        results.extend(writer.apply_each(namespace, batch, &observed.stateful_sets, request_body).await);
+    }
     refusals.tolerate_each(&sets, results, Dependents::of)?;
 
     for node in others.into_iter().filter(|n| !plan.repair.contains_key(&n.id)) {

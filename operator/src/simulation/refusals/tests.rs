@@ -260,6 +260,27 @@ fn an_approval_applies_no_defaults_for_brokers_that_cannot_be_created() {
 }
 
 #[test]
+fn a_new_node_does_not_take_the_quota_of_a_deleted_service() {
+    let wait = Step::Wait { seconds: 10 };
+    let scale_up = Step::Attempt(ScaleUpOverQuota(SERVICES));
+    let steps = vec![wait, scale_up, Step::DeleteOfNode(SERVICES, 0), wait, Step::ApplyPreviousSpec];
+
+    let history = History { replicas: 1, is_secured: false, steps };
+    run(5444, &history, None).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
+fn a_new_node_does_not_take_the_quota_of_a_rebuilt_volume() {
+    let wait = Step::Wait { seconds: 10 };
+    let scale_up = Step::Attempt(ScaleUpOverQuota(PVCS));
+    let loss = Step::LoseVolume { node: 0, is_wiped: false };
+    let steps = vec![Step::ToggleApproval, wait, scale_up, loss, wait, Step::ApplyPreviousSpec];
+
+    let history = History { replicas: 3, is_secured: true, steps };
+    run(5940, &history, None).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
 fn random_histories_keep_the_invariants() {
     let first = seeds::env_number("OTTLA_OPERATOR_FIRST_SEED").unwrap_or(0);
     let mut failed = Vec::new();

@@ -8,6 +8,7 @@
 pub mod clock;
 pub mod fault_injection;
 pub mod peer;
+pub mod placement;
 mod random;
 pub mod transaction;
 

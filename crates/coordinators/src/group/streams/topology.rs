@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use ottla_common::placement::java_hash;
 use ottla_wire::records::group::StreamsGroupTopologyValue;
 pub use ottla_wire::records::group::streams_group_topology_value::{Subtopology, TopicInfo};
 
 use crate::group::Str;
-use crate::placement::java_hash;
 
 /// A topology. It never changes while its group exists.
 #[derive(Debug, Clone, PartialEq)]

@@ -23,6 +23,7 @@ mod history_audit;
 mod listing;
 mod metadata;
 mod naming;
+mod pack_writer;
 pub mod protocol;
 mod repository;
 pub mod restore;

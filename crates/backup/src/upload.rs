@@ -7,23 +7,18 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, Either, select};
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
+use futures::future::BoxFuture;
 use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_log::{LeaderEpoch, Offset};
-use ottla_wire::batch::{batches, crc32c};
+use ottla_wire::batch::batches;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::PartitionKey;
 use crate::error::BackupError;
 use crate::extent::{Extent, PackId, total_bytes};
+use crate::pack_writer::PackWriter;
 use crate::repository::Repository;
 
-/// A distant store has low throughput per connection. Packs shrink by up to half, so that this many
-/// concurrent PUTs fit into the upload memory limit.
-const TARGET_CONCURRENT_PUTS: u64 = 16;
-const MAX_PUTS: u64 = 32;
 /// The approximate limit on new records per restore point, in full packs.
 const TAIL_PACKS: u64 = 32;
 /// How long a backlog is read for one point. At 5 MB/s per connection, [`TAIL_PACKS`] fit into this time.
@@ -122,41 +117,27 @@ pub async fn upload(
     repository.check_location(&location)?;
     limit_cleaners(logs, &tasks);
 
-    let budget = repository.store().upload_budget_bytes() as u64;
-    let target_bytes = (budget / TARGET_CONCURRENT_PUTS).clamp(pack_bytes / 2, pack_bytes).max(1);
-    let max_puts = (budget / target_bytes).clamp(1, MAX_PUTS);
+    let mut packs =
+        PackWriter::new(repository, first_pack, pack_bytes, repository.store().upload_budget_bytes() as u64);
+    packs.deadline = Box::new(move || logs.transfer_deadline());
     // The limits keep a backlog from delaying the point. Whole rounds of PUTs leave no connection idle.
-    let round_bytes = target_bytes * max_puts;
+    let round_bytes = packs.max_bytes_in_flight();
     let limit =
         |packs: u64| pack_bytes.saturating_mul(packs).div_ceil(round_bytes).saturating_mul(round_bytes);
 
-    let (buffer, puts, stored, failure) = Default::default();
-    let mut writer = PackWriter {
-        repository,
-        logs,
-        pack: first_pack,
-        pack_bytes: target_bytes,
-        max_puts,
-        buffer,
-        puts,
-        stored,
-        failure,
-        written: 0,
-        limit: 0,
-        deadlines: BTreeMap::new(),
-    };
+    let mut uploader = Uploader { repository, logs, packs, limit: 0, deadlines: BTreeMap::new() };
     let mut outcomes = Vec::new();
     let mut tail_bytes = 0;
     for task in &tasks {
         let is_tail = matches!(task.work, UploadWork::Tail(_));
         // Merges must keep up with new records.
-        writer.limit = if is_tail { limit(TAIL_PACKS) } else { limit(4).saturating_add(3 * tail_bytes) };
-        outcomes.push(writer.run(task).await);
+        uploader.limit = if is_tail { limit(TAIL_PACKS) } else { limit(4).saturating_add(3 * tail_bytes) };
+        outcomes.push(uploader.run(task).await);
         if is_tail {
-            tail_bytes = writer.written;
+            tail_bytes = uploader.packs.written;
         }
     }
-    Ok(writer.finish(outcomes).await)
+    Ok(uploader.finish(outcomes).await)
 }
 
 fn limit_cleaners(logs: &dyn LeaderLogs, tasks: &[UploadTask]) {
@@ -182,24 +163,16 @@ enum UploadClass {
     Restores,
 }
 
-struct PackWriter<'a> {
+struct Uploader<'a> {
     repository: &'a Repository,
     logs: &'a dyn LeaderLogs,
-    pack: PackId,
-    pack_bytes: u64,
-    buffer: Vec<u8>,
-    max_puts: u64,
-    puts: FuturesUnordered<BoxFuture<'static, Result<(PackId, u64), BackupError>>>,
-    /// The size of each pack that the store has confirmed.
-    stored: BTreeMap<PackId, u64>,
-    failure: Option<BackupError>,
-    written: u64,
+    packs: PackWriter<'a>,
     limit: u64,
     /// The deadline of each class that has started, in [`LeaderLogs::elapsed_ms`].
     deadlines: BTreeMap<UploadClass, i64>,
 }
 
-impl PackWriter<'_> {
+impl Uploader<'_> {
     async fn run(&mut self, task: &UploadTask) -> TaskOutcome {
         let mut outcome = TaskOutcome::default();
         let result = match &task.work {
@@ -216,7 +189,7 @@ impl PackWriter<'_> {
     }
 
     fn can_continue(&self) -> bool {
-        self.written < self.limit && self.failure.is_none() && !self.logs.is_out_of_time()
+        self.packs.written < self.limit && self.packs.failure.is_none() && !self.logs.is_out_of_time()
     }
 
     /// Returns the task's class, and sets the class's deadline if this is its first task.
@@ -253,15 +226,15 @@ impl PackWriter<'_> {
 
         let mut extent = range.from.clone();
         while extent.offsets.end < range.end && self.can_continue() {
-            self.roll_pack_if_full(1).await;
-            let position = self.buffer.len();
+            self.packs.roll_pack_if_full(1).await;
+            let position = self.packs.buffer.len();
             let filled = self.fill(task, range, class, &mut extent, outcome).await;
             if filled.is_err() || outcome.needs_base {
-                self.buffer.truncate(position);
+                self.packs.buffer.truncate(position);
                 return filled;
             }
             let next = extent.next_empty();
-            outcome.extents.push(self.seal_extent(std::mem::replace(&mut extent, next), position));
+            outcome.extents.push(self.packs.seal_extent(std::mem::replace(&mut extent, next), position));
             if self.is_past_deadline(class) {
                 break;
             }
@@ -294,7 +267,7 @@ impl PackWriter<'_> {
             };
             if outcome.needs_base
                 || extent.offsets.end >= range.end
-                || self.buffer.len() as u64 >= self.pack_bytes
+                || self.packs.buffer.len() as u64 >= self.packs.target_bytes
                 || self.is_past_deadline(class)
                 || self.logs.is_out_of_time()
             {
@@ -331,7 +304,7 @@ impl PackWriter<'_> {
             }
 
             extent.push(&batch);
-            self.buffer.extend_from_slice(&batch.bytes);
+            self.packs.buffer.extend_from_slice(&batch.bytes);
         }
         Ok(())
     }
@@ -345,10 +318,10 @@ impl PackWriter<'_> {
             return Ok(None);
         }
 
-        self.roll_pack_if_full(total_bytes(parts)).await;
+        self.packs.roll_pack_if_full(total_bytes(parts)).await;
         let level = first.level.saturating_add(u8::from(parts.len() > 1));
         let mut merged = Extent { level, ..Extent::at(first.offsets.start) };
-        let position = self.buffer.len();
+        let position = self.packs.buffer.len();
         let mut local = Vec::new();
         for part in parts {
             local.push(read_local(self.logs, task, part).await);
@@ -366,68 +339,18 @@ impl PackWriter<'_> {
             contents => contents?,
         };
         for (part, content) in parts.iter().zip(contents) {
-            self.buffer.extend_from_slice(&content);
+            self.packs.buffer.extend_from_slice(&content);
             merged.merge(part);
         }
-        Ok(Some(self.seal_extent(merged, position)))
-    }
-
-    fn seal_extent(&mut self, extent: Extent, position: usize) -> Extent {
-        self.written += extent.bytes;
-        let crc = crc32c(self.buffer.get(position..).unwrap_or_default());
-        Extent { pack: self.pack, position: position as u64, crc, ..extent }
-    }
-
-    /// Starts a new pack unless this many bytes fit.
-    async fn roll_pack_if_full(&mut self, bytes: u64) {
-        let size = self.buffer.len() as u64;
-        if size == 0 || size.saturating_add(bytes) <= self.pack_bytes {
-            return;
-        }
-
-        // Packs that only queued for a slow link would delay the point, until the request times out.
-        let concurrency = self.repository.store().concurrent_writes(self.buffer.len()) as u64;
-        self.wait_for_puts(concurrency.min(self.max_puts - 1)).await;
-
-        self.buffer.shrink_to_fit();
-        let repository = self.repository.clone();
-        let content = Bytes::from(std::mem::take(&mut self.buffer));
-        let pack = self.pack;
-        let put = async move {
-            repository.store().put(&repository.pack_key(pack), content).await?;
-            Ok((pack, size))
-        };
-        self.puts.push(self.repository.spawn_transfer(put.boxed()));
-        self.pack.nonce = self.pack.nonce.wrapping_add(1);
-    }
-
-    async fn wait_for_puts(&mut self, remaining: u64) {
-        let mut deadline = self.logs.transfer_deadline();
-        while self.puts.len() as u64 > remaining {
-            match select(self.puts.next(), &mut deadline).await {
-                Either::Left((Some(Ok((pack, size))), _)) => drop(self.stored.insert(pack, size)),
-                Either::Left((Some(Err(error)), _)) => self.failure = Some(error),
-                Either::Left((None, _)) | Either::Right(_) => {
-                    self.puts.clear();
-                    self.failure = Some(BackupError::unavailable(
-                        "the link to the store is slow: the next point continues the upload",
-                    ));
-                }
-            }
-        }
+        Ok(Some(self.packs.seal_extent(merged, position)))
     }
 
     async fn finish(mut self, mut outcomes: Vec<TaskOutcome>) -> Vec<TaskOutcome> {
-        self.roll_pack_if_full(self.pack_bytes).await;
-        self.wait_for_puts(0).await;
+        self.packs.flush().await;
 
         for outcome in &mut outcomes {
-            let is_stored = |extent: &&Extent| extent.bytes == 0 || self.stored.contains_key(&extent.pack);
-            outcome.extents.truncate(outcome.extents.iter().take_while(is_stored).count());
-            for extent in &mut outcome.extents {
-                extent.pack_bytes = self.stored.get(&extent.pack).copied().unwrap_or(0);
-            }
-            outcome.error = outcome.error.take().or_else(|| self.failure.clone());
+            self.packs.keep_stored(&mut outcome.extents);
+            outcome.error = outcome.error.take().or_else(|| self.packs.failure.clone());
         }
         outcomes
     }

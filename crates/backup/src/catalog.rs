@@ -12,6 +12,12 @@ use serde::{Deserialize, Serialize};
 use crate::error::BackupError;
 use crate::extent::{Extent, PackId, total_bytes};
 
+/// An import does not know the source's next producer ID, and marks its points with this one.
+pub(crate) const IMPORTED: i64 = -1;
+/// An entry among the metadata records of an import whose source may have ACLs. Release 0.2.0 cannot decode
+/// it, so it does not finish a restore that it has not checked.
+pub(crate) const NEEDS_ACL_CHECK: &[u8] = b"\xff\xff\xff\xff\xffimported";
+
 /// A partition, by its topic's ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PartitionKey {
@@ -41,6 +47,7 @@ pub(crate) struct PointHeader {
     /// The partition and producer ID of each open transaction that is being committed. A restore aborts all
     /// others.
     pub(crate) committing: BTreeSet<(PartitionKey, i64)>,
+    /// [`IMPORTED`] in the points of an import.
     pub(crate) next_producer_id: i64,
     /// Points below this sequence number have expired.
     pub(crate) oldest: u64,
@@ -207,6 +214,11 @@ impl Catalog {
     /// The names of the topics.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = &str> {
         self.topics.keys().map(String::as_str)
+    }
+
+    /// The metadata records that a restore applies.
+    pub(crate) fn metadata_records(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.records.iter().filter(|record| *record != NEEDS_ACL_CHECK)
     }
 
     pub(crate) fn extents(&self) -> impl Iterator<Item = &Extent> {

@@ -27,6 +27,8 @@ pub struct GarbageCollection {
     repository: Repository,
     scope: CollectionScope,
     phase: Phase,
+    /// Whether each point has an import's notes beside it.
+    pub(crate) has_import_notes: bool,
     /// The oldest catalog to keep.
     oldest: PointId,
     /// The packs up to `oldest` that are still referenced.
@@ -52,6 +54,7 @@ enum Phase {
     Catalogs { from: u64 },
     ReadPlans,
     Points { after: u64 },
+    ImportNotes { after: PackId },
     // The objects that record clock jumps and gaps between points.
     Steps { kind: StepKind, from: u64 },
     ReadCursor,
@@ -66,6 +69,7 @@ impl GarbageCollection {
             repository,
             scope,
             phase: Phase::ReadOldest,
+            has_import_notes: false,
             oldest: PointId::default(),
             live_packs: BTreeSet::new(),
         }
@@ -86,6 +90,7 @@ impl GarbageCollection {
             Phase::Catalogs { from } => self.delete_catalogs(from).await?,
             Phase::ReadPlans => self.read_plans().await?,
             Phase::Points { after } => self.delete_points(after).await?,
+            Phase::ImportNotes { after } => self.delete_import_notes(after).await?,
             Phase::Steps { kind, from } => self.delete_jumps_or_gaps(kind, from).await?,
             Phase::ReadCursor => self.read_cursor().await?,
             Phase::Packs { after, pages } => self.delete_packs(after, pages).await?,
@@ -157,6 +162,19 @@ impl GarbageCollection {
         self.delete(&keys).await?;
         Ok(match page.continues_after() {
             Some(after) => Phase::Points { after },
+            None if self.has_import_notes => Phase::ImportNotes { after: PackId::default() },
+            None => Phase::Steps { kind: StepKind::Jump, from: 0 },
+        })
+    }
+
+    async fn delete_import_notes(&self, after: PackId) -> Result<Phase, BackupError> {
+        let mut page = self.repository.import_notes_after(after).await?;
+        page.end_at(|id| id.sequence >= self.oldest.sequence);
+
+        let keys: Vec<_> = page.items.iter().map(|id| self.repository.import_notes_key(*id)).collect();
+        self.delete(&keys).await?;
+        Ok(match page.continues_after() {
+            Some(after) => Phase::ImportNotes { after },
             None => Phase::Steps { kind: StepKind::Jump, from: 0 },
         })
     }

@@ -6,6 +6,7 @@
 //!   point ([`Point`]).
 //! - A [`Catalog`] is the state after applying all points so far. The [`Repository`] stores these objects.
 //! - [`garbage`] deletes expired objects, and the [`audit`] finds missing ones. Both work page by page.
+//! - The [`import`] writes such a backup of another Kafka cluster, which it reads as a client.
 //! - [`restore`] turns a catalog into a plan, and downloads it into logs.
 //!
 //! Nothing here reads a clock or needs a runtime, so the broker's simulation runs the same code.
@@ -20,6 +21,7 @@ mod extent;
 pub mod garbage;
 mod history;
 mod history_audit;
+pub mod import;
 mod listing;
 mod metadata;
 mod naming;

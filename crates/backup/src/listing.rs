@@ -64,6 +64,11 @@ impl Repository {
         self.page("packs/", self.pack_key(pack), parse_pack).await
     }
 
+    pub(crate) async fn import_notes_after(&self, id: PackId) -> Result<ListingPage<PackId>, BackupError> {
+        let parse = |name: &str| parse_pack(name.split_once('/')?.1);
+        self.page("import/notes/", self.import_notes_key(id), parse).await
+    }
+
     pub(crate) async fn points_after(&self, sequence: u64) -> Result<ListingPage<u64>, BackupError> {
         self.page("points/", self.point_key(sequence), parse_point).await
     }

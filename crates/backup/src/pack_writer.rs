@@ -57,6 +57,14 @@ impl<'a> PackWriter<'a> {
         self.target_bytes * self.max_puts
     }
 
+    /// Adds an extent's batches, and returns it with their location.
+    pub(crate) async fn append(&mut self, extent: Extent, content: &[u8]) -> Extent {
+        self.roll_pack_if_full(content.len() as u64).await;
+        let position = self.buffer.len();
+        self.buffer.extend_from_slice(content);
+        self.seal_extent(extent, position)
+    }
+
     /// Locates an extent whose batches are in the buffer from `position` on.
     pub(crate) fn seal_extent(&mut self, extent: Extent, position: usize) -> Extent {
         self.written += extent.bytes;
@@ -113,8 +121,13 @@ impl<'a> PackWriter<'a> {
     pub(crate) fn keep_stored(&self, extents: &mut Vec<Extent>) {
         let is_stored = |extent: &&Extent| extent.bytes == 0 || self.stored.contains_key(&extent.pack);
         extents.truncate(extents.iter().take_while(is_stored).count());
+        self.record_sizes(extents);
+    }
+
+    /// Records the size of its pack in each extent that this writer has stored.
+    pub(crate) fn record_sizes(&self, extents: &mut [Extent]) {
         for extent in extents {
-            extent.pack_bytes = self.stored.get(&extent.pack).copied().unwrap_or(0);
+            extent.pack_bytes = self.stored.get(&extent.pack).copied().unwrap_or(extent.pack_bytes);
         }
     }
 }

@@ -178,6 +178,11 @@ impl Repository {
         self.key(&format!("points/{:09}/{sequence:012}", sequence / POINTS_PER_DIRECTORY))
     }
 
+    /// An import's notes on a point are named like a pack, by the point's sequence number and its writer.
+    pub(crate) fn import_notes_key(&self, PackId { sequence, nonce }: PackId) -> String {
+        self.key(&format!("import/notes/{:09}/{sequence:012}-{nonce:016x}", sequence / POINTS_PER_DIRECTORY))
+    }
+
     pub(crate) fn catalog_key(&self, id: PointId) -> String {
         self.key(&format!("catalogs/{:012}-{}", id.sequence, id.time))
     }

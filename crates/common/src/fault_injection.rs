@@ -69,6 +69,10 @@ pub enum Invariant {
     /// After a leader change, a backup compares leader epochs to detect that its records diverge from the
     /// log.
     CompareBackupEpochs,
+    /// An import that meets compacted records also copies the later records that have superseded them.
+    ImportSupersedingRecords,
+    /// An import copies a log again if the cleaner may have removed a tombstone or a marker that it lacks.
+    ImportTombstones,
 }
 
 #[cfg(feature = "testing")]

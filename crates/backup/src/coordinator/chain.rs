@@ -21,11 +21,13 @@ use crate::timeline::{StepKind, TimeStep, max_point_interval_ms, next_time};
 
 const NONCE_ROTATION_MS: i64 = 60_000;
 
-pub(super) struct Chain {
+pub(crate) struct Chain {
     /// Includes the unpublished point.
-    pub(super) catalog: Catalog,
+    pub(crate) catalog: Catalog,
     pub(super) unpublished: Option<Bytes>,
-    pub(super) oldest_catalog: Option<PointId>,
+    /// The key and the content of an import's notes on the unpublished point. They are written first.
+    pub(crate) unpublished_notes: Option<(String, Bytes)>,
+    pub(crate) oldest_catalog: Option<PointId>,
     pub(super) last_catalog: Option<PointId>,
     /// The last catalog that started a garbage collection.
     pub(super) last_gc_catalog: Option<PointId>,
@@ -37,10 +39,10 @@ pub(super) struct Chain {
     /// The current nonce, and when it was committed.
     nonce: Option<(u64, Millis)>,
     /// The store has changed, so the chain must be loaded again.
-    pub(super) is_outdated: bool,
+    pub(crate) is_outdated: bool,
     /// The corruption that kept the newest points from being applied. Cleared by
     /// [`Self::skip_corrupt_points`].
-    pub(super) corruption: Option<BackupError>,
+    pub(crate) corruption: Option<BackupError>,
     /// The store has no point, although this cluster has published some there.
     pub(super) has_lost_all_points: bool,
     /// Replaying the stored points does not yield `catalog`, so it must be stored before the next point.
@@ -65,6 +67,7 @@ impl Chain {
             corruption,
             has_lost_all_points: false,
             unpublished: None,
+            unpublished_notes: None,
             oldest_catalog: repository.oldest_catalog().await?,
             last_catalog,
             last_gc_catalog: last_catalog,
@@ -88,24 +91,14 @@ impl Chain {
 
     /// Continues a corrupt chain with an empty, partial point. Its conditional write fences any coordinator
     /// that still has the lost state in memory, so the catalog can safely revert to the salvaged state.
-    pub(super) async fn skip_corrupt_points(
-        &mut self,
-        cluster: &dyn BackupCluster,
-        repository: &Repository,
-        settings: &BackupSettings,
-    ) -> Result<(), BackupError> {
-        if self.corruption.is_none() {
-            return Ok(());
-        }
-
+    pub(crate) fn skip_corrupt_points(&mut self, writer: u64, settings: &BackupSettings) {
         let mut header = self.catalog.header.clone();
-        header.writer = self.writer_nonce(cluster, repository).await?;
+        header.writer = writer;
         header.id.sequence += 1;
         header.id.time = next_time(header.id.time, header.id.time);
         header.interval_ms = settings.interval_ms;
         header.problem = self.corruption.take().map(|error| error.to_string());
         self.append(&Point { header, ..Point::default() }, settings);
-        Ok(())
     }
 
     /// Stages a point for publishing, and returns its size. Its partition changes must already be in the
@@ -179,7 +172,7 @@ impl Chain {
     }
 
     /// A conditional write alone would miss a later point that has expired, and an emptied bucket.
-    pub(super) async fn check_unchanged(
+    pub(crate) async fn check_unchanged(
         &mut self,
         repository: &Repository,
         head: u64,
@@ -198,6 +191,11 @@ impl Chain {
 
     /// Writes the unpublished point, if there is one. After a failure it must be tried again.
     pub(super) async fn publish(&mut self, repository: &Repository) -> Result<(), BackupError> {
+        if let Some((key, notes)) = &self.unpublished_notes {
+            repository.write(key, notes.clone()).await?;
+            self.unpublished_notes = None;
+        }
+
         if let Some(point) = self.unpublished.clone()
             && !repository.create(&repository.point_key(self.catalog.id().sequence), point).await?
         {

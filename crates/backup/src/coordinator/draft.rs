@@ -180,7 +180,7 @@ impl PointDraft<'_> {
     fn plan_uploads(&mut self, sample: &PartitionSample) -> Vec<UploadWork> {
         let Some(stored) = self.catalog.partitions.get(&sample.key) else { return Vec::new() };
         let end = stored.offsets().end;
-        if needs_full_upload(stored, sample, self.point.header.oldest, self.settings) {
+        if needs_full_upload(stored, sample.compacted_bytes, self.point.header.oldest, self.settings) {
             self.full_uploads.entry(sample.key).or_insert_with(|| PendingFullUpload::new(sample.epoch, end));
         }
 

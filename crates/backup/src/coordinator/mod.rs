@@ -5,11 +5,11 @@
 //! *catalog* is a snapshot of the backup's index at one restore point. The *audit* is a background scan for
 //! missing objects.
 
-mod chain;
+pub(crate) mod chain;
 mod damage;
 mod draft;
 mod environment;
-mod planning;
+pub(crate) mod planning;
 pub(crate) mod probes;
 mod sampling;
 mod store_checks;
@@ -52,7 +52,7 @@ pub struct BackupCoordinator {
     /// Full re-uploads of partitions that are in progress.
     full_uploads: BTreeMap<PartitionKey, PendingFullUpload>,
     /// Packs of which less than half is still referenced.
-    sparse_packs: BTreeSet<PackId>,
+    pub(crate) sparse_packs: BTreeSet<PackId>,
     restore_window: Option<(TimestampMs, TimestampMs)>,
     probes: BrokerProbes,
     store_checks: StoreChecks,
@@ -61,7 +61,7 @@ pub struct BackupCoordinator {
     audit_cursor: PackId,
     history_position: HistoryPosition,
     /// Packs that the store has lost. Each new point removes those that it does not need.
-    missing_packs: BTreeSet<PackId>,
+    pub(crate) missing_packs: BTreeSet<PackId>,
     /// The offset ranges that restores have skipped. A restored topic can still reference the corrupt
     /// extents.
     lost_ranges: Vec<LostRange>,
@@ -131,7 +131,7 @@ impl BackupCoordinator {
     pub fn problems(&self) -> BTreeMap<ProblemKind, String> {
         let missing = self.missing_packs.first().map(|first| {
             format!(
-                "{} is missing or corrupt (damaged packs: {}), so the brokers upload its records again: \
+                "{} is missing or corrupt (damaged packs: {}), so its records are uploaded again: \
                  check what deletes objects from the store",
                 self.repository.pack_key(*first),
                 self.missing_packs.len()
@@ -207,14 +207,17 @@ impl BackupCoordinator {
             }
         }
 
-        new_packs.retain(|pack| self.missing_packs.insert(*pack));
-        if let Some(first) = new_packs.first() {
-            let cause = format!("{} is missing or corrupt", self.repository.pack_key(*first));
-            self.damage.found(new_packs.len(), cause);
-        }
-
+        self.record_missing_packs(new_packs);
         if ends_pass {
             self.damage.end_audit_pass();
+        }
+    }
+
+    pub(crate) fn record_missing_packs(&mut self, mut packs: Vec<PackId>) {
+        packs.retain(|pack| self.missing_packs.insert(*pack));
+        if let Some(first) = packs.first() {
+            let cause = format!("{} is missing or corrupt", self.repository.pack_key(*first));
+            self.damage.found(packs.len(), cause);
         }
     }
 
@@ -226,12 +229,21 @@ impl BackupCoordinator {
         &mut self,
         cluster: &dyn BackupCluster,
     ) -> Result<PublishedPoint, BackupError> {
-        let mut chain = match self.chain.take().filter(|chain| !chain.is_outdated) {
-            Some(chain) => chain,
-            None => self.load_chain().await?,
-        };
-
+        let mut chain = self.take_chain().await?;
         let result = self.append_point(&mut chain, cluster).await;
+        self.return_chain(chain);
+        result
+    }
+
+    /// A canceled caller does not return the chain, so the next one loads it again.
+    pub(crate) async fn take_chain(&mut self) -> Result<Chain, BackupError> {
+        match self.chain.take().filter(|chain| !chain.is_outdated) {
+            Some(chain) => Ok(chain),
+            None => self.load_chain().await,
+        }
+    }
+
+    pub(crate) fn return_chain(&mut self, chain: Chain) {
         if chain.unpublished.is_none() && !chain.is_outdated {
             let oldest = chain.catalog.first_complete.max(chain.oldest_catalog);
             self.restore_window =
@@ -241,7 +253,6 @@ impl BackupCoordinator {
         }
 
         self.chain = Some(chain);
-        result
     }
 
     async fn load_chain(&mut self) -> Result<Chain, BackupError> {
@@ -272,15 +283,38 @@ impl BackupCoordinator {
         chain: &mut Chain,
         cluster: &dyn BackupCluster,
     ) -> Result<PublishedPoint, BackupError> {
-        chain.skip_corrupt_points(cluster, &self.repository, &self.settings).await?;
+        if chain.corruption.is_some() {
+            let writer = chain.writer_nonce(cluster, &self.repository).await?;
+            chain.skip_corrupt_points(writer, &self.settings);
+        }
+        self.write_pending(chain).await?;
+
+        let (point, has_backlog) = self.build_point(chain, cluster).await?;
+        let unpublished = self.full_uploads.values().filter_map(|upload| upload.extents.first());
+        let first_unpublished = unpublished.map(|extent| extent.pack).min();
+        self.publish_point(chain, point, has_backlog, first_unpublished).await
+    }
+
+    /// Writes the objects that must precede the next point.
+    pub(crate) async fn write_pending(&mut self, chain: &mut Chain) -> Result<(), BackupError> {
         self.save_damage(chain).await?;
         chain.publish(&self.repository).await?;
         // The restore window starts at the first catalog.
         if chain.needs_catalog || (chain.last_catalog.is_none() && chain.catalog.id().sequence > 0) {
             chain.write_catalog(&self.repository).await?;
         }
+        Ok(())
+    }
 
-        let (point, has_backlog) = self.build_point(chain, cluster).await?;
+    /// The point's partition changes must be in the catalog. Packs from `first_unpublished` on may belong to
+    /// a later point.
+    pub(crate) async fn publish_point(
+        &mut self,
+        chain: &mut Chain,
+        point: Point,
+        has_backlog: bool,
+        first_unpublished: Option<PackId>,
+    ) -> Result<PublishedPoint, BackupError> {
         let point_bytes = chain.append(&point, &self.settings);
         chain.publish(&self.repository).await?;
 
@@ -290,7 +324,8 @@ impl BackupCoordinator {
                 chain.catalog.packs().filter(|pack| self.missing_packs.contains(pack)).collect();
         }
 
-        let garbage_collection = self.maintain(chain, point_bytes).await?;
+        let is_gc_due = self.maintain(chain, point_bytes).await?;
+        let garbage_collection = is_gc_due.then(|| self.plan_garbage_collection(chain, first_unpublished));
         self.track_damage(chain).await;
         Ok(PublishedPoint {
             id: point.header.id,
@@ -385,12 +420,8 @@ impl BackupCoordinator {
             BrokerProbes(results.into_iter().filter_map(|(id, probe)| Some((id, probe.ok()?))).collect());
     }
 
-    /// Writes a catalog if one is due, and returns a garbage collection if one is due.
-    async fn maintain(
-        &mut self,
-        chain: &mut Chain,
-        point_bytes: u64,
-    ) -> Result<Option<GarbageCollection>, BackupError> {
+    /// Writes a catalog if one is due, and returns whether a garbage collection is due.
+    async fn maintain(&mut self, chain: &mut Chain, point_bytes: u64) -> Result<bool, BackupError> {
         let id = chain.catalog.id();
         let is_due = chain.last_gc_catalog.is_none_or(|last| {
             id.sequence >= last.sequence + POINTS_PER_CATALOG
@@ -411,10 +442,10 @@ impl BackupCoordinator {
 
         // A new coordinator resumes an unfinished garbage collection, and so detects failing deletes at once.
         let is_first = !std::mem::replace(&mut self.has_started_gc, true);
-        Ok((is_due || is_first).then(|| self.plan_garbage_collection(chain)))
+        Ok(is_due || is_first)
     }
 
-    fn plan_garbage_collection(&self, chain: &Chain) -> GarbageCollection {
+    fn plan_garbage_collection(&self, chain: &Chain, first_unpublished: Option<PackId>) -> GarbageCollection {
         let newest = chain.catalog.id();
         let mut keep_from = retention_start(
             newest,
@@ -426,14 +457,9 @@ impl BackupCoordinator {
         let complete = chain.catalog.last_complete.unwrap_or(newest);
         keep_from.sequences.end = keep_from.sequences.end.min(complete.sequence + 1);
 
-        let unpublished = self
-            .full_uploads
-            .values()
-            .filter_map(|upload| upload.extents.first())
-            .map(|extent| extent.pack.sequence);
         let scope = CollectionScope {
             keep_from,
-            unpublished_from: unpublished.min().unwrap_or(u64::MAX),
+            unpublished_from: first_unpublished.map_or(u64::MAX, |pack| pack.sequence),
             newest: newest.sequence,
             late_packs: chain.catalog.late_packs.clone(),
         };

@@ -9,7 +9,7 @@ use super::environment::BackupSettings;
 use crate::catalog::{Catalog, PartitionBackup};
 use crate::error::BackupError;
 use crate::extent::{Extent, PackId, total_bytes};
-use crate::protocol::{EpochHistory, PartitionSample};
+use crate::protocol::EpochHistory;
 use crate::upload::{LogRange, UploadWork};
 
 /// The maximum number of a partition's extents to re-upload per restore point.
@@ -70,9 +70,9 @@ pub(super) fn common_extents(
 
 /// Whether the backup of a compacted log is much larger than the log, or still has compacted-away records
 /// from before the `oldest` restore point. A record deleted by a tombstone must eventually leave the store.
-pub(super) fn needs_full_upload(
+pub(crate) fn needs_full_upload(
     stored: &PartitionBackup,
-    sample: &PartitionSample,
+    compacted_bytes: Option<u64>,
     oldest: u64,
     settings: &BackupSettings,
 ) -> bool {
@@ -80,7 +80,7 @@ pub(super) fn needs_full_upload(
         true => local,
         false => local.saturating_mul(2).saturating_add(settings.pack_bytes),
     };
-    sample.compacted_bytes.is_some_and(|local| total_bytes(&stored.extents) > limit(local))
+    compacted_bytes.is_some_and(|local| total_bytes(&stored.extents) > limit(local))
 }
 
 /// Repairs come before merges. If the log no longer has an extent's records, a new base replaces it.
@@ -119,7 +119,7 @@ fn repair(stored: &PartitionBackup, index: usize, lost_extent: &Extent) -> Uploa
 }
 
 /// The first run of small extents to merge, or the first extent in a pack that is mostly unused.
-fn next_rewrite<'a>(
+pub(crate) fn next_rewrite<'a>(
     extents: &'a [Extent],
     sparse_packs: &BTreeSet<PackId>,
     settings: &BackupSettings,

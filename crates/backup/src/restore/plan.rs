@@ -184,7 +184,7 @@ impl Repository {
 
         let mut plan = RestorePlan {
             point: catalog.id(),
-            records: catalog.records.iter().cloned().collect(),
+            records: catalog.metadata_records().cloned().collect(),
             first_producer_id: catalog
                 .header
                 .next_producer_id

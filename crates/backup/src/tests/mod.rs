@@ -11,6 +11,7 @@ mod fallback;
 mod format;
 mod gaps;
 mod generated;
+mod import;
 mod losses;
 mod messages;
 mod naming;

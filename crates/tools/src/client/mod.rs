@@ -154,6 +154,15 @@ impl Client {
         Ok(response?)
     }
 
+    /// Whether a node supports this version of an API, or a later one.
+    pub async fn supports(&self, address: &str, api: ApiKey, version: i16) -> Result<bool> {
+        let connection = self.connect(address).await?;
+        let is_supported =
+            connection.versions().get(&api.code()).is_some_and(|(_, highest)| *highest >= version);
+        self.idle_connections.borrow_mut().push((address.to_owned(), connection));
+        Ok(is_supported)
+    }
+
     /// Repeats `attempt` until it succeeds, fails with a non-retriable error, or times out.
     pub async fn retry<T>(&self, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
         let deadline = Instant::now() + self.api_timeout;

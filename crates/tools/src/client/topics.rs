@@ -6,7 +6,9 @@ use ottla_wire::messages::describe_topic_partitions_request::{Cursor, TopicReque
 use ottla_wire::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition;
 use ottla_wire::messages::metadata_request::MetadataRequestTopic;
 use ottla_wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
-use ottla_wire::messages::{DeleteTopicsRequest, DescribeTopicPartitionsRequest, MetadataRequest};
+use ottla_wire::messages::{
+    DeleteTopicsRequest, DescribeTopicPartitionsRequest, MetadataRequest, MetadataResponse,
+};
 use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::{Client, Node, Result, ServerError, check};
@@ -89,18 +91,21 @@ impl Client {
     ) -> Result<BTreeMap<Str, Result<Topic, ServerError>>> {
         let topic = |name: &Str| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
         let topics = names.map(|names| names.iter().map(topic).collect());
-        let response = self
-            .send(&MetadataRequest { topics, allow_auto_topic_creation: create, ..Default::default() })
-            .await?;
+        let request = MetadataRequest { topics, allow_auto_topic_creation: create, ..Default::default() };
+        Ok(self.send_metadata(&request).await?.topics.into_iter().map(Topic::from_response).collect())
+    }
 
-        self.cache_nodes(response.brokers.into_iter().map(|broker| Node {
+    /// Sends a Metadata request, and caches the brokers' addresses.
+    pub async fn send_metadata(&self, request: &MetadataRequest) -> Result<MetadataResponse> {
+        let response = self.send(request).await?;
+        self.cache_nodes(response.brokers.iter().map(|broker| Node {
             id: broker.node_id,
-            host: broker.host,
+            host: broker.host.clone(),
             port: broker.port,
-            rack: broker.rack,
+            rack: broker.rack.clone(),
             is_fenced: false,
         }));
-        Ok(response.topics.into_iter().map(Topic::from_response).collect())
+        Ok(response)
     }
 
     /// Returns all topics that the client is authorized to describe, sorted by name.

@@ -5,6 +5,7 @@ mod cluster;
 mod drill;
 mod drill_broker;
 mod hold;
+mod import;
 mod store;
 
 use clap::{Args, Parser, Subcommand};
@@ -15,7 +16,7 @@ use super::Tool;
 use crate::arguments::BrokerConnectionArgs;
 use crate::output::Output;
 
-/// Lists and verifies backups, and restores topics. Apache Kafka has no such tool.
+/// Lists and verifies backups, restores topics, and imports other clusters. Apache Kafka has no such tool.
 #[derive(Debug, Parser)]
 pub struct Backup {
     #[command(subcommand)]
@@ -36,6 +37,12 @@ enum Action {
     RestoreTopic(cluster::RestoreTopic),
     /// Extend, shorten or end the retention hold of restored topics
     Hold(hold::ChangeHold),
+    /// Back up another Kafka cluster by reading it as a client, so that Ottla can restore it
+    Import(import::Import),
+    /// Wait until an imported cluster is quiet, take a last restore point, and compare the two
+    CutOver(import::CutOverCommand),
+    /// Compare an imported cluster with its restored copy, and report the writes that the copy lacks
+    Compare(import::Compare),
 }
 
 #[derive(Debug, Args)]
@@ -65,6 +72,9 @@ impl Tool for Backup {
             Action::TakePoint(brokers) => cluster::create_restore_point(&brokers.client()?, out).await,
             Action::RestoreTopic(restore) => restore.run(out).await,
             Action::Hold(change) => change.run(out).await,
+            Action::Import(import) => import.run(out).await,
+            Action::CutOver(cut_over) => cut_over.run(out).await,
+            Action::Compare(compare) => compare.run(out).await,
         }
     }
 }

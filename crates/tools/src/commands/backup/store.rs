@@ -8,9 +8,11 @@ use std::time::Instant;
 
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
+use ottla_backup::import::{AclEnforcement, ImportNotes};
 use ottla_backup::restore::{RestoreOptions, RestorePlan, VerifyOptions, verify};
 use ottla_backup::{
-    BackupError, BackupLocation, Repository, RestorePointSelector, SelectedRestorePoint, TimeStep, time,
+    BackupError, BackupLocation, Catalog, Repository, RestorePointSelector, SelectedRestorePoint, TimeStep,
+    time,
 };
 use ottla_config::{BACKUP_STORE_PREFIX, Config, RESTORE_STORE_PREFIX, Sources};
 use serde_json::json;
@@ -64,6 +66,12 @@ struct VerifiedRestorePoint {
     plan: RestorePlan,
     bytes_read: u64,
     warnings: Vec<String>,
+}
+
+/// Opens the store in a properties file or in the environment.
+pub(super) fn open_location(config: Option<&Path>) -> anyhow::Result<BackupLocation> {
+    let options = StoreOptions { config: config.map(Path::to_owned), restore_store: false, cluster_id: None };
+    Ok(options.open()?.location)
 }
 
 impl StoreOptions {
@@ -140,6 +148,7 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
     let damage = repository.damage().await?;
     let first_intact =
         damage.as_ref().and_then(|damage| damage.first_intact).map(|point| time::format(point.time));
+    let import_notes = repository.import_notes(&catalog).await?;
     let gaps = repository.gaps().await?;
     let resets = repository.clock_resets().await?;
     let deleted = catalog.deleted.iter().map(|topic| (&topic.name, time::format(topic.last_point.time)));
@@ -152,6 +161,9 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
     catalog.problem().iter().for_each(|problem| {
         line("Later partial point:", &format_args!("{}: {problem}", time::format(catalog.id().time)));
     });
+    for (label, text) in import_notes.iter().flat_map(describe_import) {
+        line(label, &text);
+    }
     damage.iter().for_each(|damage| line("Damage:", damage));
     describe_intervals(&gaps).iter().for_each(|gap| line("Gap:", gap));
     describe_intervals(&resets).iter().for_each(|reset| line("Clock set back:", reset));
@@ -165,8 +177,43 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
         "deletedTopics": deleted.map(|(name, at)| json!({"name": name, "lastPoint": at})).collect::<Vec<_>>(),
         "unfinishedRestores": plans, "gaps": intervals_json(&gaps), "clockResets": intervals_json(&resets),
         "damage": damage.map(|damage| damage.cause), "firstIntactPoint": first_intact,
+        "import": import_notes.map(|notes| import_json(&notes, &catalog)),
     }));
     Ok(())
+}
+
+/// Whether the newest complete point can split a transaction.
+fn may_split_transactions(notes: &ImportNotes, catalog: &Catalog) -> bool {
+    catalog.last_complete != notes.last_atomic_point
+}
+
+fn describe_import(notes: &ImportNotes) -> Vec<(&'static str, String)> {
+    let access = if notes.has_no_authorizer { "no authorizer" } else { "ACLs" };
+    let mut lines = vec![("Imported from:", format!("a Kafka cluster with {access}"))];
+    if let Some(split) = notes.last_split_point {
+        let atomic = match notes.last_atomic_point {
+            Some(atomic) if atomic > split => "Later points split none".to_owned(),
+            Some(atomic) => format!("The last point that splits none is {}", time::format(atomic.time)),
+            None => "No point is known to split none".to_owned(),
+        };
+        let split = time::format(split.time);
+        lines.push(("Transactions:", format!("the points up to {split} can split a transaction. {atomic}")));
+    }
+
+    lines.extend(notes.expiry_warning().map(|warning| ("Expired unread:", warning)));
+    lines.extend(notes.left_out.iter().map(|finding| ("Left out:", finding.clone())));
+    lines
+}
+
+fn import_json(notes: &ImportNotes, catalog: &Catalog) -> serde_json::Value {
+    json!({
+        "maySplitTransactions": may_split_transactions(notes, catalog),
+        "lastAtomicPoint": notes.last_atomic_point.map(|point| time::format(point.time)),
+        "lastSplitPoint": notes.last_split_point.map(|point| time::format(point.time)),
+        "hasNoAuthorizer": notes.has_no_authorizer, "leftOut": notes.left_out,
+        "expiredOffsets": notes.expired_offsets,
+        "expired": notes.expired.iter().map(ToString::to_string).collect::<Vec<_>>(),
+    })
 }
 
 fn describe_intervals(intervals: &[TimeStep]) -> Vec<String> {
@@ -236,7 +283,8 @@ impl Verify {
         repository: &Repository,
         point: RestorePointSelector,
     ) -> anyhow::Result<VerifiedRestorePoint> {
-        let SelectedRestorePoint { catalog, warnings } = repository.choose(point).await?;
+        let SelectedRestorePoint { catalog, mut warnings } = repository.choose(point).await?;
+        warnings.extend(repository.check_imported_point(catalog.id(), AclEnforcement::Waived).await?);
         let restore_options =
             RestoreOptions { now: catalog.id().time, retention_hold_ms: 0, allows_damaged: false };
         let (plan, planning_error) = match repository.plan_cluster(&catalog, restore_options).await {

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use libfuzzer_sys::fuzz_target;
+use ottla_backup::import::ImportNotes;
 use ottla_backup::protocol::{BackupRequest, BackupStatus, RestoreDetails, StatusDetails, TopicRestored};
 use ottla_backup::restore::{RestorePlan, replay_share_state};
 use ottla_backup::{BackupError, Catalog, DamageRecord, PackId, Point, decode, encode};
@@ -38,6 +39,7 @@ fuzz_target!(|data: &[u8]| {
     drop(decode::<DamageRecord>("input", &framed));
     drop(decode::<BTreeMap<usize, String>>("input", &framed));
     drop(decode::<Result<Option<BackupError>, BackupError>>("input", &framed));
+    drop(decode::<ImportNotes>("input", &framed));
     drop(decode::<PackId>("input", &framed));
     drop(decode("input", &framed).map(|plan: RestorePlan| plan.bytes()));
 

@@ -83,19 +83,21 @@ async fn route(
             return Err(BackupError::Refused("this is not a controller listener".to_owned()));
         }
         BackupRequest::RestoreTopic(request) => {
-            TopicRestore::respond(&backup.restore_topic(request, false, None).await)
+            TopicRestore::respond(&backup.restore_topic(request, false, None, &broker.access.config()).await)
         }
         BackupRequest::Status(_) => StatusRequest::respond(&Ok(backup.status())),
         BackupRequest::Probe(_) => ProbeRequest::respond(&Ok(backup.probe())),
         BackupRequest::TakePoint(_) => {
             CreateRestorePointRequest::respond(&backup.create_restore_point().await)
         }
-        BackupRequest::RestoreDamagedTopic(request) => {
-            DamagedTopicRestore::respond(&backup.restore_topic(request.0, true, None).await)
-        }
+        BackupRequest::RestoreDamagedTopic(request) => DamagedTopicRestore::respond(
+            &backup.restore_topic(request.0, true, None, &broker.access.config()).await,
+        ),
         BackupRequest::RestoreTenantTopic(TenantTopicRestore { restore, allows_damaged, granted_at }) => {
             TenantTopicRestore::respond(
-                &backup.restore_topic(restore, allows_damaged, Some(granted_at)).await,
+                &backup
+                    .restore_topic(restore, allows_damaged, Some(granted_at), &broker.access.config())
+                    .await,
             )
         }
         BackupRequest::ChangeRetentionHold(change) => {

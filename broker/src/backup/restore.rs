@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use ottla_backup::coordinator::BackupCluster as _;
+use ottla_backup::import::AclEnforcement;
 use ottla_backup::protocol::{MetadataChange, RestoreDetails, TopicRestore, TopicRestored};
 use ottla_backup::restore::{
     CONSUMER_NOTICE, ClusterRestore, RestoreOptions, RestorePlan, TopicPlan, decode_record,
@@ -20,6 +21,7 @@ use tracing::{info, warn};
 use super::changes::check_empty;
 use super::run::FailureLog;
 use super::service::BackupService;
+use crate::config::Config;
 use crate::partition::{has_tiering_state, is_internal};
 
 /// How often a restore logs why it is waiting for other brokers.
@@ -32,10 +34,11 @@ const MAX_REVOKED_LIST_BYTES: usize = 16 << 10;
 
 impl BackupService {
     /// Returns once the configured backup is restored, if there is one. No client may be served before.
+    /// `config` has the current security properties.
     ///
     /// # Errors
     /// The restore cannot succeed with this configuration or this backup.
-    pub async fn restore_cluster(self: &Arc<Self>) -> Result<(), BackupError> {
+    pub async fn restore_cluster(self: &Arc<Self>, config: &Config) -> Result<(), BackupError> {
         if let Some(point) = state::restored_point(&self.image()).filter(|_| self.setup.restore.is_some()) {
             info!(
                 point = time::format(point),
@@ -43,6 +46,7 @@ impl BackupService {
             );
         }
 
+        let enforcement = self.acl_enforcement(config);
         let mut failure_log = FailureLog::new("failed to restore the backup");
         loop {
             let image = self.image();
@@ -52,7 +56,8 @@ impl BackupService {
             }
 
             let service = Arc::clone(self);
-            match self.run_blocking(async move { service.continue_restore().await }.boxed()).await? {
+            let step = async move { service.continue_restore(enforcement).await };
+            match self.run_blocking(step.boxed()).await? {
                 Err(error @ BackupError::Unavailable(_)) => {
                     failure_log.record_and_back_off(Some(&error)).await;
                 }
@@ -62,12 +67,12 @@ impl BackupService {
     }
 
     /// Runs the next step. Progress is stored in the metadata log, so any broker can continue after a crash.
-    async fn continue_restore(&self) -> Result<(), BackupError> {
+    async fn continue_restore(&self, enforcement: AclEnforcement) -> Result<(), BackupError> {
         let image = self.image();
         match (state::get::<PlanId>(&image, CLUSTER, state::PLAN), &self.setup.restore) {
             (None, Some((request, brokers))) => {
                 check_empty(&image)?;
-                self.begin_restore(request, *brokers).await
+                self.begin_restore(request, *brokers, enforcement).await
             }
             (None, None) => Ok(()),
             (Some(id), _) => {
@@ -87,9 +92,15 @@ impl BackupService {
 
     /// Every broker validates the settings, so that each reports errors. Only the backup coordinator creates
     /// the plan.
-    async fn begin_restore(&self, request: &ClusterRestore, brokers: usize) -> Result<(), BackupError> {
-        let (repository, SelectedRestorePoint { catalog, warnings }) =
+    async fn begin_restore(
+        &self,
+        request: &ClusterRestore,
+        brokers: usize,
+        enforcement: AclEnforcement,
+    ) -> Result<(), BackupError> {
+        let (repository, SelectedRestorePoint { catalog, mut warnings }) =
             request.choose(self.location(None)?, &self.image().cluster_id).await?;
+        warnings.extend(repository.check_imported_point(catalog.id(), enforcement).await?);
         warnings.iter().for_each(|warning| warn!("{warning}"));
 
         let source = repository.cluster_id().to_owned();
@@ -193,6 +204,16 @@ impl BackupService {
         Ok(())
     }
 
+    fn acl_enforcement(&self, config: &Config) -> AclEnforcement {
+        match &config.authorizer {
+            _ if self.setup.allows_without_acls => AclEnforcement::Waived,
+            Some(authorizer) if !authorizer.is_permissive && !authorizer.allows_without_acls => {
+                AclEnforcement::Strict
+            }
+            _ => AclEnforcement::Missing,
+        }
+    }
+
     fn restore_options(&self, allows_damaged: bool) -> RestoreOptions {
         RestoreOptions {
             now: self.cluster.now(),
@@ -210,6 +231,7 @@ impl BackupService {
         request: TopicRestore,
         allows_damaged: bool,
         granted_at: Option<TimestampMs>,
+        config: &Config,
     ) -> Result<TopicRestored, BackupError> {
         let name = &request.new_name;
         if self.image().topics.by_name(name).is_some() || is_internal(name) || has_tiering_state(name) {
@@ -218,10 +240,11 @@ impl BackupService {
             )));
         }
         let service = Arc::clone(self);
-        self.run_blocking(
-            async move { service.create_restored_topic(&request, allows_damaged, granted_at).await }.boxed(),
-        )
-        .await?
+        let enforcement = self.acl_enforcement(config);
+        let restore = async move {
+            service.create_restored_topic(&request, allows_damaged, granted_at, enforcement).await
+        };
+        self.run_blocking(restore.boxed()).await?
     }
 
     async fn create_restored_topic(
@@ -229,6 +252,7 @@ impl BackupService {
         request: &TopicRestore,
         allows_damaged: bool,
         granted_at: Option<TimestampMs>,
+        enforcement: AclEnforcement,
     ) -> Result<TopicRestored, BackupError> {
         let source = request.source.clone().unwrap_or_else(|| self.image().cluster_id.to_string());
         let repository = self.location(Some(&source))?.find(Some(&source)).await?;
@@ -236,6 +260,7 @@ impl BackupService {
         let TopicPlan { mut plan, offsets, share_offsets, mut warnings } = repository
             .plan_topic(request, topic_id, self.restore_options(allows_damaged), granted_at)
             .await?;
+        warnings.extend(repository.check_imported_topic(plan.point, enforcement).await?);
         let id = PlanId { source, nonce: self.cluster.nonce() };
         warnings.extend(self.abort_open_transactions(&request.new_name).await?);
 

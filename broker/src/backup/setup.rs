@@ -35,6 +35,8 @@ pub struct BackupSetup {
     pub(super) has_tiering: bool,
     /// Whether the restore of the cluster may leave out missing or corrupt records.
     pub(super) allows_damaged: bool,
+    /// Whether an imported backup may be restored although this cluster does not enforce ACLs.
+    pub(super) allows_without_acls: bool,
     /// Whether this is the temporary broker of a restore drill (a test restore).
     pub(super) is_drill: bool,
     pub(super) memory_bytes: Option<u64>,
@@ -58,6 +60,7 @@ impl BackupSetup {
             retention_hold_ms: config.restore.hold_retention_ms,
             has_tiering: config.remote_storage.is_enabled,
             allows_damaged: config.restore.allows_damaged,
+            allows_without_acls: config.restore.allows_without_acls || config.restore.is_test_restore,
             is_drill: config.restore.is_test_restore,
             memory_bytes: usable_memory_bytes(),
         };

@@ -187,7 +187,7 @@ async fn start_broker(
     node.broker.lifecycle.unfence().await;
     node.broker.wait_for_latest_metadata().await;
 
-    if let Err(error) = node.broker.backup.restore_cluster().await {
+    if let Err(error) = node.broker.backup.restore_cluster(&node.broker.access.config()).await {
         cancel_on_error.disarm();
         return Ok((node, Some(error)));
     }

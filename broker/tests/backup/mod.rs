@@ -9,6 +9,7 @@ mod damage;
 mod downloads;
 mod drills;
 mod fallback;
+mod imports;
 mod last_points;
 mod rejected_restores;
 mod requests;

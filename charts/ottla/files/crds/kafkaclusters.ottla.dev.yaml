@@ -1194,6 +1194,7 @@ spec:
                   allowDamaged: {description: "Leaves out the records of missing or corrupt objects, and lists them in `status.restore.lost`. You can still set it during the download, which causes a rolling restart.", type: boolean}
                   allowOutdated: {default: false, description: "Restores the backup although a cluster that was restored from it has a newer one.", type: boolean}
                   allowPartial: {default: false, description: "Also accepts a point in which partitions are behind. Its transactions can be incomplete.", type: boolean}
+                  allowWithoutAcls: {description: "Restores the imported backup of a Kafka cluster with an authorizer, although this cluster does not enforce ACLs.", type: boolean}
                   clusterId: {description: "The `status.clusterId` of the cluster that was backed up. Required if the store has several backups.", maxLength: 64, nullable: true, pattern: "^[A-Za-z0-9_-]+$", type: string}
                   retentionHold: {description: "How long `retention.ms` spares restored records, such as `30m` or `3d`. To change a running hold, use `kubectl ottla backup hold`. Default: `24h`.", maxLength: 5, nullable: true, pattern: "^[1-9][0-9]{0,3}[mhd]$", type: string}
                   store: {description: "Name of the `KafkaObjectStore` with the backup, in the same namespace.", maxLength: 253, pattern: "^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$", type: string}

@@ -82,6 +82,11 @@ pub struct RestoreSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_damaged: bool,
 
+    /// Restores the imported backup of a Kafka cluster with an authorizer, although this cluster does not
+    /// enforce ACLs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_without_acls: bool,
+
     /// How long `retention.ms` spares restored records, such as `30m` or `3d`. To change a running hold, use
     /// `kubectl ottla backup hold`. Default: `24h`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

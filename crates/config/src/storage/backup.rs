@@ -50,6 +50,8 @@ pub struct RestoreConfig {
     pub allows_outdated: bool,
     /// `ottla.restore.allow.damaged`.
     pub allows_damaged: bool,
+    /// `ottla.restore.allow.without.acls`.
+    pub allows_without_acls: bool,
     /// `ottla.restore.drill`: whether this is the temporary broker of a test restore.
     pub is_test_restore: bool,
 }
@@ -79,6 +81,7 @@ impl RestoreConfig {
             allows_partial: read.flag("ottla.restore.allow.partial"),
             allows_outdated: read.flag("ottla.restore.allow.outdated"),
             allows_damaged: read.flag("ottla.restore.allow.damaged"),
+            allows_without_acls: read.flag("ottla.restore.allow.without.acls"),
             is_test_restore: read.flag("ottla.restore.drill"),
         }
     }

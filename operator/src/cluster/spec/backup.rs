@@ -21,6 +21,7 @@ use serde_json::json;
 
 /// How long retention is suspended after a restore.
 const RETENTION_HOLD_PROPERTY: &str = "ottla.restore.hold.retention.ms";
+const WITHOUT_ACLS_PROPERTY: &str = "ottla.restore.allow.without.acls";
 
 /// The backup and restore settings in effect on the brokers, as recorded in `status.appliedBackup`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -99,6 +100,7 @@ impl AppliedBackup {
                 ("ottla.restore.allow.partial", flag(spec.allow_partial)),
                 ("ottla.restore.allow.outdated", flag(spec.allow_outdated)),
                 ("ottla.restore.allow.damaged", flag(spec.allow_damaged)),
+                (WITHOUT_ACLS_PROPERTY, flag(spec.allow_without_acls)),
                 (RETENTION_HOLD_PROPERTY, millis(&spec.retention_hold)),
             ]
         });
@@ -175,7 +177,9 @@ pub fn resolve(
             // `allowDamaged` may still change, because corruption is often detected only during the download.
             let allow_damaged =
                 if reads_other_backup { new.spec.allow_damaged } else { old.spec.allow_damaged };
-            new.spec = RestoreSpec { allow_damaged, ..old.spec };
+            // `allowWithoutAcls` also applies to later restores of single topics.
+            let allow_without_acls = new.spec.allow_without_acls;
+            new.spec = RestoreSpec { allow_damaged, allow_without_acls, ..old.spec };
             effective.restore_brokers = applied.restore_brokers;
         }
         (Some(_), _) => effective.restore_brokers = cluster.brokers().count(),
@@ -194,6 +198,11 @@ pub fn resolve(
         cluster
             .brokers()
             .try_for_each(|node| tiering::check_config(cluster, resource, node, retention_hold_conflict))?;
+    }
+    if effective.restore.as_ref().is_some_and(|restore| restore.spec.allow_without_acls) {
+        cluster
+            .brokers()
+            .try_for_each(|node| tiering::check_config(cluster, resource, node, without_acls_conflict))?;
     }
 
     let rendered =
@@ -269,12 +278,15 @@ fn retention_hold_conflict(key: &str, _: Option<&str>) -> Option<&'static str> {
     (key == RETENTION_HOLD_PROPERTY).then_some("conflicts with spec.restore.retentionHold: remove it")
 }
 
+fn without_acls_conflict(key: &str, _: Option<&str>) -> Option<&'static str> {
+    (key == WITHOUT_ACLS_PROPERTY).then_some("conflicts with spec.restore.allowWithoutAcls: remove it")
+}
+
 fn property_conflict(key: &str, value: Option<&str>) -> Option<&'static str> {
     let rest = key.strip_prefix("ottla.backup.").or(key.strip_prefix("ottla.restore."))?;
     match rest.strip_prefix("store.").and_then(|key| tiering::check_tuning(key, value)) {
         Some(result) => result.err(),
-        None => {
-            (rest != "hold.retention.ms").then_some("conflicts with spec.backup or spec.restore: remove it")
-        }
+        None => (![RETENTION_HOLD_PROPERTY, WITHOUT_ACLS_PROPERTY].contains(&key))
+            .then_some("conflicts with spec.backup or spec.restore: remove it"),
     }
 }

@@ -249,6 +249,33 @@ fn renders_allow_damaged_and_retention_hold_only_if_set() {
 }
 
 #[test]
+fn renders_allow_without_acls_only_if_set() {
+    let cluster = resolved(|spec| spec["restore"]["allowWithoutAcls"] = json!(true), |_| {}).unwrap();
+    let restore = check::configuration::load_node_config(&cluster, &cluster.nodes[0]).unwrap().restore;
+    assert!(restore.allows_without_acls);
+
+    // Brokers of an earlier release reject unknown restore properties.
+    assert!(initial().backup.properties().iter().all(|(key, _)| !key.contains("without.acls")));
+}
+
+#[test]
+fn the_consent_to_restore_without_acls_can_be_given_to_a_running_cluster() {
+    let field = |spec: &mut Value| spec["restore"]["allowWithoutAcls"] = json!(true);
+    assert!(effect(field, true, false).0);
+
+    let property = |spec: &mut Value| spec["config"]["ottla.restore.allow.without.acls"] = json!(true);
+    let cluster = resolved(property, |_| {}).unwrap();
+    let restore = check::configuration::load_node_config(&cluster, &cluster.nodes[0]).unwrap().restore;
+    assert!(restore.allows_without_acls);
+
+    let both = |spec: &mut Value| {
+        field(spec);
+        property(spec);
+    };
+    assert!(resolved(both, |_| {}).unwrap_err().to_string().contains("allowWithoutAcls"));
+}
+
+#[test]
 fn allow_damaged_can_change_during_the_download_but_retention_hold_cannot() {
     let allow_damaged = |spec: &mut Value| spec["restore"]["allowDamaged"] = json!(true);
     assert!(effect(allow_damaged, true, true).0);

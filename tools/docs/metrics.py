@@ -15,7 +15,7 @@ from repository import Repository, SourceError
 TABLE = "tools/docs/metrics.toml"
 INTRODUCTION = """
 Brokers, controllers and the operator serve Prometheus metrics over HTTP at `/metrics`. Kafka nodes use port 9404 (`ottla.http.listener`),
-and the operator uses port 8080. There is no JMX, and you need no JMX exporter or Kafka exporter.
+and the operator uses port 8080. The [import agent](../operations/import.md#monitor-the-agent) serves its own. There is no JMX, and you need no JMX exporter or Kafka exporter.
 Most `kafka_*` names follow the usual JMX exporter rules, but not every metric of Kafka exists.
 [Use Strimzi's Grafana dashboards](../operations/strimzi-dashboards.md) lists the gaps in those dashboards.
 

@@ -13,7 +13,7 @@ use crate::value::Properties;
 
 pub const MAX_REPLICAS: i64 = 1000;
 pub const ZOOKEEPER_MESSAGE: &str = "ZooKeeper is replaced by KRaft controllers. A ZooKeeper cluster cannot be \
-    adopted: copy its data as docs/operations/mirrormaker.md describes";
+    adopted: copy its data as docs/operations/import.md describes";
 pub const METRICS_MESSAGE: &str = "Prometheus metrics, including consumer lag, are built in, and there is no \
     JMX. See docs/operations/monitoring.md";
 pub const RELEASE_MESSAGE: &str = "nodes run the operator's Ottla release";

@@ -11,6 +11,8 @@ use crate::plan::InterNodeListener;
 use crate::platform::{EffectiveConfig, KafkaProperties, NodeEndpoint, Platform};
 
 pub(super) const USE_MIRRORMAKER: &str = "move the data with MirrorMaker 2 (docs/operations/mirrormaker.md)";
+pub(super) const USE_IMPORT: &str =
+    "copy the data with its offsets by ottla-tools backup import (docs/operations/import.md)";
 
 #[derive(Clone, Default)]
 pub(super) struct SourceNode {
@@ -53,7 +55,7 @@ impl SourceNode {
         let static_config = read_properties(platform, name, config_path)?;
         if static_config.contains_key("zookeeper.connect") || !static_config.contains_key("process.roles") {
             return fail_precondition(format!(
-                "pod {name} uses ZooKeeper: migrate to KRaft first, or {USE_MIRRORMAKER}"
+                "pod {name} uses ZooKeeper: migrate to KRaft first, or {USE_IMPORT}"
             ));
         }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 
-use super::node::{SourceNode, USE_MIRRORMAKER};
+use super::node::{SourceNode, USE_IMPORT, USE_MIRRORMAKER};
 use super::snapshot::SourceSnapshot;
 use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
@@ -45,7 +45,7 @@ pub(super) fn read_snapshot(
     };
     if !matches!(kafka.text("/status/kafkaMetadataState"), "" | "KRaft") {
         return fail_precondition(format!(
-            "Kafka {cluster} uses ZooKeeper: migrate to KRaft first, or {USE_MIRRORMAKER}"
+            "Kafka {cluster} uses ZooKeeper: migrate to KRaft first, or {USE_IMPORT}"
         ));
     }
     if !kafka.is_condition_true("Ready") || !kafka.is_generation_observed() {

@@ -26,6 +26,9 @@ pub(super) const TARGETS: &[(&str, Limit)] = &[
     // tests/cluster/test_failures_in_a_row.py
     ("failures_in_a_row.kill.p50_s", AtMost(2.0)),
     ("failures_in_a_row.election.p50_s", AtMost(1.0)),
+    // tests/cluster/test_import_speed.py. The pause is that with ten times the data, and allows for noise.
+    ("import.rate_ratio", AtLeast(0.7)),
+    ("import.pause_ratio", AtMost(1.2)),
     // tests/cluster/test_leadership_stays_spread.py. The limit is Apache Kafka's result.
     ("repeated_pauses.outage_s", AtMost(13.2)),
     // tests/e2e/test_many_topics.py. docs/operations/topics.md states both limits.

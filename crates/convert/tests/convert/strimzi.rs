@@ -174,7 +174,7 @@ fn zookeeper_and_ingress_are_replaced() {
     let hosts = "{bootstrap: trial.example.org, broker: 'trial-{id}.example.org', port: 443}";
     check(&conversion, "/0/spec/listeners/1/hosts", hosts);
     assert_eq!(conversion.resources[0].pointer("/spec/listeners/1/advertised"), None);
-    assert!(conversion.report().contains("mirrormaker.md"));
+    assert!(conversion.report().contains("import.md"));
 }
 
 #[test]

@@ -7,6 +7,7 @@
 pub mod balance;
 pub mod cluster;
 pub mod conditions;
+pub mod connect;
 pub mod export;
 pub mod ids;
 pub mod names;
@@ -23,6 +24,7 @@ pub mod topic;
 pub mod user;
 
 pub use cluster::{KafkaCluster, KafkaClusterSpec, KafkaClusterStatus};
+pub use connect::{KafkaConnect, KafkaConnector};
 pub use object_store::{KafkaObjectStore, KafkaObjectStoreSpec};
 pub use tenant::KafkaTenant;
 pub use topic::{KafkaTopic, KafkaTopicSpec, KafkaTopicStatus};
@@ -92,6 +94,14 @@ impl ConfigMapping {
     pub fn rendered(&self) -> Result<BTreeMap<String, String>, ConfigValueError> {
         self.0.iter().map(|(key, value)| Ok((key.clone(), render(key, value)?))).collect()
     }
+
+    /// Renders all values as strings for a JSON request, which allows any name and text of several lines.
+    ///
+    /// # Errors
+    /// Fails on the first entry whose value is null, a list or an object.
+    pub fn rendered_for_json(&self) -> Result<BTreeMap<String, String>, ConfigValueError> {
+        self.0.iter().map(|(key, value)| Ok((key.clone(), render_scalar(key, value)?))).collect()
+    }
 }
 
 fn render(key: &str, value: &serde_json::Value) -> Result<String, ConfigValueError> {
@@ -103,10 +113,16 @@ fn render(key: &str, value: &serde_json::Value) -> Result<String, ConfigValueErr
         return Err(invalid("not a valid property name (at most 255 letters, digits, '.', '-' and '_')"));
     }
 
+    if value.as_str().is_some_and(|text| text.contains(['\n', '\r', '\0'])) {
+        return Err(invalid("the value must be a single line"));
+    }
+
+    render_scalar(key, value)
+}
+
+fn render_scalar(key: &str, value: &serde_json::Value) -> Result<String, ConfigValueError> {
+    let invalid = |reason| ConfigValueError { key: key.to_owned(), reason };
     match value {
-        serde_json::Value::String(text) if text.contains(['\n', '\r', '\0']) => {
-            Err(invalid("the value must be a single line"))
-        }
         serde_json::Value::String(text) => Ok(text.clone()),
         serde_json::Value::Bool(flag) => Ok(flag.to_string()),
         serde_json::Value::Number(number) => Ok(render_number(number)),

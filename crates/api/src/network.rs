@@ -21,7 +21,7 @@ pub enum NetworkPolicies {
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("has(self.ipBlock) ? !has(self.podSelector) && !has(self.namespaceSelector) : has(self.podSelector) || has(self.namespaceSelector)")
-        .message("spec.listeners[].allowFrom[]: set podSelector, namespaceSelector or both; or ipBlock alone"),
+        .message("allowFrom[]: set podSelector, namespaceSelector or both; or ipBlock alone"),
 )]
 pub struct Peer {
     /// Selects pods in the namespaces of `namespaceSelector`, or by default in the cluster's namespace.

@@ -236,7 +236,7 @@ impl AclResource {
 }
 
 /// Resource type of an ACL.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[allow(missing_docs, reason = "the names are self-explanatory")]
 pub enum ResourceType {
@@ -247,7 +247,7 @@ pub enum ResourceType {
 }
 
 /// How an ACL matches resource names.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum PatternType {
     /// Matches the exact name.
@@ -258,7 +258,7 @@ pub enum PatternType {
 }
 
 /// A Kafka ACL operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[allow(missing_docs, reason = "the names are self-explanatory")]
 pub enum Operation {
     All,

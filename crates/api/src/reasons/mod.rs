@@ -5,15 +5,19 @@
 //! starts a section. An entry without a comment shares the row above it, so it must have the same advice.
 
 mod cluster;
+mod connect;
+mod connector;
 mod tenant;
 mod topic;
 mod user;
 
-const BY_KIND: [(&str, &[Reason]); 4] = [
+const BY_KIND: [(&str, &[Reason]); 6] = [
     ("KafkaCluster", cluster::REASONS),
     ("KafkaTopic", topic::REASONS),
     ("KafkaUser", user::REASONS),
     ("KafkaTenant", tenant::REASONS),
+    ("KafkaConnect", connect::REASONS),
+    ("KafkaConnector", connector::REASONS),
 ];
 
 /// A reason in a condition, or in a finding of `kubectl ottla why`.

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::client::conn::http1;
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
@@ -53,6 +53,9 @@ pub enum AdminError {
     /// The response is malformed.
     #[error("invalid response: {0}")]
     Protocol(String),
+    /// The response body exceeds this number of bytes.
+    #[error("invalid response: larger than {0} bytes")]
+    TooLarge(usize),
     /// The name is not a valid TLS server name.
     #[error("{0} is not a valid host name")]
     Name(String),
@@ -203,6 +206,24 @@ impl AdminClient {
         self.with_timeout(self.exchange(Method::PUT, ADDRESSES, body)).await.map(drop)
     }
 
+    /// Sends any JSON request, and returns the status and the body of the response. It follows no redirects.
+    /// This also suits other servers that use mutual TLS, such as Kafka Connect.
+    ///
+    /// # Errors
+    /// No complete response of at most `max_response_bytes` arrives. An error status is not an error.
+    pub async fn send(
+        &self,
+        method: &str,
+        path: &str,
+        body: Vec<u8>,
+        max_response_bytes: usize,
+    ) -> Result<(u16, Bytes), AdminError> {
+        let method = method.parse().map_err(|_| AdminError::Protocol(format!("no HTTP method {method}")))?;
+        let (status, body) =
+            self.with_timeout(self.round_trip(method, path, body, max_response_bytes)).await?;
+        Ok((status.as_u16(), body))
+    }
+
     async fn request_json<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -244,6 +265,17 @@ impl AdminClient {
     }
 
     async fn exchange(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Bytes, AdminError> {
+        let (status, body) = self.round_trip(method, path, body, MAX_RESPONSE_BYTES).await?;
+        check_status(status, body)
+    }
+
+    async fn round_trip(
+        &self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+        max_response_bytes: usize,
+    ) -> Result<(StatusCode, Bytes), AdminError> {
         let http_error = |error: hyper::Error| self.io_error(io::Error::other(error));
         let stream = self.connect().await.map_err(|error| self.io_error(error))?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(http_error)?;
@@ -259,11 +291,14 @@ impl AdminClient {
         let reply = async {
             let response = sender.send_request(request).await.map_err(http_error)?;
             let status = response.status();
-            let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
-            let body = body.map_err(|error| AdminError::Protocol(error.to_string()))?.to_bytes();
+            let body = Limited::new(response.into_body(), max_response_bytes).collect().await;
+            let body = body.map_err(|error| match error.is::<LengthLimitError>() {
+                true => AdminError::TooLarge(max_response_bytes),
+                false => AdminError::Protocol(error.to_string()),
+            })?;
             // Dropping the sender lets the connection future complete.
             drop(sender);
-            check_status(status, body)
+            Ok((status, body.to_bytes()))
         };
 
         let (reply, closed) = tokio::join!(reply, connection);

@@ -143,9 +143,18 @@ def remote_segments():
         yield "remote_segment", (b"\3" if path.suffix == ".log" else b"\2") + path.read_bytes()[:LONGEST]
 
 
+def connect_responses():
+    failed = {"state": "FAILED", "worker_id": "a-connect-0.a-connect:8443", "trace": "a.B: c\n\tat d\nCaused by: e.F: g"}
+    status = {"name": "a", "connector": failed, "tasks": [{"id": 0, **failed}], "type": "sink"}
+    info = {"name": "a", "config": {"connector.class": "a.B", "topics": "t"}}
+    plugins = [{"class": "a.B", "type": "sink", "version": "1"}]
+    for body in (["a"], status, info, {"a": {"status": status, "info": info}}, plugins, {"error_code": 400, "message": "m"}):
+        yield "connect_response", json.dumps(body).encode()
+
+
 def main():
     corpus = Path(sys.argv[1]) if len(sys.argv) > 1 else ROOT / "fuzz/corpus"
-    for target, seed in [*frames(), *records(), *files(), *logins(), *revocations(), *remote_segments()]:
+    for target, seed in [*frames(), *records(), *files(), *logins(), *revocations(), *remote_segments(), *connect_responses()]:
         if len(seed) <= 4 * LONGEST:
             directory = corpus / target
             directory.mkdir(parents=True, exist_ok=True)

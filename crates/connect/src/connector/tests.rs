@@ -1,0 +1,115 @@
+use super::{
+    desired::{self, DesiredConnector, WorkerFacts},
+    status::round_lag,
+};
+use crate::{rest::responses::Plugin, workers::spec::AppliedSpec};
+use ottla_api::{KafkaConnect, conditions::Outcome, connect::properties::SINK_GROUP};
+use serde_json::{Value, json};
+
+fn resolve(mut spec: Value, worker_config: Value) -> Result<DesiredConnector, Outcome> {
+    spec["connect"] = json!("pipes");
+    let resource = serde_json::from_value(json!({"metadata": {"name": "c"}, "spec": spec})).unwrap();
+    let workers = json!({"cluster": "demo", "groupId": "g", "config": worker_config});
+    let connect: KafkaConnect =
+        serde_json::from_value(json!({"metadata": {"name": "pipes"}, "spec": workers})).unwrap();
+
+    let plugins = [("a.MirrorSourceConnector", false), ("a.JdbcSinkConnector", true)];
+    let facts = WorkerFacts {
+        connect: &connect,
+        applied: &AppliedSpec { spec: connect.spec.clone(), user_secret: None, cluster_uid: String::new() },
+        secrets: &[].into(),
+        plugins: &plugins.map(|(class, is_sink)| Plugin { class: class.to_owned(), is_sink }).into(),
+        is_changing: false,
+    };
+    desired::resolve(&resource, None, &facts)
+}
+
+fn acls(spec: Value, worker_config: Value) -> Vec<String> {
+    let acls = resolve(spec, worker_config).unwrap().acls;
+    acls.iter().map(|acl| acl.to_string().replace("allow ", "").replacen(" * ", " ", 1)).collect()
+}
+
+#[test]
+fn a_sink_reads_its_topics_and_writes_its_dead_letter_queue() {
+    let config = json!({"topics": "a, b", "errors.deadletterqueue.topic.name": "dlq"});
+    let expected = [
+        "Read topic literal a",
+        "Read topic literal b",
+        "Write topic literal dlq",
+        "Create topic literal dlq",
+        "Read group literal g.c",
+        "Delete group literal g.c",
+    ];
+    assert_eq!(acls(json!({"class": "JdbcSink", "config": config}), json!({})), expected);
+}
+
+#[test]
+fn a_source_with_the_property_topics_is_no_sink_and_creates_topics_only_on_request() {
+    let source = |config| json!({"class": "MirrorSourceConnector", "writes": ["x.*"], "config": config});
+    assert_eq!(acls(source(json!({"topics": ".*"})), json!({})), ["Write topic prefix x."]);
+
+    let creating = source(json!({"topic.creation.default.partitions": 1}));
+    let expected = ["Write topic prefix x.", "Create topic prefix x.", "Write transactionalId prefix g-c-"];
+    assert_eq!(acls(creating, json!({"exactly.once.source.support": "enabled"})), expected);
+}
+
+#[test]
+fn values_are_sent_as_text_and_a_plugins_own_variables_are_left_alone() {
+    let config =
+        json!({"query": "SELECT 1\nFROM t", "batch": 1e3, "on": true, "table": "${topic}_${date:now}"});
+    let config =
+        resolve(json!({"class": "JdbcSink", "tasksMax": 3, "config": config}), json!({})).unwrap().config;
+
+    let values = ["query", "batch", "on", "table", "tasks.max"].map(|key| config[key].as_str());
+    assert_eq!(values, ["SELECT 1\nFROM t", "1000", "true", "${topic}_${date:now}", "3"]);
+}
+
+#[test]
+fn a_spec_that_would_widen_or_block_the_shared_user_is_rejected() {
+    let deny = json!([{"type": "deny", "resource": {"type": "topic", "name": "*"}, "operations": ["All"]}]);
+    for (spec, cause) in [
+        (json!({"class": "JdbcSink", "acls": deny}), "deny rule"),
+        (json!({"class": "JdbcSink", "config": {"topics": "*"}}), "* is not a topic name"),
+        (json!({"class": "JdbcSink", "connectorName": "n".repeat(250)}), "1 to 249 characters"),
+        (json!({"class": "JdbcSink", "config": {"topics": ["a"]}}), "spec.config[topics]"),
+    ] {
+        let outcome = resolve(spec, json!({})).unwrap_err();
+        assert!(outcome.reason == "InvalidSpec" && outcome.message.contains(cause), "{outcome:?}");
+    }
+}
+
+#[test]
+fn a_sink_overrides_its_group_only_if_the_workers_allow_that() {
+    let group = |config: Value, policy: &str, allowlist: &str| {
+        let workers = json!({
+            "connector.client.config.override.policy": policy,
+            "connector.client.config.override.allowlist": allowlist,
+        });
+        let desired = resolve(json!({"class": "JdbcSink", "config": config}), workers).unwrap();
+        (desired.sink_group.unwrap(), desired.config.contains_key(SINK_GROUP))
+    };
+    let own = ("g.c".to_owned(), true);
+    let apaches = ("connect-c".to_owned(), false);
+
+    assert_eq!(group(json!({}), "All", ""), own);
+    assert_eq!(group(json!({}), "Allowlist", "acks, group.id"), own);
+    for policy in ["None", "a.PrincipalConnectorClientConfigOverridePolicy", "Allowlist"] {
+        assert_eq!(group(json!({}), policy, "acks"), apaches, "{policy}");
+    }
+    assert_eq!(group(json!({SINK_GROUP: "connect-c"}), "None", ""), apaches);
+}
+
+#[test]
+fn a_topic_must_exist_unless_the_connector_may_create_it() {
+    let acls = json!([{"resource": {"type": "topic", "name": "old.", "patternType": "prefix"}, "operations": ["Create"]}]);
+    let spec = json!({"class": "MirrorSource", "writes": ["a", "b.*", "old.c"], "acls": acls});
+    assert_eq!(resolve(spec, json!({})).unwrap().required_topics, ["a"]);
+}
+
+#[test]
+fn lag_keeps_two_significant_digits() {
+    assert_eq!(
+        [0, 7, 99, 101, 12_999, i64::MAX].map(round_lag),
+        [0, 7, 99, 100, 12_000, 9_200_000_000_000_000_000]
+    );
+}

@@ -1,0 +1,12 @@
+//! Decisions about the workers of a `KafkaConnect`, and the objects that they need. Does no I/O.
+
+pub mod access;
+pub mod admission;
+pub mod objects;
+pub mod pod;
+pub mod properties;
+pub mod rollout;
+pub mod spec;
+mod template;
+#[cfg(test)]
+mod tests;

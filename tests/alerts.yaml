@@ -239,6 +239,60 @@ tests:
         eval_time: 2h
         exp_samples: [{labels: '{alertname="OttlaReconciliationPaused",ottla_cluster="b"}', value: 1}]
 
+  - name: Kafka Connect workers that are degraded, do not start, are stopped or are restarting
+    interval: 1m
+    input_series:
+      - {series: 'ottla_operator_leader{pod="o"}', values: 1x200}
+      - {series: 'ottla_operator_connect_condition{connect="degraded",condition="Ready"}', values: 1x200}
+      - {series: 'ottla_operator_connect_condition{connect="degraded",condition="Progressing"}', values: 0x200}
+      - {series: 'ottla_operator_connect_condition{connect="degraded",condition="Degraded"}', values: 1x200}
+      - {series: 'ottla_operator_connect_condition{connect="starting",condition="Ready"}', values: 0x200}
+      - {series: 'ottla_operator_connect_condition{connect="starting",condition="Progressing"}', values: 1x200}
+      - {series: 'ottla_operator_connect_condition{connect="starting",condition="Degraded"}', values: 0x200}
+      - {series: 'ottla_operator_connect_condition{connect="stopped",condition="Ready"}', values: 0x200}
+      - {series: 'ottla_operator_connect_condition{connect="stopped",condition="Progressing"}', values: 0x200}
+      - {series: 'ottla_operator_connect_condition{connect="stopped",condition="Degraded"}', values: 0x200}
+      - {series: 'ottla_operator_connect_condition{connect="restarting",condition="Ready"}', values: 1x200}
+      - {series: 'ottla_operator_connect_condition{connect="restarting",condition="Progressing"}', values: 1x200}
+      - {series: 'ottla_operator_connect_condition{connect="restarting",condition="Degraded"}', values: 0x200}
+    promql_expr_test:
+      - expr: count by (alertname, connect) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="OttlaConnectUnhealthy",connect="degraded"}', value: 1}
+          - {labels: '{alertname="OttlaConnectUnhealthy",connect="starting"}', value: 1}
+
+  - name: connectors that fail after each restart, have no tasks, or have recovered
+    interval: 1m
+    input_series:
+      - {series: 'ottla_operator_leader{pod="o"}', values: 1x200}
+      - {series: 'ottla_operator_connector_condition{connector="failing",condition="Ready"}', values: 0x5 1 0x5 1 0x20}
+      - {series: 'ottla_operator_connector_condition{connector="failing",condition="Progressing"}', values: 0x200}
+      - {series: 'ottla_operator_connector_condition{connector="failing",condition="Degraded"}', values: 1x5 0 1x5 0 1x20}
+      - {series: 'ottla_operator_connector_condition{connector="idle",condition="Ready"}', values: 0x200}
+      - {series: 'ottla_operator_connector_condition{connector="idle",condition="Progressing"}', values: 1x200}
+      - {series: 'ottla_operator_connector_condition{connector="idle",condition="Degraded"}', values: 0x200}
+      - {series: 'ottla_operator_connector_condition{connector="recovered",condition="Ready"}', values: 0x3 1x200}
+      - {series: 'ottla_operator_connector_condition{connector="recovered",condition="Progressing"}', values: 0x200}
+      - {series: 'ottla_operator_connector_condition{connector="recovered",condition="Degraded"}', values: 1x3 0x200}
+    promql_expr_test:
+      - expr: count by (alertname, connector) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="OttlaConnectorUnhealthy",connector="failing"}', value: 1}
+          - {labels: '{alertname="OttlaConnectorUnhealthy",connector="idle"}', value: 1}
+
+  - name: a connector that is restarted every five minutes, and one that was restarted three times
+    interval: 5m
+    input_series:
+      - {series: 'ottla_operator_leader{pod="o"}', values: 1x40}
+      - {series: 'ottla_operator_connector_restarts_total{connector="often"}', values: 0+1x40}
+      - {series: 'ottla_operator_connector_restarts_total{connector="rarely"}', values: 0+1x3 3x40}
+    promql_expr_test:
+      - expr: count by (alertname, connector) (ALERTS{alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="OttlaConnectorKeepsFailing",connector="often"}', value: 1}]
+
   - name: topics with one replica
     interval: 1m
     input_series:

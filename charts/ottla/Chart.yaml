@@ -19,3 +19,5 @@ annotations:
     - {kind: KafkaUser, version: v1alpha1, name: kafkausers.ottla.dev, displayName: Kafka user, description: A user with its credentials and ACLs}
     - {kind: KafkaObjectStore, version: v1alpha1, name: kafkaobjectstores.ottla.dev, displayName: Object store, description: A bucket for tiered storage}
     - {kind: KafkaTenant, version: v1alpha1, name: kafkatenants.ottla.dev, displayName: Tenant, description: Lets other namespaces create topics and users}
+    - {kind: KafkaConnect, version: v1alpha1, name: kafkaconnects.ottla.dev, displayName: Kafka Connect, description: Kafka Connect workers with their plugins}
+    - {kind: KafkaConnector, version: v1alpha1, name: kafkaconnectors.ottla.dev, displayName: Kafka connector, description: A connector that runs on Kafka Connect workers}

@@ -31,13 +31,16 @@ warnOfOpenListeners: true
 # A list also limits the operator's permissions on workloads and Secrets to these namespaces.
 watchNamespaces: []
 
-# Create a ClusterRole, which lets the operator read Nodes, StorageClasses, PriorityClasses, Namespaces and the KafkaTopic, KafkaUser and KafkaObjectStore CRDs.
+# Create a ClusterRole, which lets the operator read Nodes, StorageClasses, PriorityClasses, Namespaces and some of Ottla's CRDs.
 # If you may not create ClusterRoles, set this to false and set `watchNamespaces`. docs/operations/network.md lists the features that need it.
 clusterRole: true
 
 # Let the operator create TLSRoutes, which listeners of type `gateway` need. Anyone who can edit a KafkaCluster can then claim host names
 # on the Gateways that accept routes from its namespace.
 gatewayRoutes: false
+
+# Reconcile KafkaConnect and KafkaConnector resources. If this is false, the operator gets no permission for them, and cannot create KafkaUsers or KafkaTopics.
+kafkaConnect: true
 
 # Add Ottla's custom resources to the built-in RBAC roles `view`, `edit` and `admin`. Needs `clusterRole`.
 aggregateRoles: true

@@ -1,4 +1,4 @@
-# Two Apache Kafka Connect workers for the cluster in ../kafka-cluster.yaml. See docs/operations/kafka-connect.md.
+# Two Kafka Connect workers for the cluster in ../kafka-cluster.yaml, without the resources in ../pipelines. See docs/operations/kafka-connect.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -11,6 +11,7 @@ pub mod broker_stats;
 pub mod certificates;
 pub mod clock;
 pub mod cluster;
+mod connect;
 pub mod context;
 pub mod crd;
 pub mod digest;

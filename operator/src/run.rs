@@ -4,6 +4,7 @@
 use crate::{
     broker_stats,
     cluster::{controller, status::unwatched, volumes},
+    connect,
     context::{Backoff, ClusterStates, Context, PodIds, SecretVersions, TenantState, report::Events},
     kafka::Pool,
     kube_nodes,
@@ -64,6 +65,9 @@ pub struct Options {
     /// Serve the web UI only to localhost, which includes `kubectl port-forward`
     #[arg(long, env = "OTTLA_WEB_UI_LOCAL_ONLY", action = clap::ArgAction::Set, default_value_t = false)]
     pub web_ui_local_only: bool,
+    /// Reconcile KafkaConnects and KafkaConnectors, if their CRDs are installed and may be listed
+    #[arg(long, env = "OTTLA_KAFKA_CONNECT", action = clap::ArgAction::Set, default_value_t = true)]
+    pub kafka_connect: bool,
     /// Listen address for /livez, /readyz, /metrics and the web UI. `[::]` includes IPv4
     #[arg(long, default_value = "[::]:8080")]
     pub http: SocketAddr,
@@ -238,6 +242,15 @@ async fn controllers(
     );
     let tenants =
         tenant::controller::run(Arc::clone(context), clusters.clone(), namespaces.clone(), stop.clone());
+    let connect = options.kafka_connect.then(|| {
+        connect::run(
+            Arc::clone(context),
+            clusters.clone(),
+            namespaces.clone(),
+            leadership.clone(),
+            stop.clone(),
+        )
+    });
     let disk_monitor = volumes::filling::run(Arc::clone(context), clusters, stop.clone());
     let unwatched_reporter =
         unwatched::run(Arc::clone(context), namespaces, leadership.clone(), stop.clone());
@@ -245,7 +258,7 @@ async fn controllers(
     let stores = scopes.iter().map(|scope| store_watch::run(Arc::clone(context), *scope, stop.clone()));
 
     future::join5(
-        future::join(users, tenants),
+        future::join3(users, tenants, future::OptionFuture::from(connect)),
         future::join_all(stores),
         future::join_all(secrets),
         broker_stats::run(Arc::clone(context), stop.clone()),

@@ -44,9 +44,9 @@ def test_user_and_group_ids_are_omitted_on_openshift_or_on_request():
 def test_only_the_rule_that_older_kubernetes_rejects_is_omitted_from_the_crds():
     new, old = (of_kind("CustomResourceDefinition", f"--kube-version={version}") for version in ("1.34.0-eks", "1.33.4"))
 
-    (cluster,) = (crd["spec"] for crd in new if crd["spec"]["names"]["kind"] == "KafkaCluster")
-    spec = cluster["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
-    for parent in (spec, spec["properties"]["nodePools"]["items"]):
+    schemas = {crd["spec"]["names"]["kind"]: crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"] for crd in new}
+    cluster, connect = (schemas[kind]["properties"]["spec"] for kind in ("KafkaCluster", "KafkaConnect"))
+    for parent in (cluster, cluster["properties"]["nodePools"]["items"], connect):
         (rule,) = parent["properties"]["resources"].pop("x-kubernetes-validations")
         assert "must not exceed its limit" in rule["message"]
     assert old == new
@@ -62,6 +62,19 @@ def test_the_web_ui_can_be_limited_to_localhost():
     assert [operator(*options)[1]["OTTLA_WEB_UI_LOCAL_ONLY"] for options in cases] == ["false", "false", "true"]
 
 
+def test_without_kafka_connect_the_operator_cannot_create_users_or_topics():
+    def creatable(*options):
+        rules = [rule for role in of_kind("ClusterRole", "--set=aggregateRoles=false", *options) for rule in role["rules"]]
+        return {
+            it for rule in rules if rule["apiGroups"] == ["ottla.dev"] and "create" in rule["verbs"] for it in rule["resources"]
+        }
+
+    for options in ((), ("--set=kafkaConnect=null",)):
+        assert (creatable(*options), operator(*options)[1]["OTTLA_KAFKA_CONNECT"]) == ({"kafkausers", "kafkatopics"}, "true")
+    off = "--set=kafkaConnect=false"
+    assert (creatable(off), operator(off)[1]["OTTLA_KAFKA_CONNECT"]) == (set(), "false")
+
+
 def test_values_of_an_earlier_release_still_render():
     """As `helm upgrade --reuse-values` has them."""
     lacking = (
@@ -72,7 +85,7 @@ def test_values_of_an_earlier_release_still_render():
 
 @pytest.mark.parametrize(
     "key",
-    ["gatewayRoutes", "crds", "clusterRole", "warnOfOpenListeners"]
+    ["gatewayRoutes", "crds", "clusterRole", "warnOfOpenListeners", "kafkaConnect"]
     + [f"monitoring.{it}" for it in ("podMonitors", "alerts", "dashboards", "strimziLabels")],
 )
 def test_false_as_a_string_turns_a_value_off(key):

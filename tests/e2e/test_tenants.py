@@ -26,7 +26,8 @@ def tenants():
 
 def test_default_roles_apply_to_clusters_topics_and_users(tenants):
     kube.until("the roles are there", lambda: may("edit", "create", "kafkatopics"))
-    for resource in ("kafkaclusters", "kafkatopics", "kafkausers", "kafkaobjectstores", "kafkatenants"):
+    connect = ("kafkaconnects", "kafkaconnectors")
+    for resource in ("kafkaclusters", "kafkatopics", "kafkausers", "kafkaobjectstores", "kafkatenants", *connect):
         rights = {
             user: [may(user, verb, resource) for verb in ("get", "watch", "create", "patch", "delete")]
             for user in ("view", "edit", "admin")

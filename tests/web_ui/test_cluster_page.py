@@ -176,3 +176,22 @@ def test_restore_points_and_a_failed_drill(browser, operator, show):
     assert MARKUP in text and "DrillFailed: damaged" in text
     shown = [facts(browser)[it] for it in ("Oldest restore point", "Newest restore point", "Last drill", "CAs and user Secrets")]
     assert shown == ["2026-12-01 09:30 UTC", "2026-12-08 09:30 UTC", "2026-12-06 03:00 UTC", "Export is outdated"]
+
+
+def test_connectors_with_problems_come_first(browser, operator, show):
+    assert "Kafka Connect" not in show("shop/payments")
+
+    ready = {"isReady": True, "isProgressing": False, "isDegraded": False, "reason": "Ready"}
+    failed = ready | {"isReady": False, "isDegraded": True, "reason": "TaskFailed"}
+    sink = {"name": "archive", "class": "a.b.JdbcSink", "state": "Running", "tasks": 2, "runningTasks": 2}
+    sink |= {"restarts": 0, "lag": 1200, "health": ready}
+    source = sink | {"name": "orders", "class": "<b>Source</b>", "runningTasks": 1, "restarts": 3, "lag": None, "health": failed}
+    workers = {"desired": 2, "healthy": 2, "health": ready}
+    connect = {"namespace": "team", "name": "pipes", "workers": workers, "connectors": [sink, source]}
+    operator.responses["/clusters/shop/orders"]["connects"] = [connect]
+
+    assert "team/pipes: 2 of 2 workers healthy. Ready" in show("shop/orders")
+    assert columns(browser.table("Connector"), "Connector", "Class", "Status", "Running tasks", "Lag (records)", "Restarts") == [
+        ("orders", "<b>Source</b>", "TaskFailed", "1/2", "", "3"),
+        ("archive", "JdbcSink", "Ready", "2/2", "1,200", "0"),
+    ]

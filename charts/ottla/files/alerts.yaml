@@ -160,6 +160,48 @@ groups:
           description: >-
             If you provided this certificate, renew its Secret. Otherwise, the operator cannot renew it: check the conditions of the KafkaCluster.
           runbook_url: docs/operations/alerts.md#ottlacertificatenotrenewed
+      - alert: OttlaConnectUnhealthy # stopped workers are neither Progressing nor Degraded
+        expr: |
+          max by (cluster, namespace, exported_namespace, connect) (ottla_operator_connect_condition{condition="Degraded"}) == 1
+          or (
+            max by (cluster, namespace, exported_namespace, connect) (ottla_operator_connect_condition{condition="Progressing"}) == 1
+            and max by (cluster, namespace, exported_namespace, connect) (ottla_operator_connect_condition{condition="Ready"}) == 0
+          )
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            KafkaConnect {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.connect }} is degraded or not ready
+          description: >-
+            Workers are unavailable, or a change cannot be applied. Run kubectl describe on the KafkaConnect and fix the problem that its
+            conditions name.
+          runbook_url: docs/operations/alerts.md#ottlaconnectunhealthy
+      - alert: OttlaConnectorUnhealthy # max_over_time bridges the moments in which a restarted task runs
+        expr: |
+          max by (cluster, namespace, exported_namespace, connector) (max_over_time(ottla_operator_connector_condition{condition="Degraded"}[2m])) == 1
+          or (
+            max by (cluster, namespace, exported_namespace, connector) (ottla_operator_connector_condition{condition="Progressing"}) == 1
+            and max by (cluster, namespace, exported_namespace, connector) (ottla_operator_connector_condition{condition="Ready"}) == 0
+          )
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            KafkaConnector {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.connector }} is degraded or not ready
+          description: >-
+            A task has failed or does not start, or a change cannot be applied. Run kubectl describe on the KafkaConnector and fix the problem
+            that its conditions name.
+          runbook_url: docs/operations/alerts.md#ottlaconnectorunhealthy
+      - alert: OttlaConnectorKeepsFailing
+        expr: max by (cluster, namespace, exported_namespace, connector) (increase(ottla_operator_connector_restarts_total[1h])) > 5
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            KafkaConnector {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.connector }} was restarted more than 5 times in an hour
+          description: >-
+            The connector or one of its tasks fails repeatedly. The events of the KafkaConnector have the causes.
+          runbook_url: docs/operations/alerts.md#ottlaconnectorkeepsfailing
 
   # Metrics of the Kafka nodes.
   - name: ottla-nodes

@@ -19,6 +19,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- if and . (ne (lower (toString .)) "false") }}true{{ end }}
 {{- end }}
 
+{{/* "true" unless Kafka Connect is turned off. The value is missing after `helm upgrade --reuse-values` from a chart without it. */}}
+{{- define "ottla.kafkaConnect" -}}
+{{- if ne (lower (toString .Values.kafkaConnect)) "false" }}true{{ end }}
+{{- end }}
+
 {{/* A scalar as text. Helm reads unquoted digits as a floating-point number, and would print an exponent. */}}
 {{- define "ottla.text" -}}
 {{- if and (kindIs "float64" .) (eq (float64 .) (floor .)) }}{{ printf "%.0f" . }}{{ else }}{{ . }}{{ end }}
@@ -83,6 +88,22 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 - apiGroups: [ottla.dev]
   resources: [kafkaclusters/status, kafkatopics/status, kafkausers/status, kafkatenants/status]
   verbs: [get, patch]
+{{- if include "ottla.kafkaConnect" . }}
+# Kafka Connect. patch: the finalizer that keeps a KafkaConnector until its connector is deleted.
+- apiGroups: [ottla.dev]
+  resources: [kafkaconnects]
+  verbs: [get, list, watch]
+- apiGroups: [ottla.dev]
+  resources: [kafkaconnectors]
+  verbs: [get, list, watch, patch]
+- apiGroups: [ottla.dev]
+  resources: [kafkaconnects/status, kafkaconnectors/status]
+  verbs: [get, patch]
+# The user and the storage topics of Kafka Connect workers.
+- apiGroups: [ottla.dev]
+  resources: [kafkausers, kafkatopics]
+  verbs: [create, patch, delete]
+{{- end }}
 # One StatefulSet per node. delete: scaling down.
 - apiGroups: [apps]
   resources: [statefulsets]

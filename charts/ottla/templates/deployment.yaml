@@ -56,6 +56,8 @@ spec:
               value: {{ eq (toString .Values.requireAuthentication) "true" | quote }}
             - name: OTTLA_WEB_UI_LOCAL_ONLY
               value: {{ eq (toString (.Values.webUi | default dict).localOnly) "true" | quote }}
+            - name: OTTLA_KAFKA_CONNECT
+              value: {{ eq (include "ottla.kafkaConnect" .) "true" | quote }}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE

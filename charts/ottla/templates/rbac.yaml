@@ -22,10 +22,10 @@ rules:
 - apiGroups: [scheduling.k8s.io]
   resources: [priorityclasses]
   verbs: [get]
-# Detect a deleted or re-created CRD, so that topics and users are not deleted along with it.
+# Detect a deleted or re-created CRD, so that topics, users and connectors are not deleted along with it.
 - apiGroups: [apiextensions.k8s.io]
   resources: [customresourcedefinitions]
-  resourceNames: [kafkatopics.ottla.dev, kafkausers.ottla.dev, kafkatenants.ottla.dev]
+  resourceNames: [kafkatopics.ottla.dev, kafkausers.ottla.dev, kafkatenants.ottla.dev, kafkaconnectors.ottla.dev]
   verbs: [get]
 # Detect a terminating namespace, for the same reason.
 - apiGroups: [""]
@@ -71,7 +71,7 @@ metadata:
     {{- include "ottla.labels" $ | nindent 4 }}
 rules:
 - apiGroups: [ottla.dev]
-  resources: [kafkaclusters, kafkatopics, kafkausers, kafkaobjectstores, kafkatenants]
+  resources: [kafkaclusters, kafkatopics, kafkausers, kafkaobjectstores, kafkatenants, kafkaconnects, kafkaconnectors]
   verbs: {{ toJson $verbs }}
 {{- end }}
 {{- end }}

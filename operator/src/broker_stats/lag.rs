@@ -11,6 +11,26 @@ const MAX_LISTED_GROUPS: usize = 50;
 pub fn combine(reports: Vec<OffsetsReport>, is_complete: bool) -> Lags {
     let is_partial = !is_complete || reports.iter().any(|report| report.is_partial);
 
+    let mut top_groups = all_lags(reports);
+    let count = top_groups.len();
+    top_groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
+    top_groups.truncate(MAX_LISTED_GROUPS);
+    Lags { count, top_groups, is_partial }
+}
+
+/// The lag of each group that has committed offsets. `None` if a report is partial.
+pub fn by_group(mut reports: Vec<OffsetsReport>) -> Option<BTreeMap<String, i64>> {
+    if reports.iter().any(|report| report.is_partial) {
+        return None;
+    }
+
+    let has_committed =
+        |group: &CommittedOffsets| group.offsets.values().flatten().any(|(_, offset)| *offset >= 0);
+    reports.iter_mut().for_each(|report| report.groups.retain(has_committed));
+    Some(all_lags(reports).into_iter().map(|group| (group.name, group.lag)).collect())
+}
+
+fn all_lags(reports: Vec<OffsetsReport>) -> Vec<Lag> {
     let mut end_offsets = BTreeMap::<String, BTreeMap<i32, i64>>::new();
     let mut groups = BTreeMap::new();
     for report in reports {
@@ -21,11 +41,7 @@ pub fn combine(reports: Vec<OffsetsReport>, is_complete: bool) -> Lags {
         groups.extend(report.groups.into_iter().map(|offsets| (offsets.group.clone(), offsets)));
     }
 
-    let mut top_groups: Vec<_> = groups.into_values().map(|group| lag(group, &end_offsets)).collect();
-    let count = top_groups.len();
-    top_groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
-    top_groups.truncate(MAX_LISTED_GROUPS);
-    Lags { count, top_groups, is_partial }
+    groups.into_values().map(|group| lag(group, &end_offsets)).collect()
 }
 
 fn lag(group: CommittedOffsets, end_offsets: &BTreeMap<String, BTreeMap<i32, i64>>) -> Lag {
@@ -72,5 +88,18 @@ mod tests {
             .collect();
         assert_eq!(top_groups, [("behind", 9, Some("orders")), ("ahead", 0, None)]);
         assert!(complete_lags.count == 2 && !complete_lags.is_partial && lags(false).is_partial);
+    }
+
+    #[test]
+    fn a_lag_is_unknown_without_a_commit_or_from_a_partial_report() {
+        let groups = json!([
+            {"group": "new", "members": 1, "offsets": {"orders": [[0, -1]]}},
+            {"group": "sink", "members": 1, "offsets": {"orders": [[0, 4]]}},
+        ]);
+        let lags = |is_partial: bool| {
+            let reports = json!([{"ends": {"orders": [[0, 10]]}, "groups": groups, "isPartial": is_partial}]);
+            by_group(serde_json::from_value(reports).unwrap())
+        };
+        assert_eq!((lags(false), lags(true)), (Some([("sink".to_owned(), 6)].into()), None));
     }
 }

@@ -129,6 +129,16 @@ async fn lag_loop(context: &Context) {
     }
 }
 
+/// The lag of each consumer group that has committed offsets. `None` unless all ready brokers report in full.
+pub async fn group_lags(cluster: &KafkaCluster, context: &Context) -> Option<BTreeMap<String, i64>> {
+    let cluster = polled_cluster(cluster);
+    let (reports, _) = query_brokers(&cluster, context, async |broker| broker.offsets().await).await;
+    if reports.is_empty() || reports.len() < cluster.brokers.len() {
+        return None;
+    }
+    lag::by_group(reports.into_values().collect())
+}
+
 fn clusters(context: &Context) -> Vec<PolledCluster> {
     if context.writer.is_leading().is_err() {
         return Vec::new();

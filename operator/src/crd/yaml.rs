@@ -2,7 +2,9 @@
 
 use anyhow::{Context, bail, ensure};
 use kube::CustomResourceExt;
-use ottla_api::{KafkaCluster, KafkaObjectStore, KafkaTenant, KafkaTopic, KafkaUser};
+use ottla_api::{
+    KafkaCluster, KafkaConnect, KafkaConnector, KafkaObjectStore, KafkaTenant, KafkaTopic, KafkaUser,
+};
 use serde_yaml::Value;
 use std::{fs, path::Path};
 
@@ -14,8 +16,16 @@ const LEAF: &str = "FLOW_STYLE_PLACEHOLDER";
 /// # Errors
 /// Fails if a CRD cannot be serialized, which is a bug in its type.
 pub fn files() -> anyhow::Result<Vec<(String, String)>> {
-    [KafkaCluster::crd(), KafkaTopic::crd(), KafkaUser::crd(), KafkaObjectStore::crd(), KafkaTenant::crd()]
-        .into_iter()
+    let crds = [
+        KafkaCluster::crd(),
+        KafkaTopic::crd(),
+        KafkaUser::crd(),
+        KafkaObjectStore::crd(),
+        KafkaTenant::crd(),
+        KafkaConnect::crd(),
+        KafkaConnector::crd(),
+    ];
+    crds.into_iter()
         .map(|mut crd| {
             let name = crd.metadata.name.clone().context("the CRD has no name")?;
             // Keep the CRDs on `helm uninstall`. Deleting them would delete every cluster, topic and user.

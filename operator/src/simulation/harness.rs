@@ -191,6 +191,8 @@ fn start(world: &SharedWorld, lease_name: &str) -> Process {
         namespace: Some("ottla-system".to_owned()),
         // Fixed, so that revision hashes and seeded histories do not change with the version.
         broker_image: "ottla-broker:0.1.0".to_owned(),
+        // It has a simulation of its own.
+        kafka_connect: false,
         ..run::Options::parse_from_defaults()
     };
 

@@ -67,6 +67,8 @@ pub struct Metrics {
     pub certificates: CertificateExpiries,
     /// Metrics of KafkaTopics.
     pub topics: KafkaTopics,
+    /// Metrics of KafkaConnects and KafkaConnectors, which the web UI also shows.
+    pub connect: ottla_connect::Overview,
 }
 
 /// Labels that identify a cluster. The name is exported twice, because many monitoring setups use `cluster`
@@ -199,6 +201,8 @@ impl Default for Metrics {
         let certificates = CertificateExpiries::default();
         registry.register_collector(Box::new(certificates.clone()));
         let topics = KafkaTopics::new(&mut registry);
+        let connect = ottla_connect::Overview::default();
+        registry.register_collector(Box::new(connect.clone()));
         registry.register_collector(Box::new(memory::MemoryCollector));
 
         Self {
@@ -215,6 +219,7 @@ impl Default for Metrics {
             clusters,
             certificates,
             topics,
+            connect,
         }
     }
 }

@@ -29,3 +29,5 @@ mod tenants;
 mod tokens;
 pub mod tombstone;
 pub mod work;
+
+pub(crate) use tenants::{acl_problem, is_read};

@@ -212,6 +212,30 @@ function consumerGroups({ groups }) {
   ];
 }
 
+function connectHealth({ isReady, isProgressing, isDegraded, reason }) {
+  const tone = isDegraded ? (isReady ? "warn" : "bad") : isProgressing ? "busy" : "";
+  return colored({ tone, text: reason || "Not reconciled" });
+}
+
+function connectorRow({ name, class: className, state, tasks, runningTasks, restarts, lag, health }) {
+  const simpleName = Object.assign(wrapping(className.split(".").pop()), { title: className });
+  const cells = [state ?? "", `${runningTasks}/${tasks}`, lag === null ? "" : count(lag), count(restarts)];
+  return row("", wrapping(name), simpleName, connectHealth(health), ...cells);
+}
+
+// Connectors with problems come first.
+function kafkaConnect({ connects = [] }) {
+  const titles = ["Connector", "Class", "Status", "State", "Running tasks", "Lag (records)", "Restarts"];
+  const sections = connects.flatMap(({ namespace, name, workers, connectors }) => {
+    const summary = labeled(`${namespace}/${name}:`, `${workers.healthy} of ${plural(workers.desired, "worker")} healthy. `);
+    summary.append(connectHealth(workers.health));
+    const shown = connectors.toSorted((a, b) => b.health.isDegraded - a.health.isDegraded).slice(0, 50);
+    const rows = shown.length ? [table(titles, shown.map(connectorRow))] : [];
+    return [summary, ...rows, ...omitted(connectors.length, shown.length, "connector")];
+  });
+  return sections.length ? [heading("Kafka Connect"), ...sections] : [];
+}
+
 // One line per node, with its downtime marked.
 function rollingRestart(roll, { status, now }) {
   const start = roll.restarts[0].from;
@@ -282,8 +306,8 @@ function certificates(cluster) {
 }
 
 const SECTIONS = [
-  standbyNote, problems, unsecuredNote, facts, throughput, nodes, partitions, singleReplicaTopics, tieredStorage, backups, consumerGroups, rollingRestarts,
-  listeners, security, certificates,
+  standbyNote, problems, unsecuredNote, facts, throughput, nodes, partitions, singleReplicaTopics, tieredStorage, backups, consumerGroups, kafkaConnect,
+  rollingRestarts, listeners, security, certificates,
 ];
 
 // The links between the pages of a cluster. `current` is "", "topics" or "users".

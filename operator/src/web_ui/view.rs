@@ -11,6 +11,7 @@ use crate::{
     triggers::ClusterKey,
 };
 use ottla_api::{GuardedCluster, KafkaCluster, KafkaClusterStatus, cluster::StoreUsage, names};
+use ottla_connect::overview::ConnectSummary;
 use ottla_quorum::{
     MetadataImage,
     image::{PartitionImage, TopicImage},
@@ -51,6 +52,9 @@ pub struct ClusterView {
     groups: Option<Lags>,
     disks: BTreeMap<i32, Vec<Disk>>,
     rolls: Vec<Roll>,
+    /// The cluster's KafkaConnects, including those of its tenants.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    connects: Vec<ConnectSummary>,
     /// The operator's clock. The browser's may differ.
     now: i64,
 }
@@ -138,6 +142,7 @@ impl ClusterView {
             groups: stats.lags.filter(|(at, _)| at.elapsed() < MAX_LAG_AGE).map(|(_, lags)| lags),
             disks: stats.disks,
             rolls: context.clusters.read(&key, |state| state.rolls.newest_first()).unwrap_or_default(),
+            connects: context.metrics.connect.of_cluster(&key.namespace, &key.name),
             now: clock::now().as_millisecond(),
             status,
             namespace: key.namespace,
@@ -152,6 +157,7 @@ impl ClusterView {
         self.tiered_topics = None;
         self.disks.clear();
         self.rolls.clear();
+        self.connects.clear();
         if let Some(partitions) = &mut self.partitions {
             partitions.under_replicated.clear();
             partitions.offline.first_items.clear();

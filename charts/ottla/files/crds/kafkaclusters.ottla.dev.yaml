@@ -420,7 +420,7 @@ spec:
                             type: object
                         type: object
                         x-kubernetes-validations:
-                        - message: 'spec.listeners[].allowFrom[]: set podSelector, namespaceSelector or both; or ipBlock alone'
+                        - message: 'allowFrom[]: set podSelector, namespaceSelector or both; or ipBlock alone'
                           rule: 'has(self.ipBlock) ? !has(self.podSelector) && !has(self.namespaceSelector) : has(self.podSelector) || has(self.namespaceSelector)'
                       maxItems: 32
                       minItems: 1

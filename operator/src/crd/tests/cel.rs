@@ -15,7 +15,7 @@ fn schema<K: CustomResourceExt>() -> Value {
 }
 
 /// The messages of the rules that `new` violates, on creation or as an update of `old`.
-fn violations<K: CustomResourceExt>(new: &Value, old: Option<&Value>) -> Vec<String> {
+pub(super) fn violations<K: CustomResourceExt>(new: &Value, old: Option<&Value>) -> Vec<String> {
     match Validator::new().validate(&schema::<K>(), new, old) {
         Ok(()) => Vec::new(),
         Err(errors) => errors.iter().map(|e| e.message.clone()).collect(),

@@ -1,2 +1,3 @@
 mod cel;
+mod connect;
 mod invalid_specs;

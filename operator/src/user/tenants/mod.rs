@@ -13,6 +13,8 @@ mod recovery;
 mod revocation_budget;
 mod view;
 
+pub use admission::{acl_problem, is_read};
+
 use self::{
     admission::{AdmissionDecision, UserAdmission},
     grant_record::GrantRecord,

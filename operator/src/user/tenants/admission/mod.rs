@@ -231,38 +231,43 @@ impl UserAdmission<'_> {
         AdmissionDecision::Restricted(Restriction { outcome, acls: current.acls, quotas: current.quotas })
     }
 
-    /// Whether `spec.readers` of the topic lets the user have this ACL for reading.
-    fn is_shared(&self, entry: &AclEntry, user: &KafkaUser, tenant: &str) -> bool {
-        let Some(readers) = self.readers else { return false };
-        let is_in =
-            |list: &TenantsByTopic| list.get(&entry.name).is_some_and(|tenants| tenants.contains(tenant));
-        is_in(&readers.granted)
-            || (is_in(&readers.frozen) && self.existing_users.has_acl(&user.username(), entry))
-    }
-
     /// Why a user of this tenant may not have the ACL.
     fn acl_violation(&self, entry: &AclEntry, user: &KafkaUser, tenant: &KafkaTenant) -> Option<String> {
-        let prefix = &tenant.spec.prefix;
-        let name = tenant.name_any();
-        let problem = match entry.resource_type {
-            acl::CLUSTER if entry.operation == acl::IDEMPOTENT_WRITE => return None,
-            acl::CLUSTER => "a tenant may have only IdempotentWrite on the cluster".to_owned(),
-            _ if is_read(entry) && self.is_shared(entry, user, &name) => return None,
-            _ if is_read(entry) && entry.name != "*" && !entry.name.starts_with(prefix) => {
-                format!("the topic's owner must add {name} to spec.readers of its KafkaTopic")
-            }
-            _ if !entry.name.starts_with(prefix) => {
-                format!("KafkaTenant {name} allows only names that start with {prefix}")
-            }
-            // A group's config names the topic for its dead-letter queue, and no ACL guards that write.
-            acl::GROUP if matches!(entry.operation, acl::ALL | acl::ALTER_CONFIGS) => {
-                "a tenant may not change group configs; list the operations instead, such as Read".to_owned()
-            }
-            acl::TOPIC | acl::GROUP | acl::TRANSACTIONAL_ID => return None,
-            _ => "a tenant may not use this resource type".to_owned(),
-        };
+        let has_acl = || self.existing_users.has_acl(&user.username(), entry);
+        let problem = acl_problem(entry, tenant, self.readers, has_acl)?;
         Some(format!("spec.authorization.acls: \"{}\" is not permitted: {problem}", acl::text(entry)))
     }
+}
+
+/// Why a user of this tenant may not have the ACL. `has_acl` tells whether the user already has it in Kafka.
+pub fn acl_problem(
+    entry: &AclEntry,
+    tenant: &KafkaTenant,
+    readers: Option<&Readers>,
+    has_acl: impl Fn() -> bool,
+) -> Option<String> {
+    let prefix = &tenant.spec.prefix;
+    let name = tenant.name_any();
+    let is_in = |list: &TenantsByTopic| list.get(&entry.name).is_some_and(|tenants| tenants.contains(&name));
+    let is_shared = |readers: &Readers| is_in(&readers.granted) || (is_in(&readers.frozen) && has_acl());
+
+    Some(match entry.resource_type {
+        acl::CLUSTER if entry.operation == acl::IDEMPOTENT_WRITE => return None,
+        acl::CLUSTER => "a tenant may have only IdempotentWrite on the cluster".to_owned(),
+        _ if is_read(entry) && readers.is_some_and(is_shared) => return None,
+        _ if is_read(entry) && entry.name != "*" && !entry.name.starts_with(prefix) => {
+            format!("the topic's owner must add {name} to spec.readers of its KafkaTopic")
+        }
+        _ if !entry.name.starts_with(prefix) => {
+            format!("KafkaTenant {name} allows only names that start with {prefix}")
+        }
+        // A group's config names the topic for its dead-letter queue, and no ACL guards that write.
+        acl::GROUP if matches!(entry.operation, acl::ALL | acl::ALTER_CONFIGS) => {
+            "a tenant may not change group configs; list the operations instead, such as Read".to_owned()
+        }
+        acl::TOPIC | acl::GROUP | acl::TRANSACTIONAL_ID => return None,
+        _ => "a tenant may not use this resource type".to_owned(),
+    })
 }
 
 fn revocation_quota_exceeded(tenant: &KafkaTenant) -> Outcome {

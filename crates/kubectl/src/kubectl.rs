@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 /// The global options: kubectl's namespace and context, and how the plugin authenticates to brokers.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct Kubectl {
-    /// Namespace of the KafkaCluster
+    /// Namespace of the KafkaCluster or KafkaConnector
     #[arg(long, short, global = true)]
     pub namespace: Option<String>,
     /// Name of the kubeconfig context to use

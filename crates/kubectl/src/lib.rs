@@ -7,6 +7,7 @@ mod balance;
 mod bundle;
 mod cluster;
 mod completion;
+mod connect;
 mod convert;
 mod credentials;
 pub mod export;
@@ -71,6 +72,9 @@ enum Command {
     Restart(rollout::Restart),
     /// Show the pending restart plan and approve it
     Approve(rollout::Approve),
+    /// Restart a KafkaConnector, and show or reset its offsets
+    #[command(subcommand)]
+    Connector(connect::command::ConnectorCommand),
     /// Write a support bundle to a directory, with secrets redacted
     Bundle(bundle::Bundle),
     /// Check backups, take restore points, change retention holds, and export what a restore needs
@@ -83,7 +87,7 @@ enum Command {
     Adopt(adopt::Adopt),
     /// Convert Strimzi resources or Bitnami chart values to Ottla resources, offline
     Convert(convert::Convert),
-    /// Print the KafkaCluster, its KafkaTopics and its KafkaUsers without server-side fields
+    /// Print the KafkaCluster and its resources in the same namespace without server-side fields
     Manifests,
 }
 
@@ -104,6 +108,7 @@ pub fn run(version: &'static str) -> ExitCode {
 fn run_command(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
     match command {
         Command::Adopt(args) => return args.run(&kubectl, kafka.as_deref()),
+        Command::Connector(args) => return args.run(&kubectl),
         Command::Convert(args) => return args.run(kafka, kubectl.namespace),
         Command::Restore(RestoreCommand::Cluster(args)) => return args.run(&kubectl, kafka.as_deref()),
         _ => {}
@@ -145,7 +150,10 @@ fn run_command(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
         Command::Bundle(args) => args.run(&kubectl, &cluster),
         Command::Backup(args) => args.run(&kubectl, &cluster),
         Command::Restore(RestoreCommand::Topic(args)) => args.run(&kubectl, &cluster),
-        Command::Adopt(_) | Command::Convert(_) | Command::Restore(RestoreCommand::Cluster(_)) => {
+        Command::Adopt(_)
+        | Command::Connector(_)
+        | Command::Convert(_)
+        | Command::Restore(RestoreCommand::Cluster(_)) => {
             unreachable!("they need no KafkaCluster")
         }
     }

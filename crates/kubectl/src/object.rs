@@ -6,6 +6,8 @@ use serde_json::{Map, Value};
 
 pub const CLUSTER: &str = "KafkaCluster";
 pub const CONFIG_MAP: &str = "ConfigMap";
+pub const CONNECT: &str = "KafkaConnect";
+pub const CONNECTOR: &str = "KafkaConnector";
 pub const SECRET: &str = "Secret";
 pub const STORE: &str = "KafkaObjectStore";
 pub const TENANT: &str = "KafkaTenant";

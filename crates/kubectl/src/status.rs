@@ -7,6 +7,7 @@ use ottla_api::rollout::PlanStatus;
 
 use super::cluster::Cluster;
 use super::cluster::members::{DependentResources, SearchScope};
+use super::connect;
 use super::kubectl::Kubectl;
 use super::terminal::{print_line, table};
 use super::topics::Topic;
@@ -49,6 +50,9 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         .for_each(|restart_plan| print_line(format!("{}\n", format_plan(restart_plan))));
     if !dependents.tenants.is_empty() {
         print_line(format!("{}\n", format_tenants(&dependents.tenants)));
+    }
+    if !dependents.connect_resources.is_empty() {
+        print_line(format!("{}\n", connect::resources::format(&dependents.connect_resources)));
     }
 
     if hibernation.is_none() {

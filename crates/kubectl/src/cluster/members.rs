@@ -1,4 +1,4 @@
-//! Finds a cluster's dependent resources (KafkaTenants, KafkaTopics and KafkaUsers) that have problems, in
+//! Finds a cluster's dependent resources (tenants, topics, users and Kafka Connect) that have problems, in
 //! the cluster's namespace and in its tenants' namespaces.
 
 use std::collections::BTreeSet;
@@ -7,9 +7,13 @@ use ottla_api::KafkaTenant;
 use serde_json::Value;
 
 use super::{Cluster, DependentResource, TOPIC_AND_USER_KINDS, read_tenant};
+use crate::connect::resources;
 use crate::kubectl::Kubectl;
+use crate::object::{CONNECT, has_reason, kind};
 
 const TENANTS: &str = "kafkatenants.ottla.dev";
+/// The reasons of workers and connectors that are stopped on purpose.
+const STOP_REASONS: [&str; 3] = ["Hibernated", "ScaledToZero", "WorkersStopped"];
 
 /// Lists resources of the given kinds in one namespace, or in all.
 type List<'a> = &'a dyn Fn(&str, Option<&str>) -> anyhow::Result<Vec<Value>>;
@@ -26,7 +30,9 @@ pub enum SearchScope {
 #[derive(Debug, Default)]
 pub struct DependentResources {
     pub tenants: Vec<KafkaTenant>,
-    /// Tenants, topics and users that do not match their specs.
+    /// The cluster's KafkaConnects and their KafkaConnectors.
+    pub connect_resources: Vec<Value>,
+    /// The resources that do not match their specs.
     pub unreconciled: Vec<DependentResource>,
     /// Resources that may be meant for this cluster: they name a cluster that does not exist, or no
     /// KafkaTenant lists their namespace.
@@ -37,10 +43,39 @@ pub struct DependentResources {
 
 impl DependentResources {
     pub fn read(kubectl: &Kubectl, cluster: &Cluster, scope: SearchScope) -> anyhow::Result<Self> {
-        Self::read_with(cluster, scope, &|kinds, namespace| match namespace {
+        let mut dependents = Self::read_with(cluster, scope, &|kinds, namespace| match namespace {
             Some(namespace) => kubectl.with_namespace(namespace).list(&[kinds]),
             None => kubectl.list(&[kinds, "--all-namespaces"]),
-        })
+        })?;
+
+        let tenant_namespaces = dependents.tenants.iter().flat_map(|tenant| &tenant.spec.namespaces);
+        let namespaces = tenant_namespaces.chain([&cluster.metadata.namespace]).map(String::as_str).collect();
+        let (objects, warning) = resources::list_in_namespaces(kubectl, &namespaces);
+        // A namespace that cannot be read is already reported.
+        if dependents.list_warnings.is_empty() {
+            dependents.list_warnings.extend(warning);
+        }
+        dependents.add_connect_resources(&objects, cluster)?;
+        Ok(dependents)
+    }
+
+    fn add_connect_resources(&mut self, objects: &[Value], cluster: &Cluster) -> serde_json::Result<()> {
+        for object in objects {
+            let connect =
+                if kind(object) == CONNECT { Some(object) } else { resources::connect_of(object, objects) };
+            let resource = DependentResource::of_connect(object, connect.unwrap_or(&Value::Null))?;
+            let is_stopped = STOP_REASONS.iter().any(|reason| has_reason(object, reason));
+
+            if resource.refers_to(cluster) {
+                self.connect_resources.push(object.clone());
+                if resource.needs_attention() && !is_stopped {
+                    self.unreconciled.push(resource);
+                }
+            } else if connect.is_none() || has_reason(object, "ClusterNotFound") {
+                self.orphans.push(resource);
+            }
+        }
+        Ok(())
     }
 
     fn read_with(cluster: &Cluster, scope: SearchScope, list: List<'_>) -> anyhow::Result<Self> {
@@ -185,6 +220,26 @@ mod tests {
         assert_eq!(names(&dependents.unreconciled), ["shop", "own", "orders", "app"]);
         assert_eq!(names(&dependents.orphans), ["lost", "ungranted"]);
         assert!(dependents.list_warnings.is_empty());
+    }
+
+    #[test]
+    fn connectors_belong_to_the_cluster_of_their_workers() {
+        let remote = json!({"cluster": "demo", "clusterNamespace": "kafka"});
+        let on = |connect: &str| json!({"connect": connect});
+        let objects = [
+            unready("KafkaConnect", "red", "pipes", &remote, "WorkerUnhealthy"),
+            unready("KafkaConnect", "red", "idle", &remote, "ScaledToZero"),
+            unready("KafkaConnect", "kafka", "pipes", &json!({"cluster": "other"}), "WorkerUnhealthy"),
+            unready("KafkaConnector", "red", "orders", &on("pipes"), "TaskFailed"),
+            unready("KafkaConnector", "kafka", "elsewhere", &on("pipes"), "TaskFailed"),
+            unready("KafkaConnector", "red", "lost", &on("typo"), "ConnectNotFound"),
+        ];
+
+        let cluster = Cluster::try_from(json!({"metadata": {"name": "demo", "namespace": "kafka"}})).unwrap();
+        let mut dependents = DependentResources::default();
+        dependents.add_connect_resources(&objects, &cluster).unwrap();
+        assert_eq!(names(&dependents.unreconciled), ["pipes", "orders"]);
+        assert_eq!((names(&dependents.orphans), dependents.connect_resources.len()), (vec!["lost"], 3));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use serde::de::Error as _;
 use serde_json::{Value, json};
 
 use super::kubectl::Kubectl;
-use super::lenient;
+use super::{lenient, object};
 
 const CLUSTERS: &str = "kafkaclusters.ottla.dev";
 /// The kinds that refer to a cluster through `spec.cluster`.
@@ -48,7 +48,7 @@ pub struct Cluster {
     pub is_in_other_namespace: bool,
 }
 
-/// The fields that KafkaTopic, KafkaUser and KafkaTenant share.
+/// The fields that all kinds of resources of a cluster share.
 #[derive(Debug, Deserialize)]
 #[serde(try_from = "Value")]
 pub struct DependentResource {
@@ -155,6 +155,21 @@ impl Pod {
 }
 
 impl DependentResource {
+    /// A KafkaConnect or KafkaConnector. `connect` is the KafkaConnect that names its cluster.
+    pub fn of_connect(object: &Value, connect: &Value) -> serde_json::Result<Self> {
+        let conditions = object::list(object, "/status/conditions").iter();
+        Ok(Self {
+            kind: object::kind(object).to_owned(),
+            metadata: Metadata::of(object)?,
+            cluster: object::text(connect, "/spec/cluster").to_owned(),
+            cluster_namespace: connect
+                .pointer("/spec/clusterNamespace")
+                .and_then(Value::as_str)
+                .map(str::to_owned),
+            conditions: conditions.filter_map(|condition| Condition::deserialize(condition).ok()).collect(),
+        })
+    }
+
     pub fn refers_to(&self, cluster: &Cluster) -> bool {
         let namespace = self.cluster_namespace.as_ref().unwrap_or(&self.metadata.namespace);
         self.cluster == cluster.metadata.name && *namespace == cluster.metadata.namespace

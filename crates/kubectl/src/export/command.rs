@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
+use ottla_api::connect::names::CONNECT;
 use ottla_api::export::{RESTORE_CAS, SETTINGS_EXPORTED};
 use ottla_api::names::{self, OWNER, SECRETS_EXPORTED};
 use ottla_api::tenant::GRANTED_AT;
@@ -15,8 +16,9 @@ use serde_json::{Value, json};
 
 use super::{members, plan, to_portable};
 use crate::cluster::{Cluster, TOPIC_AND_USER_KINDS};
+use crate::connect::resources;
 use crate::kubectl::Kubectl;
-use crate::object::{TENANT, kind, remove};
+use crate::object::{TENANT, kind, label, remove};
 
 #[derive(Debug, clap::Args)]
 pub struct Export {
@@ -68,11 +70,14 @@ impl Export {
     }
 }
 
-/// Prints the cluster, its topics, users and tenants, for version control.
+/// Prints the cluster, its topics, users, tenants and connectors, for version control.
 pub fn print_manifests(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     let resource = kubectl.get(&cluster.reference())?.context("the cluster has been deleted")?;
     let mut objects: Vec<Value> = kubectl.list(&[TOPIC_AND_USER_KINDS])?;
     objects.extend(tenants(kubectl)?);
+    // The operator generates these from a KafkaConnect.
+    objects.retain(|object| label(object, CONNECT).is_none());
+    objects.extend(connect_resources(kubectl)?);
 
     let mut warnings = Vec::new();
     let members = members::select(&resource, &objects, &mut warnings);
@@ -85,9 +90,11 @@ pub fn print_manifests(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<(
 
 /// Reads the namespace's candidate objects for an export, except the KafkaCluster.
 pub fn read_objects(kubectl: &Kubectl, cluster: &str) -> anyhow::Result<Vec<Value>> {
-    // List users before Secrets, so that no exported user lacks its Secret.
-    let mut objects: Vec<Value> =
-        kubectl.list(&[&format!("{TOPIC_AND_USER_KINDS},kafkaobjectstores.ottla.dev,secrets")])?;
+    // List Secrets last, so that no exported resource lacks its Secret.
+    let mut objects = connect_resources(kubectl)?;
+    objects.extend(
+        kubectl.list::<Value>(&[&format!("{TOPIC_AND_USER_KINDS},kafkaobjectstores.ottla.dev,secrets")])?,
+    );
     objects.extend(tenants(kubectl)?);
 
     // Without tenants, an export must not need a permission on ConfigMaps.
@@ -107,6 +114,18 @@ fn manifest(object: &Value) -> Value {
         remove(&mut manifest, "/metadata/annotations", key);
     }
     manifest
+}
+
+/// The namespace's KafkaConnects and KafkaConnectors. A role that suffices for an earlier release may not
+/// list them.
+fn connect_resources(kubectl: &Kubectl) -> anyhow::Result<Vec<Value>> {
+    match resources::list_in_namespace(kubectl) {
+        Err(error) if error.to_string().contains("(Forbidden)") => {
+            eprintln!("WARN KafkaConnects and KafkaConnectors are left out: {error}");
+            Ok(Vec::new())
+        }
+        result => result,
+    }
 }
 
 /// The namespace's tenants. An earlier release has no such CRD.

@@ -1,4 +1,4 @@
-//! Decides which of a cluster's members (KafkaTopics, KafkaUsers and KafkaTenants) are exported. Resources
+//! Decides which of a cluster's members (topics, users, tenants and Kafka Connect) are exported. Resources
 //! that are in effect get an owner annotation, so that they still win name conflicts after a restore.
 
 use std::collections::BTreeSet;
@@ -9,9 +9,10 @@ use ottla_api::tenant::GRANTED_AT;
 use ottla_api::user::EXPORTED_AT;
 use serde_json::{Map, Value};
 
+use crate::connect::resources::connect_of;
 use crate::object::{
-    TENANT, TOPIC, USER, annotate, annotation, has_field, has_reason, is_terminating, kind, kind_and_name,
-    list, name, text,
+    CONNECT, CONNECTOR, TENANT, TOPIC, USER, annotate, annotation, has_field, has_reason, is_terminating,
+    kind, kind_and_name, list, name, set, text,
 };
 
 /// Condition reasons of rejected resources. Such a resource has no effect now, but could take effect in a
@@ -25,7 +26,12 @@ pub fn belongs_to_cluster(object: &Value, cluster: &Value) -> bool {
 
 /// The cluster's members, with a warning for each one that is left out.
 pub fn select<'a>(cluster: &Value, objects: &'a [Value], warnings: &mut Vec<String>) -> Vec<&'a Value> {
-    let mut members: Vec<_> = objects.iter().filter(|object| belongs_to_cluster(object, cluster)).collect();
+    let is_member = |object: &&Value| {
+        let connect = connect_of(object, objects)
+            .filter(|connect| exclusion_reason(connect, &BTreeSet::new()).is_none());
+        belongs_to_cluster(connect.unwrap_or(object), cluster)
+    };
+    let mut members: Vec<_> = objects.iter().filter(is_member).collect();
     let owned_topics: BTreeSet<&str> = members
         .iter()
         .copied()
@@ -44,6 +50,10 @@ pub fn select<'a>(cluster: &Value, objects: &'a [Value], warnings: &mut Vec<Stri
 /// Adds the annotations with the owner, the export time and the grant times. The operator needs them after a
 /// restore, because the status is not exported.
 pub fn with_export_annotations(member: &Value, now: Timestamp) -> Value {
+    if [CONNECT, CONNECTOR].contains(&kind(member)) {
+        return with_explicit_group(member);
+    }
+
     let mut annotated = member.clone();
     if is_in_effect(member) {
         annotate(&mut annotated, OWNER, name(member));
@@ -57,6 +67,17 @@ pub fn with_export_annotations(member: &Value, now: Timestamp) -> Value {
         annotate(&mut annotated, GRANTED_AT, &times);
     }
     annotated
+}
+
+/// The default group of a KafkaConnect has its namespace, and a restore may use another. The workers would
+/// then find neither their connectors nor their offsets.
+pub fn with_explicit_group(resource: &Value) -> Value {
+    let mut explicit = resource.clone();
+    if kind(resource) == CONNECT && !has_field(resource, "/spec/groupId") {
+        let group = format!("{}.{}", text(resource, "/metadata/namespace"), name(resource));
+        set(&mut explicit, &["spec", "groupId"], group.into());
+    }
+    explicit
 }
 
 /// When a tenant's namespaces got its prefix, as JSON. An older operator does not record that.

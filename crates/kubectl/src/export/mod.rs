@@ -1,8 +1,10 @@
 //! Selects the objects that re-create a cluster: the KafkaCluster, its Secrets and object stores, and its
-//! members (KafkaTenants, KafkaTopics and KafkaUsers). Only `command` does I/O.
+//! members (tenants, topics, users and Kafka Connect). Only `command` does I/O.
 
 pub(crate) mod command;
 mod members;
+
+pub(crate) use members::with_explicit_group;
 
 use std::collections::BTreeSet;
 
@@ -16,8 +18,8 @@ use ottla_client::admin::fingerprint;
 use serde_json::{Value, json};
 
 use crate::object::{
-    CONFIG_MAP, SECRET, STORE, TENANT, TOPIC, annotate, has_field, has_reason, kind, label, list, name,
-    remove, secret_text, set, text,
+    CONFIG_MAP, CONNECT, CONNECTOR, SECRET, STORE, TENANT, TOPIC, annotate, has_field, has_reason, kind,
+    label, list, name, remove, secret_text, set, text,
 };
 
 /// Annotations that describe the original objects, or approve an action for the original cluster only.
@@ -110,7 +112,10 @@ fn resources(cluster: &Value, objects: &[Value], now: Timestamp, warnings: &mut 
     let members = members::select(cluster, objects, warnings)
         .into_iter()
         .map(|member| members::with_export_annotations(member, now));
-    let (tenants, members): (Vec<Value>, Vec<Value>) = members.partition(|member| kind(member) == TENANT);
+    let (tenants, mut members): (Vec<Value>, Vec<Value>) = members.partition(|member| kind(member) == TENANT);
+    // Workers come last, or the operator would create their users and topics, and revoke their connectors'
+    // ACLs.
+    members.sort_by_key(|member| (kind(member) == CONNECT, kind(member) == CONNECTOR));
 
     stores
         .chain(tenants)
@@ -192,7 +197,9 @@ fn secret_names(value: &Value, is_reference: bool) -> Vec<&str> {
         Value::String(name) if is_reference => vec![name],
         Value::Array(items) => items.iter().flat_map(|item| secret_names(item, is_reference)).collect(),
         Value::Object(fields) => {
-            fields.iter().flat_map(|(key, child)| secret_names(child, refers(key))).collect()
+            // A property such as `aws.secret.key` has a value, not the name of a Secret.
+            let fields = fields.iter().filter(|(key, _)| *key != "config");
+            fields.flat_map(|(key, child)| secret_names(child, refers(key))).collect()
         }
         _ => Vec::new(),
     }

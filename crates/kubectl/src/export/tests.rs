@@ -56,6 +56,28 @@ fn exports_tenants_before_the_cluster_and_skips_resources_of_other_clusters() {
 }
 
 #[test]
+fn workers_are_exported_last_with_their_group_their_secrets_and_their_connectors() {
+    let connector = json!({"connect": "pipes", "config": {"aws.secret.key": "literal"}});
+    let others = [
+        object("KafkaConnect", "pipes", &json!({"cluster": "demo", "secrets": ["db"]})),
+        object("KafkaConnect", "remote", &json!({"cluster": "other", "secrets": ["unrelated"]})),
+        object("KafkaConnector", "orders", &connector),
+        object("KafkaConnector", "elsewhere", &json!({"connect": "remote"})),
+        object("KafkaUser", "pipes-connect", &json!({"cluster": "demo"})),
+        object("Secret", "db", &Value::Null),
+        object("Secret", "unrelated", &Value::Null),
+    ];
+    let export = export_cluster(hibernated(), &others).unwrap();
+
+    assert_eq!(
+        Vec::from_iter(export.items.iter().map(name)),
+        ["db", "demo", "pipes-connect", "orders", "pipes"]
+    );
+    assert_eq!(export.items[4]["spec"]["groupId"], "shop.pipes");
+    assert!(!export.warnings.concat().contains("literal"), "{:?}", export.warnings);
+}
+
+#[test]
 fn an_export_has_this_clusters_objects_and_restores_its_own_backup() {
     let spec =
         json!({"backup": {"store": "main"}, "restore": {"store": "old", "clusterId": "old", "time": "noon"}});

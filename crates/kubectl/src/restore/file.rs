@@ -11,11 +11,11 @@ use serde_json::Value;
 use super::RestoreError;
 use crate::export::to_portable;
 use crate::object::{
-    CLUSTER, CONFIG_MAP, SECRET, STORE, TENANT, TOPIC, USER, has_field, kind, kind_and_name, name, remove,
-    set_secret_text,
+    CLUSTER, CONFIG_MAP, CONNECT, CONNECTOR, SECRET, STORE, TENANT, TOPIC, USER, has_field, kind,
+    kind_and_name, name, remove, set_secret_text,
 };
 
-const KINDS: [&str; 7] = [CLUSTER, CONFIG_MAP, SECRET, STORE, TENANT, TOPIC, USER];
+const KINDS: [&str; 9] = [CLUSTER, CONFIG_MAP, CONNECT, CONNECTOR, SECRET, STORE, TENANT, TOPIC, USER];
 const DECRYPT_HINT: &str = "If the file is encrypted or compressed, decrypt or unpack it first";
 
 /// The checked objects of an export, without server-side fields.

@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use self::file::ExportFile;
 use self::secrets::SecretComparison;
-use crate::export::{ca_fingerprints, to_portable};
+use crate::export::{ca_fingerprints, to_portable, with_explicit_group};
 use crate::object::{
     CONFIG_MAP, TENANT, TOPIC, USER, annotate, annotation, has_field, is_terminating, kind, kind_and_name,
     label, list, name, remove, set, text,
@@ -372,7 +372,7 @@ fn restore_resource(
 }
 
 fn comparable_spec(resource: &Value) -> Option<Value> {
-    let mut spec = remove(&mut to_portable(resource), "", "spec")?;
+    let mut spec = remove(&mut to_portable(&with_explicit_group(resource)), "", "spec")?;
     // The API server adds defaults to these.
     remove(&mut spec, "", "restore");
     remove(&mut spec, "", "mode");

@@ -1,5 +1,5 @@
-//! `kubectl ottla why`: lists the problems that the operator reports on a cluster and on its tenants, topics
-//! and users, with the advice from [`ottla_api::reasons`].
+//! `kubectl ottla why`: lists the problems that the operator reports on a cluster and on its tenants, topics,
+//! users and connectors, with the advice from [`ottla_api::reasons`].
 
 use ottla_api::conditions::{self, ConditionType};
 use ottla_api::export::STARTED_EMPTY;

@@ -1,12 +1,22 @@
 //! Sanitizes and truncates source names to meet Ottla's naming rules. The mapping is deterministic, so
 //! resources that are converted separately still refer to each other.
 
+use ottla_api::connect::names::{MAX_CONNECT_NAME, MAX_PLUGIN_NAME};
 use ottla_api::names::{MAX_CLUSTER_NAME, MAX_LABEL, MAX_LISTENER_NAME, MAX_NODE_NAME, RESERVED_LISTENERS};
 
 use crate::field::Field;
 
 pub fn cluster(source: &Field<'_>, name: &str) -> String {
     report_if_renamed(source, name, dns_label(name, MAX_CLUSTER_NAME))
+}
+
+pub fn connect(source: &Field<'_>, name: &str) -> String {
+    report_if_renamed(source, name, dns_label(name, MAX_CONNECT_NAME))
+}
+
+/// The name of a plugin or a volume of workers. Nothing else refers to it.
+pub fn worker_mount(name: &str) -> String {
+    dns_label(name, MAX_PLUGIN_NAME)
 }
 
 pub fn pool(source: &Field<'_>, name: &str, limit: usize) -> String {

@@ -33,9 +33,10 @@ pub fn labels(field: &Field<'_>) -> Map<String, Value> {
     let mut entries = literals(field);
     entries.retain(|key, _| {
         let is_owned = OWNED_KEYS.iter().any(|prefix| key.starts_with(prefix));
-        let is_converted = ["cluster", "kraft", "node-pools", "next-node-ids", "managed"]
-            .map(Some)
-            .contains(&key.strip_prefix("strimzi.io/"));
+        let is_converted =
+            ["cluster", "kraft", "node-pools", "next-node-ids", "managed", "use-connector-resources"]
+                .map(Some)
+                .contains(&key.strip_prefix("strimzi.io/"));
 
         if is_owned && !is_converted {
             field.key(key).report_dropped("belongs to the tool that manages the object");
@@ -130,9 +131,7 @@ fn toleration(source: &Field<'_>) -> Value {
 }
 
 fn spread_constraint(source: &Field<'_>) -> Value {
-    source
-        .at("labelSelector")
-        .report_dropped("the operator spreads brokers and dedicated controllers separately");
+    source.at("labelSelector").report_dropped("the operator selects the pods that have the same role");
     let policy = source.at("whenUnsatisfiable").one_of(&["DoNotSchedule", "ScheduleAnyway"]);
     json!({
         "maxSkew": source.at("maxSkew").number(1..=1000).unwrap_or(1),

@@ -1,6 +1,6 @@
 //! The output is built as untyped JSON, so these tests check its fields and limits against the CRD types.
 
-use ottla_api::{KafkaCluster, KafkaTopic, KafkaUser};
+use ottla_api::{KafkaCluster, KafkaConnect, KafkaConnector, KafkaTopic, KafkaUser};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -102,6 +102,7 @@ fn assert_subset(expected: &Value, actual: &Value, path: &str) {
 fn output_round_trips_through_the_api_types() {
     for text in [
         include_str!("../tests/fixtures/bitnami-umbrella.yaml"),
+        include_str!("../tests/fixtures/strimzi-connect.yaml"),
         include_str!("../tests/fixtures/strimzi-secured.yaml"),
         include_str!("../tests/fixtures/strimzi-zookeeper.yaml"),
         STRIMZI,
@@ -115,6 +116,8 @@ fn output_round_trips_through_the_api_types() {
             let kind = resource["kind"].as_str().unwrap();
             let round_tripped = match kind {
                 "KafkaCluster" => round_trip::<KafkaCluster>(resource),
+                "KafkaConnect" => round_trip::<KafkaConnect>(resource),
+                "KafkaConnector" => round_trip::<KafkaConnector>(resource),
                 "KafkaTopic" => round_trip::<KafkaTopic>(resource),
                 _ => round_trip::<KafkaUser>(resource),
             };

@@ -1,6 +1,7 @@
-//! Converts Strimzi resources, and connects pools, topics and users to their Kafka.
+//! Converts Strimzi resources, and connects pools, topics, users and workers to their Kafka.
 
 mod authentication;
+mod connect;
 pub mod entities;
 mod hosts;
 pub mod kafka;
@@ -15,7 +16,15 @@ use crate::field::Field;
 use crate::output::{put, resource, text_at};
 use crate::{Options, Outcome, names, pods};
 
-const CONVERTED_KINDS: [&str; 4] = ["Kafka", "KafkaNodePool", "KafkaTopic", "KafkaUser"];
+const CONVERTED_KINDS: [&str; 7] = [
+    "Kafka",
+    "KafkaNodePool",
+    "KafkaTopic",
+    "KafkaUser",
+    "KafkaConnect",
+    "KafkaConnector",
+    "KafkaMirrorMaker2",
+];
 /// Metadata that the API server and controllers add to an exported object.
 const SERVER_METADATA: [&str; 8] = [
     "uid",
@@ -58,7 +67,7 @@ pub fn convert(documents: &[Document], options: &Options) -> Vec<Value> {
                 "its Kafka is not in the input: check the label strimzi.io/cluster, and pass both files \
                  together",
             ),
-            "Kafka" | "KafkaNodePool" => {}
+            "Kafka" | "KafkaNodePool" | "KafkaConnect" | "KafkaConnector" | "KafkaMirrorMaker2" => {}
             "KafkaTopic" | "KafkaUser" => {
                 resources.extend(convert_topic_or_user(document, cluster(), options));
             }
@@ -66,6 +75,8 @@ pub fn convert(documents: &[Document], options: &Options) -> Vec<Value> {
         }
     }
 
+    let kafkas = kafkas.into_iter().zip(&clusters).collect();
+    resources.extend(connect::convert(&connect::Surroundings { documents, kafkas, options }));
     resources
 }
 
@@ -82,12 +93,8 @@ fn skip(document: &Document) {
 
 fn advice(kind: &str) -> Option<&'static str> {
     Some(match kind {
-        "KafkaConnect" | "KafkaConnectS2I" | "KafkaConnector" => {
-            "run Apache's Connect workers as docs/operations/kafka-connect.md describes"
-        }
-        "KafkaMirrorMaker" | "KafkaMirrorMaker2" => {
-            "run MirrorMaker 2 as docs/operations/mirrormaker.md describes"
-        }
+        "KafkaConnectS2I" => "write a KafkaConnect as docs/operations/kafka-connect.md describes",
+        "KafkaMirrorMaker" => "run MirrorMaker 2 as docs/operations/mirrormaker.md describes",
         "KafkaBridge" => "Ottla has no HTTP bridge. Keep running this one, with the new bootstrap address",
         "KafkaRebalance" => kafka::REBALANCING,
         _ => return None,

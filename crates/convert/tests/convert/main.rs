@@ -4,6 +4,7 @@
 mod access;
 mod bitnami;
 mod chart_versions;
+mod connect;
 mod input;
 mod releases;
 mod strimzi;

@@ -1,0 +1,95 @@
+//! Converts a KafkaConnect with its KafkaConnectors, or a KafkaMirrorMaker2. The group, the storage topics
+//! and the connectors' names are kept, so that each connector continues at its offsets.
+
+mod connector;
+mod mirror;
+mod pods;
+mod providers;
+mod workers;
+
+use serde_json::Value;
+
+use crate::cluster::Cluster;
+use crate::document::Document;
+use crate::field::Field;
+use crate::output::{put, resource};
+use crate::{Options, names};
+use workers::Workers;
+
+/// The rest of the input.
+pub struct Surroundings<'a> {
+    pub documents: &'a [Document],
+    /// Each Kafka, and its conversion.
+    pub kafkas: Vec<(&'a Document, &'a Cluster)>,
+    pub options: &'a Options,
+}
+
+pub fn convert(surroundings: &Surroundings<'_>) -> Vec<Value> {
+    let of_kind =
+        |kind: &'static str| surroundings.documents.iter().filter(move |document| document.kind() == kind);
+    let runs = |connect: &Document, connector: &Document| {
+        super::cluster_label(connector).text().is_some_and(|name| name == connect.name())
+            && (connect.namespace() == connector.namespace()
+                || [connect, connector].iter().any(|it| it.namespace().is_empty()))
+    };
+
+    let mut resources = Vec::new();
+    for connect in of_kind("KafkaConnect") {
+        let connectors =
+            Vec::from_iter(of_kind("KafkaConnector").filter(|connector| runs(connect, connector)));
+        resources.extend(convert_connect(connect, &connectors, surroundings));
+    }
+    for connector in of_kind("KafkaConnector")
+        .filter(|connector| !of_kind("KafkaConnect").any(|connect| runs(connect, connector)))
+    {
+        let reason = "its KafkaConnect is not in the input: pass both files together";
+        reject(&super::cluster_label(connector), reason);
+    }
+    for mirror_maker in of_kind("KafkaMirrorMaker2") {
+        resources.extend(mirror::convert(mirror_maker, surroundings));
+    }
+    resources
+}
+
+fn convert_connect(
+    document: &Document,
+    connectors: &[&Document],
+    surroundings: &Surroundings<'_>,
+) -> Vec<Value> {
+    let root = document.root();
+    let spec = root.at("spec");
+    let Some(mut workers) = Workers::convert(document, &spec, "connect-cluster", surroundings) else {
+        connectors.iter().for_each(|connector| connector.skip("its KafkaConnect is not converted"));
+        return Vec::new();
+    };
+
+    let switch = root.at("metadata.annotations").key("strimzi.io/use-connector-resources");
+    let were_resources_used = switch.is_true();
+    let mut resources = Vec::new();
+    for connector in connectors {
+        if !were_resources_used {
+            connector.root().report_changed(
+                "takes effect, although Strimzi ignored it: its KafkaConnect lacks strimzi.io/use-connector-resources",
+            );
+        }
+        resources.push(connector::convert(connector, &mut workers));
+    }
+
+    resources.insert(0, workers.finish());
+    resources
+}
+
+/// Reports an error about `field`. With `--allow-drop` for it, the whole object is left out.
+fn reject(field: &Field<'_>, reason: &str) {
+    field.document.findings.take();
+    field.document.root().consume();
+    field.report(crate::Outcome::Unsupported, reason);
+}
+
+/// A KafkaConnector for the connector with this name.
+fn connector_resource(name: &str, connector_name: &str, mut spec: Value, workers: &Workers<'_>) -> Value {
+    let name = names::resource(name);
+    put(&mut spec, "connect", workers.name.as_str());
+    put(&mut spec, "connectorName", Some(connector_name).filter(|connector_name| *connector_name != name));
+    resource("KafkaConnector", &name, &workers.namespace, spec)
+}

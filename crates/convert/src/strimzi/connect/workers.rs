@@ -1,0 +1,214 @@
+//! Converts what a KafkaConnect and a KafkaMirrorMaker2 have in common into a KafkaConnect.
+
+use std::collections::BTreeSet;
+
+use ottla_api::connect::properties::owned_worker_hint;
+use ottla_api::names::{bootstrap, service_host};
+use serde_json::{Value, json};
+
+use super::providers::Providers;
+use super::{Surroundings, pods, reject};
+use crate::cluster::Cluster;
+use crate::document::Document;
+use crate::field::Field;
+use crate::output::{put, resource};
+use crate::strimzi::convert_metadata;
+use crate::value::Properties;
+use crate::{Outcome, config, names};
+
+/// A KafkaConnect under construction.
+pub struct Workers<'a> {
+    pub name: String,
+    pub namespace: String,
+    pub config: Properties,
+    pub providers: Providers,
+    pub secrets: BTreeSet<String>,
+    /// Whether the operator derives ACLs that the cluster may enforce.
+    pub derives_acls: bool,
+    /// Whether the input shows that the cluster enforces them.
+    pub needs_acls: bool,
+    source_namespace: &'a str,
+    metadata: Value,
+    /// All other fields of the spec.
+    spec: Value,
+}
+
+impl<'a> Workers<'a> {
+    /// `connection` has the address, the authentication and the worker properties. `None` if the workers
+    /// belong to a cluster that is not converted.
+    pub fn convert(
+        document: &'a Document,
+        connection: &Field<'_>,
+        default_group: &str,
+        surroundings: &Surroundings<'_>,
+    ) -> Option<Self> {
+        let address = connection.at("bootstrapServers");
+        let cluster = find_cluster(&address, surroundings);
+        let given_name = surroundings.options.cluster.clone().filter(|_| surroundings.kafkas.is_empty());
+        let Some(cluster_name) = cluster.map(|cluster| cluster.name.clone()).or(given_name) else {
+            let reason = "is not the address of a Kafka in the input, and Ottla runs workers only for its own \
+                clusters. Add that Kafka, or convert without any Kafka and pass --kafka NAME";
+            reject(&address, reason);
+            return None;
+        };
+
+        let root = document.root();
+        let (name, metadata) = convert_metadata(document);
+        let mut workers = Self {
+            name: names::connect(&root.at("metadata.name"), &name),
+            namespace: surroundings.options.namespace.as_deref().unwrap_or(document.namespace()).to_owned(),
+            config: Properties::new(),
+            providers: Providers::read(&connection.at("config")),
+            secrets: BTreeSet::new(),
+            derives_acls: false,
+            needs_acls: false,
+            source_namespace: document.namespace(),
+            metadata,
+            spec: json!({"cluster": cluster_name}),
+        };
+
+        workers.convert_connection(connection, cluster, surroundings);
+        workers.convert_identity(connection, default_group);
+        workers.convert_config(&connection.at("config"));
+        pods::convert(&root.at("spec"), &workers.name, &mut workers.spec);
+        Some(workers)
+    }
+
+    /// A property's value with Ottla's config providers.
+    pub fn rewrite(&mut self, source: &Field<'_>, value: &str) -> String {
+        self.providers.rewrite(source, value, self.source_namespace, &mut self.secrets)
+    }
+
+    pub fn keeps_user(&self) -> bool {
+        self.spec.get("user").is_some()
+    }
+
+    pub fn finish(mut self) -> Value {
+        self.config.extend(self.providers.into_properties());
+        put(&mut self.spec, "config", self.config);
+        put(&mut self.spec, "secrets", Vec::from_iter(self.secrets));
+
+        let mut converted = resource("KafkaConnect", &self.name, &self.namespace, self.spec);
+        put(&mut converted, "metadata", self.metadata);
+        converted
+    }
+
+    fn convert_connection(
+        &mut self,
+        connection: &Field<'_>,
+        cluster: Option<&Cluster>,
+        surroundings: &Surroundings<'_>,
+    ) {
+        let cluster_namespace = cluster.map_or("", |cluster| &cluster.namespace);
+        let is_tenant =
+            ![cluster_namespace, &self.namespace].contains(&"") && cluster_namespace != self.namespace;
+        if is_tenant {
+            put(&mut self.spec, "clusterNamespace", cluster_namespace);
+            connection.at("bootstrapServers").report_changed(
+                "the cluster is in another namespace. Create a KafkaTenant whose prefix covers the group and all \
+                 topics, or move the workers into the cluster's namespace",
+            );
+        }
+
+        let authentication = connection.at("authentication");
+        let secret = authentication
+            .at("passwordSecret.secretName")
+            .or(authentication.at("certificateAndKey.secretName"));
+        let user = authentication.at("username").text().or_else(|| secret.text());
+        let is_in_input = |name: &String| {
+            surroundings.documents.iter().any(|it| it.kind() == "KafkaUser" && it.name() == name)
+        };
+        connection.at("tls").consume();
+        authentication.consume();
+
+        match user.filter(|name| is_in_input(name) && !is_tenant) {
+            Some(user) => put(&mut self.spec, "user", names::resource(&user)),
+            None => {
+                self.derives_acls = cluster.is_none_or(|cluster| cluster.spec.get("authorization").is_some());
+                self.needs_acls = self.derives_acls && (cluster.is_some() || authentication.is_set());
+                if authentication.is_set() {
+                    authentication.report_changed(
+                        "the operator creates a user, and derives its ACLs from the connectors. To keep a \
+                         KafkaUser of the workers' namespace instead, set spec.user",
+                    );
+                }
+            }
+        }
+    }
+
+    /// The API `v1` has fields for these, and earlier ones have properties with defaults.
+    fn convert_identity(&mut self, connection: &Field<'_>, default_group: &str) {
+        let read = |field: &str, property: &str, suffix: &str| {
+            let in_config = connection.at("config").key(property).text();
+            connection.at(field).text().or(in_config).unwrap_or_else(|| format!("{default_group}{suffix}"))
+        };
+
+        put(&mut self.spec, "groupId", read("groupId", "group.id", ""));
+        put(
+            &mut self.spec,
+            "storageTopics.configs",
+            read("configStorageTopic", "config.storage.topic", "-configs"),
+        );
+        put(
+            &mut self.spec,
+            "storageTopics.offsets",
+            read("offsetStorageTopic", "offset.storage.topic", "-offsets"),
+        );
+        put(
+            &mut self.spec,
+            "storageTopics.status",
+            read("statusStorageTopic", "status.storage.topic", "-status"),
+        );
+    }
+
+    fn convert_config(&mut self, source: &Field<'_>) {
+        for property in config::properties(source) {
+            let key = property.key.as_str();
+            if is_converted_separately(key) {
+                continue;
+            }
+
+            if let Some(hint) = owned_worker_hint(key) {
+                property.source.report(Outcome::Dropped, &format!("is set by the operator: {hint}"));
+            } else {
+                let value = self.rewrite(&property.source, &property.value);
+                self.config.insert(property.key, value.into());
+            }
+        }
+    }
+}
+
+/// Whether a worker property belongs to the providers, the group or the storage topics.
+pub fn is_converted_separately(key: &str) -> bool {
+    key.starts_with("config.providers") || key == "group.id" || key.ends_with(".storage.topic")
+}
+
+/// The converted cluster that one of Strimzi's bootstrap addresses belongs to.
+fn find_cluster<'a>(address: &Field<'_>, surroundings: &Surroundings<'a>) -> Option<&'a Cluster> {
+    let address_text = address.text()?;
+    let mut labels = address_text.split([':', ',']).next()?.split('.');
+    let service = labels.next()?;
+    let namespace = labels.next().unwrap_or(address.document.namespace());
+
+    let matches = |kafka: &Document| {
+        let is_service = service.strip_prefix(kafka.name()).is_some_and(|rest| {
+            rest == "-kafka-brokers" || (rest.starts_with("-kafka-") && rest.ends_with("-bootstrap"))
+        });
+        is_service && (namespace == kafka.namespace() || [namespace, kafka.namespace()].contains(&""))
+    };
+    surroundings.kafkas.iter().find(|(kafka, _)| matches(kafka)).map(|(_, cluster)| *cluster)
+}
+
+/// The address of the same listener after the conversion. Any other address is kept.
+pub fn converted_address(address: &Field<'_>, surroundings: &Surroundings<'_>) -> Option<String> {
+    let text = address.clone().required().text()?;
+    let converted = find_cluster(address, surroundings).and_then(|cluster| {
+        let listener =
+            cluster.listeners.iter().find(|listener| text.ends_with(&format!(":{}", listener.port)))?;
+        let service = bootstrap(&cluster.name, &listener.name);
+        let host =
+            if cluster.namespace.is_empty() { service } else { service_host(&service, &cluster.namespace) };
+        Some(format!("{host}:{}", listener.port))
+    });
+    converted.or(Some(text))
+}

@@ -1,5 +1,6 @@
 # make up         a Kubernetes cluster (kind) with the operator, a Kafka cluster and a topic (OTTLA_PROFILE=release: for measuring)
 #                 STORE=1 adds MinIO and a tiered topic, and needs micromamba
+#                 CONNECT=1 adds a Kafka Connect worker and a pipeline
 #                 CLUSTER=name PORT=32292 creates another cluster, on that port (30000 to 32764) and the next three
 # make down       removes the cluster (another one: make down CLUSTER=name), and stops an idle Docker that Ottla started
 # make run        one broker without Kubernetes, on port 9092, data in ./data

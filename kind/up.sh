@@ -1,6 +1,6 @@
 #!/bin/bash
 # up.sh TARGET VERSION NAME PORT [PATCHES]: the steps of `make up`. Run again, it upgrades the operator on the existing cluster.
-# TARGET and VERSION are as in tools/images.sh, the others as in cluster.sh. STORE=1 adds tiered storage.
+# TARGET and VERSION are as in tools/images.sh, the others as in cluster.sh. STORE=1 adds tiered storage, and CONNECT=1 Kafka Connect.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . kind/progress.sh
@@ -17,6 +17,8 @@ check_arguments() {
     refuse "STORE=$STORE is neither 0 nor 1. Use STORE=1 to add tiered storage."
   [ "${STORE:-}" != 1 ] || command -v micromamba >/dev/null ||
     refuse "STORE=1 downloads MinIO from conda-forge with micromamba, which is missing. Install it, or omit STORE=1."
+  [[ ${CONNECT:-0} == [01] ]] ||
+    refuse "CONNECT=$CONNECT is neither 0 nor 1. Use CONNECT=1 to add Kafka Connect."
 }
 
 build_images() {
@@ -55,5 +57,6 @@ kind/operator.sh "$name" "$version"
 log "step 4 of 4: starting Kafka"
 kind/demo.sh "$name" "$port"
 [ "${STORE:-}" != 1 ] || kind/demo-store.sh "$name" "$port"
+[ "${CONNECT:-}" != 1 ] || kind/demo-connect.sh "$name" "$port"
 
 log "done"

@@ -3,4 +3,4 @@
 set -eu
 mkdir -p "${LOG_DIR:-/opt/kafka/logs}"
 jars=$(find /opt/kafka/libs -name '*.jar' ! -name 'connect-file-*' | tr '\n' :)
-exec java $KAFKA_HEAP_OPTS $KAFKA_LOG4J_OPTS -cp "${jars%:}" org.apache.kafka.connect.cli.ConnectDistributed "$@"
+exec java $KAFKA_HEAP_OPTS $KAFKA_LOG4J_OPTS ${KAFKA_OPTS:-} -cp "${jars%:}" org.apache.kafka.connect.cli.ConnectDistributed "$@"

@@ -37,6 +37,7 @@ LONG = [
     "rolling_upgrade",
     "disaster_recovery",
     "tiered_storage",
+    "pipelines",
     "ca_rotation",
     "enabling_security",
     "log_recovery",

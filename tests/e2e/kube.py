@@ -275,11 +275,11 @@ def operator() -> str:
     return name
 
 
-def kill(pod: str, namespace: str = "") -> None:
-    """Ends what runs in it as `kill -9` does; Kubernetes starts it again."""
+def kill(pod: str, namespace: str = "", signal: str = "KILL") -> None:
+    """Sends the signal to what runs in it. After KILL, Kubernetes starts it again."""
     (found,) = items("pods", fields=f"metadata.name={pod}", namespace=namespace)
-    script = 'for p in $(grep -l "pod$0" /proc/[0-9]*/cgroup 2>/dev/null | cut -d/ -f3); do [ "$(cat /proc/$p/comm)" = pause ] || kill -9 $p; done'
-    run("docker", "exec", found["spec"]["nodeName"], "bash", "-c", script, found["metadata"]["uid"].replace("-", "."))
+    script = 'for p in $(grep -l "pod$0" /proc/[0-9]*/cgroup 2>/dev/null | cut -d/ -f3); do [ "$(cat /proc/$p/comm)" = pause ] || kill -s $1 $p; done'
+    run("docker", "exec", found["spec"]["nodeName"], "bash", "-c", script, found["metadata"]["uid"].replace("-", "."), signal)
 
 
 def machines() -> list[str]:

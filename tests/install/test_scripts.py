@@ -100,7 +100,9 @@ def test_only_a_duplicate_after_an_epoch_bump_is_tolerated():
         assert verdict.wrong(resent | change, leaders_change=True), change
 
 
-@pytest.mark.parametrize("variable", ["PORT=9092", "PORT=32765", "PORT=", "CLUSTER=My Cluster", "CLUSTER=a..b", "STORE=true"])
+@pytest.mark.parametrize(
+    "variable", ["PORT=9092", "PORT=32765", "PORT=", "CLUSTER=My Cluster", "CLUSTER=a..b", "STORE=true", "CONNECT=yes"]
+)
 def test_make_up_refuses_a_bad_variable_before_its_first_step(variable):
     done = attempt("make", "up", variable, cwd=ROOT)
 

@@ -1,4 +1,4 @@
-"""`make up`, `make up STORE=1` and `make down` with their defaults. The tests run in order, on one cluster."""
+"""`make up`, `make up STORE=1`, `make up CONNECT=1` and `make down` with their defaults. The tests run in order, on one cluster."""
 
 import re
 
@@ -56,6 +56,16 @@ def test_with_a_store_old_records_leave_the_brokers_and_stay_readable(make_up, s
     containers.until("records have left the brokers", lambda: re.search(r"archive:0:[1-9]", shell(first_local_offset)), 180)
 
     assert shell(consume).split() == ["1", "2", "3"]
+
+
+def test_with_kafka_connect_a_file_and_a_new_record_reach_the_sink(make_up, shell):
+    get, produce, print_lines = suggested_commands(shell("make up CONNECT=1", 1800), "Kafka Connect copies")
+
+    assert re.search(r"lines-sink +files +Running +1/1", shell(get))
+    shell(produce)
+
+    expected = [f"line {number}" for number in (1, 2, 3, 4)]
+    containers.until("the sink prints all lines", lambda: sorted(shell(f"{print_lines} || true").splitlines()) == expected, 60)
 
 
 def test_make_down_removes_the_cluster(make_up, shell):

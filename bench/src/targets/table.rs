@@ -34,6 +34,8 @@ pub(super) const TARGETS: &[(&str, Limit)] = &[
     // tests/e2e/test_many_topics.py. docs/operations/topics.md states both limits.
     ("many_topics.ready_s", AtMost(60.0)),
     ("many_topics.changed_s", AtMost(15.0)),
+    // tests/e2e/test_pipelines.py
+    ("connect.rolling_restart.gap_s", AtMost(30.0)),
     // tests/e2e/test_racks.py
     ("rack_restart.speedup", AtLeast(2.5)),
     // tests/tools/test_speed.py. The ratio is Apache Kafka's CPU time divided by Ottla's.

@@ -13,6 +13,7 @@ from pages import code, escape, generated, table
 from repository import Repository, SourceError
 
 TABLE = "tools/docs/metrics.toml"
+OPERATOR_SOURCES = ("operator/", "crates/connect/")
 INTRODUCTION = """
 Brokers, controllers and the operator serve Prometheus metrics over HTTP at `/metrics`. Kafka nodes use port 9404 (`ottla.http.listener`),
 and the operator uses port 8080. The [import agent](../operations/import.md#monitor-the-agent) serves its own. There is no JMX, and you need no JMX exporter or Kafka exporter.
@@ -75,7 +76,7 @@ def extract(repository: Repository) -> dict[str, str]:
     [operator] = repository.rust_strings("operator/", r"Registry::with_prefix\((.*?)\)")
     for file, text in repository.rust("broker/", "crates/", "operator/").items():
         if "prometheus_client" in text or re.search(rf'"{FULL_NAME}",\s*{HELP}', text):
-            found.update(declared(file, text, f"{operator}_" if file.startswith("operator/") else ""))
+            found.update(declared(file, text, f"{operator}_" if file.startswith(OPERATOR_SOURCES) else ""))
     return found
 
 

@@ -23,6 +23,8 @@ NOT_REASONS = set(
     InvalidImageName RunContainerError PersistentVolumeClaim SchedulingGated Service StatefulSet
     KafkaCluster KafkaClusters KafkaTopic KafkaUser Signer User
     Services Gateway Accepted ResolvedRefs Balanced Limited Measuring Moving Proposed Waiting
+    Connector ContainerCreating Error Exception Ingress NetworkPolicy OnDelete Parallel Pod PodInitializing
+    RuntimeDefault Secret StatusBody Allowlist Principal ConnectorClientConfigOverridePolicy
     """.split()
 )
 
@@ -45,7 +47,7 @@ def find(pattern: str | re.Pattern[str], sources: dict[str, str]) -> set[str]:
 
 def check_reasons(repository: Repository) -> Iterator[str]:
     page = pages.read(repository, CONDITIONS)
-    used = find(REASON_LITERAL, repository.rust("operator/")) - NOT_REASONS
+    used = find(REASON_LITERAL, repository.rust("operator/", "crates/connect/")) - NOT_REASONS
     # The plugin has reasons of its own, and the conditions module has the default reasons and the condition types.
     others = repository.rust("crates/kubectl/", "crates/api/src/conditions")
     known = used | find(f'"({REASON})"', others)

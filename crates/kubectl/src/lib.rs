@@ -8,6 +8,7 @@ mod bundle;
 mod cluster;
 mod completion;
 mod connect;
+mod connect_resources;
 mod convert;
 mod credentials;
 pub mod export;

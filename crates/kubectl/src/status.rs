@@ -7,7 +7,7 @@ use ottla_api::rollout::PlanStatus;
 
 use super::cluster::Cluster;
 use super::cluster::members::{DependentResources, SearchScope};
-use super::connect;
+use super::connect_resources;
 use super::kubectl::Kubectl;
 use super::terminal::{print_line, table};
 use super::topics::Topic;
@@ -52,7 +52,7 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         print_line(format!("{}\n", format_tenants(&dependents.tenants)));
     }
     if !dependents.connect_resources.is_empty() {
-        print_line(format!("{}\n", connect::resources::format(&dependents.connect_resources)));
+        print_line(format!("{}\n", connect_resources::format(&dependents.connect_resources)));
     }
 
     if hibernation.is_none() {

@@ -7,7 +7,7 @@ use ottla_api::KafkaTenant;
 use serde_json::Value;
 
 use super::{Cluster, DependentResource, TOPIC_AND_USER_KINDS, read_tenant};
-use crate::connect::resources;
+use crate::connect_resources;
 use crate::kubectl::Kubectl;
 use crate::object::{CONNECT, has_reason, kind};
 
@@ -50,7 +50,7 @@ impl DependentResources {
 
         let tenant_namespaces = dependents.tenants.iter().flat_map(|tenant| &tenant.spec.namespaces);
         let namespaces = tenant_namespaces.chain([&cluster.metadata.namespace]).map(String::as_str).collect();
-        let (objects, warning) = resources::list_in_namespaces(kubectl, &namespaces);
+        let (objects, warning) = connect_resources::list_in_namespaces(kubectl, &namespaces);
         // A namespace that cannot be read is already reported.
         if dependents.list_warnings.is_empty() {
             dependents.list_warnings.extend(warning);
@@ -61,8 +61,11 @@ impl DependentResources {
 
     fn add_connect_resources(&mut self, objects: &[Value], cluster: &Cluster) -> serde_json::Result<()> {
         for object in objects {
-            let connect =
-                if kind(object) == CONNECT { Some(object) } else { resources::connect_of(object, objects) };
+            let connect = if kind(object) == CONNECT {
+                Some(object)
+            } else {
+                connect_resources::connect_of(object, objects)
+            };
             let resource = DependentResource::of_connect(object, connect.unwrap_or(&Value::Null))?;
             let is_stopped = STOP_REASONS.iter().any(|reason| has_reason(object, reason));
 

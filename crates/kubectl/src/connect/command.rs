@@ -4,8 +4,8 @@ use anyhow::{Context as _, ensure};
 use ottla_api::connect::names::connector_path;
 use serde_json::Value;
 
-use super::resources::CONNECTORS;
 use super::worker::Worker;
+use crate::connect_resources::CONNECTORS;
 use crate::kubectl::Kubectl;
 use crate::object::{has_reason, list, name, text};
 use crate::terminal::{Confirmation, print_line, table};

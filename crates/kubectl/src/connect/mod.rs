@@ -1,5 +1,4 @@
-//! Kafka Connect: the subcommand `connector`, and the resources that `status`, `why` and the export read.
+//! The subcommand `connector`, which calls the REST API of Kafka Connect.
 
 pub mod command;
-pub mod resources;
 mod worker;

@@ -8,7 +8,7 @@ use ottla_api::names::{CA_FILE, CERTIFICATE_FILE, KEY_FILE};
 use ottla_client::admin::{AdminClient, Identity};
 use serde_json::Value;
 
-use super::resources::CONNECTS;
+use crate::connect_resources::CONNECTS;
 use crate::kubectl::Kubectl;
 use crate::object::{secret_text, text};
 use crate::tunnel::{Tunnel, local_address};

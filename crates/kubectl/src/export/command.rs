@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::{members, plan, to_portable};
 use crate::cluster::{Cluster, TOPIC_AND_USER_KINDS};
-use crate::connect::resources;
+use crate::connect_resources;
 use crate::kubectl::Kubectl;
 use crate::object::{TENANT, kind, label, remove};
 
@@ -119,7 +119,7 @@ fn manifest(object: &Value) -> Value {
 /// The namespace's KafkaConnects and KafkaConnectors. A role that suffices for an earlier release may not
 /// list them.
 fn connect_resources(kubectl: &Kubectl) -> anyhow::Result<Vec<Value>> {
-    match resources::list_in_namespace(kubectl) {
+    match connect_resources::list_in_namespace(kubectl) {
         Err(error) if error.to_string().contains("(Forbidden)") => {
             eprintln!("WARN KafkaConnects and KafkaConnectors are left out: {error}");
             Ok(Vec::new())

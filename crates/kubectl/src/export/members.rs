@@ -9,7 +9,7 @@ use ottla_api::tenant::GRANTED_AT;
 use ottla_api::user::EXPORTED_AT;
 use serde_json::{Map, Value};
 
-use crate::connect::resources::connect_of;
+use crate::connect_resources::connect_of;
 use crate::object::{
     CONNECT, CONNECTOR, TENANT, TOPIC, USER, annotate, annotation, has_field, has_reason, is_terminating,
     kind, kind_and_name, list, name, set, text,

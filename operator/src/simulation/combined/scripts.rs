@@ -57,6 +57,12 @@ fn old_export_does_not_restore_revoked_access() {
 }
 
 #[test]
+fn a_retention_that_neither_the_export_nor_the_backup_has_waits_for_the_administrator() {
+    let trace = assert_passes(&on_one_node(&[Export, Commit(ChangeRetention(Orders)), LoseNamespace]));
+    assert!(trace.contains("ConfigWithheld"));
+}
+
+#[test]
 fn access_revoked_during_an_adoption_stays_revoked_after_a_restore() {
     let origin = Origin::Adopted { withdraws: true };
     assert_passes(&CombinedScenario { origin, ..on_one_node(&[LoseNamespace, Restore]) });

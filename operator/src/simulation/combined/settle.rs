@@ -75,7 +75,7 @@ impl CombinedRun {
         {
             let Some(object) = world.kube.get(&resource.key()) else { continue };
             match text(&object.condition("Degraded")["reason"]) {
-                "AccessWithdrawn" => {
+                "AccessWithdrawn" | "ConfigWithheld" => {
                     let patch = json!({"metadata": {"annotations": {EXPORTED_AT: null}}});
                     world.kube.patch(&object.key, Actor::User, &patch).unwrap();
                 }

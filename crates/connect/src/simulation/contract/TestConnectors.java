@@ -45,15 +45,19 @@ public class TestConnectors {
         if (fails(config, "exception")) {
             throw new ConnectException(problem(config));
         }
-        ConfigValue password = new ConfigValue("password");
+
+        // Kafka 4.4 hides only the errors of a property that has a placeholder. Those of others can quote its value.
+        ConfigValue host = new ConfigValue("host");
         if (fails(config, "validation")) {
-            password.addErrorMessage(problem(config));
+            host.addErrorMessage(problem(config));
         }
-        return new Config(List.of(password));
+        return new Config(List.of(host));
     }
 
     static ConfigDef definition() {
-        return new ConfigDef().define("password", ConfigDef.Type.STRING, "", ConfigDef.Importance.LOW, "");
+        return new ConfigDef()
+            .define("host", ConfigDef.Type.STRING, "", ConfigDef.Importance.LOW, "")
+            .define("password", ConfigDef.Type.STRING, "", ConfigDef.Importance.LOW, "");
     }
 
     public static class TestSourceConnector extends SourceConnector {

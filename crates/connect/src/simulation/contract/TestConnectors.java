@@ -51,7 +51,7 @@ public class TestConnectors {
         if (fails(config, "validation")) {
             host.addErrorMessage(problem(config));
         }
-        return new Config(List.of(host));
+        return new Config(List.of(host, new ConfigValue("password")));
     }
 
     static ConfigDef definition() {

@@ -288,6 +288,9 @@ impl ApacheWorkers {
 
     /// Stops the second worker as the kubelet would, and returns the time until all tasks run on the first.
     async fn stop_worker(&mut self) -> Duration {
+        // Ends the validation that hangs. A worker waits up to a minute for requests before it stops its tasks.
+        self.set_marker(false);
+
         let name = "a->b.c";
         let before = [
             self.expect(name, &[RunState::Running; 3]).await,

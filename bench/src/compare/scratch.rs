@@ -3,10 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
 
 use crate::client::Target;
 
-/// A directory that is deleted on drop.
+/// The process ID and a name follow.
+const PREFIX: &str = "ottla-bench-";
+
+/// A directory that is deleted on drop, or else by the next run.
 pub(crate) struct ScratchDir(PathBuf);
 
 /// The PEM files of one self-signed certificate that nodes and clients share.
@@ -17,7 +22,9 @@ pub(crate) struct TlsIdentity {
 
 impl ScratchDir {
     pub fn create(parent: &Path, name: &str) -> anyhow::Result<Self> {
-        let path = std::path::absolute(parent)?.join(format!("ottla-bench-{}-{name}", std::process::id()));
+        remove_leftovers(parent);
+
+        let path = std::path::absolute(parent)?.join(format!("{PREFIX}{}-{name}", std::process::id()));
         // A killed run with the same process ID may have left it behind.
         let _ = std::fs::remove_dir_all(&path);
         std::fs::create_dir_all(&path).with_context(|| path.display().to_string())?;
@@ -43,6 +50,22 @@ impl Drop for ScratchDir {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.0);
     }
+}
+
+/// Deletes the directories of interrupted runs, which can hold many GB.
+fn remove_leftovers(parent: &Path) {
+    let Ok(entries) = std::fs::read_dir(parent) else { return };
+    for entry in entries.flatten() {
+        let Some(owner) = entry.file_name().to_str().and_then(owner_pid) else { continue };
+        if test_kill_process(owner) == Err(Errno::SRCH) {
+            let _ = std::fs::remove_dir_all(entry.path());
+        }
+    }
+}
+
+fn owner_pid(directory_name: &str) -> Option<Pid> {
+    let (pid, _) = directory_name.strip_prefix(PREFIX)?.split_once('-')?;
+    Pid::from_raw(pid.parse().ok()?)
 }
 
 impl TlsIdentity {
@@ -89,5 +112,29 @@ impl TlsIdentity {
             ("ssl.key.location", &self.keystore),
         ];
         Target { bootstrap, settings: settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removes_only_the_directories_of_runs_that_have_ended() {
+        let mut ended = std::process::Command::new("true").spawn().unwrap();
+        ended.wait().unwrap();
+
+        let parent = ScratchDir::create(&std::env::temp_dir(), "leftovers").unwrap();
+        let names = [
+            format!("ottla-bench-{}-Ottla", ended.id()),
+            format!("ottla-bench-{}-Ottla", std::process::id()),
+            "ottla-bench-old-results".to_owned(),
+        ];
+        for name in &names {
+            std::fs::create_dir(parent.path().join(name)).unwrap();
+        }
+
+        ScratchDir::create(parent.path(), "next").unwrap();
+        assert_eq!(names.map(|name| parent.path().join(name).exists()), [false, true, true]);
     }
 }

@@ -137,7 +137,7 @@ impl Deployment {
         ensure!(
             needed_mb <= free_mb,
             "the load needs {needed_mb} MB on --disk, but {free_mb} MB are free; \
-             lower the rate, --seconds or --peak-mb"
+             lower the rate, --seconds, --peak-mb or --backlog-mb"
         );
         Ok(())
     }

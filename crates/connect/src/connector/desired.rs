@@ -26,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The longest name in an ACL rule.
 const MAX_NAME_BYTES: usize = 249;
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+const TOPIC_PATTERN: &str = "topics.regex";
 const OFFSETS_TOPIC: &str = "offsets.storage.topic";
 const OVERRIDE_POLICY: &str = "connector.client.config.override.policy";
 const OVERRIDE_ALLOWLIST: &str = "connector.client.config.override.allowlist";
@@ -41,6 +42,8 @@ pub struct WorkerFacts<'a> {
     pub plugins: &'a BTreeSet<Plugin>,
     /// Whether a restart is pending, which may add what is missing.
     pub is_changing: bool,
+    /// Whether the workers have only the ACLs that the operator derives.
+    pub needs_acls: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,6 +109,9 @@ pub fn resolve(
         let message =
             format!("the ACL \"{acl}\" needs a name of 1 to {MAX_NAME_BYTES} characters; change that name");
         return Err(invalid(message));
+    }
+    if plugin.is_sink && facts.needs_acls {
+        check_topic_pattern(&config, &acls)?;
     }
 
     let required_topics =
@@ -289,6 +295,22 @@ fn set_sink_group(config: &mut Config, group: &str, name: &str) {
 
 fn has_valid_name(acl: &Acl) -> bool {
     (1..=MAX_NAME_BYTES).contains(&acl.scope.name.len())
+}
+
+/// Brokers hide the topics that a consumer may not see, so such a sink would read nothing and report no error.
+fn check_topic_pattern(config: &Config, acls: &AclSet) -> Result<(), Outcome> {
+    let has_pattern = config.get(TOPIC_PATTERN).is_some_and(|pattern| !pattern.trim().is_empty());
+    let reads_topics = acls.iter().any(|acl| {
+        acl.scope.resource_type == ResourceType::Topic
+            && matches!(acl.operation, Operation::Read | Operation::All)
+    });
+    if has_pattern && !reads_topics {
+        return Err(invalid(format!(
+            "spec.config[{TOPIC_PATTERN}]: the connector may not read any topic; add a rule with the operation \
+             Read for the matching topics to spec.acls"
+        )));
+    }
+    Ok(())
 }
 
 fn may_create(topic: &str, acls: &AclSet) -> bool {

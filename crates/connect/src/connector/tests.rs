@@ -20,6 +20,7 @@ fn resolve(mut spec: Value, worker_config: Value) -> Result<DesiredConnector, Ou
         secrets: &[].into(),
         plugins: &plugins.map(|(class, is_sink)| Plugin { class: class.to_owned(), is_sink }).into(),
         is_changing: false,
+        needs_acls: true,
     };
     desired::resolve(&resource, None, &facts)
 }
@@ -76,6 +77,18 @@ fn a_spec_that_would_widen_or_block_the_shared_user_is_rejected() {
         let outcome = resolve(spec, json!({})).unwrap_err();
         assert!(outcome.reason == "InvalidSpec" && outcome.message.contains(cause), "{outcome:?}");
     }
+}
+
+#[test]
+fn a_sink_with_a_pattern_must_declare_the_topics_that_it_reads() {
+    let sink = |operation: &str| {
+        let topics = json!({"type": "topic", "name": "ord", "patternType": "prefix"});
+        let acls = json!([{"resource": topics, "operations": [operation]}]);
+        resolve(json!({"class": "JdbcSink", "acls": acls, "config": {"topics.regex": "ord.*"}}), json!({}))
+    };
+
+    assert!(sink("Read").is_ok());
+    assert!(sink("Describe").unwrap_err().message.contains("spec.config[topics.regex]"));
 }
 
 #[test]

@@ -47,6 +47,8 @@ impl ConnectLoop {
             secrets: &self.secrets.summaries,
             plugins: &plugins,
             is_changing: !self.is_rolled_out() || self.is_spec_pending(pass),
+            needs_acls: applied.spec.user.is_none()
+                && pass.cluster.as_ref().is_some_and(|cluster| cluster.spec.authorization.is_some()),
         });
 
         let username = self.username(&pass.connect);

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use ottla_convert::{Input, MAX_INPUT_BYTES, Options};
 
+use crate::object::{CONNECT, kind};
+
 /// Arguments of `convert`.
 #[derive(Debug, clap::Args)]
 pub struct Convert {
@@ -44,6 +46,13 @@ impl Convert {
              To take over a running cluster with its data, see docs/operations/adopt.md.",
             conversion.resources.len()
         )?;
+        if conversion.resources.iter().any(|resource| kind(resource) == CONNECT) {
+            writeln!(
+                report,
+                "To replace running Kafka Connect workers in their own namespace, see \
+                 docs/operations/kafka-connect.md#migrate-from-strimzi."
+            )?;
+        }
         Ok(())
     }
 }

@@ -145,6 +145,40 @@ fn a_source_that_would_drop_its_records_without_acls_is_an_error() {
     assert!(conversion.report().contains("MirrorMaker's own clients"), "{}", conversion.report());
 }
 
+fn without_a_kafka(address: &str, source_config: &str) -> ottla_convert::Conversion {
+    let text = format!(
+        "apiVersion: kafka.strimzi.io/v1beta2
+kind: KafkaConnect
+metadata: {{name: pipes, namespace: apps}}
+spec: {{bootstrapServers: '{address}'}}
+---
+apiVersion: kafka.strimzi.io/v1beta2
+kind: KafkaConnector
+metadata: {{name: source, namespace: apps, labels: {{strimzi.io/cluster: pipes}}}}
+spec: {{class: example.Source, config: {{{source_config}}}}}"
+    );
+    let options = Options { cluster: Some("demo".to_owned()), ..Options::default() };
+    ottla_convert::convert(&[file(text)], &options).unwrap()
+}
+
+#[test]
+fn a_cluster_outside_the_input_may_enforce_acls() {
+    let conversion = without_a_kafka("demo-kafka-bootstrap:9092", "errors.tolerance: all");
+    assert!(has_finding(&conversion, Outcome::Invalid, "spec.config[errors.tolerance]"));
+}
+
+#[test]
+fn a_cluster_outside_the_input_is_in_the_namespace_of_its_address() {
+    for (address, namespace) in [
+        ("demo-kafka-bootstrap.kafka.svc.cluster.local:9092", "kafka"),
+        ("demo-kafka-bootstrap.kafka:9092", "kafka"),
+        ("demo-kafka-bootstrap.apps.svc:9092", "null"),
+        ("broker.example:9092", "null"),
+    ] {
+        check(&without_a_kafka(address, "table: orders"), "/0/spec/clusterNamespace", namespace);
+    }
+}
+
 #[test]
 fn mirror_maker_keeps_a_pattern_of_certificates_and_the_config_of_its_target() {
     let text = CONNECT

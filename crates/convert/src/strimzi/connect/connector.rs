@@ -79,10 +79,11 @@ pub fn common_fields(source: &Field<'_>, workers: &mut Workers<'_>) -> (Value, P
 /// The new workers start a source with its stored config, so dropping the property would not help.
 pub fn check_tolerance(source: &Field<'_>, workers: &Workers<'_>) {
     let tolerance = source.at("config").key("errors.tolerance");
-    if workers.needs_acls && tolerance.text().is_some_and(|value| value.eq_ignore_ascii_case("all")) {
+    if workers.derives_acls && tolerance.text().is_some_and(|value| value.eq_ignore_ascii_case("all")) {
         tolerance.report_invalid(
-            "this source would drop its records until spec.writes gives it ACLs. Add the workers' KafkaUser to \
-             the input, or set the property to none in Strimzi until the migration is complete",
+            "this source would drop its records until spec.writes gives it ACLs. Add the Kafka and the workers' \
+             KafkaUser to the input, or set the property to none in Strimzi until the migration is \
+             complete",
         );
     }
 }

@@ -25,8 +25,6 @@ pub struct Workers<'a> {
     pub secrets: BTreeSet<String>,
     /// Whether the operator derives ACLs that the cluster may enforce.
     pub derives_acls: bool,
-    /// Whether the input shows that the cluster enforces them.
-    pub needs_acls: bool,
     source_namespace: &'a str,
     metadata: Value,
     /// All other fields of the spec.
@@ -61,7 +59,6 @@ impl<'a> Workers<'a> {
             providers: Providers::read(&connection.at("config")),
             secrets: BTreeSet::new(),
             derives_acls: false,
-            needs_acls: false,
             source_namespace: document.namespace(),
             metadata,
             spec: json!({"cluster": cluster_name}),
@@ -99,9 +96,14 @@ impl<'a> Workers<'a> {
         cluster: Option<&Cluster>,
         surroundings: &Surroundings<'_>,
     ) {
-        let cluster_namespace = cluster.map_or("", |cluster| &cluster.namespace);
-        let is_tenant =
-            ![cluster_namespace, &self.namespace].contains(&"") && cluster_namespace != self.namespace;
+        let cluster_namespace = match (cluster, &surroundings.options.namespace) {
+            (Some(cluster), _) => cluster.namespace.clone(),
+            (None, Some(given)) => given.clone(),
+            (None, None) => service_namespace(&connection.at("bootstrapServers")).unwrap_or_default(),
+        };
+        let is_tenant = !cluster_namespace.is_empty()
+            && !self.namespace.is_empty()
+            && cluster_namespace != self.namespace;
         if is_tenant {
             put(&mut self.spec, "clusterNamespace", cluster_namespace);
             connection.at("bootstrapServers").report_changed(
@@ -125,7 +127,6 @@ impl<'a> Workers<'a> {
             Some(user) => put(&mut self.spec, "user", names::resource(&user)),
             None => {
                 self.derives_acls = cluster.is_none_or(|cluster| cluster.spec.get("authorization").is_some());
-                self.needs_acls = self.derives_acls && (cluster.is_some() || authentication.is_set());
                 if authentication.is_set() {
                     authentication.report_changed(
                         "the operator creates a user, and derives its ACLs from the connectors. To keep a \
@@ -181,6 +182,17 @@ impl<'a> Workers<'a> {
 /// Whether a worker property belongs to the providers, the group or the storage topics.
 pub fn is_converted_separately(key: &str) -> bool {
     key.starts_with("config.providers") || key == "group.id" || key.ends_with(".storage.topic")
+}
+
+/// The namespace in an address such as `NAME-kafka-bootstrap.NAMESPACE.svc:9092`.
+fn service_namespace(address: &Field<'_>) -> Option<String> {
+    let text = address.text()?;
+    let labels = Vec::from_iter(text.split([':', ',']).next()?.split('.'));
+    match labels[..] {
+        [_, namespace, "svc", ..] => Some(namespace.to_owned()),
+        [service, namespace] if service.contains("-kafka-") => Some(namespace.to_owned()),
+        _ => None,
+    }
 }
 
 /// The converted cluster that one of Strimzi's bootstrap addresses belongs to.

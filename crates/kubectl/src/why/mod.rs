@@ -9,6 +9,7 @@ use regex::Regex;
 
 use super::cluster::members::{DependentResources, SearchScope};
 use super::cluster::{Cluster, DependentResource, Metadata};
+use super::connect_resources;
 use super::held_topics;
 use super::kubectl::Kubectl;
 use super::terminal::print_line;
@@ -115,6 +116,7 @@ pub fn warnings(cluster: &Cluster, dependents: &DependentResources) -> Vec<Strin
         }
     }
 
+    warnings.extend(dependents.connect_resources.iter().filter_map(connect_resources::unmanaged_warning));
     warnings.extend_from_slice(&dependents.list_warnings);
     warnings
 }

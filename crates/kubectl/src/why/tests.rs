@@ -161,6 +161,18 @@ fn warnings_cover_tiering_restored_access_and_unmanaged_users() {
 }
 
 #[test]
+fn warns_about_connectors_without_a_resource() {
+    let connect = |names: &[&str]| json!({"status": {"unmanagedConnectors": names}});
+    let dependents = DependentResources {
+        connect_resources: vec![connect(&[]), connect(&["old-sink"])],
+        ..DependentResources::default()
+    };
+
+    let all = warnings(&cluster(&json!({}), &json!({})), &dependents);
+    assert!(matches!(&all[..], [warning] if warning.contains("old-sink")), "{all:?}");
+}
+
+#[test]
 fn restore_failure_is_listed_before_the_problems_it_causes() {
     let cause = "cannot restore the backup: 2001-01-01T00:00:00Z is outside the backup of cluster a";
     let conditions = [

@@ -297,7 +297,7 @@ fn has_valid_name(acl: &Acl) -> bool {
     (1..=MAX_NAME_BYTES).contains(&acl.scope.name.len())
 }
 
-/// Brokers hide the topics that a consumer may not see, so such a sink would read nothing and report no error.
+/// Brokers hide the topics that a consumer may not see, so the sink would read nothing and report no error.
 fn check_topic_pattern(config: &Config, acls: &AclSet) -> Result<(), Outcome> {
     let has_pattern = config.get(TOPIC_PATTERN).is_some_and(|pattern| !pattern.trim().is_empty());
     let reads_topics = acls.iter().any(|acl| {

@@ -288,7 +288,7 @@ impl ApacheWorkers {
 
     /// Stops the second worker as the kubelet would, and returns the time until all tasks run on the first.
     async fn stop_worker(&mut self) -> Duration {
-        // Ends the validation that hangs. A worker waits up to a minute for requests before it stops its tasks.
+        // Ends the validation that hangs. A worker waits up to a minute for it before it stops its tasks.
         self.set_marker(false);
 
         let name = "a->b.c";

@@ -109,6 +109,12 @@ def test_the_broker_names_its_profile_and_keeps_overflow_checks(workspace):
     assert not list(workspace.root.rglob("*.profraw"))
 
 
+def test_hot_functions_are_grouped(workspace):
+    workspace.build()
+
+    assert ".text.hot" in run("readelf", "--sections", "--wide", workspace.broker).split()
+
+
 def test_a_node_counts_twenty_times_as_much_as_a_tool(workspace, published_profile):
     llvm_profdata = run(workspace.root / "tools/pgo/llvm-profdata.sh").strip()
 
@@ -136,7 +142,7 @@ def test_a_published_profile_reproduces_the_binary(workspace, published_profile)
     assert workspace.broker.read_bytes() == released
 
 
-@pytest.mark.parametrize("arguments", ["-Clto=fat", "-Clink-arg=-Wl,-z,keep-text-section-prefix"])
+@pytest.mark.parametrize("arguments", ["-Clto=fat", "-Clink-arg=-Wl,-z,now"])
 def test_rustc_arguments_reuse_the_profile_and_the_libraries(workspace, published_profile, arguments):
     libraries = {file: file.stat().st_mtime_ns for file in workspace.root.glob("target/*/lto/deps/*.rlib")}
 

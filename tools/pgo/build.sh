@@ -14,6 +14,8 @@ used_profile=$output/ottla-broker.profdata
 host=$(rustc -vV | sed -n 's/^host: //p')
 triple=${CARGO_BUILD_TARGET:-$host}
 cargo_broker=$target/$triple/lto/ottla-broker
+# Puts the hot functions on few pages, which saves memory and CPU time. LLD needs this option, and GNU ld ignores it.
+group_hot_functions=-Clink-arg=-Wl,-z,keep-text-section-prefix
 
 log() { echo "pgo: $*" >&2; }
 fail() { log "$@"; exit 1; }
@@ -101,7 +103,7 @@ build_with_profile() { # FILE
 
   log "building the broker with $description"
   OTTLA_BUILD=$description${PGO_RUSTC_ARGS:+ $PGO_RUSTC_ARGS} \
-    FINAL_RUSTC_ARGS="-Cllvm-args=-pgo-warn-missing-function ${PGO_RUSTC_ARGS:-}" \
+    FINAL_RUSTC_ARGS="-Cllvm-args=-pgo-warn-missing-function $group_hot_functions ${PGO_RUSTC_ARGS:-}" \
     build_with_lto "-Cprofile-use=$used_profile" 2>&1 | tee "$output/build.log" | hide_profile_warnings >&2
   check_profile_was_applied "$output/build.log"
 }

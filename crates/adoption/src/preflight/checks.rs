@@ -6,7 +6,7 @@ use ottla_convert::property::{PREALLOCATION, preallocates};
 use ottla_quorum::MetadataVersion;
 use serde_json::{Value, json};
 
-use super::node::USE_MIRRORMAKER;
+use super::node::{USE_IMPORT, USE_MIRRORMAKER};
 use super::snapshot::SourceSnapshot;
 use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
@@ -82,7 +82,8 @@ pub(super) fn kafka(
         ));
     }
 
-    findings.blockers.extend(version_problem(snapshot));
+    let level = snapshot.features.get(MetadataVersion::FEATURE).copied().unwrap_or_default();
+    findings.blockers.extend(version_problem(level));
     check_preallocation(&configs, findings);
     Ok(())
 }
@@ -97,15 +98,14 @@ fn check_preallocation(topics: &BTreeMap<String, EffectiveConfig>, findings: &mu
     }
 }
 
-fn version_problem(snapshot: &SourceSnapshot) -> Option<String> {
-    match snapshot.features.get(MetadataVersion::FEATURE).copied().unwrap_or_default() {
-        ..OLDEST_METADATA_VERSION => {
-            Some("metadata.version is older than 3.9: upgrade Kafka and that feature first".to_owned())
-        }
-        level if level > MetadataVersion::LATEST.level() => {
-            Some(format!("metadata.version is newer than {}: upgrade Ottla", MetadataVersion::LATEST))
-        }
-        _ => None,
+fn version_problem(level: i16) -> Option<String> {
+    let latest = MetadataVersion::LATEST;
+    if level < OLDEST_METADATA_VERSION {
+        Some("metadata.version is older than 3.9: upgrade Kafka and that feature first".to_owned())
+    } else if level > latest.level() {
+        Some(format!("metadata.version is newer than {latest}: upgrade Ottla, or {USE_IMPORT}"))
+    } else {
+        None
     }
 }
 
@@ -215,4 +215,20 @@ pub(super) fn admission(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_metadata_versions_from_3_9_to_the_latest_can_be_adopted() {
+        let oldest = MetadataVersion::from_name("3.9").unwrap().level();
+        let latest = MetadataVersion::LATEST.level();
+
+        assert!(version_problem(oldest - 1).unwrap().contains("older than 3.9"));
+        assert_eq!(version_problem(oldest), None);
+        assert_eq!(version_problem(latest), None);
+        assert!(version_problem(latest + 1).unwrap().contains("newer than 4.4-IV2"));
+    }
 }

@@ -15,7 +15,7 @@ use crate::{
     resource::Parsed,
     rest::{RestClient, RestError, RestRequest},
     workers::{
-        access::{may_auto_create_topics, worker_acls},
+        access::{may_auto_create_topics, needs_acls, worker_acls},
         rollout::Health,
         spec::{self, ExactlyOnce},
     },
@@ -47,8 +47,7 @@ impl ConnectLoop {
             secrets: &self.secrets.summaries,
             plugins: &plugins,
             is_changing: !self.is_rolled_out() || self.is_spec_pending(pass),
-            needs_acls: applied.spec.user.is_none()
-                && pass.cluster.as_ref().is_some_and(|cluster| cluster.spec.authorization.is_some()),
+            needs_acls: pass.cluster.as_ref().is_some_and(|cluster| needs_acls(&applied.spec, cluster)),
         });
 
         let username = self.username(&pass.connect);

@@ -158,11 +158,16 @@ pub fn worker_acls(connect: &KafkaConnect, exactly_once: ExactlyOnce) -> AclSet 
     acls
 }
 
+/// Whether the workers can do only what the generated ACLs allow.
+pub fn needs_acls(spec: &KafkaConnectSpec, cluster: &KafkaCluster) -> bool {
+    spec.user.is_none() && cluster.spec.authorization.is_some()
+}
+
 /// Whether a write to a missing topic may create it, for a connector without the ACL `Create`.
 pub fn may_auto_create_topics(spec: &KafkaConnectSpec, cluster: &KafkaCluster) -> bool {
     let setting = cluster.spec.config.0.get("auto.create.topics.enable");
     let is_disabled = setting.is_some_and(|value| *value == false || *value == "false");
-    !is_disabled && (cluster.spec.authorization.is_none() || spec.user.is_some())
+    !is_disabled && !needs_acls(spec, cluster)
 }
 
 /// The generated `KafkaUser`.

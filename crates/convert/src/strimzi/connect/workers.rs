@@ -184,11 +184,14 @@ pub fn is_converted_separately(key: &str) -> bool {
     key.starts_with("config.providers") || key == "group.id" || key.ends_with(".storage.topic")
 }
 
+/// The DNS labels of the first host in a list of addresses.
+fn host_labels(addresses: &str) -> Vec<&str> {
+    addresses.split([':', ',']).next().unwrap_or_default().split('.').collect()
+}
+
 /// The namespace in an address such as `NAME-kafka-bootstrap.NAMESPACE.svc:9092`.
 fn service_namespace(address: &Field<'_>) -> Option<String> {
-    let text = address.text()?;
-    let labels = Vec::from_iter(text.split([':', ',']).next()?.split('.'));
-    match labels[..] {
+    match host_labels(&address.text()?)[..] {
         [_, namespace, "svc", ..] => Some(namespace.to_owned()),
         [service, namespace] if service.contains("-kafka-") => Some(namespace.to_owned()),
         _ => None,
@@ -197,10 +200,10 @@ fn service_namespace(address: &Field<'_>) -> Option<String> {
 
 /// The converted cluster that one of Strimzi's bootstrap addresses belongs to.
 fn find_cluster<'a>(address: &Field<'_>, surroundings: &Surroundings<'a>) -> Option<&'a Cluster> {
-    let address_text = address.text()?;
-    let mut labels = address_text.split([':', ',']).next()?.split('.');
-    let service = labels.next()?;
-    let namespace = labels.next().unwrap_or(address.document.namespace());
+    let text = address.text()?;
+    let labels = host_labels(&text);
+    let service = labels.first()?;
+    let namespace = labels.get(1).copied().unwrap_or(address.document.namespace());
 
     let matches = |kafka: &Document| {
         let is_service = service.strip_prefix(kafka.name()).is_some_and(|rest| {

@@ -82,7 +82,7 @@ impl<M: StateMachine> Task<M> {
         for request in first.into_iter().chain(waiting).take(MAX_REQUESTS_PER_WRITE) {
             match request {
                 TaskRequest::Operation(job) => runtime.execute_when_ready(now, job),
-                TaskRequest::Read(read) => read(runtime.read()),
+                TaskRequest::Read(read) => read(runtime.read(now)),
             }
         }
 

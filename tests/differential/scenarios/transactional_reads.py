@@ -1,5 +1,7 @@
 """What consumers and administrators see of transactions."""
 
+import time
+
 from batches import TIMESTAMP
 from brokers import Broker
 
@@ -91,12 +93,13 @@ def listed_and_described(broker: Broker) -> None:
             producer.write("transacted", partition=partition)
     producers[2].end(True)
     producers[3].end(False)
+    time.sleep(0.5)  # a transaction gets older while its coordinator is idle
     ours = {"producer_id_filters": [it.id for it in producers]}
     filters = {
         "by producers": ours,
         "by a foreign producer": {"producer_id_filters": [FOREIGN]},
         **{f"by states {it}": ours | {"state_filters": it} for it in (["Ongoing", "Empty"], ["ongoing"], ["Dead", "", "CompleteAbort"])},
-        **{f"longer than {it}": ours | {"duration_filter": it} for it in (-5, 3_600_000, (1 << 63) - 1)},
+        **{f"longer than {it}": ours | {"duration_filter": it} for it in (-5, 400, 3_600_000, (1 << 63) - 1)},
         **{f"like {it!r}": ours | {"transactional_id_pattern": it} for it in ("listed-.*ted", "listed", "", "(", "(?i)LISTED-OPEN", r"(l)\1")},
     }  # fmt: skip
     for label, body in filters.items():

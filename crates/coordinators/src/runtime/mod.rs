@@ -151,7 +151,8 @@ impl<M: StateMachine> Runtime<M> {
     ///
     /// # Errors
     /// The runtime is not ready, but should be soon.
-    pub fn read(&self) -> Result<(&M, &WriteContext<M>), ErrorCode> {
+    pub fn read(&mut self, now: Now) -> Result<(&M, &WriteContext<M>), ErrorCode> {
+        self.context.now = now;
         if self.is_ready() || self.log.is_under_min_isr() {
             Ok((&self.machine, &self.context))
         } else {

@@ -148,8 +148,8 @@ fn behind_the_log_end(is_under_min_isr: bool) -> Harness<Counters> {
     Harness::from_log(log, (), settings, Arc::default(), 1, 0)
 }
 
-fn read(harness: &Harness<Counters>) -> Result<i64, ErrorCode> {
-    harness.runtime.read().map(|(counters, _)| counters.numbers.values().sum())
+fn read(harness: &mut Harness<Counters>) -> Result<i64, ErrorCode> {
+    harness.read().map(|(counters, _)| counters.numbers.values().sum())
 }
 
 #[test]
@@ -160,11 +160,11 @@ fn requests_are_served_once_the_loaded_log_is_replicated() {
         (harness.runtime.is_ready(), harness.machine().is_loaded, harness.runtime.awaited_offset()),
         (false, false, Some(3))
     );
-    assert_eq!(read(&harness), Err(ErrorCode::CoordinatorLoadInProgress));
+    assert_eq!(read(&mut harness), Err(ErrorCode::CoordinatorLoadInProgress));
 
     harness.replicate_all();
     assert_eq!(
-        (harness.runtime.is_ready(), harness.machine().is_loaded, read(&harness)),
+        (harness.runtime.is_ready(), harness.machine().is_loaded, read(&mut harness)),
         (true, true, Ok(3))
     );
 }
@@ -172,10 +172,19 @@ fn requests_are_served_once_the_loaded_log_is_replicated() {
 #[test]
 fn below_min_isr_reads_see_the_whole_log_before_the_runtime_is_ready() {
     let mut harness = behind_the_log_end(true);
-    assert_eq!((read(&harness), harness.runtime.is_ready()), (Ok(3), false));
+    assert_eq!((read(&mut harness), harness.runtime.is_ready()), (Ok(3), false));
 
     harness.replicate(1);
-    assert_eq!((read(&harness), harness.runtime.is_ready()), (Ok(3), false));
+    assert_eq!((read(&mut harness), harness.runtime.is_ready()), (Ok(3), false));
+}
+
+#[test]
+fn a_read_sees_the_current_time_on_an_idle_coordinator() {
+    let mut harness = new_harness();
+    harness.clock += 500;
+    let now = harness.now();
+
+    assert_eq!(harness.read().unwrap().1.now.wall_ms, now.wall_ms);
 }
 
 #[test]
@@ -186,7 +195,7 @@ fn a_job_waits_until_the_loaded_log_is_replicated() {
 
     harness.runtime.execute_when_ready(harness.now(), add_ten);
     harness.tick();
-    assert_eq!((read(&harness), records_per_batch(&harness).len()), (Ok(3), 3));
+    assert_eq!((read(&mut harness), records_per_batch(&harness).len()), (Ok(3), 3));
 
     harness.replicate_all();
     assert_eq!((numbers(&harness), records_per_batch(&harness).len()), (vec![13], 4));

@@ -167,6 +167,10 @@ impl<M: StateMachine> Harness<M> {
         self.commands.extend(self.runtime.advance(self.now()).unwrap());
     }
 
+    pub(crate) fn read(&mut self) -> Result<(&M, &WriteContext<M>), ErrorCode> {
+        self.runtime.read(self.now())
+    }
+
     /// Runs an operation without advancing the runtime, so that more operations can join the batch.
     pub(crate) fn queue<T>(
         &mut self,

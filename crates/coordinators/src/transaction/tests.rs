@@ -488,7 +488,7 @@ fn below_min_isr_a_new_coordinator_describes_the_latest_state() {
     });
 
     let mut next = previous.failover_under_min_isr();
-    let (shard, context) = next.runtime.read().unwrap();
+    let (shard, context) = next.read().unwrap();
     assert_eq!(shard.describe(&"tx".into(), context).map(|txn| txn.state), Some(Ongoing));
     assert_eq!((next.runtime.is_ready(), next.runtime.awaited_offset()), (false, Some(2)));
 

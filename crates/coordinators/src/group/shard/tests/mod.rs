@@ -442,8 +442,8 @@ fn below_min_isr_a_new_coordinator_returns_acknowledged_offsets_above_its_high_w
     previous.commit(1, 9);
     previous.replicate_all();
 
-    let offsets = |harness: &ShardHarness| {
-        let (shard, context) = harness.runtime.read().unwrap();
+    let offsets = |harness: &mut ShardHarness| {
+        let (shard, context) = harness.read().unwrap();
         let fetch = FetchOffsets {
             group: "g".into(),
             member_id: None,
@@ -462,8 +462,8 @@ fn below_min_isr_a_new_coordinator_returns_acknowledged_offsets_above_its_high_w
     // After a restart, the high watermark comes from a checkpoint that may be old or missing.
     for high_watermark in [0, 1] {
         previous.log.lock().high_watermark = high_watermark;
-        let next = previous.failover_under_min_isr();
+        let mut next = previous.failover_under_min_isr();
         assert!(!next.runtime.is_ready());
-        assert_eq!(offsets(&next), [(0, 8), (1, 9)]);
+        assert_eq!(offsets(&mut next), [(0, 8), (1, 9)]);
     }
 }

@@ -19,6 +19,9 @@ NAME = "soak"
 # The store and the teams survive the deletion of the cluster's namespace.
 STORE_NAMESPACE = namespace("store")
 TEAMS = {"red": "scram-sha-512", "blue": "tls"}
+CONNECT = "pipes"
+CONNECT_TEAM = "blue"
+CONNECT_NAMESPACE = namespace(CONNECT_TEAM)
 USERS = {"admin": "tls", "plain": "tls", "tiered": "scram-sha-512"}
 NAMESPACES = [*map(namespace, TEAMS), kube.NAMESPACE, STORE_NAMESPACE]
 
@@ -146,15 +149,24 @@ def read_login(user: str, secret: str, in_namespace: str) -> Login:
     return Login({"bootstrap.servers": servers} | dict(it.split("=", 1) for it in kcat_options[1::2]), data["client.properties"])
 
 
+def worker_pods() -> list[dict]:
+    return kube.items("pods", f"ottla.dev/connect={CONNECT}", namespace=CONNECT_NAMESPACE)
+
+
 def save_diagnostics(directory: Path) -> None:
+    kinds = "kafkaclusters,kafkatenants,kafkatopics,kafkausers,kafkaconnects,kafkaconnectors,pods,pvc"
     commands = {
-        "resources.yaml": ["get", "kafkaclusters,kafkatenants,kafkatopics,kafkausers,pods,pvc", "-A", "-o", "yaml"],
+        "resources.yaml": ["get", kinds, "-A", "-o", "yaml"],
         "events.txt": ["get", "events", "-A", "--sort-by=.lastTimestamp"],
         "operator.log": ["-n", "ottla-system", "logs", "deployment/ottla"],
     }
     for pod in kube.uids(NAME):
         commands[f"{pod}.log"] = ["logs", pod, "-c", "broker"]
         commands[f"{pod}.previous.log"] = ["logs", pod, "-c", "broker", "--previous"]
+    for pod in worker_pods():
+        name = pod["metadata"]["name"]
+        commands[f"{name}.log"] = ["-n", CONNECT_NAMESPACE, "logs", name]
+        commands[f"{name}.previous.log"] = ["-n", CONNECT_NAMESPACE, "logs", name, "--previous"]
 
     directory.mkdir()
     for name, command in commands.items():

@@ -8,6 +8,7 @@ import threading
 import convergence
 import kube
 import processes
+from connect import WORKERS
 from deployment import NAME, STORE_NAMESPACE
 from schedule import NODES, Fault, Step
 from test_secured_cluster_lifecycle import lose_pvc
@@ -94,9 +95,11 @@ def rotate_cas(*_) -> None:
         return "pendingNodes" not in security and not any("nextSignsAt" in it for it in security["authorities"])
 
     before = signers()
+    workers = processes.worker_uids()
     unused = {"generation": kube.get("kafkacluster", NAME)["metadata"]["generation"]}
     kube.patch(NAME, security={"clusterCa": unused, "clientsCa": unused})
     kube.until("two new CAs are in effect", lambda: not before & signers() and is_in_effect(), convergence.TIMEOUT)
+    kube.until("the Connect workers restart", lambda: not workers & processes.worker_uids(), convergence.TIMEOUT)
 
 
 ACTIONS = {
@@ -125,4 +128,5 @@ def inject(step: Step, workloads: Workloads) -> None:
 
 def restarted_by(step: Step) -> set[str]:
     brokers = {f"broker {fault.node}" for fault in step.faults if fault.kind in ("killed pod", "lost PVC")}
-    return brokers | {"operator" for fault in step.faults if fault.kind == "operator restart"}
+    workers = {f"worker {index}" for fault in step.faults if fault.kind == "CA rotation" for index in range(WORKERS)}
+    return brokers | workers | {"operator" for fault in step.faults if fault.kind == "operator restart"}

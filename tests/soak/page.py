@@ -5,9 +5,9 @@ from collections import defaultdict
 from html import escape
 
 from levels import DESCRIPTORS, DISK, MEMORY, OBJECTS, THREADS, Level, Series
-from results import LATENCY, THROUGHPUT, Results
+from results import BACKLOG, LATENCY, THROUGHPUT, Results
 
-PANELS = (THROUGHPUT, LATENCY, MEMORY, DESCRIPTORS, THREADS, DISK, OBJECTS)
+PANELS = (THROUGHPUT, LATENCY, BACKLOG, MEMORY, DESCRIPTORS, THREADS, DISK, OBJECTS)
 COLORS = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#555555")
 LEFT, WIDTH, LANE, PLOT, PANEL = 130, 840, 17, 84, 136
 MAX_POINTS = 360

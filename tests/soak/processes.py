@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 import kube
-from deployment import NAME, STORE_NAMESPACE
+from deployment import CONNECT_NAMESPACE, NAME, STORE_NAMESPACE, worker_pods
 from levels import DESCRIPTORS, DISK, MEMORY, OBJECTS, THREADS
 from recorder import Recorder
 
@@ -19,11 +19,24 @@ def pods() -> dict[str, dict]:
     return brokers | dict(zip(["operator"], kube.items("pods", OPERATOR, namespace="ottla-system")))
 
 
+def workers() -> dict[str, dict]:
+    """Kafka Connect's pods, by the names `worker N`."""
+    return {f"worker {pod['metadata']['name'].split('-')[-1]}": pod for pod in worker_pods()}
+
+
+def worker_uids() -> set[str]:
+    return {pod["metadata"]["uid"] for pod in worker_pods()}
+
+
 def incarnations() -> dict[str, tuple[str, int]]:
-    """A value that changes whenever a process restarts."""
-    return {
+    """A value that changes whenever a process restarts, or the operator restarts a failed connector."""
+    connectors = {
+        f"connector {it['metadata']['name']}": (it["metadata"]["uid"], it["status"].get("restarts", {}).get("count", 0))
+        for it in kube.items("kafkaconnectors", namespace=CONNECT_NAMESPACE)
+    }
+    return connectors | {
         name: (pod["metadata"]["uid"], sum(it["restartCount"] for it in pod["status"].get("containerStatuses", [])))
-        for name, pod in pods().items()
+        for name, pod in (pods() | workers()).items()
     }
 
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from levels import Level, Series
 
 THROUGHPUT, LATENCY = "Acknowledged records per second", "Produce latency, highest p99 of a second, ms"
+BACKLOG = "Records on their way through Kafka Connect"
 
 
 @dataclass(frozen=True)

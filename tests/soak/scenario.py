@@ -16,6 +16,7 @@ import levels
 import processes
 import schedule
 from churn import INTERVAL_SECONDS, Churn
+from connect import FEED_SECONDS, Pipeline
 from deployment import NAME
 from plugin import ottla
 from record_checks import first_lost_ack
@@ -33,10 +34,11 @@ COMMIT_SECONDS = 60
 
 
 class Scenario:
-    def __init__(self, options: Namespace, workloads: Workloads, churn: Churn):
+    def __init__(self, options: Namespace, workloads: Workloads, churn: Churn, pipeline: Pipeline):
         self.options = options
         self.workloads = workloads
         self.churn = churn
+        self.pipeline = pipeline
         self.recorder = workloads.recorder
         self.results = workloads.recorder.results
         self.spared = schedule.spared_node(options.seed)
@@ -48,20 +50,29 @@ class Scenario:
         self.workloads.as_admin("share_from_earliest", SHARE_GROUP)
         self.recorder.started = time.time()
 
-        with self.recorder.repeating("sample", SAMPLE_SECONDS, lambda _: processes.sample(self.recorder)):
+        with (
+            self.recorder.repeating("sample", SAMPLE_SECONDS, lambda _: processes.sample(self.recorder)),
+            self.recorder.repeating("Kafka Connect's files", FEED_SECONDS, self.pipeline.feed),
+        ):
             with self.workloads.java():
                 with self.librdkafka_load():
                     with self.sabotage():
                         self.check("the start")
                         self.inject_faults()
                     self.rolling_restart()
+                old_workers = processes.worker_uids()
                 deleted_at = self.delete_namespace()
 
-            self.resume(self.restore(deleted_at))
+            gone_at = time.time()
+            point = self.restore(deleted_at)
+            self.resume(point)
+            self.check_resumed_pipeline(point, gone_at, old_workers)
 
         journal = self.workloads.journal
         self.recorder.count("Records and transactions acknowledged to Java", sum(bool(it.acked) for it in journal.writes()))
         self.recorder.count("Transactions that failed", journal.failed_transactions)
+        self.recorder.count("Records that Kafka Connect delivered", len(self.pipeline.deliveries.first_delivered))
+        self.recorder.count("Duplicates in Kafka Connect's sink", self.pipeline.deliveries.duplicates)
 
     @contextlib.contextmanager
     def librdkafka_load(self):
@@ -101,6 +112,7 @@ class Scenario:
         with self.recorder.span("checks", f"convergence and checks after {after}"):
             convergence.until_stable(self.workloads)
             self.workloads.audit()
+            self.pipeline.check()
             access.check_tenants(self.workloads)
             self.list_groups()
             self.churn.check_deleted_users()
@@ -126,7 +138,7 @@ class Scenario:
             pods = kube.uids(NAME)
             kube.kubectl("annotate", "kafkacluster", NAME, "ottla.dev/restart=1")
             kube.until_restarted(NAME, pods, 600)
-        self.check("the rolling restart", self.incarnations.keys() - {"operator"})
+        self.check("the rolling restart", [f"broker {node}" for node in schedule.NODES])
 
     def delete_namespace(self) -> float:
         """Returns when the deletion began. The Java clients keep writing through it."""
@@ -179,3 +191,13 @@ class Scenario:
         repeated = sum(write.last_read > point for write in committed)
         assert not repeated, f"the restored groups read {repeated} writes again that they had committed before the point"
         convergence.until_conditions(convergence.HEALTHY)
+
+    def check_resumed_pipeline(self, point: float, gone_at: float, old_workers: set[str]) -> None:
+        """The operator has replaced the workers, and both connectors have continued from their restored offsets."""
+        assert not old_workers & processes.worker_uids(), "a Connect worker kept running through the restore"
+
+        repeated = self.pipeline.deliveries.repeated(delivered_before=point - COMMIT_SECONDS, again_after=point)
+        assert not repeated, f"Kafka Connect repeated {len(repeated)} records from before its offsets, such as {repeated[:5]}"
+
+        skipped = self.pipeline.deliveries.not_repeated(given_after=point, again_after=gone_at)
+        assert not skipped, f"Kafka Connect did not repeat {len(skipped)} records from after the point, such as {skipped[:5]}"

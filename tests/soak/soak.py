@@ -8,6 +8,7 @@ import tempfile
 import time
 from pathlib import Path
 
+import connect
 import deployment
 import java
 import kube
@@ -47,9 +48,12 @@ def deploy_and_run(options: argparse.Namespace, recorder: Recorder, output: Path
     deployment.create_topics(teams)
     logins = deployment.create_users(teams)
 
+    recorder.log("starting Kafka Connect")
+    pipeline = connect.create(teams[deployment.CONNECT_TEAM], recorder)
+
     with java.inside(private) as as_pod:
         workloads = Workloads(recorder, logins, as_pod, output, private)
-        Scenario(options, workloads, Churn(workloads, teams)).run()
+        Scenario(options, workloads, Churn(workloads, teams), pipeline).run()
 
 
 def run_on_kind(options: argparse.Namespace, recorder: Recorder, output: Path) -> None:

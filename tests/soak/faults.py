@@ -8,6 +8,7 @@ import threading
 import convergence
 import kube
 import processes
+import refused_change
 from connect import WORKERS
 from deployment import NAME, STORE_NAMESPACE
 from schedule import NODES, Fault, Step
@@ -111,6 +112,7 @@ ACTIONS = {
     "operator restart": restart_operator,
     "scaling": scale_up_and_down,
     "CA rotation": rotate_cas,
+    "refused change": refused_change.apply_and_revert,
 }
 
 

@@ -1,6 +1,7 @@
 """A schedule repeats for its seed, and stays within what three replicas tolerate."""
 
 import pytest
+from refusals import REFUSALS
 from schedule import KINDS, draw, spared_node
 
 pytestmark = pytest.mark.fast
@@ -30,6 +31,21 @@ def test_a_step_harms_at_most_one_broker_and_never_the_spared_one():
             victims = [fault.node for fault in step.faults if fault.node is not None]
             assert len(victims) <= 1 and spared_node(seed) not in victims
             assert len({fault.kind for fault in step.faults}) == len(step.faults)
+
+
+def test_a_refused_change_is_alone_or_meets_an_operator_restart():
+    steps = [{fault.kind for fault in step.faults} for seed in range(100) for step in draw(seed, HOUR)]
+    partners = {tuple(kinds - {"refused change"}) for kinds in steps if "refused change" in kinds}
+    assert partners == {(), ("operator restart",)}
+
+
+def test_an_hour_or_three_consecutive_seeds_have_every_refusal():
+    def refusals(seed, seconds):
+        return {fault.refusal for step in draw(seed, seconds) for fault in step.faults if fault.kind == "refused change"}
+
+    for seed in range(100):
+        assert refusals(seed, HOUR) == set(REFUSALS)
+        assert set().union(*(refusals(seed + offset, HOUR // 3) for offset in range(3))) == set(REFUSALS)
 
 
 def test_a_long_run_keeps_the_first_ca_usable():

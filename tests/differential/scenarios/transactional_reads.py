@@ -1,6 +1,6 @@
 """What consumers and administrators see of transactions."""
 
-import time
+from time import sleep
 
 from batches import TIMESTAMP
 from brokers import Broker
@@ -93,7 +93,7 @@ def listed_and_described(broker: Broker) -> None:
             producer.write("transacted", partition=partition)
     producers[2].end(True)
     producers[3].end(False)
-    time.sleep(0.5)  # a transaction gets older while its coordinator is idle
+    sleep(0.5)  # a transaction gets older while its coordinator is idle
     ours = {"producer_id_filters": [it.id for it in producers]}
     filters = {
         "by producers": ours,

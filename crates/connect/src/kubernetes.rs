@@ -13,6 +13,8 @@ use std::{rc::Rc, time::Duration};
 /// Admission webhooks can take 30 s, and the API server returns its own timeout error after 34 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
 const PAGE_SIZE: u32 = 50;
+/// The grace period of a killed pod. With 0, its replacement could start while it still runs.
+pub const KILL_SECONDS: u32 = 1;
 
 /// The kinds that the reconcilers read or write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -144,8 +146,23 @@ impl Kubernetes {
 
     /// Deletes the object with this UID, if it still exists.
     pub async fn delete(&self, kind: Kind, name: &str, uid: &str) -> Result<(), KubeError> {
-        let preconditions = Some(Preconditions { uid: Some(uid.to_owned()), resource_version: None });
-        let params = DeleteParams { preconditions, ..DeleteParams::default() };
+        self.delete_with(kind, name, uid, DeleteParams::default()).await
+    }
+
+    /// Deletes the pod with this UID without waiting for a graceful shutdown, even if one has begun.
+    pub async fn kill_pod(&self, name: &str, uid: &str) -> Result<(), KubeError> {
+        self.delete_with(Kind::Pod, name, uid, DeleteParams::default().grace_period(KILL_SECONDS)).await
+    }
+
+    async fn delete_with(
+        &self,
+        kind: Kind,
+        name: &str,
+        uid: &str,
+        params: DeleteParams,
+    ) -> Result<(), KubeError> {
+        let params =
+            params.preconditions(Preconditions { uid: Some(uid.to_owned()), resource_version: None });
         found(self.write(kind, name, self.request(kind).delete(name, &params)).await).map(drop)
     }
 

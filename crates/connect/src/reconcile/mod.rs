@@ -233,6 +233,7 @@ impl ConnectLoop {
             return self.reconcile_orphans().await;
         };
 
+        self.kill_workers_of_deleted_cluster(&connect.resource).await?;
         let pass = self.observe(connect).await?;
         let assessments = self.assess_connectors(&pass);
 

@@ -8,8 +8,9 @@ use super::{
 use crate::{
     certificates::{CertificateError, Holder, RestAuthority},
     connector::status::is_assigned,
+    host::ClusterLookup,
     json,
-    kubernetes::Kind,
+    kubernetes::{Kind, KubeError},
     workers::{
         access::{self, Login},
         objects::{self, Owner, TemplateInput},
@@ -21,7 +22,7 @@ use crate::{
 };
 use kube::ResourceExt;
 use ottla_api::{
-    KafkaCluster,
+    KafkaCluster, KafkaConnect,
     conditions::Outcome,
     connect::{KafkaConnectSpec, names},
 };
@@ -35,6 +36,32 @@ impl From<CertificateError> for Blocker {
 }
 
 impl ConnectLoop {
+    /// A worker retries its last offset commit throughout a graceful shutdown. If that reaches a restored
+    /// cluster, the source skips the records that the restore has lost. So this precedes all slow requests.
+    pub(super) async fn kill_workers_of_deleted_cluster(
+        &mut self,
+        connect: &KafkaConnect,
+    ) -> Result<(), KubeError> {
+        let cluster_uid = match self.shared.host.cluster(&connect.cluster_namespace(), &connect.spec.cluster)
+        {
+            ClusterLookup::Found(cluster, _) => cluster.uid(),
+            ClusterLookup::Missing => None,
+            ClusterLookup::Unreadable => return Ok(()),
+        };
+
+        let is_due = |pod: &&WorkerPod| cluster_uid.as_ref() != Some(&pod.cluster_uid) && !pod.is_killed;
+        for pod in Vec::from_iter(self.observed.pods.values().filter(is_due).cloned()) {
+            tracing::info!(
+                pod = pod.name,
+                namespace = self.key.namespace,
+                "killing a Kafka Connect worker, because its KafkaCluster was deleted"
+            );
+            self.observed.mark_stale(Kind::Pod, &pod.name);
+            self.kube.kill_pod(&pod.name, &pod.uid).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn run_workers(&mut self, pass: &Pass, blockers: &mut Vec<Blocker>) {
         let has_access = blockers.is_empty();
         let exists = self.observed.stateful_set().is_some();

@@ -329,6 +329,11 @@ impl World {
         }
 
         let written = match call.method {
+            Method::DELETE if body["gracePeriodSeconds"].is_number() => {
+                self.kube.delete(key);
+                let seconds = body["gracePeriodSeconds"].clone();
+                self.kube.update(key, |pod| pod["metadata"]["deletionGracePeriodSeconds"] = seconds)
+            }
             Method::DELETE => self.kube.delete(key),
             _ if call.is_status => self.kube.update(key, |object| object["status"] = body["status"].clone()),
             _ if call.is_apply => Some(self.kube.apply(key, body)),

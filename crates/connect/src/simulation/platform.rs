@@ -179,7 +179,7 @@ impl World {
         for (pod_key, pod) in self.kube.list(Kind::Pod) {
             let host = names::pod_host(&pod_key.2, json::label(&pod, CONNECT).unwrap(), &pod_key.1);
             if json::is_terminating(&pod) {
-                self.stop_pod(&pod_key, &host);
+                self.stop_pod(&pod_key, &host, self.stop_delay(&pod));
                 continue;
             }
 
@@ -202,9 +202,19 @@ impl World {
         }
     }
 
-    fn stop_pod(&mut self, pod: &Key, host: &str) {
+    /// Without Kafka, a worker retries its last commits until the kubelet kills it.
+    fn stop_delay(&self, pod: &Value) -> Ms {
+        if self.kafka.state == ClusterState::Running {
+            return STOP_DELAY;
+        }
+
+        let shortened = pod["metadata"]["deletionGracePeriodSeconds"].as_u64();
+        1000 * shortened.or(pod["spec"]["terminationGracePeriodSeconds"].as_u64()).unwrap()
+    }
+
+    fn stop_pod(&mut self, pod: &Key, host: &str, delay: Ms) {
         if let Some(process) = self.workers.get_mut(host)
-            && self.now < *process.stopping_since.get_or_insert(self.now) + STOP_DELAY
+            && self.now < *process.stopping_since.get_or_insert(self.now) + delay
         {
             return;
         }

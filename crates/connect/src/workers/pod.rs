@@ -1,6 +1,6 @@
 //! The observed state of a worker's pod.
 
-use crate::{json, redaction};
+use crate::{json, kubernetes::KILL_SECONDS, redaction};
 use jiff::Timestamp;
 use ottla_api::connect::names;
 use serde_json::Value;
@@ -9,6 +9,8 @@ use serde_json::Value;
 pub const SECRETS_DIGEST: &str = "ottla.dev/secrets";
 /// Annotation of a pod: digest of the identity of its Kafka cluster and its storage topics.
 pub const STORAGE_DIGEST: &str = "ottla.dev/storage";
+/// Annotation of a pod: the UID of the `KafkaCluster` that it was created for.
+pub const CLUSTER_UID: &str = "ottla.dev/cluster-uid";
 
 /// The reasons for which a container waits in a normal start.
 const STARTING_REASONS: [&str; 2] = ["ContainerCreating", "PodInitializing"];
@@ -22,7 +24,10 @@ pub struct WorkerPod {
     pub revision: String,
     pub secrets_digest: String,
     pub storage_digest: String,
+    pub cluster_uid: String,
     pub is_terminating: bool,
+    /// Whether it is terminating without time for a graceful shutdown.
+    pub is_killed: bool,
     /// Since when its REST port is open. That does not mean that the worker is healthy.
     pub ready_since: Option<Timestamp>,
     /// Why it cannot start.
@@ -36,6 +41,7 @@ impl WorkerPod {
         let ordinal =
             name.rsplit_once('-')?.1.parse().ok().filter(|ordinal| names::pod(connect, *ordinal) == name)?;
         let is_terminating = json::is_terminating(pod);
+        let grace_period = json::parse::<u32>(pod, "/metadata/deletionGracePeriodSeconds");
         let ready =
             condition(pod, "Ready").filter(|ready| json::text(ready, "/status") == "True" && !is_terminating);
 
@@ -46,7 +52,9 @@ impl WorkerPod {
             revision: json::label(pod, "controller-revision-hash").unwrap_or_default().to_owned(),
             secrets_digest: json::annotation(pod, SECRETS_DIGEST).unwrap_or_default().to_owned(),
             storage_digest: json::annotation(pod, STORAGE_DIGEST).unwrap_or_default().to_owned(),
+            cluster_uid: json::annotation(pod, CLUSTER_UID).unwrap_or_default().to_owned(),
             is_terminating,
+            is_killed: grace_period.is_some_and(|seconds| seconds <= KILL_SECONDS),
             ready_since: ready
                 .map(|ready| json::text(ready, "/lastTransitionTime").parse().unwrap_or_default()),
             failure: failure(pod).filter(|_| !is_terminating),

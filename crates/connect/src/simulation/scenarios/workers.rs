@@ -171,7 +171,7 @@ fn workers_stop_with_a_hibernated_cluster_and_start_once_it_is_ready() {
     harness.world().kafka.state = ClusterState::Hibernated;
     harness.wait_for_reason(Connect, CONNECT, "Hibernated", 45);
     harness.wait_for_reason(Connector, "orders", "WorkersStopped", 15);
-    harness.run_for(15);
+    harness.run_for(100);
     assert_eq!((harness.pod_uids().len(), harness.writes_within(60)), (0, 0));
 
     harness.world().kafka.state = ClusterState::Down;
@@ -183,6 +183,33 @@ fn workers_stop_with_a_hibernated_cluster_and_start_once_it_is_ready() {
 
     harness.world().kafka.state = ClusterState::Running;
     harness.wait_for_connector("orders", 40);
+}
+
+/// Replaces the cluster before the operator can see it missing. Its brokers start 15 seconds later.
+fn restore_quickly(harness: &mut Harness) {
+    harness.world().kafka.epoch += 1;
+    harness.world().kafka.state = ClusterState::Down;
+    harness.run_for(15);
+    assert!(harness.world().workers.is_empty(), "a worker can write its offsets to the restored cluster");
+
+    harness.world().kafka.state = ClusterState::Running;
+    harness.wait_for_connector("orders", 90);
+}
+
+#[test]
+fn workers_are_killed_before_a_restored_cluster_starts() {
+    restore_quickly(&mut pipeline());
+}
+
+#[test]
+fn a_restore_ends_the_graceful_shutdown_of_a_worker() {
+    let mut harness = pipeline();
+    harness.world().kafka.state = ClusterState::Hibernated;
+    harness.wait_for_reason(Connect, CONNECT, "Hibernated", 45);
+    harness.run_for(5);
+    assert_eq!(harness.world().workers.len(), 2);
+
+    restore_quickly(&mut harness);
 }
 
 #[test]

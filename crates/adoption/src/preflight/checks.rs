@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_convert::property::{PREALLOCATION, preallocates};
-use ottla_quorum::MetadataVersion;
+use ottla_quorum::{MetadataVersion, features};
 use serde_json::{Value, json};
 
 use super::node::{USE_IMPORT, USE_MIRRORMAKER};
@@ -82,8 +82,7 @@ pub(super) fn kafka(
         ));
     }
 
-    let level = snapshot.features.get(MetadataVersion::FEATURE).copied().unwrap_or_default();
-    findings.blockers.extend(version_problem(level));
+    findings.blockers.extend(feature_problem(&snapshot.features));
     check_preallocation(&configs, findings);
     Ok(())
 }
@@ -98,15 +97,17 @@ fn check_preallocation(topics: &BTreeMap<String, EffectiveConfig>, findings: &mu
     }
 }
 
-fn version_problem(level: i16) -> Option<String> {
-    let latest = MetadataVersion::LATEST;
-    if level < OLDEST_METADATA_VERSION {
-        Some("metadata.version is older than 3.9: upgrade Kafka and that feature first".to_owned())
-    } else if level > latest.level() {
-        Some(format!("metadata.version is newer than {latest}: upgrade Ottla, or {USE_IMPORT}"))
-    } else {
-        None
+fn feature_problem(levels: &BTreeMap<String, i16>) -> Option<String> {
+    let metadata_version = levels.get(MetadataVersion::FEATURE).copied().unwrap_or_default();
+    if metadata_version < OLDEST_METADATA_VERSION {
+        return Some("metadata.version is older than 3.9: upgrade Kafka and that feature first".to_owned());
     }
+
+    let (name, level) = levels.iter().find(|(name, level)| features::check(name, **level).is_err())?;
+    let latest = MetadataVersion::LATEST;
+    Some(format!(
+        "{name} has level {level}, which is newer than Kafka {latest}: upgrade Ottla, or {USE_IMPORT}"
+    ))
 }
 
 pub(super) fn kubernetes(
@@ -221,14 +222,22 @@ pub(super) fn admission(
 mod tests {
     use super::*;
 
+    fn problem(metadata_version: i16, other: (&str, i16)) -> String {
+        let levels = [(MetadataVersion::FEATURE, metadata_version), other];
+        feature_problem(&levels.map(|(name, level)| (name.to_owned(), level)).into()).unwrap_or_default()
+    }
+
     #[test]
-    fn only_metadata_versions_from_3_9_to_the_latest_can_be_adopted() {
+    fn only_features_from_3_9_to_the_latest_can_be_adopted() {
         let oldest = MetadataVersion::from_name("3.9").unwrap().level();
         let latest = MetadataVersion::LATEST.level();
+        let supported = ("kraft.version", 1);
 
-        assert!(version_problem(oldest - 1).unwrap().contains("older than 3.9"));
-        assert_eq!(version_problem(oldest), None);
-        assert_eq!(version_problem(latest), None);
-        assert!(version_problem(latest + 1).unwrap().contains("newer than 4.4-IV2"));
+        assert!(problem(oldest - 1, supported).contains("older than 3.9"));
+        assert_eq!(problem(oldest, supported), "");
+        assert_eq!(problem(latest, supported), "");
+        assert!(problem(latest + 1, supported).starts_with("metadata.version has level 34, which is newer"));
+        assert!(problem(latest, ("share.version", 3)).starts_with("share.version has level 3,"));
+        assert!(problem(latest, ("new.version", 1)).starts_with("new.version has level 1,"));
     }
 }

@@ -131,7 +131,7 @@ impl QuorumConfig {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum QuorumError {
-    /// The directory finalizes an unsupported feature level. Nothing was written.
+    /// The directory finalizes an unsupported feature level. At startup, nothing was written.
     #[error("{path}: {cause}")]
     Feature {
         /// The file or directory that finalizes the feature.

@@ -137,16 +137,21 @@ impl Quorum {
             }
         }
 
-        if self.raft.is_leader() || self.committed.last_position().offset + 1 >= high_watermark {
+        if self.raft.is_leader() {
             return Ok(());
         }
 
-        let at_end = self.tip.as_ref().filter(|tip| tip.last_position().offset + 1 == high_watermark);
-        self.committed = match at_end {
-            Some(tip) => tip.clone(),
-            None => self.replay_to(self.committed.clone(), high_watermark)?,
-        };
-        Ok(())
+        if self.committed.last_position().offset + 1 < high_watermark {
+            let at_end = self.tip.as_ref().filter(|tip| tip.last_position().offset + 1 == high_watermark);
+            self.committed = match at_end {
+                Some(tip) => tip.clone(),
+                None => self.replay_to(self.committed.clone(), high_watermark)?,
+            };
+        }
+
+        // A leader with a newer release can commit levels whose fields this node's snapshots would drop.
+        let supported = self.committed.image().features.check_supported();
+        supported.map_err(|cause| QuorumError::Feature { path: self.config.dir(), cause })
     }
 
     /// Replays the log from the replay's position up to `end`.

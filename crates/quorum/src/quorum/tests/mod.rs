@@ -389,6 +389,21 @@ fn unsupported_features_are_rejected_before_any_write() {
 }
 
 #[test]
+fn a_node_that_does_not_lead_stops_when_an_unsupported_feature_is_committed() {
+    for (level, is_supported) in [(33, true), (34, false)] {
+        let (_dir, config) = formatted(KRaftVersion::Dynamic);
+        let mut quorum = open(&config).expect("a fresh directory");
+        quorum.append(&[feature_level(MetadataVersion::FEATURE, level)], NOW).expect("appended");
+        quorum.resign(Now::at(NOW)).expect("resigned");
+        assert!(!quorum.is_leader());
+
+        let result = quorum.advance_committed(quorum.next_offset());
+        assert_eq!(result.is_ok(), is_supported);
+        assert!(is_supported || result.unwrap_err().to_string().contains("level 34"));
+    }
+}
+
+#[test]
 fn invalid_standalone_voter_sets_are_rejected_before_any_write() {
     let (dir, valid_config) = formatted(KRaftVersion::Dynamic);
     let before = contents(dir.path());

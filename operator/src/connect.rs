@@ -1,5 +1,5 @@
 //! Runs the reconcilers of [`ottla_connect`] while this instance holds the Lease, and gives them a read-only
-//! view of the clusters. No other reconciler depends on them.
+//! view of the clusters. No other reconciler depends on them, but a cluster restore waits for old workers.
 
 use crate::{
     broker_stats, clock,
@@ -38,11 +38,11 @@ const MAX_LAG_AGE: Duration = Duration::from_secs(30);
 pub async fn run(
     context: Arc<Context>,
     clusters: Vec<Store<GuardedCluster>>,
-    scopes: Vec<Option<String>>,
     leadership: Leadership,
     stop: CancellationToken,
 ) {
     let pod_user = (context.pod_ids == PodIds::Image).then_some(names::USER);
+    let scopes = context.connect_scopes.clone();
     let settings = Settings { scopes, operator_namespace: context.namespace.clone(), pod_user };
     let host = Rc::new(OperatorHost { context: Arc::clone(&context), clusters, lags: Mutex::default() });
 

@@ -138,6 +138,7 @@ pub fn context(client: Client) -> Context {
         events: Events::new(client.clone(), "test"),
         default_image: "ottla-broker:1".to_owned(),
         namespace: None,
+        connect_scopes: vec![Some("shop".to_owned())],
         pod_ids: PodIds::default(),
         requires_authentication: false,
         operator: "ottla-system/ottla".to_owned(),

@@ -138,6 +138,7 @@ where
         requires_authentication: options.require_authentication,
         operator: format!("{lease_namespace}/{}", options.lease_name),
         namespace: options.namespace.clone().filter(|name| !name.is_empty()),
+        connect_scopes: connect_scopes(options),
         backoff: Backoff::default(),
         kafka: Pool::new(leadership.clone(), Arc::clone(&metrics)),
         metadata: Metadata::new(Arc::clone(&metrics)),
@@ -242,15 +243,9 @@ async fn controllers(
     );
     let tenants =
         tenant::controller::run(Arc::clone(context), clusters.clone(), namespaces.clone(), stop.clone());
-    let connect = options.kafka_connect.then(|| {
-        connect::run(
-            Arc::clone(context),
-            clusters.clone(),
-            namespaces.clone(),
-            leadership.clone(),
-            stop.clone(),
-        )
-    });
+    let connect = options
+        .kafka_connect
+        .then(|| connect::run(Arc::clone(context), clusters.clone(), leadership.clone(), stop.clone()));
     let disk_monitor = volumes::filling::run(Arc::clone(context), clusters, stop.clone());
     let unwatched_reporter =
         unwatched::run(Arc::clone(context), namespaces, leadership.clone(), stop.clone());
@@ -281,6 +276,13 @@ fn scopes(namespaces: &[String]) -> Vec<Option<&str>> {
         true => vec![None],
         false => unique_names.into_iter().map(Some).collect(),
     }
+}
+
+fn connect_scopes(options: &Options) -> Vec<Option<String>> {
+    if !options.kafka_connect {
+        return Vec::new();
+    }
+    scopes(&options.watch_namespaces).into_iter().map(|scope| scope.map(str::to_owned)).collect()
 }
 
 /// Yields an item each time this instance acquires the Lease.

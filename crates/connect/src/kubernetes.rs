@@ -14,7 +14,7 @@ use std::{rc::Rc, time::Duration};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
 const PAGE_SIZE: u32 = 50;
 /// The grace period of a killed pod. With 0, its replacement could start while it still runs.
-pub const KILL_SECONDS: u32 = 1;
+const KILL_SECONDS: u32 = 1;
 
 /// The kinds that the reconcilers read or write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -149,7 +149,8 @@ impl Kubernetes {
         self.delete_with(kind, name, uid, DeleteParams::default()).await
     }
 
-    /// Deletes the pod with this UID without waiting for a graceful shutdown, even if one has begun.
+    /// Deletes the pod with this UID without a graceful shutdown. The kubelet does not cut short
+    /// one that has begun.
     pub async fn kill_pod(&self, name: &str, uid: &str) -> Result<(), KubeError> {
         self.delete_with(Kind::Pod, name, uid, DeleteParams::default().grace_period(KILL_SECONDS)).await
     }

@@ -14,6 +14,7 @@ mod controller;
 pub mod host;
 mod json;
 mod kubernetes;
+mod old_workers;
 pub mod overview;
 mod placeholders;
 mod reconcile;
@@ -27,6 +28,7 @@ mod workers;
 
 pub use controller::run;
 pub use host::{Host, Settings};
+pub use old_workers::find_old_worker;
 pub use overview::Overview;
 
 #[cfg(test)]

@@ -416,6 +416,13 @@ pub(super) const REASONS: &[Reason] = &[
     ),
     // `DrillSucceeded` is `False`: no drill has run since the CronJob was corrected or the store changed.
     Reason::new("DrillPending", "Wait, or run `kubectl ottla backup verify`."),
+    // A restore waits for the Kafka Connect workers of the deleted cluster, which could overwrite the
+    // restored offsets.
+    Reason::new(
+        "ConnectWorkersStopping",
+        "Wait. The restore starts after two minutes in any case, so shut down a Kubernetes node on which \
+         the pod is stuck.",
+    ),
     // The cluster is `Degraded`: `spec.restore` is set, but its PVCs have data, or its CAs are not those of
     // the export.
     Reason::new(

@@ -233,11 +233,11 @@ impl ConnectLoop {
             return self.reconcile_orphans().await;
         };
 
-        self.kill_workers_of_deleted_cluster(&connect.resource).await?;
+        let killed = self.kill_workers_of_deleted_cluster(&connect.resource).await;
         let pass = self.observe(connect).await?;
         let assessments = self.assess_connectors(&pass);
 
-        let mut blockers = Vec::new();
+        let mut blockers = Vec::from_iter(killed.err().map(Blocker::from));
         let granted = self.provide_access(&pass, &assessments.acls, &mut blockers).await;
         self.run_workers(&pass, &mut blockers).await;
         if blockers.iter().any(Blocker::is_lasting_problem) {

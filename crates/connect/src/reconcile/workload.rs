@@ -36,8 +36,8 @@ impl From<CertificateError> for Blocker {
 }
 
 impl ConnectLoop {
-    /// A worker retries its last offset commit throughout a graceful shutdown. If that reaches a restored
-    /// cluster, the source skips the records that the restore has lost. So this precedes all slow requests.
+    /// A restore waits for [these workers](crate::find_old_worker), and without Kafka a graceful shutdown
+    /// only uses up the grace period. So this precedes the slow requests and the scale-down.
     pub(super) async fn kill_workers_of_deleted_cluster(
         &mut self,
         connect: &KafkaConnect,
@@ -49,7 +49,7 @@ impl ConnectLoop {
             ClusterLookup::Unreadable => return Ok(()),
         };
 
-        let is_due = |pod: &&WorkerPod| cluster_uid.as_ref() != Some(&pod.cluster_uid) && !pod.is_killed;
+        let is_due = |pod: &&WorkerPod| cluster_uid.as_ref() != Some(&pod.cluster_uid) && !pod.is_terminating;
         for pod in Vec::from_iter(self.observed.pods.values().filter(is_due).cloned()) {
             tracing::info!(
                 pod = pod.name,

@@ -329,7 +329,11 @@ impl World {
         }
 
         let written = match call.method {
-            Method::DELETE if body["gracePeriodSeconds"].is_number() => {
+            // The kubelet ignores a shorter grace period for a pod that is already terminating.
+            Method::DELETE
+                if body["gracePeriodSeconds"].is_number()
+                    && stored.as_ref().is_some_and(|pod| !json::is_terminating(pod)) =>
+            {
                 self.kube.delete(key);
                 let seconds = body["gracePeriodSeconds"].clone();
                 self.kube.update(key, |pod| pod["metadata"]["deletionGracePeriodSeconds"] = seconds)

@@ -7,7 +7,9 @@ use super::{
     manifests::{self, CONNECT},
     world::{Ms, SharedWorld, SimulatedHost, World},
 };
-use crate::{Overview, Settings, host::TopicFacts, json, kubernetes::Kind, rest::RestRequest};
+use crate::{
+    Overview, Settings, find_old_worker, host::TopicFacts, json, kubernetes::Kind, rest::RestRequest,
+};
 use futures::future::LocalBoxFuture;
 use ottla_api::connect::{TargetState, names, properties::SINK_GROUP};
 use parking_lot::{Mutex, MutexGuard};
@@ -179,6 +181,21 @@ impl Harness {
             panic!("7: after {seconds} s, {problem}");
         }
         seconds
+    }
+
+    /// Waits as the operator does before it starts a restore.
+    #[track_caller]
+    pub fn wait_for_old_workers(&mut self, seconds: u64) {
+        let cluster = manifests::cluster(self.world().kafka.epoch, false);
+        self.run_until(seconds, |harness| {
+            let search = async {
+                let client = api_server::client(&harness.shared);
+                tokio::time::timeout(Duration::from_secs(1), find_old_worker(&cluster, &[None], &client))
+                    .await
+            };
+            let found = harness.runtime.block_on(search);
+            ensure(matches!(found, Ok(Ok(None))), || format!("the search for old workers gives {found:?}"))
+        });
     }
 
     /// Waits for this reason at the current generation, and returns the message.

@@ -259,7 +259,8 @@ impl History {
         self.harness.run_for(self.pick(&[0, 35]));
         self.harness.world().kafka.epoch += 1;
         self.harness.world().kafka.state = ClusterState::Down;
-        self.harness.run_for(45);
+        self.harness.wait_for_old_workers(120);
+        self.harness.run_for(15);
 
         let mut world = self.harness.world();
         world.kafka.data = self.backup.clone();

@@ -1,6 +1,6 @@
 //! The observed state of a worker's pod.
 
-use crate::{json, kubernetes::KILL_SECONDS, redaction};
+use crate::{json, redaction};
 use jiff::Timestamp;
 use ottla_api::connect::names;
 use serde_json::Value;
@@ -9,7 +9,9 @@ use serde_json::Value;
 pub const SECRETS_DIGEST: &str = "ottla.dev/secrets";
 /// Annotation of a pod: digest of the identity of its Kafka cluster and its storage topics.
 pub const STORAGE_DIGEST: &str = "ottla.dev/storage";
-/// Annotation of a pod: the UID of the `KafkaCluster` that it was created for.
+/// Annotation of a pod: the [`qualified_cluster_name`] of the `KafkaCluster` that it was created for.
+pub const CLUSTER_NAME: &str = "ottla.dev/cluster-name";
+/// Annotation of a pod: the UID of that `KafkaCluster`.
 pub const CLUSTER_UID: &str = "ottla.dev/cluster-uid";
 
 /// The reasons for which a container waits in a normal start.
@@ -26,8 +28,6 @@ pub struct WorkerPod {
     pub storage_digest: String,
     pub cluster_uid: String,
     pub is_terminating: bool,
-    /// Whether it is terminating without time for a graceful shutdown.
-    pub is_killed: bool,
     /// Since when its REST port is open. That does not mean that the worker is healthy.
     pub ready_since: Option<Timestamp>,
     /// Why it cannot start.
@@ -41,7 +41,6 @@ impl WorkerPod {
         let ordinal =
             name.rsplit_once('-')?.1.parse().ok().filter(|ordinal| names::pod(connect, *ordinal) == name)?;
         let is_terminating = json::is_terminating(pod);
-        let grace_period = json::parse::<u32>(pod, "/metadata/deletionGracePeriodSeconds");
         let ready =
             condition(pod, "Ready").filter(|ready| json::text(ready, "/status") == "True" && !is_terminating);
 
@@ -54,12 +53,15 @@ impl WorkerPod {
             storage_digest: json::annotation(pod, STORAGE_DIGEST).unwrap_or_default().to_owned(),
             cluster_uid: json::annotation(pod, CLUSTER_UID).unwrap_or_default().to_owned(),
             is_terminating,
-            is_killed: grace_period.is_some_and(|seconds| seconds <= KILL_SECONDS),
             ready_since: ready
                 .map(|ready| json::text(ready, "/lastTransitionTime").parse().unwrap_or_default()),
             failure: failure(pod).filter(|_| !is_terminating),
         })
     }
+}
+
+pub fn qualified_cluster_name(namespace: &str, name: &str) -> String {
+    format!("{namespace}/{name}")
 }
 
 fn condition<'a>(pod: &'a Value, type_: &str) -> Option<&'a Value> {

@@ -4,7 +4,7 @@
 //! it was created with, even if its container restarts after the spec has changed.
 
 use super::{
-    pod::{CLUSTER_UID, SECRETS_DIGEST, STORAGE_DIGEST},
+    pod::{CLUSTER_NAME, CLUSTER_UID, SECRETS_DIGEST, STORAGE_DIGEST, qualified_cluster_name},
     properties::{self, LOG_CONFIG, POD_NAME, Properties},
     spec::{AppliedSpec, VOLUME_PREFIX},
 };
@@ -111,6 +111,7 @@ fn metadata(input: &TemplateInput<'_>) -> Value {
         (SECRETS_DIGEST.to_owned(), input.secrets_digest.clone()),
         (CERTIFICATE.to_owned(), input.certificate_digest.clone()),
         (STORAGE_DIGEST.to_owned(), input.storage_digest.clone()),
+        (CLUSTER_NAME.to_owned(), qualified_cluster_name(&input.connect.cluster_namespace(), &spec.cluster)),
         (CLUSTER_UID.to_owned(), input.applied.cluster_uid.clone()),
     ]);
     json!({"labels": labels, "annotations": annotations})

@@ -229,3 +229,38 @@ async fn a_scale_up_skips_a_node_id_whose_secret_belongs_to_a_user() {
     assert_eq!(store.take("kafkaclusters/demo/status").unwrap()["status"]["nodeIds"], json!([0, 2, 3]));
     assert!(store.get(user_secret).data.is_none());
 }
+
+/// The reason that a new cluster with `spec.restore` reports while a worker's pod has these annotations.
+async fn restore_reason(store: &SecretStore, cluster_name: &str, cluster_uid: Option<&str>) -> String {
+    let cluster = fixtures::cluster(|spec| spec["restore"] = json!({"store": "missing"}));
+    let annotations = json!({
+        "ottla.dev/cluster-name": cluster_name,
+        "ottla.dev/cluster-uid": cluster_uid.or(cluster.metadata.uid.as_deref()),
+    });
+    let metadata = json!({"name": "pipes-connect-0", "namespace": "shop", "annotations": annotations});
+    store.patch_other("pods/pipes-connect-0", &json!({"metadata": metadata}));
+
+    reconcile_and_report(cluster, None, &store.context(Vec::new())).await.unwrap();
+    let status = store.take(STATUS).unwrap();
+    status["status"]["conditions"][0]["reason"].as_str().unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn a_restore_waits_two_minutes_for_the_connect_workers_of_the_deleted_cluster() {
+    const WAITING: &str = "ConnectWorkersStopping";
+    let store = SecretStore::default();
+    assert_eq!(restore_reason(&store, "shop/demo", Some("deleted")).await, WAITING);
+
+    // The next step finds that the object store is missing.
+    let next_step = restore_reason(&store, "shop/demo", None).await;
+    assert_ne!(next_step, WAITING);
+    assert_eq!(restore_reason(&store, "other/demo", Some("deleted")).await, next_step);
+
+    for (waited_seconds, expected) in [(100, WAITING), (121, &next_step)] {
+        let since = add_seconds(clock::now(), -waited_seconds);
+        let conditions =
+            ottla_api::conditions::Outcome::progressing(WAITING, "").conditions(&[], None, since);
+        store.patch_other(STATUS, &json!({"status": {"conditions": conditions}}));
+        assert_eq!(restore_reason(&store, "shop/demo", Some("deleted")).await, expected);
+    }
+}

@@ -15,10 +15,18 @@ use crate::{
     },
     context::Context,
 };
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::Client;
-use ottla_api::KafkaCluster;
+use ottla_api::{
+    KafkaCluster,
+    conditions::{self, ConditionType},
+};
 use ottla_backup::state::{self, PlanId};
 use ottla_quorum::MetadataImage;
+
+/// Longer than a worker's default grace period. A tenant or a lost node must not block a restore.
+const WORKER_WAIT: SignedDuration = SignedDuration::from_secs(120);
 
 /// Sets the backup settings of `cluster`. Returns whether they differ from `status.appliedBackup`.
 ///
@@ -55,6 +63,13 @@ pub async fn resolve(
         }));
     }
 
+    if starts_restore
+        && !has_waited_for_workers(&status.conditions, observed.at)
+        && let Some(pod) = ottla_connect::find_old_worker(resource, &context.connect_scopes, client).await?
+    {
+        return Ok(Err(Invalid::OldConnectWorker(pod)));
+    }
+
     let image = context.metadata.image(&key);
     let restore_status = status.restore.unwrap_or_default();
     let cluster_id = cluster.cluster_id.to_string();
@@ -87,6 +102,13 @@ pub async fn resolve(
         reads_other_backup: is_downloading(false),
     };
     Ok(backup::resolve(cluster, resource, choice).map(|()| cluster.backup != applied))
+}
+
+fn has_waited_for_workers(conditions: &[Condition], now: Timestamp) -> bool {
+    conditions::find(ConditionType::Progressing, conditions).is_some_and(|progressing| {
+        progressing.status == "True"
+            && now.duration_since(progressing.last_transition_time.0).abs() >= WORKER_WAIT
+    })
 }
 
 fn unfinished_restore_plans(image: &MetadataImage) -> Vec<PlanId> {

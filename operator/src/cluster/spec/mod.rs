@@ -224,6 +224,11 @@ pub enum Invalid {
     /// An old PVC with the same name is terminating. This is transient.
     #[error("PVC {0} is being deleted; waiting until it is gone")]
     ClaimTerminating(String),
+    /// A worker of the deleted cluster could commit its offsets to the restored one. This is transient.
+    #[error(
+        "spec.restore: waiting up to two minutes for the Kafka Connect worker {0} of the deleted cluster to stop"
+    )]
+    OldConnectWorker(String),
     /// A changed spec refers to an object that does not exist.
     #[error(
         "spec.nodePools[{pool}]: {reference} does not exist, and pods would not start without it: create \
@@ -248,6 +253,7 @@ impl Invalid {
             }
             Self::Identity(_) => "ClaimConflict",
             Self::ClaimTerminating(_) => "ClaimTerminating",
+            Self::OldConnectWorker(_) => "ConnectWorkersStopping",
             Self::Missing { .. } => "ReferenceNotFound",
         }
     }

@@ -171,7 +171,9 @@ async fn report_invalid_spec(
     context: &Context,
 ) -> Result<Action, ReconcileError> {
     let outcome = match invalid {
-        Invalid::ClaimTerminating(_) => Outcome::progressing(invalid.reason(), invalid.to_string()),
+        Invalid::ClaimTerminating(_) | Invalid::OldConnectWorker(_) => {
+            Outcome::progressing(invalid.reason(), invalid.to_string())
+        }
         _ => Outcome::degraded(invalid.reason(), invalid.to_string(), all_nodes_ready(observed)),
     };
     report_and_block_evictions(cluster, observed, &outcome, context).await?;

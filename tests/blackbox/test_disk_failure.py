@@ -60,7 +60,7 @@ def test_flushed_records_are_intact_when_the_disk_returns(tmp_path, disk, report
         disk.unmount()
         disk.mount()
         node.start()
-        assert {topic: probe_topic(node, topic) for topic in topics} == dict.fromkeys(topics, 0)
+        assert {topic: probe_topic(node, topic) for topic in topics} == dict.fromkeys(topics, 0), node.tail()
         summary = load.judged()
     finally:
         load.end()

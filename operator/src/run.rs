@@ -138,7 +138,7 @@ where
         requires_authentication: options.require_authentication,
         operator: format!("{lease_namespace}/{}", options.lease_name),
         namespace: options.namespace.clone().filter(|name| !name.is_empty()),
-        connect_scopes: connect_scopes(options),
+        connect_scopes: if options.kafka_connect { scopes(&options.watch_namespaces) } else { Vec::new() },
         backoff: Backoff::default(),
         kafka: Pool::new(leadership.clone(), Arc::clone(&metrics)),
         metadata: Metadata::new(Arc::clone(&metrics)),
@@ -208,21 +208,21 @@ async fn controllers(
     let mut cluster_controllers = Vec::new();
     let mut volume_markers = Vec::new();
     for scope in &scopes {
-        let namespace = scope.map(str::to_owned);
         volume_markers.push(volumes::marks::run(
             Arc::clone(context),
-            namespace,
+            scope.clone(),
             leadership.clone(),
             stop.clone(),
         ));
         let reconcile_all = stream::select(lease_acquisitions(leadership), context.kube_nodes.changes());
-        let (store, run) = controller::run(Arc::clone(context), *scope, reconcile_all, stop.clone());
+        let (store, run) =
+            controller::run(Arc::clone(context), scope.as_deref(), reconcile_all, stop.clone());
         clusters.push(store);
         cluster_controllers.push(run);
     }
     context.cluster_cache.set_stores(clusters.clone());
 
-    let watches = Watches::new(client.clone(), scopes.iter().map(|scope| scope.map(str::to_owned)).collect());
+    let watches = Watches::new(client.clone(), scopes.iter().cloned().collect());
     let topics = topic::controller::run(
         Arc::clone(context),
         clusters.clone(),
@@ -232,25 +232,26 @@ async fn controllers(
         Arc::clone(caches_synced),
         stop.clone(),
     );
-    let namespaces: Vec<_> = scopes.iter().map(|scope| scope.map(str::to_owned)).collect();
     let users = user::controller::run(
         Arc::clone(context),
         clusters.clone(),
-        namespaces.clone(),
+        scopes.clone(),
         Arc::clone(&sources.users),
         leadership.clone(),
         stop.clone(),
     );
     let tenants =
-        tenant::controller::run(Arc::clone(context), clusters.clone(), namespaces.clone(), stop.clone());
+        tenant::controller::run(Arc::clone(context), clusters.clone(), scopes.clone(), stop.clone());
     let connect = options
         .kafka_connect
         .then(|| connect::run(Arc::clone(context), clusters.clone(), leadership.clone(), stop.clone()));
     let disk_monitor = volumes::filling::run(Arc::clone(context), clusters, stop.clone());
     let unwatched_reporter =
-        unwatched::run(Arc::clone(context), namespaces, leadership.clone(), stop.clone());
-    let secrets = scopes.iter().map(|scope| secret_watch::run(Arc::clone(context), *scope, stop.clone()));
-    let stores = scopes.iter().map(|scope| store_watch::run(Arc::clone(context), *scope, stop.clone()));
+        unwatched::run(Arc::clone(context), scopes.clone(), leadership.clone(), stop.clone());
+    let secrets =
+        scopes.iter().map(|scope| secret_watch::run(Arc::clone(context), scope.as_deref(), stop.clone()));
+    let stores =
+        scopes.iter().map(|scope| store_watch::run(Arc::clone(context), scope.as_deref(), stop.clone()));
 
     future::join5(
         future::join3(users, tenants, future::OptionFuture::from(connect)),
@@ -269,20 +270,13 @@ async fn controllers(
 }
 
 /// The namespaces to watch, deduplicated. If none is given, a single `None` stands for all namespaces.
-fn scopes(namespaces: &[String]) -> Vec<Option<&str>> {
+fn scopes(namespaces: &[String]) -> Vec<Option<String>> {
     let unique_names: BTreeSet<_> =
         namespaces.iter().map(|name| name.trim()).filter(|name| !name.is_empty()).collect();
     match unique_names.is_empty() {
         true => vec![None],
-        false => unique_names.into_iter().map(Some).collect(),
+        false => unique_names.into_iter().map(|name| Some(name.to_owned())).collect(),
     }
-}
-
-fn connect_scopes(options: &Options) -> Vec<Option<String>> {
-    if !options.kafka_connect {
-        return Vec::new();
-    }
-    scopes(&options.watch_namespaces).into_iter().map(|scope| scope.map(str::to_owned)).collect()
 }
 
 /// Yields an item each time this instance acquires the Lease.
@@ -321,7 +315,7 @@ mod tests {
     fn deduplicates_namespaces_and_defaults_to_all() {
         let scopes_of = |names: &[&str]| {
             let names: Vec<_> = names.iter().map(|n| (*n).to_owned()).collect();
-            scopes(&names).into_iter().map(|n| n.map(str::to_owned)).collect::<Vec<_>>()
+            scopes(&names)
         };
         assert_eq!(scopes_of(&[]), [None]);
         assert_eq!(scopes_of(&[""]), [None], "an empty variable");

@@ -28,7 +28,12 @@ class Disk:
         run("mkfs.ext4", "-q", "-m", "0", str(self.image))
 
     def mount(self) -> None:
-        run("mount", "-o", "loop", str(self.image), str(self.path))
+        # `mount -o loop` would reuse the device of a failed file system that another mount namespace still holds.
+        device = run("losetup", "--find", "--show", str(self.image)).strip()
+        try:
+            run("mount", device, str(self.path))
+        finally:
+            run("losetup", "--detach", device)  # takes effect after the unmount
 
     def unmount(self, *options: str) -> None:
         run("umount", *options, str(self.path))
@@ -131,6 +136,7 @@ def set_io_limit(group: Path, device: str, name: str, value: int | None) -> None
         (group / f"blkio.throttle.{V1_LIMITS[name]}_device").write_text(f"{device} {value or 0}")
 
 
-def run(*command: str) -> None:
+def run(*command: str) -> str:
     done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode == 0, f"without file systems of its own this proves nothing: {' '.join(command)}: {done.stderr}"
+    return done.stdout

@@ -28,7 +28,7 @@ mod workers;
 
 pub use controller::run;
 pub use host::{Host, Settings};
-pub use old_workers::find_old_worker;
+pub use old_workers::find_old_workers;
 pub use overview::Overview;
 
 #[cfg(test)]

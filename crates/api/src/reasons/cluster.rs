@@ -420,8 +420,8 @@ pub(super) const REASONS: &[Reason] = &[
     // restored offsets.
     Reason::new(
         "ConnectWorkersStopping",
-        "Wait. The restore starts after two minutes in any case, so shut down a Kubernetes node on which \
-         the pod is stuck.",
+        "Wait. If the pod is stuck on a lost Kubernetes node, shut that node down, and then delete the pod \
+         with `--force`. A tenant's worker delays the restore by at most two minutes.",
     ),
     // The cluster is `Degraded`: `spec.restore` is set, but its PVCs have data, or its CAs are not those of
     // the export.

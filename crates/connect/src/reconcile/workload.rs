@@ -36,7 +36,7 @@ impl From<CertificateError> for Blocker {
 }
 
 impl ConnectLoop {
-    /// A restore waits for [these workers](crate::find_old_worker), and without Kafka a graceful shutdown
+    /// A restore waits for [these workers](crate::find_old_workers), and without Kafka a graceful shutdown
     /// only uses up the grace period. So this precedes the slow requests and the scale-down.
     pub(super) async fn kill_workers_of_deleted_cluster(
         &mut self,

@@ -8,7 +8,7 @@ use super::{
     world::{Ms, SharedWorld, SimulatedHost, World},
 };
 use crate::{
-    Overview, Settings, find_old_worker, host::TopicFacts, json, kubernetes::Kind, rest::RestRequest,
+    Overview, Settings, find_old_workers, host::TopicFacts, json, kubernetes::Kind, rest::RestRequest,
 };
 use futures::future::LocalBoxFuture;
 use ottla_api::connect::{TargetState, names, properties::SINK_GROUP};
@@ -190,11 +190,13 @@ impl Harness {
         self.run_until(seconds, |harness| {
             let search = async {
                 let client = api_server::client(&harness.shared);
-                tokio::time::timeout(Duration::from_secs(1), find_old_worker(&cluster, &[None], &client))
+                tokio::time::timeout(Duration::from_secs(1), find_old_workers(&cluster, &[None], &client))
                     .await
             };
             let found = harness.runtime.block_on(search);
-            ensure(matches!(found, Ok(Ok(None))), || format!("the search for old workers gives {found:?}"))
+            ensure(matches!(&found, Ok(Ok(workers)) if workers.is_empty()), || {
+                format!("the search for old workers gives {found:?}")
+            })
         });
     }
 

@@ -230,37 +230,56 @@ async fn a_scale_up_skips_a_node_id_whose_secret_belongs_to_a_user() {
     assert!(store.get(user_secret).data.is_none());
 }
 
-/// The reason that a new cluster with `spec.restore` reports while a worker's pod has these annotations.
-async fn restore_reason(store: &SecretStore, cluster_name: &str, cluster_uid: Option<&str>) -> String {
-    let cluster = fixtures::cluster(|spec| spec["restore"] = json!({"store": "missing"}));
-    let annotations = json!({
-        "ottla.dev/cluster-name": cluster_name,
-        "ottla.dev/cluster-uid": cluster_uid.or(cluster.metadata.uid.as_deref()),
-    });
-    let metadata = json!({"name": "pipes-connect-0", "namespace": "shop", "annotations": annotations});
-    store.patch_other("pods/pipes-connect-0", &json!({"metadata": metadata}));
+const WAITING: &str = "ConnectWorkersStopping";
 
+/// Adds the pod of a worker that was created for the cluster with this name and UID.
+fn add_worker(store: &SecretStore, namespace: &str, cluster_name: &str, cluster_uid: &str) {
+    let annotations = json!({"ottla.dev/cluster-name": cluster_name, "ottla.dev/cluster-uid": cluster_uid});
+    let metadata = json!({
+        "name": "pipes-connect-0",
+        "namespace": namespace,
+        "labels": {ottla_api::connect::names::CONNECT: "pipes"},
+        "annotations": annotations,
+    });
+    store.patch_other("pods/pipes-connect-0", &json!({"metadata": metadata}));
+}
+
+/// The reason that a new cluster with `spec.restore` reports after it has waited for this long.
+async fn restore_reason(store: &SecretStore, waited_seconds: i64) -> String {
+    let since = add_seconds(clock::now(), -waited_seconds);
+    let conditions = ottla_api::conditions::Outcome::progressing(WAITING, "").conditions(&[], None, since);
+    store.patch_other(STATUS, &json!({"status": {"conditions": conditions}}));
+
+    let cluster = fixtures::cluster(|spec| spec["restore"] = json!({"store": "missing"}));
     reconcile_and_report(cluster, None, &store.context(Vec::new())).await.unwrap();
     let status = store.take(STATUS).unwrap();
     status["status"]["conditions"][0]["reason"].as_str().unwrap().to_owned()
 }
 
 #[tokio::test]
-async fn a_restore_waits_two_minutes_for_the_connect_workers_of_the_deleted_cluster() {
-    const WAITING: &str = "ConnectWorkersStopping";
+async fn a_restore_waits_for_the_connect_workers_of_the_deleted_cluster() {
     let store = SecretStore::default();
-    assert_eq!(restore_reason(&store, "shop/demo", Some("deleted")).await, WAITING);
-
     // The next step finds that the object store is missing.
-    let next_step = restore_reason(&store, "shop/demo", None).await;
+    let next_step = restore_reason(&store, 0).await;
     assert_ne!(next_step, WAITING);
-    assert_eq!(restore_reason(&store, "other/demo", Some("deleted")).await, next_step);
 
-    for (waited_seconds, expected) in [(100, WAITING), (121, &next_step)] {
-        let since = add_seconds(clock::now(), -waited_seconds);
-        let conditions =
-            ottla_api::conditions::Outcome::progressing(WAITING, "").conditions(&[], None, since);
-        store.patch_other(STATUS, &json!({"status": {"conditions": conditions}}));
-        assert_eq!(restore_reason(&store, "shop/demo", Some("deleted")).await, expected);
-    }
+    add_worker(&store, "shop", "shop/demo", "deleted");
+    assert_eq!(restore_reason(&store, 0).await, WAITING);
+    assert_eq!(restore_reason(&store, 86_400).await, WAITING);
+
+    add_worker(&store, "shop", "other/demo", "deleted");
+    assert_eq!(restore_reason(&store, 0).await, next_step);
+
+    add_worker(&store, "shop", "shop/demo", &fixtures::cluster(|_| {}).metadata.uid.unwrap());
+    assert_eq!(restore_reason(&store, 0).await, next_step);
+}
+
+#[tokio::test]
+async fn a_worker_of_a_tenant_delays_a_restore_by_two_minutes() {
+    let store = SecretStore::default();
+    let next_step = restore_reason(&store, 0).await;
+
+    add_worker(&store, "tenant", "shop/demo", "deleted");
+    assert_eq!(restore_reason(&store, 100).await, WAITING);
+    assert_eq!(restore_reason(&store, 121).await, next_step);
 }

@@ -17,7 +17,7 @@ use crate::{
 };
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use kube::Client;
+use kube::{Client, ResourceExt};
 use ottla_api::{
     KafkaCluster,
     conditions::{self, ConditionType},
@@ -25,8 +25,8 @@ use ottla_api::{
 use ottla_backup::state::{self, PlanId};
 use ottla_quorum::MetadataImage;
 
-/// Longer than a worker's default grace period. A tenant or a lost node must not block a restore.
-const WORKER_WAIT: SignedDuration = SignedDuration::from_secs(120);
+/// Longer than a worker's default grace period. A tenant must not be able to block a restore.
+const TENANT_WORKER_WAIT: SignedDuration = SignedDuration::from_secs(120);
 
 /// Sets the backup settings of `cluster`. Returns whether they differ from `status.appliedBackup`.
 ///
@@ -63,11 +63,15 @@ pub async fn resolve(
         }));
     }
 
-    if starts_restore
-        && !has_waited_for_workers(&status.conditions, observed.at)
-        && let Some(pod) = ottla_connect::find_old_worker(resource, &context.connect_scopes, client).await?
-    {
-        return Ok(Err(Invalid::OldConnectWorker(pod)));
+    if starts_restore {
+        let workers = ottla_connect::find_old_workers(resource, &context.connect_scopes, client).await?;
+        let waits_for_tenants = !has_waited_for_tenants(&status.conditions, observed.at);
+        if let Some(pod) =
+            workers.iter().find(|pod| waits_for_tenants || pod.namespace() == resource.namespace())
+        {
+            let name = format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any());
+            return Ok(Err(Invalid::OldConnectWorker(name)));
+        }
     }
 
     let image = context.metadata.image(&key);
@@ -104,10 +108,10 @@ pub async fn resolve(
     Ok(backup::resolve(cluster, resource, choice).map(|()| cluster.backup != applied))
 }
 
-fn has_waited_for_workers(conditions: &[Condition], now: Timestamp) -> bool {
+fn has_waited_for_tenants(conditions: &[Condition], now: Timestamp) -> bool {
     conditions::find(ConditionType::Progressing, conditions).is_some_and(|progressing| {
         progressing.status == "True"
-            && now.duration_since(progressing.last_transition_time.0).abs() >= WORKER_WAIT
+            && now.duration_since(progressing.last_transition_time.0).abs() >= TENANT_WORKER_WAIT
     })
 }
 

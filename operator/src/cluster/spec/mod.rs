@@ -225,9 +225,7 @@ pub enum Invalid {
     #[error("PVC {0} is being deleted; waiting until it is gone")]
     ClaimTerminating(String),
     /// A worker of the deleted cluster could commit its offsets to the restored one. This is transient.
-    #[error(
-        "spec.restore: waiting up to two minutes for the Kafka Connect worker {0} of the deleted cluster to stop"
-    )]
+    #[error("spec.restore: waiting for the Kafka Connect worker {0} of the deleted cluster to stop")]
     OldConnectWorker(String),
     /// A changed spec refers to an object that does not exist.
     #[error(

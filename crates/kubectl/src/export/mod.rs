@@ -22,8 +22,9 @@ use crate::object::{
     label, list, name, remove, secret_text, set, text,
 };
 
-/// Annotations that describe the original objects, or approve an action for the original cluster only.
-const DROPPED_ANNOTATIONS: [&str; 5] = [
+/// Annotations that describe the original objects, or pause or approve actions on the original cluster.
+const DROPPED_ANNOTATIONS: [&str; 6] = [
+    names::PAUSE_RECONCILIATION,
     SECRETS_EXPORTED,
     SETTINGS_EXPORTED,
     STORE_TAKEOVER,

@@ -135,6 +135,15 @@ fn a_hibernated_cluster_is_restored_running() {
 }
 
 #[test]
+fn a_cluster_whose_reconciliation_is_paused_is_restored_unpaused() {
+    let mut cluster = hibernated();
+    annotate(&mut cluster, names::PAUSE_RECONCILIATION, "true");
+
+    let items = exported_items(cluster, &[]).unwrap();
+    assert_eq!(annotation(&items[0], names::PAUSE_RECONCILIATION), None);
+}
+
+#[test]
 fn re_export_keeps_the_export_time_of_a_revoked_user_and_of_a_withheld_config() {
     for (kind, withheld) in [(USER, "AccessWithdrawn"), (TOPIC, "ConfigWithheld")] {
         let mut outdated = member(kind, "old", json!({}), reason(withheld));

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
+use ottla_api::cluster::pauses_reconciliation;
 use ottla_api::names;
 use ottla_api::rollout::PlanStatus;
 
@@ -50,6 +51,7 @@ impl Restart {
                 cluster.metadata.name
             );
         }
+        ensure_reconciled(cluster)?;
         if cluster.is_in_other_namespace {
             let Metadata { name, namespace, .. } = &cluster.metadata;
             self.confirmation.prompt(&format!("{name} is in another namespace, {namespace}. Restart it?"))?;
@@ -138,7 +140,34 @@ impl WaitOptions {
             if restarted == old_pods.len() {
                 return Ok(());
             }
+            ensure_reconciled(&current).context("the restart continues after the pause")?;
             std::thread::sleep(Duration::from_secs(2));
+        }
+    }
+}
+
+fn ensure_reconciled(cluster: &Cluster) -> anyhow::Result<()> {
+    ensure!(
+        !pauses_reconciliation(&cluster.metadata.annotations),
+        "reconciliation of KafkaCluster {} is paused; to resume it, remove the annotation {}",
+        cluster.metadata.name,
+        names::PAUSE_RECONCILIATION
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_restart_is_refused_while_reconciliation_is_paused() {
+        for (value, is_refused) in [("true", true), ("yes", true), ("false", false)] {
+            let cluster =
+                json!({"metadata": {"annotations": {names::PAUSE_RECONCILIATION: value}}, "spec": {}});
+            let result = ensure_reconciled(&Cluster::try_from(cluster).unwrap());
+            assert_eq!(result.is_err(), is_refused, "{value}");
         }
     }
 }

@@ -197,13 +197,17 @@ pub struct KafkaClusterSpec {
     pub adoption: Option<Adoption>,
 }
 
+/// Whether a cluster's annotations pause its reconciliation. An unexpected value pauses too, because the user
+/// relies on the operator to change nothing.
+pub fn pauses_reconciliation(annotations: &BTreeMap<String, String>) -> bool {
+    let value = annotations.get(crate::names::PAUSE_RECONCILIATION);
+    value.is_some_and(|value| !value.is_empty() && !value.eq_ignore_ascii_case("false"))
+}
+
 impl KafkaCluster {
-    /// Whether the user has paused reconciliation. An unexpected value pauses too, because the user
-    /// relies on the operator to change nothing.
+    /// Whether the user has paused reconciliation.
     pub fn is_reconciliation_paused(&self) -> bool {
-        let value =
-            self.metadata.annotations.as_ref().and_then(|all| all.get(crate::names::PAUSE_RECONCILIATION));
-        value.is_some_and(|value| !value.is_empty() && !value.eq_ignore_ascii_case("false"))
+        self.metadata.annotations.as_ref().is_some_and(pauses_reconciliation)
     }
 
     /// Whether the nodes are stopped, or stopping. The mode of a rejected spec is not in effect.

@@ -33,6 +33,7 @@ pub struct Metadata {
     pub uid: String,
     pub generation: i64,
     pub labels: BTreeMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
 }
 
 /// The parts of a KafkaCluster that this release can read.

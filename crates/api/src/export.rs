@@ -83,7 +83,7 @@ pub fn retention_settings(spec: &Value) -> Vec<String> {
     let mut settings = Vec::new();
     for (parent, scope) in parents {
         for (key, value) in parent.get("config").and_then(Value::as_object).into_iter().flatten() {
-            if PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
+            if PREFIXES.iter().any(|prefix| key.starts_with(prefix)) && !key.ends_with(".check.interval.ms") {
                 settings.push(format!("{key}={}{scope}", text(value)));
             }
         }

@@ -92,10 +92,14 @@ impl<'a> LiveObjects<'a> {
         self.0.get(&kind_and_name(object)).copied()
     }
 
-    fn has_pvcs(&self, cluster: &str) -> bool {
-        self.0.values().any(|object| {
-            kind(object) == "PersistentVolumeClaim" && label(object, names::CLUSTER) == Some(cluster)
-        })
+    fn pvcs(&self, cluster: &str) -> Vec<&'a Value> {
+        let pvcs = self.0.values().copied().filter(|object| kind(object) == "PersistentVolumeClaim");
+        pvcs.filter(|pvc| label(pvc, names::CLUSTER) == Some(cluster)).collect()
+    }
+
+    fn has_only_terminating_pvcs(&self, cluster: &str) -> bool {
+        let pvcs = self.pvcs(cluster);
+        !pvcs.is_empty() && pvcs.into_iter().all(is_terminating)
     }
 }
 
@@ -230,7 +234,7 @@ fn is_tenant_users_config_map(object: &Value, cluster: &str) -> bool {
 }
 
 fn target_state(cluster: &Value, live_objects: &LiveObjects<'_>) -> TargetState {
-    let has_pvcs = live_objects.has_pvcs(name(cluster));
+    let has_pvcs = !live_objects.pvcs(name(cluster)).is_empty();
     let Some(existing) = live_objects.find_matching(cluster) else {
         return if has_pvcs { TargetState::Occupied } else { TargetState::Free };
     };
@@ -257,8 +261,12 @@ fn find_blockers(
     let needs_other_secrets = !conflicts.is_empty() && policy != SecretPolicy::Keep;
 
     let mut blockers = Vec::new();
-    if state == TargetState::Occupied || (state == TargetState::Restoring && needs_other_secrets) {
-        let cluster = name(&file.cluster);
+    let cluster = name(&file.cluster);
+    if live_objects.find_matching(&file.cluster).is_none() && live_objects.has_only_terminating_pvcs(cluster)
+    {
+        blockers
+            .push(format!("the PVCs of KafkaCluster {cluster} are being deleted. Wait until they are gone"));
+    } else if state == TargetState::Occupied || (state == TargetState::Restoring && needs_other_secrets) {
         blockers.push(format!(
             "KafkaCluster {cluster} or its PVCs already exist. To keep their records, restore into another \
              namespace. To discard them, suspend your GitOps tool, and delete the KafkaCluster and the PVCs \

@@ -148,6 +148,15 @@ fn never_restores_over_another_cluster_or_its_pvcs() {
 }
 
 #[test]
+fn asks_to_wait_for_pvcs_that_are_being_deleted() {
+    let mut terminating = pvc();
+    terminating["metadata"]["deletionTimestamp"] = json!("2027-01-01T00:00:00Z");
+
+    let error = plan_restore(&export(), &[terminating], Fail).unwrap_err();
+    assert!(error.contains("Wait until they are gone") && !error.contains("already exist"), "{error}");
+}
+
+#[test]
 fn rerun_after_the_restore_started_recreates_no_user_and_replaces_no_secret() {
     let mut objects = run_restore(&export(), Vec::new(), Fail);
     objects.retain(|object| kind(object) != USER && name(object) != CA);
@@ -342,7 +351,8 @@ fn names_the_super_users_that_the_export_brings_back() {
 fn names_the_retention_of_the_cluster_its_pools_and_its_nodes() {
     let mut items = export();
     let spec = &mut items[5]["spec"];
-    spec["config"] = json!({"log.retention.bytes": 100, "num.partitions": 3});
+    spec["config"] =
+        json!({"log.retention.bytes": 100, "log.retention.check.interval.ms": 5000, "num.partitions": 3});
     spec["nodePools"] = json!([{"name": "main", "config": {"log.cleanup.policy": "delete"}}]);
     spec["nodeConfig"] = json!([{"node": 2, "config": {"log.local.retention.ms": "5"}}]);
 

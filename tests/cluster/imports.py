@@ -38,6 +38,8 @@ SOURCE_DEFAULTS = {
 KRAFT_ONLY = dict.fromkeys(["process.roles", "node.id", "controller.listener.names", "controller.quorum.bootstrap.servers"])
 COMPACTED = {"cleanup.policy": "compact", "segment.ms": "300", "min.cleanable.dirty.ratio": "0.01", "delete.retention.ms": "3000"}
 PARTITIONS = 3
+# If the group coordinator's broker is killed, librdkafka's send_offsets_to_transaction() hangs until a connection closes.
+CLOSE_IDLE_CONNECTIONS = {"connections.max.idle.ms": 5000}
 
 Record = tuple[int, bytes | None, bytes | None]  # timestamp, key, value
 Records = dict[tuple[int, int], Record]  # by partition and offset
@@ -205,7 +207,7 @@ class TransactionalLoad(threading.Thread):
         group = Consumer({"bootstrap.servers": self.bootstrap, "group.id": "billing", "log_level": 0})
         while self.keep_running:
             try:
-                writer = transactions.producer(self.bootstrap, "load", 20_000)
+                writer = transactions.producer(self.bootstrap, "load", 20_000, CLOSE_IDLE_CONNECTIONS)
                 while self.keep_running:
                     self.write(writer, group)
             except KafkaException:

@@ -16,9 +16,10 @@ from wait import until
 CLIENT_TIMEOUT = 60
 
 
-def producer(bootstrap: str, id: str, timeout_ms: int = 600_000) -> Producer:
+def producer(bootstrap: str, id: str, timeout_ms: int = 600_000, settings: dict | None = None) -> Producer:
     made = Producer(
         {"bootstrap.servers": bootstrap, "transactional.id": id, "transaction.timeout.ms": timeout_ms, "log_level": 0}
+        | (settings or {})
     )
     made.init_transactions(CLIENT_TIMEOUT)
     return made

@@ -222,7 +222,7 @@ async fn controllers(
     }
     context.cluster_cache.set_stores(clusters.clone());
 
-    let watches = Watches::new(client.clone(), scopes.iter().cloned().collect());
+    let watches = Watches::new(client.clone(), scopes.clone());
     let topics = topic::controller::run(
         Arc::clone(context),
         clusters.clone(),

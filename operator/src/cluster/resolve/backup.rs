@@ -63,15 +63,11 @@ pub async fn resolve(
         }));
     }
 
-    if starts_restore {
-        let workers = ottla_connect::find_old_workers(resource, &context.connect_scopes, client).await?;
-        let waits_for_tenants = !has_waited_for_tenants(&status.conditions, observed.at);
-        if let Some(pod) =
-            workers.iter().find(|pod| waits_for_tenants || pod.namespace() == resource.namespace())
-        {
-            let name = format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any());
-            return Ok(Err(Invalid::OldConnectWorker(name)));
-        }
+    if starts_restore
+        && let Some(worker) =
+            blocking_connect_worker(resource, &status.conditions, observed.at, context).await?
+    {
+        return Ok(Err(Invalid::OldConnectWorker(worker)));
     }
 
     let image = context.metadata.image(&key);
@@ -106,6 +102,22 @@ pub async fn resolve(
         reads_other_backup: is_downloading(false),
     };
     Ok(backup::resolve(cluster, resource, choice).map(|()| cluster.backup != applied))
+}
+
+/// The namespace and name of an old worker's pod that the restore must still wait for.
+async fn blocking_connect_worker(
+    resource: &KafkaCluster,
+    conditions: &[Condition],
+    now: Timestamp,
+    context: &Context,
+) -> Result<Option<String>, kube::Error> {
+    let client = context.writer.client();
+    let mut workers = ottla_connect::find_old_workers(resource, &context.connect_scopes, client).await?;
+
+    if has_waited_for_tenants(conditions, now) {
+        workers.retain(|pod| pod.namespace() == resource.namespace());
+    }
+    Ok(workers.first().map(|pod| format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any())))
 }
 
 fn has_waited_for_tenants(conditions: &[Condition], now: Timestamp) -> bool {

@@ -5,7 +5,10 @@ use super::{
     Actor, Change, Key, Object, Store,
     store::{Rejection, WriteResult, not_found},
 };
-use crate::simulation::world::{Ms, SharedWorld, World};
+use crate::{
+    fixtures::matches_label_selector,
+    simulation::world::{Ms, SharedWorld, World},
+};
 use axum::body::Body;
 use futures::{StreamExt, channel::mpsc};
 use http::{Method, Request, Response, request::Parts};
@@ -79,12 +82,6 @@ impl ApiRequest {
     fn selects(&self, object: &Object) -> bool {
         let target = &self.key;
         let key = &object.key;
-        let labels = &object["metadata"]["labels"];
-        let terms = |name| self.parameter(name).split(',').filter(|term| !term.is_empty());
-        let has_label = |term: &str| match term.split_once('=') {
-            Some((name, value)) => labels[name.trim_end_matches('!')].eq(value) != name.ends_with('!'),
-            None => labels[term.trim_start_matches('!')].is_null() == term.starts_with('!'),
-        };
         let has_field = |term: &str| {
             term.split_once('=').is_some_and(|(path, value)| {
                 path.split('.').fold(&**object, |parent, name| &parent[name]) == value
@@ -94,8 +91,8 @@ impl ApiRequest {
         key.kind == target.kind
             && (target.namespace.is_empty() || key.namespace == target.namespace)
             && (target.name.is_empty() || key.name == target.name)
-            && terms("labelSelector").all(has_label)
-            && terms("fieldSelector").all(has_field)
+            && matches_label_selector(object, self.parameter("labelSelector"))
+            && self.parameter("fieldSelector").split(',').filter(|term| !term.is_empty()).all(has_field)
     }
 
     fn render<'a>(&self, object: &'a Object) -> Cow<'a, str> {

@@ -18,6 +18,8 @@ pytestmark = pytest.mark.full
 
 FIXTURES = kube.ROOT / "crates/convert/tests/fixtures"
 MANIFESTS = sorted(Path(os.environ.get("OTTLA_E2E_MANIFESTS", FIXTURES)).glob("*.y*ml"))
+# These become Ready only with the images, Secrets and external systems that they name.
+CONNECT_KINDS = ("KafkaConnect", "KafkaConnector")
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 assert MANIFESTS, "OTTLA_E2E_MANIFESTS names a directory without YAML files"
 
@@ -72,13 +74,18 @@ def cleanup():
         yield stack
 
 
-@pytest.mark.parametrize("manifest", MANIFESTS, ids=lambda it: it.stem)
-def test_converted_resources_become_ready(manifest, cleanup):
+def valid_resources(manifest: Path) -> list[dict]:
+    """Converts the file, and has the API server validate the result."""
     done = convert(str(manifest))
     assert done.returncode == 0, done.stderr
     kube.kubectl("apply", "--dry-run=server", "--validate=strict", "-f", "-", stdin=done.stdout)
-    resources = list(yaml.safe_load_all(done.stdout))
-    assert resources[0]["kind"] == "KafkaCluster", done.stderr
+    return list(yaml.safe_load_all(done.stdout))
+
+
+@pytest.mark.parametrize("manifest", MANIFESTS, ids=lambda it: it.stem)
+def test_converted_resources_become_ready(manifest, cleanup):
+    resources = [it for it in valid_resources(manifest) if it["kind"] not in CONNECT_KINDS]
+    assert resources[0]["kind"] == "KafkaCluster"
     for resource in resources:
         if resource["kind"] == "KafkaCluster":
             fit_to_kind(resource["spec"])
@@ -91,6 +98,20 @@ def test_converted_resources_become_ready(manifest, cleanup):
             kube.until_ready(
                 resource["kind"].lower(), resource["metadata"]["name"], 600 if resource["kind"] == "KafkaCluster" else 120
             )
+
+
+@pytest.mark.warns("SecretNotFound", "ClusterNotFound", "ClusterNotReady")
+def test_converted_connect_clusters_lack_only_their_secrets(cleanup):
+    resources = [it for it in valid_resources(FIXTURES / "strimzi-connect.yaml") if it["kind"] != "KafkaConnector"]
+    cleanup.callback(kube.kubectl, "delete", "kafkaconnects.ottla.dev", "pipes", "mirror", "--ignore-not-found", "--timeout=90s")
+    kube.apply(*resources)
+    kube.until_ready("kafkacluster", "main", 600)
+
+    def reasons():
+        return [kube.condition(kube.get("kafkaconnect", name)).get("reason") for name in ("pipes", "mirror")]
+
+    # The operator checks the Secrets after the rest of the spec.
+    kube.until("both KafkaConnects wait for a Secret", lambda: reasons() == ["SecretNotFound", "SecretNotFound"])
 
 
 def test_a_directory_and_standard_input_give_the_same_resources(tmp_path):

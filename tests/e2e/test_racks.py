@@ -40,8 +40,11 @@ class Racks:
         until_in_sync(name, TOPIC)
         self.racks = {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in self.brokers()}
         assert len(set(self.racks.values())) == 3, self.racks
-        told = {f"{node['name']}-0": node.get("rack") for node in status(name)["nodes"] if node["pool"] == "main"}
-        assert told == self.racks
+        # Before Kubernetes 1.35 the racks come from the metadata, which the operator may read after the pods are ready.
+        kube.until("the status has each broker's rack", lambda: self.reported_racks() == self.racks)
+
+    def reported_racks(self):
+        return {f"{node['name']}-0": node.get("rack") for node in status(self.name)["nodes"] if node["pool"] == "main"}
 
     def brokers(self):
         return kube.items("pods", f"ottla.dev/cluster={self.name},ottla.dev/pool=main")

@@ -16,6 +16,11 @@ def images(tag):
     return "--set-string", f"image.tag={tag},brokerImage.tag={tag}"
 
 
+def upgrade_the_chart():
+    kube.warnings()  # Discards those of the released operator. The first release warns after 5 s without a controller.
+    kube.helm("upgrade", "ottla", str(kube.ROOT / "charts/ottla"), "--reset-then-reuse-values", *images(kube.VERSION), "--wait")
+
+
 def owned_secrets():
     names = [f"{NAME}-{it}" for it in ("admin-ca", "clients-ca", "cluster-ca-cert")]
     return [it for it in names if kube.get("secret", it)["metadata"].get("ownerReferences")]
@@ -42,7 +47,7 @@ def test_brokers_restart_only_after_approval_and_lose_nothing(release, released,
     cluster.round_trip("released")
     load, running, pods, cluster_id = cluster.load(), processes(NAME), kube.uids(NAME), cluster.status()["clusterId"]
 
-    kube.helm("upgrade", "ottla", str(kube.ROOT / "charts/ottla"), "--reset-then-reuse-values", *images(kube.VERSION), "--wait")
+    upgrade_the_chart()
     plan, _ = kube.until("the new operator's plan", lambda: cluster.status().get("plan"), 120)
     cluster.round_trip("new-operator")
     assert processes(NAME) == running
@@ -65,7 +70,7 @@ def test_a_secured_cluster_keeps_its_brokers_in_the_upgrade_and_its_cas_when_it_
     running, cas, cluster_id = processes(NAME), ca_secrets(NAME), cluster.status()["clusterId"]
     assert len(cas) == 3 and owned_secrets()
 
-    kube.helm("upgrade", "ottla", str(kube.ROOT / "charts/ottla"), "--reset-then-reuse-values", *images(kube.VERSION), "--wait")
+    upgrade_the_chart()
     kube.until("the new operator's plan", lambda: cluster.status().get("plan"), 120)
     kube.until("CA Secrets without an owner", lambda: not owned_secrets())
     cluster.until_stable([0, 1, 2])

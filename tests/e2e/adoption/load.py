@@ -46,7 +46,7 @@ class Load:
 
     def journal(self) -> dict[str, list]:
         journal = self.run("journal")
-        assert not journal["failed"], journal["failed"]
+        assert not journal["failed"], "\n".join(journal["failed"])
         return journal
 
     def verify(self) -> str:

@@ -20,6 +20,8 @@ JOURNAL_LOCK = threading.Lock()
 PARTITIONS = range(3)
 TIMEOUT = 120
 COORDINATOR_MOVED = {"NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS", "_WAIT_COORD", "_TRANSPORT"}
+# A node has no DNS record between two pods. librdkafka reconnects, but reports this for the requests that it had queued.
+UNRESOLVED = "_RESOLVE"
 
 
 def log(event: str, value) -> None:
@@ -79,7 +81,7 @@ def commit(consumer: Consumer, **offsets) -> None:
                     raise KafkaException(it.error)
             return
         except KafkaException as error:
-            if error.args[0].name() not in COORDINATOR_MOVED:
+            if error.args[0].name() not in {*COORDINATOR_MOVED, UNRESOLVED}:
                 raise
             time.sleep(1)
 
@@ -92,7 +94,8 @@ def consume(settings: dict, timeout_ms: int) -> None:
     consumer = new_consumer(settings | {"session.timeout.ms": timeout_ms, "max.poll.interval.ms": timeout_ms}, "shop-live")
     consumer.subscribe(["orders", "payments"])
     while True:
-        if messages := consumer.consume(1000, 2):
+        messages = [it for it in consumer.consume(1000, 2) if not it.error() or it.error().name() != UNRESOLVED]
+        if messages:
             log("consumed", list(map(record, messages)))
             commit(consumer)
 

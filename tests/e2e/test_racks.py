@@ -130,7 +130,7 @@ def fetched(cluster):
 
 def test_a_consumer_without_settings_reads_from_its_own_zone(zones):
     of_three("near", rack={"clients": {"listeners": ["internal"], "fromNodes": True}})
-    assert len({node["rack"] for node in status("near")["nodes"]}) == 3
+    kube.until("the status has three racks", lambda: len({node.get("rack") for node in status("near")["nodes"]} - {None}) == 3)
     load = Load("near", *BESIDE, "--seconds=20")
     load.verify(120)
     counts = fetched("near")

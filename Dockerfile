@@ -9,7 +9,7 @@
 #   docker buildx build --platform linux/amd64,linux/arm64 --target broker …
 #   make images                                           from the binaries that cargo built here (targets *-local)
 
-ARG RUST_IMAGE=rust:1.95-slim-bookworm
+ARG RUST_IMAGE=rust:1.100-slim-bookworm
 
 # -- from binaries: the context is a directory with what tools/stage-image.sh laid out, and LICENSE. The legacy builder runs
 # every stage before the target, and fails at a COPY that matches no file.

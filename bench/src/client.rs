@@ -104,7 +104,7 @@ impl Target {
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(certificates(ca_file)?);
 
-        let config = rustls::ClientConfig::builder().with_root_certificates(roots);
+        let config = crate::tls::client_builder()?.with_root_certificates(roots);
         let mut config = match file("ssl.certificate.location").zip(file("ssl.key.location")) {
             Some((certificate, key)) => config
                 .with_client_auth_cert(certificates(certificate)?, PrivateKeyDer::from_pem_file(key)?)?,

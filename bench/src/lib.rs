@@ -20,5 +20,6 @@ pub mod schedule;
 pub mod series;
 pub mod strain;
 pub mod targets;
+mod tls;
 pub mod usage;
 pub mod verify;

@@ -144,12 +144,12 @@ def test_a_published_profile_reproduces_the_binary(workspace, published_profile)
 
 @pytest.mark.parametrize("arguments", ["-Clto=fat", "-Clink-arg=-Wl,-z,now"])
 def test_rustc_arguments_reuse_the_profile_and_the_libraries(workspace, published_profile, arguments):
-    libraries = {file: file.stat().st_mtime_ns for file in workspace.root.glob("target/*/lto/deps/*.rlib")}
+    libraries = {file: file.stat().st_mtime_ns for file in workspace.root.glob("target/*/lto/**/*.rlib")}
 
     log = workspace.build(PGO_RUSTC_ARGS=arguments, FAIL_TRAINING="1")
 
     assert run(workspace.broker).endswith(f" {arguments})") and "pgo: warning" not in log
-    assert libraries and libraries == {file: file.stat().st_mtime_ns for file in workspace.root.glob("target/*/lto/deps/*.rlib")}
+    assert libraries and libraries == {file: file.stat().st_mtime_ns for file in workspace.root.glob("target/*/lto/**/*.rlib")}
 
 
 def test_rustc_arguments_reach_the_compiler(workspace):

@@ -20,10 +20,8 @@ runs:
       with:
         path: |
           /tmp/cache/ottla
-          target/*/.fingerprint
           target/*/build
-          target/*/deps
-        key: ${{ inputs.cache }}-${{ hashFiles('Cargo.*', 'rust-toolchain.toml', 'kind/**', '!kind/*.md', 'tools/checks.sh', 'tests/*.*', 'tests/apache/**', 'tests/*go*/**') }}
+        key: ${{ inputs.cache }}-${{ hashFiles('Cargo.*', 'rust-toolchain.toml', '.python-version', 'kind/**', '!kind/*.md', 'tools/checks.sh', 'tests/*.*', 'tests/apache/**', 'tests/*go*/**') }}
     - shell: bash
       env:
         ARGUMENTS: ${{ inputs.arguments }}

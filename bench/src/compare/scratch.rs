@@ -72,7 +72,7 @@ impl TlsIdentity {
     pub fn create(directory: &ScratchDir) -> anyhow::Result<Self> {
         let keystore = directory.file("keystore.pem");
         let truststore = directory.file("truststore.pem");
-        let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+        let identity = crate::tls::loopback_certificate()?;
         std::fs::write(&keystore, identity.signing_key.serialize_pem() + &identity.cert.pem())?;
         std::fs::write(&truststore, identity.cert.pem())?;
         Ok(Self { keystore, truststore })

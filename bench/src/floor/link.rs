@@ -11,6 +11,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, ClientConnection, Connection, RootCertStore, ServerConfig, ServerConnection};
 
+use crate::tls;
+
 /// Kafka's default `socket.request.max.bytes`.
 const MAX_FRAME: usize = 100 << 20;
 /// Without a buffer, rustls makes a system call for every 4 KiB.
@@ -35,10 +37,11 @@ impl Tls {
         let mut roots = RootCertStore::empty();
         roots.add(certificate.clone())?;
 
-        let server = ServerConfig::builder()
-            .with_client_cert_verifier(WebPkiClientVerifier::builder(Arc::new(roots.clone())).build()?)
+        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), tls::provider());
+        let server = tls::server_builder()?
+            .with_client_cert_verifier(verifier.build()?)
             .with_single_cert(vec![certificate.clone()], key.clone_key())?;
-        let client = ClientConfig::builder()
+        let client = tls::client_builder()?
             .with_root_certificates(roots)
             .with_client_auth_cert(vec![certificate], key)?;
         Ok(Self { server: Arc::new(server), client: Arc::new(client) })

@@ -171,7 +171,7 @@ async fn load_plan(sources: &Arc<RestoreSources>, progress: &Progress) {
         if sources.has_replica_without_source() {
             drop(sources.load_own_backup().await);
         }
-        let error = Some(error).filter(|_| sources.has_replica_without_source());
+        let error = sources.has_replica_without_source().then_some(error);
         report_and_back_off(progress, &mut failure_log, error).await;
 
         while !sources.has_replica_without_source() {

@@ -35,7 +35,7 @@ impl WriteSlots {
     /// Takes one of `limit` slots. Returns `None` if their holders are stalled.
     pub(super) fn enter(&self, limit: usize) -> Option<WriteSlot<'_>> {
         let add = |taken| (taken < limit).then_some(taken + 1);
-        let take = || self.taken.fetch_update(SeqCst, SeqCst, add).ok().map(|_| WriteSlot(self));
+        let take = || self.taken.try_update(SeqCst, SeqCst, add).ok().map(|_| WriteSlot(self));
         let mut slot = take();
         if slot.is_some() || limit == 0 || self.is_stalled.load(SeqCst) {
             return slot;

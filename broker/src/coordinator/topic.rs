@@ -64,7 +64,7 @@ fn should_warn() -> bool {
     static LAST: AtomicI64 = AtomicI64::new(i64::MIN);
     let now = clock::monotonic_ms();
     let is_due = |last: i64| (now.saturating_sub(last) >= WARN_INTERVAL_MS).then_some(now);
-    LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_due).is_ok()
+    LAST.try_update(Ordering::Relaxed, Ordering::Relaxed, is_due).is_ok()
 }
 
 /// The definition of a coordinator's topic, or `None` for other names. The replication factor is not raised

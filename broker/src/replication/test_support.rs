@@ -206,7 +206,7 @@ pub(crate) fn read_raw_batches(partition: &Partition, start: Offset, end: Offset
             let batch = batch.unwrap();
             at = Offset(batch.header.next_offset());
             if at <= end {
-                raw_batches.push(batch.bytes.clone());
+                raw_batches.push(batch.bytes);
             }
         }
         if bytes.is_empty() {

@@ -331,8 +331,10 @@ fn the_same_seed_produces_the_same_trace() {
 /// Asserts that some seed fails with the injected bug, and passes without it.
 fn assert_detected(bug: &str, run_with_bug: impl Fn(u64) -> Result<Counters, String>) {
     let first = env_number("OTTLA_SIMULATION_FIRST").unwrap_or(0);
-    let fails =
-        |seed: u64| Some((seed, run_with_bug(seed).err()?)).filter(|_| run(seed, Scenario::Baseline).is_ok());
+    let fails = |seed: u64| {
+        let violation = run_with_bug(seed).err()?;
+        run(seed, Scenario::Baseline).is_ok().then_some((seed, violation))
+    };
     let Some((seed, violation)) = (first..first + MAX_SEEDS_TO_DETECT).find_map(fails) else {
         panic!("{bug} is not detected by any seed")
     };

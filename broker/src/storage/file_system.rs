@@ -114,7 +114,7 @@ impl FileSystem {
             Writer::Coordinator => -(self.reserve.load(Ordering::Relaxed) / 2),
         };
         let fits = |headroom: i64| headroom.checked_sub(bytes).filter(|after| *after >= min_headroom);
-        let is_allowed = self.headroom.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok();
+        let is_allowed = self.headroom.try_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok();
         if !is_allowed && writer == Writer::Client {
             self.has_rejected.store(true, Ordering::Relaxed);
         }

@@ -142,7 +142,7 @@ impl Driver {
 
         let mut consumers = BTreeMap::<_, JoinHandle<_>>::new();
         let mut loaders = BTreeMap::new();
-        for tick in 0_u64.. {
+        for tick in 0..u64::MAX {
             storage
                 .attach_new()
                 .into_iter()

@@ -34,7 +34,10 @@ impl MockProvider {
         let ca = TestCa::new();
         let (certificate, key) = ca.sign("provider");
         let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
-        let config = rustls::ServerConfig::builder().with_no_client_auth();
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let config =
+            rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let config = config.unwrap().with_no_client_auth();
         let config = config.with_single_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap());
         let tls = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
 
@@ -82,7 +85,7 @@ struct SigningKey(&'static str, KeyPair);
 
 impl SigningKey {
     fn new(id: &'static str) -> Self {
-        Self(id, KeyPair::generate().unwrap())
+        Self(id, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
     }
 
     fn jwks(&self) -> Value {

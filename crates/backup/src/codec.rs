@@ -14,7 +14,8 @@ const VERSION: u8 = 1;
 
 /// Encodes an object or a message.
 pub fn encode<T: Serialize>(value: &T) -> Bytes {
-    let body = postcard::to_extend(value, vec![VERSION]).expect("a vector grows, and all lengths are known");
+    let mut body = vec![VERSION];
+    postcard::to_extend(value, &mut body).expect("a vector grows, and all lengths are known");
     [&MAGIC[..], &crc32c(&body).to_be_bytes(), &body].concat().into()
 }
 

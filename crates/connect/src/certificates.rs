@@ -10,7 +10,7 @@ use ottla_api::names::{CA_FILE, CERTIFICATE_FILE, KEY_FILE};
 use p12_keystore::{Certificate, KeyStore, KeyStoreEntry, PrivateKey, PrivateKeyChain};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, PublicKeyData,
+    KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData,
 };
 use serde_json::{Value, json};
 use x509_parser::pem::parse_x509_pem;
@@ -68,7 +68,7 @@ impl RestAuthority {
     pub fn issue(previous: Option<&Value>, now: Timestamp) -> Result<Self, CertificateError> {
         let key = match previous.and_then(|secret| read_key(secret, CA_KEY_FILE)) {
             Some(key) => key,
-            None => KeyPair::generate()?,
+            None => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?,
         };
 
         let mut params = params("Kafka Connect CA", Vec::new(), now, CA_VALIDITY)?;
@@ -99,7 +99,7 @@ impl RestAuthority {
 
     /// Issues a leaf certificate, and returns the `data` of its Secret.
     pub fn issue_leaf(&self, holder: Holder<'_>, now: Timestamp) -> Result<Value, CertificateError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let issuer = Issuer::from_ca_cert_pem(&self.certificate, &self.key)?;
         let certificate = leaf_params(holder, now)?.signed_by(&key, &issuer)?;
 
@@ -215,6 +215,14 @@ mod tests {
 
         secret["data"][KEY_FILE] = json::secret_value(KeyPair::generate().unwrap().serialize_pem());
         assert!(!ca.is_current(&secret, WORKERS, day(1)));
+    }
+
+    #[test]
+    fn keys_are_on_the_same_curve_as_those_of_a_kafka_cluster() {
+        let ca = RestAuthority::issue(None, day(0)).unwrap();
+        let leaf = json!({"data": ca.issue_leaf(WORKERS, day(0)).unwrap()});
+
+        assert_eq!(read_key(&leaf, KEY_FILE).unwrap().algorithm(), &PKCS_ECDSA_P256_SHA256);
     }
 
     #[test]

@@ -59,7 +59,7 @@ impl Server {
 
     /// Starts a node with TLS. The node and its clients present the same certificate.
     pub(super) fn with_tls(kind: BrokerKind, options: &Options, slot: u16) -> anyhow::Result<Self> {
-        let generated = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+        let generated = crate::tls::loopback_certificate()?;
         let pem = generated.signing_key.serialize_pem() + &generated.cert.pem();
         let line = pem.replace('\n', "\\n");
         let settings = [

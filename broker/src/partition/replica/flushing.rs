@@ -10,20 +10,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_log::{Log, LogError, PendingFlush, TimestampMs};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{FairMutex, FairMutexGuard};
 
 use super::Partition;
 
 #[derive(Debug, Default)]
 pub(super) struct FlushState {
     is_requested: AtomicBool,
-    mutex: Mutex<()>,
+    /// Fair, because a busy partition starts its next flush at once, which would starve a waiting thread.
+    mutex: FairMutex<()>,
 }
 
 /// Exclusive permission to flush a partition's log.
 #[derive(Debug)]
 pub(in crate::partition) struct FlushGuard<'a> {
-    _held: MutexGuard<'a, ()>,
+    _held: FairMutexGuard<'a, ()>,
 }
 
 impl FlushState {

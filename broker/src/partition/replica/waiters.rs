@@ -57,7 +57,7 @@ impl Waiter {
             WakeUp::Changed => true,
             WakeUp::Bytes(bytes) => {
                 let subtract = |missing: usize| Some(missing.saturating_sub(bytes));
-                let before = self.missing_bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, subtract);
+                let before = self.missing_bytes.try_update(Ordering::AcqRel, Ordering::Acquire, subtract);
                 before.is_ok_and(|before| before <= bytes)
             }
         };

@@ -28,7 +28,7 @@ pub(super) fn start(sim: &SimHandle) {
     for slot in 0..SLOTS {
         let sim = sim.clone();
         sim.clone().spawn(async move {
-            for incarnation in 0.. {
+            for incarnation in 0..u64::MAX {
                 sim.sleep(sim.random_below(4_000)).await;
                 let name = Str::from(format!("member-{slot}-{incarnation}"));
                 sim.0.ownership.borrow_mut().slots.insert(slot, ConsumerSlot::default());

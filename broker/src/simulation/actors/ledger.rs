@@ -122,7 +122,9 @@ impl TransactionModel {
             ensure(is_consistent, || format!("transaction {number} shows in {found_in:?}: {entry:?}"))?;
 
             let offset = offsets.entry(entry.transactional_id.clone()).or_insert(None);
-            *offset = Some(number).filter(|_| entry.has_offset && !found_in.is_empty()).or(*offset);
+            if entry.has_offset && !found_in.is_empty() {
+                *offset = Some(number);
+            }
         }
         Ok(offsets)
     }

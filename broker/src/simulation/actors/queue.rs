@@ -105,7 +105,7 @@ pub(super) fn start(sim: &SimHandle) {
     for slot in 0..MEMBERS {
         let sim = sim.clone();
         sim.clone().spawn(async move {
-            for incarnation in 0.. {
+            for incarnation in 0..u64::MAX {
                 run_member(&sim, format!("worker-{slot}-{incarnation}").into()).await;
             }
         });

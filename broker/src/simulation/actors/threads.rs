@@ -98,7 +98,7 @@ pub(super) fn start(sim: &SimHandle) {
     for slot in 0..SLOTS {
         let sim = sim.clone();
         sim.clone().spawn(async move {
-            for incarnation in 0.. {
+            for incarnation in 0..u64::MAX {
                 sim.sleep(sim.random_below(3_000)).await;
                 let id = Str::from(format!("thread-{slot}-{incarnation}"));
                 sim.0.streams_group.borrow_mut().slots.insert(slot, (id.clone(), BTreeMap::new()));

@@ -216,7 +216,7 @@ impl SourceNode {
             self.pod.items("/spec/volumes").iter().find(|volume| volume.at("/name") == mount.at("/name"))?;
         let path = format!("{}/{}", mount.text("/subPath"), rest.display()).trim_matches('/').to_owned();
         let is_usable = !path.is_empty() && mount.at("/subPathExpr").is_null();
-        Some((volume.at("/persistentVolumeClaim/claimName").as_str()?, path)).filter(|_| is_usable)
+        is_usable.then_some((volume.at("/persistentVolumeClaim/claimName").as_str()?, path))
     }
 }
 

@@ -11,6 +11,8 @@ const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 const INDEPENDENT_BLOCKS: u8 = 0x20;
 const HAS_BLOCK_CHECKSUMS: u8 = 0x10;
 const HAS_CONTENT_SIZE: u8 = 0x08;
+const HAS_CONTENT_CHECKSUM: u8 = 0x04;
+const END_MARK: [u8; 4] = [0; 4];
 /// In a block's length field.
 const IS_UNCOMPRESSED: u32 = 1 << 31;
 const MIN_MATCH_LEN: usize = 4;
@@ -19,9 +21,15 @@ const BLOCK_SIZES: [(u8, usize); 4] = [(0x40, 64 << 10), (0x50, 256 << 10), (0x6
 
 /// Streams the frame's contents.
 pub(super) fn reader(body: &[u8]) -> impl Read + '_ {
-    let smaller = Frame::parse(body).and_then(|frame| Some((frame.smaller_header()?, frame.blocks)));
-    let (header, rest) = smaller.unwrap_or((Vec::new(), body));
-    FrameDecoder::new(Cursor::new(header).chain(rest))
+    let decoder =
+        |header, blocks, end: &'static [u8]| FrameDecoder::new(Cursor::new(header).chain(blocks).chain(end));
+    let Some(frame) = Frame::parse(body) else { return decoder(Vec::new(), body, &[]) };
+
+    let block_size_code = frame.smaller_block_size_code().unwrap_or(frame.block_size_code);
+    match frame.before_irregular_end() {
+        Some(frame) => decoder(frame.header(block_size_code), frame.blocks, &END_MARK),
+        None => decoder(frame.header(block_size_code), frame.blocks, &[]),
+    }
 }
 
 /// Rejects linked blocks and a missing end mark, which [`reader`] accepts but Kafka's Java consumer does not.
@@ -71,19 +79,43 @@ impl<'a> Frame<'a> {
         [&MAGIC[..], &descriptor, &[checksum]].concat()
     }
 
-    /// The header with a smaller block size, if one holds every block.
-    fn smaller_header(&self) -> Option<Vec<u8>> {
+    /// A smaller block size than the declared one, if it holds every block.
+    fn smaller_block_size_code(&self) -> Option<u8> {
         let declared = BLOCK_SIZES.iter().position(|&(code, _)| code == self.block_size_code)?;
         let smaller = BLOCK_SIZES.get(..declared)?;
         let &(_, limit) = smaller.last()?;
 
         let needed = self.blocks().try_fold(0, |max, block| Some(block?.buffer_len(limit)?.max(max)))?;
-        smaller.iter().find(|&&(_, size)| size >= needed).map(|&(code, _)| self.header(code))
+        smaller.iter().find(|&&(_, size)| size >= needed).map(|&(code, _)| code)
+    }
+
+    /// The frame up to an end mark that the decoder rejects. Earlier releases stored frames without one, and
+    /// Kafka also accepts an empty uncompressed block. The result has no content size or checksum to verify.
+    fn before_irregular_end(&self) -> Option<Self> {
+        let mut rest = self.blocks;
+        while rest.len() >= END_MARK.len() {
+            match split_block(rest)? {
+                (Block::Compressed([]), _) => return None,
+                (Block::Uncompressed([]), _) => break,
+                (_, after) => rest = after.get(self.block_checksum_len()..)?,
+            }
+        }
+
+        Some(Self {
+            flags: self.flags & !(HAS_CONTENT_SIZE | HAS_CONTENT_CHECKSUM),
+            block_size_code: self.block_size_code,
+            content_size: &[],
+            blocks: self.blocks.get(..self.blocks.len() - rest.len())?,
+        })
+    }
+
+    fn block_checksum_len(&self) -> usize {
+        if self.flags & HAS_BLOCK_CHECKSUMS == 0 { 0 } else { 4 }
     }
 
     /// The blocks before the end mark. If the body ends first, the last item is `None`.
     fn blocks(&self) -> impl Iterator<Item = Option<Block<'a>>> {
-        let checksum_len = if self.flags & HAS_BLOCK_CHECKSUMS == 0 { 0 } else { 4 };
+        let checksum_len = self.block_checksum_len();
         let mut rest = Some(self.blocks);
 
         std::iter::from_fn(move || match split_block(rest.take()?) {
@@ -196,9 +228,9 @@ mod tests {
                 FrameInfo::new().content_checksum(true).content_size(Some(body.len() as u64)),
             ] {
                 let frame = frame(info.block_size(BlockSize::Max4MB), blocks);
-                let header = Frame::parse(&frame).unwrap().smaller_header();
+                let smaller = Frame::parse(&frame).unwrap().smaller_block_size_code();
 
-                assert_eq!(header.map(|header| header[5]), code, "{} bytes", body.len());
+                assert_eq!(smaller, code, "{} bytes", body.len());
                 assert!(read_all(reader(&frame)).unwrap() == body, "{} bytes", body.len());
             }
         }
@@ -209,7 +241,11 @@ mod tests {
         let info = FrameInfo::new().block_size(BlockSize::Max256KB).content_checksum(true);
         let frame = frame(info, &[&sample(200), &sample(100)]);
         let assert_same = |body: &[u8]| {
-            assert_eq!(read_all(reader(body)), read_all(FrameDecoder::new(body)), "{body:?}");
+            let declared = match Frame::parse(body).and_then(|frame| frame.before_irregular_end()) {
+                Some(frame) => [&frame.header(frame.block_size_code), frame.blocks, &END_MARK].concat(),
+                None => body.to_vec(),
+            };
+            assert_eq!(read_all(reader(body)), read_all(FrameDecoder::new(&declared[..])), "{body:?}");
         };
 
         for at in 0..frame.len() {
@@ -231,6 +267,23 @@ mod tests {
             for len in 0..frame.len() {
                 assert!(check_frame(&frame[..len]).is_err(), "{len} of {} bytes", frame.len());
             }
+        }
+    }
+
+    #[test]
+    fn a_frame_with_an_irregular_end_stays_readable() {
+        let expected = [sample(200), incompressible(100)].concat();
+        let with_checks =
+            FrameInfo::new().block_checksums(true).content_checksum(true).content_size(Some(300));
+
+        for (info, trailer_len) in [(FrameInfo::new(), 4), (with_checks, 8)] {
+            let frame = frame(info, &[&sample(200), &incompressible(100)]);
+            let blocks = &frame[..frame.len() - trailer_len];
+
+            for end in [&[][..], &[0; 3], &IS_UNCOMPRESSED.to_le_bytes()] {
+                assert_eq!(read_all(reader(&[blocks, end].concat())).unwrap(), expected, "{end:?}");
+            }
+            assert!(read_all(reader(&blocks[..blocks.len() - 1])).is_err(), "the last block is incomplete");
         }
     }
 

@@ -203,8 +203,8 @@ impl TxnIndex {
     }
 
     fn decode(&self, raw: &[u8]) -> Result<Vec<AbortedTxn>, LogError> {
-        let entries = raw.chunks_exact(ENTRY_LEN).map(decode);
-        let entries: Option<Vec<_>> = entries.collect();
+        let entries = raw.as_chunks::<ENTRY_LEN>().0;
+        let entries: Option<Vec<_>> = entries.iter().map(|entry| decode(entry)).collect();
         let corrupt = || LogError::Corrupt {
             path: self.path().to_owned(),
             reason: "damaged transaction index: unknown entry version".into(),

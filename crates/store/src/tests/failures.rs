@@ -1,4 +1,4 @@
-use super::mock::{Delivery, Mock, Reply};
+use super::mock::{Delivery, Mock, Reply, tls_acceptor};
 use super::*;
 use crate::StoreErrorKind::{AccessDenied, BucketNotFound, Throttled, Unavailable};
 use crate::limits::CONCURRENT_READS;
@@ -133,10 +133,8 @@ async fn deleting_a_missing_blob_succeeds() {
 #[tokio::test]
 async fn tls_needs_a_trusted_certificate_and_connections_are_reused() {
     let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let key = issued.signing_key.serialize_der().try_into().unwrap();
-    let server = rustls::ServerConfig::builder().with_no_client_auth();
-    let server = server.with_single_cert(vec![issued.cert.der().clone()], key).unwrap();
-    let mock = Mock::listen(Some(Arc::new(server).into()), Box::new(|_| Reply::new(200, DATA))).await;
+    let tls = tls_acceptor(&issued.cert, &issued.signing_key);
+    let mock = Mock::listen(Some(tls), Box::new(|_| Reply::new(200, DATA))).await;
     assert_fails(mock.store(&[S3, S3_KEYS]).get("key", 10).await, Unavailable, "UnknownIssuer");
 
     let ca = tempfile::NamedTempFile::new().unwrap();

@@ -10,6 +10,15 @@ use tokio_rustls::TlsAcceptor;
 
 use super::*;
 
+pub fn tls_acceptor(certificate: &rcgen::Certificate, key: &rcgen::KeyPair) -> TlsAcceptor {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let builder = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let builder = builder.unwrap().with_no_client_auth();
+
+    let key = key.serialize_der().try_into().unwrap();
+    Arc::new(builder.with_single_cert(vec![certificate.der().clone()], key).unwrap()).into()
+}
+
 #[derive(Clone)]
 pub struct Request {
     pub connection: usize,

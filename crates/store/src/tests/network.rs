@@ -7,7 +7,7 @@ use tempfile::NamedTempFile;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::mock::{Mock, Reply};
+use super::mock::{Mock, Reply, tls_acceptor};
 use super::*;
 use crate::StoreErrorKind::Unavailable;
 
@@ -33,10 +33,8 @@ impl SelfSignedServer {
         let certificate = NamedTempFile::new().unwrap();
         std::fs::write(&certificate, issued.pem()).unwrap();
 
-        let key = key.serialize_der().try_into().unwrap();
-        let server = rustls::ServerConfig::builder().with_no_client_auth();
-        let server = server.with_single_cert(vec![issued.der().clone()], key).unwrap();
-        let mock = Mock::listen(Some(Arc::new(server).into()), Box::new(|_| Reply::new(200, TOKEN))).await;
+        let mock =
+            Mock::listen(Some(tls_acceptor(&issued, &key)), Box::new(|_| Reply::new(200, TOKEN))).await;
         Self { mock, certificate }
     }
 

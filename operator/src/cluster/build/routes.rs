@@ -304,5 +304,8 @@ fn start_address(node: &Node, listener: &Listener, observed: &Observed) -> Optio
     let (host, port) =
         addresses.split(',').find_map(|entry| entry.strip_prefix(&scheme))?.rsplit_once(':')?;
     // After a change of the listener's type, the host can be a variable of the pod or an IPv6 address.
-    Some(Address { host: host.to_owned(), port: port.parse().ok()? }).filter(|_| !host.contains(['$', '[']))
+    if host.contains(['$', '[']) {
+        return None;
+    }
+    Some(Address { host: host.to_owned(), port: port.parse().ok()? })
 }

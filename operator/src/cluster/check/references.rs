@@ -3,7 +3,7 @@
 
 use crate::cluster::{
     build::Workload,
-    observe::{Observed, ignore_forbidden},
+    observe::{Observed, ignore_forbidden, ignore_invalid_name},
     spec::{
         Invalid, ValidatedCluster,
         pods::{Kind, Reference, references},
@@ -59,7 +59,8 @@ async fn exists<K>(api: &Api<K>, name: &str) -> Result<bool, kube::Error>
 where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
 {
-    Ok(ignore_forbidden(api.get_metadata_opt(name).await)?.is_none_or(|object| object.is_some()))
+    let response = ignore_invalid_name(api.get_metadata_opt(name).await);
+    Ok(ignore_forbidden(response)?.is_none_or(|object| object.is_some()))
 }
 
 /// A missing object blocks the spec if a new or changed node needs it. Otherwise it causes only a warning,

@@ -210,6 +210,17 @@ pub fn ignore_forbidden<T>(response: Result<T, kube::Error>) -> Result<Option<T>
     }
 }
 
+/// Treats a name that no object can have, such as `namespace/name` in a spec, as that of a missing object.
+///
+/// # Errors
+/// Any other error.
+pub fn ignore_invalid_name<T>(response: Result<Option<T>, kube::Error>) -> Result<Option<T>, kube::Error> {
+    match response {
+        Err(kube::Error::BuildRequest(kube::core::request::Error::Validation(_))) => Ok(None),
+        response => response,
+    }
+}
+
 /// Lists the StorageClasses.
 ///
 /// # Errors

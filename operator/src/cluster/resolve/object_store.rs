@@ -4,7 +4,7 @@
 use crate::{
     certificates,
     cluster::{
-        observe::{Observed, resource},
+        observe::{Observed, ignore_invalid_name, resource},
         spec::{
             Invalid, ValidatedCluster,
             object_store::{AppliedStore, PROXY_SECRET_KEYS},
@@ -145,7 +145,8 @@ async fn read_spec(name: &str, namespace: &str, client: &Client) -> Result<Kafka
 }
 
 async fn read_secret(secrets: &Api<Secret>, name: &str) -> Result<Secret, ReadError> {
-    secrets.get_opt(name).await?.ok_or_else(|| unusable(format!("Secret {name} does not exist; create it")))
+    let secret = ignore_invalid_name(secrets.get_opt(name).await)?;
+    secret.ok_or_else(|| unusable(format!("Secret {name} does not exist; create it")))
 }
 
 fn check_keys(name: &str, secret: &Secret, keys: &[(&str, &str)]) -> Result<(), ReadError> {

@@ -130,7 +130,7 @@ async fn list_topic_names(
         let list = match api.list(&page).await {
             // A tenant can name a namespace that the operator does not watch.
             Err(kube::Error::Api(status)) if status.code == 403 && namespace != cluster.namespace => {
-                return Ok(Some(names).filter(|_| source != Some(namespace)));
+                return Ok((source != Some(namespace)).then_some(names));
             }
             list => list?,
         };

@@ -2,7 +2,7 @@
 //! own Secret, or is generated. A generated password never replaces an existing one.
 
 use super::secret::{PASSWORD, USER_OF, is_managed_secret, text};
-use crate::ids;
+use crate::{cluster::observe::ignore_invalid_name, ids};
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client, ResourceExt};
 use ottla_api::{KafkaUser, conditions::Outcome, names};
@@ -28,7 +28,7 @@ impl Secrets {
     pub async fn read(user: &KafkaUser, client: &Client) -> Result<Self, kube::Error> {
         let api: Api<Secret> = Api::namespaced(client.clone(), &user.namespace().unwrap_or_default());
         let provided = match source(user) {
-            Some((name, _)) => api.get_opt(name).await?,
+            Some((name, _)) => ignore_invalid_name(api.get_opt(name).await)?,
             None => None,
         };
         Ok(Self { user_secret: api.get_opt(&user.name_any()).await?, provided })
@@ -237,6 +237,18 @@ mod tests {
 
         let emptied = Secrets { user_secret: secret_with("password", ""), provided: None };
         assert_eq!(find(&user, &emptied, false), Ok(None));
+    }
+
+    #[tokio::test]
+    async fn a_secret_name_with_a_namespace_counts_as_missing() {
+        let reference = json!({"valueFrom": {"secretKeyRef": {"name": "shop/chosen", "key": "word"}}});
+        let user =
+            user("ada", 0, &json!({"authentication": {"type": "scram-sha-512", "password": reference}}));
+        let context = crate::fixtures::SecretStore::default().context(Vec::new());
+
+        let secrets = Secrets::read(&user, context.writer.client()).await.unwrap();
+
+        assert_eq!(secrets.provided, None);
     }
 
     #[test]

@@ -39,7 +39,8 @@ pub(super) fn start(identity: Option<&TlsIdentity>, priority: Priority) -> anyho
 fn tls_config(identity: &TlsIdentity) -> anyhow::Result<Arc<ServerConfig>> {
     let certificate = CertificateDer::from_pem_file(&identity.keystore)?;
     let key = PrivateKeyDer::from_pem_file(&identity.keystore)?;
-    Ok(Arc::new(ServerConfig::builder().with_no_client_auth().with_single_cert(vec![certificate], key)?))
+    let builder = crate::tls::server_builder()?.with_no_client_auth();
+    Ok(Arc::new(builder.with_single_cert(vec![certificate], key)?))
 }
 
 fn accept(

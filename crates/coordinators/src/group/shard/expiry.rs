@@ -38,7 +38,7 @@ impl Shard {
             (group.id().clone(), group.is_unused(), self.expired_offsets(group.id(), start, context.now))
         });
         let modern = self.consumer_and_streams_groups().map(|group| {
-            let start = |topic: &Str, committed_at| Some(committed_at).filter(|_| !group.may_consume(topic));
+            let start = |topic: &Str, committed_at| (!group.may_consume(topic)).then_some(committed_at);
             (group.id().clone(), group.size() == 0, self.expired_offsets(group.id(), start, context.now))
         });
 

@@ -165,7 +165,7 @@ fn a_second_crash_does_not_complete_an_unfinished_swap() {
     for step in 0..4 {
         let fixture = Fixture::with_small_segments();
         let log = fixture.log_with_batches(60);
-        let dir = log.dir.to_path_buf();
+        let dir = log.dir().to_path_buf();
         let config = log.config().clone();
         log.close_clean(fixture.now).unwrap();
         fs::write(fixture.file(Offset(0), "log.swap"), []).unwrap();

@@ -171,8 +171,8 @@ impl Simulation {
                 Some(Event::LogChanged { high_watermark: -1 })
             }
             Command::AppendFetched { records, high_watermark } => {
-                for epoch in records.chunks_exact(4) {
-                    log.append(i32::from_be_bytes(epoch.try_into().expect("four bytes")), 1);
+                for epoch in records.as_chunks().0 {
+                    log.append(i32::from_be_bytes(*epoch), 1);
                 }
                 log.flushed = log.end;
                 Some(Event::LogChanged { high_watermark })

@@ -190,7 +190,7 @@ impl GroupOptions {
         }
         for (group, (partition, offset)) in rows() {
             let text = match export {
-                true => plan::line(Some(group).filter(|_| self.group.len() != 1), partition, *offset),
+                true => plan::line((self.group.len() != 1).then_some(group), partition, *offset),
                 false => row(
                     [group, &partition.topic, &partition.partition.to_string(), &offset.to_string()],
                     &widths,

@@ -93,7 +93,9 @@ impl AssignmentSpec {
                 spec.member.topics.iter().chain(spec.regex_matches.iter().flat_map(|regex| &regex.topics))
             {
                 let indexes = subscribers.entry(name).or_default();
-                indexes.extend(Some(index).filter(|_| indexes.last() != Some(&index)));
+                if indexes.last() != Some(&index) {
+                    indexes.push(index);
+                }
             }
         }
 

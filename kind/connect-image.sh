@@ -19,8 +19,7 @@ mapfile -t programs < <(type -P bash sh find mkdir tr)
 ln -s usr/bin "$image/bin"
 
 jlink --add-modules $MODULES --no-header-files --no-man-pages --output "$image/opt/java"
-ldd "$image"/opt/java/lib/{server/libjvm,libjli}.so | grep -oP '=> \K/\S+' | grep -vF "$image" | sort -u |
-  while read -r library; do install -D "$library" "$image$library"; done
+"$root/tools/stage-libraries.sh" "$image" "$image"/opt/java/lib/{server/libjvm,libjli}.so
 
 "$root/kind/retry.sh" mvn -q -B -f "$root/tests/apache/images.xml" -Pconnect dependency:copy-dependencies -DoutputDirectory="$image/opt/kafka/libs"
 install -D "$root/tests/apache/connect-distributed.sh" "$image/opt/kafka/bin/connect-distributed.sh"

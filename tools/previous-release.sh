@@ -31,6 +31,7 @@ build_image() { # COMMIT DIRECTORY NAME: laid out by the release's own script
   local release=$1 directory=$2 name=$3 context=$work/images/$1/$3
   mkdir -p "$context"
   "$directory/tools/stage-image.sh" "$context/ottla-$name" "$directory/bin/ottla-$name"
+  tools/stage-libraries.sh "$context/ottla-$name" "$directory/bin/ottla-$name" # the release's script may put them out of the loader's reach
   install -m 644 LICENSE "$context/"
   docker build --quiet --file Dockerfile --target "$name-local" --tag "ottla-$name:$release" "$context" >/dev/null
 }

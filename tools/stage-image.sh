@@ -5,21 +5,11 @@ set -euo pipefail
 umask 022
 dir=$1; shift
 
-copy() { mkdir -p "$dir$(dirname "$1")" && cp -L "$1" "$dir$1"; }
-
 rm -rf "$dir"
 mkdir -p "$dir/usr/bin" "$dir/etc" "$dir/tmp" "$dir/data"
 chmod 1777 "$dir/tmp" "$dir/data" # COPY gives all files to root, and a container may run as any user
-for binary in "$@"; do
-  install -m 755 "$binary" "$dir/usr/bin/"
-  libraries=$(ldd "$binary" | grep -oE '/[^ ]+')
-  for library in $libraries; do copy "$library"; done
-  # Resolvers that glibc loads by name at run time. Recent ones have files and dns built in and ship no such file.
-  libc=$(grep -E '/libc\.so' <<<"$libraries" || true)
-  [ -z "$libc" ] || for library in "${libc%/*}"/lib{nss_files,nss_dns,resolv}.so.2; do
-    [ ! -e "$library" ] || copy "$library"
-  done
-done
+install -m 755 "$@" "$dir/usr/bin/"
+"$(dirname "$0")/stage-libraries.sh" "$dir" "$@"
 install -m 644 "$(dirname "$0")"/../{LICENSE,NOTICE} "$dir/"
 echo 'hosts: files dns' >"$dir/etc/nsswitch.conf"
 echo 'ottla:x:65532:65532::/data:/sbin/nologin' >"$dir/etc/passwd"

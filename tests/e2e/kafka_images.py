@@ -1,7 +1,6 @@
 """Images with Apache Kafka or a Python client. They are built from this machine's programs, without a registry."""
 
 import hashlib
-import re
 import shutil
 import sys
 import sysconfig
@@ -42,9 +41,7 @@ def jre() -> Path:
 
 
 def stage_libraries(root: Path, binaries: list[Path]) -> None:
-    for library in set(re.findall(r"=> /(\S+)", kube.run("ldd", *map(str, binaries)))):
-        (root / library).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(f"/{library}", root / library)
+    kube.run(str(kube.ROOT / "tools/stage-libraries.sh"), str(root), *map(str, binaries))
 
 
 def stage_java(root: Path) -> None:

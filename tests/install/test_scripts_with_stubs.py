@@ -108,7 +108,7 @@ def test_releases_share_a_target_directory_but_not_their_binaries(sandbox):
     sandbox.copy("tools/previous-release.sh")
     sandbox.stub("bin/git", '[ "$1" != archive ] || tar -c --mtime 2020-01-01 -C "$2" .')
     sandbox.stub("bin/cargo", CARGO)
-    for name in ("bin/docker", "Cargo.toml", "LICENSE"):
+    for name in ("bin/docker", "tools/stage-libraries.sh", "Cargo.toml", "LICENSE"):
         sandbox.stub(name)
     for release in ("first", "second"):
         sandbox.stub(f"{release}/Cargo.toml", f"echo {release}")

@@ -46,7 +46,7 @@ preloaded_images() { # the images that kubeadm and kind expect a node to have, a
   mkdir -p "$tmp/etcd/usr/local/bin" "$tmp/dns" "$tmp/pause" "$tmp/path/usr/local/bin" "$tmp/path/tmp" "$tmp/shell/tmp"
   cp "$bin/etcd" "$tmp/etcd/usr/local/bin/" && archive "$(grep /etcd: <<<"$wanted")" "$tmp/etcd" 'ENV PATH=/usr/local/bin' "ENV $thrift"
   cp "$bin/coredns" "$tmp/dns/" && archive "$(grep /coredns: <<<"$wanted")" "$tmp/dns" 'ENTRYPOINT ["/coredns"]' "ENV $thrift"
-  gcc -O2 -static -o "$tmp/pause/pause" "$here/node/pause.c"
+  gcc -std=gnu2x -O2 -static -o "$tmp/pause/pause" "$here/node/pause.c"
   archive registry.k8s.io/pause:3.10 "$tmp/pause" 'ENTRYPOINT ["/pause"]'
   cp "$bin/local-path-provisioner" "$tmp/path/usr/local/bin/"
   archive ottla.dev/kind/path-provisioner:built "$tmp/path" 'ENV PATH=/usr/local/bin'

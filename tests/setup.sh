@@ -45,19 +45,21 @@ jars local-tiered-storage.xml local-tiered-storage
 [ -e "$cache/kafka/tools.jsa" ] || "$here/apache/archive.sh" "$cache/kafka" >&2 ||
   echo "tests: without an archive of their classes Kafka's tools start slowly" >&2
 
-if ! current "$here/requirements.txt" "$cache/venv"; then
+python_inputs() { echo "$PYTHON_VERSION" && cat "$here/$1"; } # REQUIREMENTS: wheels are for one version of Python
+
+if ! current <(python_inputs requirements.txt) "$cache/venv"; then
   echo "tests: installing Python clients" >&2
   rm -rf "$cache/venv"
-  python3 -m venv "$cache/venv"
+  "python$PYTHON_VERSION" -m venv "$cache/venv"
   retry "$cache/venv/bin/pip" install -q --only-binary :all: -r "$here/requirements.txt" >&2
-  mark "$here/requirements.txt" "$cache/venv"
+  python_inputs requirements.txt >"$cache/venv/.from"
 fi
 
-if ! current "$here/docker/programs/python/requirements.txt" "$cache/testcontainers"; then
+if ! current <(python_inputs docker/programs/python/requirements.txt) "$cache/testcontainers"; then
   echo "tests: installing Testcontainers" >&2
   rm -rf "$cache/testcontainers"
   retry "$cache/venv/bin/pip" install -q --only-binary :all: --target "$cache/testcontainers" -r "$here/docker/programs/python/requirements.txt" >&2
-  mark "$here/docker/programs/python/requirements.txt" "$cache/testcontainers"
+  python_inputs docker/programs/python/requirements.txt >"$cache/testcontainers/.from"
 fi
 
 if ! current "$here/franz-go/go.mod" "$cache/franz-go"; then

@@ -66,7 +66,7 @@ python_types() { # all source, except two scripts that are older than this check
 }
 
 parity_client() {
-  javac -J-XX:TieredStopAtLevel=1 -proc:none -Xlint:all,-path,-classfile -Werror -d "$CARGO_TARGET_DIR/parity-client" \
+  javac -J-XX:TieredStopAtLevel=1 --release "$JAVA_MINIMUM" -proc:none -Xlint:all,-path,-classfile -Werror -d "$CARGO_TARGET_DIR/parity-client" \
     -cp "$(tests/setup.sh)/kafka/*" bench/src/compare/parity/client/ParityClient.java
 }
 

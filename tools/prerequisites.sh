@@ -24,13 +24,11 @@ need_toolchain() { # DESCRIPTION INSTALLER CHECK...
 
 has_engine() { docker info || has docker dockerd iptables jq; }
 has_compose() { docker compose version || has docker-compose; }
-has_python() { python3 -c 'import ensurepip, tomllib, venv'; }
-has_jdk() { at_least 17 "$(javac -version 2>&1 | awk '$1 == "javac" {print $2}')"; }
 builds_kind() { [ "${OTTLA_KIND:-}" = build ] || { [ "${OTTLA_KIND:-}" != stock ] && ! has kind kubectl helm; }; }
 
 for_rust() { # TOOLS CHECK
   need "a C compiler" "gcc libc6-dev" cc -E -include stdio.h -x c /dev/null
-  need_toolchain "Rust $RUST_VERSION or newer, with $1: https://rustup.rs (Debian 12: rustc-web from bookworm-security)" install_rust "$2"
+  need_toolchain "Rust $RUST_VERSION or newer, with $1: https://rustup.rs" install_rust "$2"
 }
 
 for_build() { for_rust cargo has_rust; }
@@ -48,7 +46,7 @@ for_load_generator() { # bench/ compiles librdkafka
 for_engine() { need "a running Docker engine" "docker.io runc containerd iptables jq$(docker_client)" has_engine; }
 docker_client() { [ "$(os_release VERSION_CODENAME)" = bookworm ] || echo " docker-cli"; } # a separate package since Debian 13
 for_desk() { need "BusyBox, and OpenBSD's netcat as nc.openbsd" "busybox netcat-openbsd" has busybox nc.openbsd; }
-for_python() { need "Python 3.11 or newer, with venv" "python3 python3-venv" has_python; }
+for_python() { need_toolchain "Python $PYTHON_VERSION, with venv: https://www.python.org/downloads/" install_python has_python; }
 for_go() { need_toolchain "Go $GO_MINIMUM or newer: https://go.dev/doc/install" install_go has_go; }
 
 for_kind() {
@@ -68,9 +66,9 @@ for_lint() { # includes what tests/setup.sh runs
   for_go
   need "git" git has git
   for_python
-  need "a JDK, 17 or newer" default-jdk-headless has_jdk
-  need "Maven" maven has mvn
-  need "Node.js and npm" npm has node npm
+  need_toolchain "JDK $JAVA_MINIMUM or newer: https://adoptium.net" install_jdk has_jdk
+  need_toolchain "Maven $MAVEN_MINIMUM or newer: https://maven.apache.org/install.html" install_maven has_maven
+  need_toolchain "Node.js $NODE_MINIMUM or newer, with npm: https://nodejs.org/en/download" install_node has_node
   need "flock" util-linux has flock
   has apt-get || has promtool || missing+=("promtool, which is part of Prometheus")
 }

@@ -1,10 +1,14 @@
-# Finds Rust and Go, and installs them on Debian. Sourced from the repository's root.
+# Finds the compilers and runtimes, and installs them on Debian. Sourced from the repository's root.
 
 RUST_VERSION=$(sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain.toml)
-GO_MINIMUM=1.26
-GO_INSTALLED=1.27.3 # where the machine's Go is missing or too old
+PYTHON_VERSION=3.14 # as in .python-version. The tests need lz4, which has no wheel for 3.15.
+JAVA_MINIMUM=25
+NODE_MINIMUM=26
+GO_MINIMUM=1.27 GO_INSTALLED=1.27.5
+MAVEN_MINIMUM=3.10 MAVEN_INSTALLED=3.10.3
 go_root=${XDG_CACHE_HOME:-$HOME/.cache}/ottla/go
-export PATH=$go_root/bin:$PATH:${CARGO_HOME:-$HOME/.cargo}/bin:/usr/local/go/bin:/usr/sbin:/sbin
+runtimes=${XDG_CACHE_HOME:-$HOME/.cache}/ottla/runtimes # where the machine's are missing or too old
+export PATH=$go_root/bin:$runtimes/bin:$PATH:${CARGO_HOME:-$HOME/.cargo}/bin:/usr/local/go/bin:/usr/sbin:/sbin
 
 os_release() { (. /etc/os-release && echo "${!1:-}") 2>/dev/null; }
 is_debian() { [ "$(os_release ID)" = debian ]; }
@@ -14,6 +18,14 @@ at_least() { [ -n "$2" ] && [ "$(printf '%s\n' "$1" "$2" | sort -t. -k1,1n -k2,2
 go_version() { GOTOOLCHAIN=local go env GOVERSION 2>/dev/null | sed 's/^go//'; }
 has_go() { at_least "$GO_MINIMUM" "$(go_version)"; }
 
+has_jdk() { at_least "$JAVA_MINIMUM" "$(javac -version 2>&1 | awk '$1 == "javac" {print $2}')"; }
+has_maven() { at_least "$MAVEN_MINIMUM" "$(mvn -B --version | awk '$1 " " $2 == "Apache Maven" {print $3}')"; }
+has_node() { at_least "$NODE_MINIMUM" "$(node --version | sed 's/^v//')" && command -v npm; }
+
+has_python() { # the scripts also run on a newer one, but the tests' virtual environment does not
+  at_least "$PYTHON_VERSION" "$(python3 --version | cut -d' ' -f2)" && "python$PYTHON_VERSION" -c 'import ensurepip, venv'
+}
+
 has_rust() {
   local -x RUSTUP_AUTO_INSTALL=0
   at_least "$RUST_VERSION" "$(rustc --version | cut -d' ' -f2)" && cargo --version
@@ -21,7 +33,7 @@ has_rust() {
 
 has_rust_linters() { has_rust && cargo clippy --version && cargo fmt --version; }
 
-# Each Rust release adds lints, so only the pinned one decides. Debian's own Rust ignores the pin.
+# Each Rust release adds lints, so only the pinned one decides. A distribution's own Rust ignores the pin.
 rust_warnings() {
   if [[ $(rustc --version) = "rustc $RUST_VERSION "* ]]; then
     echo --deny=warnings
@@ -35,12 +47,38 @@ from_conda_forge() { # PACKAGE DIRECTORY
   command -v micromamba >/dev/null && micromamba create --quiet --yes --prefix "$2" --override-channels --channel conda-forge "$1"
 }
 
-install_rust() {
-  if ! command -v rustup >/dev/null; then
-    # Debian 12 has no rustup package, but it keeps a current Rust for its web browsers.
-    [ "$(os_release VERSION_CODENAME)" != bookworm ] || { kind/packages.sh rustc-web cargo-web rust-web-clippy rustfmt-web; return; }
+link_programs() { mkdir -p "$runtimes/bin" && ln -sf "$@" "$runtimes/bin/"; } # not whole directories: their openssl would hide the machine's
+
+install_runtime() { # PACKAGE VERSION: from conda-forge, because Debian's is too old
+  command -v micromamba >/dev/null ||
+    { echo "prerequisites: Debian has no $1 $2. Install it yourself, or install micromamba and run the command again." >&2; return 1; }
+  rm -rf "${runtimes:?}/$1"
+  from_conda_forge "$1=$2" "$runtimes/$1"
+}
+
+install_python() { install_runtime python "$PYTHON_VERSION" && link_programs "$runtimes"/python/bin/python{3,"$PYTHON_VERSION"}; }
+install_jdk() { install_runtime openjdk "$JAVA_MINIMUM" && link_programs "$runtimes"/openjdk/lib/jvm/bin/*; }
+install_node() { install_runtime nodejs "$NODE_MINIMUM" && link_programs "$runtimes"/nodejs/bin/{node,npm}; }
+
+install_maven() { # an older Maven downloads it
+  command -v mvn >/dev/null || kind/packages.sh maven
+  kind/retry.sh mvn -q -B dependency:copy -Dartifact="org.apache.maven:apache-maven:$MAVEN_INSTALLED:tar.gz:bin" -DoutputDirectory="$runtimes"
+  tar -xf "$runtimes/apache-maven-$MAVEN_INSTALLED-bin.tar.gz" -C "$runtimes"
+  link_programs "$runtimes/apache-maven-$MAVEN_INSTALLED/bin/mvn"
+}
+
+install_rustup() {
+  if [ "$(os_release VERSION_CODENAME)" != bookworm ]; then
     kind/packages.sh rustup
+  else # Debian 12 has no such package
+    kind/packages.sh curl
+    curl --proto '=https' --fail --silent --show-error --retry 3 https://sh.rustup.rs | sh -s -- -y --no-modify-path --default-toolchain none
+    link_programs "${CARGO_HOME:-$HOME/.cargo}"/bin/* # ahead of Debian's older Rust
   fi
+}
+
+install_rust() {
+  command -v rustup >/dev/null || install_rustup
   kind/retry.sh rustup toolchain install "$RUST_VERSION" --profile minimal --component clippy,rustfmt --no-self-update
 }
 

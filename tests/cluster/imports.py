@@ -141,7 +141,7 @@ class Import:
         self.store = ["--config", str(home / "store.properties")]
         self.source = ["--bootstrap-server", source.agent_address, "--command-config", str(home / "client.properties")]
 
-    def __enter__(self) -> "Import":
+    def __enter__(self) -> Import:
         return self
 
     def __exit__(self, failure, *_) -> None:

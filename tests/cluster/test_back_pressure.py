@@ -66,7 +66,7 @@ def test_tls_consumers_that_pause_keep_their_connections(tmp_path, sockets, monk
     for response in pending:
         try:
             assert len(response()["responses"][0]["partitions"][0]["records"]) == len(records)
-        except (ConnectionError, ssl.SSLEOFError):
+        except ConnectionError, ssl.SSLEOFError:
             disconnected += 1
     assert disconnected == 0
     assert growth < 64

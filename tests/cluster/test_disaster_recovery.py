@@ -45,7 +45,7 @@ class Record(NamedTuple):
     value: str
 
     @classmethod
-    def of(cls, message) -> "Record":
+    def of(cls, message) -> Record:
         return cls(message.topic(), message.partition(), message.offset(), message.value().decode())
 
 

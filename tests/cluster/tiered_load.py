@@ -19,7 +19,7 @@ class TieredLoad:
         self.topic, self.stopping, self.threads = topic, Event(), ThreadPoolExecutor(2)
         self.passes = self.records_read = 0
 
-    def __enter__(self) -> "TieredLoad":
+    def __enter__(self) -> TieredLoad:
         self.tasks = [self.threads.submit(self._produce), self.threads.submit(self._consume)]
         return self
 

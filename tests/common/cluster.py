@@ -160,7 +160,7 @@ class Cluster:
 
     # Processes
 
-    def start(self, seconds: float = 300) -> "Cluster":
+    def start(self, seconds: float = 300) -> Cluster:
         """All at once; returns when there is an active controller that has unfenced every broker."""
         for node in self.nodes.values():
             node.start(wait=False)

@@ -31,7 +31,7 @@ class Range:
     high: int
 
     @classmethod
-    def parse(cls, text: str | None) -> "Range":
+    def parse(cls, text: str | None) -> Range:
         if text in (None, "none"):
             return cls(1, 0)
         if text.endswith("+"):
@@ -47,7 +47,7 @@ class Range:
 
 
 class Field:
-    def __init__(self, spec: dict, structs: dict[str, list["Field"]]):
+    def __init__(self, spec: dict, structs: dict[str, list[Field]]):
         self.name = snake(spec["name"])
         self.is_array = spec["type"].startswith("[]")
         self.type = spec["type"].removeprefix("[]")
@@ -63,7 +63,7 @@ class Field:
         self.default = self._default(spec.get("default"))
 
     @property
-    def fields(self) -> list["Field"] | None:
+    def fields(self) -> list[Field] | None:
         """Those of its struct."""
         return self.structs.get(self.type)
 
@@ -105,14 +105,14 @@ class Field:
         size = ">h" if self.type == "string" else ">i"
         return struct.pack(size, -1) if data is None else struct.pack(size, len(data)) + data
 
-    def read(self, data: "Reader", version: int, flexible: bool) -> Any:
+    def read(self, data: Reader, version: int, flexible: bool) -> Any:
         flexible = flexible and not self.never_flexible
         if not self.is_array:
             return self._read_one(data, version, flexible)
         count = data.uvarint() - 1 if flexible else data.number(">i")
         return None if count < 0 else [self._read_one(data, version, flexible) for _ in range(count)]
 
-    def _read_one(self, data: "Reader", version: int, flexible: bool) -> Any:
+    def _read_one(self, data: Reader, version: int, flexible: bool) -> Any:
         if self.fields is not None:
             if not self.is_array and version in self.nullable and data.number(">b") < 0:
                 return None

@@ -41,7 +41,7 @@ class Copier:
             "--enable-random-aborts", "--use-group-metadata",
         )  # fmt: skip
 
-    def __enter__(self) -> "Copier":
+    def __enter__(self) -> Copier:
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         return self

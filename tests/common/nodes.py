@@ -13,7 +13,7 @@ import apache
 BINARY = os.environ.get("OTTLA_BROKER", "ottla-broker")
 WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 FIRST_PORT = int(os.environ.get("OTTLA_TEST_PORT", "22000")) + 2000 * WORKER
-RUNNING: list["Node"] = []
+RUNNING: list[Node] = []
 
 # The same scenarios against Apache, which says whether what they expect is Kafka's behaviour or only ours.
 AGAINST_APACHE = os.environ.get("OTTLA_BLACKBOX_AGAINST") == "apache"
@@ -73,7 +73,7 @@ class Node:
         self.properties = {key: value for key, value in self.properties.items() if value is not None}
 
     @classmethod
-    def over(cls, other: "Node") -> "Node":
+    def over(cls, other: Node) -> Node:
         """This kind of node on another's directory, ports and properties."""
         node = cls.__new__(cls)
         node.__dict__.update(other.__dict__)
@@ -99,7 +99,7 @@ class Node:
         self.home.mkdir(parents=True, exist_ok=True)
         self.properties_file.write_text("".join(f"{key}={value}\n" for key, value in self.properties.items()))
 
-    def start(self, wait: bool = True) -> "Node":
+    def start(self, wait: bool = True) -> Node:
         self.write_properties()
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
@@ -210,14 +210,14 @@ class EarlierApache(Apache):
     earlier = True
 
 
-def first_node(home, overrides=None) -> "Node":
+def first_node(home, overrides=None) -> Node:
     """A formatted node that has not run yet."""
     node = (Apache if AGAINST_APACHE else Ottla)(home, overrides)
     node.format("--standalone", "-t", CLUSTER_ID)
     return node
 
 
-def taker_over(other: Node) -> "Node":
+def taker_over(other: Node) -> Node:
     """A node of ours on the directory of another."""
     return (Apache if AGAINST_APACHE else Ottla).over(other)
 

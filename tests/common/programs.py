@@ -18,7 +18,7 @@ class Program:
         self.properties_file.write_text("".join(f"{key}={value}\n" for key, value in properties.items()))
         self.main, self.arguments, self.earlier, self.endings = main, arguments, earlier, (0, 143)
 
-    def __enter__(self) -> "Program":
+    def __enter__(self) -> Program:
         with self.log.open("ab") as log:
             command = apache.java(self.main, *self.arguments, str(self.properties_file), heap="512M", earlier=self.earlier)
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)

@@ -28,7 +28,7 @@ class Member(Program):
         self.errors: list[str] = []
         self._position = 0
 
-    def refresh(self) -> "Member":
+    def refresh(self) -> Member:
         """Reads the events that the consumer has printed since the last call."""
         with self.log.open("rb") as log:
             log.seek(self._position)

@@ -2,12 +2,9 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def poll(
+def poll[T](
     what: str,
     probe: Callable[[], T],
     seconds: float,
@@ -40,7 +37,7 @@ def poll(
         time.sleep(interval(elapsed) if callable(interval) else interval)
 
 
-def until(what: str, probe: Callable[[], T], seconds: float = 90, **options) -> T:
+def until[T](what: str, probe: Callable[[], T], seconds: float = 90, **options) -> T:
     """Returns the first true result of `probe`. The options are those of `poll`."""
     result, _ = poll(what, probe, seconds, **options)
     return result

@@ -18,7 +18,7 @@ compile() { # KAFKA_VERSION DIRECTORY: `runner` is always on the class path, and
   fetch_jars "$1"
   mkdir -p "$2/runner" "$2/ottla"
   find "$here/src" "$here/src-$1" "$here/stub" -name '*.java' -print0 |
-    xargs -0 javac -J-XX:TieredStopAtLevel=1 -proc:none -Xlint:all,-path,-classfile,-try -Werror -d "$2/runner" -cp "$cache/libs-$1/*"
+    xargs -0 javac -J-XX:TieredStopAtLevel=1 --release 25 -proc:none -Xlint:all,-path,-classfile,-try -Werror -d "$2/runner" -cp "$cache/libs-$1/*"
   rm "$2/runner/kafka/server/KafkaBroker.class"
   mv "$2/runner/kafka" "$2/ottla/"
   cp -r "$here/src/META-INF" "$2/runner/"

@@ -51,15 +51,15 @@ class Broker:
         self.main = Connection(self)
         self.fences, self.is_behind = 0, False
 
-    def connection(self, client: str = "differential", address: str = "127.0.0.1") -> "Connection":
+    def connection(self, client: str = "differential", address: str = "127.0.0.1") -> Connection:
         """One more: what the client calls itself, and where it comes from."""
         return Connection(self, client, address)
 
-    def user(self, name: str, password: str) -> "Connection":
+    def user(self, name: str, password: str) -> Connection:
         """A client that says who it is."""
         return Connection(self, user=(name, password))
 
-    def stranger(self) -> "Connection":
+    def stranger(self) -> Connection:
         """A client that has yet to say who it is."""
         return Connection(self, user=("", ""))
 
@@ -145,7 +145,7 @@ class Connection:
         self.broker, self.socket, self.correlation = broker, None, 0
         self.client, self.address, self.user = client, address, user
 
-    def __enter__(self) -> "Connection":
+    def __enter__(self) -> Connection:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -95,7 +95,7 @@ class Ottla:
                 # The response names the client.
                 request = codec.encode("CreateDelegationToken", 2, 1, {"renewers": [], "max_lifetime_ms": -1}, "tls")
                 user = codec.decode("CreateDelegationToken", 2, 1, nodes.exchange(connection, request))["principal_name"]
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             pass
         finally:
             node.stop()

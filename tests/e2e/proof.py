@@ -44,7 +44,7 @@ class Load:
     def is_over(self) -> bool:
         return self.phase() in ("Succeeded", "Failed")
 
-    def stop(self) -> "Load":
+    def stop(self) -> Load:
         """Stops producing. `kubectl attach` closes the pod's input, and fails if the pod has already exited."""
         with contextlib.suppress(kube.Refused):
             kube.kubectl("attach", "--stdin", self.name)

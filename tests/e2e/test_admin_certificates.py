@@ -97,7 +97,7 @@ def same(one, other):
 def served(node, tmp_path):
     try:
         return ask(node, as_operator(tmp_path))[1]
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return None
 
 

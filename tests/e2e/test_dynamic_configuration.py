@@ -64,7 +64,7 @@ def until_all(admin, key, expected, seconds=SECONDS):
     def have():
         try:
             return values(admin, key) == expected
-        except (KafkaException, TimeoutError):  # one is being started anew
+        except KafkaException, TimeoutError:  # one is being started anew
             return False
 
     return kube.until(f"{key}={expected}", have, seconds)[1]

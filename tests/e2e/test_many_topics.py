@@ -27,7 +27,7 @@ def pending():
     """Topics that the operator has yet to see to; none where it does not answer."""
     try:
         found = metrics()
-    except (kube.Refused, ValueError):
+    except kube.Refused, ValueError:
         return None
     return COUNT - found.get(("topics", CLUSTER), 0) + found.get(("topics_pending", CLUSTER), COUNT)
 

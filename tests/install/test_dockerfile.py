@@ -26,13 +26,10 @@ def rust_image(request, tmp_path_factory):
     if docker("images", "--quiet", official) or os.environ.get("OTTLA_PULL") == "1":
         return official
     context, sysroot = tmp_path_factory.mktemp("rust"), Path(run("rustc", "--print", "sysroot", cwd=ROOT).strip())
-    dockerfile = STAND_IN.format(debian=request.getfixturevalue("debian"))
-    if sysroot == Path("/usr"):  # Debian's own Rust cannot be copied
-        dockerfile = dockerfile.replace("libc6-dev", "libc6-dev cargo-web")
-    else:
-        for part in ("bin", "lib"):
-            shutil.copytree(sysroot / part, context / part, symlinks=True)
-    (context / "Dockerfile").write_text(dockerfile)
+    assert sysroot != Path("/usr"), "a distribution's Rust cannot be copied: install Rust with rustup, or set OTTLA_PULL=1"
+    for part in ("bin", "lib"):
+        shutil.copytree(sysroot / part, context / part, symlinks=True)
+    (context / "Dockerfile").write_text(STAND_IN.format(debian=request.getfixturevalue("debian")))
     docker("build", "--network=host", "--tag", "ottla-test-rust", context, seconds=900)
     return "ottla-test-rust"
 

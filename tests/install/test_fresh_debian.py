@@ -1,6 +1,10 @@
-"""A minimal Debian gets its toolchains from tools/prerequisites.sh, and builds the committed source with them."""
+"""A minimal Debian gets its toolchains from tools/prerequisites.sh, and builds the committed source with them.
+
+It starts with this machine's rustup and micromamba, whose installers are in no package registry.
+"""
 
 import contextlib
+import shutil
 import subprocess
 
 import containers
@@ -16,6 +20,7 @@ CARGO_OPTIONS = "--locked --quiet --profile quick --target-dir /target"
 
 
 def shell(script, **options):
+    script = f". tools/toolchains.sh; {script}"
     return docker("exec", "--interactive", "--workdir=/ottla", NAME, "bash", "-euc", script, seconds=3000, **options)
 
 
@@ -24,6 +29,10 @@ def machine(debian, clean, tmp_path_factory):
     clone = containers.clone_source(tmp_path_factory.mktemp("clone"))
     docker("run", "--detach", "--name", NAME, "--network=host", f"--volume={clone}:/ottla", debian, "sleep", "7200")
     assert not shell("command -v cargo go kcat docker python3 java || true")
+
+    docker("cp", "--follow-link", shutil.which("micromamba"), f"{NAME}:/usr/local/bin/micromamba")
+    docker("cp", "--follow-link", shutil.which("rustup"), f"{NAME}:/tmp/rustup-init")
+    shell("kind/packages.sh ca-certificates && /tmp/rustup-init -y --no-modify-path --default-toolchain none")
     shell("tools/prerequisites.sh up")
 
 
@@ -48,12 +57,12 @@ def broker(command, home):
 def test_the_programs_of_make_up_and_make_test_are_installed():
     shell("kcat -V && dockerd --version && docker --version && debootstrap --version")
     shell("tools/prerequisites.sh test")
-    shell(". tools/toolchains.sh && go -C tests/go-clients list . && mvn --version && python3 -m venv /tmp/venv")
+    shell("go -C tests/go-clients list . && mvn --version && python3 -m venv /tmp/venv")
     assert shell("tools/prerequisites.sh test 2>&1") == "", "a second run installs again"
 
 
 def test_cargo_installs_the_broker_and_the_tools_from_a_clone(tmp_path):
-    """As the manual says. Debian 12's cargo-web fails at `--git` with any repository, because of its libgit2."""
+    """As the manual says."""
     for package in ("broker", "crates/kubectl"):
         shell(f"cargo install {CARGO_OPTIONS} --root /usr/local --path {package}")
     with broker("ottla-broker", tmp_path) as address:
@@ -66,8 +75,8 @@ def test_cargo_installs_the_broker_and_the_tools_from_a_clone(tmp_path):
 def test_a_broker_for_arm64_serves_clients_under_qemu(tmp_path):
     if shell("dpkg --print-architecture") == "arm64\n":
         pytest.skip("all other tests run on arm64 here")
-    shell("dpkg --add-architecture arm64")
-    shell("kind/packages.sh libstd-rust-web-dev:arm64 gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user")
+    shell(f"rustup target add {ARM64}")
+    shell("kind/packages.sh gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user")
     linker = "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc"
     shell(f"{linker} cargo build {CARGO_OPTIONS} --target {ARM64} --package ottla-broker")
     with broker(f"qemu-aarch64 /target/{ARM64}/quick/ottla-broker", tmp_path) as address:

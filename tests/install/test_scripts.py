@@ -7,7 +7,7 @@ import sys
 
 import pytest
 import verdict
-from containers import ROOT
+from containers import ROOT, run
 
 pytestmark = pytest.mark.fast
 
@@ -76,14 +76,36 @@ def test_the_binaries_that_ship_have_no_testing_feature():
     assert not [line for line in own_crates if "testing" in line.partition(" features:")[2]]
 
 
+OLD_TOOLCHAINS = {
+    "rustc": "rustc 1.99.0",
+    "go": "go1.9",
+    "python3": "Python 3.9.2",
+    "javac": "javac 21.0.2",
+    "mvn": "Apache Maven 3.9.16",
+    "node": "v24.1.0",
+}
+
+
 def test_missing_prerequisites_are_listed_together(tmp_path):
-    for name, output in {"rustc": "rustc 1.63.0", "javac": "javac 11.0.2", "go": "go1.9"}.items():
+    for name, output in OLD_TOOLCHAINS.items():
         (tmp_path / name).write_text(f"#!/bin/sh\necho {output}\n")
         (tmp_path / name).chmod(0o755)
     variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "XDG_CACHE_HOME": str(tmp_path), "OTTLA_INSTALL": "0"}
     done = attempt(ROOT / "tools/prerequisites.sh", "test", env=os.environ | variables)
-    rust, go, java = done.stderr.splitlines()[1:]
-    assert done.returncode == 1 and "Rust 1." in rust and "Go 1." in go and "default-jdk-headless" in java
+    listed = [line.split()[1] for line in done.stderr.splitlines()[1:]]
+    assert done.returncode == 1 and listed == ["Rust", "Go", "Python", "JDK", "Maven", "Node.js"], done.stderr
+    assert f"Python {(ROOT / '.python-version').read_text().strip()}," in done.stderr
+
+
+def test_a_library_outside_the_default_path_loads_in_the_image(tmp_path):
+    (tmp_path / "own.c").write_text("int answer(void) { return 42; }")
+    (tmp_path / "main.c").write_text("int answer(void); int main(void) { return answer(); }")
+    run("cc", "-shared", "-o", "libown.so", "own.c", cwd=tmp_path)
+    run("cc", "-o", "program", "main.c", "-L.", "-lown", cwd=tmp_path)
+
+    run(ROOT / "tools/stage-image.sh", "image", "./program", cwd=tmp_path, env=os.environ | {"LD_LIBRARY_PATH": str(tmp_path)})
+
+    assert attempt("chroot", tmp_path / "image", "/usr/bin/program").returncode == 42
 
 
 @pytest.mark.parametrize("program", ["false", "true", "echo"], ids=["fails", "lists nothing", "lists something else"])

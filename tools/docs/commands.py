@@ -25,7 +25,7 @@ It also has `ottla-backup`, which you can run as `ottla-tools backup`.
 class Command:
     name: str
     help: str
-    subcommands: dict[str, "Command"]
+    subcommands: dict[str, Command]
 
     def flags(self) -> dict[str, bool]:
         """Each flag, and whether it takes a value."""

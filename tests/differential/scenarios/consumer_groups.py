@@ -30,7 +30,7 @@ class _Group(AnyGroup):
         usual = {"rebalance_timeout_ms": 30000, "subscribed_topic_names": [self.name], "server_assignor": "range"}
         return self.beat(member, 0, [], **(usual | more))
 
-    def two(self) -> "_Group":
+    def two(self) -> _Group:
         """`a` reads 0 and 1 since epoch 2, `b` the others since 3."""
         self.join("a")
         self.join("b")

@@ -29,7 +29,7 @@ class Producer:
             self.id, self.epoch, self.sequences = answer["producer_id"], answer["producer_epoch"], {}
         self.settled()
 
-    def init(self, label: str = SET_UP, version: int = 5, **more) -> "Producer":
+    def init(self, label: str = SET_UP, version: int = 5, **more) -> Producer:
         body = {"transactional_id": self.name, "transaction_timeout_ms": TIMEOUT_MS} | more
         self._take(self.connection.ask("InitProducerId", version, body, label))
         return self

@@ -49,7 +49,7 @@ class ShareGroup(AnyGroup):
     def described(self) -> dict:
         return self.broker.main.exchange("ShareGroupDescribe", 1, {"group_ids": [self.name]})["groups"][0]
 
-    def start_at(self, *offsets: int, label: str = "set up") -> "ShareGroup":
+    def start_at(self, *offsets: int, label: str = "set up") -> ShareGroup:
         """Of the partitions from 0 on. It makes the group, too."""
         partitions = [{"partition_index": index, "start_offset": offset} for index, offset in enumerate(offsets)]
         body = {"group_id": self.name, "topics": [{"topic_name": self.name, "partitions": partitions}]}
@@ -61,12 +61,12 @@ class ShareGroup(AnyGroup):
             "DescribeShareGroupOffsets", {"groups": [{"group_id": self.name, "topics": None}]}, f"{self.name}: {label}"
         )
 
-    def write(self, *sizes: int, partition: int = 0) -> "ShareGroup":
+    def write(self, *sizes: int, partition: int = 0) -> ShareGroup:
         """A batch of so many records for each size."""
         fill(self.broker, self.name, *(batch(*[b"%d" % index for index in range(size)]) for size in sizes), partition=partition)
         return self
 
-    def consumer(self, member: str = "a", version: int | None = None, connection: Connection | None = None) -> "Consumer":
+    def consumer(self, member: str = "a", version: int | None = None, connection: Connection | None = None) -> Consumer:
         return Consumer(self, member, version, connection or self.broker.connection())
 
 
@@ -80,7 +80,7 @@ class Consumer:
         self.group_id = group_id or group.name
         self.version = version or group.broker.versions("ShareFetch")[-1]
 
-    def __enter__(self) -> "Consumer":
+    def __enter__(self) -> Consumer:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -78,14 +78,14 @@ class TieredTopic:
         self.id = broker.main.exchange("Metadata", 12, {"topics": [{"name": name}]})["topics"][0]["topic_id"]
 
     @classmethod
-    def create(cls, broker: Broker, name: str, partitions: int = 1, **configs: str) -> "TieredTopic":
+    def create(cls, broker: Broker, name: str, partitions: int = 1, **configs: str) -> TieredTopic:
         create(broker, name, partitions, **(CONFIGS | configs))
         return cls(broker, name)
 
     def write(self, numbers: range, partition: int = 0, start: int = TIMESTAMP) -> None:
         fill(self.broker, self.name, *(numbered(it, start) for it in numbers), partition=partition)
 
-    def fill(self, partition: int = 0) -> "TieredTopic":
+    def fill(self, partition: int = 0) -> TieredTopic:
         """Segments 0, 6 and 12 are only remote, 18 is remote and local, and 24 is active. The log ends at 28."""
         self.write(range(14), partition)
         self.until_tiered(18, 23, partition)

@@ -31,7 +31,7 @@ isolated() { # COMMAND...: with only a loopback device, because Apache's tests l
 launch() { # KAFKA_VERSION LANES DIRECTORY LIST
   local classes=$out/classes-$1
   (cd "$out/tmp" && isolated java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx1200m -Xss4m \
-    -Djava.security.manager=allow --add-opens java.base/java.lang=ALL-UNNAMED -Djava.net.preferIPv4Stack=true \
+    --add-opens java.base/java.lang=ALL-UNNAMED -Djava.net.preferIPv4Stack=true \
     -Djava.io.tmpdir="$out/tmp" -Dlog4j2.configurationFile="$here/log4j2.properties" -Dlanes="$2" -Dskip="$here/not-applicable.txt" \
     -cp "${BROKER:+$classes/ottla:}$classes/runner:$cache/libs-$1/*" harness.Main "$3" "$4") >>"$out/jvm.log" 2>&1 ||
     { echo "the tests of $4 ended early: see $out/jvm.log" >&2; exit 1; }

@@ -23,10 +23,6 @@ const MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// The flags of a frame header that declare a content size.
 const HAS_CONTENT_SIZE: u8 = 0xe0;
 
-/// A frame whose zero literals fill a decoder's literals buffer.
-const ZERO_LITERALS_FRAME: &[u8] = b"\x28\xb5\x2f\xfd\0\x58\x2d\0\0\x0d\0\x10\0\0";
-const LITERALS_BUFFER_BYTES: usize = 64 << 10;
-
 /// By the window descriptor of the frames that they have read.
 type DecoderPool = ContextPool<u8, DCtx<'static>>;
 /// By level.
@@ -95,16 +91,8 @@ impl<'a> PooledDecoder<'a> {
 
         // The previous user may have stopped within a frame.
         decoder.reinit()?;
-        decoder.clear_literals()?;
         decoder.context()?.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX)).map_err(io_error)?;
         Ok(decoder)
-    }
-
-    /// zstd copies literals in wide steps, and a corrupt offset can reach the surplus in the window. That
-    /// would be text of another batch, or of freed memory in a new decoder.
-    fn clear_literals(&mut self) -> io::Result<()> {
-        let mut zeros = Vec::with_capacity(LITERALS_BUFFER_BYTES);
-        self.context()?.decompress(&mut zeros, ZERO_LITERALS_FRAME).map(drop).map_err(io_error)
     }
 
     fn context(&mut self) -> io::Result<&mut DCtx<'static>> {
@@ -298,6 +286,7 @@ mod tests {
     #[test]
     fn an_offset_beyond_the_window_reveals_no_literals_of_the_previous_body() {
         // Fills the window, writes the literal "y", and copies the 15 bytes that follow it in the buffer.
+        // libzstd before 1.6 accepts this, and returns text of the previous body.
         let filler = b"\x02\0\x10x".repeat(18);
         let corrupt =
             [&MAGIC[..], b"\0\x58", &filler, b"\x55\0\0\x09y\x01\x54\x01\x15\x0c\x03\0\x24"].concat();
@@ -308,7 +297,7 @@ mod tests {
         let pool = ContextPool::new(32 << 20);
         decode(&pool, &frame(&letters, 21), u64::MAX).unwrap();
 
-        assert_eq!(decode(&pool, &corrupt, u64::MAX).unwrap().last_chunk(), Some(&[0; 15]));
+        assert_eq!(decode(&pool, &corrupt, u64::MAX).unwrap_err().to_string(), "Data corruption detected");
     }
 
     #[test]

@@ -10,7 +10,7 @@ const CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
 
 fn issue(name: &str, is_ca: IsCa, issuer: Option<&TestCertificate>) -> TestCertificate {
     let mut params = CertificateParams::default();
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = is_ca;
     match issuer {

@@ -57,8 +57,17 @@ install_runtime() { # PACKAGE VERSION: from conda-forge, because Debian's is too
 }
 
 install_python() { install_runtime python "$PYTHON_VERSION" && link_programs "$runtimes"/python/bin/python{3,"$PYTHON_VERSION"}; }
-install_jdk() { install_runtime openjdk "$JAVA_MINIMUM" && link_programs "$runtimes"/openjdk/lib/jvm/bin/*; }
 install_node() { install_runtime nodejs "$NODE_MINIMUM" && link_programs "$runtimes"/nodejs/bin/{node,npm}; }
+
+install_jdk() {
+  local home=$runtimes/openjdk/lib/jvm
+  install_runtime openjdk "$JAVA_MINIMUM"
+
+  # Debian's truststore also has the machine's own CAs, such as a proxy's. Its JRE creates that file.
+  kind/packages.sh default-jre-headless
+  ln -sf /etc/ssl/certs/java/cacerts "$home/lib/security/cacerts"
+  link_programs "$home"/bin/*
+}
 
 install_maven() { # an older Maven downloads it
   command -v mvn >/dev/null || kind/packages.sh maven

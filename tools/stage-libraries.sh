@@ -8,25 +8,17 @@ system=$(dirname "$(ldd /bin/sh | awk '$1 ~ /^libc\./ {print $3}')")
 copy() { mkdir -p "$dir$(dirname "$2")" && cp -L "$1" "$dir$2"; } # FILE PATH_IN_IMAGE
 
 # A separately installed GCC brings its own libgcc. The distribution's comes first, because an SBOM can name its package.
-list_libraries() { # BINARY
-  local listing
-  if listing=$(LD_LIBRARY_PATH=$system ldd "$1" 2>&1) && [[ $listing != *"not found"* ]]; then
-    echo "$listing"
-  else
-    ldd "$1"
-  fi
-}
+if ! listing=$(LD_LIBRARY_PATH=$system ldd "$@" 2>&1) || [[ $listing = *"not found"* ]]; then
+  listing=$(ldd "$@")
+fi
 
-for binary; do
-  listing=$(list_libraries "$binary")
-  while read -r name arrow path _; do
-    if [[ $name = /* ]]; then
-      copy "$name" "$name" # the loader
-    elif [[ $arrow = "=>" && $path = /* ]]; then
-      copy "$path" "$system/$name"
-    fi
-  done <<<"$listing"
-done
+while read -r name second path _; do
+  if [[ $second = "=>" && $path = /* ]]; then
+    copy "$path" "$system/${name##*/}"
+  elif [[ $name = /* && $second = "(0x"* ]]; then
+    copy "$name" "$name" # the loader
+  fi
+done <<<"$listing"
 
 # Resolvers that glibc loads by name at run time. Recent versions have `files` and `dns` built in.
 for library in "$system"/lib{nss_files,nss_dns,resolv}.so.2; do

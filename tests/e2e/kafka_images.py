@@ -60,7 +60,8 @@ def stage_python(root: Path) -> None:
     shutil.copytree(stdlib, target, ignore=unused)
     for package in Path(sysconfig.get_path("platlib")).glob("confluent_kafka*"):
         shutil.copytree(package, target / package.name)
-    stage_libraries(root, list(target.glob("lib-dynload/*.so")))
+    # The originals, because they may find their libraries by a relative path.
+    stage_libraries(root, [stdlib / module.relative_to(target) for module in target.glob("lib-dynload/*.so")])
     # The wheel links to these parts of glibc.
     libc = next(root.rglob("libc.so.6")).parent
     for name in ("libdl.so.2", "libpthread.so.0", "librt.so.1"):

@@ -18,7 +18,8 @@ class CertificateAuthority:
     def __init__(self, home: Path):
         home.mkdir(exist_ok=True)
         self.home, self.certificate = home, home / "ca.crt"
-        self._make("ca", "-subj", "/CN=authority")
+        # Python's default TLS context rejects a CA without a key usage.
+        self._make("ca", "-subj", "/CN=authority", "-addext", "keyUsage=critical,keyCertSign,cRLSign")
 
     def issue(self, name: str, *usages: str) -> tuple[Path, Path]:
         """Certificate and key of `name`, for 127.0.0.1; `name.pem` has both."""

@@ -1,6 +1,7 @@
 """One of the two brokers as the scenarios see it: every request is noted with what came of it."""
 
 import re
+import select
 import socket
 import struct
 from collections.abc import Callable
@@ -210,6 +211,11 @@ class Connection:
         data = codec.encode(api, version, self.correlation, body, self.client)
         self.open().sendall(struct.pack(">i", len(data)) + data)
         return api, version, self.correlation
+
+    def responds_within(self, seconds: float) -> bool:
+        """Leaves the response to `receive`."""
+        readable, _, _ = select.select([self.open()], [], [], seconds)
+        return bool(readable)
 
     def receive(self, sent: tuple[str, int, int], label: str = "", patience: float = RESPONSE_TIMEOUT) -> dict:
         """The answer to what was sent, noted."""

@@ -112,6 +112,8 @@ def a_waiting_fetch_is_woken_by_a_write(broker: Broker) -> None:
     with group.consumer() as consumer:
         consumer.fetch("the first")
         sent = consumer.connection.send("ShareFetch", consumer.version, consumer.fetch_body(max_wait_ms=60000))
+        # Apache Kafka can miss a write that arrives together with the fetch.
+        assert not consumer.connection.responds_within(0.5), f"{broker.name}: the fetch does not wait"
         group.write(1)
         consumer.connection.receive(sent, "woken by a write")
 

@@ -15,6 +15,9 @@ pytestmark = pytest.mark.full
 
 INTERNAL = ("config", "offset", "status")
 CONNECTORS = "org.apache.kafka.connect.file.FileStream"
+# A worker that replaces a killed one can wait 70 s for the broker to abort that worker's transaction.
+# This limit also outlasts Connect's own of 90 s, because an abandoned request delays a worker's shutdown by up to 60 s.
+REQUEST_TIMEOUT = 100
 
 
 class Worker(Program):
@@ -47,10 +50,12 @@ class Worker(Program):
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.address + path, data, {"Content-Type": "application/json"}, method=method)
         try:
-            with urllib.request.urlopen(request, timeout=30) as answer:
+            with urllib.request.urlopen(request, timeout=REQUEST_TIMEOUT) as answer:
                 return answer.status, json.loads(answer.read() or "null")
         except urllib.error.HTTPError as refused:
-            return refused.code, refused.read().decode()
+            error = refused.read().decode()
+            assert "Request timed out" not in error, f"{method} {path}: {error}\n{self.tail()}\n{self.thread_dump()}"
+            return refused.code, error
         except OSError:
             return 0, None
 

@@ -1,6 +1,8 @@
 """Apache's long-running programs (a Connect worker, a Streams application) as processes that end with the test."""
 
+import signal
 import subprocess
+import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -30,8 +32,9 @@ class Program:
         try:
             code = self.process.wait(60)
         except subprocess.TimeoutExpired:
+            details = f"{self.tail()}\n{self.thread_dump()}"
             self.process.kill()
-            raise AssertionError(f"did not stop:\n{self.tail()}") from None
+            raise AssertionError(f"did not stop:\n{details}") from None
         assert failure or code in self.endings, f"ended with {code}:\n{self.tail()}"
 
     def kill(self) -> None:
@@ -48,6 +51,18 @@ class Program:
             return False
 
         wait.until(what, holds_while_running, seconds, interval=0.1, details=self.tail)
+
+    def thread_dump(self) -> str:
+        """The JVM prints its threads to the log on SIGQUIT, even during its shutdown."""
+        start = self.log.stat().st_size
+        self.process.send_signal(signal.SIGQUIT)
+
+        deadline = time.monotonic() + 10
+        while True:
+            output = self.log.read_bytes()[start:].decode(errors="replace")
+            if "JNI global refs" in output or time.monotonic() > deadline:
+                return output
+            time.sleep(0.1)
 
     def tail(self, lines: int = 30) -> str:
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])

@@ -11,6 +11,7 @@ use super::packet::{Caller, Packet, RpcResponse};
 use super::topics::{COMPACTED_TOPIC, GROWING_TOPIC, required_topics};
 use super::world::{SimulatedCluster, random_below};
 use super::{ExtraTopic, Scenario};
+use crate::partition::Partition;
 
 impl SimulatedCluster {
     pub(super) fn inject_fault(&mut self) -> Result<(), Violation> {
@@ -344,9 +345,9 @@ impl SimulatedCluster {
             if broker.is_some_and(|broker| !broker.engine.disks.have_recovered()) {
                 return Some(format!("a handover is still pending on node {}", node.id));
             }
-            let moves = broker.map_or(0, |broker| broker.partitions.future_replicas().len());
-            if moves > 0 {
-                return Some(format!("{moves} replicas still move on node {}", node.id));
+            let moves = broker.map(|broker| broker.partitions.future_replicas()).unwrap_or_default();
+            if let Some(moving) = moves.iter().find(|moving| !self.waits_for_lost_leader(&moving.partition)) {
+                return Some(format!("{} still moves on node {}", moving.partition.name(), node.id));
             }
             let metadata_offset = node
                 .process
@@ -379,6 +380,17 @@ impl SimulatedCluster {
         self.replicas_unconverged()
             .or_else(members_unconverged)
             .or_else(|| (!self.all_partitions_acked()).then(|| "not every partition is written".to_owned()))
+    }
+
+    /// Whether the replica has a gap that only a leader can verify, and the faults have left no replica that
+    /// can be elected. Its move between log directories must then wait (decision 42).
+    fn waits_for_lost_leader(&self, replica: &Partition) -> bool {
+        let name = replica.name();
+        let state = self.checker.latest_image.partition(&name.topic, name.partition);
+
+        replica.has_unverified_gap()
+            && self.checker.is_partition_exempt(&name.topic, name.partition)
+            && state.is_some_and(|state| state.leader < 0)
     }
 
     fn replicas_unconverged(&self) -> Option<String> {

@@ -1,8 +1,8 @@
 """Apache's long-running programs (a Connect worker, a Streams application) as processes that end with the test."""
 
+import contextlib
 import signal
 import subprocess
-import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -57,12 +57,13 @@ class Program:
         start = self.log.stat().st_size
         self.process.send_signal(signal.SIGQUIT)
 
-        deadline = time.monotonic() + 10
-        while True:
-            output = self.log.read_bytes()[start:].decode(errors="replace")
-            if "JNI global refs" in output or time.monotonic() > deadline:
-                return output
-            time.sleep(0.1)
+        def output() -> str:
+            return self.log.read_bytes()[start:].decode(errors="replace")
+
+        # An incomplete dump must not hide the failure that the caller reports.
+        with contextlib.suppress(AssertionError):
+            wait.until("the end of the thread dump", lambda: "JNI global refs" in output(), 10, interval=0.1)
+        return output()
 
     def tail(self, lines: int = 30) -> str:
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])

@@ -117,11 +117,15 @@ impl Repository {
         Ok(jumps)
     }
 
-    /// Lists all jumps or gaps. The list is short, because only incidents add to it.
+    /// Lists the jumps or gaps in the restore window. The list is short, because only incidents add to it.
+    ///
+    /// An earlier one can be false: a replaced coordinator wins the conditional write of a point that has
+    /// been deleted, and then stores that point's jump.
     pub(crate) async fn steps(&self, kind: StepKind) -> Result<Vec<TimeStep>, BackupError> {
+        let oldest = self.oldest_catalog().await?.unwrap_or_default();
         let mut steps = Vec::<TimeStep>::new();
         loop {
-            let from = steps.last().map_or(0, |step| step.to.sequence + 1);
+            let from = steps.last().map_or(oldest, |step| step.to).sequence.saturating_add(1);
             let page = self.steps_from(kind, from).await?;
             steps.extend(page.items);
             if !page.has_more {

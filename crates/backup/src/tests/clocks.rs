@@ -2,9 +2,14 @@
 
 use super::*;
 use crate::time;
-use crate::timeline::StepKind;
+use crate::timeline::{StepKind, TimeStep};
 
 const MONTH_MS: i64 = 30 * 86_400_000;
+
+/// Includes the expired ones.
+fn stored_steps(backup: &BackupFixture, kind: StepKind) -> Vec<TimeStep> {
+    block_on(backup.repository.steps_from(kind, 0)).unwrap().items
+}
 
 #[test]
 fn a_wrong_clock_expires_nothing_and_leaves_no_trace_after_the_retention() {
@@ -30,8 +35,8 @@ fn a_wrong_clock_expires_nothing_and_leaves_no_trace_after_the_retention() {
 
         backup.create_points(12);
         assert_fails(backup.plan(at(before)), &["is outside the backup"]);
-        assert!(block_on(backup.repository.steps(StepKind::Jump)).unwrap().is_empty());
-        assert!(block_on(backup.repository.gaps()).unwrap().is_empty());
+        assert_eq!(stored_steps(&backup, StepKind::Jump), []);
+        assert_eq!(stored_steps(&backup, StepKind::Gap), []);
     }
 }
 
@@ -47,6 +52,32 @@ fn the_next_coordinator_records_a_clock_jump_that_was_not_stored() {
     backup.restart();
     backup.create_points(2);
     assert_eq!(backup.restored_records(at(first)), "0:a");
+}
+
+#[test]
+fn a_clock_jump_that_is_stored_after_its_point_has_expired_is_ignored() {
+    for error_ms in [-MONTH_MS, MONTH_MS] {
+        let mut backup = BackupFixture::new(1, settings());
+        backup.create_point();
+        backup.state().now.0 += error_ms;
+        *backup.store.denied.lock() = Some("points/");
+        assert_fails(backup.try_create_point(), &["denied"]);
+        *backup.store.denied.lock() = None;
+
+        let successor = BackupCoordinator::new(backup.repository.clone(), settings());
+        let mut replaced = std::mem::replace(&mut backup.coordinator, successor);
+        backup.state().now.0 -= error_ms + 2 * MONTH_MS;
+        backup.create_points(12);
+        let point = backup.append_and_create_point("a");
+
+        // The successor's second point has been deleted, so the conditional write of this one succeeds.
+        assert_fails(block_on(replaced.create_restore_point(&backup.cluster)), &["has changed the backup"]);
+        assert_eq!(stored_steps(&backup, StepKind::Jump).len(), 1);
+
+        assert_eq!(backup.restored_records(at(point)), "0:a");
+        assert_eq!(block_on(backup.repository.clock_resets()), Ok(Vec::new()));
+        assert_eq!(block_on(backup.repository.gaps()), Ok(Vec::new()));
+    }
 }
 
 #[test]

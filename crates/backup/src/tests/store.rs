@@ -109,6 +109,10 @@ impl Store for TestStore {
 
     fn create<'a>(&'a self, key: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
         *self.puts.lock() += 1;
+        if let Err(denied) = self.check_allowed(key) {
+            return Box::pin(std::future::ready(Err(denied)));
+        }
+
         if *self.ignores_conditions.lock() {
             self.memory.put(key, data)
         } else {

@@ -172,17 +172,26 @@ impl SimulatedCluster {
             {
                 until = deadline + UNCLEAN_ELECTION_MS;
             }
-            match self
-                .share_and_streams_unconverged()
-                .or_else(|| self.transactions_unconverged())
-                .or_else(|| self.cluster_unconverged())
-                .or_else(|| self.consumers_unconverged())
-                .or_else(|| self.backup_unconverged())
-            {
-                None => return self.check_changing_topic().and_then(|()| self.check_transactions()),
-                Some(reason) => ensure(self.now < until, || format!("does not converge: {reason}"))?,
+
+            if self.convergence_problems().next().is_none() {
+                return self.check_changing_topic().and_then(|()| self.check_transactions());
             }
+            // Name them all: a write that is in flight at the deadline must not hide the lasting problem.
+            ensure(self.now < until, || {
+                format!("does not converge: {}", self.convergence_problems().collect::<Vec<_>>().join("; "))
+            })?;
         }
+    }
+
+    fn convergence_problems(&self) -> impl Iterator<Item = String> {
+        let checks = [
+            Self::share_and_streams_unconverged,
+            Self::transactions_unconverged,
+            Self::cluster_unconverged,
+            Self::consumers_unconverged,
+            Self::backup_unconverged,
+        ];
+        checks.into_iter().filter_map(move |check| check(self))
     }
 
     /// Processes the next event.

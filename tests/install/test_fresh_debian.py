@@ -79,7 +79,7 @@ def test_a_broker_for_arm64_serves_clients_under_qemu(tmp_path):
     shell("kind/packages.sh gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user")
     linker = "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc"
     shell(f"{linker} cargo build {CARGO_OPTIONS} --target {ARM64} --package ottla-broker")
-    with broker(f"qemu-aarch64 /target/{ARM64}/quick/ottla-broker", tmp_path) as address:
+    with broker(f"qemu-aarch64 -L /usr/aarch64-linux-gnu /target/{ARM64}/quick/ottla-broker", tmp_path) as address:
         records = [f"record-{number}" for number in range(1000)]  # enough for the vectorized CRC
         for codec in ("none", "gzip", "snappy", "lz4", "zstd"):
             containers.write(codec, *records, options=("-z", codec), bootstrap=address)

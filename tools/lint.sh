@@ -81,7 +81,7 @@ check "unit test files" unit_test_files
 check "dependencies" dependencies
 check "Python" python
 check "Python types" python_types
-check "Java" tests/conformance/run.sh --compile
+check "Java" tests/conformance/run.sh --check
 check "Java client of make parity" parity_client
 check "license files" license_files
 check "version" tools/version.py

@@ -1,7 +1,7 @@
 #!/bin/bash
 # run.sh BROKER RESULTS [SUITE...]: runs Apache Kafka's integration tests with the binary BROKER as the cluster.
 # BROKER=apache runs them on Apache's own brokers, as a control. SUITE is a name in suites/, or a file of that form.
-# run.sh --compile: only compiles the harness, with javac's warnings as errors.
+# run.sh --check: compiles the harness, with javac's warnings as errors, and runs its own test. It needs neither root nor a broker.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/ottla/conformance
@@ -28,9 +28,10 @@ isolated() { # COMMAND...: with only a loopback device, because Apache's tests l
   unshare --net --mount --uts bash -c 'ip link set lo up && hostname kafka-host && mount --bind "$0" /etc/hosts && exec "$@"' "$here/hosts" "$@"
 }
 
-launch() { # KAFKA_VERSION LANES DIRECTORY LIST
+launch() { # KAFKA_VERSION LANES DIRECTORY LIST [WRAPPER]
   local classes=$out/classes-$1
-  (cd "$out/tmp" && isolated java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx1200m -Xss4m \
+  (cd "$out/tmp" && "${5:-isolated}" java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx1200m -Xss4m \
+    -javaagent:"$(echo "$cache/libs-$1"/byte-buddy-agent-*.jar)" \
     --add-opens java.base/java.lang=ALL-UNNAMED -Djava.net.preferIPv4Stack=true \
     -Djava.io.tmpdir="$out/tmp" -Dlog4j2.configurationFile="$here/log4j2.properties" -Dlanes="$2" -Dskip="$here/not-applicable.txt" \
     -cp "${BROKER:+$classes/ottla:}$classes/runner:$cache/libs-$1/*" harness.Main "$3" "$4") >>"$out/jvm.log" 2>&1 ||
@@ -49,9 +50,19 @@ run_suite() { # LIST: a test that fails beside others runs once more alone, unle
   launch "$version" 1 "$directory/again" "$directory/again.list"
 }
 
-if [ "${1:-}" = --compile ]; then
+check_harness() {
+  compile 4.4.0 "$out/classes-4.4.0"
+
+  # BROKER turns on the changes to Apache's classes. The test starts no server, so it needs no network namespace.
+  mkdir "$out/tmp"
+  echo harness.SelfTest >"$out/self.list"
+  (BROKER=unused launch 4.4.0 1 "$out" "$out/self.list" env) && [ "$(cut -f1 "$out/results.tsv")" = PASS ] ||
+    { cat "$out/jvm.log" "$out/results.tsv" >&2; exit 1; }
+}
+
+if [ "${1:-}" = --check ]; then
   out=$(mktemp -d); trap 'rm -rf "$out"' EXIT
-  compile 4.4.0 "$out"
+  check_harness
   exit
 fi
 

@@ -1,9 +1,11 @@
 package harness;
 
 import net.bytebuddy.ByteBuddy;
+import net.bytebuddy.agent.ByteBuddyAgent;
 import net.bytebuddy.asm.Advice;
 import net.bytebuddy.dynamic.ClassFileLocator;
 import net.bytebuddy.dynamic.loading.ClassLoadingStrategy;
+import net.bytebuddy.dynamic.loading.ClassReloadingStrategy;
 import net.bytebuddy.matcher.ElementMatchers;
 import net.bytebuddy.pool.TypePool;
 
@@ -98,21 +100,16 @@ public final class Main implements TestExecutionListener {
      * Tests of tools capture System.out and replace the exit procedure. Keep other lanes from
      * writing into the one or ending the JVM.
      */
-    @SuppressWarnings("removal")
-    private static void isolateLanes() throws Exception {
+    private static void isolateLanes() {
         advise("org.apache.kafka.metadata.storage.Formatter", "run", Quiet.class);
-        System.setSecurityManager(
-                new SecurityManager() {
-                    public void checkPermission(java.security.Permission anything) {}
 
-                    public void checkPermission(
-                            java.security.Permission anything, Object context) {}
-
-                    public void checkExit(int status) {
-                        if (Run.CURRENT.get() != null)
-                            throw new SecurityException("exit " + status);
-                    }
-                });
+        // Runtime is already loaded, so changing it takes the agent.
+        ByteBuddyAgent.install();
+        new ByteBuddy()
+                .redefine(Runtime.class)
+                .visit(Advice.to(NoExit.class).on(ElementMatchers.namedOneOf("exit", "halt")))
+                .make()
+                .load(null, ClassReloadingStrategy.fromInstalledAgent());
     }
 
     private static void advise(String type, String method, Class<?> advice) {
@@ -138,6 +135,16 @@ public final class Main implements TestExecutionListener {
                 throws Exception {
             if (other != null && other.getClass() == self.getClass())
                 interval = (int) other.getClass().getMethod("heartbeatIntervalMs").invoke(other);
+        }
+    }
+
+    /** Only the main thread, which runs no tests, may end the JVM. */
+    public static final class NoExit {
+        @Advice.OnMethodEnter
+        static void enter(@Advice.Argument(0) int status) {
+            // This is inlined into Runtime, which cannot see the classes of the harness.
+            if (!Thread.currentThread().getName().equals("main"))
+                throw new SecurityException("exit " + status);
         }
     }
 

@@ -11,7 +11,7 @@ spec:
       restartPolicy: Never
       containers:
         - name: verify
-          image: ottla-verify:0.3.0
+          image: ottla-verify:0.4.0
           args:
             - --bootstrap=demo-internal-bootstrap:9092 # CLUSTER-LISTENER-bootstrap
             - --rate=1000

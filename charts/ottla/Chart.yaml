@@ -2,8 +2,8 @@ apiVersion: v2
 name: ottla
 description: The Ottla operator, which runs Kafka brokers on Kubernetes
 type: application
-version: 0.3.0
-appVersion: 0.3.0
+version: 0.4.0
+appVersion: 0.4.0
 # The CRDs use CEL validation rules and selectable fields.
 kubeVersion: ">=1.31.0-0"
 keywords: [kafka, operator, streaming]

@@ -1,7 +1,7 @@
 # A Compose file for the apache/kafka image. Only the image has changed.
 services:
   broker:
-    image: ottla-dev:0.3.0 # was apache/kafka
+    image: ottla-dev:0.4.0 # was apache/kafka
     container_name: broker
     ports: ["127.0.0.1:9092:9092"]
     volumes: [data:/var/lib/kafka/data]

@@ -1,7 +1,7 @@
 # A Compose file for the bitnami/kafka image. The image has changed, and `user` was added.
 services:
   kafka:
-    image: ottla-dev:0.3.0 # was bitnami/kafka
+    image: ottla-dev:0.4.0 # was bitnami/kafka
     user: "1001" # owns the files that Bitnami's image wrote
     ports: ["127.0.0.1:9092:9092"]
     volumes: [data:/bitnami]

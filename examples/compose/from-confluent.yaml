@@ -1,7 +1,7 @@
 # A Compose file for the confluentinc/cp-kafka image. Only the image has changed.
 services:
   kafka:
-    image: ottla-dev:0.3.0 # was confluentinc/cp-kafka
+    image: ottla-dev:0.4.0 # was confluentinc/cp-kafka
     ports: ["127.0.0.1:9092:9092"]
     volumes: [data:/var/lib/kafka/data]
     environment:

@@ -1,7 +1,7 @@
 # A Compose file for the wurstmeister/kafka image. The image has changed, and the zookeeper service was removed. Existing records are not migrated.
 services:
   kafka:
-    image: ottla-dev:0.3.0 # was wurstmeister/kafka
+    image: ottla-dev:0.4.0 # was wurstmeister/kafka
     ports: ["127.0.0.1:9092:9092"]
     volumes: [data:/kafka]
     environment:

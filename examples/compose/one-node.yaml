@@ -1,7 +1,7 @@
 # A single node. Clients on the host connect to localhost:9092. Other services in this file connect to kafka:29092.
 services:
   kafka:
-    image: ottla-broker:0.3.0
+    image: ottla-broker:0.4.0
     ports: ["127.0.0.1:9092:9092"]
     volumes: [data:/data]
     environment:

@@ -1,7 +1,7 @@
 # Three nodes that tolerate the failure of any one.
 # Clients on the host connect to localhost:9092, 9094 or 9096. Other services in this file connect to kafka-1:29092.
 x-node: &node
-  image: ottla-broker:0.3.0
+  image: ottla-broker:0.4.0
   healthcheck:
     test: [CMD, kafka-cluster, cluster-id, --bootstrap-server, "localhost:9092"]
     interval: 2s

@@ -34,7 +34,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: import
-          image: ottla-broker:0.3.0 # has the tools, and the broker that a drill starts
+          image: ottla-broker:0.4.0 # has the tools, and the broker that a drill starts
           command: [ottla-tools, backup, import]
           args:
             - --bootstrap-server=$(SOURCE)

@@ -16,6 +16,7 @@ ARG RUST_IMAGE=rust:1.100-slim-bookworm
 FROM scratch AS broker-local
 COPY LICENSE* ottla-broker* /
 USER 65532:65532
+ENV OTTLA_CONTAINER=broker
 WORKDIR /data
 EXPOSE 9092
 ENTRYPOINT ["/usr/bin/ottla-broker"]
@@ -39,6 +40,7 @@ ENTRYPOINT ["/usr/bin/ottla-verify"]
 FROM scratch AS desk-local
 COPY LICENSE* ottla-desk* /
 USER 1000:1000
+ENV OTTLA_CONTAINER=dev
 WORKDIR /opt/kafka
 EXPOSE 9092
 CMD ["ottla-desk"]
@@ -83,6 +85,7 @@ CMD ["ottla-tools", "--help"]
 FROM scratch AS broker
 COPY --from=build /image/ottla-broker/ /
 USER 65532:65532
+ENV OTTLA_CONTAINER=broker
 WORKDIR /data
 EXPOSE 9092
 ENTRYPOINT ["/usr/bin/ottla-broker"]
@@ -94,6 +97,7 @@ RUN tools/stage-desk.sh /image/ottla-desk /image/ottla-broker/usr/bin/ottla-brok
 FROM scratch AS desk
 COPY --from=build-desk /image/ottla-desk/ /
 USER 1000:1000
+ENV OTTLA_CONTAINER=dev
 WORKDIR /opt/kafka
 EXPOSE 9092
 CMD ["ottla-desk"]

@@ -32,6 +32,25 @@ def test_a_command_without_an_answer_ends_the_start():
     assert "HOSTNAME_COMMAND failed or printed nothing" in logs(NAME)
 
 
+def test_a_node_without_a_controller_protocol_or_with_a_policy_starts_with_warnings():
+    start(
+        DESK,
+        KAFKA_PROCESS_ROLES="broker,controller",
+        KAFKA_NODE_ID="1",
+        KAFKA_LISTENERS="PLAINTEXT://:9092,SASL_PLAINTEXT://:9094,CONTROLLER://:9093",
+        KAFKA_CONTROLLER_LISTENER_NAMES="CONTROLLER",
+        KAFKA_CONTROLLER_QUORUM_VOTERS="1@localhost:9093",
+        KAFKA_SASL_ENABLED_MECHANISMS="SCRAM-SHA-512",
+        KAFKA_AUTHORIZER_CLASS_NAME="org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        KAFKA_SUPER_USERS="User:ANONYMOUS",
+        KAFKA_CREATE_TOPIC_POLICY_CLASS_NAME="org.example.Policy",
+    )
+    ready()
+    assert "no entry for the controller listener CONTROLLER" in logs(NAME) and "this policy forbids" in logs(NAME)
+    # Despite the authorizer, probes reach the container's own address.
+    assert docker("exec", NAME, "sh", "-c", "wget -q -Y off -O - http://$HOSTNAME:9404/readyz") == "ok\n"
+
+
 def test_a_mounted_file_is_read_and_the_node_shuts_down_gracefully(tmp_path):
     tmp_path.chmod(0o755)
     (tmp_path / "server.properties").write_text("node.id=5\r\nlog.dirs = /tmp/own\r\n")

@@ -64,6 +64,8 @@ IGNORED = "These properties are not supported and have no effect. Valid values a
 # Checks in crates/config that reject some valid values of a property that has no effect.
 RESTRICTED = {
     "streams.assignor.name": "any value but `sticky` is rejected",
+    "alter.config.policy.class.name": "any class is rejected",
+    "create.topic.policy.class.name": "any class is rejected",
 }
 REJECTED = """
 These security properties select Java plugins or providers, which Ottla does not support. A value that names one of Kafka's built-in

@@ -39,6 +39,22 @@ async fn the_cache_size_limits_fetch_sessions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_fetch_with_too_many_partitions_gets_no_session() {
+    for (limit, has_session) in [("2", true), ("1", false)] {
+        let node = TestNode::start_with(&[("max.partitions.per.fetch.session", limit)]).await;
+        let mut client = node.client().await;
+        client.create_topic("t", 2, &[]).await;
+
+        let mut request = fetch_request("t", 0, 0);
+        request.topics[0].partitions.append(&mut fetch_request("t", 1, 0).topics[0].partitions);
+        (request.session_epoch, request.max_wait_ms) = (0, 0);
+        let response = client.call::<FetchRequest>(&request, 12).await;
+        assert_eq!((response.session_id != 0, response.responses[0].partitions.len()), (has_session, 2));
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn topics_are_described_in_pages_of_the_configured_size() {
     for (settings, partitions) in [(&[][..], 3), (&[("max.request.partition.size.limit", "2")], 2)] {
         let node = TestNode::start_with(settings).await;

@@ -13,9 +13,10 @@ use tokio::io::AsyncWriteExt as _;
 use super::network::SHORT_TIMEOUT;
 use crate::common::{Client, TestNode};
 
-pub const LISTENERS: [(&str, &str); 3] = [
+pub const LISTENERS: [(&str, &str); 4] = [
     ("listeners", "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
     ("advertised.listeners", "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0"),
+    ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
     (
         "listener.name.sasl_plaintext.plain.sasl.jaas.config",
         "org.apache.kafka.common.security.plain.PlainLoginModule required user_ada=\"lovelace\" user_bob=\"x\";",
@@ -85,7 +86,7 @@ async fn plain_checks_scram_credentials_if_configured() {
 
     for has_jaas in [false, true] {
         let settings = [PLAIN, ("ottla.sasl.plain.scram.credentials", "true")];
-        let node = TestNode::start_with(&[&LISTENERS[..2 + usize::from(has_jaas)], &settings].concat()).await;
+        let node = TestNode::start_with(&[&LISTENERS[..3 + usize::from(has_jaas)], &settings].concat()).await;
         let upsertions = vec![user("ada", 1, ScramHash::Sha256), user("eve", 2, ScramHash::Sha512)];
         let mut admin = node.client().await;
         admin.call(&AlterUserScramCredentialsRequest { upsertions, ..Default::default() }, 0).await;

@@ -81,6 +81,7 @@ impl TlsStores {
         let listeners = [
             ("listeners", "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
             ("advertised.listeners", "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0"),
+            ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT"),
             ("ssl.keystore.location", node.as_str()),
             ("ssl.truststore.location", trust.as_str()),
         ];

@@ -1,9 +1,9 @@
 //! The catalog of all Kafka 4.4 properties, and which of them this broker implements.
 //!
-//! `keys.tsv` has the definitions extracted from Apache Kafka's classes (see `keys/`). `in_use.tsv` lists the
-//! implemented properties, each with its documentation and the test that proves its effect. All others are
-//! accepted and validated, with a warning. `removed.tsv` lists properties that Kafka has removed, with
-//! migration advice.
+//! `keys.tsv` has the definitions extracted from Apache Kafka's classes (see `keys/`), and `ottla.tsv` those
+//! that Kafka 4.4.0 lacks. `in_use.tsv` lists the implemented properties, each with its documentation and the
+//! test that proves its effect. All others are accepted and validated, with a warning. `removed.tsv` lists
+//! properties that Kafka has removed, with migration advice.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

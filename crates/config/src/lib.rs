@@ -31,9 +31,10 @@ pub use broker::build::RACK_AWARE;
 pub use broker::client_racks::{CLIENT_RACK_LISTENERS, CLIENT_RACK_SUBNETS, ClientRacks};
 use broker::node::{self, AppliedDefaults};
 pub use broker::reconfigure::{validate_broker_config, validate_broker_configs};
+pub use broker::safeguards::POLICY_CLASSES;
 pub use broker::security_reload::is_dynamic_security_key;
 pub use broker::validation::has_duplicates;
-use broker::{build, conflicts, validation};
+use broker::{build, conflicts, safeguards, validation};
 pub use client_metrics::{Subscription, SubscriptionError};
 pub use dynamic::{
     BrokerLayers, BrokerScope, ConfigSource, Lookup, NoConfigs, Synonym, invalid_stored_values, is_dynamic,
@@ -64,7 +65,7 @@ pub use storage::remote_storage::RemoteStorageConfig;
 pub use syntax::jaas_file::{JaasFile, JaasFileError};
 pub use syntax::java_regex::{JavaRegex, JavaRegexError};
 pub use syntax::mapping_rules::{MappingRuleError, MappingRules};
-pub use syntax::{jaas, re2};
+pub use syntax::{jaas, re2, topic_name};
 pub use topic::{TopicConfig, topic_synonyms, topic_value, validate_topic_configs};
 pub use value::{PARTITION_LIMITS, partition_limits};
 
@@ -139,8 +140,13 @@ pub struct Config {
     /// How quotas are measured.
     pub quotas: Quotas,
     /// `ottla.http.listener`: the host and port for health checks and metrics, or `None` if disabled. An
-    /// empty host binds all addresses.
+    /// empty host means all addresses. [`Config::http_address`] has the address to bind.
     pub http: Option<(String, u16)>,
+    /// Whether the node runs in one of Ottla's container images.
+    pub is_in_container: bool,
+    /// Whether the controller listener stays closed. That is so on a secured single node that has it only by
+    /// default: no other node needs it, and every local user could change the metadata through it.
+    pub closes_controller_listener: bool,
     /// The ports that are defaults rather than explicitly configured.
     pub default_ports: DefaultPorts,
     /// The admin port.
@@ -346,6 +352,8 @@ pub struct Fetch {
     pub max_bytes: i32,
     /// `max.incremental.fetch.session.cache.slots`.
     pub session_slots: i32,
+    /// `max.partitions.per.fetch.session`: at least 1.
+    pub max_session_partitions: usize,
     /// `max.request.partition.size.limit`: partitions in one DescribeTopicPartitions response.
     pub max_described_partitions: i32,
     /// `ottla.client.rack.*`.
@@ -486,6 +494,7 @@ impl Config {
         }
 
         settings.sync_synonyms("node.id", "broker.id");
+        let configured_map = settings.text(safeguards::PROTOCOL_MAP).map(str::to_owned);
         let defaults = node::apply_single_node_defaults(&mut settings);
         let mut config = build::config(&settings, &sources.host_name)?;
 
@@ -495,17 +504,28 @@ impl Config {
             return Err(ConfigErrors(security_errors));
         }
 
+        let mut missing_safeguards = safeguards::policy_errors(&settings);
+        let container = environment::container(&sources.environment);
+        let is_development = container == Some("dev") && !sources.is_validate_only();
+        let open_controller = safeguards::open_controller_error(configured_map.as_deref(), &config);
+        if defaults == AppliedDefaults::NodeWithController {
+            config.closes_controller_listener = open_controller.is_some() && !is_development;
+        } else {
+            missing_safeguards.extend(open_controller);
+        }
+        if !missing_safeguards.is_empty() && !is_development {
+            return Err(ConfigErrors(missing_safeguards));
+        }
+        warnings.extend(missing_safeguards.iter().map(ToString::to_string));
+
         let mut non_fatal_errors = conflicts::non_fatal_conflicts(&settings);
         non_fatal_errors.extend(topic::tiering::conflicting_defaults(&settings));
         if sources.is_validate_only() && !non_fatal_errors.is_empty() {
             return Err(ConfigErrors(non_fatal_errors));
         }
         warnings.extend(non_fatal_errors.iter().map(ToString::to_string));
-        // A controller listener that was added by default is bound to localhost.
-        if defaults != AppliedDefaults::NodeWithController {
-            warnings.extend(node::plaintext_default_warning(&settings, &config));
-        }
 
+        config.is_in_container = container.is_some();
         config.default_ports.controller = defaults == AppliedDefaults::NodeWithController;
         config.cluster_id = environment::cluster_id(&sources.environment).map(str::to_owned);
         config.format_if_empty =

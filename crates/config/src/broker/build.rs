@@ -127,6 +127,8 @@ fn assemble(read: &Reader<'_>, node: NodeConfig, network: Network) -> Config {
         producers: producers(read),
         quotas: quotas(read),
         http: None,
+        is_in_container: false,
+        closes_controller_listener: false,
         default_ports: DefaultPorts::default(),
         admin: AdminPort::default(),
         allows_plaintext_from_nodes: read.flag("ottla.nodes.plaintext.enable"),
@@ -269,6 +271,7 @@ fn fetch(read: &Reader<'_>) -> Fetch {
     Fetch {
         max_bytes: read.number("fetch.max.bytes"),
         session_slots: read.number("max.incremental.fetch.session.cache.slots"),
+        max_session_partitions: read.number("max.partitions.per.fetch.session"),
         max_described_partitions: read.number("max.request.partition.size.limit"),
         client_racks: crate::ClientRacks::read(read),
     }

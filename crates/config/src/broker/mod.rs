@@ -3,7 +3,9 @@
 pub(crate) mod build;
 pub(crate) mod client_racks;
 pub(crate) mod conflicts;
+pub(crate) mod http;
 pub(crate) mod node;
 pub(crate) mod reconfigure;
+pub(crate) mod safeguards;
 pub(crate) mod security_reload;
 pub(crate) mod validation;

@@ -3,8 +3,8 @@
 use crate::listener::{self, ProtocolMap, check_ports, host_and_port, protocol_map};
 use crate::reader::Reader;
 use crate::{
-    Config, ConfigError, ConfigErrors, Listener, ListenerName, Origin, Roles, SecurityProtocol, Settings,
-    Voter, value,
+    ConfigError, ConfigErrors, Listener, ListenerName, Origin, Roles, SecurityProtocol, Settings, Voter,
+    value,
 };
 
 /// The node's identity, listeners and quorum membership.
@@ -183,7 +183,8 @@ fn roles(read: &Reader<'_>) -> Result<Roles, ConfigError> {
     }
 }
 
-/// Parses `listener.security.protocol.map`. If it is not set, controller listeners default to PLAINTEXT.
+/// Parses `listener.security.protocol.map`. If it is not set, controller listeners default to PLAINTEXT,
+/// which [`super::safeguards`] rejects on a secured node.
 fn protocols(read: &Reader<'_>, controllers: &[ListenerName]) -> Result<ProtocolMap, ConfigError> {
     const KEY: &str = "listener.security.protocol.map";
     let mut map = protocol_map(&read.text(KEY)).map_err(|reason| read.invalid(KEY, reason))?;
@@ -193,29 +194,6 @@ fn protocols(read: &Reader<'_>, controllers: &[ListenerName]) -> Result<Protocol
         }
     }
     Ok(map)
-}
-
-/// Warns if a controller listener is plaintext only by default, on a node whose other listeners are secured.
-/// Kafka refuses to start then, but Ottla's releases have accepted such files.
-pub(crate) fn plaintext_default_warning(settings: &Settings, config: &Config) -> Option<String> {
-    const KEY: &str = "listener.security.protocol.map";
-    if settings.is_set(KEY) {
-        return None;
-    }
-
-    let default_map = protocol_map(&Reader(settings).text(KEY)).ok()?;
-    let unmapped = config.controller_listener_names.iter().find(|name| !default_map.contains_key(*name))?;
-    let secured =
-        config.listeners.iter().find(|listener| listener.protocol != SecurityProtocol::Plaintext)?;
-    Some(format!(
-        "{KEY} is not set, so the controller listener {unmapped} uses PLAINTEXT although {name} is secured: \
-         anyone who can reach a controller's port can change the cluster without authentication. Apache Kafka \
-         refuses this configuration. Set {KEY} with an entry for each listener, such as \
-         {unmapped}:SSL,{name}:{protocol}, or {unmapped}:PLAINTEXT if that is intended. All nodes must \
-         use the same protocol for that listener, so a rolling change splits the quorum",
-        name = secured.name,
-        protocol = secured.protocol.name(),
-    ))
 }
 
 fn parse_listeners(

@@ -30,6 +30,8 @@ impl Config {
             cluster_id: self.cluster_id.clone(),
             format_if_empty: self.format_if_empty,
             default_ports: self.default_ports,
+            is_in_container: self.is_in_container,
+            closes_controller_listener: self.closes_controller_listener,
             settings: self.settings.clone(),
             ..build::config(&settings, &self.host_name)?
         })

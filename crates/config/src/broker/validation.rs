@@ -116,13 +116,9 @@ fn validate_known(key: &Key, setting: &Setting) -> Validation {
     Validation::Accepted(value, warnings)
 }
 
-/// The extra warning for an ignored property that is a safeguard in Kafka. These cannot be errors, because
-/// released versions start with them.
+/// The extra warning for an ignored property that limits the load in Kafka.
 fn risk_of_ignoring(key: &str) -> Option<&'static str> {
     Some(match key {
-        "create.topic.policy.class.name" | "alter.config.policy.class.name" => {
-            "requests that the policy forbids are accepted. Restrict them with ACLs"
-        }
         "client.quota.callback.class" => "its quotas are not enforced. Set quotas with kafka-configs",
         "max.connection.creation.rate" => "set the quota connection_creation_rate per IP address instead",
         _ => return None,

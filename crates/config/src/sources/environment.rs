@@ -46,6 +46,11 @@ pub(crate) fn expected_cluster_id(environment: &[(String, String)]) -> Option<&s
     variable(environment, "OTTLA_CLUSTER_ID")
 }
 
+/// Which of Ottla's container images this process runs in: `broker` or `dev`.
+pub(crate) fn container(environment: &[(String, String)]) -> Option<&str> {
+    variable(environment, "OTTLA_CONTAINER")
+}
+
 pub(crate) fn variable<'a>(environment: &'a [(String, String)], variable_name: &str) -> Option<&'a str> {
     let entry = environment.iter().find(|(name, value)| name == variable_name && !value.is_empty());
     entry.map(|(_, value)| value.as_str())

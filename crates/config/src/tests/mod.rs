@@ -6,6 +6,7 @@ mod files;
 mod kafka_validation;
 mod key_coverage;
 mod layering;
+mod safe_defaults;
 mod topic_configs;
 
 use std::collections::BTreeMap;
@@ -331,12 +332,6 @@ fn warns_about_removed_and_unimplemented_properties() {
 }
 
 #[test]
-fn the_warning_about_an_ignored_policy_names_the_risk() {
-    let warnings = |name, value| from_environment(&[(name, value)]).unwrap().warnings.join("\n");
-    assert!(warnings("KAFKA_CREATE_TOPIC_POLICY_CLASS_NAME", "a.Policy").contains("Restrict them with ACLs"));
-}
-
-#[test]
 fn keeps_plugin_settings_with_a_warning() {
     let LoadedConfig { config, warnings } =
         from_file(&format!("{KAFKA_SAMPLE_PROPERTIES}listener.name.plaintext.sasl.x=y\n"), &[]).unwrap();
@@ -346,7 +341,7 @@ fn keeps_plugin_settings_with_a_warning() {
 
 #[test]
 fn the_catalog_is_complete_and_all_defaults_are_valid() {
-    assert_eq!(keys::all(Scope::Broker).count(), 382 + 36);
+    assert_eq!(keys::all(Scope::Broker).count(), 382 + 36 + 1);
     assert_eq!(keys::all(Scope::Topic).count(), 38);
     for key in keys::all(Scope::Broker).chain(keys::all(Scope::Topic)) {
         if let DefaultValue::Text(text) = key.default {
@@ -357,26 +352,4 @@ fn the_catalog_is_complete_and_all_defaults_are_valid() {
         }
     }
     assert_eq!(keys::broker("node.id").map(|key| key.default), Some(DefaultValue::Required));
-}
-
-#[test]
-fn a_controller_listener_that_defaults_to_plaintext_on_a_secured_node_is_a_warning() {
-    let warnings = |client: &str, more: &str| {
-        let file = format!(
-            "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.bootstrap.servers=a:1\n\
-             controller.listener.names=CONTROLLER\nlisteners={client}://:9092,CONTROLLER://:9093\n\
-             inter.broker.listener.name={client}\nsasl.enabled.mechanisms=SCRAM-SHA-512\n\
-             sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512\n\
-             listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config=\
-             org.apache.kafka.common.security.scram.ScramLoginModule required username=\"a\" password=\"b\";\n\
-             {more}"
-        );
-        from_file(&file, &[]).unwrap().warnings.join("\n")
-    };
-    let expected = "controller listener CONTROLLER uses PLAINTEXT although SASL_PLAINTEXT is secured";
-
-    assert!(warnings("SASL_PLAINTEXT", "").contains(expected));
-    let explicit = "listener.security.protocol.map=CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT\n";
-    assert!(!warnings("SASL_PLAINTEXT", explicit).contains("uses PLAINTEXT"));
-    assert!(!warnings("PLAINTEXT", "").contains("uses PLAINTEXT"));
 }

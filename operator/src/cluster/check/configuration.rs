@@ -276,6 +276,10 @@ mod tests {
                 json!({"zookeeper.connect": "z"}),
                 "spec.config[zookeeper.connect]: this property was removed from Kafka",
             ),
+            (
+                json!({"create.topic.policy.class.name": "a.B"}),
+                "spec.config[create.topic.policy.class.name]: \"a.B\" is not valid: Ottla runs no Java plugins",
+            ),
             (json!({"log.retention.ms": 0}), "spec.config: log.retention.ms"),
             (
                 json!({"broker.heartbeat.interval.ms": 9000}),

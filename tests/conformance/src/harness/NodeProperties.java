@@ -46,6 +46,9 @@ final class NodeProperties {
         // Ottla delays a shutdown that takes a partition below its minimum ISR. Tests need one.
         p.putIfAbsent("ottla.stop.patience.ms", "0");
         for (String key : p.stringPropertyNames()) checkSupport(key, p.getProperty(key));
+        // A node does not start with a policy, which some tests of a class with one do not need.
+        p.remove("alter.config.policy.class.name");
+        p.remove("create.topic.policy.class.name");
         assignPorts();
         copyJaas();
         emulatePrincipalBuilder();

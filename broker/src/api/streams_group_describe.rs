@@ -106,7 +106,7 @@ fn member(id: &Str, member: &StreamsMember, group: &StreamsGroup) -> wire_respon
         client_tags: member.tags.iter().map(pair).collect(),
         task_offsets: offsets(&progress.offsets),
         task_end_offsets: offsets(&progress.end_offsets),
-        assignment: assignment(&current.assigned.keys().cloned().collect()),
+        assignment: assignment(&current.owned().cloned().collect()),
         target_assignment: assignment(&group.target_assignment(id)),
         ..Default::default()
     }

@@ -22,7 +22,7 @@ pub struct Member {
     pub session_timeout_ms: i32,
     /// In the member's order of preference.
     pub protocols: Vec<Protocol>,
-    /// The leader's assignment for this member in the current generation.
+    /// The leader's last assignment for this member. During a rebalance, it is from an earlier generation.
     pub assignment: Bytes,
     /// Whether the member's first JoinGroup is still pending.
     pub is_new: bool,

@@ -1,6 +1,5 @@
 //! The two phases of a rebalance: all members join, then all get the leader's assignment.
 
-use bytes::Bytes;
 use ottla_wire::ErrorCode;
 
 use super::{
@@ -211,9 +210,10 @@ impl ClassicGroup {
         self.timers.schedule(Timer::SyncPhase, now.monotonic_ms + self.rebalance_timeout());
     }
 
+    /// The members keep their last assignments: they may still be consuming them, and an upgrade to a
+    /// consumer group must know that.
     fn reject_syncs(&mut self, now: Now, out: &mut GroupEffects) {
         for id in self.members.ids() {
-            self.members.update(&id, |member| member.assignment = Bytes::new());
             if let Some(token) = self.members.take_sync(&id) {
                 out.respond_to_sync(token, Err(ErrorCode::RebalanceInProgress));
                 self.restart_session(&id, now);

@@ -55,9 +55,10 @@ impl ClassicGroup {
         let differs = |requested: &Option<Str>, current: &Option<Str>| {
             requested.is_some() && current.is_some() && requested != current
         };
-        if differs(&request.protocol_type, &self.protocol_type)
-            || differs(&request.protocol_name, &self.protocol_name)
-        {
+        // Before a downgrade, each member was told its own protocol. It must rejoin, and this error is fatal.
+        let has_wrong_protocol =
+            !self.needs_downgrade_rebalance && differs(&request.protocol_name, &self.protocol_name);
+        if differs(&request.protocol_type, &self.protocol_type) || has_wrong_protocol {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
         Ok(())

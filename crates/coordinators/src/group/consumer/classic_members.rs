@@ -44,7 +44,7 @@ impl ConsumerGroup {
             from.instance_id.and_then(|instance_id| self.members.get(self.static_members.get(instance_id)?));
         let replaces_consumer = replaced.is_some_and(|member| member.classic.is_none());
         if is_new {
-            self.replace_static_member(from, context);
+            self.readmit_static_member(from, context);
         }
 
         let old = self.members.get(&id);
@@ -58,11 +58,10 @@ impl ConsumerGroup {
 
         self.restart_session(&id, context);
         self.cancel_timers(&id, &[MemberTimer::Revoke, MemberTimer::Join, MemberTimer::Sync]);
-        self.start_timer(&id, MemberTimer::Sync, context.now);
 
         let generation = self.current_assignment(&id).epoch;
-        if replaces_consumer {
-            self.downgrade_without(&[], context);
+        if !(replaces_consumer && self.downgrade_without(&[], context)) {
+            self.start_timer(&id, MemberTimer::Sync, context.now);
         }
         let selected =
             context.effects.downgraded_group.as_ref().and_then(|classic| classic.protocol_name.clone());
@@ -117,7 +116,8 @@ impl ConsumerGroup {
         self.check_classic(from, generation)?;
         self.restart_session(from.member_id, context);
 
-        // The group may have no other member whose heartbeat would run the assignor.
+        // The group may have no other member whose heartbeat would notice new partitions and assign them.
+        self.refresh_topic_metadata(context);
         self.assign_if_due(context);
         if self.needs_rejoin(from.member_id, &self.current_assignment(from.member_id)) {
             self.start_timer(from.member_id, MemberTimer::Join, context.now);
@@ -209,12 +209,11 @@ fn classic_member(
     subscription: &ConsumerProtocolSubscription,
     old: Option<&ConsumerMember>,
 ) -> ConsumerMember {
-    let rack_id = subscription.rack_id.as_ref().filter(|rack| !rack.is_empty()).map(copy_str);
     let session_timeout_ms = request.session_timeout_ms;
     let protocols = request.protocols.clone();
     ConsumerMember {
         instance_id: request.instance_id.clone().or_else(|| old?.instance_id.clone()),
-        rack_id: rack_id.or_else(|| old?.rack_id.clone()),
+        rack_id: subscription.rack_id.as_ref().filter(|rack| !rack.is_empty()).map(copy_str),
         client_id: request.client_id.clone(),
         client_host: request.client_host.clone(),
         topics: subscription.topics.iter().map(copy_str).collect(),

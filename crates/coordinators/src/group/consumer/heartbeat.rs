@@ -54,6 +54,14 @@ impl ConsumerHeartbeat {
         subscribes && self.rebalance_timeout_ms.is_some() && self.owned.is_some()
     }
 
+    /// Returns the member that this join describes. A join is complete, so a restarted static member keeps no
+    /// rack, assignor or subscription that it has dropped.
+    fn joined_member(&self, old: Option<&ConsumerMember>) -> ConsumerMember {
+        let instance_id = old.and_then(|old| old.instance_id.clone());
+        let blank = ConsumerMember { instance_id, ..ConsumerMember::default() };
+        self.updated_member(&blank).unwrap_or(blank)
+    }
+
     /// Returns the member with this heartbeat's updates, or `None` if nothing changes.
     fn updated_member(&self, old: &ConsumerMember) -> Option<ConsumerMember> {
         fn is_unchanged<T: PartialEq>(sent: Option<&T>, old: Option<&T>) -> bool {
@@ -111,14 +119,14 @@ impl ConsumerGroup {
 
         if request.epoch == JOIN_EPOCH {
             tracing::info!(group = %self.id, member = %id, client = %request.client_id, "member joined the group");
-            self.replace_static_member(request.identity(), context);
+            self.readmit_static_member(request.identity(), context);
             self.cancel_timers(&id, &[MemberTimer::Join, MemberTimer::Sync]);
         }
 
         let before = self.current_assignment(&id);
-        let updated = match self.members.get(&id) {
-            Some(old) => request.updated_member(old),
-            None => Some(request.updated_member(&ConsumerMember::default()).unwrap_or_default()),
+        let updated = match self.members.get(&id).map(AsRef::as_ref) {
+            Some(old) if request.epoch != JOIN_EPOCH => request.updated_member(old),
+            old => Some(request.joined_member(old)).filter(|new| old != Some(new)),
         };
         let has_resubscribed = self.subscribe(&id, updated, context);
 

@@ -33,6 +33,6 @@ pub struct ConsumerMember {
 pub struct ClassicMetadata {
     /// Milliseconds.
     pub session_timeout_ms: i32,
-    /// The supported protocols, in order of preference.
+    /// The supported protocols, in order of preference. The first is that of the last JoinGroup response.
     pub protocols: Vec<Protocol>,
 }

@@ -1,6 +1,8 @@
 //! Online migration. A classic group is upgraded to a consumer group when the first member with the new
 //! protocol joins, and downgraded when the last one leaves. Members keep their partitions in both cases.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,7 +21,8 @@ use crate::group::classic::{
 };
 use crate::group::modern::metadata_hash;
 use crate::group::modern::{
-    GroupEpoch, GroupError, GroupState, Partitions, TargetEpoch, TopicPartition, by_topic,
+    FIRST_EPOCH, GroupEpoch, GroupError, GroupState, MemberTimer, Partitions, TargetEpoch, TopicPartition,
+    by_topic,
 };
 use crate::group::record::copy_str;
 
@@ -46,21 +49,18 @@ pub fn build_upgrade_entries(
         return Err(reject("it has more members than group.consumer.max.size"));
     }
 
-    let epoch = group.generation();
-    let mut entries = Vec::new();
-    let mut topics = std::collections::BTreeSet::new();
-    let mut seen_partitions = Partitions::new();
     let members = group.members().iter().map(|old| upgraded_member(old, group.protocol_name(), image));
     let mut members: Vec<UpgradedMember> = members.collect::<Result<_, _>>().map_err(reject)?;
+    let topics: BTreeSet<Str> =
+        members.iter().flat_map(|upgraded| &upgraded.member.topics).cloned().collect();
+    let keeps_assignment = group.state() == classic::ClassicGroupState::Stable
+        && assigns_each_partition_once(&members, &topics, image);
+    keep_one_owner_per_partition(&mut members);
 
-    // A classic leader may assign a partition to two members, but a consumer group allows only one owner.
-    members
-        .iter_mut()
-        .for_each(|member| member.assigned.retain(|partition| seen_partitions.insert(*partition)));
-    for UpgradedMember { id, member, assigned, mut owned } in members {
-        // A cooperative member still owns the partitions that an ongoing rebalance is revoking.
-        owned.retain(|partition| seen_partitions.insert(*partition));
-        topics.extend(member.topics.iter().cloned());
+    // A group is at generation 0 until its first rebalance ends, but only a joining member has epoch 0.
+    let epoch = group.generation().max(FIRST_EPOCH);
+    let mut entries = Vec::new();
+    for UpgradedMember { id, member, assigned, owned, .. } in members {
         let with_epoch =
             |partitions: &Partitions| partitions.iter().map(|partition| (*partition, epoch)).collect();
         let mut current = CurrentAssignment {
@@ -80,10 +80,10 @@ pub fn build_upgrade_entries(
         ]);
     }
 
-    // If the upgrade interrupts a rebalance, a new assignment is still needed. A deliberately wrong hash
-    // forces an epoch bump, in case the joining member does not cause one.
+    // A deliberately wrong hash forces an epoch bump and a new assignment, in case the joining member does
+    // not cause one.
     let hash = metadata_hash(&topics, image);
-    let metadata_hash = if group.state() == classic::ClassicGroupState::Stable { hash } else { !hash };
+    let metadata_hash = if keeps_assignment { hash } else { !hash };
     entries.push(Entry::Epoch(Some(GroupEpoch { epoch, metadata_hash, inputs: () })));
     entries.push(Entry::TargetEpoch(Some(TargetEpoch { epoch, timestamp_ms: 0 })));
     Ok(entries)
@@ -106,8 +106,49 @@ struct UpgradedMember {
     id: Str,
     member: ConsumerMember,
     assigned: Partitions,
-    /// The owned partitions that the member reported in its last JoinGroup.
+    /// What the member may be consuming: the partitions that it reported in its last JoinGroup, and assigned
+    /// partitions that the coordinator does not know.
     owned: Partitions,
+    /// The generation in which the member owned the reported partitions, or -1 if it did not send one.
+    reported_generation: i32,
+}
+
+/// Whether each partition of `topics` is assigned to exactly one member, which subscribes to it. A stable
+/// classic group lacks that if a topic has grown, between the two rounds of a cooperative rebalance, or if
+/// its leader made a mistake.
+fn assigns_each_partition_once(
+    members: &[UpgradedMember],
+    topics: &BTreeSet<Str>,
+    image: &MetadataImage,
+) -> bool {
+    let mut seen = Partitions::new();
+    for UpgradedMember { member, assigned, .. } in members {
+        for partition in assigned {
+            let topic = image.topics.by_id(&partition.0);
+            let is_subscribed = topic.is_some_and(|topic| member.topics.contains(&topic.name));
+            if !is_subscribed || !seen.insert(*partition) {
+                return false;
+            }
+        }
+    }
+
+    let existing_topics = topics.iter().filter_map(|name| image.topics.by_name(name));
+    seen.len() == existing_topics.map(|topic| topic.partitions.len()).sum::<usize>()
+}
+
+/// Leaves each partition with one member, as a consumer group requires. An assignment wins over a report, and
+/// a newer report over that of a static member that has missed rebalances. What remains in `owned` is pending
+/// revocation.
+fn keep_one_owner_per_partition(members: &mut [UpgradedMember]) {
+    members.sort_by_key(|member| Reverse(member.reported_generation));
+
+    let mut seen = Partitions::new();
+    for member in &mut *members {
+        member.assigned.retain(|partition| seen.insert(*partition));
+    }
+    for member in members {
+        member.owned.retain(|partition| seen.insert(*partition));
+    }
 }
 
 fn upgraded_member(
@@ -116,20 +157,22 @@ fn upgraded_member(
     image: &MetadataImage,
 ) -> Result<UpgradedMember, &'static str> {
     const MALFORMED: &str = "a member's subscription or assignment cannot be read";
-    let protocol =
-        old.protocols.iter().find(|protocol| Some(&protocol.name) == selected).or(old.protocols.first());
-    let subscription = protocol.and_then(|protocol| subscription_of(&protocol.metadata)).ok_or(MALFORMED)?;
+    // A pending SyncGroup names the selected protocol, and is checked against the first one.
+    let mut protocols = old.protocols.clone();
+    protocols.sort_by_key(|protocol| Some(&protocol.name) != selected);
+    let subscription =
+        protocols.first().and_then(|protocol| subscription_of(&protocol.metadata)).ok_or(MALFORMED)?;
     let assignment: ConsumerProtocolAssignment = if old.assignment.is_empty() {
         Default::default()
     } else {
         decode_versioned(&old.assignment).ok_or(MALFORMED)?
     };
 
-    // librdkafka echoes each member's own user data, which is safe to drop.
-    if assignment
-        .user_data
-        .is_some_and(|data| !data.is_empty() && Some(&data) != subscription.user_data.as_ref())
-    {
+    // librdkafka echoes each member's own user data, which is safe to drop. With its cooperative assignor,
+    // that data changes whenever the member rejoins, and then differs from the echo in the last assignment.
+    let is_cooperative = selected.is_some_and(|name| &**name == "cooperative-sticky");
+    let is_echo = is_cooperative || assignment.user_data == subscription.user_data;
+    if !is_echo && assignment.user_data.is_some_and(|data| !data.is_empty()) {
         return Err(
             "its assignor uses custom user data, so switch the members to a built-in Kafka assignor first",
         );
@@ -142,19 +185,25 @@ fn upgraded_member(
         client_host: old.client_host.clone(),
         topics: subscription.topics.iter().map(copy_str).collect(),
         rebalance_timeout_ms: old.rebalance_timeout_ms,
-        classic: Some(ClassicMetadata {
-            session_timeout_ms: old.session_timeout_ms,
-            protocols: old.protocols.clone(),
-        }),
+        classic: Some(ClassicMetadata { session_timeout_ms: old.session_timeout_ms, protocols }),
         ..ConsumerMember::default()
     };
 
     let assigned_topics =
         assignment.assigned_partitions.iter().map(|topic| (&topic.topic, &topic.partitions));
     let owned_topics = subscription.owned_partitions.iter().map(|topic| (&topic.topic, &topic.partitions));
-    let assigned = partitions_of(assigned_topics, image);
-    let owned = partitions_of(owned_topics, image);
-    Ok(UpgradedMember { id: old.id.clone(), member, assigned, owned })
+    let exists = |(id, index): &TopicPartition| {
+        image.topics.by_id(id).is_some_and(|topic| topic.partitions.contains_key(index))
+    };
+    // An unknown partition must not stay assigned, because its topic may have been recreated with fewer
+    // partitions. It may also be too new for this broker's metadata, so the member still has to revoke it.
+    let (assigned, unknown): (Partitions, Partitions) =
+        partitions_of(assigned_topics, image).into_iter().partition(exists);
+    let mut owned = partitions_of(owned_topics, image);
+    owned.extend(unknown);
+
+    let reported_generation = subscription.generation_id;
+    Ok(UpgradedMember { id: old.id.clone(), member, assigned, owned, reported_generation })
 }
 
 impl ConsumerGroup {
@@ -195,7 +244,9 @@ impl ConsumerGroup {
             .name;
         let members =
             remaining().map(|(id, member)| self.classic_snapshot(id, member, selected, context.image));
-        let is_stable = leaving.is_empty() && self.state() == GroupState::Stable;
+        let is_stable = leaving.is_empty()
+            && self.state() == GroupState::Stable
+            && !self.awaits_sync_with_other_protocol(selected);
 
         Some(GroupSnapshot {
             protocol_type: Some(Str::from_static(CONSUMER_PROTOCOL_TYPE)),
@@ -205,6 +256,15 @@ impl ConsumerGroup {
             leader: is_stable.then(|| first.clone()),
             state_timestamp_ms: context.now.wall_ms,
             members: members.collect::<Option<_>>()?,
+        })
+    }
+
+    /// Whether a stable classic group would reject a member's next SyncGroup as inconsistent.
+    fn awaits_sync_with_other_protocol(&self, selected: &Str) -> bool {
+        self.members.iter().any(|(id, member)| {
+            let joined_with = member.classic.as_ref().and_then(|classic| classic.protocols.first());
+            joined_with.is_some_and(|protocol| protocol.name != *selected)
+                && self.has_timer(id, MemberTimer::Sync)
         })
     }
 

@@ -55,7 +55,7 @@ impl ConsumerGroup {
     }
 
     /// Bumps the group epoch if the metadata of the subscribed topics has changed.
-    fn refresh_topic_metadata(&mut self, context: &mut GroupContext<'_>) {
+    pub(super) fn refresh_topic_metadata(&mut self, context: &mut GroupContext<'_>) {
         if self.topic_metadata_changed(context.image) {
             self.bump_epoch(context);
         }

@@ -50,6 +50,7 @@ impl<K: ModernGroupType> Group<K> {
 
         self.check_capacity(from, settings)?;
         if epoch == JOIN_EPOCH {
+            self.check_instance_id_unchanged(from)?;
             return self.check_instance_id_released(from);
         }
 
@@ -95,8 +96,9 @@ impl<K: ModernGroupType> Group<K> {
         Err(GroupError(ErrorCode::GroupMaxSizeReached, message))
     }
 
-    /// Moves a rejoining static member's metadata and assignments from its old ID to its new ID.
-    pub(in crate::group) fn replace_static_member(
+    /// Hands the state of a static member to the member that joins with its instance ID. That can be the same
+    /// member, after a lost response, after it was fenced, or after it left temporarily.
+    pub(in crate::group) fn readmit_static_member(
         &mut self,
         from: MemberRef<'_>,
         context: &mut GroupContext<'_, K>,
@@ -106,14 +108,18 @@ impl<K: ModernGroupType> Group<K> {
         else {
             return;
         };
+        let before = self.current_assignment(&old);
+        let current =
+            CurrentAssignment { epoch: JOIN_EPOCH, previous_epoch: JOIN_EPOCH, ..(*before).clone() };
+        if old == *from.member_id {
+            if before.epoch == STATIC_LEAVE_EPOCH {
+                self.update_assignment(&old, current, context);
+            }
+            return;
+        }
+
         let member = self.members.get(&old).cloned();
         let target = self.target_assignment(&old);
-        let current = CurrentAssignment {
-            epoch: JOIN_EPOCH,
-            previous_epoch: JOIN_EPOCH,
-            ..(*self.current_assignment(&old)).clone()
-        };
-
         self.remove_member(&old, context);
         self.write(Entry::Member(from.member_id.clone(), member), context);
         self.write(Entry::TargetAssignment(from.member_id.clone(), Some(target)), context);
@@ -190,8 +196,24 @@ impl<K: ModernGroupType> Group<K> {
         interval.max(MIN_INTERVAL_MS).max(members).min(configured)
     }
 
-    /// An instance ID can be reused only after its member has left. Classic members are exempt, because they
-    /// never announce that they leave.
+    /// A known member cannot join with another instance ID, which would merge the state of two members.
+    fn check_instance_id_unchanged(&self, from: MemberRef<'_>) -> Result<(), GroupError> {
+        let Some((instance_id, member)) = from.instance_id.zip(self.members.get(from.member_id)) else {
+            return Ok(());
+        };
+        if K::member_info(member).instance_id == Some(instance_id) {
+            return Ok(());
+        }
+
+        let message = format!(
+            "Member {} did not join with instance id {instance_id}. Use a new member id with it.",
+            from.member_id
+        );
+        Err(GroupError(ErrorCode::InvalidRequest, message))
+    }
+
+    /// Another member can take an instance ID only after its owner has left. Classic owners are exempt,
+    /// because they never announce that they leave.
     fn check_instance_id_released(&self, from: MemberRef<'_>) -> Result<(), GroupError> {
         let Some((instance_id, owner)) =
             from.instance_id.and_then(|id| self.static_members.get_key_value(id))
@@ -200,7 +222,8 @@ impl<K: ModernGroupType> Group<K> {
         };
 
         let is_classic = self.members.get(owner).is_some_and(|member| K::member_info(member).is_classic());
-        if is_classic || self.current_assignment(owner).epoch == STATIC_LEAVE_EPOCH {
+        if owner == from.member_id || is_classic || self.current_assignment(owner).epoch == STATIC_LEAVE_EPOCH
+        {
             return Ok(());
         }
 

@@ -45,7 +45,7 @@ use super::Str;
 use super::timers::Timers;
 
 /// The default group epoch and target epoch, until they are first written.
-const FIRST_EPOCH: i32 = 1;
+pub(super) const FIRST_EPOCH: i32 = 1;
 
 /// A group type: consumer, share or streams.
 pub trait ModernGroupType: Debug + Clone + Default + PartialEq + Send + 'static {

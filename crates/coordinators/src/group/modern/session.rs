@@ -99,6 +99,10 @@ impl<K: ModernGroupType> Group<K> {
         }
     }
 
+    pub(in crate::group) fn has_timer(&self, id: &Str, kind: MemberTimer) -> bool {
+        self.timers.is_scheduled(&(id.clone(), kind))
+    }
+
     pub(in crate::group) fn cancel_timers(&mut self, id: &Str, kinds: &[MemberTimer]) {
         for kind in kinds {
             self.timers.cancel(&(id.clone(), *kind));

@@ -63,7 +63,7 @@ pub struct DescribedMember {
     pub client_host: Str,
     /// The member's metadata for the selected protocol; empty unless the group is stable.
     pub metadata: Bytes,
-    /// The member's assignment.
+    /// The member's assignment; empty unless the group is stable.
     pub assignment: Bytes,
 }
 
@@ -105,15 +105,16 @@ impl Shard {
     /// Handles DescribeGroups for one group; `None` if there is no such classic group.
     pub fn describe(&self, id: &Str, context: &WriteContext<Self>) -> Option<DescribedGroup> {
         let group = replicated_groups(context).remove(id).unwrap_or_else(|| self.classic_groups.get(id))?;
-        // During a rebalance, the next protocol is not known yet.
-        let protocol_name = group.protocol_name().filter(|_| group.state() == ClassicGroupState::Stable);
+        // During a rebalance, the next protocol is not known yet, and the last assignment may be revoked.
+        let is_stable = group.state() == ClassicGroupState::Stable;
+        let protocol_name = group.protocol_name().filter(|_| is_stable);
         let describe_member = |member: &Member| DescribedMember {
             member_id: member.id.clone(),
             instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
             metadata: member.metadata(protocol_name),
-            assignment: member.assignment.clone(),
+            assignment: if is_stable { member.assignment.clone() } else { Bytes::new() },
         };
 
         Some(DescribedGroup {

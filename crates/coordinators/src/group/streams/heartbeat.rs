@@ -1,6 +1,7 @@
 //! StreamsGroupHeartbeat: a member joins with its topology, reports its tasks, receives its assignment, or
 //! leaves.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -90,18 +91,22 @@ impl StreamsHeartbeat {
         MemberRef { member_id: &self.member_id, instance_id: self.instance_id.as_ref() }
     }
 
-    /// Returns the member with this heartbeat's updates.
+    /// Returns the member with this heartbeat's updates. A join is complete, so a restarted static member
+    /// keeps no rack, endpoint or tags that it has dropped.
     fn updated_member(&self, old: &StreamsMember) -> StreamsMember {
-        let endpoint = old.endpoint.as_ref().filter(|_| self.epoch != JOIN_EPOCH);
+        let instance_id = self.instance_id.as_ref().or(old.instance_id.as_ref()).cloned();
+        let blank = StreamsMember::default();
+        let old = if self.epoch == JOIN_EPOCH { &blank } else { old };
+
         StreamsMember {
-            instance_id: self.instance_id.as_ref().or(old.instance_id.as_ref()).cloned(),
+            instance_id,
             rack_id: self.rack_id.as_ref().or(old.rack_id.as_ref()).cloned(),
             client_id: self.client_id.clone(),
             client_host: self.client_host.clone(),
             rebalance_timeout_ms: self.rebalance_timeout_ms.unwrap_or(old.rebalance_timeout_ms),
             topology_epoch: self.topology.as_ref().map_or(old.topology_epoch, |topology| topology.epoch()),
             process_id: self.process_id.as_ref().unwrap_or(&old.process_id).clone(),
-            endpoint: self.endpoint.as_ref().or(endpoint).cloned(),
+            endpoint: self.endpoint.as_ref().or(old.endpoint.as_ref()).cloned(),
             tags: self.tags.as_ref().unwrap_or(&old.tags).clone(),
         }
     }
@@ -126,11 +131,8 @@ impl StreamsGroup {
         let invalid = |message: &str| GroupError(ErrorCode::InvalidRequest, message.to_owned());
         let topology = self.topology().or(request.topology.as_ref());
         let topology = topology.ok_or_else(|| invalid("The group has no topology. Rejoin the group."))?;
-        if request.topology.as_ref().is_some_and(|sent| sent.epoch() >= topology.epoch() && sent != topology)
-        {
-            return Err(invalid(
-                "The topology differs from the group's topology. Use a new application.id for a changed topology.",
-            ));
+        if let Some(sent) = &request.topology {
+            check_topology(sent, topology)?;
         }
 
         let resolved_topology = match &self.type_specific.resolved_topology {
@@ -183,7 +185,7 @@ impl StreamsGroup {
 
         if request.epoch == JOIN_EPOCH {
             tracing::info!(group = %self.id, member = %id, client = %request.client_id, "member joined the group");
-            self.replace_static_member(request.identity(), context);
+            self.readmit_static_member(request.identity(), context);
         }
 
         let before = self.current_assignment(&id);
@@ -353,4 +355,18 @@ impl StreamsGroup {
         ];
         all.into_iter().flatten().collect()
     }
+}
+
+/// Accepts the group's own topology, and any older one, whose member is told that it is stale.
+fn check_topology(sent: &Topology, stored: &Topology) -> Result<(), GroupError> {
+    let error = match sent.epoch().cmp(&stored.epoch()) {
+        Ordering::Less => return Ok(()),
+        Ordering::Equal if sent.has_same_subtopologies(stored) => return Ok(()),
+        Ordering::Equal => ErrorCode::StreamsInvalidTopologyEpoch,
+        Ordering::Greater => ErrorCode::InvalidRequest,
+    };
+
+    let message =
+        "The topology differs from the group's topology. Use a new application.id for a changed topology.";
+    Err(GroupError(error, message.to_owned()))
 }

@@ -43,6 +43,13 @@ impl Topology {
         self.readers.keys().chain(changelogs.map(|topic| &topic.name))
     }
 
+    /// Compares the subtopologies, without the order of co-partitioned topics, which varies between builds of
+    /// one application. They are stored as sent, because Apache Kafka 4.4.0 compares that order too.
+    pub(super) fn has_same_subtopologies(&self, other: &Self) -> bool {
+        let ours = self.subtopologies().iter().map(with_sorted_copartitions);
+        ours.eq(other.subtopologies().iter().map(with_sorted_copartitions))
+    }
+
     pub(super) fn value(&self) -> &StreamsGroupTopologyValue {
         &self.value
     }
@@ -75,4 +82,18 @@ pub(super) fn inputs(subtopology: &Subtopology) -> impl Iterator<Item = &Str> {
         .source_topics
         .iter()
         .chain(subtopology.repartition_source_topics.iter().map(|topic| &topic.name))
+}
+
+fn with_sorted_copartitions(subtopology: &Subtopology) -> Subtopology {
+    let mut sorted = subtopology.clone();
+    for group in &mut sorted.copartition_groups {
+        group.source_topics.sort_unstable();
+        group.repartition_source_topics.sort_unstable();
+    }
+
+    sorted.copartition_groups.sort_by(|a, b| {
+        (&a.source_topics, &a.repartition_source_topics)
+            .cmp(&(&b.source_topics, &b.repartition_source_topics))
+    });
+    sorted
 }

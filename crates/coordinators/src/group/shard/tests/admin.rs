@@ -157,7 +157,7 @@ fn groups_are_listed_by_state_and_type_once_they_are_replicated() {
 }
 
 #[test]
-fn a_description_has_the_protocol_while_the_group_is_stable() {
+fn a_description_has_the_protocol_and_assignments_only_while_the_group_is_stable() {
     let mut harness = new_harness();
     assert_eq!(harness.describe(), None);
 
@@ -177,9 +177,13 @@ fn a_description_has_the_protocol_while_the_group_is_stable() {
     harness.send_join(join("m2", None));
     let rebalancing = harness.describe().unwrap();
     assert_eq!((rebalancing.state, rebalancing.protocol_name), (ClassicGroupState::PreparingRebalance, None));
-    assert!(
-        rebalancing.members.len() == 2 && rebalancing.members.iter().all(|member| member.metadata.is_empty())
-    );
+    let is_blank = |member: &DescribedMember| member.metadata.is_empty() && member.assignment.is_empty();
+    assert!(rebalancing.members.len() == 2 && rebalancing.members.iter().all(is_blank));
+
+    harness.send_join(JoinRequest { member_id: "m1".into(), ..join("m1", Some("first")) });
+    let completing = harness.describe().unwrap();
+    assert_eq!(completing.state, ClassicGroupState::CompletingRebalance);
+    assert!(completing.members.len() == 2 && completing.members.iter().all(is_blank));
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use ottla_wire::records::group::streams_group_topology_value::CopartitionGroup;
+
 use super::*;
 use crate::group::modern::GroupState;
 use crate::group::streams::{
@@ -282,4 +284,85 @@ fn a_task_that_was_added_within_an_epoch_is_sent_until_the_member_runs_it() {
         Some(tasks(&BOTH_TASKS[1..]))
     );
     assert_eq!(harness.assigned_tasks(thread_heartbeat("b", 3, &BOTH_TASKS[1..])), None);
+}
+
+fn as_static(instance: &str, request: StreamsHeartbeat) -> StreamsHeartbeat {
+    StreamsHeartbeat { instance_id: Some(instance.into()), ..request }
+}
+
+#[test]
+fn a_static_member_can_repeat_its_join_but_not_change_its_instance_id() {
+    let mut harness = shard(&[]);
+    for _ in 0..2 {
+        let response =
+            harness.streams_heartbeat(as_static("i", thread_heartbeat("a", 0, &[]))).unwrap().common;
+        assert_eq!((response.epoch, response.assignment), (2, Some(tasks(&BOTH_TASKS))));
+    }
+
+    let errors = [("b", "i"), ("a", "j")].map(|(member, instance)| {
+        harness.streams_heartbeat(as_static(instance, thread_heartbeat(member, 0, &[]))).err()
+    });
+    assert_eq!(errors, [Some(ErrorCode::UnreleasedInstanceId), Some(ErrorCode::InvalidRequest)]);
+}
+
+#[test]
+fn a_restarted_static_member_keeps_no_rack_or_tags_that_it_dropped() {
+    let mut harness = shard(&[]);
+    let rack_and_tags = |harness: &ShardHarness| {
+        let member = harness.streams_group().members().values().next().unwrap();
+        (member.rack_id.is_some(), member.tags.len())
+    };
+    let tags = Some([("zone".into(), "1".into())].into());
+    let before = StreamsHeartbeat { rack_id: Some("rack".into()), tags, ..thread_heartbeat("a", 0, &[]) };
+    harness.assigned_tasks(as_static("i", before));
+    harness.assigned_tasks(as_static("i", thread_heartbeat("a", 2, &BOTH_TASKS)));
+    assert_eq!(rack_and_tags(&harness), (true, 1));
+
+    harness.assigned_tasks(as_static("i", thread_heartbeat("a", -2, &[])));
+    let after = StreamsHeartbeat { member_id: "b".into(), ..thread_heartbeat("a", 0, &[]) };
+    harness.assigned_tasks(as_static("i", after));
+    assert_eq!((rack_and_tags(&harness), harness.streams_group().epoch()), ((false, 0), 3));
+}
+
+/// The join of a member whose topology co-partitions its three sources and two repartition topics. Each group
+/// has the indexes of both kinds.
+fn join_copartitioning(member: &str, epoch: i32, groups: &[(&[i16], &[i16])]) -> StreamsHeartbeat {
+    let group = |(sources, repartitioned): &(&[i16], &[i16])| CopartitionGroup {
+        source_topics: sources.to_vec(),
+        repartition_source_topics: repartitioned.to_vec(),
+        ..Default::default()
+    };
+    let subtopology = Subtopology {
+        subtopology_id: "0".into(),
+        source_topics: vec!["t".into(), "u".into(), "v".into()],
+        repartition_source_topics: Vec::from(
+            ["x", "y"].map(|name| TopicInfo { name: name.into(), ..Default::default() }),
+        ),
+        copartition_groups: groups.iter().map(group).collect(),
+        ..Default::default()
+    };
+    let topology = Some(Arc::new(Topology::new(epoch, vec![subtopology])));
+    StreamsHeartbeat { topology, ..thread_heartbeat(member, 0, &[]) }
+}
+
+#[test]
+fn the_order_of_copartitioned_topics_is_stored_but_not_compared() {
+    let mut harness = shard(&[]);
+    let first = join_copartitioning("a", 0, &[(&[2], &[1, 0]), (&[1, 0], &[])]);
+    harness.streams_heartbeat(first.clone()).unwrap();
+
+    for mut harness in [harness.failover(), harness] {
+        harness.streams_heartbeat(join_copartitioning("b", 0, &[(&[0, 1], &[]), (&[2], &[0, 1])])).unwrap();
+        assert_eq!(harness.streams_group().topology(), first.topology.as_ref());
+    }
+}
+
+#[test]
+fn the_error_for_a_changed_topology_depends_on_its_epoch() {
+    let mut harness = shard(&[]);
+    harness.streams_heartbeat(join_copartitioning("a", 1, &[(&[0, 1], &[])])).unwrap();
+
+    let errors = [0, 1, 2]
+        .map(|epoch| harness.streams_heartbeat(join_copartitioning("b", epoch, &[(&[0, 2], &[])])).err());
+    assert_eq!(errors, [None, Some(ErrorCode::StreamsInvalidTopologyEpoch), Some(ErrorCode::InvalidRequest)]);
 }

@@ -76,7 +76,6 @@ fn a_member_that_misses_the_revocation_deadline_is_fenced_despite_heartbeats() {
 #[test]
 fn a_rejoining_static_member_keeps_its_partitions_without_a_rebalance() {
     let mut harness = shard(&[]);
-    let as_static = |request| ConsumerHeartbeat { instance_id: Some("i".into()), ..request };
     harness.send(as_static(join_heartbeat("old"))).unwrap();
     assert_eq!(harness.send(as_static(join_heartbeat("new"))), Err(ErrorCode::UnreleasedInstanceId));
 

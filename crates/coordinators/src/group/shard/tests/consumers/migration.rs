@@ -10,7 +10,7 @@ use super::*;
 
 pub(super) const CLASSIC: &str = "classic";
 
-fn classic_join(member_id: &str) -> JoinRequest {
+pub(super) fn classic_join(member_id: &str) -> JoinRequest {
     let subscription = ConsumerProtocolSubscription { topics: vec!["t".into()], ..Default::default() };
     let protocols =
         vec![Protocol { name: "range".into(), metadata: encode_value(&subscription, 3).unwrap() }];
@@ -22,7 +22,11 @@ impl ShardHarness {
     pub(super) fn create_classic_group(&mut self, user_data: &'static [u8]) {
         self.send_join(classic_join(""));
         self.advance(1);
+        self.assign_everything(user_data);
+    }
 
+    /// The classic member completes generation 1 with all partitions of `t`.
+    fn assign_everything(&mut self, user_data: &'static [u8]) {
         let assigned_partitions = vec![TopicPartition { topic: "t".into(), partitions: vec![0, 1, 2, 3] }];
         let assignment =
             ConsumerProtocolAssignment { assigned_partitions, user_data: Some(user_data.into()) };
@@ -191,6 +195,28 @@ fn custom_assignor_user_data_prevents_an_upgrade() {
 }
 
 #[test]
+fn user_data_that_librdkafka_echoes_does_not_prevent_an_upgrade_during_a_rebalance() {
+    let join_with = |member_id, user_data: &'static [u8]| {
+        let user_data = Some(user_data.into());
+        let subscription =
+            ConsumerProtocolSubscription { topics: vec!["t".into()], user_data, ..Default::default() };
+        let metadata = encode_value(&subscription, 3).unwrap();
+        JoinRequest {
+            protocols: vec![Protocol { name: "cooperative-sticky".into(), metadata }],
+            ..classic_join(member_id)
+        }
+    };
+    let mut harness = shard(&[]);
+    harness.send_join(join_with("", b"first"));
+    harness.advance(1);
+    harness.assign_everything(b"first");
+
+    harness.send_join(join_with(CLASSIC, b"second"));
+    harness.send_join(join_with(CLASSIC, b"third"));
+    assert_eq!(assignment_of(harness.send(join_heartbeat("a"))), (4, Some(vec![])));
+}
+
+#[test]
 fn a_classic_member_that_does_not_rejoin_is_fenced() {
     let mut harness = shard(&[]);
     harness.create_classic_group(b"");
@@ -313,4 +339,93 @@ fn the_member_that_triggers_a_downgrade_receives_the_groups_selected_protocol() 
     let mut joined = harness.send_join(request);
     harness.replicate_all();
     assert_eq!(joined.response().unwrap().unwrap().unwrap().protocol_name.as_deref(), Some("range"));
+}
+
+#[test]
+fn classic_heartbeats_notice_new_partitions() {
+    let mut harness = shard(&[("group.consumer.migration.policy", "upgrade")]);
+    harness.create_classic_group(b"");
+    harness.send(join_heartbeat("a")).unwrap();
+    harness.send(heartbeat("a", -1)).unwrap();
+    assert_eq!(harness.rejoin_classic(), Ok((3, vec![0, 1, 2, 3])));
+    assert_eq!(harness.heartbeat(&CLASSIC.into(), 3), Ok(()));
+
+    harness.set_topics(&[("t", 5)]);
+    assert_eq!(harness.heartbeat(&CLASSIC.into(), 3), Err(ErrorCode::RebalanceInProgress));
+    assert_eq!(harness.rejoin_classic(), Ok((4, vec![0, 1, 2, 3, 4])));
+}
+
+#[test]
+fn an_upgrade_before_the_first_generation_gives_no_member_epoch_0() {
+    let mut harness = shard(&[("group.initial.rebalance.delay.ms", "3000")]);
+    harness.set_topics(&[("t", 6_000)]);
+    harness.send_join(static_classic_join());
+
+    let replacement = as_static(ConsumerHeartbeat { assignor: None, ..join_heartbeat("a") });
+    assert_eq!(assignment_of(harness.send(replacement)), (1, Some(vec![])));
+    assert_eq!(harness.run_background_work(), 1);
+    assert_eq!(assignment_of(harness.send(as_static(heartbeat("a", 1)))).1.unwrap().len(), 6_000);
+}
+
+/// The join of a member that prefers the protocol `sticky` to `range`.
+fn preferring_sticky(mut request: JoinRequest) -> JoinRequest {
+    request.protocols.insert(0, Protocol { name: "sticky".into(), ..request.protocols[0].clone() });
+    request
+}
+
+impl ShardHarness {
+    /// Joins, and returns the SyncGroup request that follows from the response.
+    fn join_for_sync(&mut self, request: JoinRequest) -> SyncRequest {
+        let mut pending = self.send_join(request);
+        self.replicate_all();
+        let joined = pending.response().unwrap().unwrap().unwrap();
+        SyncRequest { protocol_name: joined.protocol_name, ..sync(&joined.member_id, joined.generation) }
+    }
+
+    fn sync_outcome(&mut self, request: SyncRequest) -> Result<(), ErrorCode> {
+        let mut pending =
+            self.submit(|shard, context, reply| shard.sync(&"g".into(), request, reply, context));
+        self.replicate_all();
+        pending.response().unwrap().map(drop)
+    }
+}
+
+#[test]
+fn a_sync_after_an_upgrade_is_checked_against_the_selected_protocol() {
+    let mut harness = shard(&[]);
+    harness.create_classic_group(b"");
+    harness.send_join(static_classic_join());
+    let sync = harness.join_for_sync(preferring_sticky(classic_join(CLASSIC)));
+    assert_eq!(sync.protocol_name.as_deref(), Some("range"));
+
+    harness.send(join_heartbeat("a")).unwrap();
+    for mut harness in [harness.failover(), harness] {
+        assert_eq!(harness.sync_outcome(sync.clone()), Err(ErrorCode::RebalanceInProgress));
+        let unselected = SyncRequest { protocol_name: Some("sticky".into()), ..sync.clone() };
+        assert_eq!(harness.sync_outcome(unselected), Err(ErrorCode::InconsistentGroupProtocol));
+    }
+}
+
+#[test]
+fn a_sync_after_a_downgrade_to_another_protocol_makes_the_member_rejoin() {
+    for is_replaced in [false, true] {
+        let mut harness = shard(&[]);
+        harness.send(as_static(join_heartbeat("a"))).unwrap();
+        harness.send_join(preferring_sticky(classic_join(CLASSIC)));
+        harness.send(as_static(heartbeat_owning("a", 2, &[]))).unwrap();
+        let sync = harness.join_for_sync(preferring_sticky(classic_join(CLASSIC)));
+        assert_eq!(
+            (sync.protocol_name.as_deref(), harness.group().state()),
+            (Some("sticky"), GroupState::Stable)
+        );
+
+        // The member `s` does not support `sticky`.
+        if is_replaced {
+            harness.send_join(static_classic_join());
+        } else {
+            harness.send_join(JoinRequest { instance_id: None, ..static_classic_join() });
+            harness.send(as_static(heartbeat("a", -1))).unwrap();
+        }
+        assert_eq!(harness.sync_outcome(sync), Err(ErrorCode::RebalanceInProgress), "{is_replaced}");
+    }
 }

@@ -4,6 +4,8 @@ mod configs;
 mod members;
 mod migration;
 mod records;
+mod static_members;
+mod upgrade_ownership;
 
 use std::sync::Arc;
 
@@ -89,6 +91,11 @@ fn join_heartbeat(member: &str) -> ConsumerHeartbeat {
         assignor,
         ..heartbeat_owning(member, 0, &[])
     }
+}
+
+/// The heartbeat with the instance ID `i`.
+fn as_static(request: ConsumerHeartbeat) -> ConsumerHeartbeat {
+    ConsumerHeartbeat { instance_id: Some("i".into()), ..request }
 }
 
 /// Extracts the epoch and the assigned partitions from a response.

@@ -50,6 +50,7 @@ impl PartitionLog {
             | ErrorCode::TransactionCoordinatorFenced) => return code,
             ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
             ErrorCode::NotEnoughReplicas => ErrorCode::CoordinatorNotAvailable,
+            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => ErrorCode::MessageTooLarge,
             _ => ErrorCode::UnknownServerError,
         };
 

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use ottla_common::clock::Now;
-use ottla_log::compression::{CompressionError, decompress_bounded};
-use ottla_wire::batch::{Batch, BatchError, RecordIter, batches};
+use ottla_log::compression::CompressionError;
+use ottla_log::record_reader::records;
+use ottla_wire::batch::{Batch, BatchError, batches};
 
 use crate::record::RecordError;
 use crate::runtime::{StateLog, StateMachine};
@@ -82,9 +83,8 @@ pub(super) fn replay(
 fn replay_batch<M: StateMachine>(machine: &mut M, batch: &Batch, now: Now) -> Result<(), LoadError> {
     batch.verify_crc()?;
     let header = &batch.header;
-    let body = decompress_bounded(header.compression()?, &batch.body(), MAX_BODY_BYTES)?;
 
-    for record in RecordIter::new(header, body) {
+    for record in records(batch, MAX_BODY_BYTES)? {
         let record = record?;
         let decoded = if header.is_control() {
             marker(record.key.as_ref()).and_then(|commit| M::marker(header.producer_id, commit))

@@ -9,7 +9,8 @@ use ottla_wire::ErrorCode;
 /// The log that stores a state machine's records.
 pub trait StateLog: Send + Sync {
     /// Appends a batch with `acks=all` semantics, and returns the new log end offset. The first batch of a
-    /// producer's transaction in this partition needs a verification guard.
+    /// producer's transaction in this partition needs a verification guard. A batch that is too large fails
+    /// with `MESSAGE_TOO_LARGE`, which the runtime replaces with each operation's own error.
     fn append(&self, batch: Bytes, guard: Option<Guard>) -> Result<i64, ErrorCode>;
 
     /// Appends a transaction marker, and returns the new log end offset.

@@ -110,6 +110,7 @@ impl<M: StateMachine> Runtime<M> {
                 responses,
                 commands,
                 is_full_snapshot: false,
+                oversize_error: None,
                 active_pause: None,
             },
             log,
@@ -171,6 +172,7 @@ impl<M: StateMachine> Runtime<M> {
     /// Runs an operation on the state machine. Its records stay in the open batch until [`Runtime::advance`].
     pub fn execute(&mut self, now: Now, operation: impl FnOnce(&mut M, &mut WriteContext<M>)) {
         self.context.now = now;
+        self.context.oversize_error = None;
         operation(&mut self.machine, &mut self.context);
 
         let position = self.replicated + self.context.undos.len();

@@ -158,6 +158,8 @@ pub struct WriteContext<M: StateMachine> {
     pub(super) responses: Vec<DeferredResponse>,
     pub(super) commands: Vec<M::Command>,
     pub(super) is_full_snapshot: bool,
+    /// The operation's error if its records are too large for the log. The default is `UNKNOWN_SERVER_ERROR`.
+    pub(super) oversize_error: Option<ErrorCode>,
     /// The nonce of the current pause, and its expiry time on the monotonic clock.
     pub(super) active_pause: Option<(u64, i64)>,
 }
@@ -203,9 +205,19 @@ impl<M: StateMachine> WriteContext<M> {
         self.atomic_groups.push(Vec::new());
     }
 
+    /// Sets the error that this operation responds with if its records are too large for the log. Must be
+    /// called before [`WriteContext::respond`].
+    pub fn set_oversize_error(&mut self, error: ErrorCode) {
+        self.oversize_error = Some(error);
+    }
+
     /// Responds once all records up to this operation are replicated.
     pub fn respond<T: Send + 'static>(&mut self, reply: Reply<T>, response: Result<T, ErrorCode>) {
-        self.responses.push(Box::new(move |replicated| reply.send(replicated.and(response))));
+        let oversize_error = self.oversize_error.unwrap_or(ErrorCode::UnknownServerError);
+        self.responses.push(Box::new(move |replicated| match replicated {
+            Err(ErrorCode::MessageTooLarge) => reply.send(Err(oversize_error)),
+            other => reply.send(other.and(response)),
+        }));
     }
 
     /// Schedules a command to run once all records up to this operation are replicated.

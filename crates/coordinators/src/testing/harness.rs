@@ -48,7 +48,7 @@ impl StateLog for Mutex<MemoryLog> {
         let mut log = self.lock();
         log.append_error.map_or(Ok(()), Err)?;
         if batch.len() > 1 << 20 {
-            return Err(ErrorCode::UnknownServerError);
+            return Err(ErrorCode::MessageTooLarge);
         }
 
         let mut bytes = batch.to_vec();

@@ -36,6 +36,7 @@ impl Shard {
             return Err(ErrorCode::InvalidCommitOffsetSize);
         }
         self.check_commit(&commit, context)?;
+        context.set_oversize_error(ErrorCode::InvalidCommitOffsetSize);
 
         let now = context.now.wall_ms;
         let mut results = Vec::with_capacity(commit.partitions.len());

@@ -219,6 +219,21 @@ fn a_failed_commit_is_rolled_back() {
 }
 
 #[test]
+fn only_a_commit_that_is_too_large_for_the_log_gets_the_error_for_its_size() {
+    let mut harness = harness_with(&[]);
+    let mut large = commit("", -1, 0, 1);
+    let entry = CommitPartition { metadata: "m".repeat(4_000).into(), ..large.partitions[0].clone() };
+    large.partitions = (0..300).map(|partition| CommitPartition { partition, ..entry.clone() }).collect();
+    assert_eq!(
+        (error_code(&mut harness.send_commit(large)), harness.offset(0)),
+        (Some(ErrorCode::InvalidCommitOffsetSize), None)
+    );
+
+    harness.fail_appends(Some(ErrorCode::MessageTooLarge));
+    assert_eq!(harness.share_heartbeat("a", 0).map(drop), Err(ErrorCode::UnknownServerError));
+}
+
+#[test]
 fn a_commit_times_out_after_the_configured_time() {
     for (settings, waits) in [(&[][..], true), (&[("offsets.commit.timeout.ms", "4000")], false)] {
         let mut harness = harness_with(settings);

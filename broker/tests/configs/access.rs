@@ -85,6 +85,26 @@ async fn acls_are_enforced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_denial_applies_to_every_spelling_of_its_host() {
+    let node = TestNode::start_with(&[&LISTENERS[..], &SETTINGS].concat()).await;
+    let mut admin = node.client().await;
+    let mut ada = connect_authenticated(&node, "ada", "lovelace").await;
+
+    let hosts = [("::ffff:127.0.0.1", 29), ("127.000.000.001", 29), ("::ffff:127.0.0.0/104", 29), ("::1", 0)];
+    for (index, (host, error_code)) in hosts.into_iter().enumerate() {
+        let topic = format!("t{index}");
+        admin.create_topic(&topic, 1, &[]).await;
+        let allow = allow_acl("User:ada", 4, &topic);
+        let creations = vec![AclCreation { host: host.into(), permission_type: 2, ..allow.clone() }, allow];
+        let response = admin.call(&CreateAclsRequest { creations, ..Default::default() }, 3).await;
+        assert!(response.results.iter().all(|result| result.error_code == 0), "{host}");
+
+        assert_eq!(ada.produce(&topic, 0, batch(&["a"], None)).await.error_code, error_code, "{host}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn acls_cannot_be_created_without_an_authorizer() {
     let node = TestNode::start().await;
     let mut client = node.client().await;

@@ -106,7 +106,8 @@ fn code_of_name(table: &[(i8, &str)], text: &str) -> Option<i8> {
     known.map_or_else(|| text.parse().ok(), |(code, _)| Some(*code))
 }
 
-/// Normalizes an IPv6 address to Java's format with eight groups, because Kafka compares hosts as strings.
+/// Normalizes an IPv6 address to Java's format with eight groups, because Kafka before 4.4.1 and Ottla
+/// before 0.4.0 compare hosts as strings.
 fn host(host: &str) -> String {
     let groups = |address: Ipv6Addr| address.segments().map(|group| format!("{group:x}")).join(":");
     host.parse().map_or_else(|_| host.to_owned(), groups)

@@ -1,7 +1,7 @@
 """Which clusters the scenarios run on.
 
 `OTTLA_CLUSTERS` lists kinds of `CLUSTERS` (by default those that pass today);
-`OTTLA_CLUSTER_ELR=1` formats them with eligible leader replicas (KIP-966).
+`OTTLA_CLUSTER_ELR=0` formats them without eligible leader replicas (KIP-966).
 """
 
 import os
@@ -36,7 +36,7 @@ CLUSTERS = {
 }
 CHOSEN = [kind for kind in os.environ.get("OTTLA_CLUSTERS", "ottla,apache-controllers").split(",") if kind]
 WITH_STANDBYS = [kind for kind in CHOSEN if sum("controller" in it.roles for it in CLUSTERS[kind]()) > 1]
-ELR = int(os.environ.get("OTTLA_CLUSTER_ELR", "0"))
+ELR = int(os.environ.get("OTTLA_CLUSTER_ELR", "1"))
 
 
 @pytest.fixture(params=CHOSEN)

@@ -118,12 +118,11 @@ def test_a_feature_level_is_upgraded_and_downgraded(cluster, asked):
     level = lambda: re.search(  # noqa: E731
         r"Feature: eligible.leader.replicas.version\s.*FinalizedVersionLevel: (\d)", run("FeatureCommand", *where, "describe")
     )[1]
-    before = level()
-    assert before == str(cluster.elr)
-    run("FeatureCommand", *where, "upgrade", "--feature", "eligible.leader.replicas.version=1")
-    cluster.until("the level is told", lambda: level() == "1")
-    run("FeatureCommand", *where, "downgrade", "--feature", "eligible.leader.replicas.version=0")
-    cluster.until("the level is told", lambda: level() == "0")
+    assert level() == str(cluster.elr)
+    changes = [("upgrade", "1"), ("downgrade", "0")]
+    for command, wanted in reversed(changes) if cluster.elr else changes:
+        run("FeatureCommand", *where, command, "--feature", f"eligible.leader.replicas.version={wanted}")
+        cluster.until("the level is told", lambda: level() == wanted)
 
 
 def test_replicas_move_between_ottla_and_apache_brokers(cluster, asked, tmp_path):

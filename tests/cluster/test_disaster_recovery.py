@@ -271,7 +271,7 @@ def start(home: Path, store: Minio, brokers: int = 3, settings: dict[str, str] |
     backup = {key.replace("rsm.config.", "ottla.backup.store."): value for key, value in store.properties().items()}
     settings = backup | {"ottla.backup.enable": "true"} | (settings or {})
     members = combined(*[Ottla] * brokers)
-    return Cluster(home, members, settings, elr=None, replication=min(3, brokers), cluster_id=directory_id(), ports=ports).start()
+    return Cluster(home, members, settings, replication=min(3, brokers), cluster_id=directory_id(), ports=ports).start()
 
 
 def restore(home: Path, store: Minio, old: Cluster, brokers: int, ports=None) -> Cluster:

@@ -132,7 +132,7 @@ def standing(cluster: Cluster, asked: int) -> dict:
 
 
 def test_rolling_migration_and_rollback(tmp_path, report):
-    cluster = Cluster(tmp_path, combined(Apache, Apache, Apache), elr=None).start()
+    cluster = Cluster(tmp_path, combined(Apache, Apache, Apache)).start()
     leave_groups_at_rest(cluster)
     cluster.create_spread(NUMBERS, PARTITIONS)
     with ExitStack() as stack:

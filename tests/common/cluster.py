@@ -70,7 +70,7 @@ class Cluster:
 
     `overrides` are properties of all nodes. `disks` are the log directories of some nodes. `internal` adds an inter-broker
     listener. `users` are the initial SCRAM users. `elr` is the feature level of eligible leader replicas; None leaves it to
-    the formatter. `ports` are the broker and controller ports by node, to reuse the addresses of another cluster.
+    the formatter, which enables them. `ports` are the broker and controller ports by node, to reuse another cluster's addresses.
     """
 
     def __init__(
@@ -78,7 +78,7 @@ class Cluster:
         home: Path,
         members: list[Member],
         overrides: dict[str, str] | None = None,
-        elr: int | None = 0,
+        elr: int | None = None,
         kraft: int = 1,
         network: Any = None,
         disks: dict[int, Path] | None = None,

@@ -38,8 +38,6 @@ SETTINGS = {
     # Batches carry a time of their own, that of a year ago.
     "log.retention.ms": "-1",
 }
-# Features that we do not serve yet; with them off Apache behaves as a cluster without them.
-WITHOUT = ("eligible.leader.replicas.version",)
 
 
 class Pair:
@@ -119,10 +117,9 @@ def tiered_pair(tmp_path_factory):
 def running(tmp_path_factory, settings: dict[str, str], kind: type[nodes.Apache] = nodes.Apache, prepared=lambda node: None):
     apache = kind(tmp_path_factory.mktemp("apache"), settings)
     ottla = nodes.Ottla(tmp_path_factory.mktemp("ottla"), settings)
-    features = [part for feature in WITHOUT for part in ("--feature", f"{feature}=0")]
     for node in (apache, ottla):
         prepared(node)
-        node.format("--standalone", "-t", nodes.CLUSTER_ID, *(features if node is apache else []))
+        node.format("--standalone", "-t", nodes.CLUSTER_ID)
         node.start(wait=False)
     for node in (apache, ottla):
         node.wait_ready()

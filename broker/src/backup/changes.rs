@@ -6,10 +6,11 @@ use ottla_backup::restore::{RestoredTopic, decode_record};
 use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
 use ottla_controller::{ApiError, Controller, ControllerHandle, ControllerResult, MAX_CHANGES};
 use ottla_quorum::image::{TopicImage, resource_type};
-use ottla_quorum::{MetadataImage, MetadataRecord};
+use ottla_quorum::{MetadataImage, MetadataRecord, min_isr};
 use ottla_wire::Uuid;
 use ottla_wire::batch::crc32c;
 use ottla_wire::records::metadata::{ConfigRecord, ProducerIdsRecord};
+use tracing::warn;
 
 use crate::partition::{has_tiering_state, is_internal};
 
@@ -55,11 +56,31 @@ fn apply(controller: &mut Controller, change: &MetadataChange) -> Result<(), Bac
                 }
                 _ => true,
             });
+            keep_min_isr(&mut records, controller.default_min_isr());
             records.into_iter().chain(entries.iter().map(StateEntry::record)).collect()
         }
     };
 
     records.chunks(MAX_CHANGES).try_for_each(|batch| write(controller, batch.to_vec()))
+}
+
+/// Drops a restored cluster-wide `min.insync.replicas` that is below this cluster's `current` one.
+fn keep_min_isr(records: &mut Vec<MetadataRecord>, current: i32) {
+    records.retain(|record| {
+        let MetadataRecord::Config(config) = record else { return true };
+        let value = config.value.as_deref().filter(|_| min_isr::is_cluster_wide(config));
+        let Some(restored) = value.and_then(|value| value.trim().parse::<i32>().ok()) else { return true };
+
+        if restored < current {
+            warn!(
+                restored,
+                current,
+                "the backup's cluster-wide min.insync.replicas is not restored, because it is below this \
+                 cluster's; use kafka-configs.sh to lower it"
+            );
+        }
+        restored >= current
+    });
 }
 
 fn write(controller: &mut Controller, records: Vec<MetadataRecord>) -> Result<(), BackupError> {

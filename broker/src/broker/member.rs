@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ottla_common::clock::Millis;
 use ottla_common::peer::PeerError;
-use ottla_controller::BrokerRegistration;
+use ottla_controller::{BrokerRegistration, static_min_isr};
 use ottla_quorum::image::{BrokerImage, Endpoint, MetadataImage};
 use ottla_wire::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
@@ -40,6 +40,8 @@ pub(crate) struct DesiredBrokerState {
     pub(crate) cordoned_dirs: Option<BTreeSet<Uuid>>,
     /// The endpoints to advertise, or `None` to use the configured ones.
     pub(crate) endpoints: Option<Vec<Endpoint>>,
+    /// The `min.insync.replicas` in this node's file.
+    pub(crate) static_min_isr: Option<i32>,
 }
 
 /// The broker's lifecycle state, according to the controller's last response.
@@ -118,6 +120,9 @@ impl BrokerMembership {
         // before leadership has moved. That controller never delays a shutdown, so the first heartbeats set
         // only `want_shut_down`.
         let force_stop = desired.force_stop && self.shutdown_heartbeats > 0;
+        let mut unknown_tagged_fields = desired.stall_report.encode();
+        unknown_tagged_fields.extend(desired.static_min_isr.and_then(static_min_isr::encode));
+
         BrokerHeartbeatRequest {
             broker_id: self.registration.broker_id,
             broker_epoch: self.epoch,
@@ -126,7 +131,7 @@ impl BrokerMembership {
             want_shut_down: desired.want_shutdown,
             offline_log_dirs: desired.offline_dirs.iter().copied().collect(),
             cordoned_log_dirs: desired.cordoned_dirs.as_ref().map(|ids| ids.iter().copied().collect()),
-            unknown_tagged_fields: desired.stall_report.encode(),
+            unknown_tagged_fields,
         }
     }
 

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use ottla_controller::{BrokerRegistration, ControllerHandle, ControllerIdentity};
+use ottla_controller::{BrokerRegistration, ControllerHandle, ControllerIdentity, static_min_isr};
 use ottla_log::LogError;
 use ottla_log::checkpoint::CleanShutdown;
 use ottla_quorum::image::MetadataImage;
+use ottla_quorum::min_isr;
 use ottla_wire::Str;
+use tracing::warn;
 
 use crate::config::Config;
 use crate::net::BoundSocket;
@@ -63,5 +65,20 @@ pub(super) async fn wait_for_registration_image(
         Ok(image) => Arc::clone(&image),
         // The controller has failed, so the start fails, too.
         Err(_) => controller.image(),
+    }
+}
+
+/// An administrator may have lowered the cluster-wide value, or Apache Kafka's controller may have chosen it
+/// without regard to the brokers' files.
+pub(super) fn warn_about_lower_min_isr(config: &Config, image: &MetadataImage) {
+    let in_file = static_min_isr::of(config);
+    let cluster_wide = min_isr::cluster_wide(image).filter(|_| image.features.is_elr_enabled());
+    if let Some(cluster_wide) = cluster_wide.filter(|value| *value < in_file) {
+        warn!(
+            cluster_wide,
+            in_file,
+            "the cluster-wide min.insync.replicas overrides the higher value in this node's file; if that is \
+             not intended, raise it (see docs/concepts/durability.md)"
+        );
     }
 }

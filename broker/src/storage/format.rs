@@ -254,8 +254,9 @@ fn check_cluster_id(id: &str) -> Result<(), FormatError> {
 }
 
 /// The default features, as in Kafka. Each level is paired with the first `metadata.version` in which it is
-/// the default (4.0-IV0 and -IV2, 4.2-IV0 and -IV1, 4.4-IV0).
-const DEFAULT_FEATURES: [(&str, &[(i16, i16)]); 4] = [
+/// the default (4.0-IV0 and -IV2, 4.1-IV0, 4.2-IV0 and -IV1, 4.4-IV0).
+const DEFAULT_FEATURES: [(&str, &[(i16, i16)]); 5] = [
+    (features::ELIGIBLE_LEADER_REPLICAS, &[(1, 26)]),
     (features::GROUP_VERSION, &[(1, 22)]),
     (features::SHARE_VERSION, &[(1, 28), (2, 31)]),
     (features::STREAMS_VERSION, &[(1, 29)]),

@@ -97,8 +97,9 @@ fn formatting_writes_the_same_files_as_kafka() {
                 checkpoint.level("streams.version"),
                 checkpoint.records.len()
             ),
-            (2, 1, 5)
+            (2, 1, 6)
         );
+        assert_eq!(checkpoint.level("eligible.leader.replicas.version"), 1);
     }
 
     assert!(
@@ -106,6 +107,24 @@ fn formatting_writes_the_same_files_as_kafka() {
         "only the metadata log directory has the voters"
     );
     assert!(root.path().join("b").join(FIRST_SNAPSHOT).exists());
+}
+
+#[test]
+fn eligible_leader_replicas_are_enabled_from_release_4_1_unless_turned_off() {
+    const ELR: &str = "eligible.leader.replicas.version";
+    for (release, chosen, expected) in [("4.0", None, 0), ("4.1", None, 1), ("4.4", Some(0), 0)] {
+        let root = TempDir::new().unwrap();
+        let args = FormatArgs {
+            standalone: true,
+            release_version: Some(release.into()),
+            features: chosen.map(|level| (ELR.into(), level)).into_iter().collect(),
+            ..format_args(root.path(), DYNAMIC)
+        };
+        command(&args, &StdDisk, NOW).unwrap();
+
+        let checkpoint = bootstrap::read(&StdDisk, &root.path().join("a")).unwrap().unwrap();
+        assert_eq!(checkpoint.level(ELR), expected, "{release}");
+    }
 }
 
 #[test]

@@ -40,6 +40,30 @@ async fn a_new_cluster_gets_records_offsets_and_configs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_does_not_lower_the_min_isr_of_the_new_clusters_files() {
+    const KEY: &str = "min.insync.replicas";
+    for (source_file, chosen, new_file, expected) in
+        [("1", Some("1"), "2", 2), ("1", Some("3"), "2", 3), ("2", None, "1", 1)]
+    {
+        let store = Store::new();
+        let (node, mut client) = start(&[(KEY, source_file)]).await;
+        client.create_topic("t", 1, &[]).await;
+        if chosen.is_some() {
+            alter_broker(&mut client, "", KEY, chosen).await.unwrap();
+        }
+        destroy(node.restart(&store.backup(&[(KEY, source_file)])).await).await;
+
+        let (node, _) = start(&store.restore(&[(KEY, new_file)])).await;
+        assert_eq!(
+            ottla_quorum::min_isr::cluster_wide(&node.node.broker().image()),
+            Some(expected),
+            "{chosen:?}"
+        );
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn excluded_topics_are_left_out() {
     let store = Store::new();
     let names = ["scratch-1", "tmp", "tmp2"];

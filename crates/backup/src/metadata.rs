@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ottla_quorum::image::{TopicImage, resource_type};
-use ottla_quorum::{MetadataImage, MetadataRecord};
+use ottla_quorum::{MetadataImage, MetadataRecord, min_isr};
 
 use crate::catalog::{Catalog, Point, TopicEntry};
 use crate::error::BackupError;
@@ -35,7 +35,8 @@ pub(crate) fn record_changes(
 
     let records = MetadataImage { topics: Default::default(), ..image.clone() }.to_records();
     let records =
-        records.iter().filter(|entry| is_backed_up(&entry.record)).map(|entry| entry.encode().map(Vec::from));
+        records.iter().filter(|entry| is_backed_up(&entry.record) && !is_derived(&entry.record, image));
+    let records = records.map(|entry| entry.encode().map(Vec::from));
     let records: BTreeSet<_> = records.collect::<Result<_, _>>().map_err(BackupError::unavailable)?;
     point.removed_records = catalog.records.difference(&records).cloned().collect();
     point.added_records = records.difference(&catalog.records).cloned().collect();
@@ -73,6 +74,12 @@ fn is_backed_up(record: &MetadataRecord) -> bool {
         | MetadataRecord::DelegationToken(_) => true,
         _ => false,
     }
+}
+
+/// Whether the record only repeats the nodes' files. A restored cluster has files of its own.
+fn is_derived(record: &MetadataRecord, image: &MetadataImage) -> bool {
+    matches!(record, MetadataRecord::Config(config) if min_isr::is_cluster_wide(config))
+        && min_isr::derived(image).is_some()
 }
 
 /// Decodes one of a catalog's metadata records.

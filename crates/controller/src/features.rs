@@ -1,7 +1,6 @@
 //! UpdateFeatures: validates the levels to finalize (KIP-584, KIP-778, KIP-1022). `kraft.version` (KIP-853)
 //! is not a metadata record: the quorum writes it together with its voters.
 
-use ottla_config::Config;
 use ottla_quorum::image::{FeatureRange, MetadataImage};
 use ottla_quorum::{KRaftVersion, MetadataRecord, MetadataVersion, dependencies, features};
 use ottla_wire::messages::update_features_request::FeatureUpdateKey;
@@ -33,18 +32,19 @@ enum UpgradeType {
     Unknown,
 }
 
-/// Finalizes all levels in the request, or none.
+/// Finalizes all levels in the request, or none. `static_min_isr` is the highest `min.insync.replicas` in a
+/// node's file.
 pub(crate) fn update_features(
     image: &MetadataImage,
     request: &UpdateFeaturesRequest,
     version: i16,
-    config: &Config,
+    static_min_isr: i32,
     quorum_info: &QuorumInfo,
 ) -> ControllerResult<UpdateFeaturesResponse> {
     let mut records = Vec::new();
     let elr = |update: &&FeatureUpdateKey| &*update.feature == features::ELIGIBLE_LEADER_REPLICAS;
     if request.feature_updates.iter().find(elr).is_some_and(|update| update.max_version_level > 0) {
-        records.extend(elr::enable_records(image, config));
+        records.extend(elr::enable_records(image, static_min_isr));
     }
 
     let validation = request.feature_updates.iter().try_for_each(|update| {
@@ -113,7 +113,8 @@ impl Controller {
             upgrade: self.quorum.check_upgrade().map_err(|error| error.to_string()),
         };
 
-        let decision = update_features(self.image(), request, version, &self.settings.config, &quorum_info);
+        let static_min_isr = self.brokers.highest_static_min_isr(&self.settings.config);
+        let decision = update_features(self.image(), request, version, static_min_isr, &quorum_info);
         let is_rejected = decision.response.error_code != ErrorCode::None.code();
         let response = self.write(decision)?;
 

@@ -52,7 +52,7 @@ use ottla_quorum::MetadataRecord;
 pub use announce::maintain_controller_registration;
 pub use brokers::producer_ids::ProducerIdBlock;
 pub use brokers::registration::BrokerRegistration;
-pub use brokers::stalled_directories;
+pub use brokers::{stalled_directories, static_min_isr};
 pub use client::channel::{ControllerChannel, ControllerRequest};
 pub use client::forwarding::{ControllerConnections, RemoteController};
 pub use configs::legacy_alter::response as alter_configs_result;

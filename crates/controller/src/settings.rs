@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{Config, Listener, NoConfigs, Quorum, topic_value};
+use ottla_config::{Config, Listener, Quorum};
 use ottla_quorum::voters::{Voter, VoterEndpoint};
 use ottla_quorum::{QuorumConfig, Timeouts, VoterSet};
 use ottla_security::InterNodeSettings;
 use ottla_wire::{Str, Uuid};
+
+use crate::brokers::static_min_isr;
 
 /// The IDs from this node's `meta.properties`, and its incarnation ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,9 +63,7 @@ impl ControllerSettings {
             retention_bytes: quorum.retention_bytes,
             retention_ms: quorum.retention_ms,
             snapshot_bytes: quorum.snapshot_after_bytes,
-            min_insync_replicas: topic_value("min.insync.replicas", &config.layers(), &NoConfigs)
-                .and_then(|value| value.parse().ok())
-                .unwrap_or(base.min_insync_replicas),
+            min_insync_replicas: static_min_isr::of(config),
             snapshot_interval_ms: i64::try_from(quorum.snapshot_interval.as_millis()).unwrap_or(i64::MAX),
             ..base
         }

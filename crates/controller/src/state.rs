@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use ottla_quorum::{
     Inbound, MetadataImage, MetadataRecord, MetadataVersion, Now, Outbound, Quorum, QuorumError,
-    RequestFailure, VersionedRecord, stall,
+    RequestFailure, VersionedRecord, min_isr, stall,
 };
 use ottla_wire::messages::create_topics_request::CreatableTopic;
 use ottla_wire::{Str, Uuid};
@@ -94,6 +94,12 @@ impl Controller {
     /// The latest image, including uncommitted records.
     pub fn image(&self) -> &MetadataImage {
         self.quorum.image()
+    }
+
+    /// The topics' default `min.insync.replicas`: the cluster-wide value, or the highest in a node's file.
+    pub fn default_min_isr(&self) -> i32 {
+        min_isr::cluster_wide(self.image())
+            .unwrap_or_else(|| self.brokers.highest_static_min_isr(&self.settings.config))
     }
 
     /// Builds the records for a new topic with this ID and no configs, without writing them. They include

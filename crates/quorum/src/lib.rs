@@ -17,6 +17,7 @@ pub mod image;
 pub mod load;
 pub mod messages;
 pub mod metadata_version;
+pub mod min_isr;
 pub mod observer;
 pub mod quorum;
 pub mod quorum_state;

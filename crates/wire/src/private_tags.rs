@@ -22,3 +22,6 @@ pub const BACKUP_DETAILS: u32 = 20_312;
 
 /// In a DescribeCluster response: the problems in a backup status that release 0.2.0 cannot decode.
 pub const BACKUP_PROBLEMS: u32 = 20_313;
+
+/// In BrokerHeartbeat: the `min.insync.replicas` in the broker's file.
+pub const STATIC_MIN_ISR: u32 = 20_320;

@@ -72,9 +72,10 @@ pub(super) fn is_electable(state: &PartitionImage, id: i32) -> bool {
     [&state.isr, &state.elr, &state.last_known_elr].iter().any(|replicas| replicas.contains(&id))
 }
 
-/// Whether this replica is in the ISR and assigned to a specific directory. If that directory is missing, the
-/// replica must not be recreated, because its empty log would count as in sync. After a disk replacement,
-/// only out-of-sync replicas are recreated.
+/// Whether this replica is in the ISR or the last known leader, and assigned to a specific directory. If that
+/// directory is missing, the replica must not be recreated, because its empty log could be elected, and the
+/// other replicas would then delete their records. The controller removes such a replica from the ELR.
 pub(super) fn is_in_sync_in_assigned_dir(state: &PartitionImage, id: i32) -> bool {
-    is_specific_dir(state.directory_of(id)) && state.isr.contains(&id)
+    let is_last_known_leader = state.isr.is_empty() && state.last_known_elr.contains(&id);
+    is_specific_dir(state.directory_of(id)) && (state.isr.contains(&id) || is_last_known_leader)
 }

@@ -571,6 +571,37 @@ fn a_replica_whose_directory_is_gone_is_recreated_only_outside_the_isr() {
     assert_eq!(hosted(&fixture), [true; 3], "it has left the ISR");
 }
 
+/// Its empty log would be elected, and the other replicas would delete their records.
+#[test]
+fn a_last_known_leader_whose_directory_is_gone_is_recreated_only_once_another_leads() {
+    let gone = Uuid::from_bytes([99; 16]);
+    let other = 2;
+    let mut fixture = Fixture::new(1, &[]);
+    let record = PartitionRecord {
+        replicas: vec![NODE, other],
+        directories: vec![gone, gone],
+        isr: Vec::new(),
+        leader: -1,
+        last_known_elr: Some(vec![NODE]),
+        ..led_partition(0)
+    };
+    fixture.image.apply(&record.into()).unwrap();
+    fixture.reload();
+    assert!(fixture.partitions.find("t", 0).is_none());
+
+    let old = fixture.image.clone();
+    let elected = PartitionChangeRecord {
+        topic_id: TOPIC,
+        leader: other,
+        isr: Some(vec![other]),
+        last_known_elr: Some(Vec::new()),
+        ..Default::default()
+    };
+    fixture.image.apply(&elected.into()).unwrap();
+    fixture.partitions.apply(&old, &fixture.image, clock::now());
+    assert!(fixture.partitions.find("t", 0).is_some());
+}
+
 /// The logs may differ below the leader's log start offset, where leader epochs can no longer reveal it.
 #[test]
 fn a_follower_truncates_to_the_start_of_an_overlapping_batch() {

@@ -16,10 +16,10 @@ use ottla_wire::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ottla_wire::{ErrorCode, Uuid};
 
 use super::sessions::BrokerSessions;
-use super::{registration, stalled_directories};
+use super::{registration, stalled_directories, static_min_isr};
 use crate::metadata::draft::MetadataDraft;
 use crate::metadata::view::MetadataView;
-use crate::partitions::leadership;
+use crate::partitions::{elr, leadership};
 use crate::{ControllerError, ControllerResult};
 use BrokerControlState::{ControlledShutdown, Fenced, ShutdownNow, Unfenced};
 
@@ -63,6 +63,7 @@ pub(crate) fn heartbeat(
     handle_offline_directories(view, &mut draft, request);
     handle_stalled_directories(view, &mut draft, request);
     update_cordoned_directories(view, &mut draft, request);
+    raise_min_isr(view, brokers, &mut draft, request);
 
     let records = draft.into_records();
     let end = next_offset.saturating_add(i64::try_from(records.len()).unwrap_or(i64::MAX));
@@ -206,4 +207,25 @@ fn update_cordoned_directories(
         record.cordoned_log_dirs = Some(cordoned.clone());
     });
     draft.push([change]);
+}
+
+/// Raises a derived cluster-wide `min.insync.replicas` to the value in the broker's file. The first heartbeat
+/// does this, so the broker never serves with a lower one.
+fn raise_min_isr(
+    view: &MetadataView<'_>,
+    brokers: &mut BrokerSessions,
+    draft: &mut MetadataDraft,
+    request: &BrokerHeartbeatRequest,
+) {
+    let reported = static_min_isr::reported(request);
+    brokers.record_static_min_isr(request.broker_id, reported);
+
+    let requested = reported.max(static_min_isr::of(view.config));
+    let records = elr::raise_records(draft.image(), requested, view.config);
+    if !records.is_empty() {
+        tracing::info!(
+            "raising the cluster-wide min.insync.replicas to {requested}, as a node's file sets it"
+        );
+        draft.push(records);
+    }
 }

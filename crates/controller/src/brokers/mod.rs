@@ -5,3 +5,4 @@ pub(crate) mod producer_ids;
 pub(crate) mod registration;
 pub(crate) mod sessions;
 pub mod stalled_directories;
+pub mod static_min_isr;

@@ -107,10 +107,12 @@ pub(crate) fn register_broker(
     if same_incarnation.is_none() {
         let epoch_matches = existing.map_or(-2, |broker| broker.epoch) == request.previous_broker_epoch;
         let was_clean_shutdown = version < FIRST_WITH_PREVIOUS_EPOCH || epoch_matches;
-        records = if view.is_elr_enabled() && !was_clean_shutdown {
-            leadership::handle_unclean_shutdown(view, id)
-        } else {
+        records = if !view.is_elr_enabled() {
             leadership::remove_from_isrs(view, id)
+        } else if was_clean_shutdown {
+            leadership::handle_clean_shutdown(view, id, &request.log_dirs)
+        } else {
+            leadership::handle_unclean_shutdown(view, id)
         };
         brokers.end_session(id);
     }

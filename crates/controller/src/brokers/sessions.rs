@@ -11,7 +11,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use ottla_config::Config;
 use ottla_quorum::MetadataImage;
+
+use super::static_min_isr;
 
 /// The number of heartbeat intervals needed to estimate a broker's usual interval.
 const INTERVAL_SAMPLES: usize = 4;
@@ -53,6 +56,8 @@ struct Session {
     shutdown_offset: Option<i64>,
     /// When the broker first requested a shutdown.
     shutdown_requested_ms: Option<i64>,
+    /// The `min.insync.replicas` in the broker's file.
+    static_min_isr: i32,
 }
 
 impl Session {
@@ -69,6 +74,7 @@ impl Session {
             registration_offset: None,
             shutdown_offset: None,
             shutdown_requested_ms: None,
+            static_min_isr: static_min_isr::DEFAULT,
         }
     }
 
@@ -159,6 +165,17 @@ impl BrokerSessions {
     pub(crate) fn heartbeat(&mut self, id: i32, epoch: i64, offset: i64, now: i64) {
         self.session(id, epoch, now).metadata_offset = offset;
         self.record_contact(id, epoch, now);
+    }
+
+    /// Records the `min.insync.replicas` in the file of a broker that has just sent a heartbeat.
+    pub(crate) fn record_static_min_isr(&mut self, id: i32, value: i32) {
+        self.sessions.entry(id).and_modify(|session| session.static_min_isr = value);
+    }
+
+    /// The highest `min.insync.replicas` in a running broker's file or in this controller's `config`.
+    pub(crate) fn highest_static_min_isr(&self, config: &Config) -> i32 {
+        let reported = self.sessions.values().map(|session| session.static_min_isr);
+        reported.fold(static_min_isr::of(config), i32::max)
     }
 
     /// Pauses the broker's timeout until `end` is committed. Until then it gets no response, and so sends no

@@ -38,7 +38,7 @@ pub(crate) fn alter_configs(
         responses.push(response(resource, error.as_ref()));
     }
 
-    records.extend(elr::clear_records(image, &records, config));
+    records.extend(elr::follow_up_records(image, &records, config));
     if request.validate_only {
         records.clear();
     }

@@ -77,7 +77,7 @@ pub(crate) fn incremental_alter_configs(
         }
     }
 
-    records.extend(elr::clear_records(image, &records, config));
+    records.extend(elr::follow_up_records(image, &records, config));
     if request.validate_only {
         records.clear();
     }

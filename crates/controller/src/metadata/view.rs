@@ -14,7 +14,7 @@ use crate::ControllerError;
 /// A metadata image, together with the broker configs that provide the topic defaults.
 pub(crate) struct MetadataView<'a> {
     pub(crate) image: &'a MetadataImage,
-    config: &'a Config,
+    pub(crate) config: &'a Config,
     broker: Arc<BTreeMap<Str, Str>>,
     cluster: Arc<BTreeMap<Str, Str>>,
     /// Used to prefer leaders that clients have already reconnected to.

@@ -1,21 +1,20 @@
 //! Keeps eligible leader replicas (ELR, KIP-966) consistent with `min.insync.replicas`. A replica that is
 //! eligible under one value may not be under another, so changing the value clears the ELR. All brokers must
-//! agree on the value, so per-broker overrides are not allowed.
+//! agree on the value, so per-broker overrides are not allowed. Unlike in Kafka, the cluster-wide value that
+//! replaces them is the highest that any node asks for (see [`min_isr`]).
 
 use std::sync::Arc;
 
-use ottla_config::{Config, NoConfigs, topic_value};
+use ottla_config::Config;
 use ottla_quorum::image::{
-    ConfigResource, MetadataImage, PartitionImage, TopicImage, effective_min_isr, resource_type,
+    ConfigResource, MetadataImage, NO_LEADER, PartitionImage, TopicImage, effective_min_isr, resource_type,
 };
-use ottla_quorum::{MetadataRecord, features};
+use ottla_quorum::{MetadataRecord, MetadataVersion, features, min_isr};
 use ottla_wire::records::metadata::{ClearElrRecord, ConfigRecord, PartitionChangeRecord};
 use ottla_wire::{ErrorCode, Str};
 
 use crate::ApiError;
 use crate::metadata::view::MetadataView;
-
-const MIN_ISR: &str = "min.insync.replicas";
 
 fn is_enabled(image: &MetadataImage) -> bool {
     image.features.level(features::ELIGIBLE_LEADER_REPLICAS) > 0
@@ -42,14 +41,40 @@ pub(crate) fn check_config_changes(
     Ok(())
 }
 
-/// The records that clear the ELRs affected by `changes`, followed by records that restore the replicas that
-/// are still eligible under the new value.
-pub(crate) fn clear_records(
+/// The records that must follow an administrator's config `changes`.
+pub(crate) fn follow_up_records(
     image: &MetadataImage,
     changes: &[MetadataRecord],
     config: &Config,
 ) -> Vec<MetadataRecord> {
-    let changed: Vec<_> = min_isr_changes(changes).filter(|_| is_enabled(image)).collect();
+    let mut records = clear_records(image, changes, config);
+    if min_isr_changes(changes).any(min_isr::is_cluster_wide) {
+        records.extend(min_isr::end_derivation(image));
+    }
+    records
+}
+
+/// The records that raise a derived cluster-wide value to `requested`, if it is lower.
+pub(crate) fn raise_records(image: &MetadataImage, requested: i32, config: &Config) -> Vec<MetadataRecord> {
+    if min_isr::derived(image).is_none_or(|current| current >= requested) {
+        return Vec::new();
+    }
+
+    let mut records = min_isr::derived_records(requested).to_vec();
+    records.extend(clear_records(image, &records, config));
+    records
+}
+
+/// The records that clear the ELRs affected by `changes`, followed by records that restore the replicas that
+/// are still eligible under the new value.
+fn clear_records(image: &MetadataImage, changes: &[MetadataRecord], config: &Config) -> Vec<MetadataRecord> {
+    let is_different = |change: &&ConfigRecord| {
+        let resource =
+            ConfigResource { resource_type: change.resource_type, name: change.resource_name.clone() };
+        image.configs.get(&resource).and_then(|configs| configs.get(min_isr::KEY)) != change.value.as_ref()
+    };
+    let changed: Vec<_> =
+        min_isr_changes(changes).filter(|_| is_enabled(image)).filter(is_different).collect();
     if changed.is_empty() {
         return Vec::new();
     }
@@ -99,40 +124,56 @@ fn restore_records(view: &MetadataView<'_>, topic: &TopicImage) -> Vec<MetadataR
     offline.map(record).collect()
 }
 
-/// The records to write before enabling ELR. They set a cluster-wide `min.insync.replicas` and delete the
-/// per-broker overrides.
-pub(crate) fn enable_records(image: &MetadataImage, config: &Config) -> Vec<MetadataRecord> {
-    let record = |name: Str, value: Option<Str>| {
-        MetadataRecord::Config(ConfigRecord {
-            resource_type: resource_type::BROKER,
-            resource_name: name,
-            name: MIN_ISR.into(),
-            value,
-            ..Default::default()
-        })
-    };
+/// The records to write before enabling ELR. `in_files` is the highest minimum in a node's file.
+pub(crate) fn enable_records(image: &MetadataImage, in_files: i32) -> Vec<MetadataRecord> {
+    let mut records = cluster_wide_records(image, in_files);
+    if image.metadata_version().is_some_and(MetadataVersion::has_eligible_leader_replicas) {
+        records.extend(image.topics.iter().flat_map(|topic| last_known_leader_records(topic)));
+    }
+    records
+}
 
-    let mut records = Vec::new();
-    if !image.configs.default_broker().contains_key(MIN_ISR) {
-        let static_value =
-            topic_value(MIN_ISR, &config.layers(), &NoConfigs).unwrap_or_else(|| "1".to_owned());
-        records.push(record(Str::default(), Some(Str::from(static_value))));
+/// Replaces the per-broker overrides with a cluster-wide value that lowers no broker's minimum.
+fn cluster_wide_records(image: &MetadataImage, in_files: i32) -> Vec<MetadataRecord> {
+    let mut deletions = Vec::new();
+    let mut highest_override = 0;
+    for (resource, configs) in image.configs.of_type(resource_type::BROKER) {
+        let Some(value) = configs.get(min_isr::KEY).filter(|_| !resource.name.is_empty()) else { continue };
+        highest_override = highest_override.max(value.trim().parse().unwrap_or(0));
+        deletions.push(min_isr::record(resource.clone(), None));
     }
 
-    let is_per_broker = |resource: &ConfigResource| {
-        resource.resource_type == resource_type::BROKER && !resource.name.is_empty()
+    let mut records = match min_isr::cluster_wide(image) {
+        None => min_isr::derived_records(in_files.max(highest_override)).to_vec(),
+        Some(current) if current < highest_override => {
+            vec![min_isr::record(ConfigResource::default_broker(), Some(highest_override))]
+        }
+        Some(_) => Vec::new(),
     };
-    let overrides = image
-        .configs
-        .iter()
-        .filter(|(resource, configs)| is_per_broker(resource) && configs.contains_key(MIN_ISR));
-    records.extend(overrides.map(|(resource, _)| record(resource.name.clone(), None)));
+    records.extend(deletions);
+    records
+}
+
+/// Makes the last ISR member of each offline partition its last known leader. Otherwise the partition would
+/// have no replica to elect once that broker returns from an unclean shutdown.
+fn last_known_leader_records(topic: &TopicImage) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    for (index, partition) in &topic.partitions {
+        if partition.leader == NO_LEADER && partition.isr.len() == 1 && partition.last_known_elr.is_empty() {
+            records.push(MetadataRecord::PartitionChange(PartitionChangeRecord {
+                topic_id: topic.id,
+                partition_id: *index,
+                last_known_elr: Some(partition.isr.clone()),
+                ..Default::default()
+            }));
+        }
+    }
     records
 }
 
 fn min_isr_changes(changes: &[MetadataRecord]) -> impl Iterator<Item = &ConfigRecord> {
     changes.iter().filter_map(|change| match change {
-        MetadataRecord::Config(record) if &*record.name == MIN_ISR => Some(record),
+        MetadataRecord::Config(record) if &*record.name == min_isr::KEY => Some(record),
         _ => None,
     })
 }

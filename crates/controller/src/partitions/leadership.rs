@@ -3,7 +3,7 @@
 //! A list of records contains each partition at most once, so every record is valid for the original image.
 
 use ottla_quorum::MetadataRecord;
-use ottla_quorum::image::{BrokerImage, NO_LEADER, PartitionImage};
+use ottla_quorum::image::{BrokerImage, NO_LEADER, PartitionImage, directory_id};
 use ottla_wire::Uuid;
 use ottla_wire::records::metadata::PartitionChangeRecord;
 
@@ -56,6 +56,28 @@ pub(crate) fn handle_unclean_shutdown(view: &MetadataView<'_>, broker: i32) -> V
     let is_affected =
         |partition: &PartitionImage| partition.isr.contains(&broker) || partition.elr.contains(&broker);
     build_changes(view, is_affected, |change| change.unclean_shutdown(broker))
+}
+
+/// Like `remove_from_isrs`, for a broker that returns with `log_dirs`. A replica in any other directory also
+/// leaves the ELR, because the broker creates it again without its records.
+pub(crate) fn handle_clean_shutdown(
+    view: &MetadataView<'_>,
+    broker: i32,
+    log_dirs: &[Uuid],
+) -> Vec<MetadataRecord> {
+    let is_missing = |directory: Uuid| {
+        let is_specific = ![directory_id::UNASSIGNED, directory_id::MIGRATING].contains(&directory);
+        is_specific && !log_dirs.is_empty() && !log_dirs.contains(&directory)
+    };
+    let is_lost = |partition: &PartitionImage| {
+        (partition.isr.contains(&broker) || partition.elr.contains(&broker))
+            && partition.directory_of(broker).is_some_and(is_missing)
+    };
+    let is_kept = |partition: &PartitionImage| partition.isr.contains(&broker) && !is_lost(partition);
+
+    let mut records = build_changes(view, is_kept, |change| change.leaving(broker));
+    records.extend(build_changes(view, is_lost, |change| change.unclean_shutdown(broker)));
+    records
 }
 
 /// Builds the changes for a broker that is permanently removed from the cluster.

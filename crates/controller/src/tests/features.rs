@@ -50,7 +50,7 @@ fn request_update(
     let feature_updates = updates.iter().map(update).collect();
     let request = UpdateFeaturesRequest { feature_updates, validate_only, ..Default::default() };
 
-    let decision = update_features(&controller.image, &request, 1, &controller.config, quorum);
+    let decision = update_features(&controller.image, &request, 1, 1, quorum);
     Outcome {
         code: ErrorCode::try_from(decision.response.error_code).expect("a code"),
         message: decision.response.error_message.unwrap_or_default().to_string(),

@@ -6,6 +6,7 @@ mod features;
 mod handle;
 mod layering;
 mod leader_preference;
+mod min_isr;
 mod partition_change;
 mod partitions;
 mod permits;

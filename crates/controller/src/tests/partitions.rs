@@ -16,7 +16,7 @@ use super::brokers::TestController;
 use super::{directory, uuid};
 use crate::configs;
 use crate::configs::legacy_alter;
-use crate::partitions::{alter_partition, directories, elections, elr, reassignment};
+use crate::partitions::{alter_partition, directories, elections, reassignment};
 
 fn code(code: i16) -> ErrorCode {
     ErrorCode::try_from(code).expect("a code")
@@ -499,7 +499,12 @@ fn assigns_replicas_to_directories() {
     assert_eq!(controller.leader_isr_elr(3).0, 1, "the only replica is online again");
 }
 
-fn set_min_isr(controller: &mut TestController, kind: i8, name: &str, value: Option<&str>) -> ErrorCode {
+pub(super) fn set_min_isr(
+    controller: &mut TestController,
+    kind: i8,
+    name: &str,
+    value: Option<&str>,
+) -> ErrorCode {
     let config = incremental_alter_configs_request::AlterableConfig {
         name: "min.insync.replicas".into(),
         config_operation: i8::from(value.is_none()),
@@ -583,27 +588,4 @@ fn min_isr_must_be_cluster_wide_while_elr_is_enabled() {
     let request = AlterConfigsRequest { resources: vec![replaced], ..Default::default() };
     let decision = legacy_alter::alter_configs(&controller.image, &request, &controller.config);
     assert_eq!(code(decision.response.responses[0].error_code), ErrorCode::InvalidConfig);
-}
-
-#[test]
-fn enabling_elr_makes_min_isr_cluster_wide() {
-    let mut controller = TestController::new(&[1], &[("min.insync.replicas", "2")]);
-    let broker_override = ottla_wire::records::metadata::ConfigRecord {
-        resource_type: 4,
-        resource_name: "1".into(),
-        name: "min.insync.replicas".into(),
-        value: Some("3".into()),
-        ..Default::default()
-    };
-    controller.write(&[broker_override.into()]);
-
-    let records = elr::enable_records(&controller.image, &controller.config);
-    controller.write(&records);
-
-    let value = |configs: &std::collections::BTreeMap<ottla_wire::Str, ottla_wire::Str>| {
-        configs.get("min.insync.replicas").map(ToString::to_string)
-    };
-    assert_eq!(value(&controller.image.configs.default_broker()).as_deref(), Some("2"));
-    assert_eq!(value(&controller.image.configs.broker(1)), None);
-    assert!(elr::enable_records(&controller.image, &controller.config).is_empty());
 }

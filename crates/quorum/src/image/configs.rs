@@ -24,6 +24,8 @@ pub mod resource_type {
     pub const GROUP: i8 = 32;
     /// Ottla extension: the backup and restore state of a topic (by name) or of the cluster.
     pub const BACKUP: i8 = 100;
+    /// Ottla extension: the cluster-wide broker configs that a controller has copied from the nodes' files.
+    pub const DERIVED: i8 = 101;
 }
 
 /// Key in the cluster's [`resource_type::BACKUP`] resource. Producer IDs below its value predate a restore.

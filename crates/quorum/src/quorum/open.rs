@@ -6,10 +6,7 @@ use std::sync::Arc;
 
 use ottla_log::disk::Disk;
 use ottla_log::{Log, LogConfig, LogOpenOptions, Offset, TimestampMs};
-use ottla_wire::Str;
-use ottla_wire::records::metadata::{
-    AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord,
-};
+use ottla_wire::records::metadata::{AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord};
 
 use super::{MAX_BATCH_BYTES, Now, Quorum, QuorumConfig, QuorumError};
 use crate::METADATA_DIR;
@@ -17,9 +14,9 @@ use crate::bootstrap::{self, Bootstrap};
 use crate::features::{self, FeatureError, KRaftVersion};
 use crate::file;
 use crate::history::VoterHistory;
-use crate::image::resource_type;
 use crate::load::{LoadedLog, load};
 use crate::metadata_version::MetadataVersion;
+use crate::min_isr;
 use crate::quorum_state::{self, ElectionState};
 use crate::raft::{Event, Raft, RaftConfig};
 use crate::record::{MetadataRecord, VersionedRecord};
@@ -263,9 +260,10 @@ fn check_voters(config: &QuorumConfig, loaded: &LoadedLog) -> Result<(), QuorumE
 
 /// The bootstrap records, plus the config that their features require. They are wrapped in a transaction if
 /// `metadata.version` supports it.
-fn initial_records(bootstrap: &Bootstrap, min_isr: i32) -> Vec<VersionedRecord> {
+fn initial_records(bootstrap: &Bootstrap, static_min_isr: i32) -> Vec<VersionedRecord> {
     let has_elr = bootstrap.level(features::ELIGIBLE_LEADER_REPLICAS) > 0;
-    let records = bootstrap.records.iter().cloned().chain(has_elr.then(|| cluster_min_isr_record(min_isr)));
+    let configs = min_isr::derived_records(static_min_isr).into_iter().filter(|_| has_elr);
+    let records = bootstrap.records.iter().cloned().chain(configs.map(at_version_zero));
     if !bootstrap.metadata_version().is_some_and(MetadataVersion::has_transactions) {
         return records.collect();
     }
@@ -277,16 +275,6 @@ fn initial_records(bootstrap: &Bootstrap, min_isr: i32) -> Vec<VersionedRecord> 
         .chain(records)
         .chain([at_version_zero(MetadataRecord::EndTransaction(end))])
         .collect()
-}
-
-fn cluster_min_isr_record(value: i32) -> VersionedRecord {
-    at_version_zero(MetadataRecord::Config(ConfigRecord {
-        resource_type: resource_type::BROKER,
-        resource_name: Str::default(),
-        name: "min.insync.replicas".into(),
-        value: Some(Str::from(value.to_string())),
-        ..Default::default()
-    }))
 }
 
 fn at_version_zero(record: MetadataRecord) -> VersionedRecord {

@@ -127,6 +127,7 @@ fn bootstrapping_with_elr_sets_a_cluster_wide_min_isr() {
         let quorum = open(&config).expect("a fresh directory");
         let min_isr = quorum.image().configs.default_broker().get("min.insync.replicas").cloned();
         assert_eq!(min_isr.as_deref(), (level == 1).then_some("2"));
+        assert_eq!(crate::min_isr::derived(quorum.image()), (level == 1).then_some(2));
     }
 }
 

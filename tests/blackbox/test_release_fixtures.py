@@ -1,4 +1,4 @@
-"""Everything that a release stored opens in this one: logs, metadata, coordinator state, tiered segments and backups."""
+"""Everything that a release stored opens in this one: logs, metadata, coordinator state, tiered segments, backups and imports."""
 
 import ast
 import json
@@ -14,7 +14,7 @@ import release_fixtures as fixtures
 import share_consumers
 import state
 import transactions
-from release_fixtures import EARLIEST_LOCAL, FIXTURES, JOBS, KILLED, STOPPED, TIERED, UNFINISHED
+from release_fixtures import EARLIEST_LOCAL, FIXTURES, GAP, JOBS, KILLED, STOPPED, TIERED, UNFINISHED, UNFLUSHED, Formats, restore
 from wait import until
 
 pytestmark = [pytest.mark.fast, pytest.mark.ours]
@@ -22,9 +22,8 @@ pytestmark = [pytest.mark.fast, pytest.mark.ours]
 RELEASES = sorted(it.name.removesuffix(".tar.xz") for it in FIXTURES.glob("*.tar.xz"))
 
 
-@pytest.fixture(params=RELEASES)
-def release(request) -> str:
-    return request.param
+def releases_with(formats: Formats) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize("release", [it for it in RELEASES if fixtures.formats_of(it) >= formats])
 
 
 @pytest.fixture
@@ -40,44 +39,54 @@ def files(release, tmp_path) -> Path:
     return tmp_path
 
 
-def test_the_newest_release_has_a_fixture():
-    newest = (Path(__file__).parents[1] / "releases.txt").read_text().split()[-1]
-    assert newest in RELEASES, f"run tests/write-release-fixture.sh BROKER_BINARY {newest} with that release's binary"
+def test_every_release_has_a_fixture():
+    last = (Path(__file__).parents[1] / "releases.txt").read_text().strip()
+    missing = {*fixtures.EARLY_RELEASES, last} - set(RELEASES)
+    assert not missing, "run tests/write-release-fixture.sh BROKER_BINARY COMMIT with that release's binary"
 
 
+@releases_with(Formats.LOGS)
 @pytest.mark.parametrize("ending", [STOPPED, KILLED])
-def test_a_node_serves_what_the_release_stored(files, expected, ending):
-    node = fixtures.node_in(files / ending)
-    resume_point = fixtures.resume_point(node).read_bytes()
+def test_a_node_serves_what_the_release_stored(release, files, expected, ending):
+    formats = fixtures.formats_of(release)
+    node = fixtures.node_in(files / ending, formats)
+    resume_point = fixtures.resume_point(node).read_bytes() if formats >= Formats.STORES else None
 
     node.start()
 
-    assert_matches(fixtures.observe(node), expected["contents"])
-    assert_matches(fixtures.observe_identity(node), expected["identity"])
-    assert_finds_remote_timestamps(node, expected)
-    # A broker deletes a resume point that it cannot use.
-    assert fixtures.resume_point(node).read_bytes() == resume_point
-    assert_commits_open_transaction(node, expected)
-    assert_redelivers_released_jobs(node, expected)
+    assert_serves(node, expected["contents"])
+    assert fixtures.observe_identity(node, expected["identity"]) == expected["identity"]
+    if formats >= Formats.STORES:
+        assert_finds_remote_timestamps(node, expected)
+        # A broker deletes a resume point that it cannot use.
+        assert fixtures.resume_point(node).read_bytes() == resume_point
+    if formats >= Formats.COORDINATORS:
+        assert_commits_open_transaction(node, expected)
+        assert_redelivers_released_jobs(node, expected)
 
 
-def test_a_node_continues_the_logs_the_tier_and_the_backup(files, expected):
+@releases_with(Formats.LOGS)
+def test_a_node_continues_the_logs_the_tier_and_the_backup(release, files, expected):
+    """For a release without a backup, this starts one."""
+    has_tier = fixtures.formats_of(release) >= Formats.STORES
     node = fixtures.node_in(files / STOPPED).start()
 
     state.add_more(node.bootstrap, "successor")
-    extend_tier(node)
-    contents = fixtures.observe(node)
-    assert count_appended(expected["contents"], contents) == {"plain": 100, TIERED: 2}
+    if has_tier:
+        extend_tier(node)
+    contents = fixtures.observe(node, expected["contents"])
+    assert count_appended(expected["contents"], contents) == {"plain": 100} | ({TIERED: 2} if has_tier else {})
 
     fixtures.until_backed_up(node)
     node.stop()
-    assert_matches(fixtures.observe(restore(node.home, files / "restored")), contents)
+    assert_serves(restore(node.home, files / "restored"), contents)
 
 
+@releases_with(Formats.STORES)
 def test_the_newest_point_of_the_backup_is_restored(files, expected):
     node = restore(files / KILLED, files / "restored")
 
-    assert_matches(fixtures.observe(node), expected["contents"])
+    assert_serves(node, expected["contents"])
     assert_redelivers_released_jobs(node, expected)
 
     # A consumer gets the new record only if the restore has ended the open transaction.
@@ -85,22 +94,80 @@ def test_the_newest_point_of_the_backup_is_restored(files, expected):
     assert transactions.read(node.bootstrap, UNFINISHED) == [*expected["unfinished"]["committed"], "new"]
 
 
+@releases_with(Formats.STORES)
 def test_an_earlier_point_of_the_backup_is_restored(files, expected):
     point = expected["earlier point"]
 
     node = restore(files / KILLED, files / "restored", {"ottla.restore.time": point["time"]})
 
-    assert_matches(fixtures.observe(node), point["contents"])
+    assert_serves(node, point["contents"])
 
 
-def restore(source: Path, home: Path, settings: dict[str, str] | None = None) -> nodes.Node:
-    """Starts a new cluster that has only the backup of the node in `source`."""
-    node = fixtures.node_in(home)
-    node.properties |= fixtures.directory_store("ottla.restore.store", source / "backup")
-    node.properties |= {"ottla.restore.brokers": "1"} | (settings or {})
+@releases_with(Formats.INCIDENTS)
+@pytest.mark.parametrize("backup", [fixtures.IMPORTED, fixtures.DAMAGED])
+def test_an_imported_or_repaired_backup_is_listed_and_restored(files, expected, backup):
+    listing = fixtures.backup_tool(files / backup, "list")
+    assert listing.items() >= expected[backup]["listing"].items()
 
+    assert_serves(restore(files / backup, files / "restored"), expected[backup]["contents"])
+
+
+@pytest.mark.full
+@releases_with(Formats.INCIDENTS)
+def test_an_agent_continues_the_import(files, expected):
+    source = fixtures.node_in(files / STOPPED).start()
+    state.add_more(source.bootstrap, "successor")
+
+    fixtures.backup_tool(files / fixtures.IMPORTED, "import", "--once", "--bootstrap-server", source.bootstrap)
+
+    contents = fixtures.observe(restore(files / fixtures.IMPORTED, files / "restored"), ["records"])
+    assert count_appended(expected[fixtures.IMPORTED]["contents"], contents) == {"plain": 100}
+
+
+@releases_with(Formats.INCIDENTS)
+def test_a_new_cluster_finds_the_backup_with_its_name(files):
+    node = fixtures.node_in(files / "recreated")
+    node.properties |= fixtures.directory_store("ottla.backup.store", files / fixtures.DAMAGED / "backup")
     node.format("--standalone", "-t", cluster.directory_id())
-    return node.start()
+    node.start()
+    until("the first point", lambda: len(list(files.glob(f"{fixtures.DAMAGED}/backup/backups/*/catalogs"))) == 2)
+
+    # `Ok`, one backup, its cluster ID, and that it has the name.
+    found = bytes([0, 1, len(nodes.CLUSTER_ID)]) + nodes.CLUSTER_ID.encode() + b"\1"
+    assert fixtures.name_backup(node, fixtures.BACKUP_NAME) == found
+
+
+@releases_with(Formats.INCIDENTS)
+def test_an_interrupted_garbage_collection_resumes_at_its_position(files, expected):
+    node = fixtures.node_in(files / fixtures.COLLECTING)
+    node.properties |= fixtures.ONE_COLLECTION
+    backup = node.home / "backup/backups" / nodes.CLUSTER_ID
+    handled, pending = (backup / "packs" / expected[fixtures.COLLECTING][it] for it in ("handled pack", "pending pack"))
+    handled.touch()  # A collection that starts over deletes it.
+    assert pending.exists() and (backup / "collection").exists()
+
+    node.start()
+
+    until("the collection has ended", lambda: not (backup / "collection").exists())
+    assert (handled.exists(), pending.exists()) == (True, False)
+
+
+@releases_with(Formats.INCIDENTS)
+def test_gap_markers_tell_a_loss_from_an_unverified_gap(files, expected):
+    node = fixtures.node_in(files / fixtures.MARKED, Formats.LOGS)
+    first, last = expected[fixtures.MARKED]["gap"]
+    # Now only its marker shows the gap to recovery.
+    (node.data / "cleaner-offset-checkpoint").write_text(f"0\n1\n{GAP} 0 {last + 1}\n")
+    # A power loss takes the segment before the roll.
+    marker = min(node.partition_directory(UNFLUSHED, 0).glob("*.ottla-unflushed"))
+    lost = max(it for it in marker.parent.glob("*.log") if it.stem < marker.stem)
+    lost.write_bytes(b"")
+
+    node.start()
+
+    until("the gap is reported", lambda: f"offsets={first}-{last}" in node.log.read_text())
+    assert fixtures.offset_at(node, GAP, fixtures.LATEST) > last + 1
+    assert fixtures.offset_at(node, UNFLUSHED, fixtures.LATEST) == int(lost.stem)
 
 
 def append(node: nodes.Node, topic: str, value: bytes) -> int:
@@ -128,9 +195,10 @@ def count_appended(before: dict, after: dict) -> Counter:
     return +appended
 
 
-def assert_matches(observed: dict, expected: dict) -> None:
+def assert_serves(node: nodes.Node, contents: dict) -> None:
     """An older fixture lacks the keys that were added after its release."""
-    for key, value in expected.items():
+    observed = fixtures.observe(node, contents)
+    for key, value in contents.items():
         assert observed[key] == value, key
 
 

@@ -15,21 +15,23 @@ import release_fixtures as fixtures
 import share_consumers
 import state
 import transactions
-from clients import idempotent_producer, produce
+import write_release_incidents
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
 from readers import CLASSIC, CONSUMER, QUIET, Reader
-from release_fixtures import JOBS, TIERED, UNFINISHED, ask
+from release_fixtures import JOBS, TIERED, UNFINISHED, Formats, ask
+from release_writing import SMALL_SEGMENTS, copy_files, create_topic, produce_keyed, values
 from transactions import CLIENT_TIMEOUT
 from wait import until
 
 LITERAL, READ, ALLOW = 3, 3, 3
 JOB_COUNT = 12
-SMALL_SEGMENTS = {"internal.segment.bytes": "1024", "index.interval.bytes": "128"}
+# What a release with only `Formats.LOGS` serves, and what an import copies.
+BASIC_CONTENTS = ["records", "topic configs", "cluster configs", "committed offsets", "quotas"]
+BASIC_IDENTITY = ["cluster id", "features", "topic ids", "group types"]
+IMPORTED_CONTENTS = ["records", "topic configs", "committed offsets", "acls", "quotas"]
 
-# No backup yet, because it would keep the records that compaction removes.
 FIRST_RUN = {
-    "ottla.backup.enable": "false",
     "log.cleaner.enable": "true",
     "log.cleaner.backoff.ms": "100",
     "metadata.log.max.record.bytes.between.snapshots": "1024",
@@ -47,7 +49,7 @@ def main(binary: str, release: str) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         copies = Path(scratch, "copies")
         try:
-            expected = run_release(fixtures.node_in(Path(scratch, "node")), copies)
+            expected = run_release(Path(scratch), fixtures.formats_of(release), copies)
         finally:
             for node in list(nodes.RUNNING):
                 print(node.tail(), file=sys.stderr)
@@ -60,69 +62,116 @@ def main(binary: str, release: str) -> None:
     print(f"wrote {archive} ({archive.stat().st_size} bytes) and {release}.json")
 
 
-def run_release(node: nodes.Node, copies: Path) -> dict:
-    """Returns the expected contents. The restarts give the logs several leader epochs and producer snapshots."""
+def run_release(scratch: Path, formats: Formats, copies: Path) -> dict:
+    """Returns what the release serves from the files in `copies`."""
+    node = fixtures.node_in(scratch / "node", formats)
+    expected = write_node(node, formats, copies)
+
+    if formats >= Formats.INCIDENTS:
+        expected[fixtures.IMPORTED] = write_import(node, copies / fixtures.IMPORTED)
+        expected |= write_release_incidents.write(scratch, copies)
+    return expected
+
+
+def write_node(node: nodes.Node, formats: Formats, copies: Path) -> dict:
+    """The restarts give the logs several leader epochs and producer snapshots."""
     properties = node.properties
     node.format("--standalone", "-t", nodes.CLUSTER_ID)
 
     node.properties = properties | FIRST_RUN
-    write_history(node.start())
+    # No backup yet, because it would keep the records that compaction removes.
+    node.properties.pop("ottla.backup.enable", None)
+    write_history(node.start(), formats)
     node.stop()
 
     node.properties = properties | SECOND_RUN
-    expected = write_with_backup(node.start())
+    expected = write_latest_changes(node.start(), formats)
     node.kill()
     copy_files(node, copies / fixtures.KILLED)
 
     node.properties = properties
-    assert fixtures.observe(node.start()) == expected["contents"], "the release does not read its own files"
+    contents = expected["contents"]
+    assert fixtures.observe(node.start(), contents) == contents, "the release does not read its own files"
     node.stop()
     copy_files(node, copies / fixtures.STOPPED)
 
     return expected
 
 
-def write_history(node: nodes.Node) -> None:
-    add_user(node, "in-snapshot", "plain")
-    write_configs(node)
+def write_history(node: nodes.Node, formats: Formats) -> None:
+    add_user(node, formats, "in-snapshot", "plain")
+    write_cluster_config(node)
 
     write_plain(node)
     write_compressed(node)
     write_compacted(node)
-    write_transactional(node)
-    write_tiered(node)
-    write_groups(node)
+    write_classic_group(node)
+    if formats >= Formats.COORDINATORS:
+        write_transactional(node)
+        write_modern_groups(node)
+    if formats >= Formats.STORES:
+        write_tiered(node)
     create_topic(node, "deleted")
     produce_keyed(node, "deleted", values("deleted", 3))
 
+    last_config = b"share.auto.offset.reset" if formats >= Formats.COORDINATORS else b"message.max.bytes"
     snapshots = node.partition_directory("__cluster_metadata", 0).glob("*.checkpoint")
-    assert any(b"share.auto.offset.reset" in it.read_bytes() for it in snapshots), "no snapshot has the user and the configs"
+    assert any(last_config in it.read_bytes() for it in snapshots), "no snapshot has the user and the configs"
 
 
-def write_with_backup(node: nodes.Node) -> dict:
-    earlier = fixtures.observe(node)
-    fixtures.until_backed_up(node)
-    earlier_time = datetime.now(UTC).isoformat()
-    fixtures.until_backed_up(node)
+def write_latest_changes(node: nodes.Node, formats: Formats) -> dict:
+    """These follow the last metadata snapshot, and the earlier restore point."""
+    expected = {}
+    if formats >= Formats.STORES:
+        expected["earlier point"] = await_restore_point(node)
 
-    add_user(node, "after-snapshot", "compressed")
+    add_user(node, formats, "after-snapshot", "compressed")
     ask(node, "DeleteTopics", 5, {"topic_names": ["deleted"], "timeout_ms": 30_000})
     produce_keyed(node, "plain", values("later", 10))
     state.commit(node.bootstrap, "plain", {0: 7, 1: 8})
-    unfinished = write_unfinished(node)
+    if formats < Formats.COORDINATORS:
+        return {"contents": fixtures.observe(node, BASIC_CONTENTS), "identity": fixtures.observe_identity(node, BASIC_IDENTITY)}
+
+    expected["unfinished"] = write_unfinished(node, formats)
+    expected["released jobs"] = list(range(1, JOB_COUNT, 2))
+    if formats >= Formats.STORES:
+        fixtures.until_backed_up(node)
+    return expected | {"contents": fixtures.observe(node), "identity": fixtures.observe_identity(node)}
+
+
+def await_restore_point(node: nodes.Node) -> dict:
+    contents = fixtures.observe(node)
     fixtures.until_backed_up(node)
-
-    return {
-        "contents": fixtures.observe(node),
-        "identity": fixtures.observe_identity(node),
-        "earlier point": {"time": earlier_time, "contents": earlier},
-        "unfinished": unfinished,
-        "released jobs": list(range(1, JOB_COUNT, 2)),
-    }
+    time = datetime.now(UTC).isoformat()
+    fixtures.until_backed_up(node)
+    return {"time": time, "contents": contents}
 
 
-def add_user(node: nodes.Node, user: str, readable_topic: str) -> None:
-    """A user with a password, an ACL and a quota."""
+def write_import(node: nodes.Node, target: Path) -> dict:
+    """Imports the node's topics as those of any Kafka cluster."""
+    source = fixtures.observe(node.start())
+    fixtures.backup_tool(target, "import", "--once", "--bootstrap-server", node.bootstrap)
+    node.stop()
+    assert list(target.glob("backup/backups/*/import/released")), "the agent has not released the backup"
+
+    listing = fixtures.backup_tool(target, "list")
+    backup = node.home.with_name("imported")
+    shutil.copytree(target, backup)  # A restore writes to the backup.
+    restored = fixtures.restore(backup, node.home.with_name("restored"))
+    contents = fixtures.observe(restored, IMPORTED_CONTENTS)
+    restored.stop()
+
+    assert all(contents[key] == source[key] for key in ("records", "acls", "quotas")), "the import differs from its source"
+    return {"listing": listing, "contents": contents}
+
+
+def add_user(node: nodes.Node, formats: Formats, user: str, readable_topic: str) -> None:
+    """A user with a quota, a password and an ACL."""
+    quota = {"entity": [{"entity_type": "user", "entity_name": user}], "ops": [{"key": "producer_byte_rate", "value": 1e6}]}
+    ask(node, "AlterClientQuotas", 1, {"entries": [quota]})
+    if formats < Formats.COORDINATORS:
+        return
+
     admin = AdminClient({"bootstrap.servers": node.bootstrap} | QUIET)
     mechanism = ScramCredentialInfo(ScramMechanism.SCRAM_SHA_512, 4096)
     credential = UserScramCredentialUpsertion(user, mechanism, fixtures.PASSWORD.encode())
@@ -132,15 +181,10 @@ def add_user(node: nodes.Node, user: str, readable_topic: str) -> None:
     permission = {"principal": f"User:{user}", "host": "*", "operation": READ, "permission_type": ALLOW}
     ask(node, "CreateAcls", 3, {"creations": [resource | permission]})
 
-    quota = {"entity": [{"entity_type": "user", "entity_name": user}], "ops": [{"key": "producer_byte_rate", "value": 1e6}]}
-    ask(node, "AlterClientQuotas", 1, {"entries": [quota]})
 
-
-def write_configs(node: nodes.Node) -> None:
+def write_cluster_config(node: nodes.Node) -> None:
     config = {"name": "message.max.bytes", "config_operation": groups.SET, "value": "2000000"}
     ask(node, "IncrementalAlterConfigs", 1, {"resources": [{"resource_type": fixtures.BROKER, "configs": [config]}]})
-
-    groups.configure(node.bootstrap, fixtures.SHARE_GROUP, share_consumers.EARLIEST)
 
 
 def write_plain(node: nodes.Node) -> None:
@@ -200,15 +244,22 @@ def write_tiered(node: nodes.Node) -> None:
     until("only the active segment is local", lambda: len(list(directory.glob("*.log*"))) == 1)
 
 
-def write_groups(node: nodes.Node) -> None:
-    """One group of each type. The share group accepts the even offsets and releases the odd ones."""
+def write_classic_group(node: nodes.Node) -> None:
     create_topic(node, JOBS)
     produce_keyed(node, JOBS, values("job", JOB_COUNT))
+    read_jobs(node, "classic", CLASSIC)
 
-    for group, protocol in (("classic", CLASSIC), ("consumer", CONSUMER)):
-        reader = Reader(node.bootstrap, group, JOBS, protocol)
-        until(f"the group {group} has read everything", lambda: len(reader.values) == JOB_COUNT)
-        reader.leave()
+
+def read_jobs(node: nodes.Node, group: str, protocol: dict) -> None:
+    reader = Reader(node.bootstrap, group, JOBS, protocol)
+    until(f"the group {group} has read everything", lambda: len(reader.values) == JOB_COUNT)
+    reader.leave()
+
+
+def write_modern_groups(node: nodes.Node) -> None:
+    """One group of each type. The share group accepts the even offsets and releases the odd ones."""
+    groups.configure(node.bootstrap, fixtures.SHARE_GROUP, share_consumers.EARLIEST)
+    read_jobs(node, "consumer", CONSUMER)
 
     taken = share_consumers.consume(node.bootstrap, fixtures.SHARE_GROUP, JOBS, JOB_COUNT, keeps=lambda offset: offset % 2 == 0)
     assert taken == [(offset, 1) for offset in range(JOB_COUNT)], taken
@@ -216,7 +267,7 @@ def write_groups(node: nodes.Node) -> None:
     groups.visit_streams_group(node.bootstrap, fixtures.STREAMS_GROUP, JOBS)
 
 
-def write_unfinished(node: nodes.Node) -> dict[str, list[str]]:
+def write_unfinished(node: nodes.Node, formats: Formats) -> dict[str, list[str]]:
     """An open transaction with records on both sides of a resume point. Returns the committed and the open values."""
     create_topic(node, UNFINISHED)
     writer = transactions.producer(node.bootstrap, UNFINISHED)
@@ -224,14 +275,19 @@ def write_unfinished(node: nodes.Node) -> dict[str, list[str]]:
 
     before, after = "before the resume point " * 50, "after the resume point"
     transactions.begin(writer, UNFINISHED, before)
-    (end,) = transactions.end_offsets(node.bootstrap, UNFINISHED, 1, "read_uncommitted")
-    checkpoint = node.data / "recovery-point-offset-checkpoint"
-    until("the log has a resume point", fixtures.resume_point(node).exists)
-    until("the recovery point has reached it", lambda: f"{UNFINISHED} 0 {end}\n" in checkpoint.read_text())
+    if formats >= Formats.STORES:
+        await_resume_point(node)
 
     writer.produce(UNFINISHED, after, partition=0)
     assert writer.flush(CLIENT_TIMEOUT) == 0
     return {"committed": committed, "open": [before, after]}
+
+
+def await_resume_point(node: nodes.Node) -> None:
+    (end,) = transactions.end_offsets(node.bootstrap, UNFINISHED, 1, "read_uncommitted")
+    checkpoint = node.data / "recovery-point-offset-checkpoint"
+    until("the log has a resume point", fixtures.resume_point(node).exists)
+    until("the recovery point has reached it", lambda: f"{UNFINISHED} 0 {end}\n" in checkpoint.read_text())
 
 
 def abort_and_commit(writer: Producer, topic: str) -> list[str]:
@@ -243,27 +299,6 @@ def abort_and_commit(writer: Producer, topic: str) -> list[str]:
     transactions.begin(writer, topic, *committed)
     writer.commit_transaction(CLIENT_TIMEOUT)
     return committed
-
-
-def create_topic(node: nodes.Node, name: str, configs: dict[str, str] | None = None, partitions: int = 1) -> None:
-    entries = [{"name": key, "value": value} for key, value in (configs or {}).items()]
-    topic = {"name": name, "num_partitions": partitions, "replication_factor": 1, "configs": entries}
-    ask(node, "CreateTopics", 7, {"topics": [topic], "timeout_ms": 30_000})
-
-
-def values(prefix: str, count: int) -> list[str]:
-    return [f"{prefix}-{it}" for it in range(count)]
-
-
-def produce_keyed(node: nodes.Node, topic: str, records: list[str | None], codec: str = "none") -> None:
-    """The key of each value is its index."""
-    producer = idempotent_producer(node.bootstrap, {"compression.type": codec} | QUIET)
-    produce(producer, topic, records, CLIENT_TIMEOUT, lambda index: {"key": str(index), "headers": {"codec": codec}})
-
-
-def copy_files(node: nodes.Node, target: Path) -> None:
-    for name in ("data", "tier", "backup"):
-        shutil.copytree(node.home / name, target / name)
 
 
 def assert_absent(root: Path, names: list[str]) -> None:

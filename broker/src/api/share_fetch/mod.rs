@@ -107,6 +107,7 @@ fn open_or_resume_session(
         [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms] != [0; 4];
     let is_known_mode = matches!(request.share_acquire_mode, poll::BATCH_OPTIMIZED | poll::RECORD_LIMIT);
     match request.share_session_epoch {
+        _ if request.max_records < 0 => Err(ErrorCode::InvalidRequest),
         _ if (request.is_renew_ack && requests_records) || !is_known_mode => Err(ErrorCode::InvalidRequest),
         OPENING_EPOCH if acks.values().any(|ranges| !ranges.is_empty()) => Err(ErrorCode::InvalidRequest),
         OPENING_EPOCH => broker.share_partitions.open(

@@ -11,6 +11,7 @@ use crate::dynamic::{
 use crate::error::{ConfigError, ConfigErrors, Origin};
 use crate::keys::{self, Key, Scope};
 use crate::reader::Reader;
+use crate::syntax::topic_name;
 
 /// The group coordinator's settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -218,6 +219,10 @@ fn check_text(key: &Key, value: &str) -> Result<(), ConfigError> {
         "errors.deadletterqueue.topic.name" if value.trim().starts_with("__") => {
             "must not begin with __, which is reserved for internal topics"
         }
+        "errors.deadletterqueue.topic.name" if !value.trim().is_empty() => {
+            let to_error = |reason| invalid(key, value, format!("must be a valid topic name: {reason}"));
+            return topic_name::check(value.trim()).map_err(to_error);
+        }
         "streams.assignor.name" if value.trim() != "sticky" => "must be sticky, the only supported assignor",
         _ => return Ok(()),
     };
@@ -263,4 +268,29 @@ fn conflicts(layers: &BrokerLayers<'_>, overrides: &dyn Lookup) -> Vec<ConfigErr
 
 fn first_number(synonyms: &[Synonym]) -> Option<i64> {
     synonyms.iter().find_map(|synonym| synonym.value.trim().parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::Config;
+    use crate::dynamic::NoConfigs;
+
+    #[test]
+    fn a_dlq_topic_name_must_be_empty_or_a_valid_name_of_a_user_topic() {
+        let config = Config::default_single_node();
+        let is_accepted = |name: &str| {
+            let configs = BTreeMap::from([("errors.deadletterqueue.topic.name", name)]);
+            validate_group_configs(&BrokerLayers::static_only(&config.settings), &NoConfigs, &configs).is_ok()
+        };
+
+        for name in ["", " ", "dlq.jobs", " dlq.jobs ", &"x".repeat(249)] {
+            assert!(is_accepted(name), "{name:?}");
+        }
+        for name in ["__mine", "dlq/jobs", "dlq jobs", "..", &"x".repeat(250)] {
+            assert!(!is_accepted(name), "{name:?}");
+        }
+    }
 }

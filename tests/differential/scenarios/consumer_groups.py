@@ -177,6 +177,18 @@ def static_members(broker: Broker) -> None:
 
 
 @emptied
+def a_static_member_joins_again(broker: Broker) -> None:
+    group = _Group(broker, "static-again")
+    group.join("a", instance_id="i", rack_id="here")
+    repeated = group.join("a", instance_id="i", rack_id="here")
+    assert broker.is_apache or (repeated["error_code"], repeated["member_epoch"]) == (0, 2)
+    group.beat("a", -2, instance_id="i")
+    group.join("a", instance_id="i")
+    group.look("back without its rack")
+    group.join("a", instance_id="another")
+
+
+@emptied
 def offsets_by_member_epoch(broker: Broker) -> None:
     group = _Group(broker, "member-epochs").two()
     for member, epoch, partition in (("a", 3, 0), ("a", 3, 2), ("a", 2, 0), ("a", 2, 2), ("a", 1, 0), ("a", 4, 0), ("b", 2, 2)):

@@ -24,6 +24,8 @@ from .share_consumer import (
     acquired,
 )
 
+INVALID_REQUEST = 42
+
 # The same for both brokers.
 NOW_MS = int(time.time() * 1000)
 CONTROL = 0x20
@@ -111,7 +113,9 @@ def odd_limits_of_a_fetch(broker: Broker) -> None:
         with Consumer(group, "a", None, broker.connection(), name) as consumer:
             consumer.fetch("loads", max_records=1)
             may_wait = odd.keys() & {"max_bytes", "min_bytes", "max_records"}
-            consumer.fetch(f"with {odd}", **({"max_wait_ms": 200} if may_wait else {}), **odd)
+            answer = consumer.fetch(f"with {odd}", **({"max_wait_ms": 200} if may_wait else {}), **odd)
+            if "max_records" in odd and not broker.is_apache:
+                assert answer["error_code"] == (INVALID_REQUEST if odd["max_records"] < 0 else 0)
 
 
 def renewal(broker: Broker) -> None:

@@ -64,6 +64,8 @@ def tasks_change_hands(broker: Broker) -> None:
     (kept,) = group.beat("a", first, "is told to give up one")["active_tasks"][0]["partitions"]
     given = 1 - kept
     group.look("revoking")
+    (revoking,) = (member for member in group.described()["members"] if member["member_id"] == "a")
+    assert broker.is_apache or revoking["assignment"]["active_tasks"][0]["partitions"] == [0, 1]
     group.commit("a", first, given, label="what it gives up")
     group.beat("b", second, "waits", **holding([]))
     group.beat("a", first, "still holds both", **holding([0, 1]))
@@ -164,6 +166,16 @@ def static_members(broker: Broker) -> None:
     broker.ask("LeaveGroup", None, _leave(group.name, ("", "i")), "by its instance id")
     group.beat("c", -1, instance_id="i")
     group.look("gone")
+
+
+@emptied
+def a_static_member_drops_its_rack(broker: Broker) -> None:
+    group = StreamsGroup(broker, "streams-rackless")
+    group.join("a", instance_id="i", rack_id="here")
+    group.beat("a", -2, instance_id="i")
+    # The new process changes the epoch on both brokers.
+    group.join("b", instance_id="i")
+    group.look("back without its rack")
 
 
 @emptied

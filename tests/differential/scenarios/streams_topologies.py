@@ -85,6 +85,16 @@ def right_and_wrong(broker: Broker) -> None:
 
 
 @emptied
+def copartitioned_topics_in_another_order(broker: Broker) -> None:
+    group = StreamsGroup(broker, "reordered")
+    create(broker, "reordered-too")
+    broker.fence()
+    for label, indexes in (("in order", [0, 1]), ("in reverse order", [1, 0])):
+        shape = subtopology("0", group.name, "reordered-too", copartition_groups=_together(indexes))
+        group.join("a", label, topology=topology(shape))
+
+
+@emptied
 def internal_topics_are_made(broker: Broker) -> None:
     group = StreamsGroup(broker, "made", 2)
     create(broker, "made-table", 3)

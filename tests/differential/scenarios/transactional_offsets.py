@@ -7,6 +7,8 @@ from .groups import _leave, _stable
 from .producer import FOREIGN, PROTOCOLS, Producer
 from .setup import coordinators, create
 
+INVALID_COMMIT_OFFSET_SIZE = 28
+
 
 def _topic(broker: Broker, name: str) -> dict:
     coordinators(broker)
@@ -120,3 +122,18 @@ def offsets_of_members(broker: Broker) -> None:
     ask("has left")
     producer.end(True)
     _fetched(broker, group, topic, "committed")
+
+
+def commits_too_large_for_a_batch(broker: Broker) -> None:
+    topic = _topic(broker, "oversized")
+    group = topic["name"]
+    producer = Producer(broker, group).init()
+    producer.commit_offset(group, topic, 1)
+
+    offset = {"partition_index": 0, "committed_offset": 2, "committed_metadata": "m" * 4000}
+    body = {"group_id": group, "generation_id_or_member_epoch": -1, "topics": [topic | {"partitions": [offset] * 300}]}
+    for api, fields in (("OffsetCommit", {}), ("TxnOffsetCommit", producer.identity)):
+        (answered,) = broker.ask(api, None, body | fields, "too large for a batch")["topics"]
+        assert broker.is_apache or {it["error_code"] for it in answered["partitions"]} == {INVALID_COMMIT_OFFSET_SIZE}
+    producer.end(True)
+    _fetched(broker, group, topic, "only the small commit")

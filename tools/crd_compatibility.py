@@ -7,6 +7,7 @@ The released schemas are files, so that the check needs no git history.
 """
 
 import json
+import re
 import subprocess
 import sys
 import tomllib
@@ -110,10 +111,16 @@ def problems(releases: dict[str, Fields], current: Fields, reviewed: set[str]) -
     return unreviewed + [f"reviewed, but no longer a change: {change}" for change in sorted(reviewed - changes.keys())]
 
 
+def released_versions() -> list[str]:
+    """The versions in the changelog, except the one under development."""
+    current = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    return [version for version in re.findall(r"^## (\d\S*)", (ROOT / "CHANGELOG.md").read_text(), re.M) if version != current]
+
+
 def check() -> None:
     releases = {file.stem: json.loads(file.read_text()) for file in sorted(RELEASED.glob("*.json"))}
-    if len(releases) != len((ROOT / "tests/releases.txt").read_text().split()):
-        sys.exit("tests/released-crds needs one file for each line of tests/releases.txt. See docs/dev/releases.md.")
+    if missing := [version for version in released_versions() if version not in releases]:
+        sys.exit(f"tests/released-crds has no file for {', '.join(missing)}. See docs/dev/releases.md.")
 
     current = crd_fields(file.read_text() for file in (ROOT / "crds").glob("*.yaml"))
     reviewed = {change for review in tomllib.loads(REVIEWED.read_text())["review"] for change in review["changes"]}

@@ -65,11 +65,11 @@ await() { # NAME: prints its output and returns its status
 
 fetch_peers() { tests/setup.sh >"$scratch/peers"; }
 images() { BUILT=1 OTTLA_PROFILE=$profile tools/images.sh "$CARGO_TARGET_DIR" "$VERSION"; }
-previous_releases() { xargs tools/previous-release.sh <tests/releases.txt >/dev/null; }
+previous_release() { tools/previous-release.sh >/dev/null; }
 
 check_prerequisites() {
-  if is_pending 'e2e-alone-*' && ! git show --no-patch $(cat tests/releases.txt) -- >/dev/null 2>&1; then
-    echo "the upgrade tests need a clone with the commits of tests/releases.txt. Use git clone, or git fetch --unshallow in a shallow clone." >&2
+  if is_pending 'e2e-alone-*' && ! git show --no-patch "$(cat tests/releases.txt)" -- >/dev/null 2>&1; then
+    echo "the upgrade tests need a clone with the commit in tests/releases.txt. Use git clone, or git fetch --unshallow in a shallow clone." >&2
     return 1
   fi
   tools/prerequisites.sh "$(is_pending '!(lint|docs|rust*)' && echo test || echo lint)"
@@ -110,7 +110,7 @@ build_all() { # everything is compiled before the first test starts
 
   # After a failure here the other suites can still run.
   ! is_pending 'e2e*' || check "kind" await kind || can_run_kind=false
-  ! is_pending 'e2e-alone-*' || check "previous releases" previous_releases || can_run_kind=false
+  ! is_pending 'e2e-alone-*' || check "previous release" previous_release || can_run_kind=false
 
   ! is_pending docker 'e2e*' || check "images" images
 }

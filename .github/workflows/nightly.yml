@@ -59,7 +59,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-          fetch-depth: 0 # the upgrade tests build earlier releases
+          fetch-depth: 0 # the upgrade tests build the last release
       - uses: actions/download-artifact@v4
         with:
           name: binaries

@@ -1,4 +1,4 @@
-"""The cluster, topic and user of `kubectl apply -f examples/`, with clients. The first release's example is unauthenticated."""
+"""The cluster, topic and user of `kubectl apply -f examples/`, with clients."""
 
 import json
 from pathlib import Path
@@ -16,20 +16,15 @@ class ExampleCluster:
         """Applies the examples and waits for them. Only the cluster's name changes, because other tests share a `demo`."""
         self.name, self.records = name, []
         resources = [yaml.safe_load(it.read_text().replace(": demo", f": {name}")) for it in source.glob("examples/*.yaml")]
-        self.is_secured = any(it["kind"] == "KafkaUser" for it in resources)
-        if self.is_secured:
-            authorization = {"type": "simple", "acls": ALL_ACLS}
-            resources.append(kube.user("load", name, authentication={"type": "scram-sha-512"}, authorization=authorization))
+        authorization = {"type": "simple", "acls": ALL_ACLS}
+        resources.append(kube.user("load", name, authentication={"type": "scram-sha-512"}, authorization=authorization))
         resources.sort(key=lambda it: it["kind"])  # the cluster first, as in the directory
         kube.apply(*resources)
         for it in resources:
             kube.until_ready(it["kind"].lower(), it["metadata"]["name"], 240)
         # Read once, as applications do: the test fails if the operator replaces a CA or a password.
-        self.app, self.admin = map(self.settings, ("app", "load"))
+        self.app, self.admin = map(librdkafka, ("app", "load"))
         self.until_stable([0, 1, 2])
-
-    def settings(self, user: str) -> dict[str, str]:
-        return librdkafka(user) if self.is_secured else {"bootstrap.servers": kube.bootstrap(self.name)}
 
     def status(self) -> dict:
         return kube.get("kafkacluster", self.name)["status"]

@@ -1,14 +1,14 @@
-"""The released commits that the upgrade tests start from."""
+"""The last release, which the upgrade tests start from."""
 
 from pathlib import Path
 
 import kube
 
-RELEASES = (kube.ROOT / "tests/releases.txt").read_text().split()  # oldest first
+LAST = (kube.ROOT / "tests/releases.txt").read_text().strip()
 
 
-def load(release: str) -> Path:
+def load() -> Path:
     """Loads the release's images, which are tagged with its commit, into kind. Returns the directory with its chart and examples."""
-    directory = kube.run(str(kube.ROOT / "tools/previous-release.sh"), release, seconds=1800).strip()
-    kube.run("kind", "load", "docker-image", "--name", kube.CLUSTER, f"ottla-broker:{release}", f"ottla-operator:{release}")
+    directory = kube.run(str(kube.ROOT / "tools/previous-release.sh"), seconds=1800).strip()
+    kube.run("kind", "load", "docker-image", "--name", kube.CLUSTER, f"ottla-broker:{LAST}", f"ottla-operator:{LAST}")
     return Path(directory)

@@ -34,12 +34,12 @@ def same_image_renamed() -> str:
 
 
 @pytest.fixture
-def images(release):
-    """The old image and the new one. Releases are built unoptimized, so a measurement of several rolls uses the current image twice."""
+def images():
+    """The old image and the new one. The release is built unoptimized, so a measurement of several rolls uses the current image twice."""
     if ROLLS > 1:
         return [same_image_renamed(), IMAGE]
-    releases.load(release)
-    return [f"ottla-broker:{release}", IMAGE]
+    releases.load()
+    return [f"ottla-broker:{releases.LAST}", IMAGE]
 
 
 def ready_for_another_image(name: str) -> str:
@@ -80,7 +80,7 @@ class Watched:
         return between(self.stopped, self.began), between(self.began, self.served)
 
 
-@pytest.mark.parametrize("brokers, release", [(3, releases.RELEASES[0]), (5, releases.RELEASES[-1])])
+@pytest.mark.parametrize("brokers", [3, 5])
 def test_clients_keep_working_during_a_rolling_upgrade(brokers, images, tmp_path, report):
     name = f"upgraded-{brokers}"
     kube.apply(kube.cluster(name, replicas=brokers, image=images[0]))
@@ -93,22 +93,21 @@ def test_clients_keep_working_during_a_rolling_upgrade(brokers, images, tmp_path
     gap = java.longest_gap(said, 3)
     report(f"Java's producer beside it, through pods that come back with other addresses: longest gap {gap:.1f} s")
     assert gap < 10, "as long as it takes to forget a name"
-    if images[0].endswith(releases.RELEASES[0]):
-        features_raised_afterwards(name)
+    if images[0].endswith(releases.LAST):
+        elr_finalized_afterwards(name)
     closed_afterwards(name, topic)
 
 
-def features_raised_afterwards(name):
-    """The first release knows no level of these features, so a rollback stays possible until they are finalized."""
-    levels = {"transaction": 2, "group": 1, "share": 2, "streams": 1}
-    told = lambda feature: kube.events(name, f"{feature.title()}VersionRaised")  # noqa: E731
-    coming, _ = kube.until("what is to come", lambda: status(name).get("finalization"))
-    assert {feature: coming.get(f"{feature}Version") for feature in levels} == levels and not any(map(told, levels))
+def elr_finalized_afterwards(name):
+    """The last release formats without eligible leader replicas, so a rollback stays possible until they are finalized."""
+    told = lambda: kube.events(name, "EligibleLeaderReplicasVersionRaised")  # noqa: E731
+    coming, _ = kube.until("the pending finalization", lambda: status(name).get("finalization"))
+    assert coming.get("eligibleLeaderReplicasVersion") == 1 and not told()
+
     kube.patch(name, rollout={"finalizeAfter": "1s"})
-    kube.until("the events", lambda: all(map(told, levels)))
-    for feature, level in levels.items():
-        assert f"finalized {feature}.version at {level};" in told(feature)[0]
-    kube.until("nothing more to come", lambda: "finalization" not in status(name))
+    (message, *_), _ = kube.until("the event", told)
+    assert "finalized eligible.leader.replicas.version at 1;" in message
+    kube.until("no pending finalization", lambda: "finalization" not in status(name))
 
 
 def closed_afterwards(name, topic):

@@ -1,4 +1,4 @@
-"""The README's secured cluster gets a new broker image under load. test_release_upgrade.py starts from earlier releases."""
+"""The README's secured cluster gets a new broker image under load. test_release_upgrade.py starts from the last release."""
 
 import kube
 import pytest

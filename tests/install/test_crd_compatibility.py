@@ -86,12 +86,17 @@ def test_a_review_covers_only_its_change():
 
 @pytest.mark.parametrize(
     "file, message",
-    [("crds/kafkausers.ottla.dev.yaml", "KafkaUser/v1alpha1.spec: removed"), ("tests/released-crds/0.1.0.json", "one file for")],
+    [
+        ("crds/kafkausers.ottla.dev.yaml", "KafkaUser/v1alpha1.spec: removed"),
+        ("tests/released-crds/0.1.0.json", "no file for 0.1.0."),
+        ("tests/released-crds/0.3.0.json", "no file for 0.3.0."),
+    ],
 )
 def test_a_deleted_file_fails_the_check_without_git(tmp_path, file, message):
     for directory in ("crds", "tools", "tests/released-crds"):
         shutil.copytree(ROOT / directory, tmp_path / directory)
-    shutil.copy(ROOT / "tests/releases.txt", tmp_path / "tests")
+    for name in ("Cargo.toml", "CHANGELOG.md"):
+        shutil.copy(ROOT / name, tmp_path)
     (tmp_path / file).unlink()
 
     done = subprocess.run([sys.executable, tmp_path / "tools/crd_compatibility.py"], capture_output=True, text=True)

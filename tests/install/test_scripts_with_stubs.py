@@ -20,15 +20,13 @@ compile_programs() { printf '%s\\n' "$@"; }
 get_programs
 [ "$(kubernetes_version)" = "${!2}" ]
 """
-# Like Cargo, it builds only if the source is newer than the output.
+# Each binary is a copy of the manifest.
 CARGO = """while [ $# != 0 ]; do
   case $1 in --manifest-path) source=$2 ;; --target-dir) target=$2 ;; esac
   shift
 done
 echo "$target" >>targets
-for binary in "$target"/previous/ottla-{broker,operator}; do
-  [ "$binary" -nt "$source" ] || install -D "$source" "$binary"
-done
+for binary in "$target"/quick/ottla-{broker,operator}; do install -D "$source" "$binary"; done
 """
 RUSTC = """case $1 in
   -vV) echo "LLVM version: 22.1.2" ;;
@@ -103,23 +101,24 @@ def test_kubernetes_is_compiled_unless_micromamba_downloads_it(sandbox, micromam
         assert (package in compiled) == is_compiled, package
 
 
-def test_releases_share_a_target_directory_but_not_their_binaries(sandbox):
-    sandbox.allow("awk", "flock", "install", "mktemp", "sed", "tar", "touch")
+def test_the_last_release_is_built_once_from_its_own_source(sandbox):
+    sandbox.allow("flock", "install", "mktemp", "tar", "touch")
     sandbox.copy("tools/previous-release.sh")
-    sandbox.stub("bin/git", '[ "$1" != archive ] || tar -c --mtime 2020-01-01 -C "$2" .')
+    sandbox.stub("bin/git", '[ "$1" != archive ] || tar -c -C "$2" .')
     sandbox.stub("bin/cargo", CARGO)
-    for name in ("bin/docker", "tools/stage-libraries.sh", "Cargo.toml", "LICENSE"):
-        sandbox.stub(name)
-    for release in ("first", "second"):
-        sandbox.stub(f"{release}/Cargo.toml", f"echo {release}")
-        sandbox.stub(f"{release}/tools/stage-image.sh")
+    sandbox.stub("bin/docker")
+    sandbox.stub("released/Cargo.toml", "echo released")
+    sandbox.stub("released/tools/images.sh", '"$1/$OTTLA_PROFILE/ottla-$3" >"$HOME/ottla-$3:$2"')
+    (sandbox.root / "tests").mkdir()
+    (sandbox.root / "tests/releases.txt").write_text("released\n")
 
-    directories = sandbox.run("tools/previous-release.sh", "first", "second")
+    (directory,) = sandbox.run("tools/previous-release.sh")
 
-    assert [sandbox.run(f"{it}/bin/ottla-broker") for it in directories] == [["first"], ["second"]]
-    assert sandbox.run("tools/previous-release.sh", "second") == directories[1:]
-    first_target, second_target = (sandbox.root / "targets").read_text().splitlines()
-    assert first_target == second_target and not Path(first_target).exists()
+    images = {it.name: it.read_text() for it in sandbox.root.glob("ottla-*")}
+    assert images == {"ottla-broker:released": "released\n", "ottla-operator:released": "released\n"}
+    assert sandbox.run("tools/previous-release.sh") == [directory]
+    (target,) = (sandbox.root / "targets").read_text().splitlines()
+    assert not Path(target).exists()
 
 
 @pytest.mark.parametrize("installer", ["micromamba", "rustup", "apt"])

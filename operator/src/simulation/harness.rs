@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{ids, run};
 use futures::future::LocalBoxFuture;
+use jiff::Timestamp;
 use ottla_client::{
     admin::Identity,
     environment::simulated::{self, Connecting, ConnectingAdmin, Environment},
@@ -80,6 +81,8 @@ pub struct Harness {
     pub lease_name: &'static str,
     /// How long the operator stays down after its next crash.
     pub downtime: Ms,
+    /// Whether the operator's next start reconciles Kafka Connect, which has a simulation of its own.
+    pub runs_connect: bool,
 }
 
 impl Harness {
@@ -100,6 +103,7 @@ impl Harness {
             second_operator: None,
             lease_name: "ottla-operator",
             downtime: 0,
+            runs_connect: false,
         };
         let create = |kind, name: &str, object| {
             harness.world.lock().kube.create(&Key::new(kind, "", name), object, Actor::User).unwrap();
@@ -147,13 +151,19 @@ impl Harness {
         self.environment.wall_clock.fetch_add(days * 86_400_000, Relaxed);
     }
 
+    pub fn set_wall_clock(&self, time: Timestamp) {
+        self.environment.wall_clock.store(time.as_millisecond().unsigned_abs(), Relaxed);
+    }
+
     fn tick(&mut self) -> CheckResult {
         if self.world.lock().faults.is_operator_down {
             self.kill();
             self.downtime = self.downtime.saturating_sub(TICK);
             self.world.lock().faults.is_operator_down = self.downtime > 0;
         } else {
-            self.operator.get_or_insert_with(|| start(&self.world, self.lease_name)).tick();
+            self.operator
+                .get_or_insert_with(|| start(&self.world, self.lease_name, self.runs_connect))
+                .tick();
             self.second_operator.iter_mut().for_each(Process::tick);
         }
 
@@ -170,7 +180,7 @@ impl Harness {
     /// Installs a second operator with this Lease, or uninstalls it.
     pub fn set_second_operator(&mut self, lease_name: Option<&str>) {
         self.second_operator.take().into_iter().for_each(Process::kill);
-        self.second_operator = lease_name.map(|name| start(&self.world, name));
+        self.second_operator = lease_name.map(|name| start(&self.world, name, false));
     }
 }
 
@@ -183,7 +193,7 @@ impl Drop for Harness {
     }
 }
 
-fn start(world: &SharedWorld, lease_name: &str) -> Process {
+fn start(world: &SharedWorld, lease_name: &str, kafka_connect: bool) -> Process {
     world.lock().log("the operator starts".to_owned());
     let options = run::Options {
         identity: "operator".to_owned(),
@@ -191,8 +201,7 @@ fn start(world: &SharedWorld, lease_name: &str) -> Process {
         namespace: Some("ottla-system".to_owned()),
         // Fixed, so that revision hashes and seeded histories do not change with the version.
         broker_image: "ottla-broker:0.1.0".to_owned(),
-        // It has a simulation of its own.
-        kafka_connect: false,
+        kafka_connect,
         ..run::Options::parse_from_defaults()
     };
 

@@ -33,6 +33,7 @@ mod play;
 mod racks;
 mod recovery;
 mod refusals;
+mod released;
 mod routes;
 mod tenant_restores;
 mod tenants;

@@ -2,6 +2,7 @@
 //! simulated Strimzi or Bitnami cluster.
 
 mod platform;
+mod released_plans;
 pub(super) mod source;
 mod tests;
 

@@ -159,6 +159,15 @@ impl Store {
         self.insert(key, value, owners, by)
     }
 
+    /// Stores an object of another API server, with its UID, generation and status. No field has an owner.
+    pub fn load(&mut self, key: &Key, mut value: Value) {
+        // Here every kind has a generation.
+        if value["metadata"]["generation"].is_null() {
+            value["metadata"]["generation"] = json!(1);
+        }
+        self.commit(key, value, Owners::default(), false, Actor::User);
+    }
+
     /// Changes an object. A UID or resource version that `change` sets is a precondition.
     pub fn update(&mut self, key: &Key, by: Actor, change: impl FnOnce(&mut Value)) -> WriteResult {
         let before = self.get(key).ok_or_else(|| not_found(key))?;

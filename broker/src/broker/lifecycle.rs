@@ -20,6 +20,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use super::heartbeat_channel::{HeartbeatChannel, Repeat};
 use super::member::{BrokerMembership, BrokerState, DesiredBrokerState, HeartbeatAttempt};
 use super::stall_report::StallResponse;
 use crate::config::Config;
@@ -48,16 +49,17 @@ struct Shared {
 pub struct Lifecycle(Arc<Shared>);
 
 impl Lifecycle {
-    /// Starts the task on `runtime`. It registers the broker, then sends a heartbeat every `interval`. It
+    /// Starts the task on `runtime`. It registers the broker, then sends heartbeats as configured. It
     /// ends when the broker may stop, or when all handles are dropped.
     pub fn start(
         runtime: &Handle,
         channel: ControllerChannel,
         registration: BrokerRegistrationRequest,
-        interval: Duration,
+        config: &Config,
     ) -> Self {
+        let static_min_isr = Some(ottla_controller::static_min_isr::of(config));
         let shared = Arc::new(Shared {
-            desired: watch::Sender::default(),
+            desired: watch::Sender::new(DesiredBrokerState { static_min_isr, ..Default::default() }),
             state: watch::Sender::new(BrokerState::Unregistered),
             epoch: Arc::new(AtomicI64::new(-1)),
             metadata_offset: AtomicI64::new(-1),
@@ -66,6 +68,8 @@ impl Lifecycle {
         });
 
         let member = BrokerMembership::new(registration);
+        let interval = heartbeat_interval(config);
+        let channel = HeartbeatChannel::new(channel, interval, config.quorum.session_timeout);
         runtime.spawn(LifecycleTask { shared: Arc::clone(&shared), channel, member, interval }.run());
         Self(shared)
     }
@@ -171,7 +175,7 @@ impl Lifecycle {
 /// The task that registers the broker and sends its heartbeats.
 struct LifecycleTask {
     shared: Arc<Shared>,
-    channel: ControllerChannel,
+    channel: HeartbeatChannel,
     member: BrokerMembership,
     interval: Duration,
 }
@@ -187,17 +191,17 @@ impl LifecycleTask {
             let desired = changes.borrow_and_update().clone();
             let mut request =
                 self.member.heartbeat(&desired, self.shared.metadata_offset.load(Ordering::Acquire));
-            let metadata_version = self.channel.image().metadata_version();
+            let metadata_version = self.channel.inner().image().metadata_version();
             if !metadata_version.is_some_and(MetadataVersion::has_cordoned_log_dirs) {
                 request.cordoned_log_dirs = None;
             }
 
-            let has_active_peers = self.member.has_active_peers(&self.channel.image());
+            let has_active_peers = self.member.has_active_peers(&self.channel.inner().image());
             let attempt =
                 HeartbeatAttempt { desired: &desired, sent_at: clock::monotonic(), has_active_peers };
             let stopping = changes.clone();
             let response = tokio::select! {
-                response = self.channel.call(move |version| downgrade_heartbeat(request, version)) => response,
+                response = self.channel.call(request, downgrade_heartbeat, repeat(&desired)) => response,
                 () = heartbeat_timed_out(&self.member, attempt, stopping) => Err(PeerError(
                     "request timed out waiting for the active controller".to_owned())),
             };
@@ -214,9 +218,9 @@ impl LifecycleTask {
             }
 
             if let Some(request) = self.member.registration_update(&desired) {
-                self.update_registration(request).await;
+                self.update_registration(request, repeat(&desired)).await;
             }
-            let image = self.channel.image();
+            let image = self.channel.inner().image();
             let registered = image.broker(self.member.id()).map(|broker| &**broker);
             if self.member.reset_if_displaced(registered) && !self.register().await {
                 return;
@@ -232,10 +236,9 @@ impl LifecycleTask {
     }
 
     /// Registers the broker's new endpoints. A failure is retried after the next heartbeat.
-    async fn update_registration(&mut self, request: BrokerRegistrationRequest) {
-        let sent = request.clone();
-        let response = self.channel.call(move |version| downgrade_registration(request, version)).await;
-        let state = self.member.on_registration_update_response(response, sent);
+    async fn update_registration(&mut self, request: BrokerRegistrationRequest, repeat: Repeat) {
+        let response = self.channel.call(request.clone(), downgrade_registration, repeat).await;
+        let state = self.member.on_registration_update_response(response, request);
         self.shared.epoch.store(self.member.epoch(), Ordering::Release);
         self.shared.state.send_if_modified(|current| std::mem::replace(current, state) != state);
     }
@@ -244,10 +247,10 @@ impl LifecycleTask {
     async fn register(&mut self) -> bool {
         while Arc::strong_count(&self.shared) > 1 {
             let request = self.member.registration();
-            let response = self.channel.call(move |version| downgrade_registration(request, version)).await;
+            let response = self.channel.call(request, downgrade_registration, Repeat::Never).await;
             let desired = self.shared.desired.borrow().clone();
             match self.member.on_registration_response(response, &desired, clock::monotonic()) {
-                BrokerState::Unregistered => self.channel.back_off(REGISTRATION_BACKOFF).await,
+                BrokerState::Unregistered => self.channel.inner().back_off(REGISTRATION_BACKOFF).await,
                 state => {
                     self.shared.epoch.store(self.member.epoch(), Ordering::Release);
                     self.shared.state.send_replace(state);
@@ -256,6 +259,17 @@ impl LifecycleTask {
             }
         }
         false
+    }
+}
+
+/// A broker that is still starting has nothing to lose, and a late copy of its heartbeat would fence it.
+fn repeat(desired: &DesiredBrokerState) -> Repeat {
+    if desired.want_shutdown {
+        Repeat::AndKeepLoser
+    } else if desired.want_unfence {
+        Repeat::AndCloseLoser
+    } else {
+        Repeat::Never
     }
 }
 
@@ -285,7 +299,7 @@ async fn heartbeat_timed_out(
 }
 
 /// The heartbeat interval in the steady state.
-pub(crate) fn heartbeat_interval(config: &Config) -> Duration {
+fn heartbeat_interval(config: &Config) -> Duration {
     let configured = config.settings.is_set("broker.heartbeat.interval.ms");
     if configured { config.quorum.heartbeat_interval } else { DEFAULT_HEARTBEAT_INTERVAL }
 }

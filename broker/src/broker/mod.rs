@@ -1,6 +1,7 @@
 //! The state shared by request handlers, and the broker's cluster membership. [`crate::node`] assembles it.
 
 mod attempts;
+mod heartbeat_channel;
 pub(crate) mod lifecycle;
 pub(crate) mod member;
 mod node_context;
@@ -273,8 +274,8 @@ impl Broker {
             self.access.configure(new.configs.broker(self.node_id));
             self.tiering.iter().for_each(|tiering| tiering.configure(&config.remote_storage));
             self.verifier.configure(&config.producers);
-            self.client_racks.store(Arc::new(config.fetch.client_racks));
             self.cleaner.configure(config.cleaner);
+            self.client_racks.store(Arc::new(config.fetch.client_racks));
             self.lifecycle.cordon(self.partitions.cordoned_dirs());
         }
 

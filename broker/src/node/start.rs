@@ -16,11 +16,11 @@ use tracing::{info, warn};
 use super::Node;
 use super::assembly::{Membership, assemble};
 use super::log_loader::LogLoader;
-use super::registration::{registration, wait_for_registration_image};
+use super::registration::{registration, wait_for_registration_image, warn_about_lower_min_isr};
 use super::shared_server::{NodeStorage, SharedServer, StartError};
 use crate::admin;
 use crate::backup::BackupSetup;
-use crate::broker::{Lifecycle, NodeContext, lifecycle};
+use crate::broker::{Lifecycle, NodeContext};
 use crate::config::Config;
 use crate::net::{BindError, BoundSocket, SocketOptions};
 use crate::storage;
@@ -140,8 +140,7 @@ async fn start_broker(
 
     let client_id = Str::from(format!("broker-{}", config.node_id));
     let channel = ControllerChannel::new(controller.clone(), client_id, CONTROLLER_TIMEOUT);
-    let interval = lifecycle::heartbeat_interval(config);
-    let lifecycle = Lifecycle::start(&control.handle(), channel.clone(), request, interval);
+    let lifecycle = Lifecycle::start(&control.handle(), channel.clone(), request, config);
     let broker_epoch = lifecycle.wait_until_registered().await.map_err(StartError::Registration)?;
 
     let loading = match early_loader {
@@ -193,6 +192,7 @@ async fn start_broker(
     }
     node.broker.wait_for_latest_metadata().await;
 
+    warn_about_lower_min_isr(&node.broker.config, &node.broker.image());
     node.serve(listeners);
     node.broker.backup.start_coordinator();
     node.broker.cleaner.start()?;

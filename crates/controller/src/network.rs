@@ -12,8 +12,10 @@ use ottla_wire::ErrorCode;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::Instant;
 use tracing::{debug, warn};
 
+use crate::client::channel::MAX_IDLE_TIME;
 use crate::metrics::MetricsRecorder;
 use crate::task::{Message, NetworkChannel};
 
@@ -57,6 +59,7 @@ impl NetworkChannel for Network {
             let node = PeerConnection {
                 options: options.clone(),
                 connection: None,
+                last_used: Instant::now(),
                 cluster_id_mismatch: false,
                 metrics: Arc::clone(metrics),
             };
@@ -81,6 +84,7 @@ impl NetworkChannel for Network {
 struct PeerConnection {
     options: ConnectionOptions,
     connection: Option<(String, Connection)>,
+    last_used: Instant,
     cluster_id_mismatch: bool,
     metrics: Arc<Mutex<MetricsRecorder>>,
 }
@@ -132,14 +136,16 @@ impl PeerConnection {
         request: &QuorumRequest,
     ) -> Result<QuorumResponse, CallError> {
         let address = address(&to.host, to.port);
-        let connection =
-            match self.connection.take().filter(|(connected_address, _)| *connected_address == address) {
-                Some((_, connection)) => connection,
-                None => connect_to_node(&address, self.options.clone()).await?,
-            };
+        // Connections between followers are idle until an election, which has no time for a silent one.
+        let is_fresh = self.last_used.elapsed() <= MAX_IDLE_TIME;
+        let connection = match self.connection.take() {
+            Some((connected_address, connection)) if is_fresh && connected_address == address => connection,
+            _ => connect_to_node(&address, self.options.clone()).await?,
+        };
         let (_, connection) = self.connection.insert((address, connection));
 
         let result = exchange(connection, request).await;
+        self.last_used = Instant::now();
         self.metrics.lock().traffic += connection.take_traffic();
         if result.as_ref().err().is_some_and(|error| !error.is_connection_reusable()) {
             self.connection = None;

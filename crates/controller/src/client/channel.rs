@@ -16,12 +16,16 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{ErrorCode, Request, Str};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::handle::ControllerHandle;
 use crate::mutation_quota::Unlimited;
 use crate::task::Leadership;
 
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// A connection to a controller that was idle for longer is replaced. A firewall may have dropped it
+/// silently, and the next request would then wait for its whole timeout.
+pub(crate) const MAX_IDLE_TIME: Duration = Duration::from_secs(5);
 
 /// A request that a broker sends to the active controller.
 pub trait ControllerRequest: Request + Send + Sync {
@@ -41,9 +45,18 @@ pub trait ControllerRequest: Request + Send + Sync {
 pub struct ControllerChannel {
     controller: ControllerHandle,
     options: ConnectionOptions,
-    connection: Option<(Leadership, Connection)>,
+    connection: Option<IdleConnection>,
+    max_idle_time: Duration,
     /// The API versions of the controller that any clone of this channel last connected to.
     api_versions: Arc<Mutex<Option<ControllerVersions>>>,
+}
+
+/// A connection between two requests.
+#[derive(Debug)]
+struct IdleConnection {
+    connection: Connection,
+    leader: Leadership,
+    since: Instant,
 }
 
 /// A quorum leader and the API versions that it supports.
@@ -53,7 +66,8 @@ impl Clone for ControllerChannel {
     fn clone(&self) -> Self {
         let controller = self.controller.clone();
         let options = self.options.clone();
-        Self { controller, options, connection: None, api_versions: Arc::clone(&self.api_versions) }
+        let api_versions = Arc::clone(&self.api_versions);
+        Self { controller, options, connection: None, max_idle_time: self.max_idle_time, api_versions }
     }
 }
 
@@ -63,7 +77,24 @@ impl ControllerChannel {
         let security = controller.links().to_controllers();
         let options =
             ConnectionOptions { client_id, timeout, max_response_bytes: MAX_RESPONSE_BYTES, security };
-        Self { controller, options, connection: None, api_versions: Arc::default() }
+        Self {
+            controller,
+            options,
+            connection: None,
+            max_idle_time: MAX_IDLE_TIME,
+            api_versions: Arc::default(),
+        }
+    }
+
+    /// Makes the channel reuse its connection however long it was idle.
+    #[must_use]
+    pub fn without_idle_limit(self) -> Self {
+        Self { max_idle_time: Duration::MAX, ..self }
+    }
+
+    /// Whether this node is the active controller, so that [`ControllerChannel::call`] needs no connection.
+    pub fn is_local(&self) -> bool {
+        self.controller.is_active()
     }
 
     /// The latest committed metadata on this node.
@@ -91,7 +122,7 @@ impl ControllerChannel {
         &mut self,
         build: impl FnOnce(i16) -> R + Send,
     ) -> Result<R::Response, PeerError> {
-        let response = if self.controller.is_active() {
+        let response = if self.is_local() {
             let version = *R::VERSIONS.end();
             build(version).handle_locally(&self.controller, version).await
         } else {
@@ -117,11 +148,12 @@ impl ControllerChannel {
         let leader = self.controller.watch_leadership().borrow().clone();
         // Take the connection out of `self`, so that a canceled call cannot leave a half-read connection
         // behind.
-        let cached_connection = self.connection.take().filter(|(cached, _)| *cached == leader);
+        let idle = self.connection.take();
+        let idle = idle.filter(|idle| idle.leader == leader && idle.since.elapsed() <= self.max_idle_time);
 
         let exchange = async {
-            let mut connection = match cached_connection {
-                Some((_, connection)) => connection,
+            let mut connection = match idle {
+                Some(idle) => idle.connection,
                 None => {
                     let (host, port) = leader.address.as_ref().ok_or_else(no_active_controller)?;
                     let new_connection = connect_to_node(&address(host, *port), self.options.clone()).await;
@@ -140,7 +172,7 @@ impl ControllerChannel {
         };
 
         if result.as_ref().err().is_none_or(CallError::is_connection_reusable) {
-            self.connection = Some((leader, connection));
+            self.connection = Some(IdleConnection { connection, leader, since: Instant::now() });
         }
         result.map_err(peer_error)
     }

@@ -148,10 +148,11 @@ async fn with_rack_from_file(config: Config, sources: &Sources) -> anyhow::Resul
 
     let path = file.path.display();
     info!(%path, host = file.host, "waiting up to {:?} for the rack of this host", RackFile::TIMEOUT);
+    let http = config.http_address(config.authorizer.is_some());
     let rack = tokio::select! {
         biased;
         rack = poll_rack(&file) => rack,
-        () = admin::serve_not_ready(config.http.as_ref(), RackFile::TIMEOUT) => None,
+        () = admin::serve_not_ready(http.as_ref(), RackFile::TIMEOUT) => None,
     };
     let Some(rack) = rack else {
         warn!(
@@ -208,7 +209,7 @@ async fn start(config: Config, loggers: Arc<Loggers>) -> anyhow::Result<Node> {
     loop {
         let config = config.clone();
         let loggers = Arc::clone(&loggers);
-        let http = config.http.clone();
+        let http = config.http_address(config.authorizer.is_some());
         let is_broker = config.roles.broker;
         let started = match is_broker {
             true => node::start_with_loggers(config, loggers).await.map(Node::Broker),

@@ -46,6 +46,7 @@ mod pipelining;
 mod produce_fetch;
 mod quotas;
 mod restart;
+mod secured_defaults;
 mod share_groups;
 mod silent_connections;
 mod slow_senders;

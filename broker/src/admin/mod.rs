@@ -7,6 +7,7 @@ mod encoding;
 mod handlers;
 mod metrics;
 mod port;
+mod privacy;
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -14,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -32,6 +33,7 @@ use metrics::{
     ProcessCollector, QuorumCollector, ReplicaCollector, SecurityCollector, ShareGroupLag, TieringCollector,
     WorkerCollector,
 };
+use privacy::Origin;
 
 pub use handlers::AdminService;
 
@@ -42,6 +44,7 @@ const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset
 pub struct Admin {
     is_ready: Box<dyn Fn() -> bool + Send + Sync>,
     registry: Registry,
+    node: Arc<NodeContext>,
     /// Collectors run here, so that the tasks that they start do not share a thread with the probes.
     workers: Handle,
 }
@@ -65,8 +68,9 @@ impl Admin {
             registry.register_collector(Box::new(ControllerCollector(Arc::clone(&broker.node))));
         }
 
+        let node = Arc::clone(&broker.node);
         let broker = Arc::clone(broker);
-        Self { is_ready: Box::new(move || broker.is_ready()), registry, workers: Handle::current() }
+        Self { is_ready: Box::new(move || broker.is_ready()), registry, node, workers: Handle::current() }
     }
 
     /// Sets up readiness and metrics for a controller-only node. It is ready when it knows the quorum leader.
@@ -79,8 +83,14 @@ impl Admin {
         Self {
             is_ready: Box::new(move || leader.borrow().id.is_some()),
             registry,
+            node: Arc::clone(node),
             workers: Handle::current(),
         }
+    }
+
+    /// Whether only the local host may read names. The security file can enable the authorizer at any time.
+    fn protects_names(&self) -> bool {
+        !self.node.config.publishes_names_in_metrics() && self.node.access.config().authorizer.is_some()
     }
 }
 
@@ -121,7 +131,8 @@ pub async fn serve(listener: TcpListener, shared: SharedAdmin, stopping: Cancell
         .route("/metrics", get(metrics))
         .with_state(shared);
 
-    let server = axum::serve(listener, app).with_graceful_shutdown(stopping.cancelled_owned());
+    let service = app.into_make_service_with_connect_info::<Origin>();
+    let server = axum::serve(listener, service).with_graceful_shutdown(stopping.cancelled_owned());
     if let Err(error) = server.await {
         warn!(%error, "http server failed, so the health and metrics endpoints are down; restart this node");
     }
@@ -154,20 +165,27 @@ async fn readyz(State(shared): State<SharedAdmin>) -> Response {
 }
 
 /// Encoding scans every partition and waits for the group coordinator, so it runs on the blocking pool.
-async fn metrics(State(shared): State<SharedAdmin>, headers: HeaderMap) -> Response {
+async fn metrics(
+    State(shared): State<SharedAdmin>,
+    ConnectInfo(origin): ConnectInfo<Origin>,
+    headers: HeaderMap,
+) -> Response {
     let runtime = shared.get().map_or_else(Handle::current, |admin| admin.workers.clone());
-    let response = runtime.spawn_blocking(move || encode_metrics(&shared, &headers)).await;
+    let response = runtime.spawn_blocking(move || encode_metrics(&shared, origin, &headers)).await;
     response.unwrap_or_else(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response())
 }
 
-fn encode_metrics(shared: &SharedAdmin, headers: &HeaderMap) -> Response {
+fn encode_metrics(shared: &SharedAdmin, origin: Origin, headers: &HeaderMap) -> Response {
     let mut text = String::new();
     let Some(admin) = shared.get() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "the broker has not started yet\n").into_response();
     };
 
-    match prometheus_client::encoding::text::encode(&mut text, &admin.registry) {
-        Ok(()) => encoding::negotiated_response(headers, OPEN_METRICS, text),
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    if let Err(error) = prometheus_client::encoding::text::encode(&mut text, &admin.registry) {
+        return (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response();
     }
+    if origin == Origin::Remote && admin.protects_names() {
+        text = privacy::without_names(&text);
+    }
+    encoding::negotiated_response(headers, OPEN_METRICS, text)
 }

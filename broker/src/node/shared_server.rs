@@ -13,7 +13,7 @@ use ottla_quorum::{DiskReserve, QuorumError};
 use ottla_security::{AccessError, SecurityState};
 use ottla_wire::ErrorCode;
 use tokio::sync::Notify;
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 use super::control::ControlRuntimes;
 use crate::admin;
@@ -125,7 +125,8 @@ impl SharedServer {
         let storage = open_storage(&config, &disk)?;
 
         let control = ControlRuntimes::new()?;
-        let http = bind_http(&config, &control).await.map_err(StartError::Http)?;
+        let has_authorizer = access.config().authorizer.is_some();
+        let http = bind_http(&config, has_authorizer, &control).await.map_err(StartError::Http)?;
         let (config, listeners) = bind_controller(config, &control).await?;
         let config = Arc::new(config);
         let identity = storage.identity.clone();
@@ -203,9 +204,17 @@ impl NodeStorage {
 /// runs without the listener.
 async fn bind_http(
     config: &Config,
+    has_authorizer: bool,
     control: &ControlRuntimes,
 ) -> std::io::Result<Option<tokio::net::TcpListener>> {
-    let address = config.http.clone();
+    if has_authorizer && !config.publishes_names_in_metrics() {
+        info!(
+            "because an authorizer is enabled, other hosts cannot read the metrics of topics, groups and \
+             clients; set ottla.http.listener=:9404 to serve them without a login"
+        );
+    }
+
+    let address = config.http_address(has_authorizer);
     let bound = control.acceptor().spawn(async move { admin::bind(address.as_ref()).await });
     match bound.await.map_err(std::io::Error::other)? {
         Err(error) if config.default_ports.http => {
@@ -217,11 +226,18 @@ async fn bind_http(
     }
 }
 
-/// Binds the controller listeners. Returns the configuration, which changes if the default port was in use.
+/// Binds the controller listeners. Returns the configuration, which changes if the default port is not
+/// bound.
 async fn bind_controller(
     mut config: Config,
     control: &ControlRuntimes,
 ) -> Result<(Config, Vec<Listener>), BindError> {
+    if config.closes_controller_listener {
+        // Another node on this host may listen on the default port.
+        config.use_ephemeral_controller_port();
+        return Ok((config, Vec::new()));
+    }
+
     let bound = controllers::bind(&config, &control.handle()).await;
     let listeners = match bound {
         Err(error) if config.default_ports.controller && error.is_address_in_use() => {

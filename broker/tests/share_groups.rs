@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use ottla_wire::batch::batches;
+use ottla_wire::batch::{BatchBuilder, Record, batches};
 use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use ottla_wire::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
 use ottla_wire::messages::{
@@ -257,6 +257,44 @@ async fn rejected_records_are_copied_to_the_configured_dlq_topic() {
     let batch = batches(dlq_data.records.unwrap().as_bytes().unwrap()).next().unwrap().unwrap();
     let headers = batch.records().unwrap().next().unwrap().unwrap().headers;
     assert!(headers.contains(&("__dlq.errors.offset".into(), Some("1".into()))), "{headers:?}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dlq_record_keeps_the_original_headers_if_they_fit() {
+    let configs = [
+        EARLIEST,
+        ("errors.deadletterqueue.topic.name", "dlq.t"),
+        ("errors.deadletterqueue.copy.record.enable", "true"),
+    ];
+    let node = node(&[], &configs).await;
+    let mut member = Member::join(&node, "m").await;
+    let dlq_configs = [("errors.deadletterqueue.group.enable", "true"), ("max.message.bytes", "1000")];
+    member.client.create_topic("dlq.t", 1, &dlq_configs).await;
+
+    let mut source = BatchBuilder::new(0);
+    for len in [1, 900, 2000] {
+        let origin = ("origin".into(), Some("x".repeat(len).into()));
+        let headers = vec![("__dlq.errors.offset".into(), Some("stale".into())), origin];
+        source.push(Record { timestamp: -1, headers, ..Record::default() });
+    }
+    member.client.produce("t", 0, source.build()).await;
+
+    let began = Instant::now();
+    member.fetch(&[], true).await;
+    member.fetch(&[(0, 2, ACCEPT), (3, 5, REJECT)], false).await;
+    while member.client.fetch("dlq.t", 0, 0).await.high_watermark < 3 && began.elapsed() < TEST_TIMEOUT {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+
+    let stored = member.client.fetch("dlq.t", 0, 0).await.records.unwrap().read().unwrap();
+    let mut found = Vec::new();
+    for record in batches(&stored).flat_map(|batch| batch.unwrap().records().unwrap()) {
+        let mut headers = record.unwrap().headers;
+        headers.retain(|(name, _)| ["origin", "__dlq.errors.offset"].contains(&&**name));
+        found.push(headers.into_iter().filter_map(|(_, value)| value).collect::<Vec<_>>());
+    }
+    assert_eq!(found, [vec!["x", "3"], vec!["4"], vec!["5"]]);
     node.stop().await;
 }
 

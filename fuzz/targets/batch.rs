@@ -1,5 +1,5 @@
-//! Fuzzes record batches: header and record parsing, header patching, decompression and leader appends. The
-//! first input byte contains flags: 1 repairs the checksums.
+//! Fuzzes record batches: header and record parsing, header patching, decompression, streaming and leader
+//! appends. The first input byte contains flags: 1 repairs the checksums.
 #![no_main]
 
 use bytes::Bytes;
@@ -7,6 +7,7 @@ use libfuzzer_sys::fuzz_target;
 use ottla_fuzz::{Scratch, flags, repair_checksums};
 use ottla_log::compression::decompress_bounded;
 use ottla_log::disk::StdDisk;
+use ottla_log::record_reader::records;
 use ottla_log::{AppendOrigin, LeaderEpoch, Log, LogConfig, LogOpenOptions, Offset, TimestampMs};
 use ottla_wire::batch::{
     Batch, BatchHeader, HEADER_LEN, RecordIter, TimestampType, batches, compute_crc, patch_base_offset,
@@ -37,6 +38,7 @@ fuzz_target!(|data: &[u8]| {
             && let Ok(body) = decompress_bounded(codec, &batch.body(), MAX_BODY)
         {
             assert!(body.len() <= MAX_BODY);
+            compare_streamed_records(&batch, body);
         }
     }
 
@@ -56,6 +58,16 @@ fn compare_record_parsers(batch: &Batch) {
     }
 
     assert!(read <= skimmed || batch.header.record_count < 0, "{read} records read, {skimmed} skimmed");
+}
+
+/// Streaming must yield the records of a valid body. It rejects a record with more than 65,536 headers.
+fn compare_streamed_records(batch: &Batch, body: Bytes) {
+    let streamed: Result<Vec<_>, _> = records(batch, MAX_BODY).expect("the body was decompressed").collect();
+    if let Ok(whole) = RecordIter::new(&batch.header, body).collect::<Result<Vec<_>, _>>()
+        && whole.iter().all(|record| record.headers.len() <= 1 << 16)
+    {
+        assert_eq!(streamed.expect("the records are valid"), whole);
+    }
 }
 
 /// The CRC does not cover the base offset or the leader epoch.

@@ -154,6 +154,15 @@ impl LogCleaner {
                 partition.set_uncleanable();
                 return true;
             }
+            CleanError::NeedsMemory(_) => {
+                warn!(
+                    partition = %name, %error,
+                    "not enough memory to compact the log; marked the partition uncleanable, so it keeps its \
+                     records but is no longer compacted. Restart the broker with a higher memory limit"
+                );
+                partition.set_uncleanable();
+                return true;
+            }
             CleanError::Log(error) => partition.directory().handle_log_error(name, error),
             other => warn!(partition = %name, error = %other, "failed to compact the log; retrying later"),
         }

@@ -3,37 +3,37 @@
 //! DLQ records are written at least once. The source records wait while the DLQ topic is unavailable. If the
 //! DLQ is misconfigured, they are archived without a DLQ record, as in Kafka, and the reason is logged.
 
-use std::collections::BTreeMap;
-use std::io;
-
 use bytes::Bytes;
 use ottla_common::clock;
 use ottla_coordinators::share_state::{DeliverySettings, OffsetRange};
-use ottla_log::compression::decompress_bounded;
 use ottla_log::{AppendOrigin, LeaderEpoch};
 use ottla_quorum::MetadataImage;
-use ottla_wire::batch::{BatchBuilder, Record, RecordIter, batches};
+use ottla_wire::batch::{BatchBuilder, Record};
 use ottla_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_wire::messages::{CreateTopicsRequest, ProduceRequest, ProduceResponse};
 use ottla_wire::{ErrorCode, Str, Uuid};
 use tracing::warn;
 
+use super::source_records::{READ_BYTES, SourceRecords, source_records};
 use super::{HostedSharePartition, SharePartitionManager, retry_with_backoff};
 use crate::cluster_client::inter_broker_sender::{BatchedRequest, leader, response_error};
-use crate::partition::{LogRead, RequiredAcks, topic_config};
+use crate::partition::{RequiredAcks, topic_config};
 
 /// The topic config that allows a topic to be used as a DLQ.
 const DLQ_ENABLE_CONFIG: &str = "errors.deadletterqueue.group.enable";
-/// The bytes of source records to read at a time.
-const READ_BYTES: usize = 256 << 10;
-/// The maximum decompressed size of a source batch.
-const MAX_BODY_BYTES: usize = 256 << 20;
 /// The timeout of CreateTopics and Produce requests.
 const TIMEOUT_MS: i32 = 10_000;
 
-/// The keys and values of records, by offset.
-type SourceRecords = BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>;
+/// The headers that the broker adds. A record that was in a DLQ before loses its earlier ones.
+const DLQ_HEADERS: [&str; 6] = [
+    "__dlq.errors.topic",
+    "__dlq.errors.partition",
+    "__dlq.errors.offset",
+    "__dlq.errors.group",
+    "__dlq.errors.delivery.count",
+    "__dlq.errors.message",
+];
 
 impl HostedSharePartition {
     /// Writes the DLQ records for `span`, whose value is the delivery count. On success, the source records
@@ -72,13 +72,18 @@ impl HostedSharePartition {
         span: OffsetRange<i16>,
         settings: &DeliverySettings,
     ) -> Result<(), ErrorCode> {
+        let max_bytes =
+            topic_config(&self.manager.config, &self.manager.image(), topic).log.max_message_bytes;
+        let max_bytes = usize::try_from(max_bytes).unwrap_or(usize::MAX);
+
         let mut first = span.first;
         while first <= span.last {
             let mut copies = SourceRecords::new();
             if settings.copies_records_to_dlq {
                 let read = || {
+                    let partition = self.partition.name().clone();
                     self.read(first, settings, (READ_BYTES, true), move |read| {
-                        source_records(read, first, span.last)
+                        source_records(&partition, &read.records.read()?, first..=span.last, max_bytes)
                     })
                 };
                 // The records may have to be downloaded first.
@@ -87,13 +92,11 @@ impl HostedSharePartition {
 
             let last = copies.keys().next_back().copied().unwrap_or(span.last);
             let dlq_record = |offset| {
-                let (key, value) = copies.remove(&offset).unwrap_or_default();
-                Record {
-                    timestamp: clock::now().0,
-                    key,
-                    value,
-                    headers: self.headers(offset, span.value, settings),
-                }
+                let mut record = copies.remove(&offset).unwrap_or_default();
+                record.timestamp = clock::now().0;
+                record.headers.retain(|(name, _)| !is_dlq_header(name));
+                record.headers.extend(self.headers(offset, span.value, settings));
+                record
             };
             self.manager
                 .produce_dlq_records(topic, self.key.partition, (first..=last).map(dlq_record).collect())
@@ -113,15 +116,16 @@ impl HostedSharePartition {
             true => "Offset delivery count exceeded the threshold.",
             false => "Offset rejected by client.",
         };
-        let all = [
-            ("__dlq.errors.topic", self.topic().to_string()),
-            ("__dlq.errors.partition", self.key.partition.to_string()),
-            ("__dlq.errors.offset", offset.to_string()),
-            ("__dlq.errors.group", self.key.group.to_string()),
-            ("__dlq.errors.delivery.count", deliveries.to_string()),
-            ("__dlq.errors.message", message.to_owned()),
+        let values = [
+            self.topic().to_string(),
+            self.key.partition.to_string(),
+            offset.to_string(),
+            self.key.group.to_string(),
+            deliveries.to_string(),
+            message.to_owned(),
         ];
-        all.into_iter().map(|(name, value)| (Str::from_static(name), Some(value.into()))).collect()
+        let header = |(name, value): (_, String)| (Str::from_static(name), Some(value.into()));
+        DLQ_HEADERS.into_iter().zip(values).map(header).collect()
     }
 }
 
@@ -158,8 +162,8 @@ impl SharePartitionManager {
         layers.iter().find_map(|values| Some(values.get(key)?.trim().to_owned()))
     }
 
-    /// Writes DLQ records in order. A record that is too large for the topic is written without its key and
-    /// value.
+    /// Writes DLQ records in order. A record that is too large for the topic is written without the original
+    /// key, value and headers.
     async fn produce_dlq_records(
         &self,
         topic: &Str,
@@ -181,15 +185,8 @@ impl SharePartitionManager {
                 Err(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) if records.len() > 1 => {
                     pending.extend([records.split_off(records.len() / 2), records]);
                 }
-                Err(ErrorCode::MessageTooLarge)
-                    if records.iter().any(|record| record.key.is_some() || record.value.is_some()) =>
-                {
-                    pending.push(
-                        records
-                            .into_iter()
-                            .map(|record| Record { key: None, value: None, ..record })
-                            .collect(),
-                    );
+                Err(ErrorCode::MessageTooLarge) if records.iter().any(has_copy) => {
+                    pending.push(records.into_iter().map(without_copy).collect());
                 }
                 outcome => outcome?,
             }
@@ -248,28 +245,18 @@ impl SharePartitionManager {
     }
 }
 
-/// Reads the source records `first..=last`. Blocks on disk I/O.
-fn source_records(read: LogRead, first: i64, last: i64) -> io::Result<SourceRecords> {
-    let mut by_offset = SourceRecords::new();
-    let mut bytes = 0;
-    for batch in batches(&read.records.read()?) {
-        let batch = batch.map_err(io::Error::other)?;
-        // Decompression can expand a batch a thousandfold, so stop once there are enough bytes.
-        if batch.header.base_offset > last || bytes > READ_BYTES {
-            break;
-        }
+fn is_dlq_header(name: &str) -> bool {
+    DLQ_HEADERS.contains(&name)
+}
 
-        let codec = batch.header.compression().map_err(io::Error::other)?;
-        let body = decompress_bounded(codec, &batch.body(), MAX_BODY_BYTES).map_err(io::Error::other)?;
-        for record in RecordIter::new(&batch.header, body) {
-            let record = record.map_err(io::Error::other)?;
-            if (first..=last).contains(&record.offset) {
-                bytes += record.key.iter().chain(&record.value).map(Bytes::len).sum::<usize>();
-                by_offset.insert(record.offset, (record.key, record.value));
-            }
-        }
-    }
-    Ok(by_offset)
+/// Whether a DLQ record has any part of its source record.
+fn has_copy(record: &Record) -> bool {
+    record.key.is_some() || record.value.is_some() || record.headers.len() > DLQ_HEADERS.len()
+}
+
+fn without_copy(mut record: Record) -> Record {
+    record.headers.retain(|(name, _)| is_dlq_header(name));
+    Record { key: None, value: None, ..record }
 }
 
 /// A batch of DLQ records to produce to another broker.

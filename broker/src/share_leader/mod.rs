@@ -18,6 +18,7 @@ mod reading;
 mod requests;
 mod session_partitions;
 mod sessions;
+mod source_records;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};

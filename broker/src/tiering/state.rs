@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_log::Offset;
-use ottla_log::compression::decompress_bounded;
+use ottla_log::record_reader;
 use ottla_tiering::metadata::{self, CLAIMS_TOPIC, MetadataError, MetadataEvent};
 use ottla_tiering::sharing::{StoreReport, StoreReports};
 use ottla_tiering::{PartitionId, RemoteLog};
 use ottla_wire::Uuid;
-use ottla_wire::batch::{Batch, RecordIter, batches};
+use ottla_wire::batch::{Batch, batches};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::error;
@@ -185,8 +185,7 @@ impl ConsumedLog {
 
 fn values(batch: &Batch) -> Result<Vec<Bytes>, Box<dyn std::error::Error>> {
     batch.verify_crc()?;
-    let body = decompress_bounded(batch.header.compression()?, &batch.body(), MAX_BATCH)?;
-    let values = RecordIter::new(&batch.header, body)
+    let values = record_reader::records(batch, MAX_BATCH)?
         .filter_map(|record| record.map(|record| record.value).transpose());
     Ok(values.collect::<Result<_, _>>()?)
 }

@@ -158,6 +158,9 @@ pub enum AppendError {
         /// The limit.
         max: usize,
     },
+    /// The batch's codec needs a larger buffer than the memory limit allows.
+    #[error("{0}")]
+    NeedsMemory(String),
     /// The batch exceeds `segment.bytes`.
     #[error(
         "record batches of {size} bytes exceed the segment size of {max} bytes (segment.bytes): send \
@@ -172,6 +175,9 @@ pub enum AppendError {
     /// A gap or a repetition in a producer's sequence numbers.
     #[error("{0}")]
     OutOfOrderSequence(String),
+    /// A transactional batch repeats the sequence numbers of a transaction that has ended.
+    #[error("{0}")]
+    SequenceOfEndedTransaction(String),
     /// The producer was fenced by a newer epoch.
     #[error("{0}")]
     InvalidProducerEpoch(String),
@@ -208,11 +214,15 @@ impl AppendError {
     pub fn error_code(&self) -> ErrorCode {
         match self {
             Self::Corrupt(_) => ErrorCode::CorruptMessage,
-            Self::TooLarge { .. } | Self::TooLargeDecompressed { .. } => ErrorCode::MessageTooLarge,
+            Self::TooLarge { .. } | Self::TooLargeDecompressed { .. } | Self::NeedsMemory(_) => {
+                ErrorCode::MessageTooLarge
+            }
             Self::LargerThanSegment { .. } => ErrorCode::RecordListTooLarge,
             Self::InvalidTimestamp { .. } => ErrorCode::InvalidTimestamp,
             Self::UnsupportedFormat(_) => ErrorCode::UnsupportedForMessageFormat,
             Self::OutOfOrderSequence(_) => ErrorCode::OutOfOrderSequenceNumber,
+            // After this error, librdkafka aborts and bumps its epoch. It treats the one above as fatal.
+            Self::SequenceOfEndedTransaction(_) => ErrorCode::UnknownProducerId,
             Self::InvalidProducerEpoch(_) => ErrorCode::InvalidProducerEpoch,
             Self::InvalidTxnState(_) => ErrorCode::InvalidTxnState,
             Self::CoordinatorFenced(_) => ErrorCode::TransactionCoordinatorFenced,

@@ -8,6 +8,7 @@
 //! - `validate` checks produced batches. `producer` tracks idempotent producers, and `epochs` is the leader
 //!   epoch cache.
 //! - [`cleaner`] implements log compaction.
+//! - [`record_reader`] reads the records of a compressed batch in bounded memory.
 //! - [`verify`] lets tools check a partition directory for corruption.
 //! - [`checkpoint`] reads and writes the small text files of partitions and log directories.
 
@@ -23,6 +24,7 @@ mod log;
 mod names;
 mod producer;
 pub mod properties;
+pub mod record_reader;
 mod record_stream;
 mod segment;
 pub mod segment_bytes;

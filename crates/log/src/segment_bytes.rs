@@ -64,7 +64,7 @@ pub fn is_producer_snapshot(raw: &[u8]) -> bool {
 /// The first record of a batch, at or above `from`, whose timestamp satisfies `matches`.
 ///
 /// # Errors
-/// The batch is damaged, or decompresses to more than `max_bytes`.
+/// The batch is damaged, needs too much memory, or decompresses to more than `max_bytes`.
 pub fn find_record(
     batch: &Batch,
     from: Offset,
@@ -76,7 +76,7 @@ pub fn find_record(
     let codec = header.compression().map_err(|reason| reason.to_string())?;
     let describe_error = |cause| compression::decode_error(codec, cause, max_bytes).to_string();
     let mut records =
-        RecordStream::new(compression::reader(codec, &body, max_bytes).map_err(describe_error)?);
+        RecordStream::buffered(compression::reader(codec, &body, max_bytes).map_err(describe_error)?);
 
     for _ in 0..header.record_count {
         let record = records.skim(u64::MAX).map_err(describe_error)?;

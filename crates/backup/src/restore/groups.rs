@@ -6,9 +6,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, ready};
-use ottla_log::compression::decompress_bounded;
+use ottla_log::record_reader::records;
 use ottla_log::{Offset, TimestampMs};
-use ottla_wire::batch::{Batch, BatchBuilder, Record, RecordIter, batches};
+use ottla_wire::batch::{Batch, BatchBuilder, Record, batches};
 use ottla_wire::records::group::{
     LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue, ShareGroupMetadataKey,
     ShareGroupStatePartitionMetadataKey,
@@ -120,9 +120,7 @@ impl GroupReplay {
             return Some(());
         }
 
-        let body =
-            decompress_bounded(header.compression().ok()?, &batch.body(), MAX_DECOMPRESSED_BYTES).ok()?;
-        for record in RecordIter::new(header, body) {
+        for record in records(batch, MAX_DECOMPRESSED_BYTES).ok()? {
             let record = record.ok()?;
             let Some(key) = record.key.and_then(restorable_key) else { continue };
             let value = (header.base_offset, record.value.as_deref().map(Bytes::copy_from_slice));

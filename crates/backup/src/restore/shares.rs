@@ -6,8 +6,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::future::{BoxFuture, ready};
 use ottla_log::Offset;
-use ottla_log::compression::decompress_bounded;
-use ottla_wire::batch::{Batch, RecordIter, batches};
+use ottla_log::record_reader::records;
+use ottla_wire::batch::{Batch, batches};
 use ottla_wire::records::share::{ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue};
 use ottla_wire::records::{decode_value, split_prefix};
 use ottla_wire::{Record as _, Uuid, decode_exact};
@@ -84,9 +84,7 @@ impl ShareReplay {
 
     fn apply_batch(&mut self, batch: &Batch) -> Option<()> {
         let header = &batch.header;
-        let body =
-            decompress_bounded(header.compression().ok()?, &batch.body(), MAX_DECOMPRESSED_BYTES).ok()?;
-        for record in RecordIter::new(header, body).filter(|_| !header.is_control()) {
+        for record in records(batch, MAX_DECOMPRESSED_BYTES).ok()?.filter(|_| !header.is_control()) {
             let record = record.ok()?;
             self.apply(record.key?, record.value)?;
         }

@@ -1,12 +1,13 @@
 //! Builds the offset map from the dirty segments.
 
-use super::filter::{for_each_record, offset};
 use super::round::ReadMeter;
+use super::scan::Scanner;
 use super::{CleanError, CleanerBuffers, CompactionJob, IoThrottler, OffsetMap};
-use crate::compression;
+use crate::compression::CompressionError;
 use crate::error::LogError;
 use crate::types::Offset;
 use ottla_wire::batch::Batch;
+use std::ops::ControlFlow;
 
 impl CompactionJob {
     /// Maps each key to its latest offset, starting at the first dirty offset. Stops when the map is full.
@@ -25,7 +26,10 @@ impl CompactionJob {
             let mut reader = source.read(&*self.disk, from, buffers.io_bytes)?;
             while let Some(batch) = reader.next()? {
                 meter.count(&batch, throttler)?;
-                if !self.add_batch_to_map(&batch, &mut map).map_err(|reason| self.corrupt(&batch, &reason))? {
+                if !self
+                    .add_batch_to_map(&batch, &mut map)
+                    .map_err(|reason| self.batch_error(&batch, &reason))?
+                {
                     return Ok(map);
                 }
             }
@@ -38,22 +42,19 @@ impl CompactionJob {
     }
 
     /// Adds a batch's records to the map. Returns `false` if the map is full.
-    fn add_batch_to_map(
-        &self,
-        batch: &Batch,
-        map: &mut OffsetMap,
-    ) -> Result<bool, compression::CompressionError> {
+    fn add_batch_to_map(&self, batch: &Batch, map: &mut OffsetMap) -> Result<bool, CompressionError> {
         let header = &batch.header;
         if !header.is_control() && !self.aborted.contains_batch(header) && header.record_count > 0 {
-            let max = self.config.max_decompressed_bytes;
-            let body = compression::decompress_bounded(header.compression()?, &batch.body(), max)?;
+            let hashing = map.hashing().clone();
+            let scanner =
+                Scanner { hashing: &hashing, max_decompressed_bytes: self.config.max_decompressed_bytes };
 
             let mut has_capacity = true;
-            for_each_record(header, &body, |record| {
-                let offset = offset(header, record);
-                if let Some(key) = record.key.filter(|_| has_capacity && offset >= self.first_dirty) {
-                    has_capacity = map.put(key, offset);
+            scanner.scan(batch, |record| {
+                if let Some(key) = record.key.filter(|_| record.offset >= self.first_dirty) {
+                    has_capacity = map.put(key, record.offset);
                 }
+                if has_capacity { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;
             if !has_capacity {
                 return Ok(false);
@@ -64,8 +65,11 @@ impl CompactionJob {
         Ok(true)
     }
 
-    pub(super) fn corrupt(&self, batch: &Batch, reason: &impl ToString) -> LogError {
-        let reason = format!("batch at offset {}: {}", batch.header.base_offset, reason.to_string());
-        LogError::Corrupt { path: self.dir.clone(), reason }
+    pub(super) fn batch_error(&self, batch: &Batch, cause: &CompressionError) -> CleanError {
+        let reason = format!("batch at offset {}: {cause}", batch.header.base_offset);
+        match cause {
+            CompressionError::NeedsMemory(_) => CleanError::NeedsMemory(reason),
+            _ => LogError::Corrupt { path: self.dir.clone(), reason }.into(),
+        }
     }
 }

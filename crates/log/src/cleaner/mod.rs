@@ -2,7 +2,7 @@
 //! order.
 //!
 //! A compaction run has three steps. [`Log::prepare_compaction`] snapshots the segment list under the log's
-//! lock. [`CompactionJob::run`] reads the dirty segments into an [`OffsetMap`], and rewrites all segments up
+//! lock. [`CompactionJob::run`] reads the dirty segments into an offset map, and rewrites all segments up
 //! to the end of the map without the superseded records. It reacquires the lock only to swap each new segment
 //! in for its sources.
 //!
@@ -16,6 +16,7 @@
 //!   of an interrupted swap from that batch, and tiering treats an empty file as a lost segment.
 //! - A segment that contains only this final empty batch is merged into the next segment of the same run, and
 //!   the batch is dropped. librdkafka fails after about ten responses that have batches but no records.
+//! - Records are streamed, so memory use does not depend on a batch's decompressed size. See `rewrite`.
 //! - A crash at any step leaves either the old segments or the new one. See `log/swap.rs`.
 //!
 //! Records of committed transactions are compacted like any others. Aborted records are removed immediately
@@ -31,8 +32,9 @@ mod filter;
 mod group;
 mod markers;
 mod offset_map;
-mod raw_record;
+mod rewrite;
 mod round;
+mod scan;
 mod token_bucket;
 mod writer;
 
@@ -40,11 +42,12 @@ mod writer;
 mod tests;
 
 pub use crate::log::cleaning::{CleanError, CleanableRange, CompactionJob, LogAccess, filthiest};
-pub use offset_map::{DEFAULT_LOAD_FACTOR, OffsetMap};
+pub use offset_map::DEFAULT_LOAD_FACTOR;
 pub use round::CleaningStats;
 pub use token_bucket::TokenBucket;
 
 use crate::log::cleaning::{AbortedTxnRanges, ReplacementSegment, SourceSegment};
+use offset_map::OffsetMap;
 
 /// Memory limits of one compaction run.
 #[derive(Clone, Copy, Debug, PartialEq)]

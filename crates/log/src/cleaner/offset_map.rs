@@ -5,7 +5,8 @@
 
 use crate::types::Offset;
 use std::fmt;
-use std::hash::{BuildHasher, Hasher, RandomState};
+use std::hash::{BuildHasher, DefaultHasher, Hasher, RandomState};
+use std::io::{self, Write};
 
 /// Kafka's default of `log.cleaner.io.buffer.load.factor`.
 pub const DEFAULT_LOAD_FACTOR: f64 = 0.9;
@@ -16,13 +17,53 @@ type Slot = [u64; 3];
 const SLOT_BYTES: usize = size_of::<Slot>();
 const EMPTY: u64 = 0;
 
+/// The two halves of a key's hash.
+pub(super) type KeyHash = (u64, u64);
+
+/// The random hash function of one map.
+#[derive(Clone, Debug, Default)]
+pub(super) struct KeyHashing([RandomState; 2]);
+
+/// Hashes one key, which may arrive in any number of pieces.
+pub(super) struct KeyHasher([DefaultHasher; 2]);
+
+impl KeyHashing {
+    #[inline]
+    pub(super) fn start(&self) -> KeyHasher {
+        let [first, second] = &self.0;
+        KeyHasher([first.build_hasher(), second.build_hasher()])
+    }
+}
+
+impl KeyHasher {
+    #[inline]
+    pub(super) fn finish(&self) -> KeyHash {
+        let [first, second] = &self.0;
+        (first.finish(), second.finish())
+    }
+}
+
+impl Write for KeyHasher {
+    #[inline]
+    fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
+        for half in &mut self.0 {
+            half.write(piece);
+        }
+        Ok(piece.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// Maps keys to their latest offsets. Untouched pages use no physical memory.
-pub struct OffsetMap {
+pub(super) struct OffsetMap {
     slots: Vec<Slot>,
     max_entries: usize,
     entries: usize,
     latest: Offset,
-    hashers: [RandomState; 2],
+    hashing: KeyHashing,
 }
 
 impl fmt::Debug for OffsetMap {
@@ -38,8 +79,7 @@ impl fmt::Debug for OffsetMap {
 impl OffsetMap {
     /// Creates a map of at most `bytes` bytes, with no more slots than `keys` keys need. `start` is the first
     /// offset to be mapped.
-    #[must_use]
-    pub fn new(bytes: usize, load_factor: f64, keys: usize, start: Offset) -> Self {
+    pub(super) fn new(bytes: usize, load_factor: f64, keys: usize, start: Offset) -> Self {
         let load_factor =
             if load_factor > 0.0 && load_factor <= 1.0 { load_factor } else { DEFAULT_LOAD_FACTOR };
         let needed = scale(keys, 1.0 / load_factor).saturating_add(1);
@@ -52,13 +92,17 @@ impl OffsetMap {
             max_entries,
             entries: 0,
             latest: start.plus(-1),
-            hashers: [RandomState::new(), RandomState::new()],
+            hashing: KeyHashing::default(),
         }
     }
 
-    /// Records `offset` for `key`. Returns `false` if the key is new and the map is full.
-    pub fn put(&mut self, key: &[u8], offset: Offset) -> bool {
-        let hash = self.hash(key);
+    /// The hash function for the keys of this map.
+    pub(super) fn hashing(&self) -> &KeyHashing {
+        &self.hashing
+    }
+
+    /// Records `offset` for a key. Returns `false` if the key is new and the map is full.
+    pub(super) fn put(&mut self, hash: KeyHash, offset: Offset) -> bool {
         let at = self.find(hash);
         let full = self.entries >= self.max_entries;
         let Some(slot) = self.slots.get_mut(at) else { return false };
@@ -75,62 +119,36 @@ impl OffsetMap {
         true
     }
 
-    /// The latest offset of `key`, if it is in the map.
-    #[must_use]
-    pub fn get(&self, key: &[u8]) -> Option<Offset> {
-        let slot = self.slots.get(self.find(self.hash(key)))?;
+    /// The latest offset of a key, if it is in the map.
+    pub(super) fn get(&self, hash: KeyHash) -> Option<Offset> {
+        let slot = self.slots.get(self.find(hash))?;
         let offset = slot[2].checked_sub(1)?;
         i64::try_from(offset).ok().map(Offset)
     }
 
     /// The last offset that the map covers.
-    #[must_use]
-    pub fn latest(&self) -> Offset {
+    pub(super) fn latest(&self) -> Offset {
         self.latest
     }
 
     /// Marks all offsets up to `offset` as covered.
-    pub fn advance_latest(&mut self, offset: Offset) {
+    pub(super) fn advance_latest(&mut self, offset: Offset) {
         self.latest = self.latest.max(offset);
     }
 
-    /// Number of keys.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.entries
-    }
-
-    /// Whether there is no key.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.entries == 0
-    }
-
     /// Size of the table in bytes.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.slots.len() * SLOT_BYTES
     }
 
     /// Fraction of the slots in use, from 0 to 1.
-    #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "an approximate ratio is enough")]
-    pub fn utilization(&self) -> f64 {
+    pub(super) fn utilization(&self) -> f64 {
         self.entries as f64 / self.slots.len() as f64
     }
 
-    fn hash(&self, key: &[u8]) -> (u64, u64) {
-        let [first, second] = &self.hashers;
-        let half = |state: &RandomState| {
-            let mut hasher = state.build_hasher();
-            hasher.write(key);
-            hasher.finish()
-        };
-        (half(first), half(second))
-    }
-
     /// The slot that has the hash, or the empty one where it belongs.
-    fn find(&self, hash: (u64, u64)) -> usize {
+    fn find(&self, hash: KeyHash) -> usize {
         let count = self.slots.len();
         let mut at = usize::try_from(hash.0 % u64::try_from(count).unwrap_or(1)).unwrap_or_default();
         while let Some(slot) = self.slots.get(at) {
@@ -162,6 +180,37 @@ mod tests {
     use super::*;
     use std::collections::HashMap;
 
+    impl OffsetMap {
+        fn hash(&self, pieces: &[&[u8]]) -> KeyHash {
+            let mut hasher = self.hashing.start();
+            pieces.iter().for_each(|piece| hasher.write_all(piece).unwrap());
+            hasher.finish()
+        }
+
+        fn put_key(&mut self, key: &[u8], offset: Offset) -> bool {
+            self.put(self.hash(&[key]), offset)
+        }
+
+        fn get_key(&self, key: &[u8]) -> Option<Offset> {
+            self.get(self.hash(&[key]))
+        }
+    }
+
+    /// The standard library does not promise this, but compaction depends on it.
+    #[test]
+    fn a_hash_does_not_depend_on_where_the_key_is_split() {
+        let map = OffsetMap::new(0, 0.9, 0, Offset::ZERO);
+        let key: Vec<u8> = (0..70).collect();
+        let whole = map.hash(&[&key]);
+        assert_ne!(whole.0, whole.1);
+
+        for first in 0..key.len() {
+            for second in first..key.len() {
+                assert_eq!(map.hash(&[&key[..first], &key[first..second], &key[second..]]), whole);
+            }
+        }
+    }
+
     #[test]
     fn matches_a_hash_map_of_full_keys() {
         let mut map = OffsetMap::new(24 * 1000, 0.9, usize::MAX, Offset(5));
@@ -171,30 +220,30 @@ mod tests {
         for i in 0..5_000u64 {
             let key = (i * 7919 % 800).to_be_bytes();
             let offset = Offset(i64::try_from(i).unwrap() + 5);
-            assert!(map.put(&key, offset));
+            assert!(map.put_key(&key, offset));
             model.insert(key, offset);
         }
 
-        assert_eq!((map.len(), map.latest()), (model.len(), Offset(5004)));
+        assert_eq!((map.entries, map.latest()), (model.len(), Offset(5004)));
         for (key, offset) in &model {
-            assert_eq!(map.get(key), Some(*offset));
+            assert_eq!(map.get_key(key), Some(*offset));
         }
-        assert_eq!(map.get(b"another"), None);
+        assert_eq!(map.get_key(b"another"), None);
     }
 
     #[test]
     fn full_map_only_updates_existing_keys_and_does_not_grow() {
         let mut map = OffsetMap::new(24 * 10, 0.5, usize::MAX, Offset::ZERO);
-        let put = |map: &mut OffsetMap, key: u8, offset| map.put(&[key], Offset(offset));
+        let put = |map: &mut OffsetMap, key: u8, offset| map.put_key(&[key], Offset(offset));
         assert!((0..5).all(|key| put(&mut map, key, i64::from(key))));
         assert!(!put(&mut map, 5, 5));
         assert!(put(&mut map, 3, 6));
-        assert_eq!((map.get(&[3]), map.get(&[5]), map.latest()), (Some(Offset(6)), None, Offset(6)));
-        assert_eq!((map.bytes(), map.len()), (240, 5));
+        assert_eq!((map.get_key(&[3]), map.get_key(&[5]), map.latest()), (Some(Offset(6)), None, Offset(6)));
+        assert_eq!((map.bytes(), map.entries), (240, 5));
 
         let mut full = OffsetMap::new(24 * 4, 1.0, usize::MAX, Offset::ZERO);
         assert!((0..3).all(|key| put(&mut full, key, 1)) && !put(&mut full, 9, 1));
-        assert_eq!(full.get(&[200]), None, "probing terminates");
+        assert_eq!(full.get_key(&[200]), None, "probing terminates");
     }
 
     #[test]
@@ -202,6 +251,6 @@ mod tests {
         assert!(OffsetMap::new(128 << 20, 0.9, 1000, Offset::ZERO).bytes() < 30_000);
 
         let mut one = OffsetMap::new(0, 0.9, 0, Offset::ZERO);
-        assert!(one.put(b"k", Offset(1)), "at least one key always fits");
+        assert!(one.put_key(b"k", Offset(1)), "at least one key always fits");
     }
 }

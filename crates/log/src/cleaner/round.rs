@@ -1,6 +1,6 @@
 //! One compaction run on one log: reads its segments, writes cleaned segments, and swaps them in.
 
-use super::filter::RecordFilter;
+use super::filter::{BatchOutput, RecordFilter};
 use super::group::{can_start_at, group};
 use super::markers::{BatchKind, OngoingTransactions};
 use super::writer::CleanedSegmentWriter;
@@ -145,7 +145,6 @@ impl CompactionJob {
             now,
             delete_retention_ms: self.config.delete_retention_ms,
             max_decompressed_bytes: self.config.max_decompressed_bytes,
-            levels: self.config.compression_levels,
         }
     }
 
@@ -164,16 +163,13 @@ impl CompactionJob {
                 let kind = state.transactions.classify(&batch);
                 let is_last = at + 1 == group.len() && reader.at_end();
                 let filtered = state.filter.apply(&batch, kind, is_last);
-                let filtered = filtered.map_err(|reason| self.corrupt(&batch, &reason))?;
+                let filtered = filtered.map_err(|reason| self.batch_error(&batch, &reason))?;
 
                 stats.records_before += filtered.records;
                 stats.records_after += filtered.retained_records;
                 stats.keyless += filtered.keyless;
 
-                match &filtered.batch {
-                    Some((header, bytes)) => writer.push(header, bytes, &batch, throttler)?,
-                    None => writer.skip_batch(&batch.header),
-                }
+                self.write_output(&batch, filtered.output, writer, throttler)?;
 
                 // An index entry must not outlive its marker, or consumers would skip the producer's later
                 // transactions.
@@ -186,5 +182,26 @@ impl CompactionJob {
         }
 
         writer.finish(throttler)
+    }
+
+    fn write_output(
+        &self,
+        batch: &Batch,
+        output: BatchOutput,
+        writer: &mut CleanedSegmentWriter<'_>,
+        throttler: &mut dyn IoThrottler,
+    ) -> Result<(), CleanError> {
+        match output {
+            BatchOutput::Nothing => writer.skip_batch(&batch.header),
+            BatchOutput::Unchanged => writer.push(&batch.header, &batch.body(), batch, throttler)?,
+            BatchOutput::Emptied(header) => writer.push(&header, &[], batch, throttler)?,
+            BatchOutput::Rewritten(mut rewrite) => {
+                let map_error = |reason| self.batch_error(batch, &reason);
+                while let Some((header, body)) = rewrite.next_batch(&self.config).map_err(map_error)? {
+                    writer.push(&header, &body, batch, throttler)?;
+                }
+            }
+        }
+        Ok(())
     }
 }

@@ -55,15 +55,20 @@ impl<'a> CleanedSegmentWriter<'a> {
     pub(super) fn push(
         &mut self,
         header: &BatchHeader,
-        bytes: &[u8],
+        body: &[u8],
         original: &Batch,
         throttler: &mut dyn IoThrottler,
     ) -> Result<(), CleanError> {
         self.changed |= *header != original.header;
         self.last_batch = Some(*header);
-        self.buffer.extend_from_slice(bytes);
+        self.buffer.extend_from_slice(&header.to_bytes());
         self.infos.push(segment::info(header));
-        if self.buffer.len() >= self.io_bytes { self.write(throttler) } else { Ok(()) }
+        if self.buffer.len() + body.len() >= self.io_bytes {
+            return self.write(body, throttler);
+        }
+
+        self.buffer.extend_from_slice(body);
+        Ok(())
     }
 
     /// Records that a whole batch was discarded.
@@ -77,16 +82,16 @@ impl<'a> CleanedSegmentWriter<'a> {
         self.segment.txn_index_mut().push(txn)
     }
 
-    fn write(&mut self, throttler: &mut dyn IoThrottler) -> Result<(), CleanError> {
-        if !throttler.maybe_throttle(self.buffer.len()) {
+    /// Writes the buffer and then `tail`, which may be too large to copy into it.
+    fn write(&mut self, tail: &[u8], throttler: &mut dyn IoThrottler) -> Result<(), CleanError> {
+        if !throttler.maybe_throttle(self.buffer.len() + tail.len()) {
             return Err(CleanError::Interrupted);
         }
 
-        self.segment.append(&[IoSlice::new(&self.buffer)], &self.infos, &self.job.config)?;
+        let parts = [IoSlice::new(&self.buffer), IoSlice::new(tail)];
+        self.segment.append(&parts, &self.infos, &self.job.config)?;
 
-        // Releases the extra memory after a very large batch.
         self.buffer.clear();
-        self.buffer.shrink_to(self.io_bytes * 2);
         self.infos.clear();
         Ok(())
     }
@@ -94,7 +99,7 @@ impl<'a> CleanedSegmentWriter<'a> {
     /// Writes the remaining buffer and the indexes, and syncs the segment if it will be swapped in.
     pub(super) fn finish(&mut self, throttler: &mut dyn IoThrottler) -> Result<(), CleanError> {
         if !self.infos.is_empty() {
-            self.write(throttler)?;
+            self.write(&[], throttler)?;
         }
         self.segment.finish()?;
         if !self.changed {

@@ -8,6 +8,10 @@ use std::io::{self, Cursor, ErrorKind, Read};
 use twox_hash::XxHash32;
 
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
+const LEGACY_MAGIC: [u8; 4] = [0x02, 0x21, 0x4c, 0x18];
+const LEGACY_BLOCK_BYTES: usize = 8 << 20;
+/// How far a linked block can refer back.
+const WINDOW_BYTES: usize = 64 << 10;
 const INDEPENDENT_BLOCKS: u8 = 0x20;
 const HAS_BLOCK_CHECKSUMS: u8 = 0x10;
 const HAS_CONTENT_SIZE: u8 = 0x08;
@@ -30,6 +34,20 @@ pub(super) fn reader(body: &[u8]) -> impl Read + '_ {
         Some(frame) => decoder(frame.header(block_size_code), frame.blocks, &END_MARK),
         None => decoder(frame.header(block_size_code), frame.blocks, &[]),
     }
+}
+
+/// The size of [`reader`]'s buffers: a compressed block, and one decompressed block or two linked ones.
+pub(super) fn buffer_bytes(body: &[u8]) -> usize {
+    if body.starts_with(&LEGACY_MAGIC) {
+        return 2 * LEGACY_BLOCK_BYTES + WINDOW_BYTES;
+    }
+    // The decoder rejects any other header before it allocates.
+    let Some(frame) = Frame::parse(body) else { return 0 };
+
+    let code = frame.smaller_block_size_code().unwrap_or(frame.block_size_code);
+    let block = BLOCK_SIZES.iter().find(|&&(known, _)| known == code).map_or(0, |&(_, size)| size);
+    let blocks = if frame.flags & INDEPENDENT_BLOCKS == 0 { 3 } else { 2 };
+    blocks * block + WINDOW_BYTES
 }
 
 /// Rejects linked blocks and a missing end mark, which [`reader`] accepts but Kafka's Java consumer does not.

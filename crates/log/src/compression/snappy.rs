@@ -29,8 +29,23 @@ impl<'a> Reader<'a> {
     }
 
     fn next_block(&mut self) -> io::Result<bool> {
+        let Some((compressed, declared_len)) = self.take_block()? else { return Ok(false) };
+
+        // Growing in place would copy the old block, and double the capacity.
+        if declared_len > self.block.capacity() {
+            self.block = Vec::new();
+            self.block.reserve_exact(declared_len);
+        }
+        self.block.resize(declared_len, 0);
+        snap::raw::Decoder::new().decompress(compressed, &mut self.block)?;
+        self.read = 0;
+        Ok(true)
+    }
+
+    /// The next block and its decompressed size.
+    fn take_block(&mut self) -> io::Result<Option<(&'a [u8], usize)>> {
         if self.rest.is_empty() {
-            return Ok(false);
+            return Ok(None);
         }
 
         let compressed = if self.framed { self.take_frame()? } else { std::mem::take(&mut self.rest) };
@@ -41,11 +56,7 @@ impl<'a> Reader<'a> {
                 "a block declares an impossible uncompressed size",
             ));
         }
-
-        self.block.resize(declared_len, 0);
-        snap::raw::Decoder::new().decompress(compressed, &mut self.block)?;
-        self.read = 0;
-        Ok(true)
+        Ok(Some((compressed, declared_len)))
     }
 
     fn take_frame(&mut self) -> io::Result<&'a [u8]> {
@@ -78,6 +89,16 @@ impl Read for Reader<'_> {
         self.read += n;
         Ok(n)
     }
+}
+
+/// The size of the largest block that a [`Reader`] reaches.
+pub(super) fn buffer_bytes(body: &[u8]) -> usize {
+    let mut blocks = Reader::new(body);
+    let mut largest = 0;
+    while let Ok(Some((_, len))) = blocks.take_block() {
+        largest = largest.max(len);
+    }
+    largest
 }
 
 pub(super) fn compress(body: &[u8]) -> io::Result<Vec<u8>> {

@@ -1,23 +1,20 @@
 //! Streaming compression of a batch body.
 
+use super::memory::{INPUT_BUFFER_BYTES, Lease};
 use super::zstandard::ZstdWriter;
-use super::{Compression, CompressionError, compress, lz4_frame, snappy};
-use crate::config::CompressionLevels;
+use super::{Compression, CompressionError, Target, compress_leased, lz4_frame, snappy};
 use flate2::write::GzEncoder;
 use lz4_flex::frame::FrameEncoder;
 use std::io::{self, ErrorKind, Write};
 
-/// Bodies up to this size, which is nearly all of them, are compressed in one shot.
-const ONE_SHOT_MAX_BYTES: usize = 1 << 20;
-
-/// Compresses a body of any size incrementally. It buffers about 1 MiB of input, plus the output. Writes fail
-/// with [`ErrorKind::FileTooLarge`] once the output exceeds the limit.
-pub struct StreamingCompressor {
-    codec: Compression,
-    levels: CompressionLevels,
-    max: usize,
+/// Compresses a body of any size incrementally. One that fits the input buffer, as nearly all do, is
+/// compressed in one shot. Writes fail with [`ErrorKind::FileTooLarge`] once the output exceeds the limit.
+pub(crate) struct StreamingCompressor {
+    target: Target,
     uncompressed: Vec<u8>,
     encoder: Option<Encoder>,
+    /// Declared last, so that it is released after the encoder is freed.
+    lease: Lease,
 }
 
 enum Encoder {
@@ -35,26 +32,26 @@ struct Output {
 }
 
 impl StreamingCompressor {
-    /// `max` limits the size of the compressed body, in bytes.
-    pub fn new(codec: Compression, levels: CompressionLevels, max: usize) -> Self {
-        Self { codec, levels, max, uncompressed: Vec::new(), encoder: None }
+    pub(super) fn new(target: Target, lease: Lease) -> Self {
+        let encoder = (target.codec == Compression::None).then(|| Encoder::None(Output::new(target)));
+        Self { target, uncompressed: Vec::new(), encoder, lease }
     }
 
     /// Finishes the stream and returns the compressed body.
     ///
     /// # Errors
     /// When the encoder fails, or the output exceeds the limit.
-    pub fn finish(self) -> Result<Vec<u8>, CompressionError> {
-        let codec = self.codec;
+    pub(crate) fn finish(self) -> Result<Vec<u8>, CompressionError> {
+        let Target { codec, levels, max_bytes } = self.target;
         let map_error = |source: io::Error| match source.kind() {
-            ErrorKind::FileTooLarge => CompressionError::TooLarge(self.max),
+            ErrorKind::FileTooLarge => CompressionError::TooLarge(max_bytes),
             _ => CompressionError::Encode { codec, source },
         };
 
         let Some(mut encoder) = self.encoder else {
-            let compressed = compress(codec, self.levels, &self.uncompressed)?;
-            return if compressed.len() > self.max {
-                Err(CompressionError::TooLarge(self.max))
+            let compressed = compress_leased(codec, levels, &self.uncompressed, self.lease)?;
+            return if compressed.len() > max_bytes {
+                Err(CompressionError::TooLarge(max_bytes))
             } else {
                 Ok(compressed)
             };
@@ -63,22 +60,31 @@ impl StreamingCompressor {
         encoder.write_all(&self.uncompressed).map_err(map_error)?;
         encoder.finish().map(|output| output.bytes).map_err(map_error)
     }
+
+    fn encode_buffer(&mut self) -> io::Result<()> {
+        if self.encoder.is_none() {
+            self.encoder = Some(Encoder::new(self.target, &mut self.lease)?);
+        }
+        if let Some(encoder) = &mut self.encoder {
+            encoder.write_all(&self.uncompressed)?;
+        }
+        self.uncompressed.clear();
+        Ok(())
+    }
 }
 
 impl Write for StreamingCompressor {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.uncompressed.extend_from_slice(bytes);
-        if self.uncompressed.len() > ONE_SHOT_MAX_BYTES {
-            if self.encoder.is_none() {
-                let output = Output { bytes: Vec::new(), max: self.max };
-                self.encoder = Some(Encoder::new(self.codec, self.levels, output)?);
-            }
-            if let Some(encoder) = &mut self.encoder {
-                encoder.write_all(&self.uncompressed)?;
-            }
-            self.uncompressed.clear();
+        if let Some(Encoder::None(output)) = &mut self.encoder {
+            return output.write(bytes);
         }
-        Ok(bytes.len())
+
+        if self.uncompressed.len() == INPUT_BUFFER_BYTES {
+            self.encode_buffer()?;
+        }
+        let taken = bytes.get(..INPUT_BUFFER_BYTES - self.uncompressed.len()).unwrap_or(bytes);
+        self.uncompressed.extend_from_slice(taken);
+        Ok(taken.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -87,13 +93,15 @@ impl Write for StreamingCompressor {
 }
 
 impl Encoder {
-    fn new(codec: Compression, levels: CompressionLevels, output: Output) -> io::Result<Self> {
-        Ok(match codec {
+    fn new(target: Target, lease: &mut Lease) -> io::Result<Self> {
+        let levels = target.levels;
+        let output = Output::new(target);
+        Ok(match target.codec {
             Compression::None => Self::None(output),
             Compression::Gzip => Self::Gzip(GzEncoder::new(output, super::gzip_level(levels.gzip))),
             Compression::Snappy => Self::Snappy(Box::new(snappy::Writer::new(output)?)),
             Compression::Lz4 => Self::Lz4(Box::new(FrameEncoder::with_frame_info(lz4_frame(), output))),
-            Compression::Zstd => Self::Zstd(ZstdWriter::new(output, levels.zstd)?),
+            Compression::Zstd => Self::Zstd(ZstdWriter::new(output, levels.zstd, std::mem::take(lease))?),
         })
     }
 
@@ -112,16 +120,28 @@ impl Encoder {
             Self::None(output) => Ok(output),
             Self::Gzip(encoder) => encoder.finish(),
             Self::Snappy(encoder) => encoder.finish(),
-            Self::Lz4(encoder) => encoder.finish().map_err(io::Error::other),
+            Self::Lz4(encoder) => encoder.finish().map_err(io::Error::from),
             Self::Zstd(encoder) => encoder.finish(),
         }
     }
 }
 
+impl Output {
+    fn new(target: Target) -> Self {
+        Self { bytes: Vec::new(), max: target.max_bytes }
+    }
+}
+
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.bytes.len().saturating_add(bytes.len()) > self.max {
+        let len = self.bytes.len().saturating_add(bytes.len());
+        if len > self.max {
             return Err(ErrorKind::FileTooLarge.into());
+        }
+
+        // Doubling would overshoot the limit, and copy a nearly full buffer.
+        if len > self.bytes.capacity() && len > self.max / 4 {
+            self.bytes.reserve_exact(self.max - self.bytes.len());
         }
         self.bytes.extend_from_slice(bytes);
         Ok(bytes.len())
@@ -135,7 +155,8 @@ impl Write for Output {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compression::decompress_bounded;
+    use crate::compression::{Source, decompress_bounded, transcoder};
+    use crate::config::CompressionLevels;
 
     fn compress_repeated(
         codec: Compression,
@@ -143,7 +164,9 @@ mod tests {
         times: usize,
         max: usize,
     ) -> Result<Vec<u8>, CompressionError> {
-        let mut compressor = StreamingCompressor::new(codec, CompressionLevels::default(), max);
+        let source = Source { codec: Compression::None, body: &[], max_bytes: 0 };
+        let target = Target { codec, levels: CompressionLevels::default(), max_bytes: max };
+        let (_, mut compressor) = transcoder(source, target).unwrap();
         for _ in 0..times {
             match compressor.write_all(chunk) {
                 Err(error) if error.kind() == ErrorKind::FileTooLarge => {

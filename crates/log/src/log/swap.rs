@@ -71,6 +71,7 @@ impl Log {
             dirty_bytes: bytes(dirty_base, first_uncleanable),
             overdue_ms: self.compaction_overdue(dirty_base, now)?,
             min_ratio: self.config.min_cleanable_dirty_ratio,
+            is_unfinished: first_dirty > dirty_base.max(self.start),
         })
     }
 

@@ -83,6 +83,18 @@ impl ProducerEntry {
         self.batches().iter().find(same).copied()
     }
 
+    /// Whether `batch` starts at the sequence of a retained batch from before the producer's last marker.
+    ///
+    /// Only batches of the open transaction are after that marker. So this follows from the fields in Kafka's
+    /// snapshot format.
+    pub(crate) fn repeats_ended_transaction(&self, batch: &BatchHeader) -> bool {
+        let has_ended =
+            |known: &BatchMeta| self.current_txn_first_offset.is_none_or(|first| known.last_offset < first);
+        let is_repeated =
+            |known: &BatchMeta| known.first_sequence() == batch.base_sequence && has_ended(known);
+        batch.producer_epoch == self.epoch && self.batches().iter().any(is_repeated)
+    }
+
     /// Applies an appended data batch.
     pub(crate) fn add_batch(&mut self, batch: &BatchHeader) {
         self.set_epoch(batch.producer_epoch);

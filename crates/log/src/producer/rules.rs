@@ -34,6 +34,9 @@ pub(super) fn check(
 ) -> Result<BatchCheck, AppendError> {
     let has_sequences = origin == AppendOrigin::Client;
     if let Some(entry) = entry {
+        if has_sequences && batch.is_transactional() {
+            check_not_repeated(entry, batch)?;
+        }
         if has_sequences && let Some(duplicate) = entry.find_duplicate(batch) {
             return Ok(BatchCheck::Duplicate(duplicate));
         }
@@ -59,6 +62,20 @@ pub(super) fn check(
         check_transaction(entry, batch)?;
     }
     Ok(BatchCheck::New)
+}
+
+/// Rejects a batch that reuses the sequence numbers of an ended transaction. librdkafka does that if it
+/// aborts with a response outstanding. As a duplicate, the batch would be acknowledged but never stored.
+fn check_not_repeated(entry: &ProducerEntry, batch: &BatchHeader) -> Result<(), AppendError> {
+    if !entry.repeats_ended_transaction(batch) {
+        return Ok(());
+    }
+
+    Err(AppendError::SequenceOfEndedTransaction(format!(
+        "producer {} has already used sequence {} in a transaction that has ended, so the batch was not \
+         written: abort the transaction and repeat it",
+        batch.producer_id, batch.base_sequence
+    )))
 }
 
 /// Rejects a marker with the open transaction's epoch, which is a delayed retry of the previous transaction's

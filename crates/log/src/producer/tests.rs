@@ -163,6 +163,32 @@ fn a_marker_of_version_2_ends_only_a_transaction_of_a_lower_epoch() {
 }
 
 #[test]
+fn a_batch_is_a_duplicate_only_within_its_transaction() {
+    let pair = build(BatchBuilder::new(9).producer(7, 3, 1).transactional(true), 2);
+    let is_duplicate = |states: &ProducerStates, batch| {
+        check(states, &batch).map(|checked| matches!(checked, BatchCheck::Duplicate(_)))
+    };
+
+    for commit in [false, true] {
+        let mut states = ProducerStates::default();
+        states.apply(&data(0, 3, 0), None);
+        states.apply(&data(1, 3, 1), None);
+        assert_eq!([0, 1].map(|sequence| is_duplicate(&states, data(9, 3, sequence))), [Ok(true); 2]);
+
+        states.apply(&control(2, 3), Some(Marker { commit, coordinator_epoch: 0, timestamp: 0 }));
+        assert_eq!(
+            [0, 1, 2].map(|sequence| is_duplicate(&states, data(9, 3, sequence))),
+            [Err(59), Err(59), Ok(false)]
+        );
+        assert_eq!(is_duplicate(&states, pair), Err(59), "with another number of records");
+        assert_eq!(is_duplicate(&states, data(9, 4, 0)), Ok(false), "the producer goes on with a new epoch");
+
+        states.apply(&data(3, 3, 2), None);
+        assert_eq!([1, 2].map(|sequence| is_duplicate(&states, data(9, 3, sequence))), [Err(59), Ok(true)]);
+    }
+}
+
+#[test]
 fn only_a_verified_batch_begins_a_transaction() {
     let error_code = |states: &ProducerStates, epoch, sequence, verification| {
         states
@@ -189,7 +215,7 @@ fn only_a_verified_batch_begins_a_transaction() {
 
     states.apply(&control(1, 3), COMMIT);
     assert_eq!(error_code(&states, 3, 1, TxnVerification::Unverified), Some(48));
-    assert_eq!(error_code(&states, 3, 0, TxnVerification::Unverified), None, "a duplicate writes nothing");
+    assert_eq!(error_code(&states, 3, 0, TxnVerification::Unverified), Some(59), "its transaction has ended");
     assert_eq!(
         error_code(&states, 2, 1, TxnVerification::Unverified),
         Some(47),

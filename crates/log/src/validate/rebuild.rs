@@ -3,9 +3,9 @@
 
 use super::records::map_read_error;
 use super::{PreparedBatch, ValidationContext, max_batch_size, updated_header};
-use crate::compression::{self, CompressionError, StreamingCompressor};
+use crate::compression::{self, CompressionError, Source, Target};
 use crate::error::AppendError;
-use crate::record_stream::RecordStream;
+use crate::record_stream::{RecordHead, RecordStream};
 use ottla_wire::batch::{Batch, BatchHeader, Compression, HEADER_LEN, LOG_OVERHEAD, NO_TIMESTAMP};
 use std::io::{self, ErrorKind};
 
@@ -28,11 +28,19 @@ pub(super) fn rebuild(
         _ => map_read_error(source, cause, max),
     };
 
-    let mut records = RecordStream::new(compression::reader(source, &old_body, max).map_err(map_error)?);
-    let mut compressor = StreamingCompressor::new(target, context.config.compression_levels, max_body_len);
+    let (decompressor, mut compressor) = compression::transcoder(
+        Source { codec: source, body: &old_body, max_bytes: max },
+        Target { codec: target, levels: context.config.compression_levels, max_bytes: max_body_len },
+    )
+    .map_err(map_error)?;
+
+    let mut records = RecordStream::buffered(decompressor);
     let mut rebaser = TimestampRebaser::new(&batch.header);
-    for delta in 0..batch.header.record_count {
-        records.copy(delta, |old_delta| rebaser.delta(old_delta), &mut compressor).map_err(map_error)?;
+    for offset_delta in 0..batch.header.record_count {
+        let head = records.head().map_err(map_error)?;
+        let timestamp_delta = rebaser.delta(head.timestamp_delta);
+        let head = RecordHead { attributes: 0, timestamp_delta, offset_delta, ..head };
+        records.copy_rest(head, &mut compressor).map_err(map_error)?;
     }
     let body = compressor.finish().map_err(|reason| match reason {
         CompressionError::TooLarge(_) => too_large(),

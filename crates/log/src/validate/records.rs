@@ -6,9 +6,7 @@ use crate::config::LogConfig;
 use crate::error::{AppendError, RecordError};
 use crate::record_stream::RecordStream;
 use crate::types::TimestampMs;
-use ottla_wire::batch::{
-    BatchError, BatchHeader, Compression, NO_TIMESTAMP, RecordMeta, TimestampType, skim_record,
-};
+use ottla_wire::batch::{BatchHeader, Compression, NO_TIMESTAMP, RecordMeta, TimestampType, skim_record};
 use std::io;
 
 /// The maximum number of record errors reported, so that a bad batch cannot cause a huge response.
@@ -75,12 +73,12 @@ impl<'a> RecordValidator<'a> {
             _ => map_error(error),
         })?;
 
-        let mut stream = RecordStream::new(compression::reader(codec, body, max).map_err(map_error)?);
+        let mut stream = RecordStream::buffered(compression::reader(codec, body, max).map_err(map_error)?);
         for _ in 0..self.header.record_count {
             let meta = stream.skim(self.config.max_decompressed_message_bytes).map_err(map_error)?;
             self.check_record(meta);
         }
-        if stream.at_end().map_err(map_error)? { Ok(()) } else { Err(trailing_bytes_error()) }
+        stream.expect_end().map_err(map_error)
     }
 
     #[inline]
@@ -149,12 +147,10 @@ fn trailing_bytes_error() -> AppendError {
 
 /// Maps a read error: a body that cannot be decompressed is corrupt, and malformed records are invalid.
 pub(super) fn map_read_error(codec: Compression, source: io::Error, max: usize) -> AppendError {
-    if let Some(reason) = source.get_ref().and_then(|inner| inner.downcast_ref::<BatchError>()) {
-        return AppendError::invalid(reason.to_string());
-    }
-
     match compression::decode_error(codec, source, max) {
+        CompressionError::Batch(reason) => AppendError::invalid(reason.to_string()),
         CompressionError::TooLarge(max) => AppendError::TooLargeDecompressed { max },
+        error @ CompressionError::NeedsMemory(_) => AppendError::NeedsMemory(error.to_string()),
         other => AppendError::Corrupt(other.to_string()),
     }
 }

@@ -2,6 +2,7 @@
 
 mod emptied;
 mod interruptions;
+mod large_batches;
 mod producer_batches;
 mod proptests;
 mod transaction_proptests;
@@ -307,6 +308,34 @@ fn full_offset_map_compacts_in_several_runs() {
     assert!(rounds > 5, "{rounds}");
     let expected: Vec<_> = (0..50).map(|key| format!("{}:k{key}=v2", 100 + key)).collect();
     assert_eq!(log.formatted_records(), expected);
+}
+
+#[test]
+fn a_log_stays_due_until_a_batch_with_more_keys_than_fit_is_compacted() {
+    for codec in [Compression::None, Compression::Zstd] {
+        let dir = tempfile::tempdir().unwrap();
+        let config = LogConfig { segment_bytes: 1 << 20, ..config() };
+        let log = LockedLog::open(Arc::new(StdDisk), dir.path(), config, LogOpenOptions::default());
+        let mut builder = BatchBuilder::new(0);
+        for index in 0..150 {
+            builder.push(record(&format!("k{}", index % 50), &format!("v{}", index / 50), 1));
+        }
+        let compress = |body: &[u8]| compression::compress(codec, CompressionLevels::default(), body);
+        log.append(builder.build_with(codec, compress).unwrap(), 1);
+        roll(&log);
+
+        let buffers = CleanerBuffers { dedupe_bytes: 24 * 20, ..CleanerBuffers::default() };
+        let cleanable = || log.log(|log| log.cleanable_range(log.end_offset(), TimestampMs(2)).unwrap());
+        let mut runs = 0;
+        while cleanable().is_due() {
+            log.clean_with(cleanable().first_dirty, 2, &buffers, &mut Unthrottled).unwrap();
+            runs += 1;
+            assert!(runs < 20);
+        }
+
+        let expected: Vec<_> = (0..50).map(|key| format!("{}:k{key}=v2", 100 + key)).collect();
+        assert_eq!((runs, log.formatted_records()), (9, expected));
+    }
 }
 
 #[test]

@@ -62,6 +62,9 @@ pub enum CleanError {
     /// The log was truncated or deleted, or retention removed segments, during the run.
     #[error("log changed while it was being cleaned")]
     LogChanged,
+    /// A batch needs more memory than the limit allows. Skipping it could bring back deleted keys.
+    #[error("{0}")]
+    NeedsMemory(String),
     /// Files cannot be read or written, or are corrupt.
     #[error(transparent)]
     Log(#[from] LogError),

@@ -17,6 +17,8 @@ pub struct CleanableRange {
     pub overdue_ms: i64,
     /// `min.cleanable.dirty.ratio`.
     pub min_ratio: f64,
+    /// Whether the last run stopped within a segment, because its offset map was full.
+    pub is_unfinished: bool,
 }
 
 impl CleanableRange {
@@ -28,10 +30,12 @@ impl CleanableRange {
         if total == 0 { 0.0 } else { self.dirty_bytes as f64 / total as f64 }
     }
 
-    /// Whether the dirty ratio or the maximum compaction lag is exceeded.
+    /// Whether the dirty ratio or the maximum compaction lag is exceeded, or the last run is unfinished. So
+    /// the size of the offset map decides only how many runs it takes, not how much is compacted.
     #[must_use]
     pub fn is_due(&self) -> bool {
-        self.dirty_bytes > 0 && (self.overdue_ms > 0 || self.dirty_ratio() > self.min_ratio)
+        self.dirty_bytes > 0
+            && (self.is_unfinished || self.overdue_ms > 0 || self.dirty_ratio() > self.min_ratio)
     }
 }
 
@@ -53,6 +57,7 @@ mod tests {
             dirty_bytes,
             overdue_ms: 0,
             min_ratio: 0.5,
+            is_unfinished: false,
         }
     }
 

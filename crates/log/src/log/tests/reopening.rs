@@ -119,6 +119,42 @@ fn detects_duplicates_of_all_in_flight_batches_after_a_clean_shutdown() {
 }
 
 #[test]
+fn a_batch_of_an_ended_transaction_is_no_duplicate_after_a_restart_or_on_a_follower() {
+    let fixture = Fixture::new();
+    let now = fixture.now;
+    let send = |log: &mut Log, sequence| {
+        let mut builder = BatchBuilder::new(0).producer(9, 0, sequence).transactional(true);
+        builder.push(Record { timestamp: now.0, ..Record::default() });
+        let appended = log.append_as_leader(builder.build(), EPOCH, AppendOrigin::Client, now);
+        appended.map(|info| info.duplicate).map_err(|error| error.code())
+    };
+    let assert_ended = |log: &mut Log| assert_eq!([2, 1, 0].map(|at| send(log, at)), [Err(59); 3]);
+
+    let mut log = fixture.open_without_checkpoints();
+    assert_eq!([0, 1, 2, 2].map(|at| send(&mut log, at)), [Ok(false), Ok(false), Ok(false), Ok(true)]);
+    let mut abort = BatchBuilder::new(0).producer(9, 0, -1).transactional(true).control(true);
+    abort.push_at(0, now.0, Some(&[0; 4]), Some(&[0; 6]), &[]);
+    log.append_as_leader(abort.build(), EPOCH, AppendOrigin::Coordinator, now).unwrap();
+    assert_ended(&mut log);
+
+    let other = Fixture::new();
+    let mut follower = other.open_without_checkpoints();
+    let fetched = log.read(Offset::ZERO, 1 << 20, Offset::MAX, true).unwrap().records.read().unwrap();
+    follower.append_as_follower(fetched, now).unwrap();
+    assert_ended(&mut follower);
+
+    let mut log = fixture.reopen(log);
+    assert_ended(&mut log);
+    let mut log = fixture.restart_cleanly(log);
+    assert_ended(&mut log);
+
+    assert_eq!([3, 4].map(|at| send(&mut log, at)), [Ok(false); 2]);
+    let mut log = fixture.restart_cleanly(log);
+    assert_ended(&mut log);
+    assert_eq!([3, 4].map(|at| send(&mut log, at)), [Ok(true); 2], "the open transaction is still retried");
+}
+
+#[test]
 fn tolerates_damaged_or_missing_indexes() {
     let fixture = Fixture::with(|config| config.segment_bytes = 8000);
     let log = fixture.log_with_batches(100);

@@ -1,4 +1,4 @@
-// Go's clients on a listener of any kind: go-clients franz|sarama|sarama-admin|console|franz-member|sarama-member SETTINGS.json TOPIC.
+// Go's clients on a listener of any kind: go-clients franz|sarama|sarama-admin|console|franz-member|franz-transact|sarama-member SETTINGS.json TOPIC.
 // The settings have librdkafka's names.
 package main
 
@@ -16,12 +16,13 @@ func main() {
 	var given settings
 	check(json.Unmarshal(must(os.ReadFile(os.Args[2])), &given))
 	programs := map[string]func(settings, string){
-		"franz":         produceUntilInputEnds,
-		"sarama":        roundTrip,
-		"sarama-admin":  saramaAdmin,
-		"console":       askAsRedpandaConsole,
-		"franz-member":  franzMember,
-		"sarama-member": saramaMember,
+		"franz":          produceUntilInputEnds,
+		"sarama":         roundTrip,
+		"sarama-admin":   saramaAdmin,
+		"console":        askAsRedpandaConsole,
+		"franz-member":   franzMember,
+		"franz-transact": franzTransact,
+		"sarama-member":  saramaMember,
 	}
 	programs[os.Args[1]](given, os.Args[3])
 }

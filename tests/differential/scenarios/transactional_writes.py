@@ -47,13 +47,14 @@ def _sequences(protocol: int):
         before = producer.identity
         producer.end(True)
         producer.produce(topic, "late", **before, sequence=2)
-        producer.produce(topic, "late and again", **before, sequence=1)
-        producer.describe("after late ones")
+        producer.describe("after a late one")
         if protocol == 1:
             producer.add({topic: [0]})
         for sequence in (7, 2, 0):
             producer.produce(topic, f"the next one begins at {sequence}", sequence=sequence)
         producer.end(False)
+        # Last, because Apache Kafka would expect the next transaction to begin with this sequence (decision 14).
+        producer.produce(topic, "late and again", **before, sequence=1)
         producers_of(broker, topic, "afterwards")
         holds(broker, topic)
 

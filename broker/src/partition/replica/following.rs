@@ -334,8 +334,21 @@ impl Partition {
         self.truncate_with(leader_epoch, |log| {
             info!(partition = %self.name(), from = %log.end_offset(), to = %first, "truncating the log to refetch an open transaction from the leader");
             // The transaction may start below the log start offset, which a partial truncation cannot reach.
-            if first <= log.start_offset() { log.truncate_fully_and_start_at(first, now) } else { log.truncate_to(first, now) }
+            if first <= log.start_offset() {
+                log.truncate_fully_and_start_at(first, now)?;
+            } else {
+                log.truncate_to(first, now)?;
+            }
+
+            self.lower_high_watermark_to_refetch(log);
+            Ok(())
         })
+    }
+
+    /// Follows a truncation of records that the leader still has, which is no loss to warn about.
+    pub(super) fn lower_high_watermark_to_refetch(&self, log: &Log) {
+        self.bounds.truncate(log.local_start_offset(), log.end_offset());
+        self.context.due_work.mark_high_watermarks_dirty();
     }
 
     pub(super) fn truncate_with(

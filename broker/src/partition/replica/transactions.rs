@@ -70,7 +70,10 @@ impl Partition {
             return Ok(None);
         }
 
-        let batch = FirstBatch { producer_id, producer_epoch, sequence: first_sequence, bumps_epoch };
+        // The log checks the order of a producer that it knows. Otherwise the sequence of a late retry would
+        // count as the start of the next transaction, whose real first batch would be out of order.
+        let sequence = if log.has_producer(producer_id) { i32::MAX } else { first_sequence };
+        let batch = FirstBatch { producer_id, producer_epoch, sequence, bumps_epoch };
         Ok(Some(self.guards.lock().issue(batch, leadership.epoch, self.context.now())))
     }
 

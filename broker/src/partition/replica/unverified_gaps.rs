@@ -87,10 +87,7 @@ impl Partition {
                  truncating the log to fetch them again. This is expected after a power loss"
             );
             log.truncate_to(gap.start, now)?;
-
-            // The leader has these records, so the lower high watermark is no loss to warn about.
-            self.bounds.truncate(log.local_start_offset(), log.end_offset());
-            self.context.due_work.mark_high_watermarks_dirty();
+            self.lower_high_watermark_to_refetch(log);
             Ok(())
         });
         truncated.map(drop)

@@ -73,6 +73,25 @@ fn a_marker_invalidates_the_guard_of_a_late_batch() {
 }
 
 #[test]
+fn a_late_retry_is_rejected_and_does_not_fail_the_next_transaction() {
+    let mut fixture = Fixture::new(1, &[]);
+    let partition = fixture.create(0);
+    begin(&partition);
+    partition.append_marker(abort(0, 1), NOW).unwrap();
+
+    let send = |sequence| write(&partition, 0, sequence, guard(&partition, 0, sequence, false));
+    assert_eq!(
+        [0, 2, 1, 0].map(send),
+        [
+            ErrorCode::UnknownProducerId,
+            ErrorCode::OutOfOrderSequenceNumber,
+            ErrorCode::None,
+            ErrorCode::UnknownProducerId
+        ]
+    );
+}
+
+#[test]
 fn in_version_2_the_next_transaction_is_verified_while_the_marker_is_in_flight() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
@@ -281,11 +300,20 @@ fn a_follower_fetches_an_open_transaction_again_if_another_leader_may_have_remov
 
     fixture.elect(OTHER);
     assert_eq!(follow(plain(6)), (7, 1), "nothing is missing");
-    assert_eq!(follow([plain(7), plain(9)].concat().into()), (1, 1));
+    let warnings = warnings_of(|| assert_eq!(follow([plain(7), plain(9)].concat().into()), (1, 1)));
+    assert_eq!((warnings.as_str(), partition.high_watermark()), ("", Offset(1)), "no record is lost");
 
     assert!(fixture.partitions.checkpoint_truncations());
     follow(data(1, 0, 0));
     assert_eq!(follow(plain(9)), (10, 1), "the transaction is refetched only once");
+}
+
+fn warnings_of(work: impl FnOnce()) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let subscriber =
+        tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(file.reopen().unwrap());
+    tracing::subscriber::with_default(subscriber.finish(), work);
+    std::fs::read_to_string(file.path()).unwrap()
 }
 
 /// The offsets at which the shortcut for caught-up consumers applies. Checks it against a read of the log.

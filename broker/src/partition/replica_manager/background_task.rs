@@ -44,6 +44,9 @@ pub(crate) struct BackgroundTask {
 enum Schedule {
     /// Runs with a fixed delay, in ms, after the end of each run.
     Repeat(Task, i64),
+    /// Runs once, at the start. A crash can leave rolled segments above the recovery point, where the cleaner
+    /// does not touch them, and only an append would request their flush.
+    FlushRecovered(Arc<LogDirectory>),
     SyncNew(watch::Receiver<()>, Arc<LogDirectory>),
     Move(watch::Receiver<()>),
 }
@@ -67,7 +70,11 @@ impl BackgroundTask {
             Self::new("new partitions", partitions, schedule, now)
         });
 
-        repeated.chain(sync_new).chain(Self::move_tasks(partitions, now)).collect()
+        let flush_recovered = partitions.directories.iter().map(|directory| {
+            Self::new("recovered logs", partitions, Schedule::FlushRecovered(Arc::clone(directory)), now)
+        });
+
+        repeated.chain(sync_new).chain(Self::move_tasks(partitions, now)).chain(flush_recovered).collect()
     }
 
     /// One task per concurrent move, as set by `num.replica.alter.log.dirs.threads`.
@@ -91,6 +98,11 @@ impl BackgroundTask {
                 let task = Arc::clone(task);
                 Some(Box::new(move |wall| task(&partitions, wall)))
             }
+            Schedule::FlushRecovered(_) if self.deadline.is_none() => None,
+            Schedule::FlushRecovered(directory) => {
+                let directory = Arc::clone(directory);
+                Some(Box::new(move |wall| partitions.flush_due(&directory, wall)))
+            }
             Schedule::SyncNew(_, directory) => {
                 let directory = Arc::clone(directory);
                 Some(Box::new(move |_| partitions.sync_new_partitions(&directory)))
@@ -109,7 +121,7 @@ impl BackgroundTask {
     pub(crate) fn done(&mut self, now: Millis) {
         self.deadline = match self.schedule {
             Schedule::Repeat(_, every) => Some(now.plus(every)),
-            Schedule::SyncNew(..) => None,
+            Schedule::FlushRecovered(_) | Schedule::SyncNew(..) => None,
             Schedule::Move(_) => Some(now),
         };
     }
@@ -122,7 +134,7 @@ impl BackgroundTask {
     /// Returns when there may be work before the deadline.
     pub(crate) async fn notified(&mut self) {
         match &mut self.schedule {
-            Schedule::Repeat(..) => std::future::pending().await,
+            Schedule::Repeat(..) | Schedule::FlushRecovered(_) => std::future::pending().await,
             // This cannot fail, because the task keeps the replica manager, which owns the senders, alive.
             Schedule::SyncNew(signal, _) | Schedule::Move(signal) => drop(signal.changed().await),
         }

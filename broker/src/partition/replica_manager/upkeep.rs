@@ -54,7 +54,7 @@ impl ReplicaManager {
         });
     }
 
-    /// Flushes the logs that have reached `flush.ms` or `flush.messages`.
+    /// Flushes the logs that have reached `flush.ms` or `flush.messages`, or have rolled since their flush.
     pub fn flush_due(&self, directory: &LogDirectory, now: TimestampMs) {
         for_each_online(self.hosted_in(directory), "flush", |partition| {
             match partition.read_log(|log| log.should_flush(now)) {

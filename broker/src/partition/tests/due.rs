@@ -101,6 +101,28 @@ fn an_idle_log_is_flushed_once_and_its_recovery_point_survives_shutdown() {
 }
 
 #[test]
+fn an_idle_log_can_be_compacted_after_a_crash() {
+    let mut fixture = Fixture::new(1, &[("log.cleanup.policy", "compact")]);
+    let now = clock::now();
+    let mut batch = BatchBuilder::new(0);
+    batch.push(Record { timestamp: now.0, key: Some("k".into()), ..Record::default() });
+    let partition = fixture.create(0);
+    partition.append(batch.build(), AppendOrigin::Client, RequiredAcks::All, now).unwrap();
+    partition.with_log(|log| log.roll(now)).unwrap().unwrap();
+
+    fixture.reload();
+    let partition = fixture.partitions.find("t", 0).unwrap();
+    let is_due = || partition.cleanable(now).unwrap().is_some_and(|range| range.is_due());
+    assert!(!is_due(), "the recovery point was not checkpointed");
+
+    let start = clock::monotonic();
+    for mut task in BackgroundTask::all(&fixture.partitions, Vec::new(), start) {
+        task.next_job(start).into_iter().for_each(|job| job(now));
+    }
+    assert!(is_due());
+}
+
+#[test]
 fn each_directory_writes_its_own_checkpoints_without_the_lock_of_a_log() {
     let mut fixture = Fixture::new(2, &[]);
     let partitions = [fixture.create(0), fixture.create(1)];

@@ -1205,7 +1205,7 @@ spec:
                 description: 'Controls rolling restarts: pausing, approval, maintenance windows and concurrency.'
                 properties:
                   approval: {default: automatic, description: "`automatic` starts a rolling restart when the spec changes. `manual` waits until the annotation `ottla.dev/approve` is set to `status.plan.id`. Default: `automatic`.", enum: [automatic, manual], type: string}
-                  finalizeAfter: {description: "How long all nodes must run a new release before the operator upgrades `metadata.version`, `transaction.version`, `group.version`, `share.version` and `streams.version`. You can roll back until then. Use a duration such as `12h` or `7d`, or `never` to upgrade them yourself. Default: `1d`.", maxLength: 5, nullable: true, pattern: "^([1-9][0-9]{0,3}[smhd]|never)$", type: string}
+                  finalizeAfter: {description: "How long all nodes must run a new release before the operator upgrades `metadata.version`, `transaction.version`, `group.version`, `share.version`, `streams.version` and `eligible.leader.replicas.version`. You can roll back until then. Use a duration such as `12h` or `7d`, or `never` to upgrade them yourself. Default: `1d`.", maxLength: 5, nullable: true, pattern: "^([1-9][0-9]{0,3}[smhd]|never)$", type: string}
                   maxUnavailable: {description: "Maximum number of brokers that restart at the same time. Brokers restart together only if they share no partition, and only after one broker has restarted successfully. Controllers always restart one at a time. Default: `1`.", format: int32, maximum: 100.0, minimum: 1.0, nullable: true, type: integer}
                   paused: {description: "Pauses the rolling restart. A node that is already restarting finishes. Default: `false`.", type: boolean}
                   unprotected: {default: proceed, description: "Policy for restarts that always cause downtime: a partition has one replica or only `min.insync.replicas` replicas, or the quorum has one or two voters. `proceed` restarts the node anyway. `wait` skips it, except in a single-node cluster. Default: `proceed`.", enum: [proceed, wait], type: string}
@@ -1366,6 +1366,7 @@ spec:
                 nullable: true
                 properties:
                   at: {description: "Time at which the operator finalizes the levels. Unset if `spec.rollout.finalizeAfter` is `never`.", format: date-time, nullable: true, type: string}
+                  eligibleLeaderReplicasVersion: {description: "Target `eligible.leader.replicas.version`. Unset if it does not change.", format: int32, nullable: true, type: integer}
                   groupVersion: {description: "Target `group.version`. Unset if it does not change.", format: int32, nullable: true, type: integer}
                   metadataVersion: {description: "Target `metadata.version`, such as `4.3-IV0`.", type: string}
                   shareVersion: {description: "Target `share.version`. Unset if it does not change.", format: int32, nullable: true, type: integer}

@@ -40,8 +40,9 @@ pub struct Rollout {
     pub max_unavailable: Option<i32>,
 
     /// How long all nodes must run a new release before the operator upgrades `metadata.version`,
-    /// `transaction.version`, `group.version`, `share.version` and `streams.version`. You can roll back until
-    /// then. Use a duration such as `12h` or `7d`, or `never` to upgrade them yourself. Default: `1d`.
+    /// `transaction.version`, `group.version`, `share.version`, `streams.version` and
+    /// `eligible.leader.replicas.version`. You can roll back until then. Use a duration such as `12h` or
+    /// `7d`, or `never` to upgrade them yourself. Default: `1d`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^([1-9][0-9]{0,3}[smhd]|never)$"), length(max = 5))]
     pub finalize_after: Option<String>,
@@ -180,6 +181,9 @@ pub struct FinalizationStatus {
     /// Target `streams.version`. Unset if it does not change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub streams_version: Option<i32>,
+    /// Target `eligible.leader.replicas.version`. Unset if it does not change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub eligible_leader_replicas_version: Option<i32>,
     /// Time since which all nodes have supported these levels.
     pub since: Time,
     /// Time at which the operator finalizes the levels. Unset if `spec.rollout.finalizeAfter` is `never`.

@@ -355,6 +355,13 @@ pub fn has_reached(image: &MetadataImage, end: i64) -> bool {
     image.offset().saturating_add(1) >= end
 }
 
+/// The replicas that a partition can elect by default: the ISR and the eligible leader replicas, or else the
+/// last known leader.
+pub fn electable_replicas(partition: &PartitionImage) -> Vec<i32> {
+    let isr_and_elr = [partition.isr.as_slice(), partition.elr.as_slice()].concat();
+    if isr_and_elr.is_empty() { partition.last_known_elr.clone() } else { isr_and_elr }
+}
+
 /// The under-replicated partitions, each with its topic and index.
 pub fn under_replicated_partitions(
     image: &MetadataImage,

@@ -109,7 +109,7 @@ pub async fn reconcile(
     let node_count = affected.len();
     let nodes: Vec<_> = affected.into_iter().filter(ready).collect();
 
-    let desired = DesiredConfig::of(cluster);
+    let desired = DesiredConfig::for_metadata(cluster, managed_keys, image);
     let mut updater = ConfigUpdater {
         cluster,
         nodes,
@@ -300,7 +300,7 @@ impl ConfigUpdater<'_> {
     fn outcome(self, changes: Vec<String>, pending: &Changes) -> DynamicConfigOutcome {
         let not_in_effect = self.not_in_effect(pending);
         let is_complete = not_in_effect.is_none() && self.nodes.len() == self.node_count;
-        let desired_keys = self.desired.managed_keys();
+        let desired_keys = DesiredConfig::of(self.cluster).managed_keys();
         let managed_keys = if is_complete {
             desired_keys
         } else {

@@ -34,7 +34,9 @@ pub async fn reconcile(
     let Some(image) = context.metadata.image(&cluster.key()) else {
         return Finalization { status: previous.cloned(), ..Finalization::default() };
     };
-    let Some(levels) = finalization::available_upgrade(&image) else { return Finalization::default() };
+    let Some(levels) = finalization::available_upgrade(&image, cluster.has_ephemeral_brokers()) else {
+        return Finalization::default();
+    };
 
     let (status, wait) = finalization::plan(levels, &cluster.rollout, previous, clock::now());
     if wait != Some(Duration::ZERO) || !is_settled {

@@ -8,6 +8,7 @@ use crate::{
     cluster::{observe::KafkaState, spec::ValidatedCluster},
     context::{Context, report},
     kafka::{KafkaError, log_dirs::LogDirectory},
+    metadata,
 };
 use kube::{Resource, runtime::events::EventType};
 use ottla_api::{KafkaCluster, ids::Uuid};
@@ -113,7 +114,7 @@ fn lost_on<'a>(broker: &BrokerImage, image: &'a MetadataImage) -> Vec<LostPartit
     for topic in image.topics.iter().filter(|_| broker.is_active()) {
         for (index, partition) in &topic.partitions {
             let is_gone = || partition.directory_of(broker.id).is_some_and(|id| !broker.has_online_dir(id));
-            if partition.leader < 0 && partition.isr == [broker.id] && is_gone() {
+            if partition.leader < 0 && metadata::electable_replicas(partition) == [broker.id] && is_gone() {
                 lost.push(LostPartition {
                     topic: &topic.name,
                     topic_id: topic.id,
@@ -142,6 +143,36 @@ fn exclude_surviving(lost: &mut Vec<LostPartition<'_>>, broker: i32, directories
 mod tests {
     use super::*;
     use crate::kafka::log_dirs::LogDirReplica;
+
+    /// ELR is enabled if the ephemeral brokers have replaced persistent ones, or if a user has enabled it.
+    #[test]
+    fn a_partition_is_lost_with_its_only_electable_replica_with_and_without_elr() {
+        use ottla_wire::records::metadata::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
+
+        let mut image = MetadataImage::default();
+        let log_dirs = vec![Uuid::from_bytes([1; 16])];
+        let broker = RegisterBrokerRecord { broker_id: 0, fenced: false, log_dirs, ..Default::default() };
+        image.apply(&broker.into()).unwrap();
+        image.apply(&TopicRecord { name: "t".into(), ..Default::default() }.into()).unwrap();
+
+        let states = [(vec![0], vec![], vec![]), (vec![], vec![], vec![0]), (vec![], vec![1], vec![0])];
+        for (partition_id, (isr, elr, last_known_elr)) in (0..).zip(states) {
+            let partition = PartitionRecord {
+                partition_id,
+                leader: -1,
+                replicas: vec![0, 1],
+                directories: vec![Uuid::from_bytes([2; 16]); 2],
+                isr,
+                eligible_leader_replicas: Some(elr),
+                last_known_elr: Some(last_known_elr),
+                ..Default::default()
+            };
+            image.apply(&partition.into()).unwrap();
+        }
+
+        let lost = lost_on(image.broker(0).unwrap(), &image);
+        assert_eq!(Vec::from_iter(lost.iter().map(|partition| partition.index)), [0, 1]);
+    }
 
     #[test]
     fn a_partition_is_not_reset_while_another_replica_may_have_records() {

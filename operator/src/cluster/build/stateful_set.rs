@@ -338,7 +338,10 @@ pub(super) fn format_container(cluster: &ValidatedCluster, node: &Node) -> Optio
         "--ignore-formatted",
         &format!("$({})", names::INITIAL_CONTROLLERS_ENV),
     ];
-    let args = args.map(str::to_owned).to_vec();
+    let mut args = args.map(str::to_owned).to_vec();
+    if cluster.has_ephemeral_brokers() {
+        args.push(format!("--feature={}=0", ottla_quorum::features::ELIGIBLE_LEADER_REPLICAS));
+    }
 
     Some(Container {
         name: names::FORMAT_CONTAINER.to_owned(),

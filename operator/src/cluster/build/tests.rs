@@ -426,6 +426,32 @@ fn user_ids_are_omitted_if_the_platform_assigns_them() {
 }
 
 #[test]
+fn ephemeral_brokers_turn_off_eligible_leader_replicas_without_a_restart() {
+    let templates = |is_ephemeral: bool| {
+        let (_, workload) = build_objects(|spec| {
+            dedicated_controllers(spec);
+            if is_ephemeral {
+                spec["nodePools"][0]["storage"] = json!({"type": "ephemeral"});
+            }
+        });
+        Vec::from_iter(workload.nodes.iter().map(|node| node.stateful_set.spec.clone().unwrap().template))
+    };
+    let is_off = |template: &_| json!(template).to_string().contains("eligible.leader.replicas.version=0");
+    assert!(!templates(false).iter().any(is_off));
+
+    for template in templates(true) {
+        assert!(is_off(&template), "also on the persistent controllers, which create the cluster");
+        let mut earlier = template.clone();
+        earlier.spec.as_mut().unwrap().init_containers.as_mut().unwrap()[0].args.as_mut().unwrap().pop();
+        assert!(!is_off(&earlier));
+        assert_eq!(
+            stateful_set::pod_digest(&earlier, None, ""),
+            stateful_set::pod_digest(&template, None, "")
+        );
+    }
+}
+
+#[test]
 fn the_format_container_inherits_the_broker_resources() {
     let resources_of = |resources: serde_json::Value, overrides: serde_json::Value| {
         let (_, workload) = build_objects(|s| {

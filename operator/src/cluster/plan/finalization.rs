@@ -6,7 +6,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use ottla_api::rollout::{FinalizationStatus, Rollout};
 use ottla_quorum::{
     MetadataImage, MetadataVersion,
-    features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION},
+    features::{
+        ELIGIBLE_LEADER_REPLICAS, GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
+    },
     image::FeatureRange,
 };
 use std::time::Duration;
@@ -25,7 +27,7 @@ pub struct Feature {
 }
 
 /// In upgrade order. Other features are left unchanged, because level 0 may be a deliberate choice.
-pub const FEATURES: [Feature; 4] = [
+pub const FEATURES: [Feature; 5] = [
     Feature {
         name: TRANSACTION_VERSION,
         reason: "TransactionVersionRaised",
@@ -49,6 +51,12 @@ pub const FEATURES: [Feature; 4] = [
         reason: "StreamsVersionRaised",
         max_level: 1,
         field: |status| &mut status.streams_version,
+    },
+    Feature {
+        name: ELIGIBLE_LEADER_REPLICAS,
+        reason: "EligibleLeaderReplicasVersionRaised",
+        max_level: 1,
+        field: |status| &mut status.eligible_leader_replicas_version,
     },
 ];
 
@@ -79,12 +87,16 @@ impl TargetLevels {
 }
 
 /// The highest levels supported by every node and by this operator, which also reads the metadata log.
-/// Returns `None` if they are already finalized.
-pub fn available_upgrade(image: &MetadataImage) -> Option<TargetLevels> {
+/// Returns `None` if they are already finalized. Ephemeral brokers get no eligible leader replicas, because
+/// every new pod starts empty, so that a stopped replica is never worth waiting for.
+pub fn available_upgrade(image: &MetadataImage, has_ephemeral_brokers: bool) -> Option<TargetLevels> {
     let current = image.features.metadata_version()?;
     let metadata = max_common_level(image, MetadataVersion::FEATURE).min(MetadataVersion::LATEST.level());
     let newer = MetadataVersion::from_level(metadata).filter(|level| *level > current);
     let features = FEATURES.map(|Feature { name, max_level, .. }| {
+        if has_ephemeral_brokers && name == ELIGIBLE_LEADER_REPLICAS {
+            return None;
+        }
         Some(max_common_level(image, name).min(max_level)).filter(|level| *level > image.features.level(name))
     });
 
@@ -123,6 +135,7 @@ pub fn plan(
         group_version: None,
         share_version: None,
         streams_version: None,
+        eligible_leader_replicas_version: None,
         since: Time(since),
         at: at.map(Time),
     };
@@ -195,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_level_is_available_once_every_node_supports_it() {
-        let level = |image| available_upgrade(&image).map(|levels| levels.metadata.level());
+        let level = |image| available_upgrade(&image, false).map(|levels| levels.metadata.level());
         assert_eq!(level(image(&[30, 30], &[30], 29)), Some(30));
         assert_eq!(level(image(&[30, 28], &[30], 27)), Some(28));
         assert_eq!(level(image(&[30, 30], &[29], 29)), None);
@@ -211,9 +224,13 @@ mod tests {
             (GROUP_VERSION, "groupVersion", 1),
             (SHARE_VERSION, "shareVersion", 2),
             (STREAMS_VERSION, "streamsVersion", 1),
+            (ELIGIBLE_LEADER_REPLICAS, "eligibleLeaderReplicasVersion", 1),
         ] {
             let levels = |brokers: &[i16], controllers: &[i16], finalized| {
-                available_upgrade(&with_feature(image(&[], &[], 30), name, brokers, controllers, finalized))
+                available_upgrade(
+                    &with_feature(image(&[], &[], 30), name, brokers, controllers, finalized),
+                    false,
+                )
             };
 
             let target_levels = levels(&[max_level, max_level], &[max_level], max_level - 1).unwrap();
@@ -238,10 +255,17 @@ mod tests {
         }
 
         assert_eq!(
-            available_upgrade(&image(&[30], &[30], 30)),
+            available_upgrade(&image(&[30], &[30], 30), false),
             None,
             "an older release does not name the features"
         );
+    }
+
+    #[test]
+    fn ephemeral_brokers_get_every_feature_but_eligible_leader_replicas() {
+        let upgrade = |name| available_upgrade(&with_feature(image(&[], &[], 30), name, &[1], &[1], 0), true);
+        assert!(upgrade(GROUP_VERSION).is_some());
+        assert_eq!(upgrade(ELIGIBLE_LEADER_REPLICAS), None);
     }
 
     #[test]
@@ -250,14 +274,15 @@ mod tests {
         let later = now + jiff::SignedDuration::from_hours(23);
         let wait = |levels, previous| plan(levels, &Rollout::default(), Some(previous), later).1;
         let before = TargetLevels {
-            features: [Some(2), Some(1), None, None],
+            features: [Some(2), Some(1), None, None, None],
             ..metadata_upgrade(MetadataVersion::LATEST)
         };
-        let all = TargetLevels { features: [Some(2), Some(1), Some(2), Some(1)], ..before };
+        let all = TargetLevels { features: [Some(2), Some(1), Some(2), Some(1), Some(1)], ..before };
         let [without, with] = [before, all].map(|levels| plan(levels, &Rollout::default(), None, now).0);
 
         assert_eq!(wait(all, &without), Some(Duration::from_hours(24)));
-        let rest = TargetLevels { is_metadata_newer: false, features: [None, None, None, Some(1)], ..all };
+        let rest =
+            TargetLevels { is_metadata_newer: false, features: [None, None, None, Some(1), Some(1)], ..all };
         assert_eq!(wait(rest, &with), Some(Duration::from_hours(1)), "the earlier features are finalized");
     }
 

@@ -5,7 +5,7 @@
 use crate::{
     cluster::{
         observe::{KafkaState, Observed},
-        spec::{ValidatedCluster, tiering},
+        spec::{ValidatedCluster, configuration, tiering},
     },
     kafka::ConfigUpdate,
 };
@@ -55,6 +55,7 @@ pub fn min_isr(
     let defaults = cluster.replication_defaults;
     let (from, to) = match defaults.brokers {
         3 if is_scaling_complete => ("1", "2"),
+        3 if defaults.pending => return hold_until_scaled(image),
         ..3 if defaults.pending => ("2", "1"),
         _ => return Vec::new(),
     };
@@ -73,13 +74,15 @@ pub fn min_isr(
     }
 
     // Partitions with one replica are unaffected, because the minimum is capped at the replication factor.
-    // The cluster default is updated only once after scaling, so that later manual changes are kept.
+    // The cluster default is updated only once after scaling, so that later manual changes are kept. With
+    // eligible leader replicas, it only stands in for the files, whose new value applies to every topic.
     let inheriting =
         image.topics.iter().filter(|topic| !image.configs.topic(&topic.name).contains_key(MIN_ISR));
     let mut partitions = inheriting.flat_map(|topic| topic.partitions.values());
     if defaults.pending
         && !is_user_set(MIN_ISR)
-        && partitions.all(|partition| partition.replicas.len() == 1 || tolerates_failure(partition))
+        && (image.features.is_elr_enabled()
+            || partitions.all(|partition| partition.replicas.len() == 1 || tolerates_failure(partition)))
     {
         resources.push(ConfigResource::default_broker());
     }
@@ -91,6 +94,27 @@ pub fn min_isr(
         .into_iter()
         .map(|resource| ConfigUpdate { resource, key: MIN_ISR, value: Some(to.to_owned()) })
         .collect()
+}
+
+/// Sets a derived cluster-wide value explicitly. Otherwise the first new broker's file would raise it, and
+/// partitions would reject writes while their first new replica catches up.
+fn hold_until_scaled(image: &MetadataImage) -> Vec<ConfigUpdate> {
+    let Some(value) = ottla_quorum::min_isr::derived(image) else { return Vec::new() };
+    vec![ConfigUpdate {
+        resource: ConfigResource::default_broker(),
+        key: MIN_ISR,
+        value: Some(value.to_string()),
+    }]
+}
+
+/// Whether the spec sets `min.insync.replicas` to a variable, which reaches only the files, although a
+/// cluster-wide value overrides them for good.
+pub fn has_ignored_min_isr(cluster: &ValidatedCluster, image: &MetadataImage) -> bool {
+    let is_in_file = |node| configuration::static_properties(cluster, node).contains_key(MIN_ISR);
+    image.features.is_elr_enabled()
+        && ottla_quorum::min_isr::derived(image).is_none()
+        && cluster.pending_adoption().is_none()
+        && cluster.brokers().any(is_in_file)
 }
 
 /// Whether three or more brokers have a cluster-wide `min.insync.replicas` of 1 that the spec does not set.
@@ -148,6 +172,36 @@ mod tests {
         fixture.set_isr(STATE, 0, &[0, 1]);
         fixture.topic("pair", &[&[0, 1]]);
         assert!(changes(&cluster, &fixture).is_empty());
+    }
+
+    fn cluster_with_elr() -> FakeCluster {
+        use ottla_quorum::{bootstrap::feature_level, features::ELIGIBLE_LEADER_REPLICAS};
+
+        let mut fixture = cluster_with_min_isr("1");
+        fixture.image.apply(&feature_level(ELIGIBLE_LEADER_REPLICAS, 1).record).unwrap();
+        fixture
+    }
+
+    #[test]
+    fn with_elr_the_minimum_is_held_during_a_scale_up_and_then_follows_the_files() {
+        let cluster = scaled(2, 3, &json!({}));
+        let mut fixture = cluster_with_elr();
+        fixture.topic("pair", &[&[0, 1]]);
+        assert!(min_isr(&cluster, &fixture.image, false).is_empty());
+
+        for record in ottla_quorum::min_isr::derived_records(1) {
+            fixture.image.apply(&record).unwrap();
+        }
+        let held = min_isr(&cluster, &fixture.image, false).into_iter().map(|update| update.value.unwrap());
+        assert_eq!(Vec::from_iter(held), ["1"]);
+        assert_eq!(changes(&cluster, &fixture), ["__transaction_state=2", "=2"]);
+    }
+
+    #[test]
+    fn detects_a_variable_that_the_cluster_wide_value_overrides() {
+        let variable = scaled(3, 3, &json!({MIN_ISR: "${env:MIN_ISR}"}));
+        assert!(has_ignored_min_isr(&variable, &cluster_with_elr().image));
+        assert!(!has_ignored_min_isr(&scaled(3, 3, &json!({MIN_ISR: 1})), &cluster_with_elr().image));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! process, whereas the controllers know whether the rest of the cluster can reach it.
 
 use super::{StatusInputs, outcome};
-use crate::{cluster::spec::ValidatedCluster, context::Context};
+use crate::{cluster::spec::ValidatedCluster, context::Context, metadata};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use ottla_api::{
     conditions::{self, ConditionType, Outcome, State},
@@ -88,7 +88,7 @@ fn leaderless(cluster: &ValidatedCluster, image: &MetadataImage) -> Option<Outco
          directory has failed or was lost; {fix}",
         all.count() + 1,
         topic.name,
-        partition.isr,
+        metadata::electable_replicas(partition),
     );
     Some(Outcome::degraded("PartitionsOffline", message, true))
 }

@@ -12,6 +12,8 @@ const MAX_LISTED_TOPICS: usize = 10;
 const LOW_MIN_ISR: &str = "spec.config: the cluster-wide min.insync.replicas is 1 although the cluster has \
     three or more brokers, so one broker failure can lose acknowledged records; give every topic three \
     replicas and set min.insync.replicas: 2, or set it to 1 if that is intended";
+const IGNORED_MIN_ISR: &str = "spec.config[min.insync.replicas]: a value with a variable has no effect, \
+    because the cluster-wide value in Kafka's metadata overrides it; set a number";
 
 /// `None` if no topic has ever had a single replica. Emits no event, because one replica may be intended.
 pub fn condition(inputs: &StatusInputs<'_>, image: &MetadataImage) -> Option<Condition> {
@@ -34,17 +36,17 @@ pub fn condition(inputs: &StatusInputs<'_>, image: &MetadataImage) -> Option<Con
     ))
 }
 
-/// The warning for a cluster whose `min.insync.replicas` is still 1 after a scale-up. The user may have set
-/// that value deliberately, so the operator does not change it.
+/// The warning for a cluster whose `min.insync.replicas` is still 1 after a scale-up, or does not follow the
+/// spec. The user may have set that value deliberately, so the operator does not change it.
 pub fn min_isr_warning(inputs: &StatusInputs<'_>, image: Option<&MetadataImage>) -> Option<String> {
-    let before = inputs
-        .resource
-        .status
-        .iter()
-        .flat_map(|status| &status.warnings)
-        .any(|warning| warning == LOW_MIN_ISR);
-    let is_low = image.map_or(before, |image| size_defaults::has_low_min_isr(inputs.cluster, image));
-    (is_low && !inputs.actions.restart.awaits_scaling).then(|| LOW_MIN_ISR.to_owned())
+    let mut before = inputs.resource.status.iter().flat_map(|status| &status.warnings).map(String::as_str);
+    let warning = match image {
+        None => before.find(|warning| [LOW_MIN_ISR, IGNORED_MIN_ISR].contains(warning))?,
+        Some(image) if size_defaults::has_low_min_isr(inputs.cluster, image) => LOW_MIN_ISR,
+        Some(image) if size_defaults::has_ignored_min_isr(inputs.cluster, image) => IGNORED_MIN_ISR,
+        Some(_) => return None,
+    };
+    (!inputs.actions.restart.awaits_scaling).then(|| warning.to_owned())
 }
 
 fn message(image: &MetadataImage) -> Option<String> {

@@ -2,11 +2,14 @@
 //! only properties that were set from the spec earlier.
 
 use crate::{
-    cluster::spec::{ValidatedCluster, configuration},
+    cluster::{
+        build::properties,
+        spec::{ValidatedCluster, configuration},
+    },
     kafka::{ConfigChange, configs},
 };
 use ottla_api::{cluster::LiveStatus, ids::NodeId};
-use ottla_quorum::{MetadataImage, image::ConfigResource};
+use ottla_quorum::{MetadataImage, image::ConfigResource, min_isr};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The root logger and its default level. It always has a level, so it is reset to this one.
@@ -51,6 +54,31 @@ impl DesiredConfig {
                 .collect(),
             loggers: cluster.loggers.clone(),
         }
+    }
+
+    /// Like [`Self::of`], in a form that the cluster accepts. With eligible leader replicas, there is only a
+    /// cluster-wide `min.insync.replicas`, and it cannot be deleted. It then gets the highest value that the
+    /// spec or the operator's default gives any broker.
+    pub fn for_metadata(
+        cluster: &ValidatedCluster,
+        managed_keys: &LiveStatus,
+        image: Option<&MetadataImage>,
+    ) -> Self {
+        let mut desired = Self::of(cluster);
+        // Without the metadata, assume whatever cannot leave a broker below its value.
+        let has_overrides = desired.per_broker.values().any(|values| values.contains_key(min_isr::KEY));
+        let has_elr = image.map_or(has_overrides, |image| image.features.is_elr_enabled());
+        if !has_elr || !managed_keys.config.iter().any(|key| key == min_isr::KEY) {
+            return desired;
+        }
+
+        let parse = |value: String| value.trim().parse::<usize>().ok();
+        let common = desired.cluster_wide.remove(min_isr::KEY).and_then(parse);
+        let common = common.unwrap_or_else(|| properties::min_insync_replicas(cluster));
+        let of_broker = |values: &mut Values| values.remove(min_isr::KEY).and_then(parse).unwrap_or(common);
+        let highest = desired.per_broker.values_mut().map(of_broker).max().unwrap_or(common);
+        desired.cluster_wide.insert(min_isr::KEY.to_owned(), highest.to_string());
+        desired
     }
 
     /// The property and logger names that the spec manages, for `status.live`.

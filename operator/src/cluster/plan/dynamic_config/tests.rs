@@ -122,3 +122,45 @@ fn records_each_name_once() {
         live_status(&["a", "b", "c"], &["x"])
     );
 }
+
+#[test]
+fn with_eligible_leader_replicas_the_highest_min_isr_is_cluster_wide_and_never_deleted() {
+    use crate::{cluster::observe::Observed, fixtures};
+    use ottla_quorum::{bootstrap::feature_level, features::ELIGIBLE_LEADER_REPLICAS};
+    use serde_json::{Value, json};
+
+    let changes = |level, managed: &[&str], [common, pool, node]: [Option<i32>; 3]| {
+        let config = |value: Option<i32>| value.map_or(json!({}), |value| json!({min_isr::KEY: value}));
+        let resource = fixtures::cluster(|spec: &mut Value| {
+            spec["config"] = config(common);
+            spec["nodePools"][0]["replicas"] = json!(3);
+            spec["nodePools"][0]["config"] = config(pool);
+            spec["nodeConfig"] = json!([{"node": 1, "config": config(node)}]);
+        });
+        let cluster = fixtures::validated(&resource, &Observed::default()).unwrap();
+        let mut image = MetadataImage::default();
+        image.apply(&feature_level(ELIGIBLE_LEADER_REPLICAS, level).record).unwrap();
+
+        let managed_keys = live_status(managed, &[]);
+        let desired = DesiredConfig::for_metadata(&cluster, &managed_keys, Some(&image));
+        descriptions(&plan(&desired, &managed_keys, &brokers(&[(min_isr::KEY, "4")], &[])))
+    };
+
+    for (spec, expected) in [
+        ([Some(1), None, None], 1),
+        ([Some(1), None, Some(3)], 3),
+        ([Some(3), Some(1), None], 1),
+        ([None, None, Some(1)], 2),
+        ([None, None, None], 2),
+    ] {
+        assert_eq!(
+            changes(1, &[min_isr::KEY], spec),
+            [format!("all brokers: min.insync.replicas={expected}")]
+        );
+    }
+    assert!(changes(1, &[], [None; 3]).is_empty(), "a manual value stays");
+    assert_eq!(
+        changes(0, &[min_isr::KEY], [None, None, Some(3)]),
+        ["all brokers: min.insync.replicas reset to its default", "broker 1: min.insync.replicas=3"]
+    );
+}

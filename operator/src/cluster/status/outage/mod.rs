@@ -162,8 +162,8 @@ fn without_metadata(inputs: &StatusInputs<'_>) -> Option<(OutageKey, String)> {
 
 /// The brokers that the partition's next leader has to come from.
 fn leader_candidates(partition: &PartitionImage) -> Vec<i32> {
-    let isr_and_elr = [partition.isr.as_slice(), partition.elr.as_slice()].concat();
-    if isr_and_elr.is_empty() { partition.replicas.clone() } else { isr_and_elr }
+    let electable = crate::metadata::electable_replicas(partition);
+    if electable.is_empty() { partition.replicas.clone() } else { electable }
 }
 
 /// The nodes that are not ready, each with its grace period. It is `None` for a node in a rolling restart,

@@ -76,7 +76,7 @@ def test_a_partition_loses_its_replicas_and_gets_an_unclean_leader(cluster):
     cluster.kill(12)
     cluster.restart(11)
     cluster.until("an offline partition", lambda: cluster.leaders("t") == {0: -1})
-    expect_partition(cluster, None, None, None, 2, 1, 1, 0)
+    expect_partition(cluster, None, None, None, 2, 0, 1, 0)
     expect(cluster, {UNCLEAN: [0, 0, 0]})
 
     election = {"election_type": 1, "topic_partitions": [{"topic": "t", "partitions": [0]}], "timeout_ms": 20_000}

@@ -23,6 +23,7 @@ mod cluster_client;
 mod configuration;
 pub mod coordinator;
 pub mod fetch_session;
+pub mod memory;
 #[expect(clippy::disallowed_methods, reason = "connections and their timeouts")]
 pub mod net;
 #[expect(clippy::disallowed_methods, reason = "starts and stops all tasks")]

@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _};
 use ottla_broker::cli::{self, Action, Cli};
 use ottla_broker::config::{Config, RackFile, Sources};
-use ottla_broker::net::usable_memory_bytes;
+use ottla_broker::memory::usable_memory_bytes;
 use ottla_broker::signals::StopSignals;
 use ottla_broker::storage::FormatArgs;
 use ottla_broker::telemetry::loggers::Loggers;

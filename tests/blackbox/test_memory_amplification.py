@@ -35,7 +35,7 @@ class Capped(nodes.Ottla):
 @pytest.fixture(scope="module")
 def capped(tmp_path_factory):
     node = Capped(tmp_path_factory.mktemp("capped"))
-    # The default in a container of this size. The broker does not derive it from an rlimit.
+    # The broker does not derive it from an rlimit.
     node.properties["queued.max.request.bytes"] = str(CAP // 4)
     node.format("--standalone", "-t", CLUSTER_ID)
     node.start()

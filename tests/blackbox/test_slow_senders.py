@@ -30,7 +30,7 @@ def trickle(links, piece):
 @pytest.mark.parametrize(("senders", "piece"), [(40, 10_000), (400, 10_000), (400, 100_000)])
 def test_a_fast_producer_waits_less_than_a_second(tmp_path, report, senders, piece):
     node = first_node(tmp_path / "node")
-    # The smallest default. The actual one follows the machine's memory.
+    # The default with 1 GiB. The actual one follows the machine's memory.
     node.properties["queued.max.request.bytes"] = str(128 << 20)
     node.start()
     producer = Producer({"bootstrap.servers": node.bootstrap, "linger.ms": "0", "log_level": "0"})

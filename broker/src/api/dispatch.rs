@@ -10,7 +10,9 @@ use super::audit::PendingAudit;
 use super::call::Call;
 use super::open::ParsedFrame;
 use crate::broker::Broker;
-use crate::net::{ConnectionContext, Frame, HandlerFuture, HandlerOutcome, Service, ServiceResources, timed};
+use crate::net::{
+    ConnectionContext, FetchMemory, Frame, HandlerFuture, HandlerOutcome, Service, ServiceResources, timed,
+};
 
 /// Throttles the client for the request's processing time, and sets the response's `throttle_time_ms`.
 /// `no_throttle_field` marks responses without that field. `unthrottled` skips this step: Fetch throttles in
@@ -140,6 +142,9 @@ impl Service for Broker {
         frame: Frame,
     ) -> Result<HandlerFuture, FatalRequestError> {
         match Call::parse_frame(SERVED, &self.node, peer, frame)? {
+            ParsedFrame::Call(call, body) if needs_fetch_memory(&call) => {
+                Ok(Box::pin(fetch_with_memory(Arc::clone(self), call, body)))
+            }
             ParsedFrame::Call(call, body) => route(Arc::clone(self), call, body),
             ParsedFrame::Handled(handling) => Ok(handling),
         }
@@ -148,4 +153,26 @@ impl Service for Broker {
     fn resources(&self) -> &ServiceResources {
         &self.resources
     }
+}
+
+fn needs_fetch_memory(call: &Call) -> bool {
+    call.api == ApiKey::Fetch
+        && FetchMemory::is_needed_by(call.size())
+        && !call.context.connection_state.is_node()
+}
+
+/// A fetch waits for its memory before it is decoded, because decoding multiplies its size.
+async fn fetch_with_memory(
+    broker: Arc<Broker>,
+    call: Call,
+    body: Decoder,
+) -> Result<HandlerOutcome, FatalRequestError> {
+    let memory = broker.resources.memory.fetches();
+    let _permit = memory.reserve(call.size()).await;
+    let max_wait_ms = memory.max_wait_ms();
+
+    let mut request = call.decode::<messages::FetchRequest>(body)?;
+    request.max_wait_ms = request.max_wait_ms.min(max_wait_ms);
+    let response = super::fetch::handle(&broker, &call.context, request).await;
+    call.encode(&response).map(HandlerOutcome::Now)
 }

@@ -1,7 +1,6 @@
 //! Validates the backup and restore settings, and creates the store clients and threads. It sends no
 //! requests.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_backup::coordinator::BackupSettings;
@@ -13,11 +12,8 @@ use tracing::warn;
 
 use crate::blocking;
 use crate::config::Config;
-use crate::net::usable_memory_bytes;
+use crate::memory;
 use crate::partition::has_tiering_state;
-
-/// The store property that limits the memory for uploads in flight.
-const UPLOAD_BUFFER_PROPERTY: &str = "storage.upload.buffer.bytes";
 
 /// The validated configuration.
 pub struct BackupSetup {
@@ -62,7 +58,7 @@ impl BackupSetup {
             allows_damaged: config.restore.allows_damaged,
             allows_without_acls: config.restore.allows_without_acls || config.restore.is_test_restore,
             is_drill: config.restore.is_test_restore,
-            memory_bytes: usable_memory_bytes(),
+            memory_bytes: memory::usable_memory_bytes(),
         };
         let has_restore_store = !config.restore.store.0.is_empty();
         if setup.backup.is_some()
@@ -87,7 +83,7 @@ impl BackupSetup {
         prefix: &str,
         properties: &StoreProperties,
     ) -> Result<BackupLocation, BackupError> {
-        let properties = with_default_upload_buffer(properties.0.clone(), self.memory_bytes);
+        let properties = memory::with_upload_buffer(properties.0.clone(), memory::plan().backup_upload_bytes);
         let (location, warnings) = BackupLocation::open(prefix, &properties)?;
         warnings.iter().for_each(|warning| warn!("{warning}"));
 
@@ -109,19 +105,6 @@ impl Drop for BackupSetup {
         // This may be dropped in an async task, which must not block.
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }
-}
-
-/// Derives an unset or blank upload buffer size from the memory limit. A backlog fills the buffer, which must
-/// not exhaust a small container.
-fn with_default_upload_buffer(
-    mut properties: BTreeMap<String, String>,
-    memory_bytes: Option<u64>,
-) -> BTreeMap<String, String> {
-    let buffer_bytes = properties.entry(UPLOAD_BUFFER_PROPERTY.to_owned()).or_default();
-    if buffer_bytes.trim().is_empty() {
-        *buffer_bytes = (memory_bytes.unwrap_or(u64::MAX) / 8).clamp(32 << 20, 384 << 20).to_string();
-    }
-    properties
 }
 
 fn check_drill(config: &Config) -> Result<(), BackupError> {
@@ -178,20 +161,4 @@ fn cluster_restore(config: &Config) -> Result<Option<(ClusterRestore, usize)>, B
         allows_outdated: restore.allows_outdated,
     };
     Ok((restore.brokers > 0).then_some((request, restore.brokers)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_blank_upload_buffer_size_is_derived_from_the_memory_limit() {
-        for (value, expected) in [("", "33554432"), (" ", "33554432"), ("9000000", "9000000")] {
-            let properties = [(UPLOAD_BUFFER_PROPERTY.to_owned(), value.to_owned())].into();
-            assert_eq!(
-                with_default_upload_buffer(properties, Some(256 << 20))[UPLOAD_BUFFER_PROPERTY],
-                expected
-            );
-        }
-    }
 }

@@ -1,26 +1,20 @@
 //! A broker's fetch session cache. Every request increments its session's epoch. IDs are derived from a seed.
 //!
-//! The cache holds at most `slots` sessions. When it is full, a new session evicts one that has been unused
-//! for two minutes, or a smaller one that is older than that. A follower's session can evict a consumer's at
-//! any age.
+//! A session keeps no partition that its client may not read, and a consumer's keeps none that is unknown.
+//! A client that loses its session continues with full requests.
 
-use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::fetch_response::PartitionData;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::partitions::{FetchTarget, PartitionFetchParams, PartitionKey, SessionPartitions, SessionReader};
+use super::table::{SessionRank, SessionTable};
 use crate::partition::{BrokerContext, ChangeFeed, Isolation, LastFetchTime, Partition, WakeupCount};
+use crate::request::ConnectionState;
 
-/// A session can be evicted once it has been unused for this long, or is this old and smaller than the new
-/// one.
-pub(super) const MIN_EVICTION_AGE: Duration = Duration::from_secs(120);
-/// The backoff after a failed search for a session to evict. Clients without a session request one in every
-/// fetch.
-const SEARCH_BACKOFF: Duration = Duration::from_secs(1);
 /// The epoch of a request that opens a session.
 const INITIAL_EPOCH: i32 = 0;
 /// The epoch of a sessionless request. It closes the session whose ID it carries.
@@ -30,15 +24,9 @@ const FINAL_EPOCH: i32 = -1;
 #[derive(Debug)]
 struct Session {
     uses_topic_ids: bool,
-    is_follower: bool,
     epoch: i32,
     partitions: SessionPartitions,
-    created: Instant,
-    last_used: Instant,
 }
-
-/// Whether a session is a follower's, and its number of partitions. A higher rank can evict a lower one.
-type Rank = (bool, usize);
 
 /// One request of an existing session.
 #[derive(Debug)]
@@ -46,7 +34,8 @@ pub struct IncrementalFetch {
     id: i32,
     /// The session's epoch until its next request arrives.
     epoch: i32,
-    slot: Arc<Slot>,
+    is_follower: bool,
+    session: Arc<Mutex<Session>>,
     /// Wakes the long poll.
     pub feed: Arc<ChangeFeed>,
 }
@@ -54,7 +43,7 @@ pub struct IncrementalFetch {
 impl IncrementalFetch {
     /// Locks the session, unless a later request has arrived. Only one request at a time may track changes.
     fn session(&self) -> Option<MutexGuard<'_, Session>> {
-        Some(self.slot.0.lock()).filter(|session| session.epoch == self.epoch)
+        Some(self.session.lock()).filter(|session| session.epoch == self.epoch)
     }
 
     /// Call this once, before [`Self::targets`].
@@ -125,34 +114,28 @@ impl FetchSessionContext {
     }
 }
 
-/// A session in the cache.
-#[derive(Debug)]
-struct Slot(Mutex<Session>);
-
 /// All sessions of this broker.
 #[derive(Debug)]
 pub struct FetchSessionCache {
-    slots: usize,
-    cache: Mutex<Cache>,
-}
-
-#[derive(Debug)]
-struct Cache {
-    sessions: HashMap<i32, Arc<Slot>>,
-    seed: u64,
-    /// Set after a failed eviction: until this time, new sessions of up to this rank attempt no eviction.
-    backoff: Option<(Instant, Rank)>,
+    table: Mutex<SessionTable<Arc<Mutex<Session>>>>,
 }
 
 impl FetchSessionCache {
     /// A cache of `slots` sessions (`max.incremental.fetch.session.cache.slots`). `seed` determines the ids.
     pub fn new(slots: usize, seed: u64) -> Self {
-        Self { slots, cache: Mutex::new(Cache { sessions: HashMap::new(), seed, backoff: None }) }
+        Self { table: Mutex::new(SessionTable::new(slots, seed)) }
+    }
+
+    /// Limits the partitions of each session (`max.partitions.per.fetch.session`), and of all together.
+    #[must_use]
+    pub fn with_partition_limits(mut self, per_session: usize, total: usize) -> Self {
+        self.table.get_mut().limit_partitions(per_session, total);
+        self
     }
 
     /// Number of open sessions.
     pub fn len(&self) -> usize {
-        self.cache.lock().sessions.len()
+        self.table.lock().len()
     }
 
     /// Whether no session is open.
@@ -166,7 +149,8 @@ impl FetchSessionCache {
     /// A request with a name that is too long for a topic gets no session, and closes the one that it has.
     ///
     /// # Errors
-    /// The session is unknown, has another epoch, or differs from the request in its use of topic IDs.
+    /// The session is unknown, has another epoch, or differs from the request in its use of topic IDs. Or it
+    /// is closed, because its new partitions do not fit.
     pub fn begin(
         &self,
         (id, epoch): (i32, i32),
@@ -180,7 +164,7 @@ impl FetchSessionCache {
 
         if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
             if id != 0 {
-                self.cache.lock().sessions.remove(&id);
+                self.close(id);
             }
             let context = if is_cacheable {
                 FetchSessionContext::Full { is_follower: false }
@@ -190,8 +174,8 @@ impl FetchSessionCache {
             return Ok((context, requested));
         }
 
-        let slot = self.cache.lock().sessions.get(&id).cloned().ok_or(ErrorCode::FetchSessionIdNotFound)?;
-        let mut session = slot.0.lock();
+        let (shared, rank) = self.table.lock().get(id, now).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        let mut session = shared.lock();
         if session.epoch != epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
@@ -200,23 +184,27 @@ impl FetchSessionCache {
         }
         if !is_cacheable {
             // The client continues with full requests, which report the unknown topic.
-            drop(session);
-            self.cache.lock().sessions.remove(&id);
+            self.close(id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
 
         session.partitions.update(requested, forgotten);
-        if session.partitions.len() == 0 {
-            self.cache.lock().sessions.remove(&id);
+        let size = session.partitions.len();
+        if size == 0 {
+            self.close(id);
             return Ok((FetchSessionContext::Sessionless, Vec::new()));
+        }
+        if size != rank.partitions && !self.table.lock().resize(id, size, now) {
+            return Err(ErrorCode::FetchSessionIdNotFound);
         }
 
         session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
-        session.last_used = now;
         let epoch = session.epoch;
         let feed = Arc::clone(&session.partitions.feed);
         drop(session);
-        Ok((FetchSessionContext::Incremental(IncrementalFetch { id, epoch, slot, feed }), Vec::new()))
+
+        let fetch = IncrementalFetch { id, epoch, is_follower: rank.is_follower, session: shared, feed };
+        Ok((FetchSessionContext::Incremental(fetch), Vec::new()))
     }
 
     /// Ends a fetch. Returns the session ID and the `results` that the response must include.
@@ -231,7 +219,8 @@ impl FetchSessionCache {
         match context {
             FetchSessionContext::Sessionless => (0, results),
             FetchSessionContext::Full { is_follower } => {
-                if !self.cache.lock().ensure_free_slot(self.slots, (is_follower, requested.len()), now) {
+                let rank = SessionRank { is_follower, partitions: requested.len() };
+                if has_refusal(&results, is_follower) || !self.table.lock().make_room(rank, now) {
                     return (0, results);
                 }
 
@@ -241,82 +230,63 @@ impl FetchSessionCache {
                     partitions.record_response(key, data);
                 }
 
-                let session = Session {
-                    uses_topic_ids,
-                    is_follower,
-                    epoch: 1,
-                    partitions,
-                    created: now,
-                    last_used: now,
-                };
-                (self.open(session, now), results)
+                let session = Arc::new(Mutex::new(Session { uses_topic_ids, epoch: 1, partitions }));
+                (self.table.lock().open(session, rank, now).unwrap_or(0), results)
             }
             FetchSessionContext::Incremental(fetch) => {
+                let id = self.close_if_refused(&fetch, &results);
                 if let Some(mut session) = fetch.session() {
                     results.retain(|(key, data)| session.partitions.record_response(key, data));
                 }
-                (fetch.id, results)
+                (id, results)
             }
         }
     }
 
-    /// Inserts the session and returns its ID, or 0 if no slot is available.
-    fn open(&self, session: Session, now: Instant) -> i32 {
-        let mut cache = self.cache.lock();
-        let rank = (session.is_follower, session.partitions.len());
-        if !cache.ensure_free_slot(self.slots, rank, now) {
+    /// Ends a fetch whose `results` a quota withholds. Returns the session ID.
+    pub fn finish_throttled(
+        &self,
+        context: &FetchSessionContext,
+        results: &[(PartitionKey, PartitionData)],
+    ) -> i32 {
+        match context {
+            FetchSessionContext::Incremental(fetch) => self.close_if_refused(fetch, results),
+            FetchSessionContext::Sessionless | FetchSessionContext::Full { .. } => 0,
+        }
+    }
+
+    /// Records the connection that opened a session. Once that has closed, the session is the first to be
+    /// evicted.
+    pub fn attach(&self, id: i32, connection: &Arc<ConnectionState>) {
+        self.table.lock().attach(id, Arc::downgrade(connection));
+    }
+
+    /// Closes the sessions that have not been used for some minutes.
+    pub fn expire(&self, now: Instant) {
+        // They are freed after the lock is released.
+        let _expired = self.table.lock().expire(now);
+    }
+
+    /// Returns the session's ID, or 0 if it is closed.
+    fn close_if_refused(&self, fetch: &IncrementalFetch, results: &[(PartitionKey, PartitionData)]) -> i32 {
+        if has_refusal(results, fetch.is_follower) {
+            self.close(fetch.id);
             return 0;
         }
+        fetch.id
+    }
 
-        let id = cache.fresh_id();
-        cache.sessions.insert(id, Arc::new(Slot(Mutex::new(session))));
-        id
+    fn close(&self, id: i32) {
+        // It is freed after the lock is released.
+        let _session = self.table.lock().remove(id);
     }
 }
 
-impl Cache {
-    /// Whether one of the `slots` is free for a new session, if necessary after an eviction.
-    fn ensure_free_slot(&mut self, slots: usize, rank: Rank, now: Instant) -> bool {
-        if self.sessions.len() < slots {
-            return true;
-        }
-        if self.backoff.is_some_and(|(until, failed)| now < until && rank <= failed) {
-            return false;
-        }
-
-        self.backoff = (!self.evict(rank, now)).then(|| (now + SEARCH_BACKOFF, rank));
-        self.backoff.is_none()
-    }
-
-    /// Evicts a session to make room for one of `rank`. Returns false if none is evictable.
-    fn evict(&mut self, rank: Rank, now: Instant) -> bool {
-        let is_old = |since: Instant| now.saturating_duration_since(since) > MIN_EVICTION_AGE;
-        let rows = self.sessions.iter().filter_map(|(id, slot)| {
-            // A locked session is in use, so it is not stale.
-            let session = slot.0.try_lock()?;
-            let displaceable = is_old(session.created) || (rank.0 && !session.is_follower);
-            Some((*id, session.last_used, displaceable, (session.is_follower, session.partitions.len())))
-        });
-        let rows: Vec<_> = rows.collect();
-
-        let stale = rows.iter().filter(|row| is_old(row.1)).min_by_key(|row| row.1);
-        let smaller = rows.iter().filter(|row| row.2 && row.3 < rank).min_by_key(|row| row.3);
-        let Some((id, ..)) = stale.or(smaller) else { return false };
-        self.sessions.remove(id);
-        true
-    }
-
-    /// A positive ID that is not in use. SplitMix64 suffices, because IDs must be unique but not secret.
-    fn fresh_id(&mut self) -> i32 {
-        loop {
-            self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            let mut z = self.seed;
-            z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-            let id = i32::try_from((z ^ (z >> 31)) >> 33).unwrap_or(0);
-            if id > 0 && !self.sessions.contains_key(&id) {
-                return id;
-            }
-        }
-    }
+/// Whether a result rules out a session. A follower can learn of a partition before its leader does.
+fn has_refusal(results: &[(PartitionKey, PartitionData)], is_follower: bool) -> bool {
+    let unknown = [ErrorCode::UnknownTopicOrPartition.code(), ErrorCode::UnknownTopicId.code()];
+    results.iter().any(|(_, data)| {
+        data.error_code == ErrorCode::TopicAuthorizationFailed.code()
+            || (!is_follower && unknown.contains(&data.error_code))
+    })
 }

@@ -184,6 +184,11 @@ impl SessionPartitions {
                 }
             }
         }
+
+        // The cache counts a session's memory by its current partitions.
+        if self.ids.capacity() > 4 * self.ids.len() {
+            self.ids.shrink_to_fit();
+        }
     }
 
     /// Begins a request. Activates all partitions if the reader has changed, and otherwise a few every

@@ -1,3 +1,4 @@
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -5,10 +6,11 @@ use ottla_common::clock::Millis;
 use ottla_wire::messages::fetch_response::PartitionData;
 use ottla_wire::{ErrorCode, Records, Str, Uuid};
 
-use super::cache::MIN_EVICTION_AGE;
 use super::partitions::{RECHECK_BATCH_SIZE, SessionPartitions};
+use super::table::{MAX_UNUSED_TIME, MIN_EVICTION_AGE};
 use super::*;
 use crate::partition::Isolation;
+use crate::request::ConnectionState;
 
 /// The partitions that an incremental request reads.
 fn active(context: &FetchSessionContext) -> Vec<PartitionFetchParams> {
@@ -57,6 +59,132 @@ fn open(sessions: &FetchSessionCache, now: Instant) -> i32 {
     id
 }
 
+/// Opens a session for `count` partitions, of which the first has this error.
+fn open_with(
+    sessions: &FetchSessionCache,
+    count: i32,
+    is_follower: bool,
+    error: ErrorCode,
+    now: Instant,
+) -> i32 {
+    let requested = (0..count).map(|index| params(index, 0)).collect();
+    let (context, all) = sessions.begin((0, 0), false, requested, &[], now).unwrap();
+    let context = if is_follower { context.for_follower() } else { context };
+    sessions.finish(context, false, all, failed(error), now).0
+}
+
+fn failed(error: ErrorCode) -> Vec<(PartitionKey, PartitionData)> {
+    vec![(key(0), PartitionData { error_code: error.code(), ..data(0, -1, b"") })]
+}
+
+fn is_open(sessions: &FetchSessionCache, id: i32, now: Instant) -> bool {
+    let wrong_epoch = sessions.begin((id, 99), false, vec![], &[], now).unwrap_err();
+    wrong_epoch != ErrorCode::FetchSessionIdNotFound
+}
+
+/// Each error, whether a follower gets it, and whether its session stays.
+const REFUSALS: [(ErrorCode, bool, bool); 7] = [
+    (ErrorCode::TopicAuthorizationFailed, false, false),
+    (ErrorCode::TopicAuthorizationFailed, true, false),
+    (ErrorCode::UnknownTopicOrPartition, false, false),
+    (ErrorCode::UnknownTopicOrPartition, true, true),
+    (ErrorCode::UnknownTopicId, false, false),
+    (ErrorCode::UnknownTopicId, true, true),
+    (ErrorCode::NotLeaderOrFollower, false, true),
+];
+
+#[test]
+fn a_refused_partition_opens_no_session() {
+    for (error, is_follower, stays) in REFUSALS {
+        let sessions = FetchSessionCache::new(10, 7);
+        let id = open_with(&sessions, 2, is_follower, error, Instant::now());
+        assert_eq!((id != 0, !sessions.is_empty()), (stays, stays), "{error:?}, follower: {is_follower}");
+    }
+}
+
+#[test]
+fn a_refused_partition_is_reported_and_closes_its_session_also_under_a_quota() {
+    let now = Instant::now();
+    for (error, is_follower, stays) in REFUSALS {
+        for is_throttled in [false, true] {
+            let sessions = FetchSessionCache::new(10, 7);
+            let id = open_with(&sessions, 2, is_follower, ErrorCode::None, now);
+            let (context, all) = sessions.begin((id, 1), false, vec![], &[], now).unwrap();
+
+            let next_id = if is_throttled {
+                sessions.finish_throttled(&context, &failed(error))
+            } else {
+                let (next_id, included) = sessions.finish(context, false, all, failed(error), now);
+                assert_eq!(partitions(&included), [0]);
+                next_id
+            };
+            assert_eq!((next_id, sessions.len()), if stays { (id, 1) } else { (0, 0) }, "{error:?}");
+        }
+    }
+}
+
+#[test]
+fn a_session_cannot_grow_beyond_its_own_limit_or_the_total() {
+    let now = Instant::now();
+    for (per_session, total) in [(3, 100), (100, 3)] {
+        let sessions = FetchSessionCache::new(10, 7).with_partition_limits(per_session, total);
+        assert_eq!(open_with(&sessions, 4, false, ErrorCode::None, now), 0);
+
+        let id = open(&sessions, now);
+        sessions.begin((id, 1), false, vec![params(2, 0)], &[], now).unwrap();
+        sessions.begin((id, 2), false, vec![params(3, 0)], &[key(0)], now).unwrap();
+        let error = sessions.begin((id, 3), false, vec![params(4, 0)], &[], now).unwrap_err();
+        assert_eq!((error, sessions.len()), (ErrorCode::FetchSessionIdNotFound, 0));
+
+        assert_ne!(open_with(&sessions, 3, false, ErrorCode::None, now), 0, "its partitions are free again");
+    }
+}
+
+#[test]
+fn full_memory_evicts_the_sessions_of_departed_clients_but_not_of_connected_ones() {
+    let sessions = FetchSessionCache::new(1000, 7).with_partition_limits(100, 6);
+    let now = Instant::now();
+    let connection = Arc::new(ConnectionState::default());
+    let connected = open(&sessions, now);
+    sessions.attach(connected, &connection);
+
+    for _ in 0..50 {
+        let departed = open(&sessions, now);
+        assert_ne!(departed, 0);
+        sessions.attach(departed, &Arc::default());
+    }
+    assert_eq!(sessions.len(), 3);
+
+    assert_eq!(open_with(&sessions, 5, false, ErrorCode::None, now), 0);
+    assert_eq!(sessions.len(), 3, "a failed attempt evicts nothing");
+    assert_ne!(open_with(&sessions, 4, false, ErrorCode::None, now + Duration::from_secs(2)), 0);
+    assert!(sessions.len() == 2 && is_open(&sessions, connected, now));
+}
+
+#[test]
+fn a_follower_gets_the_memory_of_several_consumers() {
+    let sessions = FetchSessionCache::new(1000, 7).with_partition_limits(100, 6);
+    let now = Instant::now();
+    for _ in 0..3 {
+        open(&sessions, now);
+    }
+
+    assert_ne!(open_with(&sessions, 4, true, ErrorCode::None, now), 0);
+    assert_eq!(sessions.len(), 2);
+}
+
+#[test]
+fn only_unused_sessions_expire() {
+    let sessions = FetchSessionCache::new(10, 7);
+    let start = Instant::now();
+    let [used, unused] = [open(&sessions, start), open(&sessions, start)];
+    sessions.begin((used, 1), false, vec![], &[], start + MAX_UNUSED_TIME).unwrap();
+
+    let later = start + MAX_UNUSED_TIME + Duration::from_secs(1);
+    sessions.expire(later);
+    assert!(is_open(&sessions, used, later) && !is_open(&sessions, unused, later));
+}
+
 #[test]
 fn a_name_that_is_too_long_for_a_topic_never_enters_a_session() {
     let sessions = FetchSessionCache::new(10, 7);
@@ -98,7 +226,7 @@ fn a_partition_is_included_while_it_fails_and_once_after_it_recovers() {
     let now = Instant::now();
     let id = open(&sessions, now);
 
-    for (epoch, error, expected) in [(1, 3, vec![0]), (2, 3, vec![0]), (3, 0, vec![0]), (4, 0, vec![])] {
+    for (epoch, error, expected) in [(1, 6, vec![0]), (2, 6, vec![0]), (3, 0, vec![0]), (4, 0, vec![])] {
         let (context, all) = sessions.begin((id, epoch), false, vec![], &[], now).unwrap();
         let mut rows = results(&[(0, 5, b""), (1, 5, b"")]);
         rows[0].1.error_code = error;

@@ -10,8 +10,11 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tracing::warn;
 
+use super::fetch_memory::FetchMemory;
 use super::log_limit::LogRateLimiter;
+use super::socket_memory::SocketMemory;
 use super::spool::{RequestSpool, SpoolDirectories, SpoolSpace};
+use crate::memory::ListenerMemory;
 
 /// Frames up to this size are small. A larger frame may read this many bytes before it reserves memory.
 pub(super) const MAX_SMALL_FRAME: usize = 32 * 1024;
@@ -23,6 +26,9 @@ const ORDINARY_POOL_DIVISOR: u32 = 4;
 const ORDINARY_FRAME_DIVISOR: u32 = 8;
 /// Unsent responses may use this fraction of the budget, on top of the budget.
 const RESPONSES_DIVISOR: usize = 2;
+/// Until slow clients are disconnected, unsent responses may grow to this many sixteenths of the budget.
+/// Together with the small pools and the read-ahead, that doubles the budget.
+const MAX_RESPONSES_SIXTEENTHS: usize = 11;
 /// Each [`SmallFrameKind`] gets this fraction on top of the budget, so that it need not wait for slow senders
 /// or for the other kind.
 const SMALL_POOL_DIVISOR: u32 = 8;
@@ -54,11 +60,14 @@ struct Pools {
     small_other: Pool,
     read_ahead: Pool,
     spool: Option<RequestSpool>,
+    sockets: Arc<SocketMemory>,
+    fetches: FetchMemory,
     waiting: AtomicUsize,
     small_producers_waiting: AtomicUsize,
     contended: Notify,
     unsent_bytes: AtomicUsize,
     responses_limit: usize,
+    responses_maximum: usize,
     responses_over_limit: Notify,
     requests_warning: LogRateLimiter,
     responses_warning: LogRateLimiter,
@@ -85,13 +94,23 @@ pub(super) struct UnsentBytes {
 }
 
 impl MemoryBudget {
-    /// Creates a budget of `bytes` for requests, with a minimum of a few permits.
+    /// Creates a budget of `bytes` for requests, with a minimum of a few permits. It limits neither socket
+    /// buffers nor fetches, which suits a listener for other nodes.
     pub fn new(bytes: usize) -> Self {
-        Self::with_spool(bytes, None)
+        Self::build(bytes, usize::MAX, usize::MAX, None)
     }
 
-    /// A budget whose slow requests move to temporary files in `directories` when memory is short.
-    pub fn with_spool(bytes: usize, directories: Option<Arc<dyn SpoolDirectories>>) -> Self {
+    /// A budget for clients. Their slow requests move to temporary files in `spool` when memory is short.
+    pub fn for_clients(shares: &ListenerMemory, spool: Option<Arc<dyn SpoolDirectories>>) -> Self {
+        Self::build(shares.request_bytes, shares.socket_bytes, shares.fetch_bytes, spool)
+    }
+
+    fn build(
+        bytes: usize,
+        socket_bytes: usize,
+        fetch_bytes: usize,
+        directories: Option<Arc<dyn SpoolDirectories>>,
+    ) -> Self {
         let permit_count =
             (bytes / BYTES_PER_PERMIT).clamp(ORDINARY_POOL_DIVISOR as usize, Semaphore::MAX_PERMITS);
         let total = u32::try_from(permit_count).unwrap_or(u32::MAX);
@@ -105,15 +124,27 @@ impl MemoryBudget {
             small_other: Pool::new(small),
             read_ahead: Pool::new(total / READ_AHEAD_POOL_DIVISOR),
             spool: directories.map(RequestSpool::new),
+            sockets: SocketMemory::new(socket_bytes),
+            fetches: FetchMemory::new(fetch_bytes),
             waiting: AtomicUsize::new(0),
             small_producers_waiting: AtomicUsize::new(0),
             contended: Notify::new(),
             unsent_bytes: AtomicUsize::new(0),
             responses_limit: bytes / RESPONSES_DIVISOR,
+            responses_maximum: bytes / 16 * MAX_RESPONSES_SIXTEENTHS,
             responses_over_limit: Notify::new(),
             requests_warning: LogRateLimiter::default(),
             responses_warning: LogRateLimiter::default(),
         }))
+    }
+
+    /// The memory for consumers' fetches in progress.
+    pub fn fetches(&self) -> &FetchMemory {
+        &self.0.fetches
+    }
+
+    pub(super) fn sockets(&self) -> &Arc<SocketMemory> {
+        &self.0.sockets
     }
 
     /// Waits until `bytes` are free. A frame larger than the budget reserves the whole budget. Dropping the
@@ -218,7 +249,7 @@ impl MemoryBudget {
                 unsent,
                 limit,
                 "slowing down responses because many clients are not reading theirs. \
-                If this persists, raise queued.max.request.bytes"
+                If this persists, raise the memory limit"
             );
         }
         BYTES_PER_PERMIT
@@ -240,6 +271,12 @@ impl MemoryBudget {
 }
 
 impl UnsentBytes {
+    /// Whether the other responses leave no memory for this one to wait for its client.
+    pub(super) fn has_no_room(&self) -> bool {
+        let others = self.pools.unsent_bytes.load(Ordering::Acquire).saturating_sub(self.bytes);
+        others > self.pools.responses_maximum
+    }
+
     /// Returns once `grace` has passed and the total of unsent responses exceeds its limit.
     pub(super) async fn wait_until_over_limit(&self, grace: Duration) {
         tokio::time::sleep(grace).await;
@@ -292,7 +329,7 @@ impl Pools {
             warn!(
                 request_bytes,
                 "slowing down clients because the memory for requests is full. \
-                If this persists, check for a slow disk, or raise queued.max.request.bytes"
+                If this persists, check for a slow disk, or raise the memory limit or queued.max.request.bytes"
             );
         }
     }

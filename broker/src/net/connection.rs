@@ -26,6 +26,8 @@ use crate::telemetry::RequestTiming;
 pub(crate) const MAX_PIPELINED: usize = 128;
 /// The memory limit for queued responses. The last one may exceed it.
 const MAX_QUEUED_BYTES: usize = 256 * 1024;
+/// How often a send buffer is measured while it counts as socket memory.
+const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The outcome of handling a request.
 pub enum HandlerOutcome {
@@ -100,6 +102,8 @@ pub(super) struct Connection<S> {
     handler: Option<HandlerFuture>,
     responses: ResponseQueue,
     last_use: Instant,
+    /// Whether the last request was a produce request. Only producers fill their receive buffers.
+    is_producing: bool,
 }
 
 /// Responses that are waiting to be sent, in request order.
@@ -166,11 +170,12 @@ impl<S: Service> Connection<S> {
             slot,
             service,
             reader,
-            writer: ResponseWriter::new(options.max_idle, budget),
+            writer: ResponseWriter::new(&options, budget),
             options,
             handler: None,
             responses: ResponseQueue::default(),
             last_use: Instant::now(),
+            is_producing: false,
         }
     }
 
@@ -193,6 +198,9 @@ impl<S: Service> Connection<S> {
                     "closing the client's connection"),
                 Err(error) => debug!(%client, %error, "connection lost"),
             },
+            Err(CloseReason::Frame(FrameError::SocketMemory(reason))) => {
+                warn!(%client, listener = %self.peer.listener, %reason, "closing the client's connection");
+            }
             Err(CloseReason::Frame(FrameError::Io(error))) => debug!(%client, %error, "connection lost"),
             Err(reason) => info!(%client, listener = %self.peer.listener, %reason,
                 "closing the client's connection"),
@@ -209,7 +217,7 @@ impl<S: Service> Connection<S> {
         // Checking a token acquires its lock, so each connection has its own.
         let stopping = self.service.resources().stopping.child_token();
         let mut stopped = pin!(stopping.cancelled());
-        let mut idle = pin!(tokio::time::sleep(self.options.idle_timeout(&self.peer)));
+        let mut check = pin!(tokio::time::sleep(self.options.idle_timeout(&self.peer)));
 
         loop {
             let is_drained = self.handler.is_none() && self.responses.is_empty();
@@ -218,34 +226,58 @@ impl<S: Service> Connection<S> {
                 && muted.is_none()
                 && self.responses.has_capacity()
                 && !stopping.is_cancelled();
+            self.slot.set_busy(!is_drained);
 
             tokio::select! {
                 biased;
-                response = self.responses.next(), if !self.responses.is_empty() => self.send(response?).await?,
+                response = self.responses.next(), if !self.responses.is_empty() => {
+                    self.send(response?).await?;
+                    let next_check = self.next_check(self.last_use);
+                    if next_check < check.deadline() {
+                        check.as_mut().reset(next_check);
+                    }
+                }
                 outcome = run_handler(&mut self.handler), if self.handler.is_some() => {
                     self.handler = None;
                     self.responses.push(outcome?);
                 }
                 () = &mut stopped, if is_drained => return Ok(()),
                 () = wait_until_unmuted(muted), if muted.is_some() => {}
-                frame = self.reader.next(&mut self.stream), if may_read => match frame? {
-                    None => return Ok(()),
-                    Some(frame) => self.start(frame)?,
-                },
-                () = &mut idle => {
-                    let until = self.last_use + self.options.idle_timeout(&self.peer);
-                    if is_drained && until <= Instant::now() {
+                frame = read_if(may_read, &mut self.reader, &mut self.stream), if may_read || self.is_producing => {
+                    match frame? {
+                        None => return Ok(()),
+                        Some(frame) => self.start(frame)?,
+                    }
+                }
+                () = &mut check => {
+                    let now = Instant::now();
+                    if is_drained && self.idle_deadline() <= now {
                         return Err(CloseReason::Idle);
                     }
-                    idle.as_mut().reset(until.max(Instant::now() + Duration::from_millis(100)));
+                    self.writer.measure_socket(&self.stream);
+                    check.as_mut().reset(self.next_check(now).max(now + Duration::from_millis(100)));
                 }
             }
+        }
+    }
+
+    fn idle_deadline(&self) -> Instant {
+        self.last_use + self.options.idle_timeout(&self.peer)
+    }
+
+    /// When to check next whether the connection is idle, and to measure its send buffer.
+    fn next_check(&self, now: Instant) -> Instant {
+        if self.writer.holds_socket_memory() {
+            self.idle_deadline().min(now + MEASUREMENT_INTERVAL)
+        } else {
+            self.idle_deadline()
         }
     }
 
     fn start(&mut self, frame: Frame) -> Result<(), CloseReason> {
         self.last_use = Instant::now();
         self.slot.touch(self.last_use);
+        self.is_producing = frame.is_produce();
         self.handler = Some(self.service.start(&mut self.peer, frame)?);
         self.reader.set_max_length(self.options.max_request_size(&self.peer));
         Ok(())
@@ -262,6 +294,10 @@ impl<S: Service> Connection<S> {
             self.peer.restore_authentication(*authentication);
             self.reader.set_max_length(self.options.max_request_size(&self.peer));
         }
+
+        let is_node = self.peer.connection_state.is_node();
+        self.reader.is_node = is_node;
+        self.writer.is_node = is_node;
 
         let Self { writer, stream, handler, responses, .. } = self;
         let write = pin!(writer.write(stream, parts, responses.memory));
@@ -281,6 +317,7 @@ impl<S: Service> Connection<S> {
         };
 
         self.last_use = Instant::now();
+        self.slot.touch(self.last_use);
         if let Some(QuotaClient { user, client }) = quota_client {
             // The client is throttled from its next request on.
             self.service.resources().quotas.record_time(&user, &client, spent, self.last_use.into_std());
@@ -288,6 +325,15 @@ impl<S: Service> Connection<S> {
         self.service.resources().metrics.requests.record(&timing);
         close_reason.map_or(Ok(()), |reason| Err(CloseReason::Rejected(reason)))
     }
+}
+
+/// Reads the next request if the connection `may_read`, and otherwise watches the memory of the unread ones.
+async fn read_if(
+    may_read: bool,
+    reader: &mut FrameReader,
+    stream: &mut Stream,
+) -> Result<Option<Frame>, FrameError> {
+    if may_read { reader.next(stream).await } else { Err(reader.leave_unread(stream).await.into()) }
 }
 
 async fn revoked(watch: Option<RevocationWatch>) -> String {

@@ -4,14 +4,13 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs as _};
 
-use super::memory_limit::default_max_connections;
 use crate::config::Network;
 
 /// Limits on the connections of all client listeners of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// `max.connections`, or by default as many as the memory allows.
-    pub max_connections: usize,
+    /// `max.connections`, if it is set.
+    pub max_connections: Option<usize>,
     /// `max.connections.per.ip`.
     pub max_per_ip: usize,
     /// `max.connections.per.ip.overrides`.
@@ -42,7 +41,7 @@ impl ConnectionLimits {
     pub fn resolve(network: &Network) -> (ConnectionLimits, Vec<UnknownHost>) {
         let count = |number: i32| usize::try_from(number).unwrap_or(0);
         let mut limits = ConnectionLimits {
-            max_connections: network.max_connections.map_or_else(default_max_connections, count),
+            max_connections: network.max_connections.map(count),
             max_per_ip: count(network.max_connections_per_ip),
             overrides: HashMap::new(),
         };
@@ -79,13 +78,12 @@ mod tests {
     }
 
     #[test]
-    fn memory_limits_the_connections_unless_a_maximum_is_configured() {
+    fn a_maximum_counts_as_configured_even_if_it_is_kafkas_default() {
         let all = |overrides| {
             ConnectionLimits::of(&Config::from_overrides(overrides).unwrap().network).max_connections
         };
-        assert_eq!(all(&[]), default_max_connections());
-        assert_eq!(all(&[("max.connections", "2000000000")]), 2_000_000_000);
-        assert_eq!(all(&[("max.connections", "2147483647")]), 2_147_483_647);
+        assert_eq!(all(&[]), None);
+        assert_eq!(all(&[("max.connections", "2147483647")]), Some(2_147_483_647));
     }
 
     #[test]

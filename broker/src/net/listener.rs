@@ -5,8 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nix::sys::socket::setsockopt;
-use nix::{libc, setsockopt_impl, sockopt_impl};
 use ottla_security::ListenerPolicy;
 use ottla_security::tls::Reloadable;
 use rustix::net::sockopt;
@@ -17,17 +15,12 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use super::connection::Connection;
-use super::slots::ConnectionSlot;
-use super::{ConnectionContext, Service, SocketOptions, encryption};
+use super::slots::{ConnectionSlot, Refusal};
+use super::{ConnectionContext, Service, SocketOptions, encryption, socket_memory};
 use crate::config::ListenerName;
 
 /// How long to wait after a failed accept: the process is usually out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// The limit on unsent bytes in an autotuned send buffer, excluding bytes in flight. Without it, a client
-/// that does not read would use megabytes of the container's memory.
-const MAX_UNSENT: usize = 128 * 1024;
-
-sockopt_impl!(UnsentLowWater, SetOnly, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, usize);
 
 /// The address of a listener cannot be bound.
 #[derive(Debug, thiserror::Error)]
@@ -173,7 +166,7 @@ impl Listener {
                         tokio::select! {
                             () = client.serve(service) => {}
                             () = evicted.cancelled() => {
-                                info!(client = %address.ip(), "connection closed: max.connections exceeded");
+                                info!(client = %address.ip(), "connection closed: too many connections");
                             }
                         }
                         drop(gauge);
@@ -205,9 +198,16 @@ impl Listener {
             return Ok(None);
         }
 
-        let Some(slot) = slots.acquire(address.ip(), self.protected).await else {
-            info!(client = %address.ip(), listener = %self.name, "connection refused: max.connections.per.ip reached");
-            return Ok(None);
+        let slot = match slots.acquire(address.ip(), self.protected).await {
+            Ok(slot) => slot,
+            Err(Refusal::AddressLimit) => {
+                info!(client = %address.ip(), listener = %self.name, "connection refused: max.connections.per.ip reached");
+                return Ok(None);
+            }
+            Err(Refusal::MemoryFull) => {
+                debug!(client = %address.ip(), listener = %self.name, "connection refused: not enough memory");
+                return Ok(None);
+            }
         };
 
         if let Err(error) = tune(&socket, &self.options) {
@@ -291,11 +291,10 @@ fn bind_socket(address: SocketAddr, options: &SocketOptions) -> io::Result<TcpSo
 fn tune(socket: &TcpStream, options: &SocketOptions) -> io::Result<()> {
     socket.set_nodelay(true)?;
     sockopt::set_socket_keepalive(socket, true)?;
-    match options.send_buffer_bytes {
-        Some(bytes) => sockopt::set_socket_send_buffer_size(socket, bytes)?,
-        // Sandboxed kernels may lack the option.
-        None => drop(setsockopt(socket, UnsentLowWater, &MAX_UNSENT)),
+    if let Some(bytes) = options.send_buffer_bytes {
+        sockopt::set_socket_send_buffer_size(socket, bytes)?;
     }
+    socket_memory::limit_unsent(socket, options.max_unsent_bytes());
     Ok(())
 }
 
@@ -309,7 +308,7 @@ mod tests {
             let options = SocketOptions::of(&crate::config::Config::from_overrides(overrides).unwrap());
             (options.send_buffer_bytes, options.receive_buffer_bytes)
         };
-        let receive = crate::net::memory_limit::is_memory_low().then_some(102_400);
+        let receive = crate::net::is_memory_low().then_some(102_400);
         assert_eq!(buffers(&[]), (None, receive));
         assert_eq!(buffers(&[("socket.send.buffer.bytes", "102400")]), (Some(102_400), receive));
     }
@@ -325,7 +324,7 @@ mod tests {
 
         socket.writable().await.unwrap();
         let written: usize = std::iter::from_fn(|| socket.try_write(&[0; 8192]).ok()).sum();
-        assert!((8192..2 * MAX_UNSENT).contains(&written), "{written}");
+        assert!((8192..2 * socket_memory::MAX_UNSENT).contains(&written), "{written}");
     }
 
     #[tokio::test]

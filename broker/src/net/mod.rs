@@ -9,15 +9,16 @@ mod budget;
 mod connection;
 mod context;
 mod encryption;
+mod fetch_memory;
 mod frame;
 mod limits;
 mod listener;
 mod log_limit;
 mod low_water;
-mod memory_limit;
 mod read_ahead;
 mod service;
 mod slots;
+mod socket_memory;
 mod spool;
 mod stream;
 mod timed;
@@ -26,14 +27,15 @@ mod writer;
 use std::time::Duration;
 
 use crate::config::Config;
+use crate::memory;
 
 pub use budget::{MemoryBudget, MemoryPermit};
 pub use connection::{HandlerOutcome, QuotaClient, Response};
 pub use context::ConnectionContext;
+pub use fetch_memory::FetchMemory;
 pub use frame::{Frame, FrameError};
 pub use limits::{ConnectionLimits, UnknownHost};
 pub use listener::{BindError, BoundSocket, Listener};
-pub use memory_limit::{default_request_budget, usable_memory_bytes};
 pub use service::{HandlerFuture, Service, ServiceResources};
 pub use slots::ConnectionSlots;
 pub use spool::SpoolDirectories;
@@ -48,7 +50,7 @@ const DEFAULT_BACKLOG: u32 = 4096;
 /// The socket and frame limits of a listener. Sizes are in bytes.
 #[derive(Debug, Clone)]
 pub struct SocketOptions {
-    /// `socket.request.max.bytes`.
+    /// `socket.request.max.bytes`, or the memory for requests if that is less.
     pub max_request_bytes: usize,
     /// `sasl.server.max.receive.size`, for clients that have not authenticated yet.
     pub max_unauthenticated_bytes: usize,
@@ -70,10 +72,11 @@ impl SocketOptions {
         // Kafka's default of 100 KiB would limit a connection to about that much per round trip.
         let has_fixed_send_buffer = config.settings.is_set("socket.send.buffer.bytes");
         let has_fixed_receive_buffer =
-            config.settings.is_set("socket.receive.buffer.bytes") || memory_limit::is_memory_low();
+            config.settings.is_set("socket.receive.buffer.bytes") || is_memory_low();
+        let request_memory = memory::plan().listeners(config).request_bytes;
 
         Self {
-            max_request_bytes: size(Some(network.max_request_bytes)).unwrap_or(0),
+            max_request_bytes: size(Some(network.max_request_bytes)).unwrap_or(0).min(request_memory),
             max_unauthenticated_bytes: config.sasl.max_receive_bytes,
             send_buffer_bytes: size(network.send_buffer_bytes).filter(|_| has_fixed_send_buffer),
             receive_buffer_bytes: size(network.receive_buffer_bytes).filter(|_| has_fixed_receive_buffer),
@@ -91,7 +94,17 @@ impl SocketOptions {
         self.max_request_bytes.min(limit)
     }
 
+    /// The limit on a socket's unsent bytes. With a configured send buffer it is 0, the kernel's default.
+    fn max_unsent_bytes(&self) -> usize {
+        if self.send_buffer_bytes.is_some() { 0 } else { socket_memory::MAX_UNSENT }
+    }
+
     fn idle_timeout(&self, client: &ConnectionContext) -> Duration {
         if client.is_authenticating() { self.max_idle.min(UNAUTHENTICATED_IDLE) } else { self.max_idle }
     }
+}
+
+/// Whether the memory limit is too low for autotuned receive buffers, each of which can grow to megabytes.
+fn is_memory_low() -> bool {
+    memory::cgroup_limit_bytes().is_some_and(|limit| limit < 2 << 30)
 }

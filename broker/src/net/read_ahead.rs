@@ -20,7 +20,7 @@ const RUSTLS_READ_SIZE: usize = 4 * 1024;
 /// A socket with a read-ahead buffer. Small requests and idle connections allocate no buffer.
 #[derive(Debug)]
 pub(super) struct ReadAhead {
-    socket: TcpStream,
+    pub(super) socket: TcpStream,
     unread: BytesMut,
     /// Held while `unread` has memory.
     permit: Option<MemoryPermit>,

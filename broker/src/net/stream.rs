@@ -35,6 +35,14 @@ impl Stream {
         matches!(self, Self::Tls(_))
     }
 
+    /// The socket, for its options and buffers.
+    pub(super) fn socket(&self) -> &TcpStream {
+        match self {
+            Self::Plain(socket) => socket,
+            Self::Tls(stream) => &stream.get_ref().0.socket,
+        }
+    }
+
     /// Waits until [`Self::try_read`] may return data. The caller needs `missing` bytes to make progress, so
     /// this may wait for that many.
     pub(super) fn readable(&mut self, missing: usize) -> impl Future<Output = io::Result<()>> {

@@ -17,7 +17,9 @@ use rustix::fs::{AtFlags, StatxFlags, makedev, statx};
 use rustix::io::{Errno, ReadWriteFlags};
 use tokio::time::Instant;
 
+use super::SocketOptions;
 use super::budget::MemoryBudget;
+use super::socket_memory::{self, SHORT_WRITE, SendBuffer};
 use super::stream::Stream;
 use crate::blocking;
 
@@ -45,6 +47,9 @@ pub(super) struct ResponseMemoryFull;
 pub(super) struct ResponseWriter {
     stall_timeout: Duration,
     budget: MemoryBudget,
+    send_buffer: SendBuffer,
+    /// Whether the client is another node, which is neither slowed down nor closed to free memory.
+    pub(super) is_node: bool,
     /// The memory of this connection's unsent responses, in bytes.
     unsent_bytes: usize,
     /// How many of the gathered bytes were copied from regions.
@@ -54,16 +59,27 @@ pub(super) struct ResponseWriter {
 }
 
 impl ResponseWriter {
-    /// A write fails if the client reads nothing for `stall_timeout`.
-    pub(super) fn new(stall_timeout: Duration, budget: MemoryBudget) -> Self {
+    /// A write fails if the client reads nothing for the listener's idle timeout.
+    pub(super) fn new(options: &SocketOptions, budget: MemoryBudget) -> Self {
         Self {
-            stall_timeout,
+            stall_timeout: options.max_idle,
+            send_buffer: SendBuffer::new(Arc::clone(budget.sockets()), options.max_unsent_bytes()),
             budget,
+            is_node: false,
             unsent_bytes: 0,
             copied: 0,
             gathered: VecDeque::new(),
             gathered_bytes: 0,
         }
+    }
+
+    /// Whether written bytes still count as socket memory, until [`Self::measure_socket`] finds them sent.
+    pub(super) fn holds_socket_memory(&self) -> bool {
+        self.send_buffer.is_charged()
+    }
+
+    pub(super) fn measure_socket(&mut self, stream: &Stream) {
+        self.send_buffer.measure(stream.socket());
     }
 
     /// Sends the length and then `parts`, and returns the number of bytes sent. `queued_bytes` is the memory
@@ -79,6 +95,7 @@ impl ResponseWriter {
             .map_err(|_| io::Error::other("the response exceeds 2 GiB, the limit of the Kafka protocol"))?;
         let total = 4 + parts.len() as u64;
 
+        self.send_buffer.update_restriction(stream.socket(), self.is_node);
         self.gather(Bytes::copy_from_slice(&length.to_be_bytes()));
         for part in parts {
             match part {
@@ -91,13 +108,44 @@ impl ResponseWriter {
                     self.send_region(stream, region).await?;
                 }
             }
-            if self.gathered_bytes >= self.budget.response_chunk_size() || self.gathered.len() >= MAX_SLICES {
+            if self.gathered_bytes >= self.chunk_size() || self.gathered.len() >= MAX_SLICES {
                 self.flush(stream, false).await?;
             }
         }
 
         self.flush(stream, false).await?;
         Ok(total)
+    }
+
+    fn chunk_size(&self) -> usize {
+        if self.send_buffer.is_restricted() { SHORT_WRITE } else { self.budget.response_chunk_size() }
+    }
+
+    /// Returns how many bytes the next write may have. While socket memory is short, it first waits until the
+    /// earlier ones are sent.
+    async fn wait_for_socket_memory(&mut self, stream: &Stream) -> io::Result<usize> {
+        if !self.send_buffer.update_restriction(stream.socket(), self.is_node) {
+            return Ok(usize::MAX);
+        }
+
+        // Boxed, so that only restricted connections need memory for it.
+        Box::pin(self.await_send(self.copied, socket_memory::wait_until_sent(stream.socket()))).await?;
+        Ok(SHORT_WRITE)
+    }
+
+    /// The first `max_bytes` of the gathered bytes.
+    fn slices(&self, max_bytes: usize) -> Vec<IoSlice<'_>> {
+        let mut slices = Vec::with_capacity(self.gathered.len().min(MAX_SLICES));
+        let mut remaining = max_bytes;
+        for bytes in self.gathered.iter().take(MAX_SLICES) {
+            let part = bytes.get(..remaining).unwrap_or(bytes);
+            slices.push(IoSlice::new(part));
+            remaining -= part.len();
+            if remaining == 0 {
+                break;
+            }
+        }
+        slices
     }
 
     fn gather(&mut self, bytes: Bytes) {
@@ -111,7 +159,7 @@ impl ResponseWriter {
     async fn copy_region(&mut self, stream: &mut Stream, mut region: FileRegion) -> io::Result<()> {
         let mut remaining = region.len;
         while remaining > 0 {
-            let chunk_remaining = self.budget.response_chunk_size().saturating_sub(self.gathered_bytes);
+            let chunk_remaining = self.chunk_size().saturating_sub(self.gathered_bytes);
             if chunk_remaining == 0 {
                 self.flush(stream, true).await?;
                 continue;
@@ -131,9 +179,12 @@ impl ResponseWriter {
 
     async fn flush(&mut self, stream: &mut Stream, more: bool) -> io::Result<()> {
         while !self.gathered.is_empty() {
-            let slices: Vec<_> =
-                self.gathered.iter().take(MAX_SLICES).map(|bytes| IoSlice::new(bytes)).collect();
+            let max_bytes = self.wait_for_socket_memory(stream).await?;
+            // A restricted write waits for this one to leave, so the kernel must not hold it back.
+            let more = more && !self.send_buffer.is_restricted();
+            let slices = self.slices(max_bytes);
             let sent = self.await_send(self.copied, stream.send(&slices, more)).await?;
+            self.send_buffer.record_write(stream.socket(), sent);
             self.advance(sent);
 
             // The copied bytes are freed by now, so a paused client holds only their ciphertext.
@@ -157,24 +208,25 @@ impl ResponseWriter {
         }
     }
 
-    async fn send_region(&self, stream: &mut Stream, region: FileRegion) -> io::Result<()> {
+    async fn send_region(&mut self, stream: &mut Stream, region: FileRegion) -> io::Result<()> {
         let FileRegion { file, mut position, len } = region;
         let end = position + len as u64;
         let mut warm_until = position;
 
         while position < end {
-            if position >= warm_until {
+            let waiting_since = self.send_buffer.is_restricted().then(Instant::now);
+            let max_bytes = self.wait_for_socket_memory(stream).await?;
+            if position >= warm_until || waiting_since.is_some_and(may_be_evicted) {
                 warm_until = (position + CHUNK as u64).min(end);
                 warm(&file, position, warm_until).await?;
             }
 
-            let step = usize::try_from(warm_until - position).unwrap_or(CHUNK);
+            let step = usize::try_from(warm_until - position).unwrap_or(CHUNK).min(max_bytes);
             let sent = match stream.try_send_file(&file, position, step) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     let blocked = Instant::now();
                     self.await_send(0, stream.drain()).await?;
-                    // The pages may have been evicted while the client paused.
-                    if blocked.elapsed() >= GRACE {
+                    if may_be_evicted(blocked) {
                         warm_until = position;
                     }
                     continue;
@@ -189,6 +241,7 @@ impl ResponseWriter {
                 ));
             }
 
+            self.send_buffer.record_write(stream.socket(), sent);
             position += sent as u64;
             tokio::task::coop::consume_budget().await;
         }
@@ -196,8 +249,9 @@ impl ResponseWriter {
     }
 
     /// Waits for `send`. Fails if the client reads nothing for `stall_timeout`, or for [`GRACE`] while unsent
-    /// responses exceed their limit. The `chunk` in transit is counted, but does not by itself cause a
-    /// failure, because [`MemoryBudget::response_chunk_size`] bounds the sum of all chunks.
+    /// responses exceed their limit, or at once if they have reached their maximum. The `chunk` in transit is
+    /// counted, but does not by itself cause a failure, because
+    /// [`MemoryBudget::response_chunk_size`] bounds the sum of all chunks.
     async fn await_send<R>(&self, chunk: usize, send: impl Future<Output = io::Result<R>>) -> io::Result<R> {
         let mut send = pin!(send);
         // Most sends complete immediately.
@@ -206,15 +260,25 @@ impl ResponseWriter {
         }
 
         let unsent = self.budget.track_unsent(self.unsent_bytes + chunk);
+        let may_close = self.unsent_bytes > NEGLIGIBLE_UNSENT_BYTES && !self.is_node;
+        if may_close && unsent.has_no_room() {
+            return Err(io::Error::other(ResponseMemoryFull));
+        }
+
         tokio::select! {
             biased;
             sent = send => sent,
             () = tokio::time::sleep(self.stall_timeout) => {
                 Err(io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading responses"))
             }
-            () = unsent.wait_until_over_limit(GRACE), if self.unsent_bytes > NEGLIGIBLE_UNSENT_BYTES => Err(io::Error::other(ResponseMemoryFull)),
+            () = unsent.wait_until_over_limit(GRACE), if may_close => Err(io::Error::other(ResponseMemoryFull)),
         }
     }
+}
+
+/// Whether pages that were cached at that time may have been evicted while the client paused.
+fn may_be_evicted(cached_at: Instant) -> bool {
+    cached_at.elapsed() >= GRACE
 }
 
 /// Reads a chunk of a region. On a cache miss, it also prefetches `ahead` bytes into the page cache.
@@ -282,4 +346,115 @@ async fn warm(file: &Arc<std::fs::File>, from: u64, to: u64) -> io::Result<()> {
 fn device(file: &std::fs::File) -> u64 {
     let status = statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::empty());
     status.map_or(0, |status| makedev(status.stx_dev_major, status.stx_dev_minor))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use tokio::io::AsyncReadExt as _;
+    use tokio::net::{TcpListener, TcpSocket, TcpStream};
+    use tokio::task::JoinHandle;
+
+    use super::*;
+    use crate::config::Config;
+    use crate::memory::{ListenerMemory, MemoryPlan};
+
+    const SOCKET_MEMORY: usize = 1 << 20;
+    const RECORDS: usize = 400_000;
+
+    fn budget(request_bytes: usize) -> MemoryBudget {
+        let shares = MemoryPlan::new(256 << 20).listeners(&Config::from_overrides(&[]).unwrap());
+        let shares = ListenerMemory { request_bytes, socket_bytes: SOCKET_MEMORY, ..shares };
+        MemoryBudget::for_clients(&shares, None)
+    }
+
+    fn content() -> Vec<u8> {
+        (0..251).cycle().take(RECORDS).collect()
+    }
+
+    fn response_from_file() -> Parts {
+        let mut file = tempfile::tempfile().unwrap();
+        file.write_all(&content()).unwrap();
+
+        let mut encoder = ottla_wire::Encoder::new();
+        encoder.region(&FileRegion { file: Arc::new(file), position: 0, len: RECORDS });
+        encoder.finish()
+    }
+
+    fn response_from_memory() -> Parts {
+        Parts::from(Bytes::from(content()))
+    }
+
+    /// Sends a response to a client that does not read yet. The task keeps the socket open.
+    async fn respond(
+        budget: &MemoryBudget,
+        response: Parts,
+        is_node: bool,
+    ) -> (TcpStream, JoinHandle<io::Result<Stream>>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpSocket::new_v4().unwrap();
+        client.set_recv_buffer_size(32 * 1024).unwrap();
+        let client = client.connect(listener.local_addr().unwrap()).await.unwrap();
+
+        let (socket, _) = listener.accept().await.unwrap();
+        socket.set_nodelay(true).unwrap();
+        socket_memory::limit_unsent(&socket, socket_memory::MAX_UNSENT);
+        let options = SocketOptions::of(&Config::from_overrides(&[]).unwrap());
+        let mut writer = ResponseWriter { is_node, ..ResponseWriter::new(&options, budget.clone()) };
+
+        let mut stream = Stream::new(socket);
+        let task = tokio::spawn(async move { writer.write(&mut stream, response, 0).await.map(|_| stream) });
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        (client, task)
+    }
+
+    async fn assert_receives_content(client: &mut TcpStream) {
+        assert_eq!(client.read_u32().await.unwrap() as usize, RECORDS);
+        let mut received = vec![0; RECORDS];
+        client.read_exact(&mut received).await.unwrap();
+        assert!(received == content());
+    }
+
+    #[tokio::test]
+    async fn stalled_clients_share_the_socket_memory_and_lose_nothing() {
+        for response in [response_from_file, response_from_memory] {
+            let budget = budget(1 << 30);
+            let mut stalled = Vec::new();
+            for _ in 0..20 {
+                stalled.push(respond(&budget, response(), false).await);
+            }
+
+            // Unrestricted, each would hold more than a tenth.
+            let sockets = stalled.iter().map(|(client, _)| client.peer_addr().unwrap().port());
+            let queued: usize = sockets.map(queued_bytes).sum();
+            assert!((SOCKET_MEMORY / 4..SOCKET_MEMORY).contains(&queued), "{queued}");
+
+            for (mut client, _task) in stalled.into_iter().rev() {
+                assert_receives_content(&mut client).await;
+            }
+        }
+    }
+
+    /// The bytes in the send buffers of the sockets with this local port, as the kernel lists them.
+    fn queued_bytes(port: u16) -> usize {
+        let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+        let rows = table.lines().map(|line| Vec::from_iter(line.split_whitespace()));
+        let of_port = rows.filter(|row| row[1].ends_with(&format!(":{port:04X}")));
+        of_port.map(|row| usize::from_str_radix(&row[4][..8], 16).unwrap()).sum()
+    }
+
+    #[tokio::test]
+    async fn at_the_maximum_of_unsent_responses_a_client_is_closed_at_once_but_not_a_node() {
+        let budget = budget(RECORDS);
+        let (mut first, _first_task) = respond(&budget, response_from_memory(), true).await;
+        let (mut node, _node_task) = respond(&budget, response_from_memory(), true).await;
+
+        let (_client, task) = respond(&budget, response_from_memory(), false).await;
+        assert!(task.is_finished());
+        assert!(task.await.unwrap().unwrap_err().downcast::<ResponseMemoryFull>().is_ok());
+
+        assert_receives_content(&mut first).await;
+        assert_receives_content(&mut node).await;
+    }
 }

@@ -18,8 +18,9 @@ use crate::broker::{AppliedMetadata, Broker, Lifecycle, NodeContext, ProducerIds
 use crate::cleaner::LogCleaner;
 use crate::client_metrics::ClientMetrics;
 use crate::cluster_client::{ClusterClients, FreshMetadata};
-use crate::config::Config;
+use crate::config::{Config, RemoteStorageConfig};
 use crate::fetch_session::FetchSessionCache;
+use crate::memory::{self, ListenerMemory};
 use crate::net::{ConnectionLimits, ConnectionSlots, MemoryBudget, ServiceResources};
 use crate::partition::{ImportTier, ReplicaManager};
 use crate::replication::{Connections, Replication};
@@ -66,7 +67,8 @@ pub(super) fn assemble(
     lifecycle.set_metadata_offset(image.offset(), false);
     lifecycle.cordon(partitions.cordoned_dirs());
 
-    let slots = usize::try_from(config.fetch.session_slots).unwrap_or(0);
+    let shares = memory::plan().listeners(&current_config);
+    let fetch_sessions = fetch_sessions(config, &shares, seed);
     let client_id = Str::from(format!("broker-{}-forwarding", config.node_id));
     let forwarding = ControllerChannel::new(context.controller.clone(), client_id, FORWARDING_TIMEOUT);
 
@@ -76,7 +78,7 @@ pub(super) fn assemble(
             channel.clone(),
             broker_connections(config, &context.controller, "tiering"),
         );
-        runtime.start(&current_config.remote_storage, Arc::clone(&partitions), clients, stopping.clone())
+        runtime.start(&remote_storage(&current_config), Arc::clone(&partitions), clients, stopping.clone())
     });
 
     let connections = broker_connections_with_timeout(config, &context.controller, "backup", UPLOAD_TIMEOUT);
@@ -90,8 +92,12 @@ pub(super) fn assemble(
     );
 
     let resources = ServiceResources {
-        memory: memory(&current_config, &partitions),
-        connections: ConnectionSlots::new(ConnectionLimits::of(&current_config.network)),
+        memory: MemoryBudget::for_clients(&shares, Some(Arc::clone(&partitions) as _)),
+        connections: ConnectionSlots::new(
+            ConnectionLimits::of(&current_config.network),
+            shares.connections,
+            shares.reserved_connections,
+        ),
         quotas: Arc::clone(&context.quotas),
         metrics: Arc::clone(&context.metrics),
         stopping,
@@ -112,7 +118,7 @@ pub(super) fn assemble(
         tiering,
         backup,
         resources,
-        fetch_sessions: FetchSessionCache::new(slots, seed),
+        fetch_sessions,
         client_racks: arc_swap::ArcSwap::from_pointee(current_config.fetch.client_racks),
         client_metrics: ClientMetrics::default(),
         groups,
@@ -206,8 +212,17 @@ fn broker_connections_with_timeout(
     )
 }
 
-fn memory(config: &Config, partitions: &Arc<ReplicaManager>) -> MemoryBudget {
-    let bytes = config.network.queued_max_bytes.and_then(|bytes| usize::try_from(bytes).ok());
-    let bytes = bytes.unwrap_or_else(crate::net::default_request_budget);
-    MemoryBudget::with_spool(bytes, Some(Arc::clone(partitions) as _))
+fn fetch_sessions(config: &Config, shares: &ListenerMemory, seed: u64) -> FetchSessionCache {
+    let slots = usize::try_from(config.fetch.session_slots).unwrap_or(0);
+    FetchSessionCache::new(slots, seed)
+        .with_partition_limits(config.fetch.max_session_partitions, shares.session_partitions)
+}
+
+/// The settings of tiered storage, with a cache that fits the memory limit unless its size is set.
+fn remote_storage(config: &Config) -> RemoteStorageConfig {
+    let mut remote_storage = config.remote_storage.clone();
+    if !config.settings.is_set("ottla.remote.cache.bytes") {
+        remote_storage.cache_bytes = memory::plan().tiering_cache_bytes;
+    }
+    remote_storage
 }

@@ -70,6 +70,9 @@ impl Node {
         let broker = &self.broker;
         self.tasks.spawn(monitor::follow_metadata(Arc::clone(broker)));
         self.tasks.spawn(monitor::report_directory_assignments(Arc::clone(broker)));
+        self.tasks.spawn(monitor::expire_fetch_sessions(Arc::clone(broker)));
+        let addresses = super::broker_addresses::follow_registrations(Arc::clone(broker));
+        self.tasks.spawn(broker.resources.stopping.clone().run_until_cancelled_owned(addresses));
 
         let replicas = broker_connections(&broker.config, &broker.controller, "successors");
         let watchdog = watch_disks(Arc::clone(broker), Handle::current(), replicas);

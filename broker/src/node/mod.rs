@@ -2,6 +2,7 @@
 //! knows all components.
 
 mod assembly;
+mod broker_addresses;
 mod broker_node;
 mod control;
 mod controller_node;

@@ -1,7 +1,8 @@
-//! Background tasks that apply metadata changes and watch for failures.
+//! Background tasks that apply metadata changes, expire fetch sessions and watch for failures.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use ottla_common::clock;
 use tokio::sync::Notify;
@@ -10,6 +11,8 @@ use tracing::error;
 use crate::broker::Broker;
 use crate::partition::DirAssignmentReporter;
 use crate::timer;
+
+const SESSION_EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Applies each new metadata image. If several arrive at once, only the latest is applied.
 pub(super) async fn follow_metadata(broker: Arc<Broker>) {
@@ -33,6 +36,14 @@ pub(super) async fn follow_metadata(broker: Arc<Broker>) {
             () = broker.partitions.wait_for_deferred_update() => apply_delayed(&broker).await,
             () = broker.resources.stopping.cancelled() => return,
         }
+    }
+}
+
+/// Frees the fetch sessions that their clients did not close.
+pub(super) async fn expire_fetch_sessions(broker: Arc<Broker>) {
+    let stopping = &broker.resources.stopping;
+    while stopping.run_until_cancelled(tokio::time::sleep(SESSION_EXPIRY_INTERVAL)).await.is_some() {
+        broker.fetch_sessions.expire(Instant::now());
     }
 }
 

@@ -69,6 +69,8 @@ pub fn start_with_loggers(config: Config, loggers: Arc<Loggers>) -> StartFuture 
 }
 
 async fn start_node(config: Config, disk: Arc<dyn Disk>, loggers: Arc<Loggers>) -> Result<Node, StartError> {
+    ottla_log::compression::limit_memory(crate::memory::plan().codec_bytes);
+
     let stores = (TieringRuntime::open(&config.remote_storage)?, BackupSetup::open(&config)?);
     let shared = SharedServer::new(config, disk, loggers).await?;
     let listeners = match bind(&shared.context).await {

@@ -28,15 +28,9 @@ pub(super) struct BackgroundJobQueue {
     latest: BTreeSet<TopicIdPartition>,
     added_at: Millis,
     bytes: usize,
-    max_bytes: usize,
 }
 
 impl BackgroundJobQueue {
-    /// Creates a queue that is full once its records exceed two maximum-size fetch responses.
-    pub(super) fn new(response_max_bytes: i32) -> Self {
-        Self { max_bytes: usize::try_from(response_max_bytes).unwrap_or(0) * 2, ..Self::default() }
-    }
-
     /// Each append becomes a job. The truncations share one, so that the checkpoints are written once.
     pub(super) fn add(&mut self, commands: Vec<LogCommand>, now: Millis) {
         if commands.is_empty() {
@@ -86,9 +80,9 @@ impl BackgroundJobQueue {
         self.partitions.contains(key)
     }
 
-    /// Whether nothing more may be fetched until a job finishes.
-    pub(super) fn is_full(&self) -> bool {
-        self.bytes > self.max_bytes
+    /// Whether nothing more may be fetched until a job finishes, because the records exceed two responses.
+    pub(super) fn is_full(&self, response_max_bytes: i32) -> bool {
+        self.bytes > usize::try_from(response_max_bytes).unwrap_or(0) * 2
     }
 
     /// Until when the next fetch waits for the latest jobs.

@@ -7,6 +7,7 @@
 
 use std::mem::{replace, take};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 
 use ottla_common::clock::Millis;
 use ottla_common::peer::PeerError;
@@ -33,6 +34,8 @@ const STALL_BACKOFF_MS: i64 = 100;
 pub(crate) struct FetcherInbox {
     changes: Mutex<Vec<(TopicIdPartition, Option<FollowerAssignment>)>>,
     changed: Notify,
+    /// The size limit of a response, which shrinks as more fetchers share their memory.
+    pub(super) response_max_bytes: AtomicI32,
     /// The driver ends the loop when this is cancelled.
     pub(crate) stop: CancellationToken,
 }
@@ -104,12 +107,13 @@ pub(crate) struct FetchLoop {
 
 impl FetchLoop {
     pub(super) fn new(leader: i32, settings: FetchSettings, partitions: Arc<ReplicaManager>) -> Self {
+        let inbox = FetcherInbox { response_max_bytes: settings.max_bytes.into(), ..FetcherInbox::default() };
         Self {
             leader,
-            inbox: Arc::default(),
+            inbox: Arc::new(inbox),
             partitions,
             directory: None,
-            background_jobs: BackgroundJobQueue::new(settings.max_bytes),
+            background_jobs: BackgroundJobQueue::default(),
             postponed: Vec::new(),
             fetcher: Fetcher::new(settings),
             stage: Stage::ReadInbox,
@@ -238,7 +242,8 @@ impl FetchLoop {
 
     fn next_request(&mut self, broker_epoch: i64, now: Millis) -> FetchAction {
         self.deadline = self.background_jobs.grace_deadline(now);
-        if self.deadline.is_some() || self.background_jobs.is_full() {
+        let response_max_bytes = self.inbox.response_max_bytes.load(Ordering::Relaxed);
+        if self.deadline.is_some() || self.background_jobs.is_full(response_max_bytes) {
             return FetchAction::Wait;
         }
 
@@ -252,6 +257,7 @@ impl FetchLoop {
         match self.fetcher.step(now) {
             FetcherStep::Fetch(mut request) => {
                 request.max_wait_ms = request.max_wait_ms.min(self.background_jobs.max_wait_ms(now));
+                request.max_bytes = response_max_bytes;
                 FetchAction::Fetch(request)
             }
             FetcherStep::ListOffsets { latest, earliest } => FetchAction::ListOffsets([latest, earliest]),

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ottla_quorum::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_wire::Uuid;
@@ -11,6 +12,7 @@ use super::fetch_loop::{FetchLoop, FetcherInbox};
 use super::fetcher::{FetchSettings, FollowerAssignment};
 use super::session::TopicIdPartition;
 use crate::config::Config;
+use crate::memory;
 use crate::partition::{LogDirectory, ReplicaManager, TopicPartition};
 
 /// A leader's ID, a connection index and a local log directory. Directories never share a fetcher, so a
@@ -22,6 +24,8 @@ type FetcherId = (i32, usize, Uuid);
 pub(crate) struct FetcherSupervisor {
     settings: FetchSettings,
     fetchers_per_leader: usize,
+    /// The memory for one response of each fetcher. Unlimited if `replica.fetch.response.max.bytes` is set.
+    response_memory: usize,
     partitions: Arc<ReplicaManager>,
     followed: HashMap<TopicIdPartition, (FetcherId, FollowerAssignment)>,
     running: BTreeMap<FetcherId, RunningFetcher>,
@@ -36,6 +40,7 @@ struct RunningFetcher {
 impl FetcherSupervisor {
     pub(crate) fn new(config: &Config, partitions: Arc<ReplicaManager>) -> Self {
         let replication = &config.replication;
+        let has_fixed_responses = config.settings.is_set("replica.fetch.response.max.bytes");
         Self {
             settings: FetchSettings {
                 node_id: config.node_id,
@@ -46,6 +51,11 @@ impl FetcherSupervisor {
                 backoff_ms: i64::try_from(replication.fetch_backoff.as_millis()).unwrap_or(i64::MAX),
             },
             fetchers_per_leader: replication.fetchers,
+            response_memory: if has_fixed_responses {
+                usize::MAX
+            } else {
+                memory::plan().replica_fetch_bytes
+            },
             partitions,
             followed: HashMap::new(),
             running: BTreeMap::new(),
@@ -79,7 +89,15 @@ impl FetcherSupervisor {
             }
         }
 
+        self.divide_response_memory();
         started
+    }
+
+    fn divide_response_memory(&self) {
+        let max_bytes = response_max_bytes(self.settings.max_bytes, self.response_memory, self.running.len());
+        for running in self.running.values() {
+            running.inbox.response_max_bytes.store(max_bytes, Ordering::Relaxed);
+        }
     }
 
     /// Stops all fetchers.
@@ -164,6 +182,11 @@ impl FetcherSupervisor {
             running.inbox.push(key, None);
         }
     }
+}
+
+/// The size limit of each response, if `fetchers` share `memory_bytes`.
+fn response_max_bytes(configured: i32, memory_bytes: usize, fetchers: usize) -> i32 {
+    i32::try_from(memory_bytes / fetchers.max(1)).unwrap_or(i32::MAX).min(configured)
 }
 
 /// Hashes a partition to one of `fetchers`, distributing each topic's partitions evenly.

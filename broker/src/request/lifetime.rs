@@ -1,7 +1,7 @@
 //! Per-connection state, and notification when the client disconnects.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use ottla_common::clock::Millis;
 use parking_lot::Mutex;
@@ -29,6 +29,7 @@ struct LostMembership {
 pub struct ConnectionState {
     ended: CancellationToken,
     last_heartbeat_epoch: AtomicI64,
+    is_node: AtomicBool,
     /// The client's port.
     pub port: u16,
     software: OnceLock<(Box<str>, Box<str>)>,
@@ -71,6 +72,15 @@ impl ConnectionState {
         self.lost_group.lock().as_mut().is_some_and(|lost| {
             *lost.group == *group && now.since(*lost.first_rejection.get_or_insert(now)) < REJOIN_MS
         })
+    }
+
+    /// Records that the client is another node, so that it need not compete with clients for memory.
+    pub(crate) fn mark_as_node(&self) {
+        self.is_node.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_node(&self) -> bool {
+        self.is_node.load(Ordering::Relaxed)
     }
 
     /// Signals that the client has disconnected.

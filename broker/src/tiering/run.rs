@@ -20,7 +20,7 @@ use super::{NextStep, StatePartition, TaskError, TieredPartition, TieredStorage}
 use crate::blocking;
 use crate::cluster_client::ClusterClients;
 use crate::config::RemoteStorageConfig;
-use crate::net::usable_memory_bytes;
+use crate::memory;
 use crate::partition::ReplicaManager;
 
 /// The polling interval for new partitions, subscriptions and stale reads.
@@ -111,7 +111,8 @@ impl Drop for TieringRuntime {
 }
 
 fn open_store(config: &RemoteStorageConfig) -> Result<(Arc<dyn Store>, String), StoreConfigError> {
-    let config = StoreConfig::parse_for_memory(&config.store, usable_memory_bytes())?;
+    let properties = memory::with_upload_buffer(config.store.clone(), memory::plan().tiering_upload_bytes);
+    let config = StoreConfig::parse(&properties)?;
     config.warnings.iter().for_each(|warning| warn!("{warning}"));
     let store = ottla_store::open(&config)?;
 

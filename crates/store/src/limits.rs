@@ -12,16 +12,7 @@ pub(crate) const CONCURRENT_READS: usize = 64;
 pub(crate) const CONCURRENT_WRITES: usize = 32;
 /// 24 parts, which carry up to 120 MB/s if each connection is limited to 5 MB/s.
 pub(crate) const DEFAULT_UPLOAD_BUDGET_BYTES: usize = 192 << 20;
-/// The default in a small container.
-const SMALL_UPLOAD_BUDGET_BYTES: usize = 32 << 20;
 pub(crate) const PART_BYTES: u64 = 8 << 20;
-
-/// The default upload buffer size. A backlog refills the buffer after each restart, so it must fit in memory
-/// together with the process's other buffers.
-pub(crate) fn default_upload_budget(memory_bytes: Option<u64>) -> usize {
-    let share = memory_bytes.and_then(|bytes| usize::try_from(bytes / 16).ok());
-    share.unwrap_or(usize::MAX).clamp(SMALL_UPLOAD_BUDGET_BYTES, DEFAULT_UPLOAD_BUDGET_BYTES)
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Timeouts {

@@ -74,8 +74,8 @@ def sessions(broker: Broker) -> None:
         named = {"topic_id": made} if version >= 13 else {"topic": "in-session"}
         ask("forgets", number, 5, forgotten_topics_data=[named | {"partitions": [0]}])
         ask("forgets what it has not", number, 6, forgotten_topics_data=[named | {"partitions": [0, 9]}])
-        ask("adds a wrong one", number, 7, {"partition": 7})
-        ask("keeps a wrong one", number, 8)
+        ask("adds a wrong offset", number, 7, {"fetch_offset": 99})
+        ask("keeps a wrong offset", number, 8)
         ask("wrong epoch", number, 42)
         ask("epoch again", number, 8)
         ask("after a wrong epoch", number, 9)
@@ -88,3 +88,5 @@ def sessions(broker: Broker) -> None:
         ask("negative session", -5, 0, {})
         ask("opens empty", 0, 0)
         ask("bad offset", 0, 0, {"fetch_offset": 99})
+        ask("opens with an unknown partition", 0, 0, {}, {"partition": 7})
+        ask("adds an unknown partition", ask("opens again", 0, 0, {}).get("session_id", 0), 1, {"partition": 7})

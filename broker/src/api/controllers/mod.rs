@@ -35,8 +35,6 @@ use crate::net::{
     HandlerOutcome, Listener, MemoryBudget, Service, ServiceResources, SocketOptions, timed,
 };
 
-/// The memory limit for requests. A lower `queued.max.request.bytes` takes precedence.
-const MAX_REQUEST_MEMORY_BYTES: usize = 32 << 20;
 /// The time that in-flight requests get to complete at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -83,10 +81,11 @@ pub async fn bind(config: &Config, runtime: &Handle) -> Result<Vec<Listener>, Bi
 pub fn start(node: Arc<NodeContext>, listeners: Vec<Listener>, runtime: &Handle) -> ControllerServer {
     let stopping = CancellationToken::new();
     let config = current_config(&node.config, &node.controller.image());
-    let size = config.network.queued_max_bytes.and_then(|bytes| usize::try_from(bytes).ok());
+    let shares = crate::memory::plan().listeners(&config);
+    let limits = ConnectionLimits::of(&config.network);
     let resources = ServiceResources {
-        memory: MemoryBudget::new(size.unwrap_or(MAX_REQUEST_MEMORY_BYTES).min(MAX_REQUEST_MEMORY_BYTES)),
-        connections: ConnectionSlots::new(ConnectionLimits::of(&config.network)),
+        memory: MemoryBudget::new(shares.controller_request_bytes),
+        connections: ConnectionSlots::new(limits, shares.controller_connections, 0),
         quotas: Arc::clone(&node.quotas),
         metrics: Arc::clone(&node.metrics),
         stopping: stopping.clone(),
@@ -171,7 +170,10 @@ impl Service for ControllerService {
         frame: Frame,
     ) -> Result<HandlerFuture, FatalRequestError> {
         match Call::parse_frame(&SUPPORTED_APIS, &self.node, peer, frame)? {
-            ParsedFrame::Call(call, body) => route(Arc::clone(&self.node), call, body),
+            ParsedFrame::Call(call, body) => {
+                call.context.connection_state.mark_as_node();
+                route(Arc::clone(&self.node), call, body)
+            }
             ParsedFrame::Handled(handling) => Ok(handling),
         }
     }

@@ -48,8 +48,11 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
     let deadline = limits.max_wait.map(|wait| tokio::time::Instant::now() + wait);
     let session_id_and_epoch = (request.session_id, request.session_epoch);
     let (requested, forgotten) = partitions(request);
-    if limits.replica.is_some() && !broker.allows(context, Operation::ClusterAction, Resource::Cluster) {
-        return build_response(broker, context, 0, replica::unauthorized_results(requested));
+    if limits.replica.is_some() {
+        if !broker.allows(context, Operation::ClusterAction, Resource::Cluster) {
+            return build_response(broker, context, 0, replica::unauthorized_results(requested));
+        }
+        context.connection_state.mark_as_node();
     }
 
     let linger = limits.replica.and_then(|_| FollowerLinger::new(&requested, tokio::time::Instant::now()));
@@ -71,14 +74,20 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
         PendingFetch::new(session, limits, broker.acl_version(), broker_context, resolve_partition);
     let (result, handler_time) = timed(pin!(poll(broker, context, &mut fetch, deadline, linger))).await;
     if let Some(throttle_time_ms) = throttle(broker, context, &fetch.limits, &result, handler_time) {
-        // Send no records, and leave the session unchanged. The client fetches again after the throttle time.
+        // Send no records. The client fetches again after the throttle time.
         remote::keep_unsent(&result, &fetch.targets, &fetch.limits);
-        return FetchResponse { session_id: fetch.session.id(), throttle_time_ms, ..Default::default() };
+        let session_id = sessions.finish_throttled(&fetch.session, &result.responses);
+        return FetchResponse { session_id, throttle_time_ms, ..Default::default() };
     }
 
     record_metrics(broker, &fetch, &result);
     let is_follower = fetch.limits.replica.is_some();
+    let continued_session_id = fetch.session.id();
     let (session_id, responses) = fetch.finish(sessions, result, broker_context, Instant::now());
+    if session_id != continued_session_id {
+        sessions.attach(session_id, &context.connection_state);
+    }
+
     let mut response = build_response(broker, context, session_id, responses);
     if is_follower {
         // As in Kafka: followers get addresses from the metadata log.

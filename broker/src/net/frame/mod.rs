@@ -12,6 +12,7 @@ use ottla_wire::ApiKey;
 
 use self::large::LargeFrame;
 use super::budget::{MAX_SMALL_FRAME, MemoryBudget, MemoryPermit, SmallFrameKind};
+use super::socket_memory::SocketMemoryFull;
 use super::stream::Stream;
 
 /// The minimum size of a read, in bytes.
@@ -28,10 +29,11 @@ pub enum FrameError {
     /// The client disconnected in the middle of a frame.
     #[error("connection closed in the middle of a request")]
     Truncated,
-    /// The length is negative or above `socket.request.max.bytes`.
+    /// The length is negative, or above `socket.request.max.bytes` or the memory for requests.
     #[error(
         "request size {length} is outside the range 0 to {max} (socket.request.max.bytes): the request is \
-         too large, or the client uses the wrong protocol, such as TLS on a plaintext listener"
+         too large, or the client uses the wrong protocol, such as TLS on a plaintext listener. The memory \
+         for requests (queued.max.request.bytes) also limits this range"
     )]
     Length {
         /// The length that the client sent.
@@ -49,6 +51,9 @@ pub enum FrameError {
         /// The length of the frame.
         length: usize,
     },
+    /// The connection's unread requests do not fit in memory.
+    #[error(transparent)]
+    SocketMemory(#[from] SocketMemoryFull),
     /// The temporary file of a slow request failed.
     #[error(
         "failed to buffer a slow request in a log directory: {0}. Check the disk's health and free space"
@@ -70,6 +75,12 @@ pub struct Frame {
     pub permit: Option<MemoryPermit>,
 }
 
+impl Frame {
+    pub(super) fn is_produce(&self) -> bool {
+        self.bytes.starts_with(&ApiKey::Produce.code().to_be_bytes())
+    }
+}
+
 /// Splits the byte stream into frames.
 ///
 /// Memory grows with the bytes received, not with the declared length. For a frame above [`MAX_SMALL_FRAME`]
@@ -83,11 +94,13 @@ pub(super) struct FrameReader {
     reservation: Option<BoxFuture<'static, MemoryPermit>>,
     max: usize,
     budget: MemoryBudget,
+    /// Whether the client is another node. Its small frames never wait, and it is never closed to free memory.
+    pub(super) is_node: bool,
 }
 
 impl FrameReader {
     pub(super) fn new(max: usize, budget: MemoryBudget) -> Self {
-        Self { buffer: BytesMut::new(), large: None, reservation: None, max, budget }
+        Self { buffer: BytesMut::new(), large: None, reservation: None, max, budget, is_node: false }
     }
 
     /// Sets the maximum length of subsequent frames.
@@ -115,7 +128,7 @@ impl FrameReader {
                     let target_len =
                         if will_wait { MIN_READ_BYTES } else { LENGTH_PREFIX_BYTES + MAX_SMALL_FRAME };
                     if self.buffer.len() >= target_len {
-                        self.start_large_frame(length).await?;
+                        self.start_large_frame(stream, length).await?;
                         continue;
                     }
 
@@ -159,7 +172,7 @@ impl FrameReader {
 
         // JoinGroup needs no reservation: its responses wait for all members, so early members could
         // otherwise use up the memory that the last one needs.
-        if has_api_key(ApiKey::JoinGroup) {
+        if has_api_key(ApiKey::JoinGroup) || self.is_node {
             return None;
         }
         Some(if has_api_key(ApiKey::Produce) { SmallFrameKind::Produce } else { SmallFrameKind::Other })
@@ -171,7 +184,7 @@ impl FrameReader {
         let end = LENGTH_PREFIX_BYTES + length;
         loop {
             self.readable(stream, end).await?;
-            let permit = self.reserve_small(length).await;
+            let permit = self.reserve_small(stream, length).await?;
 
             loop {
                 match self.try_read(stream, end, end) {
@@ -185,22 +198,40 @@ impl FrameReader {
         }
     }
 
-    async fn reserve_small(&mut self, length: usize) -> Option<MemoryPermit> {
-        let kind = self.small_kind()?;
+    async fn reserve_small(
+        &mut self,
+        stream: &Stream,
+        length: usize,
+    ) -> Result<Option<MemoryPermit>, SocketMemoryFull> {
+        let Some(kind) = self.small_kind() else { return Ok(None) };
         if let Some(permit) = self.budget.try_reserve_small(kind, length) {
-            return Some(permit);
+            return Ok(Some(permit));
         }
 
         // The buffer may still have the previous frame's allocation.
         self.buffer = BytesMut::from(&*self.buffer);
         // Boxed, so that only connections that wait need memory for it.
-        Some(Box::pin(self.budget.wait_for_small(kind, length)).await)
+        let reservation = Box::pin(self.budget.wait_for_small(kind, length));
+        tokio::select! {
+            biased;
+            permit = reservation => Ok(Some(permit)),
+            full = watch_unread(&self.budget, stream, self.is_node) => Err(full),
+        }
+    }
+
+    /// Leaves the client's next requests in the socket. Returns only if they do not fit in memory.
+    pub(super) fn leave_unread(&self, stream: &Stream) -> impl Future<Output = SocketMemoryFull> {
+        watch_unread(&self.budget, stream, self.is_node)
     }
 
     /// Reserves memory for the whole frame. The frame keeps its place in the queue if this is canceled.
-    async fn start_large_frame(&mut self, length: usize) -> io::Result<()> {
+    async fn start_large_frame(&mut self, stream: &Stream, length: usize) -> Result<(), FrameError> {
         let reservation = self.reservation.get_or_insert_with(|| Box::pin(self.budget.reserve(length)));
-        let permit = reservation.await;
+        let permit = tokio::select! {
+            biased;
+            permit = reservation => permit,
+            full = watch_unread(&self.budget, stream, self.is_node) => return Err(full.into()),
+        };
         self.reservation = None;
 
         self.large = Some(LargeFrame::new(std::mem::take(&mut self.buffer), length, permit)?);
@@ -240,4 +271,12 @@ impl FrameReader {
         }
         Frame { bytes, received_at: std::time::Instant::now(), permit: None }
     }
+}
+
+async fn watch_unread(budget: &MemoryBudget, stream: &Stream, is_node: bool) -> SocketMemoryFull {
+    if is_node {
+        return std::future::pending().await;
+    }
+    // Boxed, so that only connections that wait need memory for it.
+    Box::pin(budget.sockets().watch_unread(stream.socket())).await
 }

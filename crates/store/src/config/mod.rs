@@ -17,7 +17,7 @@ use properties::Properties;
 pub(crate) use properties::Secret;
 
 use crate::key;
-use crate::limits::{PART_BYTES, Timeouts, default_upload_budget};
+use crate::limits::{DEFAULT_UPLOAD_BUDGET_BYTES, PART_BYTES, Timeouts};
 
 const BACKEND: &str = "storage.backend.class";
 pub(crate) const CA_FILE: &str = "storage.ca.file";
@@ -75,17 +75,6 @@ impl StoreConfig {
     /// A property is missing or invalid, there is not exactly one source of credentials, or a property asks
     /// for a format or security feature that is not supported.
     pub fn parse(properties: &BTreeMap<String, String>) -> Result<Self, StoreConfigError> {
-        Self::parse_for_memory(properties, None)
-    }
-
-    /// As [`Self::parse`], with a default upload budget that suits a process with this memory limit.
-    ///
-    /// # Errors
-    /// As [`Self::parse`].
-    pub fn parse_for_memory(
-        properties: &BTreeMap<String, String>,
-        memory_bytes: Option<u64>,
-    ) -> Result<Self, StoreConfigError> {
         let mut properties = Properties::new(properties);
         let backend = Backend::parse(&mut properties)?;
         let prefix = properties.take("key.prefix").unwrap_or_default();
@@ -98,7 +87,7 @@ impl StoreConfig {
         let operation = operation.unwrap_or(attempt.max(Duration::from_secs(60)));
         let timeouts = Timeouts { attempt, operation, backoff: Duration::from_millis(200) };
 
-        let upload_budget_bytes = upload_budget(&mut properties, memory_bytes)?;
+        let upload_budget_bytes = upload_budget(&mut properties)?;
         Ok(Self { prefix, warnings: unsupported::check(properties)?, upload_budget_bytes, backend, timeouts })
     }
 
@@ -157,8 +146,8 @@ impl CloudConfig {
     }
 }
 
-fn upload_budget(properties: &mut Properties, memory_bytes: Option<u64>) -> Result<usize, StoreConfigError> {
-    let Some(text) = properties.take(UPLOAD_BUDGET) else { return Ok(default_upload_budget(memory_bytes)) };
+fn upload_budget(properties: &mut Properties) -> Result<usize, StoreConfigError> {
+    let Some(text) = properties.take(UPLOAD_BUDGET) else { return Ok(DEFAULT_UPLOAD_BUDGET_BYTES) };
     match text.parse::<usize>() {
         Ok(bytes) if (PART_BYTES..=MAX_UPLOAD_BUDGET_BYTES).contains(&(bytes as u64)) => Ok(bytes),
         _ => {

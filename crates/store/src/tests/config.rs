@@ -121,14 +121,13 @@ fn endpoints_follow_from_the_properties() {
 }
 
 #[test]
-fn the_upload_budget_follows_the_memory_limit_unless_it_is_set() {
-    let budget_mib = |value: &str, limit_mib: u64| {
+fn the_upload_budget_can_be_set() {
+    let budget_mib = |value: &str| {
         let pairs = [("backend.class", "directory"), ("root", "/tier"), ("upload.buffer.bytes", value)];
         let properties =
             BTreeMap::from(pairs.map(|(key, value)| (format!("storage.{key}"), value.to_owned())));
-        StoreConfig::parse_for_memory(&properties, Some(limit_mib << 20)).unwrap().upload_budget_bytes / MIB
+        StoreConfig::parse(&properties).unwrap().upload_budget_bytes / MIB
     };
 
-    assert_eq!([256, 512, 1024, 2048, 65_536].map(|limit| budget_mib("", limit)), [32, 32, 64, 128, 192]);
-    assert_eq!(budget_mib("67108864", 256), 64);
+    assert_eq!(["", "67108864"].map(budget_mib), [192, 64]);
 }

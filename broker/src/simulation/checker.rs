@@ -4,16 +4,20 @@
 //! one replica in the ISR or ELR has lost neither its unsynced writes nor its disk since the acknowledgement,
 //! or since it joined. With durable acknowledgements, it must survive as long as one of them has kept its
 //! disk. Once no such replica is left, the partition is *exempt*: its records are no longer checked.
+//!
+//! With ELR, there is only one exemption: every eligible replica has also stopped uncleanly. The checker
+//! works out for itself which replicas are eligible (`last_replica`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_coordinators::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use ottla_log::Offset;
 use ottla_quorum::image::PartitionImage;
-use ottla_quorum::{MetadataImage, Quorum, ReplicaKey};
+use ottla_quorum::{MetadataImage, Quorum, ReplicaKey, min_isr};
 use ottla_wire::Str;
 use ottla_wire::batch::BatchHeader;
 
+use super::last_replica::EligibleReplicas;
 use super::members::Generations;
 use super::policy_changes::LatestOffsets;
 use super::topics::{CHANGING_TOPIC, COMPACTED_TOPIC, TXN_DATA_TOPIC};
@@ -51,6 +55,7 @@ pub(super) struct PartitionHistory {
     electable: BTreeSet<i32>,
     /// The electable replicas that have not lost data.
     intact: BTreeSet<i32>,
+    eligible: EligibleReplicas,
     pub(super) is_exempt: bool,
     /// The last known leader, while the ISR is empty.
     last_known_leader: BTreeSet<i32>,
@@ -76,6 +81,8 @@ pub(super) struct PlannedShutdown {
 #[derive(Default)]
 pub(super) struct Checker {
     pub(super) durable: bool,
+    /// Whether a partition is exempt only once every eligible replica has stopped uncleanly.
+    expects_elr: bool,
     /// Whether retention deletes old records.
     has_retention: bool,
     /// Whether compaction removes markers, so that replicas of the transactional topic have different
@@ -98,6 +105,10 @@ pub(super) struct Checker {
     /// The brokers that lost data, each with its broker epoch at the time. Until such a broker registers
     /// again, a leader that adds it to the ISR does not know about the loss.
     data_loss_epochs: BTreeMap<i32, i64>,
+    /// The broker epoch in which each node last stopped uncleanly.
+    unclean_stop_epochs: BTreeMap<i32, i64>,
+    /// The broker epoch of the clean shutdown marker with which each node last started, or -1.
+    pub(super) clean_shutdown_epochs: BTreeMap<i32, i64>,
 }
 
 fn digest(batch: &[u8]) -> u64 {
@@ -114,7 +125,8 @@ fn digest(batch: &[u8]) -> u64 {
 impl Checker {
     pub(super) fn new(settings: &Settings) -> Self {
         let Settings { fsyncs_before_ack, has_retention, cleans_markers, .. } = *settings;
-        Self { durable: fsyncs_before_ack, has_retention, cleans_markers, ..Self::default() }
+        let expects_elr = settings.elr || settings.scenario.strands_leaders();
+        Self { durable: fsyncs_before_ack, expects_elr, has_retention, cleans_markers, ..Self::default() }
     }
 
     /// Checks that a voter grants at most one vote per epoch.
@@ -164,7 +176,10 @@ impl Checker {
 
     /// Checks and records newly committed metadata.
     fn record_image(&mut self, image: MetadataImage) -> Result<(), Violation> {
+        self.record_registrations(&image);
         for topic in image.topics.iter() {
+            let configs = image.configs.topic(&topic.name);
+            let configured_min_isr = configs.get(min_isr::KEY).map_or(2, |value| value.parse().unwrap());
             for (index, state) in &topic.partitions {
                 let id = (topic.name.clone(), *index);
                 let before = self.latest_image.partition(&topic.name, *index);
@@ -208,7 +223,15 @@ impl Checker {
                     is_exempt: &*topic.name == COMPACTED_TOPIC,
                     ..PartitionHistory::default()
                 };
-                self.histories.entry(id).or_insert_with(new).update_electable(state, has_lost_data);
+                let history = self.histories.entry(id).or_insert_with(new);
+                history.update_electable(state, has_lost_data);
+
+                let is_clean = |node: i32| {
+                    let registered = image.cluster.brokers.get(&node).map(|broker| broker.epoch);
+                    history.intact.contains(&node)
+                        && registered != self.unclean_stop_epochs.get(&node).copied()
+                };
+                history.eligible.update(state, configured_min_isr, is_clean);
             }
         }
 
@@ -217,9 +240,40 @@ impl Checker {
         Ok(())
     }
 
+    /// A graceful shutdown is unclean too if it left no marker, as on a full or failed disk.
+    fn record_registrations(&mut self, image: &MetadataImage) {
+        for (id, before) in &self.latest_image.cluster.brokers {
+            let has_registered = image.broker(*id).is_some_and(|broker| broker.epoch != before.epoch);
+            if has_registered && self.clean_shutdown_epochs.get(id) != Some(&before.epoch) {
+                for history in self.histories.values_mut() {
+                    history.eligible.clean.remove(id);
+                }
+            }
+        }
+    }
+
+    /// Records that the node has crashed, or has lost data.
+    pub(super) fn record_unclean_stop(&mut self, node: i32) {
+        if let Some(broker) = self.latest_image.broker(node) {
+            self.unclean_stop_epochs.insert(node, broker.epoch);
+        }
+
+        for history in self.histories.values_mut() {
+            history.eligible.clean.remove(&node);
+        }
+        self.update_exemptions();
+    }
+
+    /// Whether partition 0 of the topic has another eligible replica that has not stopped uncleanly.
+    pub(super) fn has_other_clean_replica(&self, topic: &str, node: i32) -> bool {
+        let history = self.histories.get(&(Str::from(topic), 0));
+        history.is_some_and(|history| history.eligible.clean.iter().any(|id| *id != node))
+    }
+
     fn update_exemptions(&mut self) {
         for (id, history) in &mut self.histories {
-            if !history.is_exempt && history.intact.is_empty() {
+            let is_guaranteed = self.expects_elr && !history.eligible.clean.is_empty();
+            if !history.is_exempt && history.intact.is_empty() && !is_guaranteed {
                 history.is_exempt = true;
                 self.counters.exempt_partitions += 1;
                 if &*id.0 == OFFSETS_TOPIC {
@@ -252,7 +306,7 @@ impl Checker {
         for (_, history) in self.histories.iter_mut().filter(|(id, _)| affected(id)) {
             history.intact.remove(&node);
         }
-        self.update_exemptions();
+        self.record_unclean_stop(node);
     }
 
     /// Records that a replica has moved to another directory, so that its log is compared again.

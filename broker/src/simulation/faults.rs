@@ -29,6 +29,11 @@ impl SimulatedCluster {
         }
 
         self.record_disruption();
+        if self.settings.scenario.strands_leaders() && !self.rng.one_in(4) {
+            self.strand_leader();
+            return Ok(());
+        }
+
         let node_index = self.pick_victim();
         if self.settings.scenario == Scenario::SlowDisks && self.rng.one_in(2) {
             return self.slow_down_disk(node_index);
@@ -117,6 +122,7 @@ impl SimulatedCluster {
         drop(process);
         (node.restart_at, node.drops_packets, node.paused_until) = (now + downtime_ms, drops_packets, 0);
         self.checker.counters.kills += 1;
+        self.checker.record_unclean_stop(id);
         self.trace.record(now, &[11, id.into()], || format!("node {id} is gone"));
         self.record_disruption();
 
@@ -154,7 +160,12 @@ impl SimulatedCluster {
         {
             return;
         }
+        self.cut_power_at_any_cost(node_index, downtime_ms);
+    }
 
+    /// Cuts the power even if the node has the last intact replica in an ISR.
+    pub(super) fn cut_power_at_any_cost(&mut self, node_index: usize, downtime_ms: i64) {
+        let id = self.nodes[node_index].id;
         self.kill(node_index, true, downtime_ms);
         for disk in &self.nodes[node_index].disks {
             disk.disk.cut_power(self.rng.next_u64()).expect("the disk is in memory");

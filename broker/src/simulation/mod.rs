@@ -17,6 +17,7 @@ mod coordinator;
 mod faults;
 mod handovers;
 mod keyed;
+mod last_replica;
 mod members;
 mod node;
 mod packet;
@@ -84,10 +85,18 @@ pub(crate) enum Scenario {
     SlowDisks,
     /// Every run has the topic whose cleanup policy changes, and the rolls of releases up to 0.2.0.
     PolicyChanges,
+    /// Most faults stop a partition's followers, and then cut its leader's power. ELR is always enabled.
+    LastReplica,
+    /// Bug: the same with ELR disabled, held to the same guarantee.
+    LastReplicaWithoutElr,
 }
 
 impl Scenario {
     const TRANSACTION_BUGS: [Self; 3] = [Self::NoVerification, Self::LateEndTxn, Self::NoLeadershipCheck];
+
+    fn strands_leaders(self) -> bool {
+        matches!(self, Self::LastReplica | Self::LastReplicaWithoutElr)
+    }
 
     fn needs_transactions(self) -> bool {
         matches!(self, Self::Transactions | Self::ShareAndStreams | Self::MovingCoordinator | Self::Backup)
@@ -173,6 +182,7 @@ ottla_testkit::counters! {
         group_conversions, acquired_tasks, finished_records, redeliveries,
         kills,
         power_cuts,
+        last_replica_power_cuts,
         pauses,
         // Network partitions.
         cuts,
@@ -215,6 +225,7 @@ impl Counters {
             "doubled",
             "lost",
             "exempt_partitions",
+            "last_replica_power_cuts",
             "acquired_tasks",
             "finished_records",
             "redeliveries",

@@ -591,6 +591,7 @@ fn a_last_known_leader_whose_directory_is_gone_is_recreated_only_once_another_le
 
     let old = fixture.image.clone();
     let elected = PartitionChangeRecord {
+        partition_id: 0,
         topic_id: TOPIC,
         leader: other,
         isr: Some(vec![other]),

@@ -68,11 +68,16 @@ impl SimulatedCluster {
         let stalls = scenario == Scenario::StalledQuorum;
         let is_large = stalls || scenario == Scenario::LargeCluster;
         let nodes = if is_large { 30 } else { 3 + i32::from(rng.one_in(3)) };
-        let fsyncs_before_ack = scenario == Scenario::CountUnsynced || rng.one_in(2);
-        let elr = !rng.one_in(3) || scenario == Scenario::IgnoreAddingReplicas;
+        let fsyncs_before_ack =
+            scenario == Scenario::CountUnsynced || (!scenario.strands_leaders() && rng.one_in(2));
+        let elr = match (rng.one_in(3), scenario) {
+            (_, Scenario::IgnoreAddingReplicas | Scenario::LastReplica) => true,
+            (_, Scenario::LastReplicaWithoutElr) => false,
+            (is_disabled, _) => !is_disabled,
+        };
         let has_retention = rng.one_in(3);
         let directories = 1 + rng.below(3).min(1) + usize::from(rng.one_in(4));
-        let delays_shutdown = rng.one_in(2);
+        let delays_shutdown = rng.one_in(2) && !scenario.strands_leaders();
         let extra_topic = match (rng.below(4), scenario) {
             _ if scenario.needs_transactions() => ExtraTopic::Transactions,
             (_, Scenario::IgnoreAddingReplicas) => ExtraTopic::Growing,
@@ -81,6 +86,7 @@ impl SimulatedCluster {
             _ if stalls => ExtraTopic::Nothing,
             (0, _) if !starts_fault_free => ExtraTopic::Growing,
             (1, _) if !starts_fault_free => ExtraTopic::Compacted,
+            (2, _) if scenario.strands_leaders() => ExtraTopic::Transactions,
             (2, Scenario::Baseline | Scenario::LargeCluster | Scenario::SlowDisks) => {
                 ExtraTopic::Transactions
             }
@@ -256,6 +262,12 @@ impl SimulatedCluster {
             ensure(node.has_disk_fault(), || format!("node {id} does not start: {error}"))?;
             node.restart_at = now + 500;
             return Ok(());
+        }
+
+        if let Some(process) = &node.process {
+            self.checker
+                .clean_shutdown_epochs
+                .insert(id, process.membership.registration().previous_broker_epoch);
         }
 
         self.trace.record(now, &[2, id.into()], || format!("node {id} starts"));

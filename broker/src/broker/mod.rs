@@ -274,7 +274,7 @@ impl Broker {
             self.access.configure(new.configs.broker(self.node_id));
             self.tiering.iter().for_each(|tiering| tiering.configure(&config.remote_storage));
             self.verifier.configure(&config.producers);
-            self.cleaner.configure(config.cleaner);
+            self.cleaner.configure(LogCleaner::settings(&config, crate::memory::plan()));
             self.client_racks.store(Arc::new(config.fetch.client_racks));
             self.lifecycle.cordon(self.partitions.cordoned_dirs());
         }

@@ -24,7 +24,8 @@ use ottla_log::cleaner::{CleanerBuffers, TokenBucket};
 use parking_lot::{Condvar, Mutex};
 use tracing::{info, warn};
 
-use crate::config::Cleaner as Settings;
+use crate::config::{Cleaner as Settings, Config};
+use crate::memory::MemoryPlan;
 use crate::partition::{ReplicaManager, TopicPartition};
 use crate::storage::FileSystem;
 
@@ -60,6 +61,15 @@ struct Disk {
 }
 
 impl LogCleaner {
+    /// The settings of `config`. The offset maps get the plan's share, unless their size is configured.
+    pub fn settings(config: &Config, plan: &MemoryPlan) -> Settings {
+        let mut settings = config.cleaner.clone();
+        if !config.settings.is_set("log.cleaner.dedupe.buffer.size") {
+            settings.dedupe_bytes = plan.cleaner_map_bytes;
+        }
+        settings
+    }
+
     /// Creates a cleaner without starting its threads.
     pub fn new(partitions: Arc<ReplicaManager>, settings: Settings) -> Arc<Self> {
         let now = clock::monotonic();

@@ -1,10 +1,9 @@
 use super::*;
-use crate::config::Config;
 use ottla_quorum::image::MetadataImage;
 
 fn cleaner(overrides: &[(&str, &str)]) -> Arc<LogCleaner> {
     let config = Arc::new(Config::from_overrides(overrides).unwrap());
-    let settings = config.cleaner.clone();
+    let settings = LogCleaner::settings(&config, &MemoryPlan::new(256 << 20));
     let partitions =
         ReplicaManager::load(config, Vec::new(), &MetadataImage::default(), clock::now()).unwrap();
     LogCleaner::new(partitions, settings)
@@ -15,10 +14,11 @@ fn threads_share_memory_as_configured() {
     let buffers = |overrides| cleaner(overrides).thread_settings(0).unwrap().0;
     assert_eq!(
         (buffers(&[]).io_bytes, buffers(&[]).dedupe_bytes),
-        (256 << 10, 128 << 20),
+        (256 << 10, 16 << 20),
         "the I/O buffer is split between reading and writing"
     );
     assert_eq!(buffers(&[("log.cleaner.io.buffer.size", "1000")]).io_bytes, 500);
+    assert_eq!(buffers(&[("log.cleaner.dedupe.buffer.size", "134217728")]).dedupe_bytes, 128 << 20);
 
     let four = buffers(&[
         ("log.cleaner.threads", "4"),

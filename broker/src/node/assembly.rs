@@ -52,7 +52,8 @@ pub(super) fn assemble(
     let config = &context.config;
     let seed = u64::from_be_bytes(*identity.incarnation_id.as_bytes().first_chunk().unwrap_or(&[0; 8]));
     let (verifier, markers, leadership_check) = transaction_rpc(&context, &current_config, seed);
-    let cleaner = LogCleaner::new(Arc::clone(&partitions), current_config.cleaner.clone());
+    let cleaner =
+        LogCleaner::new(Arc::clone(&partitions), LogCleaner::settings(&current_config, memory::plan()));
 
     let groups = coordinators::groups(config);
     groups.apply(&image, &partitions);

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
+use std::time::Duration;
 
 use ottla_client::{CallError, Connection, ConnectionOptions, address};
 use ottla_quorum::{CorrelationId, Destination, Inbound, QuorumRequest, QuorumResponse, RequestFailure};
@@ -15,9 +16,12 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use crate::client::channel::MAX_IDLE_TIME;
 use crate::metrics::MetricsRecorder;
 use crate::task::{Message, NetworkChannel};
+
+/// A connection to a controller that was idle for longer is replaced. A firewall may have dropped it
+/// silently, and the next request would then wait for its whole timeout.
+pub(crate) const MAX_IDLE_TIME: Duration = Duration::from_secs(5);
 
 /// A queued request.
 struct PendingRequest {

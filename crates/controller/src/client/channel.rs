@@ -20,12 +20,10 @@ use tokio::time::Instant;
 
 use crate::handle::ControllerHandle;
 use crate::mutation_quota::Unlimited;
+use crate::network::MAX_IDLE_TIME;
 use crate::task::Leadership;
 
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
-/// A connection to a controller that was idle for longer is replaced. A firewall may have dropped it
-/// silently, and the next request would then wait for its whole timeout.
-pub(crate) const MAX_IDLE_TIME: Duration = Duration::from_secs(5);
 
 /// A request that a broker sends to the active controller.
 pub trait ControllerRequest: Request + Send + Sync {

@@ -12,7 +12,7 @@ shards_of() {
     fast-readme) ;; # the fast tier runs the README's commands in e2e
     full-rust) echo rust-crates rust-broker rust-operator ;;
     full-blackbox) parts blackbox 2; echo blackbox-3-nodes ;;
-    full-cluster) parts cluster 6; parts cluster-alone 4; echo cluster-elr ;;
+    full-cluster) parts cluster 6; parts cluster-alone 4; echo cluster-no-elr ;;
     full-e2e) parts e2e 6; parts e2e-alone 8 ;;
     full-install) echo install-images install-arm64 install-other ;;
     full-readme) echo readme-up readme-run ;;
@@ -36,7 +36,7 @@ run_shard() {
     blackbox*) pytests -n "$workers" --dist loadfile ;;
     # In the full tier, a test needs the differences that all the others have seen.
     differential) if [ "$tier" = fast ]; then pytests -n 2 --dist loadgroup --no-loadscope-reorder; else pytests; fi ;;
-    cluster-elr) OTTLA_CLUSTERS=ottla-separate,ottla-controllers OTTLA_CLUSTER_ELR=1 pytests -n "$workers" --dist worksteal --tier fast ;;
+    cluster-no-elr) OTTLA_CLUSTERS=ottla-separate,ottla-controllers OTTLA_CLUSTER_ELR=0 pytests -n "$workers" --dist worksteal --tier fast ;;
     cluster-alone-*) pytests -m alone ;;
     cluster*) pytests -m "not alone" -n "$workers" --dist worksteal ;;
     e2e-alone-*) on_kind -m alone ;;

@@ -5,6 +5,7 @@ mod activity;
 mod addresses;
 mod encoding;
 mod handlers;
+mod limited_listener;
 mod metrics;
 mod port;
 mod privacy;
@@ -28,6 +29,7 @@ use tracing::warn;
 use crate::broker::Broker;
 use crate::broker::NodeContext;
 
+use limited_listener::LimitedListener;
 use metrics::{
     BackupCollector, BrokerCollector, ClientMetricsCollector, ControllerCollector, GroupCollector,
     ProcessCollector, QuorumCollector, ReplicaCollector, SecurityCollector, ShareGroupLag, TieringCollector,
@@ -132,6 +134,7 @@ pub async fn serve(listener: TcpListener, shared: SharedAdmin, stopping: Cancell
         .with_state(shared);
 
     let service = app.into_make_service_with_connect_info::<Origin>();
+    let listener = LimitedListener::new(listener);
     let server = axum::serve(listener, service).with_graceful_shutdown(stopping.cancelled_owned());
     if let Err(error) = server.await {
         warn!(%error, "http server failed, so the health and metrics endpoints are down; restart this node");

@@ -5,7 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use axum::extract::connect_info::Connected;
 use axum::serve::IncomingStream;
-use tokio::net::TcpListener;
+
+use super::limited_listener::LimitedListener;
 
 /// The labels whose values no client chooses. A series with any other label is withheld, so that a new label
 /// is private until it is listed here.
@@ -34,11 +35,11 @@ pub(super) enum Origin {
     Remote,
 }
 
-impl Connected<IncomingStream<'_, TcpListener>> for Origin {
+impl Connected<IncomingStream<'_, LimitedListener>> for Origin {
     /// Goes by the destination, because a proxy for remote clients can have a loopback address as its source.
-    fn connect_info(stream: IncomingStream<'_, TcpListener>) -> Self {
+    fn connect_info(stream: IncomingStream<'_, LimitedListener>) -> Self {
         let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
-        let destination = stream.io().local_addr().map(|address| address.ip().to_canonical());
+        let destination = stream.io().socket.local_addr().map(|address| address.ip().to_canonical());
         if destination.is_ok_and(|address| loopback.contains(&address)) { Self::Local } else { Self::Remote }
     }
 }

@@ -226,7 +226,7 @@ impl<S: Service> Connection<S> {
                 && muted.is_none()
                 && self.responses.has_capacity()
                 && !stopping.is_cancelled();
-            self.slot.set_busy(!is_drained);
+            self.slot.set_busy(!is_drained || muted.is_some());
 
             tokio::select! {
                 biased;

@@ -26,7 +26,7 @@ pub struct FetchMemory {
 
 impl FetchMemory {
     pub(super) fn new(bytes: usize) -> Self {
-        let total = u32::try_from((bytes / BYTES_PER_PERMIT).max(1)).unwrap_or(u32::MAX);
+        let total = u32::try_from((bytes / BYTES_PER_PERMIT).max(2)).unwrap_or(u32::MAX);
         Self { permits: Arc::new(Semaphore::new(total as usize)), total, warning: LogRateLimiter::default() }
     }
 
@@ -35,10 +35,11 @@ impl FetchMemory {
         request_bytes > MAX_FREE_REQUEST_BYTES
     }
 
-    /// Waits for the memory of a fetch request of this size. A fetch that needs more than all gets all.
+    /// Waits for the memory of a fetch request of this size. A fetch gets at most half of it, which
+    /// long polls never hold.
     pub async fn reserve(&self, request_bytes: usize) -> Option<OwnedSemaphorePermit> {
         let needed = request_bytes.saturating_mul(MEMORY_PER_REQUEST_BYTE).div_ceil(BYTES_PER_PERMIT);
-        let needed = u32::try_from(needed).unwrap_or(u32::MAX).min(self.total);
+        let needed = u32::try_from(needed).unwrap_or(u32::MAX).min(self.total / 2);
         if let Ok(permit) = Arc::clone(&self.permits).try_acquire_many_owned(needed) {
             return Some(permit);
         }
@@ -89,9 +90,11 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_above_the_whole_memory_runs_alone() {
+    fn a_huge_fetch_does_not_wait_for_long_polls() {
         let memory = memory();
-        let _all = memory.reserve(100 * REQUEST_BYTES).now_or_never().unwrap();
+        let _long_polls = [(); 2].map(|()| memory.reserve(REQUEST_BYTES).now_or_never().unwrap());
+
+        let _huge = memory.reserve(100 * REQUEST_BYTES).now_or_never().unwrap();
         assert!(memory.reserve(1).now_or_never().is_none());
     }
 }

@@ -1,7 +1,7 @@
 //! Counts the bytes in the kernel's socket buffers, which a cgroup charges to the same limit as the heap.
 //!
-//! Above half of the limit, responses enter the sockets only as fast as they leave ([`SendBuffer`]). Requests
-//! cannot be slowed in that way, because an advertised TCP window stays open. So above the limit, a
+//! Once responses fill half of the limit, they enter the sockets only as fast as they leave ([`SendBuffer`]).
+//! Requests cannot be slowed in that way, because an advertised TCP window stays open. So above the limit, a
 //! connection whose requests the broker cannot read yet is closed ([`SocketMemory::watch_unread`]).
 
 use std::io;
@@ -37,36 +37,45 @@ sockopt_impl!(MemoryInfo, GetOnly, libc::SOL_SOCKET, libc::SO_MEMINFO, [u32; 6])
 #[derive(Debug, thiserror::Error)]
 #[error(
     "requests arrive faster than this broker handles them, and the memory for socket buffers is full. \
-     Check for a slow disk, or raise the memory limit"
+     Check for a slow disk or for producers above their quota, or raise the memory limit"
 )]
 pub struct SocketMemoryFull;
 
 /// The memory in the socket buffers of a service's connections.
 #[derive(Debug)]
 pub(super) struct SocketMemory {
-    used: AtomicUsize,
+    /// In send buffers.
+    queued: Arc<AtomicUsize>,
+    /// In the receive buffers that are not being read.
+    unread: Arc<AtomicUsize>,
     limit: usize,
     warning: LogRateLimiter,
 }
 
 impl SocketMemory {
     pub(super) fn new(limit: usize) -> Arc<Self> {
-        Arc::new(Self { used: AtomicUsize::new(0), limit, warning: LogRateLimiter::default() })
+        Arc::new(Self {
+            queued: Arc::default(),
+            unread: Arc::default(),
+            limit,
+            warning: LogRateLimiter::default(),
+        })
     }
 
-    pub(super) fn used(&self) -> usize {
-        self.used.load(Ordering::Relaxed)
+    fn used(&self) -> usize {
+        self.queued.load(Ordering::Relaxed) + self.unread.load(Ordering::Relaxed)
     }
 
+    /// Unread requests do not count, because slower responses would not free them.
     fn is_short(&self) -> bool {
-        self.used() > self.limit / 2
+        self.queued.load(Ordering::Relaxed) > self.limit / 2
     }
 
     /// Counts the receive buffer of a socket that is not being read. Returns if it must be closed.
-    pub(super) async fn watch_unread(self: &Arc<Self>, socket: &TcpStream) -> SocketMemoryFull {
+    pub(super) async fn watch_unread(&self, socket: &TcpStream) -> SocketMemoryFull {
         tokio::time::sleep(FIRST_MEASUREMENT).await;
 
-        let mut charge = Charge { memory: Arc::clone(self), bytes: 0 };
+        let mut charge = Charge { total: Arc::clone(&self.unread), bytes: 0 };
         loop {
             charge.set(KernelBuffers::of(socket).received);
             if charge.bytes > NEGLIGIBLE_UNREAD_BYTES && self.used() > self.limit {
@@ -77,19 +86,19 @@ impl SocketMemory {
     }
 }
 
-/// One buffer's part of the total, until it is dropped.
+/// One buffer's part of a total, until it is dropped.
 #[derive(Debug)]
 struct Charge {
-    memory: Arc<SocketMemory>,
+    total: Arc<AtomicUsize>,
     bytes: usize,
 }
 
 impl Charge {
     fn set(&mut self, bytes: usize) {
         if bytes > self.bytes {
-            self.memory.used.fetch_add(bytes - self.bytes, Ordering::Relaxed);
+            self.total.fetch_add(bytes - self.bytes, Ordering::Relaxed);
         } else if bytes < self.bytes {
-            self.memory.used.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
+            self.total.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
         }
         self.bytes = bytes;
     }
@@ -124,6 +133,7 @@ pub(super) fn limit_unsent(socket: &TcpStream, bytes: usize) {
 /// Tracks one connection's send buffer. Written bytes count until a measurement shows that they have left.
 #[derive(Debug)]
 pub(super) struct SendBuffer {
+    memory: Arc<SocketMemory>,
     charge: Charge,
     measured: usize,
     written_since: usize,
@@ -134,8 +144,8 @@ pub(super) struct SendBuffer {
 
 impl SendBuffer {
     pub(super) fn new(memory: Arc<SocketMemory>, usual_unsent: usize) -> Self {
-        let charge = Charge { memory, bytes: 0 };
-        Self { charge, measured: 0, written_since: 0, is_restricted: false, usual_unsent }
+        let charge = Charge { total: Arc::clone(&memory.queued), bytes: 0 };
+        Self { memory, charge, measured: 0, written_since: 0, is_restricted: false, usual_unsent }
     }
 
     /// Whether the last [`Self::update_restriction`] restricted the writes.
@@ -150,11 +160,11 @@ impl SendBuffer {
 
     /// Decides whether the next write must wait for [`wait_until_sent`], and be at most [`SHORT_WRITE`].
     pub(super) fn update_restriction(&mut self, socket: &TcpStream, is_exempt: bool) -> bool {
-        if self.charge.memory.is_short() {
+        if self.memory.is_short() {
             self.measure(socket);
         }
 
-        let is_restricted = !is_exempt && self.charge.memory.is_short();
+        let is_restricted = !is_exempt && self.memory.is_short();
         if is_restricted && !self.is_restricted {
             self.restrict(socket);
         } else if !is_restricted && self.is_restricted {
@@ -169,7 +179,7 @@ impl SendBuffer {
         // This sends what `MSG_MORE` held back, which the next write would otherwise wait for.
         let _ = socket.set_nodelay(true);
 
-        let memory = &self.charge.memory;
+        let memory = &self.memory;
         if memory.warning.allows() {
             warn!(
                 used = memory.used(),
@@ -236,6 +246,7 @@ mod tests {
         let mut waiting = Box::pin(memory.watch_unread(&first));
         timeout(Duration::from_secs(1), waiting.as_mut()).await.unwrap_err();
         assert!(memory.used() >= SENT, "{}", memory.used());
+        assert!(!memory.is_short(), "responses are not slowed down");
 
         timeout(Duration::from_secs(30), memory.watch_unread(&second)).await.unwrap();
         timeout(3 * MEASUREMENT_INTERVAL, waiting.as_mut()).await.unwrap_err();

@@ -100,6 +100,8 @@ impl BatchRewrite {
                 Ok(body) => {
                     let header = self.header(progress, &body)?;
                     self.written = progress;
+                    // A few large records must not leave all later ones in tiny batches.
+                    self.max_records = self.max_records.saturating_mul(2);
                     return Ok(Some((header, body.into())));
                 }
                 Err(CompressionError::TooLarge(_)) if attempted > 1 => self.max_records = attempted / 2,

@@ -135,6 +135,18 @@ fn a_batch_that_grows_beyond_the_limit_is_split() {
 }
 
 #[test]
+fn small_records_after_large_ones_share_few_batches() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = open(dir.path());
+    let large = (0..2).map(|index| keyed(format!("large{index}"), Some(repeated_noise(6 << 20))));
+    let small = (0..200).map(|index| keyed(format!("k{}", index % 199), Some("v".into())));
+    append(&log, large.chain(small).collect(), Compression::Lz4, lz4_with_large_blocks);
+
+    assert_eq!(clean_measured(&log).0.unwrap().records_after, 201);
+    assert!((2..=10).contains(&log.batches().len()), "{}", log.batches().len());
+}
+
+#[test]
 fn a_batch_that_needs_more_memory_stays_as_it_is_until_the_limit_is_raised() {
     let zstd_with_large_window = |body: &[u8]| {
         let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), 1).unwrap();

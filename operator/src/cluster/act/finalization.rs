@@ -8,6 +8,7 @@ use crate::{
     },
     context::Context,
 };
+use k8s_openapi::api::core::v1::Pod;
 use ottla_api::rollout::FinalizationStatus;
 use ottla_quorum::MetadataVersion;
 use std::time::Duration;
@@ -27,6 +28,7 @@ pub struct Finalization {
 /// to change. `previous` comes from the status.
 pub async fn reconcile(
     cluster: &ValidatedCluster,
+    pods: &[Pod],
     previous: Option<&FinalizationStatus>,
     is_settled: bool,
     context: &Context,
@@ -34,7 +36,10 @@ pub async fn reconcile(
     let Some(image) = context.metadata.image(&cluster.key()) else {
         return Finalization { status: previous.cloned(), ..Finalization::default() };
     };
-    let Some(levels) = finalization::available_upgrade(&image, cluster.has_ephemeral_brokers()) else {
+
+    // Every new pod of an ephemeral broker starts empty, so a stopped replica is never worth waiting for.
+    let withholds_elr = cluster.has_ephemeral_brokers() || finalization::runs_unsafe_elr(pods);
+    let Some(levels) = finalization::available_upgrade(&image, withholds_elr) else {
         return Finalization::default();
     };
 

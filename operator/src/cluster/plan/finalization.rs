@@ -2,7 +2,9 @@
 //! older release, so all nodes first run the new release for a while.
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use ottla_api::names;
 use ottla_api::rollout::{FinalizationStatus, Rollout};
 use ottla_quorum::{
     MetadataImage, MetadataVersion,
@@ -87,14 +89,13 @@ impl TargetLevels {
 }
 
 /// The highest levels supported by every node and by this operator, which also reads the metadata log.
-/// Returns `None` if they are already finalized. Ephemeral brokers get no eligible leader replicas, because
-/// every new pod starts empty, so that a stopped replica is never worth waiting for.
-pub fn available_upgrade(image: &MetadataImage, has_ephemeral_brokers: bool) -> Option<TargetLevels> {
+/// Returns `None` if they are already finalized. `withholds_elr` leaves out eligible leader replicas.
+pub fn available_upgrade(image: &MetadataImage, withholds_elr: bool) -> Option<TargetLevels> {
     let current = image.features.metadata_version()?;
     let metadata = max_common_level(image, MetadataVersion::FEATURE).min(MetadataVersion::LATEST.level());
     let newer = MetadataVersion::from_level(metadata).filter(|level| *level > current);
     let features = FEATURES.map(|Feature { name, max_level, .. }| {
-        if has_ephemeral_brokers && name == ELIGIBLE_LEADER_REPLICAS {
+        if withholds_elr && name == ELIGIBLE_LEADER_REPLICAS {
             return None;
         }
         Some(max_common_level(image, name).min(max_level)).filter(|level| *level > image.features.level(name))
@@ -103,6 +104,15 @@ pub fn available_upgrade(image: &MetadataImage, has_ephemeral_brokers: bool) -> 
     let levels =
         TargetLevels { metadata: newer.unwrap_or(current), is_metadata_newer: newer.is_some(), features };
     (newer.is_some() || features.iter().any(Option::is_some)).then_some(levels)
+}
+
+/// Whether a pod runs a broker that announces eligible leader replicas, but can then lead with an empty log
+/// after its volume is replaced. Only the image's tag tells.
+pub fn runs_unsafe_elr(pods: &[Pod]) -> bool {
+    let containers = pods.iter().filter_map(|pod| pod.spec.as_ref()).flat_map(|spec| &spec.containers);
+    containers
+        .filter(|container| container.name == names::BROKER_CONTAINER)
+        .any(|container| container.image.as_deref().is_some_and(|image| image.contains(":0.3.")))
 }
 
 /// A node that does not list a feature supports only level 0.
@@ -266,6 +276,18 @@ mod tests {
         let upgrade = |name| available_upgrade(&with_feature(image(&[], &[], 30), name, &[1], &[1], 0), true);
         assert!(upgrade(GROUP_VERSION).is_some());
         assert_eq!(upgrade(ELIGIBLE_LEADER_REPLICAS), None);
+    }
+
+    #[test]
+    fn one_broker_of_the_last_release_withholds_eligible_leader_replicas() {
+        let pod = |container: &str, image: &str| -> Pod {
+            serde_json::from_value(json!({"spec": {"containers": [{"name": container, "image": image}]}}))
+                .unwrap()
+        };
+        let upgraded = pod(names::BROKER_CONTAINER, "registry.example:5000/ottla-broker:0.4.0");
+
+        assert!(!runs_unsafe_elr(&[upgraded.clone(), pod("sidecar", "proxy:0.3.0")]));
+        assert!(runs_unsafe_elr(&[upgraded, pod(names::BROKER_CONTAINER, "ottla-broker:0.3.0@sha256:00")]));
     }
 
     #[test]

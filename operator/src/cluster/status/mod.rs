@@ -215,7 +215,8 @@ async fn finalize_features(
     context: &Context,
 ) -> Option<Duration> {
     let before = inputs.resource.status.as_ref().and_then(|status| status.finalization.as_ref());
-    let result = finalization::reconcile(inputs.cluster, before, is_settled, context).await;
+    let result =
+        finalization::reconcile(inputs.cluster, &inputs.observed.pods, before, is_settled, context).await;
     for (reason, message) in result.events {
         let object = inputs.resource.object_ref(&());
         report::event(context, &object, EventType::Normal, reason, message).await;

@@ -60,7 +60,7 @@ async fn with_an_authorizer_other_hosts_get_names_only_from_an_explicit_listener
 async fn an_authorizer_from_the_security_file_hides_the_names_at_once() {
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("security.properties");
-    std::fs::write(&file, "").unwrap();
+    std::fs::write(&file, "# No authorizer yet.\n").unwrap();
     let config = config(&dir, &[("ottla.security.config.path", file.to_str().unwrap())]);
     let node = start_with_a_record(config.clone()).await;
     assert_eq!(exposure(&node).await, (PUBLIC_HOST.to_owned(), true));

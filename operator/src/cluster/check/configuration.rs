@@ -17,7 +17,9 @@ use crate::{
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use ottla_api::names;
-use ottla_config::{Config, ConfigError, ConfigErrors, NoConfigs, Origin, Sources, is_passthrough_key, keys};
+use ottla_config::{
+    Config, ConfigError, ConfigErrors, NoConfigs, Origin, POLICY_CLASSES, Sources, is_passthrough_key, keys,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Validates every node's startup configuration, as the broker would.
@@ -25,6 +27,25 @@ use std::collections::{BTreeMap, BTreeSet};
 /// # Errors
 /// The first error that the broker would report.
 pub fn validate(cluster: &ValidatedCluster) -> Result<(), Invalid> {
+    validate_except(cluster, |_| false)
+}
+
+/// Validates the last valid spec. It may name a policy class, which an earlier release accepted. That must
+/// not stop upkeep, such as the renewal of certificates.
+///
+/// # Errors
+/// The first other error that the broker would report.
+pub fn validate_recorded(cluster: &ValidatedCluster) -> Result<(), Invalid> {
+    validate_except(
+        cluster,
+        |error| matches!(error, ConfigError::Invalid { key, .. } if POLICY_CLASSES.contains(&key.as_str())),
+    )
+}
+
+fn validate_except(
+    cluster: &ValidatedCluster,
+    is_tolerated: fn(&ConfigError) -> bool,
+) -> Result<(), Invalid> {
     let is_valid = |node: &Node| {
         let (sources, security) = files(cluster, node);
         let input = (&sources.text, &sources.environment, &sources.host_name, &security);
@@ -33,7 +54,10 @@ pub fn validate(cluster: &ValidatedCluster) -> Result<(), Invalid> {
 
     cluster.nodes.iter().filter(|node| !is_valid(node)).try_for_each(|node| {
         let errors = load_node_config(cluster, node).err().map(|errors| errors.0).unwrap_or_default();
-        errors.into_iter().next().map_or(Ok(()), |error| Err(to_spec_error(error, node)))
+        errors
+            .into_iter()
+            .find(|error| !is_tolerated(error))
+            .map_or(Ok(()), |error| Err(to_spec_error(error, node)))
     })
 }
 
@@ -289,6 +313,16 @@ mod tests {
             let error = validate_config(entries).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn a_recorded_spec_may_name_a_policy_class_but_has_no_other_error() {
+        let check = |config: Value| {
+            let recorded = validated(&cluster(|spec| spec["config"] = config), &Observed::default());
+            validate_recorded(&recorded.unwrap()).is_ok()
+        };
+        assert!(check(json!({"create.topic.policy.class.name": "a.B"})));
+        assert!(!check(json!({"create.topic.policy.class.name": "a.B", "num.partitions": 0})));
     }
 
     #[test]

@@ -351,7 +351,10 @@ async fn prepare_spec(
 
     let mut candidate = resolve_stores(cluster, desired, observed, context).await?;
     let desired = &mut candidate.desired;
-    check::configuration::validate(desired)?;
+    match source {
+        SpecSource::Current => check::configuration::validate(desired)?,
+        SpecSource::LastValid => check::configuration::validate_recorded(desired)?,
+    }
 
     let new_properties = check::configuration::new_properties(desired, observed);
     if !new_properties.is_empty() && desired.mode == Mode::Running {

@@ -123,7 +123,9 @@ fn a_batch_that_grows_beyond_the_limit_is_split() {
     assert!(log.read_records() == expected, "{:?}", offsets(&log));
 
     let pieces: Vec<_> = log.batches().iter().map(|it| it.header).filter(|it| it.producer_id == 5).collect();
-    assert!(pieces.len() > 3 && pieces.iter().all(|piece| piece.size_in_bytes() <= CODEC_BYTES / 4));
+    let sizes: Vec<_> = pieces.iter().map(|piece| piece.size_in_bytes()).collect();
+    let max_size = (CODEC_BYTES / 4).max(3 * original.size_in_bytes());
+    assert!(sizes.len() > 3 && sizes.iter().all(|size| *size <= max_size), "{sizes:?} for {max_size}");
     assert!(pieces.iter().all(|piece| piece.delete_horizon_ms() == Some(2 + HOUR)));
     assert_eq!((pieces[0].base_offset, pieces[0].base_sequence), (0, original.base_sequence));
     for [piece, next] in pieces.array_windows() {

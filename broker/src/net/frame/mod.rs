@@ -33,7 +33,7 @@ pub enum FrameError {
     #[error(
         "request size {length} is outside the range 0 to {max} (socket.request.max.bytes): the request is \
          too large, or the client uses the wrong protocol, such as TLS on a plaintext listener. The memory \
-         for requests (queued.max.request.bytes) also limits this range"
+         for requests also limits this range; for that, raise the memory limit or queued.max.request.bytes"
     )]
     Length {
         /// The length that the client sent.

@@ -1,7 +1,8 @@
 //! Decides which fetch sessions stay, within a number of slots and a total number of partitions.
 //!
 //! When either is full, a new session evicts those whose client has left or has not used them for two
-//! minutes, and then smaller ones that are older than that. A follower's session evicts consumers' at any age.
+//! minutes, and then smaller ones that are older than that. A follower's session evicts those of consumers at
+//! any age.
 
 use std::collections::HashMap;
 use std::sync::Weak;

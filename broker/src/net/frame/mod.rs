@@ -94,7 +94,7 @@ pub(super) struct FrameReader {
     reservation: Option<BoxFuture<'static, MemoryPermit>>,
     max: usize,
     budget: MemoryBudget,
-    /// Whether the client is another node. Its small frames never wait, and it is never closed to free memory.
+    /// Whether the client is another node, whose small frames never wait and which is never closed.
     pub(super) is_node: bool,
 }
 

@@ -9,7 +9,7 @@ use super::topics::TOPIC;
 use super::world::{SimulatedCluster, random_below};
 use super::{DEFAULT_SEED_COUNT, Scenario, assert_fails_within_200_seeds, run, run_seeds};
 
-/// The replicas of a partition that must be electable: the ISR, and whoever has left it since it fell below
+/// The replicas of a partition that must be electable: the ISR, and each that has left it since it fell below
 /// `min.insync.replicas`.
 #[derive(Default)]
 pub(super) struct EligibleReplicas {

@@ -1,6 +1,6 @@
 //! The cluster-wide `min.insync.replicas`, which eligible leader replicas require (KIP-966).
 //!
-//! It overrides every node's file, although nobody may have chosen it. So a controller that sets it by itself
+//! It overrides every node's file, although it may be only a default. So a controller that sets it by itself
 //! also records it as *derived*, and may then raise it to a higher value in a file. Once an administrator
 //! sets it, it no longer changes by itself (`docs/dev/decisions/0048`).
 

@@ -30,6 +30,7 @@ const LOGGERS: &[&str] = &[
     "ottla_broker.client_metrics",
     "ottla_broker.controller",
     "ottla_broker.coordinator",
+    "ottla_broker.fetch_session",
     "ottla_broker.group",
     "ottla_broker.inter_broker_sender",
     "ottla_broker.net",

@@ -11,7 +11,7 @@ use super::*;
 #[test]
 fn every_module_is_a_logger() {
     // Modules that log nothing, or that run before logging is initialized.
-    let silent = ["cli", "fetch_session", "request", "signals"];
+    let silent = ["cli", "memory", "request", "signals"];
     let modules = include_str!("../../../lib.rs").lines();
     let modules = modules.filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
     for module in modules.filter(|module| !silent.contains(module)) {

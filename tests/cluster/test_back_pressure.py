@@ -39,7 +39,7 @@ def test_tls_consumers_that_pause_keep_their_connections(tmp_path, sockets, monk
         "ssl.keystore.type": "PEM",
         "ssl.keystore.location": ca.home / "broker.pem",
         "socket.send.buffer.bytes": str(buffer_bytes),
-        # The smallest default. The actual one follows the machine's memory.
+        # The default with 1 GiB. The actual one follows the machine's memory.
         "queued.max.request.bytes": str(128 * MIB),
     }
     cluster = Cluster(tmp_path, [Member(1, Ottla)], settings, replication=1)

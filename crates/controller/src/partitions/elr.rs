@@ -83,12 +83,18 @@ fn clear_records(image: &MetadataImage, changes: &[MetadataRecord], config: &Con
         let is_topic = change.resource_type == resource_type::TOPIC;
         if is_topic { change.resource_name.clone() } else { Str::default() }
     };
-    let names: Vec<Str> = changed.into_iter().map(topic_name).collect();
+    let mut names: Vec<Str> = changed.into_iter().map(topic_name).collect();
 
     let mut after = image.clone();
     // Ignore invalid records here. They are rejected when they are written.
     changes.iter().for_each(|change| drop(after.apply(change)));
     let view = MetadataView::new(&after, config);
+
+    // An override that equals the inherited value changes nothing, and clearing the ELR could lose records.
+    let before = MetadataView::new(image, config);
+    let keeps_minimum =
+        |topic: &TopicImage| before.election_config(topic).min_isr == view.election_config(topic).min_isr;
+    names.retain(|name| !image.topics.by_name(name).is_some_and(|topic| keeps_minimum(topic)));
 
     let is_cleared =
         |topic: &&Arc<TopicImage>| names.iter().any(|name| name.is_empty() || *name == topic.name);

@@ -545,6 +545,18 @@ fn changing_min_isr_clears_the_elr() {
     }
 }
 
+#[test]
+fn an_override_that_equals_the_inherited_min_isr_keeps_the_elr() {
+    let mut controller = TestController::new(&[1, 2], &[("min.insync.replicas", "2")]).with_elr();
+    controller.create_topic(1, &[1, 2]);
+    controller.fence(2);
+
+    for value in [Some("2"), None] {
+        assert_eq!(set_min_isr(&mut controller, 2, "t1", value), ErrorCode::None);
+        assert_eq!(controller.leader_isr_elr(1), (1, vec![1], vec![2]), "{value:?}");
+    }
+}
+
 /// With an empty ISR, only the ELR members are known to have all acknowledged records.
 #[test]
 fn changing_min_isr_keeps_a_clean_candidate_for_an_offline_partition() {

@@ -10,8 +10,8 @@ use ottla_quorum::image::{
     ConfigResource, MetadataImage, NO_LEADER, PartitionImage, TopicImage, effective_min_isr, resource_type,
 };
 use ottla_quorum::{MetadataRecord, MetadataVersion, features, min_isr};
+use ottla_wire::ErrorCode;
 use ottla_wire::records::metadata::{ClearElrRecord, ConfigRecord, PartitionChangeRecord};
-use ottla_wire::{ErrorCode, Str};
 
 use crate::ApiError;
 use crate::metadata::view::MetadataView;
@@ -65,43 +65,29 @@ pub(crate) fn raise_records(image: &MetadataImage, requested: i32, config: &Conf
     records
 }
 
-/// The records that clear the ELRs affected by `changes`, followed by records that restore the replicas that
-/// are still eligible under the new value.
+/// The records that clear the ELRs of the topics whose minimum `changes` alter, and restore the replicas that
+/// are still eligible. Kafka clears the other topics' ELRs too, which can lose records.
 fn clear_records(image: &MetadataImage, changes: &[MetadataRecord], config: &Config) -> Vec<MetadataRecord> {
-    let is_different = |change: &&ConfigRecord| {
-        let resource =
-            ConfigResource { resource_type: change.resource_type, name: change.resource_name.clone() };
-        image.configs.get(&resource).and_then(|configs| configs.get(min_isr::KEY)) != change.value.as_ref()
-    };
-    let changed: Vec<_> =
-        min_isr_changes(changes).filter(|_| is_enabled(image)).filter(is_different).collect();
-    if changed.is_empty() {
+    if !is_enabled(image) || min_isr_changes(changes).next().is_none() {
         return Vec::new();
     }
 
-    let topic_name = |change: &ConfigRecord| {
-        let is_topic = change.resource_type == resource_type::TOPIC;
-        if is_topic { change.resource_name.clone() } else { Str::default() }
-    };
-    let mut names: Vec<Str> = changed.into_iter().map(topic_name).collect();
-
-    let mut after = image.clone();
+    let mut changed_image = image.clone();
     // Ignore invalid records here. They are rejected when they are written.
-    changes.iter().for_each(|change| drop(after.apply(change)));
-    let view = MetadataView::new(&after, config);
-
-    // An override that equals the inherited value changes nothing, and clearing the ELR could lose records.
+    changes.iter().for_each(|change| drop(changed_image.apply(change)));
     let before = MetadataView::new(image, config);
-    let keeps_minimum =
-        |topic: &TopicImage| before.election_config(topic).min_isr == view.election_config(topic).min_isr;
-    names.retain(|name| !image.topics.by_name(name).is_some_and(|topic| keeps_minimum(topic)));
+    let after = MetadataView::new(&changed_image, config);
 
-    let is_cleared =
-        |topic: &&Arc<TopicImage>| names.iter().any(|name| name.is_empty() || *name == topic.name);
-    let restored = image.topics.iter().filter(is_cleared).flat_map(|topic| restore_records(&view, topic));
-    let restored: Vec<_> = restored.collect();
-    let clear = |topic_name| MetadataRecord::ClearElr(ClearElrRecord { topic_name, ..Default::default() });
-    names.into_iter().map(clear).chain(restored).collect()
+    let mut records = Vec::new();
+    for topic in image.topics.iter() {
+        let is_affected = topic.partitions.values().any(|partition| partition.has_elr())
+            && before.election_config(topic).min_isr != after.election_config(topic).min_isr;
+        if is_affected {
+            records.push(ClearElrRecord { topic_name: topic.name.clone(), ..Default::default() }.into());
+            records.extend(restore_records(&after, topic));
+        }
+    }
+    records
 }
 
 /// Restores the ELR of partitions with an empty ISR, which could otherwise never have a clean election again.
@@ -109,10 +95,8 @@ fn clear_records(image: &MetadataImage, changes: &[MetadataRecord], config: &Con
 /// the elected member cannot acknowledge writes without the other members.
 fn restore_records(view: &MetadataView<'_>, topic: &TopicImage) -> Vec<MetadataRecord> {
     let min_isr = view.election_config(topic).min_isr;
-    let depends_on_elr = |partition: &PartitionImage| {
-        partition.isr.is_empty() && !(partition.elr.is_empty() && partition.last_known_elr.is_empty())
-    };
-    let offline = topic.partitions.iter().filter(|(_, partition)| depends_on_elr(partition));
+    let offline =
+        topic.partitions.iter().filter(|(_, partition)| partition.isr.is_empty() && partition.has_elr());
 
     let record = |(index, partition): (&i32, &Arc<PartitionImage>)| {
         let mut elr = partition.elr.clone();

@@ -557,6 +557,19 @@ fn an_override_that_equals_the_inherited_min_isr_keeps_the_elr() {
     }
 }
 
+#[test]
+fn a_cluster_wide_change_keeps_the_elr_of_a_topic_with_its_own_min_isr() {
+    let mut controller = TestController::new(&[1, 2], &[("min.insync.replicas", "2")]).with_elr();
+    controller.create_topic(1, &[1, 2]);
+    controller.create_topic(2, &[1, 2]);
+    assert_eq!(set_min_isr(&mut controller, 2, "t1", Some("2")), ErrorCode::None);
+    controller.fence(2);
+
+    assert_eq!(set_min_isr(&mut controller, 4, "", Some("1")), ErrorCode::None);
+    assert_eq!(controller.leader_isr_elr(1), (1, vec![1], vec![2]));
+    assert_eq!(controller.leader_isr_elr(2), (1, vec![1], vec![]));
+}
+
 /// With an empty ISR, only the ELR members are known to have all acknowledged records.
 #[test]
 fn changing_min_isr_keeps_a_clean_candidate_for_an_offline_partition() {

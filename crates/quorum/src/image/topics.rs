@@ -83,6 +83,11 @@ pub struct PartitionImage {
 }
 
 impl PartitionImage {
+    /// Whether it has an eligible leader replica or a last known one.
+    pub fn has_elr(&self) -> bool {
+        !self.elr.is_empty() || !self.last_known_elr.is_empty()
+    }
+
     fn from_record(topic: &Str, record: &PartitionRecord) -> Result<Self, ApplyError> {
         let partition = Self {
             replicas: record.replicas.clone(),
@@ -345,13 +350,11 @@ impl TopicsImage {
 }
 
 fn clear_topic_elr(topic: &mut Arc<TopicImage>) {
-    let has_elr =
-        |partition: &Arc<PartitionImage>| !partition.elr.is_empty() || !partition.last_known_elr.is_empty();
-    if !topic.partitions.values().any(has_elr) {
+    if !topic.partitions.values().any(|partition| partition.has_elr()) {
         return;
     }
 
-    for partition in Arc::make_mut(topic).partitions.values_mut().filter(|p| has_elr(p)) {
+    for partition in Arc::make_mut(topic).partitions.values_mut().filter(|partition| partition.has_elr()) {
         let partition = Arc::make_mut(partition);
         partition.elr.clear();
         partition.last_known_elr.clear();

@@ -186,6 +186,8 @@ async fn start_broker(
     let listen = |bound_socket: BoundSocket| bound_socket.listen_on(node.control.acceptor());
     let listeners = listeners.into_iter().map(listen).collect::<Result<_, _>>()?;
     node.broker.lifecycle.unfence().await;
+    // The controller's response can overtake its records, which may also raise the minimum ISR.
+    node.broker.wait_for_metadata(|image| image.active_broker(node.broker.node_id).is_some()).await;
     node.broker.wait_for_latest_metadata().await;
 
     if let Err(error) = node.broker.backup.restore_cluster(&node.broker.access.config()).await {

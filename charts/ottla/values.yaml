@@ -74,8 +74,8 @@ monitoring:
 
 # The operator's read-only web UI.
 webUi:
-  # Serve the web UI only to `kubectl port-forward`. Metrics and probes are not affected.
-  localOnly: false
+  # Serve the web UI only to `kubectl port-forward`. With `false`, any pod can read the names of clusters, topics and groups. Metrics and probes are not affected.
+  localOnly: true
 
 # The operator's log level, as a `RUST_LOG` filter, such as `info,ottla_operator=debug`.
 log: info

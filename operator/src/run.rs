@@ -63,7 +63,7 @@ pub struct Options {
     #[arg(long, env = "OTTLA_CLUSTER_LABEL", action = clap::ArgAction::Set, default_value_t = true)]
     pub cluster_label: bool,
     /// Serve the web UI only to localhost, which includes `kubectl port-forward`
-    #[arg(long, env = "OTTLA_WEB_UI_LOCAL_ONLY", action = clap::ArgAction::Set, default_value_t = false)]
+    #[arg(long, env = "OTTLA_WEB_UI_LOCAL_ONLY", action = clap::ArgAction::Set, default_value_t = true)]
     pub web_ui_local_only: bool,
     /// Reconcile KafkaConnects and KafkaConnectors, if their CRDs are installed and may be listed
     #[arg(long, env = "OTTLA_KAFKA_CONNECT", action = clap::ArgAction::Set, default_value_t = true)]

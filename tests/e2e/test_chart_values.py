@@ -57,9 +57,9 @@ def test_an_installation_can_insist_on_authentication():
     assert wanted == ["false", "true"]
 
 
-def test_the_web_ui_can_be_limited_to_localhost():
-    cases = ((), ("--set=webUi=null",), ("--set=webUi.localOnly=true",))
-    assert [operator(*options)[1]["OTTLA_WEB_UI_LOCAL_ONLY"] for options in cases] == ["false", "false", "true"]
+def test_the_web_ui_is_local_only_unless_it_is_opened():
+    cases = ((), ("--set=webUi=null",), ("--set=webUi.localOnly=null",), ("--set=webUi.localOnly=false",))
+    assert [operator(*options)[1]["OTTLA_WEB_UI_LOCAL_ONLY"] for options in cases] == ["true", "true", "true", "false"]
 
 
 def test_without_kafka_connect_the_operator_cannot_create_users_or_topics():

@@ -55,7 +55,7 @@ spec:
             - name: OTTLA_REQUIRE_AUTHENTICATION
               value: {{ eq (toString .Values.requireAuthentication) "true" | quote }}
             - name: OTTLA_WEB_UI_LOCAL_ONLY
-              value: {{ eq (toString (.Values.webUi | default dict).localOnly) "true" | quote }}
+              value: {{ ne (toString (.Values.webUi | default dict).localOnly) "false" | quote }}
             - name: OTTLA_KAFKA_CONNECT
               value: {{ eq (include "ottla.kafkaConnect" .) "true" | quote }}
             - name: POD_NAME

@@ -36,5 +36,3 @@ spec:
   config:
     auto.create.topics.enable: false
     log.retention.hours: 72
-  # If more than 10 KafkaTopics are deleted at once, keep their topics until the deletion is confirmed.
-  topicDeletion: {maxUnconfirmed: 10}

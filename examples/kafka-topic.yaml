@@ -9,4 +9,4 @@ spec:
   config:
     retention.ms: 86400000
     cleanup.policy: delete
-  deletionPolicy: Delete # deleting this resource deletes the topic and its records; Retain keeps them
+  # If this resource creates the topic, deleting it deletes the records. `deletionPolicy: Retain` keeps them.

@@ -32,8 +32,6 @@ spec:
     type: simple
     # The KafkaUser `admin` bypasses ACLs. Its principal is the subject of its certificate.
     superUsers: [CN=admin]
-  # If more than 10 KafkaTopics are deleted at once, keep their topics until the deletion is confirmed.
-  topicDeletion: {maxUnconfirmed: 10}
 ---
 # An administrator. The Secret `admin` has a client.properties for Kafka's command line tools.
 apiVersion: ottla.dev/v1alpha1

@@ -39,5 +39,3 @@ spec:
   authorization: {type: simple}
   # A new cluster enforces these settings from the start. A running cluster enforces each one once it would reject no client.
   security: {target: closed}
-  # If more than 10 KafkaTopics are deleted at once, keep their topics until the deletion is confirmed.
-  topicDeletion: {maxUnconfirmed: 10}

@@ -18,5 +18,3 @@ spec:
     - name: internal
       port: 9092
       type: internal
-  # If more than 10 KafkaTopics are deleted at once, keep their topics until the deletion is confirmed.
-  topicDeletion: {maxUnconfirmed: 10}

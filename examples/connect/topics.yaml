@@ -40,4 +40,3 @@ spec:
   cluster: demo
   partitions: 1
   replicas: 3
-  deletionPolicy: Delete

@@ -27,6 +27,8 @@ DEMO = kube.cluster(
         },
     ],
     config={"auto.create.topics.enable": False},
+    # The cleanups of earlier tests count toward the limit.
+    topicDeletion={"maxUnconfirmed": 1000},
 )
 
 

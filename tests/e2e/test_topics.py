@@ -58,6 +58,24 @@ def test_deleting_the_resource_deletes_or_keeps_the_topic(demo):
     assert listed("long")
 
 
+@pytest.mark.full  # The operator's unit tests and its simulation cover this in the fast tier, but not the CRD.
+def test_the_shortest_resource_keeps_an_adopted_topic_and_its_overrides(demo):
+    name = "__debezium-heartbeat.shop"
+    kube.apply(kube.topic("creator", "demo", topicName=name, config={"max.message.bytes": 2000000}, deletionPolicy="Retain"))
+    kube.until_ready("kafkatopic", "creator")
+    kube.delete("kafkatopic", "creator")
+
+    kube.apply(kube.topic("adopter", "demo", topicName=name), kube.topic("own", "demo"), kube.topic("bystander", "demo"))
+    for resource in ("adopter", "own", "bystander"):
+        kube.until_ready("kafkatopic", resource)
+    assert kube.get("kafkatopic", "adopter")["status"]["adoptedConfig"] == {"max.message.bytes": "2000000"}
+
+    kube.delete("kafkatopic", "adopter")
+    kube.delete("kafkatopic", "own")
+    kube.until("the created topic gone", lambda: not listed("own"))
+    assert listed(name)
+
+
 @pytest.mark.warns("TopicDeletionHeld")
 def test_topics_whose_resources_vanish_all_at_once_stay_until_that_is_confirmed(demo):
     kube.apply(*(kube.topic(name, "demo", partitions=1) for name in ("many-a", "many-b")))

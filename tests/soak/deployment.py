@@ -122,7 +122,8 @@ def create_topics(teams: dict[str, Team]) -> None:
 
 def apply_team_topic(team: Team, name: str, partitions: int, config: dict) -> None:
     spec = {"topicName": f"{team.name}.{name}", "partitions": partitions, "replicas": 3, "config": config}
-    team.apply("KafkaTopic", name, "Ready", cluster=NAME, **spec)
+    # An operator that is killed while it creates the topic adopts it afterward, and would keep it.
+    team.apply("KafkaTopic", name, "Ready", cluster=NAME, deletionPolicy="Delete", **spec)
 
 
 def create_users(teams: dict[str, Team]) -> dict[str, Login]:

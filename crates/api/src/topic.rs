@@ -6,6 +6,19 @@ use kube::{CustomResource, KubeSchema, ResourceExt};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The topics that Kafka or Ottla create for themselves. No `KafkaTopic` can manage them.
+pub const INTERNAL_TOPICS: [&str; 6] = [
+    "__cluster_metadata",
+    "__consumer_offsets",
+    "__ottla_store_claims",
+    "__remote_log_metadata",
+    "__share_group_state",
+    "__transaction_state",
+];
+
+/// The default of `spec.topicDeletion.maxUnconfirmed`.
+pub const DEFAULT_MAX_UNCONFIRMED: usize = 10;
+
 /// Desired state of the topic. If the topic already exists, the operator adopts it.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
@@ -53,8 +66,8 @@ pub struct KafkaTopicSpec {
     /// Topic name in Kafka. Cannot be changed. Default: `metadata.name`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[a-zA-Z0-9._-]+$"), length(min = 1, max = 249))]
-    #[x_kube(validation = Rule::new("self != '.' && self != '..' && !self.startsWith('__')")
-        .message("spec.topicName must not be '.' or '..', or start with '__', which is reserved for internal topics"))]
+    #[x_kube(validation = Rule::new("self != '.' && self != '..' && !self.matches('^__(cluster[._]metadata|consumer[._]offsets|ottla[._]store[._]claims|remote[._]log[._]metadata|share[._]group[._]state|transaction[._]state)$')")
+        .message("spec.topicName must not be '.' or '..', or a name such as __consumer_offsets, which is reserved for internal topics"))]
     pub topic_name: Option<String>,
 
     /// Number of partitions. Kafka cannot remove partitions, so the operator rejects a number below the
@@ -64,7 +77,8 @@ pub struct KafkaTopicSpec {
     pub partitions: Option<i32>,
 
     /// Replication factor. Changing it adds or removes replicas while the topic stays online. Default: the
-    /// broker's `default.replication.factor`.
+    /// broker's `default.replication.factor`. If a scale-up raises that default, a topic that this resource
+    /// created without this field gets more replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 32767))]
     pub replicas: Option<i16>,
@@ -76,9 +90,9 @@ pub struct KafkaTopicSpec {
     pub config: ConfigMapping,
 
     /// `Delete` deletes the topic and its records when this resource is deleted. `Retain` keeps the topic.
-    /// Default: `Delete`.
-    #[serde(default = "delete")]
-    pub deletion_policy: DeletionPolicy,
+    /// Default: the topic is deleted only if this resource created it (`status.created`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletion_policy: Option<DeletionPolicy>,
 
     /// Restores the topic from the cluster's backup whenever it is missing, instead of creating it empty. An
     /// existing topic is neither overwritten nor adopted.
@@ -129,8 +143,10 @@ fn is_empty(config: &ConfigMapping) -> bool {
     config.0.is_empty()
 }
 
-fn delete() -> DeletionPolicy {
-    DeletionPolicy::Delete
+/// Whether this is the name of an internal topic, or would prevent its creation. Kafka allows only one of two
+/// names that differ only in `.` and `_`.
+pub fn is_reserved_name(name: &str) -> bool {
+    name.starts_with("__") && INTERNAL_TOPICS.contains(&name.replace('.', "_").as_str())
 }
 
 impl KafkaTopic {
@@ -165,8 +181,18 @@ pub struct KafkaTopicStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<i32>,
 
-    /// Overrides that protect data, such as `cleanup.policy` and `retention.ms`, which the topic had when
-    /// this resource adopted it. The operator maintains each one until `spec.config` sets the same property.
+    /// True if this resource created or restored the topic. Absent if it adopted the topic, or if the
+    /// operator cannot tell.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub created: bool,
+
+    /// The default replication factor with which this resource created the topic. While this is present, the
+    /// topic's replication factor follows the number of brokers. Setting `spec.replicas` removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub initial_replicas: Option<i16>,
+
+    /// Config overrides that the topic had when this resource adopted it. The operator maintains each one
+    /// until `spec.config` sets the same property.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub adopted_config: BTreeMap<String, String>,
 
@@ -179,10 +205,10 @@ pub struct KafkaTopicStatus {
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicDeletion {
-    /// Maximum number of topics that are deleted at once without confirmation. If more KafkaTopics are
-    /// deleted, their topics are kept, and the event `TopicDeletionHeld` gives the command to confirm. `0`
-    /// requires confirmation for every deletion. Deleting all of a cluster's KafkaTopics at once always needs
-    /// confirmation if there are several. Default: no limit.
+    /// Maximum number of KafkaTopics that can be deleted within a minute without confirmation. Above it, the
+    /// topics that are not deleted yet are kept, and the event `TopicDeletionHeld` gives the command to
+    /// confirm. `0` requires confirmation for every deletion. Deleting all of a cluster's KafkaTopics at once
+    /// always needs confirmation if there are several. Default: 10.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1_000_000))]
     pub max_unconfirmed: Option<i32>,

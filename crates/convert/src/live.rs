@@ -67,11 +67,6 @@ pub fn user(user: &Value, cluster: &str) -> Translation<KafkaUserSpec> {
 /// Translates a Strimzi KafkaTopic for the KafkaCluster `cluster`.
 pub fn topic(topic: &Value, cluster: &str) -> Translation<KafkaTopicSpec> {
     let document = document("KafkaTopic", topic);
-    if topic.pointer("/spec/topicName").and_then(Value::as_str).is_some_and(|name| name.starts_with("__")) {
-        document.skip("a KafkaTopic cannot manage a name that starts with __. The topic itself is kept");
-        return finish_translation(document, None, cluster);
-    }
-
     let spec = entities::topic(&document.root(), document.name(), None);
     finish_translation(document, spec, cluster)
 }

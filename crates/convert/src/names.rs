@@ -50,8 +50,9 @@ pub fn check_topic(source: &Field<'_>, name: &str) -> bool {
     if !is_kafka_name(name, "._-") {
         source
             .report_invalid("a topic name must have 1 to 249 letters, digits, dots, underscores or hyphens");
-    } else if name.starts_with("__") {
-        let reason = "a KafkaTopic cannot manage a name that starts with __: create it with kafka-topics";
+    } else if ottla_api::topic::is_reserved_name(name) {
+        let reason =
+            "a KafkaTopic cannot manage this name, which is reserved for an internal topic: remove it";
         source.report(crate::Outcome::Unsupported, reason);
     } else {
         return true;

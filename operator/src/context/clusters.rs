@@ -17,6 +17,15 @@ use std::{
 /// The replication factor of each topic.
 pub type ReplicationFactors = BTreeMap<Str, usize>;
 
+/// What a cluster's `KafkaTopic`s determine about the replication factors of their topics.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RequestedReplication {
+    /// The values of `spec.replicas`.
+    pub factors: ReplicationFactors,
+    /// The topics that follow the cluster's default, each with the factor that it was created with.
+    pub initial_factors: ReplicationFactors,
+}
+
 /// The state of one cluster that the controllers keep between reconciliations.
 #[derive(Debug, Default)]
 pub struct ClusterState {
@@ -33,7 +42,7 @@ pub struct ClusterState {
     pub(super) tenant_access: TenantAccess,
     /// The cached results of the broker polls.
     stats: Option<ClusterStats>,
-    requested_replication: Option<ReplicationFactors>,
+    requested_replication: Option<RequestedReplication>,
     full_volumes: BTreeSet<String>,
     /// The cluster with its last valid spec, used while the current spec does not parse.
     last_valid: Option<Box<KafkaCluster>>,
@@ -117,12 +126,12 @@ impl ClusterStates {
     }
 
     /// The replication factors that a cluster's `KafkaTopic`s request. `None` until they are reconciled.
-    pub fn requested_replication(&self, key: &ClusterKey) -> Option<ReplicationFactors> {
+    pub fn requested_replication(&self, key: &ClusterKey) -> Option<RequestedReplication> {
         self.read(key, |state| state.requested_replication.clone())?
     }
 
     /// Sets the requested replication factors. Returns whether they changed.
-    pub fn set_requested_replication(&self, key: &ClusterKey, factors: ReplicationFactors) -> bool {
+    pub fn set_requested_replication(&self, key: &ClusterKey, factors: RequestedReplication) -> bool {
         self.update(key, |state| {
             let previous = state.requested_replication.replace(factors);
             previous != state.requested_replication

@@ -14,7 +14,7 @@ pub mod stats;
 pub mod tenants;
 
 pub use backoff::{Backoff, BackoffKey, BackoffKind};
-pub use clusters::{ClusterState, ClusterStates, ReplicationFactors};
+pub use clusters::{ClusterState, ClusterStates, ReplicationFactors, RequestedReplication};
 pub use outages::{OutageKey, Outages};
 pub use problem_timers::ProblemTimers;
 pub use secret_versions::SecretVersions;
@@ -136,7 +136,7 @@ mod tests {
     use ottla_api::GuardedCluster;
 
     async fn add_state(context: &Context, key: &ClusterKey) {
-        context.clusters.set_requested_replication(key, ReplicationFactors::new());
+        context.clusters.set_requested_replication(key, RequestedReplication::default());
         context.clusters.set_volume_full(key, "data-0", true);
         context.backoff.failed(&BackoffKey::new(BackoffKind::Cluster, key));
         tokio::time::advance(Duration::from_secs(1)).await;

@@ -19,7 +19,16 @@ use ottla_wire::{
 use std::collections::BTreeMap;
 
 /// The result for each topic, with its name.
-pub type TopicResults = Vec<(Str, Result<(), KafkaError>)>;
+pub type TopicResults<T = ()> = Vec<(Str, Result<T, KafkaError>)>;
+
+/// A topic that a request has created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CreatedTopic {
+    /// The topic ID.
+    pub id: Uuid,
+    /// The replication factor, if the response has it.
+    pub replicas: Option<i16>,
+}
 
 /// A topic to create. Counts that are `None` use the cluster's defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +48,10 @@ impl Admin {
     ///
     /// # Errors
     /// The request failed. Some topics may still have been created.
-    pub async fn create_topics(&self, topics: &[NewTopic<'_>]) -> Result<TopicResults, KafkaError> {
+    pub async fn create_topics(
+        &self,
+        topics: &[NewTopic<'_>],
+    ) -> Result<TopicResults<CreatedTopic>, KafkaError> {
         let request = CreateTopicsRequest {
             topics: topics.iter().map(creatable).collect(),
             timeout_ms: TIMEOUT_MS,
@@ -49,7 +61,8 @@ impl Admin {
         let response = self.send_mutation(&request).await?;
         let result = |topic: CreatableTopicResult| {
             let result = KafkaError::check(topic.error_code, topic.error_message.as_ref());
-            (topic.name, result)
+            let replicas = Some(topic.replication_factor).filter(|replicas| *replicas > 0);
+            (topic.name, result.map(|()| CreatedTopic { id: topic.topic_id, replicas }))
         };
         Ok(response.topics.into_iter().map(result).collect())
     }

@@ -38,6 +38,7 @@ mod routes;
 mod tenant_restores;
 mod tenants;
 mod tiering;
+mod topics;
 mod two_operators;
 mod withdrawn_access;
 mod world;

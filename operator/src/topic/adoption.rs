@@ -1,8 +1,8 @@
 //! Determines which config overrides an existing topic keeps when a `KafkaTopic` adopts it.
 //!
-//! A resource manages a topic once its status has the topic's ID. Until then the overrides that protect data
-//! are read from Kafka and left alone. The status write that records the ID also records these overrides, so
-//! adoption is atomic: after a crash, or the loss of the status, it starts again with the same result.
+//! A resource manages a topic once its status has the topic's ID. Until then the overrides are read from
+//! Kafka and left alone. The status write that records the ID also records these overrides, so adoption is
+//! atomic: after a crash, or the loss of the status, it starts again with the same result.
 
 use super::{
     plan::ExistingTopic,
@@ -12,22 +12,6 @@ use super::{
 use crate::kafka::configs;
 use ottla_api::ids::Uuid;
 use std::collections::BTreeMap;
-
-/// Whether resetting this topic config can delete records or make them less durable.
-pub fn protects_data(key: &str) -> bool {
-    const KEYS: [&str; 8] = [
-        "cleanup.policy",
-        "delete.retention.ms",
-        "file.delete.delay.ms",
-        "max.compaction.lag.ms",
-        "min.cleanable.dirty.ratio",
-        "min.compaction.lag.ms",
-        "min.insync.replicas",
-        "unclean.leader.election.enable",
-    ];
-    const PREFIXES: [&str; 5] = ["flush.", "local.retention.", "message.timestamp.", "remote.", "retention."];
-    KEYS.contains(&key) || PREFIXES.iter().any(|prefix| key.starts_with(prefix))
-}
 
 /// Whether the resource's status records that it manages the topic with this ID.
 pub fn is_managed(topic: &Topic, id: Uuid) -> bool {
@@ -44,8 +28,8 @@ pub fn adopted_config(topic: &Topic, existing: Option<&ExistingTopic>) -> Overri
     let mut adopted: Vec<_> = if is_managed(topic, existing.id) {
         topic.status_digest.adopted_config().to_vec()
     } else {
-        let protective = existing.config.iter().filter(|(key, _)| protects_data(key));
-        protective.map(|(key, value)| (Box::from(&**key), Box::from(&**value))).collect()
+        let overrides = existing.config.iter().filter(|(key, _)| !existing.is_temporary(key));
+        overrides.map(|(key, value)| (Box::from(&**key), Box::from(&**value))).collect()
     };
 
     if let (Ok(config), false) = (&topic.config, adopted.is_empty()) {

@@ -2,7 +2,9 @@
 
 use super::{
     due::{DueTopic, RecentAttempts, batches},
+    origin::RecentCreations,
     plan::{self, TopicStep},
+    resource::Topic,
     restore,
 };
 use crate::{
@@ -42,12 +44,13 @@ struct RequestEntry<'a, T> {
     payload: T,
 }
 
-/// Applies all changes in `due`, and records the rejected ones in `attempts`.
+/// Applies all changes in `due`, and records the rejected ones in `attempts` and new topics in `creations`.
 pub async fn apply_changes<'a>(
     admin: &Admin,
     due: &'a [DueTopic<'_>],
     grants: Option<&Grants>,
     attempts: &mut RecentAttempts,
+    creations: &mut RecentCreations,
     now: Duration,
 ) -> ChangeResults<'a> {
     let mut create = Vec::new();
@@ -59,7 +62,7 @@ pub async fn apply_changes<'a>(
         match step {
             TopicStep::Create { partitions, replicas, config } => {
                 let payload = NewTopic { name, partitions: *partitions, replicas: *replicas, config };
-                create.push(RequestEntry { name, step, payload });
+                create.push(RequestEntry { name, step, payload: (topic, payload) });
             }
             // Recorded like a rejected change, so that it is checked again until the topic exists.
             TopicStep::Restore(spec) => {
@@ -75,10 +78,10 @@ pub async fn apply_changes<'a>(
     let mut results = ChangeResults::default();
     let count = |partitions: i32| usize::try_from(partitions).unwrap_or_default();
     for batch in batches(&create, MAX_TOPICS_PER_REQUEST, MAX_PARTITIONS_PER_REQUEST, |entry| {
-        count(entry.payload.partitions.unwrap_or(1))
+        count(entry.payload.1.partitions.unwrap_or(1))
     }) {
-        let topics: Vec<_> = batch.iter().map(|entry| entry.payload.clone()).collect();
-        results.record_response(batch, "created topics", admin.create_topics(&topics).await, attempts, now);
+        let response = create_topics(admin, batch, creations, now).await;
+        results.record_response(batch, "created topics", response, attempts, now);
     }
 
     for batch in batches(&add_partitions, MAX_TOPICS_PER_REQUEST, MAX_PARTITIONS_PER_REQUEST, |entry| {
@@ -106,6 +109,25 @@ pub async fn apply_changes<'a>(
     }
 
     results
+}
+
+async fn create_topics(
+    admin: &Admin,
+    batch: &[RequestEntry<'_, (&Topic, NewTopic<'_>)>],
+    creations: &mut RecentCreations,
+    now: Duration,
+) -> Result<TopicResults, KafkaError> {
+    let topics: Vec<_> = batch.iter().map(|entry| entry.payload.1.clone()).collect();
+    let resources: BTreeMap<_, _> = batch.iter().map(|entry| (entry.name, entry.payload.0)).collect();
+
+    let mut results = TopicResults::new();
+    for (name, result) in admin.create_topics(&topics).await? {
+        if let (Ok(created), Some(resource)) = (&result, resources.get(&*name)) {
+            creations.record(resource, *created, now);
+        }
+        results.push((name, result.map(drop)));
+    }
+    Ok(results)
 }
 
 fn config_request(name: &str, changes: &[ConfigChange]) -> (ConfigResource, Vec<ConfigChange>) {

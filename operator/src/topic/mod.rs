@@ -5,7 +5,7 @@
 //! state for that decision. [`reconcile`] runs one reconciliation, and sends its requests through
 //! [`changes`], [`deletion`] and [`status`]. [`controller`] schedules reconciliations from the state in
 //! [`watch`] and [`store`]. [`tenancy`] admits the resources of other namespaces, and `owners` resolves
-//! conflicts.
+//! conflicts. [`origin`] tells a topic that its resource created from one that it adopted.
 
 pub mod adoption;
 pub mod changes;
@@ -13,6 +13,7 @@ pub mod config_events;
 pub mod controller;
 pub mod deletion;
 pub mod due;
+pub mod origin;
 mod outdated;
 mod owners;
 pub mod plan;

@@ -5,7 +5,7 @@
 //! The condition reason records that across edits of the spec, so no other problem may replace it.
 
 use super::{
-    adoption::{is_managed, protects_data},
+    adoption::is_managed,
     plan::{CONFLICT, ExistingTopic, SpecRejection, TOPIC_EXISTS},
     resource::Topic,
 };
@@ -84,12 +84,29 @@ fn may_be_outdated(topic: &Topic, existing: &ExistingTopic) -> bool {
     exported < restored && is_unmatched && !topic.is_applied()
 }
 
+/// Whether changing this topic config can delete records or make them less durable.
+fn protects_data(key: &str) -> bool {
+    const KEYS: [&str; 8] = [
+        "cleanup.policy",
+        "delete.retention.ms",
+        "file.delete.delay.ms",
+        "max.compaction.lag.ms",
+        "min.cleanable.dirty.ratio",
+        "min.compaction.lag.ms",
+        "min.insync.replicas",
+        "unclean.leader.election.enable",
+    ];
+    const PREFIXES: [&str; 5] = ["flush.", "local.retention.", "message.timestamp.", "remote.", "retention."];
+    KEYS.contains(&key) || PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::{
         fixtures,
         topic::{
+            origin::Origin,
             plan::{TopicStep, plan},
             resource::Overrides,
             status::{
@@ -119,8 +136,9 @@ mod tests {
     /// The resource after its status has reported `outcome`, and its spec was edited.
     fn edited_after(topic: Topic, outcome: Outcome) -> Topic {
         let observed = ObservedTopic::Exists(restored().id, 1);
+        let adopted = Overrides::default();
         let update =
-            StatusUpdate::new(&topic, outcome, observed, &Overrides::default(), Timestamp::UNIX_EPOCH);
+            StatusUpdate::new(&topic, outcome, observed, Origin::Adopted, &adopted, Timestamp::UNIX_EPOCH);
         let status_digest = StatusDigest::of(&update.unwrap().status);
         Topic { status_digest, generation: topic.generation.map(|generation| generation + 1), ..topic }
     }

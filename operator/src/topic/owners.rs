@@ -54,7 +54,8 @@ fn can_take_over(owner: &Topic, other: &Topic) -> bool {
         && other.config == owner.config
         && other.readers == owner.readers
         && other.restore.is_none()
-        && [owner.deletion_policy, DeletionPolicy::Retain].contains(&other.deletion_policy)
+        && (other.deletion_policy != Some(DeletionPolicy::Delete)
+            || other.deletion_policy == owner.deletion_policy)
 }
 
 fn to_rename_target(topic: &Topic) -> RenameTarget {

@@ -45,7 +45,7 @@ pub struct Topic {
     /// `spec.config`.
     pub config: Config,
     /// `spec.deletionPolicy`.
-    pub deletion_policy: DeletionPolicy,
+    pub deletion_policy: Option<DeletionPolicy>,
     /// `spec.restore`.
     pub restore: Option<Box<TopicRestoreSpec>>,
     /// `spec.readers`.
@@ -280,7 +280,7 @@ mod tests {
         assert_eq!((topic.topic_name(), topic.partitions, topic.created), ("orders", Some(2), 60));
         let config = topic.config.as_ref().unwrap().iter().map(|(k, v)| (&**k, &**v)).collect::<Vec<_>>();
         assert_eq!(config, [("cleanup.policy", "compact"), ("retention.ms", "1000")]);
-        assert_eq!(topic.deletion_policy, DeletionPolicy::Delete);
+        assert_eq!(topic.deletion_policy, None);
         assert!(topic.is_applied());
         assert!(!Topic { generation: Some(4), ..topic }.is_applied());
     }

@@ -22,6 +22,15 @@ pub fn is_name_taken(topic: &Topic, existing: &ExistingTopic) -> bool {
         && !adoption::is_managed(topic, existing.id)
 }
 
+/// Whether the resource's restore has just created this topic. After a failed one, the cluster's owner may
+/// have restored it instead.
+pub fn has_restored(topic: &Topic, existing: &ExistingTopic) -> bool {
+    topic.restore.is_some()
+        && existing.is_restored
+        && status_reports_restore(topic)
+        && topic.status_digest.has_reason(RESTORING)
+}
+
 /// Whether the status reports a restore. The restore starts only after that, so that its topic can be
 /// distinguished from the result of an earlier restore.
 fn status_reports_restore(topic: &Topic) -> bool {
@@ -134,6 +143,7 @@ mod tests {
 
         let existing = ExistingTopic { is_restored: true, ..ExistingTopic::default() };
         assert!(is_name_taken(&topic, &existing), "it comes from an earlier restore");
+        assert!(!has_restored(&topic, &existing));
 
         let conditions =
             Outcome::progressing(RESTORING, "").conditions(&[], None, jiff::Timestamp::UNIX_EPOCH);
@@ -143,6 +153,7 @@ mod tests {
             ..Default::default()
         });
         assert!(is_name_taken(&topic, &ExistingTopic::default()), "a client has created it");
+        assert!(has_restored(&topic, &existing) && !has_restored(&topic, &ExistingTopic::default()));
 
         let restored = plan(&topic, Some(&existing));
         assert!(matches!((&restored.steps[..], restored.rejected), ([TopicStep::AlterConfig(_)], None)));

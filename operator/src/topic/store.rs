@@ -1,7 +1,7 @@
 //! The watch cache of all `KafkaTopic`s, grouped by cluster.
 
 use super::{
-    deletion::final_policies::ObservedDeletions,
+    deletion::final_policies::{FinalPolicy, ObservedDeletions},
     resource::{Topic, WatchedTopic},
     status::digest::StatusDigest,
 };
@@ -150,7 +150,7 @@ impl TopicStore {
 
                 if !topic.is_rejected() || Bug::AnyKafkaTopicUnblocksDeletion.is_injected() {
                     let name = qualify(topic.tenant_namespace(), topic.topic_name());
-                    self.deletions.insert(&key, &name, topic.deletion_policy);
+                    self.deletions.insert(&key, &name, FinalPolicy::of(&topic));
                 }
                 StoreChange::Topics(key)
             }

@@ -3,6 +3,7 @@
 
 use super::{
     due::{RecentAttempts, TopicSnapshot},
+    origin::RecentCreations,
     plan,
     resource::WatchedTopic,
     store::TopicStore,
@@ -124,6 +125,7 @@ fn a_topic_uses_about_two_kilobytes() {
             image: &image,
             grants: None,
             attempts: &attempts,
+            creations: &RecentCreations::default(),
             now: Duration::ZERO,
         };
         assert_eq!(

@@ -45,7 +45,7 @@ pub(super) fn read(
 
         let mut spec = report(ottla_convert::live::topic(&Value::from(current), plan.name()), findings)?;
         spec.topic_name = Some(name.to_owned());
-        spec.deletion_policy = DeletionPolicy::Retain;
+        spec.deletion_policy = Some(DeletionPolicy::Retain);
         Some(KafkaTopic::new(old.name(), spec))
     };
     Ok(old.iter().filter_map(translate).collect())

@@ -1,5 +1,6 @@
 //! Converts the specs of KafkaTopics and KafkaUsers.
 
+use ottla_api::topic::INTERNAL_TOPICS;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
@@ -25,10 +26,7 @@ const OPERATIONS: [&str; 11] = [
 pub fn topic(root: &Field<'_>, name: &str, cluster: Option<&Cluster>) -> Option<Value> {
     let source = root.at("spec");
     let topic = source.at("topicName").text().unwrap_or_else(|| name.to_owned());
-    if ["__consumer_offsets", "__transaction_state", "__share_group_state", "__strimzi"]
-        .iter()
-        .any(|prefix| topic.starts_with(prefix))
-    {
+    if INTERNAL_TOPICS.contains(&topic.as_str()) || topic.starts_with("__strimzi") {
         root.document.skip("an internal topic of Kafka or Strimzi, which needs no KafkaTopic");
         return None;
     }

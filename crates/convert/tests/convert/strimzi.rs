@@ -299,3 +299,17 @@ fn only_security_plugins_require_allow_drop() {
         "spec.kafka.config[create.topic.policy.class.name]",
     );
 }
+
+#[test]
+fn only_internal_topics_are_skipped_among_the_names_with_two_underscores() {
+    let is_converted = |name: &str| {
+        let topic = format!(
+            "apiVersion: kafka.strimzi.io/v1beta2\nkind: KafkaTopic\n\
+             metadata: {{name: extra, namespace: freight, labels: {{strimzi.io/cluster: depot}}}}\nspec: {{topicName: {name}}}"
+        );
+        converted(&format!("{SECURED}\n---\n{topic}")).yaml().contains(name)
+    };
+
+    assert!(is_converted("__debezium-heartbeat.shop"));
+    assert!(!is_converted("__consumer_offsets") && !is_converted("__strimzi_store_topic"));
+}

@@ -5,6 +5,7 @@ pub mod claims;
 pub mod dynamic_config;
 pub mod ephemeral;
 pub mod finalization;
+pub mod min_isr_pins;
 pub mod pause;
 pub mod quorum;
 pub mod reassignment;

@@ -2,6 +2,7 @@
 //! `min.insync.replicas` in the metadata when it creates the cluster or an internal topic, so a restart does
 //! not change it.
 
+use super::min_isr_pins;
 use crate::{
     cluster::{
         observe::{KafkaState, Observed},
@@ -15,6 +16,11 @@ use ottla_quorum::{
     MetadataImage,
     image::{ConfigResource, PartitionImage},
 };
+
+/// The default replication factor of a cluster with this many brokers or more.
+pub const MAX_DEFAULT_REPLICAS: usize = 3;
+/// Limits the size of one request. The next reconciliation continues.
+const MAX_PINS_PER_REQUEST: usize = 1_000;
 
 const MIN_ISR: &str = "min.insync.replicas";
 const TRANSACTIONS_MIN_ISR: &str = "transaction.state.log.min.isr";
@@ -46,8 +52,53 @@ pub fn is_scaling_complete(
         && moves.status.partitions.is_empty()
 }
 
+/// The default replication factor that follows from the number of brokers, unless the spec sets one.
+pub fn default_replicas(cluster: &ValidatedCluster) -> Option<usize> {
+    let is_derived = !is_set_in_spec(cluster, "default.replication.factor");
+    usize::try_from(cluster.replication_defaults.brokers).ok().filter(|_| is_derived)
+}
+
 /// Changes `min.insync.replicas` between the operator's two defaults, 1 and 2, unless the spec sets it.
+/// Topics with two replicas keep 1.
 pub fn min_isr(
+    cluster: &ValidatedCluster,
+    image: &MetadataImage,
+    is_scaling_complete: bool,
+) -> Vec<ConfigUpdate> {
+    let is_user_set = is_set_in_spec(cluster, MIN_ISR);
+    let unpinned = min_isr_pins::unpin(image, is_user_set, MAX_PINS_PER_REQUEST);
+    if !unpinned.is_empty() {
+        return unpinned;
+    }
+
+    let defaults = cluster.replication_defaults;
+    let is_raising = defaults.pending && defaults.brokers == 3 && is_scaling_complete && !is_user_set;
+    let to_pin = if is_raising { topics_to_pin(image) } else { Vec::new() };
+    let pins = to_pin.iter().take(MAX_PINS_PER_REQUEST).flat_map(|topic| min_isr_pins::pin(topic));
+
+    let mut updates = Vec::from_iter(pins);
+    if to_pin.len() <= MAX_PINS_PER_REQUEST {
+        updates.extend(change_defaults(cluster, image, is_scaling_complete));
+    }
+    updates
+}
+
+/// The topics with two replicas that use the cluster's minimum, unless that has been raised already.
+fn topics_to_pin(image: &MetadataImage) -> Vec<&str> {
+    if ottla_quorum::min_isr::cluster_wide(image).is_some_and(|value| value > 1) {
+        return Vec::new();
+    }
+
+    let inheriting =
+        image.topics.iter().filter(|topic| !image.configs.topic(&topic.name).contains_key(MIN_ISR));
+    inheriting
+        .filter(|topic| topic.partitions.values().any(|partition| min_isr_pins::needs_pin(partition)))
+        .map(|topic| &*topic.name)
+        .collect()
+}
+
+/// Changes the cluster-wide value and those of the internal topics.
+fn change_defaults(
     cluster: &ValidatedCluster,
     image: &MetadataImage,
     is_scaling_complete: bool,
@@ -74,15 +125,16 @@ pub fn min_isr(
     }
 
     // Partitions with one replica are unaffected, because the minimum is capped at the replication factor.
-    // The cluster default is updated only once after scaling, so that later manual changes are kept. With
-    // eligible leader replicas, it only stands in for the files, whose new value applies to every topic.
+    // Those with two are pinned. The cluster default is updated only once after scaling, so that later manual
+    // changes are kept. With eligible leader replicas, it only stands in for the files, whose new value
+    // applies to every topic.
     let inheriting =
         image.topics.iter().filter(|topic| !image.configs.topic(&topic.name).contains_key(MIN_ISR));
     let mut partitions = inheriting.flat_map(|topic| topic.partitions.values());
     if defaults.pending
         && !is_user_set(MIN_ISR)
         && (image.features.is_elr_enabled()
-            || partitions.all(|partition| partition.replicas.len() == 1 || tolerates_failure(partition)))
+            || partitions.all(|partition| partition.replicas.len() <= 2 || tolerates_failure(partition)))
     {
         resources.push(ConfigResource::default_broker());
     }
@@ -170,8 +222,90 @@ mod tests {
         assert!(min_isr(&cluster, &fixture.image, false).is_empty());
         assert_eq!(changes(&scaled(3, 3, &json!({})), &fixture), ["__transaction_state=2"]);
         fixture.set_isr(STATE, 0, &[0, 1]);
-        fixture.topic("pair", &[&[0, 1]]);
+        fixture.topic("lagging", &[&[0, 1, 2]]);
+        fixture.set_isr("lagging", 0, &[0, 1]);
         assert!(changes(&cluster, &fixture).is_empty());
+    }
+
+    /// Applies the changes of one reconciliation. Returns their number.
+    fn reconcile(cluster: &ValidatedCluster, fixture: &mut FakeCluster) -> usize {
+        let updates = min_isr(cluster, &fixture.image, true);
+        for update in &updates {
+            fixture.set_config(update.resource.clone(), update.key, update.value.as_deref());
+        }
+        updates.len()
+    }
+
+    fn effective_min_isr(fixture: &FakeCluster, topic: &str) -> String {
+        let configs = &fixture.image.configs;
+        configs.topic(topic).get(MIN_ISR).unwrap_or(&configs.default_broker()[MIN_ISR]).to_string()
+    }
+
+    #[test]
+    fn a_topic_with_two_replicas_keeps_its_minimum_until_it_has_three() {
+        for mut fixture in [cluster_with_min_isr("1"), cluster_with_elr()] {
+            fixture.topic("orders", &[&[0, 1, 2]]);
+            fixture.topic("pair", &[&[0, 1]]);
+            fixture.topic("own", &[&[0, 1]]);
+            fixture.set_config(ConfigResource::topic("own".into()), MIN_ISR, Some("1"));
+            let minimums = |fixture: &FakeCluster| {
+                ["orders", "pair", "own"].map(|topic| effective_min_isr(fixture, topic))
+            };
+
+            reconcile(&scaled(2, 3, &json!({})), &mut fixture);
+            let settled = scaled(3, 3, &json!({}));
+            assert_eq!(reconcile(&settled, &mut fixture), 0);
+            assert_eq!(minimums(&fixture), ["2", "1", "1"]);
+
+            fixture.requested_factors = [("pair".into(), 3), ("own".into(), 3)].into();
+            fixture.apply(&fixture.plan());
+            assert_eq!(reconcile(&settled, &mut fixture), 0, "the third replica is catching up");
+
+            fixture.converge();
+            reconcile(&settled, &mut fixture);
+            assert_eq!(minimums(&fixture), ["2", "2", "1"]);
+            assert_eq!(reconcile(&settled, &mut fixture), 0);
+        }
+    }
+
+    #[test]
+    fn only_a_scale_up_pins_and_a_value_of_the_user_ends_the_pin() {
+        let mut fixture = cluster_with_elr();
+        fixture.topic("pair", &[&[0, 1]]);
+        fixture.topic("edited", &[&[0, 1]]);
+        reconcile(&scaled(3, 3, &json!({})), &mut fixture);
+        assert!(!min_isr_pins::is_pinned(&fixture.image, "pair"));
+
+        reconcile(&scaled(2, 3, &json!({})), &mut fixture);
+        let edited = ConfigResource::topic("edited".into());
+        fixture.set_config(edited.clone(), MIN_ISR, Some("2"));
+        reconcile(&scaled(3, 3, &json!({})), &mut fixture);
+        fixture.set_config(edited, MIN_ISR, Some("1"));
+
+        reconcile(&scaled(3, 3, &json!({MIN_ISR: 2})), &mut fixture);
+        assert_eq!(["pair", "edited"].map(|topic| effective_min_isr(&fixture, topic)), ["2", "1"]);
+    }
+
+    #[test]
+    fn the_minimum_is_raised_only_with_the_last_of_many_pins() {
+        let cluster = scaled(2, 3, &json!({}));
+        let mut fixture = cluster_with_elr();
+        let names: Vec<_> = (0..=MAX_PINS_PER_REQUEST).map(|index| format!("pair-{index}")).collect();
+        for name in &names {
+            fixture.topic(name, &[&[0, 1]]);
+        }
+
+        for expected in ["1", "2"] {
+            reconcile(&cluster, &mut fixture);
+            assert_eq!(effective_min_isr(&fixture, "early"), expected);
+            assert!(names.iter().all(|name| effective_min_isr(&fixture, name) == "1"));
+        }
+    }
+
+    #[test]
+    fn a_default_replication_factor_in_the_spec_does_not_follow_the_brokers() {
+        assert_eq!(default_replicas(&scaled(1, 5, &json!({}))), Some(3));
+        assert_eq!(default_replicas(&scaled(1, 5, &json!({"default.replication.factor": 1}))), None);
     }
 
     fn cluster_with_elr() -> FakeCluster {
@@ -194,7 +328,8 @@ mod tests {
         }
         let held = min_isr(&cluster, &fixture.image, false).into_iter().map(|update| update.value.unwrap());
         assert_eq!(Vec::from_iter(held), ["1"]);
-        assert_eq!(changes(&cluster, &fixture), ["__transaction_state=2", "=2"]);
+        let expected = ["pair=1", "__ottla_min_isr:pair=latest", "__transaction_state=2", "=2"];
+        assert_eq!(changes(&cluster, &fixture), expected);
     }
 
     #[test]

@@ -222,7 +222,8 @@ fn rejects_changing_a_topics_cluster_or_name_but_not_its_partitions() {
 
 #[test]
 fn rejects_internal_and_reserved_topic_names() {
-    for name in ["__consumer_offsets", ".", ".."] {
+    for name in ottla_api::topic::INTERNAL_TOPICS.into_iter().chain(["__consumer.offsets", ".", ".."]) {
+        assert_eq!(ottla_api::topic::is_reserved_name(name), name.starts_with("__"), "{name}");
         assert!(
             !violations::<KafkaTopic>(&topic(&json!({"cluster": "demo", "topicName": name})), None)
                 .is_empty(),
@@ -250,6 +251,14 @@ fn a_store_has_one_cloud_and_one_source_of_credentials() {
         (with_s3(json!({"bucket": "b", "region": "r", "storageClass": "GLACIER"})), "archive class"),
     ] {
         assert!(messages(spec).contains(expected), "{expected}");
+    }
+}
+
+#[test]
+fn accepts_other_topic_names_with_two_underscores() {
+    for name in ["__debezium-heartbeat.shop", "__consumer_offsets_copy", "_.consumer_offsets"] {
+        let messages = violations::<KafkaTopic>(&topic(&json!({"cluster": "demo", "topicName": name})), None);
+        assert!(messages.is_empty() && !ottla_api::topic::is_reserved_name(name), "{name}: {messages:?}");
     }
 }
 

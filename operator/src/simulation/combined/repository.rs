@@ -131,6 +131,8 @@ impl Repository {
     fn topic_spec(&self, topic: Resource) -> Value {
         let mut spec =
             json!({"config": {RETENTION: self.retention(topic), OWNER_MARKER_CONFIG: owner_marker(topic)}});
+        // Without it, a topic could not be deleted after an adoption or a restore.
+        spec["deletionPolicy"] = json!("Delete");
         if let Some(original) = topic.original() {
             spec["topicName"] = json!(original.name());
         }

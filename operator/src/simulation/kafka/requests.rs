@@ -307,7 +307,11 @@ impl Kafka {
             for config in topic.configs.into_iter().filter(|_| result.is_ok()) {
                 self.configure(&ConfigResource::topic(topic.name.clone()), &config.name, config.value);
             }
+            let created = self.image.topics.by_name(&topic.name).filter(|_| result.is_ok());
+            let replicas = created.map(|created| created.partitions[&0].replicas.len());
             message!(create_topics_response::CreatableTopicResult {
+                topic_id: created.map(|created| created.id).unwrap_or_default(),
+                replication_factor: replicas.map_or(-1, |replicas| i16::try_from(replicas).unwrap()),
                 name: topic.name,
                 error_code: code(result)
             })

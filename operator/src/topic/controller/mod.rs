@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     batch::{BatchController, BatchLoop, Sources},
+    clock,
     context::{Context, report},
     lease::Leadership,
     ownership,
@@ -164,6 +165,7 @@ impl Controller {
             has_unreadable: topics.has_unreadable(&key.namespace),
             write_permits: Arc::clone(&self.write_permits),
             now: self.context.triggers.now(),
+            at: clock::now(),
         }
     }
 

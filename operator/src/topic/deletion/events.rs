@@ -35,17 +35,18 @@ pub async fn report_confirmation_required(
 ) {
     let count = topics.len();
     let topic_list = abbreviate(topics);
-    let reason = match deletion_context.max_unconfirmed {
-        Some(max) if count > max => format!("spec.topicDeletion.maxUnconfirmed is {max}"),
-        _ if deletion_context.is_forbidden => {
-            "the operator has no permission to check whether the namespace or the CRD is being deleted"
-                .to_owned()
-        }
-        _ if !topics.is_disjoint(&deletion_context.unobserved) => {
-            "this operator instance did not see the deletion, and deletionPolicy may have been changed to Retain before it"
-                .to_owned()
-        }
-        _ => "many KafkaTopics were deleted at once".to_owned(),
+    let reason = if deletion_context.is_over_limit(count) {
+        format!(
+            "more than {} KafkaTopics (spec.topicDeletion.maxUnconfirmed) were deleted within a minute or await confirmation",
+            deletion_context.limit()
+        )
+    } else if deletion_context.is_forbidden {
+        "the operator has no permission to check whether the namespace or the CRD is being deleted".to_owned()
+    } else if topics.is_disjoint(&deletion_context.unobserved) {
+        "many KafkaTopics were deleted at once".to_owned()
+    } else {
+        "this operator instance did not see the deletion, and deletionPolicy may have been changed to Retain before it"
+            .to_owned()
     };
 
     let note = format!(

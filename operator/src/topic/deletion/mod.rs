@@ -8,13 +8,15 @@ mod checks;
 mod events;
 pub mod final_policies;
 pub mod plan;
+pub mod recent;
 pub mod record;
 mod record_maps;
 
 use self::{
     events::{report_confirmation_required, report_deleted, report_deletion_rejected, report_retained},
-    final_policies::FinalPolicies,
+    final_policies::{FinalPolicies, FinalPolicy},
     plan::{ConfirmedDeletion, DeletionContext, DeletionPlan, MissingSince, SETTLE_PERIOD},
+    recent::RecentDeletions,
     record::DeletionRecord,
     record_maps::RecordMaps,
 };
@@ -42,6 +44,8 @@ const REJECTION_BACKOFF: Duration = Duration::from_secs(60);
 pub struct DeletionState {
     /// The last policy of the topics whose resource's deletion was observed.
     pub final_policies: FinalPolicies,
+    /// The resources that count toward the limit on deletions.
+    pub recent: RecentDeletions,
     /// Topics whose resources are gone.
     missing_since: MissingSince,
     /// The topics whose deletion the user has confirmed, but that are not deleted yet.
@@ -63,13 +67,7 @@ pub async fn reconcile_records(
     state: &mut TopicState,
 ) -> Result<Option<Duration>, TopicReconcileError> {
     let TopicReconciler { input, by_topic, .. } = *reconciler;
-    let snapshot = TopicSnapshot {
-        by_topic,
-        image,
-        grants: input.grants.as_ref(),
-        attempts: &state.attempts,
-        now: input.now,
-    };
+    let snapshot = reconciler.snapshot(image, &state.attempts, &state.creations);
 
     let tenant_namespaces =
         input.grants.iter().flat_map(|grants| grants.tenants()).flat_map(|tenant| &tenant.spec.namespaces);
@@ -91,6 +89,8 @@ pub async fn reconcile_records(
         let owners = owners.get(&tenant_namespace).map_or(&[][..], Vec::as_slice);
         let records = RecordReconciler { reconciler, snapshot, config_maps, owners };
         requeue_after = records.reconcile_record(state).await?.into_iter().chain(requeue_after).min();
+        // Only now, because the decision can come much later than the deletions, as after a pause.
+        state.recent.expire(input.at);
     }
 
     let is_done =
@@ -113,7 +113,7 @@ struct RecordReconciler<'a> {
 /// Updates to the record that follow from the current resources.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct RecordChanges {
-    /// Existing topics whose resources have `deletionPolicy: Delete`.
+    /// Existing topics that are to be deleted with their resources.
     add: Vec<(String, Uuid)>,
     /// Topics that must no longer be deleted through this record.
     remove: Vec<String>,
@@ -140,24 +140,27 @@ impl RecordReconciler<'_> {
     }
 
     fn changes(&self, record: &DeletionRecord, deleted: &FinalPolicies) -> RecordChanges {
-        let image = self.snapshot.image;
+        let TopicSnapshot { image, creations, .. } = self.snapshot;
         let namespace = self.config_maps.tenant_namespace;
         let mut changes = RecordChanges::default();
 
         for name in record.topics.keys() {
             let owner = self.managing_resource(name, record);
-            let policy = owner.map(|owner| owner.deletion_policy).or_else(|| deleted.get(name).copied());
+            let is_kept = match owner {
+                Some(owner) => !creations.deletes_topic(owner, image),
+                None => deleted.get(name).is_some_and(|policy| *policy != FinalPolicy::Delete),
+            };
             let is_granted = |namespace| {
                 self.reconciler.input.grants.iter().any(|grants| grants.find(namespace, name).is_some())
             };
             let has_moved = owner.is_some_and(|owner| owner.tenant_namespace() != namespace);
-            if policy == Some(DeletionPolicy::Retain) || has_moved || !namespace.is_none_or(is_granted) {
+            if is_kept || has_moved || !namespace.is_none_or(is_granted) {
                 changes.remove.push(name.clone());
             }
             changes.has_orphans |= owner.is_none();
         }
 
-        for owner in self.owners.iter().filter(|owner| owner.deletion_policy == DeletionPolicy::Delete) {
+        for owner in self.owners.iter().filter(|owner| creations.deletes_topic(owner, image)) {
             let name = owner.topic_name();
             let new = image.topics.by_name(name).filter(|topic| record.topics.get(name) != Some(&topic.id));
             // Deleting a resource that never took effect must not delete the topic that it failed to adopt.
@@ -247,6 +250,11 @@ impl RecordReconciler<'_> {
         let missing = missing.filter(|_| !Bug::RestoreDeletesTopic.is_injected());
         deletion_context.unobserved =
             missing.filter(|name| !state.final_policies.contains_key(*name)).cloned().collect();
+
+        let is_retaining = |owner: &&Topic| owner.deletion_policy == Some(DeletionPolicy::Retain);
+        deletion_context.other_deletions = state.recent.count_besides(record, self.reconciler.input.at);
+        deletion_context.are_adopted_gone_too =
+            state.recent.ends_with_adopted() && self.owners.iter().all(is_retaining);
         Ok(deletion_context)
     }
 
@@ -331,6 +339,12 @@ async fn delete_batch(
                 record.topics.remove(*name);
                 record.awaiting_confirmation.remove(*name);
                 state.missing_since.remove(*name);
+                state.recent.settle(
+                    name,
+                    state.confirmed.topics.contains(*name),
+                    record,
+                    reconciler.input.at,
+                );
                 deleted.push(name.as_str());
             }
             Some(Err(error)) if error.is_permanent() => {

@@ -5,14 +5,14 @@
 //! A topic is deleted only because its resource was deleted. Resources also disappear with their CRD, with
 //! their namespace, or all at once by mistake, and then the topics are retained. If there are several and all
 //! disappear at once, the topics stay until a user confirms the deletion or the resources return. Neither
-//! other resources nor an operator restart changes that. The same applies when more disappear than the
-//! cluster's limit allows. Deleting the only resource does not count as all of them disappearing.
+//! other resources nor an operator restart changes that. The same applies when more disappear within
+//! a minute than the cluster's limit allows. Deleting the only resource does not count as all disappearing.
 //! A record from another `KafkaCluster` UID, as after a restore, deletes nothing.
 //! A deletion that the watch did not show needs confirmation too: the policy may have become `Retain` first.
 
 use super::record::DeletionRecord;
 use crate::{digest::digest, fault_injection::Bug};
-use ottla_api::ids::Uuid;
+use ottla_api::{ids::Uuid, topic::DEFAULT_MAX_UNCONFIRMED};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -50,9 +50,23 @@ pub struct DeletionContext {
     pub is_forbidden: bool,
     /// `spec.topicDeletion.maxUnconfirmed`.
     pub max_unconfirmed: Option<usize>,
+    /// Resources that disappeared within the last minute, and whose topics are kept or already deleted.
+    pub other_deletions: usize,
+    /// Resources that had adopted their topics have just disappeared too, and all others have `Retain`.
+    pub are_adopted_gone_too: bool,
 }
 
 impl DeletionContext {
+    /// The number of resources that can disappear within a minute without confirmation.
+    pub fn limit(&self) -> usize {
+        self.max_unconfirmed.unwrap_or(DEFAULT_MAX_UNCONFIRMED)
+    }
+
+    /// Whether the limit is exceeded if `missing` recorded topics have lost their resources.
+    pub fn is_over_limit(&self, missing: usize) -> bool {
+        missing.saturating_add(self.other_deletions) > self.limit()
+    }
+
     /// Whether the namespace, the cluster or the CRD is known to be terminating or gone.
     pub fn is_terminating(&self) -> bool {
         self.terminating || (self.crd_uid.is_none() && !self.is_forbidden)
@@ -142,11 +156,12 @@ pub fn decide(
     let (held, pending): (Topics, Topics) =
         missing.into_iter().partition(|(name, _)| record.awaiting_confirmation.contains(name));
     // Held topics count toward the limit, or the last few of a mass deletion would pass it.
-    let is_over_limit = context.max_unconfirmed.is_some_and(|max| held.len() + pending.len() > max);
+    let is_over_limit = context.is_over_limit(held.len() + pending.len());
+    let are_several = pending.len() + usize::from(context.are_adopted_gone_too) > 1;
 
     // Hold them immediately. Some resources could return during the settle period, and the rest would then no
     // longer look like a mass deletion.
-    let mut decision = if (are_all_missing && pending.len() > 1) || is_over_limit || context.is_forbidden {
+    let mut decision = if (are_all_missing && are_several) || is_over_limit || context.is_forbidden {
         plan_with_confirmation(held.into_iter().chain(pending).collect(), Topics::new(), context)
     } else {
         let (unobserved, pending): (Topics, Topics) =
@@ -353,12 +368,13 @@ mod tests {
         let names: Vec<String> = (0..1_000).map(|index| index.to_string()).collect();
         let record = record(&names.iter().map(String::as_str).collect::<Vec<_>>());
         let mut gone = MissingSince::new();
+        let context = DeletionContext { max_unconfirmed: Some(1_000), ..stable_context() };
         let mut at = |vanished: usize| {
             let live = names.iter().skip(vanished).cloned().collect();
             decide(
                 &record,
                 &live,
-                &stable_context(),
+                &context,
                 &mut gone,
                 Duration::from_secs(2 * u64::try_from(vanished).unwrap()),
             )
@@ -388,7 +404,7 @@ mod tests {
         assert_eq!(
             settled_plan(&record, &name_set(&["d"]), &stable_context()).delete.len(),
             3,
-            "no limit by default"
+            "the default limit is higher"
         );
         assert_eq!(settled_plan(&record, &name_set(&["d"]), &limit(3)).delete.len(), 3);
         assert_eq!(settled_plan(&record, &name_set(&["d"]), &limit(2)).hold, name_set(&["a", "b", "c"]));

@@ -15,6 +15,7 @@ const CRD: &str = "definition";
 const NAMESPACE: &str = "namespace";
 const TOPICS: &str = "topics";
 const AWAITING_CONFIRMATION: &str = "held";
+const DELETED: &str = "deleted";
 const SHARDS: &str = "parts";
 
 /// Number of ConfigMaps in a sharded record, in addition to the first.
@@ -37,6 +38,9 @@ pub struct DeletionRecord {
     /// Topics whose deletion is blocked until a user confirms it, for example after a mass deletion of
     /// resources.
     pub awaiting_confirmation: BTreeSet<String>,
+    /// The number of topics lately deleted without confirmation, by the Unix second in which their resources
+    /// disappeared.
+    pub deleted: BTreeMap<i64, usize>,
     /// Whether the record is sharded. It stays sharded even if it shrinks.
     pub is_sharded: bool,
 }
@@ -64,6 +68,8 @@ impl DeletionRecord {
                 record.crd_uid = map.data.as_ref().and_then(|data| data.get(CRD)).cloned();
                 record.namespace_uid = map.data.as_ref().and_then(|data| data.get(NAMESPACE)).cloned();
                 record.cluster_uid = cluster_of(map);
+                let deleted = map.data.as_ref().and_then(|data| data.get(DELETED));
+                record.deleted = deleted.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
             } else if record.cluster_uid != cluster_of(map) {
                 record.cluster_uid = None;
             }
@@ -87,14 +93,15 @@ impl DeletionRecord {
     /// Serializes the record into the data of each ConfigMap. The topics are one JSON string instead of a key
     /// each, because the API server tracks every key in `managedFields`.
     pub fn data(&self) -> Vec<Data> {
-        let uids = [(CRD, &self.crd_uid), (NAMESPACE, &self.namespace_uid)];
-        let uids = uids.into_iter().filter_map(|(key, uid)| Some((key.to_owned(), uid.clone()?)));
+        let deleted = serde_json::to_string(&self.deleted).ok().filter(|_| !self.deleted.is_empty());
+        let header = [(CRD, &self.crd_uid), (NAMESPACE, &self.namespace_uid), (DELETED, &deleted)];
+        let header = header.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value.clone()?)));
         if !self.is_sharded && self.topics.len() <= MAX_UNSHARDED_TOPICS {
-            return vec![uids.chain(self.shard_entries(None)).collect()];
+            return vec![header.chain(self.shard_entries(None)).collect()];
         }
 
         let shard_count = (SHARDS.to_owned(), SHARD_COUNT.to_string());
-        let first = uids.chain([shard_count]).chain(self.cluster_entry()).collect();
+        let first = header.chain([shard_count]).chain(self.cluster_entry()).collect();
         std::iter::once(first)
             .chain((0..SHARD_COUNT).map(|shard| self.shard_entries(Some(shard)).collect()))
             .collect()
@@ -156,6 +163,7 @@ mod tests {
             namespace_uid: Some("namespace-uid".into()),
             topics: (0..count).map(topic).collect(),
             awaiting_confirmation: BTreeSet::from(["topic-00000".into()]),
+            deleted: BTreeMap::from([(1_800_000_000, 2)]),
             is_sharded: false,
         }
     }

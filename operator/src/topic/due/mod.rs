@@ -3,7 +3,9 @@
 //! resources, the cluster's metadata and recent attempts.
 
 use super::{
-    adoption, outdated,
+    adoption,
+    origin::{Origin, RecentCreations},
+    outdated,
     plan::{self, ExistingTopic, ResourcesByTopic, TopicPlan, TopicResources, TopicStep},
     resource::{Overrides, Topic},
     status::update::{ObservedTopic, StatusUpdate},
@@ -110,6 +112,8 @@ pub struct TopicSnapshot<'a, 'k> {
     pub grants: Option<&'k Grants>,
     /// Recent attempts that must not be repeated yet.
     pub attempts: &'k RecentAttempts,
+    /// Topics that this process has created lately.
+    pub creations: &'k RecentCreations,
     /// Monotonic time.
     pub now: Duration,
 }
@@ -231,8 +235,9 @@ impl<'a> TopicSnapshot<'a, '_> {
             true => adoption::adopted_config(due.topic, ExistingTopic::of(due.name, self.image).as_ref()),
             false => Overrides::default(),
         };
+        let origin = if is_owner { self.creations.origin(due.topic, self.image) } else { Origin::Adopted };
 
-        StatusUpdate::new(due.topic, outcome, observed_topic, &adopted, at)
+        StatusUpdate::new(due.topic, outcome, observed_topic, origin, &adopted, at)
     }
 
     /// Whether the topic matches its resource, apart from replicas that are still being moved.

@@ -6,8 +6,10 @@ use crate::{
 };
 use ottla_quorum::image::ConfigResource;
 use serde_json::json;
+use std::sync::LazyLock;
 
 const NOW: Duration = Duration::from_secs(100);
+static NO_CREATIONS: LazyLock<RecentCreations> = LazyLock::new(RecentCreations::default);
 
 fn metadata_fixture() -> FakeCluster {
     FakeCluster::new(&[(0, None)])
@@ -18,7 +20,14 @@ fn snapshot_of<'a, 'k>(
     cluster: &'k FakeCluster,
     attempts: &'k RecentAttempts,
 ) -> TopicSnapshot<'a, 'k> {
-    TopicSnapshot { by_topic, image: &cluster.image, grants: None, attempts, now: NOW }
+    TopicSnapshot {
+        by_topic,
+        image: &cluster.image,
+        grants: None,
+        attempts,
+        creations: &NO_CREATIONS,
+        now: NOW,
+    }
 }
 
 fn names(due: &[DueTopic<'_>]) -> Vec<String> {

@@ -2,7 +2,10 @@
 
 use super::{adoption, outdated, resource::Topic, restore};
 use crate::{
-    cluster::plan::reassignment::{settings::THROTTLED_REPLICAS_KEYS, target_replica_count},
+    cluster::plan::{
+        min_isr_pins,
+        reassignment::{settings::THROTTLED_REPLICAS_KEYS, target_replica_count},
+    },
     context::ReplicationFactors,
     kafka::{ConfigChange, configs},
     metadata::{REMOTE_STORAGE, is_tiered},
@@ -16,6 +19,7 @@ use ottla_api::{
 use ottla_quorum::{
     MetadataImage,
     image::{ConfigResource, PartitionImage},
+    min_isr,
 };
 use ottla_wire::Str;
 use std::{
@@ -153,6 +157,8 @@ pub struct ExistingTopic {
     pub is_restored: bool,
     /// The point that the whole cluster was restored to, in Unix milliseconds.
     pub cluster_restored_to_ms: Option<i64>,
+    /// Whether its `min.insync.replicas` is an override that the operator set after a scale-up.
+    pub has_pinned_min_isr: bool,
 }
 
 impl ExistingTopic {
@@ -169,7 +175,14 @@ impl ExistingTopic {
             config: config.unwrap_or_default(),
             is_restored,
             cluster_restored_to_ms,
+            has_pinned_min_isr: min_isr_pins::is_pinned(image, name),
         })
+    }
+
+    /// Whether the override is removed by the tool or reconciler that set it, as replication throttles are. A
+    /// `KafkaTopic` neither adopts nor resets it.
+    pub fn is_temporary(&self, key: &str) -> bool {
+        THROTTLED_REPLICAS_KEYS.contains(&key) || (self.has_pinned_min_isr && key == min_isr::KEY)
     }
 }
 
@@ -216,9 +229,7 @@ pub fn plan(topic: &Topic, existing: Option<&ExistingTopic>) -> TopicPlan {
         return TopicPlan { rejected: Some(tiering_omitted()), ..plan };
     }
 
-    // Replication throttles are managed by the tool or reconciler that runs the reassignment.
-    let is_managed = |key: &str| !THROTTLED_REPLICAS_KEYS.contains(&key);
-    let mut changes = configs::changes(config, &*existing.config, is_managed);
+    let mut changes = configs::changes(config, &*existing.config, |key| !existing.is_temporary(key));
     plan.rejected = outdated::withhold_config(topic, existing, &mut changes).or(plan.rejected);
     if !changes.is_empty() {
         plan.steps.push(TopicStep::AlterConfig(changes));

@@ -1,5 +1,7 @@
 use super::*;
-use crate::{cluster::plan::reassignment::world::FakeCluster, fixtures::topic};
+use crate::{
+    cluster::plan::reassignment::world::FakeCluster, fixtures::topic, topic::status::digest::StatusDigest,
+};
 use ottla_wire::ErrorCode;
 use serde_json::json;
 
@@ -48,8 +50,11 @@ fn partitions_can_increase_but_not_decrease() {
 
 #[test]
 fn configs_are_set_changed_and_reset_in_one_step() {
-    let resource = topic("a", 0, &json!({"config": {"same": "1", "changed": "new", "added": true}}));
+    let mut resource = topic("a", 0, &json!({"config": {"same": "1", "changed": "new", "added": true}}));
+    let status = json!({"topicId": Uuid::from_bytes([1; 16]).to_string(), "partitions": 1});
+    resource.status_digest = StatusDigest::of(&serde_json::from_value(status).unwrap());
     let current = existing(1, &[("same", "1"), ("changed", "old"), ("dropped", "x")]);
+    let current = ExistingTopic { id: Uuid::from_bytes([1; 16]), ..current };
     let changes =
         vec![change("added", Some("true")), change("changed", Some("new")), change("dropped", None)];
     assert_eq!(plan(&resource, Some(&current)).steps, [TopicStep::AlterConfig(changes)]);

@@ -5,6 +5,7 @@ use super::{
     changes, config_events,
     deletion::{DeletionState, final_policies::FinalPolicies, reconcile_records},
     due::{DueTopic, REJECTION_BACKOFF, RecentAttempts, TopicSnapshot},
+    origin::{Origin, RecentCreations},
     owners,
     plan::{self, ResourcesByTopic},
     resource::{Overrides, Topic},
@@ -18,12 +19,14 @@ use super::{
 };
 use crate::{
     clock,
-    context::{Context, report},
+    cluster::plan::size_defaults,
+    context::{Context, RequestedReplication, report},
     kafka::{Admin, KafkaError},
     tenant::grants::{self, Grants},
     triggers::ClusterKey,
     write::{REPORT_AFTER, WriteError},
 };
+use jiff::Timestamp;
 use kube::{Resource, runtime::events::EventType};
 use ottla_api::{
     KafkaCluster,
@@ -85,6 +88,8 @@ pub struct TopicInput {
     pub write_permits: Arc<Semaphore>,
     /// Monotonic time.
     pub now: Duration,
+    /// Wall-clock time, for what must outlast this process.
+    pub at: Timestamp,
 }
 
 /// A reconciliation of the topics of an existing cluster.
@@ -110,21 +115,25 @@ pub struct TopicState {
     pub deletions: BTreeMap<Option<String>, DeletionState>,
     /// Recent changes that must not be repeated yet.
     pub attempts: RecentAttempts,
+    /// Topics that this process has created lately.
+    pub creations: RecentCreations,
     /// Resources whose status writes were recently rejected.
     pub status_backoff: StatusBackoff,
 }
 
 impl TopicState {
     /// Adds the deletions that the watch has reported, except for topics that have a resource again.
-    fn record_deletions(&mut self, deleted: &FinalPolicies, by_topic: &ResourcesByTopic<'_>) {
-        for (name, policy) in deleted {
+    fn record_deletions(&mut self, input: &TopicInput, by_topic: &ResourcesByTopic<'_>) {
+        for (name, policy) in &input.deleted {
             let (namespace, name) = unqualify(name);
             let state = self.deletions.entry(namespace.map(str::to_owned)).or_default();
             state.final_policies.insert(name.to_owned(), *policy);
+            state.recent.insert(name, *policy, input.at);
         }
 
         for state in self.deletions.values_mut() {
             state.final_policies.retain(|name, _| !by_topic.contains_key(name.as_str()));
+            state.recent.retain(|name| !by_topic.contains_key(name));
         }
     }
 }
@@ -167,9 +176,9 @@ pub async fn reconcile_topics(
     let by_topic =
         tenancy::admit_resources(&input.topics, input.grants.as_ref(), image.as_deref(), default_partitions);
     if let Some(image) = &image {
-        publish_readers_and_replicas(input, &by_topic, image, context);
+        publish_readers_and_replicas(input, &by_topic, image, &state.creations, context);
     }
-    state.record_deletions(&input.deleted, &by_topic);
+    state.record_deletions(input, &by_topic);
     if context.metadata.is_too_large(&input.key) {
         report_too_large(cluster, context).await;
     }
@@ -201,19 +210,26 @@ fn publish_readers_and_replicas(
     input: &TopicInput,
     by_topic: &ResourcesByTopic<'_>,
     image: &MetadataImage,
+    creations: &RecentCreations,
     context: &Context,
 ) {
     if let Some(grants) = &input.grants {
         context.tenants.set_readers(&input.key, tenancy::readers(&input.topics, by_topic, grants, image));
     }
 
+    let requested = RequestedReplication {
+        factors: plan::replication_factors(by_topic, image),
+        initial_factors: creations.initial_factors(by_topic, image),
+    };
+    let brokers = image.cluster.brokers.len().min(size_defaults::MAX_DEFAULT_REPLICAS);
+    let may_follow_default = requested.initial_factors.values().any(|initial| *initial < brokers);
+    let has_mismatch =
+        || by_topic.values().any(|resources| plan::replication_mismatch(resources.owner, image).is_some());
+
     // Reassignments wait until the replication factors are known.
     let is_first = context.clusters.requested_replication(&input.key).is_none();
-    if context.clusters.set_requested_replication(&input.key, plan::replication_factors(by_topic, image))
-        && (is_first
-            || by_topic
-                .values()
-                .any(|resources| plan::replication_mismatch(resources.owner, image).is_some()))
+    if context.clusters.set_requested_replication(&input.key, requested)
+        && (is_first || may_follow_default || has_mismatch())
     {
         context.metadata.trigger_reconcile(&input.key);
     }
@@ -227,14 +243,15 @@ fn is_waiting(topic: &Topic) -> bool {
 }
 
 /// The status of a resource that no `KafkaTenant` permits. The topic ID is cleared, so that if the resource
-/// is permitted later, it adopts the topic again and keeps the overrides that protect data.
+/// is permitted later, it adopts the topic again and keeps its overrides.
 fn rejection<'a>(topic: &'a Topic, input: &TopicInput) -> Option<StatusUpdate<'a>> {
     let namespace =
         topic.tenant_namespace().filter(|_| !tenancy::is_granted(topic, input.grants.as_ref()))?;
     match &input.grants {
         Some(grants) => {
             let outcome = grants.rejection(namespace, topic.topic_name(), "spec.topicName");
-            StatusUpdate::new(topic, outcome, ObservedTopic::Unknown, &Overrides::default(), clock::now())
+            let adopted = Overrides::default();
+            StatusUpdate::new(topic, outcome, ObservedTopic::Unknown, Origin::Adopted, &adopted, clock::now())
         }
         None if topic.status_digest.is_for_generation(topic.generation) => None,
         None => StatusUpdate::conditions_only(topic, grants::tenants_unknown(&input.key), clock::now()),
@@ -253,7 +270,21 @@ fn is_ready(cluster: &KafkaCluster) -> bool {
     cluster.status.as_ref().is_some_and(|status| conditions::is_ready(&status.conditions))
 }
 
-impl TopicReconciler<'_> {
+impl<'a> TopicReconciler<'a> {
+    /// The resources together with this metadata.
+    pub fn snapshot<'k>(
+        &self,
+        image: &'k MetadataImage,
+        attempts: &'k RecentAttempts,
+        creations: &'k RecentCreations,
+    ) -> TopicSnapshot<'a, 'k>
+    where
+        'a: 'k,
+    {
+        let grants = self.input.grants.as_ref();
+        TopicSnapshot { by_topic: self.by_topic, image, grants, attempts, creations, now: self.input.now }
+    }
+
     /// Plans and applies changes, updates the deletion records, deletes topics, and writes statuses.
     ///
     /// # Errors
@@ -270,13 +301,15 @@ impl TopicReconciler<'_> {
         let now = self.input.now;
         let grants = self.input.grants.as_ref();
         state.attempts.retain(|name| by_topic.contains_key(name), now);
-        let before = TopicSnapshot { by_topic, image: &image, grants, attempts: &state.attempts, now };
+        state.creations.retain(by_topic, now);
+        let before = self.snapshot(&image, &state.attempts, &state.creations);
         let (due, count) =
             before.due(MAX_TOPICS_PER_RECONCILE, |name| state.status_backoff.is_blocked(name, now));
         progress.pending = count;
         let is_adopting = due.iter().any(|entry| before.is_adopting(entry));
 
-        let results = changes::apply_changes(&self.admin, &due, grants, &mut state.attempts, now).await;
+        let TopicState { attempts, creations, .. } = state;
+        let results = changes::apply_changes(&self.admin, &due, grants, attempts, creations, now).await;
         let has_response = |entry: &DueTopic<'_>| !results.unresolved.contains(entry.name);
         let has_changed = due.iter().any(|entry| !entry.steps.is_empty());
         let current = if has_changed || is_adopting { self.latest_metadata().await } else { None };
@@ -286,17 +319,11 @@ impl TopicReconciler<'_> {
         // Stale metadata may lack an override, which would be reset as a manual change after the adoption.
         let postpones_adoption = is_adopting && current.is_none();
         let image = current.unwrap_or(image);
-        record_no_ops(
-            by_topic,
-            &image,
-            due.iter().filter(|entry| has_response(entry)),
-            &mut state.attempts,
-            now,
-        );
+        record_no_ops(by_topic, &image, due.iter().filter(|entry| has_response(entry)), state, now);
 
         let deletion_delay = reconcile_records(self, &image, state).await?;
 
-        let after = TopicSnapshot { by_topic, image: &image, grants, attempts: &state.attempts, now };
+        let after = self.snapshot(&image, &state.attempts, &state.creations);
         let reportable = due.iter().filter(|entry| !state.status_backoff.is_blocked(&entry.topic.name, now));
         let reportable = reportable.filter(|entry| !(postpones_adoption && after.is_adopting(entry)));
         let updates = reportable
@@ -339,10 +366,11 @@ fn record_no_ops<'a>(
     by_topic: &ResourcesByTopic<'_>,
     image: &MetadataImage,
     applied: impl Iterator<Item = &'a DueTopic<'a>>,
-    attempts: &mut RecentAttempts,
+    state: &mut TopicState,
     now: Duration,
 ) {
-    let snapshot = TopicSnapshot { by_topic, image, grants: None, attempts, now };
+    let TopicState { attempts, creations, .. } = state;
+    let snapshot = TopicSnapshot { by_topic, image, grants: None, attempts, creations, now };
     let no_ops: Vec<_> = applied.map(|entry| (entry.name, snapshot.no_op_steps(entry))).collect();
     for (name, step) in no_ops.iter().flat_map(|(name, steps)| steps.iter().map(move |step| (name, step))) {
         attempts.record_no_op(name, step, now);

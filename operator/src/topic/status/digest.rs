@@ -2,7 +2,7 @@
 //! keep the transition times of the conditions.
 
 use super::update::ObservedTopic;
-use crate::topic::resource::Overrides;
+use crate::topic::{origin::Origin, resource::Overrides};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use ottla_api::{
@@ -34,6 +34,7 @@ pub struct StatusDigest {
     conditions: [Option<(bool, i64)>; 3],
     /// The ID and partition count of the topic in Kafka.
     topic: Option<(Uuid, i32)>,
+    origin: Origin,
     adopted_config: Overrides,
 }
 
@@ -46,6 +47,7 @@ impl StatusDigest {
             observed_generation, topic_name, topic_id, partitions, adopted_config, ..
         } = status;
         (observed_generation, topic_name, topic_id, partitions, adopted_config).hash(&mut digest);
+        (status.created, status.initial_replicas).hash(&mut digest);
         for condition in conditions {
             condition
                 .map(|condition| {
@@ -66,6 +68,10 @@ impl StatusDigest {
                 })
             }),
             topic: topic_id.as_ref().and_then(|id| Some((id.parse().ok()?, (*partitions)?))),
+            origin: match status.created {
+                true => status.initial_replicas.map_or(Origin::Created, Origin::CreatedWithDefault),
+                false => Origin::Adopted,
+            },
             adopted_config: adopted_config
                 .iter()
                 .map(|(k, v)| (k.as_str().into(), v.as_str().into()))
@@ -111,6 +117,11 @@ impl StatusDigest {
     /// The topic ID and partition count that the status reports.
     pub fn observed_topic(&self) -> ObservedTopic {
         self.topic.map_or(ObservedTopic::Unknown, |(id, partitions)| ObservedTopic::Exists(id, partitions))
+    }
+
+    /// The origin of the topic whose ID the status reports.
+    pub fn origin(&self) -> Origin {
+        self.origin
     }
 
     /// `status.adoptedConfig`.

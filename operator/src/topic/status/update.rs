@@ -2,6 +2,7 @@
 
 use super::digest::StatusDigest;
 use crate::topic::{
+    origin::Origin,
     outdated,
     resource::{Overrides, Topic},
 };
@@ -36,6 +37,7 @@ impl<'a> StatusUpdate<'a> {
         topic: &'a Topic,
         outcome: Outcome,
         observed: ObservedTopic,
+        origin: Origin,
         adopted: &Overrides,
         at: Timestamp,
     ) -> Option<Self> {
@@ -49,6 +51,8 @@ impl<'a> StatusUpdate<'a> {
             topic_name: (observed != ObservedTopic::Unknown).then(|| topic.topic_name().to_owned()),
             topic_id: id,
             partitions,
+            created: origin.is_created(),
+            initial_replicas: origin.initial_replicas(),
             adopted_config: adopted.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
             resource_uid: Some(topic.uid.to_string()),
         };
@@ -56,8 +60,8 @@ impl<'a> StatusUpdate<'a> {
         (!topic.status_digest.is_same(&StatusDigest::of(&status))).then_some(Self { topic, status, outcome })
     }
 
-    /// Like `new`, but keeps the topic ID, partition count and adopted config of the current status. A
-    /// status that records a withheld config is not replaced.
+    /// Like `new`, but keeps the topic ID, partition count, origin and adopted config of the current status.
+    /// A status that records a withheld config is not replaced.
     pub fn conditions_only(topic: &'a Topic, outcome: Outcome, at: Timestamp) -> Option<Self> {
         if outdated::is_withheld(topic) {
             return None;
@@ -67,6 +71,7 @@ impl<'a> StatusUpdate<'a> {
             topic,
             outcome,
             topic.status_digest.observed_topic(),
+            topic.status_digest.origin(),
             topic.status_digest.adopted_config(),
             at,
         )

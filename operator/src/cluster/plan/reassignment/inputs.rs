@@ -5,10 +5,10 @@ use crate::{
     cluster::{
         build::properties,
         observe::{Observed, pod},
-        plan::{restart, scale_down::LeavingNode},
+        plan::{restart, scale_down::LeavingNode, size_defaults},
         spec::{ValidatedCluster, reassignment::Reassignment, tiering::INTERNAL_TOPICS},
     },
-    context::{ReplicationFactors, load::ClusterLoad},
+    context::{ReplicationFactors, RequestedReplication, load::ClusterLoad},
 };
 use kube::ResourceExt;
 use ottla_api::{names, reassignment::Rebalance};
@@ -39,6 +39,10 @@ pub struct ReassignmentInputs<'a> {
     pub stopped: BTreeSet<i32>,
     /// The replication factors that `KafkaTopic`s request.
     pub requested_factors: ReplicationFactors,
+    /// The topics that follow the default replication factor, each with the factor that it was created with.
+    pub initial_factors: ReplicationFactors,
+    /// The default replication factor, unless the spec sets it.
+    pub default_factor: Option<usize>,
     /// The desired replication factor of the offsets topic, given enough brokers.
     pub offsets_factor: usize,
     /// The desired replication factor of the transaction state topic.
@@ -60,13 +64,13 @@ pub struct ReassignmentInputs<'a> {
 }
 
 impl<'a> ReassignmentInputs<'a> {
-    /// Collects the inputs. `requested_factors` has the replication factors from the `KafkaTopic`s.
+    /// Collects the inputs. `requested` has the replication factors from the `KafkaTopic`s.
     pub fn new(
         cluster: &ValidatedCluster,
         observed: &Observed,
         restart: &restart::RestartPlan,
         leaving: &[LeavingNode],
-        requested_factors: ReplicationFactors,
+        requested: RequestedReplication,
         image: &'a MetadataImage,
     ) -> Self {
         let brokers = || leaving.iter().filter(|node| node.is_broker);
@@ -74,7 +78,9 @@ impl<'a> ReassignmentInputs<'a> {
         Self {
             image,
             resource: cluster.reassignment.clone(),
-            requested_factors,
+            requested_factors: requested.factors,
+            initial_factors: requested.initial_factors,
+            default_factor: size_defaults::default_replicas(cluster),
             offsets_factor: properties::offsets_replicas(cluster),
             transactions_factor: properties::transactions_replicas(cluster),
             share_state_factor: properties::share_state_replicas(cluster),
@@ -108,7 +114,30 @@ impl<'a> ReassignmentInputs<'a> {
             );
 
         let feasible = self.requested_factors.iter().filter(|(topic, size)| self.is_feasible(topic, **size));
-        feasible.map(|(topic, size)| (topic.clone(), *size)).chain(internal).collect()
+        let feasible = feasible.map(|(topic, size)| (topic.clone(), *size));
+        feasible.chain(self.following_factors(leaving)).chain(internal).collect()
+    }
+
+    /// The factors of the topics that follow the default. A factor decreases only if too few brokers remain,
+    /// so that a scale-up can be undone, and never below the one that the topic was created with.
+    fn following_factors(&self, leaving: &BTreeSet<i32>) -> ReplicationFactors {
+        let remaining = self.desired_brokers.len() + self.leaving.difference(leaving).count();
+        let default = self.default_factor.filter(|_| self.resource.rebalance == Rebalance::Auto);
+        let default = default.unwrap_or_default().min(self.eligible_brokers().len());
+
+        let mut factors = ReplicationFactors::new();
+        for (name, initial) in &self.initial_factors {
+            let Some(topic) = self.image.topics.by_name(name) else { continue };
+            let counts = topic.partitions.values().map(|partition| target_replica_count(partition));
+            let current = counts.max().unwrap_or_default();
+
+            if current > remaining && remaining >= *initial {
+                factors.insert(name.clone(), remaining);
+            } else if default > *initial && default >= current {
+                factors.insert(name.clone(), default);
+            }
+        }
+        factors
     }
 
     /// An increase beyond the number of desired brokers would never finish, and would block scaling and
@@ -221,6 +250,58 @@ mod tests {
         }
     }
 
+    fn replica_counts<const N: usize>(fixture: &mut FakeCluster, topics: [&str; N]) -> [usize; N] {
+        fixture.converge();
+        topics.map(|topic| fixture.partition(topic, 0).replicas.len())
+    }
+
+    /// A cluster that has grown from one broker to three. The topic `created` follows the default.
+    fn scaled_up() -> FakeCluster {
+        let mut fixture = FakeCluster::new(&[(0, None)]);
+        fixture.topic("created", &[&[0], &[0]]);
+        fixture.topic("adopted", &[&[0]]);
+        fixture.initial_factors = [("created".into(), 1)].into();
+        fixture.add_broker(1, None);
+        fixture.add_broker(2, None);
+        fixture.default_factor = Some(3);
+        fixture
+    }
+
+    #[test]
+    fn a_topic_created_with_the_default_follows_a_scale_up_and_its_revert() {
+        let mut fixture = scaled_up();
+        assert_eq!(replica_counts(&mut fixture, ["created", "adopted"]), [3, 1]);
+        assert_eq!(fixture.plan(), super::super::ReassignmentPlan::default());
+
+        fixture.remove_broker(1);
+        fixture.remove_broker(2);
+        fixture.default_factor = Some(1);
+        assert_eq!(replica_counts(&mut fixture, ["created", "adopted"]), [1, 1]);
+    }
+
+    #[test]
+    fn no_topic_follows_without_rebalancing_or_with_a_default_in_the_spec() {
+        let mut fixture = scaled_up();
+        fixture.resource.rebalance = Rebalance::Never;
+        assert_eq!(replica_counts(&mut fixture, ["created"]), [1]);
+
+        let mut fixture = FakeCluster { default_factor: None, ..scaled_up() };
+        assert_eq!(replica_counts(&mut fixture, ["created"]), [1]);
+    }
+
+    #[test]
+    fn a_topic_never_gets_fewer_replicas_than_it_was_created_with() {
+        let mut fixture = scaled_up();
+        fixture.converge();
+        fixture.topic("late", &[&[0, 1, 2]]);
+        fixture.initial_factors.insert("late".into(), 3);
+
+        fixture.remove_broker(2);
+        fixture.default_factor = Some(2);
+        assert!(fixture.plan().rejection.unwrap().starts_with("topic late has replication factor 3"));
+        assert_eq!(replica_counts(&mut fixture, ["created", "late"]), [3, 3]);
+    }
+
     #[test]
     fn a_new_broker_gets_no_replicas_while_clients_cannot_reach_it() {
         let mut fixture = FakeCluster::new(&[(0, None)]);
@@ -258,7 +339,7 @@ mod tests {
                 &observed,
                 &restart,
                 removed,
-                ReplicationFactors::new(),
+                RequestedReplication::default(),
                 &fixture.image,
             )
             .blocker

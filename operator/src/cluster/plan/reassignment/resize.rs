@@ -1,5 +1,5 @@
 //! Changes replication factors. A topic's factor comes from its `KafkaTopic`, or from the number of brokers
-//! for internal topics.
+//! for internal topics and for those that were created with the default.
 
 use super::{
     layout::{Move, PartitionLayout, ReplicaLayout},

@@ -53,21 +53,24 @@ fn original() -> Value {
 }
 
 #[tokio::test]
-async fn overrides_that_protect_data_are_kept_and_listed() {
+async fn all_overrides_but_throttles_are_kept_and_listed() {
     let topic = AdoptionFixture::new().await;
     topic.set("compression.type", Some("zstd"));
     topic.set("min.insync.replicas", Some("2"));
+    topic.set("leader.replication.throttled.replicas", Some("*"));
+    let mut expected = original();
+    expected["compression.type"] = json!("zstd");
+    let adopted = expected.clone();
+    expected["min.insync.replicas"] = json!("1");
 
-    for _ in 0..2 {
-        topic.apply(json!({"min.insync.replicas": 1})).await;
-        let expected = json!({"cleanup.policy": "compact", "retention.ms": "-1", "min.insync.replicas": "1"});
-        assert_eq!(topic.config(), expected);
-        assert_eq!(topic.status()["adoptedConfig"], original());
-    }
+    topic.apply(json!({"min.insync.replicas": 1})).await;
+    topic.set("leader.replication.throttled.replicas", None);
+    topic.apply(json!({"min.insync.replicas": 1})).await;
+    assert_eq!((topic.config(), topic.status()["adoptedConfig"].clone()), (expected, adopted));
 
     assert_eq!(lock(&topic.fixture.status_writes).len(), 1, "the status is stable");
     let events = topic.fixture.events("TopicConfigChanged", 1).await;
-    let changes = "min.insync.replicas from 2 to 1; compression.type from zstd to the cluster default";
+    let changes = ": min.insync.replicas from 2 to 1";
     assert!(events[0].ends_with(changes), "{events:?}");
 }
 

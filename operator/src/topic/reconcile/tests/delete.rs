@@ -330,3 +330,69 @@ async fn a_failed_restore_neither_hides_a_mass_deletion_nor_blocks_its_confirmat
     cluster.confirm(1).await;
     assert_eq!(cluster.settle().await, 1);
 }
+
+#[tokio::test]
+async fn by_default_ten_resources_can_be_deleted_at_once_but_not_more() {
+    for (deleted, left) in [(10, 21), (11, 31), (30, 31)] {
+        let mut cluster = DeletionFixture::new(31).await;
+        cluster.delete(0..deleted);
+        assert_eq!(cluster.settle().await, left, "{deleted}");
+    }
+}
+
+impl DeletionFixture {
+    /// Deletes the resources `interval` seconds apart. Returns the number of topics that are left.
+    async fn trickle(&mut self, range: std::ops::Range<usize>, interval: u64) -> usize {
+        for index in range {
+            self.delete(index..index + 1);
+            for delay in [0, 3] {
+                self.fixture.reconcile(&self.address, &mut self.state, self.now + delay).await;
+            }
+            self.now += interval;
+        }
+        lock(&self.fixture.metadata).image.topics.len()
+    }
+}
+
+#[tokio::test]
+async fn deletions_that_trickle_in_stop_at_the_limit_even_across_a_restart() {
+    let mut cluster = DeletionFixture::new(31).await;
+    assert_eq!(cluster.trickle(0..6, 5).await, 25);
+    cluster.state = TopicState::default();
+    assert_eq!(cluster.trickle(6..30, 5).await, 21);
+    assert!(cluster.fixture.events("TopicDeletionHeld", 1).await[0].contains("more than 10 KafkaTopics"));
+
+    cluster.now += 3_600;
+    assert_eq!(cluster.settle().await, 21, "time confirms nothing");
+}
+
+#[tokio::test]
+async fn deletions_that_are_spread_over_more_than_a_minute_need_no_confirmation() {
+    let mut cluster = DeletionFixture::new(31).await;
+    assert_eq!(cluster.trickle(0..30, 7).await, 1);
+}
+
+#[tokio::test]
+async fn resources_whose_topics_are_kept_count_toward_the_limit_for_a_minute() {
+    for (delay, left) in [(0, 12), (60, 11)] {
+        let mut cluster = DeletionFixture::new(12).await;
+        (0..10).for_each(|index| cluster.delete_with_retain(index));
+        cluster.reconcile().await;
+
+        cluster.now += delay;
+        cluster.delete(10..11);
+        assert_eq!(cluster.settle().await, left, "{delay}");
+    }
+}
+
+#[tokio::test]
+async fn a_confirmed_deletion_does_not_count_toward_the_limit() {
+    let mut cluster = DeletionFixture::new(13).await;
+    cluster.delete(0..11);
+    cluster.settle().await;
+    cluster.confirm(1).await;
+    cluster.reconcile().await;
+
+    cluster.delete(11..12);
+    assert_eq!(cluster.settle().await, 1);
+}

@@ -16,6 +16,7 @@ struct ConflictFixture {
 fn ledger_resource(name: &str, retention: i64) -> Value {
     let mut object = resource(name);
     object["spec"] = json!({"cluster": "demo", "topicName": TOPIC, "config": {"retention.ms": retention}});
+    object["spec"]["deletionPolicy"] = json!("Delete");
     object
 }
 
@@ -145,7 +146,7 @@ async fn ignores_the_deletion_policy_of_a_duplicate() {
     assert_eq!(cluster.retention(), "-1");
 }
 
-fn with_deletion_policy(name: &str, policy: &str) -> Value {
+fn with_deletion_policy(name: &str, policy: Option<&str>) -> Value {
     let mut object = ledger_resource(name, -1);
     object["spec"]["deletionPolicy"] = json!(policy);
     object
@@ -153,9 +154,14 @@ fn with_deletion_policy(name: &str, policy: &str) -> Value {
 
 #[tokio::test]
 async fn a_renamed_resource_takes_over_unless_it_makes_the_topic_deletable() {
-    for (old, new, reason) in
-        [("Retain", "Retain", "Ready"), ("Delete", "Delete", "Ready"), ("Retain", "Delete", "Conflict")]
-    {
+    for (old, new, reason) in [
+        (Some("Retain"), Some("Retain"), "Ready"),
+        (Some("Delete"), Some("Delete"), "Ready"),
+        (Some("Delete"), None, "Ready"),
+        (Some("Retain"), None, "Ready"),
+        (Some("Retain"), Some("Delete"), "Conflict"),
+        (None, Some("Delete"), "Conflict"),
+    ] {
         let mut cluster = ConflictFixture::unmanaged().await;
         cluster.apply(&[with_deletion_policy("old", old)]).await;
         cluster.apply(&[with_deletion_policy("new", new)]).await;

@@ -32,6 +32,7 @@ use std::{
 mod adoption;
 mod delete;
 mod duplicates;
+mod origin;
 
 /// The state of the mock API server and broker, and the requests that they received.
 struct Fixture {
@@ -60,6 +61,8 @@ struct Fixture {
 const STATUS_REJECTED: &str = "topic-0003";
 /// A topic that the broker refuses to create.
 const CREATE_REJECTED: &str = "topic-0005";
+/// A topic that a client creates just before the operator does.
+const CREATED_BY_CLIENT: &str = "raced";
 /// A config value that the broker rejects.
 const INVALID: &str = "typo";
 
@@ -70,7 +73,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 fn resource(name: &str) -> Value {
     json!({
         "metadata": {"name": name, "namespace": "shop", "uid": format!("uid-{name}"), "generation": 1},
-        "spec": {"cluster": "demo", "partitions": 1},
+        "spec": {"cluster": "demo", "partitions": 1, "deletionPolicy": "Delete"},
     })
 }
 
@@ -189,16 +192,20 @@ impl Fixture {
                 let request = CreateTopicsRequest::decode(&mut body, version).unwrap();
                 lock(&self.requests).push(request.topics.len());
                 let result = |topic: &CreatableTopic| {
-                    let is_rejected = *topic.name == *CREATE_REJECTED;
-                    if !is_rejected {
-                        world.topic(&topic.name, &[&[0]]);
+                    let mut result = CreatableTopicResult { name: topic.name.clone(), ..Default::default() };
+                    if *topic.name == *CREATE_REJECTED {
+                        result.error_code = ErrorCode::PolicyViolation.code();
+                        return result;
                     }
-                    let error = if is_rejected { ErrorCode::PolicyViolation } else { ErrorCode::None };
-                    CreatableTopicResult {
-                        name: topic.name.clone(),
-                        error_code: error.code(),
-                        ..Default::default()
+
+                    world.topic(&topic.name, &[&[0]]);
+                    if *topic.name == *CREATED_BY_CLIENT {
+                        result.error_code = ErrorCode::TopicAlreadyExists.code();
+                    } else {
+                        result.topic_id = world.image.topics.by_name(&topic.name).unwrap().id;
+                        result.replication_factor = 1;
                     }
+                    result
                 };
                 let topics = request.topics.iter().map(result).collect();
                 framed(&CreateTopicsResponse { topics, ..Default::default() }, key, version, id)
@@ -269,6 +276,7 @@ impl Fixture {
             has_unreadable: false,
             write_permits: Arc::new(Semaphore::new(8)),
             now: Duration::from_secs(at),
+            at: Timestamp::UNIX_EPOCH + Duration::from_secs(at),
         }
     }
 
@@ -277,7 +285,7 @@ impl Fixture {
     async fn reconcile(&self, address: &str, state: &mut TopicState, at: u64) -> (usize, bool) {
         let input = self.input(at);
         let by_topic = tenancy::admit_resources(&input.topics, None, input.image.as_deref(), 1);
-        state.record_deletions(&input.deleted, &by_topic);
+        state.record_deletions(&input, &by_topic);
 
         let admin = self.context.kafka.admin(&self.key, address);
         let cluster = input.cluster.as_ref().unwrap();

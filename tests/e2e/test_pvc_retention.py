@@ -101,3 +101,24 @@ def test_a_cluster_that_is_re_created_with_fewer_brokers_keeps_the_records_of_th
     kube.until_settled("shrunk", 120)
     assert replicated.consume("shrunk", "ledger") == ["entry-0", "entry-1"]
     assert len(claims("shrunk")) == 2
+
+
+def test_retain_takes_effect_during_a_pause():
+    config = {"auto.create.topics.enable": True}
+    kube.apply(kube.cluster("repaired", deletionPolicy="Delete", config=config))
+    kube.until_served("repaired")
+    kube.inside(kube.bootstrap("repaired"), "-P", "-t", "ledger", stdin="entry\n")
+    cas = ca_secrets("repaired")
+
+    kube.kubectl("annotate", "kafkacluster", "repaired", "ottla.dev/pause-reconciliation=true")
+    retaining = kube.cluster("repaired", deletionPolicy="Retain", config=config)
+    kube.apply(retaining)
+    kube.until("the pause", lambda: kube.condition(kube.get("kafkacluster", "repaired"), "ReconciliationPaused"))
+    remove("repaired")
+
+    kube.apply(retaining)
+    kube.until_served("repaired")
+    assert len(cas) == 3 and ca_secrets("repaired") == cas
+    assert kube.inside(kube.bootstrap("repaired"), "-C", "-t", "ledger", "-e", "-q") == "entry\n"
+    remove("repaired")
+    kube.kubectl("delete", "pvc,secret", "-l", "ottla.dev/cluster=repaired")

@@ -1,8 +1,9 @@
 //! Reports a cluster whose reconciliation the user has paused. The operator keeps observing it for metrics
-//! and the web UI, keeps signing the kubectl plugin's requests, and keeps telling brokers their racks.
+//! and the web UI, keeps signing the kubectl plugin's requests, and keeps telling brokers their racks. The
+//! [safeguards](act::safeguards) of the data stay in effect too.
 
 use super::{
-    act,
+    act::{self, safeguards::MissingSafeguard},
     observe::{self, deployed},
     status::reporting::{self, ReconcileError},
 };
@@ -16,6 +17,7 @@ use ottla_api::{
 use std::time::Duration;
 
 const REASON: &str = "ReconciliationPaused";
+const OPEN_PDB: &str = "a drain can evict a node during the pause, because its PDB stays open";
 const REQUEUE: Duration = Duration::from_secs(60);
 
 /// Returns when to reconcile again.
@@ -23,23 +25,29 @@ pub(super) async fn report(cluster: &KafkaCluster, context: &Context) -> Result<
     let key = ClusterKey::of(cluster);
     act::kubectl::respond(cluster, context).await;
 
-    let observed = observe::observe(cluster, context).await.map_err(Box::new)?;
+    let mut observed = observe::observe(cluster, context).await.map_err(Box::new)?;
+    let safeguards = act::safeguards::apply(cluster, &mut observed, context).await;
     context.clusters.update_stats(&key, |stats| stats.nodes = deployed::nodes(&observed));
     act::resume::restore_connections(cluster, &observed, context).await?;
 
     // An open PDB would stay open when an eviction is unsafe. Later edits of the PDBs are the user's.
-    let mut outcome = Outcome { reason: REASON, message: message(), state: State::Stopped };
+    let mut problems = Vec::new();
     if !has_closed_pdbs(cluster)
         && let Err(error) = act::apply::block_evictions(&key.namespace, &observed, context).await
     {
         let Some(refusal) = error.rejection_message() else { return Err(error.into()) };
-        let message =
-            format!("a drain can evict a node during the pause, because its PDB stays open: {refusal}");
-        outcome = Outcome::degraded(error.reason(), message, false);
+        problems.push((error.reason(), format!("{OPEN_PDB}: {refusal}")));
+    }
+
+    // Users take a status for their generation to mean that `Retain` is in effect, unless it says otherwise.
+    if let Err(MissingSafeguard { risk, error }) = safeguards {
+        let failing_for = context.backoff.failing_for(&reporting::backoff_key(cluster));
+        let Some(cause) = error.user_message(failing_for) else { return Err(error.into()) };
+        problems.push((error.reason(), format!("{risk}: {cause}")));
     }
 
     let status = reporting::with_observed_readiness(cluster, &observed);
-    reporting::write(cluster, status, &outcome, paused_conditions(cluster), context).await?;
+    reporting::write(cluster, status, &outcome(&problems), paused_conditions(cluster), context).await?;
 
     // A broker reads its rack only when it starts, so the resume would come too late.
     crate::write::optional(act::rack_files::update(&observed, &context.writer).await)?;
@@ -53,7 +61,18 @@ pub(super) fn is_reported(cluster: &KafkaCluster) -> bool {
 
 /// Whether this pause has closed all PDBs once. Until then, the refusal keeps the cluster `Degraded`.
 fn has_closed_pdbs(cluster: &KafkaCluster) -> bool {
-    is_reported(cluster) && !conditions::is_true(ConditionType::Degraded, previous_conditions(cluster))
+    let degraded = conditions::find(ConditionType::Degraded, previous_conditions(cluster));
+    is_reported(cluster) && !degraded.is_some_and(|degraded| degraded.message.starts_with(OPEN_PDB))
+}
+
+/// `problems` has the reason and the message of each write that failed.
+fn outcome(problems: &[(&'static str, String)]) -> Outcome {
+    let Some((reason, _)) = problems.first() else {
+        return Outcome { reason: REASON, message: message(), state: State::Stopped };
+    };
+
+    let messages: Vec<_> = problems.iter().map(|(_, message)| message.as_str()).collect();
+    Outcome::degraded(reason, messages.join("; "), false)
 }
 
 fn message() -> String {

@@ -1,7 +1,7 @@
 //! The annotation that pauses reconciliation.
 
 use super::{
-    api::{Actor, CLUSTERS, Key, SERVICES, TOPICS, USERS, text},
+    api::{Actor, CLUSTERS, Key, PVCS, SECRETS, SERVICES, TOPICS, USERS, text},
     harness::CheckResult,
     history::{History, Step},
     invariants::has_access,
@@ -14,6 +14,7 @@ use ottla_api::names;
 use serde_json::json;
 
 const PAUSED: &str = "ReconciliationPaused";
+const PVC: &str = "data-0-demo-main-0";
 
 pub(super) fn annotate(driver: &ScenarioDriver, value: &str) {
     let patch = json!({"metadata": {"annotations": {names::PAUSE_RECONCILIATION: value}}});
@@ -145,5 +146,111 @@ fn a_pause_reports_a_refused_pdb_and_retries_until_it_is_closed() {
         open(&mut driver.harness.world.lock(), 0);
         driver.harness.run_for(70)?;
         ensure(!is_closed(&driver.harness.world.lock(), 0), "the user's edit is reverted")
+    });
+}
+
+/// Sets the pool's `deletionPolicy`, and waits until the status is for that spec.
+fn set_deletion_policy(driver: &mut ScenarioDriver, policy: &str) -> CheckResult {
+    let edit = |cluster: &mut serde_json::Value| {
+        cluster["spec"]["nodePools"][0]["storage"]["deletionPolicy"] = json!(policy);
+    };
+    driver.harness.world.lock().kube.update(&key(CLUSTERS, CLUSTER), Actor::User, edit).unwrap();
+    driver.harness.run_until(30, |world| {
+        let cluster = world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap();
+        ensure(cluster["status"]["observedGeneration"] == cluster["metadata"]["generation"], "not observed")
+    })
+}
+
+/// Checks whether Kubernetes would delete the PVC and the CAs with the cluster.
+fn check_owned(world: &World, expected: bool) -> CheckResult {
+    let secrets = ottla_api::export::ca_secrets(CLUSTER).map(|name| key(SECRETS, &name));
+    secrets.into_iter().chain([key(PVCS, PVC)]).try_for_each(|key| {
+        let object = world.kube.get(&key).ok_or(format!("{key} is deleted"))?;
+        let owners = &object["metadata"]["ownerReferences"];
+        ensure(owners.is_array() == expected, format!("{key} has the owners {owners}"))
+    })
+}
+
+fn pause_with_policy_delete(driver: &mut ScenarioDriver) -> CheckResult {
+    driver.converge()?;
+    set_deletion_policy(driver, "Delete")?;
+    driver.harness.run_until(400, |world| check_owned(world, true))?;
+    annotate(driver, "true");
+    driver.harness.run_until(10, check_paused)
+}
+
+#[test]
+fn retain_protects_the_pvcs_and_the_cas_during_a_pause() {
+    run_script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |driver| {
+        pause_with_policy_delete(driver)?;
+        set_deletion_policy(driver, "Retain")?;
+        driver.harness.run_until(0, |world| check_owned(world, false))?;
+
+        // A change that can destroy data waits for the resume.
+        set_deletion_policy(driver, "Delete")?;
+        driver.harness.run_for(70)?;
+        driver.harness.run_until(0, |world| check_owned(world, false))?;
+        annotate(driver, "false");
+        driver.harness.run_until(400, |world| check_owned(world, true))?;
+
+        // The invariants check that the PVC and the CAs survive.
+        annotate(driver, "true");
+        set_deletion_policy(driver, "Retain")?;
+        driver.run_step(Step::Reapply)?;
+        driver.converge()
+    });
+}
+
+#[test]
+fn a_pause_reports_a_pvc_that_it_cannot_retain_and_leaves_edited_pdbs_alone() {
+    run_script(0, &History { replicas: 3, is_secured: false, steps: Vec::new() }, |driver| {
+        let pdb = key("poddisruptionbudgets", "demo-main-1");
+        pause_with_policy_delete(driver)?;
+        {
+            let mut world = driver.harness.world.lock();
+            world.admission.frozen_object = Some(key(PVCS, PVC));
+            world.kube.patch(&pdb, Actor::User, &json!({"spec": {"minAvailable": 0}})).unwrap();
+        }
+
+        set_deletion_policy(driver, "Retain")?;
+        driver.harness.run_until(0, |world| {
+            let degraded = world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap().condition("Degraded").to_string();
+            ensure(degraded.contains("despite deletionPolicy: Retain") && degraded.contains(PVC), degraded)
+        })?;
+
+        driver.harness.world.lock().admission.frozen_object = None;
+        driver.harness.run_until(90, |world| {
+            let cluster = world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap();
+            ensure(cluster.condition("Degraded")["status"] == "False", "the refusal stays")?;
+            check_owned(world, false)
+        })?;
+        let min_available =
+            driver.harness.world.lock().kube.get(&pdb).unwrap()["spec"]["minAvailable"].clone();
+        ensure(min_available == 0, "the user's edit is reverted")
+    });
+}
+
+#[test]
+fn a_pause_records_the_first_use_of_a_volume_but_not_of_its_replacement() {
+    run_script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
+        let edit = |driver: &ScenarioDriver, annotations: serde_json::Value| {
+            let patch = json!({"metadata": {"annotations": annotations}});
+            driver.harness.world.lock().kube.patch(&key(PVCS, PVC), Actor::User, &patch).unwrap();
+        };
+        let is_marked = |world: &World| {
+            world.kube.get(&key(PVCS, PVC)).unwrap()["metadata"]["annotations"][names::FORMATTED] == "true"
+        };
+
+        driver.converge()?;
+        annotate(driver, "true");
+        driver.harness.run_until(10, check_paused)?;
+
+        // The running pod is the one that has formatted the volume.
+        edit(driver, json!({names::FORMATTED: null}));
+        driver.harness.run_until(10, |world| ensure(is_marked(world), "the use is not recorded"))?;
+
+        edit(driver, json!({names::FORMATTED: null, names::DIRECTORY_ID: "4L6g3nShT-eMCtK--X86sw"}));
+        driver.harness.run_for(70)?;
+        ensure(!is_marked(&driver.harness.world.lock()), "no pod has formatted this directory")
     });
 }

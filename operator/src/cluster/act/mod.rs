@@ -26,6 +26,7 @@ pub mod refusals;
 mod restart;
 pub mod resume;
 mod routes;
+pub mod safeguards;
 mod scale_down;
 pub mod security;
 mod service_updates;

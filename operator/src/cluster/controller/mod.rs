@@ -182,7 +182,15 @@ async fn reconcile_and_report(
     let mut observed = Observed::default();
     match reconcile_cluster(&mut cluster, rejected, &mut observed, context).await {
         Ok(delay) => Ok(Action::requeue(status::operators::limit_requeue(delay, &cluster, context))),
-        Err(cause) => reporting::report_interruption(&cluster, &observed, cause, context).await,
+        Err(cause) => {
+            if let Err(missing) = Box::pin(act::safeguards::apply(&cluster, &mut observed, context)).await {
+                tracing::warn!(
+                    cluster = cluster.name_any(), error = %missing.error, risk = missing.risk,
+                    "failed to protect the cluster's data; retrying at the next reconciliation"
+                );
+            }
+            reporting::report_interruption(&cluster, &observed, cause, context).await
+        }
     }
 }
 
@@ -234,7 +242,8 @@ async fn reconcile_cluster(
     }
 
     // A running cluster needs these even if its spec is rejected.
-    let refusals = act::maintain_availability(cluster, observed, context).await?;
+    let mut refusals = act::maintain_availability(cluster, observed, context).await?;
+    refusals.tolerate(act::safeguards::retain_pvcs(cluster, observed, context).await, Dependents::None)?;
     act::resume::restore_connections(cluster, observed, context).await?;
     let volumes = volumes::reconcile(cluster, observed, context).await;
 

@@ -211,12 +211,10 @@ impl ClusterIdentity {
     /// Marks directories as formatted if the pod that was created to format them has completed
     /// [`names::FORMAT_CONTAINER`].
     pub fn mark_formatted(&mut self, pods: &[Pod]) {
-        for pod in pods.iter().filter(|p| has_formatted(p)) {
+        for pod in pods {
             let id = pod.labels().get(names::NODE).and_then(|v| v.parse().ok()).map(NodeId);
             let Some(node) = id.and_then(|id| self.nodes.get_mut(&id)) else { continue };
-            let ids_to_format =
-                pod.annotations().get(names::DIRECTORIES_TO_FORMAT).map(String::as_str).unwrap_or_default();
-            let is_listed = |d: &&mut Directory| ids_to_format.split(',').any(|id| id == d.id.to_string());
+            let is_listed = |d: &&mut Directory| formatted_directories(pod).any(|id| id == d.id.to_string());
             node.directories.values_mut().filter(is_listed).for_each(|d| d.formatted = true);
         }
     }
@@ -250,6 +248,12 @@ fn find_initial_voters(
     let voters = voters
         .map(|r| (r.node, InitialVoter { id: r.node, pool: r.pool.clone(), directory: r.directory.id }));
     voters.collect::<BTreeMap<_, _>>().into_values().collect()
+}
+
+/// The IDs of the directories that this pod has formatted.
+pub fn formatted_directories(pod: &Pod) -> impl Iterator<Item = &str> {
+    let ids = pod.annotations().get(names::DIRECTORIES_TO_FORMAT).filter(|_| has_formatted(pod));
+    ids.into_iter().flat_map(|ids| ids.split(','))
 }
 
 /// Whether the pod's format container has succeeded.

@@ -4,10 +4,19 @@
 //!
 //! While a new spec is rolling out or is blocked, the resource keeps running with the previous spec. `Ready`
 //! stays `True`, and its `observedGeneration` stays at the last fully applied spec. `kubectl wait` checks
-//! that generation, so it keeps waiting.
+//! that generation, so it keeps waiting. Helm and Flux ignore it, so `Reconciling` is `True` meanwhile.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+
+/// `status.observedGeneration` of a resource that the operator has not reported on yet.
+pub const NOT_OBSERVED: i64 = -1;
+
+/// The CRDs' default for `status`. Helm and Flux take a resource without a status to be ready. So no resource
+/// from the API server lacks one, and a new resource is recognized by its missing conditions.
+pub fn initial_status() -> serde_json::Value {
+    serde_json::json!({"observedGeneration": NOT_OBSERVED})
+}
 
 /// The condition types that the operator reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -18,6 +27,8 @@ pub enum ConditionType {
     Progressing,
     /// There is a problem that will not resolve by itself.
     Degraded,
+    /// `Ready` is `True`, but for an earlier spec. The condition exists only meanwhile.
+    Reconciling,
     /// Every broker has an advertised address on every listener.
     ListenersReady,
     /// The dynamic configuration is in effect on all brokers.
@@ -51,6 +62,7 @@ impl ConditionType {
             Self::Ready => "Ready",
             Self::Progressing => "Progressing",
             Self::Degraded => "Degraded",
+            Self::Reconciling => "Reconciling",
             Self::ListenersReady => "ListenersReady",
             Self::ConfigurationApplied => "ConfigurationApplied",
             Self::VolumesReady => "VolumesReady",
@@ -112,8 +124,8 @@ impl Outcome {
         Self { reason, message: message.into(), state }
     }
 
-    /// Builds the three standard conditions. A condition whose status is unchanged keeps its transition time
-    /// from `previous`.
+    /// Builds the three standard conditions, and `Reconciling` if it applies. A condition whose status is
+    /// unchanged keeps its transition time from `previous`.
     pub fn conditions(
         &self,
         previous: &[Condition],
@@ -142,14 +154,18 @@ impl Outcome {
             .map_or(generation, |entry| entry.observed_generation);
 
         // `Ready` always has the reason. The other conditions have it only when they are `True`.
-        vec![
+        let mut conditions = vec![
             Condition {
                 observed_generation: ready_generation,
                 ..condition(ConditionType::Ready, ready, true)
             },
             condition(ConditionType::Progressing, progressing, progressing),
             condition(ConditionType::Degraded, degraded, degraded),
-        ]
+        ];
+        if is_ready_for_earlier_spec(&conditions, generation) {
+            conditions.push(condition(ConditionType::Reconciling, true, true));
+        }
+        conditions
     }
 }
 
@@ -239,7 +255,13 @@ pub fn is_ready(conditions: &[Condition]) -> bool {
     is_true(ConditionType::Ready, conditions)
 }
 
+/// Whether `Ready` is `True`, but not for `generation`.
+pub fn is_ready_for_earlier_spec(conditions: &[Condition], generation: Option<i64>) -> bool {
+    is_ready(conditions) && applied_generation(conditions) != generation
+}
+
 /// Whether the condition reports a problem or unfinished work. An unknown type is expected to be `True`.
+/// `Reconciling` does not count, because it only repeats `Progressing` or `Degraded`.
 pub fn is_abnormal(condition: &Condition) -> bool {
     let negative = [
         ConditionType::Degraded,
@@ -310,6 +332,27 @@ mod tests {
         assert_eq!(after(State::ReadyDegraded, 3), (true, Some(1), Some(3)));
         assert_eq!(after(State::Ready, 3), (true, Some(3), Some(3)));
         assert_eq!(after(State::Degraded, 4), (false, Some(4), Some(4)));
+    }
+
+    #[test]
+    fn reconciling_exists_only_while_ready_is_for_an_earlier_spec() {
+        let mut conditions = Vec::new();
+        for (state, generation, expected) in [
+            (State::Progressing, 1, false),
+            (State::ReadyProgressing, 1, false),
+            (State::ReadyDegraded, 1, false),
+            (State::ReadyProgressing, 2, true),
+            (State::ReadyDegraded, 3, true),
+            (State::Ready, 3, false),
+            (State::ReadyDegraded, 4, true),
+            (State::Degraded, 4, false),
+        ] {
+            let outcome = Outcome { reason: "Why", message: String::new(), state };
+            conditions = outcome.conditions(&conditions, Some(generation), at(1));
+
+            let found = find(ConditionType::Reconciling, &conditions).map(|it| (&*it.status, &*it.reason));
+            assert_eq!(found, expected.then_some(("True", "Why")), "{state:?} at {generation}");
+        }
     }
 
     #[test]

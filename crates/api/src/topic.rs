@@ -159,8 +159,9 @@ impl KafkaTopic {
 /// Observed state of the topic.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[schemars(extend("default" = crate::conditions::initial_status()))]
 pub struct KafkaTopicStatus {
-    /// The `metadata.generation` that this status describes.
+    /// The `metadata.generation` that this status describes, or -1 until the operator has reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 

@@ -336,8 +336,9 @@ impl SecretTemplate {
 /// Observed state of the user.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[schemars(extend("default" = crate::conditions::initial_status()))]
 pub struct KafkaUserStatus {
-    /// The `metadata.generation` that this status describes.
+    /// The `metadata.generation` that this status describes, or -1 until the operator has reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 

@@ -154,6 +154,18 @@ mod tests {
         check(&[root.join("crds"), root.join("charts/ottla/files/crds")]).unwrap();
     }
 
+    /// Helm and Flux take a resource without a status to be ready.
+    #[test]
+    fn every_status_has_a_default_that_is_for_no_generation() {
+        let mut defaults = Vec::new();
+        for (_, text) in files().unwrap() {
+            let crd: serde_json::Value = serde_yaml::from_str(&text).unwrap();
+            let status = crd.pointer("/spec/versions/0/schema/openAPIV3Schema/properties/status");
+            defaults.extend(status.map(|status| status["default"].clone()));
+        }
+        assert_eq!(defaults, vec![serde_json::json!({"observedGeneration": -1}); 6]);
+    }
+
     #[test]
     fn a_crd_stays_small() {
         for (name, text) in files().unwrap() {

@@ -97,6 +97,7 @@ impl World {
             let volume = text(&after["spec"]["volumeName"]);
 
             self.check_store_key_is_hidden(after);
+            self.check_helm_waits(change);
             match after.key.kind.as_str() {
                 SECRETS if !change.is_removed => self.check_secret(after),
                 CLUSTERS if after.is_ready() && !before.is_some_and(|old| old.is_ready()) => {
@@ -122,6 +123,30 @@ impl World {
                 }
                 _ => {}
             }
+        }
+    }
+
+    /// Helm and Flux judge a resource with the library kstatus, which takes whatever is missing to be fine.
+    fn check_helm_waits(&mut self, change: &Change) {
+        let object = &change.after;
+        let status = &object["status"];
+        let is_written = change.before.as_ref().is_none_or(|before| before["status"] != *status);
+        if !is_written || !super::api::store::has_default_status(&object.key, object) {
+            return;
+        }
+
+        let generation = &object["metadata"]["generation"];
+        let ready = object.condition("Ready");
+        let helm_succeeds = (status["observedGeneration"].is_null()
+            || status["observedGeneration"] == *generation)
+            && object.condition("Reconciling")["status"] != "True"
+            && (ready.is_null() || object.is_ready());
+        let is_by_operator_or_default = change.by == Actor::Operator || ready.is_null();
+        if is_by_operator_or_default
+            && helm_succeeds
+            && !(object.is_ready() && ready["observedGeneration"] == *generation)
+        {
+            self.record_violation(format!("4: Helm takes {} to be ready with {status}", object.key));
         }
     }
 

@@ -112,7 +112,9 @@ impl ClusterView {
     pub fn new(key: ClusterKey, cluster: &GuardedCluster, context: &Context) -> Self {
         let resource = cluster.0.as_ref().ok();
         let image = context.metadata.image(&key);
-        let mut status = resource.and_then(|parsed| parsed.status.clone());
+        let mut status = resource
+            .and_then(|parsed| parsed.status.clone())
+            .filter(|status| status.observed_generation != Some(ottla_api::conditions::NOT_OBSERVED));
         let stats = context.clusters.stats(&key, ClusterStats::clone).unwrap_or_default();
         if let Some((backup, health)) =
             status.as_mut().and_then(|status| status.backup.as_mut()).zip(stats.backup)

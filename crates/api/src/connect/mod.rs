@@ -189,8 +189,9 @@ impl StorageTopics {
 /// Observed state of the workers.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[schemars(extend("default" = crate::conditions::initial_status()))]
 pub struct KafkaConnectStatus {
-    /// The `metadata.generation` that this status describes.
+    /// The `metadata.generation` that this status describes, or -1 until the operator has reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 

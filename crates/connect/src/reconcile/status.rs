@@ -85,8 +85,8 @@ impl ConnectLoop {
             || (revision.is_none() && !workers.is_empty());
         let is_transient =
             is_unknown || blockers.iter().any(|blocker| matches!(blocker, Blocker::Transient(_)));
-        let has_status = pass.connect.status.is_some();
-        if self.transient_blocker.update(is_transient) < TRANSIENT_TIMEOUT && is_transient && has_status {
+        let has_report = pass.connect.status.as_ref().is_some_and(|status| !status.conditions.is_empty());
+        if self.transient_blocker.update(is_transient) < TRANSIENT_TIMEOUT && is_transient && has_report {
             return None;
         }
 

@@ -1,5 +1,5 @@
 //! The API server: UIDs, resource versions, generations, finalizers, pages and watches. An apply replaces all
-//! fields that the operator sets. Schemas and RBAC are not modeled.
+//! fields that the operator sets. Schemas, except for the default status, and RBAC are not modeled.
 
 use super::world::{Ms, SharedWorld, World};
 use crate::{json, kubernetes::Kind};
@@ -79,6 +79,9 @@ impl Store {
             let metadata = json!({"namespace": key.1, "name": key.2, "uid": uid, "generation": 1, "creationTimestamp": self.time});
             let mut object = key.0.manifest(metadata);
             copy_fields(manifest, &mut object);
+            if [Kind::Connect, Kind::Connector, Kind::User, Kind::Topic].contains(&key.0) {
+                object["status"] = ottla_api::conditions::initial_status();
+            }
             return self.commit(key, object, "ADDED");
         }
         self.update(key, |object| copy_fields(manifest, object)).unwrap()

@@ -374,7 +374,10 @@ fn failing_backup(cluster: &KafkaCluster, previous: &[Condition], context: &Cont
 }
 
 fn drop_unused_conditions(cluster: &KafkaCluster, status: &mut KafkaClusterStatus) {
+    let is_reconciling =
+        conditions::is_ready_for_earlier_spec(&status.conditions, cluster.metadata.generation);
     for (type_, is_used) in [
+        (ConditionType::Reconciling, is_reconciling),
         (ConditionType::StoreReachable, status.tiered_storage.is_some()),
         (ConditionType::StoreFenced, status.tiered_storage.is_some()),
         (ConditionType::BackupCurrent, status.backup.is_some()),

@@ -1,7 +1,7 @@
 //! The API server: [`store`] holds the objects, [`fields`] tracks who owns which field, and [`server`]
 //! answers the operator's HTTP requests and watches.
 //!
-//! Schemas, defaulting, RBAC and pagination are not modeled.
+//! Schemas, defaults other than that of `status`, RBAC and pagination are not modeled.
 
 mod fields;
 pub mod server;

@@ -305,6 +305,10 @@ impl Store {
         by: Actor,
     ) -> Arc<Object> {
         value["metadata"]["resourceVersion"] = json!((self.changes.len() + 1).to_string());
+        if has_default_status(key, &value) && value["status"].is_null() {
+            value["status"] = ottla_api::conditions::initial_status();
+        }
+
         let after = Arc::new(Object { key: key.clone(), value, owners, json: OnceLock::new() });
         let before = match is_removed {
             true => self.objects.remove(key),
@@ -313,6 +317,11 @@ impl Store {
         self.changes.push(Change { before, after: Arc::clone(&after), is_removed, by });
         after
     }
+}
+
+/// Whether the object is one of Ottla's resources with a status.
+pub fn has_default_status(key: &Key, object: &Value) -> bool {
+    text(&object["apiVersion"]).starts_with(ottla_api::GROUP) && key.kind != super::OBJECT_STORES
 }
 
 /// The time in `seconds` from now, in Kubernetes' format.

@@ -1,9 +1,13 @@
 //! `NetworkPolicy` settings and peers.
 
-use kube::KubeSchema;
+use kube::{KubeSchema, core::Rule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use serde_json::Value;
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+};
 
 /// Whether the operator creates NetworkPolicies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -87,7 +91,8 @@ pub enum SelectorOperator {
 #[x_kube(
     validation = Rule::new("isCIDR(self.cidr)")
         .message("ipBlock.cidr must be a CIDR range such as 10.0.0.0/8"),
-    validation = Rule::new("!has(self.except) || !isCIDR(self.cidr) || self.except.all(e, isCIDR(e) && cidr(self.cidr).containsCIDR(cidr(e)))")
+    // In Kubernetes 1.31, `containsCIDR` is false for a range that does not start where the outer one does.
+    validation = Rule::new("!has(self.except) || !isCIDR(self.cidr) || self.except.all(e, isCIDR(e) && cidr(self.cidr).containsIP(cidr(e).ip()) && cidr(e).prefixLength() >= cidr(self.cidr).prefixLength())")
         .message("ipBlock.except: each entry must be a CIDR range within cidr"),
 )]
 pub struct IpBlock {
@@ -98,4 +103,134 @@ pub struct IpBlock {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(max = 49)))]
     pub except: Vec<String>,
+}
+
+impl Peer {
+    /// This peer with [`masked`] ranges.
+    #[must_use]
+    pub fn masked(&self) -> Self {
+        let ip_block = self.ip_block.as_ref().map(|block| IpBlock {
+            cidr: masked(&block.cidr),
+            except: block.except.iter().map(|range| masked(range)).collect(),
+        });
+        Self { ip_block, ..self.clone() }
+    }
+}
+
+/// The same range without host bits, such as `10.1.0.0/16` for `10.1.2.3/16`. Kubernetes ignores those bits
+/// up to 1.35, and refuses them from 1.36. Any other text is returned as it is.
+pub fn masked(cidr: &str) -> String {
+    without_host_bits(cidr).unwrap_or_else(|| cidr.to_owned())
+}
+
+/// `None` unless `cidr` is a range with host bits.
+fn without_host_bits(cidr: &str) -> Option<String> {
+    let (address, length) = cidr.split_once('/')?;
+    let address: IpAddr = address.parse().ok()?;
+    let length: u32 = length.parse().ok()?;
+
+    let network: IpAddr = match address {
+        IpAddr::V4(v4) => Ipv4Addr::from_bits(v4.to_bits() & !u32::MAX.unbounded_shr(length)).into(),
+        IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() & !u128::MAX.unbounded_shr(length)).into(),
+    };
+    (network != address).then(|| format!("{network}/{length}"))
+}
+
+/// Makes the ranges in a manifest [`masked`], so that the CRDs accept them in a new resource.
+pub fn mask_ranges(manifest: &mut Value) {
+    let Some(spec) = manifest.get_mut("spec") else { return };
+    mask_peers(spec);
+    for listener in items(spec, "/listeners") {
+        mask_peers(listener);
+        items(listener, "/loadBalancerSourceRanges").for_each(mask_range);
+    }
+}
+
+fn mask_peers(parent: &mut Value) {
+    for peer in items(parent, "/allowFrom") {
+        peer.pointer_mut("/ipBlock/cidr").into_iter().for_each(mask_range);
+        items(peer, "/ipBlock/except").for_each(mask_range);
+    }
+}
+
+fn mask_range(range: &mut Value) {
+    if let Value::String(text) = range {
+        *text = masked(text);
+    }
+}
+
+fn items<'a>(parent: &'a mut Value, pointer: &str) -> std::slice::IterMut<'a, Value> {
+    parent
+        .pointer_mut(pointer)
+        .and_then(Value::as_array_mut)
+        .map(|items| items.iter_mut())
+        .unwrap_or_default()
+}
+
+/// The rule for a list of [`Peer`]s.
+pub(crate) fn peers_rule() -> Rule {
+    let is_valid = |range: &str| format!("(!isCIDR({range}) || {})", has_no_host_bits(range));
+    let rule = format!(
+        "self.all(p, !has(p.ipBlock) || ({} && (!has(p.ipBlock.except) || p.ipBlock.except.all(e, {}))))",
+        is_valid("p.ipBlock.cidr"),
+        is_valid("e")
+    );
+    unless_unchanged(&rule).message(
+        "allowFrom[].ipBlock: a range must not have bits beyond its prefix length; instead of 10.1.2.3/16, \
+         write 10.1.0.0/16, or 10.1.2.3/32 for one address",
+    )
+}
+
+/// The rule for `loadBalancerSourceRanges`.
+pub(crate) fn source_ranges_rule() -> Rule {
+    unless_unchanged(&format!("self.all(r, isCIDR(r) && {})", has_no_host_bits("r"))).message(
+        "spec.listeners[].loadBalancerSourceRanges: each entry must be a CIDR range without bits beyond its \
+         prefix length, such as 10.1.0.0/16, or 10.1.2.3/32 for one address",
+    )
+}
+
+/// Uses `in`, because Kubernetes 1.31 cannot estimate the cost of `==` for ranges.
+fn has_no_host_bits(range: &str) -> String {
+    format!("cidr({range}) in [cidr({range}).masked()]")
+}
+
+/// Exempts a stored value. Kubernetes 1.31 does not do that by itself for writes of the status, which would
+/// all fail.
+fn unless_unchanged(rule: &str) -> Rule {
+    Rule::new(format!("{rule} || (oldSelf.hasValue() && self == oldSelf.value())")).optional_old_self(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_host_bits_are_masked() {
+        for (range, expected) in [
+            ("10.1.2.3/16", "10.1.0.0/16"),
+            ("10.1.2.3/31", "10.1.2.2/31"),
+            ("10.1.2.3/0", "0.0.0.0/0"),
+            ("2001:db8::1/64", "2001:db8::/64"),
+        ] {
+            assert_eq!(masked(range), expected);
+        }
+        for range in ["10.1.2.3/32", "10.0.0.0/8", "2001:0DB8::/32", "::1/128", "10.1.2.3/33", "10.1.2.3", ""]
+        {
+            assert_eq!(masked(range), range);
+        }
+    }
+
+    #[test]
+    fn every_range_of_a_manifest_is_masked() {
+        let manifest = |range: &str| {
+            let peers = json!([{"podSelector": {}}, {"ipBlock": {"cidr": range, "except": [range]}}]);
+            let listeners = json!([{}, {"allowFrom": peers, "loadBalancerSourceRanges": [range]}]);
+            json!({"spec": {"allowFrom": peers, "listeners": listeners}})
+        };
+
+        let mut stored = manifest("10.1.2.3/16");
+        mask_ranges(&mut stored);
+        assert_eq!(stored, manifest("10.1.0.0/16"));
+    }
 }

@@ -144,6 +144,7 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Conver
 
     let mut resources = strimzi::convert(&manifests, options);
     resources.extend(releases.iter().flat_map(|release| bitnami::convert(release, options)));
+    resources.iter_mut().for_each(ottla_api::network::mask_ranges);
     for document in &unrelated {
         document.skip("not a Strimzi resource or Bitnami values. Keep it if you still need it");
     }

@@ -264,7 +264,7 @@ fn allowed_peers(snapshot: &SourceSnapshot, port: u16) -> Result<Vec<Peer>, Stri
     let mut peers = vec![Peer { pod_selector: Some(kafka_pods), ..Peer::default() }];
     for peer in rules.iter().flat_map(|rule| rule.items("/from")) {
         let unreadable = |error| format!("has an unsupported peer in a NetworkPolicy; remove it: {error}");
-        peers.push(Peer::deserialize(peer).map_err(unreadable)?);
+        peers.push(Peer::deserialize(peer).map_err(unreadable)?.masked());
     }
     Ok(peers)
 }

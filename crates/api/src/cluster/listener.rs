@@ -126,6 +126,7 @@ pub struct Listener {
     /// need no restart. Default: all sources.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 32))]
+    #[x_kube(validation = crate::network::peers_rule())]
     pub allow_from: Vec<Peer>,
 
     /// `externalTrafficPolicy` of the listener's Services. The CRD shows the description of the enum.
@@ -150,6 +151,7 @@ pub struct Listener {
         length(min = 1, max = 128),
         inner(regex(pattern = r"^[0-9A-Fa-f:.]+/[0-9]{1,3}$"), length(max = 49))
     )]
+    #[x_kube(validation = crate::network::source_ranges_rule())]
     pub load_balancer_source_ranges: Vec<String>,
 
     /// `ipFamilyPolicy` of the listener's Services. The CRD shows the description of the enum.

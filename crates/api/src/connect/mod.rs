@@ -123,6 +123,7 @@ pub struct KafkaConnectSpec {
     /// client certificate in the Secret `NAME-connect-client`. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
+    #[x_kube(validation = crate::network::peers_rule())]
     pub allow_from: Vec<Peer>,
 
     /// Name of an existing KafkaUser in this namespace for the workers, for example after a migration. You

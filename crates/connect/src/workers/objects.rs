@@ -90,7 +90,7 @@ pub fn network_policy(
             "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": namespace}},
             "podSelector": {"matchLabels": {"app.kubernetes.io/name": FIELD_MANAGER}},
         });
-        let others = spec.allow_from.iter().map(|peer| json!(peer));
+        let others = spec.allow_from.iter().map(|peer| json!(peer.masked()));
         Vec::from_iter([json!({"podSelector": workers}), operator].into_iter().chain(others))
     });
 

@@ -104,7 +104,7 @@ fn load_balancer_settings_go_to_the_listener() {
         "externalAccess:
   enabled: true
   controller:
-    service: {loadBalancerClass: a.example/b, loadBalancerSourceRanges: [10.0.0.0/8], ipFamilies: [IPv6]}",
+    service: {loadBalancerClass: a.example/b, loadBalancerSourceRanges: [10.0.0.1/8], ipFamilies: [IPv6]}",
     );
     check(&conversion, "/0/spec/listeners/1/loadBalancerClass", "a.example/b");
     check(&conversion, "/0/spec/listeners/1/loadBalancerSourceRanges", "[10.0.0.0/8]");

@@ -223,6 +223,7 @@ pub(crate) fn to_portable(object: &Value) -> Value {
         remove(&mut object, "/metadata/annotations", key);
     }
 
+    ottla_api::network::mask_ranges(&mut object);
     remove(&mut object, "/spec", "clusterNamespace");
     if kind(&object) == TOPIC {
         remove(&mut object, "/spec", "restore");

@@ -130,6 +130,12 @@ fn annotates_active_resources_and_skips_rejected_resources_with_a_warning() {
 }
 
 #[test]
+fn a_stored_range_that_a_new_resource_may_not_have_is_masked() {
+    let spec = |range: &str| json!({"listeners": [{"loadBalancerSourceRanges": [range]}]});
+    assert_eq!(to_portable(&object(CLUSTER, "demo", &spec("10.1.2.3/16")))["spec"], spec("10.1.0.0/16"));
+}
+
+#[test]
 fn a_hibernated_cluster_is_restored_running() {
     assert!(!has_field(&exported_items(hibernated(), &[]).unwrap()[0], "/spec/mode"));
 }

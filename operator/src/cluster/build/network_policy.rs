@@ -89,10 +89,10 @@ fn peer(spec: &Peer) -> NetworkPolicyPeer {
     NetworkPolicyPeer {
         pod_selector: spec.pod_selector.as_ref().map(selector),
         namespace_selector: spec.namespace_selector.as_ref().map(selector),
-        ip_block: spec.ip_block.as_ref().map(|block| IPBlock {
-            cidr: block.cidr.clone(),
-            except: Some(block.except.clone()).filter(|e| !e.is_empty()),
-        }),
+        ip_block: spec
+            .masked()
+            .ip_block
+            .map(|block| IPBlock { cidr: block.cidr, except: Some(block.except).filter(|e| !e.is_empty()) }),
     }
 }
 
@@ -179,7 +179,7 @@ mod tests {
         let from = json!([
             {"podSelector": {"matchLabels": {"app": "shop"}}},
             {"namespaceSelector": {"matchExpressions": [{"key": "env", "operator": "In", "values": ["a", "b"]}]}},
-            {"ipBlock": {"cidr": "10.0.0.0/8", "except": ["10.1.0.0/16"]}},
+            {"ipBlock": {"cidr": "10.0.0.1/8", "except": ["10.1.2.3/16"]}}, // stored by an earlier release
         ]);
         insta::assert_yaml_snapshot!(
             "policies",

@@ -138,8 +138,9 @@ fn listener_service(
         spec.external_traffic_policy =
             listener.external_traffic_policy.map(|policy| policy.as_str().to_owned());
         spec.load_balancer_class.clone_from(&listener.load_balancer_class);
-        spec.load_balancer_source_ranges =
-            Some(listener.load_balancer_source_ranges.clone()).filter(|ranges| !ranges.is_empty());
+        let ranges =
+            listener.load_balancer_source_ranges.iter().map(|range| ottla_api::network::masked(range));
+        spec.load_balancer_source_ranges = Some(Vec::from_iter(ranges)).filter(|ranges| !ranges.is_empty());
         spec.ip_family_policy = listener.ip_family_policy.map(|policy| policy.as_str().to_owned());
         let families: Vec<_> = listener.ip_families.iter().map(|family| family.as_str().to_owned()).collect();
         spec.ip_families = Some(families).filter(|families| !families.is_empty());

@@ -9,8 +9,11 @@ use ottla_api::{
 };
 use serde_json::{Value, json};
 
-fn schema<K: CustomResourceExt>() -> Value {
-    let crd = serde_json::to_value(K::crd()).unwrap();
+pub(super) fn schema<K: CustomResourceExt>() -> Value {
+    // With `optionalOldSelf`, `kube_cel` passes the value or null, where Kubernetes passes an optional.
+    let text = serde_json::to_string(&K::crd()).unwrap();
+    let text = text.replace("oldSelf.hasValue()", "oldSelf != null").replace("oldSelf.value()", "oldSelf");
+    let crd: Value = serde_json::from_str(&text).unwrap();
     crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"].clone()
 }
 
@@ -144,6 +147,44 @@ fn rejects_conflicting_listeners() {
         },
         "cannot share a node port",
     );
+}
+
+#[test]
+fn rejects_a_range_with_host_bits_unless_it_is_stored() {
+    let lists: [fn(&str) -> (&'static str, Value); 3] = [
+        |range| ("loadBalancerSourceRanges", json!([range])),
+        |range| ("allowFrom", json!([{"podSelector": {}}, {"ipBlock": {"cidr": range}}])),
+        |range| {
+            let all = if range.contains(':') { "::/0" } else { "0.0.0.0/0" };
+            ("allowFrom", json!([{"ipBlock": {"cidr": all, "except": [range]}}]))
+        },
+    ];
+    for list in lists {
+        let with = |range: &str| {
+            let (field, value) = list(range);
+            cluster_json(|spec| {
+                spec["listeners"][0]["type"] = json!("loadbalancer");
+                spec["listeners"][0][field] = value;
+            })
+        };
+        let messages = |new: &Value, old: Option<&Value>| violations::<KafkaCluster>(new, old).concat();
+
+        for range in ["10.1.0.0/16", "10.1.2.3/32", "2001:0DB8::/32"] {
+            assert_eq!(messages(&with(range), None), "");
+        }
+        let valid = with("10.1.0.0/16");
+        let stored = with("10.1.2.3/16");
+        let other = with("2001:db8::1/64");
+        for (new, old) in [(&stored, None), (&other, None), (&stored, Some(&valid)), (&other, Some(&stored))]
+        {
+            assert!(messages(new, old).contains("beyond its prefix length"), "{new}");
+        }
+
+        let mut edited = stored.clone();
+        edited["spec"]["listeners"][0]["port"] = json!(9192);
+        assert_eq!(messages(&edited, Some(&stored)), "");
+        assert_eq!(messages(&valid, Some(&stored)), "");
+    }
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! Checks every row of `tests/wrong-specs.json` against the CRDs' schemas, their CEL rules and the operator's
 //! own validation, without an API server.
 
+use super::cel::schema;
 use crate::{
     cluster::{check::configuration, observe::Observed},
     fixtures::validated,
 };
-use kube::CustomResourceExt;
 use kube_cel::Validator;
 use ottla_api::{KafkaCluster, KafkaTopic, KafkaUser};
 use serde::Deserialize;
@@ -79,11 +79,6 @@ fn set(object: &mut Value, pointer: &str, value: &Value) {
         Value::Object(map) => drop(map.insert(last.to_owned(), value.clone())),
         other => panic!("{pointer}: {other}"),
     }
-}
-
-fn schema<K: CustomResourceExt>() -> Value {
-    let crd = serde_json::to_value(K::crd()).unwrap();
-    crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"].clone()
 }
 
 /// The errors that an API server would return. CEL rules run only if schema validation passes.

@@ -13,6 +13,7 @@ use crate::{
     kubernetes::{Kind, KubeError},
     workers::{
         access::{self, Login},
+        launch,
         objects::{self, Owner, TemplateInput},
         pod::WorkerPod,
         properties::Properties,
@@ -165,7 +166,10 @@ impl ConnectLoop {
             objects::network_policy(connect, spec, self.shared.settings.operator_namespace.as_deref());
         self.apply(Kind::Service, objects::service(connect)).await?;
         self.apply(Kind::NetworkPolicy, policy).await?;
-        self.apply(Kind::StatefulSet, objects::stateful_set(&input, pass.replicas())).await
+
+        let stateful_set = objects::stateful_set(&input, pass.replicas());
+        let stateful_set = launch::keep_script(stateful_set, self.observed.stateful_set());
+        self.apply(Kind::StatefulSet, stateful_set).await
     }
 
     async fn client_properties(

@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod admission;
+pub mod launch;
 pub mod objects;
 pub mod pod;
 pub mod properties;

@@ -15,8 +15,9 @@ use std::collections::BTreeMap;
 /// Environment variable: the name of the worker's pod.
 pub const POD_NAME: &str = "OTTLA_POD_NAME";
 
-/// The plugin directories of Strimzi's, Debezium's and Confluent's images. A missing one is only logged.
-const IMAGE_PLUGIN_PATH: &str =
+/// The plugin directories of Strimzi's, Debezium's and Confluent's images. The launch script drops those
+/// that the image lacks.
+pub const IMAGE_PLUGIN_PATH: &str =
     "/opt/kafka/plugins,/kafka/connect,/usr/share/java,/usr/share/confluent-hub-components";
 
 const DEFAULTS: [(&str, &str); 5] = [

@@ -4,6 +4,7 @@
 //! it was created with, even if its container restarts after the spec has changed.
 
 use super::{
+    launch,
     pod::{CLUSTER_NAME, CLUSTER_UID, SECRETS_DIGEST, STORAGE_DIGEST, qualified_cluster_name},
     properties::{self, LOG_CONFIG, POD_NAME, Properties},
     spec::{AppliedSpec, VOLUME_PREFIX},
@@ -28,16 +29,6 @@ const WORKER_FILE: &str = "worker.properties";
 const LOG_FILE: &str = "log4j2.properties";
 /// The REST API drains for up to 60 s before the tasks commit their offsets.
 const GRACE_PERIOD_SECONDS: i64 = 90;
-
-/// Runs the launcher of Apache's or Strimzi's, Debezium's or Confluent's image. The system property stops
-/// connectors from declaring config providers without limits. The user's `KAFKA_OPTS` can override it.
-const LAUNCH_SCRIPT: &str = r#"export KAFKA_OPTS="-Dorg.apache.kafka.automatic.config.providers=none -XX:+ExitOnOutOfMemoryError $KAFKA_OPTS"
-for launcher in /opt/kafka/bin/connect-distributed.sh /kafka/bin/connect-distributed.sh /usr/bin/connect-distributed; do
-  if [ -x "$launcher" ]; then exec "$launcher" "$0"; fi
-done
-echo "the image has no connect-distributed launcher; set spec.image to an image with Kafka Connect" >&2
-exit 1
-"#;
 
 /// Everything that the template depends on. A change of any of it restarts the workers.
 pub struct TemplateInput<'a> {
@@ -148,7 +139,7 @@ fn worker_container(spec: &KafkaConnectSpec, mounts: &[Mount]) -> Value {
     json!({
         "name": WORKER_CONTAINER,
         "image": spec.image.as_deref().unwrap_or(DEFAULT_IMAGE),
-        "command": ["sh", "-c", LAUNCH_SCRIPT, format!("{OPERATOR_DIRECTORY}/config/{WORKER_FILE}")],
+        "command": ["sh", "-c", launch::script(), format!("{OPERATOR_DIRECTORY}/config/{WORKER_FILE}")],
         "env": environment(spec),
         "ports": [{"name": "https", "containerPort": REST_PORT, "protocol": "TCP"}],
         "startupProbe": probe(2, 300),

@@ -149,6 +149,7 @@ impl Root<'_> {
 
         let mut command = Command::new("sh");
         command.arg("-c").arg(self.relocate(json::text(pod, "/spec/containers/0/command/2"))).arg(properties);
+        command.env("TMPDIR", self.home);
         for variable in json::items(pod, "/spec/containers/0/env") {
             let value = variable["value"]
                 .as_str()

@@ -73,8 +73,8 @@ pub(super) const REASONS: &[Reason] = &[
     // The operator lacks an RBAC permission. The message has the verb and the resource.
     Reason::new(
         "Forbidden",
-        "Run `helm upgrade` to restore the operator's RBAC roles, or grant the permission that the message \
-         names.",
+        "Run `helm upgrade` to restore the operator's RBAC roles (in Helm 4, with `--server-side=true \
+         --force-conflicts`), or grant the permission that the message names.",
     ),
     // # Nodes are not ready
     // A pod is being created, is starting or is stopping. For a broker that is recovering its logs, the
@@ -412,7 +412,8 @@ pub(super) const REASONS: &[Reason] = &[
     // `DrillSucceeded` is `False`: Kubernetes rejects the CronJob.
     Reason::new(
         "DrillNotScheduled",
-        "Correct `spec.backup.drill.schedule`, or run `helm upgrade` to restore the operator's roles.",
+        "Correct `spec.backup.drill.schedule`, or run `helm upgrade` to restore the operator's roles (in \
+         Helm 4, with `--server-side=true --force-conflicts`).",
     ),
     // `DrillSucceeded` is `False`: no drill has run since the CronJob was corrected or the store changed.
     Reason::new("DrillPending", "Wait, or run `kubectl ottla backup verify`."),

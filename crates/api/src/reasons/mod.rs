@@ -11,6 +11,10 @@ mod tenant;
 mod topic;
 mod user;
 
+/// The fix for a missing permission. Without the flags, Helm 4 refuses to overwrite an edited role.
+pub const RESTORE_ROLES: &str =
+    "run helm upgrade to restore its roles (in Helm 4, with --server-side=true --force-conflicts)";
+
 const BY_KIND: [(&str, &[Reason]); 6] = [
     ("KafkaCluster", cluster::REASONS),
     ("KafkaTopic", topic::REASONS),

@@ -137,9 +137,10 @@ async fn read_spec(name: &str, namespace: &str, client: &Client) -> Result<Kafka
         Ok(parsed) => parsed.0.map(|store| store.spec).map_err(|invalid| unusable(invalid.error)),
         // A missing CRD gives the same code.
         Err(kube::Error::Api(status)) if status.code == 404 => Err(unusable("not found; create it")),
-        Err(kube::Error::Api(status)) if status.code == 403 => {
-            Err(unusable("the operator has no permission to read it; run helm upgrade to restore its roles"))
-        }
+        Err(kube::Error::Api(status)) if status.code == 403 => Err(unusable(format!(
+            "the operator has no permission to read it; {}",
+            ottla_api::reasons::RESTORE_ROLES
+        ))),
         Err(error) => Err(error.into()),
     }
 }

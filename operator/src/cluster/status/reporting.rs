@@ -25,6 +25,7 @@ use ottla_api::{
     KafkaCluster, KafkaClusterStatus,
     conditions::{self, ConditionType, Outcome},
     names,
+    reasons::RESTORE_ROLES,
 };
 use std::time::Duration;
 use tokio::time::Instant;
@@ -212,8 +213,7 @@ async fn report_forbidden(
     message: &str,
     context: &Context,
 ) -> Result<Action, ReconcileError> {
-    let message =
-        format!("the operator lacks an RBAC permission: {message}; run helm upgrade to restore its roles");
+    let message = format!("the operator lacks an RBAC permission: {message}; {RESTORE_ROLES}");
     let was_serving = cluster.status.as_ref().is_some_and(|s| conditions::is_ready(&s.conditions));
     let outcome = Outcome::degraded("Forbidden", message, was_serving);
 
